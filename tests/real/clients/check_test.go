@@ -30,19 +30,19 @@ func TestCheckersDetectViolations(t *testing.T) {
 		"old deletion": with(func(s []clientEvent) []clientEvent { s[4].RV = 13; return s }),
 	} {
 		if len(checkChanges(log, events)) == 0 {
-			t.Errorf("%s: not noticed", name)
+			t.Errorf("%s: not detected", name)
 		}
 	}
 	if violations := slices.Concat(checkChanges(log, right), checkOrder(right, true), checkNoRelist(right, 0)); len(violations) > 0 {
-		t.Errorf("what is right: %v", violations)
+		t.Errorf("valid input: %v", violations)
 	}
 	back := append(slices.Clone(right), clientEvent{Type: applied, Key: "a", RV: 13})
 	if len(checkOrder(back, false)) == 0 {
-		t.Error("an object that goes back is not noticed")
+		t.Error("a decreasing revision is not detected")
 	}
 	again := append(slices.Clone(right), right[len(right)-1])
 	if len(checkOrder(again, true)) == 0 || len(checkOrder(again, false)) > 0 {
-		t.Error("what is shown again is noticed of the wrong clients")
+		t.Error("a repeated event is reported for the wrong clients")
 	}
 }
 
@@ -54,10 +54,10 @@ func TestExpiryIsDetected(t *testing.T) {
 	}
 	for _, wrong := range [][]clientEvent{nil, {listed}, {refused}, {refused, listed, listed}} {
 		if len(checkExpired(wrong, true)) == 0 {
-			t.Errorf("%v is not noticed", wrong)
+			t.Errorf("%v is not detected", wrong)
 		}
 	}
 	if len(checkNoRelist([]clientEvent{refused}, 0)) == 0 || len(checkNoRelist([]clientEvent{{Type: listing}}, 0)) == 0 {
-		t.Error("a watch that had to begin anew is not noticed")
+		t.Error("a restarted watch is not detected")
 	}
 }

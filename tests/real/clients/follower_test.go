@@ -96,7 +96,7 @@ func (f *testClient) awaitRevisionAfter(k resource, rv uint64) {
 	}
 	f.failure = wait.Within(waitTimeout, func() error {
 		if newest := f.events.newest(k); newest <= rv {
-			return fmt.Errorf("chapter %d: %s: nothing later than %d is shown; the newest is %d", f.events.phase, k.plural, rv, newest)
+			return fmt.Errorf("phase %d: %s: no event after %d; the newest is %d", f.events.phase, k.plural, rv, newest)
 		}
 		return nil
 	})
@@ -178,9 +178,9 @@ func (e *externalClient) cached() (state, error) {
 	case cached := <-e.replies:
 		return cached, nil
 	case <-e.ended:
-		return nil, fmt.Errorf("it has ended\n%s", e.tail())
+		return nil, fmt.Errorf("the client exited\n%s", e.tail())
 	case <-time.After(waitTimeout):
-		return nil, fmt.Errorf("it says nothing\n%s", e.tail())
+		return nil, fmt.Errorf("the client does not respond\n%s", e.tail())
 	}
 }
 

@@ -20,7 +20,7 @@ func verifyClient(t *testing.T, name string) {
 	case err != nil:
 		t.Fatal(err)
 	case f.failure != nil:
-		t.Errorf("%v; it showed, last:%s", f.failure, latest(&f.events))
+		t.Errorf("%v; last events:%s", f.failure, latest(&f.events))
 	}
 	if err := difference(f.last, s.last); err != nil {
 		t.Errorf("against upstream's list: %v", err)
@@ -126,12 +126,12 @@ func checkChanges(log []change, all []clientEvent) []string {
 	for i := range min(len(want), len(got)) {
 		g, w := got[i], want[i]
 		if g.Type != w.Type || g.Key != w.Key || (w.RV != 0 && g.RV != w.RV) || g.RV <= position {
-			return []string{fmt.Sprintf("change %d of %d is shown as %s after %d, want %s", i, len(want), g, position, w)}
+			return []string{fmt.Sprintf("change %d of %d is reported as %s after %d, want %s", i, len(want), g, position, w)}
 		}
 		position = g.RV
 	}
 	if len(got) != len(want) {
-		return []string{fmt.Sprintf("%d changes are shown, want %d", len(got), len(want))}
+		return []string{fmt.Sprintf("%d changes reported, want %d", len(got), len(want))}
 	}
 	return nil
 }
@@ -154,7 +154,7 @@ func checkExpired(all []clientEvent, reportsEveryChange bool) []string {
 		count[s.Type]++
 	}
 	if count[expired] == 0 || (reportsEveryChange && count[synced] != 1) {
-		return []string{fmt.Sprintf("after the partition: %d refusals and %d lists, want at least 1, and 1", count[expired], count[synced])}
+		return []string{fmt.Sprintf("after the partition: %d expired watches and %d lists, want at least 1 and exactly 1", count[expired], count[synced])}
 	}
 	return nil
 }
@@ -184,7 +184,7 @@ func checkNotForwarded(t *testing.T, s *scenario, f *testClient) {
 			if isExact && from > 0 && from <= s.compactedRV {
 				continue
 			}
-			t.Errorf("upstream answered: %s", e)
+			t.Errorf("request reached upstream: %s", e)
 		}
 	}
 }

@@ -109,11 +109,11 @@ func TestRF03_KubectlWaits(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(s.waitResults) != len(waits) {
-		t.Errorf("%d have waited, want %d", len(s.waitResults), len(waits))
+		t.Errorf("%d kubectl waits ran, want %d", len(s.waitResults), len(waits))
 	}
 	for phase, err := range s.waitResults {
 		if err != nil {
-			t.Errorf("for the end of chapter %d: %v", phase, err)
+			t.Errorf("waiting for the end of phase %d: %v", phase, err)
 		}
 	}
 }
@@ -164,7 +164,7 @@ func (s *scenario) waitFor(ctx context.Context, phase int) (*waiter, error) {
 	case <-w.ended:
 		return nil, fmt.Errorf("kubectl wait has ended: %s", &w.output)
 	case <-time.After(waitTimeout):
-		return nil, errors.New("kubectl wait watches nothing")
+		return nil, errors.New("kubectl wait has no open watch")
 	}
 }
 

@@ -78,7 +78,7 @@ func runScenario() (*scenario, error) {
 	for number, phase := range []func(context.Context) error{s.setUp, s.restart, s.partition, s.recover, s.change} {
 		startTime := time.Now()
 		if err := s.runPhase(ctx, number, phase); err != nil {
-			return nil, fmt.Errorf("seed %d, chapter %d: %w", s.seed, number, err)
+			return nil, fmt.Errorf("seed %d, phase %d: %w", s.seed, number, err)
 		}
 		s.nextPhase()
 		fmt.Fprintf(os.Stderr, "chapter %d: %.1f s\n", number, time.Since(startTime).Seconds())
@@ -172,7 +172,7 @@ func (s *scenario) restart(ctx context.Context) error {
 // disturb injects a fault that disconnects the clients, and waits until each reports a later write.
 func (s *scenario) disturb(inject func() error) error {
 	if s.front.Link("").Open() == 0 {
-		return errors.New("no client is connected, so nothing can be disturbed")
+		return errors.New("no client is connected, so the fault would have no effect")
 	}
 	if err := inject(); err != nil {
 		return err

@@ -95,10 +95,10 @@ func TestForegroundDeletion(t *testing.T) {
 		s.expectDeleted(f.children[0], f.children[1], f.grandchild)
 	})
 	deletion := func(o object) (at uint64) {
-		wait.Eventually(t, "the record of "+o.key(), waitTimeout, func() error {
+		wait.Eventually(t, "the recorded history of "+o.key(), waitTimeout, func() error {
 			at = deletedAt(histories[o.plural].History, o)
 			if at == 0 {
-				return errors.New("not deleted in it")
+				return errors.New("no deletion recorded")
 			}
 			return nil
 		})

@@ -101,10 +101,10 @@ func (s *fixture) deleteCRD(k kind, families ...family) {
 	if err := s.weir.Resource(definitions).Delete(s.Context(), name, metav1.DeleteOptions{}); err != nil {
 		s.Fatal(err)
 	}
-	wait.Eventually(s, "the definition is gone", waitTimeout, func() error {
+	wait.Eventually(s, "the CRD is deleted", waitTimeout, func() error {
 		_, err := s.upstream.Resource(definitions).Get(s.Context(), name, metav1.GetOptions{})
 		if err == nil {
-			return fmt.Errorf("%s is there", name)
+			return fmt.Errorf("%s still exists", name)
 		}
 		if apierrors.IsNotFound(err) {
 			return nil

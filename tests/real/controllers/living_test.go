@@ -112,7 +112,7 @@ func TestDependentsOfLiveOwnersAreNotCollected(t *testing.T) {
 	faultCtx.Wait()
 	t.Logf("%d objects of %d lines, %d owners deleted", l.created, len(l.owners)+l.deleted, l.deleted)
 	if l.deleted < 20 {
-		t.Errorf("%d deletions of owners are too few to show anything", l.deleted)
+		t.Errorf("only %d owners were deleted", l.deleted)
 	}
 	s.verify()
 }

@@ -61,13 +61,13 @@ func TestNamespaceWaitsForFinalizers(t *testing.T) {
 			state := s.create(k, "held")
 			s.finalize(state, `["`+finalizer+`"]`)
 			s.deleteNamespace()
-			wait.Eventually(t, "all the rest is gone", waitTimeout, func() error {
+			wait.Eventually(t, "all other objects are deleted", waitTimeout, func() error {
 				if left := s.remainingObjects(); len(left) != 1 || left[0].GetUID() != state.GetUID() {
-					return fmt.Errorf("%d objects, and not the held one alone", len(left))
+					return fmt.Errorf("%d objects, want only the one with the finalizer", len(left))
 				}
 				return nil
 			})
-			wait.Eventually(t, "upstream is told what the namespace waits for", waitTimeout, s.waitsForFinalizer)
+			wait.Eventually(t, "the namespace reports remaining finalizers", waitTimeout, s.waitsForFinalizer)
 			s.finalize(state, "null")
 			wait.Eventually(t, "the namespace is gone", waitTimeout, s.namespaceGone)
 		})
@@ -121,7 +121,7 @@ func (s *fixture) namespaceGone() error {
 		return nil
 	}
 	if err == nil {
-		err = fmt.Errorf("it is there: %v", now.Object["status"])
+		err = fmt.Errorf("still exists: %v", now.Object["status"])
 	}
 	return err
 }

@@ -196,7 +196,7 @@ func (s *fixture) absent(o object) error {
 	case err != nil:
 		return err
 	}
-	return fmt.Errorf("%s is there: deleted at %v, finalizers %v", o.key(), now.GetDeletionTimestamp(), now.GetFinalizers())
+	return fmt.Errorf("%s still exists: deletionTimestamp %v, finalizers %v", o.key(), now.GetDeletionTimestamp(), now.GetFinalizers())
 }
 
 // verify waits until upstream has exactly the expected objects, and checks the deletions that were requested.
@@ -204,11 +204,11 @@ func (s *fixture) verify() {
 	s.Helper()
 	if err := wait.Within(waitTimeout, s.compare); err != nil {
 		s.verifyDeletions()
-		s.Fatalf("upstream holds not what it has to in %s: %v", s.name, err)
+		s.Fatalf("unexpected objects at upstream in %s: %v", s.name, err)
 	}
 	s.awaitObserved(waitTimeout, s.kinds...)
 	if err := s.compare(); err != nil {
-		s.Errorf("in %s, after it was right: %v", s.name, err)
+		s.Errorf("in %s, after reaching the expected state: %v", s.name, err)
 	}
 	s.verifyDeletions()
 	assertMirrored(s)

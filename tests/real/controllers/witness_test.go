@@ -43,7 +43,7 @@ func (s *fixture) verifyDeletions() {
 				continue
 			}
 			if deleted++; !known || f.survives {
-				s.Errorf("the garbage collector wanted to delete what has to stay: %s", e)
+				s.Errorf("the garbage collector tried to delete an object that must survive: %s", e)
 			}
 		}
 	}
@@ -63,7 +63,7 @@ func assertMirrored(t testing.TB) {
 	for _, e := range auditedRequests(t, audit.Filter{User: managerUser}) {
 		reads := e.Verb == "watch" || e.Verb == "list" && strings.Contains(e.URI, "resourceVersion=")
 		if reads && !slices.Contains(unmirrored, e.ObjectRef.Resource) {
-			t.Errorf("upstream was asked for what weir mirrors: %s", e)
+			t.Errorf("a request for a mirrored resource reached upstream: %s", e)
 		}
 	}
 }

@@ -57,7 +57,7 @@ func (p *comparer) checkSource(ctx context.Context, r row, request compare.Reque
 // TestWrongResponseSourceIsDetected checks wrongHand on forwarded requests that a mirror must and need not serve.
 func TestWrongResponseSourceIsDetected(t *testing.T) {
 	if plane.Weir.Plain {
-		t.Skip("no mirror has to answer")
+		t.Skip("no mirror in plain mode")
 	}
 	p := newComparer(t)
 	const pods, partialPods = "/api/v1/pods?resourceVersion=0", `{"kind":"PartialObjectMetadataList","apiVersion":"meta.k8s.io/v1"}`
@@ -163,7 +163,7 @@ func (p *comparer) checkStaleness(request compare.Request, responses responsePai
 		return problems
 	}
 	if revision < floor {
-		problems = append(problems, fmt.Sprintf("list at %d, and one at %d was shown before", revision, floor))
+		problems = append(problems, fmt.Sprintf("list at %d after a list at %d", revision, floor))
 	}
 	if responses.got.Header.Get(client.AnsweredByHeader) == "mirror; comparison" {
 		return problems // the content is the mirror's, but the revision is ahead of it

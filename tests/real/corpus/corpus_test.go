@@ -34,7 +34,7 @@ var (
 // difference means that prepare did not create the state that the row tests.
 func diffFromNote(r row, want compare.Response) string {
 	if noted := notedStatus.FindStringSubmatch(r.note); noted != nil && noted[1] != strconv.Itoa(want.Status) {
-		return fmt.Sprintf("upstream answers %d, noted is %s", want.Status, r.note)
+		return fmt.Sprintf("upstream returns %d, recorded: %s", want.Status, r.note)
 	}
 	noted := notedItems.FindStringSubmatch(r.note)
 	if noted == nil || want.IsStream {
@@ -47,7 +47,7 @@ func diffFromNote(r row, want compare.Response) string {
 		return err.Error()
 	}
 	if noted[1] != strconv.Itoa(len(list.Items)) {
-		return fmt.Sprintf("upstream has %d items, noted is %s", len(list.Items), r.note)
+		return fmt.Sprintf("upstream has %d items, recorded: %s", len(list.Items), r.note)
 	}
 	return ""
 }

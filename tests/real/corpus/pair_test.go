@@ -90,7 +90,7 @@ func (p *comparer) client(endpoint client.Endpoint, auth string) (*client.Client
 		}
 		c = client.NewWithCertificate(endpoint, certificate, "", defaultUserAgent)
 	default:
-		return nil, fmt.Errorf("nobody is %q", auth)
+		return nil, fmt.Errorf("unknown user %q", auth)
 	}
 	p.clients[key] = c
 	return c, nil

@@ -90,7 +90,7 @@ func (r *watchReader) response() compare.Response {
 func (o *watchPair) compare() error {
 	return wait.Within(settleTimeout, func() error {
 		if !o.want.isIdle() || !o.got.isIdle() {
-			return fmt.Errorf("%s: events come without end", o.row)
+			return fmt.Errorf("%s: the watch never becomes idle", o.row)
 		}
 		want, got := o.want.normalized(), o.got.normalized()
 		if o.hasInitialEvents {
@@ -145,7 +145,7 @@ func finalState(events []string) ([]string, error) {
 		key := object.Metadata.Namespace + "/" + object.Metadata.Name
 		_, exists := objects[key]
 		if event.Type != "BOOKMARK" && (event.Type == "ADDED") == exists {
-			return nil, fmt.Errorf("%s of %s, which is there: %v", event.Type, key, exists)
+			return nil, fmt.Errorf("%s of %s, which exists: %v", event.Type, key, exists)
 		}
 		switch event.Type {
 		case "ADDED", "MODIFIED":

@@ -61,7 +61,7 @@ func (r *retries) excess() error {
 	if len(r.retried) <= limit {
 		return nil
 	}
-	return fmt.Errorf("%d of %d requests matched only when repeated, at most %d may:\n%w",
+	return fmt.Errorf("%d of %d requests matched only on retry, want at most %d:\n%w",
 		len(r.retried), r.total, limit, errors.Join(r.retried[:limit]...))
 }
 

@@ -96,7 +96,7 @@ func TestSurface(t *testing.T) {
 	for _, difference := range found {
 		t.Error(difference)
 	}
-	t.Logf("%d requests to %d endpoints compared, %d kinds from mirrors", done, len(endpoints), len(p.mirrored))
+	t.Logf("%d requests to %d endpoints compared, %d resources mirrored", done, len(endpoints), len(p.mirrored))
 	compareCriticalResources(t, p)
 }
 
@@ -182,7 +182,7 @@ func startMirrors(t *testing.T, p *comparer, endpoints []endpoint) []string {
 	}
 	const atLeast = 45
 	if len(kinds) < atLeast {
-		t.Errorf("%d kinds are served, want at least %d", len(kinds), atLeast)
+		t.Errorf("%d resources are served, want at least %d", len(kinds), atLeast)
 	}
 	return kinds
 }

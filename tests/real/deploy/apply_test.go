@@ -33,7 +33,7 @@ func TestManifestsAreAcceptedWithoutWarnings(t *testing.T) {
 		wanted += strings.Count(text, "\nkind: ")
 	}
 	if got := strings.Count(out, "serverside-applied (server dry run)"); got != wanted || wanted == 0 {
-		t.Errorf("%d of %d objects were judged\n%s", got, wanted, out)
+		t.Errorf("%d of %d objects were validated\n%s", got, wanted, out)
 	}
 }
 
@@ -159,7 +159,7 @@ func TestShardsCanReadMirroredResourcesButNotSecrets(t *testing.T) {
 		}
 		var review authorizationv1.SelfSubjectAccessReview
 		if decode(t, response, &review); review.Status.Allowed != wanted {
-			t.Errorf("may the shards %s? %v", description, review.Status.Allowed)
+			t.Errorf("shards allowed to %s: %v", description, review.Status.Allowed)
 		}
 	}
 }

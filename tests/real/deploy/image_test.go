@@ -51,7 +51,7 @@ func TestImageMatchesPodSpecs(t *testing.T) {
 			t.Errorf("%s runs as %d:%d, the image as %s", set.Name, *spec.RunAsUser, *spec.RunAsGroup, got)
 		}
 		if command := set.Spec.Template.Spec.Containers[0].Command; command != nil {
-			t.Errorf("%s takes %v in place of the image's entry point", set.Name, command)
+			t.Errorf("%s overrides the image's entrypoint with %v", set.Name, command)
 		}
 	}
 	binary := find(t, file, `^COPY --from=build \S+/target/release/weir (\S+)$`)

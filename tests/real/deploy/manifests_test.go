@@ -94,7 +94,7 @@ func (m *manifests) add(document []byte) error {
 	case "policy/v1 PodDisruptionBudget":
 		return decodeAppend(&m.budgets, document)
 	}
-	return fmt.Errorf("a %s %s is not looked at", is.APIVersion, is.Kind)
+	return fmt.Errorf("unexpected %s %s", is.APIVersion, is.Kind)
 }
 
 func decodeAppend[T any](list *[]T, document []byte) error {
@@ -115,7 +115,7 @@ func flag(container corev1.Container, name string) (string, error) {
 		}
 	}
 	if len(values) != 1 {
-		return "", fmt.Errorf("%s: --%s is there %d times", container.Name, name, len(values))
+		return "", fmt.Errorf("%s: --%s occurs %d times", container.Name, name, len(values))
 	}
 	return values[0], nil
 }

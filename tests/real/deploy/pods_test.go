@@ -266,7 +266,7 @@ func (p *pod) line(t *testing.T, prefix string) string {
 				return nil
 			}
 		}
-		return errors.New("not said")
+		return errors.New("not printed yet")
 	})
 	return found
 }

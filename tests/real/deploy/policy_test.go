@@ -62,15 +62,15 @@ func TestEveryShardHasOneStatefulSet(t *testing.T) {
 			t.Errorf("%s has shard %d", set.Name, index)
 		}
 		if set.Spec.Replicas == nil || *set.Spec.Replicas != 2 {
-			t.Errorf("%s has not two replicas", set.Name)
+			t.Errorf("%s must have two replicas", set.Name)
 		}
 		if set.Spec.PodManagementPolicy != appsv1.ParallelPodManagement {
-			t.Errorf("%s starts its pods one after the other", set.Name)
+			t.Errorf("%s must use the Parallel pod management policy", set.Name)
 		}
 	}
 	slices.Sort(found)
 	if !slices.Equal(found, []int{0, 1, 2, 3}) {
-		t.Errorf("there are sets for the shards %v", found)
+		t.Errorf("StatefulSets exist for shards %v", found)
 	}
 }
 
@@ -86,14 +86,14 @@ func TestShardManifestsDifferOnlyInIndex(t *testing.T) {
 		}
 		for _, hit := range number.FindAllStringSubmatch(text, -1) {
 			if hit[2] != fmt.Sprint(index) {
-				t.Errorf("shard-%d.yaml says %q", index, hit[0])
+				t.Errorf("shard-%d.yaml contains %q", index, hit[0])
 			}
 		}
 		text = number.ReplaceAllString(text, "${1}N")
 		if index == 0 {
 			first = text
 		} else if text != first {
-			t.Errorf("shard-%d.yaml is not as shard-0.yaml", index)
+			t.Errorf("shard-%d.yaml differs from shard-0.yaml", index)
 		}
 	}
 }
@@ -106,7 +106,7 @@ func selectedSets(t *testing.T, m *manifests, selector *metav1.LabelSelector) []
 		t.Fatal(err)
 	}
 	if parsed.Empty() {
-		t.Fatal("a selector takes everything")
+		t.Fatal("a selector matches everything")
 	}
 	names := []string{}
 	for _, set := range m.sets {
@@ -123,7 +123,7 @@ func TestSelectorsMatchTheIntendedPods(t *testing.T) {
 	for _, set := range m.sets {
 		all = append(all, set.Name)
 		if got := selectedSets(t, m, set.Spec.Selector); !slices.Equal(got, []string{set.Name}) {
-			t.Errorf("the selector of %s takes the pods of %v", set.Name, got)
+			t.Errorf("the selector of %s matches the pods of %v", set.Name, got)
 		}
 		affinity := set.Spec.Template.Spec.Affinity.PodAntiAffinity
 		apart := affinity.RequiredDuringSchedulingIgnoredDuringExecution
@@ -136,25 +136,25 @@ func TestSelectorsMatchTheIntendedPods(t *testing.T) {
 		}
 		for _, term := range terms {
 			if got := selectedSets(t, m, term.LabelSelector); !slices.Equal(got, []string{set.Name}) {
-				t.Errorf("%s keeps away from the pods of %v", set.Name, got)
+				t.Errorf("%s has anti-affinity to the pods of %v", set.Name, got)
 			}
 		}
 	}
 	for _, budget := range m.budgets {
 		got := selectedSets(t, m, budget.Spec.Selector)
 		if !slices.Equal(got, []string{budget.Name}) {
-			t.Errorf("the budget %s is for the pods of %v", budget.Name, got)
+			t.Errorf("PodDisruptionBudget %s selects the pods of %v", budget.Name, got)
 		}
 		budgeted = append(budgeted, got...)
 		if maximum := budget.Spec.MaxUnavailable; maximum == nil || maximum.IntValue() != 1 || budget.Spec.MinAvailable != nil {
-			t.Errorf("the budget %s is not one pod", budget.Name)
+			t.Errorf("PodDisruptionBudget %s must allow one unavailable pod", budget.Name)
 		}
 	}
 	if slices.Sort(budgeted); !slices.Equal(budgeted, all) {
 		t.Errorf("there are budgets for %v", budgeted)
 	}
 	if got := selectedSets(t, m, &metav1.LabelSelector{MatchLabels: m.services[0].Spec.Selector}); !slices.Equal(got, all) {
-		t.Errorf("the Service leads to %v", got)
+		t.Errorf("the Service selects %v", got)
 	}
 	if got := selectedSets(t, m, &m.networks[0].Spec.PodSelector); !slices.Equal(got, all) {
 		t.Errorf("the NetworkPolicy protects %v", got)
@@ -164,11 +164,11 @@ func TestSelectorsMatchTheIntendedPods(t *testing.T) {
 func TestPortsAndNamesAgree(t *testing.T) {
 	m := loadManifests(t)
 	if len(m.services) != 1 || len(m.services[0].Spec.Ports) != 1 {
-		t.Fatal("there is another number of Services, or of ports, than one")
+		t.Fatal("want exactly one Service with one port")
 	}
 	service := m.services[0]
 	if service.Spec.ClusterIP != corev1.ClusterIPNone || !service.Spec.PublishNotReadyAddresses {
-		t.Error("the Service has an address, or hides nodes that start")
+		t.Error("the Service must be headless and publish not-ready addresses")
 	}
 	port := service.Spec.Ports[0]
 	for _, set := range m.sets {
@@ -214,9 +214,9 @@ func TestProbesUseTheAdminPort(t *testing.T) {
 			case p.probe == nil || p.probe.HTTPGet == nil:
 				t.Errorf("%s has no probe %d", set.Name, number)
 			case p.probe.HTTPGet.Path != p.path:
-				t.Errorf("%s: probe %d asks for %s, not %s", set.Name, number, p.probe.HTTPGet.Path, p.path)
+				t.Errorf("%s: probe %d has path %s, want %s", set.Name, number, p.probe.HTTPGet.Path, p.path)
 			case resolvePort(container, p.probe.HTTPGet.Port.String()) != resolvePort(container, "admin"):
-				t.Errorf("%s: probe %d asks port %s", set.Name, number, p.probe.HTTPGet.Port.String())
+				t.Errorf("%s: probe %d uses port %s", set.Name, number, p.probe.HTTPGet.Port.String())
 			}
 		}
 	}
@@ -227,7 +227,7 @@ func TestEachShardHasItsOwnCertificate(t *testing.T) {
 		spec := set.Spec.Template.Spec
 		container := spec.Containers[0]
 		if len(spec.Volumes) != 1 || len(container.VolumeMounts) != 1 {
-			t.Fatalf("%s mounts another number of volumes than one", set.Name)
+			t.Fatalf("%s must mount exactly one volume", set.Name)
 		}
 		volume, mount := spec.Volumes[0], container.VolumeMounts[0]
 		if volume.Secret == nil || volume.Secret.SecretName != set.Name+"-tls" || len(volume.Secret.Items) != 0 {
@@ -255,20 +255,20 @@ func TestPodsAreConfined(t *testing.T) {
 		spec := set.Spec.Template.Spec
 		container := spec.Containers[0]
 		if read := container.SecurityContext.ReadOnlyRootFilesystem; read == nil || !*read {
-			t.Errorf("%s may write to its image", set.Name)
+			t.Errorf("%s has a writable root filesystem", set.Name)
 		}
 		if container.Resources.Limits.Memory().IsZero() || container.Resources.Requests.Memory().IsZero() {
-			t.Errorf("%s may take all memory", set.Name)
+			t.Errorf("%s has no memory limit", set.Name)
 		}
 		if !container.Resources.Limits.Cpu().IsZero() {
-			t.Errorf("%s is throttled: it would fall silent", set.Name)
+			t.Errorf("%s has a CPU limit, which can make it miss heartbeats", set.Name)
 		}
 		// weir drains its connections for up to 10 s.
 		if grace := spec.TerminationGracePeriodSeconds; grace == nil || *grace < 20 {
-			t.Errorf("%s is killed while it ends", set.Name)
+			t.Errorf("%s has too short a termination grace period", set.Name)
 		}
 		if spec.ServiceAccountName != m.accounts[0].Name || !*spec.AutomountServiceAccountToken {
-			t.Errorf("%s: whose token does it have?", set.Name)
+			t.Errorf("%s: unexpected service account", set.Name)
 		}
 	}
 	for _, level := range []string{"enforce", "warn", "audit"} {
@@ -282,12 +282,12 @@ func TestOnlyWeirPodsReachThePeerPort(t *testing.T) {
 	m := loadManifests(t)
 	policy := m.networks[0]
 	if len(m.networks) != 1 || len(policy.Spec.Ingress) != 2 {
-		t.Fatal("there are other rules than two")
+		t.Fatal("want exactly two ingress rules")
 	}
 	ports := map[string]bool{}
 	for _, rule := range policy.Spec.Ingress {
 		if len(rule.From) != 1 || len(rule.Ports) != 1 {
-			t.Fatalf("a rule is not one caller and one port: %v", rule)
+			t.Fatalf("a rule must have one peer and one port: %v", rule)
 		}
 		from, port := rule.From[0], rule.Ports[0].Port.String()
 		ports[port] = true

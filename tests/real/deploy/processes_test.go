@@ -48,7 +48,7 @@ func (p *pod) arguments(t *testing.T, kubeconfig string, nodes []string) []strin
 	}
 	kept := []string{"shard", "--shard=" + p.shard}
 	if !slices.Equal(args[:2], kept) || len(p.container.Args) != len(kept)+len(table) {
-		t.Fatalf("%s: the manifest has other arguments than are known here: %q", p.name, p.container.Args)
+		t.Fatalf("%s: the manifest has unexpected arguments: %q", p.name, p.container.Args)
 	}
 	return args
 }
@@ -102,7 +102,7 @@ func TestShardsRunWithManifestArguments(t *testing.T) {
 		}
 		ready, admin := pod.line(t, "ready: "), pod.line(t, "admin: ")
 		if ready != pod.hostPort("peer") || admin != "http://"+pod.hostPort("admin") {
-			t.Errorf("%s says that it is at %s and %s", pod.name, ready, admin)
+			t.Errorf("%s reports the addresses %s and %s", pod.name, ready, admin)
 		}
 	}
 	proxy := startProxy(t, p, pods)
@@ -172,7 +172,7 @@ func checkMetrics(response *http.Response, body []byte) error {
 		return fmt.Errorf("%d %s", response.StatusCode, kind)
 	}
 	if !strings.Contains(string(body), "# TYPE weir_") {
-		return fmt.Errorf("nothing about weir:\n%s", client.Excerpt(body))
+		return fmt.Errorf("no weir metric:\n%s", client.Excerpt(body))
 	}
 	return nil
 }
@@ -199,7 +199,7 @@ func (p *pod) terminate(t *testing.T, m *manifests, certs string) {
 	for err := error(nil); err == nil; err = p.probe(p.container.ReadinessProbe) {
 		select {
 		case <-killed:
-			t.Errorf("%s is ready though it ends\n%s", p.name, p.tail())
+			t.Errorf("%s is ready while terminating\n%s", p.name, p.tail())
 			return
 		default:
 		}
@@ -208,7 +208,7 @@ func (p *pod) terminate(t *testing.T, m *manifests, certs string) {
 		t.Errorf("%s: readiness: %v", p.name, err)
 	}
 	if err := p.probe(p.container.LivenessProbe); err != nil {
-		t.Errorf("%s: liveness while it ends: %v", p.name, err)
+		t.Errorf("%s: liveness while terminating: %v", p.name, err)
 	}
 	peer.Close()
 	select {
@@ -217,7 +217,7 @@ func (p *pod) terminate(t *testing.T, m *manifests, certs string) {
 			t.Errorf("%s ended with %d\n%s", p.name, code, p.tail())
 		}
 	case <-killed:
-		t.Errorf("%s would be killed now\n%s", p.name, p.tail())
+		t.Errorf("%s exceeded its grace period\n%s", p.name, p.tail())
 	}
 }
 
@@ -345,7 +345,7 @@ func assertPermissionsUsed(t *testing.T, p *plane) {
 	used := map[string]bool{}
 	for _, entry := range entries {
 		if code := entry.ResponseStatus.Code; code == http.StatusForbidden || code == http.StatusUnauthorized {
-			t.Errorf("upstream refused %s with %d", entry.URI, code)
+			t.Errorf("upstream rejected %s with %d", entry.URI, code)
 		}
 		used[entry.Verb+" "+entry.ObjectRef.Resource] = true
 	}
@@ -354,7 +354,7 @@ func assertPermissionsUsed(t *testing.T, p *plane) {
 		"list configmaps", "watch configmaps", "list deployments", "watch deployments",
 	} {
 		if !used[permission] {
-			t.Errorf("nobody used the right to %s: %v", permission, slices.Sorted(maps.Keys(used)))
+			t.Errorf("unused permission to %s: %v", permission, slices.Sorted(maps.Keys(used)))
 		}
 	}
 }

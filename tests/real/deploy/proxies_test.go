@@ -79,7 +79,7 @@ func readProxies(t *testing.T) *proxyManifests {
 			}
 			object := into[is.Kind]
 			if object == nil {
-				t.Fatalf("%s: a %s that nobody looks at", path, is.Kind)
+				t.Fatalf("%s: unexpected %s", path, is.Kind)
 			}
 			delete(into, is.Kind)
 			if err := yaml.UnmarshalStrict(document, object); err != nil {
@@ -177,10 +177,10 @@ func TestProxySelectorsMatchOnlyProxies(t *testing.T) {
 	}
 	// The shards' NetworkPolicy allows the proxies by their shared label.
 	if pods["app.kubernetes.io/name"] != "weir" || m.deployment.Namespace != namespace {
-		t.Errorf("the shards keep %v out", pods)
+		t.Errorf("the shards' NetworkPolicy blocks %v", pods)
 	}
 	if budget := m.budget.Spec.MaxUnavailable; budget == nil || budget.IntValue() != 1 || *m.deployment.Spec.Replicas < 2 {
-		t.Errorf("a drain may take all: %v", budget)
+		t.Errorf("a drain may evict all proxies: %v", budget)
 	}
 	for _, port := range []string{m.service.Spec.Ports[0].TargetPort.String(), "https", "admin"} {
 		if resolvePort(m.container(), port) == 0 {
@@ -263,13 +263,13 @@ func (m *proxyManifests) assertPermissionsUsed(t *testing.T, p *plane) {
 	used := map[string]bool{}
 	for _, entry := range entries {
 		if code := entry.ResponseStatus.Code; code == http.StatusForbidden || code == http.StatusUnauthorized {
-			t.Errorf("upstream refused %s with %d", entry.URI, code)
+			t.Errorf("upstream rejected %s with %d", entry.URI, code)
 		}
 		used[entry.Verb+" "+entry.ObjectRef.Resource] = true
 	}
 	for _, permission := range []string{"get apiservices", "get customresourcedefinitions", "list rolebindings", "watch clusterroles"} {
 		if !used[permission] {
-			t.Errorf("nobody used the right to %s: %v", permission, used)
+			t.Errorf("unused permission to %s: %v", permission, used)
 		}
 	}
 }
@@ -317,9 +317,9 @@ func TestProxiesRunWithManifestArguments(t *testing.T) {
 	select {
 	case <-proxy.done:
 		if code := proxy.command.ProcessState.ExitCode(); code != 0 {
-			t.Errorf("it ends with %d\n%s", code, proxy.tail())
+			t.Errorf("exit code %d\n%s", code, proxy.tail())
 		}
 	case <-time.After(grace):
-		t.Errorf("it is still there after %s\n%s", grace, proxy.tail())
+		t.Errorf("still running after %s\n%s", grace, proxy.tail())
 	}
 }

@@ -40,7 +40,7 @@ func assertSameRules(t *testing.T, written, printed rbacv1.ClusterRole) {
 		count[permission] |= 2
 	}
 	if len(count) == 0 {
-		t.Errorf("%s has no rights", written.Name)
+		t.Errorf("%s has no permissions", written.Name)
 	}
 	for permission, where := range count {
 		switch where {

@@ -79,7 +79,7 @@ func awaitTickPermission(t *testing.T, p *plane, kind string) {
 		out, _ := p.kubectl("", "auth", "can-i", verb, description, "--namespace", namespace, "--as", account(t))
 		return strings.TrimSpace(out) == "yes"
 	}
-	wait.Eventually(t, "the right of the shards to patch "+kind+"/weir-tick", 20*time.Second, func() error {
+	wait.Eventually(t, "the shards' permission to patch "+kind+"/weir-tick", 20*time.Second, func() error {
 		if !may("patch", kind+"/weir-tick") {
 			return errors.New("not yet")
 		}
@@ -128,7 +128,7 @@ func assertTicks(t *testing.T, p *plane, since time.Time) {
 	times := map[string][]time.Time{}
 	for _, entry := range entries {
 		if entry.ResponseStatus.Code == http.StatusForbidden && !entry.IsOptionalRBACList() {
-			t.Errorf("upstream refused %s", entry.URI)
+			t.Errorf("upstream rejected %s", entry.URI)
 		}
 		if slices.Contains([]string{"get", "list", "watch"}, entry.Verb) {
 			continue
@@ -141,7 +141,7 @@ func assertTicks(t *testing.T, p *plane, since time.Time) {
 		times[object.Resource] = append(times[object.Resource], entry.Received)
 	}
 	if len(times) != len(tickResources) {
-		t.Errorf("ticks of %d kinds, not of %d", len(times), len(tickResources))
+		t.Errorf("ticks for %d resources, want %d", len(times), len(tickResources))
 	}
 	for kind, received := range times {
 		slices.SortFunc(received, time.Time.Compare)

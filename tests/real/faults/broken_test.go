@@ -36,7 +36,7 @@ func TestRF05_BrokenCRDDoesNotBlockOtherResources(t *testing.T) {
 	defer upstream.Close()
 	createBrokenCRD(t, upstream)
 	if response := upstream.Must(t, client.Request{Path: wrecks}); response.Status < 400 {
-		t.Fatalf("upstream reads the broken kind: %d", response.Status)
+		t.Fatalf("upstream can read the broken CRD: %d", response.Status)
 	}
 	watching := t.Context()
 	for _, endpoint := range plane.Weir.Endpoints {
@@ -62,7 +62,7 @@ func TestRF05_BrokenCRDDoesNotBlockOtherResources(t *testing.T) {
 		for _, k := range resources {
 			header := c.Get(t, k.collectionPath("")+"?resourceVersion=0").Header
 			if by := header.Get(client.AnsweredByHeader); !client.FromMirror(header) {
-				t.Errorf("%s: %s beside a broken kind is answered by %q", endpoint.Name, k.plural, by)
+				t.Errorf("%s: with a broken CRD, %s is served by %q", endpoint.Name, k.plural, by)
 			}
 		}
 		assertBrokenAsUpstream(t, endpoint)
@@ -91,7 +91,7 @@ func createBrokenCRD(t *testing.T, upstream *client.Client) {
 		t.Fatal(err)
 	}
 	object := []byte(`{"apiVersion":"faults.weir.test/v1","kind":"Wreck","metadata":{"name":"one"}}`)
-	wait.Eventually(t, "an object of the broken kind", waitTimeout, func() error {
+	wait.Eventually(t, "an object of the broken CRD", waitTimeout, func() error {
 		_, err := upstream.Write(t.Context(), http.MethodPost, "/apis/faults.weir.test/v1/namespaces/default/wrecks", object)
 		return err
 	})
@@ -105,7 +105,7 @@ func assertBrokenAsUpstream(t *testing.T, endpoint client.Endpoint) {
 	defer c.Close()
 	got := c.Must(t, client.Request{Path: wrecks})
 	if by := got.Header.Get(client.AnsweredByHeader); !strings.HasPrefix(by, "passed; ") {
-		t.Errorf("%s: the broken kind is answered by %q", endpoint.Name, by)
+		t.Errorf("%s: the broken CRD is served by %q", endpoint.Name, by)
 	}
 	var given []int
 	for _, instance := range plane.Instances {
@@ -114,6 +114,6 @@ func assertBrokenAsUpstream(t *testing.T, endpoint client.Endpoint) {
 		given = append(given, upstream.Must(t, client.Request{Path: wrecks}).Status)
 	}
 	if !slices.Contains(given, got.Status) {
-		t.Errorf("%s: the broken kind gives %d, the apiservers give %v: %s", endpoint.Name, got.Status, given, client.Excerpt(got.Body))
+		t.Errorf("%s: the broken CRD returns %d, the apiservers return %v: %s", endpoint.Name, got.Status, given, client.Excerpt(got.Body))
 	}
 }

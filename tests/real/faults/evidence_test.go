@@ -107,7 +107,7 @@ func checkHealthy(ctx context.Context, f *cluster.Fleet) error {
 			return fmt.Errorf("%s has %d sessions of %d", proxy.Name, up, len(f.Nodes))
 		}
 		if n := metrics.Sum(holes); n > 0 {
-			return fmt.Errorf("%s sees %v holes", proxy.Name, n)
+			return fmt.Errorf("%s reports %v unavailable shards", proxy.Name, n)
 		}
 	}
 	return nil
@@ -116,5 +116,5 @@ func checkHealthy(ctx context.Context, f *cluster.Fleet) error {
 // awaitHealthy waits until the fleet has fully recovered.
 func awaitHealthy(t testing.TB, f *cluster.Fleet) {
 	t.Helper()
-	wait.Eventually(t, "the fleet is whole", waitTimeout, func() error { return checkHealthy(t.Context(), f) })
+	wait.Eventually(t, "the fleet is healthy", waitTimeout, func() error { return checkHealthy(t.Context(), f) })
 }

@@ -37,10 +37,10 @@ func TestDS05_UnavailableShardCausesNoPartialResponse(t *testing.T) {
 			t.Fatalf("%s had no connection to %s", proxy.Name, node.Name)
 		}
 	}
-	wait.Eventually(t, "the hole is known", waitTimeout, func() error {
+	wait.Eventually(t, "the unavailable shard is detected", waitTimeout, func() error {
 		metrics, err := proxy.Metrics(t.Context())
 		if err == nil && metrics.Sum(holes) == 0 {
-			err = fmt.Errorf("no hole is counted")
+			err = fmt.Errorf("no unavailable shard is reported")
 		}
 		return err
 	})
@@ -48,7 +48,7 @@ func TestDS05_UnavailableShardCausesNoPartialResponse(t *testing.T) {
 	for range rounds {
 		for _, k := range resources {
 			if n := l.assertCompleteOrRejected(t, c, k); n > 0 {
-				t.Errorf("%d reads of %s were refused, want them passed through", n, k.plural)
+				t.Errorf("%d reads of %s were rejected, want passthrough", n, k.plural)
 			}
 			if servedByMirror(t, c, k) {
 				t.Errorf("%s is served by a mirror that lacks a shard", k.plural)
@@ -70,7 +70,7 @@ func TestDS05_UnavailableShardCausesNoPartialResponse(t *testing.T) {
 			return nil
 		})
 		if l.assertCompleteOrRejected(t, c, k) > 0 {
-			t.Errorf("%s is still refused after the shard is back", k.plural)
+			t.Errorf("%s is still rejected after the shard recovered", k.plural)
 		}
 	}
 	l.finish(t)
@@ -186,7 +186,7 @@ func TestDS01_TwoIsolatedNodes(t *testing.T) {
 	const length = 5 * time.Second
 	l := startLoad(t, []client.Endpoint{own.Proxies[0].Endpoint()}, 8, lightLoad)
 	wait.Sleep(t.Context(), length)
-	wait.Eventually(t, "a list of every form", waitTimeout, func() error {
+	wait.Eventually(t, "a list from every lister", waitTimeout, func() error {
 		for _, one := range l.listers {
 			if one.lists() == 0 {
 				return fmt.Errorf("none of %s of %s", one.name, one.kind.plural)

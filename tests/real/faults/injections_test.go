@@ -196,7 +196,7 @@ func (i *incident) freezeProxy() (string, error) {
 	wait.Sleep(i.ctx, freezeDuration)
 	err := error(nil)
 	if minimum := i.load.minIdleTime(number); minimum < freezeDuration/2 {
-		err = fmt.Errorf("%w: a client of it was told something %s ago", errMissed, minimum)
+		err = fmt.Errorf("%w: one of its clients received data %s ago", errMissed, minimum)
 	}
 	return proxy.Name, errors.Join(err, proxy.Continue())
 }
@@ -225,7 +225,7 @@ func (i *incident) delay(link *cluster.Link) (string, error) {
 func (i *incident) affected(link *cluster.Link, before int) error {
 	return i.awaitEvidence(func(context.Context) error {
 		if link.AffectedBytes() == before {
-			return errors.New("not one byte went that way")
+			return errors.New("no bytes in that direction")
 		}
 		return nil
 	})

@@ -85,7 +85,7 @@ func (w *watcher) checkMonotonic(rv uint64) []record.Violation {
 	if rv >= w.position {
 		return nil
 	}
-	return []record.Violation{{Rule: record.Progress, Detail: fmt.Sprintf("a state at %d was given after %d", rv, w.position)}}
+	return []record.Violation{{Rule: record.Progress, Detail: fmt.Sprintf("received a state at %d after %d", rv, w.position)}}
 }
 
 func checkItems(history *record.History, match record.Matcher, rv uint64, list client.List) []record.Violation {

@@ -238,7 +238,7 @@ func (l *load) assertAcknowledged(t *testing.T) {
 	defer l.mu.Unlock()
 	for rv := range l.acks {
 		if rv > remembered && !onEvent[rv] {
-			t.Errorf("upstream acknowledged a write at %d and never told of it", rv)
+			t.Errorf("upstream acknowledged a write at %d but sent no event", rv)
 		}
 	}
 }
@@ -266,7 +266,7 @@ func (l *load) assertNoRelist(t *testing.T) {
 	t.Helper()
 	for _, w := range l.watchers {
 		if s := w.snapshot(); s.Relists > 0 {
-			t.Errorf("%s: had to list again %d times, at last: %v", w, s.Relists, s.LastErr)
+			t.Errorf("%s: relisted %d times, last error: %v", w, s.Relists, s.LastErr)
 		}
 	}
 }

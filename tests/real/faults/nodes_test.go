@@ -102,7 +102,7 @@ func TestKilledShardGap(t *testing.T) {
 	l.finish(t)
 	l.assertNoRelist(t)
 	if len(gaps) < onlyAFew || lost < kills {
-		t.Fatalf("%d gaps were measured and %v sessions lost: the kills hit nobody", len(gaps), lost)
+		t.Fatalf("%d gaps measured and %v sessions lost: the kills had no effect", len(gaps), lost)
 	}
 	slices.Sort(gaps)
 	worst := percentile(gaps, hundredth)
@@ -134,7 +134,7 @@ func TestDS04_HungReplicaCausesFailover(t *testing.T) {
 			}
 			err := wait.Within(soon, func() error {
 				if s := w.snapshot(); s.LastRV < known {
-					return fmt.Errorf("it is at %d, short of %d", s.LastRV, known)
+					return fmt.Errorf("at revision %d, want %d", s.LastRV, known)
 				}
 				return nil
 			})
@@ -173,7 +173,7 @@ func (l *load) assertFreshImmediately(t *testing.T) {
 				}
 				list, err := client.ParseList(response.Body)
 				if err != nil || list.RV() < known {
-					t.Errorf("proxy %d: a list of %s at %d was asked for after a write at %d (%d, %v)", number, k.plural, list.RV(), known, response.Status, err)
+					t.Errorf("proxy %d: list of %s is at %d after a write at %d (%d, %v)", number, k.plural, list.RV(), known, response.Status, err)
 				}
 			})
 		}

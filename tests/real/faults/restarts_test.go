@@ -73,7 +73,7 @@ func TestRF03_RollingRestartCausesNoRelist(t *testing.T) {
 			t.Fatal(err)
 		}
 		awaitHealthy(t, fleet)
-		t.Logf("%s ended within %.1f s and everything was whole after %.1f s, %d relists so far", member.Name, ended.Seconds(),
+		t.Logf("%s exited within %.1f s, fleet healthy after %.1f s, %d relists so far", member.Name, ended.Seconds(),
 			time.Since(startTime).Seconds(), l.relists())
 	}
 	l.finish(t)
@@ -96,7 +96,7 @@ func TestKilledProxyCostsOneReconnect(t *testing.T) {
 	l := startLoad(t, plane.Weir.Endpoints, 5, lightLoad)
 	victims := l.watchersAt(0)
 	if len(victims) == 0 {
-		t.Fatal("nobody watches at proxy 0")
+		t.Fatal("no watcher is connected to proxy 0")
 	}
 	streams := map[*watcher]int{}
 	for _, w := range victims {
@@ -171,7 +171,7 @@ func TestAllNodesKilled(t *testing.T) {
 		}
 	}
 	awaitHealthy(t, fleet)
-	t.Logf("whole again after %.1f s, %d clients had to list", time.Since(since).Seconds(), l.relists())
+	t.Logf("healthy after %.1f s, %d clients relisted", time.Since(since).Seconds(), l.relists())
 	l.finish(t)
 	lists := upstreamLists(t, since)
 	for _, k := range resources {

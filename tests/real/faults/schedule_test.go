@@ -81,17 +81,17 @@ func TestRF03_RandomFaultsDoNotAffectClients(t *testing.T) {
 			t.Fatalf("fault %d, %s (%s): %v", i, one.name, description, err)
 		}
 		injected := time.Since(startTime)
-		wait.Eventually(t, fmt.Sprintf("the fleet is whole after fault %d, %s (%s)", i, one.name, description), recoveryTimeout, func() error {
+		wait.Eventually(t, fmt.Sprintf("the fleet is healthy after fault %d, %s (%s)", i, one.name, description), recoveryTimeout, func() error {
 			return checkHealthy(t.Context(), fleet)
 		})
-		t.Logf("fault %d, %s (%s): struck for %.1f s, healed in %.1f s, %v", i, one.name, description, injected.Seconds(),
+		t.Logf("fault %d, %s (%s): lasted %.1f s, recovered in %.1f s, %v", i, one.name, description, injected.Seconds(),
 			time.Since(startTime).Seconds()-injected.Seconds(), scrapeFleet(t.Context(), fleet).growth(in.before))
 		if after := l.relists(); after > relists {
-			t.Errorf("fault %d, %s (%s): %d clients were told to list again", i, one.name, description, after-relists)
+			t.Errorf("fault %d, %s (%s): %d clients had to relist", i, one.name, description, after-relists)
 		}
 	}
 	if modes.IsLong() && n >= 1000 {
-		wait.Eventually(t, "so many events are delivered", time.Hour, func() error {
+		wait.Eventually(t, "enough events are delivered", time.Hour, func() error {
 			if count := l.delivered(); count < minLongModeEvents {
 				return fmt.Errorf("%d of %d", count, minLongModeEvents)
 			}
@@ -101,6 +101,6 @@ func TestRF03_RandomFaultsDoNotAffectClients(t *testing.T) {
 	l.finish(t)
 	l.assertNoRelist(t)
 	if missed > max(2, n/10) {
-		t.Errorf("%d of %d faults were not seen to have hit", missed, n)
+		t.Errorf("%d of %d faults had no observable effect", missed, n)
 	}
 }

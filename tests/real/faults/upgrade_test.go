@@ -29,7 +29,7 @@ var (
 // resources. No client may lose an event or have to relist while the releases are mixed.
 func TestUpgradeAndBack(t *testing.T) {
 	if !modes.IsLong() {
-		t.Skip("the release before is built by WEIR_LONG=1")
+		t.Skip("needs the previous Kubernetes release; WEIR_LONG=1 builds it")
 	}
 	awaitHealthy(t, fleet)
 	l := startLoad(t, plane.Weir.Endpoints, 11, lightLoad)
@@ -125,7 +125,7 @@ func (l *load) endIdle(t *testing.T, watchers []*watcher) {
 			t.Errorf("%s: %s", w, fault)
 		}
 		if s := w.snapshot(); s.Relists > 0 {
-			t.Errorf("%s had to list again %d times, at last: %v", w, s.Relists, s.LastErr)
+			t.Errorf("%s relisted %d times, last error: %v", w, s.Relists, s.LastErr)
 		}
 	}
 }
@@ -138,7 +138,7 @@ func (l *load) awaitCatchUp(t *testing.T, since string) {
 		if w.slow {
 			continue
 		}
-		wait.Eventually(t, fmt.Sprintf("%s goes on since %s", w, since), waitTimeout, func() error {
+		wait.Eventually(t, fmt.Sprintf("%s catches up after %s", w, since), waitTimeout, func() error {
 			if outstanding := w.outstanding(known[w.kind.plural]); outstanding > 0 {
 				return fmt.Errorf("%d events are missing: %+v", outstanding, w.snapshot())
 			}

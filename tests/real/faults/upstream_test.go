@@ -25,7 +25,7 @@ func feedConnections(instance *cluster.Instance) int {
 func (i *incident) delayUpstream() (string, error) {
 	_, instance := i.feedAndUpstream()
 	if instance == nil {
-		return "", fmt.Errorf("%w: nobody reads", errMissed)
+		return "", fmt.Errorf("%w: no node is reading", errMissed)
 	}
 	defer instance.Relay.Delay(0)
 	before := affectedUpstreamBytes(instance)
@@ -33,7 +33,7 @@ func (i *incident) delayUpstream() (string, error) {
 	wait.Sleep(i.ctx, longDelay)
 	return instance.Name, i.awaitEvidence(func(context.Context) error {
 		if affectedUpstreamBytes(instance) == before {
-			return errors.New("not one byte of it was late")
+			return errors.New("no bytes were delayed")
 		}
 		return nil
 	})
@@ -50,7 +50,7 @@ func affectedUpstreamBytes(instance *cluster.Instance) int {
 func (i *incident) cutUpstream() (string, error) {
 	_, instance := i.feedAndUpstream()
 	if instance == nil {
-		return "", fmt.Errorf("%w: nobody reads", errMissed)
+		return "", fmt.Errorf("%w: no node is reading", errMissed)
 	}
 	cut := 0
 	for _, node := range fleet.Nodes {
@@ -70,7 +70,7 @@ func (i *incident) restartUpstream() (string, error) {
 		plane.B.Relay.Cut()
 		err := i.awaitEvidence(func(context.Context) error {
 			if feedConnections(plane.A) == 0 {
-				return errors.New("no node came to a")
+				return errors.New("no node connected to instance A")
 			}
 			return nil
 		})

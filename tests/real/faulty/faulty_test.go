@@ -33,7 +33,7 @@ func TestEachFaultIsDetected(t *testing.T) {
 		t.Run(fault, func(t *testing.T) {
 			scenario, known := detectedBy[fault]
 			if !known {
-				t.Fatal("no scenario is known to notice it")
+				t.Fatal("no test is listed as detecting it")
 			}
 			expectDetected(t, fault, "../suite", scenario)
 		})
@@ -54,6 +54,6 @@ func expectDetected(t *testing.T, fault, directory, scenario string) {
 	command.Env = append(os.Environ(), "WEIR_PLAIN=1", "WEIR_FAULT="+fault)
 	out, err := command.CombinedOutput()
 	if err == nil || !strings.Contains(string(out), "--- FAIL: "+scenario) {
-		t.Errorf("%s did not notice:\n%s", scenario, out)
+		t.Errorf("%s did not detect the fault:\n%s", scenario, out)
 	}
 }

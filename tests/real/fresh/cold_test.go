@@ -92,10 +92,10 @@ func coldStart(t *testing.T, topology cluster.Topology) {
 			mustWrite(t, http.MethodPost, k.collectionPath(ns), k.object(mark, 0))
 		}
 	})
-	t.Logf("%d newcomers in %.1f s; told to come later %d times, again from the start %d times; %v",
+	t.Logf("%d clients in %.1f s; throttled %d times, %d relists; %v",
 		number, time.Since(since).Seconds(), c.throttled.Load(), c.relists.Load(), c.bySource)
 	if c.throttled.Load() == 0 {
-		t.Error("nobody was told to come later: the gates were not reached")
+		t.Error("no client got a 429: the fallback limits were not reached")
 	}
 	assertNoThunderingHerd(t, weir, role, since)
 	for _, k := range coldResources {
@@ -139,7 +139,7 @@ func startColdClients(t *testing.T, weir *cluster.Weir, number int, role, mark s
 		all = append(all, err)
 	}
 	if len(all) > 0 {
-		t.Errorf("%d of %d newcomers were not served: %v", len(all), number, errors.Join(all[:min(3, len(all))]...))
+		t.Errorf("%d of %d clients were not served: %v", len(all), number, errors.Join(all[:min(3, len(all))]...))
 	}
 	return c
 }
@@ -165,9 +165,9 @@ func assertNoThunderingHerd(t *testing.T, weir *cluster.Weir, role string, since
 func assertMaxConcurrent(t *testing.T, description string, maximum int, all []audit.Span) {
 	t.Helper()
 	got := audit.PeakConcurrency(all)
-	t.Logf("%5d %s, %d at once", len(all), description, got)
+	t.Logf("%5d %s, %d concurrent", len(all), description, got)
 	if got > maximum {
-		t.Errorf("%s: %d at once, want %d at most", description, got, maximum)
+		t.Errorf("%s: %d concurrent, want at most %d", description, got, maximum)
 	}
 }
 

@@ -95,9 +95,9 @@ func (c *backgroundWriter) rate() float64 {
 func (c *backgroundWriter) assertBusy(t testing.TB) {
 	t.Helper()
 	rate := c.rate()
-	t.Logf("%s: %.0f writes/s by others", c.kind.plural, rate)
+	t.Logf("%s: %.0f background writes/s", c.kind.plural, rate)
 	if rate < minBusyRate {
-		t.Errorf("%s saw %.0f writes/s, and must see %d to be busy", c.kind.plural, rate, minBusyRate)
+		t.Errorf("%s had %.0f writes/s, want at least %d to count as busy", c.kind.plural, rate, minBusyRate)
 	}
 }
 
@@ -106,6 +106,6 @@ func (c *backgroundWriter) stop(t testing.TB) {
 	c.cancel()
 	c.done.Wait()
 	if c.failed != nil {
-		t.Errorf("a write of the crowd: %v", c.failed)
+		t.Errorf("background write: %v", c.failed)
 	}
 }

@@ -66,7 +66,7 @@ type nodeWatch struct {
 func TestKubeletWatchesSendOnlyProofsUpstream(t *testing.T) {
 	skipInPlainMode(t)
 	if !modes.IsLong() {
-		t.Skip("what comes in time is for a machine that does nothing else: the long mode")
+		t.Skip("needs an idle machine; WEIR_LONG=1 runs it")
 	}
 	namespaces := createNodeObjects(t)
 	others := startBackgroundWriter(t, gauges)
@@ -206,7 +206,7 @@ func (f *nodeWatch) apply(event client.Event) (bool, error) {
 	case "BOOKMARK":
 		return object.EndsInitialEvents(), nil
 	default:
-		return false, fmt.Errorf("in a stream: %s", event.Line)
+		return false, fmt.Errorf("unexpected watch event: %s", event.Line)
 	}
 	return false, nil
 }
@@ -226,7 +226,7 @@ func assertSyncedInTime(t *testing.T, all []*nodeWatch) {
 	slices.Sort(times)
 	t.Logf("%d objects that pods mount: half within %s, the last after %s", len(times), times[len(times)/2], times[len(times)-1])
 	if share := float64(late) / float64(len(times)); share > maxLateFraction {
-		t.Errorf("%d of %d came after kubelets gave up", late, len(times))
+		t.Errorf("%d of %d synced after the kubelet's timeout", late, len(times))
 	}
 }
 
@@ -239,16 +239,16 @@ func assertProofsOnly(t *testing.T, role string, since time.Time, created int) {
 	for _, k := range kubeletResources {
 		own := spansFrom(spans(t, audit.Filter{Since: since, Resource: k.plural, Verb: "list"}), audit.Feed)
 		for _, s := range filterSpans(own, isInitialList) {
-			t.Errorf("weir listed a kind again: %s", s)
+			t.Errorf("weir relisted a resource: %s", s)
 		}
 		probes += len(own)
 	}
-	t.Logf("%d streams: %d requests of nodes at upstream, %d questions of weir", created, len(passed), probes)
+	t.Logf("%d watches: %d node requests and %d probes reached upstream", created, len(passed), probes)
 	if share := 1 - float64(len(passed))/float64(created); share < busyHitRate {
 		t.Errorf("upstream saw %d requests of nodes for %d streams, one: %s", len(passed), created, passed[0])
 	}
 	if probes > created {
-		t.Errorf("weir asked upstream %d times for %d streams", probes, created)
+		t.Errorf("weir sent %d upstream requests for %d watches", probes, created)
 	}
 }
 
@@ -305,7 +305,7 @@ func assertInSync(t *testing.T, all []*nodeWatch) {
 				_, err = f.apply(event)
 			}
 			if err != nil {
-				t.Fatalf("%s shows %v, upstream holds %v: %v", path, f.state, histories[path], err)
+				t.Fatalf("%s has %v, upstream has %v: %v", path, f.state, histories[path], err)
 			}
 		}
 	}

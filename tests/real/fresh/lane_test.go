@@ -80,10 +80,10 @@ func (l *sequentialWriter) lastOnly() map[string]uint64 {
 // verify checks a response's revision and contents.
 func (l *sequentialWriter) verify(got readResult, want map[string]uint64) error {
 	if got.rv != 0 && got.rv < l.minRV {
-		return fmt.Errorf("it is at %d, and %d was acknowledged", got.rv, l.minRV)
+		return fmt.Errorf("response is at %d, but %d was acknowledged", got.rv, l.minRV)
 	}
 	if !maps.Equal(got.state, want) {
-		return fmt.Errorf("it holds %v, and must hold %v (last written: %s)", got.state, want, l.last)
+		return fmt.Errorf("got %v, want %v (last written: %s)", got.state, want, l.last)
 	}
 	return nil
 }

@@ -75,7 +75,7 @@ func run(m *testing.M) int {
 func skipInPlainMode(t testing.TB) {
 	t.Helper()
 	if modes.IsPlain() {
-		t.Skip("an apiserver stands in weir's place")
+		t.Skip("does not apply in plain mode")
 	}
 }
 

@@ -86,7 +86,7 @@ func (n *coldClient) open(ctx context.Context, query, description string) (*http
 	}
 	seconds, err := strconv.Atoi(response.Header.Get("Retry-After"))
 	if err != nil {
-		return nil, fmt.Errorf("told to come again, not when: %w", err)
+		return nil, fmt.Errorf("429 without Retry-After: %w", err)
 	}
 	n.stats.throttled.Add(1)
 	wait.Sleep(ctx, time.Duration(seconds)*time.Second)
@@ -150,7 +150,7 @@ func (n *coldClient) handleEvent(line []byte) error {
 		n.stats.relists.Add(1)
 		return nil
 	case event.Type == "ERROR":
-		return fmt.Errorf("in a stream: %s", line)
+		return fmt.Errorf("unexpected watch event: %s", line)
 	case n.rv != 0 || object.EndsInitialEvents():
 		n.rv = object.RV()
 	}

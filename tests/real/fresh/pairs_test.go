@@ -84,7 +84,7 @@ func (p *createDeleteTest) readWhileStalled(t testing.TB) string {
 	p.watch(t, "watch from the list", record.ObservedWatch{After: list.RV()}, "resourceVersion=%d", list.RV())
 	p.watch(t, "stream", record.ObservedWatch{Initial: true}, "sendInitialEvents=true&resourceVersionMatch=NotOlderThan")
 	p.createAndDelete(t)
-	wait.Eventually(t, "bytes of a stream that had to wait", 10*time.Second, func() error {
+	wait.Eventually(t, "stalled watch bytes", 10*time.Second, func() error {
 		if p.staller.StalledBytes() == before {
 			return errors.New("none")
 		}
@@ -92,7 +92,7 @@ func (p *createDeleteTest) readWhileStalled(t testing.TB) string {
 	})
 	source := response.Header.Get(client.AnsweredByHeader)
 	if source != byComparison && !strings.HasPrefix(source, "passed; ") {
-		t.Errorf("%s: %q answered while all streams were held back", p.kind.plural, source)
+		t.Errorf("%s: served by %q while all watches were stalled", p.kind.plural, source)
 	}
 	return source
 }
@@ -108,7 +108,7 @@ func (p *createDeleteTest) verify(t testing.TB, last uint64) {
 		for deadline := time.Now().Add(time.Minute); ; {
 			event, err := o.stream.Next(time.Until(deadline))
 			if err != nil {
-				t.Errorf("%s: %v after %d events, short of %d", o.name, err, len(o.observed.Events), last)
+				t.Errorf("%s: %v after %d events, before revision %d", o.name, err, len(o.observed.Events), last)
 				break
 			}
 			o.observed.Events = append(o.observed.Events, event)

@@ -52,7 +52,7 @@ func TestBW09_IdleResourceBookmarksAdvance(t *testing.T) {
 func TestIdleResourceBookmarksAdvanceUnderFaults(t *testing.T) {
 	skipInPlainMode(t)
 	if !modes.IsLong() {
-		t.Skip("in the long mode only")
+		t.Skip("long mode only")
 	}
 	for name, w := range map[string]faultProfile{"lagging": lagging, "balanced": slowlyBalanced, "frozen": frozen} {
 		t.Run(name, func(t *testing.T) {
@@ -84,7 +84,7 @@ func checkIdleWatchesAdvance(t *testing.T, w faultProfile) {
 	resumeIdleWatches(t, k, ns, watches)
 	for _, s := range spansFrom(spans(t, audit.Filter{Since: since.Add(slack), Resource: k.plural, Verb: "list"}), audit.Feed) {
 		if isInitialList(s.Entry) {
-			t.Errorf("weir listed the quiet kind again: %s", s)
+			t.Errorf("weir relisted the idle resource: %s", s)
 		}
 	}
 }
@@ -133,7 +133,7 @@ func (i *idleWatch) awaitBookmark(t testing.TB, rv uint64) {
 			t.Fatalf("%s: no bookmark at %d or later, the last one was at %d: %v", i.deployment.name, rv, i.bookmarkRV, err)
 		}
 		if event.Type != "BOOKMARK" {
-			t.Fatalf("%s: on a watch of what nobody writes to: %s", i.deployment.name, event.Line)
+			t.Fatalf("%s: unexpected event on an idle watch: %s", i.deployment.name, event.Line)
 		}
 		i.bookmarkRV = event.Meta().RV()
 	}
@@ -148,7 +148,7 @@ func compactEtcd(t testing.TB, ns string) {
 	}
 	has, err := plane.HasRevision(t.Context(), now-1)
 	if err == nil && has {
-		err = errors.New("it is still there")
+		err = errors.New("not compacted yet")
 	}
 	if err != nil {
 		t.Fatalf("revision %d in the store: %v", now-1, err)
@@ -167,7 +167,7 @@ func resumeIdleWatches(t testing.TB, k resource, ns string, watches []*idleWatch
 		clients = append(clients, c)
 		i.stream = c.MustWatch(t, fmt.Sprintf("%s?watch=1&allowWatchBookmarks=true&resourceVersion=%d", k.collectionPath(ns), i.bookmarkRV))
 		if !client.FromMirror(i.stream.Header) {
-			t.Errorf("%s: %q went on with a quiet watch", i.deployment.name, i.stream.Header.Get(client.AnsweredByHeader))
+			t.Errorf("%s: resumed idle watch was served by %q", i.deployment.name, i.stream.Header.Get(client.AnsweredByHeader))
 		}
 	}
 	rv := mustWrite(t, http.MethodPost, k.collectionPath(ns), k.object("next", 0))

@@ -60,7 +60,7 @@ func (r *freshnessTest) run(t testing.TB) {
 		}
 		group.Wait()
 	}
-	t.Logf("%s: %d answers in %d rounds, %.1f s, %d faults; by %v", r.writer.kind.plural, r.requests, r.number,
+	t.Logf("%s: %d responses in %d rounds, %.1f s, %d violations; sources %v", r.writer.kind.plural, r.requests, r.number,
 		time.Since(startTime).Seconds(), len(r.violations), r.bySource)
 }
 
@@ -93,7 +93,7 @@ func (r *freshnessTest) assertFresh(t testing.TB) {
 		oneIn = 5 // one cut hits every read in flight
 	}
 	if r.rejected*oneIn > r.requests {
-		t.Errorf("%s: %d of %d answers were refusals first", r.writer.kind.plural, r.rejected, r.requests)
+		t.Errorf("%s: %d of %d reads needed a retry", r.writer.kind.plural, r.rejected, r.requests)
 	}
 	for _, fault := range r.violations[:min(maximum, len(r.violations))] {
 		t.Error(fault)
@@ -109,7 +109,7 @@ func (r *freshnessTest) assertProved(t testing.TB) {
 	t.Helper()
 	proved := r.bySource["mirror; revision"] + r.bySource["mirror; comparison"] + r.bySource["mirror; catch-up"]
 	if !modes.IsPlain() && proved*10 < r.requests {
-		t.Errorf("%s: only %d of %d answers were proved: %v", r.writer.kind.plural, proved, r.requests, r.bySource)
+		t.Errorf("%s: only %d of %d responses were proved fresh: %v", r.writer.kind.plural, proved, r.requests, r.bySource)
 	}
 }
 
@@ -158,9 +158,9 @@ func assertFeedsReadFromA(t testing.TB, since time.Time, kinds ...resource) {
 		for _, s := range spansFrom(spans(t, audit.Filter{Since: since, Resource: k.plural}), audit.Feed) {
 			asked[s.Instance]++
 		}
-		t.Logf("%s: asked by feeds: %v", k.plural, asked)
+		t.Logf("%s: feed requests: %v", k.plural, asked)
 		if asked[plane.A.Name] <= asked[plane.B.Name] {
-			t.Errorf("%s: the instance that was late was not the one that was read from: %v", k.plural, asked)
+			t.Errorf("%s: the feeds did not read from the lagging instance: %v", k.plural, asked)
 		}
 	}
 }
@@ -232,7 +232,7 @@ func TestStaleReadsAreDetected(t *testing.T) {
 	r := newFreshnessTest(t, all[0], few, staleReads)
 	r.run(t)
 	if len(r.violations) == 0 {
-		t.Errorf("of %d answers at any revision, behind an instance that is late, none was stale", r.requests)
+		t.Errorf("none of %d resourceVersion=0 reads from a lagging instance was stale", r.requests)
 	}
 	if places := slices.Collect(maps.Keys(r.bySource)); !slices.Equal(places, []string{"mirror"}) {
 		t.Errorf("answered by %v, want the mirror alone", places)

@@ -205,9 +205,9 @@ func assertHitRate(t *testing.T, f *deployment, objects *objectSet, s hitRateCas
 	created := s.iterations * s.requests * len(f.weir.Endpoints)
 	passed := spans(t, audit.Filter{AgentPrefix: "fresh-" + role + "/"})
 	kept := 1 - float64(len(passed))/float64(created)
-	t.Logf("%-8s %4d asked, %3d at upstream: %.1f %%", s.name, created, len(passed), 100*kept)
+	t.Logf("%-8s %4d requests, %3d at upstream: %.1f %%", s.name, created, len(passed), 100*kept)
 	if kept < s.minHitRate {
-		t.Errorf("%s: upstream saw %d of %d, so %.1f %% came from the mirror and not %.0f %%: %s", s.name, len(passed), created,
+		t.Errorf("%s: %d of %d reached upstream: hit rate %.1f %%, want %.0f %%: %s", s.name, len(passed), created,
 			100*kept, 100*s.minHitRate, strings.TrimSpace(passed[0].String()))
 	}
 }

@@ -92,7 +92,7 @@ func balance(ctx context.Context, t testing.TB, dwellTime func() time.Duration) 
 		wait.Sleep(ctx, dwellTime())
 	}
 	if cut == 0 && !modes.IsPlain() {
-		t.Error("not one connection was moved")
+		t.Error("no connection was moved")
 	}
 }
 

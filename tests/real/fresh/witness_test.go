@@ -85,7 +85,7 @@ func assertServedByMirror(t testing.TB, weir *cluster.Weir, k resource) {
 				return err
 			})
 			if err != nil {
-				t.Errorf("%s%s at place %d not from the mirror within %s: %v", k.plural, query, place, limit, err)
+				t.Errorf("%s%s at endpoint %d not served by a mirror within %s: %v", k.plural, query, place, limit, err)
 			}
 		}
 	}

@@ -76,7 +76,7 @@ func TestRL09_UnresponsiveAPIServiceBlocksNothing(t *testing.T) {
 	t.Cleanup(upstream.Close)
 	registerAPIService(t, upstream, group, startUnresponsiveServer(t))
 	things := "/apis/" + group + "/v1/things"
-	wait.Eventually(t, "upstream gives the group up", waitTimeout, func() error {
+	wait.Eventually(t, "upstream times out the group", waitTimeout, func() error {
 		response, err := getWithTimeout(t, upstream, things)
 		if err == nil && response.Status != http.StatusServiceUnavailable {
 			err = fmt.Errorf("%d", response.Status)

@@ -89,7 +89,7 @@ func (w *retryWatcher) awaitEvent(t *testing.T, name string) {
 			return
 		}
 		if err != nil {
-			t.Fatalf("%s says nothing of %s and does not end: %v", w.path, name, err)
+			t.Fatalf("%s has no event for %s and stays open: %v", w.path, name, err)
 		}
 		if bytes.Contains(event.Object, fmt.Appendf(nil, `"name":%q`, name)) {
 			return
@@ -119,7 +119,7 @@ func (p clientPair) create(t *testing.T, path, name, color string) {
 	t.Helper()
 	lamp := fmt.Sprintf(`{"kind":"Lamp","apiVersion":%q,"metadata":{"name":%q},"spec":{"color":%q,"place":"hall"}}`,
 		strings.Join(strings.Split(path, "/")[2:4], "/"), name, color)
-	wait.Eventually(t, "upstream takes "+lamp, waitTimeout, func() error {
+	wait.Eventually(t, "upstream accepts "+lamp, waitTimeout, func() error {
 		_, err := p.upstream.Write(t.Context(), http.MethodPost, path, []byte(lamp))
 		return err
 	})
@@ -142,7 +142,7 @@ func (p clientPair) startInformer(t *testing.T) (awaitSynced func()) {
 	return func() {
 		t.Helper()
 		// After repeated failures an informer backs off for up to 30 s.
-		wait.Eventually(t, "the informer holds what upstream has", 3*waitTimeout, func() error {
+		wait.Eventually(t, "the informer's store matches upstream", 3*waitTimeout, func() error {
 			list := &unstructured.UnstructuredList{}
 			if err := list.UnmarshalJSON(p.upstream.Get(t, lampsV1+"/lamps").Body); err != nil {
 				return err

@@ -52,7 +52,7 @@ func TestUG06_FollowedLogs(t *testing.T) {
 	}
 	log.End()
 	if line, open := <-lines; open {
-		t.Errorf("behind the last line came %q", line)
+		t.Errorf("got %q after the last line", line)
 	}
 	if err := command.Wait(); err != nil {
 		t.Errorf("kubectl logs -f: %v", err)
@@ -69,7 +69,7 @@ func TestUG06_ClientDisconnectReachesKubelet(t *testing.T) {
 			fastest = min(fastest, measureDisconnect(t, last))
 		}
 		if fastest > limit {
-			t.Errorf("behind %q the follower is left for %s at best", last, fastest)
+			t.Errorf("after %q the fastest disconnect took %s", last, fastest)
 		}
 	}
 }
@@ -94,7 +94,7 @@ func measureDisconnect(t *testing.T, last string) time.Duration {
 	}
 	since := time.Now()
 	cancel()
-	wait.Eventually(t, fmt.Sprintf("no follower is left behind %q", last), waitTimeout, func() error {
+	wait.Eventually(t, fmt.Sprintf("no follower remains after %q", last), waitTimeout, func() error {
 		if n := log.Followers(); n != 0 {
 			return fmt.Errorf("%d are left", n)
 		}
@@ -121,7 +121,7 @@ func TestUG06_LogOptionsAreForwardedUnchanged(t *testing.T) {
 			}
 		}
 		if len(asked) != 2 || asked[0] != asked[1] {
-			t.Errorf("log%s: the kubelet was asked %q", query, asked)
+			t.Errorf("log%s: the kubelet received %q", query, asked)
 		}
 		for _, name := range []string{"Content-Type", "Content-Encoding"} {
 			if got, want := responses[0].Header.Values(name), responses[1].Header.Values(name); fmt.Sprint(got) != fmt.Sprint(want) {
@@ -159,7 +159,7 @@ func TestUG07_StalledReadersDoNotBlockWrites(t *testing.T) {
 		response, read := c.Send(ctx, client.Request{Path: "/api/v1/namespaces/" + podNamespace + "/configmaps/" + one})
 		cancel()
 		if err != nil || read != nil || response.Status != http.StatusOK {
-			t.Fatalf("object %d beside %d stalled readers: %v; read: %d %v", i, readers, err, response.Status, read)
+			t.Fatalf("object %d with %d stalled readers: %v; read: %d %v", i, readers, err, response.Status, read)
 		}
 	}
 	if n := log.Followers(); n != readers {

@@ -43,7 +43,7 @@ func assertAuditedAs(t *testing.T, user, verb, path string) {
 				return nil
 			}
 		}
-		return errors.Join(err, errors.New("it is not there"))
+		return errors.Join(err, errors.New("not found"))
 	})
 }
 
@@ -222,7 +222,7 @@ func TestUG07_StalledExecSessionsUseBoundedMemory(t *testing.T) {
 			}
 			for round := range 5 {
 				if out := k.must("", "exec", name, "--", "echo", "round"); out != "round\n" {
-					t.Errorf("round %d beside them printed %q", round, out)
+					t.Errorf("concurrent exec %d printed %q", round, out)
 				}
 			}
 			if state := residentBytes(t) - before; state > sessions<<20 {
@@ -231,11 +231,11 @@ func TestUG07_StalledExecSessionsUseBoundedMemory(t *testing.T) {
 			for i, output := range outputs {
 				hash := sha256.New()
 				if n, err := io.CopyN(hash, output, each); err != nil || fmt.Sprintf("%x", hash.Sum(nil)) != sum {
-					t.Errorf("session %d: %d bytes that are not the file's (%v)", i, n, err)
+					t.Errorf("session %d: %d bytes differ from the file (%v)", i, n, err)
 				}
 				inputs[i].Close()
 				if n, err := io.Copy(io.Discard, output); n != 0 || err != nil {
-					t.Errorf("session %d: %d bytes behind the file (%v)", i, n, err)
+					t.Errorf("session %d: %d bytes after the end of the file (%v)", i, n, err)
 				}
 			}
 		})
@@ -296,15 +296,15 @@ func TestAU03_RejectedUpgradeReturnsTheError(t *testing.T) {
 	k := kubectlWith(t, nil)
 	_, problems, err := k.run("", "exec", "absent", "--", "true")
 	if err == nil || !strings.Contains(problems, `pods "absent" not found`) {
-		t.Errorf("exec into no pod: %v, %q", err, problems)
+		t.Errorf("exec into a missing pod: %v, %q", err, problems)
 	}
 	name, path := createPod(t)
 	if _, problems, err = k.run("", "exec", "--as", "nobody", name, "--", "true"); err == nil || !strings.Contains(problems, "orbidden") {
-		t.Errorf("exec without the right to: %v, %q", err, problems)
+		t.Errorf("exec without permission: %v, %q", err, problems)
 	}
 	for _, request := range backend.Requests() {
 		if strings.Contains(request.URI, "/"+name+"/") {
-			t.Errorf("the kubelet was asked for %s", request.URI)
+			t.Errorf("the kubelet received %s", request.URI)
 		}
 	}
 	if response := weirClient(t).Get(t, path); response.Status != http.StatusOK {

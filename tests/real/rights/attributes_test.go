@@ -19,7 +19,7 @@ import (
 func TestAU05_AccessReviewsCarryAllAttributes(t *testing.T) {
 	t.Parallel()
 	if plane.Weir.Plain {
-		t.Skip("nobody is judged in an apiserver's place")
+		t.Skip("no access reviews in plain mode")
 	}
 	const name = "heard"
 	applyGrants(t, grant{Subject: user(name), Rules: []rbacv1.PolicyRule{policyRule([]string{"impersonate"}, core, []string{"nothing"})}})
@@ -35,7 +35,7 @@ func TestAU05_AccessReviewsCarryAllAttributes(t *testing.T) {
 				// weir may also send a SelfSubjectReview, which only identifies the user.
 				isName := strings.Contains(text, `"resource":"selfsubjectreviews"`)
 				if !isName && !slices.Contains(asked, text) {
-					t.Errorf("%s: the authorizer was asked about %s, and by upstream itself about %s", q.path, text, strings.Join(asked, " and "))
+					t.Errorf("%s: the authorizer got attributes %s via weir, %s directly", q.path, text, strings.Join(asked, " and "))
 				}
 			}
 		}
@@ -73,7 +73,7 @@ func TestAU05_KubeletsReadOnlyTheirOwnPods(t *testing.T) {
 				}
 				mayRead := strings.HasPrefix(selector, of("gate-1"))
 				if mayRead != (want.Status == 200) {
-					t.Fatalf("%s: upstream says %d", description, want.Status)
+					t.Fatalf("%s: upstream returns %d", description, want.Status)
 				}
 				if !plane.Weir.Plain && client.FromMirror(got.Header) != mayRead {
 					t.Errorf("%s: %s is %q", description, client.AnsweredByHeader, got.Header.Get(client.AnsweredByHeader))

@@ -29,7 +29,7 @@ func compareResponses(got, want client.Response) error {
 		}
 	}
 	if g, w := maskVolatileFields(got), maskVolatileFields(want); !bytes.Equal(g, w) {
-		return fmt.Errorf("other bytes\n got: %s\nwant: %s", client.Excerpt(g), client.Excerpt(w))
+		return fmt.Errorf("body differs\n got: %s\nwant: %s", client.Excerpt(g), client.Excerpt(w))
 	}
 	return nil
 }

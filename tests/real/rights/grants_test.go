@@ -117,6 +117,6 @@ func awaitRBACSync(t testing.TB) {
 			t.Fatal(err)
 		}
 		path := "/api/v1/namespaces/lock/configmaps/" + name
-		wait.Eventually(t, "the authorizers know "+name, 20*time.Second, allGet(marked, path, http.StatusNotFound))
+		wait.Eventually(t, "the authorizers have synced "+name, 20*time.Second, allGet(marked, path, http.StatusNotFound))
 	}
 }

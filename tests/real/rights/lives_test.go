@@ -62,11 +62,11 @@ func assertRevokedTokenRejected(t *testing.T, token, taken string) {
 		t.Fatal(err)
 	}
 	refused := allGet(clientPerAPIServer(t, token), request.Path, http.StatusUnauthorized)
-	wait.Eventually(t, "upstream refuses the token", revocationTimeout, func() error {
+	wait.Eventually(t, "upstream rejects the token", revocationTimeout, func() error {
 		_ = weir.Must(t, request) // keep weir's decision cache warm
 		return refused()
 	})
-	wait.Eventually(t, "weir refuses the token", tokenCacheTTL, allGet([]*client.Client{weir}, request.Path, http.StatusUnauthorized))
+	wait.Eventually(t, "weir rejects the token", tokenCacheTTL, allGet([]*client.Client{weir}, request.Path, http.StatusUnauthorized))
 	for range 20 {
 		want, got := upstream.Must(t, request), weir.Must(t, request)
 		if err := compareResponses(got, want); err != nil {
@@ -123,13 +123,13 @@ func TestAU10_OwnTokenFileIsReloaded(t *testing.T) {
 	collection := "/api/v1/namespaces/" + ns + "/configmaps"
 	stream := watcher.MustWatch(t, collection+"?watch=1&resourceVersion=0")
 	if !client.FromMirror(stream.Header) {
-		t.Fatalf("the watch is not the mirror's: %q", stream.Header.Get(client.AnsweredByHeader))
+		t.Fatalf("the watch is not served by a mirror: %q", stream.Header.Get(client.AnsweredByHeader))
 	}
 	replaceFile(t, file, newToken)
 	if _, err := admin.Write(t.Context(), http.MethodDelete, oldSecret, nil); err != nil {
 		t.Fatal(err)
 	}
-	wait.Eventually(t, "upstream refuses the old token", revocationTimeout, allGet(old, "/api", http.StatusUnauthorized))
+	wait.Eventually(t, "upstream rejects the old token", revocationTimeout, allGet(old, "/api", http.StatusUnauthorized))
 	since := time.Now()
 	if plane.A.Relay.Cut()+plane.B.Relay.Cut() == 0 {
 		t.Fatal("there was no connection to break")
@@ -147,7 +147,7 @@ func TestAU10_OwnTokenFileIsReloaded(t *testing.T) {
 		}
 	}
 	if event, err := stream.Next(time.Second); !errors.Is(err, client.ErrNoEvent) {
-		t.Errorf("the watch goes on with %s, %v", event.Line, err)
+		t.Errorf("unexpected watch event %s, %v", event.Line, err)
 	}
 	assertResumedWithoutRelist(t, name, since)
 }
@@ -173,7 +173,7 @@ func assertResumedWithoutRelist(t *testing.T, name string, since time.Time) {
 	})
 	const maximum = 3
 	if counts["list"] > 0 || counts["watch"] > maximum {
-		t.Errorf("after its token was changed weir asked for %v", counts)
+		t.Errorf("after token rotation weir requested %v", counts)
 	}
 }
 

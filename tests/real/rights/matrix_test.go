@@ -39,7 +39,7 @@ func TestAU12_ResponsesMatchUpstreamForEveryCaller(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			tally := sendAll(t, c, asked)
-			t.Logf("%s: %d questions, %d answered, %d by the mirror", c.name, len(asked), tally.succeeded.Load(), tally.mirrored.Load())
+			t.Logf("%s: %d requests, %d succeeded, %d served by a mirror", c.name, len(asked), tally.succeeded.Load(), tally.mirrored.Load())
 		})
 	}
 }
@@ -122,11 +122,11 @@ func (n *responseCounts) verify(c caller, q readRequest, got, want client.Respon
 	by := got.Header.Get(client.AnsweredByHeader)
 	switch {
 	case fromMirror && (!c.isRBACOnly || !isAllowed && got.Status < http.StatusBadRequest):
-		return fmt.Errorf("the mirror answered: %q", by)
+		return fmt.Errorf("unexpectedly served by a mirror: %q", by)
 	case !fromMirror && isAllowed && c.isRBACOnly && q.source == sourceMirror:
-		return fmt.Errorf("the mirror did not answer: %q", by)
+		return fmt.Errorf("not served by a mirror: %q", by)
 	case fromMirror && q.source == sourceUpstream:
-		return fmt.Errorf("upstream did not answer: %q", by)
+		return fmt.Errorf("not served by upstream: %q", by)
 	}
 	return nil
 }
@@ -143,7 +143,7 @@ func compareSharded(got client.Response, mayRead bool) error {
 		wanted = http.StatusOK
 	}
 	if got.Status != wanted {
-		return fmt.Errorf("status %d, not %d\n%s", got.Status, wanted, client.Excerpt(got.Body))
+		return fmt.Errorf("status %d, want %d\n%s", got.Status, wanted, client.Excerpt(got.Body))
 	}
 	return nil
 }
@@ -169,6 +169,6 @@ func (f *failureReporter) add(err error, description string) {
 
 func (f *failureReporter) finish() {
 	if f.count > 0 {
-		f.t.Errorf("%d answers are not upstream's", f.count)
+		f.t.Errorf("%d responses differ from upstream's", f.count)
 	}
 }

@@ -111,7 +111,7 @@ func assertWorksWithAll(t *testing.T, number int) {
 	}
 	for _, e := range shardAuditEntries(t, number) {
 		if e.ResponseStatus.Code == http.StatusForbidden && !e.IsOptionalRBACList() {
-			t.Errorf("weir asks for what it has no right to: %s", e)
+			t.Errorf("weir sent a forbidden request: %s", e)
 		}
 	}
 }
@@ -127,7 +127,7 @@ func assertFailsWithout(t *testing.T, number int, permission roles.Permission) {
 	// watch.
 	wanted := map[bool]int{true: 2, false: 1}[permission.Verb == "watch"]
 	const soon = 40 * time.Second
-	wait.Eventually(t, "weir is refused "+permission.String(), soon, func() error {
+	wait.Eventually(t, "weir is denied "+permission.String(), soon, func() error {
 		refused := 0
 		for _, e := range shardAuditEntries(t, number) {
 			if e.ResponseStatus.Code == http.StatusForbidden && needsPermission(e, permission) {
@@ -135,7 +135,7 @@ func assertFailsWithout(t *testing.T, number int, permission roles.Permission) {
 			}
 		}
 		if refused < wanted {
-			return fmt.Errorf("%d times, not %d", refused, wanted)
+			return fmt.Errorf("%d times, want %d", refused, wanted)
 		}
 		return nil
 	})
@@ -147,7 +147,7 @@ func assertFailsWithout(t *testing.T, number int, permission roles.Permission) {
 		weir.Kill()
 	}
 	if (failed == nil) != (permission == clusterIdentityPermission) && permission.Verb != "watch" {
-		t.Errorf("weir's start without it: %v", failed)
+		t.Errorf("starting weir without the permission: %v", failed)
 	}
 }
 

@@ -19,7 +19,7 @@ import (
 func TestAU07_WatchesEndWhenAccessIsRevoked(t *testing.T) {
 	t.Parallel()
 	if plane.Weir.Plain {
-		t.Skip("upstream never looks again")
+		t.Skip("upstream does not reauthorize watches")
 	}
 	for _, variant := range []string{"right", "token"} {
 		t.Run(variant, func(t *testing.T) {
@@ -53,14 +53,14 @@ func TestAU07_WatchesEndWhenAccessIsRevoked(t *testing.T) {
 			}
 			for _, event := range events {
 				if event.Type != "ADDED" {
-					t.Errorf("the watch says %s", event.Line)
+					t.Errorf("unexpected watch event %s", event.Line)
 				}
 			}
 			for range len(events) {
 				other.Must(t, soon)
 			}
 			if event, err := other.Next(time.Second); err == io.EOF {
-				t.Errorf("another's watch ended too, after %s", event.Line)
+				t.Errorf("another user's watch also ended, after %s", event.Line)
 			}
 		})
 	}

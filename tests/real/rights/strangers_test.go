@@ -62,6 +62,6 @@ func TestPF01_InvalidTokensDoNotAffectOthers(t *testing.T) {
 	strange.finish()
 	wrong.finish()
 	if asked.Load() < rounds {
-		t.Errorf("strangers asked %d times only", asked.Load())
+		t.Errorf("only %d requests with invalid tokens were sent", asked.Load())
 	}
 }

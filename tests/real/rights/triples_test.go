@@ -94,9 +94,9 @@ func (n *outcomeCounts) send(t *testing.T, number int, c caller) {
 // assertCoverage asserts that enough requests were allowed, denied, and served by a mirror.
 func (n *outcomeCounts) assertCoverage(t *testing.T, asked int64) {
 	answered, refused, mirrored := n.succeeded.Load(), n.denied.Load(), n.mirrored.Load()
-	t.Logf("%d questions: %d answered, %d refused, %d by the mirror", asked, answered, refused, mirrored)
+	t.Logf("%d requests: %d succeeded, %d denied, %d served by a mirror", asked, answered, refused, mirrored)
 	if answered < asked/10 || refused < asked/10 || (!plane.Weir.Plain && mirrored < asked/20) {
-		t.Errorf("too few of a sort")
+		t.Errorf("too few allowed, denied or mirrored requests")
 	}
 }
 

@@ -42,7 +42,7 @@ func TestMirrorAuditEventsMatchUpstream(t *testing.T) {
 			}
 		}
 		var weirResult, upstreamResult []map[string]any
-		wait.Eventually(t, "the events of "+path, 20*time.Second, func() (err error) {
+		wait.Eventually(t, "audit events of "+path, 20*time.Second, func() (err error) {
 			if weirResult, err = auditEvents(plane.Weir.Audit, mark); err != nil {
 				return err
 			}
@@ -50,7 +50,7 @@ func TestMirrorAuditEventsMatchUpstream(t *testing.T) {
 				return err
 			}
 			if len(upstreamResult) == 0 || len(weirResult) < len(upstreamResult) {
-				return fmt.Errorf("%d of weir's and %d of upstream's", len(weirResult), len(upstreamResult))
+				return fmt.Errorf("%d from weir, %d from upstream", len(weirResult), len(upstreamResult))
 			}
 			return nil
 		})

@@ -15,7 +15,7 @@ import (
 // each proxy, and the rest after a rolling restart of both.
 func TestPG06_PaginationSurvivesProxyRestarts(t *testing.T) {
 	if plane.Weir.Fleet == nil {
-		t.Skip("one process has nobody to go on for it")
+		t.Skip("needs a second proxy")
 	}
 	upstream, ns := upstreamClient(t, cluster.AdminToken), createNamespace(t)
 	const objects, size, beforeRestart = 50, 10, 2
@@ -32,7 +32,7 @@ func TestPG06_PaginationSurvivesProxyRestarts(t *testing.T) {
 			c.rv = list.RV()
 		}
 		if left := list.Metadata.RemainingItemCount; list.RV() != c.rv || (left == nil) != (list.Metadata.Continue == "") {
-			t.Errorf("page %d is of revision %d, the first of %d; left: %v", c.pages, list.RV(), c.rv, left)
+			t.Errorf("page %d has revision %d, first page has %d; remaining: %v", c.pages, list.RV(), c.rv, left)
 		}
 		for _, item := range list.Items {
 			c.items = append(c.items, item)

@@ -123,7 +123,7 @@ func assertNotForwarded(t testing.TB, agent string) {
 	}
 	seen := auditedRequests(t, audit.Filter{AgentPrefix: agent})
 	if len(seen) > 0 {
-		t.Errorf("upstream saw %d requests that the mirror had to answer, first %s", len(seen), seen[0])
+		t.Errorf("%d requests that a mirror must serve reached upstream, first: %s", len(seen), seen[0])
 	}
 }
 

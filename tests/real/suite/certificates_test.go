@@ -153,7 +153,7 @@ func TestAU02_CertificateUserCannotSetRemoteHeaders(t *testing.T) {
 			{"X-Remote-User": {""}, "X-Remote-Group": {"", "system:masters"}},
 		} {
 			if weirResult := whoAmI(t, callers.weir, header); !reflect.DeepEqual(weirResult, legitimate) {
-				t.Errorf("%s who says %v is %v, upstream says %v", name, header, weirResult, legitimate)
+				t.Errorf("%s with headers %v authenticates as %v, at upstream as %v", name, header, weirResult, legitimate)
 			}
 		}
 	}

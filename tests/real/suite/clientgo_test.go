@@ -77,7 +77,7 @@ func TestBW03_DefaultInformers(t *testing.T) {
 			return nil
 		})
 		if state := len(informer.GetStore().ListKeys()); state != objects {
-			t.Errorf("%s: %d objects when it says that it has all of the %d written before", name, state, objects)
+			t.Errorf("%s: %d objects when synced, want the %d written before", name, state, objects)
 		}
 	}
 	last := writeMixedHistory(t, upstreamClient(t, cluster.AdminToken), configMaps, ns)
@@ -120,6 +120,6 @@ func TestPG06_PagerReadsEverything(t *testing.T) {
 		t.Fatal(err)
 	}
 	if rv := list.(metav1.ListInterface).GetResourceVersion(); client.RV(rv) == 0 {
-		t.Errorf("the list of all pages names the revision %q", rv)
+		t.Errorf("paginated list has resourceVersion %q", rv)
 	}
 }

@@ -284,7 +284,7 @@ func TestNG03_ProtobufWatchErrorsAreFramed(t *testing.T) {
 			t.Errorf("%s: %s %q", path, frame.Type, frame.Object)
 		}
 		if _, err := client.ReadFrame(response.Body); !errors.Is(err, io.EOF) {
-			t.Errorf("%s goes on behind its error: %v", path, err)
+			t.Errorf("%s continues after its ERROR event: %v", path, err)
 		}
 	}
 	for _, path := range []string{"/api/v1/configmaps?resourceVersion=x", "/api/v1/configmaps?continue=x"} {

@@ -38,7 +38,7 @@ func gunzip(t testing.TB, response client.Response) []byte {
 	member.Multistream(false)
 	plain, err := io.ReadAll(member)
 	if err != nil || source.Len() != 0 {
-		t.Fatalf("%v, %d bytes behind the member", err, source.Len())
+		t.Fatalf("%v, %d bytes after the gzip member", err, source.Len())
 	}
 	return plain
 }
@@ -81,7 +81,7 @@ func TestNG09_ListsAreCompressedWhereUpstreamCompresses(t *testing.T) {
 			for range 3 {
 				again, err := weir.Send(t.Context(), gzipRequest(path, f.list))
 				if err != nil || !bytes.Equal(gunzip(t, again), gunzip(t, weirResult)) || again.Header.Get("Content-Encoding") != weirResult.Header.Get("Content-Encoding") {
-					t.Errorf("%s as %s: %v, not the same again", path, f.name, err)
+					t.Errorf("%s as %s: %v, repeated response differs", path, f.name, err)
 				}
 			}
 			upstreamResult, err := upstream.Send(t.Context(), gzipRequest(path, f.list))
@@ -95,7 +95,7 @@ func TestNG09_ListsAreCompressedWhereUpstreamCompresses(t *testing.T) {
 				}
 			}
 			if got, want := gunzip(t, weirResult), gunzip(t, upstreamResult); !bytes.Equal(got, want) {
-				t.Errorf("%s as %s: other bytes (%d, upstream %d)", path, f.name, len(got), len(want))
+				t.Errorf("%s as %s: body differs (%d bytes, upstream %d)", path, f.name, len(got), len(want))
 			}
 		}
 	}

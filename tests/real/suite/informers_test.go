@@ -274,7 +274,7 @@ func (in *informer) verify(t *testing.T, history *record.History, last uint64, l
 		reportViolations(t, in.name, record.CheckList(history, in.matches(label), list.RV(), items))
 	}
 	if want := map[startMode]int{startWithList: 1}[in.start]; lists != want {
-		t.Errorf("%s: %d lists, want %d: nothing forced it to list again", in.name, lists, want)
+		t.Errorf("%s: %d lists, want %d: unexpected relist", in.name, lists, want)
 	}
 	assertNotForwarded(t, in.agent)
 }

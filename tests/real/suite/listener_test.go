@@ -34,7 +34,7 @@ func servedCertificateSerial(t *testing.T, at client.Endpoint) string {
 func TestServingCertificateRotationKeepsWatchesOpen(t *testing.T) {
 	t.Parallel()
 	if plane.Weir.Plain {
-		t.Skip("an apiserver's own certificates are not ours to replace")
+		t.Skip("cannot replace the serving certificate in plain mode")
 	}
 	const name = "replaced"
 	w, err := plane.StartOnAllAddresses(t.Context(), name, []string{"configmaps"})
@@ -59,25 +59,25 @@ func TestServingCertificateRotationKeepsWatchesOpen(t *testing.T) {
 	}
 	warned := func() error {
 		if !strings.Contains(w.Process().Tail(), "keeping the previous ones") {
-			return fmt.Errorf("nothing was said")
+			return fmt.Errorf("not logged yet")
 		}
 		return nil
 	}
-	wait.Eventually(t, "the key that does not fit is noticed", 30*time.Second, warned)
+	wait.Eventually(t, "the mismatched key is detected", 30*time.Second, warned)
 	if still := servedCertificateSerial(t, at); still != first {
-		t.Errorf("the certificate is %s after a key that does not fit, it was %s", still, first)
+		t.Errorf("certificate is %s after a mismatched key, want %s", still, first)
 	}
 	if err := plane.Reissue(name); err != nil {
 		t.Fatal(err)
 	}
-	wait.Eventually(t, "the new certificate is shown", 30*time.Second, func() error {
+	wait.Eventually(t, "the new certificate is served", 30*time.Second, func() error {
 		if servedCertificateSerial(t, at) == first {
-			return fmt.Errorf("still the old one")
+			return fmt.Errorf("still the old certificate")
 		}
 		return nil
 	})
 	write(t, upstream, http.MethodPost, configMaps.collectionPath(ns), body("after"))
 	if event := stream.Must(t, 10*time.Second); event.Type != "ADDED" {
-		t.Errorf("the watch went on with %s", event.Type)
+		t.Errorf("unexpected watch event %s", event.Type)
 	}
 }

@@ -182,7 +182,7 @@ func assertSameResponse(t testing.TB, description string, got, want client.Respo
 	}
 	if !bytes.Equal(got.Body, want.Body) {
 		g, w := diffExcerpts(got.Body, want.Body)
-		t.Errorf("%s: other bytes (%d, upstream %d), from where they differ:\n got: %s\nwant: %s", description, len(got.Body), len(want.Body), g, w)
+		t.Errorf("%s: body differs (%d bytes, upstream %d), from the first difference:\n got: %s\nwant: %s", description, len(got.Body), len(want.Body), g, w)
 	}
 }
 

@@ -74,7 +74,7 @@ func awaitMirror(t testing.TB, c *client.Client, path string, rv uint64) client.
 		var err error
 		list, err = client.ParseList(getMirrored(t, c, path+separator+"resourceVersion=0").Body)
 		if err == nil && list.RV() < rv {
-			err = fmt.Errorf("it is at %d", list.RV())
+			err = fmt.Errorf("at revision %d", list.RV())
 		}
 		return err
 	})

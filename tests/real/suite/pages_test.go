@@ -80,7 +80,7 @@ func listAllPages(t testing.TB, path string, clients ...*client.Client) pagedLis
 			c.rv = list.RV()
 		}
 		if list.RV() != c.rv {
-			t.Errorf("%s: page %d names revision %d, the first %d", from.Endpoint.Name, c.pages, list.RV(), c.rv)
+			t.Errorf("%s: page %d has revision %d, first page has %d", from.Endpoint.Name, c.pages, list.RV(), c.rv)
 		}
 		for _, item := range list.Items {
 			c.items = append(c.items, item)
@@ -103,7 +103,7 @@ func assertPage(t testing.TB, clientName string, list client.List, c pagedList) 
 	left := list.Metadata.RemainingItemCount
 	if list.Metadata.Continue == "" {
 		if left != nil {
-			t.Errorf("%s: the last page says that %d items are left", clientName, *left)
+			t.Errorf("%s: last page has remainingItemCount %d", clientName, *left)
 		}
 		return
 	}
@@ -119,7 +119,7 @@ func assertPage(t testing.TB, clientName string, list client.List, c pagedList) 
 		t.Errorf("%s: page %d has the token %+v, want %+v", clientName, c.pages, got, want)
 	}
 	if left == nil {
-		t.Errorf("%s: page %d does not say how many items are left", clientName, c.pages)
+		t.Errorf("%s: page %d has no remainingItemCount", clientName, c.pages)
 	}
 }
 
@@ -133,7 +133,7 @@ func assertSnapshot(t testing.TB, description string, upstream *client.Client, p
 	}
 	for page, left := range c.remaining {
 		if want := len(whole.Items) - (page+1)*pageSize; int(left) != want {
-			t.Errorf("%s: page %d says that %d items are left, want %d", description, page+1, left, want)
+			t.Errorf("%s: page %d has remainingItemCount %d, want %d", description, page+1, left, want)
 		}
 	}
 	for i := range c.items {

@@ -54,7 +54,7 @@ func TestPF04_WritesAreForwardedUnchanged(t *testing.T) {
 	assertSameResponse(t, "creation of what exists", weir.Must(t, refused), upstream.Must(t, refused))
 	deleted := weir.Must(t, client.Request{Method: http.MethodDelete, Path: collection + "?labelSelector=b", Body: []byte(`{"propagationPolicy":"Background"}`)})
 	if deleted.Status != http.StatusOK {
-		t.Errorf("deletion of a collection: %d %s", deleted.Status, client.Excerpt(deleted.Body))
+		t.Errorf("deletecollection: %d %s", deleted.Status, client.Excerpt(deleted.Body))
 	}
 	if left := parseList(t, upstream.Get(t, collection).Body); len(left.Items) != 1 {
 		t.Errorf("%d objects are left, want one", len(left.Items))
@@ -77,7 +77,7 @@ func TestPF04_UpstreamRejectsOversizedBodies(t *testing.T) {
 			responses = append(responses, c.Must(t, client.Request{Method: http.MethodPost, Path: configMaps.collectionPath(ns), Header: header, Body: body}))
 		}
 		if got, want := responses[0].Status, responses[1].Status; got != want {
-			t.Errorf("%d bytes: %d, upstream answers %d", size, got, want)
+			t.Errorf("%d bytes: status %d, upstream %d", size, got, want)
 		}
 		if size > 1_000_000 {
 			if responses[0].Status != http.StatusRequestEntityTooLarge {
@@ -176,7 +176,7 @@ func TestAU12_UnauthorizedRequestsGetNoData(t *testing.T) {
 		got := mirror.Must(t, request)
 		assertSameResponse(t, path, got, want)
 		if client.FromMirror(got.Header) {
-			t.Errorf("%s: the mirror answered bob", path)
+			t.Errorf("%s: a mirror served bob", path)
 		}
 	}
 	for _, token := range []string{"wrong", ""} {
@@ -201,7 +201,7 @@ func TestAuthorizedUserIsServedFromMirror(t *testing.T) {
 	}
 	reviews := audit.From(auditedRequests(t, audit.Filter{User: "reader", Since: since, Resource: "selfsubjectaccessreviews"}), audit.Review)
 	if len(reviews) == 0 {
-		t.Error("nobody asked upstream whether the reader may read")
+		t.Error("no access review for the reader reached upstream")
 	}
 }
 
@@ -240,7 +240,7 @@ func TestCS03_ConsistentListObservesPrecedingWrite(t *testing.T) {
 			list := parseList(t, weir.Get(t, k.collectionPath(ns)).Body)
 			object, err := client.ParseObject(list.Items[0])
 			if err != nil || list.RV() < acknowledged || object.RV() < acknowledged {
-				t.Fatalf("%s: written at %d, a list asked for afterwards is at %d and has it at %d (%v)", k.plural, acknowledged, list.RV(), object.RV(), err)
+				t.Fatalf("%s: written at %d, a later list is at %d and has the object at %d (%v)", k.plural, acknowledged, list.RV(), object.RV(), err)
 			}
 			object, err = client.ParseObject(weir.Get(t, k.collectionPath(ns)+"/fresh").Body)
 			if err != nil || object.RV() < acknowledged {
@@ -279,6 +279,6 @@ func TestRL04_NewCRDIsServedImmediately(t *testing.T) {
 	}
 	write(t, weir, http.MethodPost, "/apis/metering.weir.test/v1/fresh", []byte(`{"apiVersion":"metering.weir.test/v1","kind":"Fresh","metadata":{"name":"one"}}`))
 	if list := parseList(t, weir.Get(t, "/apis/metering.weir.test/v1/fresh?resourceVersion=0").Body); len(list.Items) > 1 {
-		t.Errorf("%d objects of a kind with one", len(list.Items))
+		t.Errorf("%d objects, want 1", len(list.Items))
 	}
 }

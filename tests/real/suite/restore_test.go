@@ -48,7 +48,7 @@ func TestCS05_EtcdRestoreExpiresOldRevisions(t *testing.T) {
 	var streams []*client.Stream
 	for _, k := range testResources {
 		if list := awaitMirrorOf(t, plain, d.weir, k.collectionPath("lock"), old[k]); len(list.Items) < lostWrites {
-			t.Fatalf("%s: %d objects before the disaster", k.plural, len(list.Items))
+			t.Fatalf("%s: %d objects before the restore", k.plural, len(list.Items))
 		}
 		for _, query := range []string{"?watch=1&allowWatchBookmarks=true&resourceVersion=0", fmt.Sprintf("?watch=1&resourceVersion=%d", old[k])} {
 			streams = append(streams, d.weir.MustWatch(t, k.collectionPath("lock")+query))
@@ -120,7 +120,7 @@ func (d *restoreFixture) assertNewHistory() {
 				return err
 			}
 			if strings.Contains(string(response.Body), `"name":"lost-`) {
-				d.t.Errorf("weir shows objects of the old history at %d", list.RV())
+				d.t.Errorf("weir serves objects of the old history at %d", list.RV())
 			}
 			if len(list.Items) != len(now.Items) {
 				return fmt.Errorf("%d objects at %d, upstream has %d at %d", len(list.Items), list.RV(), len(now.Items), now.RV())

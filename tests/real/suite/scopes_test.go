@@ -139,7 +139,7 @@ func TestRL08_DiscoveryHonorsETags(t *testing.T) {
 				again.Header.Set("Accept", accept)
 			}
 			if response := weir.Must(t, again); response.Status != http.StatusNotModified {
-				return fmt.Errorf("the tag %q is answered with %d", first.Header.Get("Etag"), response.Status)
+				return fmt.Errorf("ETag %q: status %d", first.Header.Get("Etag"), response.Status)
 			}
 			return nil
 		})

@@ -127,7 +127,7 @@ func assertPartition(t *testing.T, path string, ranges []shardRange) {
 	slices.Sort(union)
 	slices.Sort(whole)
 	if !slices.Equal(union, whole) {
-		t.Errorf("the ranges have %d items together, upstream has %d, or they are others", len(union), len(whole))
+		t.Errorf("the union of the ranges (%d items) differs from upstream's list (%d items)", len(union), len(whole))
 	}
 }
 
@@ -210,7 +210,7 @@ func TestSH03_InvalidShardSelectorIsABadRequest(t *testing.T) {
 func TestSH03_ShortBoundsAreAccepted(t *testing.T) {
 	t.Parallel()
 	if plane.Weir.Plain {
-		t.Skip("upstream refuses short bounds")
+		t.Skip("upstream rejects short bounds")
 	}
 	weir := mirrorClient(t, cluster.AdminToken)
 	short := "&shardSelector=" + url.QueryEscape("shardRange(object.metadata.uid, '0x0', '0x8000000000000000')")
@@ -262,7 +262,7 @@ func TestSH09_ShardedDeletionDeletesNothingElse(t *testing.T) {
 	half := partition("uid", 2)[0]
 	response := weir.Must(t, client.Request{Method: http.MethodDelete, Path: configMaps.collectionPath(ns) + "?" + half.query()})
 	if !plane.Weir.Plain && response.Status < 400 {
-		t.Errorf("the deletion was answered with %d", response.Status)
+		t.Errorf("deletecollection: status %d", response.Status)
 	}
 	left := 0
 	for _, item := range parseList(t, upstream.Get(t, configMaps.collectionPath(ns)).Body).Items {

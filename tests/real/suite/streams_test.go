@@ -188,7 +188,7 @@ func TestValidationErrorsMatchUpstream(t *testing.T) {
 				request := client.Request{Path: path + "?" + query + pretty}
 				want := upstream.Must(t, request)
 				if want.Status < 400 {
-					t.Fatalf("upstream took %s: %d", request.Path, want.Status)
+					t.Fatalf("upstream accepted %s: %d", request.Path, want.Status)
 				}
 				assertSameError(t, request.Path, weir.Must(t, request), want)
 			}

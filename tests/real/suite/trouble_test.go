@@ -53,7 +53,7 @@ func (f *trackedWatch) verify(t testing.TB, last uint64, limit time.Duration) {
 	for deadline := time.Now().Add(limit); len(events) == 0 || events[len(events)-1].Meta().RV() < last; {
 		event, err := f.stream.Next(time.Until(deadline))
 		if err != nil {
-			t.Errorf("%s: the stream brought %d events and then %v", f.kind.plural, len(events), err)
+			t.Errorf("%s: watch delivered %d events, then %v", f.kind.plural, len(events), err)
 			break
 		}
 		events = append(events, event)
@@ -106,7 +106,7 @@ func TestRF03_APIServerRestartCausesNoRelist(t *testing.T) {
 	for _, f := range all {
 		for _, e := range audit.From(auditedRequests(t, audit.Filter{Since: since, Resource: f.kind.plural, Verb: "list"}), audit.Feed) {
 			if !e.IsComparison() && !strings.Contains(e.URI, "fieldSelector=metadata.name") { // single-name lists are probes, not relists
-				t.Errorf("weir listed again: %s", e)
+				t.Errorf("weir relisted: %s", e)
 			}
 		}
 	}
@@ -164,7 +164,7 @@ func TestCS07_RequestWaitsForFutureRevision(t *testing.T) {
 		rv := write(t, upstream, http.MethodPost, k.collectionPath(ns), k.object("ahead", ""))
 		list := parseList(t, weir.Get(t, fmt.Sprintf("%s?resourceVersion=%d&resourceVersionMatch=NotOlderThan", k.collectionPath(ns), rv)).Body)
 		if list.RV() < rv || len(list.Items) != 1 {
-			t.Errorf("%s: not older than %d gave %d items at %d", k.plural, rv, len(list.Items), list.RV())
+			t.Errorf("%s: NotOlderThan %d returned %d items at %d", k.plural, rv, len(list.Items), list.RV())
 		}
 		after := write(t, upstream, http.MethodPatch, k.collectionPath(ns)+"/ahead", []byte(`{"metadata":{"labels":{"a":"1"}}}`))
 		stream := weir.MustWatch(t, fmt.Sprintf("%s?watch=1&resourceVersion=%d", k.collectionPath(ns), after))
@@ -260,7 +260,7 @@ func TestWR08_RF08_RevisionFromBeforeWeirsRestart(t *testing.T) {
 	assertAllOrExpired(t, recorder, stream, rv, last)
 	list := parseList(t, after.Get(t, fmt.Sprintf("%s?resourceVersion=%d", configMaps.collectionPath(ns), cert)).Body)
 	if list.RV() < cert {
-		t.Errorf("the next weir is at %d, the one before had shown %d", list.RV(), cert)
+		t.Errorf("restarted weir is at %d, its predecessor served %d", list.RV(), cert)
 	}
 }
 
@@ -300,7 +300,7 @@ func assertAllOrExpired(t testing.TB, recorder *record.Recorder, stream *client.
 			t.Errorf("the watch ended with %s", first.Line)
 		}
 		if _, err := stream.Next(waitTimeout); !errors.Is(err, io.EOF) {
-			t.Errorf("after the error came %v, want the end", err)
+			t.Errorf("got %v after the ERROR event, want EOF", err)
 		}
 		return
 	}

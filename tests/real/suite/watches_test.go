@@ -176,7 +176,7 @@ func TestWR07_TooOldRevisionIsExpiredInTheStream(t *testing.T) {
 			t.Errorf("%s: %s", k.plural, event.Line)
 		}
 		if _, err := stream.Next(waitTimeout); !errors.Is(err, io.EOF) {
-			t.Errorf("%s: after the error came %v, want the end", k.plural, err)
+			t.Errorf("%s: got %v after the ERROR event, want EOF", k.plural, err)
 		}
 	}
 }
@@ -193,7 +193,7 @@ func TestCT02_WatchHonorsTimeoutSeconds(t *testing.T) {
 		t.Errorf("ended after %s with %v, want a clean end after 2 s", elapsed, err)
 	}
 	if len(events) != 0 { // with a 2 s timeout, the final bookmark would be due before the watch starts
-		t.Errorf("%d events on a watch of nothing, first %s", len(events), events[0].Line)
+		t.Errorf("%d events on a watch that matches nothing, first %s", len(events), events[0].Line)
 	}
 }
 
@@ -230,7 +230,7 @@ func TestBW08_BW09_BookmarkPrecedesWatchTimeout(t *testing.T) {
 			now := parseList(t, upstream.Get(t, k.collectionPath(ns)).Body).RV()
 			for _, bookmark := range bookmarks {
 				if rv := bookmark.Meta().RV(); rv < moved || rv > now {
-					t.Errorf("a bookmark says %d, the kind was at %d before it and upstream at %d after it", rv, moved, now)
+					t.Errorf("bookmark at %d, want between %d (the resource before) and %d (upstream after)", rv, moved, now)
 				}
 			}
 			if err := recorder.Await(last, waitTimeout); err != nil {

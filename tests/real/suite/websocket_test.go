@@ -55,7 +55,7 @@ func readFrames(t testing.TB, socket *websocket.Conn, maximum int) ([]string, er
 			return read, err
 		}
 		if kind != websocket.TextMessage {
-			t.Errorf("a frame of kind %d: %q", kind, text)
+			t.Errorf("frame of type %d: %q", kind, text)
 		}
 		read = append(read, strings.TrimSuffix(string(text), "\n"))
 	}
@@ -134,7 +134,7 @@ func TestUG01_WebSocketWatchErrors(t *testing.T) {
 			codes[i] = response.StatusCode
 		}
 		if codes[0] != codes[1] || codes[0] < 400 {
-			t.Errorf("%s: weir answers %d, upstream %d", description, codes[0], codes[1])
+			t.Errorf("%s: status %d, upstream %d", description, codes[0], codes[1])
 		}
 	}
 }
@@ -166,7 +166,7 @@ func TestAU15_BearerTokenInWebSocketSubprotocol(t *testing.T) {
 			}
 			output[i] = fmt.Sprintf("%d %q", response.StatusCode, response.Header.Values("Sec-WebSocket-Protocol"))
 			if strings.Contains(fmt.Sprint(response.Header), "base64url.bearer") {
-				t.Errorf("%s, %s: the token is said back: %v", endpoint.Name, description, response.Header)
+				t.Errorf("%s, %s: the response echoes the token: %v", endpoint.Name, description, response.Header)
 			}
 			if err != nil {
 				continue
@@ -176,7 +176,7 @@ func TestAU15_BearerTokenInWebSocketSubprotocol(t *testing.T) {
 			}
 		}
 		if output[0] != output[1] {
-			t.Errorf("%s: weir answers %s, upstream %s", description, output[0], output[1])
+			t.Errorf("%s: weir returns %s, upstream %s", description, output[0], output[1])
 		}
 	}
 	if process := plane.Weir.Process(); process != nil {
