@@ -15,14 +15,14 @@ func TestCheckersDetectViolations(t *testing.T) {
 		{"a", 0, true, false},  // deleted at 16
 		{"b", 17, false, true},
 	}
-	right := []clientEvent{
+	valid := []clientEvent{
 		{Type: applied, Key: "a", RV: 11}, {Type: applied, Key: "a", RV: 13}, {Type: applied, Key: "c", RV: 14},
 		{Type: deleted, Key: "c", RV: 15}, {Type: deleted, Key: "a", RV: 16}, {Type: applied, Key: "b", RV: 17},
 	}
-	with := func(change func([]clientEvent) []clientEvent) []clientEvent { return change(slices.Clone(right)) }
+	with := func(change func([]clientEvent) []clientEvent) []clientEvent { return change(slices.Clone(valid)) }
 	for name, events := range map[string][]clientEvent{
 		"lost":         with(func(s []clientEvent) []clientEvent { return slices.Delete(s, 1, 2) }),
-		"lost, last":   right[:len(right)-1],
+		"lost, last":   valid[:len(valid)-1],
 		"repeated":     with(func(s []clientEvent) []clientEvent { return slices.Insert(s, 2, s[1]) }),
 		"made up":      with(func(s []clientEvent) []clientEvent { return append(s, clientEvent{Type: applied, Key: "b", RV: 18}) }),
 		"out of order": with(func(s []clientEvent) []clientEvent { s[1], s[2] = s[2], s[1]; return s }),
@@ -33,31 +33,31 @@ func TestCheckersDetectViolations(t *testing.T) {
 			t.Errorf("%s: not detected", name)
 		}
 	}
-	if violations := slices.Concat(checkChanges(log, right), checkOrder(right, true), checkNoRelist(right, 0)); len(violations) > 0 {
+	if violations := slices.Concat(checkChanges(log, valid), checkOrder(valid, true), checkNoRelist(valid, 0)); len(violations) > 0 {
 		t.Errorf("valid input: %v", violations)
 	}
-	back := append(slices.Clone(right), clientEvent{Type: applied, Key: "a", RV: 13})
+	back := append(slices.Clone(valid), clientEvent{Type: applied, Key: "a", RV: 13})
 	if len(checkOrder(back, false)) == 0 {
 		t.Error("a decreasing revision is not detected")
 	}
-	again := append(slices.Clone(right), right[len(right)-1])
+	again := append(slices.Clone(valid), valid[len(valid)-1])
 	if len(checkOrder(again, true)) == 0 || len(checkOrder(again, false)) > 0 {
 		t.Error("a repeated event is reported for the wrong clients")
 	}
 }
 
-// TestExpiryIsDetected tests checkExpired and checkWithoutList.
+// TestExpiryIsDetected tests checkExpired and checkNoRelist.
 func TestExpiryIsDetected(t *testing.T) {
-	refused, listed := clientEvent{Type: expired}, clientEvent{Type: synced}
-	if violations := checkExpired([]clientEvent{refused, listed}, true); len(violations) > 0 {
+	expirations, listed := clientEvent{Type: expired}, clientEvent{Type: synced}
+	if violations := checkExpired([]clientEvent{expirations, listed}, true); len(violations) > 0 {
 		t.Error(violations)
 	}
-	for _, wrong := range [][]clientEvent{nil, {listed}, {refused}, {refused, listed, listed}} {
+	for _, wrong := range [][]clientEvent{nil, {listed}, {expirations}, {expirations, listed, listed}} {
 		if len(checkExpired(wrong, true)) == 0 {
 			t.Errorf("%v is not detected", wrong)
 		}
 	}
-	if len(checkNoRelist([]clientEvent{refused}, 0)) == 0 || len(checkNoRelist([]clientEvent{{Type: listing}}, 0)) == 0 {
+	if len(checkNoRelist([]clientEvent{expirations}, 0)) == 0 || len(checkNoRelist([]clientEvent{{Type: listing}}, 0)) == 0 {
 		t.Error("a restarted watch is not detected")
 	}
 }

@@ -79,7 +79,7 @@ func (r *reflectorClient) stop() {
 	r.done.Wait()
 }
 
-// startReflector runs a reflector that writes to a notebook. A pageSize of 0 selects streaming lists.
+// startReflector runs a reflector that writes to a recordingStore. A pageSize of 0 selects streaming lists.
 func startReflector(pageSize int64) startFunc {
 	return func(r *reflectorClient, ctx context.Context, k resource, from source) {
 		store := &recordingStore{kind: k, events: r.events, objects: map[string]uint64{}}
@@ -93,16 +93,16 @@ func startReflector(pageSize int64) startFunc {
 // startInformer runs an informer and records its events.
 func startInformer(r *reflectorClient, ctx context.Context, k resource, from source) {
 	informer := cache.NewSharedIndexInformer(from.listerWatcher(true), from.example, 0, cache.Indexers{})
-	tell := func(typ typ, object any) {
+	report := func(typ typ, object any) {
 		if last, isGuess := object.(cache.DeletedFinalStateUnknown); isGuess {
 			typ, object = dropped, last.Obj
 		}
 		r.events.add(k.toEvent(typ, object))
 	}
 	_, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
-		AddFunc:    func(object any) { tell(applied, object) },
-		UpdateFunc: func(_, object any) { tell(applied, object) },
-		DeleteFunc: func(object any) { tell(deleted, object) },
+		AddFunc:    func(object any) { report(applied, object) },
+		UpdateFunc: func(_, object any) { report(applied, object) },
+		DeleteFunc: func(object any) { report(deleted, object) },
 	})
 	r.stores[k] = func() (map[string]uint64, error) {
 		cached := map[string]uint64{}

@@ -99,10 +99,10 @@ func (w *kubectlWatcher) stop() {
 	w.done.Wait()
 }
 
-// waits maps the chapter in which a `kubectl wait` starts to the chapter whose end it waits for.
+// waits maps the phase in which a `kubectl wait` starts to the phase whose end it waits for.
 var waits = map[int]int{phaseRestarts: phaseRestarts, phasePartition: phaseRecovery, phaseSteady: phaseSteady}
 
-// TestRF03_KubectlWaits checks that `kubectl wait` survives each chapter, including the partition.
+// TestRF03_KubectlWaits checks that `kubectl wait` survives each phase, including the partition.
 func TestRF03_KubectlWaits(t *testing.T) {
 	s, err := sharedScenario()
 	if err != nil {
@@ -118,10 +118,10 @@ func TestRF03_KubectlWaits(t *testing.T) {
 	}
 }
 
-// markerPath is the object that is annotated at the end of a chapter. No follower's selector matches it.
+// markerPath is the object that is annotated at the end of a phase. No client's selector matches it.
 const markerPath = "/configmaps/mark"
 
-// waiter is a kubectl that waits for the end of a chapter.
+// waiter is a kubectl that waits for the end of a phase.
 type waiter struct {
 	command *exec.Cmd
 	output  bytes.Buffer
@@ -168,7 +168,7 @@ func (s *scenario) waitFor(ctx context.Context, phase int) (*waiter, error) {
 	}
 }
 
-// endWait marks the chapter as ended and returns the result of the waiting kubectl.
+// endWait marks the phase as ended and returns the result of the waiting kubectl.
 func (s *scenario) endWait(ctx context.Context, w *waiter, phase int) error {
 	admin := plane.Upstream(cluster.AdminToken, "clients-suite")
 	defer admin.Close()

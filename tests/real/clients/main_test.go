@@ -1,5 +1,5 @@
 // Package clients runs unmodified clients against weir: client-go, kubectl, controller-runtime, kube-rs and
-// the Python client. They share one scenario (the story) in phases (chapters): initial objects, changes
+// the Python client. They share one scenario in phases: initial objects, changes
 // during proxy restarts, and a network partition during which their revisions are compacted. Each client is
 // then checked on its final cache, its reported events, and the source of its responses.
 package clients

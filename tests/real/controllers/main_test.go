@@ -1,6 +1,6 @@
 // Package controllers runs kube-controller-manager's garbage collector and namespace controller through weir.
 // A collector that misses events leaves garbage, and one that reads wrong data deletes live objects. The
-// tests check each object's fate directly at upstream, and the requested deletions in the audit logs.
+// tests check each object's final state directly at upstream, and the requested deletions in the audit logs.
 package controllers
 
 import (
@@ -40,7 +40,7 @@ func (b withControllers) Run() int {
 	defer manager.Kill()
 	code := b.tests.Run()
 	if code != 0 {
-		fmt.Fprintf(os.Stderr, "what the controllers said last:\n%s\n", manager.Tail())
+		fmt.Fprintf(os.Stderr, "end of the controllers' log:\n%s\n", manager.Tail())
 	}
 	return code
 }

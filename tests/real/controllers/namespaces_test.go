@@ -58,17 +58,17 @@ func TestNamespaceWaitsForFinalizers(t *testing.T) {
 			t.Parallel()
 			s := newFixture(t)
 			s.fill()
-			state := s.create(k, "held")
-			s.finalize(state, `["`+finalizer+`"]`)
+			blocked := s.create(k, "held")
+			s.finalize(blocked, `["`+finalizer+`"]`)
 			s.deleteNamespace()
 			wait.Eventually(t, "all other objects are deleted", waitTimeout, func() error {
-				if left := s.remainingObjects(); len(left) != 1 || left[0].GetUID() != state.GetUID() {
+				if left := s.remainingObjects(); len(left) != 1 || left[0].GetUID() != blocked.GetUID() {
 					return fmt.Errorf("%d objects, want only the one with the finalizer", len(left))
 				}
 				return nil
 			})
 			wait.Eventually(t, "the namespace reports remaining finalizers", waitTimeout, s.waitsForFinalizer)
-			s.finalize(state, "null")
+			s.finalize(blocked, "null")
 			wait.Eventually(t, "the namespace is gone", waitTimeout, s.namespaceGone)
 		})
 	}

@@ -29,11 +29,11 @@ func (p *comparer) checkSource(ctx context.Context, r row, request compare.Reque
 	if p.weir.Plain || client.FromMirror(pair.got.Header) || !p.isMirrored(r, request) {
 		return ""
 	}
-	shown, err := p.projectionOf(ctx, r, pair.want)
+	served, err := p.projectionOf(ctx, r, pair.want)
 	if err != nil {
 		return err.Error()
 	}
-	if shown == noObjects {
+	if served == noObjects {
 		return ""
 	}
 	switch by {
@@ -47,14 +47,14 @@ func (p *comparer) checkSource(ctx context.Context, r row, request compare.Reque
 			return ""
 		}
 	case "passed; encoding":
-		if shown == metadataOnly && selectsOutsideMetadata(request) {
+		if served == metadataOnly && selectsOutsideMetadata(request) {
 			return ""
 		}
 	}
 	return fmt.Sprintf("answered by %q, want the mirror", by)
 }
 
-// TestWrongResponseSourceIsDetected checks wrongHand on forwarded requests that a mirror must and need not serve.
+// TestWrongResponseSourceIsDetected checks checkSource on forwarded requests that a mirror must and need not serve.
 func TestWrongResponseSourceIsDetected(t *testing.T) {
 	if plane.Weir.Plain {
 		t.Skip("no mirror in plain mode")
@@ -63,7 +63,7 @@ func TestWrongResponseSourceIsDetected(t *testing.T) {
 	const pods, partialPods = "/api/v1/pods?resourceVersion=0", `{"kind":"PartialObjectMetadataList","apiVersion":"meta.k8s.io/v1"}`
 	for _, c := range []struct {
 		path, media, accept, body string
-		why                       string
+		reason                    string
 		isWrong                   bool
 	}{
 		{pods, "application/json", "", `{"kind":"PodList","apiVersion":"v1"}`, "encoding", true},
@@ -82,9 +82,9 @@ func TestWrongResponseSourceIsDetected(t *testing.T) {
 		r := row{id: t.Name(), method: http.MethodGet, path: c.path, auth: "admin", header: http.Header{"Accept": {c.accept}}}
 		request := compare.Request{Method: r.method, Path: r.path, Header: r.header}
 		want := compare.Response{Status: http.StatusOK, Header: http.Header{"Content-Type": {c.media}}, Body: []byte(c.body), IsStream: request.IsWatch()}
-		got := compare.Response{Header: http.Header{client.AnsweredByHeader: {"passed; " + c.why}}}
+		got := compare.Response{Header: http.Header{client.AnsweredByHeader: {"passed; " + c.reason}}}
 		if problem := p.checkSource(t.Context(), r, request, responsePair{want: want, got: got}); (problem != "") != c.isWrong {
-			t.Errorf("%s as %s, passed for %s: %q", c.path, c.accept, c.why, problem)
+			t.Errorf("%s as %s, passed for %s: %q", c.path, c.accept, c.reason, problem)
 		}
 	}
 }

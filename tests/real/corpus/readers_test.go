@@ -86,7 +86,7 @@ func (r *watchReader) response() compare.Response {
 	return compare.Response{Status: r.status, Header: r.header, Body: bytes.Clone(r.body), IsStream: true, Ended: r.ended}
 }
 
-// compare waits up to settleLimit until both streams are idle and equal.
+// compare waits up to settleTimeout until both streams are idle and equal.
 func (o *watchPair) compare() error {
 	return wait.Within(settleTimeout, func() error {
 		if !o.want.isIdle() || !o.got.isIdle() {

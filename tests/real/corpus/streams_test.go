@@ -27,7 +27,7 @@ const (
 	streamsPerRound    = 60
 	writeDuration      = 3 * time.Second
 	// idleDuration is the idle time after which a stream is considered complete. A comparison times out after
-	// settleLimit.
+	// settleTimeout.
 	idleDuration  = 700 * time.Millisecond
 	settleTimeout = 30 * time.Second
 )
@@ -214,7 +214,7 @@ func (s *streamTest) open(ctx context.Context) (*watchPair, error) {
 // path returns a random watch path, and whether the watch starts with initial events.
 func (s *streamTest) path() (path string, hasInitialEvents bool) {
 	pick := func(values ...string) string { return values[s.random.IntN(len(values))] }
-	description := watchedCollections[s.random.IntN(len(watchedCollections))]
+	watched := watchedCollections[s.random.IntN(len(watchedCollections))]
 	query := []string{"watch=1"}
 	s.mu.Lock()
 	point := fmt.Sprint(s.resumePoints[s.random.IntN(len(s.resumePoints))])
@@ -226,7 +226,7 @@ func (s *streamTest) path() (path string, hasInitialEvents bool) {
 		hasInitialEvents = true
 		query = append(query, pick("resourceVersion=0", "allowWatchBookmarks=true", "resourceVersion=0&allowWatchBookmarks=true"))
 	case 3:
-		if hasInitialEvents = !strings.Contains(description.path, "/watch/"); hasInitialEvents {
+		if hasInitialEvents = !strings.Contains(watched.path, "/watch/"); hasInitialEvents {
 			query = append(query, "sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true&resourceVersion="+pick("", "0", point))
 		} else {
 			query = append(query, "resourceVersion="+point)
@@ -237,8 +237,8 @@ func (s *streamTest) path() (path string, hasInitialEvents bool) {
 	if s.random.IntN(2) == 0 {
 		query = append(query, "labelSelector="+url.QueryEscape(pick("tier=front", "tier!=front", "tier in (back)", "!tier")))
 	}
-	if s.random.IntN(3) == 0 && len(description.fields) > 0 {
-		query = append(query, "fieldSelector="+url.QueryEscape(pick(description.fields...)))
+	if s.random.IntN(3) == 0 && len(watched.fields) > 0 {
+		query = append(query, "fieldSelector="+url.QueryEscape(pick(watched.fields...)))
 	}
-	return description.path + "?" + strings.Join(query, "&"), hasInitialEvents
+	return watched.path + "?" + strings.Join(query, "&"), hasInitialEvents
 }

@@ -40,7 +40,7 @@ func TestManifestsAreAcceptedWithoutWarnings(t *testing.T) {
 // TestDryRunRejectsInvalidManifests checks that the dry run can fail, using mistakes that are easy to miss in review.
 func TestDryRunRejectsInvalidManifests(t *testing.T) {
 	m, p := loadManifests(t), requireStep(t, namespaceCreated)
-	mistakes := []struct{ from, to, complaint string }{
+	mistakes := []struct{ from, to, message string }{
 		{"runAsNonRoot: true", "runAsNonRoot: false", "restricted"},
 		{"drop: [\"ALL\"]", "drop: []", "restricted"},
 		{"podManagementPolicy: Parallel", "podManagmentPolicy: Parallel", "podManagmentPolicy"},
@@ -52,7 +52,7 @@ func TestDryRunRejectsInvalidManifests(t *testing.T) {
 		if changed == m.files["shard-0.yaml"] {
 			t.Fatalf("the manifest has no %q", mistake.from)
 		}
-		if out, err := p.kubectl(changed, append(dryRun, "-")...); err == nil || !strings.Contains(out, mistake.complaint) {
+		if out, err := p.kubectl(changed, append(dryRun, "-")...); err == nil || !strings.Contains(out, mistake.message) {
 			t.Errorf("%s: %v\n%s", mistake.to, err, out)
 		}
 	}
@@ -135,13 +135,13 @@ func TestShardsCanReadMirroredResourcesButNotSecrets(t *testing.T) {
 	p := requireStep(t, installed)
 	shard := p.Upstream(accountToken(t, p), "weir-deploy/rights")
 	defer shard.Close()
-	may := map[string]bool{
+	permissions := map[string]bool{
 		"list /pods": true, "watch /pods": true, "get /pods": false, "delete /pods": false,
 		"list apps/deployments": true, "watch discovery.k8s.io/endpointslices": true,
 		"list /secrets": false, "watch /secrets": false, "get /secrets": false,
 		"list rbac.authorization.k8s.io/clusterroles": false, "create /pods": false, "impersonate /users": false,
 	}
-	for description, wanted := range may {
+	for description, wanted := range permissions {
 		var verb, resource string
 		fmt.Sscan(description, &verb, &resource)
 		group, resource, _ := strings.Cut(resource, "/")

@@ -212,7 +212,7 @@ type statusError int
 
 func (e statusError) Error() string { return fmt.Sprintf("answered %d", int(e)) }
 
-// get sends one request on a new connection, as a kubelet does, and passes the response to judge.
+// get sends one request on a new connection, as a kubelet does, and passes the response to verify.
 func (p *pod) get(port, path string, verify func(*http.Response, []byte) error) error {
 	const limit = 5 * time.Second
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
@@ -234,7 +234,7 @@ func (p *pod) get(port, path string, verify func(*http.Response, []byte) error) 
 	return verify(response, body)
 }
 
-// await retries attempt until it succeeds. It fails the test if the process exits or startLimit expires.
+// await retries attempt until it succeeds. It fails the test if the process exits or startTimeout expires.
 func (p *pod) await(t *testing.T, description string, attempt func() error) {
 	t.Helper()
 	deadline := time.After(startTimeout)

@@ -74,23 +74,23 @@ func account(t *testing.T) string {
 // also asserts that no other write is allowed.
 func awaitTickPermission(t *testing.T, p *plane, kind string) {
 	t.Helper()
-	may := func(verb, description string) bool {
+	permissions := func(verb, description string) bool {
 		// A non-zero exit code means denied.
 		out, _ := p.kubectl("", "auth", "can-i", verb, description, "--namespace", namespace, "--as", account(t))
 		return strings.TrimSpace(out) == "yes"
 	}
 	wait.Eventually(t, "the shards' permission to patch "+kind+"/weir-tick", 20*time.Second, func() error {
-		if !may("patch", kind+"/weir-tick") {
+		if !permissions("patch", kind+"/weir-tick") {
 			return errors.New("not yet")
 		}
 		return nil
 	})
 	for _, verb := range []string{"get", "update", "delete", "create"} {
-		if may(verb, kind+"/weir-tick") {
+		if permissions(verb, kind+"/weir-tick") {
 			t.Errorf("the shards may %s %s/weir-tick", verb, kind)
 		}
 	}
-	if may("patch", kind+"/other") || may("patch", kind) {
+	if permissions("patch", kind+"/other") || permissions("patch", kind) {
 		t.Errorf("the shards may patch other %s", kind)
 	}
 }

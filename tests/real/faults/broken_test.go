@@ -74,7 +74,7 @@ func TestRF05_BrokenCRDDoesNotBlockOtherResources(t *testing.T) {
 	for _, endpoint := range plane.Weir.Endpoints {
 		c := client.New(endpoint, cluster.AdminToken, "faults-broken/"+t.Name())
 		defer c.Close()
-		wait.Eventually(t, endpoint.Name+" serves the repaired kind", waitTimeout, func() error {
+		wait.Eventually(t, endpoint.Name+" serves the repaired CRD", waitTimeout, func() error {
 			response, err := c.Send(t.Context(), client.Request{Path: wrecks})
 			if err == nil && response.Status != http.StatusOK {
 				err = fmt.Errorf("%d %s", response.Status, client.Excerpt(response.Body))

@@ -83,7 +83,7 @@ func servedByMirror(t *testing.T, c *client.Client, k resource) bool {
 	return client.FromMirror(c.Must(t, client.Request{Path: k.collectionPath("") + "?resourceVersion=0"}).Header)
 }
 
-// assertCompleteOrRejected reads a collection in every form, checks that the results are complete, and returns
+// assertCompleteOrRejected reads a collection in every encoding, checks that the results are complete, and returns
 // the number of rejections.
 func (l *load) assertCompleteOrRejected(t *testing.T, c *client.Client, k resource) int {
 	t.Helper()
@@ -111,7 +111,7 @@ func isRejection(response client.Response) bool {
 		json.Unmarshal(response.Body, &status) == nil && status.Kind == "Status" && status.Code == response.Status
 }
 
-// assertCount compares the object count of a list in any form with the recorded history at its revision.
+// assertCount compares the object count of a list in any encoding with the recorded history at its revision.
 func (l *load) assertCount(t *testing.T, k resource, query string, response client.Response) {
 	t.Helper()
 	var list struct {

@@ -36,7 +36,7 @@ type load struct {
 // loadConfig configures a load.
 type loadConfig struct {
 	writesPerSecond int
-	watchersOfEach  int // per form, spread round-robin over the proxies
+	watchersOfEach  int // per spec, spread round-robin over the proxies
 	listers         int
 	queries         []string                     // the listers' queries
 	returnsHome     bool                         // watchers return to their home proxy after a failover
@@ -102,7 +102,7 @@ func (l *load) startReaders(t *testing.T, endpoints []client.Endpoint, p loadCon
 	}
 	l.reads.Go(func() { l.verifyContinuously(ctx) })
 	for _, w := range l.watchers {
-		wait.Eventually(t, w.String()+" has begun", waitTimeout, func() error {
+		wait.Eventually(t, w.String()+" has synced", waitTimeout, func() error {
 			if s := w.snapshot(); s.LastRV == 0 || s.Streams == 0 {
 				return fmt.Errorf("%+v", s)
 			}
@@ -189,7 +189,7 @@ func (l *load) finish(t *testing.T) {
 	}
 	for _, w := range l.watchers {
 		end := l.acknowledged(w.kind)
-		wait.Eventually(t, w.String()+" is at the writers' end", waitTimeout, func() error {
+		wait.Eventually(t, w.String()+" has caught up with the writers", waitTimeout, func() error {
 			if outstanding := w.outstanding(end); outstanding > 0 {
 				return fmt.Errorf("%d events are missing: %+v", outstanding, w.snapshot())
 			}
@@ -226,10 +226,10 @@ func (l *load) report(t *testing.T) {
 func (l *load) assertAcknowledged(t *testing.T) {
 	t.Helper()
 	onEvent := map[uint64]bool{}
-	remembered := uint64(0)
+	retained := uint64(0)
 	for _, history := range l.recorders {
 		from, _ := history.Bounds()
-		remembered = max(remembered, from)
+		retained = max(retained, from)
 		for _, change := range history.Changes(0, ^uint64(0)) {
 			onEvent[change.RV] = true
 		}
@@ -237,7 +237,7 @@ func (l *load) assertAcknowledged(t *testing.T) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for rv := range l.acks {
-		if rv > remembered && !onEvent[rv] {
+		if rv > retained && !onEvent[rv] {
 			t.Errorf("upstream acknowledged a write at %d but sent no event", rv)
 		}
 	}

@@ -20,18 +20,18 @@ import (
 // so that a replica is always available.
 func schedule(random *rand.Rand, n int) []injection {
 	var all []injection
-	deck := slices.Clone(injections)
-	random.Shuffle(len(deck), func(i, j int) { deck[i], deck[j] = deck[j], deck[i] })
+	sequence := slices.Clone(injections)
+	random.Shuffle(len(sequence), func(i, j int) { sequence[i], sequence[j] = sequence[j], sequence[i] })
 	for len(all) < n {
-		if len(deck) == 0 {
+		if len(sequence) == 0 {
 			for _, one := range injections {
 				for range one.weight {
-					deck = append(deck, one)
+					sequence = append(sequence, one)
 				}
 			}
-			random.Shuffle(len(deck), func(i, j int) { deck[i], deck[j] = deck[j], deck[i] })
+			random.Shuffle(len(sequence), func(i, j int) { sequence[i], sequence[j] = sequence[j], sequence[i] })
 		}
-		all, deck = append(all, deck[0]), deck[1:]
+		all, sequence = append(all, sequence[0]), sequence[1:]
 	}
 	return all
 }

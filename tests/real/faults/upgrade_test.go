@@ -83,7 +83,7 @@ func (l *load) watchIdle(t *testing.T) []*watcher {
 		w := f.watcher(len(l.watchers)+i, i, plane.Weir.Endpoints, history.History)
 		watchers = append(watchers, w)
 		go w.run(ctx)
-		wait.Eventually(t, w.String()+" has begun", waitTimeout, func() error {
+		wait.Eventually(t, w.String()+" has synced", waitTimeout, func() error {
 			if s := w.snapshot(); s.LastRV == 0 || s.Streams == 0 {
 				return fmt.Errorf("%+v", s)
 			}
@@ -114,7 +114,7 @@ func (l *load) endIdle(t *testing.T, watchers []*watcher) {
 		if err := w.history.Await(end, waitTimeout); err != nil {
 			t.Fatal(err)
 		}
-		wait.Eventually(t, w.String()+" is told", waitTimeout, func() error {
+		wait.Eventually(t, w.String()+" receives the event", waitTimeout, func() error {
 			if outstanding := w.outstanding(end); outstanding > 0 {
 				return fmt.Errorf("%d events are missing: %+v", outstanding, w.snapshot())
 			}

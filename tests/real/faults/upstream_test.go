@@ -85,14 +85,14 @@ func (i *incident) restartUpstream() (string, error) {
 
 // compact compacts etcd up to the latest acknowledged revision.
 func (i *incident) compact() (string, error) {
-	const young = 50 // the revision this far back must be gone after the compaction
+	const recent = 50 // the revision this far back must be gone after the compaction
 	now := max(i.load.acknowledged(pods), i.load.acknowledged(gauges))
 	if err := plane.Compact(i.ctx, now); err != nil {
 		return "", err
 	}
-	has, err := plane.HasRevision(i.ctx, now-young)
+	has, err := plane.HasRevision(i.ctx, now-recent)
 	if err == nil && has {
-		err = fmt.Errorf("%w: etcd still has revision %d", errMissed, now-young)
+		err = fmt.Errorf("%w: etcd still has revision %d", errMissed, now-recent)
 	}
 	return fmt.Sprintf("at %d", now), err
 }

@@ -79,7 +79,7 @@ func skipInPlainMode(t testing.TB) {
 	}
 }
 
-// endpoints returns the endpoints of all forms.
+// endpoints returns the endpoints of all deployments.
 func endpoints() []client.Endpoint {
 	var all []client.Endpoint
 	for _, f := range deployments {

@@ -104,7 +104,7 @@ func openIdleWatches(t testing.TB, k resource, ns string, from uint64) []*idleWa
 }
 
 // writeElsewhere updates another resource every second until the deadline. It returns the revision from
-// movedEvery (plus slack) before the deadline, which is a lower bound for later bookmarks.
+// advanceInterval (plus slack) before the deadline, which is a lower bound for later bookmarks.
 func writeElsewhere(t testing.TB, until time.Time) uint64 {
 	t.Helper()
 	ns := createNamespace(t, "elsewhere")

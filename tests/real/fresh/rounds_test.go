@@ -53,9 +53,9 @@ func (r *freshnessTest) run(t testing.TB) {
 			return
 		}
 		var group sync.WaitGroup
-		for place, c := range r.clients {
+		for index, c := range r.clients {
 			for i := range r.concurrency {
-				group.Go(func() { r.read(t, c, r.reads[(round+place+i)%len(r.reads)], round) })
+				group.Go(func() { r.read(t, c, r.reads[(round+index+i)%len(r.reads)], round) })
 			}
 		}
 		group.Wait()
@@ -121,7 +121,7 @@ func scaled(n int) int {
 	return n
 }
 
-// newSequentialWriters makes a lane of each kind, mirrored and fed from instance A.
+// newSequentialWriters makes a writer for each resource, mirrored and fed from instance A.
 func newSequentialWriters(t testing.TB, seed uint64, kinds ...resource) []*sequentialWriter {
 	t.Helper()
 	t.Logf("seed %d", seed)
@@ -137,7 +137,7 @@ func newSequentialWriters(t testing.TB, seed uint64, kinds ...resource) []*seque
 	return all
 }
 
-// runAll runs the rounds of several lanes concurrently.
+// runAll runs the rounds of several writers concurrently.
 func runAll(t testing.TB, all []*freshnessTest) {
 	var group sync.WaitGroup
 	for _, r := range all {
@@ -154,13 +154,13 @@ func runAll(t testing.TB, all []*freshnessTest) {
 func assertFeedsReadFromA(t testing.TB, since time.Time, kinds ...resource) {
 	t.Helper()
 	for _, k := range kinds {
-		asked := map[string]int{}
+		requested := map[string]int{}
 		for _, s := range spansFrom(spans(t, audit.Filter{Since: since, Resource: k.plural}), audit.Feed) {
-			asked[s.Instance]++
+			requested[s.Instance]++
 		}
-		t.Logf("%s: feed requests: %v", k.plural, asked)
-		if asked[plane.A.Name] <= asked[plane.B.Name] {
-			t.Errorf("%s: the feeds did not read from the lagging instance: %v", k.plural, asked)
+		t.Logf("%s: feed requests: %v", k.plural, requested)
+		if requested[plane.A.Name] <= requested[plane.B.Name] {
+			t.Errorf("%s: the feeds did not read from the lagging instance: %v", k.plural, requested)
 		}
 	}
 }
@@ -234,7 +234,7 @@ func TestStaleReadsAreDetected(t *testing.T) {
 	if len(r.violations) == 0 {
 		t.Errorf("none of %d resourceVersion=0 reads from a lagging instance was stale", r.requests)
 	}
-	if places := slices.Collect(maps.Keys(r.bySource)); !slices.Equal(places, []string{"mirror"}) {
-		t.Errorf("answered by %v, want the mirror alone", places)
+	if targets := slices.Collect(maps.Keys(r.bySource)); !slices.Equal(targets, []string{"mirror"}) {
+		t.Errorf("answered by %v, want the mirror alone", targets)
 	}
 }

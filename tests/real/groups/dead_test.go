@@ -55,7 +55,7 @@ func registerAPIService(t *testing.T, admin *client.Client, group string, port i
 	}
 }
 
-// getWithTimeout sends a GET request with the patience timeout.
+// getWithTimeout sends a GET request with waitTimeout.
 func getWithTimeout(t *testing.T, c *client.Client, path string) (client.Response, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)

@@ -100,7 +100,7 @@ func (w *retryWatcher) awaitEvent(t *testing.T, name string) {
 // awaitSameResponse polls both servers until upstream's response contains holds and weir's response equals it.
 func (p clientPair) awaitSameResponse(t *testing.T, path, substring string) {
 	t.Helper()
-	wait.Eventually(t, path+" is as at upstream", waitTimeout, func() error {
+	wait.Eventually(t, path+" matches upstream", waitTimeout, func() error {
 		want, err := getWithTimeout(t, p.upstream, path)
 		if err != nil || !bytes.Contains(want.Body, []byte(substring)) {
 			return fmt.Errorf("upstream: %v %d %s", err, want.Status, client.Excerpt(want.Body))

@@ -111,8 +111,8 @@ func TestRL05_AGroupMovesBetweenServers(t *testing.T) {
 		`{"metadata":{"name":"extension"},"spec":{"type":"ExternalName","externalName":"localhost","ports":[{"port":%d}]}}`, port))
 	write(t, upstream, http.MethodPatch, apiService, fmt.Sprintf(`{"metadata":{"labels":{"kube-aggregator.kubernetes.io/automanaged":null}},
 		"spec":{"insecureSkipTLSVerify":true,"service":{"namespace":"default","name":"extension","port":%d}}}`, port))
-	pollUntil(t, "upstream asks the other server", upstream, http.StatusOK, `"theirs"`)
-	pollUntil(t, "weir gives what the other server has", weir, http.StatusOK, `"theirs"`)
+	pollUntil(t, "upstream routes to the aggregated server", upstream, http.StatusOK, `"theirs"`)
+	pollUntil(t, "weir serves the aggregated server's objects", weir, http.StatusOK, `"theirs"`)
 	for _, query := range []string{"", "?resourceVersion=0", "?limit=1"} {
 		weirResult, upstreamResult := weir.Get(t, movedThings+query), upstream.Get(t, movedThings+query)
 		if !bytes.Equal(weirResult.Body, upstreamResult.Body) || client.FromMirror(weirResult.Header) {
@@ -126,15 +126,15 @@ func TestRL05_AGroupMovesBetweenServers(t *testing.T) {
 	}
 
 	server.Close()
-	pollUntil(t, "upstream misses the other server", upstream, http.StatusServiceUnavailable, "")
-	pollUntil(t, "weir misses the other server", weir, http.StatusServiceUnavailable, "")
+	pollUntil(t, "upstream reports the aggregated server unavailable", upstream, http.StatusServiceUnavailable, "")
+	pollUntil(t, "weir reports the aggregated server unavailable", weir, http.StatusServiceUnavailable, "")
 	if response, err := getWithTimeout(t, weir, "/api/v1/configmaps?resourceVersion=0"); err != nil || !plane.Weir.Plain && !client.FromMirror(response.Header) {
 		t.Errorf("config maps: %v, by %q", err, response.Header.Get(client.AnsweredByHeader))
 	}
 
 	write(t, upstream, http.MethodDelete, apiService, "")
-	pollUntil(t, "upstream has its things again", upstream, http.StatusOK, `"ours"`)
-	pollUntil(t, "weir has upstream's things again", weir, http.StatusOK, `"ours"`)
+	pollUntil(t, "upstream serves the CRD again", upstream, http.StatusOK, `"ours"`)
+	pollUntil(t, "weir serves the CRD again", weir, http.StatusOK, `"ours"`)
 	write(t, upstream, http.MethodPost, movedThings, `{"apiVersion":"moved.weir.test/v1","kind":"Thing","metadata":{"name":"later"}}`)
-	pollUntil(t, "weir goes on with them", weir, http.StatusOK, `"later"`)
+	pollUntil(t, "weir serves later changes", weir, http.StatusOK, `"later"`)
 }

@@ -45,7 +45,7 @@ func (l *Log) change(change func()) {
 	l.changed = make(chan struct{})
 }
 
-// follow streams the log to a writer until the container exits or the client disconnects. Unless goesOn is
+// follow streams the log to a writer until the container exits or the client disconnects. Unless follow is
 // set, it stops at the current end of the log.
 func (l *Log) follow(ctx context.Context, to io.Writer, flush func(), follow bool) {
 	l.change(func() { l.followers++ })

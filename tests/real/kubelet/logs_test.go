@@ -112,16 +112,16 @@ func TestUG06_LogOptionsAreForwardedUnchanged(t *testing.T) {
 	for _, query := range []string{"", "?limitBytes=10&tailLines=3", "?previous=true&timestamps=true", "?sinceSeconds=5&container=main"} {
 		header := http.Header{"Accept-Encoding": {"gzip"}, "Accept": {"*/*"}}
 		var responses []client.Response
-		var asked []string
+		var requested []string
 		for _, c := range []*client.Client{weir, upstream} {
 			before := len(backend.Requests())
 			responses = append(responses, c.Must(t, client.Request{Path: path + "/log" + query, Header: header}))
 			for _, request := range backend.Requests()[before:] {
-				asked = append(asked, request.URI)
+				requested = append(requested, request.URI)
 			}
 		}
-		if len(asked) != 2 || asked[0] != asked[1] {
-			t.Errorf("log%s: the kubelet received %q", query, asked)
+		if len(requested) != 2 || requested[0] != requested[1] {
+			t.Errorf("log%s: the kubelet received %q", query, requested)
 		}
 		for _, name := range []string{"Content-Type", "Content-Encoding"} {
 			if got, want := responses[0].Header.Values(name), responses[1].Header.Values(name); fmt.Sprint(got) != fmt.Sprint(want) {

@@ -152,9 +152,9 @@ func (k kubectl) run(input string, args ...string) (string, string, error) {
 // must is like run, but fails the test on error.
 func (k kubectl) must(input string, args ...string) string {
 	k.t.Helper()
-	out, problems, err := k.run(input, args...)
+	out, stderr, err := k.run(input, args...)
 	if err != nil {
-		k.t.Fatalf("kubectl %s: %v\n%s%s", strings.Join(args, " "), err, out, problems)
+		k.t.Fatalf("kubectl %s: %v\n%s%s", strings.Join(args, " "), err, out, stderr)
 	}
 	return out
 }

@@ -32,7 +32,7 @@ func assertAudited(t *testing.T, verb, path string) {
 	assertAuditedAs(t, "admin", verb, path)
 }
 
-// assertAuditedAs is like upstreamSaw, for any user.
+// assertAuditedAs is like assertAudited, for any user.
 func assertAuditedAs(t *testing.T, user, verb, path string) {
 	t.Helper()
 	log := audit.NewLog(plane.A, plane.B)
@@ -56,13 +56,13 @@ func TestUG03_ExecAttachAndPortForward(t *testing.T) {
 			name, path := createPod(t)
 
 			script := `cat; echo "to stderr" >&2; exit 3`
-			out, problems, err := k.run("first\nlast", "exec", "-i", name, "--", "sh", "-c", script)
+			out, stderr, err := k.run("first\nlast", "exec", "-i", name, "--", "sh", "-c", script)
 			var exit *exec.ExitError
 			if !errors.As(err, &exit) || exit.ExitCode() != 3 {
 				t.Errorf("exec ended with %v, want code 3", err)
 			}
-			if out != "first\nlast" || !strings.Contains(problems, "to stderr") {
-				t.Errorf("exec printed %q and %q", out, problems)
+			if out != "first\nlast" || !strings.Contains(stderr, "to stderr") {
+				t.Errorf("exec printed %q and %q", out, stderr)
 			}
 			assertAudited(t, transport.verb, path+"/exec")
 
@@ -225,8 +225,8 @@ func TestUG07_StalledExecSessionsUseBoundedMemory(t *testing.T) {
 					t.Errorf("concurrent exec %d printed %q", round, out)
 				}
 			}
-			if state := residentBytes(t) - before; state > sessions<<20 {
-				t.Errorf("weir holds %d KiB for %d sessions, want at most 1 MiB for each", state>>10, sessions)
+			if growth := residentBytes(t) - before; growth > sessions<<20 {
+				t.Errorf("weir holds %d KiB for %d sessions, want at most 1 MiB for each", growth>>10, sessions)
 			}
 			for i, output := range outputs {
 				hash := sha256.New()
@@ -294,13 +294,13 @@ func digest(t *testing.T, path string) string {
 // TestAU03_RejectedUpgradeReturnsTheError runs exec on a nonexistent pod, and without permission.
 func TestAU03_RejectedUpgradeReturnsTheError(t *testing.T) {
 	k := kubectlWith(t, nil)
-	_, problems, err := k.run("", "exec", "absent", "--", "true")
-	if err == nil || !strings.Contains(problems, `pods "absent" not found`) {
-		t.Errorf("exec into a missing pod: %v, %q", err, problems)
+	_, stderr, err := k.run("", "exec", "absent", "--", "true")
+	if err == nil || !strings.Contains(stderr, `pods "absent" not found`) {
+		t.Errorf("exec into a missing pod: %v, %q", err, stderr)
 	}
 	name, path := createPod(t)
-	if _, problems, err = k.run("", "exec", "--as", "nobody", name, "--", "true"); err == nil || !strings.Contains(problems, "orbidden") {
-		t.Errorf("exec without permission: %v, %q", err, problems)
+	if _, stderr, err = k.run("", "exec", "--as", "nobody", name, "--", "true"); err == nil || !strings.Contains(stderr, "orbidden") {
+		t.Errorf("exec without permission: %v, %q", err, stderr)
 	}
 	for _, request := range backend.Requests() {
 		if strings.Contains(request.URI, "/"+name+"/") {

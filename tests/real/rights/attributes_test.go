@@ -28,14 +28,14 @@ func TestAU05_AccessReviewsCarryAllAttributes(t *testing.T) {
 		for _, q := range c.requests() {
 			authzWebhook.startRecording(name)
 			upstream.Must(t, client.Request{Path: q.path})
-			asked := reviewedAttributes(t, name)
+			requests := reviewedAttributes(t, name)
 			authzWebhook.startRecording(name)
 			weir.Must(t, client.Request{Path: q.path})
 			for _, text := range reviewedAttributes(t, name) {
 				// weir may also send a SelfSubjectReview, which only identifies the user.
 				isName := strings.Contains(text, `"resource":"selfsubjectreviews"`)
-				if !isName && !slices.Contains(asked, text) {
-					t.Errorf("%s: the authorizer got attributes %s via weir, %s directly", q.path, text, strings.Join(asked, " and "))
+				if !isName && !slices.Contains(requests, text) {
+					t.Errorf("%s: the authorizer got attributes %s via weir, %s directly", q.path, text, strings.Join(requests, " and "))
 				}
 			}
 		}

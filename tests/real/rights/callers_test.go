@@ -91,7 +91,7 @@ func readAllGrant(name string) grant {
 	return grant{Subject: user(name), Rules: []rbacv1.PolicyRule{policyRule(reads, allGroups, []string{"*"})}}
 }
 
-// callers returns every type of caller. Their grants and rulings are not installed yet.
+// callers returns every type of caller. Their grants and webhook rules are not installed yet.
 func callers(t testing.TB) []caller {
 	all := rbacCallers()
 	all = append(all, nodeCallers()...)
@@ -198,25 +198,25 @@ func impersonatingCallers(t testing.TB) []caller {
 		}
 		return caller{name: name, token: token, header: header}
 	}
-	may := func(name string, rules ...rbacv1.PolicyRule) []grant {
+	allowed := func(name string, rules ...rbacv1.PolicyRule) []grant {
 		return []grant{{Subject: user(name), Rules: rules}}
 	}
 	authentication := []string{"authentication.k8s.io"}
 	old := as("old actor as reader", "old-actor", "reader", "readers")
-	old.grants = may("old-actor", policyRule([]string{"impersonate"}, core, []string{"users", "groups"}))
+	old.grants = allowed("old-actor", policyRule([]string{"impersonate"}, core, []string{"users", "groups"}))
 	list := as("list actor as reader", "list-actor", "reader", "readers")
-	list.grants = may("list-actor", policyRule([]string{"impersonate:user-info"}, authentication, []string{"users", "groups"}),
+	list.grants = allowed("list-actor", policyRule([]string{"impersonate:user-info"}, authentication, []string{"users", "groups"}),
 		policyRule([]string{"impersonate-on:user-info:list"}, allGroups, []string{"*"}))
 	half := as("half an actor as reader", "half-actor", "reader", "readers")
-	half.grants = may("half-actor", policyRule([]string{"impersonate:user-info"}, authentication, []string{"users", "groups"}))
+	half.grants = allowed("half-actor", policyRule([]string{"impersonate:user-info"}, authentication, []string{"users", "groups"}))
 	node := as("node actor as node", "node-actor", "system:node:gate-1")
-	node.grants = may("node-actor", policyRule([]string{"impersonate:arbitrary-node"}, authentication, []string{"nodes"}),
+	node.grants = allowed("node-actor", policyRule([]string{"impersonate:arbitrary-node"}, authentication, []string{"nodes"}),
 		policyRule([]string{"impersonate-on:arbitrary-node:list", "impersonate-on:arbitrary-node:get"}, allGroups, []string{"*"}))
 	account := as("account actor as account", "account-actor", "system:serviceaccount:lock:keeper")
-	account.grants = may("account-actor", policyRule([]string{"impersonate:serviceaccount"}, authentication, []string{"serviceaccounts"}),
+	account.grants = allowed("account-actor", policyRule([]string{"impersonate:serviceaccount"}, authentication, []string{"serviceaccounts"}),
 		policyRule([]string{"impersonate-on:serviceaccount:list", "impersonate-on:serviceaccount:watch"}, allGroups, []string{"*"}))
 	agent := as("a node's agent as the node", accountToken(t, nodeBound), "system:node:gate-1")
-	agent.grants = may("system:serviceaccount:lock:"+signedTokenAccount, policyRule([]string{"impersonate:associated-node"}, authentication, []string{"nodes"}),
+	agent.grants = allowed("system:serviceaccount:lock:"+signedTokenAccount, policyRule([]string{"impersonate:associated-node"}, authentication, []string{"nodes"}),
 		policyRule([]string{"impersonate-on:associated-node:list"}, allGroups, []string{"*"}))
 	return []caller{
 		agent, as("a node's agent as another node", agent.token, "system:node:gate-2"),
@@ -235,8 +235,8 @@ func impersonatingCallers(t testing.TB) []caller {
 
 // unusualHeaderCallers returns valid users with unusual authentication headers.
 func unusualHeaderCallers() []caller {
-	reader := func(name string, judged bool, values ...string) caller {
-		return caller{name: name, header: http.Header{"Authorization": values}, isRBACOnly: judged}
+	reader := func(name string, rbacOnly bool, values ...string) caller {
+		return caller{name: name, header: http.Header{"Authorization": values}, isRBACOnly: rbacOnly}
 	}
 	return []caller{
 		reader("small letters", true, "bearer "+cluster.ReaderToken),

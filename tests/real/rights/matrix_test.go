@@ -31,15 +31,15 @@ func TestAU12_ResponsesMatchUpstreamForEveryCaller(t *testing.T) {
 		}
 	}
 	applyGrants(t, grants...)
-	asked := otherRequests()
+	requests := otherRequests()
 	for _, c := range collections {
-		asked = append(asked, c.requests()...)
+		requests = append(requests, c.requests()...)
 	}
 	for _, c := range all {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			tally := sendAll(t, c, asked)
-			t.Logf("%s: %d requests, %d succeeded, %d served by a mirror", c.name, len(asked), tally.succeeded.Load(), tally.mirrored.Load())
+			counts := sendAll(t, c, requests)
+			t.Logf("%s: %d requests, %d succeeded, %d served by a mirror", c.name, len(requests), counts.succeeded.Load(), counts.mirrored.Load())
 		})
 	}
 }
@@ -48,13 +48,13 @@ func TestAU12_ResponsesMatchUpstreamForEveryCaller(t *testing.T) {
 type responseCounts struct{ succeeded, mirrored atomic.Int64 }
 
 // sendAll sends the requests concurrently, half of them to weir first.
-func sendAll(t *testing.T, c caller, asked []readRequest) *responseCounts {
+func sendAll(t *testing.T, c caller, requests []readRequest) *responseCounts {
 	weir, upstream := c.clients(t)
 	counted, wrong := &responseCounts{}, failureReporter{t: t}
 	var group errgroup.Group
 	const atOnce = 8
 	group.SetLimit(atOnce)
-	for number, q := range asked {
+	for number, q := range requests {
 		group.Go(func() error {
 			request := client.Request{Path: q.path, Header: http.Header{}}
 			maps.Copy(request.Header, q.header)
@@ -74,7 +74,7 @@ func sendAll(t *testing.T, c caller, asked []readRequest) *responseCounts {
 
 // sendToBoth sends a request to weir and to upstream, and returns weir's response first.
 func sendToBoth(t *testing.T, request client.Request, weir, upstream *client.Client, weirFirst bool) (got, want client.Response, err error) {
-	ask := func(c *client.Client, response *client.Response) error {
+	send := func(c *client.Client, response *client.Response) error {
 		// A watch of one second can time out amid its initial events on a busy machine, at either server.
 		const attempts = 3
 		for attempt := 1; ; attempt++ {
@@ -86,9 +86,9 @@ func sendToBoth(t *testing.T, request client.Request, weir, upstream *client.Cli
 		}
 	}
 	if weirFirst {
-		return got, want, errors.Join(ask(weir, &got), ask(upstream, &want))
+		return got, want, errors.Join(send(weir, &got), send(upstream, &want))
 	}
-	return got, want, errors.Join(ask(upstream, &want), ask(weir, &got))
+	return got, want, errors.Join(send(upstream, &want), send(weir, &got))
 }
 
 // lacksInitialEventsEnd reports whether a streaming list ended before the bookmark that follows its initial events.

@@ -128,14 +128,14 @@ func assertFailsWithout(t *testing.T, number int, permission roles.Permission) {
 	wanted := map[bool]int{true: 2, false: 1}[permission.Verb == "watch"]
 	const soon = 40 * time.Second
 	wait.Eventually(t, "weir is denied "+permission.String(), soon, func() error {
-		refused := 0
+		denied := 0
 		for _, e := range shardAuditEntries(t, number) {
 			if e.ResponseStatus.Code == http.StatusForbidden && needsPermission(e, permission) {
-				refused++
+				denied++
 			}
 		}
-		if refused < wanted {
-			return fmt.Errorf("%d times, want %d", refused, wanted)
+		if denied < wanted {
+			return fmt.Errorf("%d times, want %d", denied, wanted)
 		}
 		return nil
 	})

@@ -22,7 +22,7 @@ func TestPF01_InvalidTokensDoNotAffectOthers(t *testing.T) {
 	defer cancel()
 	const path = "/api/v1/namespaces/lock/pods/pump"
 	var unauthenticatedClients, callers sync.WaitGroup
-	var asked atomic.Int64
+	var requests atomic.Int64
 	strange, wrong := failureReporter{t: t}, failureReporter{t: t}
 	for number := range 8 {
 		c := weirClient(t, "")
@@ -30,7 +30,7 @@ func TestPF01_InvalidTokensDoNotAffectOthers(t *testing.T) {
 			for iteration := 0; ctx.Err() == nil; iteration++ {
 				header := http.Header{"Authorization": {fmt.Sprintf("Bearer wrong-%d-%d", number, iteration)}}
 				response, err := c.Send(ctx, client.Request{Path: path, Header: header})
-				asked.Add(1)
+				requests.Add(1)
 				if err == nil && response.Status != http.StatusUnauthorized {
 					strange.add(fmt.Errorf("%d %s", response.Status, client.Excerpt(response.Body)), "a stranger")
 				}
@@ -61,7 +61,7 @@ func TestPF01_InvalidTokensDoNotAffectOthers(t *testing.T) {
 	unauthenticatedClients.Wait()
 	strange.finish()
 	wrong.finish()
-	if asked.Load() < rounds {
-		t.Errorf("only %d requests with invalid tokens were sent", asked.Load())
+	if requests.Load() < rounds {
+		t.Errorf("only %d requests with invalid tokens were sent", requests.Load())
 	}
 }

@@ -92,10 +92,10 @@ func (n *outcomeCounts) send(t *testing.T, number int, c caller) {
 }
 
 // assertCoverage asserts that enough requests were allowed, denied, and served by a mirror.
-func (n *outcomeCounts) assertCoverage(t *testing.T, asked int64) {
-	answered, refused, mirrored := n.succeeded.Load(), n.denied.Load(), n.mirrored.Load()
-	t.Logf("%d requests: %d succeeded, %d denied, %d served by a mirror", asked, answered, refused, mirrored)
-	if answered < asked/10 || refused < asked/10 || (!plane.Weir.Plain && mirrored < asked/20) {
+func (n *outcomeCounts) assertCoverage(t *testing.T, requests int64) {
+	succeeded, denied, mirrored := n.succeeded.Load(), n.denied.Load(), n.mirrored.Load()
+	t.Logf("%d requests: %d succeeded, %d denied, %d served by a mirror", requests, succeeded, denied, mirrored)
+	if succeeded < requests/10 || denied < requests/10 || (!plane.Weir.Plain && mirrored < requests/20) {
 		t.Errorf("too few allowed, denied or mirrored requests")
 	}
 }

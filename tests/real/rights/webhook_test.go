@@ -17,7 +17,7 @@ import (
 // authzWebhook is the run's authorization webhook. Its address must be known before the apiservers start.
 var authzWebhook = newWebhook()
 
-// effect is the webhook's decision when a ruling matches.
+// effect is the webhook's decision when a rule matches.
 type effect string
 
 const (
@@ -37,7 +37,7 @@ type webhookRule struct {
 	Field, Label string
 }
 
-// webhook applies the first matching ruling for the user or one of its groups. Otherwise it has no opinion.
+// webhook applies the first matching rule for the user or one of its groups. Otherwise it has no opinion.
 type webhook struct {
 	server *httptest.Server
 
@@ -63,7 +63,7 @@ current-context: webhook
 `, w.server.URL)
 }
 
-// setRules sets the rulings for a user or group.
+// setRules sets the rules for a user or group.
 func (w *webhook) setRules(subject string, webhookRules ...webhookRule) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -103,7 +103,7 @@ func (w *webhook) decide(spec authorizationv1.SubjectAccessReviewSpec) authoriza
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if received, listens := w.reviews[spec.User]; listens && attributes.Resource != "selfsubjectaccessreviews" {
+	if received, isRecording := w.reviews[spec.User]; isRecording && attributes.Resource != "selfsubjectaccessreviews" {
 		w.reviews[spec.User] = append(received, *attributes)
 	}
 	for _, subject := range append([]string{spec.User}, spec.Groups...) {
@@ -135,7 +135,7 @@ func (r webhookRule) matches(a *authorizationv1.ResourceAttributes) bool {
 		is(r.Namespace, a.Namespace) && is(r.Name, a.Name) && selects(r.Field, fields) && selects(r.Label, labels)
 }
 
-// selects reports whether a selector's requirements match a ruling's Field or Label.
+// selects reports whether a selector's requirements match a rule's Field or Label.
 func selects(wanted string, terms []string) bool {
 	switch wanted {
 	case "":

@@ -36,12 +36,12 @@ func endpoint(t testing.TB) client.Endpoint {
 	if endpointByTest.of == nil {
 		endpointByTest.of = map[string]int{}
 	}
-	iteration, known := endpointByTest.of[name]
+	index, known := endpointByTest.of[name]
 	if !known {
-		iteration = len(endpointByTest.of)
-		endpointByTest.of[name] = iteration
+		index = len(endpointByTest.of)
+		endpointByTest.of[name] = index
 	}
-	return plane.Weir.Endpoint(iteration)
+	return plane.Weir.Endpoint(index)
 }
 
 // mirrorClient returns a weir client and asserts at cleanup that none of its requests reached upstream.

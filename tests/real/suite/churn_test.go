@@ -24,7 +24,7 @@ const (
 	minChurnWrites = 1_000
 )
 
-// churn creates, updates and deletes objects of both kinds in a wave's namespaces at a steady rate.
+// churn creates, updates and deletes objects of both kinds in an informer group's namespaces at a steady rate.
 type churn struct {
 	group  *informerGroup
 	seed   uint64
@@ -50,7 +50,7 @@ func (c *churn) prepare(t testing.TB, upstream *client.Client) map[resource]uint
 	return c.createInAllNamespaces(t, upstream, "first")
 }
 
-// run writes until the duration has elapsed and leastChurn writes are done. It returns the writes per second.
+// run writes until the duration has elapsed and minChurnWrites writes are done. It returns the writes per second.
 func (c *churn) run(t testing.TB, upstream *client.Client) float64 {
 	t.Helper()
 	startTime := time.Now()

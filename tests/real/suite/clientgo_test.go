@@ -70,21 +70,21 @@ func TestBW03_DefaultInformers(t *testing.T) {
 	}
 	for name, informer := range stores {
 		go informer.RunWithContext(t.Context())
-		wait.Eventually(t, name+" has its first state", time.Minute, func() error {
+		wait.Eventually(t, name+" has synced", time.Minute, func() error {
 			if !informer.HasSynced() || client.RV(informer.LastSyncResourceVersion()) < before {
 				return fmt.Errorf("at %q", informer.LastSyncResourceVersion())
 			}
 			return nil
 		})
-		if state := len(informer.GetStore().ListKeys()); state != objects {
-			t.Errorf("%s: %d objects when synced, want the %d written before", name, state, objects)
+		if cached := len(informer.GetStore().ListKeys()); cached != objects {
+			t.Errorf("%s: %d objects when synced, want the %d written before", name, cached, objects)
 		}
 	}
 	last := writeMixedHistory(t, upstreamClient(t, cluster.AdminToken), configMaps, ns)
 	for name, informer := range stores {
 		wait.Eventually(t, name+" has the last change", waitTimeout, func() error {
-			state, exists, err := informer.GetStore().GetByKey(ns + "/z")
-			if err != nil || !exists || client.RV(state.(metav1.Object).GetResourceVersion()) != last {
+			cached, exists, err := informer.GetStore().GetByKey(ns + "/z")
+			if err != nil || !exists || client.RV(cached.(metav1.Object).GetResourceVersion()) != last {
 				return fmt.Errorf("exists: %v, %v", exists, err)
 			}
 			return nil

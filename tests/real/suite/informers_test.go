@@ -168,7 +168,7 @@ func (w *informerGroup) run(t testing.TB) {
 		go in.shared.RunWithContext(ctx)
 	}
 	for _, in := range w.informers {
-		wait.Eventually(t, in.name+" has its first state", time.Minute, func() error {
+		wait.Eventually(t, in.name+" has synced", time.Minute, func() error {
 			if !in.shared.HasSynced() {
 				return fmt.Errorf("last exchange %s", in.lastExchange())
 			}
@@ -236,7 +236,7 @@ func disruptInstanceA(ctx context.Context, length time.Duration) error {
 			return plane.A.Process().Continue()
 		}
 		if err := step(); err != nil {
-			return fmt.Errorf("trouble %d: %w", i, err)
+			return fmt.Errorf("disruption %d: %w", i, err)
 		}
 	}
 	return nil
@@ -303,17 +303,17 @@ func reportViolations(t testing.TB, clientName string, violations []record.Viola
 func (in *informer) compareStore(want []record.Item) error {
 	store := in.shared.GetStore()
 	for _, item := range want {
-		state, exists, err := store.GetByKey(item.Key())
+		cached, exists, err := store.GetByKey(item.Key())
 		if err != nil || !exists {
 			return fmt.Errorf("%s is missing: %v", item.Key(), err)
 		}
-		object, ok := state.(metav1.Object)
+		object, ok := cached.(metav1.Object)
 		if !ok || object.GetResourceVersion() != item.Metadata.ResourceVersion || string(object.GetUID()) != item.Metadata.UID {
 			return fmt.Errorf("%s is at %s, want %s", item.Key(), object.GetResourceVersion(), item.Metadata.ResourceVersion)
 		}
 	}
-	if state := len(store.ListKeys()); state != len(want) {
-		return fmt.Errorf("%d objects, want %d", state, len(want))
+	if cached := len(store.ListKeys()); cached != len(want) {
+		return fmt.Errorf("%d objects, want %d", cached, len(want))
 	}
 	return nil
 }

@@ -142,14 +142,14 @@ func TestKubectlWritesThroughWeir(t *testing.T) {
 	}
 	// The number of writes per apply is up to kubectl, so check only the first and last events and a minimum
 	// count.
-	const fewest = 5
+	const minimum = 5
 	for i, event := 0, "ADDED"; event != "DELETED"; i++ {
 		line, err := readLine(lines)
 		fields := strings.Fields(line)
 		if err != nil || len(fields) < 2 || fields[1] != "applied" {
 			t.Fatalf("line %d of the watch is %q (%v)", i, line, err)
 		}
-		if event = fields[0]; (i == 0) != (event == "ADDED") || event == "DELETED" && i < fewest-1 {
+		if event = fields[0]; (i == 0) != (event == "ADDED") || event == "DELETED" && i < minimum-1 {
 			t.Fatalf("line %d of the watch is %q", i, line)
 		}
 	}

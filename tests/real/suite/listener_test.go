@@ -64,8 +64,8 @@ func TestServingCertificateRotationKeepsWatchesOpen(t *testing.T) {
 		return nil
 	}
 	wait.Eventually(t, "the mismatched key is detected", 30*time.Second, warned)
-	if still := servedCertificateSerial(t, at); still != first {
-		t.Errorf("certificate is %s after a mismatched key, want %s", still, first)
+	if stillOpen := servedCertificateSerial(t, at); stillOpen != first {
+		t.Errorf("certificate is %s after a mismatched key, want %s", stillOpen, first)
 	}
 	if err := plane.Reissue(name); err != nil {
 		t.Fatal(err)

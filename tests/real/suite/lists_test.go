@@ -66,9 +66,9 @@ func TestEN01_ListsEqualUpstreamByteForByte(t *testing.T) {
 				state := getMirrored(t, weir, path+pretty+"&resourceVersion=0")
 				rv := parseList(t, state.Body).RV()
 				exact := fmt.Sprintf("%s%s&resourceVersion=%d&resourceVersionMatch=Exact", path, pretty, rv)
-				history := upstream.Get(t, exact)
-				assertSameResponse(t, "rv=0", state, history)
-				assertSameResponse(t, "Exact", getMirrored(t, weir, exact), history)
+				want := upstream.Get(t, exact)
+				assertSameResponse(t, "rv=0", state, want)
+				assertSameResponse(t, "Exact", getMirrored(t, weir, exact), want)
 			})
 		}
 	}
@@ -156,14 +156,14 @@ func TestCS08_GetFromTheMirrorEqualsUpstream(t *testing.T) {
 		"/apis/apps/v1/namespaces/lock/deployments/pump", "/apis/metering.weir.test/v1/namespaces/lock/gauges/south",
 		"/apis/metering.weir.test/v1/depots/east",
 	} {
-		history := upstream.Get(t, path)
-		object, err := client.ParseObject(history.Body)
+		want := upstream.Get(t, path)
+		object, err := client.ParseObject(want.Body)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, query := range []string{"?resourceVersion=0", "?resourceVersion=" + object.Metadata.ResourceVersion, "?resourceVersion=0&pretty=1"} {
-			history := upstream.Get(t, path+query)
-			assertSameResponse(t, path+query, getMirrored(t, weir, path+query), history)
+			want := upstream.Get(t, path+query)
+			assertSameResponse(t, path+query, getMirrored(t, weir, path+query), want)
 		}
 	}
 }

@@ -199,7 +199,7 @@ func TestPG09_OrderedPagesEqualUpstream(t *testing.T) {
 				state := parseList(t, getMirrored(t, weir, path+"&resourceVersion=0").Body)
 				// The config maps of all tests together are too many to be read one by one.
 				if strings.Contains(path, namespaceSelector) {
-					t.Skip("upstream's own pages repeat an item here; TestPaginationWithNamespaceFieldSelector asks weir alone")
+					t.Skip("upstream's own pages repeat an item here; TestPaginationWithNamespaceFieldSelector checks weir alone")
 				}
 				limit := max(limit, len(state.Items)/10)
 				comparePages(t, weir, upstream, fmt.Sprintf("%s&limit=%d", path, limit), state.RV())

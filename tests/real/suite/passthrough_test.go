@@ -50,8 +50,8 @@ func TestPF04_WritesAreForwardedUnchanged(t *testing.T) {
 			assertSameResponse(t, s.content, response, upstream.Get(t, one))
 		}
 	}
-	refused := client.Request{Method: http.MethodPost, Path: collection, Header: http.Header{"Content-Type": {"application/json"}}, Body: configMaps.object("one", "")}
-	assertSameResponse(t, "creation of what exists", weir.Must(t, refused), upstream.Must(t, refused))
+	rejected := client.Request{Method: http.MethodPost, Path: collection, Header: http.Header{"Content-Type": {"application/json"}}, Body: configMaps.object("one", "")}
+	assertSameResponse(t, "creating an existing object", weir.Must(t, rejected), upstream.Must(t, rejected))
 	deleted := weir.Must(t, client.Request{Method: http.MethodDelete, Path: collection + "?labelSelector=b", Body: []byte(`{"propagationPolicy":"Background"}`)})
 	if deleted.Status != http.StatusOK {
 		t.Errorf("deletecollection: %d %s", deleted.Status, client.Excerpt(deleted.Body))
@@ -141,13 +141,13 @@ func TestNG12_BrowsersGetIndentedLists(t *testing.T) {
 	t.Parallel()
 	weir, upstream := mirrorClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken)
 	rv := parseList(t, getMirrored(t, weir, configMaps.collectionPath("lock")+"?resourceVersion=0").Body).RV()
-	for _, clientName := range []string{"curl/8.1", "Wget/1.2", "Mozilla/5.0 (X11)", "Mozilla/4.0", "curly", "xcurl"} {
+	for _, userAgent := range []string{"curl/8.1", "Wget/1.2", "Mozilla/5.0 (X11)", "Mozilla/4.0", "curly", "xcurl"} {
 		for _, pretty := range []string{"", "&pretty", "&pretty=", "&pretty=0", "&pretty=t", "&pretty=yes", "&notpretty=1"} {
 			request := client.Request{
 				Path:   fmt.Sprintf("%s?resourceVersion=%d&resourceVersionMatch=Exact%s", configMaps.collectionPath("lock"), rv, pretty),
-				Header: http.Header{"User-Agent": {clientName}},
+				Header: http.Header{"User-Agent": {userAgent}},
 			}
-			assertSameResponse(t, clientName+pretty, weir.Must(t, request), upstream.Must(t, request))
+			assertSameResponse(t, userAgent+pretty, weir.Must(t, request), upstream.Must(t, request))
 		}
 	}
 }
@@ -269,7 +269,7 @@ func TestRL04_NewCRDIsServedImmediately(t *testing.T) {
 	}
 	write(t, upstream, http.MethodPost, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", body)
 	for _, c := range []*client.Client{upstream, weir} { // wait for upstream first, so that its delay does not count against weir
-		wait.Eventually(t, c.Endpoint.Name+" serves the new kind", 10*time.Second, func() error {
+		wait.Eventually(t, c.Endpoint.Name+" serves the new CRD", 10*time.Second, func() error {
 			response, err := c.Send(t.Context(), client.Request{Path: "/apis/metering.weir.test/v1/fresh"})
 			if err == nil && response.Status != http.StatusOK {
 				err = fmt.Errorf("%d", response.Status)

@@ -214,8 +214,8 @@ func TestWatchWithABadRevisionIsABadRequest(t *testing.T) {
 		want = 500
 	}
 	_, err := weirClient(t, cluster.AdminToken).Watch(t.Context(), configMaps.collectionPath("lock")+"?watch=1&resourceVersion=abc")
-	var refused *client.StatusError
-	if !errors.As(err, &refused) || refused.Answer.Status != want {
+	var rejected *client.StatusError
+	if !errors.As(err, &rejected) || rejected.Answer.Status != want {
 		t.Errorf("got %v, want %d", err, want)
 	}
 }

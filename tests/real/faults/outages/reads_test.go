@@ -97,7 +97,7 @@ func (r *fixture) expectList(w *weir, path string, from source, names ...string)
 	return from.checkHeader(result.header)
 }
 
-// openWatch gives up if the response headers take longer than the patience.
+// openWatch gives up if the response headers take longer than waitTimeout.
 func openWatch(ctx context.Context, c *client.Client, path string) (*client.Stream, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	timeout := time.AfterFunc(waitTimeout, cancel)

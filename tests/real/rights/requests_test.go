@@ -68,13 +68,13 @@ func (c collection) requests() []readRequest {
 	here, all := c.path(c.ns), c.path("")
 	field, label := "&fieldSelector="+url.QueryEscape(c.field), "&labelSelector="+url.QueryEscape(c.label)
 	named := "&fieldSelector=metadata.name%3D" + c.name
-	state := func(paths ...string) (all []readRequest) {
+	newRequests := func(paths ...string) (all []readRequest) {
 		for _, path := range paths {
 			all = append(all, readRequest{path: path, source: c.source})
 		}
 		return all
 	}
-	found := state(
+	found := newRequests(
 		all+"?resourceVersion=0", here+"?resourceVersion=0"+named, here+"?resourceVersion=0"+field, all+"?resourceVersion=0"+label+field,
 		here+"?resourceVersion=0&limit=1", here+"/"+c.name+"?resourceVersion=0",
 		all+"?resourceVersion=0"+shortWatch, here+"?resourceVersion=0"+shortWatch+named, here+"?resourceVersion=0"+shortWatch+field,
@@ -82,7 +82,7 @@ func (c collection) requests() []readRequest {
 		here+"?resourceVersion=0"+shortWatchList+label,
 	)
 	if c.ns != "" {
-		found = append(found, state(c.path(c.ns)+"?resourceVersion=0", c.path(c.other)+"?resourceVersion=0", c.path(c.other)+"?resourceVersion=0"+shortWatch,
+		found = append(found, newRequests(c.path(c.ns)+"?resourceVersion=0", c.path(c.other)+"?resourceVersion=0", c.path(c.other)+"?resourceVersion=0"+shortWatch,
 			c.path("absent")+"?resourceVersion=0")...)
 	}
 	if c.source == sourceMirror {

@@ -15,14 +15,14 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// readResult is the result of reading a lane.
+// readResult is the result of reading a writer's namespace.
 type readResult struct {
 	rv     uint64 // the response's revision, or 0
 	state  map[string]uint64
 	source string // response source
 }
 
-// readMethod is one way to read a lane.
+// readMethod is one way to read a writer's namespace.
 type readMethod struct {
 	name string
 	read func(context.Context, *client.Client, *sequentialWriter) (readResult, error)
@@ -89,7 +89,7 @@ func listReader(path func(*sequentialWriter) string, query string) func(context.
 	}
 }
 
-// add records an object if it belongs to the lane.
+// add records an object if it belongs to the writer's namespace.
 func (s *readResult) add(l *sequentialWriter, object client.Object) {
 	if object.Metadata.Namespace == l.ns {
 		s.state[object.Metadata.Name] = object.RV()
@@ -99,7 +99,7 @@ func (s *readResult) add(l *sequentialWriter, object client.Object) {
 // eventTimeout is the timeout for an expected event.
 const eventTimeout = 30 * time.Second
 
-// eventBufferSize is the event buffer size of a stream. It exceeds a lane's object count.
+// eventBufferSize is the event buffer size of a stream. It exceeds a writer's object count.
 const eventBufferSize = 64
 
 // initialEvents is the query of a WatchList.

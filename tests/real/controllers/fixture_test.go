@@ -54,7 +54,7 @@ type expectation struct {
 	owners   []object // expected owners, if it stays
 }
 
-// fixture is one test's namespace and the expected fates of its objects.
+// fixture is one test's namespace and the expected final states of its objects.
 type fixture struct {
 	*testing.T
 	name     string
@@ -95,7 +95,7 @@ func dial(t testing.TB, endpoint client.Endpoint) dynamic.Interface {
 	return c
 }
 
-// resourceClient is a kind's collection in the space.
+// resourceClient is a kind's collection in the namespace.
 func (s *fixture) resourceClient(c dynamic.Interface, k kind) dynamic.ResourceInterface {
 	if k.clusterScoped {
 		return c.Resource(k.resource())
@@ -216,7 +216,7 @@ func (s *fixture) verify() {
 
 // compare returns an error if upstream's objects differ from the expected ones.
 func (s *fixture) compare() error {
-	state := map[types.UID]bool{}
+	present := map[types.UID]bool{}
 	var wrong []string
 	for _, k := range s.kinds {
 		list, err := s.resourceClient(s.upstream, k).List(s.Context(), metav1.ListOptions{LabelSelector: namespaceLabel + "=" + s.name})
@@ -224,14 +224,14 @@ func (s *fixture) compare() error {
 			return err
 		}
 		for _, item := range list.Items {
-			state[item.GetUID()] = true
-			if fault := s.mismatch(object{k, &item}); fault != "" {
-				wrong = append(wrong, fault)
+			present[item.GetUID()] = true
+			if problem := s.mismatch(object{k, &item}); problem != "" {
+				wrong = append(wrong, problem)
 			}
 		}
 	}
 	for key, f := range s.expected {
-		if f.survives && !state[f.GetUID()] {
+		if f.survives && !present[f.GetUID()] {
 			wrong = append(wrong, key+" was deleted")
 		}
 	}
@@ -241,7 +241,7 @@ func (s *fixture) compare() error {
 	return nil
 }
 
-// mismatch describes how an existing object differs from its expected fate, or returns "".
+// mismatch describes how an existing object differs from its expected final state, or returns "".
 func (s *fixture) mismatch(o object) string {
 	f := s.expected[o.key()]
 	if !f.survives || f.GetUID() != o.GetUID() {

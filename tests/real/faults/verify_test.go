@@ -19,9 +19,9 @@ func (w *watcher) verify() {
 	for {
 		_, known := w.history.Bounds()
 		w.mu.Lock()
-		p, ripe := w.nextVerifiable(known)
+		p, ready := w.nextVerifiable(known)
 		w.mu.Unlock()
-		if !ripe {
+		if !ready {
 			return
 		}
 		violations, at := w.verifyBatch(p)
@@ -47,18 +47,18 @@ func (w *watcher) nextVerifiable(known uint64) (batch, bool) {
 		w.pending = w.pending[1:]
 		return next, true
 	}
-	ripe := 0
-	for ripe < len(next.events) && next.events[ripe].Meta().RV() <= known {
-		ripe++
+	ready := 0
+	for ready < len(next.events) && next.events[ready].Meta().RV() <= known {
+		ready++
 	}
 	switch {
-	case ripe == len(next.events):
+	case ready == len(next.events):
 		w.pending = w.pending[1:]
-	case ripe == 0 || next.initial:
+	case ready == 0 || next.initial:
 		return batch{}, false
 	default:
-		w.pending[0].events = next.events[ripe:]
-		next.events = next.events[:ripe:ripe]
+		w.pending[0].events = next.events[ready:]
+		next.events = next.events[:ready:ready]
 	}
 	return next, true
 }

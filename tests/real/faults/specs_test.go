@@ -22,7 +22,7 @@ type watchSpec struct {
 	slow      bool // reads in bursts
 }
 
-// path is the form's collection with a query.
+// path is the spec's collection with a query.
 func (f watchSpec) path(format string, args ...any) string {
 	query := fmt.Sprintf(format, args...)
 	if f.selector != "" {

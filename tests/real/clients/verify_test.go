@@ -55,12 +55,12 @@ func clientByName(name string) *testClient {
 func reportViolations(t *testing.T, violations []string) {
 	t.Helper()
 	const maximum = 5
-	for i, fault := range violations {
+	for i, violation := range violations {
 		if i == maximum {
 			t.Errorf("… and %d more", len(violations)-maximum)
 			return
 		}
-		t.Error(fault)
+		t.Error(violation)
 	}
 }
 
@@ -76,7 +76,7 @@ func latest(events *eventLog) string {
 	return text
 }
 
-// eventsInPhase returns the events of one chapter.
+// eventsInPhase returns the events of one phase.
 func eventsInPhase(all []clientEvent, phase int) []clientEvent {
 	var some []clientEvent
 	for _, s := range all {
@@ -136,12 +136,12 @@ func checkChanges(log []change, all []clientEvent) []string {
 	return nil
 }
 
-// checkNoRelist checks that the client neither relisted nor got a 410 during the chapter.
+// checkNoRelist checks that the client neither relisted nor got a 410 during the phase.
 func checkNoRelist(all []clientEvent, phase int) []string {
 	var violations []string
 	for _, s := range eventsInPhase(all, phase) {
 		if s.Type == expired || s.Type == listing {
-			violations = append(violations, fmt.Sprintf("chapter %d: %s", phase, s))
+			violations = append(violations, fmt.Sprintf("phase %d: %s", phase, s))
 		}
 	}
 	return violations

@@ -27,7 +27,7 @@ type sequentialWriter struct {
 	writes  int
 }
 
-// maxObjects limits a lane's objects. The tests check freshness, so responses can be small.
+// maxObjects limits a writer's objects. The tests check freshness, so responses can be small.
 const maxObjects = 12
 
 func newSequentialWriter(t testing.TB, k resource, random *rand.Rand) *sequentialWriter {
@@ -66,7 +66,7 @@ func (l *sequentialWriter) remove(ctx context.Context) error {
 	return err
 }
 
-// state returns the expected contents of the lane.
+// state returns the expected contents of the writer's namespace.
 func (l *sequentialWriter) state() map[string]uint64 { return l.objects }
 
 // lastOnly returns the expected result of selecting the name written last.

@@ -55,7 +55,7 @@ func (t *eventLog) add(s clientEvent) {
 	t.entries = append(t.entries, s)
 }
 
-// nextPhase begins the next chapter.
+// nextPhase begins the next phase.
 func (t *eventLog) nextPhase() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -122,7 +122,7 @@ func difference(got, want state) error {
 	return nil
 }
 
-// summary formats the number of events by chapter and type.
+// summary formats the number of events by phase and type.
 func (t *eventLog) summary() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -11,7 +11,7 @@ import (
 	"weir.dev/tests/real/compare"
 )
 
-// projection is how much of each object a response contains. Each extent has separate JSON and protobuf mirrors.
+// projection is how much of each object a response contains. Each projection has separate JSON and protobuf mirrors.
 type projection string
 
 const (
@@ -27,7 +27,7 @@ var mirroredAccepts = []string{
 	partial, client.Protobuf + ";as=PartialObjectMetadata;g=meta.k8s.io;v=v1",
 }
 
-// projectionOf returns the extent of an upstream response. For an empty stream it uses that of another stream
+// projectionOf returns the projection of an upstream response. For an empty stream it uses that of another stream
 // with the same Accept header.
 func (p *comparer) projectionOf(ctx context.Context, r row, response compare.Response) (projection, error) {
 	media, _, _ := strings.Cut(response.Header.Get("Content-Type"), ";")
@@ -58,8 +58,8 @@ func projectionOfKind(kind compare.Kind) projection {
 	}
 }
 
-// watchProjection returns the extent of upstream's watch events for an Accept header. It watches a non-empty
-// collection once and caches the result. The extent is nothing if the header requests a list kind.
+// watchProjection returns the projection of upstream's watch events for an Accept header. It watches a non-empty
+// collection once and caches the result. The result is noObjects if the header requests a list kind.
 func (p *comparer) watchProjection(ctx context.Context, accept string, isCustom bool) (projection, error) {
 	path := "/api/v1/namespaces"
 	if isCustom {
@@ -67,10 +67,10 @@ func (p *comparer) watchProjection(ctx context.Context, accept string, isCustom 
 	}
 	key := path + " as " + accept
 	p.mu.Lock()
-	shown, isKnown := p.streams[key]
+	served, isKnown := p.streams[key]
 	p.mu.Unlock()
 	if isKnown {
-		return shown, nil
+		return served, nil
 	}
 	upstream, err := p.client(plane.A.Direct(), "admin")
 	if err != nil {
@@ -81,14 +81,14 @@ func (p *comparer) watchProjection(ctx context.Context, accept string, isCustom 
 	if err != nil {
 		return noObjects, err
 	}
-	shown = noObjects
+	served = noObjects
 	if kind, isKnown := compare.KindOf(response); isKnown {
-		shown = projectionOfKind(kind)
+		served = projectionOfKind(kind)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.streams[key] = shown
-	return shown, nil
+	p.streams[key] = served
+	return served, nil
 }
 
 // selectsOutsideMetadata reports whether the field selector uses a field outside metadata.

@@ -42,7 +42,7 @@ type comparer struct {
 	rulingCounts map[string]int // count by ruling name
 	sourceCounts map[string]int // count by response source
 	servedRVs    map[string]uint64
-	streams      map[string]projection // see streamed
+	streams      map[string]projection // see watchProjection
 	upstreamRV   uint64                // upstream's revision as of readAt
 	readAt       time.Time
 }
@@ -113,8 +113,8 @@ func (p *comparer) compareOnce(ctx context.Context, r row, timeouts compare.Watc
 	if err != nil {
 		return fmt.Errorf("%s: %w", r, err)
 	}
-	pin := exactRV(request)
-	w, g := compare.Normalize(want, pin), compare.Normalize(got, pin)
+	exactRevision := exactRV(request)
+	w, g := compare.Normalize(want, exactRevision), compare.Normalize(got, exactRevision)
 	if problem := diffFromNote(r, want); problem != "" {
 		return fmt.Errorf("%s\n%s", r, problem)
 	}
@@ -147,7 +147,7 @@ type responsePair struct {
 // responses sends the request to both servers. Watches run concurrently. Other requests go to upstream first, so
 // that a consistent read from weir must be at least as new as upstream's.
 func (p *comparer) responses(ctx context.Context, r row, request compare.Request, timeouts compare.WatchTimeouts) (want, got compare.Response, err error) {
-	model, err := p.client(referenceInstance(request).Direct(), r.auth)
+	reference, err := p.client(referenceInstance(request).Direct(), r.auth)
 	if err != nil {
 		return want, got, err
 	}
@@ -163,13 +163,13 @@ func (p *comparer) responses(ctx context.Context, r row, request compare.Request
 		}
 	}
 	if !request.IsWatch() {
-		if err = send(model, &want)(); err == nil {
+		if err = send(reference, &want)(); err == nil {
 			err = send(compared, &got)()
 		}
 		return want, got, err
 	}
 	var group errgroup.Group
-	group.Go(send(model, &want))
+	group.Go(send(reference, &want))
 	group.Go(send(compared, &got))
 	return want, got, group.Wait()
 }
@@ -314,12 +314,12 @@ func exactRV(request compare.Request) uint64 {
 	if token := request.Option("continue"); token != "" {
 		plain, err := base64.RawURLEncoding.DecodeString(token)
 		if found := rvOfToken.FindSubmatch(plain); err == nil && found != nil {
-			pin, _ := strconv.ParseUint(string(found[1]), 10, 64)
-			return pin
+			exactRevision, _ := strconv.ParseUint(string(found[1]), 10, 64)
+			return exactRevision
 		}
 		return 0
 	}
-	pin, err := strconv.ParseUint(request.Option("resourceVersion"), 10, 64)
+	exactRevision, err := strconv.ParseUint(request.Option("resourceVersion"), 10, 64)
 	match := request.Option("resourceVersionMatch")
 	limit, noLimit := strconv.ParseInt(request.Option("limit"), 10, 64)
 	hasLimit := noLimit == nil && limit > 0
@@ -329,5 +329,5 @@ func exactRV(request compare.Request) uint64 {
 	if match == "" && isOneObject(request) {
 		return 0 // a single-object list reads the latest state
 	}
-	return pin
+	return exactRevision
 }

@@ -61,10 +61,10 @@ func assertRevokedTokenRejected(t *testing.T, token, taken string) {
 	if _, err := upstreamClient(t, cluster.AdminToken).Write(t.Context(), http.MethodDelete, taken, nil); err != nil {
 		t.Fatal(err)
 	}
-	refused := allGet(clientPerAPIServer(t, token), request.Path, http.StatusUnauthorized)
+	denied := allGet(clientPerAPIServer(t, token), request.Path, http.StatusUnauthorized)
 	wait.Eventually(t, "upstream rejects the token", revocationTimeout, func() error {
 		_ = weir.Must(t, request) // keep weir's decision cache warm
-		return refused()
+		return denied()
 	})
 	wait.Eventually(t, "weir rejects the token", tokenCacheTTL, allGet([]*client.Client{weir}, request.Path, http.StatusUnauthorized))
 	for range 20 {

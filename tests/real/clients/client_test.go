@@ -85,7 +85,7 @@ func (f *testClient) awaitState(want state) {
 		return nil
 	})
 	if f.failure != nil {
-		f.failure = fmt.Errorf("chapter %d: %w", f.events.phase, f.failure)
+		f.failure = fmt.Errorf("phase %d: %w", f.events.phase, f.failure)
 	}
 }
 

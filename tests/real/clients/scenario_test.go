@@ -19,7 +19,7 @@ import (
 	"weir.dev/tests/real/modes"
 )
 
-// The chapters of the scenario, in order. No client observes the changes made during the partition.
+// The phases of the scenario, in order. No client observes the changes made during the partition.
 const (
 	phaseSetup     = iota // create the objects and start the clients
 	phaseRestarts         // write while connections are cut and proxies restart
@@ -28,7 +28,7 @@ const (
 	phaseSteady           // write without faults
 )
 
-// noRelistPhases are the chapters in which clients must see every change without relisting.
+// noRelistPhases are the phases in which clients must see every change without relisting.
 var noRelistPhases = []int{phaseRestarts, phaseSteady}
 
 const (
@@ -36,24 +36,24 @@ const (
 	waitTimeout = 45 * time.Second
 	// scenarioTimeout is the timeout for the whole scenario.
 	scenarioTimeout = 5 * time.Minute
-	// changes is the minimum number of writes per chapter.
+	// changes is the minimum number of writes per phase.
 	changes = 120
 )
 
-// scenario is the scenario that all clients share. It runs once per test run.
+// scenario is shared by all clients. It runs once per test run.
 type scenario struct {
 	seed uint64
 	ns   string
 	// front is the clients' stable address. Like a Service, it routes to either proxy.
 	front  *cluster.Relay
 	writer *writer
-	// ends holds the length of each resource's write log at the end of each chapter.
+	// ends holds the length of each resource's write log at the end of each phase.
 	ends []map[string]int
 	// compactedRV is the compaction revision.
 	compactedRV uint64
 	// last is upstream's final state.
 	last state
-	// waitResults holds the result of each `kubectl wait`, by chapter.
+	// waitResults holds the result of each `kubectl wait`, by phase.
 	waitResults map[int]error
 	waiting     *waiter
 }
@@ -81,13 +81,13 @@ func runScenario() (*scenario, error) {
 			return nil, fmt.Errorf("seed %d, phase %d: %w", s.seed, number, err)
 		}
 		s.nextPhase()
-		fmt.Fprintf(os.Stderr, "chapter %d: %.1f s\n", number, time.Since(startTime).Seconds())
+		fmt.Fprintf(os.Stderr, "phase %d: %.1f s\n", number, time.Since(startTime).Seconds())
 	}
 	s.last, err = s.list(ctx)
 	return s, err
 }
 
-// runPhase runs one chapter, starting and ending its `kubectl wait`.
+// runPhase runs one phase, starting and ending its `kubectl wait`.
 func (s *scenario) runPhase(ctx context.Context, number int, phase func(context.Context) error) error {
 	if end, isFirst := waits[number]; isFirst {
 		var err error
@@ -258,7 +258,7 @@ func (s *scenario) awaitState() {
 	group.Wait()
 }
 
-// nextPhase ends the chapter for all clients.
+// nextPhase ends the phase for all clients.
 func (s *scenario) nextPhase() {
 	ends := map[string]int{}
 	for plural, log := range s.writer.logged() {
@@ -270,7 +270,7 @@ func (s *scenario) nextPhase() {
 	}
 }
 
-// changesIn are the changes of a chapter.
+// changesIn are the changes of a phase.
 func (s *scenario) changesIn(phase int, k resource) []change {
 	return s.writer.logged()[k.plural][s.ends[phase-1][k.plural]:s.ends[phase][k.plural]]
 }

@@ -74,7 +74,7 @@ func mirrorAt(t testing.TB, endpoint client.Endpoint, k resource, rv uint64) {
 func assertServedByMirror(t testing.TB, weir *cluster.Weir, k resource) {
 	t.Helper()
 	const limit = 20 * time.Second
-	for place, endpoint := range weir.Endpoints {
+	for index, endpoint := range weir.Endpoints {
 		c := weirClient(t, endpoint, "after")
 		for _, query := range []string{"?resourceVersion=0", ""} {
 			err := wait.Within(limit, func() error {
@@ -85,7 +85,7 @@ func assertServedByMirror(t testing.TB, weir *cluster.Weir, k resource) {
 				return err
 			})
 			if err != nil {
-				t.Errorf("%s%s at endpoint %d not served by a mirror within %s: %v", k.plural, query, place, limit, err)
+				t.Errorf("%s%s at endpoint %d not served by a mirror within %s: %v", k.plural, query, index, limit, err)
 			}
 		}
 	}
@@ -105,12 +105,12 @@ func feedFromA(t testing.TB, kinds ...resource) {
 
 // isInitialList reports whether the entry is a list that loads a mirror. Probes use a different limit.
 func isInitialList(e audit.Entry) bool {
-	asked, err := url.Parse(e.URI)
-	return err == nil && e.Verb == "list" && asked.Query().Get("limit") == "500"
+	requested, err := url.Parse(e.URI)
+	return err == nil && e.Verb == "list" && requested.Query().Get("limit") == "500"
 }
 
 // isCatchUpWatch reports whether the entry is a short catch-up watch rather than the feed's main watch.
 func isCatchUpWatch(e audit.Entry) bool {
-	asked, err := url.Parse(e.URI)
-	return err == nil && e.Verb == "watch" && asked.Query().Get("timeoutSeconds") == "3"
+	requested, err := url.Parse(e.URI)
+	return err == nil && e.Verb == "watch" && requested.Query().Get("timeoutSeconds") == "3"
 }

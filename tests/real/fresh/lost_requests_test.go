@@ -59,7 +59,7 @@ func TestCanceledRequestsDoNotAffectOthers(t *testing.T) {
 	skipInPlainMode(t)
 	const (
 		connections = 20
-		leavers     = 50 // per connection
+		cancelers   = 50 // per connection
 		waitTimeout = 20 * time.Millisecond
 	)
 	mirrorEverywhere(t, configMaps, 0)
@@ -70,7 +70,7 @@ func TestCanceledRequestsDoNotAffectOthers(t *testing.T) {
 		for i := range connections {
 			c, random := weirClient(t, f.weir.Endpoint(i), "leaver"), rand.New(rand.NewPCG(seed, uint64(i)))
 			c.Get(t, "/version") // establish the connection
-			for range leavers {
+			for range cancelers {
 				dwellTime := time.Duration(random.Int64N(int64(waitTimeout)))
 				group.Go(func() {
 					ctx, leave := context.WithTimeout(t.Context(), dwellTime)

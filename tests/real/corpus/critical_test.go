@@ -70,7 +70,7 @@ func compareComponents(t *testing.T, p *comparer) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var still [2]compare.Normalized
+	var normalized [2]compare.Normalized
 	for i, response := range []compare.Response{want, got} {
 		var list map[string]json.RawMessage
 		var items []json.RawMessage
@@ -87,9 +87,9 @@ func compareComponents(t *testing.T, p *comparer) {
 		if response.Body, err = json.Marshal(list); err != nil {
 			t.Fatal(err)
 		}
-		still[i] = compare.Normalize(response, 0)
+		normalized[i] = compare.Normalize(response, 0)
 	}
-	for _, problem := range compare.Differences(still[0], still[1]) {
+	for _, problem := range compare.Differences(normalized[0], normalized[1]) {
 		t.Error(problem)
 	}
 }

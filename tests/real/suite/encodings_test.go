@@ -59,7 +59,7 @@ func getAs(t testing.TB, c *client.Client, accept, path string) client.Response 
 	return response
 }
 
-// getMirroredAs is like getIn, and asserts that a mirror served the response.
+// getMirroredAs is like getAs, and asserts that a mirror served the response.
 func getMirroredAs(t testing.TB, weir *client.Client, accept, path string) client.Response {
 	t.Helper()
 	response := getAs(t, weir, accept, path)
@@ -81,7 +81,7 @@ func (f encoding) listMeta(t testing.TB, body []byte) (rv, token string) {
 	return list.ResourceVersion, list.Continue
 }
 
-// mirrorClientFor is like mirrored, but first requests the collection until a mirror serves it in this encoding.
+// mirrorClientFor is like mirrorClient, but first requests the collection until a mirror serves it in this encoding.
 // Such mirrors start only on demand.
 func mirrorClientFor(t testing.TB, f encoding, collection string) *client.Client {
 	t.Helper()
@@ -119,12 +119,12 @@ func TestNG06_ListsMatchUpstreamInOtherEncodings(t *testing.T) {
 func compareLists(t *testing.T, f encoding, path string) {
 	collection, _, _ := strings.Cut(path, "?")
 	weir, upstream := mirrorClientFor(t, f, collection), upstreamClient(t, cluster.AdminToken)
-	state := getMirroredAs(t, weir, f.list, path+"&resourceVersion=0")
-	rv, _ := f.listMeta(t, state.Body)
+	current := getMirroredAs(t, weir, f.list, path+"&resourceVersion=0")
+	rv, _ := f.listMeta(t, current.Body)
 	exact := fmt.Sprintf("%s&resourceVersion=%s&resourceVersionMatch=Exact", path, rv)
-	history := getAs(t, upstream, f.list, exact)
-	assertSameResponse(t, "rv=0", state, history)
-	assertSameResponse(t, "Exact", getMirroredAs(t, weir, f.list, exact), history)
+	reference := getAs(t, upstream, f.list, exact)
+	assertSameResponse(t, "rv=0", current, reference)
+	assertSameResponse(t, "Exact", getMirroredAs(t, weir, f.list, exact), reference)
 	for page, token := exact+"&limit=7", "first"; token != ""; {
 		weirResult, upstreamResult := getMirroredAs(t, weir, f.list, page), getAs(t, upstream, f.list, page)
 		_, token = f.listMeta(t, upstreamResult.Body)

@@ -33,7 +33,7 @@ const (
 	namesPerWorker    = 5 // per writer
 )
 
-// startBackgroundWriter starts a crowd, which stops when the test ends.
+// startBackgroundWriter starts a background writer, which stops when the test ends.
 func startBackgroundWriter(t testing.TB, k resource) *backgroundWriter {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -91,7 +91,7 @@ func (c *backgroundWriter) rate() float64 {
 	return float64(c.writes) / time.Since(c.startTime).Seconds()
 }
 
-// assertBusy asserts that the write rate was at least leastBusy.
+// assertBusy asserts that the write rate was at least minBusyRate.
 func (c *backgroundWriter) assertBusy(t testing.TB) {
 	t.Helper()
 	rate := c.rate()

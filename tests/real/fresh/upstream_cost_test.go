@@ -149,7 +149,7 @@ func stream(ctx context.Context, c *client.Client, s *objectSet) error {
 	}
 }
 
-// measure runs the share's turns concurrently against one endpoint.
+// measure runs the case's iterations concurrently against one endpoint.
 func (s hitRateCase) measure(t testing.TB, c *client.Client, objects *objectSet) error {
 	const atOnce = 6
 	left := make(chan struct{}, s.iterations)

@@ -33,7 +33,7 @@ type coldClient struct {
 	hasConnected bool // its watch was open at least once
 }
 
-// coldStats holds the counters that a test's newcomers share.
+// coldStats holds the counters that a test's cold clients share.
 type coldStats struct {
 	connected, done atomic.Int64
 	throttled       atomic.Int64 // 429 responses
@@ -119,7 +119,7 @@ func (n *coldClient) watch(ctx context.Context, query string) error {
 		n.hasConnected = true
 		n.stats.connected.Add(1)
 	}
-	const mostRead = 2 << 10 // small, because there are thousands of newcomers
+	const mostRead = 2 << 10 // small, because there are thousands of cold clients
 	lines := bufio.NewReaderSize(response.Body, mostRead)
 	for !n.found {
 		line, err := lines.ReadBytes('\n')
