@@ -1,135 +1,135 @@
-//! How often runs came to the situations that they are for: an explorer that never gets there finds nothing.
+//! Coverage counters. They show that the runs reach the situations that the explorer is meant to test.
 
-/// How often a run came to what it is for.
+/// How often each situation occurred.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Reached {
+pub(crate) struct Coverage {
     /// Events released to hubs.
     pub(crate) released: usize,
     /// Lists that were read to their end.
     pub(crate) lists: usize,
-    /// Lists that no replica could go on with.
+    /// Lists that no replica could continue.
     pub(crate) lists_broken: usize,
     /// Lists for which two replicas of one shard were read.
     pub(crate) lists_mixed: usize,
-    /// Logs before a hub that one replica had no more, or not yet, and another had.
+    /// Log reads that one replica refused and another served.
     pub(crate) logs_elsewhere: usize,
     /// Registrations that ran out of credit.
     pub(crate) left: usize,
     /// Interests that ended.
     pub(crate) too_old: usize,
-    /// Clients that have to list again.
+    /// Clients that had to relist.
     pub(crate) ended: usize,
-    /// Clients that were there at the end and had everything.
+    /// Clients that were open and complete at the end.
     pub(crate) complete: usize,
-    /// Lists that nodes took from a feed.
+    /// Lists that nodes received from a feed.
     pub(crate) relists: usize,
-    /// Nodes that a feed's ring went past.
+    /// Nodes that fell behind a feed's ring.
     pub(crate) overruns: usize,
     /// Backfills for nodes behind a feed's ring.
     pub(crate) backfills: usize,
-    /// Backfills that upstream no longer had the log for.
+    /// Backfills that got 410.
     pub(crate) backfills_expired: usize,
-    /// Lists beside a main watch.
+    /// Lists for late subscribers.
     pub(crate) late_lists: usize,
-    /// Feeds that began with the log behind a node's position.
+    /// Feeds that started with a watch from a node's position.
     pub(crate) begun_with_log: usize,
-    /// Feeds that heard from a node that another history had begun.
-    pub(crate) told_by_subscribers: usize,
-    /// Nodes that went from one feed to another.
+    /// Feeds that learned of a new history from a subscriber.
+    pub(crate) history_from_subscriber: usize,
+    /// Nodes that switched feeds.
     pub(crate) changed_feed: usize,
-    /// Clients that their hub had gone past.
+    /// Clients that fell behind their hub.
     pub(crate) behind_hub: usize,
-    /// Clients that came back to their hub.
-    pub(crate) gone_over: usize,
-    /// Backups that upstream came back from.
+    /// Clients that rejoined their hub.
+    pub(crate) rejoined_hub: usize,
+    /// Restores of upstream.
     pub(crate) restored: usize,
     /// Sessions that broke.
     pub(crate) broken: usize,
-    /// Sessions that took the place of one whose end was not noticed.
+    /// Sessions that replaced one before the proxy noticed its loss.
     pub(crate) unnoticed: usize,
-    /// Nodes that were lost with what they held.
+    /// Nodes that crashed with content.
     pub(crate) crashed: usize,
-    /// Nodes that were lost while a range asked them for their log.
+    /// Nodes that crashed with a log request in flight.
     pub(crate) crashed_filling: usize,
-    /// Times that a shard went on at another node.
+    /// Failovers of a shard to another node.
     pub(crate) moved: usize,
-    /// Nodes that a proxy left while ranges held back events that they had sent.
+    /// Failovers with buffered events of the old node.
     pub(crate) moved_holding: usize,
-    /// Ranges that went on at a node behind the proxy's frontier.
+    /// Ranges that moved to a node behind the proxy's frontier.
     pub(crate) moved_to_lagging: usize,
-    /// Ranges whose node could not lead on, and which went on at another.
+    /// Ranges that moved to another node after `TooOld`.
     pub(crate) moved_by_too_old: usize,
-    /// Looks at a proxy that found interests waiting for a shard without a node.
+    /// Checks that found interests waiting for an unavailable shard.
     pub(crate) waited: usize,
-    /// Nodes with registrations that a proxy left because it was told to.
+    /// Nodes with registrations that a proxy was told to avoid.
     pub(crate) avoided: usize,
-    /// Registrations that a node refused because it held something else.
+    /// Registrations that a node refused with `NotMine`.
     pub(crate) denied: usize,
     /// Nodes that listed past what a replica's log still covered.
     pub(crate) relisted_alone: usize,
-    /// Questions that were lost with their connection.
-    pub(crate) unconnected: usize,
+    /// Log requests that failed with their connection.
+    pub(crate) log_requests_lost: usize,
     /// Nodes that got their content from a replica.
     pub(crate) copied: usize,
-    /// Copies that were begun again because the donor's window had moved.
-    pub(crate) copied_anew: usize,
+    /// Copies that restarted because the donor's window had moved.
+    pub(crate) copies_restarted: usize,
 }
 
-type Count = (&'static str, fn(&mut Reached) -> &mut usize);
+type Count = (&'static str, fn(&mut Coverage) -> &mut usize);
 
-/// All of them, by name.
+/// All counters, by name.
 const COUNTS: [Count; 35] = [
-    ("released", |reached| &mut reached.released),
-    ("lists", |reached| &mut reached.lists),
-    ("lists_broken", |reached| &mut reached.lists_broken),
-    ("lists_mixed", |reached| &mut reached.lists_mixed),
-    ("logs_elsewhere", |reached| &mut reached.logs_elsewhere),
-    ("left", |reached| &mut reached.left),
-    ("too_old", |reached| &mut reached.too_old),
-    ("ended", |reached| &mut reached.ended),
-    ("complete", |reached| &mut reached.complete),
-    ("relists", |reached| &mut reached.relists),
-    ("overruns", |reached| &mut reached.overruns),
-    ("backfills", |reached| &mut reached.backfills),
-    ("backfills_expired", |reached| &mut reached.backfills_expired),
-    ("late_lists", |reached| &mut reached.late_lists),
-    ("begun_with_log", |reached| &mut reached.begun_with_log),
-    ("told_by_subscribers", |reached| &mut reached.told_by_subscribers),
-    ("changed_feed", |reached| &mut reached.changed_feed),
-    ("behind_hub", |reached| &mut reached.behind_hub),
-    ("gone_over", |reached| &mut reached.gone_over),
-    ("restored", |reached| &mut reached.restored),
-    ("broken", |reached| &mut reached.broken),
-    ("unnoticed", |reached| &mut reached.unnoticed),
-    ("crashed", |reached| &mut reached.crashed),
-    ("crashed_filling", |reached| &mut reached.crashed_filling),
-    ("moved", |reached| &mut reached.moved),
-    ("moved_holding", |reached| &mut reached.moved_holding),
-    ("moved_to_lagging", |reached| &mut reached.moved_to_lagging),
-    ("moved_by_too_old", |reached| &mut reached.moved_by_too_old),
-    ("waited", |reached| &mut reached.waited),
-    ("avoided", |reached| &mut reached.avoided),
-    ("denied", |reached| &mut reached.denied),
-    ("relisted_alone", |reached| &mut reached.relisted_alone),
-    ("unconnected", |reached| &mut reached.unconnected),
-    ("copied", |reached| &mut reached.copied),
-    ("copied_anew", |reached| &mut reached.copied_anew),
+    ("released", |coverage| &mut coverage.released),
+    ("lists", |coverage| &mut coverage.lists),
+    ("lists_broken", |coverage| &mut coverage.lists_broken),
+    ("lists_mixed", |coverage| &mut coverage.lists_mixed),
+    ("logs_elsewhere", |coverage| &mut coverage.logs_elsewhere),
+    ("left", |coverage| &mut coverage.left),
+    ("too_old", |coverage| &mut coverage.too_old),
+    ("ended", |coverage| &mut coverage.ended),
+    ("complete", |coverage| &mut coverage.complete),
+    ("relists", |coverage| &mut coverage.relists),
+    ("overruns", |coverage| &mut coverage.overruns),
+    ("backfills", |coverage| &mut coverage.backfills),
+    ("backfills_expired", |coverage| &mut coverage.backfills_expired),
+    ("late_lists", |coverage| &mut coverage.late_lists),
+    ("begun_with_log", |coverage| &mut coverage.begun_with_log),
+    ("history_from_subscriber", |coverage| &mut coverage.history_from_subscriber),
+    ("changed_feed", |coverage| &mut coverage.changed_feed),
+    ("behind_hub", |coverage| &mut coverage.behind_hub),
+    ("rejoined_hub", |coverage| &mut coverage.rejoined_hub),
+    ("restored", |coverage| &mut coverage.restored),
+    ("broken", |coverage| &mut coverage.broken),
+    ("unnoticed", |coverage| &mut coverage.unnoticed),
+    ("crashed", |coverage| &mut coverage.crashed),
+    ("crashed_filling", |coverage| &mut coverage.crashed_filling),
+    ("moved", |coverage| &mut coverage.moved),
+    ("moved_holding", |coverage| &mut coverage.moved_holding),
+    ("moved_to_lagging", |coverage| &mut coverage.moved_to_lagging),
+    ("moved_by_too_old", |coverage| &mut coverage.moved_by_too_old),
+    ("waited", |coverage| &mut coverage.waited),
+    ("avoided", |coverage| &mut coverage.avoided),
+    ("denied", |coverage| &mut coverage.denied),
+    ("relisted_alone", |coverage| &mut coverage.relisted_alone),
+    ("log_requests_lost", |coverage| &mut coverage.log_requests_lost),
+    ("copied", |coverage| &mut coverage.copied),
+    ("copies_restarted", |coverage| &mut coverage.copies_restarted),
 ];
 
-// === impl Reached ===
+// === impl Coverage ===
 
-impl Reached {
+impl Coverage {
     pub(crate) fn add(&mut self, mut other: Self) {
         for (_, count) in COUNTS {
             *count(self) += *count(&mut other);
         }
     }
 
-    /// Every situation came up at least so often.
-    pub(crate) fn assert_everything(mut self, at_least: usize) {
+    /// Asserts that every situation occurred at least `min` times.
+    pub(crate) fn assert_everything(mut self, min: usize) {
         for (name, count) in COUNTS {
             let times = *count(&mut self);
-            assert!(times >= at_least, "{times} times {name} are too few: {self:#?}");
+            assert!(times >= min, "{name} occurred only {times} times: {self:#?}");
         }
     }
 }

@@ -1,8 +1,9 @@
-//! What must hold at a proxy whenever its merges were told something. What clients see is judged by the checker; this is about
-//! what they would not notice: interests that ended for no reason, and promises that were taken back.
+//! Invariants of a proxy, checked after every input to its merges. They cover faults that the checker cannot
+//! see in a client's events: interests that end needlessly, and frontiers that regress.
 //!
-//! An interest may end only when every replica of one of its ranges has refused the range's position. The merges do not say
-//! where a range stands, but no range stands below what the interest promised, and the floor of a store only rises.
+//! An interest may end only when every replica of one of its ranges has refused the range's position. The
+//! merges do not expose that position, but it is never below the interest's frontier, and a store's floor
+//! only rises.
 
 use std::collections::BTreeMap;
 
@@ -10,109 +11,120 @@ use weir_core::message::ToNode;
 use weir_core::{History, ResourceVersion};
 use weir_proxy::merge::{InterestId, Output};
 
-use crate::proxy::{Proxy, Scene};
+use crate::proxy::{Proxy, ProxyContext};
 
-/// What a proxy promised.
+/// The frontiers of a proxy at one moment.
 #[derive(Debug)]
-pub(crate) struct Look {
+pub(crate) struct FrontierSnapshot {
     history: History,
     frontier: ResourceVersion,
     interests: BTreeMap<InterestId, ResourceVersion>,
-    moves: u64,
+    failovers: u64,
 }
 
 // === impl Proxy ===
 
 impl Proxy {
-    /// What is promised now.
-    pub(crate) fn look(&self) -> Look {
+    /// Captures the current frontiers.
+    pub(crate) fn frontiers(&self) -> FrontierSnapshot {
         let promised = |id: &InterestId| Some((*id, self.merges.frontier_of(*id)?));
-        Look {
+        FrontierSnapshot {
             history: self.merges.history(),
             frontier: self.merges.frontier(),
             interests: self.hubs.keys().filter_map(promised).collect(),
-            moves: self.merges.moves(),
+            failovers: self.merges.failovers(),
         }
     }
 
-    /// Judges what became of it.
-    pub(crate) fn judge(&mut self, before: &Look, outputs: &[Output], scene: &mut Scene<'_>) {
-        let now = self.look();
-        scene.reached.moved += (now.moves - before.moves) as usize;
-        self.count_lagging(outputs, scene);
-        if now.history != before.history {
-            self.judge_restore(&now, before, outputs);
+    /// Checks the invariants against the frontiers from before an input.
+    pub(crate) fn check_invariants(
+        &mut self,
+        before: &FrontierSnapshot,
+        outputs: &[Output],
+        proxy_context: &mut ProxyContext<'_>,
+    ) {
+        let current = self.frontiers();
+        proxy_context.coverage.moved += (current.failovers - before.failovers) as usize;
+        self.count_lagging(outputs, proxy_context);
+        if current.history != before.history {
+            self.check_restore(&current, before, outputs);
             return;
         }
         assert!(
-            now.frontier >= before.frontier,
+            current.frontier >= before.frontier,
             "the frontier fell from {} to {}",
             before.frontier,
-            now.frontier
+            current.frontier
         );
-        for (id, promised) in &now.interests {
+        for (id, promised) in &current.interests {
             let earlier = before.interests.get(id);
             assert!(
                 earlier.is_none_or(|earlier| promised >= earlier),
                 "{id:?} fell from {earlier:?} to {promised}"
             );
-            // Where it was opened is what its client said.
+            // The starting revision came from the client, so it is no promise of the proxy.
             if *promised > self.hubs[id].after {
                 self.promised = self.promised.max(*promised);
             }
         }
         for output in outputs {
             if let Output::Ended(id, _) = output {
-                self.judge_end(*id, before, scene);
+                self.check_end(*id, before, proxy_context);
             }
         }
     }
 
-    fn judge_restore(&mut self, now: &Look, before: &Look, outputs: &[Output]) {
-        assert!(now.history > before.history, "the later history counts");
+    fn check_restore(&mut self, current: &FrontierSnapshot, before: &FrontierSnapshot, outputs: &[Output]) {
+        assert!(current.history > before.history, "the history only advances");
         for output in outputs {
             if let Output::Restored(highest) = output {
                 let promised = self.promised;
                 assert!(
                     *highest >= promised,
-                    "{promised} was promised, and may be resumed: only {highest} may not"
+                    "{promised} was promised, but only revisions up to {highest} were invalidated"
                 );
             }
         }
         self.promised = ResourceVersion::ZERO;
     }
 
-    fn judge_end(&self, id: InterestId, before: &Look, scene: &Scene<'_>) {
+    fn check_end(&self, id: InterestId, before: &FrontierSnapshot, proxy_context: &ProxyContext<'_>) {
         let promised = before.interests.get(&id).copied().unwrap_or(self.hubs[&id].after);
-        let wanted = self.hubs[&id].interest.slots();
-        let can_nobody_lead_on = scene.slots.iter().any(|shard| {
+        let interest_slots = self.hubs[&id].interest.slots();
+        let is_refused_everywhere = proxy_context.slots.iter().any(|shard| {
             let replicas = self
-                .lines
+                .sessions
                 .iter()
-                .zip(scene.nodes)
-                .filter(|(line, node)| line.serves(before.history) && node.slots.covers(shard));
+                .zip(proxy_context.nodes)
+                .filter(|(session, node)| session.serves(before.history) && node.slots.covers(shard));
             let replicas: Vec<_> = replicas.collect();
-            let concerns = !shard.intersection(&wanted).is_empty() && !replicas.is_empty();
-            let mut refusing = replicas.iter().filter(|(line, node)| line.is_past(promised, node));
-            concerns
+            let is_relevant = !shard.intersection(&interest_slots).is_empty() && !replicas.is_empty();
+            let mut refusing = replicas.iter().filter(|(session, node)| session.is_past(promised, node));
+            is_relevant
                 && refusing.next().is_some()
-                && replicas.iter().all(|(line, node)| line.is_denied || line.is_past(promised, node))
+                && replicas
+                    .iter()
+                    .all(|(session, node)| session.is_refused || session.is_past(promised, node))
         });
-        let replicas = || self.lines.iter().zip(scene.nodes).map(|(line, node)| line.describe(node));
+        let replicas =
+            || self.sessions.iter().zip(proxy_context.nodes).map(|(session, node)| session.describe(node));
         assert!(
-            can_nobody_lead_on,
-            "{id:?} ended at {promised}, where a replica could have led on: {:#?}",
+            is_refused_everywhere,
+            "{id:?} ended at {promised}, where a replica could have continued: {:#?}",
             replicas().collect::<Vec<_>>()
         );
     }
 
-    fn count_lagging(&self, outputs: &[Output], scene: &mut Scene<'_>) {
+    fn count_lagging(&self, outputs: &[Output], proxy_context: &mut ProxyContext<'_>) {
         let opened = outputs.iter().filter_map(|output| match output {
             Output::Send(node, ToNode::Open(_)) => Some(*node),
             _ => None,
         });
-        let lags =
-            |node| self.lines.iter().any(|line| line.node == node && line.said() < self.merges.frontier());
-        scene.reached.moved_to_lagging += opened.filter(|node| lags(*node)).count();
+        let lags = |node| {
+            self.sessions
+                .iter()
+                .any(|session| session.node == node && session.frontier() < self.merges.frontier())
+        };
+        proxy_context.coverage.moved_to_lagging += opened.filter(|node| lags(*node)).count();
     }
 }

@@ -1,5 +1,5 @@
-//! Runs in which feeds fail for ever at a chosen step. Within 15 s every proxy is either current or stale, and when the feeds
-//! are repaired the run has to end as complete as any other.
+//! Runs in which feeds fail permanently at a chosen step. Within 15 s every proxy must be current or stale,
+//! and after the feeds are repaired the run must end complete.
 
 use std::time::Duration;
 
@@ -13,14 +13,14 @@ use crate::world::World;
 const SECOND: Duration = Duration::from_secs(1);
 
 /// The time in which clients' watches have to end.
-const LIMIT_SECONDS: u32 = 15;
+const STALE_DEADLINE_SECONDS: u32 = 15;
 
-/// Rounds in a second at most. Requests that only a failed feed could satisfy never come to rest.
-const ROUNDS: usize = 300;
+/// The maximum rounds per second. Requests that only a failed feed could satisfy are retried forever.
+const MAX_ROUNDS: usize = 300;
 
 /// Which feeds fail.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Failing {
+pub(crate) enum FailingFeeds {
     First,
     All,
 }
@@ -37,10 +37,10 @@ struct Rules {
 
 impl World {
     /// Runs with feeds that fail before step `at`.
-    pub(crate) fn run_failing(mut self, failing: Failing, at: usize) {
+    pub(crate) fn run_failing(mut self, failing: FailingFeeds, at: usize) {
         let count = match failing {
-            Failing::First => 1,
-            Failing::All => self.feeds.len(),
+            FailingFeeds::First => 1,
+            FailingFeeds::All => self.feeds.len(),
         };
         let at = at % self.settings.steps;
         for step in 0..self.settings.steps {
@@ -49,7 +49,7 @@ impl World {
             }
             self.step();
         }
-        self.mend_everything();
+        self.repair_all_sessions();
         let mut rules = Rules {
             subscribers: self.shards.iter().map(|_| Liveness::default()).collect(),
             proxies: self.proxies.iter().map(|_| Liveness::default()).collect(),
@@ -63,7 +63,7 @@ impl World {
     }
 
     fn assert_becomes(&mut self, expected: Health, rules: &mut Rules) {
-        let health = (0..LIMIT_SECONDS).map(|_| self.pass_second(rules)).last().unwrap_or_default();
+        let health = (0..STALE_DEADLINE_SECONDS).map(|_| self.pass_second(rules)).last().unwrap_or_default();
         assert_eq!(health, vec![expected; self.proxies.len()]);
         let revision = self.histories[self.histories.len() - 1].revision();
         for proxy in &self.proxies {
@@ -76,7 +76,7 @@ impl World {
         self.write();
         self.now += SECOND;
         self.feeds.iter_mut().for_each(|feed| feed.ring.pass_time(self.now));
-        for _ in 0..ROUNDS {
+        for _ in 0..MAX_ROUNDS {
             if !self.round() {
                 break;
             }
@@ -86,19 +86,19 @@ impl World {
         for (shard, rule) in self.shards.iter_mut().zip(&mut rules.subscribers) {
             let Some(own) = shard.feed else { continue };
             if rule.should_leave(SECOND, &feeds[own], Some(true)) {
-                shard.go_to((own + 1) % feeds.len(), &mut self.feeds, &mut self.reached);
+                shard.switch_feed((own + 1) % feeds.len(), &mut self.feeds, &mut self.coverage);
                 *rule = Liveness::default();
             }
         }
         let observe = |(proxy, rule): (&crate::proxy::Proxy, &mut Liveness)| {
             let content = content(proxy.merges.history(), proxy.merges.frontier());
-            let seen = Observation {
+            let observation = Observation {
                 content,
                 feeds: &feeds,
                 has_unreported_feed: false,
                 upstream_answers: Some(true),
             };
-            rule.observe(SECOND, &seen)
+            rule.observe(SECOND, &observation)
         };
         self.proxies.iter().zip(&mut rules.proxies).map(observe).collect()
     }

@@ -1,17 +1,18 @@
-//! The explorer: feed rings, nodes and their replicas, merges, hubs and clients under a random schedule, in which nodes are
-//! lost, sessions break and messages come late, judged by the checker. Everything is synchronous and drawn from one seed, so a failing run repeats exactly; nothing here waits or knows the time of day.
+//! The explorer runs feed rings, nodes, merges, hubs and clients under a random schedule with crashes, broken
+//! sessions and delayed messages, and gives the clients' events to the checker. It is synchronous, has no
+//! real clock and draws everything from one seed, so a failure repeats exactly.
 //!
 //! `WEIR_SEEDS=20000` runs more seeds; `WEIR_SEED=7` with the test `one_seed` repeats one.
 
 mod client;
+mod coverage;
+mod faults;
 mod feed;
-mod harm;
-mod judge;
-mod line;
+mod invariants;
 mod liveness;
 mod proxy;
-mod reached;
-mod rest;
+mod quiescence;
+mod session;
 mod settings;
 mod shard;
 mod warm;
@@ -19,18 +20,18 @@ mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use liveness::Failing;
-use reached::Reached;
+use coverage::Coverage;
+use liveness::FailingFeeds;
 use world::World;
 
-/// Runs without a setting; some seconds in a debug build.
+/// The default number of runs, which takes some seconds in a debug build.
 const SEEDS: u64 = 1_000;
 
-/// How often the runs of [`runs_reach_what_they_are_for`] come to each situation, at least.
-const AT_LEAST: usize = 20;
+/// How often [`runs_cover_every_situation`] must reach each situation.
+const MIN_COVERAGE: usize = 20;
 
 fn from_environment(name: &str) -> Option<u64> {
-    #[expect(clippy::disallowed_methods, reason = "the tester's own switch, not a setting of weir")]
+    #[expect(clippy::disallowed_methods, reason = "a test setting, not one of weir")]
     let text = std::env::var(name).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name} must be a number, not {text:?}")))
 }
@@ -43,8 +44,8 @@ fn run(seed: u64) {
 
 #[test]
 fn many_seeds() {
-    let (first, count) =
-        (from_environment("WEIR_SEED").unwrap_or(0), from_environment("WEIR_SEEDS").unwrap_or(SEEDS));
+    let first = from_environment("WEIR_SEED").unwrap_or(0);
+    let count = from_environment("WEIR_SEEDS").unwrap_or(SEEDS);
     for seed in first..first + count {
         run(seed);
     }
@@ -56,7 +57,7 @@ fn one_seed() {
 }
 
 fn run_failing(seed: u64, step: usize) {
-    let failing = if step.is_multiple_of(2) { Failing::First } else { Failing::All };
+    let failing = if step.is_multiple_of(2) { FailingFeeds::First } else { FailingFeeds::All };
     let run = catch_unwind(AssertUnwindSafe(|| World::new(seed).run_failing(failing, step)));
     assert!(run.is_ok(), "seed {seed}, {failing:?} failing from step {step}");
 }
@@ -77,10 +78,10 @@ fn feeds_that_fail_for_ever_at_any_step_leave_no_mirror_silently_stale() {
 
 /// The explorer would find nothing if its runs were empty.
 #[test]
-fn runs_reach_what_they_are_for() {
-    let mut reached = Reached::default();
+fn runs_cover_every_situation() {
+    let mut coverage = Coverage::default();
     for seed in 0..300 {
-        reached.add(World::new(seed).run());
+        coverage.add(World::new(seed).run());
     }
-    reached.assert_everything(AT_LEAST);
+    coverage.assert_everything(MIN_COVERAGE);
 }

@@ -1,7 +1,7 @@
-//! A proxy of the model: the real merges and hubs, and the sessions that carry messages. Each session keeps its order;
-//! everything else may come late, and answers to questions may come twice.
+//! A simulated proxy: the real merges and hubs, and the sessions that carry their messages. Each session
+//! keeps its order. Everything else may be delayed, and responses to log requests may be duplicated.
 //!
-//! Whatever the merges are told is judged at once: see `judge`.
+//! The module `invariants` checks the merges after every input.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,59 +9,59 @@ use std::sync::Arc;
 use rand::Rng;
 use rand::rngs::StdRng;
 use weir_core::interest::Interest;
-use weir_core::message::{FromNode, InterestEvent, LogRequest, ToNode, Unanswered};
+use weir_core::message::{FromNode, InterestEvent, LogRequest, ShardReadError, ToNode};
 use weir_core::statement::Statement;
 use weir_core::{ResourceVersion, SlotSet};
 use weir_proxy::hub::{Hub, HubBounds};
-use weir_proxy::merge::{Asked, InterestId, Merges, NodeIndex, Output};
+use weir_proxy::merge::{InterestId, LogRequestId, Merges, NodeIndex, Output};
 use weir_shard_node::shard::SessionId;
 
-use crate::line::{Line, State};
-use crate::reached::Reached;
+use crate::coverage::Coverage;
+use crate::session::{Session, SessionState};
 use crate::settings::{self, Settings};
 use crate::shard::Shard;
 
-/// A proxy.
+/// The merges, hubs and sessions of one proxy.
 #[derive(Debug)]
 pub(crate) struct Proxy {
-    pub(crate) session: SessionId,
+    pub(crate) session_id: SessionId,
     pub(crate) merges: Merges,
     pub(crate) hubs: BTreeMap<InterestId, OpenHub>,
     hub_bounds: HubBounds,
     /// The hub that new clients of an interest join.
     pub(crate) shared: BTreeMap<usize, InterestId>,
-    /// Its sessions, by place of the node.
-    pub(crate) lines: Vec<Line>,
-    asks: Vec<Ask>,
-    /// The highest position that a client was promised in the present history.
+    /// Its sessions, by node ordinal.
+    pub(crate) sessions: Vec<Session>,
+    log_requests: Vec<PendingLogRequest>,
+    /// The highest frontier promised to a client in the current history.
     pub(crate) promised: ResourceVersion,
 }
 
-/// A hub and how many clients hold it.
+/// A hub and the number of its clients.
 #[derive(Debug)]
 pub(crate) struct OpenHub {
     pub(crate) hub: Hub,
     pub(crate) interest: Arc<Interest>,
-    /// Where it was opened.
+    /// Its starting revision.
     pub(crate) after: ResourceVersion,
     users: usize,
 }
 
-/// A question about a log, and its answer once a node has given it.
+/// A log request in flight, with its response once the node has produced it.
 #[derive(Debug)]
-struct Ask {
-    asked: Asked,
+struct PendingLogRequest {
+    ticket: LogRequestId,
     request: LogRequest,
-    answer: Option<Result<Statement<InterestEvent>, Unanswered>>,
+    response: Option<Result<Statement<InterestEvent>, ShardReadError>>,
 }
 
-/// What a proxy has around it.
-pub(crate) struct Scene<'a> {
-    /// The nodes, by place.
+/// The state that a proxy's step uses.
+pub(crate) struct ProxyContext<'a> {
+    /// The nodes, by ordinal.
     pub(crate) nodes: &'a [Shard],
-    /// The shards.
+    /// The slots of each shard.
     pub(crate) slots: &'a [SlotSet],
-    pub(crate) reached: &'a mut Reached,
+    pub(crate) coverage: &'a mut Coverage,
 }
 
 // === impl Proxy ===
@@ -69,176 +69,183 @@ pub(crate) struct Scene<'a> {
 impl Proxy {
     pub(crate) fn new(index: usize, settings: &Settings, nodes: &[Shard]) -> Self {
         Self {
-            session: SessionId(index as u64),
+            session_id: SessionId(index as u64),
             merges: Merges::new(settings.slots(), settings.credit),
             hubs: BTreeMap::new(),
             hub_bounds: settings.hub,
             shared: BTreeMap::new(),
-            lines: nodes.iter().map(Line::down).collect(),
-            asks: Vec::new(),
+            sessions: nodes.iter().map(Session::down).collect(),
+            log_requests: Vec::new(),
             promised: ResourceVersion::ZERO,
         }
     }
 
-    /// Tells the merges something, does what they want, and judges it. What they wanted.
-    pub(crate) fn tell(
+    /// Applies an input to the merges, checks the invariants, and dispatches and returns the outputs.
+    pub(crate) fn apply(
         &mut self,
-        scene: &mut Scene<'_>,
-        what: impl FnOnce(&mut Merges) -> Vec<Output>,
+        proxy_context: &mut ProxyContext<'_>,
+        input: impl FnOnce(&mut Merges) -> Vec<Output>,
     ) -> Vec<Output> {
-        let before = self.look();
-        let outputs = what(&mut self.merges);
-        self.judge(&before, &outputs, scene);
-        self.carry(outputs.clone(), scene.reached);
+        let before = self.frontiers();
+        let outputs = input(&mut self.merges);
+        self.check_invariants(&before, &outputs, proxy_context);
+        self.dispatch(outputs.clone(), proxy_context.coverage);
         outputs
     }
 
-    fn carry(&mut self, outputs: Vec<Output>, reached: &mut Reached) {
+    fn dispatch(&mut self, outputs: Vec<Output>, coverage: &mut Coverage) {
         for output in outputs {
             match output {
                 Output::Send(node, message) => {
-                    let line = self.lines.iter_mut().find(|line| line.node == node);
-                    let line = line.filter(|line| line.state != State::Down);
-                    let line = line.expect("nothing is said on a session that is known to be gone");
-                    if line.state == State::Up {
-                        line.to_node.push_back(message);
+                    let session = self.sessions.iter_mut().find(|session| session.node == node);
+                    let session = session.filter(|session| session.state != SessionState::Down);
+                    let session = session.expect("nothing is sent on a session that is known to be lost");
+                    if session.state == SessionState::Up {
+                        session.to_node.push_back(message);
                     }
                 }
-                Output::AskLog(asked, mut request) => {
-                    // Short answers, so that what a range holds comes near its bound.
+                Output::AskLog(ticket, mut request) => {
+                    // Keep responses short, so that a range's buffer comes near its bound.
                     let limit = ResourceVersion::new(request.after.get() + settings::MAX_LOG);
                     request.to = request.to.min(limit);
-                    self.asks.push(Ask { asked, request, answer: None });
+                    self.log_requests.push(PendingLogRequest { ticket, request, response: None });
                 }
                 Output::Release(id, events) => {
-                    reached.released += events.len();
+                    coverage.released += events.len();
                     let open = self.hubs.get_mut(&id).expect("only open interests are released");
                     open.hub.push(events);
                 }
-                Output::Ended(id, why) => {
-                    reached.too_old += 1;
-                    self.hubs.get_mut(&id).expect("only open interests end").hub.end(why);
+                Output::Ended(id, reason) => {
+                    coverage.too_old += 1;
+                    self.hubs.get_mut(&id).expect("only open interests end").hub.end(reason);
                     self.shared.retain(|_, shared| *shared != id);
                 }
-                // Every interest that it concerns has ended by itself.
+                // Each affected interest gets its own `Ended`.
                 Output::Restored(_) | Output::Refused(_) => {}
             }
         }
     }
 
-    /// The next message of this proxy reaches the node.
-    pub(crate) fn deliver_to(&mut self, place: usize, shard: &mut Shard) -> bool {
-        self.lines[place].arrive(self.session, shard)
+    /// Delivers this proxy's next message to a node.
+    pub(crate) fn deliver_to(&mut self, ordinal: usize, shard: &mut Shard) -> bool {
+        self.sessions[ordinal].deliver_to_node(self.session_id, shard)
     }
 
-    /// The next message of the node reaches this proxy.
-    pub(crate) fn deliver_from(&mut self, place: usize, scene: &mut Scene<'_>) -> bool {
-        let line = &mut self.lines[place];
-        let Some(message) = line.from_node.pop_front() else { return false };
-        line.hear(&message);
-        let node = line.node;
-        scene.reached.left += usize::from(matches!(message, FromNode::Left { .. }));
-        scene.reached.denied += usize::from(matches!(message, FromNode::NotMine(_)));
+    /// Delivers a node's next message to this proxy.
+    pub(crate) fn deliver_from(&mut self, ordinal: usize, proxy_context: &mut ProxyContext<'_>) -> bool {
+        let session = &mut self.sessions[ordinal];
+        let Some(message) = session.from_node.pop_front() else { return false };
+        session.on_message(&message);
+        let node = session.node;
+        proxy_context.coverage.left += usize::from(matches!(message, FromNode::Left { .. }));
+        proxy_context.coverage.denied += usize::from(matches!(message, FromNode::NotMine(_)));
         let is_too_old = matches!(message, FromNode::TooOld(_));
-        let outputs = self.tell(scene, |merges| merges.on_node(node, message));
-        scene.reached.moved_by_too_old += usize::from(is_too_old && goes_on(&outputs, node));
+        let outputs = self.apply(proxy_context, |merges| merges.on_node(node, message));
+        proxy_context.coverage.moved_by_too_old += usize::from(is_too_old && has_failed_over(&outputs, node));
         true
     }
 
-    /// The proxy notices that a session is gone.
-    pub(crate) fn notice(&mut self, place: usize, scene: &mut Scene<'_>) {
-        let node = self.lines[place].node;
-        let is_known = std::mem::replace(&mut self.lines[place].state, State::Down) == State::Down;
+    /// Tells the merges that a session is lost, unless they know.
+    pub(crate) fn detect_loss(&mut self, ordinal: usize, proxy_context: &mut ProxyContext<'_>) {
+        let node = self.sessions[ordinal].node;
+        let is_known =
+            std::mem::replace(&mut self.sessions[ordinal].state, SessionState::Down) == SessionState::Down;
         if !is_known {
-            scene.reached.moved_holding += usize::from(self.merges.buffered(node) > 0);
-            self.tell(scene, |merges| merges.on_session_lost(node));
+            proxy_context.coverage.moved_holding += usize::from(self.merges.buffered(node) > 0);
+            self.apply(proxy_context, |merges| merges.on_session_lost(node));
         }
     }
 
-    /// A session takes the place of whatever there was.
-    pub(crate) fn connect(&mut self, place: usize, line: Line, scene: &mut Scene<'_>) {
-        let old = self.lines[place].node;
-        if old != line.node {
-            self.notice(place, scene);
+    /// Replaces the session with a node.
+    pub(crate) fn connect(&mut self, ordinal: usize, session: Session, proxy_context: &mut ProxyContext<'_>) {
+        let old = self.sessions[ordinal].node;
+        if old != session.node {
+            self.detect_loss(ordinal, proxy_context);
         }
-        scene.reached.unnoticed += usize::from(self.lines[place].state != State::Down);
-        scene.reached.moved_holding += usize::from(self.merges.buffered(old) > 0);
-        let (node, slots) = (line.node, scene.nodes[place].slots);
-        self.lines[place] = line;
-        self.tell(scene, |merges| merges.on_session(node, slots));
+        proxy_context.coverage.unnoticed += usize::from(self.sessions[ordinal].state != SessionState::Down);
+        proxy_context.coverage.moved_holding += usize::from(self.merges.buffered(old) > 0);
+        let node = session.node;
+        let slots = proxy_context.nodes[ordinal].slots;
+        self.sessions[ordinal] = session;
+        self.apply(proxy_context, |merges| merges.on_session(node, slots));
     }
 
-    /// Others went on without this node.
-    pub(crate) fn avoid(&mut self, place: usize, scene: &mut Scene<'_>) {
-        let node = self.lines[place].node;
-        let held = self.merges.buffered(node);
-        let outputs = self.tell(scene, |merges| merges.avoid(node));
+    /// Makes the merges leave a node, as if it lagged behind its replicas.
+    pub(crate) fn avoid(&mut self, ordinal: usize, proxy_context: &mut ProxyContext<'_>) {
+        let node = self.sessions[ordinal].node;
+        let buffered = self.merges.buffered(node);
+        let outputs = self.apply(proxy_context, |merges| merges.avoid(node));
         let has_left = outputs.iter().any(|output| matches!(output, Output::Send(_, ToNode::Close(_))));
-        scene.reached.avoided += usize::from(has_left);
-        scene.reached.moved_holding += usize::from(has_left && held > 0);
+        proxy_context.coverage.avoided += usize::from(has_left);
+        proxy_context.coverage.moved_holding += usize::from(has_left && buffered > 0);
     }
 
-    /// Whether something is still under way.
+    /// Whether a message or a log request is in flight.
     pub(crate) fn is_busy(&self) -> bool {
-        let is_quiet = |line: &Line| line.to_node.is_empty() && line.from_node.is_empty();
-        !self.lines.iter().all(is_quiet) || self.is_asking()
+        let is_quiet = |session: &Session| session.to_node.is_empty() && session.from_node.is_empty();
+        !self.sessions.iter().all(is_quiet) || self.has_log_requests()
     }
 
-    /// Whether a question has no answer yet.
-    pub(crate) fn is_asking(&self) -> bool {
-        !self.asks.is_empty()
+    /// Whether a log request is in flight.
+    pub(crate) fn has_log_requests(&self) -> bool {
+        !self.log_requests.is_empty()
     }
 
-    /// Whether a node is being asked for its log.
-    pub(crate) fn asks(&self, node: NodeIndex) -> bool {
-        self.asks.iter().any(|ask| ask.asked.node == node)
+    /// Whether a log request to this node is in flight.
+    pub(crate) fn has_request_to(&self, node: NodeIndex) -> bool {
+        self.log_requests.iter().any(|pending| pending.ticket.node == node)
     }
 
-    /// A question moves on: asked of the node, or answered. An answer may come again later, and a question may be lost with
-    /// its connection, which is not that of the session.
-    pub(crate) fn step_ask(&mut self, scene: &mut Scene<'_>, rng: &mut StdRng) -> bool {
-        if self.asks.is_empty() {
+    /// Advances a random log request: the node serves it, or its response arrives. A response may be
+    /// duplicated, and a request may fail with its connection, which is separate from the session.
+    pub(crate) fn step_log_request(
+        &mut self,
+        proxy_context: &mut ProxyContext<'_>,
+        rng: &mut StdRng,
+    ) -> bool {
+        if self.log_requests.is_empty() {
             return false;
         }
-        let index = rng.random_range(0..self.asks.len());
-        let ask = &self.asks[index];
-        let Some(answer) = ask.answer.clone() else {
-            let answer = self.answer(ask, scene, rng);
-            self.asks[index].answer = Some(answer);
+        let index = rng.random_range(0..self.log_requests.len());
+        let pending = &self.log_requests[index];
+        let Some(response) = pending.response.clone() else {
+            let response = self.response(pending, proxy_context, rng);
+            self.log_requests[index].response = Some(response);
             return true;
         };
-        let asked = ask.asked;
+        let ticket = pending.ticket;
         match rng.random_range(0..8) {
-            // The answer is lost, and the question asked again.
+            // The response is lost, and the request is retried.
             0 => {
-                self.asks[index].answer = None;
+                self.log_requests[index].response = None;
                 return true;
             }
-            // The answer comes, and once more later.
+            // The response arrives now, and again later.
             1 => {}
-            _ => drop(self.asks.swap_remove(index)),
+            _ => drop(self.log_requests.swap_remove(index)),
         }
-        let is_too_old = matches!(answer, Err(Unanswered::TooOld { .. }));
-        let outputs = self.tell(scene, |merges| merges.on_log(asked, answer));
-        scene.reached.moved_by_too_old += usize::from(is_too_old && goes_on(&outputs, asked.node));
+        let is_too_old = matches!(response, Err(ShardReadError::TooOld { .. }));
+        let outputs = self.apply(proxy_context, |merges| merges.on_log(ticket, response));
+        proxy_context.coverage.moved_by_too_old +=
+            usize::from(is_too_old && has_failed_over(&outputs, ticket.node));
         true
     }
 
-    fn answer(
+    fn response(
         &self,
-        ask: &Ask,
-        scene: &mut Scene<'_>,
+        pending: &PendingLogRequest,
+        proxy_context: &mut ProxyContext<'_>,
         rng: &mut StdRng,
-    ) -> Result<Statement<InterestEvent>, Unanswered> {
-        let node = ask.asked.node;
-        if self.lines.iter().any(|line| line.node == node && line.denies) {
-            return Err(Unanswered::NotMine);
+    ) -> Result<Statement<InterestEvent>, ShardReadError> {
+        let node = pending.ticket.node;
+        if self.sessions.iter().any(|session| session.node == node && session.refuses) {
+            return Err(ShardReadError::NotMine);
         }
-        match scene.nodes.iter().find(|shard| shard.number == node) {
-            Some(shard) if !rng.random_ratio(1, 12) => shard.node.store().log(&ask.request),
+        match proxy_context.nodes.iter().find(|shard| shard.number == node) {
+            Some(shard) if !rng.random_ratio(1, 12) => shard.node.store().log(&pending.request),
             Some(_) | None => {
-                scene.reached.unconnected += 1;
-                Err(Unanswered::Empty)
+                proxy_context.coverage.log_requests_lost += 1;
+                Err(ShardReadError::Empty)
             }
         }
     }
@@ -248,38 +255,38 @@ impl Proxy {
         &mut self,
         interest: &Arc<Interest>,
         after: ResourceVersion,
-        scene: &mut Scene<'_>,
+        proxy_context: &mut ProxyContext<'_>,
     ) -> InterestId {
-        let before = self.look();
+        let before = self.frontiers();
         let (id, outputs) = self.merges.open(interest.clone(), after);
         let hub = Hub::new(after, self.hub_bounds);
         self.hubs.insert(id, OpenHub { hub, interest: interest.clone(), after, users: 0 });
-        self.judge(&before, &outputs, scene);
-        self.carry(outputs, scene.reached);
+        self.check_invariants(&before, &outputs, proxy_context);
+        self.dispatch(outputs, proxy_context.coverage);
         id
     }
 
-    /// A client takes hold of a hub.
-    pub(crate) fn hold(&mut self, id: InterestId) {
+    /// Adds a client to a hub.
+    pub(crate) fn join(&mut self, id: InterestId) {
         self.hubs.get_mut(&id).expect("clients hold open hubs").users += 1;
     }
 
-    /// A client lets go of a hub; the interest closes with the last one.
-    pub(crate) fn let_go(&mut self, id: InterestId, scene: &mut Scene<'_>) {
+    /// Removes a client from a hub, and closes the interest after the last one.
+    pub(crate) fn release(&mut self, id: InterestId, proxy_context: &mut ProxyContext<'_>) {
         let open = self.hubs.get_mut(&id).expect("clients hold open hubs");
         open.users -= 1;
         if open.users == 0 {
             self.hubs.remove(&id);
             self.shared.retain(|_, shared| *shared != id);
-            self.tell(scene, |merges| merges.close(id));
+            self.apply(proxy_context, |merges| merges.close(id));
         }
     }
 }
 
-/// Whether a range that a node could not lead on went on at another.
-fn goes_on(outputs: &[Output], node: NodeIndex) -> bool {
+/// Whether a range that `node` refused moved to another node.
+fn has_failed_over(outputs: &[Output], node: NodeIndex) -> bool {
     let is_elsewhere =
         |output: &Output| matches!(output, Output::Send(other, ToNode::Open(_)) if *other != node);
-    let is_over = outputs.iter().any(|output| matches!(output, Output::Ended(..)));
-    !is_over && outputs.iter().any(is_elsewhere)
+    let has_ended = outputs.iter().any(|output| matches!(output, Output::Ended(..)));
+    !has_ended && outputs.iter().any(is_elsewhere)
 }

@@ -1,5 +1,5 @@
-//! The quiet end of a run: nothing is written any more, everything is delivered, and what is open must be complete. What
-//! clients saw is judged against upstream's history, and what is left in memory against upstream's content.
+//! The end of a run: writes stop and all messages are delivered. Then the clients' events are checked against
+//! upstream's history, and the stores against upstream's content.
 
 use std::time::Duration;
 
@@ -11,99 +11,97 @@ use crate::client::Client;
 use crate::proxy::Proxy;
 use crate::world::World;
 
-/// Rounds in which everything comes to rest; a run of some hundred steps leaves far less to do.
+/// The maximum rounds until quiescence. A run of a few hundred steps needs far fewer.
 const MAX_ROUNDS: usize = 5_000;
 
-/// Questions of a proxy that move on in a round.
-const MAX_ASKS: usize = 8;
+/// The steps of log requests per proxy and round.
+const LOG_STEPS_PER_ROUND: usize = 8;
 
 // === impl World ===
 
 impl World {
-    pub(crate) fn come_to_rest(&mut self) {
-        self.mend_everything();
+    pub(crate) fn run_to_quiescence(&mut self) {
+        self.repair_all_sessions();
         for _ in 0..MAX_ROUNDS {
             if !self.round() {
                 return;
             }
         }
-        panic!("no rest after {MAX_ROUNDS} rounds: {:?}", self.proxies);
+        panic!("no quiescence after {MAX_ROUNDS} rounds: {:?}", self.proxies);
     }
 
-    /// Everybody once. False when nobody had anything to do.
+    /// Steps every component once. Returns false if none had anything to do.
     pub(crate) fn round(&mut self) -> bool {
-        let mut is_news = false;
+        let mut has_progressed = false;
         for feed in 0..self.feeds.len() {
-            is_news |= self.read_from(feed);
+            has_progressed |= self.read_from(feed);
         }
-        is_news |= self.step_copy();
-        for place in 0..self.shards.len() {
+        has_progressed |= self.step_copy();
+        for ordinal in 0..self.shards.len() {
             for feed in 0..self.feeds.len() {
-                is_news |= self.pull_from(place, feed);
+                has_progressed |= self.pull_from(ordinal, feed);
             }
             for proxy in 0..self.proxies.len() {
-                is_news |= self.proxies[proxy].deliver_to(place, &mut self.shards[place]);
-                let (proxies, mut scene) = self.proxies();
-                is_news |= proxies[proxy].deliver_from(place, &mut scene);
+                has_progressed |= self.proxies[proxy].deliver_to(ordinal, &mut self.shards[ordinal]);
+                let (proxies, mut proxy_context) = self.proxies();
+                has_progressed |= proxies[proxy].deliver_from(ordinal, &mut proxy_context);
             }
         }
-        self.ask_again();
-        for proxy in (0..self.proxies.len()).flat_map(|proxy| [proxy; MAX_ASKS]) {
-            is_news |= self.ask_of(proxy);
+        self.retry_log_requests();
+        for proxy in (0..self.proxies.len()).flat_map(|proxy| [proxy; LOG_STEPS_PER_ROUND]) {
+            has_progressed |= self.step_log_request_of(proxy);
         }
         for index in (0..self.clients.len()).rev() {
-            is_news |= self.step_one(index, false);
+            has_progressed |= self.step_one(index, false);
         }
-        is_news || self.proxies.iter().any(Proxy::is_busy)
+        has_progressed || self.proxies.iter().any(Proxy::is_busy)
     }
 
-    /// What is still open is complete.
-    pub(crate) fn judge_the_open(&mut self) {
+    /// Checks that all shards and open clients are complete, and disconnects the clients.
+    pub(crate) fn check_open_clients(&mut self) {
         let revision = self.histories.last().map(Upstream::revision).unwrap_or_default();
         for shard in &self.shards {
             let window = shard.node.window().expect("every shard has content at the end");
-            assert_eq!(window.frontier, revision, "a shard at rest has everything");
+            assert_eq!(window.frontier, revision, "every shard is complete at the end");
         }
         for mut client in std::mem::take(&mut self.clients) {
-            assert!(
-                client.cut.is_none(),
-                "upstream's history went back and a client did not end: {client:?}"
-            );
+            assert!(client.cut.is_none(), "a client outlived a restore: {client:?}");
             client.watch.complete_to = revision;
-            assert!(client.watch.position() >= revision, "an open client at rest has a bookmark: {client:?}");
-            self.reached.complete += 1;
-            self.judge(&client);
+            assert!(client.watch.position() >= revision, "an open client ends with a bookmark: {client:?}");
+            self.coverage.complete += 1;
+            self.check_client(&client);
             let at = client.proxy;
-            let (proxies, mut scene) = self.proxies();
-            client.leave(&mut proxies[at], &mut scene);
+            let (proxies, mut proxy_context) = self.proxies();
+            client.leave(&mut proxies[at], &mut proxy_context);
         }
     }
 
-    pub(crate) fn judge(&self, client: &Client) {
-        let (upstream, wanted) = (&self.histories[client.epoch], &self.interests[client.wanted]);
-        let selection = |version: &Version| upstream.means(wanted, version);
+    pub(crate) fn check_client(&self, client: &Client) {
+        let upstream = &self.histories[client.epoch];
+        let selector = &self.interests[client.interest_index];
+        let selection = |version: &Version| upstream.means(selector, version);
         let mut watch = client.watch.clone();
         watch.items.truncate(client.cut.unwrap_or(usize::MAX));
-        let saw = || format!("{} after {}: {}", wanted.name, watch.after, brief(&watch.items));
-        if let Err(fault) = check_watch(upstream.history(), &selection, &watch) {
-            panic!("{fault}\n{}\n{:?}", saw(), self.settings);
+        let summary = || format!("{} after {}: {}", selector.name, watch.after, brief(&watch.items));
+        if let Err(error) = check_watch(upstream.history(), &selection, &watch) {
+            panic!("{error}\n{}\n{:?}", summary(), self.settings);
         }
-        if let Some(Err(fault)) =
+        if let Some(Err(error)) =
             client.list.as_ref().map(|list| check_list(upstream.history(), &selection, list))
         {
-            panic!("{fault}\n{}\n{:?}", saw(), self.settings);
+            panic!("{error}\n{}\n{:?}", summary(), self.settings);
         }
     }
 
-    /// Nothing is left of clients that are gone, and nothing of a log that is over.
-    pub(crate) fn everybody_leaves(&mut self) {
-        self.come_to_rest();
+    /// Checks that departed clients and expired logs leave no state behind.
+    pub(crate) fn check_cleanup(&mut self) {
+        self.run_to_quiescence();
         self.check();
         let revision = self.histories.last().map(Upstream::revision).unwrap_or_default();
         for proxy in &self.proxies {
-            assert!(proxy.merges.is_empty() && proxy.hubs.is_empty() && !proxy.is_asking());
-            assert!(proxy.merges.holes().is_empty(), "every shard has a node at the end");
-            assert_eq!(proxy.merges.frontier(), revision, "a proxy at rest knows how far all have come");
+            assert!(proxy.merges.is_empty() && proxy.hubs.is_empty() && !proxy.has_log_requests());
+            assert!(proxy.merges.unavailable_shards().is_empty(), "every shard has a node at the end");
+            assert_eq!(proxy.merges.frontier(), revision, "a proxy's frontier is current at the end");
         }
         self.now += self.settings.window.max_age + self.settings.window.min_age + Duration::from_secs(1);
         let Some(upstream) = self.histories.last() else { return };
@@ -111,10 +109,10 @@ impl World {
             shard.node.trim(self.now);
             shard.node.store().check();
             assert_eq!(shard.node.interests(), 0, "registrations end with their clients");
-            let mine: Vec<_> =
+            let own_pods: Vec<_> =
                 upstream.pods().values().filter(|pod| shard.slots.contains(Slot::of(pod.hash()))).collect();
-            let holdings = shard.node.store().holdings();
-            assert_eq!((holdings.live_objects, holdings.log_events, holdings.log_bytes), (mine.len(), 0, 0));
+            let stats = shard.node.store().stats();
+            assert_eq!((stats.live_objects, stats.log_events, stats.log_bytes), (own_pods.len(), 0, 0));
         }
     }
 }

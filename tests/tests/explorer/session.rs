@@ -1,5 +1,5 @@
-//! The session of one proxy with one node: two queues, each of which keeps its order. A broken session may go unnoticed at the
-//! proxy for a while; nothing arrives on it any more, in neither direction.
+//! The session between one proxy and one node: an ordered queue in each direction. A broken session delivers
+//! nothing, and the proxy may not notice for a while.
 
 use std::collections::VecDeque;
 
@@ -12,130 +12,132 @@ use crate::shard::Shard;
 
 /// One session.
 #[derive(Debug)]
-pub(crate) struct Line {
-    /// The node as the proxy numbers it.
+pub(crate) struct Session {
+    /// The proxy's index of the node.
     pub(crate) node: NodeIndex,
-    /// Which life of the node it is with.
-    life: usize,
-    pub(crate) state: State,
+    /// The incarnation of the node that it connects to.
+    incarnation: usize,
+    pub(crate) state: SessionState,
     pub(crate) to_node: VecDeque<ToNode>,
     pub(crate) from_node: VecDeque<FromNode>,
-    /// The node says from here on that it does not hold what it is asked for.
-    pub(crate) denies: bool,
-    /// The proxy has heard that.
-    pub(crate) is_denied: bool,
+    /// Whether the node refuses registrations and log requests with `NotMine`.
+    pub(crate) refuses: bool,
+    /// Whether the proxy has received such a refusal.
+    pub(crate) is_refused: bool,
     history: History,
-    said: ResourceVersion,
-    /// The highest floor that the node had when it was lost with its store.
+    frontier: ResourceVersion,
+    /// The node's floor when the session was cut; the highest one if it has restarted since.
     last_floor: Option<ResourceVersion>,
 }
 
-/// Whether it stands.
+/// The state of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum State {
-    /// It stands.
+pub(crate) enum SessionState {
+    /// Connected.
     Up,
-    /// It is broken, and the proxy has not noticed.
+    /// Broken, but the proxy has not noticed.
     Broken,
-    /// The proxy knows that there is none.
+    /// The proxy knows that it is disconnected.
     Down,
 }
 
-// === impl Line ===
+// === impl Session ===
 
-impl Line {
-    /// None with this node yet.
+impl Session {
+    /// A session that is not connected yet.
     pub(crate) fn down(shard: &Shard) -> Self {
         Self {
             node: shard.number,
-            life: shard.life,
-            state: State::Down,
+            incarnation: shard.incarnation,
+            state: SessionState::Down,
             to_node: VecDeque::new(),
             from_node: VecDeque::new(),
-            denies: false,
-            is_denied: false,
+            refuses: false,
+            is_refused: false,
             history: History::FIRST,
-            said: ResourceVersion::ZERO,
+            frontier: ResourceVersion::ZERO,
             last_floor: None,
         }
     }
 
-    /// A new one with the node as it is now.
-    pub(crate) fn up(session: SessionId, shard: &mut Shard) -> Self {
-        shard.node.detach(session);
-        let mut line = Self { state: State::Up, ..Self::down(shard) };
-        line.from_node.extend(shard.node.attach(session).into_iter().map(|(_, said)| said));
-        line
+    /// Connects to the node's current incarnation.
+    pub(crate) fn up(session_id: SessionId, shard: &mut Shard) -> Self {
+        shard.node.detach(session_id);
+        let mut session = Self { state: SessionState::Up, ..Self::down(shard) };
+        session.from_node.extend(shard.node.attach(session_id).into_iter().map(|(_, message)| message));
+        session
     }
 
-    /// It breaks, with all that is under way.
-    pub(crate) fn cut(&mut self, session: SessionId, shard: &mut Shard) {
-        // Questions are asked over another connection, and may have been answered since the session broke, even by a later life.
+    /// Breaks the session and drops all messages in flight.
+    pub(crate) fn cut(&mut self, session_id: SessionId, shard: &mut Shard) {
+        // Log requests use another connection, so they may have been served since the session broke, even by
+        // a later incarnation.
         let floor = shard.node.window().map(|window| window.floor);
-        if self.life == shard.life {
+        if self.incarnation == shard.incarnation {
             self.last_floor = floor;
         } else if self.node == shard.number {
             self.last_floor = self.last_floor.max(floor);
         }
-        if self.state == State::Up {
-            shard.node.detach(session);
-            self.state = State::Broken;
+        if self.state == SessionState::Up {
+            shard.node.detach(session_id);
+            self.state = SessionState::Broken;
         }
         self.to_node.clear();
         self.from_node.clear();
     }
 
-    /// The next message reaches the node.
-    pub(crate) fn arrive(&mut self, session: SessionId, shard: &mut Shard) -> bool {
+    /// Delivers the next message to the node. Returns false if there is none.
+    pub(crate) fn deliver_to_node(&mut self, session_id: SessionId, shard: &mut Shard) -> bool {
         match self.to_node.pop_front() {
             None => return false,
-            Some(ToNode::Open(open)) if self.denies => self.from_node.push_back(FromNode::NotMine(open.id)),
+            Some(ToNode::Open(open)) if self.refuses => self.from_node.push_back(FromNode::NotMine(open.id)),
             Some(message) => {
-                let outgoing = shard.node.on_session(session, message);
-                self.from_node.extend(outgoing.into_iter().map(|(_, said)| said));
+                let outgoing = shard.node.on_session(session_id, message);
+                self.from_node.extend(outgoing.into_iter().map(|(_, message)| message));
             }
         }
         true
     }
 
-    /// What the proxy knows once it has heard this.
-    pub(crate) fn hear(&mut self, said: &FromNode) {
-        match said {
-            FromNode::Said(statement) => self.said = self.said.max(statement.to()),
+    /// Records a message that the proxy has received.
+    pub(crate) fn on_message(&mut self, message: &FromNode) {
+        match message {
+            FromNode::Said(statement) => self.frontier = self.frontier.max(statement.to()),
             FromNode::Restored { history, .. } | FromNode::History(history) => {
                 self.history = *history;
-                self.said = ResourceVersion::ZERO;
+                self.frontier = ResourceVersion::ZERO;
             }
-            FromNode::NotMine(_) => self.is_denied = true,
+            FromNode::NotMine(_) => self.is_refused = true,
             FromNode::Live { .. } | FromNode::Named { .. } | FromNode::Left { .. } | FromNode::TooOld(_) => {}
         }
     }
 
-    /// How far the node has come, as the proxy knows it.
-    pub(crate) fn said(&self) -> ResourceVersion {
-        self.said
+    /// The node's frontier, as far as the proxy knows.
+    pub(crate) fn frontier(&self) -> ResourceVersion {
+        self.frontier
     }
 
     /// Whether the proxy can follow this node.
     pub(crate) fn serves(&self, history: History) -> bool {
-        self.state != State::Down && self.history == history && !self.said.is_zero()
+        self.state != SessionState::Down && self.history == history && !self.frontier.is_zero()
     }
 
-    /// Whether the node's log begins after `position`, or did so in the life that this session was with, or the node has lost
-    /// what it had: each of them is a reason to refuse, and the proxy may have heard of any.
+    /// Whether the node may have refused `position`: its floor is above it or its store is empty, now or in
+    /// the session's incarnation.
     pub(crate) fn is_past(&self, position: ResourceVersion, shard: &Shard) -> bool {
         let is_past = |floor: Option<ResourceVersion>| floor.is_none_or(|floor| floor > position);
         let is_of_history = shard.node.store().history() == self.history;
         let floor = shard.node.window().filter(|_| is_of_history).map(|window| window.floor);
-        shard.number == self.node && is_past(floor) || shard.life != self.life && is_past(self.last_floor)
+        shard.number == self.node && is_past(floor)
+            || shard.incarnation != self.incarnation && is_past(self.last_floor)
     }
 
-    /// One line for who looks at a failing run.
+    /// A one-line summary for failure messages.
     pub(crate) fn describe(&self, shard: &Shard) -> String {
-        let Self { node, life, state, said, last_floor, is_denied, history, .. } = self;
+        let Self { node, incarnation, state, frontier, last_floor, is_refused, history, .. } = self;
         format!(
-            "{node:?} in life {life} {state:?} said {said} of {history}, denied {is_denied}, floor {last_floor:?} when cut; now in life {} of {} with {:?}",
-            shard.life,
+            "{node:?} incarnation {incarnation} {state:?} at {frontier} of {history}, denied {is_refused}, floor {last_floor:?} when cut; now incarnation {} of {} with {:?}",
+            shard.incarnation,
             shard.node.store().history(),
             shard.node.window()
         )

@@ -1,4 +1,4 @@
-//! What one run is like: how many of each part, and bounds small enough to be reached.
+//! The random settings of a run: the number of each component, and bounds small enough to be reached.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use weir_proxy::merge::NodeIndex;
 use weir_shard_node::feed::ring::RingBounds;
 use weir_tests::model::Wanted;
 
-/// Events that one answer of a log holds at most.
+/// The maximum number of events in one log response.
 pub(crate) const MAX_LOG: u64 = 4;
 
 /// The settings of one run.
@@ -19,23 +19,23 @@ pub(crate) const MAX_LOG: u64 = 4;
 pub(crate) struct Settings {
     pub(crate) shards: usize,
     pub(crate) replicas: usize,
-    /// The last replica of all shards is one node.
-    is_wide: bool,
-    /// A node that comes back is another one for the proxies, as one with another address.
+    /// Whether one node holds the last replica of every shard.
+    has_full_node: bool,
+    /// Whether a restarted node gets a new index, as if it had a new address.
     is_renumbered: bool,
     pub(crate) feeds: usize,
     pub(crate) proxies: usize,
     pub(crate) credit: Credit,
     pub(crate) ring: RingBounds,
     /// Nodes subscribe to all feeds at once.
-    pub(crate) is_fed_by_all: bool,
+    pub(crate) follows_all_feeds: bool,
     pub(crate) window: WindowBounds,
     pub(crate) hub: HubBounds,
     pub(crate) steps: usize,
-    /// How many of a hundred steps do harm.
-    pub(crate) harm: usize,
-    /// Whether upstream is restored from a backup on the way. Then a node takes one feed at a time: numbers of two
-    /// histories say nothing about each other, and feeds notice at different times.
+    /// The percentage of steps that inject a fault.
+    pub(crate) fault_percent: usize,
+    /// Whether upstream may be restored from a backup. A node then follows one feed at a time, because
+    /// revisions of two histories are not comparable and feeds notice a restore at different times.
     pub(crate) is_restored: bool,
 }
 
@@ -43,12 +43,14 @@ pub(crate) struct Settings {
 
 impl Settings {
     pub(crate) fn draw(rng: &mut StdRng) -> Self {
-        let (feeds, is_restored) = (rng.random_range(1..=2), rng.random_bool(0.25));
-        let (shards, replicas) = (rng.random_range(1..=3), rng.random_range(1..=3));
+        let feeds = rng.random_range(1..=2);
+        let is_restored = rng.random_bool(0.25);
+        let shards = rng.random_range(1..=3);
+        let replicas = rng.random_range(1..=3);
         Self {
             shards,
             replicas,
-            is_wide: replicas > 1 && rng.random_bool(0.2),
+            has_full_node: replicas > 1 && rng.random_bool(0.2),
             is_renumbered: rng.random_bool(0.5),
             feeds,
             proxies: rng.random_range(1..=2),
@@ -57,34 +59,34 @@ impl Settings {
                 log_bytes: pick(rng, &[1, 4_000, 1 << 20, 1 << 20]),
                 list_bytes: pick(rng, &[1, 1_000, 1 << 20]),
             },
-            is_fed_by_all: !is_restored && rng.random_bool(0.4),
+            follows_all_feeds: !is_restored && rng.random_bool(0.4),
             window: window(rng),
             hub: HubBounds {
                 max_events: rng.random_range(1..=6),
                 max_bytes: pick(rng, &[200, 1_000, 1 << 20]),
             },
             steps: rng.random_range(100..300) * (1 + shards * replicas / 2),
-            harm: pick(rng, &[1, 2, 5]),
+            fault_percent: pick(rng, &[1, 2, 5]),
             is_restored,
         }
     }
 
-    /// The shards.
+    /// The slots of each shard.
     pub(crate) fn slots(&self) -> Vec<SlotSet> {
         (0..self.shards).map(|shard| SlotSet::of_shard(shard, self.shards)).collect()
     }
 
-    /// What each node holds: one replica of all shards after the other.
-    pub(crate) fn places(&self) -> Vec<SlotSet> {
-        let alone = self.replicas - usize::from(self.is_wide);
-        let mut places = self.slots().repeat(alone);
-        places.extend(self.is_wide.then_some(SlotSet::ALL));
-        places
+    /// The slots of each node: the first replica of every shard, then the second, and so on.
+    pub(crate) fn node_slots(&self) -> Vec<SlotSet> {
+        let alone = self.replicas - usize::from(self.has_full_node);
+        let mut slots = self.slots().repeat(alone);
+        slots.extend(self.has_full_node.then_some(SlotSet::ALL));
+        slots
     }
 
-    /// How proxies number a node in one of its lives.
-    pub(crate) fn number(&self, place: usize, life: usize) -> NodeIndex {
-        NodeIndex(if self.is_renumbered { life } else { place })
+    /// The proxies' index for one incarnation of a node.
+    pub(crate) fn number(&self, ordinal: usize, incarnation: usize) -> NodeIndex {
+        NodeIndex(if self.is_renumbered { incarnation } else { ordinal })
     }
 }
 
@@ -121,8 +123,8 @@ pub(crate) fn interests(rng: &mut StdRng) -> Vec<Wanted> {
     ];
     // A few at a time, so that clients share hubs.
     for _ in 0..interests.len() - 4 {
-        let place = rng.random_range(0..interests.len());
-        interests.swap_remove(place);
+        let index = rng.random_range(0..interests.len());
+        interests.swap_remove(index);
     }
     interests
 }

@@ -1,25 +1,25 @@
-//! A shard node of the model: the real node, subscribed to one feed after the other, or to all at once.
+//! A simulated shard node: the real node, subscribed to one feed at a time or to all of them.
 
 use weir_core::SlotSet;
 use weir_core::message::FeedMessage;
-use weir_core::release::Writer;
+use weir_core::release::ContentRelease;
 use weir_proxy::merge::NodeIndex;
-use weir_shard_node::feed::ring::{Next, Standing, SubscriberId};
-use weir_shard_node::shard::{Node, Outgoing};
-use weir_shard_node::store::Now;
+use weir_shard_node::feed::ring::{ResumePosition, RingPoll, SubscriberId};
+use weir_shard_node::shard::{MirrorShard, Outgoing};
+use weir_shard_node::store::StoreTime;
 
+use crate::coverage::Coverage;
 use crate::feed::Feed;
-use crate::reached::Reached;
 use crate::settings::Settings;
 
-/// A shard node.
+/// A node and its subscriptions.
 #[derive(Debug)]
 pub(crate) struct Shard {
-    pub(crate) node: Node,
+    pub(crate) node: MirrorShard,
     pub(crate) slots: SlotSet,
-    /// Counts the starts of all nodes.
-    pub(crate) life: usize,
-    /// How proxies number it.
+    /// Identifies this start among those of all nodes.
+    pub(crate) incarnation: usize,
+    /// The proxies' index for it.
     pub(crate) number: NodeIndex,
     id: SubscriberId,
     /// Which feed it subscribes to; `None` if to all.
@@ -31,25 +31,26 @@ pub(crate) struct Shard {
 // === impl Shard ===
 
 impl Shard {
-    /// One that holds nothing yet.
-    pub(crate) fn new((place, life): (usize, usize), slots: SlotSet, settings: &Settings) -> Self {
+    /// Creates an empty node.
+    pub(crate) fn new(ordinal: usize, incarnation: usize, slots: SlotSet, settings: &Settings) -> Self {
         Self {
-            node: Node::new(slots, settings.window),
+            node: MirrorShard::new(slots, settings.window),
             slots,
-            life,
-            number: settings.number(place, life),
-            id: SubscriberId(place as u64),
-            feed: (!settings.is_fed_by_all).then_some(0),
+            incarnation,
+            number: settings.number(ordinal, incarnation),
+            id: SubscriberId(ordinal as u64),
+            feed: (!settings.follows_all_feeds).then_some(0),
             subscribed: vec![false; settings.feeds],
         }
     }
 
-    /// Takes the next message of a feed. `None` when there is none, or when it subscribes to another one.
+    /// Applies a feed's next message. `None` if there is none, or if the node follows another feed.
     pub(crate) fn pull(
         &mut self,
-        (index, feed): (usize, &mut Feed),
-        now: Now,
-        reached: &mut Reached,
+        index: usize,
+        feed: &mut Feed,
+        now: StoreTime,
+        coverage: &mut Coverage,
     ) -> Option<Vec<Outgoing>> {
         if self.feed.is_some_and(|own| own != index) {
             return None;
@@ -58,41 +59,46 @@ impl Shard {
             let after = self.node.window().map(|window| window.frontier);
             feed.ring.subscribe(
                 self.id,
-                Standing { history: self.node.store().history(), after, writer: Writer::Unknown },
+                ResumePosition {
+                    history: self.node.store().history(),
+                    after,
+                    writer: ContentRelease::Unknown,
+                },
             );
             return Some(Vec::new());
         }
         match feed.ring.next(self.id) {
-            Next::Nothing => feed.ring.take_wants_more().then(Vec::new),
-            Next::Behind => {
-                reached.overruns += 1;
+            RingPoll::Nothing => feed.ring.take_new_demand().then(Vec::new),
+            RingPoll::Behind => {
+                coverage.overruns += 1;
                 self.subscribed[index] = false;
                 Some(Vec::new())
             }
-            Next::Message(message) => Some(self.take(&message, (index, now), reached)),
+            RingPoll::Message(message) => Some(self.apply(&message, index, now, coverage)),
         }
     }
 
-    fn take(
+    fn apply(
         &mut self,
         message: &FeedMessage,
-        (index, now): (usize, Now),
-        reached: &mut Reached,
+        index: usize,
+        now: StoreTime,
+        coverage: &mut Coverage,
     ) -> Vec<Outgoing> {
-        reached.relists += usize::from(matches!(message, FeedMessage::List(chunk) if chunk.is_last));
+        coverage.relists += usize::from(matches!(message, FeedMessage::List(chunk) if chunk.is_last));
         let outgoing = self.node.on_feed(message.narrowed(&self.slots), now);
-        let outgoing = outgoing.expect("a ring hands over what leads on");
+        let outgoing = outgoing.expect("a ring delivers no gaps");
         if let FeedMessage::List(chunk) = message
             && chunk.is_last
         {
-            // The store may have had no use for the list, and may have dropped what it had staged.
+            // The store may have ignored the list and dropped its staged chunks.
             let frontier = self.node.window().map(|window| window.frontier);
             self.subscribed[index] = frontier >= Some(chunk.at);
         }
         outgoing
     }
 
-    /// Leaves the feeds.
+    /// Unsubscribes from all feeds.
     pub(crate) fn leave(&mut self, feeds: &mut [Feed]) {
         for (feed, is_subscribed) in feeds.iter_mut().zip(&mut self.subscribed) {
             feed.ring.unsubscribe(self.id);
@@ -100,12 +106,12 @@ impl Shard {
         }
     }
 
-    /// Goes to this feed, or subscribes to it again without a need.
-    pub(crate) fn go_to(&mut self, index: usize, feeds: &mut [Feed], reached: &mut Reached) {
+    /// Switches to a feed, or resubscribes to it.
+    pub(crate) fn switch_feed(&mut self, index: usize, feeds: &mut [Feed], coverage: &mut Coverage) {
         match &mut self.feed {
             None => self.subscribed[index] = false,
             Some(own) => {
-                reached.changed_feed += usize::from(*own != index);
+                coverage.changed_feed += usize::from(*own != index);
                 *own = index;
                 self.leave(feeds);
             }

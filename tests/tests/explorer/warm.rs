@@ -1,8 +1,8 @@
-//! Warm start: a node that comes back with nothing takes its content from a replica, while that one goes on. A snapshot at F,
-//! a little above the donor's floor, is installed as a list at F; what the donor's log says from there on follows as
-//! statements. The copy's floor is F, whatever the donor still has.
+//! Warm start: an empty node copies a replica that keeps advancing. It installs a snapshot at a revision
+//! slightly above the donor's floor as a list, and then applies the donor's log as statements. That revision
+//! becomes the copy's floor.
 //!
-//! The donor's window moves meanwhile, or it goes over to another history: then the copy begins again, or gives up and waits
+//! If the donor's window moves past it or the donor changes history, the copy restarts, or gives up and waits
 //! for a list.
 
 use std::sync::Arc;
@@ -19,12 +19,12 @@ use crate::settings::MAX_LOG;
 use crate::shard::Shard;
 use crate::world::World;
 
-/// Copies have numbers of their own.
-const COPIES: u64 = 1 << 33;
+/// The first list id of copies.
+const FIRST_COPY_LIST_ID: u64 = 1 << 33;
 
-/// How far a copy is.
+/// The phase of a copy.
 #[derive(Debug)]
-pub(crate) enum Copy {
+pub(crate) enum CopyPhase {
     /// No donor is known.
     Choosing,
     /// The snapshot is read, chunk after chunk.
@@ -36,90 +36,95 @@ pub(crate) enum Copy {
 // === impl World ===
 
 impl World {
-    /// One step of a copy. False when none is under way.
+    /// Advances a random copy. Returns false if none is in progress.
     pub(crate) fn step_copy(&mut self) -> bool {
-        let places: Vec<usize> = self.copies.keys().copied().collect();
-        if places.is_empty() {
+        let ordinals: Vec<usize> = self.copies.keys().copied().collect();
+        if ordinals.is_empty() {
             return false;
         }
-        let place = places[self.rng.random_range(0..places.len())];
-        let next = match self.copies.remove(&place) {
+        let ordinal = ordinals[self.rng.random_range(0..ordinals.len())];
+        let next = match self.copies.remove(&ordinal) {
             None => None,
-            Some(Copy::Choosing) => self.choose_donor(place),
-            Some(Copy::Reading { donor, at, from, objects }) => {
-                self.read_donor(place, (donor, at, from), objects)
+            Some(CopyPhase::Choosing) => self.choose_donor(ordinal),
+            Some(CopyPhase::Reading { donor, at, from, objects }) => {
+                self.read_donor(ordinal, donor, at, from, objects)
             }
-            Some(Copy::Following { donor }) => self.follow_donor(place, donor),
+            Some(CopyPhase::Following { donor }) => self.follow_donor(ordinal, donor),
         };
-        self.copies.extend(next.map(|copy| (place, copy)));
+        self.copies.extend(next.map(|copy| (ordinal, copy)));
         true
     }
 
-    fn choose_donor(&mut self, place: usize) -> Option<Copy> {
-        let slots = self.shards[place].slots;
-        let is_donor = |(other, shard): &(usize, &Shard)| *other != place && shard.slots.covers(&slots);
+    fn choose_donor(&mut self, ordinal: usize) -> Option<CopyPhase> {
+        let slots = self.shards[ordinal].slots;
+        let is_donor = |(other, shard): &(usize, &Shard)| *other != ordinal && shard.slots.covers(&slots);
         let donors = self.shards.iter().enumerate().filter(is_donor);
         let full: Vec<_> = donors.filter_map(|(donor, shard)| Some((donor, shard.node.window()?))).collect();
         if full.is_empty() {
             return None;
         }
         let (donor, window) = full[self.rng.random_range(0..full.len())];
-        // What the node takes is of the donor's history, and so is the node from here on.
-        self.hand(place, &FeedMessage::Restored(self.shards[donor].node.store().history()));
+        // The node adopts the donor's history along with its content.
+        self.inject_message(ordinal, &FeedMessage::Restored(self.shards[donor].node.store().history()));
         let highest = window.frontier.get().min(window.floor.get() + 2);
         let at = ResourceVersion::new(self.rng.random_range(window.floor.get()..=highest));
-        Some(Copy::Reading { donor, at, from: None, objects: Vec::new() })
+        Some(CopyPhase::Reading { donor, at, from: None, objects: Vec::new() })
     }
 
     fn read_donor(
         &mut self,
-        place: usize,
-        (donor, at, from): (usize, ResourceVersion, Option<SnapshotStart>),
+        ordinal: usize,
+        donor: usize,
+        at: ResourceVersion,
+        from: Option<SnapshotStart>,
         mut objects: Vec<Arc<Object>>,
-    ) -> Option<Copy> {
+    ) -> Option<CopyPhase> {
         let request = SnapshotRequest {
-            history: self.shards[place].node.store().history(),
+            history: self.shards[ordinal].node.store().history(),
             interest: Arc::new(Interest::everything()),
-            slots: self.shards[place].slots,
+            slots: self.shards[ordinal].slots,
             at,
             from,
             max_objects: self.rng.random_range(1..=4),
         };
         let Ok(chunk) = self.shards[donor].node.store().snapshot(&request) else {
-            self.reached.copied_anew += 1;
-            return self.rng.random_bool(0.7).then_some(Copy::Choosing);
+            self.coverage.copies_restarted += 1;
+            return self.rng.random_bool(0.7).then_some(CopyPhase::Choosing);
         };
         objects.extend(chunk.objects);
         if let Some(next) = chunk.next {
-            return Some(Copy::Reading { donor, at, from: Some(SnapshotStart::Behind(next)), objects });
+            return Some(CopyPhase::Reading { donor, at, from: Some(SnapshotStart::Behind(next)), objects });
         }
         self.lists += 1;
-        let list = ListId(COPIES + self.lists);
-        self.hand(place, &FeedMessage::List(ListChunk { list, at, seq: 0, is_last: true, objects }));
-        Some(Copy::Following { donor })
+        let list = ListId(FIRST_COPY_LIST_ID + self.lists);
+        self.inject_message(
+            ordinal,
+            &FeedMessage::List(ListChunk { list, at, seq: 0, is_last: true, objects }),
+        );
+        Some(CopyPhase::Following { donor })
     }
 
-    /// What cannot be followed any further is left to the feeds, which go on from wherever the copy is.
-    fn follow_donor(&mut self, place: usize, donor: usize) -> Option<Copy> {
-        let after = self.shards[place].node.window()?.frontier;
+    /// Applies a part of the donor's log. If that fails, the feeds continue from the copy's position.
+    fn follow_donor(&mut self, ordinal: usize, donor: usize) -> Option<CopyPhase> {
+        let after = self.shards[ordinal].node.window()?.frontier;
         let request = LogRequest {
-            history: self.shards[place].node.store().history(),
+            history: self.shards[ordinal].node.store().history(),
             interest: Arc::new(Interest::everything()),
-            slots: self.shards[place].slots,
+            slots: self.shards[ordinal].slots,
             after,
             to: ResourceVersion::new(after.get() + MAX_LOG),
         };
         let store = self.shards[donor].node.store();
         let frontier = store.window()?.frontier;
         let statement = store.log(&request).ok()?.filter_map(|event| Some(change(event)));
-        let has_all = statement.to() >= frontier;
-        self.hand(place, &FeedMessage::Statement(statement));
-        self.reached.copied += usize::from(has_all);
-        (!has_all).then_some(Copy::Following { donor })
+        let is_complete = statement.to() >= frontier;
+        self.inject_message(ordinal, &FeedMessage::Statement(statement));
+        self.coverage.copied += usize::from(is_complete);
+        (!is_complete).then_some(CopyPhase::Following { donor })
     }
 }
 
-/// The change behind an event of somebody who sees everything.
+/// Converts an event of the unfiltered interest to a change.
 fn change(event: &InterestEvent) -> Change {
     let kind = match event.kind {
         EventKind::Added | EventKind::Modified => ChangeKind::Put,

@@ -1,5 +1,5 @@
-//! One run: upstream, feeds, replicas of shards, proxies and clients, a random schedule, and then a quiet end in which
-//! everything has to come to rest, complete. What goes wrong on the way is in `harm`.
+//! One run: upstream, feeds, shard replicas, proxies and clients under a random schedule. `faults` injects
+//! the faults, and `quiescence` ends the run.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,16 +11,16 @@ use weir_core::{History, ResourceVersion, SlotSet};
 use weir_shard_node::shard::Outgoing;
 use weir_tests::model::{Pod, Upstream, Wanted};
 
-use crate::client::{Around, Client};
-use crate::feed::{Feed, Reading};
-use crate::line::State;
-use crate::proxy::{Proxy, Scene};
-use crate::reached::Reached;
+use crate::client::{Client, ClientContext};
+use crate::coverage::Coverage;
+use crate::feed::{Feed, FeedContext};
+use crate::proxy::{Proxy, ProxyContext};
+use crate::session::SessionState;
 use crate::settings::{self, Settings, pick};
 use crate::shard::Shard;
-use crate::warm::Copy;
+use crate::warm::CopyPhase;
 
-/// A run.
+/// The state of one run.
 pub(crate) struct World {
     pub(crate) rng: StdRng,
     pub(crate) settings: Settings,
@@ -30,20 +30,20 @@ pub(crate) struct World {
     pub(crate) compacted: ResourceVersion,
     pub(crate) interests: Vec<Wanted>,
     pub(crate) feeds: Vec<Feed>,
-    /// The shards.
+    /// The slots of each shard.
     pub(crate) slots: Vec<SlotSet>,
-    /// The nodes, replicas of one shard or more, by place.
+    /// The nodes, by ordinal. An ordinal survives a restart.
     pub(crate) shards: Vec<Shard>,
-    /// Nodes that take their content from a replica, by place. They take nothing from feeds until then.
-    pub(crate) copies: BTreeMap<usize, Copy>,
-    /// How often nodes have started.
-    pub(crate) lives: usize,
-    /// Lists and copies of single nodes.
+    /// The copies in progress, by ordinal. A node reads no feed while it copies.
+    pub(crate) copies: BTreeMap<usize, CopyPhase>,
+    /// The number of node starts.
+    pub(crate) incarnations: usize,
+    /// The number of lists and copies for single nodes.
     pub(crate) lists: u64,
     pub(crate) proxies: Vec<Proxy>,
     pub(crate) clients: Vec<Client>,
     pub(crate) uids: u64,
-    pub(crate) reached: Reached,
+    pub(crate) coverage: Coverage,
 }
 
 // === impl World ===
@@ -52,9 +52,9 @@ impl World {
     pub(crate) fn new(seed: u64) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let settings = Settings::draw(&mut rng);
-        let places = settings.places().into_iter().enumerate();
+        let node_slots = settings.node_slots().into_iter().enumerate();
         let shards: Vec<Shard> =
-            places.map(|(place, slots)| Shard::new((place, place), slots, &settings)).collect();
+            node_slots.map(|(ordinal, slots)| Shard::new(ordinal, ordinal, slots, &settings)).collect();
         let mut world = Self {
             now: Duration::ZERO,
             histories: vec![Upstream::new(ResourceVersion::new(rng.random_range(1..5)))],
@@ -63,52 +63,52 @@ impl World {
             feeds: (0..settings.feeds).map(|index| Feed::new(index, settings.ring)).collect(),
             slots: settings.slots(),
             copies: BTreeMap::new(),
-            lives: shards.len(),
+            incarnations: shards.len(),
             lists: 0,
             proxies: (0..settings.proxies).map(|index| Proxy::new(index, &settings, &shards)).collect(),
             shards,
             clients: Vec::new(),
             uids: 0,
-            reached: Reached::default(),
+            coverage: Coverage::default(),
             rng,
             settings,
         };
-        world.mend_everything();
+        world.repair_all_sessions();
         world
     }
 
-    /// Runs and judges.
-    pub(crate) fn run(mut self) -> Reached {
+    /// Runs all steps and the final checks.
+    pub(crate) fn run(mut self) -> Coverage {
         for _ in 0..self.settings.steps {
             self.step();
         }
         self.finish()
     }
 
-    /// Comes to rest and judges.
-    pub(crate) fn finish(mut self) -> Reached {
-        self.come_to_rest();
-        self.judge_the_open();
-        self.everybody_leaves();
-        self.reached
+    /// Runs to quiescence and makes the final checks.
+    pub(crate) fn finish(mut self) -> Coverage {
+        self.run_to_quiescence();
+        self.check_open_clients();
+        self.check_cleanup();
+        self.coverage
     }
 
     pub(crate) fn step(&mut self) {
-        if self.rng.random_range(0..100) < self.settings.harm {
-            return self.disturb();
+        if self.rng.random_range(0..100) < self.settings.fault_percent {
+            return self.inject_fault();
         }
         match self.rng.random_range(0..100) {
             0..8 => self.write(),
-            8..18 => self.some(Self::read_feed),
-            18..44 => self.some(Self::pull),
-            44..54 => self.some(Self::one_to_a_node),
-            54..73 => self.some(Self::one_from_a_node),
-            73..80 => self.some(Self::ask),
+            8..18 => self.repeat(Self::read_feed),
+            18..44 => self.repeat(Self::pull),
+            44..54 => self.repeat(Self::deliver_to_node),
+            54..73 => self.repeat(Self::deliver_from_node),
+            73..80 => self.repeat(Self::step_log_request),
             80..83 => self.new_client(),
-            83..93 => self.some(Self::step_client),
-            93..96 => self.some(Self::step_copy),
-            96..98 => self.mend(),
-            98..99 => self.ask_again(),
+            83..93 => self.repeat(Self::step_client),
+            93..96 => self.repeat(Self::step_copy),
+            96..98 => self.repair_session(),
+            98..99 => self.retry_log_requests(),
             _ => self.pass_time(),
         }
         if self.rng.random_range(0..8) == 0 {
@@ -116,20 +116,21 @@ impl World {
         }
     }
 
-    /// The same a few times, each with somebody else.
-    fn some(&mut self, step: fn(&mut Self) -> bool) {
+    /// Runs a step one to four times.
+    fn repeat(&mut self, step: fn(&mut Self) -> bool) {
         for _ in 0..self.rng.random_range(1..=4) {
             step(self);
         }
     }
 
-    /// The invariants of the parts.
+    /// Checks the invariants of the stores and merges.
     pub(crate) fn check(&mut self) {
         self.shards.iter().for_each(|shard| shard.node.store().check());
         for proxy in &self.proxies {
             proxy.merges.check(settings::MAX_LOG as usize);
-            let has_hole = !proxy.merges.holes().is_empty() && !proxy.merges.is_empty();
-            self.reached.waited += usize::from(has_hole);
+            let has_unavailable_shard =
+                !proxy.merges.unavailable_shards().is_empty() && !proxy.merges.is_empty();
+            self.coverage.waited += usize::from(has_unavailable_shard);
         }
     }
 
@@ -171,14 +172,14 @@ impl World {
 
     pub(crate) fn read_from(&mut self, index: usize) -> bool {
         let epoch = self.histories.len() - 1;
-        let mut reading = Reading {
+        let mut context = FeedContext {
             upstream: &self.histories[epoch],
             epoch,
             compacted: self.compacted,
             rng: &mut self.rng,
-            reached: &mut self.reached,
+            coverage: &mut self.coverage,
         };
-        self.feeds[index].read(&mut reading)
+        self.feeds[index].read(&mut context)
     }
 
     // --- shards
@@ -187,31 +188,31 @@ impl World {
         let shard = self.rng.random_range(0..self.shards.len());
         let feed = self.rng.random_range(0..self.feeds.len());
         if self.rng.random_bool(0.05) {
-            self.shards[shard].go_to(feed, &mut self.feeds, &mut self.reached);
+            self.shards[shard].switch_feed(feed, &mut self.feeds, &mut self.coverage);
         }
         self.pull_from(shard, feed)
     }
 
-    pub(crate) fn pull_from(&mut self, place: usize, feed: usize) -> bool {
-        if self.copies.contains_key(&place) {
+    pub(crate) fn pull_from(&mut self, ordinal: usize, feed: usize) -> bool {
+        if self.copies.contains_key(&ordinal) {
             return false;
         }
-        let outgoing = self.shards[place].pull((feed, &mut self.feeds[feed]), self.now, &mut self.reached);
-        let history = self.shards[place].node.store().history();
-        let is_over = |client: &&mut Client| History::new(client.epoch as u64) < history;
-        self.clients.iter_mut().filter(is_over).for_each(Client::cut);
-        let is_news = outgoing.is_some();
-        self.queue(place, outgoing.unwrap_or_default());
-        is_news
+        let outgoing = self.shards[ordinal].pull(feed, &mut self.feeds[feed], self.now, &mut self.coverage);
+        let history = self.shards[ordinal].node.store().history();
+        let is_outdated = |client: &&mut Client| History::new(client.epoch as u64) < history;
+        self.clients.iter_mut().filter(is_outdated).for_each(Client::cut);
+        let has_progressed = outgoing.is_some();
+        self.queue(ordinal, outgoing.unwrap_or_default());
+        has_progressed
     }
 
-    /// What a node said is on its way.
-    pub(crate) fn queue(&mut self, place: usize, outgoing: Vec<Outgoing>) {
-        for (session, said) in outgoing {
-            let proxy = self.proxies.iter_mut().find(|proxy| proxy.session == session);
-            let line = &mut proxy.expect("sessions are those of proxies").lines[place];
-            assert_eq!(line.state, State::Up, "a node has forgotten a session that broke");
-            line.from_node.push_back(said);
+    /// Queues a node's messages on their sessions.
+    pub(crate) fn queue(&mut self, ordinal: usize, outgoing: Vec<Outgoing>) {
+        for (session_id, message) in outgoing {
+            let proxy = self.proxies.iter_mut().find(|proxy| proxy.session_id == session_id);
+            let session = &mut proxy.expect("every session belongs to a proxy").sessions[ordinal];
+            assert_eq!(session.state, SessionState::Up, "a node sends nothing on a broken session");
+            session.from_node.push_back(message);
         }
     }
 
@@ -227,38 +228,40 @@ impl World {
 
     // --- proxies
 
-    /// The proxies, and what they have around them.
-    pub(crate) fn proxies(&mut self) -> (&mut [Proxy], Scene<'_>) {
-        let scene = Scene { nodes: &self.shards, slots: &self.slots, reached: &mut self.reached };
-        (&mut self.proxies, scene)
+    /// Borrows the proxies together with their context.
+    pub(crate) fn proxies(&mut self) -> (&mut [Proxy], ProxyContext<'_>) {
+        let proxy_context =
+            ProxyContext { nodes: &self.shards, slots: &self.slots, coverage: &mut self.coverage };
+        (&mut self.proxies, proxy_context)
     }
 
-    fn one_to_a_node(&mut self) -> bool {
-        let (proxy, place) = self.draw_session();
-        self.proxies[proxy].deliver_to(place, &mut self.shards[place])
+    fn deliver_to_node(&mut self) -> bool {
+        let (proxy, ordinal) = self.draw_session();
+        self.proxies[proxy].deliver_to(ordinal, &mut self.shards[ordinal])
     }
 
-    fn one_from_a_node(&mut self) -> bool {
-        let (proxy, place) = self.draw_session();
-        let (proxies, mut scene) = self.proxies();
-        proxies[proxy].deliver_from(place, &mut scene)
+    fn deliver_from_node(&mut self) -> bool {
+        let (proxy, ordinal) = self.draw_session();
+        let (proxies, mut proxy_context) = self.proxies();
+        proxies[proxy].deliver_from(ordinal, &mut proxy_context)
     }
 
-    fn ask(&mut self) -> bool {
+    fn step_log_request(&mut self) -> bool {
         let proxy = self.rng.random_range(0..self.proxies.len());
-        self.ask_of(proxy)
+        self.step_log_request_of(proxy)
     }
 
-    pub(crate) fn ask_of(&mut self, proxy: usize) -> bool {
-        let mut scene = Scene { nodes: &self.shards, slots: &self.slots, reached: &mut self.reached };
-        self.proxies[proxy].step_ask(&mut scene, &mut self.rng)
+    pub(crate) fn step_log_request_of(&mut self, proxy: usize) -> bool {
+        let mut proxy_context =
+            ProxyContext { nodes: &self.shards, slots: &self.slots, coverage: &mut self.coverage };
+        self.proxies[proxy].step_log_request(&mut proxy_context, &mut self.rng)
     }
 
-    /// Every proxy asks again what could not be answered.
-    pub(crate) fn ask_again(&mut self) {
-        let (proxies, mut scene) = self.proxies();
+    /// Makes every proxy retry its failed log requests.
+    pub(crate) fn retry_log_requests(&mut self) {
+        let (proxies, mut proxy_context) = self.proxies();
         for proxy in proxies {
-            proxy.tell(&mut scene, weir_proxy::merge::Merges::ask_again);
+            proxy.apply(&mut proxy_context, weir_proxy::merge::Merges::retry_logs);
         }
     }
 
@@ -266,23 +269,23 @@ impl World {
         (self.rng.random_range(0..self.proxies.len()), self.rng.random_range(0..self.shards.len()))
     }
 
-    /// Whether no node is of a later history than this proxy, and none is about to say so.
+    /// Whether no node and no message in flight has a later history than this proxy.
     fn is_of_one_history(&self, proxy: usize) -> bool {
-        let Proxy { merges, lines, .. } = &self.proxies[proxy];
-        let is_later = |said: &FromNode| match said {
+        let Proxy { merges, sessions, .. } = &self.proxies[proxy];
+        let is_later = |message: &FromNode| match message {
             FromNode::Restored { history, .. } | FromNode::History(history) => *history > merges.history(),
             FromNode::Said(_) | FromNode::Live { .. } | FromNode::Left { .. } => false,
             FromNode::Named { .. } | FromNode::NotMine(_) | FromNode::TooOld(_) => false,
         };
         self.shards.iter().all(|shard| shard.node.store().history() <= merges.history())
-            && !lines.iter().flat_map(|line| &line.from_node).any(is_later)
+            && !sessions.iter().flat_map(|session| &session.from_node).any(is_later)
     }
 
     // --- clients
 
     fn new_client(&mut self) {
-        let (proxy, wanted) =
-            (self.rng.random_range(0..self.proxies.len()), self.rng.random_range(0..self.interests.len()));
+        let proxy = self.rng.random_range(0..self.proxies.len());
+        let interest_index = self.rng.random_range(0..self.interests.len());
         let frontier = self.proxies[proxy].merges.frontier();
         let start = self.histories[0].history().start();
         if !self.is_of_one_history(proxy) || frontier < start {
@@ -296,9 +299,9 @@ impl World {
             4..6 => ResourceVersion::new(self.rng.random_range(recent..=frontier.get())),
             _ => ResourceVersion::new(self.rng.random_range(start.get()..=frontier.get())),
         };
-        let mut client = Client::new((proxy, wanted), epoch, after);
+        let mut client = Client::new(proxy, interest_index, epoch, after);
         let is_list = self.rng.random_bool(0.4);
-        if is_list && !client.start_list(&mut self.around(proxy, wanted)) {
+        if is_list && !client.start_list(&mut self.context(proxy, interest_index)) {
             return;
         }
         self.clients.push(client);
@@ -309,32 +312,36 @@ impl World {
             return false;
         }
         let index = self.rng.random_range(0..self.clients.len());
-        let goes = self.rng.random_range(0..60) == 0;
-        self.step_one(index, goes)
+        let disconnects = self.rng.random_range(0..60) == 0;
+        self.step_one(index, disconnects)
     }
 
-    pub(crate) fn step_one(&mut self, index: usize, goes: bool) -> bool {
+    pub(crate) fn step_one(&mut self, index: usize, disconnects: bool) -> bool {
         let mut client = self.clients.swap_remove(index);
-        let mut around = self.around(client.proxy, client.wanted);
-        let is_news = client.step(&mut around);
-        if goes {
-            client.leave(around.proxy, &mut around.scene);
+        let mut context = self.context(client.proxy, client.interest_index);
+        let has_progressed = client.step(&mut context);
+        if disconnects {
+            client.leave(context.proxy, &mut context.proxy_context);
         }
         if client.is_ended() {
-            self.judge(&client);
+            self.check_client(&client);
         } else {
             self.clients.push(client);
             let last = self.clients.len() - 1;
             self.clients.swap(index, last);
         }
-        is_news
+        has_progressed
     }
 
-    fn around(&mut self, proxy: usize, wanted: usize) -> Around<'_> {
-        Around {
-            wanted: &self.interests[wanted],
+    fn context(&mut self, proxy: usize, interest_index: usize) -> ClientContext<'_> {
+        ClientContext {
+            selector: &self.interests[interest_index],
             proxy: &mut self.proxies[proxy],
-            scene: Scene { nodes: &self.shards, slots: &self.slots, reached: &mut self.reached },
+            proxy_context: ProxyContext {
+                nodes: &self.shards,
+                slots: &self.slots,
+                coverage: &mut self.coverage,
+            },
             rng: &mut self.rng,
         }
     }
