@@ -1,59 +1,63 @@
-//! Going on at another replica: from one that is ahead or behind, with events that wait, and while the old one still speaks.
-//! A range keeps its position and its buffer; what an old registration says means nothing, whenever it comes.
+//! Failover to a replica that is ahead or behind, with buffered events, and with late messages from the old
+//! replica. A range keeps its position and its buffer, and ignores all messages of an old registration.
 
 use weir_core::ObjectKey;
 use weir_core::message::{FromNode, ToNode};
 
 use crate::script::{Script, rv};
 
-/// What the proxy is about to tell a node, in words.
-fn under_way(script: &Script, node: usize) -> Vec<&'static str> {
-    let words = script.to_nodes[node].iter().map(|message| match message {
+/// The kinds of the messages that are queued for a node.
+fn queued_for(script: &Script, node: usize) -> Vec<&'static str> {
+    let kinds = script.to_nodes[node].iter().map(|message| match message {
         ToNode::Open(_) => "open",
         ToNode::Close(_) => "close",
         ToNode::Credit(..) => "credit",
         ToNode::OpenNames(..) | ToNode::Names(_) => "names",
     });
-    words.collect()
+    kinds.collect()
 }
 
 /// Two shards with two replicas each. The event at 2 of shard 0 waits for shard 1, which is at 1.
-fn one_waits() -> (Script, weir_proxy::merge::InterestId) {
+fn with_buffered_event() -> (Script, weir_proxy::merge::InterestId) {
     let (mut script, id) = Script::replicated(2, 8);
-    script.let_one_wait();
+    script.buffer_one_event();
     (script, id)
 }
 
 #[test]
 fn f9_an_event_that_waits_is_released_once_when_its_replica_is_lost() {
-    let (mut script, id) = one_waits();
+    let (mut script, id) = with_buffered_event();
     script.feed(2, 2);
-    script.lose(0);
-    assert_eq!(under_way(&script, 2), ["open"]);
-    script.talk(2);
+    script.disconnect(0);
+    assert_eq!(queued_for(&script, 2), ["open"]);
+    script.exchange(2);
     script.feed(1, 2);
-    script.hear(1);
-    assert_eq!((script.promised(id), script.released.as_slice()), (2, &[2][..]));
-    assert!(script.asks.is_empty(), "nothing before its position is fetched");
+    script.deliver_all_from(1);
+    assert_eq!((script.interest_frontier(id), script.released.as_slice()), (2, &[2][..]));
+    assert!(script.log_requests.is_empty(), "nothing before its position is fetched");
 }
 
 #[test]
 fn f9_a_late_message_of_the_replica_that_was_left_moves_nothing() {
-    let (mut script, id) = one_waits();
+    let (mut script, id) = with_buffered_event();
     script.write(0, "b");
     script.feed(0, 3);
     script.avoid(0);
-    assert_eq!((under_way(&script, 0), under_way(&script, 2)), (vec!["close"], vec!["open"]));
-    script.hear(0);
+    assert_eq!((queued_for(&script, 0), queued_for(&script, 2)), (vec!["close"], vec!["open"]));
+    script.deliver_all_from(0);
     script.feed(1, 3);
-    script.hear(1);
-    assert_eq!((script.promised(id), script.released.as_slice()), (2, &[2][..]), "(2, 3] was not taken");
+    script.deliver_all_from(1);
+    assert_eq!(
+        (script.interest_frontier(id), script.released.as_slice()),
+        (2, &[2][..]),
+        "(2, 3] was not taken"
+    );
     script.feed(2, 3);
-    script.talk(2);
-    while !script.asks.is_empty() {
-        script.answer();
+    script.exchange(2);
+    while !script.log_requests.is_empty() {
+        script.serve_log_request();
     }
-    assert_eq!((script.promised(id), script.released.as_slice()), (3, &[2, 3][..]));
+    assert_eq!((script.interest_frontier(id), script.released.as_slice()), (3, &[2, 3][..]));
 }
 
 #[test]
@@ -64,54 +68,62 @@ fn f9_a_late_event_of_the_replica_that_was_left_does_not_cover_the_one_before_it
     script.write(0, "b");
     script.feed(0, 3);
     script.avoid(0);
-    // The event at 2 comes while nobody is registered, the one at 3 once the other replica leads.
-    script.hear_one(0);
-    script.talk(1);
-    script.hear_one(0);
-    assert_eq!((script.promised(id), script.released.as_slice()), (1, &[][..]));
+    // The event at 2 arrives while nothing is registered, and the one at 3 after the failover.
+    script.deliver_from(0);
+    script.exchange(1);
+    script.deliver_from(0);
+    assert_eq!((script.interest_frontier(id), script.released.as_slice()), (1, &[][..]));
     script.feed(1, 3);
-    script.hear(1);
-    assert_eq!((script.promised(id), script.released.as_slice()), (3, &[2, 3][..]));
+    script.deliver_all_from(1);
+    assert_eq!((script.interest_frontier(id), script.released.as_slice()), (3, &[2, 3][..]));
 }
 
 #[test]
-fn f9_what_waited_for_the_log_is_fetched_again_elsewhere() {
+fn f9_events_that_waited_for_the_log_are_fetched_from_the_new_replica() {
     let (mut script, _) = Script::replicated(1, 8);
     script.write(0, "a");
     script.feed(0, 2);
-    script.hear(0);
+    script.deliver_all_from(0);
     let behind = script.open(1);
-    script.talk(0);
+    script.exchange(0);
     script.write(0, "b");
     script.feed(0, 3);
-    script.hear(0);
-    assert_eq!((script.promised(behind), script.asks.len()), (1, 1), "the event at 3 waits for the one at 2");
-    script.asks.clear();
+    script.deliver_all_from(0);
+    assert_eq!(
+        (script.interest_frontier(behind), script.log_requests.len()),
+        (1, 1),
+        "the event at 3 waits for the one at 2"
+    );
+    script.log_requests.clear();
     script.feed(1, 3);
-    script.lose(0);
-    script.talk(1);
-    script.answer();
-    assert_eq!((script.promised(behind), script.released.as_slice()), (3, &[2, 3, 2, 3][..]));
+    script.disconnect(0);
+    script.exchange(1);
+    script.serve_log_request();
+    assert_eq!((script.interest_frontier(behind), script.released.as_slice()), (3, &[2, 3, 2, 3][..]));
 }
 
 #[test]
-fn f10_a_node_that_comes_back_with_less_has_not_said_what_it_said_before() {
+fn f10_a_restarted_node_does_not_keep_its_old_frontier() {
     let (mut script, _) = Script::replicated(1, 8);
     script.write_pods(0, 0..3);
     script.feed(0, 4);
-    script.hear(0);
-    script.lose(1);
+    script.deliver_all_from(0);
+    script.disconnect(1);
     script.crash(0);
     script.released.clear();
     script.list_at(0, rv(2));
     script.attach(0);
-    script.hear(0);
+    script.deliver_all_from(0);
     let late = script.open(2);
-    script.talk(0);
-    assert_eq!((script.promised(late), script.merges.frontier()), (2, rv(4)), "nothing of (2, 4] has come");
+    script.exchange(0);
+    assert_eq!(
+        (script.interest_frontier(late), script.merges.frontier()),
+        (2, rv(4)),
+        "nothing of (2, 4] has arrived"
+    );
     script.feed(0, 4);
-    script.hear(0);
-    assert_eq!((script.promised(late), script.released.as_slice()), (4, &[3, 4][..]));
+    script.deliver_all_from(0);
+    assert_eq!((script.interest_frontier(late), script.released.as_slice()), (4, &[3, 4][..]));
 }
 
 #[test]
@@ -119,33 +131,41 @@ fn a_range_ahead_of_the_replica_that_it_moves_to_waits_for_it() {
     let (mut script, id) = Script::replicated(1, 8);
     script.write_pods(0, 0..3);
     script.feed(0, 4);
-    script.hear(0);
-    script.lose(0);
-    script.talk(1);
-    assert_eq!((script.promised(id), script.merges.frontier()), (4, rv(4)), "the replica is at 1");
+    script.deliver_all_from(0);
+    script.disconnect(0);
+    script.exchange(1);
+    assert_eq!((script.interest_frontier(id), script.merges.frontier()), (4, rv(4)), "the replica is at 1");
     script.feed(1, 3);
-    script.hear(1);
-    assert_eq!((script.promised(id), script.released.as_slice()), (4, &[2, 3, 4][..]), "nothing comes twice");
+    script.deliver_all_from(1);
+    assert_eq!(
+        (script.interest_frontier(id), script.released.as_slice()),
+        (4, &[2, 3, 4][..]),
+        "nothing is released twice"
+    );
     script.write(0, "a");
     script.feed(1, 5);
-    script.hear(1);
-    assert_eq!((script.promised(id), script.released.as_slice()), (5, &[2, 3, 4, 5][..]));
-    assert!(script.asks.is_empty(), "a log of what the range has is not asked for");
+    script.deliver_all_from(1);
+    assert_eq!((script.interest_frontier(id), script.released.as_slice()), (5, &[2, 3, 4, 5][..]));
+    assert!(script.log_requests.is_empty(), "the range requests no log that it already has");
 }
 
 #[test]
-fn f10_what_another_replica_has_said_does_not_count_for_the_range() {
+fn f10_another_replicas_frontier_does_not_count_for_the_range() {
     let (mut script, id) = Script::replicated(1, 8);
     script.write(0, "a");
     script.feed(1, 2);
-    script.hear(1);
-    assert_eq!((script.promised(id), script.merges.frontier()), (1, rv(2)), "it follows the other one");
-    script.lose(0);
-    assert_eq!(script.promised(id), 1, "nothing of (1, 2] is fetched");
-    script.talk(1);
-    assert_eq!(script.promised(id), 1);
-    script.answer();
-    assert_eq!((script.promised(id), script.released.as_slice()), (2, &[2][..]));
+    script.deliver_all_from(1);
+    assert_eq!(
+        (script.interest_frontier(id), script.merges.frontier()),
+        (1, rv(2)),
+        "it follows the other one"
+    );
+    script.disconnect(0);
+    assert_eq!(script.interest_frontier(id), 1, "nothing of (1, 2] is fetched");
+    script.exchange(1);
+    assert_eq!(script.interest_frontier(id), 1);
+    script.serve_log_request();
+    assert_eq!((script.interest_frontier(id), script.released.as_slice()), (2, &[2][..]));
 }
 
 #[test]
@@ -153,30 +173,35 @@ fn two_moves_and_back_while_every_old_message_is_alive() {
     let (mut script, id) = Script::replicated(1, 8);
     script.write(0, "a");
     script.feed(0, 2);
-    script.hear(0);
+    script.deliver_all_from(0);
     script.write(0, "b");
     script.feed(0, 3);
-    // The event at 3 is under way from the first replica when it is left, and still is when the range comes back.
+    // The event at 3 is in flight from the first replica when the range leaves it, and still when the range
+    // returns.
     script.avoid(0);
-    assert_eq!(under_way(&script, 1), ["open"]);
-    script.arrive(1);
+    assert_eq!(queued_for(&script, 1), ["open"]);
+    script.deliver_to(1);
     script.feed(1, 2);
     assert!(matches!(script.from_nodes[1].front(), Some(FromNode::Live { at, .. }) if *at == rv(1)));
     script.avoid(1);
-    assert_eq!((under_way(&script, 0), under_way(&script, 1)), (vec!["close", "open"], vec!["close"]));
-    script.hear(0);
-    script.hear(1);
-    assert_eq!((script.promised(id), script.released.as_slice()), (2, &[2][..]), "both spoke to nobody");
+    assert_eq!((queued_for(&script, 0), queued_for(&script, 1)), (vec!["close", "open"], vec!["close"]));
+    script.deliver_all_from(0);
+    script.deliver_all_from(1);
+    assert_eq!(
+        (script.interest_frontier(id), script.released.as_slice()),
+        (2, &[2][..]),
+        "both messages were for closed registrations"
+    );
     script.write(0, "c");
     script.feed(0, 4);
-    script.hear(0);
-    assert_eq!(script.promised(id), 2, "the registration that this was said to is over");
-    script.talk(0);
-    script.talk(1);
-    while !script.asks.is_empty() {
-        script.answer();
+    script.deliver_all_from(0);
+    assert_eq!(script.interest_frontier(id), 2, "the message was for a closed registration");
+    script.exchange(0);
+    script.exchange(1);
+    while !script.log_requests.is_empty() {
+        script.serve_log_request();
     }
-    assert_eq!((script.promised(id), script.released.as_slice()), (4, &[2, 3, 4][..]));
+    assert_eq!((script.interest_frontier(id), script.released.as_slice()), (4, &[2, 3, 4][..]));
     assert_eq!(
         (script.nodes[0].interests(), script.nodes[1].interests()),
         (1, 0),
@@ -185,70 +210,71 @@ fn two_moves_and_back_while_every_old_message_is_alive() {
 }
 
 #[test]
-fn g6_the_live_of_a_registration_that_was_left_means_nothing_to_the_next_one_at_the_same_node() {
+fn g6_the_live_of_a_closed_registration_is_ignored_by_the_next_at_the_same_node() {
     let (mut script, id) = Script::replicated(1, 8);
-    script.lose_session(0);
+    script.reconnect(0);
     script.feed(1, 1);
-    script.talk(1);
+    script.exchange(1);
     script.avoid(1);
-    script.arrive(0);
-    let is_live = |said: &FromNode| matches!(said, FromNode::Live { at, .. } if *at == rv(1));
-    assert!(script.from_nodes[0].iter().any(is_live), "on its way");
-    // The range goes away and comes back; the node hears of the first, and an event passes that nobody is registered for.
+    script.deliver_to(0);
+    let is_live = |message: &FromNode| matches!(message, FromNode::Live { at, .. } if *at == rv(1));
+    assert!(script.from_nodes[0].iter().any(is_live), "in flight");
+    // The range leaves and returns. The node receives the close, and an event passes while nothing is
+    // registered.
     script.write(0, "a");
     script.feed(1, 2);
-    script.hear(1);
+    script.deliver_all_from(1);
     script.avoid(0);
-    script.lose(1);
-    assert_eq!(under_way(&script, 0), ["close", "open"]);
-    script.arrive(0);
+    script.disconnect(1);
+    assert_eq!(queued_for(&script, 0), ["close", "open"]);
+    script.deliver_to(0);
     script.feed(0, 2);
-    script.hear(0);
-    assert_eq!(script.promised(id), 1, "the old Live and the frontier behind it do not go together");
-    script.talk(0);
-    script.answer();
-    assert_eq!((script.promised(id), script.released.as_slice()), (2, &[2][..]));
+    script.deliver_all_from(0);
+    assert_eq!(script.interest_frontier(id), 1, "the old Live does not validate the later frontier");
+    script.exchange(0);
+    script.serve_log_request();
+    assert_eq!((script.interest_frontier(id), script.released.as_slice()), (2, &[2][..]));
 }
 
 #[test]
-fn g3_the_log_is_asked_of_the_replica_that_said_where_the_registration_begins() {
+fn g3_the_log_is_requested_from_the_replica_that_sent_live() {
     let (mut script, id) = Script::replicated(1, 8);
     script.write(0, "a");
     script.feed(0, 2);
-    script.hear(0);
+    script.deliver_all_from(0);
     let behind = script.open(1);
-    script.talk(0);
-    let late = script.asks.pop_front().expect("the log before 2 is missing");
-    assert_eq!((late.asked.node.0, late.request.to), (0, rv(2)));
-    script.lose(0);
-    script.talk(1);
-    assert!(script.asks.is_empty(), "the other replica begins at 1, and so does the client");
-    assert_eq!((script.promised(behind), script.promised(id)), (1, 2));
-    // The answer was under way: it is a statement, and as true as before.
-    let answer = script.nodes[0].store().log(&late.request);
-    script.give(&late, answer);
-    assert_eq!(script.promised(behind), 2);
+    script.exchange(0);
+    let late = script.log_requests.pop_front().expect("the log before 2 is missing");
+    assert_eq!((late.ticket.node.0, late.request.to), (0, rv(2)));
+    script.disconnect(0);
+    script.exchange(1);
+    assert!(script.log_requests.is_empty(), "the other replica begins at 1, and so does the client");
+    assert_eq!((script.interest_frontier(behind), script.interest_frontier(id)), (1, 2));
+    // The response was in flight. It is a statement, so it is still valid.
+    let response = script.nodes[0].store().log(&late.request);
+    script.respond(&late, response);
+    assert_eq!(script.interest_frontier(behind), 2);
     script.feed(1, 2);
-    script.hear(1);
+    script.deliver_all_from(1);
     assert_eq!(script.released, [2, 2], "once for each of the two interests");
 }
 
 #[test]
-fn f8_a_replica_that_listed_alone_leads_nobody_across_the_gap() {
+fn f8_a_replica_that_relisted_alone_serves_no_range_across_the_gap() {
     let (mut script, id) = Script::replicated(1, 8);
     script.write(0, "a");
     script.write(0, "b");
     script.upstream.delete(&ObjectKey::new("ns", "b"));
     script.list(0);
     script.feed(1, 4);
-    script.hear(0);
-    assert_eq!((under_way(&script, 1), script.too_old.len()), (vec!["open"], 0));
-    script.talk(1);
-    script.answer();
+    script.deliver_all_from(0);
+    assert_eq!((queued_for(&script, 1), script.too_old.len()), (vec!["open"], 0));
+    script.exchange(1);
+    script.serve_log_request();
     assert_eq!(
-        (script.promised(id), script.released.as_slice()),
+        (script.interest_frontier(id), script.released.as_slice()),
         (4, &[2, 3, 4][..]),
-        "also what came and went"
+        "including the pod that was created and deleted"
     );
 }
 
@@ -257,33 +283,33 @@ fn f8_a_list_behind_the_position_of_a_range_takes_nothing_from_it() {
     let (mut script, id) = Script::replicated(1, 8);
     script.write_pods(0, 0..4);
     script.feed(0, 5);
-    script.hear(0);
-    script.lose(0);
-    script.talk(1);
+    script.deliver_all_from(0);
+    script.disconnect(0);
+    script.exchange(1);
     script.list_at(1, rv(3));
-    script.talk(1);
+    script.exchange(1);
     assert_eq!(
-        (script.promised(id), script.too_old.len()),
+        (script.interest_frontier(id), script.too_old.len()),
         (5, 0),
-        "the list is older than what the range has"
+        "the list is older than the range's position"
     );
     script.feed(1, 5);
     script.write(0, "a");
     script.feed(1, 6);
-    script.talk(1);
-    assert_eq!((script.promised(id), script.released.as_slice()), (6, &[2, 3, 4, 5, 6][..]));
+    script.exchange(1);
+    assert_eq!((script.interest_frontier(id), script.released.as_slice()), (6, &[2, 3, 4, 5, 6][..]));
 }
 
 #[test]
-fn an_interest_is_too_old_when_the_last_replica_has_said_so() {
+fn an_interest_is_too_old_when_every_replica_has_refused_it() {
     let (mut script, id) = Script::replicated(1, 8);
     script.write(0, "a");
     script.list(0);
-    script.hear(0);
+    script.deliver_all_from(0);
     assert!(script.too_old.is_empty());
-    script.arrive(1);
+    script.deliver_to(1);
     script.list(1);
-    script.hear(1);
+    script.deliver_all_from(1);
     assert_eq!((script.too_old.as_slice(), script.released.as_slice()), (&[id][..], &[][..]));
 }
 
@@ -292,20 +318,20 @@ fn a_refusal_counts_for_the_position_that_was_refused() {
     let (mut script, id) = Script::replicated(1, 8);
     script.write(0, "a");
     script.list(0);
-    script.hear(0);
-    script.talk(1);
+    script.deliver_all_from(0);
+    script.exchange(1);
     script.feed(1, 2);
-    script.hear(1);
+    script.deliver_all_from(1);
     assert_eq!(script.released, [2]);
-    script.lose(1);
+    script.disconnect(1);
     script.write(0, "b");
     script.feed(0, 3);
-    script.talk(0);
-    while !script.asks.is_empty() {
-        script.answer();
+    script.exchange(0);
+    while !script.log_requests.is_empty() {
+        script.serve_log_request();
     }
     assert_eq!(
-        (script.promised(id), script.released.as_slice()),
+        (script.interest_frontier(id), script.released.as_slice()),
         (3, &[2, 3][..]),
         "2 is the list's own revision"
     );

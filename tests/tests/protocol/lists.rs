@@ -1,12 +1,12 @@
 //! Snapshots over windows that differ and move.
 
-use weir_core::message::{SnapshotRequest, SnapshotStart, Unanswered};
+use weir_core::message::{ShardReadError, SnapshotRequest, SnapshotStart};
 use weir_core::window::Window;
 use weir_core::{ResourceVersion, SlotSet, WindowBounds};
 use weir_proxy::hub::{Hub, HubBounds, Read};
 use weir_tests::model::Wanted;
 
-use crate::script::{Script, rv, wide};
+use crate::script::{Script, rv, unbounded_window};
 
 fn request(slots: SlotSet, at: u64, from: Option<SnapshotStart>) -> SnapshotRequest {
     SnapshotRequest {
@@ -28,27 +28,28 @@ fn f11_a_list_takes_the_highest_revision_in_all_windows_or_none() {
 }
 
 #[test]
-fn f11_no_node_answers_as_near_as_possible() {
+fn f11_no_node_substitutes_a_nearby_revision() {
     let mut script = Script::new(2, 8);
     script.write(0, "a");
     script.list(0);
     let slots = |node: usize| script.nodes[node].store().slots();
-    let (listed, behind) = (script.nodes[0].store(), script.nodes[1].store());
+    let listed = script.nodes[0].store();
+    let behind = script.nodes[1].store();
     assert_eq!(
         listed.snapshot(&request(slots(0), 1, None)).unwrap_err(),
-        Unanswered::TooOld { floor: rv(2) }
+        ShardReadError::TooOld { floor: rv(2) }
     );
     assert_eq!(
         behind.snapshot(&request(slots(1), 2, None)).unwrap_err(),
-        Unanswered::NotReached { frontier: rv(1) }
+        ShardReadError::NotReached { frontier: rv(1) }
     );
-    let windows = script.nodes.iter().filter_map(weir_shard_node::shard::Node::window);
+    let windows = script.nodes.iter().filter_map(weir_shard_node::shard::MirrorShard::window);
     assert_eq!(Window::highest_common(windows), None);
 }
 
 #[test]
 fn f15_every_chunk_of_a_list_checks_the_window() {
-    let mut script = Script::with_bounds(1, 8, WindowBounds { max_events: 2, ..wide() });
+    let mut script = Script::with_bounds(1, 8, WindowBounds { max_events: 2, ..unbounded_window() });
     script.write_pods(0, 0..3);
     script.feed(0, 4);
     let first = script.nodes[0].store().snapshot(&request(SlotSet::ALL, 4, None)).unwrap();
@@ -62,14 +63,17 @@ fn f15_every_chunk_of_a_list_checks_the_window() {
     }
     script.feed(0, 7);
     let late = script.nodes[0].store().snapshot(&request(SlotSet::ALL, 4, from)).unwrap_err();
-    assert_eq!(late, Unanswered::TooOld { floor: rv(5) }, "never a shorter or a newer rest");
+    assert_eq!(late, ShardReadError::TooOld { floor: rv(5) }, "never a truncated or newer remainder");
 }
 
 #[test]
-fn f15_an_empty_log_below_the_floor_is_no_answer() {
+fn f15_an_empty_store_refuses_a_snapshot_below_its_floor() {
     let script = Script::new(1, 8);
     let early = request(SlotSet::ALL, 0, None);
-    assert_eq!(script.nodes[0].store().snapshot(&early).unwrap_err(), Unanswered::TooOld { floor: rv(1) });
+    assert_eq!(
+        script.nodes[0].store().snapshot(&early).unwrap_err(),
+        ShardReadError::TooOld { floor: rv(1) }
+    );
 }
 
 #[test]

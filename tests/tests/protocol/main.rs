@@ -1,11 +1,11 @@
-//! The traces that showed why the protocol's rules are needed, one test each, played step by step with the real types. A
-//! test's name begins with the number of its trace.
+//! Regression traces for the protocol's rules, one test each, run step by step on the real types. A test's
+//! name starts with the id of its trace.
 
 mod copies;
 mod credit;
 mod failover;
 mod feeds;
-mod holding;
 mod joining;
 mod lists;
+mod ownership;
 mod script;
