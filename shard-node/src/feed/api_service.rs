@@ -54,14 +54,6 @@ struct ApiServiceSpec {
     service: Option<IgnoredAny>,
 }
 
-/// The reason why an APIService watch ended.
-enum ApiServiceWatchEnd {
-    /// An aggregated server now serves the group version.
-    Aggregated,
-    /// The watch timed out or was closed.
-    Closed,
-}
-
 // === impl ApiService ===
 
 impl ApiService {
@@ -94,9 +86,9 @@ pub(super) async fn until_aggregated(connection: Arc<Connection>, spec: Arc<Mirr
     }
     let mut backoff = Backoff::with_jitter(MIN_BACKOFF, MAX_BACKOFF);
     loop {
-        let delay = match watch(&connection, &spec.id.resource).await {
-            Ok(ApiServiceWatchEnd::Aggregated) => return ReadError::ResourceChanged,
-            Ok(ApiServiceWatchEnd::Closed) => {
+        let delay = match watch_for_aggregation(&connection, &spec.id.resource).await {
+            Ok(true) => return ReadError::ResourceChanged,
+            Ok(false) => {
                 backoff = Backoff::with_jitter(MIN_BACKOFF, MAX_BACKOFF);
                 jittered(REWATCH_INTERVAL)
             }
@@ -114,11 +106,12 @@ pub(super) async fn until_aggregated(connection: Arc<Connection>, spec: Arc<Mirr
     }
 }
 
-/// Runs one watch, which starts with the APIService's current state.
-async fn watch(
+/// Runs one watch, which starts with the APIService's current state. Returns true as soon as it is aggregated,
+/// and false when the watch ends.
+async fn watch_for_aggregation(
     connection: &Connection,
     resource: &GroupVersionResource,
-) -> Result<ApiServiceWatchEnd, WatchError> {
+) -> Result<bool, WatchError> {
     let path = RequestTarget::from_escaped_path(COLLECTION_PATH)
         .with_param("watch", true)
         .with_param("resourceVersion", 0)
@@ -138,14 +131,14 @@ async fn watch(
         for event in events.iter() {
             match event? {
                 (WatchKind::Added | WatchKind::Modified, object) if is_aggregated_object(object) => {
-                    return Ok(ApiServiceWatchEnd::Aggregated);
+                    return Ok(true);
                 }
                 (WatchKind::Error, object) => return Err(events.status_error(object)),
                 _ => {}
             }
         }
     }
-    Ok(ApiServiceWatchEnd::Closed)
+    Ok(false)
 }
 
 fn is_aggregated_object(object: &[u8]) -> bool {

@@ -204,18 +204,10 @@ pub(super) async fn release(
     };
     let crd = match spec.form {
         JsonForm::BuiltIn => None,
-        JsonForm::Custom => crd_generation(connection, &spec.id.resource).await?,
+        JsonForm::Custom => get_crd(connection, &spec.id.resource).await?,
     };
-    Ok(Some(Release::named(&format!("{git_version}{}", crd.unwrap_or_default()))))
-}
-
-/// Identifies the current definition of a custom resource. `None` for a built-in one.
-async fn crd_generation(
-    connection: &Connection,
-    resource: &GroupVersionResource,
-) -> Result<Option<String>, RequestError> {
-    let crd = get_crd(connection, resource).await?;
-    Ok(crd.map(|Crd { metadata, .. }| format!(" {}/{}", metadata.uid, metadata.generation)))
+    let generation = crd.map(|Crd { metadata, .. }| format!(" {}/{}", metadata.uid, metadata.generation));
+    Ok(Some(Release::named(&format!("{git_version}{}", generation.unwrap_or_default()))))
 }
 
 async fn get_crd(

@@ -3,14 +3,13 @@
 
 use std::sync::Arc;
 
-use http_body_util::BodyExt;
 use tracing::warn;
 use weir_core::mirror::{BookmarkTemplate, MirrorFacts, MirrorSpec};
-use weir_core::object::list_reader::{ListEnvelope, ListReader};
+use weir_core::object::list_reader::ListEnvelope;
 use weir_upstream::Connection;
 
 use super::handle::FeedHandle;
-use super::list::ListingError;
+use super::list::{ListingError, read_items};
 use super::request::{self, RequestError};
 use super::verify;
 
@@ -53,10 +52,7 @@ async fn from_empty_list(connection: &Connection, spec: &MirrorSpec) -> Result<M
     let path = verify::empty_list(spec).to_string();
     let response = request::get_as(connection, &path, &encoding.accept_list()).await?;
     let warnings = request::warnings(response.headers());
-    let body = response.into_body().collect().await.map_err(ListingError::Body)?;
-    let mut reader = ListReader::new(encoding.format);
-    reader.push(&body.to_bytes());
-    while reader.next_item()?.is_some() {}
-    let envelope = reader.finish()?;
+    let skip = |_: &[u8]| Ok::<_, ListingError>(());
+    let (_, envelope) = read_items(response.into_body(), encoding.format, None, skip).await?;
     Ok(from_list(connection, spec, &envelope, warnings).await?)
 }

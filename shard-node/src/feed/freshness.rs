@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
@@ -165,7 +166,7 @@ impl Prober {
                     Some(request) => self.waiters.push(request),
                     None => std::future::pending().await,
                 },
-                () = sleep_until_due(next_due) => {}
+                Some(()) = OptionFuture::from(next_due.map(sleep_until)) => {}
             }
         }
     }
@@ -315,23 +316,9 @@ impl Prober {
     }
 }
 
-async fn sleep_until_due(due: Option<Instant>) {
-    match due {
-        Some(due) => sleep_until(due).await,
-        None => std::future::pending().await,
-    }
-}
-
 impl std::fmt::Debug for Prober {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { requests: _, waiters, in_flight, sent_at, pacer: _, cache: _, tick, failing_since } = self;
-        f.debug_struct("Prober")
-            .field("waiters", waiters)
-            .field("in_flight", &in_flight.len())
-            .field("sent_at", sent_at)
-            .field("tick", tick)
-            .field("failing_since", failing_since)
-            .finish()
+        f.debug_struct("Prober").field("sent_at", &self.sent_at).finish_non_exhaustive()
     }
 }
 

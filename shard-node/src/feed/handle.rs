@@ -56,13 +56,13 @@ pub struct FeedHandle {
     facts: watch::Sender<Option<Arc<MirrorFacts>>>,
     probes: ProbeClient,
     counters: FeedCounters,
-    health: FeedHealth,
+    pub(super) health: FeedHealth,
     consistency: Consistency,
     /// How many statements with events were read.
     event_batches: AtomicU64,
-    page_size: PageSize,
-    page_bytes: PageBytes,
-    next_id: AtomicU64,
+    pub(super) page_size: PageSize,
+    pub(super) page_bytes: PageBytes,
+    pub(super) next_id: AtomicU64,
 }
 
 // === impl FeedHandle ===
@@ -111,20 +111,6 @@ impl FeedHandle {
         self.with_ring(|ring| FeedReport { history: ring.history(), position: ring.position(), ..report })
     }
 
-    /// Where the reflector records its watches and failures.
-    pub(super) fn health(&self) -> &FeedHealth {
-        &self.health
-    }
-
-    /// The page size of the feed's lists.
-    pub(super) fn page_size(&self) -> &PageSize {
-        &self.page_size
-    }
-
-    pub(super) fn page_bytes(&self) -> &PageBytes {
-        &self.page_bytes
-    }
-
     // --- feed state
 
     /// The current upstream watch; `None` while there is none.
@@ -148,11 +134,6 @@ impl FeedHandle {
     }
 
     // --- subscribers
-
-    /// Allocates an id for a new subscriber.
-    pub(super) fn next_subscriber_id(&self) -> SubscriberId {
-        SubscriberId(self.next_id.fetch_add(1, Ordering::Relaxed))
-    }
 
     /// The number of subscribers.
     pub fn subscribers(&self) -> usize {
@@ -295,11 +276,6 @@ impl FeedHandle {
         self.update_ring(|ring| ring.push_list(chunk));
     }
 
-    /// Waits until `bytes` of a backfill fit in the ring.
-    pub(super) async fn wait_for_backfill_room(&self, bytes: usize) {
-        self.wait_until(|ring| ring.has_backfill_room(bytes)).await;
-    }
-
     pub(super) fn set_source(&self, source: Option<SourceId>) {
         self.source.send_replace(source);
     }
@@ -364,7 +340,8 @@ impl FeedHandle {
         next
     }
 
-    async fn wait_until(&self, condition: impl Fn(&mut Ring) -> bool) {
+    /// Waits until subscribers have made enough room for `condition` to hold.
+    pub(super) async fn wait_until(&self, condition: impl Fn(&mut Ring) -> bool) {
         loop {
             let freed = self.room_freed.notified();
             if condition(&mut self.ring.lock()) {

@@ -10,9 +10,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use http_body_util::BodyExt;
+use hyper::body::Incoming;
 use tracing::info;
 use weir_core::message::{ListChunk, ListId};
-use weir_core::mirror::MirrorSpec;
+use weir_core::mirror::{Format, MirrorSpec};
 use weir_core::object::ObjectError;
 use weir_core::object::list_reader::{ListEnvelope, ListError, ListReader};
 use weir_core::{Object, RequestTarget, ResourceVersion};
@@ -82,6 +83,29 @@ pub struct ListPager<'a> {
     pub(super) continue_token: Option<String>,
     /// Counts the page that is being read against the memory limit.
     pub(super) page_bytes: Option<&'a PageBytes>,
+}
+
+/// Reads a list body and parses each item as it arrives. The body counts toward `page_bytes` meanwhile.
+pub(super) async fn read_items<T, E: From<ListingError>>(
+    mut body: Incoming,
+    format: Format,
+    page_bytes: Option<&PageBytes>,
+    parse: impl Fn(&[u8]) -> Result<T, E>,
+) -> Result<(Vec<T>, ListEnvelope), E> {
+    let mut reader = ListReader::new(format);
+    let mut items = Vec::new();
+    let mut charge = page_bytes.map(PageBytes::charge);
+    while let Some(frame) = body.frame().await {
+        let Ok(data) = frame.map_err(ListingError::Body)?.into_data() else { continue };
+        if let Some(charge) = &mut charge {
+            charge.add(data.len());
+        }
+        reader.push(&data);
+        while let Some(item) = reader.next_item().map_err(ListingError::Page)? {
+            items.push(parse(item)?);
+        }
+    }
+    Ok((items, reader.finish().map_err(ListingError::Page)?))
 }
 
 // === impl PageSize ===
@@ -155,7 +179,9 @@ impl<'a> ListPager<'a> {
         let accept = self.spec.id.encoding.accept_list();
         let response = request::get_as(connection, &path, &accept).await?;
         let warnings = request::warnings(response.headers());
-        let (objects, envelope) = self.read(response.into_body()).await?;
+        let parse = |item: &[u8]| Ok::<_, ListingError>(Arc::new(Object::parse(item, &self.spec.schema)?));
+        let format = self.spec.id.encoding.format;
+        let (objects, envelope) = read_items(response.into_body(), format, self.page_bytes, parse).await?;
         let got = envelope.resource_version;
         let expected = *self.at.get_or_insert(got);
         if got != expected {
@@ -175,27 +201,6 @@ impl<'a> ListPager<'a> {
             self.seq += 1;
         }
         chunks
-    }
-
-    async fn read(
-        &self,
-        mut body: hyper::body::Incoming,
-    ) -> Result<(Vec<Arc<Object>>, ListEnvelope), ListingError> {
-        let mut reader = ListReader::new(self.spec.id.encoding.format);
-        let mut objects = Vec::new();
-        let mut charge = self.page_bytes.map(PageBytes::charge);
-        while let Some(frame) = body.frame().await {
-            if let Ok(data) = frame.map_err(ListingError::Body)?.into_data() {
-                if let Some(charge) = &mut charge {
-                    charge.add(data.len());
-                }
-                reader.push(&data);
-                while let Some(item) = reader.next_item()? {
-                    objects.push(Arc::new(Object::parse(item, &self.spec.schema)?));
-                }
-            }
-        }
-        Ok((objects, reader.finish()?))
     }
 }
 

@@ -44,9 +44,9 @@ impl ListLoader {
         mut on_object: impl FnMut(&Object),
     ) -> Result<ListSummary, ReadError> {
         let Self { connection, spec, feed, timeout } = self;
-        let size = feed.page_size().get();
+        let size = feed.page_size.get();
         let mut pager = ListPager::start(&connection, &spec, list, size);
-        pager.page_bytes = Some(feed.page_bytes());
+        pager.page_bytes = Some(&feed.page_bytes);
         // Scale the timeout with the page size.
         let page_timeout = timeout * u32::try_from(size / PAGE_SIZE).unwrap_or(1);
         let mut retry = PageRetry::new(&connection, &spec, feed.with_ring(Ring::release));
@@ -54,7 +54,7 @@ impl ListLoader {
         loop {
             let page = with_timeout(page_timeout, pager.next_page_on(retry.connection())).await?;
             if pager.seq > 0 && page.as_ref().is_err_and(ListingError::is_expired) {
-                feed.page_size().grow();
+                feed.page_size.grow();
             }
             let Some(Page { chunks, envelope, warnings }) = retry.check(page).await? else { continue };
             if chunks.first().is_some_and(|chunk| chunk.seq == 0) {

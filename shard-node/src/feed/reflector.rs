@@ -148,7 +148,7 @@ impl Reflector {
             });
             self.feed.set_source(None);
             let Err(error) = read else { continue };
-            self.feed.health().on_failure(&error);
+            self.feed.health.on_failure(&error);
             self.prober.refuse();
             self.retry_after.insert(instance, Instant::now() + error.retry_after());
             let backoff = self.plan.on_failed(instance);
@@ -347,7 +347,7 @@ impl Reflector {
         };
         debug!(resource = %self.spec.id.resource, instance = instance.0, %after, "watching");
         let feed = self.feed.clone();
-        let _open = feed.health().on_watch_opened().with_connection(connection.clone());
+        let _open = feed.health.on_watch_opened().with_connection(connection.clone());
         self.feed.counters().watches.inc();
         self.plan.on_served();
         self.feed.set_source(Some(main.source()));
@@ -405,7 +405,7 @@ impl Reflector {
     }
 
     fn on_statement(&mut self, instance: InstanceIndex, statement: Statement<Change>) {
-        self.feed.health().on_event();
+        self.feed.health.on_event();
         if let Some(newest) = statement.events().last() {
             self.evidence.on_change(newest);
             self.feed.count_event_batch();

@@ -9,6 +9,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 use weir_core::message::{Change, ListId};
@@ -195,6 +196,8 @@ impl SideRequests {
                 tokio::time::sleep_until(self.not_before).await;
                 self.feed.wait_for_demand(can_start).await
             };
+            let catch_up = self.catch_up.as_mut().map(|catch_up| catch_up.watch.next());
+            let backfill = self.backfill.as_mut().map(|backfill| backfill.next(&self.feed));
             // Not biased, so that no branch starves another.
             tokio::select! {
                 demand = demand => {
@@ -206,7 +209,7 @@ impl SideRequests {
                     }
                     self.start(demand);
                 }
-                result = next_of_catch_up(&mut self.catch_up) => match result {
+                Some(result) = OptionFuture::from(catch_up) => match result {
                     Ok(Some(statement)) => {
                         self.on_caught_up(&statement);
                         return Ok(SideOutcome::Statement(statement));
@@ -215,9 +218,11 @@ impl SideRequests {
                     // The main watch will deliver what the catch-up watch did not.
                     Ok(None) | Err(_) => self.catch_up = None,
                 },
-                result = next_of_backfill(&mut self.backfill, &self.feed) => self.on_backfill(result)?,
-                result = result_of(&mut self.list) => self.on_list(result)?,
-                result = result_of(&mut self.revision_check) => self.on_revision_check(result)?,
+                Some(result) = OptionFuture::from(backfill) => self.on_backfill(result)?,
+                Some(result) = OptionFuture::from(self.list.as_mut()) => self.on_list(result)?,
+                Some(result) = OptionFuture::from(self.revision_check.as_mut()) => {
+                    self.on_revision_check(result)?;
+                }
             }
         }
     }
@@ -354,31 +359,17 @@ impl SideWatch {
     }
 }
 
-/// The next statement of the catch-up watch; pending forever if there is none.
-async fn next_of_catch_up(catch_up: &mut Option<CatchUp>) -> Result<Option<Statement<Change>>, ReadError> {
-    let Some(CatchUp { watch, .. }) = catch_up else { return std::future::pending().await };
-    watch.next().await
-}
+// === impl Backfill ===
 
-async fn next_of_backfill(
-    backfill: &mut Option<Backfill>,
-    feed: &FeedHandle,
-) -> Result<Option<Statement<Change>>, ReadError> {
-    let Some(Backfill { watch, pending_statement, .. }) = backfill else {
-        return std::future::pending().await;
-    };
-    if pending_statement.is_none() {
-        *pending_statement = watch.next().await?;
-    }
-    let Some(statement) = pending_statement else { return Ok(None) };
-    feed.wait_for_backfill_room(ring::bytes_of_statement(statement)).await;
-    Ok(pending_statement.take())
-}
-
-/// The result of a request; pending forever if there is none.
-async fn result_of<T>(request: &mut Option<InFlight<T>>) -> Result<T, ReadError> {
-    match request {
-        Some(request) => request.await,
-        None => std::future::pending().await,
+impl Backfill {
+    /// The next statement, once the ring has room for it. Cancel safe.
+    async fn next(&mut self, feed: &FeedHandle) -> Result<Option<Statement<Change>>, ReadError> {
+        if self.pending_statement.is_none() {
+            self.pending_statement = self.watch.next().await?;
+        }
+        let Some(statement) = &self.pending_statement else { return Ok(None) };
+        let bytes = ring::bytes_of_statement(statement);
+        feed.wait_until(|ring| ring.has_backfill_room(bytes)).await;
+        Ok(self.pending_statement.take())
     }
 }

@@ -2,6 +2,7 @@
 //! for a subscriber whose task or stream is gone.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::handle::FeedHandle;
 use super::ring::{ResumePosition, RingPoll, SubscriberId};
@@ -16,7 +17,8 @@ pub struct Subscription {
 impl FeedHandle {
     /// Opens a subscription, which unsubscribes on drop.
     pub fn open(self: &Arc<Self>, position: ResumePosition) -> Subscription {
-        Subscription::new(self.clone(), self.next_subscriber_id(), position)
+        let id = SubscriberId(self.next_id.fetch_add(1, Ordering::Relaxed));
+        Subscription::new(self.clone(), id, position)
     }
 }
 

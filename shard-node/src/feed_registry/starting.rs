@@ -119,10 +119,16 @@ impl DiscoveryError {
 
     /// The reason reported to subscribers.
     pub(super) fn start_error(&self) -> FeedStartError {
-        match self {
-            Self::Describe(error) => to_start_error(error),
-            Self::Connect(_) | Self::Silent | Self::NoInstance => FeedStartError::Unreachable,
-        }
+        let Self::Describe(error) = self else { return FeedStartError::Unreachable };
+        FeedStartError::Unmirrored(match error {
+            DescribeError::Request(error) if error.code() == Some(403) => UnmirroredReason::Forbidden,
+            DescribeError::Request(_) => return FeedStartError::Unreachable,
+            DescribeError::Unknown(_) => UnmirroredReason::NotServed,
+            DescribeError::NoWatch(_) => UnmirroredReason::NotWatchable,
+            DescribeError::Aggregated(_) => UnmirroredReason::Aggregated,
+            DescribeError::Schema { source: SchemaError::NoProtobuf, .. } => UnmirroredReason::NotEncoded,
+            DescribeError::Fields(_) | DescribeError::Schema { .. } => UnmirroredReason::Unselectable,
+        })
     }
 
     /// How long this failure is cached.
@@ -130,24 +136,6 @@ impl DiscoveryError {
         match self.start_error() {
             FeedStartError::Unmirrored(_) => UNMIRRORED_TTL,
             FeedStartError::Unreachable | FeedStartError::Stopping => UNREACHABLE_TTL,
-        }
-    }
-}
-
-fn to_start_error(error: &DescribeError) -> FeedStartError {
-    match error {
-        DescribeError::Request(error) if error.code() == Some(403) => {
-            FeedStartError::Unmirrored(UnmirroredReason::Forbidden)
-        }
-        DescribeError::Request(_) => FeedStartError::Unreachable,
-        DescribeError::Unknown(_) => FeedStartError::Unmirrored(UnmirroredReason::NotServed),
-        DescribeError::NoWatch(_) => FeedStartError::Unmirrored(UnmirroredReason::NotWatchable),
-        DescribeError::Aggregated(_) => FeedStartError::Unmirrored(UnmirroredReason::Aggregated),
-        DescribeError::Schema { source: SchemaError::NoProtobuf, .. } => {
-            FeedStartError::Unmirrored(UnmirroredReason::NotEncoded)
-        }
-        DescribeError::Fields(_) | DescribeError::Schema { .. } => {
-            FeedStartError::Unmirrored(UnmirroredReason::Unselectable)
         }
     }
 }

@@ -3,17 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use http_body_util::BodyExt;
 use weir_core::interest::MAX_COMPARED_SCOPE;
 use weir_core::mirror::MirrorSpec;
 use weir_core::object::ObjectSchema;
-use weir_core::object::list_reader::ListReader;
 use weir_core::{Checksum, RequestTarget, ResourceVersion, Slot, SlotSet};
 use weir_upstream::{Connection, Instance, Role};
 
 use crate::feed::error::{ReadError, with_timeout};
 use crate::feed::freshness::scope::{self, Detail, Entry};
-use crate::feed::list::ListingError;
+use crate::feed::list::{ListingError, read_items};
 use crate::feed::page_retry::PageRetry;
 use crate::feed::request::{self, RequestError};
 
@@ -57,19 +55,13 @@ async fn read_page(
     expected: ResourceVersion,
 ) -> Result<MetadataPage, ListingError> {
     let response = request::get_as(connection, path, scope::ACCEPT_METADATA_LIST).await?;
-    let mut reader = ListReader::new(scope::format_of(response.headers()));
-    let mut body = response.into_body();
+    let format = scope::format_of(response.headers());
     let schema = ObjectSchema::bare();
-    let mut entries = Vec::new();
-    while let Some(frame) = body.frame().await {
-        let Ok(data) = frame.map_err(ListingError::Body)?.into_data() else { continue };
-        reader.push(&data);
-        while let Some(item) = reader.next_item()? {
-            let entry = Entry::read(item, &schema, Detail::Metadata);
-            entries.push(entry.map_err(|source| RequestError::Body { path: path.to_owned(), source })?);
-        }
-    }
-    let envelope = reader.finish()?;
+    let parse = |item: &[u8]| {
+        Entry::read(item, &schema, Detail::Metadata)
+            .map_err(|source| ListingError::from(RequestError::Body { path: path.to_owned(), source }))
+    };
+    let (entries, envelope) = read_items(response.into_body(), format, None, parse).await?;
     if envelope.resource_version != expected {
         return Err(ListingError::Mixed { expected, got: envelope.resource_version });
     }

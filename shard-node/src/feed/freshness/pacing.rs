@@ -45,7 +45,7 @@ const MAX_BATCH_SIZE: usize = 24;
 const MAX_TRACKED_SCOPES: usize = 1_024;
 
 /// The timing of past probes, from which the next ones are scheduled.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct ProbePacer<K> {
     /// The earliest time at which each scope may be probed again.
     scopes: HashMap<K, Instant>,
@@ -81,23 +81,6 @@ struct WriteRate {
 }
 
 // === impl ProbePacer ===
-
-impl<K> Default for ProbePacer<K> {
-    fn default() -> Self {
-        Self {
-            scopes: HashMap::new(),
-            last_progress_request: None,
-            last_sent_at: None,
-            batch: None,
-            last_slow: None,
-            slow_revision: None,
-            suspended_at: None,
-            ineffective_delays: 0,
-            fastest: None,
-            writes: WriteRate::default(),
-        }
-    }
-}
 
 impl<K: Eq + Hash + Clone> ProbePacer<K> {
     /// The earliest time to probe a scope, which may be in the past. `None` means any time.

@@ -12,16 +12,15 @@ use std::time::Duration;
 
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Response};
-use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use weir_core::ResourceVersion;
 use weir_core::interest::{MAX_COMPARED_COLLECTION, MAX_COMPARED_SCOPE, Scope};
 use weir_core::mirror::{Format, MirrorSpec};
 use weir_core::object::ObjectSchema;
-use weir_core::object::list_reader::ListReader;
 use weir_core::{Object, ObjectKey, RequestTarget, fnv1a64};
 use weir_upstream::Connection;
 
+use crate::feed::list::read_items;
 use crate::feed::request::{self, RequestError};
 
 /// The most objects in a scope that is read with digests. Whole objects can be a thousand times larger.
@@ -99,18 +98,9 @@ pub(crate) fn format_of(headers: &HeaderMap) -> Format {
 
 async fn decode_list(response: Response<Incoming>, detail: Detail) -> Result<ScopeContent, BodyError> {
     let format = format_of(response.headers());
-    let mut body = response.into_body();
     let schema = ObjectSchema::bare();
-    let mut reader = ListReader::new(format);
-    let mut entries = Vec::new();
-    while let Some(frame) = body.frame().await {
-        let Ok(data) = frame?.into_data() else { continue };
-        reader.push(&data);
-        while let Some(item) = reader.next_item()? {
-            entries.push(Entry::read(item, &schema, detail)?);
-        }
-    }
-    let envelope = reader.finish()?;
+    let parse = |item: &[u8]| Entry::read(item, &schema, detail);
+    let (entries, envelope) = read_items(response.into_body(), format, None, parse).await?;
     let is_whole = envelope.continue_token.is_none();
     Ok(ScopeContent { is_whole, ..ScopeContent::whole(envelope.resource_version, entries) })
 }

@@ -52,13 +52,11 @@ pub struct Tick {
     schedule: Mutex<TickSchedule>,
 }
 
-/// The earliest time for the next tick.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum TickSchedule {
-    /// No tick has failed recently.
-    Ready { next: Instant },
-    /// The last one failed.
-    BackingOff { until: Instant },
+/// The earliest time for the next tick, and whether the last one failed.
+#[derive(Clone, Copy, Debug)]
+struct TickSchedule {
+    next: Instant,
+    has_failed: bool,
 }
 
 /// The reason why a tick failed.
@@ -114,7 +112,7 @@ impl Tick {
     /// Creates the tick of a mirror; `None` for a cluster-scoped resource.
     pub fn of(spec: &MirrorSpec, namespace: &TickNamespace, counters: &FeedCounters) -> Option<Self> {
         let object = RequestTarget::collection(&spec.id.resource, Some(&namespace.0)).with_segment(NAME);
-        let schedule = Mutex::new(TickSchedule::Ready { next: Instant::now() });
+        let schedule = Mutex::new(TickSchedule { next: Instant::now(), has_failed: false });
         // Use a fixed field manager, independent of the User-Agent.
         let path = object.with_param("fieldManager", "weir").to_string();
         spec.is_namespaced.then(|| Self { path, counters: counters.clone(), schedule })
@@ -122,28 +120,22 @@ impl Tick {
 
     /// Whether no tick has failed recently.
     pub(crate) fn is_available(&self) -> bool {
-        match *self.schedule.lock() {
-            TickSchedule::Ready { .. } => true,
-            TickSchedule::BackingOff { until } => until <= Instant::now(),
-        }
+        let schedule = *self.schedule.lock();
+        !schedule.has_failed || schedule.next <= Instant::now()
     }
 
     /// The earliest time for the next tick.
     pub(crate) fn due(&self) -> Instant {
-        match *self.schedule.lock() {
-            TickSchedule::Ready { next } => next,
-            TickSchedule::BackingOff { until } => until,
-        }
+        self.schedule.lock().next
     }
 
     /// Writes a tick and returns its revision. On failure, returns `None` and starts the backoff.
     pub(crate) async fn write(&self, connection: &Connection) -> Option<ResourceVersion> {
         self.on_sent();
-        let written = match timeout(WRITE_TIMEOUT, self.patch(connection)).await {
-            Ok(written) => written,
-            Err(elapsed) => Err(elapsed.into()),
-        };
-        match written {
+        match timeout(WRITE_TIMEOUT, self.patch(connection))
+            .await
+            .unwrap_or_else(|elapsed| Err(elapsed.into()))
+        {
             Ok(revision) => {
                 debug!(path = self.path, %revision, "wrote a tick");
                 Some(revision)
@@ -166,12 +158,12 @@ impl Tick {
 
     fn on_sent(&self) {
         self.counters.ticks.inc();
-        *self.schedule.lock() = TickSchedule::Ready { next: Instant::now() + MIN_TICK_INTERVAL };
+        *self.schedule.lock() = TickSchedule { next: Instant::now() + MIN_TICK_INTERVAL, has_failed: false };
     }
 
     fn on_failure(&self) {
         self.counters.failed_ticks.inc();
-        *self.schedule.lock() = TickSchedule::BackingOff { until: Instant::now() + FAILURE_BACKOFF };
+        *self.schedule.lock() = TickSchedule { next: Instant::now() + FAILURE_BACKOFF, has_failed: true };
     }
 }
 

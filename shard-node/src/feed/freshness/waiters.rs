@@ -12,8 +12,9 @@ use super::scope::{Detail, ScopeContent};
 pub(crate) const MAX_WAITERS: usize = 4_096;
 
 /// The subject of a probe. At most one probe per topic is in flight.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) enum ProbeTopic {
+    #[default]
     Newest,
     Scope(Scope, Detail),
     /// The newest revision, to confirm scopes cached in `cache`. Their callers keep waiting meanwhile.

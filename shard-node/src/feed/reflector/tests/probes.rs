@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 use weir_core::interest::Scope;
-use weir_sim::Fits;
+use weir_sim::RequestFilter;
 
 use super::fixture::{FeedFixture, TIMEOUT};
 use super::{FIRST, ResumePosition};
@@ -16,7 +16,7 @@ async fn a_rejected_probe_affects_only_its_callers() {
         let fixture = FeedFixture::start(40).await;
         let _subscriber = fixture.feed.open(ResumePosition::at(FIRST, fixture.last_write()));
         fixture.wait_until_connected().await;
-        fixture.sim.instance(0).refuse(Fits::verb("list"), 1, code);
+        fixture.sim.instance(0).refuse(RequestFilter::verb("list"), 1, code);
         let scope = Scope { namespace: Some("team-0".into()), name: None };
         let (newest, content) =
             tokio::join!(fixture.feed.newest(false), fixture.feed.scope(scope, Detail::Metadata));
@@ -39,7 +39,7 @@ async fn a_rejected_probe_is_not_retried_immediately() {
     let fixture = FeedFixture::start(41).await;
     let _subscriber = fixture.feed.open(ResumePosition::at(FIRST, fixture.last_write()));
     fixture.wait_until_connected().await;
-    fixture.sim.instance(0).refuse(Fits::verb("list"), u32::MAX, 429);
+    fixture.sim.instance(0).refuse(RequestFilter::verb("list"), u32::MAX, 429);
     let started = Instant::now();
     for _ in 0..4 {
         assert_eq!(fixture.feed.newest(false).await, None);
@@ -53,7 +53,7 @@ async fn an_instance_that_fails_every_probe_is_left() {
     let fixture = FeedFixture::start(42).await;
     let _subscriber = fixture.feed.open(ResumePosition::at(FIRST, fixture.last_write()));
     fixture.wait_until_connected().await;
-    fixture.sim.instance(0).refuse(Fits::verb("list"), u32::MAX, 500);
+    fixture.sim.instance(0).refuse(RequestFilter::verb("list"), u32::MAX, 500);
     tokio::time::pause();
     let started = Instant::now();
     while fixture.feed.source().is_some() {

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use weir_core::interest::Scope;
 use weir_core::{ResourceVersion, SlotSet};
-use weir_sim::{Fits, RequestLine};
+use weir_sim::{RequestFilter, RequestLine};
 
 use super::fixture::{FeedFixture, TIMEOUT, read_to};
 use super::servers::Topology;
@@ -158,7 +158,8 @@ async fn list_with_fault(fault: impl FnOnce(&FeedFixture)) -> Vec<RequestLine> {
 #[tokio::test]
 async fn a_page_is_repeated_with_its_token_after_retry_after() {
     let started = Instant::now();
-    let pages = list_with_fault(|fixture| fixture.sim.instance(0).refuse(Fits::verb("list"), 1, 429)).await;
+    let pages =
+        list_with_fault(|fixture| fixture.sim.instance(0).refuse(RequestFilter::verb("list"), 1, 429)).await;
     assert_eq!(pages.iter().map(|page| page.code).collect::<Vec<_>>(), [200, 429, 200, 200]);
     assert_eq!(pages[1].uri, pages[2].uri);
     assert!(started.elapsed() >= Duration::from_secs(1), "Retry-After was ignored");

@@ -74,7 +74,7 @@ async fn a_failed_tick_keeps_the_connection_and_backs_off() {
         // Without the tick object, upstream returns 404 anyway.
         if code != 404 {
             fixture.create_tick();
-            fixture.sim.instance(0).refuse(weir_sim::Fits::verb("patch"), 1, code);
+            fixture.sim.instance(0).refuse(weir_sim::RequestFilter::verb("patch"), 1, code);
         }
         let _subscriber = fixture.feed.open(ResumePosition::at(FIRST, fixture.last_write()));
         fixture.wait_until_connected().await;
