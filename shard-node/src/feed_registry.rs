@@ -198,9 +198,9 @@ impl FeedRegistry {
         }
     }
 
-    /// Whether the apiserver responds to other requests; see [`UpstreamProbe::answers`].
-    pub(crate) fn upstream_answers(&self) -> Option<bool> {
-        self.probe.answers()
+    /// Whether the apiserver responds to other requests; see [`UpstreamProbe::responds`].
+    pub(crate) fn upstream_responds(&self) -> Option<bool> {
+        self.probe.responds()
     }
 
     /// The reports on all feeds, including those that could not start.

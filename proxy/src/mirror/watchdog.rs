@@ -45,7 +45,7 @@ impl Watchdog<'_> {
                 feeds: &self.reports(),
                 content: self.content(),
                 has_unreported_feed: matches!(&self.source, ReportSource::Nodes(peers) if peers.has_unreported_feeds()),
-                upstream_answers: liveness.needs_probe().then(|| self.probe.answers()).flatten(),
+                upstream_responds: liveness.needs_probe().then(|| self.probe.responds()).flatten(),
             };
             let health = liveness.observe(started.elapsed(), &observation);
             self.publish(health, liveness.cause(&observation));

@@ -47,14 +47,14 @@ struct ProbeResult {
 // === impl UpstreamProbe ===
 
 impl UpstreamProbe {
-    /// Sends nothing until [`UpstreamProbe::answers`] is called.
+    /// Sends nothing until [`UpstreamProbe::responds`] is called.
     pub fn new(upstream: Upstream, lifecycle: Lifecycle) -> Arc<Self> {
         Arc::new(Self { upstream, lifecycle, state: Mutex::default() })
     }
 
     /// Whether any instance responded to the last probe; `None` without a recent one. Starts the next probe
     /// if it is due.
-    pub fn answers(self: &Arc<Self>) -> Option<bool> {
+    pub fn responds(self: &Arc<Self>) -> Option<bool> {
         let mut state = self.state.lock();
         let last = state.last;
         let is_due = !state.is_in_flight && last.is_none_or(|last| last.at.elapsed() >= PROBE_INTERVAL);

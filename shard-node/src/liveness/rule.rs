@@ -49,7 +49,7 @@ pub struct Observation<'a> {
     /// work.
     pub has_unreported_feed: bool,
     /// Whether the apiserver responds to other requests; `None` if that is not known.
-    pub upstream_answers: Option<bool>,
+    pub upstream_responds: Option<bool>,
 }
 
 /// The liveness rule for one mirror.
@@ -105,13 +105,13 @@ impl Liveness {
         &mut self,
         elapsed: Duration,
         feed: &FeedReport,
-        upstream_answers: Option<bool>,
+        upstream_responds: Option<bool>,
     ) -> bool {
         let observation = Observation {
             content: Content::At(feed.history, feed.position.unwrap_or_default()),
             feeds: std::slice::from_ref(feed),
             has_unreported_feed: false,
-            upstream_answers,
+            upstream_responds,
         };
         self.observe(elapsed, &observation);
         let limit = match feed.phase {
@@ -120,7 +120,7 @@ impl Liveness {
             FeedPhase::Failing => FAILING_FEED_TIMEOUT,
             FeedPhase::Connecting | FeedPhase::Opening => STALE_TIMEOUT,
         };
-        upstream_answers == Some(true) && self.overdue >= limit
+        upstream_responds == Some(true) && self.overdue >= limit
     }
 
     /// Whether the next observation has to say if the apiserver responds. A healthy mirror causes no probes.
@@ -151,7 +151,7 @@ impl Liveness {
         }
         // A mirror that has just been listed is not old, although its watch does not count as working yet.
         let age = self.age.min(self.since_advance.unwrap_or(Duration::MAX));
-        let limit = if observation.upstream_answers == Some(false) { NORMAL_AGE } else { STALE_TIMEOUT };
+        let limit = if observation.upstream_responds == Some(false) { NORMAL_AGE } else { STALE_TIMEOUT };
         match self.position {
             Some(position) if age >= limit => Health::Outdated { age, position },
             Some(_) | None => Health::Live,
@@ -172,7 +172,7 @@ impl Liveness {
         self.age = self.age.saturating_add(elapsed);
         self.pending.iter_mut().for_each(|checkpoint| checkpoint.age += elapsed);
         let step = elapsed.min(MAX_STEP);
-        self.overdue = match observation.upstream_answers {
+        self.overdue = match observation.upstream_responds {
             Some(false) => self.overdue.saturating_sub(step),
             Some(true) | None => self.overdue + step,
         };
@@ -218,11 +218,11 @@ impl Liveness {
         } else {
             STALE_TIMEOUT
         };
-        observation.upstream_answers == Some(true) && self.overdue >= limit
+        observation.upstream_responds == Some(true) && self.overdue >= limit
     }
 
     fn may_serve_again(&self, observation: &Observation<'_>) -> bool {
-        let is_cut_off = observation.upstream_answers == Some(false) && self.overdue < STALE_TIMEOUT;
+        let is_cut_off = observation.upstream_responds == Some(false) && self.overdue < STALE_TIMEOUT;
         matches!(observation.content, Content::At(..)) && (self.age < RECOVERY_AGE || is_cut_off)
     }
 }

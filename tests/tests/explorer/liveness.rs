@@ -96,7 +96,7 @@ impl World {
                 content,
                 feeds: &feeds,
                 has_unreported_feed: false,
-                upstream_answers: Some(true),
+                upstream_responds: Some(true),
             };
             rule.observe(SECOND, &observation)
         };

@@ -9,7 +9,7 @@ struct TestMirror {
     liveness: Liveness,
     content: Content,
     feed: FeedReport,
-    upstream_answers: bool,
+    upstream_responds: bool,
     has_unreported_feed: bool,
 }
 
@@ -27,7 +27,7 @@ impl TestMirror {
             liveness: Liveness::default(),
             content: Content::Empty,
             feed: FeedReport::default(),
-            upstream_answers: true,
+            upstream_responds: true,
             has_unreported_feed: false,
         }
     }
@@ -62,7 +62,7 @@ impl TestMirror {
             content: self.content,
             feeds: std::slice::from_ref(&self.feed),
             has_unreported_feed: self.has_unreported_feed,
-            upstream_answers: self.liveness.needs_probe().then_some(self.upstream_answers),
+            upstream_responds: self.liveness.needs_probe().then_some(self.upstream_responds),
         };
         self.liveness.observe(elapsed, &observation)
     }
@@ -112,12 +112,12 @@ fn a_mirror_that_follows_some_seconds_behind_is_live() {
 fn during_an_outage_a_mirror_serves_with_its_age_and_afterwards_its_feed_has_ten_seconds() {
     let mut mirror = TestMirror::healthy();
     mirror.fail();
-    mirror.upstream_answers = false;
+    mirror.upstream_responds = false;
     assert_eq!(mirror.seconds_until_stale(), None);
     assert_eq!(mirror.observe(SECOND), outdated(61));
-    mirror.upstream_answers = true;
+    mirror.upstream_responds = true;
     assert_eq!(mirror.seconds_until_stale(), Some(10));
-    mirror.upstream_answers = false;
+    mirror.upstream_responds = false;
     assert_eq!(mirror.observe(SECOND), outdated(72), "upstream cannot serve either");
 }
 
@@ -125,9 +125,9 @@ fn during_an_outage_a_mirror_serves_with_its_age_and_afterwards_its_feed_has_ten
 fn a_list_after_an_outage_ends_the_warning_but_confirms_nothing() {
     let mut mirror = TestMirror::healthy();
     mirror.fail();
-    mirror.upstream_answers = false;
+    mirror.upstream_responds = false;
     assert_eq!(mirror.seconds_until_stale(), None);
-    mirror.upstream_answers = true;
+    mirror.upstream_responds = true;
     assert_eq!(mirror.observe(SECOND), outdated(61));
     mirror.content = at(9);
     assert_eq!(mirror.observe(SECOND), Health::Live);
@@ -139,7 +139,7 @@ fn lost_probes_delay_the_rule_and_do_not_defeat_it() {
     let mut mirror = TestMirror::healthy();
     mirror.fail();
     let stale = (1..60).find(|second| {
-        mirror.upstream_answers = second % 5 != 0;
+        mirror.upstream_responds = second % 5 != 0;
         mirror.observe(SECOND) == Health::Stale
     });
     assert_eq!(stale, Some(14));
@@ -174,9 +174,9 @@ fn a_mirror_that_aged_before_it_was_first_observed_is_stale_immediately() {
 
 #[test]
 fn a_missing_shard_makes_a_mirror_stale_until_the_shard_has_content() {
-    for upstream_answers in [true, false] {
+    for upstream_responds in [true, false] {
         let mut mirror =
-            TestMirror { content: Content::MissingShard, upstream_answers, ..TestMirror::healthy() };
+            TestMirror { content: Content::MissingShard, upstream_responds, ..TestMirror::healthy() };
         assert_eq!(mirror.seconds_until_stale(), Some(5));
         mirror.content = Content::Empty;
         assert_eq!(mirror.observe(SECOND), Health::Stale);
