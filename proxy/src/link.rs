@@ -52,7 +52,7 @@ impl Link {
                 let (history, window) = cell.history_and_window()?;
                 Some(ReplicaStatus { slots: cell.slots(), history, window })
             }
-            Self::Remote(mirror) => mirror.standing(),
+            Self::Remote(mirror) => mirror.status(),
         }
     }
 

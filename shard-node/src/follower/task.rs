@@ -21,7 +21,7 @@ use super::stream::{FeedStream, FollowError, SubscribeParams};
 use super::{FollowMetrics, FollowTimeouts, FollowerState};
 use crate::feed::ring::ResumePosition;
 use crate::feed_registry::FeedRegistry;
-use crate::follower::local::standing;
+use crate::follower::local::resume_position;
 use crate::peers::PeerNodes;
 use crate::shard::cell::ShardCell;
 use crate::warm::{self, Donor};
@@ -111,7 +111,7 @@ impl FeedFollower {
         self.warm_start().await?;
         let mut preferred = None;
         loop {
-            let resume = standing(&self.cell);
+            let resume = resume_position(&self.cell);
             let stream = self.subscribe(preferred.take(), resume).await?;
             preferred = self.follow(ActiveFeed::new(stream, self.timeouts)).await;
         }

@@ -1,6 +1,6 @@
 //! One kind that cannot be read, or held, is one kind that is not mirrored: nodes and proxies start without it, and have it later.
 
-use weir_shard_node::memory::{Holder, Keeper, MemoryMetrics};
+use weir_shard_node::memory::{MemoryHolder, MemoryLimiter, MemoryMetrics};
 use weir_sim::Fits;
 
 use crate::truth::Choice;
@@ -51,26 +51,27 @@ async fn full_nodes_serve_what_they_have_and_another_kind_is_upstreams_until_one
     world.until("both replicas carry config maps", || replicas.iter().all(carries)).await;
     let check = |node: usize, limit: usize| {
         let host = world.fleet.host(node);
-        Keeper::new(
+        MemoryLimiter::for_holder(
             limit,
-            (host.clone(), host.started()),
-            host.admission().clone(),
+            host.clone(),
+            host.started(),
+            host.memory_pressure().clone(),
             MemoryMetrics::default(),
         )
         .check();
     };
     for node in &replicas {
-        world.exhaust_memory(Some(world.fleet.host(*node).admission()));
+        world.exhaust_memory(Some(world.fleet.host(*node).memory_pressure()));
     }
     let watch = world.client.watch(&Choice::all(&pods).path("watch=1&resourceVersion=0")).await;
     assert_eq!(watch.answered_by(), "passed; not mirrored");
     world.client.get(&Choice::all(&maps).path("resourceVersion=0")).await.mirrored();
     check(replicas[0], 1 << 30);
     world.mirrored(&Choice::all(&pods).path("resourceVersion=0")).await;
-    assert!(!world.fleet.host(replicas[1]).is_begun(&pods.mirror_id()));
+    assert!(!world.fleet.host(replicas[1]).is_started(&pods.mirror_id()));
     let mirror = world.mirror(&pods);
     world.fleet.kill(replicas[0]).await;
-    world.until("the mirror ends that only a full node is left for", || mirror.is_over()).await;
+    world.until("the mirror ends that only a full node is left for", || mirror.has_ended()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -83,11 +84,17 @@ async fn a_mirror_that_does_not_fit_on_the_nodes_is_abandoned_while_it_loads() {
         .map(|node| {
             let host = world.fleet.host(node);
             let held: usize = host.cells().iter().map(|cell| cell.holdings().accounted()).sum();
-            let admission = host.admission().clone();
-            Keeper::new(held + 100_000, (host.clone(), host.started()), admission, MemoryMetrics::default())
+            let admission = host.memory_pressure().clone();
+            MemoryLimiter::for_holder(
+                held + 100_000,
+                host.clone(),
+                host.started(),
+                admission,
+                MemoryMetrics::default(),
+            )
         })
         .collect();
-    world.abandon_config_maps_while_they_load(|| keepers.iter().for_each(Keeper::check)).await;
+    world.abandon_config_maps_while_they_load(|| keepers.iter().for_each(MemoryLimiter::check)).await;
     let mark = world.mark();
     world.assert_only_config_maps_pass_through().await;
     assert_eq!(world.feed_lists(&world.collection("configmaps"), mark), []);

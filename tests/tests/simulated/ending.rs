@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use weir_proxy::mirror::registry::State;
+use weir_proxy::mirror::registry::MirrorState;
 use weir_sim::{Node, Op, StoreKey};
 
 use crate::stream::Event;
@@ -116,6 +116,7 @@ async fn rl02_a_kind_whose_selectable_fields_change_is_mirrored_anew() {
     world.mirrored(&Choice::all(&gauges).path("resourceVersion=0")).await;
     let answer = world.client.get(by_unit).await;
     assert_eq!(answer.code, 400, "the field is not selectable any more: {}", answer.text());
-    let is_anew = matches!(&*world.mirrors.state(&gauges.mirror_id()).unwrap().borrow(), State::Ready(_));
+    let is_anew =
+        matches!(&*world.mirrors.state(&gauges.mirror_id()).unwrap().borrow(), MirrorState::Ready(_));
     assert!(is_anew);
 }

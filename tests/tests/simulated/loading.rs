@@ -81,7 +81,7 @@ async fn rf01_while_a_mirror_loads_few_requests_reach_upstream() {
 async fn what_is_asked_for_once_is_upstreams_and_what_is_asked_for_again_is_mirrored() {
     let world = World::with(115, |settings| settings.mirrors = Vec::new()).await;
     let (pods, maps) = (world.collection("pods"), world.collection("configmaps"));
-    let is_begun = |collection: &Collection| world.mirrors.is_begun(&collection.mirror_id());
+    let is_begun = |collection: &Collection| world.mirrors.is_started(&collection.mirror_id());
     for path in ["/api/v1/namespaces/team-0/configmaps/settings-0?resourceVersion=0"; 3] {
         assert_eq!(world.client.get(path).await.answered_by(), "passed; lone request");
     }
@@ -118,7 +118,7 @@ async fn kinds_that_are_never_mirrored_unasked_are_upstreams() {
         assert_eq!((ours.code, ours.text()), (theirs.code, theirs.text()), "{path}");
     }
     for name in ["secrets", "leases.coordination.k8s.io"] {
-        assert!(!world.mirrors.is_begun(&world.collection(name).mirror_id()), "{name}");
+        assert!(!world.mirrors.is_started(&world.collection(name).mirror_id()), "{name}");
     }
     let is_list = |line: &&weir_sim::RequestLine| line.user_agent.contains("(feed)") && line.verb == "list";
     assert_eq!(world.requests().iter().find(is_list), None);

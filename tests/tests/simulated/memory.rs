@@ -1,7 +1,7 @@
 //! What a process gives up that has the shards too, and what its clients notice. The limit is looked at when a test says so;
 //! that it is looked at every second, and what a shard node gives up, is tested where it is made.
 
-use weir_shard_node::memory::Holder;
+use weir_shard_node::memory::MemoryHolder;
 
 use crate::stream::Event;
 use crate::truth::{Choice, Collection};
@@ -49,16 +49,16 @@ async fn lists_that_are_kept_for_several_clients_go_first() {
         for _ in 0..50 {
             let lists = futures_util::future::join_all((0..3).map(|_| client.get(&path))).await;
             lists.into_iter().for_each(|list| drop(list.mirrored()));
-            if world.mirrors.bodies().bytes() > 1_000 {
+            if world.mirrors.body_cache().bytes() > 1_000 {
                 return;
             }
         }
         panic!("nothing is kept for several clients");
     };
     shared().await;
-    let (mirrored, kept) = (held(&world), world.mirrors.bodies().bytes());
+    let (mirrored, kept) = (held(&world), world.mirrors.body_cache().bytes());
     world.check_memory(mirrored + kept - 1, 400);
-    assert_eq!((world.mirrors.bodies().bytes(), held(&world)), (0, mirrored), "windows stay as they are");
+    assert_eq!((world.mirrors.body_cache().bytes(), held(&world)), (0, mirrored), "windows stay as they are");
     shared().await;
 }
 

@@ -184,7 +184,7 @@ async fn an_old_state_is_the_mirrors_until_upstream_says_that_it_has_forgotten_i
     world.churn(60);
     world.settled(&pods).await;
     let mirror = world.mirror(&pods);
-    world.until("the state is old", || mirror.past().may_be_forgotten(first.at())).await;
+    world.until("the state is old", || mirror.compaction().may_be_compacted(first.at())).await;
     for query in &old {
         world.client.get(&all.path(query)).await.mirrored();
     }

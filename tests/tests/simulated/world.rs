@@ -28,10 +28,10 @@ use weir_proxy::drain::Drain;
 use weir_proxy::flow_control::{ClientLimiter, ClientLimits};
 use weir_proxy::handler::Proxy;
 use weir_proxy::mirror::Mirror;
-use weir_proxy::mirror::compaction::UPSTREAM_REMEMBERS;
-use weir_proxy::mirror::consistency::CHECK_EVERY;
-use weir_proxy::mirror::proofs::PROOF_LIMIT;
-use weir_proxy::mirror::registry::{IDLE_LIMIT, Mirrors, State};
+use weir_proxy::mirror::compaction::COMPACTION_INTERVAL;
+use weir_proxy::mirror::consistency::CHECK_INTERVAL;
+use weir_proxy::mirror::proofs::PROOF_TIMEOUT;
+use weir_proxy::mirror::registry::{IDLE_TIMEOUT, MirrorState, Mirrors};
 use weir_proxy::passthrough::Passthrough;
 use weir_proxy::server::accept::ConnectionLimits;
 use weir_proxy::server::{HEADER_TIMEOUT, Server as ProxyServer, WRITE_TIMEOUT};
@@ -137,12 +137,12 @@ impl Settings {
             shape: ChurnShape::default(),
             bounds: WindowBounds::default(),
             shards: 4,
-            check_every: CHECK_EVERY,
+            check_every: CHECK_INTERVAL,
             fleet: Default::default(),
             mirrors: vec!["pods", "configmaps", "nodes", "gauges.metering.weir.test"],
-            idle: IDLE_LIMIT,
-            proof_limit: PROOF_LIMIT,
-            remembered: UPSTREAM_REMEMBERS,
+            idle: IDLE_TIMEOUT,
+            proof_limit: PROOF_TIMEOUT,
+            remembered: COMPACTION_INTERVAL,
             ticks_in: None,
             limits: ClientLimits::default(),
             entrance: ConnectionLimits::default(),
@@ -260,11 +260,12 @@ impl World {
             upstream.enable_front_proxy(pki.front_proxy(), &lifecycle, &ReloadMetrics::default()).unwrap();
         }
         let (fleet, backing) = Fleet::start(&settings, &options, &lifecycle).await;
-        let of_mirrors = (settings.policy(), backing);
-        let mirrors = Mirrors::new(upstream.clone(), lifecycle.clone(), of_mirrors).idle_for(settings.idle);
-        let mirrors = mirrors.checked_every(settings.check_every).proved_within(settings.proof_limit);
-        let mirrors = Arc::new(mirrors.remembered_for(settings.remembered));
-        timeout(LIMIT, mirrors.start_named()).await.expect("mirrors ready in time").unwrap();
+        let mirrors = Mirrors::with_backing(upstream.clone(), lifecycle.clone(), settings.policy(), backing)
+            .with_idle_timeout(settings.idle);
+        let mirrors =
+            mirrors.with_check_interval(settings.check_every).with_proof_timeout(settings.proof_limit);
+        let mirrors = Arc::new(mirrors.with_compaction_interval(settings.remembered));
+        timeout(LIMIT, mirrors.start_configured()).await.expect("mirrors ready in time").unwrap();
         let (admission, clients) = (MemoryPressure::default(), ClientLimiter::new(settings.limits));
         let proxied = (&mirrors, &admission, &clients);
         let (server, metrics) = settings.serve(proxied, (upstream, &directory, &pki), &lifecycle);
@@ -319,7 +320,7 @@ impl World {
     pub(crate) fn mirror(&self, collection: &Collection) -> Arc<Mirror> {
         let state = self.mirrors.state(&collection.mirror_id()).expect("a mirror was asked for");
         match &*state.borrow() {
-            State::Ready(mirror) => mirror.clone(),
+            MirrorState::Ready(mirror) => mirror.clone(),
             other => panic!("{} is {other:?}", collection.gvr()),
         }
     }

@@ -117,7 +117,7 @@ impl RemoteMirror {
         self.refused.subscribe()
     }
 
-    pub(crate) fn standing(&self) -> Option<ReplicaStatus> {
+    pub(crate) fn status(&self) -> Option<ReplicaStatus> {
         let state = self.state.lock();
         let State { number, slots, history, floor, frontier, .. } = &*state;
         let window = Window { floor: *floor, frontier: *frontier };

@@ -18,7 +18,7 @@ use weir_daemon::members::NodeAddress;
 
 use super::FeedFollower;
 use crate::follower::FollowTimeouts;
-use crate::follower::local::standing;
+use crate::follower::local::resume_position;
 use crate::follower::stream::{FeedEvent, FeedStream, FollowError, SubscribeParams};
 use crate::liveness::{FeedPhase, Liveness};
 
@@ -167,7 +167,7 @@ impl ActiveFeed {
         {
             return Some(LeaveReason::Hanging);
         }
-        let resume = standing(&follower.cell);
+        let resume = resume_position(&follower.cell);
         let others @ (_, frontier) = follower.nodes.newest_position(&follower.mirror)?;
         let own = (resume.history, resume.after.unwrap_or_default());
         // A node that awaits its first list allows as much time as it did for the feed to appear.
@@ -276,7 +276,7 @@ impl ActiveFeed {
 
     /// Leaves the old feed once the new one has caught up with the store.
     fn finish_handover(&mut self, follower: &FeedFollower) {
-        let resume = standing(&follower.cell);
+        let resume = resume_position(&follower.cell);
         let has_caught_up = |next: &FeedStream| {
             next.history == resume.history && resume.after.is_none_or(|after| next.reached >= after)
         };
@@ -354,7 +354,7 @@ fn subscribe_after(follower: &FeedFollower, address: NodeAddress, delay: Duratio
             let channel =
                 if address == *nodes.own_address() { None } else { Some(nodes.dial(&address).await?) };
             tokio::time::sleep(delay).await;
-            let params = SubscribeParams { mirror, slots: cell.slots(), resume: standing(&cell) };
+            let params = SubscribeParams { mirror, slots: cell.slots(), resume: resume_position(&cell) };
             match channel {
                 None => FeedStream::open_local(&feeds, &address, &params).await,
                 Some(channel) => FeedStream::open_remote(channel, &address, &params).await,

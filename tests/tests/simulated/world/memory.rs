@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use weir_daemon::memory_pressure::MemoryPressure;
 use weir_proxy::mirror::registry::Mirrors;
-use weir_shard_node::memory::{Holder, Keeper, MemoryMetrics};
+use weir_shard_node::memory::{MemoryHolder, MemoryLimiter, MemoryMetrics};
 use weir_shard_node::shard::cell::NodeCell;
 use weir_sim::Fits;
 
@@ -16,7 +16,7 @@ use crate::truth::{Choice, Sixteenths};
 /// A process with one byte that cannot be freed.
 struct Unfreeable;
 
-impl Holder for Unfreeable {
+impl MemoryHolder for Unfreeable {
     fn cells(&self) -> Vec<Arc<NodeCell>> {
         Vec::new()
     }
@@ -40,9 +40,9 @@ impl World {
     /// Looks once, as if everything were older than it is by so many seconds.
     pub(crate) fn check_memory(&self, limit: usize, aged: u64) {
         let started = self.mirrors.started().checked_sub(Duration::from_secs(aged)).unwrap();
-        let held = (self.mirrors.clone(), started);
         let metrics = MemoryMetrics::default();
-        let keeper: Keeper<Mirrors> = Keeper::new(limit, held, self.admission.clone(), metrics);
+        let keeper: MemoryLimiter<Mirrors> =
+            MemoryLimiter::for_holder(limit, self.mirrors.clone(), started, self.admission.clone(), metrics);
         keeper.check();
     }
 
@@ -98,6 +98,13 @@ impl World {
     /// One check that finds a process over its limit with nothing to free. Without `admission`, the process is the proxy.
     pub(crate) fn exhaust_memory(&self, admission: Option<&MemoryPressure>) {
         let admission = admission.unwrap_or(&self.admission).clone();
-        Keeper::new(0, (Arc::new(Unfreeable), Instant::now()), admission, MemoryMetrics::default()).check();
+        MemoryLimiter::for_holder(
+            0,
+            Arc::new(Unfreeable),
+            Instant::now(),
+            admission,
+            MemoryMetrics::default(),
+        )
+        .check();
     }
 }
