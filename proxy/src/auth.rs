@@ -8,7 +8,6 @@ pub mod certificate;
 pub mod decisions;
 mod grants;
 mod identity;
-mod metrics;
 mod rbac;
 mod recheck;
 mod review;
@@ -33,14 +32,12 @@ use weir_upstream::{ClientIdentity, ReviewAnswer, Upstream};
 use crate::audited::AuditPolicy;
 
 use self::caller::Caller;
-pub use self::decisions::DecisionLimits;
-use self::decisions::{CallerKey, DecisionCache, DecisionKey, ReviewOutcome, ReviewResult};
-use self::grants::{Lost, Standings};
+use self::decisions::{CallerKey, DecisionCache, DecisionKey, DecisionSource, ReviewOutcome, ReviewResult};
+pub use self::decisions::{DecisionLimits, DecisionMetrics};
 pub use self::grants::{RecheckLimits, WatchGrant};
+use self::grants::{RecheckMetrics, RevocationCause, WatchGrants};
 pub use self::identity::Identity;
-use self::identity::{Identities, Unsaid};
-pub use self::metrics::DecisionMetrics;
-use self::metrics::{How, RecheckMetrics};
+use self::identity::{IdentityCache, LookupFailed};
 pub use self::rbac::RbacReader;
 pub use self::recheck::Rechecks;
 use self::review::ResourceAttributes;
@@ -48,14 +45,14 @@ use self::review_limit::{ReviewLimiter, ReviewPermit};
 
 /// The minimum interval between warnings that weir may not create SubjectAccessReviews. Every request with a
 /// client certificate would trigger one.
-const UNJUDGED_SAID_EVERY: Duration = Duration::from_secs(60);
+const FORBIDDEN_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Proof that upstream allows the caller's read. Only [`Authorizer::authorize`] creates one.
 #[derive(Debug)]
 pub struct Permit {
-    question: DecisionKey,
+    key: DecisionKey,
     /// When upstream made the decision.
-    answered: Instant,
+    allowed_at: Instant,
     caller: Caller,
     /// The review's reason, if the resource is audited.
     reason: Option<Arc<str>>,
@@ -75,14 +72,14 @@ pub enum NoPermit {
     #[error("not allowed")]
     Denied,
     /// Upstream is unreachable, or does not allow weir to review this caller.
-    #[error("nobody to ask")]
+    #[error("access review unavailable")]
     Unasked,
     /// The review was inconclusive because upstream is overloaded or failing.
-    #[error("no decision")]
+    #[error("access review inconclusive")]
     Undecided,
     /// Too many reviews are queued. Passing the requests through would cause the herd that the review limiter
     /// prevents.
-    #[error("too many reviews")]
+    #[error("too many queued access reviews")]
     Crowded,
 }
 
@@ -92,34 +89,34 @@ pub enum NoPermit {
 pub struct Authorizer {
     upstream: Upstream,
     decisions: DecisionCache,
-    counted: DecisionMetrics,
-    identities: Identities,
+    decision_metrics: DecisionMetrics,
+    identities: IdentityCache,
     limiter: ReviewLimiter,
     /// The resources for which review reasons are kept.
-    audited: Option<AuditPolicy>,
-    standings: Arc<Standings>,
-    rechecks: RecheckMetrics,
-    unjudged: Arc<Unjudged>,
+    audit_policy: Option<AuditPolicy>,
+    grants: Arc<WatchGrants>,
+    recheck_metrics: RecheckMetrics,
+    forbidden_warning: Arc<ForbiddenWarning>,
 }
 
 /// The time of the last warning that weir may not review certificate users.
 #[derive(Debug, Default)]
-struct Unjudged(Mutex<Option<Instant>>);
+struct ForbiddenWarning(Mutex<Option<Instant>>);
 
-// === impl Unjudged ===
+// === impl ForbiddenWarning ===
 
-impl Unjudged {
+impl ForbiddenWarning {
     /// Whether `caller` is a certificate user and upstream has recently forbidden such reviews.
     fn covers(&self, caller: &Caller) -> bool {
-        let is_recent = |said: Instant| said.elapsed() < 2 * UNJUDGED_SAID_EVERY;
+        let is_recent = |at: Instant| at.elapsed() < 2 * FORBIDDEN_WARNING_INTERVAL;
         matches!(caller, Caller::User(_)) && self.0.lock().is_some_and(is_recent)
     }
 
-    fn say(&self, status: StatusCode) {
-        let mut said = self.0.lock();
-        if said.is_none_or(|said| said.elapsed() >= UNJUDGED_SAID_EVERY) {
-            *said = Some(Instant::now());
-            warn!(%status, "weir may not create subjectaccessreviews, so no mirror answers users with certificates");
+    fn log(&self, status: StatusCode) {
+        let mut logged_at = self.0.lock();
+        if logged_at.is_none_or(|at| at.elapsed() >= FORBIDDEN_WARNING_INTERVAL) {
+            *logged_at = Some(Instant::now());
+            warn!(%status, "weir may not create subjectaccessreviews, so reads with client certificates are passed through");
         }
     }
 }
@@ -138,98 +135,97 @@ impl Permit {
 impl Authorizer {
     /// Creates an authorizer with default limits.
     pub fn new(upstream: Upstream) -> Self {
-        let counted = DecisionMetrics::default();
+        let decision_metrics = DecisionMetrics::default();
         Self {
             upstream,
-            decisions: DecisionCache::new(DecisionLimits::default(), counted.clone()),
-            counted,
-            identities: Identities::new(),
+            decisions: DecisionCache::new(DecisionLimits::default(), decision_metrics.clone()),
+            decision_metrics,
+            identities: IdentityCache::new(),
             limiter: ReviewLimiter::new(),
-            audited: None,
-            standings: Arc::new(Standings::new(RecheckLimits::default())),
-            rechecks: RecheckMetrics::default(),
-            unjudged: Arc::default(),
+            audit_policy: None,
+            grants: Arc::new(WatchGrants::new(RecheckLimits::default())),
+            recheck_metrics: RecheckMetrics::default(),
+            forbidden_warning: Arc::default(),
         }
     }
 
     /// Sets the lifetimes of cached decisions.
     #[must_use]
     pub fn with_decision_limits(self, limits: DecisionLimits) -> Self {
-        Self { decisions: DecisionCache::new(limits, self.counted.clone()), ..self }
+        Self { decisions: DecisionCache::new(limits, self.decision_metrics.clone()), ..self }
     }
 
     /// Keeps review reasons for the audited resources.
     #[must_use]
-    pub fn with_audit_policy(self, audited: AuditPolicy) -> Self {
-        Self { audited: Some(audited), ..self }
+    pub fn with_audit_policy(self, policy: AuditPolicy) -> Self {
+        Self { audit_policy: Some(policy), ..self }
     }
 
     /// Sets the limits for reauthorizing watches.
     #[must_use]
     pub fn with_recheck_limits(self, limits: RecheckLimits) -> Self {
-        Self { standings: Arc::new(Standings::new(limits)), ..self }
+        Self { grants: Arc::new(WatchGrants::new(limits)), ..self }
     }
 
     /// Registers the metrics.
     pub fn register(&self, registry: &mut Registry) {
-        self.counted.register(registry);
-        self.rechecks.register(&self.standings, registry);
+        self.decision_metrics.register(registry);
+        self.recheck_metrics.register(&self.grants, registry);
     }
 
     /// Authorizes a request from the cache or by an access review. Only an explicit allow yields a permit.
     pub async fn authorize(&self, parts: &Parts, info: &RequestInfo) -> Result<Permit, NoPermit> {
         let caller = Caller::of(parts)?;
-        let question = self.decisions.key(&(&caller, ResourceAttributes::of(info)));
-        let whose = || self.decisions.caller_key(&caller);
-        let verdict = match self.decisions.remembered(question, whose).await {
+        let key = self.decisions.key(&(&caller, ResourceAttributes::of(info)));
+        let caller_key = || self.decisions.caller_key(&caller);
+        let verdict = match self.decisions.cached(key, caller_key).await {
             Some(verdict) => verdict,
             None => {
                 // Acquire the permit before locking the cache entry, so that a reauthorization does not wait
                 // behind the review queue.
-                let _place = self.place(question, &caller, parts).boxed().await?;
+                let _permit = self.acquire_review_permit(key, &caller, parts).boxed().await?;
                 self.decisions
-                    .get_or_review(question, whose, || self.review(question, &caller, info).boxed())
+                    .get_or_review(key, caller_key, || self.review(key, &caller, info).boxed())
                     .await
             }
         };
         match verdict.reviewed {
             ReviewOutcome::Allowed => {
-                Ok(Permit { question, answered: verdict.at, caller, reason: verdict.reason })
+                Ok(Permit { key, allowed_at: verdict.at, caller, reason: verdict.reason })
             }
             ReviewOutcome::Denied | ReviewOutcome::DeniedNow => Err(NoPermit::Denied),
-            ReviewOutcome::Undecided if !self.unjudged.covers(&caller) => Err(NoPermit::Undecided),
+            ReviewOutcome::Undecided if !self.forbidden_warning.covers(&caller) => Err(NoPermit::Undecided),
             ReviewOutcome::Undecided | ReviewOutcome::Unreachable => Err(NoPermit::Unasked),
         }
     }
 
     /// Whether the caller has a watch grant, and so is known to be authenticated.
     pub fn has_watch_grant(&self, parts: &Parts) -> bool {
-        Caller::of(parts).is_ok_and(|caller| self.standings.has(self.decisions.caller_key(&caller)))
+        Caller::of(parts).is_ok_and(|caller| self.grants.has(self.decisions.caller_key(&caller)))
     }
 
     /// Reauthorizes a permit for as long as its response goes on. If the caller got a 401 after the permit
-    /// was given, the grant is lost from the start.
+    /// was given, the grant is revoked from the start.
     pub fn watch_grant(&self, permit: &Permit, info: &RequestInfo) -> WatchGrant {
-        let Permit { question, answered, caller, .. } = permit;
-        let key = self.decisions.caller_key(caller);
+        let Permit { key, allowed_at, caller, .. } = permit;
+        let caller_key = self.decisions.caller_key(caller);
         let review = || caller.review(info);
-        let mut standing =
-            self.standings.add((*question, *answered), (key, caller), (review, &info.namespace));
+        let mut grant = self.grants.add(*key, *allowed_at, caller_key, caller, &info.namespace, review);
         // Checked after the grant is registered: a concurrent 401 either is seen here or finds the grant.
-        if self.decisions.is_forgotten_since(key, *answered) {
-            self.ended(usize::from(standing.revoke()), Lost::Denied);
+        if self.decisions.is_revoked_since(caller_key, *allowed_at) {
+            self.record_revoked(usize::from(grant.revoke()), RevocationCause::Denied);
         }
-        standing
+        grant
     }
 
     /// The identity of a permit's holder. `None` if upstream does not identify it. During an outage, returns
     /// the last known identity, so that a cached decision also serves audited resources.
     pub async fn identity(&self, permit: &Permit) -> Option<Arc<Identity>> {
-        let key = self.decisions.caller_key(&permit.caller);
-        let last_known = self.identities.last_known(key).await;
+        let caller_key = self.decisions.caller_key(&permit.caller);
+        let last_known = self.identities.last_known(caller_key).await;
         tokio::select! {
             biased;
-            identity = self.who(key, &permit.caller) => {
+            identity = self.lookup_identity(caller_key, &permit.caller) => {
                 identity.or_else(|| last_known.filter(|_| self.upstream.is_suspect()))
             }
             () = self.upstream.unresponsive(), if last_known.is_some() => last_known,
@@ -238,120 +234,129 @@ impl Authorizer {
 
     /// Acquires a review limiter permit. A caller with a cached decision needs none while upstream appears to
     /// be down, since it can fall back on that decision.
-    async fn place(
+    async fn acquire_review_permit(
         &self,
-        question: DecisionKey,
+        key: DecisionKey,
         caller: &Caller,
         parts: &Parts,
     ) -> Result<Option<ReviewPermit>, NoPermit> {
-        let has_grace = || self.upstream.is_suspect() && self.decisions.has(question);
+        let has_grace = || self.upstream.is_suspect() && self.decisions.has(key);
         if has_grace() {
             return Ok(None);
         }
         let is_verified = matches!(caller, Caller::User(_)) || self.upstream.has_accepted(&parts.headers);
         let client = parts.extensions.get::<ClientIdentity>();
-        let place = tokio::select! {
+        let permit = tokio::select! {
             biased;
-            place = self.limiter.acquire(client, is_verified) => place,
-            () = self.upstream.unresponsive(), if self.decisions.has(question) => None,
+            permit = self.limiter.acquire(client, is_verified) => permit,
+            () = self.upstream.unresponsive(), if self.decisions.has(key) => None,
         };
-        match place {
+        match permit {
             None if !has_grace() => {
-                self.counted.count(How::Crowded);
+                self.decision_metrics.count(DecisionSource::QueueTimeout);
                 Err(NoPermit::Crowded)
             }
-            place => Ok(place),
+            permit => Ok(permit),
         }
     }
 
     /// Sends an access review. A kubelet's permissions change with its pods, so its denials are not cached.
-    async fn review(&self, question: DecisionKey, caller: &Caller, info: &RequestInfo) -> ReviewResult {
-        let answer = match self.decisions.has(question) {
-            true => self.ask_unless_hung(caller, caller.review(info)).await,
-            false => self.ask(caller, caller.review(info)).await,
+    async fn review(&self, key: DecisionKey, caller: &Caller, info: &RequestInfo) -> ReviewResult {
+        let response = match self.decisions.has(key) {
+            true => self.send_review_unless_hung(caller, caller.review(info)).await,
+            false => self.send_review(caller, caller.review(info)).await,
         };
-        let answer = match answer {
-            Ok(answer) => answer,
-            Err(reviewed) => return ReviewResult { reviewed, reason: None },
+        let response = match response {
+            Ok(response) => response,
+            Err(outcome) => return ReviewResult { reviewed: outcome, reason: None },
         };
-        let reviewed = review::judge(&answer);
-        if reviewed != ReviewOutcome::Denied || !answer.status.is_success() {
-            let is_audited = |audited: &AuditPolicy| audited.covers(&info.group_version_resource());
-            let reason = self.audited.as_ref().filter(|audited| is_audited(audited));
-            return ReviewResult { reviewed, reason: reason.and_then(|_| review::reason(&answer)) };
+        let outcome = review::outcome(&response);
+        if outcome != ReviewOutcome::Denied || !response.status.is_success() {
+            let policy =
+                self.audit_policy.as_ref().filter(|policy| policy.covers(&info.group_version_resource()));
+            return ReviewResult {
+                reviewed: outcome,
+                reason: policy.and_then(|_| review::reason(&response)),
+            };
         }
-        let identity = self.who(self.decisions.caller_key(caller), caller).await;
+        let identity = self.lookup_identity(self.decisions.caller_key(caller), caller).await;
         let is_node = identity.is_some_and(|identity| identity.is_node());
-        ReviewResult { reviewed: if is_node { ReviewOutcome::DeniedNow } else { reviewed }, reason: None }
+        ReviewResult { reviewed: if is_node { ReviewOutcome::DeniedNow } else { outcome }, reason: None }
     }
 
-    async fn ask(&self, caller: &Caller, review: Bytes) -> Result<ReviewAnswer, ReviewOutcome> {
-        let answer = match caller {
+    async fn send_review(&self, caller: &Caller, review: Bytes) -> Result<ReviewAnswer, ReviewOutcome> {
+        let response = match caller {
             Caller::Token(token) => self.upstream.review(token, review, caller.affinity()).await,
             // Upstream sees only the user name, and would keep allowing an invalid certificate.
             Caller::User(user) if !user.is_verified() => return Err(ReviewOutcome::Denied),
             Caller::User(user) => self.upstream.review_subject(review, user.affinity()).await,
         };
-        let answer = answer.map_err(|error| {
-            debug!(error = &error as &dyn std::error::Error, "no answer to an access review");
+        let response = response.map_err(|error| {
+            debug!(error = &error as &dyn std::error::Error, "access review failed");
             if self.upstream.is_away(&error) { ReviewOutcome::Unreachable } else { ReviewOutcome::Undecided }
         })?;
-        let is_weirs_own = matches!(caller, Caller::User(_));
-        if is_weirs_own && [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&answer.status) {
-            self.unjudged.say(answer.status);
+        let uses_own_credentials = matches!(caller, Caller::User(_));
+        if uses_own_credentials
+            && [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&response.status)
+        {
+            self.forbidden_warning.log(response.status);
             return Err(ReviewOutcome::Undecided);
         }
-        if review::is_from_gateway(&answer) {
+        if review::is_from_gateway(&response) {
             return Err(ReviewOutcome::Unreachable);
         }
-        self.heed(caller, answer.status);
-        Ok(answer)
+        self.on_status(caller, response.status);
+        Ok(response)
     }
 
     /// Sends a review whose caller has an earlier decision to fall back on, and gives up early if upstream
     /// hangs.
-    async fn ask_unless_hung(&self, caller: &Caller, review: Bytes) -> Result<ReviewAnswer, ReviewOutcome> {
+    async fn send_review_unless_hung(
+        &self,
+        caller: &Caller,
+        review: Bytes,
+    ) -> Result<ReviewAnswer, ReviewOutcome> {
         tokio::select! {
             biased;
-            answer = self.ask(caller, review) => answer,
+            response = self.send_review(caller, review) => response,
             () = self.upstream.unresponsive() => Err(ReviewOutcome::Unreachable),
         }
     }
 
     /// Handles upstream's status for a credential. A 401 evicts all its decisions and revokes all its watch
     /// grants.
-    fn heed(&self, caller: &Caller, status: StatusCode) {
+    fn on_status(&self, caller: &Caller, status: StatusCode) {
         if status == StatusCode::UNAUTHORIZED {
-            let key = self.decisions.caller_key(caller);
+            let caller_key = self.decisions.caller_key(caller);
             // Evict before ending watches, so that a client that reconnects immediately gets no cached allow.
-            self.decisions.forget(key);
-            self.ended(self.standings.unknown(key), Lost::Denied);
+            self.decisions.revoke(caller_key);
+            self.record_revoked(self.grants.revoke_caller(caller_key), RevocationCause::Denied);
         }
     }
 
-    fn ended(&self, streams: usize, lost: Lost) {
-        if streams > 0 {
-            debug!(streams, ?lost, "rights were lost");
-            self.rechecks.ended(streams, lost);
+    fn record_revoked(&self, watches: usize, cause: RevocationCause) {
+        if watches > 0 {
+            debug!(watches, ?cause, "revoked watch grants");
+            self.recheck_metrics.count_revoked(watches, cause);
         }
     }
 
     /// The caller's identity, cached.
-    async fn who(&self, key: CallerKey, caller: &Caller) -> Option<Arc<Identity>> {
+    async fn lookup_identity(&self, caller_key: CallerKey, caller: &Caller) -> Option<Arc<Identity>> {
         let token = match caller {
             Caller::Token(token) => token,
             Caller::User(user) => return Some(user.identity()),
         };
-        let ask = async {
-            let answer = self.upstream.who(token, caller.affinity()).await.map_err(|_| Unsaid)?;
-            self.heed(caller, answer.status);
-            match answer {
-                answer if answer.status.is_success() => Ok(Identity::of_review(&answer.body)),
-                answer if answer.status.is_client_error() && answer.status.as_u16() != 429 => Ok(None),
-                _ => Err(Unsaid),
+        let lookup = async {
+            let response = self.upstream.who(token, caller.affinity()).await.map_err(|_| LookupFailed)?;
+            self.on_status(caller, response.status);
+            match response {
+                response if response.status.is_success() => Ok(Identity::of_review(&response.body)),
+                response if response.status.is_client_error() && response.status.as_u16() != 429 => Ok(None),
+                _ => Err(LookupFailed),
             }
         };
-        self.identities.who(key, || ask.boxed()).await
+        self.identities.get_or_lookup(caller_key, || lookup.boxed()).await
     }
 }
 

@@ -15,8 +15,8 @@ use weir_core::request_info::RequestInfo;
 use weir_upstream::Affinity;
 
 use super::NoPermit;
-use super::certificate::CertificateUser;
-use super::review::{ResourceAttributes, Review};
+use super::certificate::{CertificateUser, is_bearer_token};
+use super::review::{AccessReview, ResourceAttributes};
 
 /// A caller that upstream can authorize. A token never equals a certificate user, whatever its bytes.
 #[derive(Clone, Hash)]
@@ -26,12 +26,6 @@ pub(super) enum Caller {
     Token(HeaderValue),
     /// A user whose client certificate weir has verified. weir reviews it with its own credentials.
     User(Arc<CertificateUser>),
-}
-
-/// Whether upstream would find a bearer token in this header: the scheme, one space and a word.
-pub(super) fn shows_token(authorization: &HeaderValue) -> bool {
-    let Some((scheme, token)) = authorization.as_bytes().split_at_checked(7) else { return false };
-    scheme.eq_ignore_ascii_case(b"bearer ") && token.first().is_some_and(|first| *first != b' ')
 }
 
 // === impl Caller ===
@@ -46,30 +40,30 @@ impl Caller {
         if let Some(user) = parts.extensions.get::<Arc<CertificateUser>>() {
             return Ok(Self::User(user.clone()));
         }
-        let shown = headers.get(AUTHORIZATION).ok_or(NoPermit::NoToken)?;
-        if shows_token(shown) { Ok(Self::Token(shown.clone())) } else { Err(NoPermit::NoToken) }
+        let header = headers.get(AUTHORIZATION).ok_or(NoPermit::NoToken)?;
+        if is_bearer_token(header) { Ok(Self::Token(header.clone())) } else { Err(NoPermit::NoToken) }
     }
 
     /// The body of the access review for a request.
     pub(super) fn review(&self, info: &RequestInfo) -> Bytes {
         match self {
-            Self::Token(_) => Review::of(info).body(),
+            Self::Token(_) => AccessReview::of(info).body(),
             Self::User(user) => user.review(&ResourceAttributes::of(info)).to_string().into(),
         }
     }
 
     /// A copy for long-term storage. A request's header may be a slice of the connection's whole read buffer.
-    pub(super) fn kept(&self) -> Self {
-        let Self::Token(shown) = self else { return self.clone() };
-        let mut own = HeaderValue::from_bytes(shown.as_bytes()).unwrap_or_else(|_| shown.clone());
-        own.set_sensitive(true);
-        Self::Token(own)
+    pub(super) fn to_stored(&self) -> Self {
+        let Self::Token(header) = self else { return self.clone() };
+        let mut copy = HeaderValue::from_bytes(header.as_bytes()).unwrap_or_else(|_| header.clone());
+        copy.set_sensitive(true);
+        Self::Token(copy)
     }
 
     /// Pins a caller's reviews to one apiserver instance, and spreads callers across instances.
     pub(super) fn affinity(&self) -> Affinity {
         match self {
-            Self::Token(shown) => Affinity(fnv1a64(shown.as_bytes())),
+            Self::Token(header) => Affinity(fnv1a64(header.as_bytes())),
             Self::User(user) => user.affinity(),
         }
     }
@@ -85,31 +79,31 @@ impl fmt::Debug for Caller {
 mod tests {
     use super::*;
 
-    fn of(name: &'static str, value: &'static str) -> Result<Caller, NoPermit> {
+    fn caller(name: &'static str, value: &'static str) -> Result<Caller, NoPermit> {
         let request = http::Request::builder().header(name, value).body(()).unwrap();
         Caller::of(&request.into_parts().0)
     }
 
-    fn shown(caller: &Caller) -> &HeaderValue {
-        let Caller::Token(shown) = caller else { panic!("a user") };
-        shown
+    fn header(caller: &Caller) -> &HeaderValue {
+        let Caller::Token(header) = caller else { panic!("a user") };
+        header
     }
 
     #[test]
     fn only_bearer_tokens_without_impersonation_are_reviewed() {
-        assert!(of("authorization", "Bearer t").is_ok() && of("authorization", "bEARER t").is_ok());
+        assert!(caller("authorization", "Bearer t").is_ok() && caller("authorization", "bEARER t").is_ok());
         for other in ["Basic Ym9i", "Bearer ", "Bearer", "Bearer  t", ""] {
-            assert_eq!(of("authorization", other).unwrap_err(), NoPermit::NoToken, "{other:?}");
+            assert_eq!(caller("authorization", other).unwrap_err(), NoPermit::NoToken, "{other:?}");
         }
-        assert_eq!(of("accept", "*/*").unwrap_err(), NoPermit::NoToken);
-        assert_eq!(of("impersonate-uid", "7").unwrap_err(), NoPermit::Impersonation);
+        assert_eq!(caller("accept", "*/*").unwrap_err(), NoPermit::NoToken);
+        assert_eq!(caller("impersonate-uid", "7").unwrap_err(), NoPermit::Impersonation);
     }
 
     #[test]
     fn debug_output_omits_the_credential() {
-        let caller = of("authorization", "Bearer canary").unwrap();
-        let kept = caller.kept();
-        assert_eq!(shown(&kept), shown(&caller));
-        assert!(!format!("{caller:?} {kept:?} {:?}", shown(&kept)).contains("canary"));
+        let caller = caller("authorization", "Bearer canary").unwrap();
+        let stored = caller.to_stored();
+        assert_eq!(header(&stored), header(&caller));
+        assert!(!format!("{caller:?} {stored:?} {:?}", header(&stored)).contains("canary"));
     }
 }

@@ -5,16 +5,15 @@ use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use http::HeaderMap;
 use http::header::{AUTHORIZATION, SEC_WEBSOCKET_PROTOCOL};
 use http::request::Parts;
+use http::{HeaderMap, HeaderValue};
 use serde::Serialize;
 use serde_json::{Value, json};
 use weir_core::{Status, fnv1a64};
 use weir_daemon::clients::{ClientCertificate, Holder, Presented};
 use weir_upstream::{Affinity, NotCarried, RemoteUser};
 
-use super::caller;
 use super::identity::Identity;
 
 /// DER-encoded OIDs of subject attributes.
@@ -48,10 +47,10 @@ pub enum CertificateUserError {
     #[error("the certificate is not trusted")]
     Unknown,
     /// It has no common name.
-    #[error("the certificate names no user")]
+    #[error("the certificate has no common name")]
     Nameless,
     /// It has several UIDs or an empty one.
-    #[error("the certificate has no one uid")]
+    #[error("the certificate has several UIDs or an empty one")]
     Uid,
     /// Its user or group cannot be passed unchanged in front proxy headers.
     #[error(transparent)]
@@ -75,9 +74,9 @@ pub fn identify(parts: &mut Parts) -> Result<(), Status> {
             parts.extensions.insert(Arc::new(CertificateUser { presented: Some(presented), ..user }));
             Ok(())
         }
-        Err(_) if shows_token(&parts.headers) => Ok(()),
+        Err(_) if has_token(&parts.headers) => Ok(()),
         Err(error) => {
-            tracing::debug!(%error, "certificate of a client makes nobody");
+            tracing::debug!(%error, "client certificate does not authenticate a user");
             Err(unauthorized())
         }
     }
@@ -88,12 +87,20 @@ fn unauthorized() -> Status {
     Status::new(401, "Unauthorized", "Unauthorized")
 }
 
+/// Whether upstream would find a bearer token in this header: the scheme, one space and a word.
+pub(super) fn is_bearer_token(authorization: &HeaderValue) -> bool {
+    let Some((scheme, token)) = authorization.as_bytes().split_at_checked(7) else { return false };
+    scheme.eq_ignore_ascii_case(b"bearer ") && token.first().is_some_and(|first| *first != b' ')
+}
+
 /// Whether the request has a bearer token, in `Authorization` or as a WebSocket subprotocol.
-fn shows_token(headers: &HeaderMap) -> bool {
-    let is_bearer = headers.get(AUTHORIZATION).is_some_and(caller::shows_token);
+fn has_token(headers: &HeaderMap) -> bool {
+    let is_bearer = headers.get(AUTHORIZATION).is_some_and(is_bearer_token);
     let protocols = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|value| value.to_str().ok());
     is_bearer
-        || protocols.flat_map(|value| value.split(',')).any(|one| one.trim().starts_with(TOKEN_PROTOCOL))
+        || protocols
+            .flat_map(|value| value.split(','))
+            .any(|protocol| protocol.trim().starts_with(TOKEN_PROTOCOL))
 }
 
 // === impl CertificateUser ===
@@ -119,13 +126,13 @@ impl CertificateUser {
             Some(uid) => Arc::new(remote.with_uid(uid)?),
             None => Arc::new(remote),
         };
-        let is_told = name == ANONYMOUS
+        let is_classified = name == ANONYMOUS
             || organizations.iter().any(|group| [AUTHENTICATED, UNAUTHENTICATED].contains(group));
-        let added = (!is_told).then_some(AUTHENTICATED);
+        let implicit_group = (!is_classified).then_some(AUTHENTICATED);
         let identity = Identity {
             username: name.to_owned(),
             uid: uid.map(str::to_owned).unwrap_or_default(),
-            groups: organizations.into_iter().chain(added).map(str::to_owned).collect(),
+            groups: organizations.into_iter().chain(implicit_group).map(str::to_owned).collect(),
             extra: BTreeMap::from([(CREDENTIAL_ID.to_owned(), vec![credential])]),
         };
         Ok(Self { certificate, identity: Arc::new(identity), remote, presented: None })
@@ -139,7 +146,7 @@ impl CertificateUser {
     /// Whether the certificate is still valid. It may have expired, or its CA may have been removed.
     pub(super) fn is_verified(&self) -> bool {
         let is_same =
-            |holder| matches!(holder, Holder::Verified(now) if now.sha256 == self.certificate.sha256);
+            |holder| matches!(holder, Holder::Verified(current) if current.sha256 == self.certificate.sha256);
         self.presented.as_ref().is_none_or(|presented| is_same(presented.holder()))
     }
 
@@ -195,13 +202,14 @@ mod tests {
         CertificateUser::of(Arc::new(ClientCertificate { sha256: "ff".to_owned(), subject }))
     }
 
-    fn named(attributes: &[(&[u8], &str)]) -> CertificateUser {
+    fn valid_user(attributes: &[(&[u8], &str)]) -> CertificateUser {
         user(attributes).unwrap()
     }
 
     #[test]
     fn the_common_name_is_the_user_and_organizations_are_groups() {
-        let bob = named(&[(ORGANIZATION, "devs"), (COMMON_NAME, "bob"), (ORGANIZATION, "a,b"), (UID, "7")]);
+        let bob =
+            valid_user(&[(ORGANIZATION, "devs"), (COMMON_NAME, "bob"), (ORGANIZATION, "a,b"), (UID, "7")]);
         let review = bob.review(&json!({ "verb": "list" }));
         assert_eq!(
             review["spec"],
@@ -213,7 +221,7 @@ mod tests {
                 "resourceAttributes": { "verb": "list" },
             })
         );
-        let last = named(&[(COMMON_NAME, "bob"), (COMMON_NAME, "eve")]);
+        let last = valid_user(&[(COMMON_NAME, "bob"), (COMMON_NAME, "eve")]);
         assert_eq!((last.identity.username.as_str(), last.identity.uid.as_str()), ("eve", ""));
     }
 
@@ -225,14 +233,14 @@ mod tests {
             (&[(COMMON_NAME, "a"), (ORGANIZATION, "system:unauthenticated")], &["system:unauthenticated"]),
             (&[(COMMON_NAME, "a"), (ORGANIZATION, "")], &["system:authenticated"]),
         ] {
-            assert_eq!(named(attributes).identity.groups, groups);
+            assert_eq!(valid_user(attributes).identity.groups, groups);
         }
     }
 
     #[test]
     fn a_missing_name_bad_uid_or_unsafe_value_is_rejected() {
-        for nobody in [&[][..], &[(COMMON_NAME, "")], &[(ORGANIZATION, "devs")]] {
-            assert_eq!(user(nobody), Err(CertificateUserError::Nameless));
+        for nameless in [&[][..], &[(COMMON_NAME, "")], &[(ORGANIZATION, "devs")]] {
+            assert_eq!(user(nameless), Err(CertificateUserError::Nameless));
         }
         for attributes in [&[(UID, "1"), (UID, "2")][..], &[(UID, "")]] {
             let attributes = [&[(COMMON_NAME, "bob")][..], attributes].concat();
@@ -245,14 +253,14 @@ mod tests {
 
     #[test]
     fn tokens_are_detected_like_upstream() {
-        let shows = |name: &'static str, value: &'static str| {
-            shows_token(&HeaderMap::from_iter([(name.parse().unwrap(), value.parse().unwrap())]))
+        let has = |name: &'static str, value: &'static str| {
+            has_token(&HeaderMap::from_iter([(name.parse().unwrap(), value.parse().unwrap())]))
         };
-        assert!(shows("authorization", "bEARER x"));
-        assert!(shows("sec-websocket-protocol", "v4, base64url.bearer.authorization.k8s.io.eA"));
+        assert!(has("authorization", "bEARER x"));
+        assert!(has("sec-websocket-protocol", "v4, base64url.bearer.authorization.k8s.io.eA"));
         for other in ["Basic x", "Bearer ", "Bearer  x", "Bearer", ""] {
-            assert!(!shows("authorization", other), "{other:?}");
+            assert!(!has("authorization", other), "{other:?}");
         }
-        assert!(!shows("sec-websocket-protocol", "v4.channel.k8s.io"));
+        assert!(!has("sec-websocket-protocol", "v4.channel.k8s.io"));
     }
 }

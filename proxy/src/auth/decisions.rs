@@ -5,6 +5,7 @@
 //! not a decision. While upstream is unreachable, decisions stay valid for a few minutes, so that an
 //! apiserver outage does not stop reads.
 
+mod metrics;
 mod revoked;
 
 use std::hash::{BuildHasher, Hash, RandomState};
@@ -16,8 +17,9 @@ use moka::future::Cache;
 use moka::ops::compute::{CompResult, Op};
 use tokio::time::Instant;
 
-use super::metrics::{DecisionMetrics, How};
-use revoked::Forgotten;
+pub use self::metrics::DecisionMetrics;
+pub(super) use self::metrics::DecisionSource;
+use self::revoked::RevokedCallers;
 
 /// The cache's capacity: 100,000 × 368 bytes (measured) = 36.8 MB, plus any audit reasons.
 pub const MAX_DECISIONS: u64 = 100_000;
@@ -82,24 +84,31 @@ pub struct Verdict {
 /// The decision cache. Clones share it.
 #[derive(Clone, Debug)]
 pub struct DecisionCache {
-    cache: Cache<DecisionKey, Known>,
-    keys: [RandomState; 2],
+    cache: Cache<DecisionKey, CacheEntry>,
+    hashers: [RandomState; 2],
     limits: DecisionLimits,
     metrics: DecisionMetrics,
-    forgotten: Forgotten,
+    revoked: RevokedCallers,
 }
 
 /// A cache entry.
 #[derive(Clone, Debug)]
-struct Known {
-    /// The last decision (true if allowed) and its time.
-    decided: Option<(bool, Instant)>,
+struct CacheEntry {
+    /// The last decision, which failed reviews leave in place.
+    decision: Option<Decision>,
     /// For an allow, when its review was sent, since a 401 may have overtaken the response.
-    yes_asked: Option<Instant>,
+    allow_sent_at: Option<Instant>,
     /// Upstream's reason, if it is needed for auditing.
     reason: Option<Arc<str>>,
-    /// The outcome and time of the last review.
-    asked: (ReviewOutcome, Instant),
+    last_outcome: ReviewOutcome,
+    last_review_at: Instant,
+}
+
+/// An allow or a denial by upstream.
+#[derive(Clone, Copy, Debug)]
+struct Decision {
+    is_allowed: bool,
+    at: Instant,
 }
 
 // === impl DecisionLimits ===
@@ -117,110 +126,116 @@ impl DecisionCache {
     /// Creates an empty cache.
     pub fn new(limits: DecisionLimits, metrics: DecisionMetrics) -> Self {
         let cache = Cache::builder().max_capacity(MAX_DECISIONS).time_to_live(limits.outage).build();
-        let forgotten = Forgotten::new();
-        Self { cache, keys: [RandomState::new(), RandomState::new()], limits, metrics, forgotten }
+        let revoked = RevokedCallers::new();
+        Self { cache, hashers: [RandomState::new(), RandomState::new()], limits, metrics, revoked }
     }
 
     /// Hashes a caller and request attributes into a cache key.
-    pub fn key(&self, asked: &impl Hash) -> DecisionKey {
-        DecisionKey(self.hash(asked))
+    pub fn key(&self, request: &impl Hash) -> DecisionKey {
+        DecisionKey(self.hash(request))
     }
 
     /// Hashes a credential into a caller key.
-    pub fn caller_key(&self, shown: &impl Hash) -> CallerKey {
-        CallerKey(self.hash(shown))
+    pub fn caller_key(&self, credential: &impl Hash) -> CallerKey {
+        CallerKey(self.hash(credential))
     }
 
-    fn hash(&self, hashed: &impl Hash) -> [u64; 2] {
-        [0, 1].map(|key: usize| self.keys[key].hash_one(hashed))
+    fn hash(&self, value: &impl Hash) -> [u64; 2] {
+        self.hashers.each_ref().map(|hasher| hasher.hash_one(value))
     }
 
     /// Records a 401, which invalidates the caller's earlier allows.
-    pub(super) fn forget(&self, caller: CallerKey) {
-        self.forgotten.forget(caller);
+    pub(super) fn revoke(&self, caller: CallerKey) {
+        self.revoked.revoke(caller);
     }
 
     /// Whether the caller got a 401 at or after this time.
-    pub(super) fn is_forgotten_since(&self, caller: CallerKey, time: Instant) -> bool {
-        self.forgotten.since(|| caller).is_some_and(|forgotten| forgotten >= time)
+    pub(super) fn is_revoked_since(&self, caller: CallerKey, time: Instant) -> bool {
+        self.revoked.revoked_at(|| caller).is_some_and(|at| at >= time)
     }
 
     /// Returns the cached decision, or runs `review`. Returns [`ReviewOutcome::Unreachable`] only if there is no
     /// earlier decision to fall back on.
     pub async fn get_or_review<'a>(
         &self,
-        question: DecisionKey,
+        key: DecisionKey,
         caller: impl Fn() -> CallerKey + Send + Sync,
         review: impl FnOnce() -> BoxFuture<'a, ReviewResult> + Send,
     ) -> Verdict {
-        match self.remembered(question, &caller).await {
+        match self.cached(key, &caller).await {
             Some(verdict) => verdict,
             // Boxed to keep this rare, large future out of every request's future.
-            None => Box::pin(self.ask(question, caller, review())).await,
+            None => Box::pin(self.review_once(key, caller, review())).await,
         }
     }
 
     /// The cached decision, if it is still valid.
-    pub(super) async fn remembered(
+    pub(super) async fn cached(
         &self,
-        question: DecisionKey,
+        key: DecisionKey,
         caller: impl FnOnce() -> CallerKey + Send,
     ) -> Option<Verdict> {
-        let forgotten = self.forgotten.since(caller);
-        let known = self.cache.get(&question).await.filter(|known| !known.is_revoked(forgotten))?;
-        known.counts(&self.limits).inspect(|verdict| self.metrics.count(known.how(verdict.reviewed)))
+        let revoked_at = self.revoked.revoked_at(caller);
+        let entry = self.cache.get(&key).await.filter(|entry| !entry.is_revoked(revoked_at))?;
+        entry
+            .current_verdict(&self.limits)
+            .inspect(|verdict| self.metrics.count(entry.source(verdict.reviewed)))
     }
 
     /// Whether the key was reviewed within the outage grace period.
-    pub(super) fn has(&self, question: DecisionKey) -> bool {
-        self.cache.contains_key(&question)
+    pub(super) fn has(&self, key: DecisionKey) -> bool {
+        self.cache.contains_key(&key)
     }
 
     /// Caches the result of a reauthorization. Its reason is kept only if the entry is new or already had
     /// one.
-    pub(super) async fn learn(&self, question: DecisionKey, said: ReviewResult, sent: Instant) {
-        let learnt = self.cache.entry(question).and_compute_with(async |entry| {
-            let before = entry.map(moka::Entry::into_value);
-            let is_wanted = before.as_ref().is_none_or(|known| known.reason.is_some());
-            let reason = said.reason.filter(|_| is_wanted);
-            Op::Put(Known::after(before, ReviewResult { reason, ..said }, sent))
+    pub(super) async fn update(&self, key: DecisionKey, result: ReviewResult, sent_at: Instant) {
+        let update = self.cache.entry(key).and_compute_with(async |slot| {
+            let previous = slot.map(moka::Entry::into_value);
+            let needs_reason = previous.as_ref().is_none_or(|entry| entry.reason.is_some());
+            let reason = result.reason.filter(|_| needs_reason);
+            Op::Put(CacheEntry::updated(previous, ReviewResult { reason, ..result }, sent_at))
         });
-        learnt.await;
+        update.await;
     }
 
     /// Runs the review, unless a concurrent one completes while this caller waits for the entry's lock.
-    async fn ask(
+    async fn review_once(
         &self,
-        question: DecisionKey,
+        key: DecisionKey,
         caller: impl Fn() -> CallerKey + Send + Sync,
         review: BoxFuture<'_, ReviewResult>,
     ) -> Verdict {
-        let came = Instant::now();
-        let asked = self.cache.entry(question).and_compute_with(async |entry| {
-            let (forgotten, sent) = (self.forgotten.since(&caller), Instant::now());
-            let before = entry.map(moka::Entry::into_value).filter(|known| !known.is_revoked(forgotten));
-            let is_answered = |known: &Known| known.asked.1 > came || known.counts(&self.limits).is_some();
-            match before.as_ref().is_some_and(is_answered) {
+        let arrived_at = Instant::now();
+        let update = self.cache.entry(key).and_compute_with(async |slot| {
+            let revoked_at = self.revoked.revoked_at(&caller);
+            let sent_at = Instant::now();
+            let previous = slot.map(moka::Entry::into_value).filter(|entry| !entry.is_revoked(revoked_at));
+            let is_current = |entry: &CacheEntry| {
+                entry.last_review_at > arrived_at || entry.current_verdict(&self.limits).is_some()
+            };
+            match previous.as_ref().is_some_and(is_current) {
                 true => Op::Nop,
-                false => Op::Put(Known::after(before, review.await, sent)),
+                false => Op::Put(CacheEntry::updated(previous, review.await, sent_at)),
             }
         });
-        let (known, is_shared) = match asked.await {
+        let (entry, is_shared) = match update.await {
             CompResult::Inserted(entry) | CompResult::ReplacedWith(entry) => (entry.into_value(), false),
             CompResult::Unchanged(entry) | CompResult::Removed(entry) => (entry.into_value(), true),
             // Unreachable: a missing entry is always inserted.
-            CompResult::StillNone(_) => return Verdict::without_reason(ReviewOutcome::Undecided, came),
+            CompResult::StillNone(_) => return Verdict::without_reason(ReviewOutcome::Undecided, arrived_at),
         };
-        self.metrics.count(if is_shared { How::Shared } else { How::Asked });
-        let (reviewed, at) = known.asked;
-        if known.is_revoked(self.forgotten.since(&caller)) {
+        self.metrics.count(if is_shared { DecisionSource::Shared } else { DecisionSource::Reviewed });
+        let at = entry.last_review_at;
+        if entry.is_revoked(self.revoked.revoked_at(&caller)) {
             return Verdict::without_reason(ReviewOutcome::DeniedNow, at);
         }
-        let verdict = known.counts(&self.limits).unwrap_or_else(|| known.verdict(reviewed, at));
-        match known.how(verdict.reviewed) {
-            How::Remembered => {}
-            // The review failed. This is counted in addition to `Asked` or `Shared`.
-            how => self.metrics.count(how),
+        let verdict =
+            entry.current_verdict(&self.limits).unwrap_or_else(|| entry.verdict(entry.last_outcome, at));
+        match entry.source(verdict.reviewed) {
+            DecisionSource::Cached => {}
+            // The review failed. This is counted in addition to `Reviewed` or `Shared`.
+            source => self.metrics.count(source),
         }
         verdict
     }
@@ -229,77 +244,87 @@ impl DecisionCache {
 // === impl Verdict ===
 
 impl Verdict {
-    fn without_reason(reviewed: ReviewOutcome, at: Instant) -> Self {
-        Self { reviewed, at, reason: None }
+    fn without_reason(outcome: ReviewOutcome, at: Instant) -> Self {
+        Self { reviewed: outcome, at, reason: None }
     }
 }
 
-// === impl Known ===
+// === impl CacheEntry ===
 
-impl Known {
-    fn after(before: Option<Self>, ReviewResult { reviewed, reason }: ReviewResult, sent: Instant) -> Self {
+impl CacheEntry {
+    fn updated(
+        previous: Option<Self>,
+        ReviewResult { reviewed: outcome, reason }: ReviewResult,
+        sent_at: Instant,
+    ) -> Self {
         let now = Instant::now();
-        let yes_asked = match reviewed {
-            ReviewOutcome::Allowed => Some(sent),
+        let allow_sent_at = match outcome {
+            ReviewOutcome::Allowed => Some(sent_at),
             ReviewOutcome::Denied | ReviewOutcome::DeniedNow => None,
             ReviewOutcome::Undecided | ReviewOutcome::Unreachable => {
-                before.as_ref().and_then(|known| known.yes_asked)
+                previous.as_ref().and_then(|entry| entry.allow_sent_at)
             }
         };
-        let (decided, reason) = match reviewed {
+        let (decision, reason) = match outcome {
             // Keep the previous reason if this review did not record one.
-            ReviewOutcome::Allowed => (Some((true, now)), reason.or(before.and_then(|known| known.reason))),
-            ReviewOutcome::Denied | ReviewOutcome::DeniedNow => (Some((false, now)), None),
+            ReviewOutcome::Allowed => (
+                Some(Decision { is_allowed: true, at: now }),
+                reason.or(previous.and_then(|entry| entry.reason)),
+            ),
+            ReviewOutcome::Denied | ReviewOutcome::DeniedNow => {
+                (Some(Decision { is_allowed: false, at: now }), None)
+            }
             ReviewOutcome::Undecided | ReviewOutcome::Unreachable => {
-                before.map_or((None, None), |known| (known.decided, known.reason))
+                previous.map_or((None, None), |entry| (entry.decision, entry.reason))
             }
         };
-        Self { decided, yes_asked, reason, asked: (reviewed, now) }
+        Self { decision, allow_sent_at, reason, last_outcome: outcome, last_review_at: now }
     }
 
     /// Whether the entry holds an allow from before the caller's last 401, regardless of failed reviews
     /// since.
-    fn is_revoked(&self, forgotten: Option<Instant>) -> bool {
-        self.yes_asked.zip(forgotten).is_some_and(|(sent, since)| sent <= since)
+    fn is_revoked(&self, revoked_at: Option<Instant>) -> bool {
+        self.allow_sent_at.zip(revoked_at).is_some_and(|(sent_at, revoked_at)| sent_at <= revoked_at)
     }
 
     /// Builds a verdict, with the reason only for an allow.
-    fn verdict(&self, reviewed: ReviewOutcome, at: Instant) -> Verdict {
-        let reason = self.reason.clone().filter(|_| reviewed == ReviewOutcome::Allowed);
-        Verdict { reviewed, at, reason }
+    fn verdict(&self, outcome: ReviewOutcome, at: Instant) -> Verdict {
+        let reason = self.reason.clone().filter(|_| outcome == ReviewOutcome::Allowed);
+        Verdict { reviewed: outcome, at, reason }
     }
 
     /// The current verdict. `None` if a new review is needed.
-    fn counts(&self, limits: &DecisionLimits) -> Option<Verdict> {
-        let decision = |(is_allowed, at): (bool, Instant), within: [Duration; 2]| {
-            let (reviewed, within) = match is_allowed {
-                true => (ReviewOutcome::Allowed, within[0]),
-                false => (ReviewOutcome::Denied, within[1]),
+    fn current_verdict(&self, limits: &DecisionLimits) -> Option<Verdict> {
+        let decision_within = |allow_ttl, deny_ttl| {
+            let Decision { is_allowed, at } = self.decision?;
+            let (outcome, ttl) = match is_allowed {
+                true => (ReviewOutcome::Allowed, allow_ttl),
+                false => (ReviewOutcome::Denied, deny_ttl),
             };
-            (at.elapsed() < within).then(|| self.verdict(reviewed, at))
+            (at.elapsed() < ttl).then(|| self.verdict(outcome, at))
         };
-        let (last, at) = self.asked;
-        match last {
-            ReviewOutcome::Allowed | ReviewOutcome::Denied => {
-                self.decided.and_then(|decided| decision(decided, [limits.allowed, limits.denied]))
-            }
+        let at = self.last_review_at;
+        match self.last_outcome {
+            ReviewOutcome::Allowed | ReviewOutcome::Denied => decision_within(limits.allowed, limits.denied),
             ReviewOutcome::DeniedNow => None,
             _ if at.elapsed() >= limits.unanswered => None,
             ReviewOutcome::Undecided => Some(Verdict::without_reason(ReviewOutcome::Undecided, at)),
             ReviewOutcome::Unreachable => {
-                let old = self.decided.and_then(|decided| decision(decided, [limits.outage; 2]));
-                Some(old.unwrap_or_else(|| Verdict::without_reason(ReviewOutcome::Unreachable, at)))
+                let stale = decision_within(limits.outage, limits.outage);
+                Some(stale.unwrap_or_else(|| Verdict::without_reason(ReviewOutcome::Unreachable, at)))
             }
         }
     }
 
     /// The metric label for a verdict served from this entry.
-    fn how(&self, reviewed: ReviewOutcome) -> How {
-        match (self.asked.0, reviewed) {
-            (ReviewOutcome::Unreachable, ReviewOutcome::Unreachable) => How::Unreachable,
-            (ReviewOutcome::Unreachable, _) => How::Grace,
-            (ReviewOutcome::Undecided, _) => How::Undecided,
-            (ReviewOutcome::Allowed | ReviewOutcome::Denied | ReviewOutcome::DeniedNow, _) => How::Remembered,
+    fn source(&self, outcome: ReviewOutcome) -> DecisionSource {
+        match (self.last_outcome, outcome) {
+            (ReviewOutcome::Unreachable, ReviewOutcome::Unreachable) => DecisionSource::Unreachable,
+            (ReviewOutcome::Unreachable, _) => DecisionSource::Grace,
+            (ReviewOutcome::Undecided, _) => DecisionSource::Undecided,
+            (ReviewOutcome::Allowed | ReviewOutcome::Denied | ReviewOutcome::DeniedNow, _) => {
+                DecisionSource::Cached
+            }
         }
     }
 }

@@ -5,7 +5,8 @@
 //! go first, then identity lookups for new callers, so that changes can be matched to them. Every fourth
 //! request is reserved for the periodic round. Within each queue, callers are served round-robin.
 
-mod named;
+mod change;
+mod metrics;
 mod queue;
 mod state;
 #[cfg(test)]
@@ -22,14 +23,15 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
-use self::state::{Asked, Due, Known, State};
+pub(super) use self::change::{RbacChange, Subject};
+pub(super) use self::metrics::RecheckMetrics;
+use self::state::{CallerGrants, Due, SharedReview, State};
 use super::caller::Caller;
 use super::decisions::{CallerKey, DecisionKey, ReviewOutcome};
 use super::identity::Identity;
-pub(super) use named::{Named, Subject};
 
 /// The time for upstream's authorizer to see an RBAC change. Earlier decisions may be outdated.
-const SETTLED: Duration = Duration::from_secs(3);
+const RBAC_SETTLE_TIME: Duration = Duration::from_secs(3);
 
 /// The timing of reauthorization.
 #[derive(Clone, Copy, Debug)]
@@ -42,32 +44,32 @@ pub struct RecheckLimits {
 
 /// All watch grants.
 #[derive(Debug)]
-pub(super) struct Standings {
+pub(super) struct WatchGrants {
     state: Mutex<State>,
     /// Notified when a review becomes due earlier than scheduled.
-    sooner: Notify,
+    rescheduled: Notify,
     limits: RecheckLimits,
 }
 
 /// An access review to repeat.
 #[derive(Debug)]
-pub(super) struct Asking {
-    pub(super) question: DecisionKey,
-    pub(super) key: CallerKey,
+pub(super) struct DueReview {
+    pub(super) key: DecisionKey,
+    pub(super) caller_key: CallerKey,
     pub(super) caller: Caller,
     /// The review's request body.
     pub(super) review: Bytes,
     /// Whether the caller's identity is still unknown.
-    pub(super) is_nameless: bool,
+    pub(super) needs_identity: bool,
 }
 
 /// The next action for the reauthorization task.
 #[derive(Debug)]
 pub(super) enum Step {
     /// Send this review. It is not handed out again until its result is reported.
-    Ask(Asking),
+    Review(DueReview),
     /// Look up this caller's identity.
-    Name(CallerKey, Caller),
+    Identify(CallerKey, Caller),
     /// Nothing is due until this time.
     Wait(Instant),
     /// Nothing is scheduled.
@@ -76,9 +78,9 @@ pub(super) enum Step {
 
 /// The numbers of watches, distinct reviews and callers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Counts {
-    pub(super) streams: usize,
-    pub(super) questions: usize,
+pub(super) struct GrantCounts {
+    pub(super) watches: usize,
+    pub(super) reviews: usize,
     pub(super) callers: usize,
     /// Reviews that an RBAC change has made urgent.
     pub(super) urgent: usize,
@@ -86,21 +88,21 @@ pub(super) struct Counts {
 
 /// The reason why grants were revoked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Lost {
+pub(super) enum RevocationCause {
     /// Upstream denied access.
     Denied,
     /// Reviews failed for too long.
-    Unanswered,
+    Expired,
 }
 
 /// The grant of one watch. Signals revocation, and is unregistered on drop.
 #[derive(Debug)]
 pub struct WatchGrant {
-    standings: Arc<Standings>,
-    question: DecisionKey,
-    number: u64,
-    lost: oneshot::Receiver<()>,
-    is_lost: bool,
+    grants: Arc<WatchGrants>,
+    key: DecisionKey,
+    id: u64,
+    revoked: oneshot::Receiver<()>,
+    is_revoked: bool,
 }
 
 // === impl RecheckLimits ===
@@ -111,52 +113,63 @@ impl Default for RecheckLimits {
     }
 }
 
-// === impl Standings ===
+// === impl WatchGrants ===
 
-impl Standings {
+impl WatchGrants {
     /// Creates an empty set.
     pub(super) fn new(limits: RecheckLimits) -> Self {
-        Self { state: Mutex::default(), sooner: Notify::new(), limits }
+        Self { state: Mutex::default(), rescheduled: Notify::new(), limits }
     }
 
-    /// Registers a grant for a review that upstream allowed at `answered`.
+    /// Registers a grant for a review that upstream allowed at `allowed_at`.
     pub(super) fn add(
         self: &Arc<Self>,
-        (question, answered): (DecisionKey, Instant),
-        (key, caller): (CallerKey, &Caller),
-        (review, namespace): (impl FnOnce() -> Bytes, &str),
+        key: DecisionKey,
+        allowed_at: Instant,
+        caller_key: CallerKey,
+        caller: &Caller,
+        namespace: &str,
+        review: impl FnOnce() -> Bytes,
     ) -> WatchGrant {
-        let (sender, lost) = oneshot::channel();
+        let (sender, revoked) = oneshot::channel();
         let mut state = self.state.lock();
-        let number = state.next;
-        state.next += 1;
-        state.streams += 1;
-        if let Some(asked) = state.asked.get_mut(&question) {
-            asked.streams.insert(number, sender);
-            asked.answered = asked.answered.max(answered);
+        let id = state.next_id;
+        state.next_id += 1;
+        state.watches += 1;
+        if let Some(shared) = state.reviews.get_mut(&key) {
+            shared.watches.insert(id, sender);
+            shared.allowed_at = shared.allowed_at.max(allowed_at);
         } else {
-            let due = answered + self.limits.soonest;
-            let streams = HashMap::from([(number, sender)]);
-            let (review, namespace) = (review(), namespace.into());
+            let watches = HashMap::from([(id, sender)]);
+            let review = review();
+            let namespace = namespace.into();
             // The allow may predate an RBAC change that has already been processed.
-            let due = match state.changed {
-                Some(changed) if answered < changed + SETTLED => Due::Urgent(answered, 0),
-                _ => Due::Round(due),
+            let due = match state.changed_at {
+                Some(changed_at) if allowed_at < changed_at + RBAC_SETTLE_TIME => Due::Urgent(allowed_at, 0),
+                _ => Due::Round(allowed_at + self.limits.soonest),
             };
-            let is_named_by_change = due.has_urgent_repeat();
-            let asked = Asked { key, review, namespace, answered, due, is_named_by_change, streams };
-            state.asked.insert(question, asked);
-            state.queue(question);
-            let State { callers, nameless, .. } = &mut *state;
-            let first = || {
-                nameless.insert(key);
-                Known { caller: caller.kept(), identity: None, questions: HashSet::new() }
+            let is_affected_by_change = due.has_urgent_repeat();
+            let shared = SharedReview {
+                caller_key,
+                review,
+                namespace,
+                allowed_at,
+                due,
+                is_affected_by_change,
+                watches,
             };
-            callers.entry(key).or_insert_with(first).questions.insert(question);
+            state.reviews.insert(key, shared);
+            state.queue(key);
+            let State { callers, unidentified, .. } = &mut *state;
+            let new_caller = || {
+                unidentified.insert(caller_key);
+                CallerGrants { caller: caller.to_stored(), identity: None, keys: HashSet::new() }
+            };
+            callers.entry(caller_key).or_insert_with(new_caller).keys.insert(key);
             drop(state);
-            self.sooner.notify_one();
+            self.rescheduled.notify_one();
         }
-        WatchGrant { standings: self.clone(), question, number, lost, is_lost: false }
+        WatchGrant { grants: self.clone(), key, id, revoked, is_revoked: false }
     }
 
     /// Whether the caller has a grant.
@@ -165,13 +178,13 @@ impl Standings {
     }
 
     /// Whether an RBAC change may have revoked this access, and upstream has not confirmed it since.
-    pub(super) fn is_named_by_change(&self, question: DecisionKey) -> bool {
-        self.state.lock().asked.get(&question).is_some_and(|asked| asked.is_named_by_change)
+    pub(super) fn is_affected_by_change(&self, key: DecisionKey) -> bool {
+        self.state.lock().reviews.get(&key).is_some_and(|shared| shared.is_affected_by_change)
     }
 
     /// Waits until a review may be due earlier than the last step reported.
-    pub(super) async fn sooner(&self) {
-        self.sooner.notified().await;
+    pub(super) async fn rescheduled(&self) {
+        self.rescheduled.notified().await;
     }
 
     /// The next action at `now`.
@@ -180,51 +193,51 @@ impl Standings {
     }
 
     /// Applies a review's outcome. Returns the number of watches ended, and the reason.
-    pub(super) fn answered(
+    pub(super) fn on_reviewed(
         &self,
-        question: DecisionKey,
-        reviewed: ReviewOutcome,
+        key: DecisionKey,
+        outcome: ReviewOutcome,
         now: Instant,
-    ) -> (usize, Lost) {
+    ) -> (usize, RevocationCause) {
         let mut state = self.state.lock();
-        let Some(asked) = state.asked.get_mut(&question) else { return (0, Lost::Denied) };
-        let lost = match reviewed {
+        let Some(shared) = state.reviews.get_mut(&key) else { return (0, RevocationCause::Denied) };
+        let cause = match outcome {
             ReviewOutcome::Allowed => {
-                asked.answered = now;
-                asked.is_named_by_change &= asked.due.has_urgent_repeat();
+                shared.allowed_at = now;
+                shared.is_affected_by_change &= shared.due.has_urgent_repeat();
                 None
             }
-            ReviewOutcome::Denied | ReviewOutcome::DeniedNow => Some(Lost::Denied),
-            ReviewOutcome::Undecided | ReviewOutcome::Unreachable => {
-                (now.duration_since(asked.answered) >= self.limits.unanswered).then_some(Lost::Unanswered)
-            }
+            ReviewOutcome::Denied | ReviewOutcome::DeniedNow => Some(RevocationCause::Denied),
+            ReviewOutcome::Undecided | ReviewOutcome::Unreachable => (now.duration_since(shared.allowed_at)
+                >= self.limits.unanswered)
+                .then_some(RevocationCause::Expired),
         };
-        let Some(lost) = lost else {
-            state.schedule(question, now + self.limits.soonest, now);
-            return (0, Lost::Denied);
+        let Some(cause) = cause else {
+            state.schedule(key, now + self.limits.soonest, now);
+            return (0, RevocationCause::Denied);
         };
-        let ended = state.remove(question);
+        let ended = state.remove(key);
         drop(state);
-        (ended.map_or(0, |ended| ended.streams.len()), lost)
+        (ended.map_or(0, |ended| ended.watches.len()), cause)
     }
 
     /// Revokes all grants of a caller that got a 401. Returns the number of watches ended.
-    pub(super) fn unknown(&self, key: CallerKey) -> usize {
-        self.state.lock().forget(key)
+    pub(super) fn revoke_caller(&self, caller_key: CallerKey) -> usize {
+        self.state.lock().remove_caller(caller_key)
     }
 
     /// Records a caller's identity.
-    pub(super) fn identified(&self, key: CallerKey, identity: Arc<Identity>) {
-        if let Some(known) = self.state.lock().callers.get_mut(&key) {
-            known.identity = Some(identity);
+    pub(super) fn set_identity(&self, caller_key: CallerKey, identity: Arc<Identity>) {
+        if let Some(grants) = self.state.lock().callers.get_mut(&caller_key) {
+            grants.identity = Some(identity);
         }
     }
 
     /// Marks as urgent the reviews of callers that an RBAC change affects, or whose identity is unknown.
     /// Returns their number.
-    pub(super) fn changed(&self, named: &Named, now: Instant) -> usize {
-        let count = self.state.lock().hurry(named, now);
-        self.sooner.notify_one();
+    pub(super) fn on_rbac_change(&self, change: &RbacChange, now: Instant) -> usize {
+        let count = self.state.lock().prioritize(change, now);
+        self.rescheduled.notify_one();
         count
     }
 
@@ -232,20 +245,22 @@ impl Standings {
     /// number of watches ended.
     pub(super) fn expire(&self, now: Instant) -> usize {
         let mut state = self.state.lock();
-        let is_over = |asked: &Asked| now.saturating_duration_since(asked.answered) >= self.limits.unanswered;
-        let over = state.asked.iter().filter(|(_, asked)| is_over(asked)).map(|(question, _)| *question);
-        let over: Vec<_> = over.collect();
-        let ended: Vec<_> = over.into_iter().filter_map(|question| state.remove(question)).collect();
+        let is_expired = |shared: &SharedReview| {
+            now.saturating_duration_since(shared.allowed_at) >= self.limits.unanswered
+        };
+        let expired = state.reviews.iter().filter(|(_, shared)| is_expired(shared)).map(|(key, _)| *key);
+        let expired: Vec<_> = expired.collect();
+        let ended: Vec<_> = expired.into_iter().filter_map(|key| state.remove(key)).collect();
         drop(state);
-        ended.iter().map(|asked| asked.streams.len()).sum()
+        ended.iter().map(|shared| shared.watches.len()).sum()
     }
 
     /// The current counts.
-    pub(super) fn counts(&self) -> Counts {
+    pub(super) fn counts(&self) -> GrantCounts {
         let state = self.state.lock();
-        Counts {
-            streams: state.streams,
-            questions: state.asked.len(),
+        GrantCounts {
+            watches: state.watches,
+            reviews: state.reviews.len(),
             callers: state.callers.len(),
             urgent: state.urgent(),
         }
@@ -254,7 +269,7 @@ impl Standings {
     /// The age of the least recently confirmed grant.
     pub(super) fn oldest(&self, now: Instant) -> Duration {
         let state = self.state.lock();
-        let ages = state.asked.values().map(|asked| now.saturating_duration_since(asked.answered));
+        let ages = state.reviews.values().map(|shared| now.saturating_duration_since(shared.allowed_at));
         ages.max().unwrap_or_default()
     }
 
@@ -264,16 +279,16 @@ impl Standings {
     }
 
     /// Returns whether the grant was still registered.
-    fn leave(&self, question: DecisionKey, number: u64) -> bool {
+    fn unregister(&self, key: DecisionKey, id: u64) -> bool {
         let mut state = self.state.lock();
-        let Some(asked) = state.asked.get_mut(&question) else { return false };
-        if asked.streams.remove(&number).is_none() {
+        let Some(shared) = state.reviews.get_mut(&key) else { return false };
+        if shared.watches.remove(&id).is_none() {
             return false;
         }
-        let is_last = asked.streams.is_empty();
-        state.streams -= 1;
+        let is_last = shared.watches.is_empty();
+        state.watches -= 1;
         if is_last {
-            state.remove(question);
+            state.remove(key);
         }
         true
     }
@@ -284,15 +299,15 @@ impl Standings {
 impl WatchGrant {
     /// Ends this grant alone. Returns false if it had ended already.
     pub(super) fn revoke(&mut self) -> bool {
-        self.standings.leave(self.question, self.number)
+        self.grants.unregister(self.key, self.id)
     }
 
     /// Ready once the grant has been revoked, and from then on.
     pub fn poll_revoked(&mut self, context: &mut Context<'_>) -> Poll<()> {
         // Revocation drops the sender; nothing is ever sent.
-        if !self.is_lost {
-            let _ = ready!(Pin::new(&mut self.lost).poll(context));
-            self.is_lost = true;
+        if !self.is_revoked {
+            let _ = ready!(Pin::new(&mut self.revoked).poll(context));
+            self.is_revoked = true;
         }
         Poll::Ready(())
     }
@@ -300,6 +315,6 @@ impl WatchGrant {
 
 impl Drop for WatchGrant {
     fn drop(&mut self) {
-        self.standings.leave(self.question, self.number);
+        self.grants.unregister(self.key, self.id);
     }
 }

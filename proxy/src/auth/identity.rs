@@ -15,14 +15,14 @@ use super::decisions::CallerKey;
 
 /// The capacity of each of the two caches, which share their identities: 10,000 × ~600 bytes ≈ 6 MB, at worst
 /// twice that.
-const IDENTITIES: u64 = 10_000;
+const MAX_IDENTITIES: u64 = 10_000;
 /// The lifetime of a cached identity. It rarely changes and never decides access.
-const REMEMBERED: Duration = Duration::from_secs(60);
+const TTL: Duration = Duration::from_secs(60);
 /// How long an identity is kept for an upstream outage: its normal lifetime plus a decision's default grace
 /// period.
-const KEPT_FOR_OUTAGE: Duration = Duration::from_secs(360);
+const OUTAGE_TTL: Duration = Duration::from_secs(360);
 /// The group of kubelets, whose permissions change with the pods bound to them.
-const NODES: &str = "system:nodes";
+const NODES_GROUP: &str = "system:nodes";
 
 /// A user, as in Kubernetes' `UserInfo`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
@@ -43,24 +43,24 @@ pub struct Identity {
 
 /// The SelfSubjectReview failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Unsaid;
+pub(super) struct LookupFailed;
 
 /// The identity cache. Clones share it.
 #[derive(Clone, Debug)]
-pub(super) struct Identities {
+pub(super) struct IdentityCache {
     fresh: Cache<CallerKey, Option<Arc<Identity>>>,
     last_known: Cache<CallerKey, Option<Arc<Identity>>>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Answer {
-    status: Status,
+struct SelfSubjectReview {
+    status: ReviewStatus,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Status {
+struct ReviewStatus {
     user_info: Identity,
 }
 
@@ -69,23 +69,23 @@ struct Status {
 impl Identity {
     /// Parses a SelfSubjectReview response.
     pub(super) fn of_review(body: &[u8]) -> Option<Self> {
-        let Answer { status: Status { user_info } } = serde_json::from_slice(body).ok()?;
+        let SelfSubjectReview { status: ReviewStatus { user_info } } = serde_json::from_slice(body).ok()?;
         Some(user_info)
     }
 
     /// Whether it is a kubelet.
     pub(super) fn is_node(&self) -> bool {
-        self.groups.iter().any(|group| group == NODES)
+        self.groups.iter().any(|group| group == NODES_GROUP)
     }
 }
 
-// === impl Identities ===
+// === impl IdentityCache ===
 
-impl Identities {
+impl IdentityCache {
     /// Creates an empty cache.
     pub(super) fn new() -> Self {
-        let cache = |lifetime| Cache::builder().max_capacity(IDENTITIES).time_to_live(lifetime).build();
-        Self { fresh: cache(REMEMBERED), last_known: cache(KEPT_FOR_OUTAGE) }
+        let cache = |lifetime| Cache::builder().max_capacity(MAX_IDENTITIES).time_to_live(lifetime).build();
+        Self { fresh: cache(TTL), last_known: cache(OUTAGE_TTL) }
     }
 
     /// Upstream's last response about a caller, for use while upstream is unreachable.
@@ -100,21 +100,21 @@ impl Identities {
 
     /// A caller's identity. `None` if the review is rejected or fails; failures are not cached. Concurrent
     /// calls share one review.
-    pub(super) async fn who<'a>(
+    pub(super) async fn get_or_lookup<'a>(
         &self,
         caller: CallerKey,
-        ask: impl FnOnce() -> BoxFuture<'a, Result<Option<Identity>, Unsaid>> + Send,
+        lookup: impl FnOnce() -> BoxFuture<'a, Result<Option<Identity>, LookupFailed>> + Send,
     ) -> Option<Arc<Identity>> {
-        if let Some(known) = self.fresh.get(&caller).await {
-            return known;
+        if let Some(cached) = self.fresh.get(&caller).await {
+            return cached;
         }
-        let asked = async {
-            let identity = ask().await?.map(Arc::new);
+        let init = async {
+            let identity = lookup().await?.map(Arc::new);
             self.last_known.insert(caller, identity.clone()).await;
-            Ok::<_, Unsaid>(identity)
+            Ok::<_, LookupFailed>(identity)
         };
         // Boxed to keep this rare, large future out of every request's future.
-        Box::pin(self.fresh.try_get_with(caller, asked)).await.ok().flatten()
+        Box::pin(self.fresh.try_get_with(caller, init)).await.ok().flatten()
     }
 }
 
@@ -137,19 +137,20 @@ mod tests {
 
     #[tokio::test]
     async fn identities_are_cached_and_failures_are_not() {
-        let (identities, asked) = (Identities::new(), AtomicUsize::new(0));
-        let who = async |answer: Result<Option<Identity>, Unsaid>| {
-            let ask = async {
-                asked.fetch_add(1, Ordering::Relaxed);
-                answer
+        let identities = IdentityCache::new();
+        let lookups = AtomicUsize::new(0);
+        let get_or_lookup = async |result: Result<Option<Identity>, LookupFailed>| {
+            let lookup = async {
+                lookups.fetch_add(1, Ordering::Relaxed);
+                result
             };
-            identities.who(CallerKey([1, 2]), || ask.boxed()).await
+            identities.get_or_lookup(CallerKey([1, 2]), || lookup.boxed()).await
         };
-        assert_eq!(who(Err(Unsaid)).await, None);
+        assert_eq!(get_or_lookup(Err(LookupFailed)).await, None);
         let bob = Identity { username: "bob".to_owned(), ..Identity::default() };
         for _ in 0..3 {
-            assert_eq!(who(Ok(Some(bob.clone()))).await.as_deref(), Some(&bob));
+            assert_eq!(get_or_lookup(Ok(Some(bob.clone()))).await.as_deref(), Some(&bob));
         }
-        assert_eq!(asked.load(Ordering::Relaxed), 2);
+        assert_eq!(lookups.load(Ordering::Relaxed), 2);
     }
 }

@@ -15,7 +15,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 pub use self::reader::RbacReader;
-use super::grants::{Named, Subject};
+use super::grants::{RbacChange, Subject};
 
 /// The maximum indexed objects: 100,000 × ~300 bytes ≈ 30 MB; typical clusters have thousands. Beyond it a
 /// resource is not indexed, and its revocations wait for the periodic reauthorization.
@@ -23,7 +23,7 @@ const MAX_OBJECTS: usize = 100_000;
 
 /// The four RBAC resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) enum Kind {
+pub(super) enum RbacKind {
     Role,
     RoleBinding,
     ClusterRole,
@@ -32,8 +32,8 @@ pub(super) enum Kind {
 
 /// The key of an RBAC object. The namespace is empty at cluster scope.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Key {
-    pub(super) kind: Kind,
+pub(super) struct RbacKey {
+    pub(super) kind: RbacKind,
     pub(super) namespace: Box<str>,
     pub(super) name: Box<str>,
 }
@@ -60,7 +60,7 @@ pub(super) struct Metadata {
     pub(super) resource_version: Box<str>,
     /// A list's continue token.
     #[serde(rename = "continue")]
-    pub(super) more: Option<Box<str>>,
+    pub(super) continue_token: Option<Box<str>>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -80,23 +80,23 @@ struct RoleRef {
 
 /// The index of roles and bindings.
 #[derive(Debug, Default)]
-pub(super) struct Rbac {
-    keys: RandomState,
-    bindings: HashMap<Key, Binding>,
+pub(super) struct RbacIndex {
+    hasher: RandomState,
+    bindings: HashMap<RbacKey, Binding>,
     /// A hash of each role's rules.
-    roles: HashMap<Key, u64>,
+    roles: HashMap<RbacKey, u64>,
 }
 
 /// A binding's role and subjects.
 #[derive(Debug, PartialEq, Eq)]
 struct Binding {
-    role: Key,
+    role: RbacKey,
     subjects: Box<[Subject]>,
 }
 
-// === impl Kind ===
+// === impl RbacKind ===
 
-impl Kind {
+impl RbacKind {
     /// All four resources.
     pub(super) const ALL: [Self; 4] =
         [Self::Role, Self::RoleBinding, Self::ClusterRole, Self::ClusterRoleBinding];
@@ -123,18 +123,18 @@ impl Kind {
 
 impl RbacObject<'_> {
     /// The object's key.
-    pub(super) fn key(&self, kind: Kind) -> Key {
-        Key { kind, namespace: self.metadata.namespace.clone(), name: self.metadata.name.clone() }
+    pub(super) fn key(&self, kind: RbacKind) -> RbacKey {
+        RbacKey { kind, namespace: self.metadata.namespace.clone(), name: self.metadata.name.clone() }
     }
 
-    fn binding(self, kind: Kind) -> Binding {
+    fn binding(self, kind: RbacKind) -> Binding {
         let RoleRef { kind: role_kind, name } = self.role_ref.unwrap_or_default();
         let namespace = self.metadata.namespace;
         let subjects = self.subjects.unwrap_or_default().into_iter();
-        let subjects = subjects.filter_map(|subject| subject.named(&namespace)).collect();
+        let subjects = subjects.filter_map(|subject| subject.into_subject(&namespace)).collect();
         let role = match (&*role_kind, kind) {
-            ("Role", Kind::RoleBinding) => Key { kind: Kind::Role, namespace, name },
-            _ => Key { kind: Kind::ClusterRole, namespace: Box::default(), name },
+            ("Role", RbacKind::RoleBinding) => RbacKey { kind: RbacKind::Role, namespace, name },
+            _ => RbacKey { kind: RbacKind::ClusterRole, namespace: Box::default(), name },
         };
         Binding { role, subjects }
     }
@@ -144,7 +144,7 @@ impl RbacObject<'_> {
 
 impl RawSubject {
     /// Converts to a user or group. A ServiceAccount's namespace defaults to its binding's.
-    fn named(self, binding_namespace: &str) -> Option<Subject> {
+    fn into_subject(self, binding_namespace: &str) -> Option<Subject> {
         let Self { kind, name, namespace } = self;
         match &*kind {
             "User" => Some(Subject::User(name)),
@@ -158,40 +158,40 @@ impl RawSubject {
     }
 }
 
-// === impl Rbac ===
+// === impl RbacIndex ===
 
-impl Rbac {
+impl RbacIndex {
     /// Adds or updates an object. Returns the subjects that may have lost permissions.
-    pub(super) fn set(&mut self, kind: Kind, object: RbacObject<'_>) -> Option<Named> {
+    pub(super) fn set(&mut self, kind: RbacKind, object: RbacObject<'_>) -> Option<RbacChange> {
         let key = object.key(kind);
         if kind.is_role() {
-            let rules = self.keys.hash_one(object.rules.map(RawValue::get).unwrap_or_default());
-            let before = self.roles.insert(key.clone(), rules);
-            return before.filter(|before| *before != rules).and_then(|_| self.bound_to(&key));
+            let rules = self.hasher.hash_one(object.rules.map(RawValue::get).unwrap_or_default());
+            let previous = self.roles.insert(key.clone(), rules);
+            return previous.filter(|previous| *previous != rules).and_then(|_| self.subjects_of(&key));
         }
-        let now = object.binding(kind);
-        let lost = self.bindings.get(&key).and_then(|before| before.lost(&now));
-        self.bindings.insert(key.clone(), now);
-        lost.map(|subjects| Named { subjects, namespace: key.reach() })
+        let binding = object.binding(kind);
+        let removed = self.bindings.get(&key).and_then(|previous| previous.removed_subjects(&binding));
+        self.bindings.insert(key.clone(), binding);
+        removed.map(|subjects| RbacChange { subjects, namespace: key.scope() })
     }
 
     /// Removes an object. Returns the subjects that may have lost permissions.
-    pub(super) fn delete(&mut self, key: &Key) -> Option<Named> {
+    pub(super) fn delete(&mut self, key: &RbacKey) -> Option<RbacChange> {
         if key.kind.is_role() {
             self.roles.remove(key)?;
-            return self.bound_to(key);
+            return self.subjects_of(key);
         }
         let Binding { subjects, .. } = self.bindings.remove(key)?;
         (!subjects.is_empty())
-            .then(|| Named { subjects: subjects.into_iter().collect(), namespace: key.reach() })
+            .then(|| RbacChange { subjects: subjects.into_iter().collect(), namespace: key.scope() })
     }
 
-    /// Removes the objects of `kind` that are not in `all`, and returns the affected subjects.
-    pub(super) fn retain(&mut self, kind: Kind, all: &HashSet<Key>) -> Vec<Named> {
+    /// Removes the objects of `kind` that are not in `listed`, and returns the affected subjects.
+    pub(super) fn retain(&mut self, kind: RbacKind, listed: &HashSet<RbacKey>) -> Vec<RbacChange> {
         let keys = self.roles.keys().chain(self.bindings.keys());
-        let gone = keys.filter(|key| key.kind == kind && !all.contains(key));
-        let gone: Vec<_> = gone.cloned().collect();
-        gone.iter().filter_map(|key| self.delete(key)).collect()
+        let deleted = keys.filter(|key| key.kind == kind && !listed.contains(key));
+        let deleted: Vec<_> = deleted.cloned().collect();
+        deleted.iter().filter_map(|key| self.delete(key)).collect()
     }
 
     /// Whether the index exceeds its capacity.
@@ -200,34 +200,34 @@ impl Rbac {
     }
 
     /// Removes all objects of `kind` without reporting them.
-    pub(super) fn forget(&mut self, kind: Kind) {
+    pub(super) fn clear(&mut self, kind: RbacKind) {
         self.bindings.retain(|key, _| key.kind != kind);
         self.roles.retain(|key, _| key.kind != kind);
     }
 
     /// The subjects bound to a role. The result is cluster-wide unless all its bindings are in one namespace.
-    fn bound_to(&self, role: &Key) -> Option<Named> {
-        let mut named: Option<Named> = None;
+    fn subjects_of(&self, role: &RbacKey) -> Option<RbacChange> {
+        let mut change: Option<RbacChange> = None;
         for (key, binding) in self.bindings.iter().filter(|(_, binding)| binding.role == *role) {
             let subjects = binding.subjects.iter().cloned();
-            match &mut named {
-                None => named = Some(Named { subjects: subjects.collect(), namespace: key.reach() }),
-                Some(named) => {
-                    named.subjects.extend(subjects);
-                    if named.namespace != key.reach() {
-                        named.namespace = None;
+            match &mut change {
+                None => change = Some(RbacChange { subjects: subjects.collect(), namespace: key.scope() }),
+                Some(change) => {
+                    change.subjects.extend(subjects);
+                    if change.namespace != key.scope() {
+                        change.namespace = None;
                     }
                 }
             }
         }
-        named.filter(|named| !named.subjects.is_empty())
+        change.filter(|change| !change.subjects.is_empty())
     }
 }
 
-// === impl Key ===
+// === impl RbacKey ===
 
-impl Key {
-    fn reach(&self) -> Option<Box<str>> {
+impl RbacKey {
+    fn scope(&self) -> Option<Box<str>> {
         (!self.namespace.is_empty()).then(|| self.namespace.clone())
     }
 }
@@ -236,10 +236,10 @@ impl Key {
 
 impl Binding {
     /// The subjects that lose this binding's role when it is replaced by `next`.
-    fn lost(&self, next: &Self) -> Option<HashSet<Subject>> {
+    fn removed_subjects(&self, next: &Self) -> Option<HashSet<Subject>> {
         let is_same_role = self.role == next.role;
-        let is_lost = |subject: &&Subject| !is_same_role || !next.subjects.contains(subject);
-        let lost: HashSet<_> = self.subjects.iter().filter(is_lost).cloned().collect();
-        (!lost.is_empty()).then_some(lost)
+        let is_removed = |subject: &&Subject| !is_same_role || !next.subjects.contains(subject);
+        let removed: HashSet<_> = self.subjects.iter().filter(is_removed).cloned().collect();
+        (!removed.is_empty()).then_some(removed)
     }
 }

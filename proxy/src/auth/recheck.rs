@@ -1,7 +1,7 @@
 //! The task that periodically reauthorizes open watches. Its reviews are rate limited, so more watches mean a
 //! longer period, not more load.
 //!
-//! [`Standings`] acts on the results; nothing here decides access. A review that fails, or that upstream
+//! [`WatchGrants`] acts on the results; nothing here decides access. A review that fails, or that upstream
 //! cannot decide, is retried on schedule and ends no watch before the re-check limit.
 
 use std::num::NonZeroU32;
@@ -15,14 +15,13 @@ use weir_daemon::limiter::TokenBucket;
 
 use super::Authorizer;
 use super::caller::Caller;
-use super::decisions::{CallerKey, DecisionKey, ReviewOutcome, ReviewResult};
-use super::grants::{Asking, Lost, Standings, Step};
-use super::metrics::RecheckMetrics;
+use super::decisions::{CallerKey, ReviewOutcome, ReviewResult};
+use super::grants::{DueReview, RecheckMetrics, RevocationCause, Step, WatchGrants};
 
 /// The maximum reviews in flight. More would only queue at a slow upstream.
-const MAX_UNDER_WAY: usize = 32;
+const MAX_IN_FLIGHT: usize = 32;
 /// The number of scans for expired grants per expiry period.
-const LOOKS: u32 = 20;
+const EXPIRY_SCANS: u32 = 20;
 
 /// The reauthorization task.
 #[derive(Debug)]
@@ -34,9 +33,9 @@ pub struct Rechecks {
 /// A request to upstream.
 enum Work {
     /// An access review.
-    Ask(Asking),
+    Review(DueReview),
     /// A SelfSubjectReview, to identify a caller.
-    Name(CallerKey, Caller),
+    Identify(CallerKey, Caller),
 }
 
 // === impl Rechecks ===
@@ -44,21 +43,22 @@ enum Work {
 impl Rechecks {
     /// Creates the task for the authorizer's watch grants, limited to `rate` reviews per second.
     pub fn new(authorizer: Authorizer, rate: NonZeroU32) -> Self {
-        authorizer.rechecks.set_rate(rate);
+        authorizer.recheck_metrics.set_rate(rate);
         Self { authorizer, rate }
     }
 
     /// Runs until dropped.
     pub async fn run(self) {
         let mut bucket = rate_limiter(self.rate, Instant::now());
-        let mut under_way = FuturesUnordered::new();
-        let look_every = (self.standings().limits().unanswered / LOOKS).max(Duration::from_millis(100));
-        let mut look = tokio::time::interval(look_every);
+        let mut in_flight = FuturesUnordered::new();
+        let scan_interval =
+            (self.grants().limits().unanswered / EXPIRY_SCANS).max(Duration::from_millis(100));
+        let mut scans = tokio::time::interval(scan_interval);
         loop {
-            let wake = if under_way.len() < MAX_UNDER_WAY {
+            let wake_at = if in_flight.len() < MAX_IN_FLIGHT {
                 match self.next(&mut bucket) {
                     Ok(work) => {
-                        under_way.push(self.work(work));
+                        in_flight.push(self.send(work));
                         continue;
                     }
                     Err(until) => until,
@@ -66,28 +66,28 @@ impl Rechecks {
             } else {
                 None
             };
-            let woken = async {
-                match wake {
+            let timer = async {
+                match wake_at {
                     Some(at) => sleep_until(at).await,
                     None => std::future::pending().await,
                 }
             };
             tokio::select! {
                 biased;
-                Some(()) = under_way.next() => {}
-                () = self.standings().sooner() => {}
-                _ = look.tick() => self.expire(),
-                () = woken => {}
+                Some(()) = in_flight.next() => {}
+                () = self.grants().rescheduled() => {}
+                _ = scans.tick() => self.expire(),
+                () = timer => {}
             }
         }
     }
 
-    fn standings(&self) -> &Arc<Standings> {
-        &self.authorizer.standings
+    fn grants(&self) -> &Arc<WatchGrants> {
+        &self.authorizer.grants
     }
 
     fn metrics(&self) -> &RecheckMetrics {
-        &self.authorizer.rechecks
+        &self.authorizer.recheck_metrics
     }
 
     /// The next request, or the time to wait until. `Err(None)` means that nothing is scheduled.
@@ -96,62 +96,57 @@ impl Rechecks {
         if let Some(delay) = bucket.delay(now) {
             return Err(Some(now + delay));
         }
-        let (work, questions) = match self.standings().step(now) {
+        let (work, cost) = match self.grants().step(now) {
             // Identifying the caller costs a second request.
-            Step::Ask(asking) if asking.is_nameless => (Work::Ask(asking), 2),
-            Step::Ask(asking) => (Work::Ask(asking), 1),
-            Step::Name(key, caller) => (Work::Name(key, caller), 1),
+            Step::Review(due) if due.needs_identity => (Work::Review(due), 2),
+            Step::Review(due) => (Work::Review(due), 1),
+            Step::Identify(caller_key, caller) => (Work::Identify(caller_key, caller), 1),
             Step::Wait(until) => return Err(Some(until)),
             Step::Idle => return Err(None),
         };
-        bucket.take(questions, now);
+        bucket.take(cost, now);
         Ok(work)
     }
 
-    async fn work(&self, work: Work) {
+    async fn send(&self, work: Work) {
         match work {
-            Work::Ask(asking) => self.ask(asking).await,
-            Work::Name(key, caller) => self.name(key, &caller).await,
+            Work::Review(due) => self.review(due).await,
+            Work::Identify(caller_key, caller) => self.identify(caller_key, &caller).await,
         }
     }
 
-    async fn name(&self, key: CallerKey, caller: &Caller) {
-        if let Some(identity) = self.authorizer.who(key, caller).await {
-            self.standings().identified(key, identity);
+    async fn identify(&self, caller_key: CallerKey, caller: &Caller) {
+        if let Some(identity) = self.authorizer.lookup_identity(caller_key, caller).await {
+            self.grants().set_identity(caller_key, identity);
         }
     }
 
-    async fn ask(&self, asking: Asking) {
-        let Asking { question, key, caller, review, is_nameless } = asking;
-        let sent = Instant::now();
-        let answer = self.authorizer.ask_unless_hung(&caller, review).await;
-        let reviewed = match &answer {
-            Ok(answer) => super::review::judge_recheck(answer, self.standings().is_named_by_change(question)),
-            Err(reviewed) => *reviewed,
+    async fn review(&self, due: DueReview) {
+        let DueReview { key, caller_key, caller, review, needs_identity } = due;
+        let sent_at = Instant::now();
+        let response = self.authorizer.send_review_unless_hung(&caller, review).await;
+        let outcome = match &response {
+            Ok(response) => {
+                super::review::recheck_outcome(response, self.grants().is_affected_by_change(key))
+            }
+            Err(outcome) => *outcome,
         };
-        self.metrics().asked(reviewed);
-        let audits = self.authorizer.audited.is_some();
-        let reason = answer.ok().filter(|_| audits).and_then(|answer| super::review::reason(&answer));
-        self.learn(question, ReviewResult { reviewed, reason }, sent).await;
-        let (ended, lost) = self.standings().answered(question, reviewed, Instant::now());
-        self.authorizer.ended(ended, lost);
-        if is_nameless && reviewed == ReviewOutcome::Allowed {
-            self.name(key, &caller).await;
+        self.metrics().count_review(outcome);
+        let is_auditing = self.authorizer.audit_policy.is_some();
+        let reason =
+            response.ok().filter(|_| is_auditing).and_then(|response| super::review::reason(&response));
+        // A denial only invalidates the cache entry, so that new requests get their own review.
+        let cached = if outcome == ReviewOutcome::Denied { ReviewOutcome::DeniedNow } else { outcome };
+        self.authorizer.decisions.update(key, ReviewResult { reviewed: cached, reason }, sent_at).await;
+        let (ended, cause) = self.grants().on_reviewed(key, outcome, Instant::now());
+        self.authorizer.record_revoked(ended, cause);
+        if needs_identity && outcome == ReviewOutcome::Allowed {
+            self.identify(caller_key, &caller).await;
         }
-    }
-
-    /// Caches the result for new requests. A denial only invalidates the entry, so that they get their own
-    /// review.
-    async fn learn(&self, question: DecisionKey, said: ReviewResult, sent: Instant) {
-        let reviewed = match said.reviewed {
-            ReviewOutcome::Denied => ReviewOutcome::DeniedNow,
-            other => other,
-        };
-        self.authorizer.decisions.learn(question, ReviewResult { reviewed, ..said }, sent).await;
     }
 
     fn expire(&self) {
-        self.authorizer.ended(self.standings().expire(Instant::now()), Lost::Unanswered);
+        self.authorizer.record_revoked(self.grants().expire(Instant::now()), RevocationCause::Expired);
     }
 }
 

@@ -15,12 +15,12 @@ use weir_upstream::ReviewAnswer;
 use super::decisions::ReviewOutcome;
 
 /// The maximum length in bytes of a kept reason. RBAC's reasons name only a binding, a role and a subject.
-const MAX_REASON: usize = 2_048;
+const MAX_REASON_BYTES: usize = 2_048;
 
 /// A SelfSubjectAccessReview.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Review<'a> {
+pub(super) struct AccessReview<'a> {
     api_version: &'static str,
     kind: &'static str,
     spec: ReviewSpec<'a>,
@@ -56,22 +56,22 @@ struct Selector<'a> {
 }
 
 #[derive(Deserialize)]
-struct Answer {
-    status: Decision,
+struct ReviewBody {
+    status: ReviewStatus,
 }
 
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "camelCase", default)]
-struct Decision {
+struct ReviewStatus {
     allowed: bool,
     denied: bool,
     reason: String,
     evaluation_error: String,
 }
 
-// === impl Review ===
+// === impl AccessReview ===
 
-impl<'a> Review<'a> {
+impl<'a> AccessReview<'a> {
     /// Builds the review for a request.
     pub(super) fn of(info: &'a RequestInfo) -> Self {
         let resource_attributes = ResourceAttributes::of(info);
@@ -84,7 +84,7 @@ impl<'a> Review<'a> {
 
     /// The JSON request body.
     pub(super) fn body(&self) -> Bytes {
-        serde_json::to_vec(self).expect("text in structs is always JSON").into()
+        serde_json::to_vec(self).expect("structs of strings always serialize").into()
     }
 }
 
@@ -117,54 +117,58 @@ impl<'a> Selector<'a> {
 }
 
 /// Interprets a review response. Any decision but an explicit allow is a denial, as is a 4xx other than 429.
-pub(super) fn judge(answer: &ReviewAnswer) -> ReviewOutcome {
-    if answer.status.is_client_error() && answer.status != StatusCode::TOO_MANY_REQUESTS {
+pub(super) fn outcome(response: &ReviewAnswer) -> ReviewOutcome {
+    if response.status.is_client_error() && response.status != StatusCode::TOO_MANY_REQUESTS {
         return ReviewOutcome::Denied;
     }
-    if !answer.status.is_success() {
+    if !response.status.is_success() {
         return ReviewOutcome::Undecided;
     }
-    let Ok(Answer { status }) = serde_json::from_slice(&answer.body) else { return ReviewOutcome::Undecided };
-    let is_plain_yes = status.allowed && !status.denied && status.evaluation_error.is_empty();
-    if is_plain_yes { ReviewOutcome::Allowed } else { ReviewOutcome::Denied }
+    let Ok(ReviewBody { status }) = serde_json::from_slice(&response.body) else {
+        return ReviewOutcome::Undecided;
+    };
+    let is_explicit_allow = status.allowed && !status.denied && status.evaluation_error.is_empty();
+    if is_explicit_allow { ReviewOutcome::Allowed } else { ReviewOutcome::Denied }
 }
 
-/// Interprets the response to a re-check of an open watch. A failure to decide is no refusal, since the
-/// apiserver keeps its own watches through an outage of an authorizer. After an RBAC change has named the
-/// watch, that change explains a missing "allowed" better than the failure does.
-pub(super) fn judge_recheck(answer: &ReviewAnswer, is_named_by_change: bool) -> ReviewOutcome {
-    if [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&answer.status) {
+/// Interprets the response to a re-check of an open watch. An evaluation error is not a denial, since the
+/// apiserver keeps its own watches through an authorizer outage. If an RBAC change affects the watch, though,
+/// that change is the likelier cause of a missing "allowed".
+pub(super) fn recheck_outcome(response: &ReviewAnswer, is_affected_by_change: bool) -> ReviewOutcome {
+    if [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&response.status) {
         return ReviewOutcome::Denied;
     }
-    if !answer.status.is_success() {
+    if !response.status.is_success() {
         return ReviewOutcome::Undecided;
     }
-    let Ok(Answer { status }) = serde_json::from_slice(&answer.body) else { return ReviewOutcome::Undecided };
+    let Ok(ReviewBody { status }) = serde_json::from_slice(&response.body) else {
+        return ReviewOutcome::Undecided;
+    };
     let has_failed = !status.evaluation_error.is_empty();
     match status {
-        Decision { denied: true, .. } => ReviewOutcome::Denied,
+        ReviewStatus { denied: true, .. } => ReviewOutcome::Denied,
         // Enough to keep a watch, but not to be cached for new requests.
-        Decision { allowed: true, .. } if has_failed => ReviewOutcome::Undecided,
-        Decision { allowed: true, .. } => ReviewOutcome::Allowed,
-        _ if has_failed && !is_named_by_change => ReviewOutcome::Undecided,
+        ReviewStatus { allowed: true, .. } if has_failed => ReviewOutcome::Undecided,
+        ReviewStatus { allowed: true, .. } => ReviewOutcome::Allowed,
+        _ if has_failed && !is_affected_by_change => ReviewOutcome::Undecided,
         _ => ReviewOutcome::Denied,
     }
 }
 
 /// Whether a load balancer responded in place of an apiserver that it cannot reach. The apiserver's own
 /// errors are a Status.
-pub(super) fn is_from_gateway(answer: &ReviewAnswer) -> bool {
+pub(super) fn is_from_gateway(response: &ReviewAnswer) -> bool {
     let is_status = || {
-        serde_json::from_slice::<serde_json::Value>(&answer.body).is_ok_and(|body| body["kind"] == "Status")
+        serde_json::from_slice::<serde_json::Value>(&response.body).is_ok_and(|body| body["kind"] == "Status")
     };
-    (502..=504).contains(&answer.status.as_u16()) && !is_status()
+    (502..=504).contains(&response.status.as_u16()) && !is_status()
 }
 
-/// The review's reason, empty if it has none. `None` if it exceeds `MAX_REASON`.
-pub(super) fn reason(answer: &ReviewAnswer) -> Option<Arc<str>> {
-    let said: Result<Answer, _> = serde_json::from_slice(&answer.body);
-    let reason = said.map(|said| said.status.reason).unwrap_or_default();
-    (reason.len() <= MAX_REASON).then(|| reason.into())
+/// The review's reason, empty if it has none. `None` if it exceeds `MAX_REASON_BYTES`.
+pub(super) fn reason(response: &ReviewAnswer) -> Option<Arc<str>> {
+    let body: Result<ReviewBody, _> = serde_json::from_slice(&response.body);
+    let reason = body.map(|body| body.status.reason).unwrap_or_default();
+    (reason.len() <= MAX_REASON_BYTES).then(|| reason.into())
 }
 
 #[cfg(test)]
@@ -176,25 +180,25 @@ mod tests {
 
     fn attributes(path: &str, query: &str) -> Value {
         let info = RequestInfo::parse("GET", path, &Query::parse(query)).unwrap();
-        serde_json::to_value(Review::of(&info)).unwrap()["spec"]["resourceAttributes"].clone()
+        serde_json::to_value(AccessReview::of(&info)).unwrap()["spec"]["resourceAttributes"].clone()
     }
 
     #[test]
     fn au05_a_review_has_the_selectors_of_lists_and_watches_as_they_were_written() {
         let query = "fieldSelector=spec.nodeName%3Dn1&labelSelector=app+in+(a,b)";
         for (query, verb) in [(query.to_owned(), "list"), (format!("{query}&watch=true"), "watch")] {
-            let asked = attributes("/api/v1/namespaces/harbor/pods", &query);
+            let actual = attributes("/api/v1/namespaces/harbor/pods", &query);
             let expected = json!({
                 "namespace": "harbor", "verb": verb, "group": "", "version": "v1", "resource": "pods",
                 "subresource": "", "name": "",
                 "fieldSelector": {"rawSelector": "spec.nodeName=n1"},
                 "labelSelector": {"rawSelector": "app in (a,b)"},
             });
-            assert_eq!(asked, expected);
+            assert_eq!(actual, expected);
         }
-        let named = attributes("/api/v1/pods", "fieldSelector=metadata.name%3Dcrane-0");
+        let change = attributes("/api/v1/pods", "fieldSelector=metadata.name%3Dcrane-0");
         assert_eq!(
-            (&named["name"], &named["fieldSelector"]["rawSelector"]),
+            (&change["name"], &change["fieldSelector"]["rawSelector"]),
             (&json!("crane-0"), &json!("metadata.name=crane-0"))
         );
     }
@@ -206,41 +210,44 @@ mod tests {
             ("/api/v1/namespaces/harbor/pods/crane-0", "fieldSelector=spec.nodeName%3Dn1&labelSelector=a"),
             ("/api/v1/pods", "fieldSelector=&labelSelector="),
         ] {
-            let asked = attributes(path, query);
-            assert!(asked.get("fieldSelector").is_none() && asked.get("labelSelector").is_none(), "{asked}");
+            let actual = attributes(path, query);
+            assert!(
+                actual.get("fieldSelector").is_none() && actual.get("labelSelector").is_none(),
+                "{actual}"
+            );
         }
     }
 
     #[test]
     fn only_an_explicit_allow_allows_and_a_failure_is_not_a_denial() {
-        let judged = |code: u16, body: &str| {
+        let outcome_of = |code: u16, body: &str| {
             let status = StatusCode::from_u16(code).unwrap();
-            judge(&ReviewAnswer { status, body: body.to_owned().into() })
+            outcome(&ReviewAnswer { status, body: body.to_owned().into() })
         };
-        assert_eq!(judged(201, r#"{"status":{"allowed":true,"reason":"RBAC"}}"#), ReviewOutcome::Allowed);
+        assert_eq!(outcome_of(201, r#"{"status":{"allowed":true,"reason":"RBAC"}}"#), ReviewOutcome::Allowed);
         for body in [
             r#"{"status":{"allowed":false}}"#,
             r#"{"status":{"allowed":true,"denied":true}}"#,
             r#"{"status":{"allowed":true,"evaluationError":"spec.x ignored"}}"#,
             r#"{"status":{}}"#,
         ] {
-            assert_eq!(judged(201, body), ReviewOutcome::Denied, "{body}");
+            assert_eq!(outcome_of(201, body), ReviewOutcome::Denied, "{body}");
         }
-        for (code, reviewed) in [
+        for (code, outcome) in [
             (401, ReviewOutcome::Denied),
             (403, ReviewOutcome::Denied),
             (429, ReviewOutcome::Undecided),
             (500, ReviewOutcome::Undecided),
         ] {
-            assert_eq!(judged(code, "{}"), reviewed, "{code}");
+            assert_eq!(outcome_of(code, "{}"), outcome, "{code}");
         }
-        assert_eq!(judged(200, "<html>"), ReviewOutcome::Undecided);
+        assert_eq!(outcome_of(200, "<html>"), ReviewOutcome::Undecided);
     }
 
     #[test]
-    fn a_failure_to_decide_ends_a_watch_only_after_an_rbac_change_has_named_it() {
+    fn a_failure_to_decide_ends_a_watch_only_after_an_rbac_change_affects_it() {
         use ReviewOutcome::{Allowed, Denied, Undecided};
-        for (code, status, usually, when_named) in [
+        for (code, status, usually, when_affected) in [
             (201, json!({"allowed": true}), Allowed, Allowed),
             (201, json!({"allowed": false}), Denied, Denied),
             (201, json!({"allowed": false, "evaluationError": "webhook"}), Undecided, Denied),
@@ -254,9 +261,9 @@ mod tests {
             (500, json!("Failure"), Undecided, Undecided),
         ] {
             let body = json!({"status": status}).to_string().into();
-            let answer = ReviewAnswer { status: StatusCode::from_u16(code).unwrap(), body };
-            assert_eq!(judge_recheck(&answer, false), usually, "{code} {status}");
-            assert_eq!(judge_recheck(&answer, true), when_named, "{code} {status}");
+            let response = ReviewAnswer { status: StatusCode::from_u16(code).unwrap(), body };
+            assert_eq!(recheck_outcome(&response, false), usually, "{code} {status}");
+            assert_eq!(recheck_outcome(&response, true), when_affected, "{code} {status}");
         }
     }
 }

@@ -66,7 +66,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn one_client_gets_a_quarter_unverified_ones_half_and_waiters_get_released_permits() {
         let limiter = ReviewLimiter::new();
-        let client = |key| Some(ClientIdentity { credential: key, address: key });
+        let client = |caller_key| Some(ClientIdentity { credential: caller_key, address: caller_key });
         let mut in_use = Vec::new();
         for (client, is_verified, expected) in [
             (client(1), false, MAX_PER_CLIENT),

@@ -17,7 +17,7 @@ use weir_core::query::Query;
 use weir_daemon::Lifecycle;
 use weir_upstream::{Origin, UpstreamOptions};
 
-use super::grants::{Named, Subject};
+use super::grants::{RbacChange, Subject};
 use super::*;
 
 const ALLOWED: Script = Script::Respond(201, r#"{"status":{"allowed":true,"userInfo":{"username":"bob"}}}"#);
@@ -90,11 +90,11 @@ impl Apiserver {
     }
 }
 
-async fn count_more(counter: &watch::Sender<usize>, more: usize) {
+async fn wait_for_more(counter: &watch::Sender<usize>, more: usize) {
     let target = *counter.borrow() + more;
     let mut counts = counter.subscribe();
     let reached = tokio::time::timeout(DEADLINE, counts.wait_for(|count| *count >= target)).await;
-    assert!(reached.is_ok(), "the requests do not come");
+    assert!(reached.is_ok(), "timed out waiting for requests");
 }
 
 fn watch_pods() -> RequestInfo {
@@ -106,8 +106,8 @@ async fn authorize(authorizer: &Authorizer) -> Result<Permit, NoPermit> {
     authorizer.authorize(&request.into_parts().0, &watch_pods()).await
 }
 
-async fn lost(standing: &mut WatchGrant) {
-    poll_fn(|context| standing.poll_revoked(context)).await;
+async fn revoked(grant: &mut WatchGrant) {
+    poll_fn(|context| grant.poll_revoked(context)).await;
 }
 
 #[tokio::test]
@@ -117,26 +117,26 @@ async fn a_permit_from_before_a_401_opens_no_watch() {
     let before = authorize(&authorizer).await.unwrap();
     server.script.send_replace(Script::Respond(401, "{}"));
     assert_eq!(authorize(&authorizer).await.unwrap_err(), NoPermit::Denied);
-    let mut revoked = authorizer.watch_grant(&before, &watch_pods());
-    assert!(lost(&mut revoked).now_or_never().is_some());
-    assert_eq!(authorizer.standings.counts().streams, 0);
+    let mut grant = authorizer.watch_grant(&before, &watch_pods());
+    assert!(revoked(&mut grant).now_or_never().is_some());
+    assert_eq!(authorizer.grants.counts().watches, 0);
 
-    let after = Permit { answered: Instant::now() + Duration::from_millis(1), ..before };
-    assert!(lost(&mut authorizer.watch_grant(&after, &watch_pods())).now_or_never().is_none());
+    let after = Permit { allowed_at: Instant::now() + Duration::from_millis(1), ..before };
+    assert!(revoked(&mut authorizer.watch_grant(&after, &watch_pods())).now_or_never().is_none());
 }
 
 #[tokio::test]
-async fn a_watch_outlives_a_failing_webhook_until_an_rbac_change_names_it() {
+async fn a_watch_outlives_a_failing_webhook_until_an_rbac_change_affects_it() {
     let life = Lifecycle::new();
     let (server, authorizer) = Apiserver::start(&life).await;
-    let mut standing = authorizer.watch_grant(&authorize(&authorizer).await.unwrap(), &watch_pods());
+    let mut grant = authorizer.watch_grant(&authorize(&authorizer).await.unwrap(), &watch_pods());
     server.script.send_replace(Script::Respond(201, r#"{"status":{"evaluationError":"webhook: 503"}}"#));
     life.spawn("rechecks", Rechecks::new(authorizer.clone(), NonZeroU32::new(1_000).unwrap()).run());
-    count_more(&server.reviews, 5).await;
-    assert!(lost(&mut standing).now_or_never().is_none());
-    let named = Named { subjects: HashSet::from([Subject::User("bob".into())]), namespace: None };
-    authorizer.standings.changed(&named, Instant::now());
-    tokio::time::timeout(DEADLINE, lost(&mut standing)).await.expect("the watch ends");
+    wait_for_more(&server.reviews, 5).await;
+    assert!(revoked(&mut grant).now_or_never().is_none());
+    let change = RbacChange { subjects: HashSet::from([Subject::User("bob".into())]), namespace: None };
+    authorizer.grants.on_rbac_change(&change, Instant::now());
+    tokio::time::timeout(DEADLINE, revoked(&mut grant)).await.expect("the watch ends");
 }
 
 #[tokio::test]
@@ -147,10 +147,10 @@ async fn a_cached_decision_and_identity_are_used_when_the_apiserver_hangs() {
     authorizer.identity(&permit).await.unwrap();
     authorizer.identities.expire(authorizer.decisions.caller_key(&permit.caller)).await;
     server.script.send_replace(Script::Hang);
-    let (cached, holder) = tokio::join!(authorize(&authorizer), authorizer.identity(&permit));
+    let (cached, identity) = tokio::join!(authorize(&authorizer), authorizer.identity(&permit));
     cached.unwrap();
-    assert_eq!(holder.unwrap().username, "bob");
-    assert_eq!(authorizer.counted.get(How::Grace), 1);
+    assert_eq!(identity.unwrap().username, "bob");
+    assert_eq!(authorizer.decision_metrics.get(DecisionSource::Grace), 1);
     assert_eq!(*server.reviews.borrow(), 4, "both reviews were given up before their first timeout");
 }
 
@@ -161,11 +161,11 @@ async fn a_cached_decision_is_not_used_when_only_the_review_is_slow() {
     authorize(&authorizer).await.unwrap();
     server.script.send_replace(Script::DelayReviews);
     let deny = async {
-        count_more(&server.probes, 3).await;
+        wait_for_more(&server.probes, 3).await;
         server.script.send_replace(Script::Respond(201, r#"{"status":{"allowed":false}}"#));
     };
-    let (decided, ()) = tokio::join!(authorize(&authorizer), deny);
-    assert_eq!(decided.unwrap_err(), NoPermit::Denied);
+    let (result, ()) = tokio::join!(authorize(&authorizer), deny);
+    assert_eq!(result.unwrap_err(), NoPermit::Denied);
 }
 
 #[tokio::test]

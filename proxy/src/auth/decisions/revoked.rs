@@ -15,30 +15,30 @@ const MAX_CALLERS: NonZeroUsize = NonZeroUsize::new(20_000).expect("it is not ze
 
 /// The time of each caller's last 401. Clones share it.
 #[derive(Clone, Debug)]
-pub(super) struct Forgotten {
-    since: Arc<Mutex<LruCache<CallerKey, Instant>>>,
+pub(super) struct RevokedCallers {
+    times: Arc<Mutex<LruCache<CallerKey, Instant>>>,
     /// Saves each request the hash and the lock until the first 401.
-    is_any: Arc<AtomicBool>,
+    has_any: Arc<AtomicBool>,
 }
 
-// === impl Forgotten ===
+// === impl RevokedCallers ===
 
-impl Forgotten {
+impl RevokedCallers {
     pub(super) fn new() -> Self {
-        Self { since: Arc::new(Mutex::new(LruCache::sparse(MAX_CALLERS))), is_any: Arc::default() }
+        Self { times: Arc::new(Mutex::new(LruCache::sparse(MAX_CALLERS))), has_any: Arc::default() }
     }
 
     /// Records a 401.
-    pub(super) fn forget(&self, caller: CallerKey) {
-        self.is_any.store(true, Ordering::SeqCst);
-        let mut since = self.since.lock();
+    pub(super) fn revoke(&self, caller: CallerKey) {
+        self.has_any.store(true, Ordering::SeqCst);
+        let mut times = self.times.lock();
         // Read under the lock, so that it is later than every decision that was checked without it.
-        since.put(caller, Instant::now());
+        times.put(caller, Instant::now());
     }
 
     /// The time of a caller's last 401.
-    pub(super) fn since(&self, caller: impl FnOnce() -> CallerKey) -> Option<Instant> {
-        let caller = self.is_any.load(Ordering::SeqCst).then(caller)?;
-        self.since.lock().get(&caller).copied()
+    pub(super) fn revoked_at(&self, caller: impl FnOnce() -> CallerKey) -> Option<Instant> {
+        let caller = self.has_any.load(Ordering::SeqCst).then(caller)?;
+        self.times.lock().get(&caller).copied()
     }
 }

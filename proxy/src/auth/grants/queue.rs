@@ -9,79 +9,79 @@ use crate::auth::decisions::{CallerKey, DecisionKey};
 
 /// The scheduled reviews, each at most once.
 #[derive(Debug, Default)]
-pub(super) struct Queue {
-    lines: HashMap<CallerKey, Line>,
+pub(super) struct FairQueue {
+    callers: HashMap<CallerKey, CallerQueue>,
     /// Callers with nothing due yet, by their next due time.
     waiting: BTreeSet<(Instant, CallerKey)>,
     /// Callers with a review due: least recently served first, then longest waiting.
     ready: BTreeSet<(u64, Instant, CallerKey)>,
-    turns: u64,
-    questions: usize,
+    served: u64,
+    len: usize,
 }
 
 /// One caller's reviews.
 #[derive(Debug)]
-struct Line {
+struct CallerQueue {
     due: BTreeSet<(Instant, DecisionKey)>,
-    /// The sequence number of the caller's last turn. A new caller starts at the current one.
-    turn: u64,
-    place: Place,
+    /// The sequence number at which the caller was last served. A new caller starts at the current one.
+    last_served: u64,
+    position: Position,
 }
 
 /// The set that a caller is in, with the time in its key there.
 #[derive(Clone, Copy, Debug)]
-enum Place {
+enum Position {
     Waiting(Instant),
     Ready(Instant),
 }
 
-// === impl Queue ===
+// === impl FairQueue ===
 
-impl Queue {
+impl FairQueue {
     /// Schedules a review.
-    pub(super) fn insert(&mut self, key: CallerKey, (at, question): (Instant, DecisionKey)) {
-        let mut line = self.lift(key).unwrap_or_else(|| Line {
+    pub(super) fn insert(&mut self, caller_key: CallerKey, at: Instant, key: DecisionKey) {
+        let mut queue = self.take(caller_key).unwrap_or_else(|| CallerQueue {
             due: BTreeSet::new(),
-            turn: self.turns,
-            place: Place::Waiting(at),
+            last_served: self.served,
+            position: Position::Waiting(at),
         });
-        self.questions += usize::from(line.due.insert((at, question)));
-        self.put(key, line);
+        self.len += usize::from(queue.due.insert((at, key)));
+        self.put(caller_key, queue);
     }
 
     /// Removes a review, if it is scheduled.
-    pub(super) fn remove(&mut self, key: CallerKey, (at, question): (Instant, DecisionKey)) {
-        let Some(mut line) = self.lift(key) else { return };
-        self.questions -= usize::from(line.due.remove(&(at, question)));
-        self.put(key, line);
+    pub(super) fn remove(&mut self, caller_key: CallerKey, at: Instant, key: DecisionKey) {
+        let Some(mut queue) = self.take(caller_key) else { return };
+        self.len -= usize::from(queue.due.remove(&(at, key)));
+        self.put(caller_key, queue);
     }
 
     /// The next review that is due at `now`.
     pub(super) fn first(&mut self, now: Instant) -> Option<(CallerKey, DecisionKey)> {
-        while let Some(&(at, key)) = self.waiting.first()
+        while let Some(&(at, caller_key)) = self.waiting.first()
             && at <= now
         {
-            self.place(key, Place::Ready(at));
+            self.reposition(caller_key, Position::Ready(at));
         }
-        while let Some(&(_, _, key)) = self.ready.first() {
-            let (at, question) = self.lines.get(&key)?.due.first().copied()?;
+        while let Some(&(_, _, caller_key)) = self.ready.first() {
+            let (at, key) = self.callers.get(&caller_key)?.due.first().copied()?;
             if at <= now {
-                return Some((key, question));
+                return Some((caller_key, key));
             }
-            self.place(key, Place::Waiting(at));
+            self.reposition(caller_key, Position::Waiting(at));
         }
         None
     }
 
     /// Records that a caller was served, which moves it to the back.
-    pub(super) fn took_turn(&mut self, key: CallerKey) {
-        let Some(mut line) = self.lift(key) else { return };
-        self.turns += 1;
-        line.turn = self.turns;
-        if let Some(&(at, _)) = line.due.first() {
-            line.place = Place::Waiting(at);
+    pub(super) fn mark_served(&mut self, caller_key: CallerKey) {
+        let Some(mut queue) = self.take(caller_key) else { return };
+        self.served += 1;
+        queue.last_served = self.served;
+        if let Some(&(at, _)) = queue.due.first() {
+            queue.position = Position::Waiting(at);
         }
-        self.put(key, line);
+        self.put(caller_key, queue);
     }
 
     /// The earliest due time of the callers that are not ready.
@@ -91,37 +91,37 @@ impl Queue {
 
     /// The number of scheduled reviews.
     pub(super) fn len(&self) -> usize {
-        self.questions
+        self.len
     }
 
-    fn place(&mut self, key: CallerKey, place: Place) {
-        if let Some(line) = self.lift(key) {
-            self.put(key, Line { place, ..line });
+    fn reposition(&mut self, caller_key: CallerKey, position: Position) {
+        if let Some(queue) = self.take(caller_key) {
+            self.put(caller_key, CallerQueue { position, ..queue });
         }
     }
 
     /// Removes a caller and returns its reviews.
-    fn lift(&mut self, key: CallerKey) -> Option<Line> {
-        let line = self.lines.remove(&key)?;
-        match line.place {
-            Place::Waiting(at) => self.waiting.remove(&(at, key)),
-            Place::Ready(at) => self.ready.remove(&(line.turn, at, key)),
+    fn take(&mut self, caller_key: CallerKey) -> Option<CallerQueue> {
+        let queue = self.callers.remove(&caller_key)?;
+        match queue.position {
+            Position::Waiting(at) => self.waiting.remove(&(at, caller_key)),
+            Position::Ready(at) => self.ready.remove(&(queue.last_served, at, caller_key)),
         };
-        Some(line)
+        Some(queue)
     }
 
     /// Inserts a caller, unless it has no reviews.
-    fn put(&mut self, key: CallerKey, mut line: Line) {
-        let Some(&(first, _)) = line.due.first() else { return };
-        match &mut line.place {
-            Place::Waiting(at) => {
+    fn put(&mut self, caller_key: CallerKey, mut queue: CallerQueue) {
+        let Some(&(first, _)) = queue.due.first() else { return };
+        match &mut queue.position {
+            Position::Waiting(at) => {
                 *at = first;
-                self.waiting.insert((first, key));
+                self.waiting.insert((first, caller_key));
             }
-            Place::Ready(at) => {
-                self.ready.insert((line.turn, *at, key));
+            Position::Ready(at) => {
+                self.ready.insert((queue.last_served, *at, caller_key));
             }
         }
-        self.lines.insert(key, line);
+        self.callers.insert(caller_key, queue);
     }
 }

@@ -8,48 +8,48 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::queue::Queue;
-use super::{Asking, Named, Step};
+use super::queue::FairQueue;
+use super::{DueReview, RbacChange, Step};
 use crate::auth::caller::Caller;
 use crate::auth::decisions::{CallerKey, DecisionKey};
 use crate::auth::identity::Identity;
 
 /// The delays before each urgent review after an RBAC change. It is repeated because each apiserver's
 /// authorizer may see the change slightly later than weir.
-const AGAIN: [Duration; 3] = [Duration::ZERO, Duration::from_millis(500), Duration::from_secs(3)];
+const URGENT_DELAYS: [Duration; 3] = [Duration::ZERO, Duration::from_millis(500), Duration::from_secs(3)];
 /// One request in this many is reserved for the periodic round.
-const TURNS: u32 = 4;
+const ROUND_EVERY: u32 = 4;
 
 /// The grants and their schedule.
 #[derive(Debug, Default)]
 pub(super) struct State {
-    pub(super) asked: HashMap<DecisionKey, Asked>,
-    pub(super) callers: HashMap<CallerKey, Known>,
+    pub(super) reviews: HashMap<DecisionKey, SharedReview>,
+    pub(super) callers: HashMap<CallerKey, CallerGrants>,
     /// Callers whose identity has not been requested yet.
-    pub(super) nameless: BTreeSet<CallerKey>,
-    round: Queue,
+    pub(super) unidentified: BTreeSet<CallerKey>,
+    round: FairQueue,
     /// The urgent queues: first for identified callers, then for unidentified ones.
-    urgent: [Queue; 2],
+    urgent: [FairQueue; 2],
     /// The time of the last RBAC change.
-    pub(super) changed: Option<Instant>,
-    turn: u32,
-    pub(super) next: u64,
-    pub(super) streams: usize,
+    pub(super) changed_at: Option<Instant>,
+    steps: u32,
+    pub(super) next_id: u64,
+    pub(super) watches: usize,
 }
 
 /// A review and the watches that share it. About 300 bytes, plus 300 for the request body.
 #[derive(Debug)]
-pub(super) struct Asked {
-    pub(super) key: CallerKey,
+pub(super) struct SharedReview {
+    pub(super) caller_key: CallerKey,
     pub(super) review: Bytes,
     pub(super) namespace: Box<str>,
     /// When upstream last allowed it.
-    pub(super) answered: Instant,
+    pub(super) allowed_at: Instant,
     pub(super) due: Due,
     /// An RBAC change may have revoked it, and upstream has not allowed it since the change settled.
-    pub(super) is_named_by_change: bool,
+    pub(super) is_affected_by_change: bool,
     /// One sender per watch. Dropping it revokes the grant.
-    pub(super) streams: HashMap<u64, oneshot::Sender<()>>,
+    pub(super) watches: HashMap<u64, oneshot::Sender<()>>,
 }
 
 /// The schedule of a review.
@@ -57,18 +57,18 @@ pub(super) struct Asked {
 pub(super) enum Due {
     /// Due in the periodic round.
     Round(Instant),
-    /// Due ahead of the round, with its index in `AGAIN`.
+    /// Due ahead of the round, with its index in `URGENT_DELAYS`.
     Urgent(Instant, usize),
     /// In flight, with the index of the next urgent review if an RBAC change affects it.
-    Asking(Option<usize>),
+    InFlight(Option<usize>),
 }
 
 /// A caller with grants. About 200 bytes plus its credential.
 #[derive(Debug)]
-pub(super) struct Known {
+pub(super) struct CallerGrants {
     pub(super) caller: Caller,
     pub(super) identity: Option<Arc<Identity>>,
-    pub(super) questions: HashSet<DecisionKey>,
+    pub(super) keys: HashSet<DecisionKey>,
 }
 
 // === impl Due ===
@@ -77,9 +77,9 @@ impl Due {
     /// Whether another re-check ahead of the round follows the one in flight.
     pub(super) fn has_urgent_repeat(self) -> bool {
         match self {
-            Self::Asking(Some(times)) => times < AGAIN.len(),
+            Self::InFlight(Some(attempt)) => attempt < URGENT_DELAYS.len(),
             Self::Urgent(..) => true,
-            Self::Asking(None) | Self::Round(_) => false,
+            Self::InFlight(None) | Self::Round(_) => false,
         }
     }
 }
@@ -88,133 +88,134 @@ impl Due {
 
 impl State {
     pub(super) fn step(&mut self, now: Instant) -> Step {
-        let [named, unnamed] = &mut self.urgent;
-        let (urgent, round) = (named.first(now).or_else(|| unnamed.first(now)), self.round.first(now));
-        let is_rounds = self.turn % TURNS == TURNS - 1;
-        let first = if is_rounds { round.or(urgent) } else { urgent };
+        let [identified, unidentified] = &mut self.urgent;
+        let urgent = identified.first(now).or_else(|| unidentified.first(now));
+        let round = self.round.first(now);
+        let is_round_step = self.steps % ROUND_EVERY == ROUND_EVERY - 1;
+        let first = if is_round_step { round.or(urgent) } else { urgent };
         let chosen = match first {
-            None if self.nameless.is_empty() => round,
+            None if self.unidentified.is_empty() => round,
             chosen => chosen,
         };
-        if chosen.is_some() || !self.nameless.is_empty() {
-            self.turn = self.turn.wrapping_add(1);
+        if chosen.is_some() || !self.unidentified.is_empty() {
+            self.steps = self.steps.wrapping_add(1);
         }
-        if let Some((key, question)) = chosen {
-            return self.give_out(key, question).map_or(Step::Idle, Step::Ask);
+        if let Some((caller_key, key)) = chosen {
+            return self.start_review(caller_key, key).map_or(Step::Idle, Step::Review);
         }
-        if let Some(key) = self.nameless.pop_first()
-            && let Some(known) = self.callers.get(&key)
+        if let Some(caller_key) = self.unidentified.pop_first()
+            && let Some(grants) = self.callers.get(&caller_key)
         {
-            return Step::Name(key, known.caller.clone());
+            return Step::Identify(caller_key, grants.caller.clone());
         }
-        let next = self.urgent.iter().chain([&self.round]).filter_map(Queue::next_due).min();
-        next.map_or(Step::Idle, Step::Wait)
+        let next_due = self.urgent.iter().chain([&self.round]).filter_map(FairQueue::next_due).min();
+        next_due.map_or(Step::Idle, Step::Wait)
     }
 
-    fn give_out(&mut self, key: CallerKey, question: DecisionKey) -> Option<Asking> {
-        self.queues().for_each(|queue| queue.took_turn(key));
-        self.unschedule(question);
-        let asked = self.asked.get_mut(&question)?;
-        asked.due = Due::Asking(match asked.due {
-            Due::Urgent(_, times) => Some(times + 1),
-            Due::Round(_) | Due::Asking(_) => None,
+    fn start_review(&mut self, caller_key: CallerKey, key: DecisionKey) -> Option<DueReview> {
+        self.queues().for_each(|queue| queue.mark_served(caller_key));
+        self.unschedule(key);
+        let shared = self.reviews.get_mut(&key)?;
+        shared.due = Due::InFlight(match shared.due {
+            Due::Urgent(_, attempt) => Some(attempt + 1),
+            Due::Round(_) | Due::InFlight(_) => None,
         });
-        let review = asked.review.clone();
-        let known = self.callers.get(&key)?;
-        let (caller, is_nameless) = (known.caller.clone(), known.identity.is_none());
-        Some(Asking { question, key, caller, review, is_nameless })
+        let review = shared.review.clone();
+        let grants = self.callers.get(&caller_key)?;
+        let caller = grants.caller.clone();
+        let needs_identity = grants.identity.is_none();
+        Some(DueReview { key, caller_key, caller, review, needs_identity })
     }
 
     /// Schedules the next review after one that did not revoke the grant.
-    pub(super) fn schedule(&mut self, question: DecisionKey, round: Instant, now: Instant) {
-        self.unschedule(question);
-        let Some(asked) = self.asked.get_mut(&question) else { return };
-        let times = match asked.due {
-            Due::Asking(Some(times)) => AGAIN.get(times).map(|wait| (now + *wait, times)),
-            Due::Urgent(at, times) => Some((at, times)),
-            Due::Asking(None) | Due::Round(_) => None,
+    pub(super) fn schedule(&mut self, key: DecisionKey, round: Instant, now: Instant) {
+        self.unschedule(key);
+        let Some(shared) = self.reviews.get_mut(&key) else { return };
+        let urgent = match shared.due {
+            Due::InFlight(Some(attempt)) => URGENT_DELAYS.get(attempt).map(|delay| (now + *delay, attempt)),
+            Due::Urgent(at, attempt) => Some((at, attempt)),
+            Due::InFlight(None) | Due::Round(_) => None,
         };
-        asked.due = times.map_or(Due::Round(round), |(at, times)| Due::Urgent(at, times));
-        self.queue(question);
+        shared.due = urgent.map_or(Due::Round(round), |(at, attempt)| Due::Urgent(at, attempt));
+        self.queue(key);
     }
 
     /// Inserts a review into the queue for its schedule.
-    pub(super) fn queue(&mut self, question: DecisionKey) {
-        let Some(Asked { key, due, .. }) = self.asked.get(&question) else { return };
-        let is_named = self.callers.get(key).is_some_and(|known| known.identity.is_some());
+    pub(super) fn queue(&mut self, key: DecisionKey) {
+        let Some(SharedReview { caller_key, due, .. }) = self.reviews.get(&key) else { return };
+        let is_identified = self.callers.get(caller_key).is_some_and(|grants| grants.identity.is_some());
         match *due {
-            Due::Round(at) => self.round.insert(*key, (at, question)),
-            Due::Urgent(at, _) => self.urgent[usize::from(!is_named)].insert(*key, (at, question)),
-            Due::Asking(_) => {}
+            Due::Round(at) => self.round.insert(*caller_key, at, key),
+            Due::Urgent(at, _) => self.urgent[usize::from(!is_identified)].insert(*caller_key, at, key),
+            Due::InFlight(_) => {}
         }
     }
 
-    fn unschedule(&mut self, question: DecisionKey) {
-        let Some(Asked { key, due, .. }) = self.asked.get(&question) else { return };
+    fn unschedule(&mut self, key: DecisionKey) {
+        let Some(SharedReview { caller_key, due, .. }) = self.reviews.get(&key) else { return };
         match *due {
-            Due::Round(at) => self.round.remove(*key, (at, question)),
+            Due::Round(at) => self.round.remove(*caller_key, at, key),
             // Check both queues, since the caller may have been identified meanwhile.
             Due::Urgent(at, _) => {
                 for urgent in &mut self.urgent {
-                    urgent.remove(*key, (at, question));
+                    urgent.remove(*caller_key, at, key);
                 }
             }
-            Due::Asking(_) => {}
+            Due::InFlight(_) => {}
         }
     }
 
     /// The number of urgent reviews.
     pub(super) fn urgent(&self) -> usize {
-        self.urgent.iter().map(Queue::len).sum()
+        self.urgent.iter().map(FairQueue::len).sum()
     }
 
-    fn queues(&mut self) -> impl Iterator<Item = &mut Queue> {
+    fn queues(&mut self) -> impl Iterator<Item = &mut FairQueue> {
         self.urgent.iter_mut().chain([&mut self.round])
     }
 
-    pub(super) fn hurry(&mut self, named: &Named, now: Instant) -> usize {
-        self.changed = Some(now);
-        let is_in = |question: &DecisionKey| {
-            self.asked.get(question).is_some_and(|asked| named.reaches(&asked.namespace))
-        };
-        let mut questions = Vec::new();
-        for known in self.callers.values() {
-            if known.identity.as_ref().is_none_or(|identity| named.names(identity)) {
-                questions.extend(known.questions.iter().copied().filter(is_in));
+    pub(super) fn prioritize(&mut self, change: &RbacChange, now: Instant) -> usize {
+        self.changed_at = Some(now);
+        let is_in_scope =
+            |key: &DecisionKey| self.reviews.get(key).is_some_and(|shared| change.covers(&shared.namespace));
+        let mut keys = Vec::new();
+        for grants in self.callers.values() {
+            if grants.identity.as_ref().is_none_or(|identity| change.affects(identity)) {
+                keys.extend(grants.keys.iter().copied().filter(is_in_scope));
             }
         }
-        for question in &questions {
-            self.unschedule(*question);
-            let Some(asked) = self.asked.get_mut(question) else { continue };
-            asked.is_named_by_change = true;
+        for key in &keys {
+            self.unschedule(*key);
+            let Some(shared) = self.reviews.get_mut(key) else { continue };
+            shared.is_affected_by_change = true;
             // A review in flight may have been decided before the change.
-            asked.due = match asked.due {
-                Due::Asking(_) => Due::Asking(Some(0)),
+            shared.due = match shared.due {
+                Due::InFlight(_) => Due::InFlight(Some(0)),
                 Due::Round(_) | Due::Urgent(..) => Due::Urgent(now, 0),
             };
-            self.queue(*question);
+            self.queue(*key);
         }
-        questions.len()
+        keys.len()
     }
 
     /// Revokes all of a caller's grants. Returns the number of watches ended.
-    pub(super) fn forget(&mut self, key: CallerKey) -> usize {
-        let questions = self.callers.get(&key).map(|known| known.questions.clone()).unwrap_or_default();
-        let ended = questions.into_iter().filter_map(|question| self.remove(question));
-        ended.map(|asked| asked.streams.len()).sum()
+    pub(super) fn remove_caller(&mut self, caller_key: CallerKey) -> usize {
+        let keys = self.callers.get(&caller_key).map(|grants| grants.keys.clone()).unwrap_or_default();
+        let ended = keys.into_iter().filter_map(|key| self.remove(key));
+        ended.map(|shared| shared.watches.len()).sum()
     }
 
-    pub(super) fn remove(&mut self, question: DecisionKey) -> Option<Asked> {
-        self.unschedule(question);
-        let asked = self.asked.remove(&question)?;
-        self.streams -= asked.streams.len();
-        if let Some(known) = self.callers.get_mut(&asked.key) {
-            known.questions.remove(&question);
-            if known.questions.is_empty() {
-                self.callers.remove(&asked.key);
-                self.nameless.remove(&asked.key);
+    pub(super) fn remove(&mut self, key: DecisionKey) -> Option<SharedReview> {
+        self.unschedule(key);
+        let shared = self.reviews.remove(&key)?;
+        self.watches -= shared.watches.len();
+        if let Some(grants) = self.callers.get_mut(&shared.caller_key) {
+            grants.keys.remove(&key);
+            if grants.keys.is_empty() {
+                self.callers.remove(&shared.caller_key);
+                self.unidentified.remove(&shared.caller_key);
             }
         }
-        Some(asked)
+        Some(shared)
     }
 }

@@ -24,46 +24,46 @@ use weir_core::RequestTarget;
 use weir_daemon::backoff::Backoff;
 use weir_upstream::{BoxError, ConnectError, Connection, Role, SendError, Upstream};
 
-use super::{Kind, Metadata, Rbac, RbacObject};
+use super::{Metadata, RbacIndex, RbacKind, RbacObject};
 use crate::auth::Authorizer;
-use crate::auth::grants::Named;
+use crate::auth::grants::RbacChange;
 
 /// Objects per list page.
-const PAGE: usize = 500;
+const PAGE_SIZE: usize = 500;
 /// The maximum size of a page or event. Upstream limits an object to about 3 MB, and typical ones have 2 KB.
 const MAX_BYTES: usize = 64 << 20;
 /// The minimum watch duration. The maximum is twice that.
-const WATCH_SECONDS: u64 = 300;
+const MIN_WATCH_SECONDS: u64 = 300;
 /// The timeout for one page.
-const PAGE_LIMIT: Duration = Duration::from_secs(60);
+const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The initial and maximum backoff after a failure.
 const MIN_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// The retry delay after 403, 404 or a full index.
-const REFUSED_PAUSE: Duration = Duration::from_secs(300);
+const UNAVAILABLE_BACKOFF: Duration = Duration::from_secs(300);
 
 /// Watches RBAC objects and reports possible revocations to the authorizer.
 #[derive(Debug)]
 pub struct RbacReader {
     upstream: Upstream,
     authorizer: Authorizer,
-    rbac: Mutex<Rbac>,
+    rbac: Mutex<RbacIndex>,
 }
 
 #[derive(Debug, thiserror::Error)]
 enum ReadError {
     #[error("connect to upstream")]
     Connect(#[from] ConnectError),
-    #[error("ask upstream")]
+    #[error("send the request")]
     Send(#[from] SendError),
-    #[error("read upstream's answer")]
+    #[error("read the response")]
     Body(#[source] BoxError),
-    #[error("upstream answered with {0}")]
-    Answer(StatusCode),
-    #[error("no answer in time")]
-    Late,
-    #[error("understand upstream's answer")]
-    Text(#[from] serde_json::Error),
+    #[error("upstream responded with {0}")]
+    Status(StatusCode),
+    #[error("the list request timed out")]
+    Timeout,
+    #[error("decode the response")]
+    Decode(#[from] serde_json::Error),
 }
 
 #[derive(Deserialize)]
@@ -80,16 +80,11 @@ struct Event<'a> {
     object: &'a RawValue,
 }
 
-/// The position reached in a resource.
-enum Reached {
-    /// A watch can resume from this resourceVersion.
-    At(Box<str>),
-    /// A relist is required.
-    Nowhere,
-}
+/// The resourceVersion from which a watch can resume. `None` if a relist is required.
+type ResumeVersion = Option<Box<str>>;
 
 /// Counts a resource as watched until dropped.
-struct Watched<'a>(&'a RbacReader);
+struct WatchedGuard<'a>(&'a RbacReader);
 
 // === impl RbacReader ===
 
@@ -104,89 +99,92 @@ impl RbacReader {
         let mut backoff = Backoff::with_jitter(MIN_BACKOFF, MAX_BACKOFF);
         // The shortest delay is only for a connection that has worked for a while.
         backoff.next_delay();
-        for turn in 0_usize.. {
-            let began = Instant::now();
-            let Err(error) = self.read(turn).await;
-            debug!(error = &error as &dyn std::error::Error, "reading of rights broke off");
-            if began.elapsed() > MAX_BACKOFF {
+        for attempt in 0_usize.. {
+            let started_at = Instant::now();
+            let Err(error) = self.run_connection(attempt).await;
+            debug!(error = &error as &dyn std::error::Error, "RBAC watch failed; reconnecting");
+            if started_at.elapsed() > MAX_BACKOFF {
                 backoff.reset();
             }
             tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 
-    async fn read(&self, turn: usize) -> Result<Infallible, ReadError> {
+    async fn run_connection(&self, attempt: usize) -> Result<Infallible, ReadError> {
         let instances = self.upstream.instances();
-        let instance = instances.get(turn % instances.len().max(1)).ok_or(ConnectError::NoInstance)?;
+        let instance = instances.get(attempt % instances.len().max(1)).ok_or(ConnectError::NoInstance)?;
         let connection = instance.connect(Role::Review).await?;
         let [roles, bindings, cluster_roles, cluster_bindings] =
-            Kind::ALL.map(|kind| Box::pin(self.follow(kind, &connection)));
+            RbacKind::ALL.map(|kind| Box::pin(self.reflect(kind, &connection)));
         let never = tokio::try_join!(roles, bindings, cluster_roles, cluster_bindings)?;
         Ok(never.0)
     }
 
     /// Lists and watches one resource until an error requires a new connection.
-    async fn follow(&self, kind: Kind, connection: &Connection) -> Result<Infallible, ReadError> {
+    async fn reflect(&self, kind: RbacKind, connection: &Connection) -> Result<Infallible, ReadError> {
         loop {
-            let pause = match self.read_kind(kind, connection).await {
+            let delay = match self.list_and_watch(kind, connection).await {
                 Ok(()) if self.rbac.lock().is_full() => {
                     warn!(
                         resource = kind.resource(),
-                        "too many rights to remember: those that are lost are noticed later"
+                        "too many RBAC objects to index; revocations wait for the periodic re-check"
                     );
-                    self.rbac.lock().forget(kind);
-                    REFUSED_PAUSE
+                    self.rbac.lock().clear(kind);
+                    UNAVAILABLE_BACKOFF
                 }
                 Ok(()) => MIN_BACKOFF,
-                Err(ReadError::Answer(StatusCode::FORBIDDEN | StatusCode::NOT_FOUND)) => {
+                Err(ReadError::Status(StatusCode::FORBIDDEN | StatusCode::NOT_FOUND)) => {
                     info!(
                         resource = kind.resource(),
-                        "cannot read rights: those that are lost are noticed later"
+                        "cannot watch RBAC objects; revocations wait for the periodic re-check"
                     );
-                    self.rbac.lock().forget(kind);
-                    REFUSED_PAUSE
+                    self.rbac.lock().clear(kind);
+                    UNAVAILABLE_BACKOFF
                 }
                 Err(error) => return Err(error),
             };
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(delay).await;
         }
     }
 
     /// Lists once, then watches until a relist is required.
-    async fn read_kind(&self, kind: Kind, connection: &Connection) -> Result<(), ReadError> {
-        let mut reached = self.list(kind, connection).await?;
+    async fn list_and_watch(&self, kind: RbacKind, connection: &Connection) -> Result<(), ReadError> {
+        let mut resume_at = self.list(kind, connection).await?;
         let mut watched = None;
-        while let Reached::At(version) = reached {
-            watched.get_or_insert_with(|| Watched::new(self));
-            reached = self.watch((kind, version), connection).await?;
+        while let Some(version) = resume_at {
+            watched.get_or_insert_with(|| WatchedGuard::new(self));
+            resume_at = self.watch(kind, version, connection).await?;
         }
         Ok(())
     }
 
-    async fn list(&self, kind: Kind, connection: &Connection) -> Result<Reached, ReadError> {
-        let mut all = HashSet::new();
+    async fn list(&self, kind: RbacKind, connection: &Connection) -> Result<ResumeVersion, ReadError> {
+        let mut listed = HashSet::new();
         let mut token = None;
         loop {
             let path = collection(kind)
-                .with_param("limit", PAGE)
+                .with_param("limit", PAGE_SIZE)
                 .with_optional_param("continue", token.as_ref())
                 .to_string();
-            let asked = async { whole(get(connection, &path).await?).await };
-            let page = tokio::time::timeout(PAGE_LIMIT, asked).await.map_err(|_| ReadError::Late)??;
+            let fetch = async {
+                let body = Limited::new(get(connection, &path).await?, MAX_BYTES).collect().await;
+                Ok::<_, ReadError>(body.map_err(ReadError::Body)?.to_bytes())
+            };
+            let page = tokio::time::timeout(PAGE_TIMEOUT, fetch).await.map_err(|_| ReadError::Timeout)??;
             let List { metadata, items } = serde_json::from_slice(&page)?;
             for item in items {
-                all.insert(item.key(kind));
+                listed.insert(item.key(kind));
                 self.set(kind, item);
             }
             if self.rbac.lock().is_full() {
-                return Ok(Reached::Nowhere);
+                return Ok(None);
             }
-            match metadata.more.filter(|more| !more.is_empty()) {
+            match metadata.continue_token.filter(|continue_token| !continue_token.is_empty()) {
                 Some(next) => token = Some(next),
                 None => {
-                    let gone = self.rbac.lock().retain(kind, &all);
-                    gone.iter().for_each(|named| self.tell(named));
-                    return Ok(Reached::At(metadata.resource_version));
+                    let deleted = self.rbac.lock().retain(kind, &listed);
+                    self.report(deleted);
+                    return Ok(Some(metadata.resource_version));
                 }
             }
         }
@@ -195,10 +193,11 @@ impl RbacReader {
     /// Runs one watch to its end.
     async fn watch(
         &self,
-        (kind, mut version): (Kind, Box<str>),
+        kind: RbacKind,
+        mut version: Box<str>,
         connection: &Connection,
-    ) -> Result<Reached, ReadError> {
-        let seconds = rand::random_range(WATCH_SECONDS..2 * WATCH_SECONDS);
+    ) -> Result<ResumeVersion, ReadError> {
+        let seconds = rand::random_range(MIN_WATCH_SECONDS..2 * MIN_WATCH_SECONDS);
         let path = collection(kind)
             .with_param("watch", 1)
             .with_param("allowWatchBookmarks", true)
@@ -206,81 +205,83 @@ impl RbacReader {
             .with_param("timeoutSeconds", seconds)
             .to_string();
         let mut body = match get(connection, &path).await {
-            Err(ReadError::Answer(StatusCode::GONE)) => return Ok(Reached::Nowhere),
+            Err(ReadError::Status(StatusCode::GONE)) => return Ok(None),
             body => body?,
         };
-        let mut text = BytesMut::new();
+        let mut buffer = BytesMut::new();
         while let Some(frame) = body.frame().await {
             let Ok(data) = frame.map_err(|error| ReadError::Body(error.into()))?.into_data() else {
                 continue;
             };
-            text.extend_from_slice(&data);
-            while let Some(length) = line(&text) {
-                let line = text.split_to(length);
-                match self.event(kind, &line)? {
-                    Some(reached) => version = reached,
-                    None => return Ok(Reached::Nowhere),
+            buffer.extend_from_slice(&data);
+            while let Some(length) = line_length(&buffer) {
+                let line = buffer.split_to(length);
+                match self.apply_event(kind, &line)? {
+                    Some(resume_at) => version = resume_at,
+                    None => return Ok(None),
                 }
             }
-            if text.len() > MAX_BYTES || self.rbac.lock().is_full() {
-                return Ok(Reached::Nowhere);
+            if buffer.len() > MAX_BYTES || self.rbac.lock().is_full() {
+                return Ok(None);
             }
         }
-        Ok(Reached::At(version))
+        Ok(Some(version))
     }
 
     /// Applies an event and returns its resourceVersion. `None` for an ERROR event.
-    fn event(&self, kind: Kind, line: &[u8]) -> Result<Option<Box<str>>, ReadError> {
+    fn apply_event(&self, kind: RbacKind, line: &[u8]) -> Result<ResumeVersion, ReadError> {
         let Event { r#type, object } = serde_json::from_slice(line)?;
         if r#type == "ERROR" {
             return Ok(None);
         }
         let object: RbacObject<'_> = serde_json::from_str(object.get())?;
-        let reached = object.metadata.resource_version.clone();
+        let resume_at = object.metadata.resource_version.clone();
         match r#type {
             "DELETED" => {
-                let named = self.rbac.lock().delete(&object.key(kind));
-                named.iter().for_each(|named| self.tell(named));
+                let change = self.rbac.lock().delete(&object.key(kind));
+                self.report(change);
             }
             "ADDED" | "MODIFIED" => self.set(kind, object),
             _ => {}
         }
-        Ok(Some(reached))
+        Ok(Some(resume_at))
     }
 
-    fn set(&self, kind: Kind, object: RbacObject<'_>) {
-        let named = self.rbac.lock().set(kind, object);
-        named.iter().for_each(|named| self.tell(named));
+    fn set(&self, kind: RbacKind, object: RbacObject<'_>) {
+        let change = self.rbac.lock().set(kind, object);
+        self.report(change);
     }
 
-    fn tell(&self, named: &Named) {
-        let questions = self.authorizer.standings.changed(named, Instant::now());
-        debug!(subjects = named.subjects.len(), questions, "rights have changed");
+    fn report(&self, changes: impl IntoIterator<Item = RbacChange>) {
+        for change in changes {
+            let reviews = self.authorizer.grants.on_rbac_change(&change, Instant::now());
+            debug!(subjects = change.subjects.len(), reviews, "RBAC change may revoke permissions");
+        }
     }
 }
 
-// === impl Watched ===
+// === impl WatchedGuard ===
 
-impl<'a> Watched<'a> {
+impl<'a> WatchedGuard<'a> {
     fn new(reader: &'a RbacReader) -> Self {
-        reader.authorizer.rechecks.kinds.inc();
+        reader.authorizer.recheck_metrics.watched_resources.inc();
         Self(reader)
     }
 }
 
-impl Drop for Watched<'_> {
+impl Drop for WatchedGuard<'_> {
     fn drop(&mut self) {
-        self.0.authorizer.rechecks.kinds.dec();
+        self.0.authorizer.recheck_metrics.watched_resources.dec();
     }
 }
 
-fn collection(kind: Kind) -> RequestTarget {
+fn collection(kind: RbacKind) -> RequestTarget {
     RequestTarget::from_escaped_path("/apis/rbac.authorization.k8s.io/v1").with_segment(kind.resource())
 }
 
 /// The length of the first line, if it is complete.
-fn line(text: &[u8]) -> Option<usize> {
-    text.iter().position(|byte| *byte == b'\n').map(|end| end + 1)
+fn line_length(buffer: &[u8]) -> Option<usize> {
+    buffer.iter().position(|byte| *byte == b'\n').map(|end| end + 1)
 }
 
 async fn get(connection: &Connection, path: &str) -> Result<Incoming, ReadError> {
@@ -289,14 +290,9 @@ async fn get(connection: &Connection, path: &str) -> Result<Incoming, ReadError>
         path.parse().map_err(|error: http::uri::InvalidUri| ReadError::Body(error.into()))?;
     let json = http::HeaderValue::from_static("application/json");
     request.headers_mut().insert(http::header::ACCEPT, json);
-    let answer = connection.send(request).await?;
-    match answer.status() {
-        StatusCode::OK => Ok(answer.into_body()),
-        status => Err(ReadError::Answer(status)),
+    let response = connection.send(request).await?;
+    match response.status() {
+        StatusCode::OK => Ok(response.into_body()),
+        status => Err(ReadError::Status(status)),
     }
-}
-
-async fn whole(body: Incoming) -> Result<Bytes, ReadError> {
-    let body = Limited::new(body, MAX_BYTES).collect().await;
-    Ok(body.map_err(ReadError::Body)?.to_bytes())
 }

@@ -15,25 +15,25 @@ pub(in crate::auth) enum Subject {
 
 /// The subjects and scope of an RBAC change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(in crate::auth) struct Named {
+pub(in crate::auth) struct RbacChange {
     /// The affected subjects.
     pub(in crate::auth) subjects: HashSet<Subject>,
     /// The affected namespace. `None` if the change is cluster-wide.
     pub(in crate::auth) namespace: Option<Box<str>>,
 }
 
-// === impl Named ===
+// === impl RbacChange ===
 
-impl Named {
+impl RbacChange {
     /// Whether the change affects a user, directly or through a group.
-    pub(super) fn names(&self, identity: &Identity) -> bool {
-        let is_named = |subject| self.subjects.contains(&subject);
-        is_named(Subject::User(identity.username.as_str().into()))
-            || identity.groups.iter().any(|group| is_named(Subject::Group(group.as_str().into())))
+    pub(super) fn affects(&self, identity: &Identity) -> bool {
+        let is_subject = |subject| self.subjects.contains(&subject);
+        is_subject(Subject::User(identity.username.as_str().into()))
+            || identity.groups.iter().any(|group| is_subject(Subject::Group(group.as_str().into())))
     }
 
     /// Whether the change applies to `namespace`, which is empty for cluster-scoped requests.
-    pub(super) fn reaches(&self, namespace: &str) -> bool {
-        self.namespace.as_deref().is_none_or(|own| own == namespace)
+    pub(super) fn covers(&self, namespace: &str) -> bool {
+        self.namespace.as_deref().is_none_or(|scope| scope == namespace)
     }
 }
