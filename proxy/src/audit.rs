@@ -25,16 +25,16 @@ pub struct Audit(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    audited: AuditPolicy,
+    policy: AuditPolicy,
     sinks: Vec<Sink>,
 }
 
 // === impl Audit ===
 
 impl Audit {
-    /// Sends events for the `audited` resources to all `sinks`. Without a sink, nothing is audited.
-    pub fn new(audited: AuditPolicy, sinks: Vec<Sink>) -> Self {
-        Self(Arc::new(Shared { audited, sinks }))
+    /// Sends events for the resources of `policy` to all `sinks`. Without a sink, nothing is audited.
+    pub fn new(policy: AuditPolicy, sinks: Vec<Sink>) -> Self {
+        Self(Arc::new(Shared { policy, sinks }))
     }
 
     /// Disables auditing.
@@ -51,7 +51,7 @@ impl Audit {
 
     /// Whether reads of a resource are audited.
     pub(crate) fn covers(&self, resource: &GroupVersionResource) -> bool {
-        !self.0.sinks.is_empty() && self.0.audited.covers(resource)
+        !self.0.sinks.is_empty() && self.0.policy.covers(resource)
     }
 
     /// Whether all sinks accept events.
@@ -60,10 +60,10 @@ impl Audit {
     }
 
     /// Queues an event on all sinks.
-    pub(crate) fn put(&self, event: &Event) {
+    pub(crate) fn enqueue(&self, event: &Event) {
         let line = event.line();
         for sink in &self.0.sinks {
-            sink.put(line.clone());
+            sink.enqueue(line.clone());
         }
     }
 }

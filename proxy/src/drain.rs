@@ -20,11 +20,11 @@ use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 /// The fraction of the drain period in which new connections are still accepted, until load balancers notice.
-const ACCEPTING: f64 = 0.1;
+const ACCEPT_FRACTION: f64 = 0.1;
 /// The fraction of the period by which all watches are told to end. The rest is for bytes in flight.
-const ENDING: f64 = 0.9;
+const WATCH_FRACTION: f64 = 0.9;
 /// The fraction of the period that a watch gets to finish its initial events.
-const SHOWING: f64 = 0.95;
+const INITIAL_EVENTS_FRACTION: f64 = 0.95;
 
 /// The drain of a process. Clones share the state.
 #[derive(Clone, Debug, Default)]
@@ -41,8 +41,8 @@ struct Shared {
 struct State {
     period: Option<Period>,
     /// The notification channel of each watch.
-    waiting: HashMap<u64, oneshot::Sender<()>>,
-    next: u64,
+    watches: HashMap<u64, oneshot::Sender<()>>,
+    next_id: u64,
 }
 
 /// The drain period.
@@ -55,22 +55,22 @@ struct Period {
 /// A guard that makes the drain wait for a client until it is dropped.
 #[derive(Debug)]
 pub struct DrainGuard {
-    _counted: TaskTrackerToken,
+    _token: TaskTrackerToken,
 }
 
 /// The drain deadline of one watch.
 #[derive(Debug)]
 pub struct DrainDeadline {
     drain: Drain,
-    number: u64,
-    call: oneshot::Receiver<()>,
+    id: u64,
+    changed: oneshot::Receiver<()>,
     /// Boxed to keep watches small, since it is set only during a drain.
-    moment: Option<Box<Moment>>,
+    deadlines: Option<Box<Deadlines>>,
 }
 
 /// The times at which one watch must end.
 #[derive(Clone, Copy, Debug)]
-struct Moment {
+struct Deadlines {
     at: Instant,
     /// The final deadline, for a watch that is still sending initial events.
     latest: Instant,
@@ -89,15 +89,15 @@ impl Drain {
         let mut state = self.0.state.lock();
         let now = Instant::now();
         let period = Period { begin: now, length };
-        let is_shorter = |known: &Period| period.at(1.0) < known.at(1.0);
+        let is_shorter = |current: &Period| period.at(1.0) < current.at(1.0);
         if !state.period.as_ref().is_none_or(is_shorter) {
             return;
         }
         state.period = Some(period);
-        let called = std::mem::take(&mut state.waiting);
+        let senders = std::mem::take(&mut state.watches);
         drop(state);
         self.0.begun.cancel();
-        drop(called);
+        drop(senders);
     }
 
     /// Waits until the drain has begun.
@@ -112,7 +112,7 @@ impl Drain {
 
     /// Waits until new connections should no longer be accepted.
     pub async fn closed(&self) {
-        self.reached(ACCEPTING).await;
+        self.sleep_until_fraction(ACCEPT_FRACTION).await;
     }
 
     /// Waits until accepting has stopped and all clients have left, or the period ends.
@@ -124,42 +124,47 @@ impl Drain {
         };
         tokio::select! {
             () = all => {}
-            () = self.reached(1.0) => {}
+            () = self.sleep_until_fraction(1.0) => {}
         }
     }
 
     /// Registers a client that the drain waits for.
     pub fn client(&self) -> DrainGuard {
-        DrainGuard { _counted: self.0.clients.token() }
+        DrainGuard { _token: self.0.clients.token() }
     }
 
     /// Registers a watch for a drain deadline.
     pub fn deadline(&self) -> DrainDeadline {
-        let (call, number, period) = self.enter();
-        DrainDeadline { drain: self.clone(), number, call, moment: period.map(Period::draw).map(Box::new) }
+        let (changed, id, period) = self.register();
+        DrainDeadline {
+            drain: self.clone(),
+            id,
+            changed,
+            deadlines: period.map(Period::random_deadlines).map(Box::new),
+        }
     }
 
-    fn enter(&self) -> (oneshot::Receiver<()>, u64, Option<Period>) {
-        let (sender, call) = oneshot::channel();
+    fn register(&self) -> (oneshot::Receiver<()>, u64, Option<Period>) {
+        let (sender, changed) = oneshot::channel();
         let mut state = self.0.state.lock();
-        let number = state.next;
-        state.next += 1;
-        state.waiting.insert(number, sender);
-        (call, number, state.period)
+        let id = state.next_id;
+        state.next_id += 1;
+        state.watches.insert(id, sender);
+        (changed, id, state.period)
     }
 
-    /// Waits until `share` of the period has elapsed, even if the period is shortened meanwhile.
-    async fn reached(&self, share: f64) {
-        let mut turn = self.deadline();
+    /// Waits until `fraction` of the period has elapsed, even if the period is shortened meanwhile.
+    async fn sleep_until_fraction(&self, fraction: f64) {
+        let mut deadline = self.deadline();
         loop {
             let period = self.0.state.lock().period;
             let Some(period) = period else {
-                turn.called().await;
+                deadline.period_changed().await;
                 continue;
             };
             tokio::select! {
-                () = turn.called() => {}
-                () = tokio::time::sleep_until(period.at(share)) => return,
+                () = deadline.period_changed() => {}
+                () = tokio::time::sleep_until(period.at(fraction)) => return,
             }
         }
     }
@@ -168,15 +173,19 @@ impl Drain {
 // === impl Period ===
 
 impl Period {
-    fn at(&self, share: f64) -> Instant {
-        self.begin + self.length.mul_f64(share)
+    fn at(&self, fraction: f64) -> Instant {
+        self.begin + self.length.mul_f64(fraction)
     }
 
     /// Picks a random deadline in the rest of the period.
-    fn draw(self) -> Moment {
-        let (from, to) = (Instant::now().max(self.begin), self.at(ENDING));
-        let left = to.saturating_duration_since(from);
-        Moment { at: from + left.mul_f64(rand::rng().random()), latest: self.at(SHOWING) }
+    fn random_deadlines(self) -> Deadlines {
+        let from = Instant::now().max(self.begin);
+        let to = self.at(WATCH_FRACTION);
+        let remaining = to.saturating_duration_since(from);
+        Deadlines {
+            at: from + remaining.mul_f64(rand::rng().random()),
+            latest: self.at(INITIAL_EVENTS_FRACTION),
+        }
     }
 }
 
@@ -185,69 +194,69 @@ impl Period {
 impl DrainDeadline {
     /// Whether the watch's deadline has passed.
     pub fn has_passed(&mut self) -> bool {
-        self.look();
-        self.moment.as_ref().is_some_and(|moment| Instant::now() >= moment.at)
+        self.refresh();
+        self.deadlines.as_ref().is_some_and(|deadlines| Instant::now() >= deadlines.at)
     }
 
     /// Waits for the watch's deadline.
     pub async fn wait(&mut self) {
-        self.until(|moment| moment.at).await;
+        self.until(|deadlines| deadlines.at).await;
     }
 
     /// Waits for the final deadline, which also ends initial events.
     pub async fn wait_final(&mut self) {
-        self.until(|moment| moment.latest).await;
+        self.until(|deadlines| deadlines.latest).await;
     }
 
-    async fn until(&mut self, when: impl Fn(&Moment) -> Instant) {
+    async fn until(&mut self, select: impl Fn(&Deadlines) -> Instant) {
         loop {
-            self.look();
-            let Some(moment) = &self.moment else {
-                self.called().await;
+            self.refresh();
+            let Some(deadlines) = &self.deadlines else {
+                self.period_changed().await;
                 continue;
             };
-            let at = when(moment);
+            let at = select(deadlines);
             tokio::select! {
-                () = self.called() => {}
+                () = self.period_changed() => {}
                 () = tokio::time::sleep_until(at) => return,
             }
         }
     }
 
     /// Waits until the period is set or shortened.
-    async fn called(&mut self) {
+    async fn period_changed(&mut self) {
         poll_fn(|context| self.poll_changed(context)).await;
     }
 
     /// Ready when [`DrainDeadline::instant`] has changed.
     pub fn poll_changed(&mut self, context: &mut Context<'_>) -> Poll<()> {
         // The drain notifies by dropping the sender; nothing is ever sent.
-        Pin::new(&mut self.call).poll(context).map(|_| self.draw())
+        Pin::new(&mut self.changed).poll(context).map(|_| self.renew())
     }
 
     /// The watch's deadline, if set, for callers with their own timer.
     pub fn instant(&self) -> Option<Instant> {
-        self.moment.as_ref().map(|moment| moment.at)
+        self.deadlines.as_ref().map(|deadlines| deadlines.at)
     }
 
-    fn look(&mut self) {
-        if self.call.try_recv() == Err(oneshot::error::TryRecvError::Closed) {
-            self.draw();
+    fn refresh(&mut self) {
+        if self.changed.try_recv() == Err(oneshot::error::TryRecvError::Closed) {
+            self.renew();
         }
     }
 
     /// Picks a deadline in the current period and registers for the next change.
-    fn draw(&mut self) {
-        let (call, number, period) = self.drain.enter();
-        self.call = call;
-        self.number = number;
-        self.moment = period.map(Period::draw).map(Box::new);
+    fn renew(&mut self) {
+        let (changed, id, period) = self.drain.register();
+        self.changed = changed;
+        self.id = id;
+        self.deadlines = period.map(Period::random_deadlines).map(Box::new);
     }
 }
 
 impl Drop for DrainDeadline {
     fn drop(&mut self) {
-        self.drain.0.state.lock().waiting.remove(&self.number);
+        self.drain.0.state.lock().watches.remove(&self.id);
     }
 }
 

@@ -46,16 +46,16 @@ const ANSWERED_BY: &str = "weir-answered-by";
 const SHARD_SELECTOR: &str = "shardSelector";
 
 /// The bytes of a fallback read that are buffered before responding. Most responses fit entirely.
-const BEGUN: usize = 1 << 20;
+const MAX_BUFFERED_BYTES: usize = 1 << 20;
 
 /// The bytes of a 401 response that are buffered. It is normally a Status of a few hundred bytes.
-const REFUSED: usize = 64 << 10;
+const MAX_BUFFERED_401_BYTES: usize = 64 << 10;
 
 /// The buffering timeout. A slower response is streamed, so that the client does not see silence.
-const BEGUN_LIMIT: Duration = Duration::from_secs(1);
+const BUFFER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The maximum attempts for a read whose response fails during buffering.
-const TRIES: usize = 3;
+const MAX_ATTEMPTS: usize = 3;
 
 /// The address of the client's connection, which the server puts into each request's extensions.
 #[derive(Clone, Copy, Debug)]
@@ -94,43 +94,47 @@ impl Passthrough {
 
     /// Forwards a request and returns upstream's response, or an error Status. The error has Retry-After only
     /// if repeating the request is safe.
-    pub async fn forward(&self, request: Request<Incoming>, why: PassReason) -> Response<PassedBody> {
+    pub async fn forward(&self, request: Request<Incoming>, reason: PassReason) -> Response<PassedBody> {
         let encoding = refusal::encoding(&request);
-        let refusal = self.refuse(&request);
+        let refusal = self.validate(&request);
         let (parts, body) = request.into_parts();
         let is_upgrade = asks_for_upgrade(&parts);
         let request = Request::from_parts(parts, body);
-        let answer = match refusal {
+        let result = match refusal {
             Some(status) => Err(status),
             None if is_upgrade => self.upgrade(request).await,
-            None => self.exchange(request.map(|body| body.map_err(Into::into).boxed_unsync())).await,
+            None => self.send(request.map(|body| body.map_err(Into::into).boxed_unsync())).await,
         };
-        passed(answer, (encoding, why))
+        client_response(result, encoding, reason)
     }
 
     /// Like [`Self::forward`], for a get or list. Buffers the first MiB and retries if the response fails
     /// before that, because a mirror would have served the read despite a broken connection.
-    pub async fn forward_read(&self, request: Request<Incoming>, why: PassReason) -> Response<PassedBody> {
-        let (encoding, refusal) = (refusal::encoding(&request), self.refuse(&request));
+    pub async fn forward_read(&self, request: Request<Incoming>, reason: PassReason) -> Response<PassedBody> {
+        let encoding = refusal::encoding(&request);
+        let refusal = self.validate(&request);
         let (parts, body) = request.into_parts();
         if !body.is_end_stream() || asks_for_upgrade(&parts) {
-            return self.forward(Request::from_parts(parts, body), why).await;
+            return self.forward(Request::from_parts(parts, body), reason).await;
         }
-        let answer = match refusal {
+        let result = match refusal {
             Some(status) => Err(status),
-            None => self.read(&parts).await,
+            None => self.send_buffered(&parts).await,
         };
-        passed(answer, (encoding, why))
+        client_response(result, encoding, reason)
     }
 
-    async fn read(&self, parts: &Parts) -> Result<Response<PassedBody>, Status> {
-        for _ in 0..TRIES {
-            let answer = self.exchange(Request::from_parts(parts.clone(), nothing())).await?;
-            let (head, body) = answer.into_parts();
-            match body.begun(BEGUN, BEGUN_LIMIT).await {
-                Ok(body) => return Ok(Response::from_parts(head, body)),
+    async fn send_buffered(&self, parts: &Parts) -> Result<Response<PassedBody>, Status> {
+        for _ in 0..MAX_ATTEMPTS {
+            let request = Request::from_parts(parts.clone(), empty_body());
+            let (response, body) = self.send(request).await?.into_parts();
+            match body.buffer(MAX_BUFFERED_BYTES, BUFFER_TIMEOUT).await {
+                Ok(body) => return Ok(Response::from_parts(response, body)),
                 Err(error) => {
-                    debug!(error = &error as &dyn std::error::Error, "an answer broke off as it began");
+                    debug!(
+                        error = &error as &dyn std::error::Error,
+                        "upstream response failed while being buffered"
+                    );
                 }
             }
         }
@@ -163,58 +167,59 @@ impl Passthrough {
         }
         let accept = HeaderValue::from_str(accept).map_err(|_| Status::bad_request("no media type"))?;
         parts.headers.insert(header::ACCEPT, accept);
-        self.read(&parts).await
+        self.send_buffered(&parts).await
     }
 
     /// The error for a request that must not reach upstream, if any.
-    fn refuse(&self, request: &Request<Incoming>) -> Option<Status> {
+    fn validate(&self, request: &Request<Incoming>) -> Option<Status> {
         if request.method() == Method::CONNECT {
             return Some(Status::method_not_allowed());
         }
         if request.headers().len() > MAX_HEADERS {
             return Some(Status::new(431, "RequestHeaderFieldsTooLarge", "the request has too many headers"));
         }
-        if names_shards(request.uri().query().unwrap_or_default()) {
+        if has_shard_selector(request.uri().query().unwrap_or_default()) {
             return Some(Status::bad_request(
                 "shardSelector is honoured on lists and watches of mirrored resources only; this request was not sent",
             ));
         }
-        self.via.has_passed(request.headers()).then(refusal::looped)
+        self.via.is_loop(request.headers()).then(refusal::looped)
     }
 
-    async fn exchange(&self, request: Request<RequestBody>) -> Result<Response<PassedBody>, Status> {
+    async fn send(&self, request: Request<RequestBody>) -> Result<Response<PassedBody>, Status> {
         let is_read = request.method() == Method::GET || request.method() == Method::HEAD;
         let affinity = self.affinity(&request);
-        let (request, user) = self.outgoing(request);
-        let answer = match user {
+        let (request, user) = self.prepare(request);
+        let result = match user {
             Some(user) => self.upstream.forward_as(&user, request, affinity).await,
             None => self.upstream.forward(request, affinity).await,
         };
-        let mut response = answer.map_err(|error| unanswered(&error, is_read))?;
+        let mut response = result.map_err(|error| error_status(&error, is_read))?;
         headers::remove_hop_by_hop(response.headers_mut());
         let response = response.map(PassedBody::from);
         if response.status() != StatusCode::UNAUTHORIZED {
             return Ok(response);
         }
         // Buffer a 401, so that an unauthenticated client cannot hold an upstream permit by not reading it.
-        let (head, body) = response.into_parts();
-        let body = body.begun(REFUSED, BEGUN_LIMIT).await.map_err(|_| refusal::unreachable())?;
-        Ok(Response::from_parts(head, body))
+        let (parts, body) = response.into_parts();
+        let body =
+            body.buffer(MAX_BUFFERED_401_BYTES, BUFFER_TIMEOUT).await.map_err(|_| refusal::unreachable())?;
+        Ok(Response::from_parts(parts, body))
     }
 
     async fn upgrade(&self, mut request: Request<Incoming>) -> Result<Response<PassedBody>, Status> {
         let client = hyper::upgrade::on(&mut request);
-        let seat = request.extensions_mut().remove();
+        let permits = request.extensions_mut().remove();
         let protocol = request.headers().get(header::UPGRADE).cloned();
         let affinity = self.affinity(&request);
-        let (mut request, user) = self.outgoing(request.map(|body| body.map_err(Into::into).boxed_unsync()));
+        let (mut request, user) = self.prepare(request.map(|body| body.map_err(Into::into).boxed_unsync()));
         headers::set_upgrade(request.headers_mut(), protocol.clone());
         // Treat an upgrade as a write whatever its method: repeating it may start a process twice.
-        let answer = match user {
+        let result = match user {
             Some(user) => self.upstream.upgrade_as(&user, request, affinity).await,
             None => self.upstream.upgrade(request, affinity).await,
         };
-        let mut response = answer.map_err(|error| unanswered(&error, false))?;
+        let mut response = result.map_err(|error| error_status(&error, false))?;
         let is_tunnel = response.status() == StatusCode::SWITCHING_PROTOCOLS;
         let chosen = response.headers().get(header::UPGRADE).cloned();
         if is_tunnel && !headers::is_same_protocol(protocol.as_ref(), chosen.as_ref()) {
@@ -224,16 +229,17 @@ impl Passthrough {
         if is_tunnel {
             headers::set_upgrade(response.headers_mut(), chosen);
             let upstream = hyper::upgrade::on(&mut response);
-            let (parts, place) = response.into_parts();
-            let counted = self.drain.client();
-            tunnel::open(&self.lifecycle, tunnel::Ends { client, upstream, held: (place, counted, seat) });
+            let (parts, body) = response.into_parts();
+            let guards =
+                tunnel::Guards { _upstream: body, _drain: self.drain.client(), _connection: permits };
+            tunnel::open(&self.lifecycle, tunnel::Ends { client, upstream, guards });
             return Ok(Response::from_parts(parts, PassedBody::empty()));
         }
         Ok(response.map(PassedBody::from))
     }
 
     /// Prepares a request for upstream, and returns its certificate user, if any.
-    fn outgoing(&self, mut request: Request<RequestBody>) -> (Request<RequestBody>, Option<Arc<RemoteUser>>) {
+    fn prepare(&self, mut request: Request<RequestBody>) -> (Request<RequestBody>, Option<Arc<RemoteUser>>) {
         let version = request.version();
         headers::remove_hop_by_hop(request.headers_mut());
         self.upstream.remove_claims(request.headers_mut());
@@ -243,8 +249,8 @@ impl Passthrough {
         if let Some(PeerAddress(address)) = request.extensions_mut().remove() {
             headers::append_forwarded_for(request.headers_mut(), address);
         }
-        let (user, client) =
-            (request.extensions_mut().remove(), request.extensions_mut().remove::<ClientIdentity>());
+        let user = request.extensions_mut().remove();
+        let client = request.extensions_mut().remove::<ClientIdentity>();
         request.extensions_mut().clear();
         if let Some(client) = client {
             request.extensions_mut().insert(client);
@@ -260,39 +266,40 @@ impl Passthrough {
         if let Some(user) = request.extensions().get::<Arc<RemoteUser>>() {
             return Affinity(self.hasher.hash_one(user));
         }
-        let name = |name| request.headers().get(name).map(HeaderValue::as_bytes);
-        Affinity(self.hasher.hash_one((name(header::AUTHORIZATION), name(header::USER_AGENT))))
+        let value = |name| request.headers().get(name).map(HeaderValue::as_bytes);
+        Affinity(self.hasher.hash_one((value(header::AUTHORIZATION), value(header::USER_AGENT))))
     }
 }
 
-fn nothing() -> RequestBody {
+fn empty_body() -> RequestBody {
     RequestBody::new(http_body_util::Empty::new().map_err(Into::into))
 }
 
 /// Builds the client's response and sets `Weir-Answered-By`.
-fn passed(
-    answer: Result<Response<PassedBody>, Status>,
-    (encoding, why): (Encoding, PassReason),
+fn client_response(
+    result: Result<Response<PassedBody>, Status>,
+    encoding: Encoding,
+    reason: PassReason,
 ) -> Response<PassedBody> {
-    let mut response = answer.unwrap_or_else(|status| refusal::response(&status, encoding));
-    debug!(reason = why.reason(), status = response.status().as_u16(), "passed through");
-    let answered_by = HeaderValue::from_static(why.answered_by());
+    let mut response = result.unwrap_or_else(|status| refusal::response(&status, encoding));
+    debug!(reason = reason.reason(), status = response.status().as_u16(), "passed through");
+    let answered_by = HeaderValue::from_static(reason.answered_by());
     response.headers_mut().insert(ANSWERED_BY, answered_by);
     response
 }
 
 /// Whether upstream, or a more lenient parser, could see a shard selector in the query.
-fn names_shards(raw_query: &str) -> bool {
+fn has_shard_selector(raw_query: &str) -> bool {
     let query = Query::parse(raw_query);
     query.has(SHARD_SELECTOR) || query.drops(SHARD_SELECTOR)
 }
 
-fn unanswered(error: &ForwardError, is_read: bool) -> Status {
-    debug!(error = error as &dyn std::error::Error, kind = ?error.kind(), "no answer from upstream");
+fn error_status(error: &ForwardError, is_read: bool) -> Status {
+    debug!(error = error as &dyn std::error::Error, kind = ?error.kind(), "upstream request failed");
     match error {
-        ForwardError::Unreachable(ConnectError::Share { .. }) => refusal::too_much(),
+        ForwardError::Unreachable(ConnectError::Share { .. }) => refusal::too_many_requests(),
         ForwardError::Unreachable(_) => refusal::unreachable(),
-        ForwardError::Malformed(_) => Status::bad_request("the request cannot be passed on as it is"),
+        ForwardError::Malformed(_) => Status::bad_request("the request is malformed and cannot be forwarded"),
         ForwardError::Broken(_) | ForwardError::Answer(_) | ForwardError::Timeout if is_read => {
             refusal::unreachable()
         }

@@ -9,6 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use http::HeaderMap;
 use http::header::USER_AGENT;
+use http::request::Parts;
 use jiff::Timestamp;
 use serde::{Serialize, Serializer};
 use weir_core::Status;
@@ -17,7 +18,7 @@ use weir_core::request_info::RequestInfo;
 use crate::auth::Identity;
 
 /// The maximum logged User-Agent length in characters, and the suffix that marks truncation.
-const MAX_AGENT: usize = 1_024;
+const MAX_USER_AGENT_CHARS: usize = 1_024;
 const TRUNCATED: &str = "...TRUNCATED";
 
 /// The audit stage of a request.
@@ -42,7 +43,7 @@ pub(crate) struct Event {
     #[serde(rename = "requestURI")]
     request_uri: String,
     verb: String,
-    #[serde(serialize_with = "shared")]
+    #[serde(serialize_with = "serialize_user")]
     user: Arc<Identity>,
     #[serde(rename = "sourceIPs", skip_serializing_if = "Vec::is_empty")]
     source_ips: Vec<IpAddr>,
@@ -89,9 +90,12 @@ struct ResponseStatus {
 impl Event {
     /// Creates the event for an authorized request.
     pub(crate) fn new(
-        (info, uri, headers): (&RequestInfo, &http::Uri, &HeaderMap),
-        (user, reason): (Arc<Identity>, Option<&str>),
-        (peer, received): (Option<IpAddr>, SystemTime),
+        parts: &Parts,
+        info: &RequestInfo,
+        user: Arc<Identity>,
+        reason: Option<&str>,
+        peer: Option<IpAddr>,
+        received: SystemTime,
         audit_id: String,
     ) -> Self {
         let decision = ("authorization.k8s.io/decision", "allow".to_owned());
@@ -102,11 +106,11 @@ impl Event {
             level: "Metadata",
             audit_id,
             stage: Stage::ResponseStarted,
-            request_uri: uri.path_and_query().map(ToString::to_string).unwrap_or_default(),
+            request_uri: parts.uri.path_and_query().map(ToString::to_string).unwrap_or_default(),
             verb: info.verb.to_string(),
             user,
-            source_ips: source_ips(headers, peer),
-            user_agent: agent(headers),
+            source_ips: source_ips(&parts.headers, peer),
+            user_agent: user_agent(&parts.headers),
             object_ref: ObjectRef {
                 resource: info.resource.clone(),
                 namespace: info.namespace.clone(),
@@ -122,7 +126,7 @@ impl Event {
     }
 
     /// Records the response's status code and, for an error, its Status.
-    pub(crate) fn answered(&mut self, code: u16, status: Option<&Status>) {
+    pub(crate) fn set_response(&mut self, code: u16, status: Option<&Status>) {
         self.response_status = match status {
             Some(Status { reason, message, .. }) => ResponseStatus {
                 status: "Failure",
@@ -136,18 +140,18 @@ impl Event {
     }
 
     /// Sets the stage and its timestamp.
-    pub(crate) fn reach(&mut self, stage: Stage) {
+    pub(crate) fn set_stage(&mut self, stage: Stage) {
         self.stage = stage;
         self.stage_timestamp = timestamp(SystemTime::now());
     }
 
     /// Encodes the event as one line of JSON, without a newline.
     pub(crate) fn line(&self) -> Bytes {
-        serde_json::to_vec(self).expect("text in structs is always JSON").into()
+        serde_json::to_vec(self).expect("structs of strings always serialize").into()
     }
 }
 
-fn shared<S: Serializer>(identity: &Arc<Identity>, serializer: S) -> Result<S::Ok, S::Error> {
+fn serialize_user<S: Serializer>(identity: &Arc<Identity>, serializer: S) -> Result<S::Ok, S::Error> {
     identity.as_ref().serialize(serializer)
 }
 
@@ -163,10 +167,10 @@ fn source_ips(headers: &HeaderMap, peer: Option<IpAddr>) -> Vec<IpAddr> {
     ips
 }
 
-fn agent(headers: &HeaderMap) -> String {
+fn user_agent(headers: &HeaderMap) -> String {
     let agent = headers.get(USER_AGENT).map(|agent| String::from_utf8_lossy(agent.as_bytes()));
     let agent = agent.unwrap_or_default();
-    match agent.char_indices().nth(MAX_AGENT) {
+    match agent.char_indices().nth(MAX_USER_AGENT_CHARS) {
         Some((end, _)) => format!("{}{TRUNCATED}", &agent[..end]),
         None => agent.into_owned(),
     }
@@ -211,8 +215,8 @@ mod tests {
             ips.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
         };
         assert_eq!(ips(&[]), "10.0.0.9");
-        let way = [("x-forwarded-for", "1.2.3.4, nonsense,10.0.0.9"), ("x-real-ip", "1.2.3.4")];
-        assert_eq!(ips(&way), "1.2.3.4 10.0.0.9");
+        let forwarded = [("x-forwarded-for", "1.2.3.4, nonsense,10.0.0.9"), ("x-real-ip", "1.2.3.4")];
+        assert_eq!(ips(&forwarded), "1.2.3.4 10.0.0.9");
         assert_eq!(ips(&[("x-real-ip", "5.6.7.8")]), "5.6.7.8 10.0.0.9");
     }
 
@@ -221,21 +225,25 @@ mod tests {
         let query = "limit=1&labelSelector=a";
         let info =
             RequestInfo::parse("GET", "/api/v1/namespaces/harbor/secrets", &Query::parse(query)).unwrap();
-        let uri = format!("https://weir/api/v1/namespaces/harbor/secrets?{query}").parse().unwrap();
+        let (mut parts, ()) = http::Request::new(()).into_parts();
+        parts.uri = format!("https://weir/api/v1/namespaces/harbor/secrets?{query}").parse().unwrap();
         let user = Identity {
             username: "bob".to_owned(),
             uid: "2".to_owned(),
             groups: vec!["devs".to_owned(), "system:authenticated".to_owned()],
             ..Identity::default()
         };
-        let headers = headers(&[("user-agent", "kubectl/v1"), ("authorization", "Bearer canary")]);
+        parts.headers = headers(&[("user-agent", "kubectl/v1"), ("authorization", "Bearer canary")]);
         let mut event = Event::new(
-            (&info, &uri, &headers),
-            (Arc::new(user), Some("RBAC: allowed")),
-            (Some("127.0.0.1".parse().unwrap()), UNIX_EPOCH),
+            &parts,
+            &info,
+            Arc::new(user),
+            Some("RBAC: allowed"),
+            Some("127.0.0.1".parse().unwrap()),
+            UNIX_EPOCH,
             "id-1".to_owned(),
         );
-        event.answered(200, None);
+        event.set_response(200, None);
         event.stage = Stage::ResponseComplete;
         event.stage_timestamp = timestamp(UNIX_EPOCH + Duration::from_micros(5));
         let expected = concat!(
@@ -249,7 +257,7 @@ mod tests {
             r#""annotations":{"authorization.k8s.io/decision":"allow","authorization.k8s.io/reason":"RBAC: allowed"}}"#,
         );
         assert_eq!(event.line(), expected.as_bytes());
-        event.answered(410, Some(&Status::list_too_old()));
+        event.set_response(410, Some(&Status::list_too_old()));
         let line = String::from_utf8(event.line().to_vec()).unwrap();
         assert!(line.contains(r#""responseStatus":{"metadata":{},"status":"Failure","message":""#), "{line}");
         assert!(line.contains(r#","reason":"Expired","code":410}"#), "{line}");

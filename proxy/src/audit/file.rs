@@ -36,10 +36,10 @@ pub enum FileError {
     #[error("write the file")]
     Write(#[source] io::Error),
     /// Rotation failed.
-    #[error("put the full file aside")]
+    #[error("rotate the file")]
     Rotate(#[source] io::Error),
     /// The blocking write task panicked or was cancelled.
-    #[error("write in the background")]
+    #[error("run the blocking write task")]
     Interrupted(#[from] tokio::task::JoinError),
 }
 
@@ -47,7 +47,13 @@ pub enum FileError {
 #[derive(Debug)]
 pub struct LogFile {
     options: FileOptions,
-    open: Option<(File, u64)>,
+    open: Option<OpenFile>,
+}
+
+#[derive(Debug)]
+struct OpenFile {
+    file: File,
+    length: u64,
 }
 
 // === impl LogFile ===
@@ -56,7 +62,7 @@ impl LogFile {
     /// Opens the file for appending.
     pub fn open(options: FileOptions) -> Result<Self, FileError> {
         let mut file = Self { options, open: None };
-        file.opened()?;
+        file.ensure_open()?;
         Ok(file)
     }
 
@@ -68,7 +74,7 @@ impl LogFile {
     /// Appends lines. Returns the number written, and the error that stopped it, if any.
     fn append(&mut self, lines: &[Bytes]) -> (usize, Result<(), FileError>) {
         // Reopen a file that was deleted, since writes to it would be lost.
-        self.open.take_if(|(file, _)| file.metadata().is_ok_and(|metadata| metadata.nlink() == 0));
+        self.open.take_if(|open| open.file.metadata().is_ok_and(|metadata| metadata.nlink() == 0));
         for (count, line) in lines.iter().enumerate() {
             if let Err(error) = self.append_one(line) {
                 self.open = None;
@@ -80,11 +86,11 @@ impl LogFile {
 
     fn append_one(&mut self, line: &Bytes) -> Result<(), FileError> {
         let added = line.len() as u64 + 1;
-        let (max_bytes, length) = (self.options.max_bytes, self.opened()?.1);
-        if length > 0 && length + added > max_bytes {
+        let length = self.ensure_open()?.length;
+        if length > 0 && length + added > self.options.max_bytes {
             self.rotate()?;
         }
-        let (file, length) = self.opened()?;
+        let OpenFile { file, length } = self.ensure_open()?;
         let written = file.write_all(&[line, &b"\n"[..]].concat());
         if let Err(error) = written {
             // Best effort: if truncation fails, the partial line is at the end of the file.
@@ -95,21 +101,21 @@ impl LogFile {
         Ok(())
     }
 
-    fn opened(&mut self) -> Result<&mut (File, u64), FileError> {
+    fn ensure_open(&mut self) -> Result<&mut OpenFile, FileError> {
         if self.open.is_none() {
             let mut options = OpenOptions::new();
             options.append(true).create(true).mode(0o600);
             let file = options.open(&self.options.path).map_err(FileError::Open)?;
             let length = file.metadata().map_err(FileError::Open)?.len();
-            self.open = Some((file, length));
+            self.open = Some(OpenFile { file, length });
         }
         self.open.as_mut().ok_or_else(|| FileError::Open(io::ErrorKind::NotFound.into()))
     }
 
     fn rotate(&mut self) -> Result<(), FileError> {
         self.open = None;
-        let aside = backup(&self.options.path, SystemTime::now());
-        std::fs::rename(&self.options.path, aside).map_err(FileError::Rotate)?;
+        let rotated = backup_path(&self.options.path, SystemTime::now());
+        std::fs::rename(&self.options.path, rotated).map_err(FileError::Rotate)?;
         if self.options.max_backups > 0 {
             let backups = backups(&self.options.path).map_err(FileError::Rotate)?;
             let excess = backups.len().saturating_sub(self.options.max_backups);
@@ -123,7 +129,7 @@ impl LogFile {
 
 impl Writer for LogFile {
     type Error = FileError;
-    const BATCH: usize = 1_000;
+    const MAX_BATCH: usize = 1_000;
 
     /// Writes on a blocking thread.
     async fn write(&mut self, lines: &[Bytes]) -> (usize, Result<(), FileError>) {
@@ -145,28 +151,30 @@ impl Writer for LogFile {
 }
 
 /// The name of a rotated file: `audit-2026-01-02T03-04-05.678901.log`.
-fn backup(path: &Path, at: SystemTime) -> PathBuf {
+fn backup_path(path: &Path, at: SystemTime) -> PathBuf {
     let time = timestamp(at).replace(':', "-");
-    let (stem, end) = (stem(path), end(path));
-    path.with_file_name(format!("{stem}-{}{end}", time.trim_end_matches('Z')))
+    let stem = stem(path);
+    let extension = extension(path);
+    path.with_file_name(format!("{stem}-{}{extension}", time.trim_end_matches('Z')))
 }
 
 fn stem(path: &Path) -> String {
     path.file_stem().unwrap_or_default().to_string_lossy().into_owned()
 }
 
-fn end(path: &Path) -> String {
-    path.extension().map(|end| format!(".{}", end.to_string_lossy())).unwrap_or_default()
+fn extension(path: &Path) -> String {
+    path.extension().map(|extension| format!(".{}", extension.to_string_lossy())).unwrap_or_default()
 }
 
 /// The rotated files, oldest first.
 fn backups(path: &Path) -> io::Result<Vec<PathBuf>> {
-    let (prefix, end) = (format!("{}-", stem(path)), end(path));
+    let prefix = format!("{}-", stem(path));
+    let extension = extension(path);
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let mut backups = Vec::new();
     for entry in std::fs::read_dir(directory)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
-        let time = name.strip_prefix(&prefix).and_then(|rest| rest.strip_suffix(&end));
+        let time = name.strip_prefix(&prefix).and_then(|rest| rest.strip_suffix(&extension));
         // Require a timestamp's shape, so that unrelated files are not deleted.
         if time.is_some_and(|time| time.len() == "2026-01-02T03-04-05.678901".len() && time.starts_with('2'))
         {
@@ -206,14 +214,16 @@ mod tests {
     }
 
     /// Polls until a condition holds.
-    async fn until(is_so: impl Fn() -> bool) {
-        let looked = async {
+    async fn until(condition: impl Fn() -> bool) {
+        let poll = async {
             let mut tick = tokio::time::interval(Duration::from_millis(1));
-            while !is_so() {
+            while !condition() {
                 tick.tick().await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(20), looked).await.expect("in time");
+        tokio::time::timeout(Duration::from_secs(20), poll)
+            .await
+            .expect("the condition holds before the timeout");
     }
 
     fn lines(names: &[&'static str]) -> Vec<Bytes> {
@@ -245,15 +255,15 @@ mod tests {
         std::fs::remove_file(&options.path).unwrap();
         std::fs::create_dir(&options.path).unwrap();
         let stop = CancellationToken::new();
-        let play = async {
-            sink.put(Bytes::from_static(b"one"));
+        let scenario = async {
+            sink.enqueue(Bytes::from_static(b"one"));
             until(|| !sink.is_up()).await;
-            sink.put(Bytes::from_static(b"two"));
+            sink.enqueue(Bytes::from_static(b"two"));
             std::fs::remove_dir(&options.path).unwrap();
             until(|| sink.is_up()).await;
             stop.cancel();
         };
-        tokio::join!(file.run(source, stop.clone()), play);
+        tokio::join!(file.run(source, stop.clone()), scenario);
         assert_eq!(std::fs::read_to_string(&options.path).unwrap(), "one\ntwo\n");
     }
 }

@@ -16,9 +16,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 /// The queue's capacity: 10,000 × ~1.5 KB = 15 MB, like kube-apiserver's buffer.
-const WAITING: usize = 10_000;
+const QUEUE_CAPACITY: usize = 10_000;
 /// The retry delay after a failed write.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The sending side of an audit queue. Clones share the queue.
 #[derive(Clone, Debug)]
@@ -39,7 +39,7 @@ struct Shared {
     name: &'static str,
     is_up: AtomicBool,
     events: Counter,
-    lost: Counter,
+    dropped: Counter,
     up: Gauge,
 }
 
@@ -49,7 +49,7 @@ pub(super) trait Writer: Send {
     type Error: std::error::Error + Send + Sync + 'static;
 
     /// The maximum number of events per write.
-    const BATCH: usize;
+    const MAX_BATCH: usize;
 
     /// Writes events. Returns the number written, and the error that stopped it, if any.
     fn write(&mut self, lines: &[Bytes]) -> impl Future<Output = (usize, Result<(), Self::Error>)> + Send;
@@ -60,10 +60,12 @@ pub(super) trait Writer: Send {
 impl Sink {
     /// Creates a queue. `name` is its `sink` label in metrics.
     pub fn new(name: &'static str) -> (Self, Source) {
-        let (sender, receiver) = mpsc::channel(WAITING);
-        let (events, lost, up) = (Counter::default(), Counter::default(), Gauge::default());
+        let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
+        let events = Counter::default();
+        let dropped = Counter::default();
+        let up = Gauge::default();
         up.set(1);
-        let shared = Arc::new(Shared { name, is_up: AtomicBool::new(true), events, lost, up });
+        let shared = Arc::new(Shared { name, is_up: AtomicBool::new(true), events, dropped, up });
         (Self { lines: sender, shared: shared.clone() }, Source { lines: receiver, shared })
     }
 
@@ -75,23 +77,23 @@ impl Sink {
             "Audit events accepted by the sink's queue",
             self.shared.events.clone(),
         );
-        let lost = "Audit events dropped because the sink's queue was full";
-        registry.register("audit_lost", lost, self.shared.lost.clone());
+        let dropped = "Audit events dropped because the sink's queue was full";
+        registry.register("audit_lost", dropped, self.shared.dropped.clone());
         let up = "1 while the sink accepts events; at 0, audited reads are passed through";
         registry.register("audit_up", up, self.shared.up.clone());
     }
 
     /// Whether new requests can be audited.
     pub(super) fn is_up(&self) -> bool {
-        let is_up = self.shared.is_up.load(Ordering::Relaxed) && self.lines.capacity() > WAITING / 2;
+        let is_up = self.shared.is_up.load(Ordering::Relaxed) && self.lines.capacity() > QUEUE_CAPACITY / 2;
         self.shared.up.set(i64::from(is_up));
         is_up
     }
 
-    pub(super) fn put(&self, line: Bytes) {
+    pub(super) fn enqueue(&self, line: Bytes) {
         match self.lines.try_send(line) {
             Ok(()) => self.shared.events.inc(),
-            Err(_) => self.shared.lost.inc(),
+            Err(_) => self.shared.dropped.inc(),
         };
     }
 }
@@ -100,53 +102,55 @@ impl Sink {
 
 impl Source {
     /// Writes events until `stop` is cancelled, then flushes the queue without retries.
-    pub(super) async fn write_to<W: Writer>(mut self, mut to: W, stop: CancellationToken) {
+    pub(super) async fn write_to<W: Writer>(mut self, mut writer: W, stop: CancellationToken) {
         let mut lines = Vec::new();
         while !stop.is_cancelled() {
             if lines.is_empty() {
-                lines = stop.run_until_cancelled(self.take(W::BATCH)).await.unwrap_or_default();
+                lines = stop.run_until_cancelled(self.next_batch(W::MAX_BATCH)).await.unwrap_or_default();
             }
             if lines.is_empty() {
                 break;
             }
-            if !self.written(&mut to, &mut lines).await {
-                stop.run_until_cancelled(tokio::time::sleep(RETRY)).await;
+            if !self.write_batch(&mut writer, &mut lines).await {
+                stop.run_until_cancelled(tokio::time::sleep(RETRY_INTERVAL)).await;
             }
         }
         loop {
             if lines.is_empty() {
-                lines = std::iter::from_fn(|| self.lines.try_recv().ok()).take(W::BATCH).collect();
+                lines = std::iter::from_fn(|| self.lines.try_recv().ok()).take(W::MAX_BATCH).collect();
             }
-            if lines.is_empty() || !self.written(&mut to, &mut lines).await {
+            if lines.is_empty() || !self.write_batch(&mut writer, &mut lines).await {
                 return;
             }
         }
     }
 
-    /// Waits for an event and takes up to `most`. Empty once all senders are dropped.
-    async fn take(&mut self, most: usize) -> Vec<Bytes> {
+    /// Waits for an event and takes up to `max`. Empty once all senders are dropped.
+    async fn next_batch(&mut self, max: usize) -> Vec<Bytes> {
         let mut lines = Vec::new();
-        self.lines.recv_many(&mut lines, most).await;
+        self.lines.recv_many(&mut lines, max).await;
         lines
     }
 
     /// Writes `lines` and removes those that were written. Returns whether all were.
-    async fn written<W: Writer>(&self, to: &mut W, lines: &mut Vec<Bytes>) -> bool {
-        let (count, written) = to.write(lines).await;
+    async fn write_batch<W: Writer>(&self, writer: &mut W, lines: &mut Vec<Bytes>) -> bool {
+        let (count, written) = writer.write(lines).await;
         lines.drain(..count);
-        self.note(written.as_ref().copied().map_err(|error| error as &(dyn std::error::Error + 'static)));
+        self.update_health(
+            written.as_ref().copied().map_err(|error| error as &(dyn std::error::Error + 'static)),
+        );
         written.is_ok()
     }
 
     /// Updates the sink's health after a write, and logs changes.
-    fn note(&self, written: Result<(), &(dyn std::error::Error + 'static)>) {
+    fn update_health(&self, written: Result<(), &(dyn std::error::Error + 'static)>) {
         let was_up = self.shared.is_up.swap(written.is_ok(), Ordering::Relaxed);
         self.shared.up.set(i64::from(written.is_ok()));
         let sink = self.shared.name;
         match written {
-            Ok(()) if !was_up => info!(sink, "audit events are written again"),
+            Ok(()) if !was_up => info!(sink, "audit sink has recovered"),
             Err(error) if was_up => {
-                warn!(sink, error, "audit events cannot be written, passing through what they are about");
+                warn!(sink, error, "cannot write audit events; passing audited reads through");
             }
             Ok(()) | Err(_) => {}
         }
@@ -162,30 +166,30 @@ mod tests {
     #[tokio::test]
     async fn the_sink_is_down_at_half_capacity_and_drops_events_when_full() {
         let (sink, mut source) = Sink::new("test");
-        let mut taken_up = 0;
-        for number in 0..WAITING + 10 {
-            taken_up += usize::from(sink.is_up());
-            sink.put(Bytes::from(number.to_string()));
+        let mut accepted = 0;
+        for number in 0..QUEUE_CAPACITY + 10 {
+            accepted += usize::from(sink.is_up());
+            sink.enqueue(Bytes::from(number.to_string()));
         }
-        assert_eq!((taken_up, sink.shared.lost.get()), (WAITING / 2, 10));
-        assert_eq!(source.take(WAITING).await.len(), WAITING);
+        assert_eq!((accepted, sink.shared.dropped.get()), (QUEUE_CAPACITY / 2, 10));
+        assert_eq!(source.next_batch(QUEUE_CAPACITY).await.len(), QUEUE_CAPACITY);
         assert!(sink.is_up());
-        source.note(Err(&std::io::Error::other("full")));
+        source.update_health(Err(&std::io::Error::other("full")));
         assert!(!sink.is_up());
-        source.note(Ok(()));
+        source.update_health(Ok(()));
         assert!(sink.is_up());
     }
 
     /// A writer with batches of two, whose first `failures` writes fail.
     #[derive(Default)]
-    struct Slate {
+    struct FlakyWriter {
         failures: usize,
         written: Arc<Mutex<Vec<Vec<Bytes>>>>,
     }
 
-    impl Writer for Slate {
+    impl Writer for FlakyWriter {
         type Error = std::io::Error;
-        const BATCH: usize = 2;
+        const MAX_BATCH: usize = 2;
 
         async fn write(&mut self, lines: &[Bytes]) -> (usize, Result<(), Self::Error>) {
             if self.failures > 0 {
@@ -199,25 +203,27 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn failed_writes_are_retried_except_at_shutdown() {
-        for (failures, wanted) in [(0, vec![2, 2, 1]), (1, vec![])] {
+        for (failures, expected) in [(0, vec![2, 2, 1]), (1, vec![])] {
             let (sink, source) = Sink::new("test");
-            (0..5).for_each(|number: usize| sink.put(Bytes::from(number.to_string())));
-            let (slate, stop) = (Slate { failures, ..Slate::default() }, CancellationToken::new());
-            let written = slate.written.clone();
+            (0..5).for_each(|number: usize| sink.enqueue(Bytes::from(number.to_string())));
+            let writer = FlakyWriter { failures, ..FlakyWriter::default() };
+            let stop = CancellationToken::new();
+            let written = writer.written.clone();
             stop.cancel();
-            source.write_to(slate, stop).await;
-            assert_eq!(written.lock().iter().map(Vec::len).collect::<Vec<_>>(), wanted, "{failures}");
+            source.write_to(writer, stop).await;
+            assert_eq!(written.lock().iter().map(Vec::len).collect::<Vec<_>>(), expected, "{failures}");
         }
         let (sink, source) = Sink::new("test");
-        let (slate, stop) = (Slate { failures: 3, ..Slate::default() }, CancellationToken::new());
-        let written = slate.written.clone();
-        sink.put(Bytes::from_static(b"one"));
-        let play = async {
-            tokio::time::sleep(RETRY * 4).await;
+        let writer = FlakyWriter { failures: 3, ..FlakyWriter::default() };
+        let stop = CancellationToken::new();
+        let written = writer.written.clone();
+        sink.enqueue(Bytes::from_static(b"one"));
+        let scenario = async {
+            tokio::time::sleep(RETRY_INTERVAL * 4).await;
             assert!(sink.is_up());
             stop.cancel();
         };
-        tokio::join!(source.write_to(slate, stop.clone()), play);
+        tokio::join!(source.write_to(writer, stop.clone()), scenario);
         assert_eq!(*written.lock(), [["one"]]);
     }
 }

@@ -14,7 +14,7 @@ use weir_upstream::{ConnectError, Connection, Role, SendError, Upstream};
 use super::sink::{Source, Writer};
 
 /// The timeout for one batch at one address. Audited reads pass through if the queue fills meanwhile.
-const LIMIT: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The reason why a batch was not delivered.
 #[derive(Debug, thiserror::Error)]
@@ -26,17 +26,17 @@ pub enum WebhookError {
     #[error("send to the webhook")]
     Send(#[from] SendError),
     /// The request timed out.
-    #[error("the webhook did not answer in time")]
+    #[error("the webhook request timed out")]
     Late,
     /// The webhook returned a non-2xx status.
-    #[error("the webhook answered with {0}")]
+    #[error("the webhook responded with {0}")]
     Refused(StatusCode),
 }
 
 /// Sends events to a webhook.
 #[derive(Debug)]
 pub struct Webhook {
-    to: Upstream,
+    upstream: Upstream,
     connection: Option<Connection>,
     /// Counts failures, and so selects the address for the next connection.
     failures: usize,
@@ -45,9 +45,9 @@ pub struct Webhook {
 // === impl Webhook ===
 
 impl Webhook {
-    /// Creates a client for the server in `to`, without connecting.
-    pub fn new(to: Upstream) -> Self {
-        Self { to, connection: None, failures: 0 }
+    /// Creates a client for the server in `upstream`, without connecting.
+    pub fn new(upstream: Upstream) -> Self {
+        Self { upstream, connection: None, failures: 0 }
     }
 
     /// Sends events until `stop` is cancelled, then flushes the queue without retries.
@@ -59,17 +59,17 @@ impl Webhook {
         let connection = match self.connection.take().filter(|connection| !connection.is_closed()) {
             Some(connection) => connection,
             None => {
-                let instances = self.to.instances();
+                let instances = self.upstream.instances();
                 let instance = instances.get(self.failures % instances.len().max(1));
                 instance.ok_or(ConnectError::NoInstance)?.connect(Role::Audit).await?
             }
         };
-        let mut request = Request::new(list(lines));
+        let mut request = Request::new(event_list(lines));
         *request.method_mut() = Method::POST;
         request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        let answer = connection.send(request).await?;
-        if !answer.status().is_success() {
-            return Err(WebhookError::Refused(answer.status()));
+        let response = connection.send(request).await?;
+        if !response.status().is_success() {
+            return Err(WebhookError::Refused(response.status()));
         }
         self.connection = Some(connection);
         Ok(())
@@ -79,12 +79,12 @@ impl Webhook {
 impl Writer for Webhook {
     type Error = WebhookError;
     // kube-apiserver's default maximum batch size.
-    const BATCH: usize = 400;
+    const MAX_BATCH: usize = 400;
 
     async fn write(&mut self, lines: &[Bytes]) -> (usize, Result<(), WebhookError>) {
         let mut last_error = WebhookError::Connect(ConnectError::NoInstance);
-        for _ in 0..self.to.instances().len() {
-            let sent = tokio::time::timeout(LIMIT, self.send(lines)).await;
+        for _ in 0..self.upstream.instances().len() {
+            let sent = tokio::time::timeout(REQUEST_TIMEOUT, self.send(lines)).await;
             match sent.unwrap_or(Err(WebhookError::Late)) {
                 Ok(()) => return (lines.len(), Ok(())),
                 Err(error) => last_error = error,
@@ -95,7 +95,7 @@ impl Writer for Webhook {
     }
 }
 
-fn list(lines: &[Bytes]) -> Bytes {
+fn event_list(lines: &[Bytes]) -> Bytes {
     let mut text = br#"{"kind":"EventList","apiVersion":"audit.k8s.io/v1","metadata":{},"items":["#.to_vec();
     for (index, line) in lines.iter().enumerate() {
         if index > 0 {
@@ -126,11 +126,11 @@ mod tests {
 
     /// Starts a server that responds with `status` and records that it did. Without a status it drops each
     /// connection.
-    async fn server(life: &Lifecycle, status: Option<u16>, responses: &Arc<Mutex<Vec<u16>>>) -> Uri {
+    async fn server(lifecycle: &Lifecycle, status: Option<u16>, responses: &Arc<Mutex<Vec<u16>>>) -> Uri {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap()).parse().unwrap();
         let responses = Arc::clone(responses);
-        life.spawn("webhook", async move {
+        lifecycle.spawn("webhook", async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let Some(status) = status else { continue };
                 let service = service_fn(|_| {
@@ -147,14 +147,15 @@ mod tests {
 
     #[tokio::test]
     async fn events_go_to_the_address_that_takes_them_and_stay_there() {
-        let life = Lifecycle::new();
+        let lifecycle = Lifecycle::new();
         let responses = Arc::default();
         let mut urls = Vec::new();
         for status in [None, Some(503), Some(200)] {
-            urls.push(server(&life, status, &responses).await);
+            urls.push(server(&lifecycle, status, &responses).await);
         }
-        let to = Upstream::load(UpstreamOptions { origin: Origin::Nothing, urls }, &life).await.unwrap();
-        let mut webhook = Webhook::new(to);
+        let upstream =
+            Upstream::load(UpstreamOptions { origin: Origin::Nothing, urls }, &lifecycle).await.unwrap();
+        let mut webhook = Webhook::new(upstream);
         for _ in 0..2 {
             let (written, result) = webhook.write(&[Bytes::from_static(b"{}")]).await;
             assert_eq!(written, 1, "{result:?}");
@@ -166,7 +167,7 @@ mod tests {
     #[test]
     fn a_batch_is_one_event_list() {
         let lines = [Bytes::from_static(br#"{"a":1}"#), Bytes::from_static(br#"{"b":2}"#)];
-        let list: serde_json::Value = serde_json::from_slice(&list(&lines)).unwrap();
+        let list: serde_json::Value = serde_json::from_slice(&event_list(&lines)).unwrap();
         assert_eq!((&list["kind"], list["items"].as_array().unwrap().len()), (&"EventList".into(), 2));
     }
 }

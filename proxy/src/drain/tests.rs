@@ -13,10 +13,10 @@ const LENGTH: Duration = Duration::from_secs(30);
 async fn ends(drain: &Drain) -> Vec<u128> {
     let mut watches = JoinSet::new();
     for _ in 0..1_000 {
-        let mut turn = drain.deadline();
+        let mut deadline = drain.deadline();
         watches.spawn(async move {
-            turn.wait().await;
-            assert!(turn.has_passed());
+            deadline.wait().await;
+            assert!(deadline.has_passed());
         });
     }
     tokio::time::sleep(LENGTH).await;
@@ -52,8 +52,8 @@ async fn a_watch_opened_during_the_drain_ends_in_the_remaining_period() {
     tokio::time::sleep(LENGTH / 2).await;
     for _ in 0..100 {
         let start = Instant::now();
-        let mut turn = drain.deadline();
-        turn.wait().await;
+        let mut deadline = drain.deadline();
+        deadline.wait().await;
         assert!(start.elapsed() <= LENGTH, "{:?}", start.elapsed());
     }
     tokio::time::sleep(LENGTH).await;
@@ -63,38 +63,39 @@ async fn a_watch_opened_during_the_drain_ends_in_the_remaining_period() {
 #[tokio::test(start_paused = true)]
 async fn initial_events_get_nearly_the_whole_period() {
     let drain = Drain::new();
-    let mut turn = drain.deadline();
+    let mut deadline = drain.deadline();
     let start = Instant::now();
     drain.begin(LENGTH);
-    turn.wait_final().await;
+    deadline.wait_final().await;
     assert_eq!(start.elapsed().as_millis(), 28_500);
-    assert!(turn.has_passed());
+    assert!(deadline.has_passed());
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_period_can_only_be_shortened() {
     let drain = Drain::new();
-    let mut turn = drain.deadline();
+    let mut deadline = drain.deadline();
     let start = Instant::now();
     drain.begin(LENGTH);
     drain.begin(10 * LENGTH);
-    let (mut other, waiting) = (drain.deadline(), drain.clone());
-    let mut out = JoinSet::new();
-    out.spawn(async move {
-        let _client = waiting.client();
-        waiting.finished().await;
+    let mut other = drain.deadline();
+    let clone = drain.clone();
+    let mut finished = JoinSet::new();
+    finished.spawn(async move {
+        let _client = clone.client();
+        clone.finished().await;
     });
     tokio::task::yield_now().await;
     drain.begin(Duration::ZERO);
-    assert!(turn.has_passed() && other.has_passed());
+    assert!(deadline.has_passed() && other.has_passed());
     other.wait_final().await;
-    out.join_next().await.unwrap().unwrap();
+    finished.join_next().await.unwrap().unwrap();
     assert_eq!(start.elapsed(), Duration::ZERO);
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_drain_ends_with_the_last_client_or_the_period() {
-    for (stays, over) in [(0, 3), (1, 3), (20, 20), (100, 30)] {
+    for (stays, expected) in [(0, 3), (1, 3), (20, 20), (100, 30)] {
         let drain = Drain::new();
         let start = Instant::now();
         let client = drain.client();
@@ -106,20 +107,20 @@ async fn the_drain_ends_with_the_last_client_or_the_period() {
         drain.begin(LENGTH);
         drain.finished().await;
         // Connections are accepted for a tenth of the period, so the drain never ends sooner.
-        assert_eq!(start.elapsed().as_secs(), over, "a client that stays {stays} s");
+        assert_eq!(start.elapsed().as_secs(), expected, "a client that stays {stays} s");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_dropped_watch_is_unregistered() {
     let drain = Drain::new();
-    let turns: Vec<_> = (0..10).map(|_| drain.deadline()).collect();
-    assert_eq!(drain.0.state.lock().waiting.len(), 10);
-    drop(turns);
-    assert!(drain.0.state.lock().waiting.is_empty());
-    let mut turn = drain.deadline();
+    let deadlines: Vec<_> = (0..10).map(|_| drain.deadline()).collect();
+    assert_eq!(drain.0.state.lock().watches.len(), 10);
+    drop(deadlines);
+    assert!(drain.0.state.lock().watches.is_empty());
+    let mut deadline = drain.deadline();
     drain.begin(Duration::ZERO);
-    turn.wait().await;
-    drop(turn);
-    assert!(drain.0.state.lock().waiting.is_empty());
+    deadline.wait().await;
+    drop(deadline);
+    assert!(drain.0.state.lock().watches.is_empty());
 }

@@ -18,46 +18,48 @@ use weir_upstream::ForwardedBody;
 #[derive(Debug)]
 pub struct PassedBody {
     /// Frames that were read ahead.
-    begun: VecDeque<Frame<Bytes>>,
-    rest: Kind,
+    buffered: VecDeque<Frame<Bytes>>,
+    rest: Source,
 }
 
 #[derive(Debug)]
-enum Kind {
+enum Source {
     Upstream(ForwardedBody),
     /// `None` once sent.
-    Whole(Option<Bytes>),
+    Full(Option<Bytes>),
 }
 
 // === impl PassedBody ===
 
 impl PassedBody {
     pub(super) fn empty() -> Self {
-        Self { begun: VecDeque::new(), rest: Kind::Whole(None) }
+        Self { buffered: VecDeque::new(), rest: Source::Full(None) }
     }
 
-    pub(super) fn whole(bytes: impl Into<Bytes>) -> Self {
+    pub(super) fn full(bytes: impl Into<Bytes>) -> Self {
         let bytes = bytes.into();
-        Self { begun: VecDeque::new(), rest: Kind::Whole((!bytes.is_empty()).then_some(bytes)) }
+        Self { buffered: VecDeque::new(), rest: Source::Full((!bytes.is_empty()).then_some(bytes)) }
     }
 
-    /// Reads ahead until `bytes` bytes are buffered, the body ends or `within` elapses.
-    pub(super) async fn begun(mut self, bytes: usize, within: Duration) -> Result<Self, hyper::Error> {
-        let (mut begun, mut length, until) = (VecDeque::new(), 0, Instant::now() + within);
-        while length < bytes {
-            let Ok(frame) = timeout_at(until, self.frame()).await else { break };
+    /// Reads ahead until `max_bytes` are buffered, the body ends or `timeout` elapses.
+    pub(super) async fn buffer(mut self, max_bytes: usize, timeout: Duration) -> Result<Self, hyper::Error> {
+        let mut buffered = VecDeque::new();
+        let mut length = 0;
+        let deadline = Instant::now() + timeout;
+        while length < max_bytes {
+            let Ok(frame) = timeout_at(deadline, self.frame()).await else { break };
             let Some(frame) = frame.transpose()? else { break };
             length += length_of(&frame);
-            begun.push_back(frame);
+            buffered.push_back(frame);
         }
-        self.begun = begun;
+        self.buffered = buffered;
         Ok(self)
     }
 }
 
 impl From<ForwardedBody> for PassedBody {
     fn from(body: ForwardedBody) -> Self {
-        Self { begun: VecDeque::new(), rest: Kind::Upstream(body) }
+        Self { buffered: VecDeque::new(), rest: Source::Upstream(body) }
     }
 }
 
@@ -70,33 +72,33 @@ impl Body for PassedBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
         let this = self.get_mut();
-        if let Some(frame) = this.begun.pop_front() {
+        if let Some(frame) = this.buffered.pop_front() {
             return Poll::Ready(Some(Ok(frame)));
         }
         match &mut this.rest {
-            Kind::Upstream(body) => Pin::new(body).poll_frame(context),
-            Kind::Whole(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
+            Source::Upstream(body) => Pin::new(body).poll_frame(context),
+            Source::Full(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes)))),
         }
     }
 
     fn is_end_stream(&self) -> bool {
-        let is_over = match &self.rest {
-            Kind::Upstream(body) => body.is_end_stream(),
-            Kind::Whole(bytes) => bytes.is_none(),
+        let is_exhausted = match &self.rest {
+            Source::Upstream(body) => body.is_end_stream(),
+            Source::Full(bytes) => bytes.is_none(),
         };
-        self.begun.is_empty() && is_over
+        self.buffered.is_empty() && is_exhausted
     }
 
     fn size_hint(&self) -> SizeHint {
         let rest = match &self.rest {
-            Kind::Upstream(body) => body.size_hint(),
-            Kind::Whole(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, |bytes| bytes.len() as u64)),
+            Source::Upstream(body) => body.size_hint(),
+            Source::Full(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, |bytes| bytes.len() as u64)),
         };
-        let begun: u64 = self.begun.iter().map(|frame| length_of(frame) as u64).sum();
+        let buffered: u64 = self.buffered.iter().map(|frame| length_of(frame) as u64).sum();
         let mut hint = SizeHint::new();
-        hint.set_lower(rest.lower() + begun);
+        hint.set_lower(rest.lower() + buffered);
         if let Some(upper) = rest.upper() {
-            hint.set_upper(upper + begun);
+            hint.set_upper(upper + buffered);
         }
         hint
     }

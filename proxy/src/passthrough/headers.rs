@@ -37,7 +37,7 @@ impl Via {
     }
 
     /// Whether this process has already forwarded the request. Other proxies in the chain are not a loop.
-    pub(super) fn has_passed(&self, headers: &HeaderMap) -> bool {
+    pub(super) fn is_loop(&self, headers: &HeaderMap) -> bool {
         let values = headers.get_all(header::VIA).iter().filter_map(|value| value.to_str().ok());
         values.flat_map(|value| value.split([',', ' '])).any(|word| word == self.name)
     }
@@ -51,15 +51,15 @@ impl Via {
 /// Removes hop-by-hop headers, including those listed in `Connection`. Values of one name keep their order;
 /// the order of names may change.
 pub(super) fn remove_hop_by_hop(headers: &mut HeaderMap) {
-    let takes_trailers = tokens(headers, &header::TE).any(|token| token.eq_ignore_ascii_case("trailers"));
+    let accepts_trailers = tokens(headers, &header::TE).any(|token| token.eq_ignore_ascii_case("trailers"));
     let named = tokens(headers, &header::CONNECTION).filter_map(|token| token.parse().ok());
-    let named: Vec<HeaderName> = named.filter(|name| !says_who_asks(name)).collect();
+    let named: Vec<HeaderName> = named.filter(|name| !is_identity_header(name)).collect();
     let proxies: Vec<HeaderName> =
         headers.keys().filter(|name| name.as_str().starts_with("proxy-")).cloned().collect();
     for name in HOP_BY_HOP.iter().chain(&named).chain(&proxies).chain([&header::TE]) {
         headers.remove(name);
     }
-    if takes_trailers {
+    if accepts_trailers {
         headers.insert(header::TE, TRAILERS);
     }
 }
@@ -78,25 +78,26 @@ pub(super) fn append_forwarded_for(headers: &mut HeaderMap, client: IpAddr) {
 
 /// Whether a header identifies the caller. `Connection` cannot remove such a header: that would change the
 /// request's user, and kube-apiserver honours it regardless.
-fn says_who_asks(name: &HeaderName) -> bool {
+fn is_identity_header(name: &HeaderName) -> bool {
     *name == header::AUTHORIZATION || name.as_str().starts_with("impersonate-")
 }
 
 /// Whether the request is an HTTP/1.1 upgrade to a protocol that upstream supports. A server may ignore other
 /// upgrade requests.
 pub(crate) fn asks_for_upgrade(parts: &Parts) -> bool {
-    let mut wishes = parts.headers.get_all(header::UPGRADE).iter();
-    let (wish, more) = (wishes.next(), wishes.next());
+    let mut protocols = parts.headers.get_all(header::UPGRADE).iter();
+    let protocol = protocols.next();
+    let more = protocols.next();
     parts.version == Version::HTTP_11
         && more.is_none()
-        && wish.is_some_and(|wish| UPGRADES.iter().any(|known| is_protocol(wish, known)))
+        && protocol.is_some_and(|protocol| UPGRADES.iter().any(|known| is_protocol(protocol, known)))
         && tokens(&parts.headers, &header::CONNECTION).any(|token| token.eq_ignore_ascii_case("upgrade"))
 }
 
 /// Whether two headers name the same protocol.
-pub(super) fn is_same_protocol(asked: Option<&HeaderValue>, got: Option<&HeaderValue>) -> bool {
-    let (Some(asked), Some(got)) = (asked, got) else { return false };
-    got.to_str().is_ok_and(|got| is_protocol(asked, got))
+pub(super) fn is_same_protocol(requested: Option<&HeaderValue>, accepted: Option<&HeaderValue>) -> bool {
+    let (Some(requested), Some(accepted)) = (requested, accepted) else { return false };
+    accepted.to_str().is_ok_and(|accepted| is_protocol(requested, accepted))
 }
 
 fn is_protocol(value: &HeaderValue, name: &str) -> bool {
@@ -140,7 +141,7 @@ mod tests {
 
     #[test]
     fn hop_by_hop_headers_are_removed_and_repeated_values_kept() {
-        let mut given = headers(&[
+        let mut map = headers(&[
             ("accept", "a"),
             ("connection", "close, X-Hop"),
             ("connection", "x-other , Upgrade"),
@@ -157,48 +158,44 @@ mod tests {
             ("accept", "b"),
             ("warning", "two"),
         ]);
-        remove_hop_by_hop(&mut given);
-        assert_eq!(
-            lines(&given),
-            ["accept: a", "accept: b", "trailer: x-sum", "warning: one", "warning: two"]
-        );
+        remove_hop_by_hop(&mut map);
+        assert_eq!(lines(&map), ["accept: a", "accept: b", "trailer: x-sum", "warning: one", "warning: two"]);
     }
 
     #[test]
     fn au_02_connection_cannot_remove_identity_headers() {
-        let mut given = headers(&[
+        let mut map = headers(&[
             ("connection", "close, Authorization, impersonate-user, Impersonate-Extra-scopes, x-hop"),
             ("authorization", "Bearer x"),
             ("impersonate-user", "jane"),
             ("impersonate-extra-scopes", "a"),
             ("x-hop", "1"),
         ]);
-        remove_hop_by_hop(&mut given);
+        remove_hop_by_hop(&mut map);
         assert_eq!(
-            lines(&given),
+            lines(&map),
             ["authorization: Bearer x", "impersonate-extra-scopes: a", "impersonate-user: jane"]
         );
     }
 
     #[test]
     fn the_client_is_the_last_hop_of_one_forwarded_for_line() {
-        let mut given =
-            headers(&[("x-forwarded-for", "192.0.2.1, unknown"), ("x-forwarded-for", "192.0.2.2")]);
-        append_forwarded_for(&mut given, "::ffff:192.0.2.3".parse().unwrap());
-        append_forwarded_for(&mut given, "2001:db8::1".parse().unwrap());
-        assert_eq!(lines(&given), ["x-forwarded-for: 192.0.2.1, unknown, 192.0.2.2, 192.0.2.3, 2001:db8::1"]);
+        let mut map = headers(&[("x-forwarded-for", "192.0.2.1, unknown"), ("x-forwarded-for", "192.0.2.2")]);
+        append_forwarded_for(&mut map, "::ffff:192.0.2.3".parse().unwrap());
+        append_forwarded_for(&mut map, "2001:db8::1".parse().unwrap());
+        assert_eq!(lines(&map), ["x-forwarded-for: 192.0.2.1, unknown, 192.0.2.2, 192.0.2.3, 2001:db8::1"]);
     }
 
     #[test]
     fn te_trailers_is_kept() {
-        let mut given = headers(&[("te", "gzip, Trailers"), ("connection", "te")]);
-        remove_hop_by_hop(&mut given);
-        assert_eq!(lines(&given), ["te: trailers"]);
+        let mut map = headers(&[("te", "gzip, Trailers"), ("connection", "te")]);
+        remove_hop_by_hop(&mut map);
+        assert_eq!(lines(&map), ["te: trailers"]);
     }
 
     #[test]
     fn front_proxy_headers_are_removed_in_any_spelling_and_impersonation_is_kept() {
-        let mut given = headers(&[
+        let mut map = headers(&[
             ("x-remote-user", "admin"),
             ("X_Remote_Group", "system:masters"),
             ("x-remote_extra-scopes", "x"),
@@ -207,38 +204,43 @@ mod tests {
             ("impersonate-user", "jane"),
             ("authorization", "Bearer x"),
         ]);
-        RequestHeaders::default().remove_claims(&mut given);
-        assert_eq!(lines(&given), ["authorization: Bearer x", "impersonate-user: jane", "x-remote: kept"]);
+        RequestHeaders::default().remove_claims(&mut map);
+        assert_eq!(lines(&map), ["authorization: Bearer x", "impersonate-user: jane", "x-remote: kept"]);
     }
 
     #[test]
     fn only_our_own_via_token_is_a_loop() {
-        let (here, other) = (Via::random(), Via::random());
-        let mut given = headers(&[("via", "1.0 fred, 1.1 p.example.net (x)")]);
-        other.mark(Version::HTTP_2, &mut given);
-        assert!(!here.has_passed(&given));
-        here.mark(Version::HTTP_11, &mut given);
-        assert!(here.has_passed(&given) && other.has_passed(&given));
-        assert_eq!(given.get_all(header::VIA).iter().count(), 3);
+        let own = Via::random();
+        let other = Via::random();
+        let mut map = headers(&[("via", "1.0 fred, 1.1 p.example.net (x)")]);
+        other.mark(Version::HTTP_2, &mut map);
+        assert!(!own.is_loop(&map));
+        own.mark(Version::HTTP_11, &mut map);
+        assert!(own.is_loop(&map) && other.is_loop(&map));
+        assert_eq!(map.get_all(header::VIA).iter().count(), 3);
     }
 
     #[test]
     fn only_http1_with_both_headers_asks_for_an_upgrade() {
-        let asks = |version, pairs: &[(&'static str, &'static str)]| {
+        let is_upgrade = |version, pairs: &[(&'static str, &'static str)]| {
             let mut parts = http::Request::new(()).into_parts().0;
-            (parts.version, parts.headers) = (version, headers(pairs));
+            parts.version = version;
+            parts.headers = headers(pairs);
             asks_for_upgrade(&parts)
         };
         let both = [("connection", "keep-alive, Upgrade"), ("upgrade", "SPDY/3.1")];
-        assert!(asks(Version::HTTP_11, &both));
-        assert!(asks(Version::HTTP_11, &[("connection", "upgrade"), ("upgrade", "WebSocket")]));
-        assert!(!asks(Version::HTTP_2, &both));
-        assert!(!asks(Version::HTTP_11, &both[..1]));
-        assert!(!asks(Version::HTTP_11, &both[1..]));
+        assert!(is_upgrade(Version::HTTP_11, &both));
+        assert!(is_upgrade(Version::HTTP_11, &[("connection", "upgrade"), ("upgrade", "WebSocket")]));
+        assert!(!is_upgrade(Version::HTTP_2, &both));
+        assert!(!is_upgrade(Version::HTTP_11, &both[..1]));
+        assert!(!is_upgrade(Version::HTTP_11, &both[1..]));
         for other in ["h2c", "h2c, websocket", "websocket, h2c", "TLS/1.0", "SPDY/3.10", ""] {
-            assert!(!asks(Version::HTTP_11, &[("connection", "Upgrade"), ("upgrade", other)]), "{other}");
+            assert!(
+                !is_upgrade(Version::HTTP_11, &[("connection", "Upgrade"), ("upgrade", other)]),
+                "{other}"
+            );
         }
         let twice = [("connection", "Upgrade"), ("upgrade", "websocket"), ("upgrade", "h2c")];
-        assert!(!asks(Version::HTTP_11, &twice));
+        assert!(!is_upgrade(Version::HTTP_11, &twice));
     }
 }

@@ -19,7 +19,7 @@ pub(super) fn unreachable() -> Status {
 }
 
 /// 429: the client is at its limit of upstream requests. The request was not sent.
-pub(super) fn too_much() -> Status {
+pub(super) fn too_many_requests() -> Status {
     Status::too_many_requests("this client has too much open at kube-apiserver", 1)
 }
 
@@ -28,13 +28,13 @@ pub(super) fn unknown_outcome() -> Status {
     Status::new(
         502,
         "InternalError",
-        "the connection to kube-apiserver broke before an answer came; the request may have been carried out",
+        "the connection to kube-apiserver failed before a response arrived; the request may have been carried out",
     )
 }
 
 /// 508: the request looped back to this process.
 pub(super) fn looped() -> Status {
-    Status::new(508, "LoopDetected", "this request has passed here before: weir is its own upstream")
+    Status::new(508, "LoopDetected", "request loop detected: weir is its own upstream")
 }
 
 /// The encoding that upstream would use for this request's errors.
@@ -42,12 +42,13 @@ pub(super) fn encoding<B>(request: &Request<B>) -> Encoding {
     let text = |name: HeaderName| request.headers().get(name).and_then(|value| value.to_str().ok());
     let raw_query = request.uri().query().unwrap_or_default();
     let query = Query::parse(raw_query);
-    let (accept, user_agent) = (text(ACCEPT), text(USER_AGENT));
+    let accept = text(ACCEPT);
+    let user_agent = text(USER_AGENT);
     accept::negotiate_error(&Asked { accept, user_agent, raw_query, query: &query })
 }
 
 pub(super) fn response(status: &Status, encoding: Encoding) -> Response<PassedBody> {
-    let mut response = Response::new(PassedBody::whole(status.encode(encoding)));
+    let mut response = Response::new(PassedBody::full(status.encode(encoding)));
     *response.status_mut() = StatusCode::from_u16(status.code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(encoding.content_type()));

@@ -16,8 +16,8 @@ use hyper::body::Incoming;
 use weir_daemon::Lifecycle;
 use weir_upstream::{BoxError, RequestBody};
 
-use self::scripted::{RawClient, Scripted, front, http2_client, text, within, within_a_second};
-use super::{BEGUN, PassedBody, Passthrough};
+use self::scripted::{RawClient, ScriptedUpstream, front, http2_client, text, within, within_a_second};
+use super::{MAX_BUFFERED_BYTES, PassedBody, Passthrough};
 
 fn data(text: &str) -> Frame<Bytes> {
     Frame::data(Bytes::copy_from_slice(text.as_bytes()))
@@ -31,9 +31,10 @@ fn trailers(value: &'static str) -> Frame<Bytes> {
 
 #[tokio::test]
 async fn the_request_is_forwarded_verbatim_without_hop_by_hop_and_front_proxy_headers() {
-    let life = Lifecycle::new();
-    let (upstream, mut heads) = Scripted::raw(&life, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").await;
-    let address = front(&life, vec![upstream.url.clone()]).await;
+    let lifecycle = Lifecycle::new();
+    let (upstream, mut heads) =
+        ScriptedUpstream::raw(&lifecycle, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").await;
+    let address = start_proxy(&lifecycle, vec![upstream.url.clone()]).await;
     let mut client = RawClient::connect(address).await;
     client
         .write(concat!(
@@ -68,13 +69,13 @@ async fn the_request_is_forwarded_verbatim_without_hop_by_hop_and_front_proxy_he
 
 #[tokio::test]
 async fn the_response_is_relayed_verbatim_with_weir_answered_by() {
-    let life = Lifecycle::new();
-    let answer = concat!(
+    let lifecycle = Lifecycle::new();
+    let response = concat!(
         "HTTP/1.1 409 Conflict\r\nWarning: 299 - \"one\"\r\nContent-Type: text/plain\r\nWarning: 299 - \"two\"\r\n",
         "Connection: close\r\nAudit-Id: 7\r\nWeir-Answered-By: somebody\r\nDate: then\r\nContent-Length: 2\r\n\r\nno",
     );
-    let (upstream, _heads) = Scripted::raw(&life, answer).await;
-    let address = front(&life, vec![upstream.url.clone()]).await;
+    let (upstream, _heads) = ScriptedUpstream::raw(&lifecycle, response).await;
+    let address = start_proxy(&lifecycle, vec![upstream.url.clone()]).await;
     let mut client = RawClient::connect(address).await;
     client.write("GET / HTTP/1.1\r\nHost: weir\r\n\r\n").await;
     let head = client.head().await;
@@ -98,15 +99,15 @@ async fn the_response_is_relayed_verbatim_with_weir_answered_by() {
 
 #[tokio::test]
 async fn pf03_a_429_and_its_headers_are_relayed_once_without_a_retry() {
-    let life = Lifecycle::new();
-    let answer = concat!(
+    let lifecycle = Lifecycle::new();
+    let response = concat!(
         "HTTP/1.1 429 Too Many Requests\r\nRetry-After: 7\r\nX-Kubernetes-PF-FlowSchema-UID: f-1\r\n",
         "X-Kubernetes-PF-PriorityLevel-UID: p-1\r\nWarning: 299 - \"one\"\r\nWarning: 299 - \"two\"\r\n",
         "Audit-ID: of-client\r\nContent-Length: 4\r\n\r\nbusy",
     );
     for method in ["GET", "POST"] {
-        let (upstream, mut heads) = Scripted::raw(&life, answer).await;
-        let address = front(&life, vec![upstream.url.clone()]).await;
+        let (upstream, mut heads) = ScriptedUpstream::raw(&lifecycle, response).await;
+        let address = start_proxy(&lifecycle, vec![upstream.url.clone()]).await;
         let mut client = RawClient::connect(address).await;
         let request = format!(
             "{method} /api/v1/namespaces/a/pods?dryRun=All HTTP/1.1\r\nHost: weir\r\nAudit-ID: of-client\r\nContent-Length: 0\r\n\r\n"
@@ -114,12 +115,15 @@ async fn pf03_a_429_and_its_headers_are_relayed_once_without_a_retry() {
         client.write(&request).await;
         let head = client.head().await;
         assert!(head.starts_with("HTTP/1.1 429 Too Many Requests\r\n"), "{head}");
-        let of = |name: &str| head.lines().filter(|line| line.starts_with(name)).collect::<Vec<_>>();
-        assert_eq!(of("retry-after: "), ["retry-after: 7"]);
-        assert_eq!(of("x-kubernetes-pf-flowschema-uid: "), ["x-kubernetes-pf-flowschema-uid: f-1"]);
-        assert_eq!(of("x-kubernetes-pf-prioritylevel-uid: "), ["x-kubernetes-pf-prioritylevel-uid: p-1"]);
-        assert_eq!(of("warning: "), ["warning: 299 - \"one\"", "warning: 299 - \"two\""]);
-        assert_eq!(of("audit-id: "), ["audit-id: of-client"]);
+        let lines_with = |name: &str| head.lines().filter(|line| line.starts_with(name)).collect::<Vec<_>>();
+        assert_eq!(lines_with("retry-after: "), ["retry-after: 7"]);
+        assert_eq!(lines_with("x-kubernetes-pf-flowschema-uid: "), ["x-kubernetes-pf-flowschema-uid: f-1"]);
+        assert_eq!(
+            lines_with("x-kubernetes-pf-prioritylevel-uid: "),
+            ["x-kubernetes-pf-prioritylevel-uid: p-1"]
+        );
+        assert_eq!(lines_with("warning: "), ["warning: 299 - \"one\"", "warning: 299 - \"two\""]);
+        assert_eq!(lines_with("audit-id: "), ["audit-id: of-client"]);
         assert_eq!(client.until("busy").await, "busy");
         let seen = within(heads.recv()).await.unwrap();
         assert_eq!(seen.lines().filter(|line| *line == "audit-id: of-client").count(), 1, "{seen}");
@@ -135,143 +139,148 @@ async fn echo(request: Request<Incoming>) -> Result<Response<RequestBody>, BoxEr
 
 #[tokio::test]
 async fn bodies_stream_both_ways_at_once_and_trailers_follow() {
-    let life = Lifecycle::new();
-    for upstream in [Scripted::http1(&life, echo).await, Scripted::http2(&life, echo).await] {
-        let address = front(&life, vec![upstream.url.clone()]).await;
-        let mut client = http2_client(&life, address).await;
-        let (feeder, body) = scripted::fed();
+    let lifecycle = Lifecycle::new();
+    for upstream in
+        [ScriptedUpstream::http1(&lifecycle, echo).await, ScriptedUpstream::http2(&lifecycle, echo).await]
+    {
+        let address = start_proxy(&lifecycle, vec![upstream.url.clone()]).await;
+        let mut client = http2_client(&lifecycle, address).await;
+        let (sender, body) = scripted::channel_body();
         let mut request = Request::post("http://weir/").body(body).unwrap();
         request.headers_mut().insert(header::TE, HeaderValue::from_static("trailers"));
         request.headers_mut().insert(header::TRAILER, HeaderValue::from_static("x-sum"));
-        let mut answer = within(client.send_request(request)).await.unwrap().into_body();
+        let mut response = within(client.send_request(request)).await.unwrap().into_body();
         for part in ["one", "two", "three"] {
-            feeder.send(Ok(data(part))).await.unwrap();
-            let frame = within(answer.frame()).await.unwrap().unwrap();
+            sender.send(Ok(data(part))).await.unwrap();
+            let frame = within(response.frame()).await.unwrap().unwrap();
             assert_eq!(frame.into_data().unwrap(), part, "it comes back before the next is sent");
         }
-        feeder.send(Ok(trailers("9"))).await.unwrap();
-        drop(feeder);
-        let frame = within(answer.frame()).await.unwrap().unwrap();
+        sender.send(Ok(trailers("9"))).await.unwrap();
+        drop(sender);
+        let frame = within(response.frame()).await.unwrap().unwrap();
         assert_eq!(frame.into_trailers().unwrap()["x-sum"], "9");
-        assert!(within(answer.frame()).await.is_none());
+        assert!(within(response.frame()).await.is_none());
     }
 }
 
 #[tokio::test]
 async fn a_watch_is_flushed_event_by_event_to_an_http1_client() {
-    let life = Lifecycle::new();
-    let (feeder, body) = scripted::fed();
+    let lifecycle = Lifecycle::new();
+    let (sender, body) = scripted::channel_body();
     let body = Mutex::new(Some(body));
     let body = Arc::new(body);
-    let upstream = Scripted::http2(&life, move |_| {
+    let upstream = ScriptedUpstream::http2(&lifecycle, move |_| {
         let body = body.lock().unwrap().take().unwrap();
         async move { Ok(Response::new(body)) }
     })
     .await;
-    let address = front(&life, vec![upstream.url.clone()]).await;
+    let address = start_proxy(&lifecycle, vec![upstream.url.clone()]).await;
     let mut client = RawClient::connect(address).await;
     client.write("GET /?watch=1 HTTP/1.1\r\nHost: weir\r\n\r\n").await;
     let head = client.head().await;
     assert!(head.contains("transfer-encoding: chunked"), "headers are sent before any event: {head}");
-    feeder.send(Ok(data("event\n"))).await.unwrap();
+    sender.send(Ok(data("event\n"))).await.unwrap();
     assert_eq!(client.until("event\n\r\n").await, "6\r\nevent\n\r\n");
-    feeder.send(Ok(data("next\n"))).await.unwrap();
+    sender.send(Ok(data("next\n"))).await.unwrap();
     assert_eq!(client.until("next\n\r\n").await, "5\r\nnext\n\r\n");
-    drop(feeder);
+    drop(sender);
     assert_eq!(client.until("0\r\n\r\n").await, "0\r\n\r\n", "a clean end ends cleanly");
 }
 
 #[tokio::test]
 async fn cl02_a_broken_response_aborts_the_clients_stream_within_a_second() {
-    let life = Lifecycle::new();
+    let lifecycle = Lifecycle::new();
     for cut in [
         "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nfirst\r\n",
         "HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nfirst",
     ] {
-        let (upstream, _heads) = Scripted::raw(&life, cut).await;
-        let address = front(&life, vec![upstream.url.clone()]).await;
+        let (upstream, _heads) = ScriptedUpstream::raw(&lifecycle, cut).await;
+        let address = start_proxy(&lifecycle, vec![upstream.url.clone()]).await;
         let mut client = RawClient::connect(address).await;
         client.write("GET / HTTP/1.1\r\nHost: weir\r\n\r\n").await;
-        let answer = within_a_second(client.rest()).await;
-        assert!(answer.contains("first") && !answer.contains("0\r\n\r\n"), "{answer}");
+        let response = within_a_second(client.rest()).await;
+        assert!(response.contains("first") && !response.contains("0\r\n\r\n"), "{response}");
 
-        let mut client = http2_client(&life, address).await;
-        let answer = within(client.send_request(Request::get("http://weir/").body(text("")).unwrap())).await;
-        let mut body = answer.unwrap().into_body();
+        let mut client = http2_client(&lifecycle, address).await;
+        let response =
+            within(client.send_request(Request::get("http://weir/").body(text("")).unwrap())).await;
+        let mut body = response.unwrap().into_body();
         assert_eq!(within(body.frame()).await.unwrap().unwrap().into_data().unwrap(), "first");
         assert!(within_a_second(body.frame()).await.unwrap().is_err());
     }
 }
 
 /// Reads ConfigMaps from an upstream whose first response body is `first`, and whose later ones are complete.
-async fn read_from(life: &Lifecycle, first: RequestBody) -> (Scripted, PassedBody) {
+async fn read_from(lifecycle: &Lifecycle, first: RequestBody) -> (ScriptedUpstream, PassedBody) {
     let first = Arc::new(Mutex::new(Some(first)));
-    let upstream = Scripted::http2(life, move |_| {
+    let upstream = ScriptedUpstream::http2(lifecycle, move |_| {
         let body = first.lock().unwrap().take().unwrap_or_else(|| text("whole"));
         async move { Ok(Response::new(body)) }
     })
     .await;
     let urls = vec![upstream.url.clone()];
-    let passthrough = Passthrough::new(scripted::upstream(life, urls).await, life.clone());
+    let passthrough = Passthrough::new(scripted::upstream(lifecycle, urls).await, lifecycle.clone());
     let client = Request::get("/").body(()).unwrap().into_parts().0;
-    let answer =
+    let response =
         within(passthrough.get_as_client(&client, "/api/v1/configmaps", "application/json")).await.unwrap();
-    (upstream, answer.into_body())
+    (upstream, response.into_body())
 }
 
 #[tokio::test]
 async fn a_fallback_read_is_retried_until_its_first_mebibyte_arrives() {
-    let life = Lifecycle::new();
-    let (feeder, first) = scripted::fed();
-    feeder.send(Ok(data("first"))).await.unwrap();
-    feeder.send(Err("it breaks".into())).await.unwrap();
-    let (upstream, body) = read_from(&life, first).await;
+    let lifecycle = Lifecycle::new();
+    let (sender, first) = scripted::channel_body();
+    sender.send(Ok(data("first"))).await.unwrap();
+    sender.send(Err("it breaks".into())).await.unwrap();
+    let (upstream, body) = read_from(&lifecycle, first).await;
     assert_eq!(within(body.collect()).await.unwrap().to_bytes(), "whole");
     assert_eq!(upstream.requests(), 2);
 
-    let (feeder, first) = scripted::fed();
-    feeder.send(Ok(data(&"x".repeat(BEGUN)))).await.unwrap();
-    let (upstream, body) = read_from(&life, first).await;
-    feeder.send(Err("it breaks".into())).await.unwrap();
+    let (sender, first) = scripted::channel_body();
+    sender.send(Ok(data(&"x".repeat(MAX_BUFFERED_BYTES)))).await.unwrap();
+    let (upstream, body) = read_from(&lifecycle, first).await;
+    sender.send(Err("it breaks".into())).await.unwrap();
     assert!(within(body.collect()).await.is_err(), "a started response is aborted visibly");
     assert_eq!(upstream.requests(), 1);
 }
 
 #[tokio::test]
 async fn a_slow_fallback_read_is_streamed() {
-    let life = Lifecycle::new();
-    let (feeder, first) = scripted::fed();
-    feeder.send(Ok(data("first, "))).await.unwrap();
-    let (upstream, body) = read_from(&life, first).await;
-    feeder.send(Ok(data("then more"))).await.unwrap();
-    drop(feeder);
+    let lifecycle = Lifecycle::new();
+    let (sender, first) = scripted::channel_body();
+    sender.send(Ok(data("first, "))).await.unwrap();
+    let (upstream, body) = read_from(&lifecycle, first).await;
+    sender.send(Ok(data("then more"))).await.unwrap();
+    drop(sender);
     assert_eq!(within(body.collect()).await.unwrap().to_bytes(), "first, then more");
     assert_eq!(upstream.requests(), 1);
 }
 
 #[tokio::test]
 async fn ug06_upstream_stops_within_a_second_when_the_client_goes() {
-    let life = Lifecycle::new();
-    let (feeder, body) = scripted::fed();
+    let lifecycle = Lifecycle::new();
+    let (sender, body) = scripted::channel_body();
     let body = Arc::new(Mutex::new(Some(body)));
-    let upstream = Scripted::http2(&life, move |_| {
+    let upstream = ScriptedUpstream::http2(&lifecycle, move |_| {
         let body = body.lock().unwrap().take().unwrap();
         async move { Ok(Response::new(body)) }
     })
     .await;
-    let address = front(&life, vec![upstream.url.clone()]).await;
+    let address = start_proxy(&lifecycle, vec![upstream.url.clone()]).await;
     let mut client = RawClient::connect(address).await;
     client.write("GET /log?follow=1 HTTP/1.1\r\nHost: weir\r\n\r\n").await;
     client.head().await;
     drop(client);
-    within_a_second(feeder.closed()).await;
+    within_a_second(sender.closed()).await;
 }
 
 #[tokio::test]
 async fn expect_100_continue_is_honoured() {
-    let life = Lifecycle::new();
-    for upstream in [Scripted::http1(&life, echo).await, Scripted::http2(&life, echo).await] {
-        let address = front(&life, vec![upstream.url.clone()]).await;
+    let lifecycle = Lifecycle::new();
+    for upstream in
+        [ScriptedUpstream::http1(&lifecycle, echo).await, ScriptedUpstream::http2(&lifecycle, echo).await]
+    {
+        let address = start_proxy(&lifecycle, vec![upstream.url.clone()]).await;
         let mut client = RawClient::connect(address).await;
         client
             .write("POST / HTTP/1.1\r\nHost: weir\r\nExpect: 100-continue\r\nContent-Length: 4\r\n\r\n")
@@ -285,14 +294,17 @@ async fn expect_100_continue_is_honoured() {
 
 #[tokio::test]
 async fn a_head_response_keeps_its_content_length() {
-    let life = Lifecycle::new();
+    let lifecycle = Lifecycle::new();
     let handler = |_| async {
         let mut response = Response::new(text(""));
         response.headers_mut().insert(header::CONTENT_LENGTH, HeaderValue::from_static("1234"));
         Ok(response)
     };
-    for upstream in [Scripted::http1(&life, handler).await, Scripted::http2(&life, handler).await] {
-        let address = front(&life, vec![upstream.url.clone()]).await;
+    for upstream in [
+        ScriptedUpstream::http1(&lifecycle, handler).await,
+        ScriptedUpstream::http2(&lifecycle, handler).await,
+    ] {
+        let address = start_proxy(&lifecycle, vec![upstream.url.clone()]).await;
         let mut client = RawClient::connect(address).await;
         for _ in 0..2 {
             client.write("HEAD / HTTP/1.1\r\nHost: weir\r\n\r\n").await;

@@ -19,23 +19,30 @@ use crate::drain::DrainGuard;
 pub(super) struct Ends {
     pub(super) client: OnUpgrade,
     pub(super) upstream: OnUpgrade,
-    /// The upstream permit, the drain guard and the client connection's permits.
-    pub(super) held: (ForwardedBody, DrainGuard, Option<ConnectionPermits>),
+    pub(super) guards: Guards,
+}
+
+/// The permits that a tunnel holds until it closes.
+pub(super) struct Guards {
+    /// The body of the 101 response, which holds the upstream pool's permit.
+    pub(super) _upstream: ForwardedBody,
+    pub(super) _drain: DrainGuard,
+    pub(super) _connection: Option<ConnectionPermits>,
 }
 
 /// The permits of a client connection. Each request carries a clone, because an upgrade turns the connection
 /// into a tunnel that must keep them.
 #[derive(Clone, Debug)]
 pub struct ConnectionPermits {
-    _held: Arc<dyn Any + Send + Sync>,
+    _permits: Arc<dyn Any + Send + Sync>,
 }
 
 // === impl ConnectionPermits ===
 
 impl ConnectionPermits {
-    /// Keeps `held` alive until the last clone is dropped.
-    pub fn new(held: impl Any + Send + Sync) -> Self {
-        Self { _held: Arc::new(held) }
+    /// Keeps `permits` alive until the last clone is dropped.
+    pub fn new(permits: impl Any + Send + Sync) -> Self {
+        Self { _permits: Arc::new(permits) }
     }
 }
 
@@ -43,23 +50,24 @@ impl ConnectionPermits {
 /// shutdown, since a tunnel cannot be ended gracefully.
 pub(super) fn open(lifecycle: &Lifecycle, ends: Ends) {
     let stop = lifecycle.token().clone();
-    lifecycle.spawn("tunnel", join(ends, stop));
+    lifecycle.spawn("tunnel", copy(ends, stop));
 }
 
-async fn join(ends: Ends, stop: CancellationToken) {
-    let Ends { client, upstream, held: _held } = ends;
+async fn copy(ends: Ends, stop: CancellationToken) {
+    let Ends { client, upstream, guards: _guards } = ends;
     let (client, upstream) = match tokio::try_join!(client, upstream) {
         Ok(upgraded) => upgraded,
-        Err(error) => return debug!(%error, "no tunnel, one end did not upgrade"),
+        Err(error) => return debug!(%error, "connection upgrade failed"),
     };
-    let (mut client, mut upstream) = (TokioIo::new(client), TokioIo::new(upstream));
-    let ended = tokio::select! {
+    let mut client = TokioIo::new(client);
+    let mut upstream = TokioIo::new(upstream);
+    let result = tokio::select! {
         biased;
         () = stop.cancelled() => return,
-        ended = tokio::io::copy_bidirectional(&mut client, &mut upstream) => ended,
+        result = tokio::io::copy_bidirectional(&mut client, &mut upstream) => result,
     };
-    match ended {
+    match result {
         Ok((sent, received)) => debug!(sent, received, "tunnel ended"),
-        Err(error) => debug!(%error, "tunnel broke"),
+        Err(error) => debug!(%error, "tunnel failed"),
     }
 }

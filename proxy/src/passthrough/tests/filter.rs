@@ -57,7 +57,7 @@ const VALUES: [&str; 11] = [
     "\u{e9}",
 ];
 
-fn given() -> impl Strategy<Value = HeaderMap> {
+fn header_maps() -> impl Strategy<Value = HeaderMap> {
     let name = prop_oneof![4 => select(&NAMES[..]).prop_map(str::to_owned), 1 => "[a-z][a-z0-9_.-]{0,12}"];
     let pair = (name, select(&VALUES[..]));
     proptest::collection::vec(pair, 0..16).prop_map(|pairs| {
@@ -77,7 +77,7 @@ fn filter(headers: &mut HeaderMap) {
 
 proptest! {
     #[test]
-    fn filtered_headers_are_removed_and_the_rest_keep_their_order(headers in given()) {
+    fn filtered_headers_are_removed_and_the_rest_keep_their_order(headers in header_maps()) {
         check::check(&headers, filter);
     }
 }

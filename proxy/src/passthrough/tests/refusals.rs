@@ -4,11 +4,13 @@ use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use http_body_util::BodyExt;
 use weir_daemon::Lifecycle;
 
-use super::scripted::{RawClient, Scripted, bind, front, http2_client, serve, text, upstream, within};
+use super::scripted::{
+    RawClient, ScriptedUpstream, bind, front, http2_client, serve, text, upstream, within,
+};
 use crate::passthrough::Passthrough;
 
 /// Sends one HTTP/1.1 request and returns the response's headers and body.
-async fn ask(address: std::net::SocketAddr, request: &str) -> (String, String) {
+async fn send(address: std::net::SocketAddr, request: &str) -> (String, String) {
     let mut client = RawClient::connect(address).await;
     client
         .write(&format!("{request} HTTP/1.1\r\nHost: weir\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"))
@@ -19,9 +21,10 @@ async fn ask(address: std::net::SocketAddr, request: &str) -> (String, String) {
 
 #[tokio::test]
 async fn no_request_that_names_a_shard_selector_reaches_upstream() {
-    let life = Lifecycle::new();
-    let upstream = Scripted::http1(&life, |_| async { Ok(Response::new(text("everything"))) }).await;
-    let address = front(&life, vec![upstream.url.clone()]).await;
+    let lifecycle = Lifecycle::new();
+    let upstream =
+        ScriptedUpstream::http1(&lifecycle, |_| async { Ok(Response::new(text("everything"))) }).await;
+    let address = start_proxy(&lifecycle, vec![upstream.url.clone()]).await;
     for request in [
         "DELETE /api/v1/namespaces/a/pods?shardSelector=shardRange(object.metadata.uid,'0x0','0x1')",
         "DELETE /api/v1/namespaces/a/pods?shardSelector=",
@@ -33,13 +36,13 @@ async fn no_request_that_names_a_shard_selector_reaches_upstream() {
         "GET /api/v1/pods?shardSelector=x",
         "POST /api/v1/namespaces/a/pods?shardSelector=x",
     ] {
-        let (head, body) = ask(address, request).await;
+        let (head, body) = send(address, request).await;
         assert!(head.starts_with("HTTP/1.1 400 Bad Request\r\n"), "{request}: {head}");
         assert!(body.contains(r#""reason":"BadRequest""#) && body.contains("shardSelector"), "{body}");
         assert!(head.contains("weir-answered-by: passed; "), "{head}");
     }
     assert_eq!(upstream.requests(), 0);
-    let (head, _) = ask(address, "DELETE /api/v1/namespaces/a/pods?labelSelector=a%3Db").await;
+    let (head, _) = send(address, "DELETE /api/v1/namespaces/a/pods?labelSelector=a%3Db").await;
     assert!(head.starts_with("HTTP/1.1 200 OK\r\n"));
     assert_eq!(upstream.requests(), 1);
 }
@@ -54,11 +57,11 @@ fn closed_port() -> (tokio::net::TcpSocket, std::net::SocketAddr) {
 
 #[tokio::test]
 async fn an_unreachable_upstream_returns_503_with_retry_after() {
-    let life = Lifecycle::new();
+    let lifecycle = Lifecycle::new();
     let (_reserved, closed) = closed_port();
-    let address = front(&life, vec![format!("http://{closed}").parse().unwrap()]).await;
+    let address = start_proxy(&lifecycle, vec![format!("http://{closed}").parse().unwrap()]).await;
     for method in ["GET", "POST"] {
-        let (head, body) = ask(address, &format!("{method} /api/v1/pods")).await;
+        let (head, body) = send(address, &format!("{method} /api/v1/pods")).await;
         assert!(head.starts_with("HTTP/1.1 503 Service Unavailable\r\n"), "{head}");
         assert!(head.contains("retry-after: 1\r\n") && head.contains("content-type: application/json\r\n"));
         let status: serde_json::Value = serde_json::from_str(&body).unwrap();
@@ -70,9 +73,9 @@ async fn an_unreachable_upstream_returns_503_with_retry_after() {
 
 #[tokio::test]
 async fn errors_use_the_negotiated_encoding() {
-    let life = Lifecycle::new();
+    let lifecycle = Lifecycle::new();
     let (_reserved, closed) = closed_port();
-    let address = front(&life, vec![format!("http://{closed}").parse().unwrap()]).await;
+    let address = start_proxy(&lifecycle, vec![format!("http://{closed}").parse().unwrap()]).await;
     let refused = async |accept: &str| {
         let mut client = RawClient::connect(address).await;
         let request =
@@ -90,42 +93,42 @@ async fn errors_use_the_negotiated_encoding() {
 
 #[tokio::test]
 async fn a_lost_write_gets_no_retry_after() {
-    let life = Lifecycle::new();
-    let upstream = Scripted::http1(&life, |request| async {
+    let lifecycle = Lifecycle::new();
+    let upstream = ScriptedUpstream::http1(&lifecycle, |request| async {
         request.into_body().collect().await?;
         Err("broken on purpose".into())
     })
     .await;
-    let address = front(&life, vec![upstream.url.clone()]).await;
-    let (head, body) = ask(address, "POST /api/v1/namespaces/a/pods").await;
+    let address = start_proxy(&lifecycle, vec![upstream.url.clone()]).await;
+    let (head, body) = send(address, "POST /api/v1/namespaces/a/pods").await;
     assert!(head.starts_with("HTTP/1.1 502 Bad Gateway\r\n"), "{head}");
     assert!(!head.contains("retry-after"), "{head}");
     assert!(body.contains("may have been carried out"), "{body}");
     assert_eq!(upstream.requests(), 1);
 
-    let (head, _) = ask(address, "GET /api/v1/pods").await;
+    let (head, _) = send(address, "GET /api/v1/pods").await;
     assert!(head.starts_with("HTTP/1.1 503 ") && head.contains("retry-after: 1\r\n"), "{head}");
 }
 
 #[tokio::test]
 async fn a_looped_request_is_rejected() {
-    let life = Lifecycle::new();
+    let lifecycle = Lifecycle::new();
     let (listener, address) = bind().await;
-    let itself = upstream(&life, vec![format!("http://{address}").parse().unwrap()]).await;
-    serve(&life, listener, Passthrough::new(itself, life.clone()));
-    let (head, body) = ask(address, "GET /api/v1/pods").await;
+    let itself = upstream(&lifecycle, vec![format!("http://{address}").parse().unwrap()]).await;
+    serve(&lifecycle, listener, Passthrough::new(itself, lifecycle.clone()));
+    let (head, body) = send(address, "GET /api/v1/pods").await;
     assert!(head.starts_with("HTTP/1.1 508 Loop Detected\r\n"), "{head}");
     assert!(body.contains(r#""reason":"LoopDetected""#), "{body}");
 }
 
 #[tokio::test]
 async fn connect_is_refused_on_both_protocols() {
-    let life = Lifecycle::new();
-    let upstream = Scripted::http1(&life, |_| async { Ok(Response::new(text(""))) }).await;
-    let address = front(&life, vec![upstream.url.clone()]).await;
-    let (head, _) = ask(address, "CONNECT kubernetes:443").await;
+    let lifecycle = Lifecycle::new();
+    let upstream = ScriptedUpstream::http1(&lifecycle, |_| async { Ok(Response::new(text(""))) }).await;
+    let address = start_proxy(&lifecycle, vec![upstream.url.clone()]).await;
+    let (head, _) = send(address, "CONNECT kubernetes:443").await;
     assert!(head.starts_with("HTTP/1.1 405 "), "{head}");
-    let mut client = http2_client(&life, address).await;
+    let mut client = http2_client(&lifecycle, address).await;
     let request = Request::connect("kubernetes:443").body(text("")).unwrap();
     assert_eq!(within(client.send_request(request)).await.unwrap().status(), 405);
     assert_eq!(upstream.requests(), 0);
@@ -133,19 +136,19 @@ async fn connect_is_refused_on_both_protocols() {
 
 #[tokio::test]
 async fn headers_that_leave_no_room_for_weirs_own_are_refused() {
-    let life = Lifecycle::new();
-    let upstream = Scripted::http2(&life, |_| async { Ok(Response::new(text("x"))) }).await;
-    let address = front(&life, vec![upstream.url.clone()]).await;
-    let mut client = http2_client(&life, address).await;
+    let lifecycle = Lifecycle::new();
+    let upstream = ScriptedUpstream::http2(&lifecycle, |_| async { Ok(Response::new(text("x"))) }).await;
+    let address = start_proxy(&lifecycle, vec![upstream.url.clone()]).await;
+    let mut client = http2_client(&lifecycle, address).await;
     let name = |number: usize| HeaderName::try_from(format!("h{number:x}")).unwrap();
     // Nearly the capacity of a `HeaderMap`, and an ordinary number.
     for (count, code) in [(24_570, 431), (100, 200)] {
         let mut request = Request::get("http://weir/").body(text("")).unwrap();
         let headers = (0..count).map(|number| (name(number), HeaderValue::from_static("")));
         request.headers_mut().extend(headers.collect::<HeaderMap>());
-        let answer = within(client.send_request(request)).await.unwrap();
-        assert_eq!(answer.status(), code, "{count}");
+        let response = within(client.send_request(request)).await.unwrap();
+        assert_eq!(response.status(), code, "{count}");
     }
     assert_eq!(upstream.requests(), 1);
-    assert!(!life.is_stopping(), "nothing panicked");
+    assert!(!lifecycle.is_stopping(), "nothing panicked");
 }

@@ -40,15 +40,15 @@ use crate::passthrough::{ConnectionPermits, PassReason, Passthrough};
 const DEADLINE: Duration = Duration::from_secs(10);
 
 /// The time within which closing one side must reach the other.
-const END_LIMIT: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A body that the test feeds frame by frame. It ends when the sender is dropped or sends an error.
-struct Fed(mpsc::Receiver<Result<Frame<Bytes>, BoxError>>);
+struct ChannelBody(mpsc::Receiver<Result<Frame<Bytes>, BoxError>>);
 
-pub(super) type Feeder = mpsc::Sender<Result<Frame<Bytes>, BoxError>>;
+pub(super) type BodySender = mpsc::Sender<Result<Frame<Bytes>, BoxError>>;
 
 /// A scripted upstream.
-pub(super) struct Scripted {
+pub(super) struct ScriptedUpstream {
     pub(super) url: http::Uri,
     requests: Arc<AtomicUsize>,
 }
@@ -56,14 +56,14 @@ pub(super) struct Scripted {
 /// A client that writes and reads HTTP/1.1 by hand.
 pub(super) struct RawClient(TcpStream);
 
-pub(super) fn fed() -> (Feeder, RequestBody) {
+pub(super) fn channel_body() -> (BodySender, RequestBody) {
     let (sender, receiver) = mpsc::channel(4);
-    (sender, Fed(receiver).boxed_unsync())
+    (sender, ChannelBody(receiver).boxed_unsync())
 }
 
-// === impl Fed ===
+// === impl ChannelBody ===
 
-impl Body for Fed {
+impl Body for ChannelBody {
     type Data = Bytes;
     type Error = BoxError;
 
@@ -75,19 +75,19 @@ impl Body for Fed {
     }
 }
 
-// === impl Scripted ===
+// === impl ScriptedUpstream ===
 
-impl Scripted {
+impl ScriptedUpstream {
     /// HTTP/1.1 without TLS. An error of the handler breaks the connection.
-    pub(super) async fn http1<H, F>(life: &Lifecycle, handler: H) -> Self
+    pub(super) async fn http1<H, F>(lifecycle: &Lifecycle, handler: H) -> Self
     where
         H: Fn(Request<Incoming>) -> F + Clone + Send + Sync + 'static,
         F: Future<Output = Result<Response<RequestBody>, BoxError>> + Send + 'static,
     {
         let (listener, address) = bind().await;
         let (requests, service) = counted(handler);
-        let spawner = life.clone();
-        life.spawn("scripted upstream", async move {
+        let spawner = lifecycle.clone();
+        lifecycle.spawn("scripted upstream", async move {
             loop {
                 let (stream, _) = listener.accept().await.unwrap();
                 let service = service.clone();
@@ -102,7 +102,7 @@ impl Scripted {
     }
 
     /// HTTP/2 over TLS.
-    pub(super) async fn http2<H, F>(life: &Lifecycle, handler: H) -> Self
+    pub(super) async fn http2<H, F>(lifecycle: &Lifecycle, handler: H) -> Self
     where
         H: Fn(Request<Incoming>) -> F + Clone + Send + Sync + 'static,
         F: Future<Output = Result<Response<RequestBody>, BoxError>> + Send + 'static,
@@ -110,8 +110,8 @@ impl Scripted {
         let (listener, address) = bind().await;
         let acceptor = TlsAcceptor::from(ServerTls::self_made().unwrap().config);
         let (requests, service) = counted(handler);
-        let spawner = life.clone();
-        life.spawn("scripted upstream", async move {
+        let spawner = lifecycle.clone();
+        lifecycle.spawn("scripted upstream", async move {
             loop {
                 let (stream, _) = listener.accept().await.unwrap();
                 let stream = acceptor.accept(stream).await.unwrap();
@@ -128,19 +128,19 @@ impl Scripted {
         Self { url: format!("https://{address}").parse().unwrap(), requests }
     }
 
-    /// Reads one request's headers, hands them to the test, writes `answer` and closes.
-    pub(super) async fn raw(life: &Lifecycle, answer: &'static str) -> (Self, mpsc::Receiver<String>) {
+    /// Reads one request's headers, hands them to the test, writes `response` and closes.
+    pub(super) async fn raw(lifecycle: &Lifecycle, response: &'static str) -> (Self, mpsc::Receiver<String>) {
         let (listener, address) = bind().await;
         let (heads, seen) = mpsc::channel(8);
         let requests = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&requests);
-        life.spawn("raw upstream", async move {
+        lifecycle.spawn("raw upstream", async move {
             loop {
                 let mut client = RawClient(listener.accept().await.unwrap().0);
                 let head = client.head().await;
                 counted.fetch_add(1, Ordering::SeqCst);
                 heads.send(head).await.unwrap();
-                client.write(answer).await;
+                client.write(response).await;
             }
         });
         (Self { url: format!("http://{address}").parse().unwrap(), requests }, seen)
@@ -148,21 +148,23 @@ impl Scripted {
 
     /// Like `raw`, but keeps each connection open, and also hands the test all further bytes until it closes.
     pub(super) async fn recording(
-        life: &Lifecycle,
-        answer: &'static str,
+        lifecycle: &Lifecycle,
+        response: &'static str,
     ) -> (Self, mpsc::Receiver<(String, String)>) {
         let (listener, address) = bind().await;
         let (seen, all) = mpsc::channel(8);
         let requests = Arc::new(AtomicUsize::new(0));
-        let (counted, spawner) = (Arc::clone(&requests), life.clone());
-        life.spawn("recording upstream", async move {
+        let counted = Arc::clone(&requests);
+        let spawner = lifecycle.clone();
+        lifecycle.spawn("recording upstream", async move {
             loop {
                 let mut client = RawClient(listener.accept().await.unwrap().0);
-                let (counted, seen) = (Arc::clone(&counted), seen.clone());
+                let counted = Arc::clone(&counted);
+                let seen = seen.clone();
                 spawner.spawn("recorded connection", async move {
                     let head = client.head().await;
                     counted.fetch_add(1, Ordering::SeqCst);
-                    client.write(answer).await;
+                    client.write(response).await;
                     let _ = seen.send((head, client.rest().await)).await;
                 });
             }
@@ -201,7 +203,7 @@ pub(super) async fn bind() -> (TcpListener, SocketAddr) {
 }
 
 /// An upstream client that skips certificate verification.
-pub(super) async fn upstream(life: &Lifecycle, urls: Vec<http::Uri>) -> Upstream {
+pub(super) async fn upstream(lifecycle: &Lifecycle, urls: Vec<http::Uri>) -> Upstream {
     static COUNT: AtomicUsize = AtomicUsize::new(0);
     let number = COUNT.fetch_add(1, Ordering::Relaxed);
     let path = std::env::temp_dir().join(format!("weir-passthrough-{}-{number}", std::process::id()));
@@ -214,41 +216,43 @@ pub(super) async fn upstream(life: &Lifecycle, urls: Vec<http::Uri>) -> Upstream
     );
     std::fs::write(&path, text).unwrap();
     let origin = Origin::Kubeconfig { path: Some(path.clone()), context: None };
-    let upstream = Upstream::load(UpstreamOptions { origin, urls }, life).await.unwrap();
+    let upstream = Upstream::load(UpstreamOptions { origin, urls }, lifecycle).await.unwrap();
     std::fs::remove_file(path).unwrap();
     upstream
 }
 
 /// The passthrough in front of these upstreams, speaking HTTP/1.1 or HTTP/2 by prior knowledge.
-pub(super) async fn front(life: &Lifecycle, urls: Vec<http::Uri>) -> SocketAddr {
+pub(super) async fn start_proxy(lifecycle: &Lifecycle, urls: Vec<http::Uri>) -> SocketAddr {
     let (listener, address) = bind().await;
-    let passthrough = Passthrough::new(upstream(life, urls).await, life.clone());
-    serve(life, listener, passthrough);
+    let passthrough = Passthrough::new(upstream(lifecycle, urls).await, lifecycle.clone());
+    serve(lifecycle, listener, passthrough);
     address
 }
 
-pub(super) fn serve(life: &Lifecycle, listener: TcpListener, passthrough: Passthrough) {
-    serve_seated(life, (listener, Arc::new(())), passthrough);
+pub(super) fn serve(lifecycle: &Lifecycle, listener: TcpListener, passthrough: Passthrough) {
+    serve_with_permits(lifecycle, listener, Arc::new(()), passthrough);
 }
 
-/// Like `serve`, but each connection holds a clone of `seats`.
-pub(super) fn serve_seated(
-    life: &Lifecycle,
-    (listener, seats): (TcpListener, Arc<()>),
+/// Like `serve`, but each connection holds a clone of `permits`.
+pub(super) fn serve_with_permits(
+    lifecycle: &Lifecycle,
+    listener: TcpListener,
+    permits: Arc<()>,
     passthrough: Passthrough,
 ) {
-    let spawner = life.clone();
-    life.spawn("front", async move {
+    let spawner = lifecycle.clone();
+    lifecycle.spawn("front", async move {
         loop {
             let (stream, peer) = listener.accept().await.unwrap();
-            let (passthrough, seat) = (passthrough.clone(), ConnectionPermits::new(seats.clone()));
+            let passthrough = passthrough.clone();
+            let connection_permits = ConnectionPermits::new(permits.clone());
             let executor = TaskExecutor::new(spawner.clone(), "front stream");
             spawner.spawn("front connection", async move {
                 let mut preface = [0; 3];
                 stream.peek(&mut preface).await.unwrap();
                 let service = service_fn(move |mut request: Request<Incoming>| {
                     let passthrough = passthrough.clone();
-                    request.extensions_mut().insert(seat.clone());
+                    request.extensions_mut().insert(connection_permits.clone());
                     request.extensions_mut().insert(crate::passthrough::PeerAddress(peer.ip()));
                     async move { Ok::<_, Infallible>(passthrough.forward(request, PassReason::NotMirrored).await) }
                 });
@@ -267,12 +271,12 @@ pub(super) fn serve_seated(
 }
 
 /// An HTTP/2 client of the front.
-pub(super) async fn http2_client(life: &Lifecycle, address: SocketAddr) -> SendRequest<RequestBody> {
+pub(super) async fn http2_client(lifecycle: &Lifecycle, address: SocketAddr) -> SendRequest<RequestBody> {
     let stream = TcpStream::connect(address).await.unwrap();
-    let executor = TaskExecutor::new(life.clone(), "client stream");
+    let executor = TaskExecutor::new(lifecycle.clone(), "client stream");
     let (sender, connection) =
         hyper::client::conn::http2::handshake(executor, TokioIo::new(stream)).await.unwrap();
-    life.spawn("client", async move {
+    lifecycle.spawn("client", async move {
         let _ = connection.await;
     });
     sender
@@ -321,25 +325,25 @@ impl RawClient {
 /// but no later timer fires.
 pub(super) async fn within_a_second<T>(future: impl Future<Output = T>) -> T {
     tokio::time::pause();
-    let began = Instant::now();
+    let started_at = Instant::now();
     let clock = async {
-        let mut gone = Duration::ZERO;
-        while began.elapsed() < DEADLINE {
-            let now = began.elapsed().min(END_LIMIT);
-            tokio::time::advance(now - gone).await;
-            gone = now;
+        let mut advanced = Duration::ZERO;
+        while started_at.elapsed() < DEADLINE {
+            let now = started_at.elapsed().min(CLOSE_TIMEOUT);
+            tokio::time::advance(now - advanced).await;
+            advanced = now;
         }
     };
-    let come = tokio::select! {
+    let output = tokio::select! {
         biased;
-        come = future => come,
-        () = clock => panic!("it takes more than a second"),
+        output = future => output,
+        () = clock => panic!("timed out after one second"),
     };
     tokio::time::resume();
-    come
+    output
 }
 
 /// Awaits a future with a timeout.
 pub(super) async fn within<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(DEADLINE, future).await.expect("it takes no longer than the deadline")
+    tokio::time::timeout(DEADLINE, future).await.expect("the future completes before the timeout")
 }

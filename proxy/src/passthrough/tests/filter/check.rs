@@ -8,7 +8,8 @@ pub(crate) fn check_lines(input: &[u8], filter: impl Fn(&mut HeaderMap)) {
     let mut headers = HeaderMap::new();
     for line in input.split(|byte| *byte == b'\n') {
         let colon = line.iter().position(|byte| *byte == b':').unwrap_or(line.len());
-        let (name, value) = (&line[..colon], line[colon..].strip_prefix(b":").unwrap_or_default());
+        let name = &line[..colon];
+        let value = line[colon..].strip_prefix(b":").unwrap_or_default();
         let parsed = (HeaderName::from_bytes(name), HeaderValue::from_bytes(value.trim_ascii()));
         if let (Ok(name), Ok(value)) = parsed {
             headers.append(name, value);
@@ -17,25 +18,22 @@ pub(crate) fn check_lines(input: &[u8], filter: impl Fn(&mut HeaderMap)) {
     check(&headers, filter);
 }
 
-/// Checks a filter on the headers in `given`.
-pub(crate) fn check(given: &HeaderMap, filter: impl Fn(&mut HeaderMap)) {
-    let mut passed = given.clone();
+/// Checks a filter on the headers in `original`.
+pub(crate) fn check(original: &HeaderMap, filter: impl Fn(&mut HeaderMap)) {
+    let mut passed = original.clone();
     filter(&mut passed);
     for name in passed.keys() {
-        assert!(given.contains_key(name), "{name} was added");
-        assert!(
-            !is_of_connection(name.as_str()) && !claims_identity(name.as_str()),
-            "{name} was not removed"
-        );
+        assert!(original.contains_key(name), "{name} was added");
+        assert!(!is_hop_by_hop(name.as_str()) && !claims_identity(name.as_str()), "{name} was not removed");
     }
     assert!(passed.get_all(header::TE).iter().all(|value| value == "trailers"));
-    let named = named(given);
-    for name in given.keys().filter(|name| *name != header::TE) {
+    let named = named(original);
+    for name in original.keys().filter(|name| *name != header::TE) {
         let text = name.as_str();
-        let goes = is_of_connection(text) || claims_identity(text);
-        if !goes && (says_who_asks(text) || !named.iter().any(|named| named == text)) {
+        let is_removed = is_hop_by_hop(text) || claims_identity(text);
+        if !is_removed && (is_identity_header(text) || !named.iter().any(|named| named == text)) {
             let values = |headers: &HeaderMap| headers.get_all(name).iter().cloned().collect::<Vec<_>>();
-            assert_eq!(values(&passed), values(given), "{text}");
+            assert_eq!(values(&passed), values(original), "{text}");
         }
     }
     let mut again = passed.clone();
@@ -49,7 +47,7 @@ fn named(headers: &HeaderMap) -> Vec<String> {
     values.flat_map(|value| value.split(',')).map(|name| name.trim().to_ascii_lowercase()).collect()
 }
 
-fn is_of_connection(name: &str) -> bool {
+fn is_hop_by_hop(name: &str) -> bool {
     ["connection", "keep-alive", "transfer-encoding", "upgrade"].contains(&name) || name.starts_with("proxy-")
 }
 
@@ -57,6 +55,6 @@ fn claims_identity(name: &str) -> bool {
     name.replace(['_', '.'], "-").starts_with("x-remote-")
 }
 
-fn says_who_asks(name: &str) -> bool {
+fn is_identity_header(name: &str) -> bool {
     name == "authorization" || name.starts_with("impersonate-")
 }
