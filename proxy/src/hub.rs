@@ -20,7 +20,7 @@ use weir_core::message::InterestEvent;
 use crate::merge::End;
 
 /// The number of encoded runs that a hub caches. Watches that keep up are at one of the last few positions.
-const RUNS: usize = 4;
+const MAX_RUNS: usize = 4;
 
 /// The size limits of a hub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub struct Hub {
     /// Cached runs, newest first.
     runs: VecDeque<Run>,
     /// The revision of the newest event at the last sweep.
-    swept: ResourceVersion,
+    swept_up_to: ResourceVersion,
 }
 
 /// Consecutive events in wire format, encoded once by the first watch that reads them.
@@ -100,7 +100,7 @@ impl Hub {
             bytes: 0,
             end: None,
             runs: VecDeque::new(),
-            swept: floor,
+            swept_up_to: floor,
         }
     }
 
@@ -126,13 +126,13 @@ impl Hub {
     /// Evicts the events that were already buffered at the last sweep. With size limits alone, the hubs of
     /// thousands of kubelets would fill over days with objects that no store holds any more.
     pub fn sweep(&mut self) {
-        self.trim_while(|hub| hub.floor < hub.swept);
-        self.swept = self.events.back().map_or(self.floor, |event| event.rv);
+        self.trim_while(|hub| hub.floor < hub.swept_up_to);
+        self.swept_up_to = self.events.back().map_or(self.floor, |event| event.rv);
         self.events.shrink_to(2 * self.events.len());
     }
 
-    fn trim_while(&mut self, is_over: impl Fn(&Self) -> bool) {
-        while is_over(self) {
+    fn trim_while(&mut self, is_over_limit: impl Fn(&Self) -> bool) {
+        while is_over_limit(self) {
             let Some(event) = self.events.pop_front() else { break };
             self.bytes -= event.object.bytes().len();
             self.floor = event.rv;
@@ -142,7 +142,7 @@ impl Hub {
 
     /// Caches the encoding of events returned by [`Hub::read`].
     pub fn cache_run(&mut self, run: Run) {
-        self.runs.truncate(RUNS - 1);
+        self.runs.truncate(MAX_RUNS - 1);
         self.runs.push_front(run);
     }
 

@@ -12,7 +12,6 @@ mod assignment;
 mod interest;
 mod invariants;
 mod nodes;
-mod progress;
 mod range;
 #[cfg(test)]
 mod tests;
@@ -42,13 +41,13 @@ pub struct Merges {
     /// Interests whose buffers hold events.
     waiting: BTreeSet<InterestId>,
     /// Interests with a range that has no node assigned.
-    homeless: BTreeSet<InterestId>,
+    unassigned: BTreeSet<InterestId>,
     frontier: ResourceVersion,
     /// The highest revision that any node has reported in the current history. A single-shard interest can
     /// reach it.
     highest: ResourceVersion,
     /// The highest reported revision of the previous history, up to which watches may not resume.
-    refused: ResourceVersion,
+    resume_floor: ResourceVersion,
     credit: Credit,
     next_open: u64,
     next_interest: u64,
@@ -64,10 +63,10 @@ impl Merges {
             nodes: Nodes::new(shards),
             merges: BTreeMap::new(),
             waiting: BTreeSet::new(),
-            homeless: BTreeSet::new(),
+            unassigned: BTreeSet::new(),
             frontier: ResourceVersion::ZERO,
             highest: ResourceVersion::ZERO,
-            refused: ResourceVersion::ZERO,
+            resume_floor: ResourceVersion::ZERO,
             credit,
             next_open: 0,
             next_interest: 0,
@@ -104,14 +103,14 @@ impl Merges {
         let ranges = ranges.filter(|(_, slots)| !slots.is_empty());
         let ranges = ranges.map(|(shard, slots)| (shard, Range::new(slots, after))).collect();
         self.merges.insert(id, Merge { interest, ranges, buffer: BTreeMap::new(), released: after });
-        self.homeless.insert(id);
-        (id, self.house(id, Vec::new()))
+        self.unassigned.insert(id);
+        (id, self.assign(id, Vec::new()))
     }
 
     /// Closes an interest.
     pub fn close(&mut self, id: InterestId) -> Vec<Output> {
         self.waiting.remove(&id);
-        self.homeless.remove(&id);
+        self.unassigned.remove(&id);
         let Some(merge) = self.merges.remove(&id) else { return Vec::new() };
         let mut outputs = Vec::new();
         for (shard, range) in merge.ranges {
@@ -119,7 +118,7 @@ impl Merges {
             else {
                 continue;
             };
-            state.unanswered.remove(&(id, shard));
+            state.failed_logs.remove(&(id, shard));
             if let Some(open) = range.registration() {
                 state.registrations.remove(&open);
                 outputs.push(Output::Send(node, ToNode::Close(open)));
@@ -138,31 +137,31 @@ impl Merges {
     /// Handles a message from a node.
     pub fn on_node(&mut self, node: NodeIndex, message: FromNode) -> Vec<Output> {
         match message {
-            FromNode::Said(statement) => self.on_said(node, &statement),
+            FromNode::Said(statement) => self.on_statement(node, &statement),
             FromNode::Live { id, at } => {
                 let Some((interest, range)) = self.registered(node, id) else { return Vec::new() };
                 range.on_live(at);
-                self.after_change(interest, Vec::new())
+                self.release_ready(interest, Vec::new())
             }
             FromNode::Left { id, at } => {
                 let Some((interest, range)) = self.registered(node, id) else { return Vec::new() };
                 range.on_left(at);
-                self.forget(node, id);
-                self.after_change(interest, Vec::new())
+                self.unregister(node, id);
+                self.release_ready(interest, Vec::new())
             }
             // Merges register no name sets.
             FromNode::Named { .. } => Vec::new(),
             FromNode::NotMine(open) => self.on_not_mine(node, open),
             FromNode::TooOld(open) => self.on_too_old(node, open),
             FromNode::Restored { highest, history } => {
-                let mut outputs = self.emptied(node, history);
+                let mut outputs = self.reset_node(node, history);
                 outputs.extend(self.on_history(history, highest));
-                self.house_all(outputs)
+                self.assign_all(outputs)
             }
             FromNode::History(history) => {
-                let mut outputs = self.emptied(node, history);
+                let mut outputs = self.reset_node(node, history);
                 outputs.extend(self.on_history(history, ResourceVersion::ZERO));
-                self.house_all(outputs)
+                self.assign_all(outputs)
             }
         }
     }
@@ -170,35 +169,35 @@ impl Merges {
     /// Handles the response to [`Output::AskLog`].
     pub fn on_log(
         &mut self,
-        asked: LogRequestId,
-        answer: Result<Statement<InterestEvent>, Unanswered>,
+        request_id: LogRequestId,
+        response: Result<Statement<InterestEvent>, Unanswered>,
     ) -> Vec<Output> {
-        let LogRequestId { node, interest: id, shard } = asked;
+        let LogRequestId { node, interest: id, shard } = request_id;
         let Some(range) = self.merges.get_mut(&id).and_then(|merge| merge.ranges.get_mut(&shard)) else {
             return Vec::new();
         };
-        let unanswered = match answer {
+        let error = match response {
             Ok(statement) => {
                 let logged = range.on_log(node, statement);
-                let waited = range.settle();
+                let pending = range.finish_backfill();
                 let open = range.registration();
-                self.buffer((id, shard), None, logged);
-                self.buffer((id, shard), open, waited);
-                return self.after_change(id, Vec::new());
+                self.buffer(id, shard, None, logged);
+                self.buffer(id, shard, open, pending);
+                return self.release_ready(id, Vec::new());
             }
-            Err(unanswered) => unanswered,
+            Err(error) => error,
         };
-        if !range.answered(node) {
+        if !range.complete_log(node) {
             return Vec::new();
         }
-        match unanswered {
-            Unanswered::TooOld { floor } if !range.is_behind(floor) => self.after_change(id, Vec::new()),
-            Unanswered::TooOld { .. } => self.refused(node, (id, shard)),
+        match error {
+            Unanswered::TooOld { floor } if !range.is_behind(floor) => self.release_ready(id, Vec::new()),
+            Unanswered::TooOld { .. } => self.on_refused(node, id, shard),
             // The node has lost its content since the registration started and is about to report that, or
             // the response predates its current session. An immediate retry would spin.
             Unanswered::NotReached { .. } | Unanswered::Empty | Unanswered::NotMine => {
                 if let Some(state) = self.nodes.get_mut(node) {
-                    state.unanswered.insert((id, shard));
+                    state.failed_logs.insert((id, shard));
                 }
                 Vec::new()
             }
@@ -211,42 +210,44 @@ impl Merges {
         let mut outputs = Vec::new();
         for node in nodes {
             let state = self.nodes.get_mut(node);
-            let unanswered = state.map(|state| std::mem::take(&mut state.unanswered)).unwrap_or_default();
-            outputs = unanswered.into_iter().fold(outputs, |outputs, (id, _)| self.pursue(id, outputs));
+            let failed_logs = state.map(|state| std::mem::take(&mut state.failed_logs)).unwrap_or_default();
+            outputs =
+                failed_logs.into_iter().fold(outputs, |outputs, (id, _)| self.send_requests(id, outputs));
         }
         outputs
     }
 
-    fn on_said(&mut self, node: NodeIndex, statement: &Statement<Delivery>) -> Vec<Output> {
+    fn on_statement(&mut self, node: NodeIndex, statement: &Statement<Delivery>) -> Vec<Output> {
         let Some(state) = self.nodes.get_mut(node) else { return Vec::new() };
-        let unanswered = std::mem::take(&mut state.unanswered);
-        let mut touched: BTreeSet<InterestId> = unanswered.into_iter().map(|(id, _)| id).collect();
+        let failed_logs = std::mem::take(&mut state.failed_logs);
+        let mut touched: BTreeSet<InterestId> = failed_logs.into_iter().map(|(id, _)| id).collect();
         for delivery in statement.events() {
             for (open, kind) in &delivery.tags {
                 let Some(event) = delivery.for_tag(*kind) else { continue };
-                let Some(at) = self.range_of(node, *open) else { continue };
+                let Some((_, shard)) = self.range_of(node, *open) else { continue };
                 let Some((id, range)) = self.registered(node, *open) else { continue };
-                let fresh = range.on_event(*open, event);
-                self.buffer(at, Some(*open), fresh);
+                let new = range.on_event(*open, event);
+                self.buffer(id, shard, Some(*open), new);
                 touched.insert(id);
             }
         }
         let mut outputs = Vec::new();
-        if self.go_on(node, statement.to()) {
-            outputs = self.house_all(outputs);
+        if self.advance_node(node, statement.to()) {
+            outputs = self.assign_all(outputs);
         }
         touched.extend(self.waiting.iter().copied());
-        touched.into_iter().fold(outputs, |outputs, id| self.after_change(id, outputs))
+        touched.into_iter().fold(outputs, |outputs, id| self.release_ready(id, outputs))
     }
 
     /// Advances a node's frontier to `to`. Returns whether the node has just become able to serve.
-    fn go_on(&mut self, node: NodeIndex, to: ResourceVersion) -> bool {
-        let (frontier, history) = (self.frontier, self.nodes.history);
+    fn advance_node(&mut self, node: NodeIndex, to: ResourceVersion) -> bool {
+        let merged_frontier = self.frontier;
+        let history = self.nodes.history;
         let Some(state) = self.nodes.get_mut(node) else { return false };
-        let is_new = state.said.is_zero() && !to.is_zero();
-        state.said = state.said.max(to);
-        let has_caught_up = state.is_avoided && state.said >= frontier;
-        state.is_avoided &= !has_caught_up;
+        let is_new = state.frontier.is_zero() && !to.is_zero();
+        state.frontier = state.frontier.max(to);
+        let has_caught_up = state.is_lagging && state.frontier >= merged_frontier;
+        state.is_lagging &= !has_caught_up;
         if state.history == history {
             self.highest = self.highest.max(to);
         }
@@ -268,13 +269,14 @@ impl Merges {
     }
 
     /// Removes a registration that has ended.
-    fn forget(&mut self, node: NodeIndex, open: OpenId) -> Option<(InterestId, ShardIndex)> {
+    fn unregister(&mut self, node: NodeIndex, open: OpenId) -> Option<(InterestId, ShardIndex)> {
         self.nodes.get_mut(node)?.registrations.remove(&open)
     }
 
     fn buffer(
         &mut self,
-        (id, shard): (InterestId, ShardIndex),
+        id: InterestId,
+        shard: ShardIndex,
         sent_by: Option<OpenId>,
         events: impl IntoIterator<Item = InterestEvent>,
     ) {
@@ -291,7 +293,7 @@ impl Merges {
     }
 
     /// Releases the events that all ranges have passed, then sends any pending requests.
-    fn after_change(&mut self, id: InterestId, mut outputs: Vec<Output>) -> Vec<Output> {
+    fn release_ready(&mut self, id: InterestId, mut outputs: Vec<Output>) -> Vec<Output> {
         let Some(merge) = self.merges.get_mut(&id) else { return outputs };
         let frontier = merge.frontier(&self.nodes);
         if merge.buffer.first_key_value().is_some_and(|(first, _)| *first <= frontier) {
@@ -300,32 +302,34 @@ impl Merges {
         if merge.buffer.is_empty() {
             self.waiting.remove(&id);
         }
-        self.pursue(id, outputs)
+        self.send_requests(id, outputs)
     }
 
     /// Returns credit, requests missing logs and registers unregistered ranges.
-    fn pursue(&mut self, id: InterestId, mut outputs: Vec<Output>) -> Vec<Output> {
+    fn send_requests(&mut self, id: InterestId, mut outputs: Vec<Output>) -> Vec<Output> {
         let history = self.nodes.history;
         let Some(merge) = self.merges.get_mut(&id) else { return outputs };
         for (shard, range) in &mut merge.ranges {
             let Some(node) = range.node() else { continue };
-            if let Some((open, credit)) = range.take_free(self.credit) {
+            if let Some((open, credit)) = range.take_credit(self.credit) {
                 outputs.push(Output::Send(node, ToNode::Credit(open, credit)));
             }
             if let Some((after, to)) = range.next_log(self.credit) {
-                let (interest, slots) = (merge.interest.clone(), range.slots());
-                let asked = LogRequestId { node, interest: id, shard: *shard };
-                outputs.push(Output::AskLog(asked, LogRequest { history, interest, slots, after, to }));
+                let interest = merge.interest.clone();
+                let slots = range.slots();
+                let request_id = LogRequestId { node, interest: id, shard: *shard };
+                outputs.push(Output::AskLog(request_id, LogRequest { history, interest, slots, after, to }));
             }
             if range.wants_registration(self.credit) {
                 // IDs are never reused, even for the same range.
                 let open = OpenId(self.next_open);
                 self.next_open += 1;
-                range.opening(open);
+                range.on_registering(open);
                 if let Some(state) = self.nodes.get_mut(node) {
                     state.registrations.insert(open, (id, *shard));
                 }
-                let (interest, slots) = (merge.interest.clone(), range.slots());
+                let interest = merge.interest.clone();
+                let slots = range.slots();
                 let open = Open { id: open, interest, slots, credit: self.credit };
                 outputs.push(Output::Send(node, ToNode::Open(open)));
             }
@@ -333,9 +337,9 @@ impl Merges {
         outputs
     }
 
-    fn end(&mut self, id: InterestId, why: End) -> Vec<Output> {
+    fn end(&mut self, id: InterestId, end: End) -> Vec<Output> {
         let mut outputs = self.close(id);
-        outputs.push(Output::Ended(id, why));
+        outputs.push(Output::Ended(id, end));
         outputs
     }
 }

@@ -27,9 +27,9 @@ use self::liveness::LivenessCheck;
 use self::peer::Peer;
 
 /// The number of steps between retries of mirrors that nodes rejected.
-const ATTACH_EVERY: u32 = 10;
+const REATTACH_STEPS: u32 = 10;
 /// The interval of the liveness check. Each node sends a message at least every 250 ms.
-const STEP: Duration = Duration::from_millis(300);
+const LIVENESS_INTERVAL: Duration = Duration::from_millis(300);
 
 /// The known shard nodes.
 #[derive(Debug)]
@@ -48,9 +48,9 @@ struct State {
     peers: BTreeMap<NodeAddress, Arc<Peer>>,
     next: usize,
     /// Sessions lost with nodes that have since been removed.
-    lost_before: u64,
+    lost_by_removed: u64,
     /// Whether unavailable shards have been logged.
-    has_holes: bool,
+    has_unavailable: bool,
 }
 
 // === impl Peers ===
@@ -86,17 +86,17 @@ impl Peers {
     /// The total number of lost sessions.
     pub fn sessions_lost(&self) -> u64 {
         let state = self.state.lock();
-        state.lost_before + state.peers.values().map(|peer| peer.sessions_lost()).sum::<u64>()
+        state.lost_by_removed + state.peers.values().map(|peer| peer.sessions_lost()).sum::<u64>()
     }
 
     /// The unavailable shards: those that no connected node holds.
     pub fn unavailable_shards(&self) -> Vec<usize> {
-        let held: Vec<SlotSet> = self.all().iter().filter_map(|peer| peer.slots()).collect();
-        let is_hole = |shard: &usize| {
+        let served: Vec<SlotSet> = self.all().iter().filter_map(|peer| peer.slots()).collect();
+        let is_unavailable = |shard: &usize| {
             let slots = SlotSet::of_shard(*shard, self.shards);
-            !held.iter().any(|held| held.covers(&slots))
+            !served.iter().any(|served| served.covers(&slots))
         };
-        (0..self.shards).filter(is_hole).collect()
+        (0..self.shards).filter(is_unavailable).collect()
     }
 
     /// The nodes' latest reports on their feeds of a mirror.
@@ -126,33 +126,33 @@ impl Peers {
         let mut addresses = members.addresses();
         let mut liveness = LivenessCheck::default();
         let mut count = 0_u32;
-        let mut steps = tokio::time::interval(STEP);
+        let mut steps = tokio::time::interval(LIVENESS_INTERVAL);
         steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        self.follow(&addresses.borrow_and_update().clone());
+        self.set_members(&addresses.borrow_and_update().clone());
         loop {
             tokio::select! {
                 biased;
-                Ok(()) = addresses.changed() => self.follow(&addresses.borrow_and_update().clone()),
+                Ok(()) = addresses.changed() => self.set_members(&addresses.borrow_and_update().clone()),
                 _ = steps.tick() => {
                     count = count.wrapping_add(1);
-                    self.compare(&mut liveness);
-                    if count.is_multiple_of(ATTACH_EVERY) {
-                        self.all().iter().for_each(|peer| peer.attach_again());
+                    self.check_liveness(&mut liveness);
+                    if count.is_multiple_of(REATTACH_STEPS) {
+                        self.all().iter().for_each(|peer| peer.retry_attach());
                     }
                 }
             }
         }
     }
 
-    fn follow(&self, named: &[NodeAddress]) {
+    fn set_members(&self, members: &[NodeAddress]) {
         let mut state = self.state.lock();
-        for address in named {
+        for address in members {
             if state.peers.contains_key(address) {
                 continue;
             }
             let peer = Arc::new(Peer::new(state.next, address.clone(), self.dialer.clone()));
             state.next += 1;
-            info!(node = %address, "new node");
+            info!(node = %address, "discovered shard node");
             state.peers.insert(address.clone(), peer.clone());
             let stop = self.lifecycle.token().clone();
             self.lifecycle.spawn(format!("session with {address}"), async move {
@@ -161,34 +161,35 @@ impl Peers {
             });
         }
         for (address, peer) in &state.peers {
-            peer.set_named(named.contains(address));
+            peer.set_member(members.contains(address));
         }
         drop(state);
         self.changed.send_modify(|count| *count = count.wrapping_add(1));
     }
 
     /// Logs unavailable shards. No mirror serves while there is one.
-    fn look_for_holes(&self) {
-        let holes = self.unavailable_shards();
-        if let Some(condition) = self.condition.lock().as_ref().filter(|_| holes.is_empty()) {
+    fn report_availability(&self) {
+        let unavailable = self.unavailable_shards();
+        if let Some(condition) = self.condition.lock().as_ref().filter(|_| unavailable.is_empty()) {
             condition.set(true);
         }
-        let had_holes = std::mem::replace(&mut self.state.lock().has_holes, !holes.is_empty());
-        if !had_holes && !holes.is_empty() {
-            error!(shards = ?holes, "no node holds these shards");
-        } else if had_holes && holes.is_empty() {
-            info!("every shard has a node again");
+        let had_unavailable =
+            std::mem::replace(&mut self.state.lock().has_unavailable, !unavailable.is_empty());
+        if !had_unavailable && !unavailable.is_empty() {
+            error!(shards = ?unavailable, "shards are unavailable: no connected node holds them");
+        } else if had_unavailable && unavailable.is_empty() {
+            info!("all shards are available again");
         }
     }
 
-    fn compare(&self, liveness: &mut LivenessCheck) {
-        self.look_for_holes();
+    fn check_liveness(&self, liveness: &mut LivenessCheck) {
+        self.report_availability();
         let peers = self.all();
         let up = peers.iter().filter(|peer| peer.is_up());
-        for hanging in liveness.step(up.map(|peer| (peer.index(), peer.messages_received()))) {
-            if let Some(peer) = peers.iter().find(|peer| peer.index() == hanging) {
-                warn!(node = %peer.address(), "node says nothing while others go on, leaving it");
-                peer.leave();
+        for hung in liveness.step(up.map(|peer| (peer.index(), peer.messages_received()))) {
+            if let Some(peer) = peers.iter().find(|peer| peer.index() == hung) {
+                warn!(node = %peer.address(), "shard node failed the liveness check; disconnecting");
+                peer.disconnect();
             }
         }
         let gone: Vec<_> =
@@ -196,7 +197,7 @@ impl Peers {
         if !gone.is_empty() {
             let mut state = self.state.lock();
             let lost = gone.iter().filter_map(|address| Some(state.peers.get(address)?.sessions_lost()));
-            state.lost_before += lost.sum::<u64>();
+            state.lost_by_removed += lost.sum::<u64>();
             state.peers.retain(|address, _| !gone.contains(address));
             drop(state);
             self.changed.send_modify(|count| *count = count.wrapping_add(1));

@@ -5,11 +5,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The number of advances within [`LATELY`] that makes a mirror busy. Catch-up watches advance the frontier
+/// The number of advances within [`WINDOW`] that makes a mirror busy. Catch-up watches advance the frontier
 /// at most two or three times a second, so probes alone do not make a mirror busy.
-const BUSY_MOVES: usize = 5;
+const BUSY_ADVANCES: usize = 5;
 /// The window in which advances are counted.
-const LATELY: Duration = Duration::from_secs(1);
+const WINDOW: Duration = Duration::from_secs(1);
 
 /// Whether a mirror's frontier advances without probes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -22,11 +22,11 @@ pub enum Activity {
 
 /// The times of a frontier's latest advances.
 #[derive(Debug, Default)]
-pub struct ActivityTracker(Mutex<Last>);
+pub struct ActivityTracker(Mutex<Advances>);
 
 #[derive(Debug, Default)]
-struct Last {
-    moves: [Option<Instant>; BUSY_MOVES],
+struct Advances {
+    times: [Option<Instant>; BUSY_ADVANCES],
     /// The index of the oldest entry, which is replaced next.
     oldest: usize,
 }
@@ -48,17 +48,17 @@ impl Activity {
 impl ActivityTracker {
     /// Records an advance of the frontier.
     pub fn record(&self) {
-        let mut last = self.0.lock();
-        let oldest = last.oldest;
-        last.moves[oldest] = Some(Instant::now());
-        last.oldest = (oldest + 1) % BUSY_MOVES;
+        let mut advances = self.0.lock();
+        let oldest = advances.oldest;
+        advances.times[oldest] = Some(Instant::now());
+        advances.oldest = (oldest + 1) % BUSY_ADVANCES;
     }
 
     /// The current classification.
     pub fn activity(&self) -> Activity {
-        let last = self.0.lock();
-        match last.moves[last.oldest] {
-            Some(oldest) if oldest.elapsed() < LATELY => Activity::Busy,
+        let advances = self.0.lock();
+        match advances.times[advances.oldest] {
+            Some(oldest) if oldest.elapsed() < WINDOW => Activity::Busy,
             Some(_) | None => Activity::Quiet,
         }
     }
@@ -73,17 +73,17 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_mirror_is_busy_while_its_frontier_moves_five_times_a_second() {
-        let moves = ActivityTracker::default();
-        for _ in 0..BUSY_MOVES - 1 {
-            moves.record();
+        let tracker = ActivityTracker::default();
+        for _ in 0..BUSY_ADVANCES - 1 {
+            tracker.record();
         }
-        assert_eq!(moves.activity(), Activity::Quiet, "too few");
-        moves.record();
-        assert_eq!(moves.activity(), Activity::Busy);
-        tokio::time::advance(LATELY / 2).await;
-        moves.record();
-        assert_eq!(moves.activity(), Activity::Busy);
-        tokio::time::advance(LATELY / 2).await;
-        assert_eq!(moves.activity(), Activity::Quiet, "only one of the last five was within the second");
+        assert_eq!(tracker.activity(), Activity::Quiet, "too few");
+        tracker.record();
+        assert_eq!(tracker.activity(), Activity::Busy);
+        tokio::time::advance(WINDOW / 2).await;
+        tracker.record();
+        assert_eq!(tracker.activity(), Activity::Busy);
+        tokio::time::advance(WINDOW / 2).await;
+        assert_eq!(tracker.activity(), Activity::Quiet, "only one of the last five was within the second");
     }
 }

@@ -31,7 +31,7 @@ use crate::peers::peer::remote::SessionEvent;
 use crate::shards::Shards;
 
 /// The interval for sweeping hubs, detecting lagging nodes and retrying failed log requests.
-const TICK: Duration = Duration::from_millis(100);
+const TICK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Merges and hubs of one mirror.
 #[derive(Debug)]
@@ -40,10 +40,10 @@ pub struct Fanout {
     state: Mutex<State>,
     wake: Arc<Notify>,
     /// Pending log requests for remote nodes, at most one per range.
-    asks: Mutex<Vec<(LogRequestId, LogRequest)>>,
+    log_requests: Mutex<Vec<(LogRequestId, LogRequest)>>,
     /// The revision that all shards have reached.
     frontier: watch::Sender<ResourceVersion>,
-    moves: ActivityTracker,
+    activity: ActivityTracker,
     restored: watch::Sender<Restore>,
     is_stale: AtomicBool,
 }
@@ -76,9 +76,9 @@ impl Fanout {
             shards,
             state: Mutex::new(state),
             wake: Arc::new(Notify::new()),
-            asks: Mutex::default(),
+            log_requests: Mutex::default(),
             frontier: watch::Sender::new(ResourceVersion::ZERO),
-            moves: ActivityTracker::default(),
+            activity: ActivityTracker::default(),
             restored: watch::Sender::new(Restore::default()),
             is_stale: AtomicBool::new(false),
         }
@@ -89,7 +89,7 @@ impl Fanout {
         self.shards.remove(node);
         let mut state = self.state.lock();
         let outputs = state.merges.on_session_lost(node);
-        self.carry(&mut state, outputs);
+        self.execute(&mut state, outputs);
     }
 
     /// The notifier that nodes signal when they have messages. Remote nodes are attached with it.
@@ -99,22 +99,24 @@ impl Fanout {
 
     /// Routes messages until dropped.
     pub async fn run(self: Arc<Self>) {
-        let mut answers = FuturesUnordered::new();
-        let mut ticks = tokio::time::interval(TICK);
+        let mut log_responses = FuturesUnordered::new();
+        let mut ticks = tokio::time::interval(TICK_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut lag = LagDetector::default();
         loop {
-            self.hear();
+            self.receive();
             let due = self.state.lock().hubs.wake_due();
-            let asks = std::mem::take(&mut *self.asks.lock());
-            answers.extend(asks.into_iter().map(|(asked, request)| self.answer(asked, request)));
+            let requests = std::mem::take(&mut *self.log_requests.lock());
+            log_responses.extend(
+                requests.into_iter().map(|(request_id, request)| self.fetch_log(request_id, request)),
+            );
             tokio::select! {
                 biased;
                 () = self.wake.notified() => {}
-                Some((asked, answer)) = answers.next() => {
+                Some((request_id, response)) = log_responses.next() => {
                     let mut state = self.state.lock();
-                    let outputs = state.merges.on_log(asked, answer);
-                    self.carry(&mut state, outputs);
+                    let outputs = state.merges.on_log(request_id, response);
+                    self.execute(&mut state, outputs);
                 }
                 _ = ticks.tick() => self.tick(&mut lag),
                 Some(()) = OptionFuture::from(due.map(sleep_until)) => {}
@@ -123,45 +125,46 @@ impl Fanout {
     }
 
     /// Passes the nodes' pending messages to the merges and publishes the frontier.
-    fn hear(&self) {
+    fn receive(&self) {
         for (node, link) in self.shards.links().iter() {
-            let said = link.take(&self.wake);
-            if said.is_empty() {
+            let events = link.take(&self.wake);
+            if events.is_empty() {
                 continue;
             }
             let mut state = self.state.lock();
-            for said in said {
-                let outputs = match said {
+            for event in events {
+                let outputs = match event {
                     SessionEvent::Up(slots) => state.merges.on_session(*node, slots),
                     SessionEvent::Node(message) => state.merges.on_node(*node, message),
                     SessionEvent::Down => state.merges.on_session_lost(*node),
                 };
-                self.carry(&mut state, outputs);
+                self.execute(&mut state, outputs);
             }
         }
         let state = self.state.lock();
-        let (frontier, awaited) = (state.merges.frontier(), state.merges.awaited());
+        let frontier = state.merges.frontier();
+        let awaited = state.merges.awaited();
         drop(state);
         for (node, at) in awaited {
             if let Some(link) = self.shards.link(node) {
                 link.reach(at);
             }
         }
-        if self.frontier.send_if_modified(|known| std::mem::replace(known, frontier) != frontier) {
-            self.moves.record();
+        if self.frontier.send_if_modified(|current| std::mem::replace(current, frontier) != frontier) {
+            self.activity.record();
         }
     }
 
-    async fn answer(
+    async fn fetch_log(
         &self,
-        asked: LogRequestId,
+        request_id: LogRequestId,
         request: LogRequest,
     ) -> (LogRequestId, Result<Statement<InterestEvent>, Unanswered>) {
-        let answer = match self.shards.link(asked.node) {
+        let response = match self.shards.link(request_id.node) {
             Some(link) => link.log(&request).await,
             None => Err(Unanswered::Empty),
         };
-        (asked, answer)
+        (request_id, response)
     }
 
     /// Sweeps hubs, fails over from nodes that lag behind a replica, and retries failed log requests.
@@ -170,12 +173,12 @@ impl Fanout {
         state.hubs.sweep();
         let followed = state.merges.followed();
         for node in lag.step(followed) {
-            warn!(node = node.0, "node lags while a replica goes on, leaving it");
+            warn!(node = node.0, "shard node lags behind a replica; failing over");
             let outputs = state.merges.avoid(node);
-            self.carry(&mut state, outputs);
+            self.execute(&mut state, outputs);
         }
         let outputs = state.merges.retry_logs();
-        self.carry(&mut state, outputs);
+        self.execute(&mut state, outputs);
     }
 
     /// Waits until all shards have reached `at`, and tells the nodes that this revision is awaited.
@@ -192,14 +195,14 @@ impl Fanout {
     pub fn follow(self: &Arc<Self>, interest: &Arc<Interest>) -> Lease {
         let mut state = self.state.lock();
         if let Some(cell) = state.hubs.get(interest) {
-            let listener = state.hubs.join(&cell);
+            let listener = state.hubs.add_listener(&cell);
             return Lease::new(self, cell, listener);
         }
         let after = state.merges.frontier();
         let (id, outputs) = state.merges.open(interest.clone(), after);
         let cell = Arc::new(HubCell::new(id, interest.clone(), after));
-        let listener = state.hubs.join(&cell);
-        self.carry(&mut state, outputs);
+        let listener = state.hubs.add_listener(&cell);
+        self.execute(&mut state, outputs);
         if state.has_ended {
             self.end_all(&mut state);
         }
@@ -239,7 +242,7 @@ impl Fanout {
         for id in ids {
             let mut outputs = state.merges.close(id);
             outputs.push(Output::Ended(id, End::Over));
-            self.carry(state, outputs);
+            self.execute(state, outputs);
         }
     }
 
@@ -275,7 +278,7 @@ impl Fanout {
 
     /// Whether the mirror is busy or quiet.
     pub fn activity(&self) -> Activity {
-        self.moves.activity()
+        self.activity.activity()
     }
 
     /// Subscribes to restores. The value changes on a new restore and when its highest revision rises.
@@ -284,7 +287,7 @@ impl Fanout {
     }
 
     /// Executes the merges' outputs, and any outputs that result from them.
-    fn carry(&self, state: &mut State, outputs: Vec<Output>) {
+    fn execute(&self, state: &mut State, outputs: Vec<Output>) {
         let mut queue = std::collections::VecDeque::from(outputs);
         while let Some(output) = queue.pop_front() {
             match output {
@@ -293,23 +296,23 @@ impl Fanout {
                         link.send(message);
                     }
                 }
-                Output::AskLog(asked, request) => match self.shards.link(asked.node) {
+                Output::AskLog(request_id, request) => match self.shards.link(request_id.node) {
                     Some(Link::Local(link)) => {
-                        let answer = link.cell().log(&request);
-                        queue.extend(state.merges.on_log(asked, answer));
+                        let response = link.cell().log(&request);
+                        queue.extend(state.merges.on_log(request_id, response));
                     }
                     Some(Link::Remote(_)) => {
-                        self.asks.lock().push((asked, request));
+                        self.log_requests.lock().push((request_id, request));
                         self.wake.notify_one();
                     }
-                    None => queue.extend(state.merges.on_log(asked, Err(Unanswered::Empty))),
+                    None => queue.extend(state.merges.on_log(request_id, Err(Unanswered::Empty))),
                 },
                 Output::Release(id, events) => {
                     if state.hubs.push(id, events) {
                         self.wake.notify_one();
                     }
                 }
-                Output::Ended(id, why) => state.hubs.end(id, why),
+                Output::Ended(id, end) => state.hubs.end(id, end),
                 Output::Restored(highest) => {
                     self.restored.send_modify(|restore| {
                         *restore = Restore { times: restore.times + 1, up_to: highest };
@@ -323,9 +326,9 @@ impl Fanout {
     /// Releases a lease, and closes the interest if it was the last.
     pub(super) fn release(&self, id: InterestId, listener: &Listener) {
         let mut state = self.state.lock();
-        if state.hubs.leave(id, listener) {
+        if state.hubs.remove_listener(id, listener) {
             let outputs = state.merges.close(id);
-            self.carry(&mut state, outputs);
+            self.execute(&mut state, outputs);
         }
     }
 }

@@ -27,7 +27,7 @@ const MIN_BACKOFF: Duration = Duration::from_millis(20);
 /// The maximum backoff while waiting for all shards to become available.
 const MAX_BACKOFF: Duration = Duration::from_millis(320);
 /// How long to wait for all shards to become available after a hub has ended.
-const JUDGE_LIMIT: Duration = Duration::from_secs(10);
+const RESUME_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of events per read from the hub.
 const MAX_EVENTS: usize = 256;
 
@@ -67,8 +67,16 @@ pub enum FromHub {
 /// A replay of the shards' logs up to the hub's floor.
 #[derive(Debug)]
 struct Replay {
-    ranges: Vec<(ShardIndex, SlotSet, Progress)>,
+    ranges: Vec<ReplayRange>,
     buffer: BTreeMap<ResourceVersion, InterestEvent>,
+}
+
+/// The part of a replay on one shard.
+#[derive(Debug)]
+struct ReplayRange {
+    shard: ShardIndex,
+    slots: SlotSet,
+    progress: Progress,
 }
 
 // === impl HubFollower ===
@@ -124,14 +132,9 @@ impl HubFollower {
             Err(Read::Nothing) if !self.is_lagging() => return FromHub::Nothing,
             Err(Read::Nothing | Read::Behind(_) | Read::Ended(_)) => return FromHub::Unknown,
         };
-        (self.cursor, self.replay) = (*run.events.end(), None);
-        FromHub::Encoded(run.parts)
-    }
-
-    fn given(&mut self, events: Vec<InterestEvent>) -> Next {
-        self.cursor = events.last().map_or(self.cursor, |event| event.rv);
+        self.cursor = *run.events.end();
         self.replay = None;
-        Next::Events(events)
+        FromHub::Encoded(run.parts)
     }
 
     /// Reads the next events from the hub or the shards' logs. Waits only for shards, never for new events.
@@ -139,9 +142,14 @@ impl HubFollower {
     pub async fn advance(&mut self) -> Next {
         let mut deadline = None;
         loop {
-            let (frontier, before) = (self.lease.frontier(), self.cursor);
+            let frontier = self.lease.frontier();
+            let before = self.cursor;
             match self.lease.read(|hub| hub.read(before, MAX_EVENTS)) {
-                Read::Events(events) => return self.given(events),
+                Read::Events(events) => {
+                    self.cursor = events.last().map_or(self.cursor, |event| event.rv);
+                    self.replay = None;
+                    return Next::Events(events);
+                }
                 Read::Nothing => {
                     self.cursor = self.cursor.max(frontier);
                     // Discard the replay: its positions may be too old by the time another is needed.
@@ -149,8 +157,8 @@ impl HubFollower {
                     return Next::Nothing(self.cursor);
                 }
                 Read::Ended(end) => {
-                    let deadline = *deadline.get_or_insert_with(|| Instant::now() + JUDGE_LIMIT);
-                    if !self.goes_on_after(end, deadline).await {
+                    let deadline = *deadline.get_or_insert_with(|| Instant::now() + RESUME_TIMEOUT);
+                    if !self.try_resume(end, deadline).await {
                         return Next::Ended(end);
                     }
                 }
@@ -171,13 +179,14 @@ impl HubFollower {
     /// Whether this watch can continue in a new hub after its hub ended. `TooOld` may have been caused by
     /// another watch's position, while this one has listed since. Shards reload one by one, so this waits
     /// until they have a common window.
-    async fn goes_on_after(&mut self, end: End, deadline: Instant) -> bool {
+    async fn try_resume(&mut self, end: End, deadline: Instant) -> bool {
         let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
         while end == End::TooOld && Instant::now() < deadline && self.history.is_some() {
             // Sleep first: a slightly outdated floor would otherwise cause a busy loop.
             tokio::time::sleep(backoff.next_delay()).await;
             let shards = self.lease.shards();
-            let (history, window) = (shards.history(), shards.window());
+            let history = shards.history();
+            let window = shards.window();
             if history.is_some() && history != self.history {
                 return false;
             }
@@ -185,7 +194,8 @@ impl HubFollower {
             if self.cursor < window.floor {
                 return false;
             }
-            (self.lease, self.replay) = (self.lease.renew(), None);
+            self.lease = self.lease.renew();
+            self.replay = None;
             return true;
         }
         false
@@ -207,35 +217,34 @@ impl HubFollower {
         let interest = self.lease.interest().clone();
         let wanted = interest.slots();
         let history = self.history.ok_or(Unanswered::Empty)?;
-        let (shards, cursor) = (self.lease.shards().clone(), self.cursor);
+        let shards = self.lease.shards().clone();
+        let cursor = self.cursor;
         let replay = self.replay.get_or_insert_with(|| {
-            let ranges = shards
-                .slots()
-                .iter()
-                .enumerate()
-                .map(|(shard, slots)| (ShardIndex(shard), slots.intersection(&wanted)));
-            let ranges = ranges.filter(|(_, slots)| !slots.is_empty());
-            Box::new(Replay {
-                ranges: ranges.map(|(shard, slots)| (shard, slots, Progress::starting_at(cursor))).collect(),
-                buffer: BTreeMap::new(),
-            })
+            let ranges = shards.slots().iter().enumerate().map(|(shard, slots)| ReplayRange {
+                shard: ShardIndex(shard),
+                slots: slots.intersection(&wanted),
+                progress: Progress::starting_at(cursor),
+            });
+            let ranges = ranges.filter(|range| !range.slots.is_empty()).collect();
+            Box::new(Replay { ranges, buffer: BTreeMap::new() })
         });
-        let behind = replay.ranges.iter_mut().filter(|(_, _, progress)| {
-            let position = progress.position();
+        let behind = replay.ranges.iter_mut().filter(|range| {
+            let position = range.progress.position();
             position < floor && position <= cursor
         });
-        let questions = behind.map(|(shard, slots, progress)| {
-            let (after, interest) = (progress.position(), interest.clone());
+        let requests = behind.map(|ReplayRange { shard, slots, progress }| {
+            let after = progress.position();
+            let interest = interest.clone();
             let request = LogRequest { history, interest, slots: *slots, after, to: floor };
             let shards = &shards;
             async move { Ok::<_, Unanswered>((progress, shards.log(*shard, &request).await?)) }
         });
-        for (progress, statement) in try_join_all(questions).await? {
+        for (progress, statement) in try_join_all(requests).await? {
             if let Ok(events) = progress.take(statement) {
                 replay.buffer.extend(events.map(|event| (event.rv, event)));
             }
         }
-        let reached = replay.ranges.iter().map(|(_, _, progress)| progress.position()).min().unwrap_or(floor);
+        let reached = replay.ranges.iter().map(|range| range.progress.position()).min().unwrap_or(floor);
         let later = replay.buffer.split_off(&reached.next());
         let events = std::mem::replace(&mut replay.buffer, later).into_values().collect();
         self.cursor = self.cursor.max(reached);

@@ -14,15 +14,15 @@ const MAX_STEPS: u32 = 10;
 
 /// The lag of each followed node.
 #[derive(Debug, Default)]
-pub struct LagDetector(BTreeMap<NodeIndex, Behind>);
+pub struct LagDetector(BTreeMap<NodeIndex, NodeLag>);
 
 /// A node's lag behind a replica.
 #[derive(Clone, Copy, Debug)]
-struct Behind {
+struct NodeLag {
     /// The replica's revision when the lag started.
-    of: ResourceVersion,
+    target: ResourceVersion,
     /// The replica's latest revision.
-    seen: ResourceVersion,
+    latest: ResourceVersion,
     steps: u32,
 }
 
@@ -33,23 +33,23 @@ impl LagDetector {
     /// to fail over from.
     pub fn step(&mut self, followed: Vec<(NodeIndex, ResourceVersion, ResourceVersion)>) -> Vec<NodeIndex> {
         self.0.retain(|node, _| followed.iter().any(|(followed, ..)| followed == node));
-        let mut left = Vec::new();
-        for (node, said, furthest) in followed {
-            let behind = self.0.entry(node).or_insert(Behind { of: furthest, seen: furthest, steps: 0 });
-            if said >= behind.of {
-                *behind = Behind { of: furthest, seen: furthest, steps: 0 };
+        let mut lagging = Vec::new();
+        for (node, frontier, furthest) in followed {
+            let lag = self.0.entry(node).or_insert(NodeLag { target: furthest, latest: furthest, steps: 0 });
+            if frontier >= lag.target {
+                *lag = NodeLag { target: furthest, latest: furthest, steps: 0 };
                 continue;
             }
-            if furthest > behind.seen {
-                behind.seen = furthest;
-                behind.steps += 1;
+            if furthest > lag.latest {
+                lag.latest = furthest;
+                lag.steps += 1;
             }
-            if behind.steps >= MAX_STEPS {
-                left.push(node);
+            if lag.steps >= MAX_STEPS {
+                lagging.push(node);
             }
         }
-        self.0.retain(|node, _| !left.contains(node));
-        left
+        self.0.retain(|node, _| !lagging.contains(node));
+        lagging
     }
 }
 
@@ -67,8 +67,8 @@ mod tests {
     #[test]
     fn a_node_that_stalls_while_a_replica_advances_lags() {
         let mut lag = LagDetector::default();
-        let left = (1..40).map(|at| (at, lag.step(vec![(NodeIndex(0), rv(at.min(5)), rv(at))])));
-        let first = left.filter(|(_, left)| !left.is_empty()).map(|(at, _)| at).next();
+        let lagging = (1..40).map(|at| (at, lag.step(vec![(NodeIndex(0), rv(at.min(5)), rv(at))])));
+        let first = lagging.filter(|(_, lagging)| !lagging.is_empty()).map(|(at, _)| at).next();
         assert_eq!(first, Some(5 + 1 + u64::from(MAX_STEPS)));
     }
 

@@ -37,7 +37,8 @@ proptest! {
         max in 1..6_usize,
     ) {
         let mut hub = Hub::new(rv(start), HubBounds { max_events, max_bytes });
-        let (mut all, mut last) = (Vec::new(), start);
+        let mut all = Vec::new();
+        let mut last = start;
         for (step, padding) in steps {
             last += step;
             all.push(last);
@@ -46,7 +47,8 @@ proptest! {
             prop_assert_eq!(hub.bytes, hub.events.iter().map(|event| event.object.bytes().len()).sum::<usize>());
         }
         for cursor in 0..last + 3 {
-            let (mut position, mut found) = (rv(cursor), Vec::new());
+            let mut position = rv(cursor);
+            let mut found = Vec::new();
             loop {
                 match hub.read(position, max) {
                     Read::Nothing => break,

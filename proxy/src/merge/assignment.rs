@@ -2,10 +2,14 @@
 //! hangs, rejects the range or changes history.
 //!
 //! A range keeps its position and buffer across failovers. Late messages from its old node are ignored.
+//! The queries here report on the assignment: unavailable shards, lagging nodes and awaited revisions.
+
+use std::collections::BTreeMap;
 
 use weir_core::message::{OpenId, ToNode};
 use weir_core::{History, ResourceVersion, SlotSet};
 
+use super::range::Range;
 use super::{End, InterestId, Merges, NodeIndex, Output, ShardIndex};
 
 // === impl Merges ===
@@ -26,40 +30,77 @@ impl Merges {
         for (id, merge) in &mut self.merges {
             for range in merge.ranges.values_mut() {
                 // The node may reconnect with more log than it had before.
-                range.forgive(node);
+                range.clear_refusal(node);
                 if range.node() == Some(node) {
-                    range.on_lost(lost.said);
-                    self.homeless.insert(*id);
+                    range.on_lost(lost.frontier);
+                    self.unassigned.insert(*id);
                 }
             }
         }
-        self.house_all(Vec::new())
+        self.assign_all(Vec::new())
     }
 
     /// Marks a node as lagging, and moves its ranges to other replicas where possible.
     pub fn avoid(&mut self, node: NodeIndex) -> Vec<Output> {
         let Some(state) = self.nodes.get_mut(node) else { return Vec::new() };
-        state.is_avoided = true;
+        state.is_lagging = true;
         let mut outputs = Vec::new();
         let ids: Vec<InterestId> = self.merges.keys().copied().collect();
         for id in ids {
-            outputs = self.leave(id, node, outputs);
+            outputs = self.unassign(id, node, outputs);
         }
-        self.house_all(outputs)
+        self.assign_all(outputs)
+    }
+
+    /// The number of times that a shard failed over to another node.
+    pub fn failovers(&self) -> u64 {
+        self.nodes.failovers()
+    }
+
+    /// The shards that are currently unavailable.
+    pub fn unavailable_shards(&self) -> Vec<ShardIndex> {
+        let shards = self.nodes.shards().map(|(shard, _)| shard);
+        shards.filter(|shard| self.nodes.serving(*shard).next().is_none()).collect()
+    }
+
+    /// Each shard's chosen node, with its frontier and that of the shard's furthest replica.
+    pub fn followed(&mut self) -> Vec<(NodeIndex, ResourceVersion, ResourceVersion)> {
+        let shards: Vec<_> = self.nodes.shards().map(|(shard, _)| shard).collect();
+        let followed = shards.into_iter().filter_map(|shard| {
+            let node = self.nodes.choose(shard)?;
+            let furthest = self.nodes.serving(shard).map(|(_, state)| state.frontier).max()?;
+            Some((node, self.nodes.frontier_of(Some(node)), furthest))
+        });
+        followed.collect()
+    }
+
+    /// The nodes that hold back buffered events, each with the revision that it must reach.
+    pub fn awaited(&self) -> BTreeMap<NodeIndex, ResourceVersion> {
+        let mut awaited = BTreeMap::new();
+        for merge in self.waiting.iter().filter_map(|id| self.merges.get(id)) {
+            let Some((last, _)) = merge.buffer.last_key_value() else { continue };
+            for node in merge.ranges.values().filter_map(Range::node) {
+                if self.nodes.frontier_of(Some(node)) < *last {
+                    let at = awaited.entry(node).or_insert(*last);
+                    *at = (*last).max(*at);
+                }
+            }
+        }
+        awaited
     }
 
     /// Resets a node that has dropped its content and is now in `history`.
-    pub(super) fn emptied(&mut self, node: NodeIndex, history: History) -> Vec<Output> {
+    pub(super) fn reset_node(&mut self, node: NodeIndex, history: History) -> Vec<Output> {
         let Some(state) = self.nodes.get_mut(node) else { return Vec::new() };
         state.history = history;
-        let said = std::mem::take(&mut state.said);
+        let frontier = std::mem::take(&mut state.frontier);
         // Close registrations that were in flight at the reset, since the node has accepted them by now.
         let registrations = std::mem::take(&mut state.registrations).into_keys();
         let closed = registrations.map(|open| Output::Send(node, ToNode::Close(open))).collect();
         for (id, merge) in &mut self.merges {
             for range in merge.ranges.values_mut().filter(|range| range.node() == Some(node)) {
-                range.on_lost(said);
-                self.homeless.insert(*id);
+                range.on_lost(frontier);
+                self.unassigned.insert(*id);
             }
         }
         closed
@@ -73,9 +114,9 @@ impl Merges {
             return Vec::new();
         }
         if history == self.nodes.history {
-            let is_news = highest > self.refused;
-            self.refused = self.refused.max(highest);
-            return if is_news { vec![Output::Refused(highest)] } else { Vec::new() };
+            let is_higher = highest > self.resume_floor;
+            self.resume_floor = self.resume_floor.max(highest);
+            return if is_higher { vec![Output::Refused(highest)] } else { Vec::new() };
         }
         self.nodes.history = history;
         let is_first = self.frontier.is_zero() && self.merges.is_empty();
@@ -83,7 +124,7 @@ impl Merges {
         let highest = std::mem::take(&mut self.highest).max(highest);
         let ids: Vec<InterestId> = self.merges.keys().copied().collect();
         let mut outputs: Vec<Output> = ids.into_iter().flat_map(|id| self.end(id, End::Restored)).collect();
-        self.refused = highest;
+        self.resume_floor = highest;
         if !is_first {
             outputs.push(Output::Restored(highest));
         }
@@ -92,93 +133,98 @@ impl Merges {
 
     /// Handles a node that does not hold the slots that it announced.
     pub(super) fn on_not_mine(&mut self, node: NodeIndex, open: OpenId) -> Vec<Output> {
-        if self.forget(node, open).is_none() {
+        if self.unregister(node, open).is_none() {
             return Vec::new();
         }
         if let Some(state) = self.nodes.get_mut(node) {
-            state.holds_nothing();
+            state.clear_slots();
         }
         let ids: Vec<InterestId> = self.merges.keys().copied().collect();
-        let outputs = ids.into_iter().fold(Vec::new(), |outputs, id| self.leave(id, node, outputs));
-        self.house_all(outputs)
+        let outputs = ids.into_iter().fold(Vec::new(), |outputs, id| self.unassign(id, node, outputs));
+        self.assign_all(outputs)
     }
 
     /// Handles a node that relisted and so ended a registration. A range that another replica had advanced
     /// beyond this node may still be servable, so it registers again to find out.
     pub(super) fn on_too_old(&mut self, node: NodeIndex, open: OpenId) -> Vec<Output> {
-        let said = self.nodes.said(Some(node));
-        let Some(at) = self.forget(node, open) else { return Vec::new() };
-        let range = self.merges.get_mut(&at.0).and_then(|merge| merge.ranges.get_mut(&at.1));
-        if range.is_some_and(|range| range.on_ended(said)) {
-            return self.after_change(at.0, Vec::new());
+        let frontier = self.nodes.frontier_of(Some(node));
+        let Some((id, shard)) = self.unregister(node, open) else { return Vec::new() };
+        let range = self.merges.get_mut(&id).and_then(|merge| merge.ranges.get_mut(&shard));
+        if range.is_some_and(|range| range.on_ended(frontier)) {
+            return self.release_ready(id, Vec::new());
         }
-        self.refused(node, at)
+        self.on_refused(node, id, shard)
     }
 
     /// Handles a node whose log does not reach back to a range's position. Tries another replica, and ends
     /// the interest if all have refused.
-    pub(super) fn refused(&mut self, node: NodeIndex, (id, shard): (InterestId, ShardIndex)) -> Vec<Output> {
+    pub(super) fn on_refused(&mut self, node: NodeIndex, id: InterestId, shard: ShardIndex) -> Vec<Output> {
         let Some(merge) = self.merges.get_mut(&id) else { return Vec::new() };
         let Some(range) = merge.ranges.get_mut(&shard) else { return Vec::new() };
         let registration = range.registration();
-        range.on_lost(self.nodes.said(Some(node)));
+        range.on_lost(self.nodes.frontier_of(Some(node)));
         range.refuse(node);
-        self.homeless.insert(id);
+        self.unassigned.insert(id);
         let mut outputs = Vec::new();
         if let Some(open) = registration
-            && self.forget(node, open).is_some()
+            && self.unregister(node, open).is_some()
         {
             outputs.push(Output::Send(node, ToNode::Close(open)));
         }
-        self.house(id, outputs)
+        self.assign(id, outputs)
     }
 
     /// Unassigns an interest's ranges from `node`, unless it is still their best replica.
-    pub(super) fn leave(&mut self, id: InterestId, node: NodeIndex, mut outputs: Vec<Output>) -> Vec<Output> {
-        let said = self.nodes.said(Some(node));
+    pub(super) fn unassign(
+        &mut self,
+        id: InterestId,
+        node: NodeIndex,
+        mut outputs: Vec<Output>,
+    ) -> Vec<Output> {
+        let frontier = self.nodes.frontier_of(Some(node));
         let Some(merge) = self.merges.get_mut(&id) else { return outputs };
         let mut closed = Vec::new();
         for (shard, range) in merge.ranges.iter_mut().filter(|(_, range)| range.node() == Some(node)) {
-            if self.nodes.best(*shard, |other| range.takes(other)) == Some(node) {
+            if self.nodes.best(*shard, |other| range.is_eligible(other)) == Some(node) {
                 continue;
             }
             closed.extend(range.registration());
-            range.on_lost(said);
-            self.homeless.insert(id);
+            range.on_lost(frontier);
+            self.unassigned.insert(id);
         }
         for open in closed {
-            self.forget(node, open);
+            self.unregister(node, open);
             outputs.push(Output::Send(node, ToNode::Close(open)));
         }
         outputs
     }
 
     /// Assigns nodes to all unassigned ranges.
-    pub(super) fn house_all(&mut self, outputs: Vec<Output>) -> Vec<Output> {
-        let homeless: Vec<InterestId> = self.homeless.iter().copied().collect();
-        homeless.into_iter().fold(outputs, |outputs, id| self.house(id, outputs))
+    pub(super) fn assign_all(&mut self, outputs: Vec<Output>) -> Vec<Output> {
+        let unassigned: Vec<InterestId> = self.unassigned.iter().copied().collect();
+        unassigned.into_iter().fold(outputs, |outputs, id| self.assign(id, outputs))
     }
 
     /// Assigns nodes to an interest's ranges. Ends the interest if every replica has refused a range. A range
     /// whose shard has no node stays unassigned.
-    pub(super) fn house(&mut self, id: InterestId, mut outputs: Vec<Output>) -> Vec<Output> {
+    pub(super) fn assign(&mut self, id: InterestId, mut outputs: Vec<Output>) -> Vec<Output> {
         let Some(merge) = self.merges.get_mut(&id) else { return outputs };
-        let mut is_housed = true;
+        let mut is_assigned = true;
         for (shard, range) in merge.ranges.iter_mut().filter(|(_, range)| range.node().is_none()) {
             let chosen = self.nodes.choose(*shard);
-            let takes = chosen.filter(|node| range.takes(*node));
-            match takes.or_else(|| self.nodes.best(*shard, |node| range.takes(node))) {
+            let eligible = chosen.filter(|node| range.is_eligible(*node));
+            match eligible.or_else(|| self.nodes.best(*shard, |node| range.is_eligible(node))) {
                 Some(node) => range.follow(node),
                 None if chosen.is_some() => {
                     outputs.extend(self.end(id, End::TooOld));
                     return outputs;
                 }
-                None => is_housed = false,
+                None => is_assigned = false,
             }
         }
-        if is_housed {
-            self.homeless.remove(&id);
+        if is_assigned {
+            self.unassigned.remove(&id);
         }
-        self.after_change(id, outputs)
+        self.release_ready(id, outputs)
     }
 }

@@ -35,21 +35,21 @@ pub(super) struct Buffered {
 
 impl Merge {
     pub(super) fn frontier(&self, nodes: &Nodes) -> ResourceVersion {
-        let of_ranges = self.ranges.values().map(|range| range.position(nodes.said(range.node())));
+        let positions = self.ranges.values().map(|range| range.position(nodes.frontier_of(range.node())));
         // Without ranges, the frontier stays at the last released revision.
-        of_ranges.min().unwrap_or(self.released)
+        positions.min().unwrap_or(self.released)
     }
 
     /// Takes the events up to `frontier` out of the buffer.
     pub(super) fn release(&mut self, frontier: ResourceVersion) -> Vec<InterestEvent> {
         let rest = self.buffer.split_off(&frontier.next());
         let ready = std::mem::replace(&mut self.buffer, rest);
-        for one in ready.values() {
-            if let Some(range) = self.ranges.get_mut(&one.shard) {
-                range.on_released(one.sent_by);
+        for buffered in ready.values() {
+            if let Some(range) = self.ranges.get_mut(&buffered.shard) {
+                range.on_released(buffered.sent_by);
             }
         }
-        let events: Vec<InterestEvent> = ready.into_values().map(|one| one.event).collect();
+        let events: Vec<InterestEvent> = ready.into_values().map(|buffered| buffered.event).collect();
         if let (Some(first), Some(last)) = (events.first(), events.last()) {
             debug_assert!(self.released < first.rv, "released twice or out of order");
             self.released = last.rv;

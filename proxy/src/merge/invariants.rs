@@ -20,12 +20,12 @@ impl Merges {
             assert!(merge.buffer.keys().all(|rv| *rv > frontier), "no releasable event is buffered");
             assert_eq!(self.waiting.contains(id), !merge.buffer.is_empty(), "`waiting` matches the buffers");
             for (shard, range) in &merge.ranges {
-                let buffered = merge.buffer.values().filter(|one| one.shard == *shard).count();
+                let buffered = merge.buffer.values().filter(|event| event.shard == *shard).count();
                 assert_eq!(range.buffered(), buffered, "events of a range");
-                let held = buffered + range.waiting();
-                assert!(held <= 2 * self.credit.0 as usize + chunk, "a range holds {held} events");
+                let total = buffered + range.pending_events();
+                assert!(total <= 2 * self.credit.0 as usize + chunk, "a range holds {total} events");
                 assert!(
-                    range.node().is_some() || self.homeless.contains(id),
+                    range.node().is_some() || self.unassigned.contains(id),
                     "unassigned ranges are tracked"
                 );
                 let registered =
@@ -36,10 +36,10 @@ impl Merges {
                 );
             }
         }
-        let known: usize = self.nodes.iter().map(|(_, node)| node.registrations.len()).sum();
+        let registrations: usize = self.nodes.iter().map(|(_, node)| node.registrations.len()).sum();
         let ranges = self.merges.values().flat_map(|merge| merge.ranges.values());
         assert_eq!(
-            known,
+            registrations,
             ranges.filter(|range| range.registration().is_some()).count(),
             "no registration is left over"
         );

@@ -17,13 +17,13 @@ pub(super) struct NodeState {
     /// The history that the node reported.
     pub(super) history: History,
     /// The node's frontier: the end of its last statement in this session.
-    pub(super) said: ResourceVersion,
+    pub(super) frontier: ResourceVersion,
     /// Which range each live registration belongs to.
     pub(super) registrations: HashMap<OpenId, (InterestId, ShardIndex)>,
     /// Ranges whose log request failed. They are retried on the node's next statement.
-    pub(super) unanswered: BTreeSet<(InterestId, ShardIndex)>,
+    pub(super) failed_logs: BTreeSet<(InterestId, ShardIndex)>,
     /// Whether the node lags. Until it catches up, it is chosen only as a last resort.
-    pub(super) is_avoided: bool,
+    pub(super) is_lagging: bool,
 }
 
 /// The shards and the nodes that serve them.
@@ -31,11 +31,11 @@ pub(super) struct NodeState {
 pub(super) struct Nodes {
     shards: Vec<SlotSet>,
     chosen: Vec<Option<NodeIndex>>,
-    up: BTreeMap<NodeIndex, NodeState>,
+    connected: BTreeMap<NodeIndex, NodeState>,
     /// The current history: the highest that any node reported.
     pub(super) history: History,
     /// The number of shard failovers.
-    moves: u64,
+    failovers: u64,
 }
 
 // === impl Nodes ===
@@ -43,7 +43,7 @@ pub(super) struct Nodes {
 impl Nodes {
     pub(super) fn new(shards: Vec<SlotSet>) -> Self {
         let chosen = vec![None; shards.len()];
-        Self { shards, chosen, up: BTreeMap::new(), history: History::FIRST, moves: 0 }
+        Self { shards, chosen, connected: BTreeMap::new(), history: History::FIRST, failovers: 0 }
     }
 
     /// The shards with their slots.
@@ -52,39 +52,39 @@ impl Nodes {
     }
 
     pub(super) fn failovers(&self) -> u64 {
-        self.moves
+        self.failovers
     }
 
     pub(super) fn get(&self, node: NodeIndex) -> Option<&NodeState> {
-        self.up.get(&node)
+        self.connected.get(&node)
     }
 
     pub(super) fn get_mut(&mut self, node: NodeIndex) -> Option<&mut NodeState> {
-        self.up.get_mut(&node)
+        self.connected.get_mut(&node)
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (NodeIndex, &NodeState)> {
-        self.up.iter().map(|(index, node)| (*index, node))
+        self.connected.iter().map(|(index, node)| (*index, node))
     }
 
     /// Adds a node with a new session.
     pub(super) fn insert(&mut self, node: NodeIndex, slots: SlotSet) {
-        self.up.insert(node, NodeState::new(slots));
+        self.connected.insert(node, NodeState::new(slots));
     }
 
     /// Removes a node whose session was lost, and returns its state.
     pub(super) fn remove(&mut self, node: NodeIndex) -> Option<NodeState> {
-        self.up.remove(&node)
+        self.connected.remove(&node)
     }
 
     /// A node's frontier. Zero if it has no session.
-    pub(super) fn said(&self, node: Option<NodeIndex>) -> ResourceVersion {
-        node.and_then(|node| self.up.get(&node)).map_or(ResourceVersion::ZERO, |node| node.said)
+    pub(super) fn frontier_of(&self, node: Option<NodeIndex>) -> ResourceVersion {
+        node.and_then(|node| self.connected.get(&node)).map_or(ResourceVersion::ZERO, |node| node.frontier)
     }
 
     /// The minimum over all shards of their furthest replica's frontier. `None` if a shard has no replica.
     pub(super) fn frontier(&self) -> Option<ResourceVersion> {
-        let furthest = |(shard, _)| self.serving(shard).map(|(_, node)| node.said).max();
+        let furthest = |(shard, _)| self.serving(shard).map(|(_, node)| node.frontier).max();
         self.shards().map(furthest).min().flatten()
     }
 
@@ -92,29 +92,33 @@ impl Nodes {
     pub(super) fn serving(&self, shard: ShardIndex) -> impl Iterator<Item = (NodeIndex, &NodeState)> {
         let slots = self.shards[shard.0];
         self.iter().filter(move |(_, node)| {
-            node.history == self.history && !node.said.is_zero() && node.slots.covers(&slots)
+            node.history == self.history && !node.frontier.is_zero() && node.slots.covers(&slots)
         })
     }
 
     /// Chooses a shard's node. Keeps the current choice while it serves and does not lag.
     pub(super) fn choose(&mut self, shard: ShardIndex) -> Option<NodeIndex> {
-        let present = self.chosen[shard.0];
-        let stays = present.filter(|node| {
+        let current = self.chosen[shard.0];
+        let kept = current.filter(|node| {
             let mut serving = self.serving(shard);
-            serving.any(|(index, state)| index == *node && !state.is_avoided)
+            serving.any(|(index, state)| index == *node && !state.is_lagging)
         });
-        let best = stays.or_else(|| self.best(shard, |_| true));
-        if best.is_some() && best != present {
-            self.moves += u64::from(present.is_some());
+        let best = kept.or_else(|| self.best(shard, |_| true));
+        if best.is_some() && best != current {
+            self.failovers += u64::from(current.is_some());
             self.chosen[shard.0] = best;
         }
         best
     }
 
-    /// The best replica of a shard among those for which `takes` is true.
-    pub(super) fn best(&self, shard: ShardIndex, takes: impl Fn(NodeIndex) -> bool) -> Option<NodeIndex> {
-        let serving = self.serving(shard).filter(|(index, _)| takes(*index));
-        serving.max_by_key(|(index, node)| (!node.is_avoided, node.said, *index)).map(|(index, _)| index)
+    /// The best replica of a shard among those for which `is_eligible` is true.
+    pub(super) fn best(
+        &self,
+        shard: ShardIndex,
+        is_eligible: impl Fn(NodeIndex) -> bool,
+    ) -> Option<NodeIndex> {
+        let serving = self.serving(shard).filter(|(index, _)| is_eligible(*index));
+        serving.max_by_key(|(index, node)| (!node.is_lagging, node.frontier, *index)).map(|(index, _)| index)
     }
 }
 
@@ -125,15 +129,15 @@ impl NodeState {
         Self {
             slots,
             history: History::FIRST,
-            said: ResourceVersion::ZERO,
+            frontier: ResourceVersion::ZERO,
             registrations: HashMap::new(),
-            unanswered: BTreeSet::new(),
-            is_avoided: false,
+            failed_logs: BTreeSet::new(),
+            is_lagging: false,
         }
     }
 
     /// Marks the node as holding no slots until its next session.
-    pub(super) fn holds_nothing(&mut self) {
+    pub(super) fn clear_slots(&mut self) {
         self.slots = SlotSet::EMPTY;
     }
 }

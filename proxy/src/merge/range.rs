@@ -15,7 +15,7 @@ use weir_core::{ResourceVersion, SlotSet};
 use super::NodeIndex;
 
 /// The placeholder source of statements that the proxy builds from live events.
-const WAITED: SourceId = SourceId(0);
+const LOCAL_SOURCE: SourceId = SourceId(0);
 
 /// The part of an interest on one shard.
 #[derive(Debug)]
@@ -28,24 +28,24 @@ pub(super) struct Range {
     progress: Progress,
     phase: Phase,
     /// The node with a log request in flight.
-    asking: Option<NodeIndex>,
+    fetching_from: Option<NodeIndex>,
     /// This range's events in the merge's buffer, from any source.
     buffered: usize,
     /// Credit of the current registration that has been freed but not yet returned.
-    free: u32,
+    freed_credit: u32,
 }
 
 /// The state of a range's registration.
 #[derive(Debug)]
 enum Phase {
     /// Not registered.
-    Away,
+    Unregistered,
     /// Registering.
-    Opening(OpenId),
+    Registering(OpenId),
     /// Registered at `at`, and fetching the log up to it.
-    Filling { open: OpenId, at: ResourceVersion, waiting: Vec<InterestEvent> },
+    Backfilling { open: OpenId, at: ResourceVersion, pending: Vec<InterestEvent> },
     /// The node ended the registration at `until` while the log up to `at` was still being fetched.
-    Leaving { at: ResourceVersion, until: ResourceVersion, waiting: Vec<InterestEvent> },
+    Leaving { at: ResourceVersion, until: ResourceVersion, pending: Vec<InterestEvent> },
     /// Registered, with all earlier events received.
     Live(OpenId),
 }
@@ -60,10 +60,10 @@ impl Range {
             node: None,
             refused: BTreeMap::new(),
             progress,
-            phase: Phase::Away,
-            asking: None,
+            phase: Phase::Unregistered,
+            fetching_from: None,
             buffered: 0,
-            free: 0,
+            freed_credit: 0,
         }
     }
 
@@ -87,80 +87,86 @@ impl Range {
     }
 
     /// Clears a node's refusal, since it may reconnect with more log.
-    pub(super) fn forgive(&mut self, node: NodeIndex) {
+    pub(super) fn clear_refusal(&mut self, node: NodeIndex) {
         self.refused.remove(&node);
     }
 
     /// Whether `node` is eligible: it has not refused the current position.
-    pub(super) fn takes(&self, node: NodeIndex) -> bool {
+    pub(super) fn is_eligible(&self, node: NodeIndex) -> bool {
         self.refused.get(&node).is_none_or(|position| *position < self.progress.position())
     }
 
     /// The current registration, if any.
     pub(super) fn registration(&self) -> Option<OpenId> {
         match &self.phase {
-            Phase::Opening(open) | Phase::Filling { open, .. } | Phase::Live(open) => Some(*open),
-            Phase::Away | Phase::Leaving { .. } => None,
+            Phase::Registering(open) | Phase::Backfilling { open, .. } | Phase::Live(open) => Some(*open),
+            Phase::Unregistered | Phase::Leaving { .. } => None,
         }
     }
 
-    /// The revision up to which the range is complete, given its node's mirror-wide frontier `said`.
-    pub(super) fn position(&self, said: ResourceVersion) -> ResourceVersion {
-        let own = self.progress.position();
+    /// The revision up to which the range is complete, given its node's mirror-wide frontier `node_frontier`.
+    pub(super) fn position(&self, node_frontier: ResourceVersion) -> ResourceVersion {
+        let position = self.progress.position();
         match &self.phase {
-            Phase::Live(_) => own.max(said),
-            Phase::Away | Phase::Opening(_) | Phase::Filling { .. } | Phase::Leaving { .. } => own,
+            Phase::Live(_) => position.max(node_frontier),
+            Phase::Unregistered
+            | Phase::Registering(_)
+            | Phase::Backfilling { .. }
+            | Phase::Leaving { .. } => position,
         }
     }
 
     /// Whether to register now: the range is unregistered and buffers at most half of the credit.
     pub(super) fn wants_registration(&self, credit: Credit) -> bool {
-        matches!(self.phase, Phase::Away) && self.buffered * 2 <= credit.0 as usize
+        matches!(self.phase, Phase::Unregistered) && self.buffered * 2 <= credit.0 as usize
     }
 
-    pub(super) fn opening(&mut self, open: OpenId) {
-        self.phase = Phase::Opening(open);
-        self.free = 0;
+    pub(super) fn on_registering(&mut self, open: OpenId) {
+        self.phase = Phase::Registering(open);
+        self.freed_credit = 0;
     }
 
     /// Handles the confirmation that the registration starts at `at`.
     pub(super) fn on_live(&mut self, at: ResourceVersion) {
-        if let Phase::Opening(open) = self.phase {
-            let is_here = self.progress.position() >= at;
-            self.phase =
-                if is_here { Phase::Live(open) } else { Phase::Filling { open, at, waiting: Vec::new() } };
+        if let Phase::Registering(open) = self.phase {
+            let has_no_gap = self.progress.position() >= at;
+            self.phase = if has_no_gap {
+                Phase::Live(open)
+            } else {
+                Phase::Backfilling { open, at, pending: Vec::new() }
+            };
         }
     }
 
     /// Handles the node ending the registration after sending all events up to `until`.
     pub(super) fn on_left(&mut self, until: ResourceVersion) {
-        match std::mem::replace(&mut self.phase, Phase::Away) {
-            Phase::Live(_) => drop(self.take(self.progress.position(), until, Vec::new())),
-            Phase::Filling { at, waiting, .. } => {
-                self.phase = Phase::Leaving { at, until: until.max(at), waiting };
+        match std::mem::replace(&mut self.phase, Phase::Unregistered) {
+            Phase::Live(_) => drop(self.apply(self.progress.position(), until, Vec::new())),
+            Phase::Backfilling { at, pending, .. } => {
+                self.phase = Phase::Leaving { at, until: until.max(at), pending };
             }
-            Phase::Away | Phase::Opening(_) | Phase::Leaving { .. } => {}
+            Phase::Unregistered | Phase::Registering(_) | Phase::Leaving { .. } => {}
         }
     }
 
-    /// Handles a registration ended by a relist. If the range is ahead of the node's frontier `said`, resets
+    /// Handles a registration ended by a relist. If the range is ahead of the node's frontier `node_frontier`, resets
     /// it to register there again and returns true. Otherwise changes nothing.
-    pub(super) fn on_ended(&mut self, said: ResourceVersion) -> bool {
-        let is_ahead = self.progress.position() > said;
+    pub(super) fn on_ended(&mut self, node_frontier: ResourceVersion) -> bool {
+        let is_ahead = self.progress.position() > node_frontier;
         if is_ahead {
-            self.phase = Phase::Away;
+            self.phase = Phase::Unregistered;
         }
         is_ahead
     }
 
-    /// Unassigns the node, whose frontier was `said`. The position and buffered events are kept; held live
+    /// Unassigns the node, whose frontier was `node_frontier`. The position and buffered events are kept; held live
     /// events are dropped and fetched again.
-    pub(super) fn on_lost(&mut self, said: ResourceVersion) {
-        let reached = self.position(said);
-        self.phase = Phase::Away;
+    pub(super) fn on_lost(&mut self, node_frontier: ResourceVersion) {
+        let reached = self.position(node_frontier);
+        self.phase = Phase::Unregistered;
         self.node = None;
-        self.asking = None;
-        self.take(self.progress.position(), reached, Vec::new());
+        self.fetching_from = None;
+        self.apply(self.progress.position(), reached, Vec::new());
     }
 
     /// Handles a live event. Returns it if it is new and the range is live, and holds it while the log is
@@ -168,19 +174,20 @@ impl Range {
     pub(super) fn on_event(&mut self, from: OpenId, event: InterestEvent) -> Option<InterestEvent> {
         match &mut self.phase {
             Phase::Live(open) if *open == from => {
-                let (after, to) = (self.progress.position(), event.rv);
-                let fresh = self.take(after, to, vec![event]).pop();
-                self.free += u32::from(fresh.is_none());
-                fresh
+                let after = self.progress.position();
+                let to = event.rv;
+                let new = self.apply(after, to, vec![event]).pop();
+                self.freed_credit += u32::from(new.is_none());
+                new
             }
-            Phase::Filling { open, waiting, .. } if *open == from => {
-                waiting.push(event);
+            Phase::Backfilling { open, pending, .. } if *open == from => {
+                pending.push(event);
                 None
             }
             Phase::Live(_)
-            | Phase::Filling { .. }
-            | Phase::Away
-            | Phase::Opening(_)
+            | Phase::Backfilling { .. }
+            | Phase::Unregistered
+            | Phase::Registering(_)
             | Phase::Leaving { .. } => None,
         }
     }
@@ -191,23 +198,23 @@ impl Range {
         from: NodeIndex,
         statement: Statement<InterestEvent>,
     ) -> Vec<InterestEvent> {
-        self.answered(from);
+        self.complete_log(from);
         self.progress.take(statement).map(Iterator::collect).unwrap_or_default()
     }
 
     /// Applies the held live events as one interval once the position has reached `at`.
-    pub(super) fn settle(&mut self) -> Vec<InterestEvent> {
+    pub(super) fn finish_backfill(&mut self) -> Vec<InterestEvent> {
         let position = self.progress.position();
-        match std::mem::replace(&mut self.phase, Phase::Away) {
-            Phase::Filling { open, at, waiting } if position >= at => {
+        match std::mem::replace(&mut self.phase, Phase::Unregistered) {
+            Phase::Backfilling { open, at, pending } if position >= at => {
                 self.phase = Phase::Live(open);
-                let to = waiting.last().map_or(at, |event| event.rv);
-                let came = waiting.len();
-                let fresh = self.take(at, to, waiting);
-                self.free += (came - fresh.len()) as u32;
-                fresh
+                let to = pending.last().map_or(at, |event| event.rv);
+                let received = pending.len();
+                let new = self.apply(at, to, pending);
+                self.freed_credit += (received - new.len()) as u32;
+                new
             }
-            Phase::Leaving { at, until, waiting } if position >= at => self.take(at, until, waiting),
+            Phase::Leaving { at, until, pending } if position >= at => self.apply(at, until, pending),
             phase => {
                 self.phase = phase;
                 Vec::new()
@@ -217,25 +224,24 @@ impl Range {
 
     /// Whether a log that starts after `floor` cannot fill the range's gap. False if there is no gap.
     pub(super) fn is_behind(&self, floor: ResourceVersion) -> bool {
-        floor > self.progress.position() && self.missing().is_some()
+        floor > self.progress.position() && self.gap().is_some()
     }
 
     /// Completes the in-flight log request. Returns false if it was not sent to `from`.
-    pub(super) fn answered(&mut self, from: NodeIndex) -> bool {
-        let is_present = self.asking == Some(from);
-        if is_present {
-            self.asking = None;
+    pub(super) fn complete_log(&mut self, from: NodeIndex) -> bool {
+        let is_expected = self.fetching_from == Some(from);
+        if is_expected {
+            self.fetching_from = None;
         }
-        is_present
+        is_expected
     }
 
     /// The log interval to request, if there is a gap, no request is in flight and the buffer has room. Held
     /// live events do not count against the room, because only the log can release them.
     pub(super) fn next_log(&mut self, credit: Credit) -> Option<(ResourceVersion, ResourceVersion)> {
-        let missing =
-            self.missing().filter(|_| self.asking.is_none() && self.buffered < credit.0 as usize)?;
-        self.asking = self.node;
-        Some(missing)
+        let gap = self.gap().filter(|_| self.fetching_from.is_none() && self.buffered < credit.0 as usize)?;
+        self.fetching_from = self.node;
+        Some(gap)
     }
 
     /// Records that `events` events entered the merge's buffer.
@@ -247,13 +253,14 @@ impl Range {
     /// since no others used it.
     pub(super) fn on_released(&mut self, sent_by: Option<OpenId>) {
         self.buffered -= 1;
-        self.free += u32::from(sent_by.is_some() && sent_by == self.registration());
+        self.freed_credit += u32::from(sent_by.is_some() && sent_by == self.registration());
     }
 
     /// Takes the credit to return, once at least half of it is free.
-    pub(super) fn take_free(&mut self, credit: Credit) -> Option<(OpenId, Credit)> {
-        let open = self.registration().filter(|_| self.free > 0 && self.free * 2 >= credit.0)?;
-        Some((open, Credit(std::mem::take(&mut self.free))))
+    pub(super) fn take_credit(&mut self, credit: Credit) -> Option<(OpenId, Credit)> {
+        let open =
+            self.registration().filter(|_| self.freed_credit > 0 && self.freed_credit * 2 >= credit.0)?;
+        Some((open, Credit(std::mem::take(&mut self.freed_credit))))
     }
 
     /// The number of events in the merge's buffer.
@@ -262,23 +269,23 @@ impl Range {
     }
 
     /// The number of live events held until the position reaches the registration's start.
-    pub(super) fn waiting(&self) -> usize {
+    pub(super) fn pending_events(&self) -> usize {
         match &self.phase {
-            Phase::Filling { waiting, .. } | Phase::Leaving { waiting, .. } => waiting.len(),
-            Phase::Away | Phase::Opening(_) | Phase::Live(_) => 0,
+            Phase::Backfilling { pending, .. } | Phase::Leaving { pending, .. } => pending.len(),
+            Phase::Unregistered | Phase::Registering(_) | Phase::Live(_) => 0,
         }
     }
 
-    fn missing(&self) -> Option<(ResourceVersion, ResourceVersion)> {
+    fn gap(&self) -> Option<(ResourceVersion, ResourceVersion)> {
         let at = match &self.phase {
-            Phase::Filling { at, .. } | Phase::Leaving { at, .. } => *at,
-            Phase::Away | Phase::Opening(_) | Phase::Live(_) => return None,
+            Phase::Backfilling { at, .. } | Phase::Leaving { at, .. } => *at,
+            Phase::Unregistered | Phase::Registering(_) | Phase::Live(_) => return None,
         };
         let after = self.progress.position();
         (after < at).then_some((after, at))
     }
 
-    fn take(
+    fn apply(
         &mut self,
         after: ResourceVersion,
         to: ResourceVersion,
@@ -287,7 +294,7 @@ impl Range {
         if to <= after {
             return Vec::new();
         }
-        let Ok(statement) = Statement::new(WAITED, after, to, events) else { return Vec::new() };
+        let Ok(statement) = Statement::new(LOCAL_SOURCE, after, to, events) else { return Vec::new() };
         self.progress.take(statement).map(Iterator::collect).unwrap_or_default()
     }
 }

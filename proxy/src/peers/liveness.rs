@@ -8,44 +8,45 @@ use std::collections::BTreeMap;
 use weir_daemon::members::others_went_on;
 
 /// The number of silent steps, with the other nodes active, after which a node is disconnected.
-const MAX_SILENT: u32 = 4;
+const MAX_SILENT_STEPS: u32 = 4;
 
 /// The message count and silent steps of each node.
 #[derive(Debug, Default)]
 pub struct LivenessCheck {
-    nodes: BTreeMap<usize, Heard>,
+    nodes: BTreeMap<usize, NodeActivity>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Heard {
-    beats: u64,
-    silent: u32,
+struct NodeActivity {
+    messages: u64,
+    silent_steps: u32,
 }
 
 // === impl LivenessCheck ===
 
 impl LivenessCheck {
     /// Takes each connected node's total message count and returns the hung nodes.
-    pub fn step(&mut self, beats: impl IntoIterator<Item = (usize, u64)>) -> Vec<usize> {
-        let beats: BTreeMap<usize, u64> = beats.into_iter().collect();
-        self.nodes.retain(|node, _| beats.contains_key(node));
-        let was_heard =
-            |node: &usize, count: &u64| self.nodes.get(node).is_none_or(|before| before.beats != *count);
-        let heard = beats.iter().filter(|(node, count)| was_heard(node, count)).count();
-        let mut hanging = Vec::new();
-        for (node, count) in &beats {
+    pub fn step(&mut self, messages: impl IntoIterator<Item = (usize, u64)>) -> Vec<usize> {
+        let messages: BTreeMap<usize, u64> = messages.into_iter().collect();
+        self.nodes.retain(|node, _| messages.contains_key(node));
+        let is_active = |node: &usize, count: &u64| {
+            self.nodes.get(node).is_none_or(|previous| previous.messages != *count)
+        };
+        let active = messages.iter().filter(|(node, count)| is_active(node, count)).count();
+        let mut hung = Vec::new();
+        for (node, count) in &messages {
             let is_new = !self.nodes.contains_key(node);
-            let before = self.nodes.entry(*node).or_default();
-            if is_new || before.beats != *count {
-                *before = Heard { beats: *count, silent: 0 };
-            } else if others_went_on(heard, beats.len() - 1) {
-                before.silent += 1;
-                if before.silent >= MAX_SILENT {
-                    hanging.push(*node);
+            let previous = self.nodes.entry(*node).or_default();
+            if is_new || previous.messages != *count {
+                *previous = NodeActivity { messages: *count, silent_steps: 0 };
+            } else if others_went_on(active, messages.len() - 1) {
+                previous.silent_steps += 1;
+                if previous.silent_steps >= MAX_SILENT_STEPS {
+                    hung.push(*node);
                 }
             }
         }
-        hanging
+        hung
     }
 }
 
@@ -60,10 +61,10 @@ mod tests {
     fn a_node_that_is_silent_while_others_send_is_hung_after_some_steps() {
         let mut liveness = LivenessCheck::default();
         for step in 0..20 {
-            let hanging = liveness.step([(0, step), (1, step.min(5)), (2, step)]);
-            let expected = step >= 5 + u64::from(MAX_SILENT);
-            assert_eq!(hanging.contains(&1), expected, "step {step}");
-            assert!(!hanging.contains(&0) && !hanging.contains(&2));
+            let hung = liveness.step([(0, step), (1, step.min(5)), (2, step)]);
+            let expected = step >= 5 + u64::from(MAX_SILENT_STEPS);
+            assert_eq!(hung.contains(&1), expected, "step {step}");
+            assert!(!hung.contains(&0) && !hung.contains(&2));
         }
     }
 
@@ -82,7 +83,7 @@ mod tests {
         for _ in 0..50 {
             assert!(liveness.step([(0, 7)]).is_empty());
         }
-        for step in 0..u64::from(MAX_SILENT) {
+        for step in 0..u64::from(MAX_SILENT_STEPS) {
             assert!(liveness.step([(0, 8 + step), (1, 0)]).is_empty(), "step {step}");
         }
         assert_eq!(liveness.step([(0, 100), (1, 0)]), [1]);

@@ -16,10 +16,10 @@ use weir_core::message::{Credit, Delivery, EventKind, FromNode, NamesEdit, Open,
 use weir_core::statement::{SourceId, Statement};
 use weir_core::{ObjectKey, ResourceVersion, SlotSet};
 
-use set::{NameSet, Wanted};
+use set::{NameSet, NameStatus};
 
 /// The bit that marks name set IDs. The merges' IDs count up from 0.
-const SET: u64 = 1 << 63;
+const SET_ID_BIT: u64 = 1 << 63;
 
 /// The events in flight per set: 16,384 × about 4 KiB = 64 MiB on a node whose session stalls, until it is
 /// closed.
@@ -40,7 +40,7 @@ pub(super) struct NameSets {
     sets: BTreeMap<OpenId, NameSet>,
     registrations: HashMap<OpenId, Registration>,
     /// The end of the node's last statement.
-    heard: ResourceVersion,
+    frontier: ResourceVersion,
 }
 
 /// The messages that result from translating one message.
@@ -49,7 +49,7 @@ pub(super) struct Translated {
     /// For the node, in order.
     pub(super) to_node: Vec<ToNode>,
     /// For the merges, in order.
-    pub(super) said: Vec<FromNode>,
+    pub(super) to_merges: Vec<FromNode>,
 }
 
 /// A merge registration that belongs to a set.
@@ -61,26 +61,26 @@ struct Registration {
 }
 
 /// Splits a statement at the points where registrations end.
-struct Cut {
+struct Splitter {
     source: SourceId,
     after: ResourceVersion,
     events: Vec<Delivery>,
-    said: Vec<FromNode>,
+    to_merges: Vec<FromNode>,
 }
 
 // === impl NameSets ===
 
 impl NameSets {
     /// Resets the state for a new session.
-    pub(super) fn begin(&mut self, is_namespaced: bool) {
+    pub(super) fn reset(&mut self, is_namespaced: bool) {
         self.is_namespaced = is_namespaced;
         self.sets.clear();
         self.registrations.clear();
-        self.heard = ResourceVersion::ZERO;
+        self.frontier = ResourceVersion::ZERO;
     }
 
     /// Translates a message from the merges.
-    pub(super) fn say(&mut self, message: ToNode) -> Translated {
+    pub(super) fn on_merge_message(&mut self, message: ToNode) -> Translated {
         let mut translated = Translated::default();
         match message {
             ToNode::Open(open) => match key_of(&open.interest, self.is_namespaced) {
@@ -101,35 +101,35 @@ impl NameSets {
     }
 
     /// Translates a message from the node.
-    pub(super) fn hear(&mut self, message: FromNode) -> Translated {
+    pub(super) fn on_node_message(&mut self, message: FromNode) -> Translated {
         let mut translated = Translated::default();
         match message {
-            FromNode::Said(statement) => self.on_said(statement, &mut translated),
-            FromNode::Live { id, at } if is_set(id) => self.on_answer((id, None), at, &mut translated),
-            FromNode::Named { id, edit, at } => self.on_answer((id, Some(edit)), at, &mut translated),
+            FromNode::Said(statement) => self.on_statement(statement, &mut translated),
+            FromNode::Live { id, at } if is_set(id) => self.on_ack(id, None, at, &mut translated),
+            FromNode::Named { id, edit, at } => self.on_ack(id, Some(edit), at, &mut translated),
             FromNode::NotMine(id) if is_set(id) => self.on_not_mine(id, &mut translated),
             FromNode::Left { id, at } if is_set(id) => {
                 let ended = self.end(id, &mut translated);
-                translated.said.extend(ended.into_iter().map(|id| FromNode::Left { id, at }));
+                translated.to_merges.extend(ended.into_iter().map(|id| FromNode::Left { id, at }));
             }
             FromNode::TooOld(id) if is_set(id) => {
                 let ended = self.end(id, &mut translated);
-                translated.said.extend(ended.into_iter().map(FromNode::TooOld));
+                translated.to_merges.extend(ended.into_iter().map(FromNode::TooOld));
             }
             FromNode::Restored { .. } => {
-                translated.said.push(message);
-                self.heard = ResourceVersion::ZERO;
+                translated.to_merges.push(message);
+                self.frontier = ResourceVersion::ZERO;
                 // Keep sets whose open was in flight at the restore: the node has accepted them since.
                 let ended: Vec<OpenId> =
                     self.sets.iter().filter(|(_, set)| set.is_registered()).map(|(id, _)| *id).collect();
                 ended.into_iter().for_each(|set| drop(self.end(set, &mut translated)));
             }
             FromNode::History(_) => {
-                translated.said.push(message);
-                self.heard = ResourceVersion::ZERO;
+                translated.to_merges.push(message);
+                self.frontier = ResourceVersion::ZERO;
             }
             FromNode::Live { .. } | FromNode::NotMine(_) | FromNode::Left { .. } | FromNode::TooOld(_) => {
-                translated.said.push(message);
+                translated.to_merges.push(message);
             }
         }
         translated
@@ -141,18 +141,20 @@ impl NameSets {
         let set = self.set_of(open.slots);
         let registration = Registration { set, key: key.clone(), credit: open.credit };
         self.registrations.insert(open.id, registration);
-        match self.sets.get_mut(&set).map(|set| set.want(key, open.id)) {
-            Some(Wanted::Live) => translated.said.push(FromNode::Live { id: open.id, at: self.heard }),
-            Some(Wanted::Later) | None => {}
+        match self.sets.get_mut(&set).map(|set| set.add(key, open.id)) {
+            Some(NameStatus::Live) => {
+                translated.to_merges.push(FromNode::Live { id: open.id, at: self.frontier })
+            }
+            Some(NameStatus::Pending) | None => {}
         }
-        self.ask(set, translated);
+        self.sync(set, translated);
     }
 
     fn close(&mut self, id: OpenId, registration: &Registration, translated: &mut Translated) {
         if let Some(set) = self.sets.get_mut(&registration.set) {
-            set.unwant(&registration.key, id);
+            set.remove(&registration.key, id);
         }
-        self.ask(registration.set, translated);
+        self.sync(registration.set, translated);
     }
 
     /// Returns the set for `slots`, creating it if necessary.
@@ -160,7 +162,7 @@ impl NameSets {
         if let Some((id, _)) = self.sets.iter().find(|(_, set)| set.slots() == slots) {
             return *id;
         }
-        let id = OpenId(SET | self.opened);
+        let id = OpenId(SET_ID_BIT | self.opened);
         self.opened += 1;
         self.sets.insert(id, NameSet::new(slots));
         id
@@ -168,35 +170,36 @@ impl NameSets {
 
     /// Sends a set's pending changes once the previous ones are acknowledged. Closes a set without
     /// registrations.
-    fn ask(&mut self, id: OpenId, translated: &mut Translated) {
+    fn sync(&mut self, id: OpenId, translated: &mut Translated) {
         let Some(set) = self.sets.get_mut(&id) else { return };
-        let message = set.ask(id, self.credit);
+        let message = set.next_message(id, self.credit);
         if let Some(ToNode::Close(_)) = message {
             self.sets.remove(&id);
         }
         translated.to_node.extend(message);
     }
 
-    fn on_answer(
+    fn on_ack(
         &mut self,
-        (id, edit): (OpenId, Option<NamesEdit>),
+        id: OpenId,
+        edit: Option<NamesEdit>,
         at: ResourceVersion,
         translated: &mut Translated,
     ) {
         let Some(set) = self.sets.get_mut(&id) else { return };
-        let live = set.on_answer(edit);
-        translated.said.extend(live.into_iter().map(|id| FromNode::Live { id, at }));
-        self.ask(id, translated);
+        let live = set.on_ack(edit);
+        translated.to_merges.extend(live.into_iter().map(|id| FromNode::Live { id, at }));
+        self.sync(id, translated);
     }
 
     fn on_not_mine(&mut self, id: OpenId, translated: &mut Translated) {
         self.sets.remove(&id);
         let mut refused: Vec<OpenId> =
-            self.registrations.iter().filter(|(_, one)| one.set == id).map(|(id, _)| *id).collect();
+            self.registrations.iter().filter(|(_, other)| other.set == id).map(|(id, _)| *id).collect();
         refused.sort_unstable();
         for id in refused {
             self.registrations.remove(&id);
-            translated.said.push(FromNode::NotMine(id));
+            translated.to_merges.push(FromNode::NotMine(id));
         }
     }
 
@@ -214,42 +217,43 @@ impl NameSets {
                     registration.set = next;
                 }
                 if let Some(set) = self.sets.get_mut(&next) {
-                    set.want(key, id);
+                    set.add(key, id);
                 }
             }
-            self.ask(next, translated);
+            self.sync(next, translated);
         }
         ended
     }
 
-    fn on_said(&mut self, statement: Statement<Delivery>, translated: &mut Translated) {
-        self.heard = statement.to();
+    fn on_statement(&mut self, statement: Statement<Delivery>, translated: &mut Translated) {
+        self.frontier = statement.to();
         let mut tags = statement.events().iter().flat_map(|delivery| &delivery.tags);
         if !tags.any(|(id, _)| is_set(*id)) {
-            translated.said.push(FromNode::Said(statement));
+            translated.to_merges.push(FromNode::Said(statement));
             return;
         }
-        let mut cut = Cut::of(&statement);
+        let mut splitter = Splitter::of(&statement);
         for delivery in statement.events() {
             let (tags, left) = self.tags(delivery);
-            left.into_iter().for_each(|id| cut.leave(id));
+            left.into_iter().for_each(|id| splitter.leave(id));
             if !tags.is_empty() {
-                cut.events.push(Delivery { tags, ..delivery.clone() });
+                splitter.events.push(Delivery { tags, ..delivery.clone() });
             }
         }
-        cut.say(statement.to());
-        translated.said.append(&mut cut.said);
+        splitter.flush(statement.to());
+        translated.to_merges.append(&mut splitter.to_merges);
         let sets: Vec<OpenId> = self.sets.keys().copied().collect();
         for id in sets {
             let credit = self.sets.get_mut(&id).and_then(|set| set.take_used(self.credit));
             translated.to_node.extend(credit.map(|credit| ToNode::Credit(id, credit)));
-            self.ask(id, translated);
+            self.sync(id, translated);
         }
     }
 
     /// The registrations that receive an event, and those that end because they have no credit for it.
     fn tags(&mut self, delivery: &Delivery) -> (Vec<(OpenId, EventKind)>, Vec<OpenId>) {
-        let (mut tags, mut left) = (Vec::with_capacity(delivery.tags.len()), Vec::new());
+        let mut tags = Vec::with_capacity(delivery.tags.len());
+        let mut left = Vec::new();
         for (tagged, kind) in &delivery.tags {
             if !is_set(*tagged) {
                 tags.push((*tagged, *kind));
@@ -265,7 +269,7 @@ impl NameSets {
                     }
                     Some(_) | None => {
                         self.registrations.remove(&id);
-                        set.unwant(object.key(), id);
+                        set.remove(object.key(), id);
                         left.push(id);
                     }
                 }
@@ -283,38 +287,39 @@ impl Default for NameSets {
             opened: 0,
             sets: BTreeMap::new(),
             registrations: HashMap::new(),
-            heard: ResourceVersion::ZERO,
+            frontier: ResourceVersion::ZERO,
         }
     }
 }
 
-// === impl Cut ===
+// === impl Splitter ===
 
-impl Cut {
+impl Splitter {
     fn of(statement: &Statement<Delivery>) -> Self {
-        let (source, after) = (statement.source(), statement.after());
-        Self { source, after, events: Vec::new(), said: Vec::new() }
+        let source = statement.source();
+        let after = statement.after();
+        Self { source, after, events: Vec::new(), to_merges: Vec::new() }
     }
 
     /// Flushes the events so far, then ends registration `id`.
     fn leave(&mut self, id: OpenId) {
         let at = self.events.last().map_or(self.after, |delivery| delivery.rv);
         if at > self.after {
-            self.say(at);
+            self.flush(at);
         }
-        self.said.push(FromNode::Left { id, at });
+        self.to_merges.push(FromNode::Left { id, at });
     }
 
-    fn say(&mut self, to: ResourceVersion) {
+    fn flush(&mut self, to: ResourceVersion) {
         let events = std::mem::take(&mut self.events);
-        let said = Statement::new(self.source, self.after, to, events);
-        self.said.push(FromNode::Said(said.expect("events of a statement rise, and so do some of them")));
+        let statement = Statement::new(self.source, self.after, to, events);
+        self.to_merges.push(FromNode::Said(statement.expect("a subsequence of ordered events is ordered")));
         self.after = to;
     }
 }
 
 fn is_set(OpenId(id): OpenId) -> bool {
-    id & SET != 0
+    id & SET_ID_BIT != 0
 }
 
 /// The key of an interest that selects exactly one object by name and has no other filter.

@@ -37,14 +37,14 @@ pub struct Peer {
     index: usize,
     address: NodeAddress,
     dialer: Dialer,
-    is_named: AtomicBool,
+    is_member: AtomicBool,
     /// The number of messages received.
-    beats: AtomicU64,
+    received: AtomicU64,
     /// The number of lost sessions.
     lost: AtomicU64,
     /// The node's slots, while it has a session.
     up: watch::Sender<Option<SlotSet>>,
-    leave: Notify,
+    disconnect: Notify,
     state: Mutex<State>,
     /// The bulk connection, and a token that is cancelled if it is lost, which can happen independently of
     /// the session.
@@ -70,11 +70,11 @@ impl Peer {
             index,
             address,
             dialer,
-            is_named: AtomicBool::new(true),
-            beats: AtomicU64::new(0),
+            is_member: AtomicBool::new(true),
+            received: AtomicU64::new(0),
             lost: AtomicU64::new(0),
             up: watch::Sender::new(None),
-            leave: Notify::new(),
+            disconnect: Notify::new(),
             state: Mutex::default(),
             bulk: Mutex::default(),
             dialing: Semaphore::new(1),
@@ -99,7 +99,7 @@ impl Peer {
 
     /// The number of messages received.
     pub fn messages_received(&self) -> u64 {
-        self.beats.load(Ordering::Relaxed)
+        self.received.load(Ordering::Relaxed)
     }
 
     /// The number of lost sessions.
@@ -112,18 +112,18 @@ impl Peer {
         self.up.borrow().is_some()
     }
 
-    pub(super) fn set_named(&self, is_named: bool) {
-        self.is_named.store(is_named, Ordering::Relaxed);
+    pub(super) fn set_member(&self, is_member: bool) {
+        self.is_member.store(is_member, Ordering::Relaxed);
     }
 
     /// Whether the node has left the member list and has no session.
     pub(super) fn is_gone(&self) -> bool {
-        !self.is_named.load(Ordering::Relaxed) && !self.is_up()
+        !self.is_member.load(Ordering::Relaxed) && !self.is_up()
     }
 
     /// Ends the session, which triggers a reconnect.
-    pub(super) fn leave(&self) {
-        self.leave.notify_one();
+    pub(super) fn disconnect(&self) {
+        self.disconnect.notify_one();
     }
 
     /// Returns this node's replica of a mirror, attaching it if necessary. `wake` is notified when it has
@@ -135,7 +135,7 @@ impl Peer {
         }
         let mirror = Arc::new(RemoteMirror::new(id.clone(), Arc::downgrade(self), wake.clone()));
         state.mirrors.insert(id.clone(), mirror.clone());
-        state.say(&ToNode::Attach(id.clone()));
+        state.send(&ToNode::Attach(id.clone()));
         mirror
     }
 
@@ -146,28 +146,28 @@ impl Peer {
         let number = state.numbers.iter().find(|(_, mirror)| mirror.id() == id);
         let Some(number) = number.map(|(number, _)| *number) else { return };
         state.numbers.remove(&number);
-        state.say(&ToNode::Detach(number));
+        state.send(&ToNode::Detach(number));
     }
 
     /// Retries attaching the mirrors that the node rejected.
-    pub(super) fn attach_again(&self) {
+    pub(super) fn retry_attach(&self) {
         let state = self.state.lock();
         for (id, _) in state.mirrors.iter().filter(|(_, mirror)| mirror.was_refused()) {
-            state.say(&ToNode::Attach(id.clone()));
+            state.send(&ToNode::Attach(id.clone()));
         }
     }
 
     /// Resolves when the session is lost, or immediately if there is none.
-    pub(super) async fn lost(&self) {
+    pub(super) async fn session_lost(&self) {
         // The sender lives in self, so the channel cannot close.
         let _ = self.up.subscribe().wait_for(Option::is_none).await;
     }
 
     /// Sends the messages that `make` returns. It runs under the lock, which orders them with replies to
     /// incoming messages.
-    pub(super) fn say(&self, make: impl FnOnce() -> Vec<ToNode>) {
+    pub(super) fn send_with(&self, make: impl FnOnce() -> Vec<ToNode>) {
         let state = self.state.lock();
-        make().iter().for_each(|message| state.say(message));
+        make().iter().for_each(|message| state.send(message));
     }
 
     /// The client for snapshots and logs, on the bulk connection.
@@ -183,12 +183,12 @@ impl Peer {
     }
 
     async fn bulk_channel(&self) -> Result<Channel, DialError> {
-        if let Some(channel) = self.known_bulk() {
+        if let Some(channel) = self.open_bulk_channel() {
             return Ok(channel);
         }
         // Concurrent lists need only one connection. The semaphore is never closed.
-        let _turn = self.dialing.acquire().await;
-        if let Some(channel) = self.known_bulk() {
+        let _permit = self.dialing.acquire().await;
+        if let Some(channel) = self.open_bulk_channel() {
             return Ok(channel);
         }
         let lost = CancellationToken::new();
@@ -197,11 +197,11 @@ impl Peer {
         Ok(channel)
     }
 
-    fn known_bulk(&self) -> Option<Channel> {
+    fn open_bulk_channel(&self) -> Option<Channel> {
         self.bulk.lock().clone().filter(|(_, lost)| !lost.is_cancelled()).map(|(channel, _)| channel)
     }
 
-    fn hear(&self, message: Encoded<wire::FromNode>, slots: SlotSet) -> Result<(), ProtocolError> {
+    fn on_message(&self, message: Encoded<wire::FromNode>, slots: SlotSet) -> Result<(), ProtocolError> {
         let message = FromNode::read(message.open()?, &ObjectSchema::bare())?;
         let mirror = |id: &MirrorId| self.state.lock().mirrors.get(id).cloned();
         match message {
@@ -210,22 +210,22 @@ impl Peer {
                 let mut state = self.state.lock();
                 let Some(mirror) = state.mirrors.get(&attached.spec.id).cloned() else {
                     // The mirror was dropped meanwhile. Detach it, or the node keeps it for this session.
-                    state.say(&ToNode::Detach(attached.mirror));
+                    state.send(&ToNode::Detach(attached.mirror));
                     return Ok(());
                 };
                 state.numbers.insert(attached.mirror, mirror.clone());
                 drop(state);
-                mirror.up(slots, attached);
+                mirror.on_attached(slots, attached);
             }
             FromNode::Unmirrored { mirror: id, reason } => {
                 if let Some(mirror) = mirror(&id) {
-                    self.state.lock().numbers.retain(|_, known| !Arc::ptr_eq(known, &mirror));
-                    mirror.unmirrored(reason);
+                    self.state.lock().numbers.retain(|_, other| !Arc::ptr_eq(other, &mirror));
+                    mirror.on_unmirrored(reason);
                 }
             }
             FromNode::Learned(number, facts) => {
                 if let Some(mirror) = self.state.lock().numbers.get(&number) {
-                    mirror.learned(facts);
+                    mirror.set_facts(facts);
                 }
             }
             FromNode::Flush(parts) => self.flush(parts),
@@ -236,13 +236,13 @@ impl Peer {
     fn flush(&self, parts: Vec<(MirrorNumber, weir_proto::session::Said)>) {
         let state = self.state.lock();
         let mut last: Option<&Arc<RemoteMirror>> = None;
-        for (number, said) in parts {
+        for (number, part) in parts {
             let Some(mirror) = state.numbers.get(&number) else { continue };
-            mirror.hear(said).iter().for_each(|message| state.say(message));
-            if let Some(before) = last.replace(mirror)
-                && !Arc::ptr_eq(before, mirror)
+            mirror.on_message(part).iter().for_each(|message| state.send(message));
+            if let Some(previous) = last.replace(mirror)
+                && !Arc::ptr_eq(previous, mirror)
             {
-                before.wake();
+                previous.wake();
             }
         }
         if let Some(mirror) = last {
@@ -250,7 +250,7 @@ impl Peer {
         }
     }
 
-    fn down(&self) {
+    fn on_session_lost(&self) {
         self.up.send_replace(None);
         *self.bulk.lock() = None;
         *self.reports.lock() = NodeReports::Unknown;
@@ -260,7 +260,7 @@ impl Peer {
         let mirrors: Vec<_> = state.mirrors.values().cloned().collect();
         drop(state);
         for mirror in mirrors {
-            mirror.down();
+            mirror.on_session_lost();
         }
     }
 }
@@ -268,7 +268,7 @@ impl Peer {
 // === impl State ===
 
 impl State {
-    fn say(&self, message: &ToNode) {
+    fn send(&self, message: &ToNode) {
         if let Some(outgoing) = &self.outgoing {
             outgoing.push(message);
         }

@@ -24,22 +24,23 @@ const UNKNOWN: [u8; 3] = [0xc0, 0x3e, 0x01];
 #[tokio::test]
 async fn a_session_outlives_its_nodes_membership() {
     let (peers, lifecycle) = peers(2);
-    let (first, second) = (Node::start(), Node::start());
+    let first = Node::start();
+    let second = Node::start();
     let mut liveness = LivenessCheck::default();
     assert_eq!(peers.unavailable_shards(), [0, 1]);
-    peers.follow(std::slice::from_ref(&first.address));
+    peers.set_members(std::slice::from_ref(&first.address));
     let session = first.welcome(shard(0)).await;
     until("the first is there", || peers.sessions_up() == 1).await;
     assert_eq!(peers.unavailable_shards(), [1]);
     let mut changed = peers.changed();
-    peers.follow(&[first.address.clone(), second.address.clone()]);
+    peers.set_members(&[first.address.clone(), second.address.clone()]);
     assert!(changed.has_changed().unwrap());
     changed.mark_unchanged();
     let _other = second.welcome(shard(1)).await;
     until("the second is there", || peers.unavailable_shards().is_empty()).await;
-    peers.follow(std::slice::from_ref(&second.address));
+    peers.set_members(std::slice::from_ref(&second.address));
     changed.mark_unchanged();
-    peers.compare(&mut liveness);
+    peers.check_liveness(&mut liveness);
     assert_eq!(
         (peers.all().len(), peers.unavailable_shards()),
         (2, Vec::new()),
@@ -47,10 +48,10 @@ async fn a_session_outlives_its_nodes_membership() {
     );
     drop(session);
     until("the first is gone", || peers.sessions_up() == 1).await;
-    peers.compare(&mut liveness);
+    peers.check_liveness(&mut liveness);
     assert!(changed.has_changed().unwrap());
     assert_eq!((peers.all().len(), peers.unavailable_shards(), peers.sessions_lost()), (1, vec![0], 1));
-    peers.follow(&[first.address.clone(), second.address.clone()]);
+    peers.set_members(&[first.address.clone(), second.address.clone()]);
     let _again = first.welcome(shard(0)).await;
     until("the first is back", || peers.unavailable_shards().is_empty()).await;
     let indices: Vec<_> = peers.all().iter().map(|peer| peer.index()).collect();
@@ -62,12 +63,12 @@ async fn a_session_outlives_its_nodes_membership() {
 async fn ds01_a_node_that_reconnects_with_other_slots_no_longer_serves_the_old_ones() {
     let (peers, lifecycle) = peers(2);
     let node = Node::start();
-    peers.follow(std::slice::from_ref(&node.address));
+    peers.set_members(std::slice::from_ref(&node.address));
     for slots in [shard(0), shard(1), SlotSet::of_shard(1, 3), SlotSet::ALL] {
         let session = node.welcome(slots).await;
         until("a session", || peers.all()[0].slots() == Some(slots)).await;
-        let holes: Vec<_> = (0..2).filter(|index| !slots.covers(&shard(*index))).collect();
-        assert_eq!(peers.unavailable_shards(), holes);
+        let unavailable: Vec<_> = (0..2).filter(|index| !slots.covers(&shard(*index))).collect();
+        assert_eq!(peers.unavailable_shards(), unavailable);
         drop(session);
         until("no session", || peers.sessions_up() == 0).await;
         assert_eq!(peers.unavailable_shards(), [0, 1]);
@@ -79,13 +80,13 @@ async fn ds01_a_node_that_reconnects_with_other_slots_no_longer_serves_the_old_o
 async fn ds09_a_node_without_a_common_protocol_is_disconnected_and_retried() {
     let (peers, lifecycle) = peers(1);
     let node = Node::start();
-    peers.follow(std::slice::from_ref(&node.address));
+    peers.set_members(std::slice::from_ref(&node.address));
     node.session().await.refuse(Status::failed_precondition("protocols 2 to 3 are spoken here")).await;
     // A welcome that chooses protocol 2, and one that chooses none.
     for chosen in [vec![0x0a, 0x02, 0x08, 0x02], vec![0x0a, 0x00]] {
         let session = node.session().await;
-        session.say_bytes(chosen).await;
-        session.left().await;
+        session.send_bytes(chosen).await;
+        session.closed().await;
         assert_eq!((peers.sessions_up(), peers.sessions_lost()), (0, 0), "there was no session");
     }
     let _session = node.welcome(SlotSet::ALL).await;
@@ -97,16 +98,16 @@ async fn ds09_a_node_without_a_common_protocol_is_disconnected_and_retried() {
 async fn ds09_unknown_fields_from_a_newer_node_are_ignored() {
     let (peers, lifecycle) = peers(1);
     let node = Node::start();
-    peers.follow(std::slice::from_ref(&node.address));
+    peers.set_members(std::slice::from_ref(&node.address));
     let session = node.session().await;
     let encoded = |message: &FromNode| {
         let Encoded::Bytes(bytes) = Encoded::once(&wire::FromNode::from(message)) else { unreachable!() };
         bytes.to_vec()
     };
-    session.say_bytes([encoded(&scripted::welcome(SlotSet::ALL)), UNKNOWN.to_vec()].concat()).await;
+    session.send_bytes([encoded(&scripted::welcome(SlotSet::ALL)), UNKNOWN.to_vec()].concat()).await;
     until("a session", || peers.sessions_up() == 1).await;
     let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/../proto/tests/golden");
-    let mut said = 1;
+    let mut sent = 1;
     for number in 1.. {
         let Ok(bytes) = std::fs::read(format!("{golden}/FromNode.{number}.bin")) else { break };
         let message =
@@ -114,23 +115,23 @@ async fn ds09_unknown_fields_from_a_newer_node_are_ignored() {
         if matches!(message, Ok(FromNode::Welcome { .. })) {
             continue;
         }
-        session.say_bytes([bytes, UNKNOWN.to_vec()].concat()).await;
-        said += 1;
+        session.send_bytes([bytes, UNKNOWN.to_vec()].concat()).await;
+        sent += 1;
     }
-    assert!(said > 3, "golden messages of the previous release");
-    until("all is heard", || peers.all()[0].messages_received() == said).await;
+    assert!(sent > 3, "golden messages of the previous release");
+    until("all messages are received", || peers.all()[0].messages_received() == sent).await;
     assert_eq!((peers.sessions_up(), peers.sessions_lost()), (1, 0));
     lifecycle.stop(StopCause::Asked);
 }
 
 /// Sends one heartbeat on each session and waits until all are received.
-async fn beat(peers: &Peers, sessions: &[&Session]) {
-    let heard = |peers: &Peers| peers.all().iter().map(|peer| peer.messages_received()).sum::<u64>();
-    let goal = heard(peers) + sessions.len() as u64;
+async fn heartbeat(peers: &Peers, sessions: &[&Session]) {
+    let received = |peers: &Peers| peers.all().iter().map(|peer| peer.messages_received()).sum::<u64>();
+    let goal = received(peers) + sessions.len() as u64;
     for session in sessions {
-        session.beat().await;
+        session.heartbeat().await;
     }
-    until("the beats are heard", || heard(peers) >= goal).await;
+    until("the heartbeats are received", || received(peers) >= goal).await;
 }
 
 #[tokio::test]
@@ -139,28 +140,28 @@ async fn a_silent_node_is_disconnected_only_while_others_send_heartbeats() {
     let nodes = [Node::start(), Node::start(), Node::start()];
     let mut liveness = LivenessCheck::default();
     let addresses: Vec<_> = nodes.iter().map(|node| node.address.clone()).collect();
-    peers.follow(&addresses);
+    peers.set_members(&addresses);
     let mut sessions = Vec::new();
     for node in &nodes {
         sessions.push(node.welcome(SlotSet::ALL).await);
     }
     until("three sessions", || peers.sessions_up() == 3).await;
     for _ in 0..30 {
-        peers.compare(&mut liveness);
+        peers.check_liveness(&mut liveness);
     }
-    beat(&peers, &sessions.iter().collect::<Vec<_>>()).await;
+    heartbeat(&peers, &sessions.iter().collect::<Vec<_>>()).await;
     assert_eq!((peers.sessions_up(), peers.sessions_lost()), (3, 0), "all nodes were silent");
     let mut steps = 0;
     while peers.sessions_lost() == 0 {
         assert!(steps < 40, "the silent node is disconnected eventually");
         steps += 1;
-        beat(&peers, &[&sessions[0], &sessions[1]]).await;
-        peers.compare(&mut liveness);
+        heartbeat(&peers, &[&sessions[0], &sessions[1]]).await;
+        peers.check_liveness(&mut liveness);
         tokio::task::yield_now().await;
     }
     assert!(steps >= 4, "not at the first silence: {steps}");
     let silent = sessions.pop().unwrap();
-    silent.left().await;
+    silent.closed().await;
     let _again = nodes[2].welcome(SlotSet::ALL).await;
     until("it is back", || peers.sessions_up() == 3).await;
     assert_eq!(peers.sessions_lost(), 1, "the others are as before");

@@ -26,7 +26,7 @@ pub(crate) struct HubCell {
 #[derive(Debug)]
 pub(crate) struct Listener {
     pub(crate) number: u64,
-    has_news: AtomicBool,
+    is_notified: AtomicBool,
     waker: AtomicWaker,
 }
 
@@ -50,20 +50,20 @@ impl HubCell {
 
 impl Listener {
     pub(crate) fn new(number: u64) -> Self {
-        Self { number, has_news: AtomicBool::new(false), waker: AtomicWaker::new() }
+        Self { number, is_notified: AtomicBool::new(false), waker: AtomicWaker::new() }
     }
 
     pub(crate) fn wake(&self) {
-        self.has_news.store(true, Ordering::Release);
+        self.is_notified.store(true, Ordering::Release);
         self.waker.wake();
     }
 
-    pub(crate) fn has_news(&self) -> bool {
-        self.has_news.load(Ordering::Acquire)
+    pub(crate) fn is_notified(&self) -> bool {
+        self.is_notified.load(Ordering::Acquire)
     }
 
-    fn take_news(&self) -> bool {
-        self.has_news.swap(false, Ordering::AcqRel)
+    fn take_notification(&self) -> bool {
+        self.is_notified.swap(false, Ordering::AcqRel)
     }
 }
 
@@ -82,7 +82,7 @@ impl Lease {
 
     /// Reads the hub, under its lock.
     pub(crate) fn read<T>(&mut self, read: impl FnOnce(&Hub) -> T) -> T {
-        self.listener.take_news();
+        self.listener.take_notification();
         read(&self.cell.hub.lock())
     }
 
@@ -93,11 +93,11 @@ impl Lease {
 
     /// Ready when something may have been added since the last read.
     pub(crate) fn poll_changed(&mut self, context: &Context<'_>) -> Poll<()> {
-        if self.listener.take_news() {
+        if self.listener.take_notification() {
             return Poll::Ready(());
         }
         self.listener.waker.register(context.waker());
-        if self.listener.take_news() { Poll::Ready(()) } else { Poll::Pending }
+        if self.listener.take_notification() { Poll::Ready(()) } else { Poll::Pending }
     }
 
     /// Takes a new lease on the same interest, which opens a new hub if this one has ended.

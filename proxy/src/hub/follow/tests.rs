@@ -15,7 +15,7 @@ use crate::hub::fanout::Fanout;
 use crate::shards::Shards;
 
 /// A ConfigMap mirror on one node.
-struct Mirrored {
+struct TestMirror {
     schema: ObjectSchema,
     node: Arc<NodeCell>,
     fanout: Arc<Fanout>,
@@ -26,9 +26,9 @@ fn rv(number: u64) -> ResourceVersion {
     ResourceVersion::new(number)
 }
 
-// === impl Mirrored ===
+// === impl TestMirror ===
 
-impl Mirrored {
+impl TestMirror {
     async fn listed(at: u64) -> Self {
         let resource = GroupVersionResource::new("", "v1", "configmaps");
         let schema = ObjectSchema::new(FieldTable::of(&resource, None).unwrap()).unwrap();
@@ -36,10 +36,10 @@ impl Mirrored {
         let fanout = Arc::new(Fanout::new(Shards::local(vec![node.clone()])));
         let mut tasks = JoinSet::new();
         tasks.spawn(fanout.clone().run());
-        let mirrored = Self { schema, node, fanout, _tasks: tasks };
-        mirrored.list(1, at);
-        mirrored.fanout.frontier().wait_for(|frontier| *frontier >= rv(at)).await.unwrap();
-        mirrored
+        let mirror = Self { schema, node, fanout, _tasks: tasks };
+        mirror.list(1, at);
+        mirror.fanout.frontier().wait_for(|frontier| *frontier >= rv(at)).await.unwrap();
+        mirror
     }
 
     fn object(&self, at: u64) -> Arc<Object> {
@@ -50,11 +50,12 @@ impl Mirrored {
     }
 
     fn list(&self, list: u64, at: u64) {
-        let (list, objects) = (ListId(list), vec![self.object(at)]);
+        let list = ListId(list);
+        let objects = vec![self.object(at)];
         self.feed(FeedMessage::List(ListChunk { list, at: rv(at), seq: 0, is_last: true, objects }));
     }
 
-    fn change(&self, source: u64, (after, at): (u64, u64)) {
+    fn change(&self, source: u64, after: u64, at: u64) {
         let change = Change { rv: rv(at), kind: ChangeKind::Put, object: self.object(at) };
         let statement = Statement::new(SourceId(source), rv(after), rv(at), vec![change]).unwrap();
         self.feed(FeedMessage::Statement(statement));
@@ -83,23 +84,23 @@ async fn next(follower: &mut HubFollower) -> Result<Vec<u64>, End> {
 
 #[tokio::test(start_paused = true)]
 async fn a_watch_from_after_a_relist_continues_while_an_older_one_ends() {
-    let mirrored = Mirrored::listed(100).await;
-    let mut old = mirrored.follower(100);
+    let mirror = TestMirror::listed(100).await;
+    let mut old = mirror.follower(100);
     tokio::task::yield_now().await;
-    mirrored.list(2, 200);
+    mirror.list(2, 200);
     // The list is readable before the merges see it, so the hub starts at their older frontier.
-    let mut new = mirrored.follower(200);
-    mirrored.change(1, (200, 205));
+    let mut new = mirror.follower(200);
+    mirror.change(1, 200, 205);
     assert_eq!(next(&mut old).await, Err(End::TooOld));
     assert_eq!(next(&mut new).await, Ok(vec![205]));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_restore_ends_every_watch() {
-    let mirrored = Mirrored::listed(100).await;
-    let mut client = mirrored.follower(100);
+    let mirror = TestMirror::listed(100).await;
+    let mut client = mirror.follower(100);
     tokio::task::yield_now().await;
-    mirrored.feed(FeedMessage::Restored(History::new(2)));
-    mirrored.list(2, 50);
+    mirror.feed(FeedMessage::Restored(History::new(2)));
+    mirror.list(2, 50);
     assert_eq!(next(&mut client).await, Err(End::Restored));
 }

@@ -20,23 +20,23 @@ pub(super) struct NameSet {
     slots: SlotSet,
     names: HashMap<ObjectKey, Name>,
     /// Names that may need to be added or removed.
-    due: BTreeSet<ObjectKey>,
+    dirty: BTreeSet<ObjectKey>,
     /// The names in the message in flight.
-    asked: Vec<ObjectKey>,
+    in_flight: Vec<ObjectKey>,
     phase: Phase,
     /// The number of registrations for all names.
-    wanted: usize,
+    registrations: usize,
     /// Events received since credit was last returned.
     used: u32,
 }
 
 /// Whether a registration for a name is live.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Wanted {
+pub(super) enum NameStatus {
     /// The name is in the set.
     Live,
     /// The name has yet to be added.
-    Later,
+    Pending,
 }
 
 #[derive(Debug)]
@@ -53,17 +53,17 @@ enum Phase {
 
 #[derive(Debug)]
 struct Name {
-    place: Place,
+    state: NameState,
     ids: Vec<OpenId>,
 }
 
 /// The state of a name at the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
-    Out,
+enum NameState {
+    Absent,
     /// The message in flight adds it.
     Adding,
-    In,
+    Present,
     /// The message in flight removes it.
     Removing,
 }
@@ -75,10 +75,10 @@ impl NameSet {
         Self {
             slots,
             names: HashMap::new(),
-            due: BTreeSet::new(),
-            asked: Vec::new(),
+            dirty: BTreeSet::new(),
+            in_flight: Vec::new(),
             phase: Phase::New,
-            wanted: 0,
+            registrations: 0,
             used: 0,
         }
     }
@@ -95,35 +95,35 @@ impl NameSet {
         }
     }
 
-    pub(super) fn want(&mut self, key: ObjectKey, id: OpenId) -> Wanted {
-        self.wanted += 1;
-        self.due.insert(key.clone());
-        let name = self.names.entry(key).or_insert(Name { place: Place::Out, ids: Vec::new() });
+    pub(super) fn add(&mut self, key: ObjectKey, id: OpenId) -> NameStatus {
+        self.registrations += 1;
+        self.dirty.insert(key.clone());
+        let name = self.names.entry(key).or_insert(Name { state: NameState::Absent, ids: Vec::new() });
         name.ids.push(id);
-        if name.place == Place::In { Wanted::Live } else { Wanted::Later }
+        if name.state == NameState::Present { NameStatus::Live } else { NameStatus::Pending }
     }
 
-    pub(super) fn unwant(&mut self, key: &ObjectKey, id: OpenId) {
+    pub(super) fn remove(&mut self, key: &ObjectKey, id: OpenId) {
         let Some(name) = self.names.get_mut(key) else { return };
         let before = name.ids.len();
-        name.ids.retain(|one| *one != id);
-        self.wanted -= before - name.ids.len();
-        self.due.insert(key.clone());
+        name.ids.retain(|other| *other != id);
+        self.registrations -= before - name.ids.len();
+        self.dirty.insert(key.clone());
     }
 
     /// The next message for the node, if there are changes and none is in flight.
-    pub(super) fn ask(&mut self, id: OpenId, credit: Credit) -> Option<ToNode> {
+    pub(super) fn next_message(&mut self, id: OpenId, credit: Credit) -> Option<ToNode> {
         match self.phase {
             Phase::Opening | Phase::Changing(_) => None,
             Phase::New => {
-                let (added, _) = self.take_due();
+                let (added, _) = self.take_changes();
                 self.phase = Phase::Opening;
                 let interest = Arc::new(Interest::everything());
                 Some(ToNode::OpenNames(Open { id, interest, slots: self.slots, credit }, added))
             }
-            Phase::Settled(_) if self.wanted == 0 => Some(ToNode::Close(id)),
+            Phase::Settled(_) if self.registrations == 0 => Some(ToNode::Close(id)),
             Phase::Settled(edit) => {
-                let (added, removed) = self.take_due();
+                let (added, removed) = self.take_changes();
                 if added.is_empty() && removed.is_empty() {
                     return None;
                 }
@@ -135,25 +135,25 @@ impl NameSet {
 
     /// Handles the acknowledgement of the open (`None`) or of a change. Returns the registrations that became
     /// live.
-    pub(super) fn on_answer(&mut self, answered: Option<NamesEdit>) -> Vec<OpenId> {
-        let next = match (&self.phase, answered) {
+    pub(super) fn on_ack(&mut self, acked: Option<NamesEdit>) -> Vec<OpenId> {
+        let next = match (&self.phase, acked) {
             (Phase::Opening, None) => NamesEdit::FIRST,
-            (Phase::Changing(asked), Some(edit)) if *asked == edit => edit.next(),
+            (Phase::Changing(sent), Some(edit)) if *sent == edit => edit.next(),
             (Phase::New | Phase::Opening | Phase::Changing(_) | Phase::Settled(_), _) => return Vec::new(),
         };
         self.phase = Phase::Settled(next);
         let mut live = Vec::new();
-        for key in std::mem::take(&mut self.asked) {
+        for key in std::mem::take(&mut self.in_flight) {
             let Some(name) = self.names.get_mut(&key) else { continue };
-            match name.place {
-                Place::Adding => {
-                    name.place = Place::In;
+            match name.state {
+                NameState::Adding => {
+                    name.state = NameState::Present;
                     live.extend(&name.ids);
                 }
-                Place::Removing => name.place = Place::Out,
-                Place::Out | Place::In => {}
+                NameState::Removing => name.state = NameState::Absent,
+                NameState::Absent | NameState::Present => {}
             }
-            self.due.insert(key);
+            self.dirty.insert(key);
         }
         live.sort_unstable();
         live
@@ -162,7 +162,7 @@ impl NameSet {
     /// Counts an event against the set's credit and returns the registrations that receive it.
     pub(super) fn on_event(&mut self, key: &ObjectKey) -> Vec<OpenId> {
         self.used += 1;
-        let name = self.names.get(key).filter(|name| name.place == Place::In);
+        let name = self.names.get(key).filter(|name| name.state == NameState::Present);
         name.map(|name| name.ids.clone()).unwrap_or_default()
     }
 
@@ -173,11 +173,12 @@ impl NameSet {
 
     /// Splits an ended set into its live registrations and those still waiting for their name.
     pub(super) fn into_ended(self) -> (Vec<OpenId>, Vec<(OpenId, ObjectKey)>) {
-        let (mut live, mut waiting) = (Vec::new(), Vec::new());
-        for (key, Name { place, ids }) in self.names {
-            match place {
-                Place::In => live.extend(ids),
-                Place::Out | Place::Adding | Place::Removing => {
+        let mut live = Vec::new();
+        let mut waiting = Vec::new();
+        for (key, Name { state, ids }) in self.names {
+            match state {
+                NameState::Present => live.extend(ids),
+                NameState::Absent | NameState::Adding | NameState::Removing => {
                     waiting.extend(ids.into_iter().map(|id| (id, key.clone())));
                 }
             }
@@ -188,29 +189,30 @@ impl NameSet {
     }
 
     /// Takes as many names to add and remove as fit into one message.
-    fn take_due(&mut self) -> (Vec<ObjectKey>, Vec<ObjectKey>) {
-        let (mut added, mut removed) = (Vec::new(), Vec::new());
-        while self.asked.len() < MAX_NAMES
-            && let Some(key) = self.due.pop_first()
+    fn take_changes(&mut self) -> (Vec<ObjectKey>, Vec<ObjectKey>) {
+        let mut added = Vec::new();
+        let mut removed = Vec::new();
+        while self.in_flight.len() < MAX_NAMES
+            && let Some(key) = self.dirty.pop_first()
         {
             let Some(name) = self.names.get_mut(&key) else { continue };
-            match (name.place, name.ids.is_empty()) {
-                (Place::Out, false) => {
-                    name.place = Place::Adding;
+            match (name.state, name.ids.is_empty()) {
+                (NameState::Absent, false) => {
+                    name.state = NameState::Adding;
                     added.push(key.clone());
                 }
-                (Place::In, true) => {
-                    name.place = Place::Removing;
+                (NameState::Present, true) => {
+                    name.state = NameState::Removing;
                     removed.push(key.clone());
                 }
-                (Place::Out, true) => {
+                (NameState::Absent, true) => {
                     self.names.remove(&key);
                     continue;
                 }
                 // `Adding` and `Removing` cannot occur, because no message is in flight.
-                (Place::In, false) | (Place::Adding | Place::Removing, _) => continue,
+                (NameState::Present, false) | (NameState::Adding | NameState::Removing, _) => continue,
             }
-            self.asked.push(key);
+            self.in_flight.push(key);
         }
         (added, removed)
     }

@@ -68,9 +68,9 @@ struct State {
 #[derive(Clone, Copy, Debug, Default)]
 struct Awaited {
     /// The revision last sent to the node. The next is sent once it is reached.
-    told: ResourceVersion,
+    sent: ResourceVersion,
     /// The highest awaited revision.
-    upmost: ResourceVersion,
+    highest: ResourceVersion,
 }
 
 // === impl RemoteMirror ===
@@ -134,16 +134,16 @@ impl RemoteMirror {
 
     pub(crate) fn send(&self, message: ToNode) {
         let Some(peer) = self.peer.upgrade() else { return };
-        peer.say(|| {
+        peer.send_with(|| {
             let mut state = self.state.lock();
             if state.number.is_none() {
                 return Vec::new();
             }
-            let translated = state.names.say(message);
-            let is_told = !translated.said.is_empty();
-            let to_node = self.carry(&mut state, translated);
+            let translated = state.names.on_merge_message(message);
+            let has_events = !translated.to_merges.is_empty();
+            let to_node = self.dispatch(&mut state, translated);
             drop(state);
-            if is_told {
+            if has_events {
                 self.wake();
             }
             to_node
@@ -151,19 +151,19 @@ impl RemoteMirror {
     }
 
     /// Queues the messages for the fan-out, and returns those for the node as session messages.
-    fn carry(&self, state: &mut State, translated: Translated) -> Vec<session::ToNode> {
-        let Translated { to_node, said } = translated;
-        state.inbox.extend(said.into_iter().map(SessionEvent::Node));
+    fn dispatch(&self, state: &mut State, translated: Translated) -> Vec<session::ToNode> {
+        let Translated { to_node, to_merges } = translated;
+        state.inbox.extend(to_merges.into_iter().map(SessionEvent::Node));
         let Some(number) = state.number else { return Vec::new() };
-        to_node.into_iter().filter_map(|message| self.worded(number, message)).collect()
+        to_node.into_iter().filter_map(|message| self.encode(number, message)).collect()
     }
 
-    fn worded(&self, number: MirrorNumber, message: ToNode) -> Option<session::ToNode> {
+    fn encode(&self, number: MirrorNumber, message: ToNode) -> Option<session::ToNode> {
         let registration = |id| Registration { mirror: number, id };
         Some(match message {
-            ToNode::Open(open) => session::ToNode::Open(self.worded_open(number, &open)?),
+            ToNode::Open(open) => session::ToNode::Open(self.encode_open(number, &open)?),
             ToNode::OpenNames(open, names) => {
-                session::ToNode::Open(Open { names: Some(names), ..self.worded_open(number, &open)? })
+                session::ToNode::Open(Open { names: Some(names), ..self.encode_open(number, &open)? })
             }
             ToNode::Names(change) => session::ToNode::Names(Names::of(number, change)),
             ToNode::Close(id) => session::ToNode::Close(registration(id)),
@@ -171,32 +171,33 @@ impl RemoteMirror {
         })
     }
 
-    fn worded_open(&self, number: MirrorNumber, open: &message::Open) -> Option<Open> {
+    fn encode_open(&self, number: MirrorNumber, open: &message::Open) -> Option<Open> {
         let spec = self.spec.borrow().clone()?;
         match Open::of(number, open, spec.schema.table()) {
             Ok(open) => Some(open),
             Err(error) => {
                 // Should not happen: the interest was built with this field table.
-                tracing::error!(%error, resource = %self.id, "an interest cannot be put into words");
+                tracing::error!(%error, resource = %self.id, "cannot encode an interest for a shard node");
                 None
             }
         }
     }
 
     /// Handles the node attaching the mirror.
-    pub(crate) fn up(&self, slots: SlotSet, attached: Attached) {
+    pub(crate) fn on_attached(&self, slots: SlotSet, attached: Attached) {
         let Attached { mirror, spec, facts, history } = attached;
         let is_namespaced = spec.is_namespaced;
         self.spec.send_replace(Some(Arc::new(spec)));
         if let Some(facts) = facts {
-            self.learned(facts);
+            self.set_facts(facts);
         }
         self.refused.send_replace(None);
         let mut state = self.state.lock();
         state.number = Some(mirror);
-        state.names.begin(is_namespaced);
-        (state.slots, state.history) = (slots, history);
-        state.begin_anew();
+        state.names.reset(is_namespaced);
+        state.slots = slots;
+        state.history = history;
+        state.reset();
         state.inbox.push_back(SessionEvent::Up(slots));
         state.inbox.push_back(SessionEvent::Node(FromNode::History(history)));
         drop(state);
@@ -204,7 +205,7 @@ impl RemoteMirror {
     }
 
     /// Handles the loss of the session.
-    pub(crate) fn down(&self) {
+    pub(crate) fn on_session_lost(&self) {
         let mut state = self.state.lock();
         if state.number.take().is_none() {
             return;
@@ -216,24 +217,24 @@ impl RemoteMirror {
     }
 
     /// Handles the node rejecting or dropping the mirror.
-    pub(crate) fn unmirrored(&self, reason: Unmirrored) {
+    pub(crate) fn on_unmirrored(&self, reason: Unmirrored) {
         self.refused.send_replace(Some(reason));
-        self.down();
+        self.on_session_lost();
     }
 
     pub(crate) fn was_refused(&self) -> bool {
         self.refused.borrow().is_some()
     }
 
-    pub(crate) fn learned(&self, facts: MirrorFacts) {
+    pub(crate) fn set_facts(&self, facts: MirrorFacts) {
         self.facts.send_replace(Some(Arc::new(facts)));
     }
 
     /// Handles one part of a flush and returns the replies for the node. The caller wakes the fan-out after
     /// the last part.
-    pub(crate) fn hear(&self, said: session::Said) -> Vec<session::ToNode> {
+    pub(crate) fn on_message(&self, part: session::Said) -> Vec<session::ToNode> {
         let mut state = self.state.lock();
-        let message = match said {
+        let message = match part {
             session::Said::Floor(floor) => {
                 state.floor = state.floor.max(floor);
                 return Vec::new();
@@ -244,28 +245,28 @@ impl RemoteMirror {
             FromNode::Said(statement) => state.frontier = state.frontier.max(statement.to()),
             FromNode::Restored { history, .. } | FromNode::History(history) => {
                 state.history = *history;
-                state.begin_anew();
+                state.reset();
             }
             FromNode::Live { .. } | FromNode::Named { .. } => {}
             FromNode::NotMine(_) | FromNode::Left { .. } | FromNode::TooOld(_) => {}
         }
-        let translated = state.names.hear(message);
-        let mut to_node = self.carry(&mut state, translated);
-        to_node.extend(state.tell_awaited());
+        let translated = state.names.on_node_message(message);
+        let mut to_node = self.dispatch(&mut state, translated);
+        to_node.extend(state.next_reach());
         to_node
     }
 
     /// Tells the node that a caller is waiting for it to reach `at`.
     pub(crate) fn reach(&self, at: ResourceVersion) {
-        let is_news = |state: &State| at > state.frontier.max(state.awaited.upmost);
-        if !is_news(&self.state.lock()) {
+        let is_higher = |state: &State| at > state.frontier.max(state.awaited.highest);
+        if !is_higher(&self.state.lock()) {
             return;
         }
         let Some(peer) = self.peer.upgrade() else { return };
-        peer.say(|| {
+        peer.send_with(|| {
             let mut state = self.state.lock();
-            state.awaited.upmost = state.awaited.upmost.max(at);
-            state.tell_awaited().into_iter().collect()
+            state.awaited.highest = state.awaited.highest.max(at);
+            state.next_reach().into_iter().collect()
         });
     }
 
@@ -278,20 +279,21 @@ impl RemoteMirror {
 
 impl State {
     /// Resets the window and the awaited revisions.
-    fn begin_anew(&mut self) {
-        (self.floor, self.frontier) = (ResourceVersion::ZERO, ResourceVersion::ZERO);
+    fn reset(&mut self) {
+        self.floor = ResourceVersion::ZERO;
+        self.frontier = ResourceVersion::ZERO;
         self.awaited = Awaited::default();
     }
 
     /// The next `Reach` message, if any. Only one is outstanding at a time, however many callers wait.
-    fn tell_awaited(&mut self) -> Option<session::ToNode> {
-        let Awaited { told, upmost } = self.awaited;
+    fn next_reach(&mut self) -> Option<session::ToNode> {
+        let Awaited { sent, highest } = self.awaited;
         let number = self.number?;
-        if told > self.frontier || upmost <= self.frontier {
+        if sent > self.frontier || highest <= self.frontier {
             return None;
         }
-        self.awaited.told = upmost;
-        Some(session::ToNode::Reach(number, upmost))
+        self.awaited.sent = highest;
+        Some(session::ToNode::Reach(number, highest))
     }
 }
 

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
@@ -28,7 +28,7 @@ use super::outgoing::Outgoing;
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// The timeout for connecting and receiving the node's welcome.
-const WELCOME_LIMIT: Duration = Duration::from_secs(5);
+const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a session ended.
 #[derive(Debug, thiserror::Error)]
@@ -37,25 +37,25 @@ pub enum SessionError {
     #[error("connect")]
     Dial(#[from] DialError),
     /// The node refused or broke the session.
-    #[error("session")]
+    #[error("session stream")]
     Broken(#[from] tonic::Status),
     /// The node sent an invalid message.
-    #[error("message of the node")]
+    #[error("invalid message from the node")]
     Protocol(#[from] ProtocolError),
     /// The node's welcome timed out.
-    #[error("no welcome within {WELCOME_LIMIT:?}")]
+    #[error("no welcome within {WELCOME_TIMEOUT:?}")]
     NoWelcome,
     /// The node ended the session.
     #[error("the node has ended the session")]
     Ended,
     /// The node failed the liveness check.
-    #[error("left")]
+    #[error("the node failed the liveness check")]
     Left,
 }
 
 /// Keeps the session's request stream open until dropped. Dropping only the response stream would leave the
 /// session and its registrations alive on the node.
-type Speaking = oneshot::Sender<()>;
+type RequestStreamGuard = oneshot::Sender<()>;
 
 // === impl Peer ===
 
@@ -64,15 +64,15 @@ impl Peer {
     pub(in crate::peers) async fn run(self: Arc<Self>) {
         let mut backoff = Backoff::with_jitter(MIN_BACKOFF, MAX_BACKOFF);
         loop {
-            let was_up = AtomicBool::new(false);
-            let ended = self.session(&was_up).await;
-            self.down();
-            if was_up.load(Ordering::Relaxed) {
+            let mut was_up = false;
+            let ended = self.session(&mut was_up).await;
+            self.on_session_lost();
+            if was_up {
                 self.lost.fetch_add(1, Ordering::Relaxed);
                 backoff.reset();
                 warn!(node = %self.address, error = &ended as &dyn std::error::Error, "session lost");
             } else {
-                debug!(node = %self.address, error = &ended as &dyn std::error::Error, "no session");
+                debug!(node = %self.address, error = &ended as &dyn std::error::Error, "cannot open a session");
             }
             if self.is_gone() {
                 return;
@@ -81,29 +81,29 @@ impl Peer {
         }
     }
 
-    async fn session(self: &Arc<Self>, was_up: &AtomicBool) -> SessionError {
-        let begin = async {
+    async fn session(self: &Arc<Self>, was_up: &mut bool) -> SessionError {
+        let handshake = async {
             let channel = self.dialer.connect(self.address.as_str()).await?;
-            Ok((self.begin(channel.clone()).await?, channel))
+            Ok((self.handshake(channel.clone()).await?, channel))
         };
-        let ((mut incoming, slots, _speaking), channel) =
-            match tokio::time::timeout(WELCOME_LIMIT, begin).await {
-                Ok(Ok(begun)) => begun,
+        let ((mut incoming, slots, _guard), channel) =
+            match tokio::time::timeout(WELCOME_TIMEOUT, handshake).await {
+                Ok(Ok(session)) => session,
                 Ok(Err(error)) => return error,
                 Err(_) => return SessionError::NoWelcome,
             };
-        was_up.store(true, Ordering::Relaxed);
-        info!(node = %self.address, slots = slots.len(), "session");
+        *was_up = true;
+        info!(node = %self.address, slots = slots.len(), "session established");
         let mut polling = pin!(self.poll_reports(channel));
         loop {
             tokio::select! {
                 biased;
-                () = self.leave.notified() => return SessionError::Left,
+                () = self.disconnect.notified() => return SessionError::Left,
                 never = &mut polling => match never {},
                 message = incoming.message() => match message {
                     Ok(Some(message)) => {
-                        self.beats.fetch_add(1, Ordering::Relaxed);
-                        if let Err(error) = self.hear(message, slots) {
+                        self.received.fetch_add(1, Ordering::Relaxed);
+                        if let Err(error) = self.on_message(message, slots) {
                             return error.into();
                         }
                     }
@@ -124,29 +124,30 @@ impl Peer {
     }
 
     /// Performs the hello exchange and attaches all mirrors.
-    async fn begin(
+    async fn handshake(
         &self,
         channel: Channel,
-    ) -> Result<(Streaming<Encoded<wire::FromNode>>, SlotSet, Speaking), SessionError> {
+    ) -> Result<(Streaming<Encoded<wire::FromNode>>, SlotSet, RequestStreamGuard), SessionError> {
         let mut client = ShardClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES);
         let outgoing = Arc::new(Outgoing::default());
         outgoing.push(&ToNode::Hello(Spoken::OURS));
-        let (speaking, silent) = oneshot::channel();
-        let said = stream::unfold(outgoing.clone(), |said| async move { Some((said.next().await, said)) });
-        let mut incoming = client.session(said.take_until(silent)).await?.into_inner();
+        let (guard, closed) = oneshot::channel();
+        let requests =
+            stream::unfold(outgoing.clone(), |queue| async move { Some((queue.next().await, queue)) });
+        let mut incoming = client.session(requests.take_until(closed)).await?.into_inner();
         let first = incoming.message().await?.ok_or(SessionError::Ended)?;
         let FromNode::Welcome { slots, .. } = FromNode::read(first.open()?, &ObjectSchema::bare())? else {
             return Err(ProtocolError::Missing("welcome").into());
         };
-        self.beats.fetch_add(1, Ordering::Relaxed);
+        self.received.fetch_add(1, Ordering::Relaxed);
         let mut state = self.state.lock();
         state.outgoing = Some(outgoing);
         let resources: Vec<_> = state.mirrors.keys().cloned().collect();
         for resource in resources {
-            state.say(&ToNode::Attach(resource));
+            state.send(&ToNode::Attach(resource));
         }
         drop(state);
         self.up.send_replace(Some(slots));
-        Ok((incoming, slots, speaking))
+        Ok((incoming, slots, guard))
     }
 }

@@ -18,7 +18,7 @@ use crate::merge::NodeIndex;
 use crate::shards::Shards;
 
 /// A mirror over one correct and one faulty node, each holding all slots.
-struct Scene {
+struct Fixture {
     peers: Arc<Peers>,
     lifecycle: Lifecycle,
     fanout: Arc<Fanout>,
@@ -90,24 +90,25 @@ fn encoded(message: &FromNode) -> Vec<u8> {
     bytes.to_vec()
 }
 
-// === impl Scene ===
+// === impl Fixture ===
 
-impl Scene {
+impl Fixture {
     async fn new() -> Self {
         let (peers, lifecycle) = peers(1);
-        let (honest_node, hostile) = (Node::start(), Node::start());
+        let honest_node = Node::start();
+        let hostile = Node::start();
         let fanout = Arc::new(Fanout::new(Shards::new(vec![SlotSet::ALL])));
         lifecycle.spawn_critical("fan-out", fanout.clone().run());
-        peers.follow(&[honest_node.address.clone(), hostile.address.clone()]);
+        peers.set_members(&[honest_node.address.clone(), hostile.address.clone()]);
         for peer in peers.all() {
             let mirror = peer.mirror(&pods(), fanout.wake());
             fanout.shards().add(NodeIndex(peer.index()), &Link::Remote(mirror));
         }
         let mut honest = honest_node.welcome(SlotSet::ALL).await;
-        assert!(matches!(honest.hear().await, ToNode::Attach(id) if id == pods()));
-        honest.say(&attached(pods())).await;
+        assert!(matches!(honest.receive().await, ToNode::Attach(id) if id == pods()));
+        honest.send(&attached(pods())).await;
         let honest_at = 10;
-        honest.say(&nothing(0, honest_at)).await;
+        honest.send(&nothing(0, honest_at)).await;
         Self { peers, lifecycle, fanout, honest, hostile, _honest_node: honest_node, honest_at }
     }
 
@@ -116,13 +117,13 @@ impl Scene {
     }
 
     /// Asserts that the correct node still advances the frontier and no task has panicked.
-    async fn is_well(&mut self) {
+    async fn assert_healthy(&mut self) {
         let next = self.honest_at + 1;
-        self.honest.say(&nothing(self.honest_at, next)).await;
+        self.honest.send(&nothing(self.honest_at, next)).await;
         self.honest_at = next;
         let mut frontier = self.frontier();
         let reached = frontier.wait_for(|at| *at >= rv(next));
-        tokio::time::timeout(scripted::LIMIT, reached)
+        tokio::time::timeout(scripted::TIMEOUT, reached)
             .await
             .expect("the correct node advances the frontier")
             .unwrap();
@@ -132,11 +133,11 @@ impl Scene {
 
 #[tokio::test]
 async fn a_node_that_sends_garbage_is_disconnected_without_affecting_others() {
-    let mut scene = Scene::new().await;
+    let mut fixture = Fixture::new().await;
     let mut object = encoded(&delivery(30, 1));
-    let place = object.windows(10).position(|text| text == br#"{"metadata"#.as_slice()).unwrap();
-    object[place] = b'[';
-    for (round, said) in [
+    let offset = object.windows(10).position(|text| text == br#"{"metadata"#.as_slice()).unwrap();
+    object[offset] = b'[';
+    for (round, bytes) in [
         vec![0xff; 40],
         Vec::new(),
         encoded(&scripted::welcome(SlotSet::ALL)),
@@ -146,21 +147,21 @@ async fn a_node_that_sends_garbage_is_disconnected_without_affecting_others() {
     .into_iter()
     .enumerate()
     {
-        let session = scene.hostile.welcome(SlotSet::ALL).await;
-        session.say(&attached(pods())).await;
-        session.say_bytes(said).await;
-        session.left().await;
+        let session = fixture.hostile.welcome(SlotSet::ALL).await;
+        session.send(&attached(pods())).await;
+        session.send_bytes(bytes).await;
+        session.closed().await;
         let lost = round as u64 + 1;
-        until("the session is lost", || scene.peers.sessions_lost() == lost).await;
-        scene.is_well().await;
+        until("the session is lost", || fixture.peers.sessions_lost() == lost).await;
+        fixture.assert_healthy().await;
     }
-    scene.lifecycle.stop(StopCause::Asked);
+    fixture.lifecycle.stop(StopCause::Asked);
 }
 
 #[tokio::test]
 async fn messages_for_unknown_mirrors_and_registrations_are_ignored() {
-    let mut scene = Scene::new().await;
-    let session = scene.hostile.welcome(SlotSet::ALL).await;
+    let mut fixture = Fixture::new().await;
+    let session = fixture.hostile.welcome(SlotSet::ALL).await;
     let services = MirrorId::json("", "v1", "services");
     let before = [
         nothing(0, 1_000),
@@ -180,10 +181,10 @@ async fn messages_for_unknown_mirrors_and_registrations_are_ignored() {
         FromNode::Flush(vec![(number(), Said::Floor(rv(u64::MAX)))]),
     ];
     for message in &before {
-        session.say(message).await;
-        scene.is_well().await;
+        session.send(message).await;
+        fixture.assert_healthy().await;
     }
-    assert!(*scene.frontier().borrow() < rv(1_000), "messages before the attach are ignored");
-    assert_eq!(scene.peers.sessions_lost(), 0);
-    scene.lifecycle.stop(StopCause::Asked);
+    assert!(*fixture.frontier().borrow() < rv(1_000), "messages before the attach are ignored");
+    assert_eq!(fixture.peers.sessions_lost(), 0);
+    fixture.lifecycle.stop(StopCause::Asked);
 }

@@ -20,9 +20,9 @@ use weir_proto::wire::shard_server::Shard;
 use weir_proto::{Encoded, Spoken, wire};
 
 /// A timeout that only a hung test reaches.
-pub(super) const LIMIT: Duration = Duration::from_secs(20);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 
-type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// A scripted node.
 pub(super) struct Node {
@@ -34,8 +34,8 @@ pub(super) struct Node {
 /// One session, from the node's side.
 #[derive(Debug)]
 pub(super) struct Session {
-    heard: Streaming<wire::ToNode>,
-    say: mpsc::Sender<Result<Encoded<wire::FromNode>, Status>>,
+    received: Streaming<wire::ToNode>,
+    sender: mpsc::Sender<Result<Encoded<wire::FromNode>, Status>>,
 }
 
 #[derive(Clone, Debug)]
@@ -64,10 +64,10 @@ impl Node {
     /// Waits for the next session and its hello.
     pub(super) async fn session(&self) -> Session {
         let mut sessions = self.sessions.lock().take().expect("no concurrent calls");
-        let session = timeout(LIMIT, sessions.recv()).await.expect("a session in time");
+        let session = timeout(TIMEOUT, sessions.recv()).await.expect("a session in time");
         *self.sessions.lock() = Some(sessions);
         let mut session = session.expect("the node runs");
-        let ToNode::Hello(theirs) = session.hear().await else { panic!("hello comes first") };
+        let ToNode::Hello(theirs) = session.receive().await else { panic!("hello comes first") };
         assert_eq!(theirs, Spoken::OURS);
         session
     }
@@ -75,7 +75,7 @@ impl Node {
     /// The next session, welcomed.
     pub(super) async fn welcome(&self, slots: SlotSet) -> Session {
         let session = self.session().await;
-        session.say(&welcome(slots)).await;
+        session.send(&welcome(slots)).await;
         session
     }
 }
@@ -94,39 +94,39 @@ pub(super) fn welcome(slots: SlotSet) -> FromNode {
 // === impl Session ===
 
 impl Session {
-    pub(super) async fn hear(&mut self) -> ToNode {
-        let message = timeout(LIMIT, self.heard.message()).await.expect("a message in time");
+    pub(super) async fn receive(&mut self) -> ToNode {
+        let message = timeout(TIMEOUT, self.received.message()).await.expect("a message in time");
         message.unwrap().expect("the session goes on").try_into().unwrap()
     }
 
-    pub(super) async fn say(&self, message: &FromNode) {
-        self.say_encoded(Encoded::Message(message.into())).await;
+    pub(super) async fn send(&self, message: &FromNode) {
+        self.send_encoded(Encoded::Message(message.into())).await;
     }
 
     /// Sends raw bytes, which need not be a valid message.
-    pub(super) async fn say_bytes(&self, bytes: Vec<u8>) {
-        self.say_encoded(Encoded::Bytes(bytes.into())).await;
+    pub(super) async fn send_bytes(&self, bytes: Vec<u8>) {
+        self.send_encoded(Encoded::Bytes(bytes.into())).await;
     }
 
-    async fn say_encoded(&self, message: Encoded<wire::FromNode>) {
+    async fn send_encoded(&self, message: Encoded<wire::FromNode>) {
         // The proxy may have disconnected.
-        let _ = self.say.send(Ok(message)).await;
+        let _ = self.sender.send(Ok(message)).await;
     }
 
     /// Sends a heartbeat.
-    pub(super) async fn beat(&self) {
-        self.say(&FromNode::Flush(Vec::new())).await;
+    pub(super) async fn heartbeat(&self) {
+        self.send(&FromNode::Flush(Vec::new())).await;
     }
 
     /// Refuses the session.
     pub(super) async fn refuse(self, status: Status) {
-        let _ = self.say.send(Err(status)).await;
+        let _ = self.sender.send(Err(status)).await;
     }
 
     /// Waits until the proxy closes the session.
-    pub(super) async fn left(mut self) {
-        let left = async { while let Ok(Some(_)) = self.heard.message().await {} };
-        timeout(LIMIT, left).await.expect("the proxy leaves in time");
+    pub(super) async fn closed(mut self) {
+        let closed = async { while let Ok(Some(_)) = self.received.message().await {} };
+        timeout(TIMEOUT, closed).await.expect("the proxy leaves in time");
     }
 }
 
@@ -134,19 +134,20 @@ impl Session {
 
 #[tonic::async_trait]
 impl Shard for Service {
-    type SessionStream = Answers<Encoded<wire::FromNode>>;
-    type ListStream = Answers<wire::ListAnswer>;
-    type LogStream = Answers<wire::LogAnswer>;
+    type SessionStream = ResponseStream<Encoded<wire::FromNode>>;
+    type ListStream = ResponseStream<wire::ListAnswer>;
+    type LogStream = ResponseStream<wire::LogAnswer>;
 
     async fn session(
         &self,
         request: Request<Streaming<wire::ToNode>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        let (say, said) = mpsc::channel(64);
-        let session = Session { heard: request.into_inner(), say };
+        let (sender, messages) = mpsc::channel(64);
+        let session = Session { received: request.into_inner(), sender };
         self.sessions.send(session).await.map_err(|_| Status::unavailable("the test is over"))?;
-        let said = stream::unfold(said, async |mut said| Some((said.recv().await?, said)));
-        Ok(Response::new(said.boxed()))
+        let messages =
+            stream::unfold(messages, async |mut messages| Some((messages.recv().await?, messages)));
+        Ok(Response::new(messages.boxed()))
     }
 
     async fn list(&self, _: Request<wire::List>) -> Result<Response<Self::ListStream>, Status> {
@@ -168,7 +169,7 @@ impl Shard for Service {
 
 #[tonic::async_trait]
 impl Feed for Service {
-    type SubscribeStream = Answers<Encoded<wire::FeedAnswer>>;
+    type SubscribeStream = ResponseStream<Encoded<wire::FeedAnswer>>;
 
     async fn subscribe(
         &self,
@@ -183,14 +184,14 @@ impl Feed for Service {
 }
 
 /// Polls until a condition holds.
-pub(super) async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+pub(super) async fn until(description: &str, mut condition: impl FnMut() -> bool) {
     let waiting = async {
         let mut tick = tokio::time::interval(Duration::from_millis(2));
-        while !is_so() {
+        while !condition() {
             tick.tick().await;
         }
     };
-    timeout(LIMIT, waiting).await.unwrap_or_else(|_| panic!("{what}: not in time"));
+    timeout(TIMEOUT, waiting).await.unwrap_or_else(|_| panic!("timed out waiting until {description}"));
 }
 
 /// Creates peers that the test drives by hand.

@@ -19,52 +19,57 @@ use super::RemoteMirror;
 use crate::peers::peer::Peer;
 
 /// The RPC timeout. The session's liveness check detects a hung node sooner.
-const ANSWER_LIMIT: Duration = Duration::from_secs(10);
+const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 
 // === impl RemoteMirror ===
 
 impl RemoteMirror {
     pub(crate) async fn snapshot(&self, request: &SnapshotRequest) -> Result<SnapshotChunk, Unanswered> {
-        let table = self.spec.borrow().clone().ok_or(Unanswered::Empty)?;
-        let list = List::of(&self.id, request, table.schema.table()).map_err(|error| self.lost(&error))?;
-        self.within(async {
-            let mut client = self.peer()?.bulk().await.map_err(|error| self.lost(&error))?;
-            let answer = client.list(wire::List::from(&list)).await.map_err(|error| self.lost(&error))?;
-            let mut pieces = answer.into_inner();
-            let mut whole = SnapshotChunk { objects: Vec::new(), next: None };
-            while let Some(piece) = pieces.message().await.map_err(|error| self.lost(&error))? {
-                let piece =
-                    ListAnswer::read(piece, &ObjectSchema::identity()).map_err(|error| self.lost(&error))?;
-                match piece {
+        let spec = self.spec.borrow().clone().ok_or(Unanswered::Empty)?;
+        let list = List::of(&self.id, request, spec.schema.table()).map_err(|error| self.on_error(&error))?;
+        self.with_timeout(async {
+            let mut client = self.peer()?.bulk().await.map_err(|error| self.on_error(&error))?;
+            let response =
+                client.list(wire::List::from(&list)).await.map_err(|error| self.on_error(&error))?;
+            let mut chunks = response.into_inner();
+            let mut snapshot = SnapshotChunk { objects: Vec::new(), next: None };
+            while let Some(chunk) = chunks.message().await.map_err(|error| self.on_error(&error))? {
+                let chunk = ListAnswer::read(chunk, &ObjectSchema::identity())
+                    .map_err(|error| self.on_error(&error))?;
+                match chunk {
                     ListAnswer::Unanswered(unanswered) => return Err(unanswered),
                     ListAnswer::Chunk(SnapshotChunk { objects, next }) => {
-                        whole.objects.extend(objects);
-                        whole.next = next;
+                        snapshot.objects.extend(objects);
+                        snapshot.next = next;
                     }
                 }
-                if whole.next.is_none() || whole.objects.len() >= request.max_objects {
-                    return Ok(whole);
+                if snapshot.next.is_none() || snapshot.objects.len() >= request.max_objects {
+                    return Ok(snapshot);
                 }
             }
             // The stream ended early. The objects are usable only if a chunk gave the key to continue from.
-            if whole.next.is_some() { Ok(whole) } else { Err(Unanswered::Empty) }
+            if snapshot.next.is_some() { Ok(snapshot) } else { Err(Unanswered::Empty) }
         })
         .await
     }
 
     pub(crate) async fn log(&self, request: &LogRequest) -> Result<Statement<InterestEvent>, Unanswered> {
-        let table = self.spec.borrow().clone().ok_or(Unanswered::Empty)?;
-        let log = Log::of(&self.id, request, table.schema.table()).map_err(|error| self.lost(&error))?;
-        self.within(async {
-            let mut client = self.peer()?.bulk().await.map_err(|error| self.lost(&error))?;
-            let answer = client.log(wire::Log::from(&log)).await.map_err(|error| self.lost(&error))?;
-            let first = answer.into_inner().message().await.map_err(|error| self.lost(&error))?;
+        let spec = self.spec.borrow().clone().ok_or(Unanswered::Empty)?;
+        let log = Log::of(&self.id, request, spec.schema.table()).map_err(|error| self.on_error(&error))?;
+        self.with_timeout(async {
+            let mut client = self.peer()?.bulk().await.map_err(|error| self.on_error(&error))?;
+            let response = client.log(wire::Log::from(&log)).await.map_err(|error| self.on_error(&error))?;
+            let first = response.into_inner().message().await.map_err(|error| self.on_error(&error))?;
             let first = first.ok_or(Unanswered::Empty)?;
-            match LogAnswer::read(first, &ObjectSchema::bare()).map_err(|error| self.lost(&error))? {
+            match LogAnswer::read(first, &ObjectSchema::bare()).map_err(|error| self.on_error(&error))? {
                 LogAnswer::Unanswered(unanswered) => Err(unanswered),
                 LogAnswer::Statement { range, statement } => {
-                    let is_asked = range.mirror == self.id && range.slots == request.slots;
-                    if is_asked { Ok(statement) } else { Err(self.lost(&ProtocolError::Invalid("range"))) }
+                    let is_requested = range.mirror == self.id && range.slots == request.slots;
+                    if is_requested {
+                        Ok(statement)
+                    } else {
+                        Err(self.on_error(&ProtocolError::Invalid("range")))
+                    }
                 }
             }
         })
@@ -72,12 +77,14 @@ impl RemoteMirror {
     }
 
     pub(crate) async fn count(&self, request: &CountRequest) -> Result<Counted, Unanswered> {
-        let table = self.spec.borrow().clone().ok_or(Unanswered::Empty)?;
-        let count = Count::of(&self.id, request, table.schema.table()).map_err(|error| self.lost(&error))?;
-        self.within(async {
-            let mut client = self.peer()?.bulk().await.map_err(|error| self.lost(&error))?;
-            let answer = client.count(wire::Count::from(&count)).await.map_err(|error| self.lost(&error))?;
-            match CountAnswer::try_from(answer.into_inner()).map_err(|error| self.lost(&error))? {
+        let spec = self.spec.borrow().clone().ok_or(Unanswered::Empty)?;
+        let count =
+            Count::of(&self.id, request, spec.schema.table()).map_err(|error| self.on_error(&error))?;
+        self.with_timeout(async {
+            let mut client = self.peer()?.bulk().await.map_err(|error| self.on_error(&error))?;
+            let response =
+                client.count(wire::Count::from(&count)).await.map_err(|error| self.on_error(&error))?;
+            match CountAnswer::try_from(response.into_inner()).map_err(|error| self.on_error(&error))? {
                 CountAnswer::Counted(counted) => Ok(counted),
                 CountAnswer::Unanswered(unanswered) => Err(unanswered),
             }
@@ -90,18 +97,21 @@ impl RemoteMirror {
     }
 
     /// Runs an RPC with a timeout, and fails it if the session is lost.
-    async fn within<T>(&self, answer: impl Future<Output = Result<T, Unanswered>>) -> Result<T, Unanswered> {
+    async fn with_timeout<T>(
+        &self,
+        response: impl Future<Output = Result<T, Unanswered>>,
+    ) -> Result<T, Unanswered> {
         let peer = self.peer()?;
         tokio::select! {
             biased;
-            () = peer.lost() => Err(Unanswered::Empty),
-            answer = tokio::time::timeout(ANSWER_LIMIT, answer) => answer.unwrap_or(Err(Unanswered::Empty)),
+            () = peer.session_lost() => Err(Unanswered::Empty),
+            response = tokio::time::timeout(RPC_TIMEOUT, response) => response.unwrap_or(Err(Unanswered::Empty)),
         }
     }
 
     /// Logs an RPC error and maps it to `Empty`, so that the caller tries another replica.
-    fn lost(&self, error: &(dyn std::error::Error + 'static)) -> Unanswered {
-        debug!(error, resource = %self.id, "no answer from a node");
+    fn on_error(&self, error: &(dyn std::error::Error + 'static)) -> Unanswered {
+        debug!(error, resource = %self.id, "shard node request failed");
         Unanswered::Empty
     }
 }

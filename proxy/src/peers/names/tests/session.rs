@@ -23,7 +23,7 @@ pub(super) const KEYS: [(&str, &str); 6] =
 
 /// A message received by a registration.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Told {
+pub(super) enum Received {
     Live(u64),
     Event(u64, EventKind),
     /// Progress up to this revision. Of consecutive ones, only the last is recorded.
@@ -36,7 +36,7 @@ pub(super) enum Told {
 
 /// One session with one node.
 #[derive(Debug)]
-pub(super) struct Line {
+pub(super) struct TestSession {
     node: Node,
     session: SessionId,
     sets: Option<NameSets>,
@@ -45,12 +45,12 @@ pub(super) struct Line {
     /// The registrations that are neither closed nor ended.
     open: BTreeSet<OpenId>,
     live: BTreeSet<OpenId>,
-    told: BTreeMap<OpenId, Vec<Told>>,
+    received: BTreeMap<OpenId, Vec<Received>>,
 }
 
 /// The simulated upstream, with its full event log.
 #[derive(Debug, Default)]
-pub(super) struct World {
+pub(super) struct TestUpstream {
     at: u64,
     history: u64,
     present: BTreeSet<usize>,
@@ -93,13 +93,13 @@ pub(super) fn interest(number: usize) -> Interest {
     }
 }
 
-// === impl World ===
+// === impl TestUpstream ===
 
-impl World {
+impl TestUpstream {
     /// Installs an empty list on every node.
-    pub(super) fn list(&mut self, lines: &mut [&mut Line]) {
+    pub(super) fn list(&mut self, sessions: &mut [&mut TestSession]) {
         let list = self.listed();
-        lines.iter_mut().for_each(|line| line.feed(list.clone()));
+        sessions.iter_mut().for_each(|session| session.feed(list.clone()));
     }
 
     pub(super) fn listed(&mut self) -> FeedMessage {
@@ -111,22 +111,22 @@ impl World {
     }
 
     /// Restores upstream and installs a new list.
-    pub(super) fn restore(&mut self, lines: &mut [&mut Line]) {
+    pub(super) fn restore(&mut self, sessions: &mut [&mut TestSession]) {
         self.history += 1;
         let history = History::new(self.history);
-        lines.iter_mut().for_each(|line| line.feed(FeedMessage::Restored(history)));
-        self.list(lines);
+        sessions.iter_mut().for_each(|session| session.feed(FeedMessage::Restored(history)));
+        self.list(sessions);
     }
 
     /// Feeds one statement of puts (`true`) and deletes. Deletes of absent objects are skipped.
-    pub(super) fn change(&mut self, lines: &mut [&mut Line], changes: &[(usize, bool)]) {
+    pub(super) fn change(&mut self, sessions: &mut [&mut TestSession], changes: &[(usize, bool)]) {
         let statement = self.changed(changes);
-        lines.iter_mut().for_each(|line| line.feed(statement.clone()));
+        sessions.iter_mut().for_each(|session| session.feed(statement.clone()));
     }
 
     pub(super) fn changed(&mut self, changes: &[(usize, bool)]) -> FeedMessage {
         let after = self.at;
-        let mut said = Vec::new();
+        let mut messages = Vec::new();
         for (key, is_put) in changes {
             let was = self.present.contains(key);
             let (kind, seen) = match (was, is_put) {
@@ -142,12 +142,12 @@ impl World {
                 self.present.remove(key);
             }
             self.log.push((self.at, *key, seen));
-            said.push(Change { rv: rv(self.at), kind, object: object(*key, self.at) });
+            messages.push(Change { rv: rv(self.at), kind, object: object(*key, self.at) });
         }
-        if said.is_empty() {
+        if messages.is_empty() {
             self.at += 1;
         }
-        FeedMessage::Statement(Statement::new(SourceId(1), rv(after), rv(self.at), said).unwrap())
+        FeedMessage::Statement(Statement::new(SourceId(1), rv(after), rv(self.at), messages).unwrap())
     }
 
     pub(super) fn at(&self) -> u64 {
@@ -155,11 +155,11 @@ impl World {
     }
 }
 
-// === impl Line ===
+// === impl TestSession ===
 
-impl Line {
+impl TestSession {
     fn new(sets: Option<NameSets>) -> Self {
-        let mut line = Self {
+        let mut session = Self {
             node: Node::new(SlotSet::ALL, WindowBounds::default()),
             session: SessionId(0),
             sets,
@@ -167,41 +167,41 @@ impl Line {
             from_node: VecDeque::new(),
             open: BTreeSet::new(),
             live: BTreeSet::new(),
-            told: BTreeMap::new(),
+            received: BTreeMap::new(),
         };
-        line.lose();
-        line
+        session.reconnect();
+        session
     }
 
     pub(super) fn with_sets(credit: Credit) -> Self {
         Self::new(Some(NameSets { credit, ..NameSets::default() }))
     }
 
-    pub(super) fn alone() -> Self {
+    pub(super) fn without_sets() -> Self {
         Self::new(None)
     }
 
     /// Drops the session with its in-flight messages, and starts a new one.
-    pub(super) fn lose(&mut self) {
+    pub(super) fn reconnect(&mut self) {
         self.node.detach(self.session);
         self.session = SessionId(self.session.0 + 1);
         self.to_node.clear();
-        self.from_node = self.node.attach(self.session).into_iter().map(|(_, said)| said).collect();
-        self.sets.iter_mut().for_each(|sets| sets.begin(true));
+        self.from_node = self.node.attach(self.session).into_iter().map(|(_, message)| message).collect();
+        self.sets.iter_mut().for_each(|sets| sets.reset(true));
         self.open.clear();
         self.live.clear();
     }
 
-    pub(super) fn open(&mut self, id: OpenId, (interest, slots): (Arc<Interest>, SlotSet), credit: u32) {
+    pub(super) fn open(&mut self, id: OpenId, interest: Arc<Interest>, slots: SlotSet, credit: u32) {
         self.open.insert(id);
-        self.told.insert(id, Vec::new());
-        self.say(ToNode::Open(Open { id, interest, slots, credit: Credit(credit) }));
+        self.received.insert(id, Vec::new());
+        self.send(ToNode::Open(Open { id, interest, slots, credit: Credit(credit) }));
     }
 
     pub(super) fn close(&mut self, id: OpenId) {
         if self.open.remove(&id) {
             self.live.remove(&id);
-            self.say(ToNode::Close(id));
+            self.send(ToNode::Close(id));
         }
     }
 
@@ -209,46 +209,46 @@ impl Line {
     pub(super) fn credit(&mut self, id: OpenId, more: u32) -> bool {
         let is_open = self.open.contains(&id);
         if is_open {
-            self.say(ToNode::Credit(id, Credit(more)));
+            self.send(ToNode::Credit(id, Credit(more)));
         }
         is_open
     }
 
-    fn say(&mut self, message: ToNode) {
+    fn send(&mut self, message: ToNode) {
         match &mut self.sets {
             None => self.to_node.push_back(message),
             Some(sets) => {
-                let translated = sets.say(message);
+                let translated = sets.on_merge_message(message);
                 self.take(translated);
             }
         }
     }
 
-    fn take(&mut self, Translated { to_node, said }: Translated) {
+    fn take(&mut self, Translated { to_node, to_merges }: Translated) {
         self.to_node.extend(to_node);
-        said.iter().for_each(|said| self.hear(said));
+        to_merges.iter().for_each(|message| self.receive(message));
     }
 
     fn feed(&mut self, message: FeedMessage) {
-        let said = self.node.on_feed(message, Duration::ZERO).unwrap();
-        self.from_node.extend(said.into_iter().map(|(_, said)| said));
+        let messages = self.node.on_feed(message, Duration::ZERO).unwrap();
+        self.from_node.extend(messages.into_iter().map(|(_, message)| message));
     }
 
     /// Delivers the next message to the node. Returns false if none is in flight.
-    pub(super) fn reach_node(&mut self) -> bool {
+    pub(super) fn deliver_to_node(&mut self) -> bool {
         let Some(message) = self.to_node.pop_front() else { return false };
-        let said = self.node.on_session(self.session, message);
-        self.from_node.extend(said.into_iter().map(|(_, said)| said));
+        let messages = self.node.on_session(self.session, message);
+        self.from_node.extend(messages.into_iter().map(|(_, message)| message));
         true
     }
 
     /// Delivers the next message from the node. Returns false if none is in flight.
-    pub(super) fn reach_merges(&mut self) -> bool {
+    pub(super) fn deliver_to_merges(&mut self) -> bool {
         let Some(message) = self.from_node.pop_front() else { return false };
         match &mut self.sets {
-            None => self.hear(&message),
+            None => self.receive(&message),
             Some(sets) => {
-                let translated = sets.hear(message);
+                let translated = sets.on_node_message(message);
                 self.take(translated);
             }
         }
@@ -257,17 +257,17 @@ impl Line {
 
     /// Delivers all in-flight messages to the node, then all from it.
     pub(super) fn step(&mut self) {
-        (0..self.to_node.len()).for_each(|_| _ = self.reach_node());
-        (0..self.from_node.len()).for_each(|_| _ = self.reach_merges());
+        (0..self.to_node.len()).for_each(|_| _ = self.deliver_to_node());
+        (0..self.from_node.len()).for_each(|_| _ = self.deliver_to_merges());
     }
 
     /// Delivers messages until none is in flight.
     pub(super) fn settle(&mut self) {
-        while self.reach_merges() || self.reach_node() {}
+        while self.deliver_to_merges() || self.deliver_to_node() {}
     }
 
     /// The messages in flight to the node.
-    pub(super) fn under_way(&self) -> Vec<ToNode> {
+    pub(super) fn in_flight(&self) -> Vec<ToNode> {
         self.to_node.iter().cloned().collect()
     }
 
@@ -276,8 +276,8 @@ impl Line {
         self.node.interests()
     }
 
-    pub(super) fn told(&self, id: u64) -> &[Told] {
-        self.told.get(&OpenId(id)).map_or(&[], Vec::as_slice)
+    pub(super) fn received(&self, id: u64) -> &[Received] {
+        self.received.get(&OpenId(id)).map_or(&[], Vec::as_slice)
     }
 
     pub(super) fn is_open(&self, id: OpenId) -> bool {
@@ -285,33 +285,33 @@ impl Line {
     }
 
     /// Records a message to the merges. Closed and ended registrations receive nothing.
-    fn hear(&mut self, message: &FromNode) {
+    fn receive(&mut self, message: &FromNode) {
         match message {
             FromNode::Said(statement) => {
                 for delivery in statement.events() {
                     for (id, kind) in &delivery.tags {
                         let event = delivery.for_tag(*kind).expect("an object for everyone");
                         assert_eq!(event.object.rv(), delivery.rv);
-                        self.tell(*id, Told::Event(delivery.rv.get(), *kind));
+                        self.record(*id, Received::Event(delivery.rv.get(), *kind));
                     }
                 }
-                let to = Told::UpTo(statement.to().get());
-                self.live.clone().into_iter().for_each(|id| self.tell(id, to.clone()));
+                let to = Received::UpTo(statement.to().get());
+                self.live.clone().into_iter().for_each(|id| self.record(id, to.clone()));
             }
             FromNode::Live { id, at } => {
-                self.tell(*id, Told::Live(at.get()));
+                self.record(*id, Received::Live(at.get()));
                 if self.open.contains(id) {
                     self.live.insert(*id);
                 }
             }
-            FromNode::Left { id, at } => self.end(*id, Told::Left(at.get())),
-            FromNode::TooOld(id) => self.end(*id, Told::TooOld),
-            FromNode::NotMine(id) => self.end(*id, Told::NotMine),
+            FromNode::Left { id, at } => self.end(*id, Received::Left(at.get())),
+            FromNode::TooOld(id) => self.end(*id, Received::TooOld),
+            FromNode::NotMine(id) => self.end(*id, Received::NotMine),
             FromNode::Restored { .. } => {
                 for id in std::mem::take(&mut self.open) {
-                    self.told.entry(id).or_default().push(Told::Restored);
+                    self.received.entry(id).or_default().push(Received::Restored);
                     // Close registrations that were in flight, since the node has accepted them by now.
-                    self.say(ToNode::Close(id));
+                    self.send(ToNode::Close(id));
                 }
                 self.live.clear();
             }
@@ -320,21 +320,21 @@ impl Line {
         }
     }
 
-    fn end(&mut self, id: OpenId, how: Told) {
-        self.tell(id, how);
+    fn end(&mut self, id: OpenId, message: Received) {
+        self.record(id, message);
         self.open.remove(&id);
         self.live.remove(&id);
     }
 
-    fn tell(&mut self, id: OpenId, what: Told) {
+    fn record(&mut self, id: OpenId, message: Received) {
         if !self.open.contains(&id) {
             return;
         }
-        let told = self.told.entry(id).or_default();
-        let is_more = matches!(what, Told::Event(..) | Told::UpTo(_));
-        if is_more && matches!(told.last(), Some(Told::UpTo(_))) {
-            told.pop();
+        let received = self.received.entry(id).or_default();
+        let is_more = matches!(message, Received::Event(..) | Received::UpTo(_));
+        if is_more && matches!(received.last(), Some(Received::UpTo(_))) {
+            received.pop();
         }
-        told.push(what);
+        received.push(message);
     }
 }
