@@ -40,18 +40,17 @@ impl AuditContext {
     ) -> Self {
         let id = String::from_utf8_lossy(audit_id(parts).as_bytes()).into_owned();
         let peer = parts.extensions.get::<PeerAddress>().map(|PeerAddress(address)| *address);
-        let event =
-            Event::new((&request.info, &parts.uri, &parts.headers), (user, reason), (peer, received), id);
+        let event = Event::new(parts, &request.info, user, reason, peer, received, id);
         Self { audit: audit.clone(), event: Box::new(event), is_watch: request.is_watch(), has_begun: false }
     }
 
     /// Records the response's status, logs the start of a watch, and sets the audit ID header.
     pub(crate) fn start_response(&mut self, response: &mut response::Parts) {
-        self.event.answered(response.status.as_u16(), response.extensions.get::<Status>());
+        self.event.set_response(response.status.as_u16(), response.extensions.get::<Status>());
         self.has_begun = true;
         if self.is_watch && response.status.is_success() {
-            self.event.reach(Stage::ResponseStarted);
-            self.audit.put(&self.event);
+            self.event.set_stage(Stage::ResponseStarted);
+            self.audit.enqueue(&self.event);
         }
         if let Ok(id) = HeaderValue::from_str(&self.event.audit_id) {
             response.headers.insert(AUDIT_ID, id);
@@ -62,8 +61,8 @@ impl AuditContext {
 impl Drop for AuditContext {
     fn drop(&mut self) {
         if self.has_begun {
-            self.event.reach(Stage::ResponseComplete);
-            self.audit.put(&self.event);
+            self.event.set_stage(Stage::ResponseComplete);
+            self.audit.enqueue(&self.event);
         }
     }
 }

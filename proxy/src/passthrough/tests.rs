@@ -16,7 +16,7 @@ use hyper::body::Incoming;
 use weir_daemon::Lifecycle;
 use weir_upstream::{BoxError, RequestBody};
 
-use self::scripted::{RawClient, ScriptedUpstream, front, http2_client, text, within, within_a_second};
+use self::scripted::{RawClient, ScriptedUpstream, http2_client, start_proxy, text, within, within_a_second};
 use super::{MAX_BUFFERED_BYTES, PassedBody, Passthrough};
 
 fn data(text: &str) -> Frame<Bytes> {

@@ -5,7 +5,7 @@ use http_body_util::BodyExt;
 use weir_daemon::Lifecycle;
 
 use super::scripted::{
-    RawClient, ScriptedUpstream, bind, front, http2_client, serve, text, upstream, within,
+    RawClient, ScriptedUpstream, bind, http2_client, serve, start_proxy, text, upstream, within,
 };
 use crate::passthrough::Passthrough;
 

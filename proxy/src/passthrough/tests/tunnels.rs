@@ -12,7 +12,7 @@ use tokio::{
 use weir_daemon::{Lifecycle, StopCause};
 
 use super::scripted::{
-    RawClient, ScriptedUpstream, front, serve_with_permits, text, within, within_a_second,
+    RawClient, ScriptedUpstream, serve_with_permits, start_proxy, text, within, within_a_second,
 };
 use crate::passthrough::Passthrough;
 

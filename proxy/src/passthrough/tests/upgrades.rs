@@ -2,7 +2,7 @@
 
 use weir_daemon::Lifecycle;
 
-use super::scripted::{RawClient, ScriptedUpstream, front, within};
+use super::scripted::{RawClient, ScriptedUpstream, start_proxy, within};
 
 const UPGRADED: &str = concat!(
     "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: SPDY/3.1\r\n",
