@@ -27,7 +27,7 @@ use prometheus_client::registry::Registry;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 use weir_core::request_info::RequestInfo;
-use weir_upstream::{ClientIdentity, ReviewAnswer, Upstream};
+use weir_upstream::{ClientIdentity, ReviewResponse, Upstream};
 
 use crate::audited::AuditPolicy;
 
@@ -284,7 +284,7 @@ impl Authorizer {
         ReviewResult { reviewed: if is_node { ReviewOutcome::DeniedNow } else { outcome }, reason: None }
     }
 
-    async fn send_review(&self, caller: &Caller, review: Bytes) -> Result<ReviewAnswer, ReviewOutcome> {
+    async fn send_review(&self, caller: &Caller, review: Bytes) -> Result<ReviewResponse, ReviewOutcome> {
         let response = match caller {
             Caller::Token(token) => self.upstream.review(token, review, caller.affinity()).await,
             // Upstream sees only the user name, and would keep allowing an invalid certificate.
@@ -293,7 +293,11 @@ impl Authorizer {
         };
         let response = response.map_err(|error| {
             debug!(error = &error as &dyn std::error::Error, "access review failed");
-            if self.upstream.is_away(&error) { ReviewOutcome::Unreachable } else { ReviewOutcome::Undecided }
+            if self.upstream.is_outage(&error) {
+                ReviewOutcome::Unreachable
+            } else {
+                ReviewOutcome::Undecided
+            }
         })?;
         let uses_own_credentials = matches!(caller, Caller::User(_));
         if uses_own_credentials
@@ -315,7 +319,7 @@ impl Authorizer {
         &self,
         caller: &Caller,
         review: Bytes,
-    ) -> Result<ReviewAnswer, ReviewOutcome> {
+    ) -> Result<ReviewResponse, ReviewOutcome> {
         tokio::select! {
             biased;
             response = self.send_review(caller, review) => response,
@@ -348,7 +352,11 @@ impl Authorizer {
             Caller::User(user) => return Some(user.identity()),
         };
         let lookup = async {
-            let response = self.upstream.who(token, caller.affinity()).await.map_err(|_| LookupFailed)?;
+            let response = self
+                .upstream
+                .self_subject_review(token, caller.affinity())
+                .await
+                .map_err(|_| LookupFailed)?;
             self.on_status(caller, response.status);
             match response {
                 response if response.status.is_success() => Ok(Identity::of_review(&response.body)),

@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use weir_core::interest::Interest;
 use weir_core::message::{
-    Credit, Delivery, FromNode, InterestEvent, LogRequest, Open, OpenId, ToNode, Unanswered,
+    Credit, Delivery, FromNode, InterestEvent, LogRequest, Open, OpenId, ShardReadError, ToNode,
 };
 use weir_core::statement::Statement;
 use weir_core::{History, ResourceVersion, SlotSet};
@@ -170,7 +170,7 @@ impl Merges {
     pub fn on_log(
         &mut self,
         request_id: LogRequestId,
-        response: Result<Statement<InterestEvent>, Unanswered>,
+        response: Result<Statement<InterestEvent>, ShardReadError>,
     ) -> Vec<Output> {
         let LogRequestId { node, interest: id, shard } = request_id;
         let Some(range) = self.merges.get_mut(&id).and_then(|merge| merge.ranges.get_mut(&shard)) else {
@@ -191,11 +191,11 @@ impl Merges {
             return Vec::new();
         }
         match error {
-            Unanswered::TooOld { floor } if !range.is_behind(floor) => self.release_ready(id, Vec::new()),
-            Unanswered::TooOld { .. } => self.on_refused(node, id, shard),
+            ShardReadError::TooOld { floor } if !range.is_behind(floor) => self.release_ready(id, Vec::new()),
+            ShardReadError::TooOld { .. } => self.on_refused(node, id, shard),
             // The node has lost its content since the registration started and is about to report that, or
             // the response predates its current session. An immediate retry would spin.
-            Unanswered::NotReached { .. } | Unanswered::Empty | Unanswered::NotMine => {
+            ShardReadError::NotReached { .. } | ShardReadError::Empty | ShardReadError::NotMine => {
                 if let Some(state) = self.nodes.get_mut(node) {
                     state.failed_logs.insert((id, shard));
                 }

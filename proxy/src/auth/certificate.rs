@@ -11,8 +11,8 @@ use http::{HeaderMap, HeaderValue};
 use serde::Serialize;
 use serde_json::{Value, json};
 use weir_core::{Status, fnv1a64};
-use weir_daemon::clients::{ClientCertificate, Holder, Presented};
-use weir_upstream::{Affinity, NotCarried, RemoteUser};
+use weir_daemon::clients::{ChainVerification, ClientCertificate, PresentedChain};
+use weir_upstream::{Affinity, InvalidRemoteUser, RemoteUser};
 
 use super::identity::Identity;
 
@@ -37,7 +37,7 @@ pub struct CertificateUser {
     identity: Arc<Identity>,
     remote: Arc<RemoteUser>,
     /// The presented chain, kept for verifying it again.
-    presented: Option<Arc<Presented>>,
+    presented: Option<Arc<PresentedChain>>,
 }
 
 /// The reason why a certificate does not authenticate a user.
@@ -54,7 +54,7 @@ pub enum CertificateUserError {
     Uid,
     /// Its user or group cannot be passed unchanged in front proxy headers.
     #[error(transparent)]
-    NotCarried(#[from] NotCarried),
+    NotCarried(#[from] InvalidRemoteUser),
 }
 
 /// Authenticates a request by its connection's client certificate, if any.
@@ -62,10 +62,10 @@ pub enum CertificateUserError {
 /// A valid certificate takes precedence over a token, which is removed. An invalid certificate is ignored if
 /// there is a token, and otherwise returns 401.
 pub fn identify(parts: &mut Parts) -> Result<(), Status> {
-    let Some(presented) = parts.extensions.remove::<Arc<Presented>>() else { return Ok(()) };
-    let user = match presented.holder() {
-        Holder::Verified(certificate) => CertificateUser::of(certificate),
-        Holder::Unknown => Err(CertificateUserError::Unknown),
+    let Some(presented) = parts.extensions.remove::<Arc<PresentedChain>>() else { return Ok(()) };
+    let user = match presented.verify() {
+        ChainVerification::Verified(certificate) => CertificateUser::of(certificate),
+        ChainVerification::Unknown => Err(CertificateUserError::Unknown),
     };
     match user {
         Ok(user) => {
@@ -145,9 +145,8 @@ impl CertificateUser {
 
     /// Whether the certificate is still valid. It may have expired, or its CA may have been removed.
     pub(super) fn is_verified(&self) -> bool {
-        let is_same =
-            |holder| matches!(holder, Holder::Verified(current) if current.sha256 == self.certificate.sha256);
-        self.presented.as_ref().is_none_or(|presented| is_same(presented.holder()))
+        let is_same = |verification| matches!(verification, ChainVerification::Verified(current) if current.sha256 == self.certificate.sha256);
+        self.presented.as_ref().is_none_or(|presented| is_same(presented.verify()))
     }
 
     /// The user's identity, as a SelfSubjectReview would report it.
@@ -247,7 +246,7 @@ mod tests {
             assert_eq!(user(&attributes), Err(CertificateUserError::Uid));
         }
         for attributes in [&[(COMMON_NAME, "bob ")][..], &[(COMMON_NAME, "bob"), (ORGANIZATION, "a\r\nb")]] {
-            assert_eq!(user(attributes), Err(CertificateUserError::NotCarried(NotCarried)));
+            assert_eq!(user(attributes), Err(CertificateUserError::NotCarried(InvalidRemoteUser)));
         }
     }
 

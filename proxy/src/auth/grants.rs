@@ -208,9 +208,9 @@ impl WatchGrants {
                 None
             }
             ReviewOutcome::Denied | ReviewOutcome::DeniedNow => Some(RevocationCause::Denied),
-            ReviewOutcome::Undecided | ReviewOutcome::Unreachable => (now.duration_since(shared.allowed_at)
-                >= self.limits.unanswered)
-                .then_some(RevocationCause::Expired),
+            ReviewOutcome::Undecided | ReviewOutcome::Unreachable => {
+                self.is_expired(shared, now).then_some(RevocationCause::Expired)
+            }
         };
         let Some(cause) = cause else {
             state.schedule(key, now + self.limits.soonest, now);
@@ -245,10 +245,9 @@ impl WatchGrants {
     /// number of watches ended.
     pub(super) fn expire(&self, now: Instant) -> usize {
         let mut state = self.state.lock();
-        let is_expired = |shared: &SharedReview| {
-            now.saturating_duration_since(shared.allowed_at) >= self.limits.unanswered
-        };
-        let expired = state.reviews.iter().filter(|(_, shared)| is_expired(shared)).map(|(key, _)| *key);
+
+        let expired =
+            state.reviews.iter().filter(|(_, shared)| self.is_expired(shared, now)).map(|(key, _)| *key);
         let expired: Vec<_> = expired.collect();
         let ended: Vec<_> = expired.into_iter().filter_map(|key| state.remove(key)).collect();
         drop(state);
@@ -276,6 +275,10 @@ impl WatchGrants {
     /// The limits.
     pub(super) fn limits(&self) -> RecheckLimits {
         self.limits
+    }
+
+    fn is_expired(&self, shared: &SharedReview, now: Instant) -> bool {
+        now.saturating_duration_since(shared.allowed_at) >= self.limits.unanswered
     }
 
     /// Returns whether the grant was still registered.

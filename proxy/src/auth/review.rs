@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use weir_core::request_info::RequestInfo;
-use weir_upstream::ReviewAnswer;
+use weir_upstream::ReviewResponse;
 
 use super::decisions::ReviewOutcome;
 
@@ -117,7 +117,7 @@ impl<'a> Selector<'a> {
 }
 
 /// Interprets a review response. Any decision but an explicit allow is a denial, as is a 4xx other than 429.
-pub(super) fn outcome(response: &ReviewAnswer) -> ReviewOutcome {
+pub(super) fn outcome(response: &ReviewResponse) -> ReviewOutcome {
     if response.status.is_client_error() && response.status != StatusCode::TOO_MANY_REQUESTS {
         return ReviewOutcome::Denied;
     }
@@ -134,7 +134,7 @@ pub(super) fn outcome(response: &ReviewAnswer) -> ReviewOutcome {
 /// Interprets the response to a re-check of an open watch. An evaluation error is not a denial, since the
 /// apiserver keeps its own watches through an authorizer outage. If an RBAC change affects the watch, though,
 /// that change is the likelier cause of a missing "allowed".
-pub(super) fn recheck_outcome(response: &ReviewAnswer, is_affected_by_change: bool) -> ReviewOutcome {
+pub(super) fn recheck_outcome(response: &ReviewResponse, is_affected_by_change: bool) -> ReviewOutcome {
     if [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&response.status) {
         return ReviewOutcome::Denied;
     }
@@ -157,7 +157,7 @@ pub(super) fn recheck_outcome(response: &ReviewAnswer, is_affected_by_change: bo
 
 /// Whether a load balancer responded in place of an apiserver that it cannot reach. The apiserver's own
 /// errors are a Status.
-pub(super) fn is_from_gateway(response: &ReviewAnswer) -> bool {
+pub(super) fn is_from_gateway(response: &ReviewResponse) -> bool {
     let is_status = || {
         serde_json::from_slice::<serde_json::Value>(&response.body).is_ok_and(|body| body["kind"] == "Status")
     };
@@ -165,7 +165,7 @@ pub(super) fn is_from_gateway(response: &ReviewAnswer) -> bool {
 }
 
 /// The review's reason, empty if it has none. `None` if it exceeds `MAX_REASON_BYTES`.
-pub(super) fn reason(response: &ReviewAnswer) -> Option<Arc<str>> {
+pub(super) fn reason(response: &ReviewResponse) -> Option<Arc<str>> {
     let body: Result<ReviewBody, _> = serde_json::from_slice(&response.body);
     let reason = body.map(|body| body.status.reason).unwrap_or_default();
     (reason.len() <= MAX_REASON_BYTES).then(|| reason.into())
@@ -222,7 +222,7 @@ mod tests {
     fn only_an_explicit_allow_allows_and_a_failure_is_not_a_denial() {
         let outcome_of = |code: u16, body: &str| {
             let status = StatusCode::from_u16(code).unwrap();
-            outcome(&ReviewAnswer { status, body: body.to_owned().into() })
+            outcome(&ReviewResponse { status, body: body.to_owned().into() })
         };
         assert_eq!(outcome_of(201, r#"{"status":{"allowed":true,"reason":"RBAC"}}"#), ReviewOutcome::Allowed);
         for body in [
@@ -261,7 +261,7 @@ mod tests {
             (500, json!("Failure"), Undecided, Undecided),
         ] {
             let body = json!({"status": status}).to_string().into();
-            let response = ReviewAnswer { status: StatusCode::from_u16(code).unwrap(), body };
+            let response = ReviewResponse { status: StatusCode::from_u16(code).unwrap(), body };
             assert_eq!(recheck_outcome(&response, false), usually, "{code} {status}");
             assert_eq!(recheck_outcome(&response, true), when_affected, "{code} {status}");
         }

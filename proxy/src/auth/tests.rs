@@ -44,7 +44,7 @@ struct Apiserver {
 
 impl Apiserver {
     /// Returns it with an authorizer that reviews every request and re-checks watches without delay.
-    async fn start(life: &Lifecycle) -> (Self, Authorizer) {
+    async fn start(lifecycle: &Lifecycle) -> (Self, Authorizer) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let urls = vec![format!("http://{}", listener.local_addr().unwrap()).parse().unwrap()];
         let server = Self {
@@ -52,18 +52,19 @@ impl Apiserver {
             reviews: watch::Sender::new(0),
             probes: watch::Sender::new(0),
         };
-        life.spawn("apiserver", server.clone().accept(listener, life.clone()));
-        let upstream = Upstream::load(UpstreamOptions { origin: Origin::Nothing, urls }, life).await.unwrap();
+        lifecycle.spawn("apiserver", server.clone().accept(listener, lifecycle.clone()));
+        let upstream =
+            Upstream::load(UpstreamOptions { origin: Origin::Nothing, urls }, lifecycle).await.unwrap();
         let authorizer = Authorizer::new(upstream)
             .with_decision_limits(DecisionLimits { allowed: Duration::ZERO, ..DecisionLimits::default() })
             .with_recheck_limits(RecheckLimits { soonest: Duration::ZERO, ..RecheckLimits::default() });
         (server, authorizer)
     }
 
-    async fn accept(self, listener: TcpListener, life: Lifecycle) {
+    async fn accept(self, listener: TcpListener, lifecycle: Lifecycle) {
         while let Ok((stream, _)) = listener.accept().await {
             let server = self.clone();
-            life.spawn("apiserver connection", async move {
+            lifecycle.spawn("apiserver connection", async move {
                 let service = service_fn(|request| server.clone().respond(request));
                 let _ = http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
             });
@@ -112,8 +113,8 @@ async fn revoked(grant: &mut WatchGrant) {
 
 #[tokio::test]
 async fn a_permit_from_before_a_401_opens_no_watch() {
-    let life = Lifecycle::new();
-    let (server, authorizer) = Apiserver::start(&life).await;
+    let lifecycle = Lifecycle::new();
+    let (server, authorizer) = Apiserver::start(&lifecycle).await;
     let before = authorize(&authorizer).await.unwrap();
     server.script.send_replace(Script::Respond(401, "{}"));
     assert_eq!(authorize(&authorizer).await.unwrap_err(), NoPermit::Denied);
@@ -127,11 +128,11 @@ async fn a_permit_from_before_a_401_opens_no_watch() {
 
 #[tokio::test]
 async fn a_watch_outlives_a_failing_webhook_until_an_rbac_change_affects_it() {
-    let life = Lifecycle::new();
-    let (server, authorizer) = Apiserver::start(&life).await;
+    let lifecycle = Lifecycle::new();
+    let (server, authorizer) = Apiserver::start(&lifecycle).await;
     let mut grant = authorizer.watch_grant(&authorize(&authorizer).await.unwrap(), &watch_pods());
     server.script.send_replace(Script::Respond(201, r#"{"status":{"evaluationError":"webhook: 503"}}"#));
-    life.spawn("rechecks", Rechecks::new(authorizer.clone(), NonZeroU32::new(1_000).unwrap()).run());
+    lifecycle.spawn("rechecks", Rechecks::new(authorizer.clone(), NonZeroU32::new(1_000).unwrap()).run());
     wait_for_more(&server.reviews, 5).await;
     assert!(revoked(&mut grant).now_or_never().is_none());
     let change = RbacChange { subjects: HashSet::from([Subject::User("bob".into())]), namespace: None };
@@ -141,8 +142,8 @@ async fn a_watch_outlives_a_failing_webhook_until_an_rbac_change_affects_it() {
 
 #[tokio::test]
 async fn a_cached_decision_and_identity_are_used_when_the_apiserver_hangs() {
-    let life = Lifecycle::new();
-    let (server, authorizer) = Apiserver::start(&life).await;
+    let lifecycle = Lifecycle::new();
+    let (server, authorizer) = Apiserver::start(&lifecycle).await;
     let permit = authorize(&authorizer).await.unwrap();
     authorizer.identity(&permit).await.unwrap();
     authorizer.identities.expire(authorizer.decisions.caller_key(&permit.caller)).await;
@@ -156,8 +157,8 @@ async fn a_cached_decision_and_identity_are_used_when_the_apiserver_hangs() {
 
 #[tokio::test]
 async fn a_cached_decision_is_not_used_when_only_the_review_is_slow() {
-    let life = Lifecycle::new();
-    let (server, authorizer) = Apiserver::start(&life).await;
+    let lifecycle = Lifecycle::new();
+    let (server, authorizer) = Apiserver::start(&lifecycle).await;
     authorize(&authorizer).await.unwrap();
     server.script.send_replace(Script::DelayReviews);
     let deny = async {
@@ -173,8 +174,8 @@ async fn a_cached_decision_is_used_after_an_error_of_a_gateway_but_not_of_the_ap
     for (body, expected) in
         [("no healthy upstream", None), (r#"{"kind":"Status"}"#, Some(NoPermit::Undecided))]
     {
-        let life = Lifecycle::new();
-        let (server, authorizer) = Apiserver::start(&life).await;
+        let lifecycle = Lifecycle::new();
+        let (server, authorizer) = Apiserver::start(&lifecycle).await;
         authorize(&authorizer).await.unwrap();
         server.script.send_replace(Script::Respond(503, body));
         assert_eq!(authorize(&authorizer).await.err(), expected, "{body}");

@@ -17,7 +17,7 @@ use tokio::time::{MissedTickBehavior, sleep_until};
 use tracing::warn;
 use weir_core::ResourceVersion;
 use weir_core::interest::Interest;
-use weir_core::message::{InterestEvent, LogRequest, Unanswered};
+use weir_core::message::{InterestEvent, LogRequest, ShardReadError};
 use weir_core::statement::Statement;
 
 use self::hubs::Hubs;
@@ -159,10 +159,10 @@ impl Fanout {
         &self,
         request_id: LogRequestId,
         request: LogRequest,
-    ) -> (LogRequestId, Result<Statement<InterestEvent>, Unanswered>) {
+    ) -> (LogRequestId, Result<Statement<InterestEvent>, ShardReadError>) {
         let response = match self.shards.link(request_id.node) {
             Some(link) => link.log(&request).await,
-            None => Err(Unanswered::Empty),
+            None => Err(ShardReadError::Empty),
         };
         (request_id, response)
     }
@@ -305,7 +305,7 @@ impl Fanout {
                         self.log_requests.lock().push((request_id, request));
                         self.wake.notify_one();
                     }
-                    None => queue.extend(state.merges.on_log(request_id, Err(Unanswered::Empty))),
+                    None => queue.extend(state.merges.on_log(request_id, Err(ShardReadError::Empty))),
                 },
                 Output::Release(id, events) => {
                     if state.hubs.push(id, events) {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use tokio::time::Instant;
-use weir_core::message::{InterestEvent, LogRequest, Unanswered};
+use weir_core::message::{InterestEvent, LogRequest, ShardReadError};
 use weir_core::statement::Progress;
 use weir_core::{History, ResourceVersion, SlotSet};
 use weir_daemon::backoff::Backoff;
@@ -166,9 +166,11 @@ impl HubFollower {
                 Read::Behind(floor) => match self.replay_to(floor).await {
                     Ok(events) if !events.is_empty() => return Next::Events(events),
                     Ok(_) if self.cursor > before => {}
-                    Err(Unanswered::TooOld { .. } | Unanswered::NotMine) => return Next::Ended(End::TooOld),
+                    Err(ShardReadError::TooOld { .. } | ShardReadError::NotMine) => {
+                        return Next::Ended(End::TooOld);
+                    }
                     // Retry until a replica catches up, the shard gets a node, or the interest ends.
-                    Ok(_) | Err(Unanswered::NotReached { .. } | Unanswered::Empty) => {
+                    Ok(_) | Err(ShardReadError::NotReached { .. } | ShardReadError::Empty) => {
                         tokio::time::sleep(MIN_BACKOFF).await;
                     }
                 },
@@ -213,10 +215,10 @@ impl HubFollower {
 
     /// Replays one step towards `floor`, and returns the events up to the revision that all ranges have
     /// reached.
-    async fn replay_to(&mut self, floor: ResourceVersion) -> Result<Vec<InterestEvent>, Unanswered> {
+    async fn replay_to(&mut self, floor: ResourceVersion) -> Result<Vec<InterestEvent>, ShardReadError> {
         let interest = self.lease.interest().clone();
         let wanted = interest.slots();
-        let history = self.history.ok_or(Unanswered::Empty)?;
+        let history = self.history.ok_or(ShardReadError::Empty)?;
         let shards = self.lease.shards().clone();
         let cursor = self.cursor;
         let replay = self.replay.get_or_insert_with(|| {
@@ -237,7 +239,7 @@ impl HubFollower {
             let interest = interest.clone();
             let request = LogRequest { history, interest, slots: *slots, after, to: floor };
             let shards = &shards;
-            async move { Ok::<_, Unanswered>((progress, shards.log(*shard, &request).await?)) }
+            async move { Ok::<_, ShardReadError>((progress, shards.log(*shard, &request).await?)) }
         });
         for (progress, statement) in try_join_all(requests).await? {
             if let Ok(events) = progress.take(statement) {

@@ -172,7 +172,7 @@ fn closing_notifies_every_node_and_later_messages_are_ignored() {
     assert_eq!((closes.count(), outputs.len(), merges.len()), (2, 2, 0));
     assert!(merges.on_node(NodeIndex(0), statement(1, 3, &[(2, open[0])])).is_empty());
     assert!(merges.on_node(NodeIndex(0), FromNode::Left { id: open[0], at: rv(3) }).is_empty());
-    assert!(merges.on_log(request_id(0, id, 0), Err(Unanswered::Empty)).is_empty());
+    assert!(merges.on_log(request_id(0, id, 0), Err(ShardReadError::Empty)).is_empty());
     assert!(merges.close(id).is_empty());
     merges.check(0);
 }
@@ -295,13 +295,13 @@ fn a_replica_is_tried_before_an_interest_is_too_old() {
     let first = opens(&outputs);
     let outputs = merges.on_node(first[0].0, FromNode::Live { id: first[0].1.id, at: rv(2) });
     assert!(matches!(outputs.as_slice(), [Output::AskLog(..)]), "{outputs:?}");
-    let outputs = merges.on_log(request_id(0, id, 0), Err(Unanswered::TooOld { floor: rv(2) }));
+    let outputs = merges.on_log(request_id(0, id, 0), Err(ShardReadError::TooOld { floor: rv(2) }));
     let second = opens(&outputs);
     assert_eq!(second[0].0, NodeIndex(2), "{outputs:?}");
     assert!(matches!(outputs[0], Output::Send(NodeIndex(0), ToNode::Close(_))));
     merges.check(0);
     // A late response from the first node is ignored. The second node's refusal ends the interest.
-    assert!(merges.on_log(request_id(0, id, 0), Err(Unanswered::TooOld { floor: rv(9) })).is_empty());
+    assert!(merges.on_log(request_id(0, id, 0), Err(ShardReadError::TooOld { floor: rv(9) })).is_empty());
     let outputs = merges.on_node(NodeIndex(2), FromNode::TooOld(second[0].1.id));
     assert!(matches!(outputs.last(), Some(Output::Ended(ended, End::TooOld)) if *ended == id), "{outputs:?}");
     merges.check(0);

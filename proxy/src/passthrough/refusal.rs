@@ -7,7 +7,7 @@ use http::{
 };
 use weir_core::{
     Status,
-    accept::{self, Asked, Encoding},
+    accept::{self, Encoding, NegotiationRequest},
     query::Query,
 };
 
@@ -44,7 +44,7 @@ pub(super) fn encoding<B>(request: &Request<B>) -> Encoding {
     let query = Query::parse(raw_query);
     let accept = text(ACCEPT);
     let user_agent = text(USER_AGENT);
-    accept::negotiate_error(&Asked { accept, user_agent, raw_query, query: &query })
+    accept::negotiate_error(&NegotiationRequest { accept, user_agent, raw_query, query: &query })
 }
 
 pub(super) fn response(status: &Status, encoding: Encoding) -> Response<PassedBody> {

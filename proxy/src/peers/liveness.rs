@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use weir_daemon::members::others_went_on;
+use weir_daemon::members::most_peers_responded;
 
 /// The number of silent steps, with the other nodes active, after which a node is disconnected.
 const MAX_SILENT_STEPS: u32 = 4;
@@ -39,7 +39,7 @@ impl LivenessCheck {
             let previous = self.nodes.entry(*node).or_default();
             if is_new || previous.messages != *count {
                 *previous = NodeActivity { messages: *count, silent_steps: 0 };
-            } else if others_went_on(active, messages.len() - 1) {
+            } else if most_peers_responded(active, messages.len() - 1) {
                 previous.silent_steps += 1;
                 if previous.silent_steps >= MAX_SILENT_STEPS {
                     hung.push(*node);

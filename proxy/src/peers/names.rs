@@ -11,8 +11,9 @@ mod tests;
 
 use std::collections::{BTreeMap, HashMap};
 
-use weir_core::interest::{FieldTarget, Interest};
+use weir_core::interest::Interest;
 use weir_core::message::{Credit, Delivery, EventKind, FromNode, NamesEdit, Open, OpenId, ToNode};
+use weir_core::selector::FieldTarget;
 use weir_core::statement::{SourceId, Statement};
 use weir_core::{ObjectKey, ResourceVersion, SlotSet};
 
@@ -234,8 +235,8 @@ impl NameSets {
         }
         let mut splitter = Splitter::of(&statement);
         for delivery in statement.events() {
-            let (tags, left) = self.tags(delivery);
-            left.into_iter().for_each(|id| splitter.leave(id));
+            let (tags, exhausted) = self.tags(delivery);
+            exhausted.into_iter().for_each(|id| splitter.leave(id));
             if !tags.is_empty() {
                 splitter.events.push(Delivery { tags, ..delivery.clone() });
             }
@@ -253,7 +254,7 @@ impl NameSets {
     /// The registrations that receive an event, and those that end because they have no credit for it.
     fn tags(&mut self, delivery: &Delivery) -> (Vec<(OpenId, EventKind)>, Vec<OpenId>) {
         let mut tags = Vec::with_capacity(delivery.tags.len());
-        let mut left = Vec::new();
+        let mut exhausted = Vec::new();
         for (tagged, kind) in &delivery.tags {
             if !is_set(*tagged) {
                 tags.push((*tagged, *kind));
@@ -270,12 +271,12 @@ impl NameSets {
                     Some(_) | None => {
                         self.registrations.remove(&id);
                         set.remove(object.key(), id);
-                        left.push(id);
+                        exhausted.push(id);
                     }
                 }
             }
         }
-        (tags, left)
+        (tags, exhausted)
     }
 }
 

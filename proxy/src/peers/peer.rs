@@ -192,7 +192,7 @@ impl Peer {
             return Ok(channel);
         }
         let lost = CancellationToken::new();
-        let channel = self.dialer.connect_noticing(self.address.as_str(), lost.clone()).await?;
+        let channel = self.dialer.connect_and_notify(self.address.as_str(), lost.clone()).await?;
         *self.bulk.lock() = Some((channel.clone(), lost));
         Ok(channel)
     }
@@ -233,7 +233,7 @@ impl Peer {
         Ok(())
     }
 
-    fn flush(&self, parts: Vec<(MirrorNumber, weir_proto::session::Said)>) {
+    fn flush(&self, parts: Vec<(MirrorNumber, weir_proto::session::FlushEntry)>) {
         let state = self.state.lock();
         let mut last: Option<&Arc<RemoteMirror>> = None;
         for (number, part) in parts {

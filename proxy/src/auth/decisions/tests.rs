@@ -189,13 +189,13 @@ async fn an_inconclusive_review_does_not_extend_an_allow() {
 #[test]
 fn cache_keys_differ_by_any_attribute_and_per_cache() {
     let decisions = DecisionCache::new(DecisionLimits::default(), DecisionMetrics::default());
-    let one = decisions.key(&("token", "list", "pods"));
-    assert_eq!(one, decisions.key(&("token", "list", "pods")));
+    let key = decisions.key(&("token", "list", "pods"));
+    assert_eq!(key, decisions.key(&("token", "list", "pods")));
     for other in [("tokem", "list", "pods"), ("token", "watch", "pods"), ("token", "lis", "tpods")] {
-        assert_ne!(one, decisions.key(&other), "{other:?}");
+        assert_ne!(key, decisions.key(&other), "{other:?}");
     }
     assert_ne!(
-        one,
+        key,
         DecisionCache::new(DecisionLimits::default(), DecisionMetrics::default())
             .key(&("token", "list", "pods"))
     );

@@ -16,16 +16,16 @@ use crate::shards::Shards;
 
 /// A hub shared by its watches.
 #[derive(Debug)]
-pub(crate) struct HubCell {
-    pub(crate) id: InterestId,
-    pub(crate) interest: Arc<Interest>,
-    pub(crate) hub: Mutex<Hub>,
+pub(super) struct HubCell {
+    pub(super) id: InterestId,
+    pub(super) interest: Arc<Interest>,
+    pub(super) hub: Mutex<Hub>,
 }
 
 /// The waker of one watch. It stays registered with the hub, so waiting takes no lock.
 #[derive(Debug)]
-pub(crate) struct Listener {
-    pub(crate) number: u64,
+pub(super) struct Listener {
+    pub(super) number: u64,
     is_notified: AtomicBool,
     waker: AtomicWaker,
 }
@@ -41,7 +41,7 @@ pub struct Lease {
 // === impl HubCell ===
 
 impl HubCell {
-    pub(crate) fn new(id: InterestId, interest: Arc<Interest>, after: ResourceVersion) -> Self {
+    pub(super) fn new(id: InterestId, interest: Arc<Interest>, after: ResourceVersion) -> Self {
         Self { id, interest, hub: Mutex::new(Hub::new(after, HubBounds::default())) }
     }
 }
@@ -49,16 +49,16 @@ impl HubCell {
 // === impl Listener ===
 
 impl Listener {
-    pub(crate) fn new(number: u64) -> Self {
+    pub(super) fn new(number: u64) -> Self {
         Self { number, is_notified: AtomicBool::new(false), waker: AtomicWaker::new() }
     }
 
-    pub(crate) fn wake(&self) {
+    pub(super) fn wake(&self) {
         self.is_notified.store(true, Ordering::Release);
         self.waker.wake();
     }
 
-    pub(crate) fn is_notified(&self) -> bool {
+    pub(super) fn is_notified(&self) -> bool {
         self.is_notified.load(Ordering::Acquire)
     }
 
@@ -70,7 +70,7 @@ impl Listener {
 // === impl Lease ===
 
 impl Lease {
-    pub(crate) fn new(fanout: &Arc<Fanout>, cell: Arc<HubCell>, listener: Arc<Listener>) -> Self {
+    pub(super) fn new(fanout: &Arc<Fanout>, cell: Arc<HubCell>, listener: Arc<Listener>) -> Self {
         Self { fanout: fanout.clone(), cell, listener }
     }
 
@@ -81,18 +81,18 @@ impl Lease {
     }
 
     /// Reads the hub, under its lock.
-    pub(crate) fn read<T>(&mut self, read: impl FnOnce(&Hub) -> T) -> T {
+    pub(in crate::hub) fn read<T>(&mut self, read: impl FnOnce(&Hub) -> T) -> T {
         self.listener.take_notification();
         read(&self.cell.hub.lock())
     }
 
     /// Caches an encoded run for the hub's other watches.
-    pub(crate) fn share(&self, run: Run) {
+    pub(in crate::hub) fn share(&self, run: Run) {
         self.cell.hub.lock().cache_run(run);
     }
 
     /// Ready when something may have been added since the last read.
-    pub(crate) fn poll_changed(&mut self, context: &Context<'_>) -> Poll<()> {
+    pub(in crate::hub) fn poll_changed(&mut self, context: &Context<'_>) -> Poll<()> {
         if self.listener.take_notification() {
             return Poll::Ready(());
         }
@@ -107,7 +107,7 @@ impl Lease {
     }
 
     /// Whether the mirror is stale.
-    pub(crate) fn is_stale(&self) -> bool {
+    pub(in crate::hub) fn is_stale(&self) -> bool {
         self.fanout.is_stale()
     }
 

@@ -8,7 +8,7 @@ use weir_core::message::{Change, ChangeKind, FeedMessage, ListChunk, ListId};
 use weir_core::object::{Object, ObjectSchema};
 use weir_core::selector::FieldTable;
 use weir_core::{GroupVersionResource, SourceId, Statement, WindowBounds};
-use weir_shard_node::shard::cell::NodeCell;
+use weir_shard_node::shard::cell::ShardCell;
 
 use super::*;
 use crate::hub::fanout::Fanout;
@@ -17,7 +17,7 @@ use crate::shards::Shards;
 /// A ConfigMap mirror on one node.
 struct TestMirror {
     schema: ObjectSchema,
-    node: Arc<NodeCell>,
+    node: Arc<ShardCell>,
     fanout: Arc<Fanout>,
     _tasks: JoinSet<()>,
 }
@@ -32,7 +32,7 @@ impl TestMirror {
     async fn listed(at: u64) -> Self {
         let resource = GroupVersionResource::new("", "v1", "configmaps");
         let schema = ObjectSchema::new(FieldTable::of(&resource, None).unwrap()).unwrap();
-        let node = Arc::new(NodeCell::new(SlotSet::of_shard(0, 1), WindowBounds::default()));
+        let node = Arc::new(ShardCell::new(SlotSet::of_shard(0, 1), WindowBounds::default()));
         let fanout = Arc::new(Fanout::new(Shards::local(vec![node.clone()])));
         let mut tasks = JoinSet::new();
         tasks.spawn(fanout.clone().run());

@@ -27,7 +27,7 @@ fn not_mine_for_a_log_is_retried_without_ending_the_interest() {
     let (id, outputs) = merges.open(everything(), rv(1));
     let (node, open) = opens(&outputs).remove(0);
     merges.on_node(node, FromNode::Live { id: open.id, at: rv(5) });
-    assert!(merges.on_log(request_id(0, id, 0), Err(Unanswered::NotMine)).is_empty());
+    assert!(merges.on_log(request_id(0, id, 0), Err(ShardReadError::NotMine)).is_empty());
     assert!(matches!(merges.retry_logs().as_slice(), [Output::AskLog(..)]));
     assert_eq!(merges.unavailable_shards(), Vec::new());
     merges.check(0);
@@ -39,7 +39,7 @@ fn a_refusal_is_cleared_when_the_node_reconnects() {
     let (id, outputs) = merges.open(everything(), rv(1));
     let first = opens(&outputs).remove(0);
     merges.on_node(first.0, FromNode::Live { id: first.1.id, at: rv(2) });
-    let outputs = merges.on_log(request_id(0, id, 0), Err(Unanswered::TooOld { floor: rv(2) }));
+    let outputs = merges.on_log(request_id(0, id, 0), Err(ShardReadError::TooOld { floor: rv(2) }));
     assert_eq!((first.0, opens(&outputs)[0].0), (NodeIndex(0), NodeIndex(2)));
     // The first node reconnects, with another replica's state, before the second is lost.
     merges.on_session(NodeIndex(0), SlotSet::of_shard(0, 2));

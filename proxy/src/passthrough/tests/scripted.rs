@@ -108,7 +108,7 @@ impl ScriptedUpstream {
         F: Future<Output = Result<Response<RequestBody>, BoxError>> + Send + 'static,
     {
         let (listener, address) = bind().await;
-        let acceptor = TlsAcceptor::from(ServerTls::self_made().unwrap().config);
+        let acceptor = TlsAcceptor::from(ServerTls::self_signed().unwrap().config);
         let (requests, service) = counted(handler);
         let spawner = lifecycle.clone();
         lifecycle.spawn("scripted upstream", async move {

@@ -38,11 +38,12 @@ fn values<'a>(head: &'a str, name: &str) -> Vec<&'a str> {
 
 #[tokio::test]
 async fn ug02_repeated_protocol_headers_reach_upstream_line_by_line() {
-    let four = ["v5.channel.k8s.io", "v4.channel.k8s.io", "v3.channel.k8s.io", "channel.k8s.io"];
-    let lines: String = four.iter().map(|one| format!("X-Stream-Protocol-Version: {one}\r\n")).collect();
+    let versions = ["v5.channel.k8s.io", "v4.channel.k8s.io", "v3.channel.k8s.io", "channel.k8s.io"];
+    let lines: String =
+        versions.iter().map(|version| format!("X-Stream-Protocol-Version: {version}\r\n")).collect();
     let (seen, response) =
         sent(&format!("Connection: Upgrade\r\nUpgrade: SPDY/3.1\r\n{lines}"), UPGRADED).await;
-    assert_eq!(values(&seen, "x-stream-protocol-version"), four, "{seen}");
+    assert_eq!(values(&seen, "x-stream-protocol-version"), versions, "{seen}");
     assert_eq!(values(&response, "x-stream-protocol-version"), ["v4.channel.k8s.io"], "{response}");
 
     let list = "v5.channel.k8s.io,v4.channel.k8s.io ,  v3.channel.k8s.io";

@@ -4,9 +4,8 @@ mod equivalence;
 mod merged;
 mod session;
 
-use weir_core::interest::FieldTerm;
 use weir_core::message::NamesChange;
-use weir_core::selector::LabelSelector;
+use weir_core::selector::{FieldTerm, LabelSelector};
 use weir_core::shard_selector::ShardSelector;
 
 use super::*;

@@ -11,7 +11,7 @@ use weir_core::message::{self, FromNode, ToNode};
 use weir_core::mirror::{MirrorFacts, MirrorSpec};
 use weir_core::window::Window;
 use weir_core::{History, MirrorId, ResourceVersion, SlotSet};
-use weir_proto::session::{self, Attached, MirrorNumber, Names, Open, Registration, Unmirrored};
+use weir_proto::session::{self, Attached, MirrorNumber, Names, Open, Registration, UnmirroredReason};
 
 use super::Peer;
 use crate::peers::names::{NameSets, Translated};
@@ -47,7 +47,7 @@ pub struct RemoteMirror {
     state: Mutex<State>,
     spec: watch::Sender<Option<Arc<MirrorSpec>>>,
     facts: watch::Sender<Option<Arc<MirrorFacts>>>,
-    refused: watch::Sender<Option<Unmirrored>>,
+    refused: watch::Sender<Option<UnmirroredReason>>,
 }
 
 #[derive(Debug)]
@@ -76,7 +76,7 @@ struct Awaited {
 // === impl RemoteMirror ===
 
 impl RemoteMirror {
-    pub(crate) fn new(id: MirrorId, peer: Weak<Peer>, wake: Arc<Notify>) -> Self {
+    pub(super) fn new(id: MirrorId, peer: Weak<Peer>, wake: Arc<Notify>) -> Self {
         Self {
             id,
             peer,
@@ -113,7 +113,7 @@ impl RemoteMirror {
     }
 
     /// Subscribes to the node's reason for rejecting the mirror, if any.
-    pub fn refused(&self) -> watch::Receiver<Option<Unmirrored>> {
+    pub fn refused(&self) -> watch::Receiver<Option<UnmirroredReason>> {
         self.refused.subscribe()
     }
 
@@ -184,7 +184,7 @@ impl RemoteMirror {
     }
 
     /// Handles the node attaching the mirror.
-    pub(crate) fn on_attached(&self, slots: SlotSet, attached: Attached) {
+    pub(super) fn on_attached(&self, slots: SlotSet, attached: Attached) {
         let Attached { mirror, spec, facts, history } = attached;
         let is_namespaced = spec.is_namespaced;
         self.spec.send_replace(Some(Arc::new(spec)));
@@ -205,7 +205,7 @@ impl RemoteMirror {
     }
 
     /// Handles the loss of the session.
-    pub(crate) fn on_session_lost(&self) {
+    pub(super) fn on_session_lost(&self) {
         let mut state = self.state.lock();
         if state.number.take().is_none() {
             return;
@@ -217,29 +217,29 @@ impl RemoteMirror {
     }
 
     /// Handles the node rejecting or dropping the mirror.
-    pub(crate) fn on_unmirrored(&self, reason: Unmirrored) {
+    pub(super) fn on_unmirrored(&self, reason: UnmirroredReason) {
         self.refused.send_replace(Some(reason));
         self.on_session_lost();
     }
 
-    pub(crate) fn was_refused(&self) -> bool {
+    pub(super) fn was_refused(&self) -> bool {
         self.refused.borrow().is_some()
     }
 
-    pub(crate) fn set_facts(&self, facts: MirrorFacts) {
+    pub(super) fn set_facts(&self, facts: MirrorFacts) {
         self.facts.send_replace(Some(Arc::new(facts)));
     }
 
     /// Handles one part of a flush and returns the replies for the node. The caller wakes the fan-out after
     /// the last part.
-    pub(crate) fn on_message(&self, part: session::Said) -> Vec<session::ToNode> {
+    pub(super) fn on_message(&self, part: session::FlushEntry) -> Vec<session::ToNode> {
         let mut state = self.state.lock();
         let message = match part {
-            session::Said::Floor(floor) => {
+            session::FlushEntry::Floor(floor) => {
                 state.floor = state.floor.max(floor);
                 return Vec::new();
             }
-            session::Said::Node(message) => message,
+            session::FlushEntry::Node(message) => message,
         };
         match &message {
             FromNode::Said(statement) => state.frontier = state.frontier.max(statement.to()),
@@ -270,7 +270,7 @@ impl RemoteMirror {
         });
     }
 
-    pub(crate) fn wake(&self) {
+    pub(super) fn wake(&self) {
         self.wake.notify_one();
     }
 }
@@ -298,4 +298,4 @@ impl State {
 }
 
 #[doc(hidden)]
-pub use self::{ReplicaStatus as Standing, SessionEvent as Said};
+pub use self::{ReplicaStatus as Standing, SessionEvent as FlushEntry};

@@ -19,7 +19,7 @@ use weir_daemon::peer::reports::{NodeReports, REPORT_INTERVAL};
 use weir_proto::limits::MAX_RESPONSE_BYTES;
 use weir_proto::session::{FromNode, ToNode};
 use weir_proto::wire::shard_client::ShardClient;
-use weir_proto::{Encoded, ProtocolError, Spoken, wire};
+use weir_proto::{Encoded, ProtocolError, ProtocolRange, wire};
 
 use super::Peer;
 use super::outgoing::Outgoing;
@@ -130,7 +130,7 @@ impl Peer {
     ) -> Result<(Streaming<Encoded<wire::FromNode>>, SlotSet, RequestStreamGuard), SessionError> {
         let mut client = ShardClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES);
         let outgoing = Arc::new(Outgoing::default());
-        outgoing.push(&ToNode::Hello(Spoken::OURS));
+        outgoing.push(&ToNode::Hello(ProtocolRange::OURS));
         let (guard, closed) = oneshot::channel();
         let requests =
             stream::unfold(outgoing.clone(), |queue| async move { Some((queue.next().await, queue)) });

@@ -10,7 +10,7 @@ use weir_core::selector::LabelSelector;
 use weir_core::statement::{SourceId, Statement};
 use weir_core::{ObjectKey, ResourceVersion};
 use weir_daemon::Lifecycle;
-use weir_proto::session::{Attached, Names, Said};
+use weir_proto::session::{Attached, FlushEntry, Names};
 
 use super::remote::SessionEvent;
 use super::*;
@@ -51,7 +51,7 @@ fn receive(peer: &Peer, message: &FromNode) {
 }
 
 fn flush(peer: &Peer, parts: Vec<FromNodeMessage>) {
-    let parts = parts.into_iter().map(|message| (number(), Said::Node(message)));
+    let parts = parts.into_iter().map(|message| (number(), FlushEntry::Node(message)));
     receive(peer, &FromNode::Flush(parts.collect()));
 }
 

@@ -9,7 +9,7 @@ use weir_core::mirror::{BookmarkTemplate, JsonForm, MirrorFacts, MirrorSpec};
 use weir_core::selector::FieldTable;
 use weir_core::statement::{SourceId, Statement};
 use weir_core::{History, Object, ResourceVersion};
-use weir_proto::session::{Attached, Said, Unmirrored};
+use weir_proto::session::{Attached, FlushEntry, UnmirroredReason};
 
 use super::*;
 use crate::hub::fanout::Fanout;
@@ -65,7 +65,7 @@ fn attached(id: MirrorId) -> FromNode {
 }
 
 fn flush(message: NodeMessage) -> FromNode {
-    FromNode::Flush(vec![(number(), Said::Node(message))])
+    FromNode::Flush(vec![(number(), FlushEntry::Node(message))])
 }
 
 fn nothing(after: u64, to: u64) -> FromNode {
@@ -167,10 +167,10 @@ async fn messages_for_unknown_mirrors_and_registrations_are_ignored() {
         nothing(0, 1_000),
         delivery(1_000, 1),
         attached(services.clone()),
-        FromNode::Unmirrored { mirror: services, reason: Unmirrored::NotServed },
+        FromNode::Unmirrored { mirror: services, reason: UnmirroredReason::NotServed },
         attached(pods()),
         attached(pods()),
-        FromNode::Unmirrored { mirror: pods(), reason: Unmirrored::Forbidden },
+        FromNode::Unmirrored { mirror: pods(), reason: UnmirroredReason::Forbidden },
         flush(NodeMessage::Live { id: OpenId(77), at: rv(3) }),
         flush(NodeMessage::NotMine(OpenId(78))),
         flush(NodeMessage::Left { id: OpenId(79), at: rv(2) }),
@@ -178,7 +178,7 @@ async fn messages_for_unknown_mirrors_and_registrations_are_ignored() {
         delivery(5, 12),
         nothing(4, 5),
         nothing(9, 12),
-        FromNode::Flush(vec![(number(), Said::Floor(rv(u64::MAX)))]),
+        FromNode::Flush(vec![(number(), FlushEntry::Floor(rv(u64::MAX)))]),
     ];
     for message in &before {
         session.send(message).await;

@@ -17,7 +17,7 @@ use weir_daemon::{Lifecycle, StopCause};
 use weir_proto::session::{FromNode, ToNode};
 use weir_proto::wire::feed_server::Feed;
 use weir_proto::wire::shard_server::Shard;
-use weir_proto::{Encoded, Spoken, wire};
+use weir_proto::{Encoded, ProtocolRange, wire};
 
 /// A timeout that only a hung test reaches.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
@@ -68,7 +68,7 @@ impl Node {
         *self.sessions.lock() = Some(sessions);
         let mut session = session.expect("the node runs");
         let ToNode::Hello(theirs) = session.receive().await else { panic!("hello comes first") };
-        assert_eq!(theirs, Spoken::OURS);
+        assert_eq!(theirs, ProtocolRange::OURS);
         session
     }
 
@@ -87,7 +87,7 @@ impl Drop for Node {
 }
 
 pub(super) fn welcome(slots: SlotSet) -> FromNode {
-    let protocol = Spoken::OURS.agree(Spoken::OURS).unwrap();
+    let protocol = ProtocolRange::OURS.agree(ProtocolRange::OURS).unwrap();
     FromNode::Welcome { protocol, slots }
 }
 

@@ -74,8 +74,9 @@ impl Scenario {
                 self.open(Arc::new(interest(*number)), SlotSet::ALL, *credit, sessions);
             }
             Action::Close(index) => {
-                let one = self.pick(*index);
-                one.into_iter().for_each(|one| sessions.iter_mut().for_each(|session| session.close(one)));
+                if let Some(id) = self.pick(*index) {
+                    sessions.iter_mut().for_each(|session| session.close(id));
+                }
             }
             Action::Credit(index, more) => self.credit(*index, *more, sessions),
             Action::Change(changes) => self.upstream.change(sessions, changes),
@@ -203,14 +204,14 @@ proptest! {
             for Opened { id: OpenId(id), .. } in &scenario.opened {
                 compare(plain.received(*id), sets.received(*id))?;
             }
-            let others = scenario.opened.iter().filter(|one| key_of(&one.interest, true).is_none());
-            let others = others.filter(|one| plain.is_open(one.id)).count();
+            let others = scenario.opened.iter().filter(|opened| key_of(&opened.interest, true).is_none());
+            let others = others.filter(|opened| plain.is_open(opened.id)).count();
             prop_assert!(sets.interests() <= others + 3, "one registration for each of the three sets of slots");
         }
         scenario.check_end(&plain)?;
         scenario.check_end(&sets)?;
         for session in [&mut plain, &mut sets] {
-            scenario.opened.iter().for_each(|one| session.close(one.id));
+            scenario.opened.iter().for_each(|opened| session.close(opened.id));
             session.settle();
             prop_assert_eq!(session.interests(), 0, "nothing is left over");
         }
@@ -235,7 +236,7 @@ proptest! {
         for session in [&mut plain, &mut sets] {
             session.settle();
             scenario.check_end(session)?;
-            scenario.opened.iter().for_each(|one| session.close(one.id));
+            scenario.opened.iter().for_each(|opened| session.close(opened.id));
             session.settle();
             prop_assert_eq!(session.interests(), 0, "nothing is left over");
         }

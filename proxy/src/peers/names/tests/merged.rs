@@ -7,7 +7,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 use weir_core::WindowBounds;
 use weir_core::message::FeedMessage;
-use weir_shard_node::shard::{Node, SessionId};
+use weir_shard_node::shard::{MirrorShard, SessionId};
 
 use super::session::{KEYS, TestUpstream, by_name};
 use super::*;
@@ -29,7 +29,7 @@ enum Action {
 struct Proxy {
     merges: Merges,
     sets: NameSets,
-    node: Node,
+    node: MirrorShard,
     session: SessionId,
     to_node: VecDeque<ToNode>,
     from_node: VecDeque<FromNode>,
@@ -55,7 +55,7 @@ impl Proxy {
         let mut proxy = Self {
             merges: Merges::new(vec![SlotSet::ALL], credit),
             sets: NameSets { credit: set_credit, ..NameSets::default() },
-            node: Node::new(SlotSet::ALL, WindowBounds::default()),
+            node: MirrorShard::new(SlotSet::ALL, WindowBounds::default()),
             session: SessionId(0),
             to_node: VecDeque::new(),
             from_node: VecDeque::new(),

@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use weir_core::interest::{FieldTarget, FieldTerm, Interest, Scope};
+use weir_core::interest::{Interest, Scope};
 use weir_core::message::{
     Change, ChangeKind, Credit, EventKind, FeedMessage, FromNode, ListChunk, ListId, Open, OpenId, ToNode,
 };
 use weir_core::object::ObjectSchema;
-use weir_core::selector::LabelSelector;
+use weir_core::selector::{FieldTarget, FieldTerm, LabelSelector};
 use weir_core::statement::{SourceId, Statement};
 use weir_core::{History, Object, ResourceVersion, SlotSet, WindowBounds};
-use weir_shard_node::shard::{Node, SessionId};
+use weir_shard_node::shard::{MirrorShard, SessionId};
 
 use super::super::{NameSets, Translated};
 
@@ -37,7 +37,7 @@ pub(super) enum Received {
 /// One session with one node.
 #[derive(Debug)]
 pub(super) struct TestSession {
-    node: Node,
+    node: MirrorShard,
     session: SessionId,
     sets: Option<NameSets>,
     to_node: VecDeque<ToNode>,
@@ -160,7 +160,7 @@ impl TestUpstream {
 impl TestSession {
     fn new(sets: Option<NameSets>) -> Self {
         let mut session = Self {
-            node: Node::new(SlotSet::ALL, WindowBounds::default()),
+            node: MirrorShard::new(SlotSet::ALL, WindowBounds::default()),
             session: SessionId(0),
             sets,
             to_node: VecDeque::new(),

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use tracing::debug;
 use weir_core::message::{
-    CountRequest, Counted, InterestEvent, LogRequest, SnapshotChunk, SnapshotRequest, Unanswered,
+    CountRequest, InterestEvent, LogRequest, ObjectCount, ShardReadError, SnapshotChunk, SnapshotRequest,
 };
 use weir_core::object::ObjectSchema;
 use weir_core::statement::Statement;
-use weir_proto::read::{Count, CountAnswer, List, ListAnswer, Log, LogAnswer};
+use weir_proto::read::{Count, CountResponse, List, ListResponse, Log, LogResponse};
 use weir_proto::{ProtocolError, wire};
 
 use super::RemoteMirror;
@@ -24,8 +24,8 @@ const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 // === impl RemoteMirror ===
 
 impl RemoteMirror {
-    pub(crate) async fn snapshot(&self, request: &SnapshotRequest) -> Result<SnapshotChunk, Unanswered> {
-        let spec = self.spec.borrow().clone().ok_or(Unanswered::Empty)?;
+    pub(crate) async fn snapshot(&self, request: &SnapshotRequest) -> Result<SnapshotChunk, ShardReadError> {
+        let spec = self.spec.borrow().clone().ok_or(ShardReadError::Empty)?;
         let list = List::of(&self.id, request, spec.schema.table()).map_err(|error| self.on_error(&error))?;
         self.with_timeout(async {
             let mut client = self.peer()?.bulk().await.map_err(|error| self.on_error(&error))?;
@@ -34,11 +34,11 @@ impl RemoteMirror {
             let mut chunks = response.into_inner();
             let mut snapshot = SnapshotChunk { objects: Vec::new(), next: None };
             while let Some(chunk) = chunks.message().await.map_err(|error| self.on_error(&error))? {
-                let chunk = ListAnswer::read(chunk, &ObjectSchema::identity())
+                let chunk = ListResponse::read(chunk, &ObjectSchema::identity())
                     .map_err(|error| self.on_error(&error))?;
                 match chunk {
-                    ListAnswer::Unanswered(unanswered) => return Err(unanswered),
-                    ListAnswer::Chunk(SnapshotChunk { objects, next }) => {
+                    ListResponse::Unanswered(unanswered) => return Err(unanswered),
+                    ListResponse::Chunk(SnapshotChunk { objects, next }) => {
                         snapshot.objects.extend(objects);
                         snapshot.next = next;
                     }
@@ -48,22 +48,22 @@ impl RemoteMirror {
                 }
             }
             // The stream ended early. The objects are usable only if a chunk gave the key to continue from.
-            if snapshot.next.is_some() { Ok(snapshot) } else { Err(Unanswered::Empty) }
+            if snapshot.next.is_some() { Ok(snapshot) } else { Err(ShardReadError::Empty) }
         })
         .await
     }
 
-    pub(crate) async fn log(&self, request: &LogRequest) -> Result<Statement<InterestEvent>, Unanswered> {
-        let spec = self.spec.borrow().clone().ok_or(Unanswered::Empty)?;
+    pub(crate) async fn log(&self, request: &LogRequest) -> Result<Statement<InterestEvent>, ShardReadError> {
+        let spec = self.spec.borrow().clone().ok_or(ShardReadError::Empty)?;
         let log = Log::of(&self.id, request, spec.schema.table()).map_err(|error| self.on_error(&error))?;
         self.with_timeout(async {
             let mut client = self.peer()?.bulk().await.map_err(|error| self.on_error(&error))?;
             let response = client.log(wire::Log::from(&log)).await.map_err(|error| self.on_error(&error))?;
             let first = response.into_inner().message().await.map_err(|error| self.on_error(&error))?;
-            let first = first.ok_or(Unanswered::Empty)?;
-            match LogAnswer::read(first, &ObjectSchema::bare()).map_err(|error| self.on_error(&error))? {
-                LogAnswer::Unanswered(unanswered) => Err(unanswered),
-                LogAnswer::Statement { range, statement } => {
+            let first = first.ok_or(ShardReadError::Empty)?;
+            match LogResponse::read(first, &ObjectSchema::bare()).map_err(|error| self.on_error(&error))? {
+                LogResponse::Unanswered(unanswered) => Err(unanswered),
+                LogResponse::Statement { range, statement } => {
                     let is_requested = range.mirror == self.id && range.slots == request.slots;
                     if is_requested {
                         Ok(statement)
@@ -76,42 +76,42 @@ impl RemoteMirror {
         .await
     }
 
-    pub(crate) async fn count(&self, request: &CountRequest) -> Result<Counted, Unanswered> {
-        let spec = self.spec.borrow().clone().ok_or(Unanswered::Empty)?;
+    pub(crate) async fn count(&self, request: &CountRequest) -> Result<ObjectCount, ShardReadError> {
+        let spec = self.spec.borrow().clone().ok_or(ShardReadError::Empty)?;
         let count =
             Count::of(&self.id, request, spec.schema.table()).map_err(|error| self.on_error(&error))?;
         self.with_timeout(async {
             let mut client = self.peer()?.bulk().await.map_err(|error| self.on_error(&error))?;
             let response =
                 client.count(wire::Count::from(&count)).await.map_err(|error| self.on_error(&error))?;
-            match CountAnswer::try_from(response.into_inner()).map_err(|error| self.on_error(&error))? {
-                CountAnswer::Counted(counted) => Ok(counted),
-                CountAnswer::Unanswered(unanswered) => Err(unanswered),
+            match CountResponse::try_from(response.into_inner()).map_err(|error| self.on_error(&error))? {
+                CountResponse::Counted(counted) => Ok(counted),
+                CountResponse::Unanswered(unanswered) => Err(unanswered),
             }
         })
         .await
     }
 
-    fn peer(&self) -> Result<Arc<Peer>, Unanswered> {
-        self.peer.upgrade().ok_or(Unanswered::Empty)
+    fn peer(&self) -> Result<Arc<Peer>, ShardReadError> {
+        self.peer.upgrade().ok_or(ShardReadError::Empty)
     }
 
     /// Runs an RPC with a timeout, and fails it if the session is lost.
     async fn with_timeout<T>(
         &self,
-        response: impl Future<Output = Result<T, Unanswered>>,
-    ) -> Result<T, Unanswered> {
+        response: impl Future<Output = Result<T, ShardReadError>>,
+    ) -> Result<T, ShardReadError> {
         let peer = self.peer()?;
         tokio::select! {
             biased;
-            () = peer.session_lost() => Err(Unanswered::Empty),
-            response = tokio::time::timeout(RPC_TIMEOUT, response) => response.unwrap_or(Err(Unanswered::Empty)),
+            () = peer.session_lost() => Err(ShardReadError::Empty),
+            response = tokio::time::timeout(RPC_TIMEOUT, response) => response.unwrap_or(Err(ShardReadError::Empty)),
         }
     }
 
     /// Logs an RPC error and maps it to `Empty`, so that the caller tries another replica.
-    fn on_error(&self, error: &(dyn std::error::Error + 'static)) -> Unanswered {
+    fn on_error(&self, error: &(dyn std::error::Error + 'static)) -> ShardReadError {
         debug!(error, resource = %self.id, "shard node request failed");
-        Unanswered::Empty
+        ShardReadError::Empty
     }
 }
