@@ -135,22 +135,15 @@ impl Drain {
 
     /// Registers a watch for a drain deadline.
     pub fn deadline(&self) -> DrainDeadline {
-        let (changed, id, period) = self.register();
-        DrainDeadline {
-            drain: self.clone(),
-            id,
-            changed,
-            deadlines: period.map(Period::random_deadlines).map(Box::new),
-        }
-    }
-
-    fn register(&self) -> (oneshot::Receiver<()>, u64, Option<Period>) {
         let (sender, changed) = oneshot::channel();
         let mut state = self.0.state.lock();
         let id = state.next_id;
         state.next_id += 1;
         state.watches.insert(id, sender);
-        (changed, id, state.period)
+        let period = state.period;
+        drop(state);
+        let deadlines = period.map(Period::random_deadlines).map(Box::new);
+        DrainDeadline { drain: self.clone(), id, changed, deadlines }
     }
 
     /// Waits until `fraction` of the period has elapsed, even if the period is shortened meanwhile.
@@ -247,10 +240,7 @@ impl DrainDeadline {
 
     /// Picks a deadline in the current period and registers for the next change.
     fn renew(&mut self) {
-        let (changed, id, period) = self.drain.register();
-        self.changed = changed;
-        self.id = id;
-        self.deadlines = period.map(Period::random_deadlines).map(Box::new);
+        *self = self.drain.deadline();
     }
 }
 

@@ -154,8 +154,8 @@ impl DecisionCache {
         self.revoked.revoked_at(|| caller).is_some_and(|at| at >= time)
     }
 
-    /// Returns the cached decision, or runs `review`. Returns [`ReviewOutcome::Unreachable`] only if there is no
-    /// earlier decision to fall back on.
+    /// Returns the cached decision, or runs `review`. Returns [`ReviewOutcome::Unreachable`] only if there is
+    /// no earlier decision to fall back on.
     pub async fn get_or_review<'a>(
         &self,
         key: DecisionKey,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until};
 use weir_daemon::limiter::TokenBucket;
@@ -16,7 +17,7 @@ use weir_daemon::limiter::TokenBucket;
 use super::Authorizer;
 use super::caller::Caller;
 use super::decisions::{CallerKey, ReviewOutcome, ReviewResult};
-use super::grants::{DueReview, RecheckMetrics, RevocationCause, Step, WatchGrants};
+use super::grants::{DueReview, RevocationCause, Step, WatchGrants};
 
 /// The maximum reviews in flight. More would only queue at a slow upstream.
 const MAX_IN_FLIGHT: usize = 32;
@@ -55,39 +56,28 @@ impl Rechecks {
             (self.grants().limits().unanswered / EXPIRY_SCANS).max(Duration::from_millis(100));
         let mut scans = tokio::time::interval(scan_interval);
         loop {
-            let wake_at = if in_flight.len() < MAX_IN_FLIGHT {
+            let mut wake_at = None;
+            if in_flight.len() < MAX_IN_FLIGHT {
                 match self.next(&mut bucket) {
                     Ok(work) => {
                         in_flight.push(self.send(work));
                         continue;
                     }
-                    Err(until) => until,
+                    Err(until) => wake_at = until,
                 }
-            } else {
-                None
-            };
-            let timer = async {
-                match wake_at {
-                    Some(at) => sleep_until(at).await,
-                    None => std::future::pending().await,
-                }
-            };
+            }
             tokio::select! {
                 biased;
                 Some(()) = in_flight.next() => {}
                 () = self.grants().rescheduled() => {}
                 _ = scans.tick() => self.expire(),
-                () = timer => {}
+                Some(()) = OptionFuture::from(wake_at.map(sleep_until)) => {}
             }
         }
     }
 
     fn grants(&self) -> &Arc<WatchGrants> {
         &self.authorizer.grants
-    }
-
-    fn metrics(&self) -> &RecheckMetrics {
-        &self.authorizer.recheck_metrics
     }
 
     /// The next request, or the time to wait until. `Err(None)` means that nothing is scheduled.
@@ -131,7 +121,7 @@ impl Rechecks {
             }
             Err(outcome) => *outcome,
         };
-        self.metrics().count_review(outcome);
+        self.authorizer.recheck_metrics.count_review(outcome);
         let is_auditing = self.authorizer.audit_policy.is_some();
         let reason =
             response.ok().filter(|_| is_auditing).and_then(|response| super::review::reason(&response));

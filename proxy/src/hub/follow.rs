@@ -110,7 +110,7 @@ impl HubFollower {
 
     /// Reads the next events from the hub, calling `encode` unless another watch has already encoded them.
     ///
-    /// The cursor advances only by events, which avoids the mirror-wide lock. Call [`HubFollower::advance`] to
+    /// The cursor advances only by events, which avoids the mirror-wide lock. Call [`Self::advance`] to
     /// advance it to the frontier.
     pub fn read_hub(
         &mut self,

@@ -149,7 +149,7 @@ impl Range {
         }
     }
 
-    /// Handles a registration ended by a relist. If the range is ahead of the node's frontier `node_frontier`, resets
+    /// Handles a registration ended by a relist. If the range is ahead of `node_frontier`, resets
     /// it to register there again and returns true. Otherwise changes nothing.
     pub(super) fn on_ended(&mut self, node_frontier: ResourceVersion) -> bool {
         let is_ahead = self.progress.position() > node_frontier;
@@ -159,8 +159,8 @@ impl Range {
         is_ahead
     }
 
-    /// Unassigns the node, whose frontier was `node_frontier`. The position and buffered events are kept; held live
-    /// events are dropped and fetched again.
+    /// Unassigns the node, which had reached `node_frontier`. The position and buffered events are kept; held
+    /// live events are dropped and fetched again.
     pub(super) fn on_lost(&mut self, node_frontier: ResourceVersion) {
         let reached = self.position(node_frontier);
         self.phase = Phase::Unregistered;

@@ -20,7 +20,7 @@ pub(super) fn unreachable() -> Status {
 
 /// 429: the client is at its limit of upstream requests. The request was not sent.
 pub(super) fn too_many_requests() -> Status {
-    Status::too_many_requests("this client has too much open at kube-apiserver", 1)
+    Status::too_many_requests("this client has too many requests in flight to kube-apiserver", 1)
 }
 
 /// 502: a write failed in flight and may have been applied.

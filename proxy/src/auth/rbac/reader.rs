@@ -216,10 +216,8 @@ impl RbacReader {
             buffer.extend_from_slice(&data);
             while let Some(length) = line_length(&buffer) {
                 let line = buffer.split_to(length);
-                match self.apply_event(kind, &line)? {
-                    Some(resume_at) => version = resume_at,
-                    None => return Ok(None),
-                }
+                let Some(resume_at) = self.apply_event(kind, &line)? else { return Ok(None) };
+                version = resume_at;
             }
             if buffer.len() > MAX_BYTES || self.rbac.lock().is_full() {
                 return Ok(None);

@@ -1,4 +1,5 @@
-//! Step-by-step tests of name sets against a real node. `equivalence` compares them with individual registrations.
+//! Step-by-step tests of name sets against a real node. `equivalence` compares them with individual
+//! registrations.
 
 mod equivalence;
 mod merged;
