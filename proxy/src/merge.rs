@@ -153,16 +153,8 @@ impl Merges {
             FromNode::Named { .. } => Vec::new(),
             FromNode::NotMine(open) => self.on_not_mine(node, open),
             FromNode::TooOld(open) => self.on_too_old(node, open),
-            FromNode::Restored { highest, history } => {
-                let mut outputs = self.reset_node(node, history);
-                outputs.extend(self.on_history(history, highest));
-                self.assign_all(outputs)
-            }
-            FromNode::History(history) => {
-                let mut outputs = self.reset_node(node, history);
-                outputs.extend(self.on_history(history, ResourceVersion::ZERO));
-                self.assign_all(outputs)
-            }
+            FromNode::Restored { highest, history } => self.on_reset(node, history, highest),
+            FromNode::History(history) => self.on_reset(node, history, ResourceVersion::ZERO),
         }
     }
 

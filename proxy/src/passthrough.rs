@@ -230,10 +230,15 @@ impl Passthrough {
             headers::set_upgrade(response.headers_mut(), chosen);
             let upstream = hyper::upgrade::on(&mut response);
             let (parts, body) = response.into_parts();
-            let guards =
-                tunnel::Guards { _upstream: body, _drain: self.drain.client(), _connection: permits };
-            tunnel::open(&self.lifecycle, tunnel::Ends { client, upstream, guards });
-            return Ok(Response::from_parts(parts, PassedBody::empty()));
+            let ends = tunnel::Ends {
+                client,
+                upstream,
+                _body: body,
+                _drain: self.drain.client(),
+                _connection: permits,
+            };
+            tunnel::open(&self.lifecycle, ends);
+            return Ok(Response::from_parts(parts, PassedBody::full(Vec::new())));
         }
         Ok(response.map(PassedBody::from))
     }

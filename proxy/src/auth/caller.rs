@@ -47,7 +47,7 @@ impl Caller {
     /// The body of the access review for a request.
     pub(super) fn review(&self, info: &RequestInfo) -> Bytes {
         match self {
-            Self::Token(_) => AccessReview::of(info).body(),
+            Self::Token(_) => AccessReview::body(info),
             Self::User(user) => user.review(&ResourceAttributes::of(info)).to_string().into(),
         }
     }

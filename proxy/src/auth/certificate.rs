@@ -77,14 +77,9 @@ pub fn identify(parts: &mut Parts) -> Result<(), Status> {
         Err(_) if has_token(&parts.headers) => Ok(()),
         Err(error) => {
             tracing::debug!(%error, "client certificate does not authenticate a user");
-            Err(unauthorized())
+            Err(Status::new(401, "Unauthorized", "Unauthorized"))
         }
     }
-}
-
-/// Upstream's 401 Status.
-fn unauthorized() -> Status {
-    Status::new(401, "Unauthorized", "Unauthorized")
 }
 
 /// Whether upstream would find a bearer token in this header: the scheme, one space and a word.

@@ -8,9 +8,9 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use tokio::time::{Instant, sleep_until};
 use weir_daemon::limiter::TokenBucket;
 
@@ -29,14 +29,6 @@ const EXPIRY_SCANS: u32 = 20;
 pub struct Rechecks {
     authorizer: Authorizer,
     rate: NonZeroU32,
-}
-
-/// A request to upstream.
-enum Work {
-    /// An access review.
-    Review(DueReview),
-    /// A SelfSubjectReview, to identify a caller.
-    Identify(CallerKey, Caller),
 }
 
 // === impl Rechecks ===
@@ -58,12 +50,24 @@ impl Rechecks {
         loop {
             let mut wake_at = None;
             if in_flight.len() < MAX_IN_FLIGHT {
-                match self.next(&mut bucket) {
-                    Ok(work) => {
-                        in_flight.push(self.send(work));
+                let now = Instant::now();
+                let step = bucket
+                    .delay(now)
+                    .map_or_else(|| self.grants().step(now), |delay| Step::Wait(now + delay));
+                match step {
+                    Step::Review(due) => {
+                        // Identifying the caller costs a second request.
+                        bucket.take(1 + u64::from(due.needs_identity), now);
+                        in_flight.push(self.review(due).left_future());
                         continue;
                     }
-                    Err(until) => wake_at = until,
+                    Step::Identify(caller_key, caller) => {
+                        bucket.take(1, now);
+                        in_flight.push(self.identify(caller_key, caller).right_future());
+                        continue;
+                    }
+                    Step::Wait(until) => wake_at = Some(until),
+                    Step::Idle => {}
                 }
             }
             tokio::select! {
@@ -80,33 +84,8 @@ impl Rechecks {
         &self.authorizer.grants
     }
 
-    /// The next request, or the time to wait until. `Err(None)` means that nothing is scheduled.
-    fn next(&self, bucket: &mut TokenBucket) -> Result<Work, Option<Instant>> {
-        let now = Instant::now();
-        if let Some(delay) = bucket.delay(now) {
-            return Err(Some(now + delay));
-        }
-        let (work, cost) = match self.grants().step(now) {
-            // Identifying the caller costs a second request.
-            Step::Review(due) if due.needs_identity => (Work::Review(due), 2),
-            Step::Review(due) => (Work::Review(due), 1),
-            Step::Identify(caller_key, caller) => (Work::Identify(caller_key, caller), 1),
-            Step::Wait(until) => return Err(Some(until)),
-            Step::Idle => return Err(None),
-        };
-        bucket.take(cost, now);
-        Ok(work)
-    }
-
-    async fn send(&self, work: Work) {
-        match work {
-            Work::Review(due) => self.review(due).await,
-            Work::Identify(caller_key, caller) => self.identify(caller_key, &caller).await,
-        }
-    }
-
-    async fn identify(&self, caller_key: CallerKey, caller: &Caller) {
-        if let Some(identity) = self.authorizer.lookup_identity(caller_key, caller).await {
+    async fn identify(&self, caller_key: CallerKey, caller: Caller) {
+        if let Some(identity) = self.authorizer.lookup_identity(caller_key, &caller).await {
             self.grants().set_identity(caller_key, identity);
         }
     }
@@ -131,7 +110,7 @@ impl Rechecks {
         let (ended, cause) = self.grants().on_reviewed(key, outcome, Instant::now());
         self.authorizer.record_revoked(ended, cause);
         if needs_identity && outcome == ReviewOutcome::Allowed {
-            self.identify(caller_key, &caller).await;
+            self.identify(caller_key, caller).await;
         }
     }
 

@@ -72,19 +72,11 @@ struct ReviewStatus {
 // === impl AccessReview ===
 
 impl<'a> AccessReview<'a> {
-    /// Builds the review for a request.
-    pub(super) fn of(info: &'a RequestInfo) -> Self {
-        let resource_attributes = ResourceAttributes::of(info);
-        Self {
-            api_version: "authorization.k8s.io/v1",
-            kind: "SelfSubjectAccessReview",
-            spec: ReviewSpec { resource_attributes },
-        }
-    }
-
-    /// The JSON request body.
-    pub(super) fn body(&self) -> Bytes {
-        serde_json::to_vec(self).expect("structs of strings always serialize").into()
+    /// The JSON request body of the review for a request.
+    pub(super) fn body(info: &'a RequestInfo) -> Bytes {
+        let spec = ReviewSpec { resource_attributes: ResourceAttributes::of(info) };
+        let review = Self { api_version: "authorization.k8s.io/v1", kind: "SelfSubjectAccessReview", spec };
+        serde_json::to_vec(&review).expect("structs of strings always serialize").into()
     }
 }
 
@@ -93,6 +85,9 @@ impl<'a> AccessReview<'a> {
 impl<'a> ResourceAttributes<'a> {
     /// Extracts a request's attributes.
     pub(super) fn of(info: &'a RequestInfo) -> Self {
+        // Upstream rejects an empty selector in a review.
+        let selector =
+            |raw: Option<&'a str>| Some(Selector { raw_selector: raw.filter(|raw| !raw.is_empty())? });
         Self {
             namespace: &info.namespace,
             verb: info.verb.as_str(),
@@ -101,18 +96,9 @@ impl<'a> ResourceAttributes<'a> {
             resource: &info.resource,
             subresource: &info.subresource,
             name: &info.name,
-            field_selector: Selector::of(info.field_selector.as_deref()),
-            label_selector: Selector::of(info.label_selector.as_deref()),
+            field_selector: selector(info.field_selector.as_deref()),
+            label_selector: selector(info.label_selector.as_deref()),
         }
-    }
-}
-
-// === impl Selector ===
-
-impl<'a> Selector<'a> {
-    /// `None` for an empty selector, which upstream rejects in a review.
-    fn of(raw: Option<&'a str>) -> Option<Self> {
-        raw.filter(|raw| !raw.is_empty()).map(|raw_selector| Self { raw_selector })
     }
 }
 
@@ -180,7 +166,8 @@ mod tests {
 
     fn attributes(path: &str, query: &str) -> Value {
         let info = RequestInfo::parse("GET", path, &Query::parse(query)).unwrap();
-        serde_json::to_value(AccessReview::of(&info)).unwrap()["spec"]["resourceAttributes"].clone()
+        serde_json::from_slice::<Value>(&AccessReview::body(&info)).unwrap()["spec"]["resourceAttributes"]
+            .clone()
     }
 
     #[test]

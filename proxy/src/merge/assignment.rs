@@ -44,17 +44,12 @@ impl Merges {
     pub fn avoid(&mut self, node: NodeIndex) -> Vec<Output> {
         let Some(state) = self.nodes.get_mut(node) else { return Vec::new() };
         state.is_lagging = true;
-        let mut outputs = Vec::new();
-        let ids: Vec<InterestId> = self.merges.keys().copied().collect();
-        for id in ids {
-            outputs = self.unassign(id, node, outputs);
-        }
-        self.assign_all(outputs)
+        self.fail_over(node)
     }
 
     /// The number of times that a shard failed over to another node.
     pub fn failovers(&self) -> u64 {
-        self.nodes.failovers()
+        self.nodes.failovers
     }
 
     /// The shards that are currently unavailable.
@@ -89,8 +84,20 @@ impl Merges {
         awaited
     }
 
-    /// Resets a node that has dropped its content and is now in `history`.
-    pub(super) fn reset_node(&mut self, node: NodeIndex, history: History) -> Vec<Output> {
+    /// Handles a node that has dropped its content and is now in `history`, after reaching `highest` in the
+    /// previous one.
+    pub(super) fn on_reset(
+        &mut self,
+        node: NodeIndex,
+        history: History,
+        highest: ResourceVersion,
+    ) -> Vec<Output> {
+        let mut outputs = self.reset_node(node, history);
+        outputs.extend(self.on_history(history, highest));
+        self.assign_all(outputs)
+    }
+
+    fn reset_node(&mut self, node: NodeIndex, history: History) -> Vec<Output> {
         let Some(state) = self.nodes.get_mut(node) else { return Vec::new() };
         state.history = history;
         let frontier = std::mem::take(&mut state.frontier);
@@ -106,10 +113,9 @@ impl Merges {
         closed
     }
 
-    /// Handles a history reported by a node that had reached `highest` in the previous one. A newer history
-    /// ends all interests. For the current one, this may raise the revision up to which watches cannot
+    /// A newer history ends all interests. The current one may raise the revision up to which watches cannot
     /// resume.
-    pub(super) fn on_history(&mut self, history: History, highest: ResourceVersion) -> Vec<Output> {
+    fn on_history(&mut self, history: History, highest: ResourceVersion) -> Vec<Output> {
         if history < self.nodes.history {
             return Vec::new();
         }
@@ -137,11 +143,10 @@ impl Merges {
             return Vec::new();
         }
         if let Some(state) = self.nodes.get_mut(node) {
-            state.clear_slots();
+            // It serves nothing until its next session.
+            state.slots = SlotSet::EMPTY;
         }
-        let ids: Vec<InterestId> = self.merges.keys().copied().collect();
-        let outputs = ids.into_iter().fold(Vec::new(), |outputs, id| self.unassign(id, node, outputs));
-        self.assign_all(outputs)
+        self.fail_over(node)
     }
 
     /// Handles a node that relisted and so ended a registration. A range that another replica had advanced
@@ -174,29 +179,25 @@ impl Merges {
         self.assign(id, outputs)
     }
 
-    /// Unassigns an interest's ranges from `node`, unless it is still their best replica.
-    pub(super) fn unassign(
-        &mut self,
-        id: InterestId,
-        node: NodeIndex,
-        mut outputs: Vec<Output>,
-    ) -> Vec<Output> {
+    /// Moves the ranges that follow `node` to other replicas, unless it is still their best one.
+    fn fail_over(&mut self, node: NodeIndex) -> Vec<Output> {
         let frontier = self.nodes.frontier_of(Some(node));
-        let Some(merge) = self.merges.get_mut(&id) else { return outputs };
         let mut closed = Vec::new();
-        for (shard, range) in merge.ranges.iter_mut().filter(|(_, range)| range.node() == Some(node)) {
-            if self.nodes.best(*shard, |other| range.is_eligible(other)) == Some(node) {
-                continue;
+        for (id, merge) in &mut self.merges {
+            for (shard, range) in merge.ranges.iter_mut().filter(|(_, range)| range.node() == Some(node)) {
+                if self.nodes.best(*shard, |other| range.is_eligible(other)) != Some(node) {
+                    closed.extend(range.registration());
+                    range.on_lost(frontier);
+                    self.unassigned.insert(*id);
+                }
             }
-            closed.extend(range.registration());
-            range.on_lost(frontier);
-            self.unassigned.insert(id);
         }
+        let mut outputs = Vec::new();
         for open in closed {
             self.unregister(node, open);
             outputs.push(Output::Send(node, ToNode::Close(open)));
         }
-        outputs
+        self.assign_all(outputs)
     }
 
     /// Assigns nodes to all unassigned ranges.

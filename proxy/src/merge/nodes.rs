@@ -13,7 +13,7 @@ use super::{InterestId, NodeIndex, ShardIndex};
 /// The state of a node with a live session.
 #[derive(Debug)]
 pub(super) struct NodeState {
-    slots: SlotSet,
+    pub(super) slots: SlotSet,
     /// The history that the node reported.
     pub(super) history: History,
     /// The node's frontier: the end of its last statement in this session.
@@ -35,7 +35,7 @@ pub(super) struct Nodes {
     /// The current history: the highest that any node reported.
     pub(super) history: History,
     /// The number of shard failovers.
-    failovers: u64,
+    pub(super) failovers: u64,
 }
 
 // === impl Nodes ===
@@ -49,10 +49,6 @@ impl Nodes {
     /// The shards with their slots.
     pub(super) fn shards(&self) -> impl Iterator<Item = (ShardIndex, SlotSet)> {
         self.shards.iter().enumerate().map(|(index, slots)| (ShardIndex(index), *slots))
-    }
-
-    pub(super) fn failovers(&self) -> u64 {
-        self.failovers
     }
 
     pub(super) fn get(&self, node: NodeIndex) -> Option<&NodeState> {
@@ -134,10 +130,5 @@ impl NodeState {
             failed_logs: BTreeSet::new(),
             is_lagging: false,
         }
-    }
-
-    /// Marks the node as holding no slots until its next session.
-    pub(super) fn clear_slots(&mut self) {
-        self.slots = SlotSet::EMPTY;
     }
 }

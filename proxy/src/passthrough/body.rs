@@ -32,10 +32,6 @@ enum Source {
 // === impl PassedBody ===
 
 impl PassedBody {
-    pub(super) fn empty() -> Self {
-        Self { buffered: VecDeque::new(), rest: Source::Full(None) }
-    }
-
     pub(super) fn full(bytes: impl Into<Bytes>) -> Self {
         let bytes = bytes.into();
         Self { buffered: VecDeque::new(), rest: Source::Full((!bytes.is_empty()).then_some(bytes)) }

@@ -15,17 +15,13 @@ use weir_upstream::ForwardedBody;
 
 use crate::drain::DrainGuard;
 
-/// The two ends of a tunnel.
+/// The two ends of a tunnel, and the permits that it holds until it closes.
 pub(super) struct Ends {
     pub(super) client: OnUpgrade,
     pub(super) upstream: OnUpgrade,
-    pub(super) guards: Guards,
-}
 
-/// The permits that a tunnel holds until it closes.
-pub(super) struct Guards {
     /// The body of the 101 response, which holds the upstream pool's permit.
-    pub(super) _upstream: ForwardedBody,
+    pub(super) _body: ForwardedBody,
     pub(super) _drain: DrainGuard,
     pub(super) _connection: Option<ConnectionPermits>,
 }
@@ -54,8 +50,7 @@ pub(super) fn open(lifecycle: &Lifecycle, ends: Ends) {
 }
 
 async fn copy(ends: Ends, stop: CancellationToken) {
-    let Ends { client, upstream, guards: _guards } = ends;
-    let (client, upstream) = match tokio::try_join!(client, upstream) {
+    let (client, upstream) = match tokio::try_join!(ends.client, ends.upstream) {
         Ok(upgraded) => upgraded,
         Err(error) => return debug!(%error, "connection upgrade failed"),
     };

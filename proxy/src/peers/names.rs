@@ -17,7 +17,7 @@ use weir_core::selector::FieldTarget;
 use weir_core::statement::{SourceId, Statement};
 use weir_core::{ObjectKey, ResourceVersion, SlotSet};
 
-use set::{NameSet, NameStatus};
+use set::NameSet;
 
 /// The bit that marks name set IDs. The merges' IDs count up from 0.
 const SET_ID_BIT: u64 = 1 << 63;
@@ -142,11 +142,8 @@ impl NameSets {
         let set = self.set_of(open.slots);
         let registration = Registration { set, key: key.clone(), credit: open.credit };
         self.registrations.insert(open.id, registration);
-        match self.sets.get_mut(&set).map(|set| set.add(key, open.id)) {
-            Some(NameStatus::Live) => {
-                translated.to_merges.push(FromNode::Live { id: open.id, at: self.frontier })
-            }
-            Some(NameStatus::Pending) | None => {}
+        if self.sets.get_mut(&set).is_some_and(|set| set.add(key, open.id)) {
+            translated.to_merges.push(FromNode::Live { id: open.id, at: self.frontier });
         }
         self.sync(set, translated);
     }
@@ -233,7 +230,12 @@ impl NameSets {
             translated.to_merges.push(FromNode::Said(statement));
             return;
         }
-        let mut splitter = Splitter::of(&statement);
+        let mut splitter = Splitter {
+            source: statement.source(),
+            after: statement.after(),
+            events: Vec::new(),
+            to_merges: Vec::new(),
+        };
         for delivery in statement.events() {
             let (tags, exhausted) = self.tags(delivery);
             exhausted.into_iter().for_each(|id| splitter.leave(id));
@@ -296,12 +298,6 @@ impl Default for NameSets {
 // === impl Splitter ===
 
 impl Splitter {
-    fn of(statement: &Statement<Delivery>) -> Self {
-        let source = statement.source();
-        let after = statement.after();
-        Self { source, after, events: Vec::new(), to_merges: Vec::new() }
-    }
-
     /// Flushes the events so far, then ends registration `id`.
     fn leave(&mut self, id: OpenId) {
         let at = self.events.last().map_or(self.after, |delivery| delivery.rv);

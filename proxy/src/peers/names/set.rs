@@ -30,15 +30,6 @@ pub(super) struct NameSet {
     used: u32,
 }
 
-/// Whether a registration for a name is live.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum NameStatus {
-    /// The name is in the set.
-    Live,
-    /// The name has yet to be added.
-    Pending,
-}
-
 #[derive(Debug)]
 enum Phase {
     /// Not yet sent to the node.
@@ -95,12 +86,13 @@ impl NameSet {
         }
     }
 
-    pub(super) fn add(&mut self, key: ObjectKey, id: OpenId) -> NameStatus {
+    /// Adds a registration. Returns whether it is live at once, because its name is already in the set.
+    pub(super) fn add(&mut self, key: ObjectKey, id: OpenId) -> bool {
         self.registrations += 1;
         self.dirty.insert(key.clone());
         let name = self.names.entry(key).or_insert(Name { state: NameState::Absent, ids: Vec::new() });
         name.ids.push(id);
-        if name.state == NameState::Present { NameStatus::Live } else { NameStatus::Pending }
+        name.state == NameState::Present
     }
 
     pub(super) fn remove(&mut self, key: &ObjectKey, id: OpenId) {

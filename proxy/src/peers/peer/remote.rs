@@ -222,7 +222,7 @@ impl RemoteMirror {
         self.on_session_lost();
     }
 
-    pub(super) fn was_refused(&self) -> bool {
+    pub(crate) fn was_refused(&self) -> bool {
         self.refused.borrow().is_some()
     }
 
