@@ -210,7 +210,7 @@ impl Fanout {
     }
 
     /// The revision up to which all of an interest's events have been released.
-    pub(super) fn frontier_of(&self, id: InterestId) -> ResourceVersion {
+    fn frontier_of(&self, id: InterestId) -> ResourceVersion {
         self.state.lock().merges.frontier_of(id).unwrap_or_default()
     }
 
@@ -233,7 +233,7 @@ impl Fanout {
         self.state.lock().hubs.wake_all();
     }
 
-    pub(super) fn is_stale(&self) -> bool {
+    fn is_stale(&self) -> bool {
         self.is_stale.load(Ordering::Acquire)
     }
 
@@ -324,7 +324,7 @@ impl Fanout {
     }
 
     /// Releases a lease, and closes the interest if it was the last.
-    pub(super) fn release(&self, id: InterestId, listener: &Listener) {
+    fn release(&self, id: InterestId, listener: &Listener) {
         let mut state = self.state.lock();
         if state.hubs.remove_listener(id, listener) {
             let outputs = state.merges.close(id);
