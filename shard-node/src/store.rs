@@ -29,7 +29,7 @@ use index::Indexes;
 use log::{ChangeLog, LogEntry};
 use staging::{Staging, StagingOutcome};
 
-pub(crate) use log::deleted_object;
+pub(crate) use log::{deleted_object, object_after};
 
 /// The overhead of one object in a store's trees, on top of the object's own size. Measured by the node
 /// memory benchmark.

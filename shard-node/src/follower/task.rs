@@ -150,13 +150,13 @@ impl FeedFollower {
 
     /// Reads a feed, and those that it hands over to, until one is left. Returns the node to try first next.
     async fn follow(&mut self, mut active: ActiveFeed) -> Option<NodeAddress> {
-        info!(resource = %self.mirror, feed = %active.address(), at = %active.at(), "subscribed");
-        self.publish_spec(&active.spec());
+        info!(resource = %self.mirror, feed = %active.current.address, at = %active.current.at, "subscribed");
+        self.publish_spec(&active.current.spec);
         self.metrics.subscriptions.inc();
         let reason = active.run(self).await;
         self.metrics.subscriptions.dec();
         self.metrics.feeds_lost.inc();
-        let address = active.address().clone();
+        let address = active.current.address.clone();
         match reason {
             LeaveReason::Lost(error) => {
                 let delay = self.backoffs.on_failure(&address);
@@ -174,7 +174,8 @@ impl FeedFollower {
             LeaveReason::Relisting => {
                 let donors = warm::donors(&self.nodes, &self.mirror, &self.cell.slots()).await;
                 self.accepts_relist =
-                    !warm::catch_up(&self.nodes, &donors, &active.spec(), &self.cell, self.started).await;
+                    !warm::catch_up(&self.nodes, &donors, &active.current.spec, &self.cell, self.started)
+                        .await;
                 info!(resource = %self.mirror, caught_up = !self.accepts_relist, "upstream no longer has the missing events; tried the replicas");
             }
             LeaveReason::Reserialized => {

@@ -15,13 +15,6 @@ use super::sender::{ResponseSender, SendError};
 use crate::host::HostedMirror;
 use crate::shard::cell::ShardCell;
 
-/// A snapshot read in progress.
-struct SnapshotRead {
-    cell: Arc<ShardCell>,
-    /// The remainder of the request.
-    request: SnapshotRequest,
-}
-
 /// Streams chunks until the snapshot ends, the requested limit is reached, or a chunk cannot be served.
 pub(super) async fn run(
     service: Arc<ShardServiceState>,
@@ -34,39 +27,38 @@ pub(super) async fn run(
         Ok(permit) => permit,
         Err(error) => return sender.end(error.into()).await,
     };
-    let read = SnapshotRead { cell: hosted.cell.clone(), request };
-    if let Err(error) = read.stream_to(&sender).await {
+    if let Err(error) = stream(&hosted.cell, request, &sender).await {
         sender.end(error.into()).await;
     }
 }
 
-// === impl SnapshotRead ===
-
-impl SnapshotRead {
-    async fn stream_to(mut self, sender: &ResponseSender<wire::ListAnswer>) -> Result<(), SendError> {
-        loop {
-            let chunk = match self.cell.snapshot(&self.request) {
-                Ok(chunk) => chunk,
-                Err(reason) => return sender.send((&ListResponse::Unanswered(reason)).into()).await,
-            };
-            let next = chunk.next.clone();
-            let should_send = !chunk.objects.is_empty() || next.is_none();
-            self.request.max_objects -= chunk.objects.len().min(self.request.max_objects);
-            if should_send {
-                for message in split_chunk(chunk) {
-                    sender.send((&ListResponse::Chunk(message)).into()).await?;
-                }
+async fn stream(
+    cell: &ShardCell,
+    mut request: SnapshotRequest,
+    sender: &ResponseSender<wire::ListAnswer>,
+) -> Result<(), SendError> {
+    loop {
+        let chunk = match cell.snapshot(&request) {
+            Ok(chunk) => chunk,
+            Err(reason) => return sender.send((&ListResponse::Unanswered(reason)).into()).await,
+        };
+        let next = chunk.next.clone();
+        let should_send = !chunk.objects.is_empty() || next.is_none();
+        request.max_objects -= chunk.objects.len().min(request.max_objects);
+        if should_send {
+            for message in split_chunk(chunk) {
+                sender.send((&ListResponse::Chunk(message)).into()).await?;
             }
-            match next {
-                Some(key) if self.request.max_objects > 0 => {
-                    self.request.from = Some(SnapshotStart::Behind(key));
-                }
-                Some(_) | None => return Ok(()),
+        }
+        match next {
+            Some(key) if request.max_objects > 0 => {
+                request.from = Some(SnapshotStart::Behind(key));
             }
-            tokio::task::yield_now().await;
-            if sender.is_closed() {
-                return Err(SendError::Closed);
-            }
+            Some(_) | None => return Ok(()),
+        }
+        tokio::task::yield_now().await;
+        if sender.is_closed() {
+            return Err(SendError::Closed);
         }
     }
 }

@@ -12,15 +12,6 @@ use super::ShardServiceState;
 use super::batch::split_statement;
 use super::sender::{ResponseSender, SendError};
 use crate::host::HostedMirror;
-use crate::shard::cell::ShardCell;
-
-/// A log read in progress.
-struct LogRead {
-    cell: Arc<ShardCell>,
-    range: MirrorRange,
-    /// The remainder of the request.
-    request: LogRequest,
-}
 
 /// Streams statements until `to` or the frontier is reached, or a chunk cannot be served.
 pub(super) async fn run(
@@ -34,39 +25,38 @@ pub(super) async fn run(
         Ok(permit) => permit,
         Err(error) => return sender.end(error.into()).await,
     };
-    let range = MirrorRange { mirror: hosted.id().clone(), slots: request.slots };
-    let read = LogRead { cell: hosted.cell.clone(), range, request };
-    if let Err(error) = read.stream_to(&sender).await {
+    if let Err(error) = stream(&hosted, request, &sender).await {
         sender.end(error.into()).await;
     }
 }
 
-// === impl LogRead ===
-
-impl LogRead {
-    /// Always sends the first statement, but does not repeat a frontier that has not advanced.
-    async fn stream_to(mut self, sender: &ResponseSender<wire::LogAnswer>) -> Result<(), SendError> {
-        let start = self.request.after;
-        loop {
-            let statement = match self.cell.log(&self.request) {
-                Ok(statement) => statement,
-                Err(reason) => {
-                    return sender.send((&LogResponse::Unanswered(reason)).into()).await;
-                }
-            };
-            let after = self.request.after;
-            let to = statement.to();
-            if to > after || after == start {
-                for statement in split_statement(&statement, |event| &event.object) {
-                    let response = LogResponse::Statement { range: self.range.clone(), statement };
-                    sender.send((&response).into()).await?;
-                }
+/// Always sends the first statement, but does not repeat a frontier that has not advanced.
+async fn stream(
+    hosted: &HostedMirror,
+    mut request: LogRequest,
+    sender: &ResponseSender<wire::LogAnswer>,
+) -> Result<(), SendError> {
+    let range = MirrorRange { mirror: hosted.id().clone(), slots: request.slots };
+    let start = request.after;
+    loop {
+        let statement = match hosted.cell.log(&request) {
+            Ok(statement) => statement,
+            Err(reason) => {
+                return sender.send((&LogResponse::Unanswered(reason)).into()).await;
             }
-            if to == after || to >= self.request.to {
-                return Ok(());
+        };
+        let after = request.after;
+        let to = statement.to();
+        if to > after || after == start {
+            for statement in split_statement(&statement, |event| &event.object) {
+                let response = LogResponse::Statement { range: range.clone(), statement };
+                sender.send((&response).into()).await?;
             }
-            self.request.after = to;
-            tokio::task::yield_now().await;
         }
+        if to == after || to >= request.to {
+            return Ok(());
+        }
+        request.after = to;
+        tokio::task::yield_now().await;
     }
 }

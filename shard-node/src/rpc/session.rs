@@ -159,17 +159,26 @@ impl Session {
         Ok(true)
     }
 
+    /// Handles a request. One for an unattached mirror raced with the mirror's end and is ignored.
     fn on_message(&mut self, message: ToNode) -> Result<(), SessionError> {
         match message {
             ToNode::Hello(_) => return Err(SessionError::DuplicateHello),
             ToNode::Attach(id) => self.attach(id)?,
             ToNode::Detach(mirror) => drop(self.mirrors.remove(&mirror)),
-            ToNode::Open(open) => self.open(open)?,
+            ToNode::Open(open) => {
+                if let Some(mirror) = self.mirrors.get(&open.registration.mirror) {
+                    mirror.open(open)?;
+                }
+            }
             ToNode::Close(registration) => self.forward(registration, ShardMessage::Close(registration.id)),
             ToNode::Credit(registration, credit) => {
                 self.forward(registration, ShardMessage::Credit(registration.id, credit));
             }
-            ToNode::Names(names) => self.edit_names(names)?,
+            ToNode::Names(names) => {
+                if let Some(mirror) = self.mirrors.get(&names.registration.mirror) {
+                    mirror.edit_names(names)?;
+                }
+            }
             ToNode::Reach(number, at) => {
                 if let Some(mirror) = self.mirrors.get(&number) {
                     mirror.reach(at);
@@ -179,24 +188,9 @@ impl Session {
         Ok(())
     }
 
-    /// Passes a message to the mirror's shard. One for an unattached mirror raced with its end and is ignored.
     fn forward(&self, registration: Registration, message: ShardMessage) {
         if let Some(mirror) = self.mirrors.get(&registration.mirror) {
             mirror.forward(message);
-        }
-    }
-
-    fn open(&self, open: Open) -> Result<(), SessionError> {
-        match self.mirrors.get(&open.registration.mirror) {
-            Some(mirror) => Ok(mirror.open(open)?),
-            None => Ok(()),
-        }
-    }
-
-    fn edit_names(&self, names: Names) -> Result<(), SessionError> {
-        match self.mirrors.get(&names.registration.mirror) {
-            Some(mirror) => Ok(mirror.edit_names(names)?),
-            None => Ok(()),
         }
     }
 

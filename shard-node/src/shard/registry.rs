@@ -10,11 +10,12 @@ use std::hash::Hash;
 use std::sync::Arc;
 
 use weir_core::interest::Interest;
-use weir_core::message::{Change, ChangeKind, NamesChange, NamesEdit, Open, OpenId};
+use weir_core::message::{Change, NamesChange, NamesEdit, Open, OpenId};
 use weir_core::selector::FieldTarget;
 use weir_core::{Object, ObjectKey, SlotSet};
 
 use super::{InterestMatch, SessionId};
+use crate::store::object_after;
 
 /// One registered interest.
 #[derive(Clone, Debug)]
@@ -166,7 +167,7 @@ impl InterestRegistry {
     /// Returns each registration that matches the change, with its event type.
     pub(super) fn matches(&self, previous: Option<&Arc<Object>>, change: &Change) -> Vec<InterestMatch> {
         let previous = previous.map(|object| &**object);
-        let current = current(change);
+        let current = object_after(change);
         let slot = change.object.slot();
         let candidates = self.candidates(previous, change).into_iter().flatten();
         let matches =
@@ -188,7 +189,7 @@ impl InterestRegistry {
         buckets.push(lookup(&self.by_key, key.as_str()));
         for (field, values) in &self.by_field {
             let old = previous.map(|object| object.field(*field));
-            let new = current(change).map(|object| object.field(*field));
+            let new = object_after(change).map(|object| object.field(*field));
             buckets.extend(old.map(|value| lookup(values, value)));
             buckets.extend(new.filter(|_| new != old).map(|value| lookup(values, value)));
         }
@@ -213,14 +214,6 @@ impl Bucket {
         }
         let namespace = scope.namespace.clone().or_else(|| exact(FieldTarget::Namespace));
         namespace.map_or(Self::Unindexed, Self::Namespace)
-    }
-}
-
-/// The object after the change; `None` for a deletion.
-fn current(change: &Change) -> Option<&Object> {
-    match change.kind {
-        ChangeKind::Put => Some(&change.object),
-        ChangeKind::Delete => None,
     }
 }
 

@@ -125,14 +125,8 @@ impl Store {
     /// the read got, and never exceeds the frontier.
     pub fn log(&self, request: &LogRequest) -> Result<Statement<InterestEvent>, ShardReadError> {
         let content = self.content_for(request.history, &request.slots)?;
-        let window = content.window();
-        if request.after < window.floor {
-            return Err(ShardReadError::TooOld { floor: window.floor });
-        }
-        if request.after > window.frontier {
-            return Err(ShardReadError::NotReached { frontier: window.frontier });
-        }
-        let mut to = request.to.min(window.frontier).max(request.after);
+        content.check_in_window(request.after)?;
+        let mut to = request.to.min(content.window().frontier).max(request.after);
         let mut events = Vec::new();
         let mut reached = request.after;
         for (scanned, entry) in content.log.after(request.after).enumerate() {
@@ -155,16 +149,17 @@ impl Store {
 
 /// The watch event that a change produces for an interest, if any.
 fn event_for(interest: &Interest, previous: Option<&Arc<Object>>, change: &Change) -> Option<InterestEvent> {
-    let current = match change.kind {
-        ChangeKind::Put => Some(&*change.object),
-        ChangeKind::Delete => None,
-    };
-    let kind = interest.event_kind(previous.map(|object| &**object), current)?;
+    let kind = interest.event_kind(previous.map(|object| &**object), object_after(change))?;
     let object = match kind {
         EventKind::Added | EventKind::Modified => change.object.clone(),
         EventKind::Deleted => deleted_object(previous?, change),
     };
     Some(InterestEvent { rv: change.rv, kind, object })
+}
+
+/// The object after the change; `None` for a deletion.
+pub(crate) fn object_after(change: &Change) -> Option<&Object> {
+    (change.kind == ChangeKind::Put).then_some(&*change.object)
 }
 
 /// The object of a DELETED event: upstream's final state for a deletion, or the previous version with the

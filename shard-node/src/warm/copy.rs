@@ -78,7 +78,6 @@ struct DonorClient<'a> {
     donor: &'a Donor,
     spec: &'a MirrorSpec,
     slots: SlotSet,
-    everything: Arc<Interest>,
 }
 
 /// Copies a donor's content for the given slots.
@@ -88,7 +87,7 @@ pub(super) async fn fetch_all(
     spec: &MirrorSpec,
     slots: SlotSet,
 ) -> Result<ReplicaCopy, CopyError> {
-    let client = DonorClient { nodes, donor, spec, slots, everything: Arc::new(Interest::everything()) };
+    let client = DonorClient { nodes, donor, spec, slots };
     let mut last_error = CopyError::Changed;
     for divisor in START_DIVISORS {
         let window = client.window().await?;
@@ -108,7 +107,7 @@ pub(super) async fn fetch_log(
     slots: SlotSet,
     after: ResourceVersion,
 ) -> Result<ReplicaCopy, CopyError> {
-    let client = DonorClient { nodes, donor, spec, slots, everything: Arc::new(Interest::everything()) };
+    let client = DonorClient { nodes, donor, spec, slots };
     client
         .catch_up(ReplicaCopy { history: donor.history, at: after, pages: Vec::new(), log: Vec::new() })
         .await
@@ -151,7 +150,7 @@ impl DonorClient<'_> {
     async fn snapshot(&self, at: ResourceVersion) -> Result<Vec<Vec<Arc<Object>>>, CopyError> {
         let request = SnapshotRequest {
             history: self.donor.history,
-            interest: self.everything.clone(),
+            interest: Arc::new(Interest::everything()),
             slots: self.slots,
             at,
             from: None,
@@ -179,7 +178,7 @@ impl DonorClient<'_> {
     async fn log(&self, copy: &mut ReplicaCopy, to: ResourceVersion) -> Result<(), CopyError> {
         let request = LogRequest {
             history: self.donor.history,
-            interest: self.everything.clone(),
+            interest: Arc::new(Interest::everything()),
             slots: self.slots,
             after: copy.frontier(),
             to,

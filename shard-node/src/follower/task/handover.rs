@@ -4,14 +4,12 @@
 //! caught up with the store. A feed without a working watch is left for any other that accepts a
 //! subscription.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 use tracing::{debug, info, warn};
 use weir_core::message::FeedMessage;
-use weir_core::mirror::MirrorSpec;
 use weir_core::release::ReleaseAnnouncement;
 use weir_core::{History, ResourceVersion};
 use weir_daemon::members::NodeAddress;
@@ -50,19 +48,6 @@ pub(super) enum LeaveReason {
     },
 }
 
-/// The result of applying a feed's message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ApplyOutcome {
-    /// The message was applied.
-    Applied,
-    /// The message does not continue from the store's position; the node has to resubscribe.
-    Discontinuous,
-    /// The message starts a list, which would discard the store's log.
-    RelistDeclined,
-    /// Upstream now serializes the stored objects differently; the node has to resubscribe and report that.
-    Reserialized,
-}
-
 /// A pending subscription to a better feed.
 struct PendingSubscription {
     address: NodeAddress,
@@ -79,7 +64,7 @@ struct ObservedLag {
 
 /// The current feed and any handover in progress.
 pub(super) struct ActiveFeed {
-    current: FeedStream,
+    pub(super) current: FeedStream,
     timeouts: FollowTimeouts,
     last_message_at: Instant,
     lag: Option<ObservedLag>,
@@ -110,18 +95,6 @@ impl ActiveFeed {
         }
     }
 
-    pub(super) fn address(&self) -> &NodeAddress {
-        &self.current.address
-    }
-
-    pub(super) fn at(&self) -> ResourceVersion {
-        self.current.at
-    }
-
-    pub(super) fn spec(&self) -> Arc<MirrorSpec> {
-        self.current.spec.clone()
-    }
-
     /// Reads until the feed has to be left, and returns the reason.
     pub(super) async fn run(&mut self, follower: &mut FeedFollower) -> LeaveReason {
         let mut check = delayed_interval(CHECK_INTERVAL);
@@ -140,18 +113,19 @@ impl ActiveFeed {
                 event = self.current.next() => {
                     self.last_message_at = Instant::now();
                     match event {
-                        Ok(event) => match follower.apply(&self.current, event).await {
-                            ApplyOutcome::Applied => {}
-                            ApplyOutcome::Discontinuous => return LeaveReason::Discontinuous,
-                            ApplyOutcome::RelistDeclined => return LeaveReason::Relisting,
-                            ApplyOutcome::Reserialized => return LeaveReason::Reserialized,
+                        Ok(event) => if let Err(reason) = follower.apply(&self.current, event).await {
+                            return reason;
                         },
                         Err(error) if self.switch_feed("feed lost") => debug!(%error, "the old feed has ended"),
                         Err(error) => return LeaveReason::Lost(error),
                     }
                 }
-                event = next_event(self.next.as_mut()) => self.on_next_event(event, follower).await,
-                opened = subscribed(self.pending.as_mut()) => self.on_subscribed(opened, follower),
+                Some(event) = OptionFuture::from(self.next.as_mut().map(FeedStream::next)) => {
+                    self.on_next_event(event, follower).await;
+                }
+                Some(opened) = OptionFuture::from(self.pending.as_mut().map(|pending| &mut pending.stream)) => {
+                    self.on_subscribed(opened, follower);
+                }
             }
         }
     }
@@ -259,7 +233,7 @@ impl ActiveFeed {
                 self.next = None;
                 return;
             }
-            Ok(event) => follower.apply(next, event).await == ApplyOutcome::Applied,
+            Ok(event) => follower.apply(next, event).await.is_ok(),
             Err(error) => {
                 let error: &dyn std::error::Error = &error;
                 warn!(resource = %follower.mirror, feed = %next.address, error, "subscription to the preferred feed lost");
@@ -300,36 +274,32 @@ impl ActiveFeed {
 // === impl FeedFollower ===
 
 impl FeedFollower {
-    /// Applies a message from a feed.
-    pub(super) async fn apply(&mut self, stream: &FeedStream, event: FeedEvent) -> ApplyOutcome {
+    /// Applies a message from a feed. After an error the node has to resubscribe.
+    async fn apply(&mut self, stream: &FeedStream, event: FeedEvent) -> Result<(), LeaveReason> {
         let message = match event {
             FeedEvent::Facts(facts) => {
                 self.state.facts.send_replace(Some(facts));
-                return ApplyOutcome::Applied;
+                return Ok(());
             }
             FeedEvent::Message(message) => message,
         };
         let is_restore = matches!(message, FeedMessage::Restored(_));
         if !is_restore && stream.history != self.cell.history() {
-            return ApplyOutcome::Discontinuous;
+            return Err(LeaveReason::Discontinuous);
         }
         if let FeedMessage::Written(written) = &message {
-            return if self.cell.on_written(written).await {
-                ApplyOutcome::Applied
-            } else {
-                ApplyOutcome::Reserialized
-            };
+            return self.cell.on_written(written).await.then_some(()).ok_or(LeaveReason::Reserialized);
         }
         let mut ends_list_at = None;
         if let FeedMessage::List(chunk) = &message {
             if chunk.seq == 0 && !self.accepts_relist && self.cell.window().is_some() {
-                return ApplyOutcome::RelistDeclined;
+                return Err(LeaveReason::Relisting);
             }
             ends_list_at = Some(chunk.at).filter(|_| chunk.is_last);
         }
         if let Err(gap) = self.cell.on_feed(message, self.started.elapsed()) {
             debug!(resource = %self.mirror, feed = %stream.address, %gap, "gap in feed");
-            return ApplyOutcome::Discontinuous;
+            return Err(LeaveReason::Discontinuous);
         }
         let window = self.cell.window();
         if window.is_some() {
@@ -338,7 +308,7 @@ impl FeedFollower {
         }
         self.accepts_relist &= ends_list_at.is_none();
         let has_reached = |at| window.is_some_and(|window| window.frontier >= at);
-        if ends_list_at.is_none_or(has_reached) { ApplyOutcome::Applied } else { ApplyOutcome::Discontinuous }
+        if ends_list_at.is_none_or(has_reached) { Ok(()) } else { Err(LeaveReason::Discontinuous) }
     }
 }
 
@@ -360,20 +330,6 @@ fn subscribe_after(follower: &FeedFollower, address: NodeAddress, delay: Duratio
                 Some(channel) => FeedStream::open_remote(channel, &address, &params).await,
             }
         }),
-    }
-}
-
-async fn next_event(stream: Option<&mut FeedStream>) -> Result<FeedEvent, FollowError> {
-    match stream {
-        Some(stream) => stream.next().await,
-        None => std::future::pending().await,
-    }
-}
-
-async fn subscribed(pending: Option<&mut PendingSubscription>) -> Result<FeedStream, FollowError> {
-    match pending {
-        Some(pending) => pending.stream.as_mut().await,
-        None => std::future::pending().await,
     }
 }
 

@@ -31,7 +31,10 @@ pub(super) fn messages(parts: &[(MirrorNumber, FlushEntry)]) -> Vec<wire::FromNo
     for (mirror, part) in parts {
         match part {
             FlushEntry::Node(ShardMessage::Said(statement)) => builder.push_statement(*mirror, statement),
-            FlushEntry::Node(_) | FlushEntry::Floor(_) => builder.push(*mirror, part.into()),
+            FlushEntry::Node(_) | FlushEntry::Floor(_) => {
+                builder.close_if_full();
+                builder.push(*mirror, part.into());
+            }
         }
     }
     builder.finish()
@@ -41,40 +44,29 @@ pub(super) fn messages(parts: &[(MirrorNumber, FlushEntry)]) -> Vec<wire::FromNo
 
 impl FlushBuilder {
     fn push(&mut self, mirror: MirrorNumber, part: wire::said::What) {
-        self.close_if_full();
         self.parts.push(wire::Said { mirror: mirror.get(), what: Some(part) });
         self.bytes += PART_BYTES;
     }
 
     fn push_statement(&mut self, mirror: MirrorNumber, statement: &Statement<Delivery>) {
-        let part = |after: u64, to: u64, events: Vec<wire::Delivery>| {
-            wire::said::What::Statement(wire::SessionStatement {
-                source: statement.source().0,
-                after,
-                to,
-                events,
-            })
+        let source = statement.source().0;
+        let part = |after, to, events| {
+            wire::said::What::Statement(wire::SessionStatement { source, after, to, events })
         };
         let mut after = statement.after().get();
-        let mut events = Vec::new();
+        let mut events: Vec<wire::Delivery> = Vec::new();
         for delivery in statement.events() {
             if self.bytes >= BATCH_BYTES
-                && let Some(wire::Delivery { rv, .. }) = events.last()
+                && let Some(to) = events.last().map(|last| last.rv)
             {
-                let to = *rv;
-                self.parts.push(wire::Said {
-                    mirror: mirror.get(),
-                    what: Some(part(after, to, std::mem::take(&mut events))),
-                });
+                self.push(mirror, part(after, to, std::mem::take(&mut events)));
                 after = to;
             }
             self.close_if_full();
             self.bytes += size(delivery);
             events.push(delivery.into());
         }
-        self.parts
-            .push(wire::Said { mirror: mirror.get(), what: Some(part(after, statement.to().get(), events)) });
-        self.bytes += PART_BYTES;
+        self.push(mirror, part(after, statement.to().get(), events));
     }
 
     fn close_if_full(&mut self) {

@@ -113,7 +113,7 @@ proptest! {
         all.extend(matching_sets.map(|(session, id, interest, _)| (session, id, interest)));
         let mut matches: Vec<_> = registry.matches(previous.as_ref(), &change).iter().map(|matched| (matched.id, matched.kind)).collect();
         matches.sort_by_key(|(id, _)| *id);
-        let kinds = all.iter().filter_map(|(_, id, interest)| Some((*id, interest.event_kind(previous.as_deref(), current(&change))?)));
+        let kinds = all.iter().filter_map(|(_, id, interest)| Some((*id, interest.event_kind(previous.as_deref(), object_after(&change))?)));
         prop_assert_eq!(matches, kinds.collect::<Vec<_>>());
     }
 }
