@@ -23,7 +23,7 @@ use weir_shard_node::rpc::feed::FeedService;
 use weir_shard_node::rpc::metrics::ShardServiceMetrics;
 use weir_shard_node::rpc::mirrors::ServedMirrors;
 use weir_sim::{
-    Churn, ChurnShape, ClusterConfig, EventType, Handle, Listen, Record, Sim, SimConfig, Upheaval,
+    Churn, ChurnShape, ClusterConfig, EventType, Handle, Listen, LogDisruption, Record, Sim, SimConfig,
 };
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
@@ -132,7 +132,7 @@ impl World {
         for record in self.sim.log() {
             match record {
                 Record::Event(event) if event.resource == resource => events.push(event),
-                Record::Upheaval(Upheaval::Restored(at)) => events.retain(|event| event.rv <= at),
+                Record::Upheaval(LogDisruption::Restored(at)) => events.retain(|event| event.rv <= at),
                 Record::Event(_) | Record::Upheaval(_) => {}
             }
         }
