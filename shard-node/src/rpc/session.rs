@@ -21,7 +21,7 @@ use tonic::{Status, Streaming};
 use tracing::debug;
 use weir_core::MirrorId;
 use weir_core::message::ToNode as ShardMessage;
-use weir_proto::session::{FromNode, MirrorNumber, Names, Open, Registration, ToNode, UnmirroredReason};
+use weir_proto::session::{FromNode, MirrorNumber, Registration, ToNode, UnmirroredReason};
 use weir_proto::{Encoded, ProtocolError, ProtocolRange, wire};
 
 use self::attached::{AttachedMirror, OpenError};
