@@ -36,7 +36,7 @@ impl Memory {
             std::fs::read_to_string("/proc/self/smaps_rollup").context("read /proc/self/smaps_rollup")?;
         epoch::advance().context("refresh the allocator's statistics")?;
         let heap = stats::allocated::read().context("read the allocator's statistics")?;
-        Ok(Self { rss: parse_rss(&rollup).context("no Rss in /proc/self/smaps_rollup")?, heap })
+        Ok(Self { rss: parse_kilobytes(&rollup, "Rss:").context("no Rss in smaps_rollup")?, heap })
     }
 
     /// Reads the usage after the allocator has released unused pages.
@@ -62,10 +62,10 @@ impl Memory {
     }
 }
 
-fn parse_rss(rollup: &str) -> Option<usize> {
-    let line = rollup.lines().find_map(|line| line.strip_prefix("Rss:"))?;
-    let kilobytes: usize = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
-    Some(kilobytes << 10)
+/// Parses a line such as `Rss: 12 kB` in a file of `/proc`, and returns bytes.
+pub(crate) fn parse_kilobytes(text: &str, label: &str) -> Option<usize> {
+    let line = text.lines().find_map(|line| line.strip_prefix(label))?;
+    Some(line.trim().strip_suffix("kB")?.trim().parse::<usize>().ok()? << 10)
 }
 
 impl fmt::Display for Megabytes {
@@ -84,7 +84,7 @@ mod tests {
     #[test]
     fn parses_smaps_rollup() {
         let rollup = "55d0-7ffe ---p 00000000 00:00 0 [rollup]\nRss:                1732 kB\nPss:  594 kB\n";
-        assert_eq!(parse_rss(rollup), Some(1_732 << 10));
-        assert_eq!(parse_rss("Pss: 594 kB\n"), None);
+        assert_eq!(parse_kilobytes(rollup, "Rss:"), Some(1_732 << 10));
+        assert_eq!(parse_kilobytes("Pss: 594 kB\n", "Rss:"), None);
     }
 }

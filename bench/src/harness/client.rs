@@ -1,27 +1,19 @@
-//! Benchmark client modeled on client-go: TLS, HTTP/2 multiplexing and the same flow control windows. Over
-//! HTTP/1.1, a connection carries an HTTP/1.1 connection cannot be shared.
+//! A client with exactly one connection, for benchmarks that control how requests share connections. Over
+//! HTTP/1.1, a connection carries one request at a time.
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
 
-use anyhow::{Context as _, Result, bail};
-use bytes::Bytes;
+use anyhow::{Result, bail};
 use http::{Request, Response};
-use http_body_util::Empty;
+use http_body_util::Full;
 use hyper::body::Incoming;
-use hyper::client::conn::{http1, http2};
-use hyper_util::rt::TokioIo;
-use rustls::{ClientConfig, RootCertStore};
-use rustls_pki_types::pem::PemObject as _;
-use rustls_pki_types::{CertificateDer, ServerName};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
+use tokio_util::sync::CancellationToken;
 use weir_daemon::Lifecycle;
-use weir_upstream::TaskExecutor;
 
 use crate::harness::simulated::TOKEN;
-use crate::load::client::{CONNECTION_WINDOW, STREAM_WINDOW};
+use crate::load::client::dial::{self, Http1Sender, Http2Sender};
+use crate::load::target::Target;
 
 const ANSWERED_BY: &str = "weir-answered-by";
 
@@ -38,7 +30,7 @@ pub enum Protocol {
 #[derive(Clone)]
 pub struct Dialer {
     address: SocketAddr,
-    roots: Arc<RootCertStore>,
+    target: Target,
     lifecycle: Lifecycle,
 }
 
@@ -49,8 +41,8 @@ pub struct Client {
 }
 
 enum Sender {
-    Http1(http1::SendRequest<Empty<Bytes>>),
-    Http2(http2::SendRequest<Empty<Bytes>>),
+    Http1(Http1Sender),
+    Http2(Http2Sender),
 }
 
 // === impl Dialer ===
@@ -58,50 +50,18 @@ enum Sender {
 impl Dialer {
     /// Creates a dialer for `address` that trusts the CA in `ca_file`.
     pub fn new(address: SocketAddr, ca_file: &Path, lifecycle: Lifecycle) -> Result<Self> {
-        let mut roots = RootCertStore::empty();
-        for certificate in CertificateDer::pem_file_iter(ca_file).context("read the CA")? {
-            roots.add(certificate?)?;
-        }
-        Ok(Self { address, roots: Arc::new(roots), lifecycle })
+        Ok(Self { address, target: Target::from_address(address, ca_file)?, lifecycle })
     }
 
     /// Opens a connection.
     pub async fn connect(&self, protocol: Protocol) -> Result<Client> {
-        let stream = TcpStream::connect(self.address).await?;
-        stream.set_nodelay(true)?;
-        let name = ServerName::IpAddress(self.address.ip().into());
-        let stream = TlsConnector::from(self.tls(protocol)?).connect(name, stream).await?;
-        let stream = TokioIo::new(stream);
+        let Self { address, target, lifecycle } = self;
+        let never_cancelled = CancellationToken::new();
         let sender = match protocol {
-            Protocol::Http1 => {
-                let (sender, connection) = http1::handshake(stream).await?;
-                self.lifecycle.spawn("connection", async move { drop(connection.await) });
-                Sender::Http1(sender)
-            }
-            Protocol::Http2 => {
-                let executor = TaskExecutor::new(self.lifecycle.clone(), "stream");
-                let mut builder = http2::Builder::new(executor);
-                builder
-                    .max_local_error_reset_streams(None)
-                    .initial_stream_window_size(STREAM_WINDOW)
-                    .initial_connection_window_size(CONNECTION_WINDOW);
-                let (sender, connection) = builder.handshake(stream).await?;
-                self.lifecycle.spawn("connection", async move { drop(connection.await) });
-                Sender::Http2(sender)
-            }
+            Protocol::Http1 => Sender::Http1(dial::http1(target, lifecycle, &never_cancelled).await?),
+            Protocol::Http2 => Sender::Http2(dial::http2(target, lifecycle, &never_cancelled).await?),
         };
-        Ok(Client { address: self.address, sender })
-    }
-
-    fn tls(&self, protocol: Protocol) -> Result<Arc<ClientConfig>> {
-        let builder = ClientConfig::builder_with_provider(weir_daemon::tls::provider());
-        let builder = builder.with_safe_default_protocol_versions()?;
-        let mut config = builder.with_root_certificates(self.roots.clone()).with_no_client_auth();
-        config.alpn_protocols = vec![match protocol {
-            Protocol::Http1 => b"http/1.1".to_vec(),
-            Protocol::Http2 => b"h2".to_vec(),
-        }];
-        Ok(Arc::new(config))
+        Ok(Client { address: *address, sender })
     }
 }
 
@@ -128,7 +88,7 @@ impl Client {
         if let Some(host) = host {
             request = request.header("host", host);
         }
-        let request = request.body(Empty::new())?;
+        let request = request.body(Full::default())?;
         Ok(match &mut self.sender {
             Sender::Http1(sender) => sender.send_request(request).await?,
             Sender::Http2(sender) => sender.send_request(request).await?,

@@ -14,7 +14,7 @@ use weir_daemon::members::{Members, StaticNode};
 use weir_daemon::peer::certs::PeerCa;
 use weir_daemon::peer::{Dialer, PeerFiles, PeerPort, PeerServer, PeerTls};
 use weir_proxy::mirror::Mirror;
-use weir_proxy::mirror::registry::{Backing, MirrorState, Mirrors};
+use weir_proxy::mirror::registry::{Backing, Mirrors};
 use weir_proxy::peers::Peers;
 use weir_shard_node::follower::FollowTimeouts;
 use weir_shard_node::host::{Host, HostMetrics, HostParts, IDLE_TIMEOUT};
@@ -24,6 +24,7 @@ use weir_shard_node::rpc::liveness::LivenessService;
 use weir_shard_node::rpc::metrics::ShardServiceMetrics;
 use weir_shard_node::rpc::mirrors::ServedMirrors;
 
+use crate::harness::server::ready_mirror;
 use crate::harness::simulated::{TempDir, UpstreamAccess, mirror};
 
 /// Configuration shared by all processes of a measurement.
@@ -199,9 +200,7 @@ impl ProxyNode {
         let backing = Backing::Nodes(peers.clone());
         let mirrors = Arc::new(Mirrors::with_backing(upstream, lifecycle.clone(), policy(), backing));
         mirrors.start_configured().await?;
-        let state = mirrors.state(&mirror()).context("no mirror")?;
-        let MirrorState::Ready(mirror) = state.borrow().clone() else { bail!("the mirror is not ready") };
-        Ok(Self { peers, mirror })
+        Ok(Self { peers, mirror: ready_mirror(&mirrors, &mirror())? })
     }
 
     /// Number of heartbeats received from shard nodes.

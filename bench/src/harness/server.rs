@@ -78,7 +78,7 @@ impl WeirServer {
         tokio::time::timeout(LOAD_TIMEOUT, mirrors.start_configured())
             .await
             .context("load the mirrors")??;
-        let loaded = ids.iter().map(|id| ready(&mirrors, id)).collect::<Result<_>>()?;
+        let loaded = ids.iter().map(|id| ready_mirror(&mirrors, id)).collect::<Result<_>>()?;
         let tls = ClientTls::new(ListenerCertificate::Loopback, None)?;
         let port = ClientPort::bind((Ipv4Addr::LOCALHOST, 0).into(), tls.clone())?;
         let address = port.local_address();
@@ -127,7 +127,7 @@ impl ServerFixture {
     }
 }
 
-fn ready(mirrors: &Mirrors, id: &MirrorId) -> Result<Arc<Mirror>> {
+pub(super) fn ready_mirror(mirrors: &Mirrors, id: &MirrorId) -> Result<Arc<Mirror>> {
     let state = mirrors.state(id).context("no mirror")?;
     let MirrorState::Ready(mirror) = state.borrow().clone() else { bail!("the mirror is not ready") };
     Ok(mirror)

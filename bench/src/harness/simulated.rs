@@ -103,15 +103,6 @@ impl UpstreamAccess {
     }
 }
 
-// === impl Collection ===
-
-impl Collection {
-    fn object(self, number: usize) -> String {
-        let data = "x".repeat(self.data_bytes);
-        format!(r#"{{"metadata":{{"name":"{}"}},"data":{{"text":"{data}"}}}}"#, name(number))
-    }
-}
-
 // === impl TempDir ===
 
 impl TempDir {
@@ -146,8 +137,10 @@ fn filled(collection: Collection) -> Result<(Sim, ResourceId)> {
     let cluster = ClusterConfig { instances: 1, ..ClusterConfig::default() };
     let sim = Sim::new(SimConfig { cluster, ..SimConfig::default() });
     let resource = sim.resource("configmaps").context("upstream has no config maps")?;
+    let data = "x".repeat(collection.data_bytes);
     for number in 0..collection.objects {
-        let body = Node::parse(collection.object(number).as_bytes())?;
+        let object = format!(r#"{{"metadata":{{"name":"{}"}},"data":{{"text":"{data}"}}}}"#, name(number));
+        let body = Node::parse(object.as_bytes())?;
         let create = Op::Create { resource, namespace: Some(NAMESPACE.to_owned()), body };
         sim.apply(create).map_err(|status| anyhow::anyhow!("create: {status:?}"))?;
     }

@@ -5,7 +5,7 @@
 //! have been sent is not, because it may have been applied.
 
 mod body;
-mod dial;
+pub(crate) mod dial;
 mod error;
 
 use std::sync::Arc;
@@ -24,7 +24,6 @@ use tokio_util::sync::CancellationToken;
 use weir_daemon::Lifecycle;
 
 pub use self::body::ResponseBody;
-pub(crate) use self::dial::{CONNECTION_WINDOW, STREAM_WINDOW};
 use self::dial::{Http1Sender, Http2Sender};
 pub use self::error::RequestError;
 use super::target::Target;
@@ -89,7 +88,7 @@ struct Shared {
 /// An HTTP/1.1 connection in use by one request. It returns to the pool once the body is fully read.
 struct PooledConnection {
     client: LoadClient,
-    sender: Option<Http1Sender>,
+    sender: Http1Sender,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -204,7 +203,7 @@ impl LoadClient {
         let status = response.status();
         let by = response.headers().get("weir-answered-by").and_then(|by| by.to_str().ok());
         let answered_by = by.unwrap_or_default().to_owned();
-        let body = ResponseBody::new(response, pooled);
+        let mut body = ResponseBody::new(response, pooled);
         if status.is_success() {
             return Ok(ApiResponse { answered_by, body });
         }
@@ -238,17 +237,13 @@ impl LoadClient {
                 Err(unsent) => unsent,
             };
             // A GET is idempotent, so it is retried even if it may have been sent.
-            let retry = unsent.take_message().or_else(|| self.retry_get(request));
-            match retry {
+            let rebuild = || if request.method == Method::GET { self.build(request).ok() } else { None };
+            match unsent.take_message().or_else(rebuild) {
                 Some(retry) if attempts < MAX_ATTEMPTS => message = retry,
                 _ => return Err(RequestError::Connection(unsent.into_error())),
             }
             attempts += 1;
         }
-    }
-
-    fn retry_get(&self, request: &ApiRequest) -> Option<Request<Full<Bytes>>> {
-        if request.method == Method::GET { self.build(request).ok() } else { None }
     }
 
     async fn try_send(&self, request: Request<Full<Bytes>>) -> Result<Attempt, RequestError> {
@@ -259,10 +254,7 @@ impl LoadClient {
             }
             HttpVersion::Http1 => {
                 let mut pooled = self.checkout().await?;
-                let Some(sender) = &mut pooled.sender else {
-                    unreachable!("a checked-out connection has a sender")
-                };
-                let sent = sender.try_send_request(request).await;
+                let sent = pooled.sender.try_send_request(request).await;
                 Ok((sent, Some(pooled)))
             }
         }
@@ -299,19 +291,19 @@ impl LoadClient {
             Some(sender) => sender,
             None => dial::http1(&shared.target, &shared.lifecycle, &shared.disconnected).await?,
         };
-        Ok(PooledConnection { client: self.clone(), sender: Some(sender), _permit: permit })
+        Ok(PooledConnection { client: self.clone(), sender, _permit: permit })
     }
 
     fn build(&self, request: &ApiRequest) -> Result<Request<Full<Bytes>>, RequestError> {
         let Shared { target, options, .. } = &*self.0;
-        let path = target.path(&request.path);
-        let scheme = if target.tls().is_some() { "https" } else { "http" };
+        let path = format!("{}{}", target.prefix, request.path);
+        let scheme = if target.tls.is_some() { "https" } else { "http" };
         let mut builder = match options.wire {
             HttpVersion::Http1 => Request::builder().uri(path).header(HOST, target.authority()),
             HttpVersion::Http2 => Request::builder().uri(format!("{scheme}://{}{path}", target.authority())),
         };
         builder = builder.method(&request.method).header(ACCEPT, request.accept).header(USER_AGENT, AGENT);
-        if let Some(authorization) = target.authorization() {
+        if let Some(authorization) = &target.authorization {
             builder = builder.header(AUTHORIZATION, authorization);
         }
         if options.encoding == Encoding::Gzip {
@@ -333,10 +325,8 @@ type Attempt = (Result<Response<Incoming>, TrySendError<Request<Full<Bytes>>>>, 
 
 impl PooledConnection {
     /// Returns the connection to the pool after the body was fully read.
-    fn release(mut self) {
-        if let Some(sender) = self.sender.take() {
-            self.client.0.idle.lock().push(sender);
-        }
+    fn release(self) {
+        self.client.0.idle.lock().push(self.sender);
     }
 }
 

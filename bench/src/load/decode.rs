@@ -79,7 +79,7 @@ impl DecodedList {
 impl DecodedObject {
     /// Decodes one JSON object.
     pub fn parse(body: &[u8]) -> Result<Self, DecodeError> {
-        json::object(body)
+        json::convert_object(serde_json::from_slice(body)?)
     }
 
     /// Decodes a JSON list into its revision and objects.

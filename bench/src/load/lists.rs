@@ -95,6 +95,51 @@ impl ListSettings {
         }
         Ok(row)
     }
+
+    /// The scopes that lists cycle through.
+    fn scopes(&self, expected: &ExpectedState) -> Result<Vec<Scope>, RunError> {
+        let scopes: Vec<_> = match self.shape {
+            ListShape::Full | ListShape::Paged(_) => vec![Scope::All],
+            ListShape::Namespace => {
+                let namespaces = expected.distinct(|key, _, _| key.namespace().to_owned());
+                namespaces.into_iter().map(Scope::Namespace).collect()
+            }
+            ListShape::SameNode => expected.node_scopes().take(1).collect(),
+            ListShape::Node => expected.node_scopes().collect(),
+            ListShape::Label => {
+                let tiers = expected.distinct(|_, _, tier| tier.to_owned());
+                tiers.into_iter().map(Scope::Tier).collect()
+            }
+            ListShape::Sharded(count) => shard_scopes(count),
+        };
+        if scopes.is_empty() {
+            return Err(RunError::Unfit(format!("{} cannot be listed by {}", self.kind, self.shape)));
+        }
+        Ok(scopes)
+    }
+
+    /// Path and query of the first page.
+    fn path(&self, scope: &Scope, newest: ResourceVersion) -> String {
+        let mut path = scope.path(self.kind);
+        let mut add = |parameter: &str| path = with_query(&path, parameter);
+        if let ListShape::Paged(limit) = self.shape {
+            add(&format!("limit={limit}"));
+        }
+        match self.version {
+            ListConsistency::Consistent => {}
+            // With `resourceVersion=0` the server would ignore the limit.
+            ListConsistency::Any if self.is_paged() => {
+                add("resourceVersion=1&resourceVersionMatch=NotOlderThan");
+            }
+            ListConsistency::Any => add("resourceVersion=0"),
+            ListConsistency::Exact => add(&format!("resourceVersion={newest}&resourceVersionMatch=Exact")),
+        }
+        path
+    }
+
+    fn is_paged(&self) -> bool {
+        matches!(self.shape, ListShape::Paged(_))
+    }
 }
 
 // === impl Lister ===
@@ -120,7 +165,11 @@ impl Lister {
         let RawPages { pages, bytes, wire_bytes } = raw;
         let read = self.decode(&path, pages)?;
         self.writer.settled().await;
-        let freshness = self.settings.version.freshness(newest);
+        let freshness = match self.settings.version {
+            ListConsistency::Consistent => Freshness::AtLeast(newest),
+            ListConsistency::Any => Freshness::Any,
+            ListConsistency::Exact => Freshness::Exactly(newest),
+        };
         let verified = self.writer.verify(|expected| expected.check_list(&read, scope, freshness)).await;
         verified.map_err(|violation| self.endpoint.violation_error(&path, violation))?;
         Ok(Outcome::Answered { latency: at.saturating_duration_since(since), at, bytes, wire_bytes })
@@ -129,11 +178,13 @@ impl Lister {
     /// Fetches all pages of a list sequentially.
     async fn fetch(&self, path: &str) -> Result<RawPages, FetchError> {
         let mut raw = RawPages { pages: Vec::new(), bytes: 0, wire_bytes: 0 };
+        // Later pages have no `resourceVersion`: the continue token carries it.
+        let continued = path.split("&resourceVersion=").next().unwrap_or(path);
         let mut next = String::new();
         loop {
             let page = match next.as_str() {
                 "" => path.to_owned(),
-                next => format!("{}&continue={}", self.settings.next_page_path(path), quote(next)),
+                next => format!("{continued}&continue={}", quote(next)),
             };
             let request = ApiRequest { accept: self.settings.form.accept(), ..ApiRequest::get(page) };
             let response = self.client.send(&request).await?;
@@ -183,72 +234,6 @@ enum FetchError {
 impl From<RequestError> for FetchError {
     fn from(error: RequestError) -> Self {
         Self::Request(error)
-    }
-}
-
-// === impl ListSettings ===
-
-impl ListSettings {
-    /// The scopes that lists cycle through.
-    fn scopes(&self, expected: &ExpectedState) -> Result<Vec<Scope>, RunError> {
-        let scopes: Vec<_> = match self.shape {
-            ListShape::Full | ListShape::Paged(_) => vec![Scope::All],
-            ListShape::Namespace => {
-                let namespaces = expected.distinct(|key, _, _| key.namespace().to_owned());
-                namespaces.into_iter().map(Scope::Namespace).collect()
-            }
-            ListShape::SameNode => expected.node_scopes().take(1).collect(),
-            ListShape::Node => expected.node_scopes().collect(),
-            ListShape::Label => {
-                let tiers = expected.distinct(|_, _, tier| tier.to_owned());
-                tiers.into_iter().map(Scope::Tier).collect()
-            }
-            ListShape::Sharded(count) => shard_scopes(count),
-        };
-        if scopes.is_empty() {
-            return Err(RunError::Unfit(format!("{} cannot be listed by {}", self.kind, self.shape)));
-        }
-        Ok(scopes)
-    }
-
-    /// Path and query of the first page.
-    fn path(&self, scope: &Scope, newest: ResourceVersion) -> String {
-        let mut path = scope.path(self.kind);
-        let mut add = |parameter: &str| path = with_query(&path, parameter);
-        if let ListShape::Paged(limit) = self.shape {
-            add(&format!("limit={limit}"));
-        }
-        match self.version {
-            ListConsistency::Consistent => {}
-            // With `resourceVersion=0` the server would ignore the limit.
-            ListConsistency::Any if self.is_paged() => {
-                add("resourceVersion=1&resourceVersionMatch=NotOlderThan");
-            }
-            ListConsistency::Any => add("resourceVersion=0"),
-            ListConsistency::Exact => add(&format!("resourceVersion={newest}&resourceVersionMatch=Exact")),
-        }
-        path
-    }
-
-    /// Path and query of later pages, without `resourceVersion`: the continue token carries it.
-    fn next_page_path<'a>(&self, path: &'a str) -> &'a str {
-        path.split("&resourceVersion=").next().unwrap_or(path)
-    }
-
-    fn is_paged(&self) -> bool {
-        matches!(self.shape, ListShape::Paged(_))
-    }
-}
-
-// === impl ListConsistency ===
-
-impl ListConsistency {
-    fn freshness(self, newest: ResourceVersion) -> Freshness {
-        match self {
-            Self::Consistent => Freshness::AtLeast(newest),
-            Self::Any => Freshness::Any,
-            Self::Exact => Freshness::Exactly(newest),
-        }
     }
 }
 

@@ -31,7 +31,7 @@ pub struct Report {
 }
 
 /// One measurement.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub struct Row {
     /// The endpoint's name.
     pub endpoint: String,
@@ -132,29 +132,8 @@ impl Report {
 impl Row {
     /// An empty row.
     pub fn empty(endpoint: &str, achieved: AchievedFraction) -> Self {
-        Self {
-            endpoint: endpoint.to_owned(),
-            what: String::new(),
-            unit: "requests",
-            planned_rate: None,
-            held: achieved,
-            void: achieved.is_void(),
-            count: 0,
-            seconds: 0.0,
-            latency: Percentiles::default(),
-            curve: Vec::new(),
-            bytes: 0,
-            wire_bytes: 0,
-            checked: 0,
-            servers: Vec::new(),
-            other_cpu_seconds: 0.0,
-            background_cpu_seconds: 0.0,
-            own_cpu_seconds: 0.0,
-            failures: Vec::new(),
-            timeline: Vec::new(),
-            samples: Vec::new(),
-            figures: Vec::new(),
-        }
+        let void = achieved.is_void();
+        Self { endpoint: endpoint.to_owned(), unit: "requests", held: achieved, void, ..Self::default() }
     }
 
     /// Sets the achieved fraction of the schedule, and `void` accordingly.

@@ -49,7 +49,7 @@ pub struct Plan {
 }
 
 /// Achieved fraction of a schedule, from 0 to 1.
-#[derive(Clone, Copy, Debug, PartialEq, PartialOrd, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, PartialOrd, Serialize)]
 #[serde(transparent)]
 pub struct AchievedFraction(pub f64);
 

@@ -10,6 +10,7 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use crate::cpu;
+use crate::memory::parse_kilobytes;
 
 /// A server process to monitor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
@@ -74,7 +75,7 @@ impl ServerPid {
     pub fn usage(self) -> Result<ProcessUsage, ProcessError> {
         let unknown = || ProcessError { pid: self.0, source: None };
         let cpu = parse_cpu_time(&self.read("stat")?).ok_or_else(unknown)?;
-        let rss = parse_rss(&self.read("status")?).ok_or_else(unknown)?;
+        let rss = parse_kilobytes(&self.read("status")?, "VmRSS:").ok_or_else(unknown)? as u64;
         Ok(ProcessUsage { cpu, rss })
     }
 
@@ -140,11 +141,6 @@ fn parse_cpu_time(stat: &str) -> Option<Duration> {
     Some(Duration::from_secs_f64(ticks as f64 / clock_ticks_per_second() as f64))
 }
 
-fn parse_rss(status: &str) -> Option<u64> {
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    Some(line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()? << 10)
-}
-
 #[doc(hidden)]
 pub use self::{ProcessError as NoProcess, ProcessUsage as Used, UsageSnapshot as Reading};
 
@@ -158,7 +154,7 @@ mod tests {
         let ticks = clock_ticks_per_second() as f64;
         assert_eq!(parse_cpu_time(stat), Some(Duration::from_secs_f64(300.0 / ticks)));
         assert_eq!(parse_cpu_time("7 (a) S"), None);
-        assert_eq!(parse_rss("Name:\tx\nVmRSS:\t   12 kB\n"), Some(12 << 10));
+        assert_eq!(parse_kilobytes("Name:\tx\nVmRSS:\t   12 kB\n", "VmRSS:"), Some(12 << 10));
     }
 
     #[test]

@@ -51,11 +51,12 @@ pub enum AllowedTargets {
 /// A resolved API endpoint with credentials.
 #[derive(Clone)]
 pub struct Target {
-    addresses: Arc<[SocketAddr]>,
+    pub(super) addresses: Arc<[SocketAddr]>,
     authority: String,
-    prefix: String,
-    tls: Option<Arc<TlsSettings>>,
-    authorization: Option<HeaderValue>,
+    /// The path of the endpoint's URL, which precedes every API path.
+    pub(super) prefix: String,
+    pub(super) tls: Option<Arc<TlsSettings>>,
+    pub(super) authorization: Option<HeaderValue>,
 }
 
 /// TLS configuration and server name.
@@ -142,6 +143,16 @@ impl Target {
         Ok(Self { addresses, authority, prefix, tls, authorization })
     }
 
+    /// A TLS server of the harness, without credentials.
+    pub(crate) fn from_address(address: SocketAddr, ca_file: &Path) -> Result<Self, TargetError> {
+        weir_daemon::tls::provider();
+        let mut config = Config::new(Uri::default());
+        config.root_cert = Some(read_ca(ca_file)?);
+        let tls = Some(Arc::new(tls_settings(&config, &address.ip().to_string())?));
+        let authority = address.to_string();
+        Ok(Self { addresses: [address].into(), authority, prefix: String::new(), tls, authorization: None })
+    }
+
     /// Returns this endpoint with another bearer token.
     pub fn with_token(&self, token: &str) -> Result<Self, TargetError> {
         Ok(Self { authorization: Some(bearer(token)?), ..self.clone() })
@@ -151,23 +162,6 @@ impl Target {
     pub fn authority(&self) -> &str {
         &self.authority
     }
-
-    pub(crate) fn addresses(&self) -> &[SocketAddr] {
-        &self.addresses
-    }
-
-    pub(crate) fn tls(&self) -> Option<&TlsSettings> {
-        self.tls.as_deref()
-    }
-
-    pub(crate) fn authorization(&self) -> Option<&HeaderValue> {
-        self.authorization.as_ref()
-    }
-
-    /// Prepends the endpoint's URL prefix to an API path.
-    pub(crate) fn path(&self, path: &str) -> String {
-        format!("{}{path}", self.prefix)
-    }
 }
 
 // === impl TargetSource ===
@@ -175,7 +169,12 @@ impl Target {
 impl TargetSource {
     async fn read(&self) -> Result<Config, TargetError> {
         match self.clone() {
-            Self::Kubeconfig { path, context } => read_kubeconfig(path, context).await,
+            Self::Kubeconfig { path, context } => {
+                let fail = |source: KubeconfigError| TargetError::Kubeconfig(Box::new(source));
+                let kubeconfig = path.map_or_else(Kubeconfig::read, Kubeconfig::read_from);
+                let options = KubeConfigOptions { context, ..KubeConfigOptions::default() };
+                Config::from_custom_kubeconfig(kubeconfig.map_err(fail)?, &options).await.map_err(fail)
+            }
             Self::Server { url, token, ca_file } => {
                 let mut config = Config::new(url);
                 config.root_cert = ca_file.map(|path| read_ca(&path)).transpose()?;
@@ -184,16 +183,6 @@ impl TargetSource {
             }
         }
     }
-}
-
-async fn read_kubeconfig(path: Option<PathBuf>, context: Option<String>) -> Result<Config, TargetError> {
-    let fail = |source: KubeconfigError| TargetError::Kubeconfig(Box::new(source));
-    let kubeconfig = match path {
-        Some(path) => Kubeconfig::read_from(path),
-        None => Kubeconfig::read(),
-    };
-    let options = KubeConfigOptions { context, ..KubeConfigOptions::default() };
-    Config::from_custom_kubeconfig(kubeconfig.map_err(fail)?, &options).await.map_err(fail)
 }
 
 async fn resolve(host: &str, port: u16) -> Result<Arc<[SocketAddr]>, TargetError> {

@@ -10,6 +10,7 @@ mod stats;
 mod watcher;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
@@ -45,12 +46,6 @@ pub struct WatcherGroup {
     opening: Row,
 }
 
-/// Results of the write phase.
-struct WriteResults {
-    schedule: Schedule,
-    tally: Tally,
-}
-
 // === impl WatcherGroup ===
 
 impl WatcherGroup {
@@ -75,8 +70,12 @@ impl WatcherGroup {
         }
         let opening = Row::empty(&endpoint.name, AchievedFraction(1.0));
         let mut watchers = Self { endpoint: endpoint.clone(), watches, stats, done, ended, opening };
-        watchers.wait_until_open().await?;
-        watchers.opening = endpoint.row(&watchers.stats.take_openings(), &before)?;
+        let stats = watchers.stats.clone();
+        let synced = stats.wait_for_open(watchers.watches.len() as u64);
+        if watchers.supervise(OPEN_TIMEOUT, synced).await?.is_none() {
+            return Err(RunError::Unfit("timed out opening the watches".to_owned()));
+        }
+        watchers.opening = endpoint.row(&stats.take_openings(), &before)?;
         Ok(watchers)
     }
 
@@ -98,40 +97,33 @@ impl WatcherGroup {
     /// Runs the writes, waits for their delivery, then stops and verifies all watches.
     pub async fn deliveries(mut self, name: &str, mix: WriteMix, plan: Plan) -> Result<Row, RunError> {
         let before = self.endpoint.usage_snapshot()?;
-        let written = self.write(mix, plan).await?;
+        let (schedule, writes) = self.write(mix, plan).await?;
         let expected = self.wait_for_deliveries().await?;
-        let seconds = written.schedule.started_at().elapsed().as_secs_f64();
-        let deliveries = self.stats.tally(written.schedule.started_at());
+        let seconds = schedule.started_at().elapsed().as_secs_f64();
+        let deliveries = self.stats.tally(schedule.started_at());
         let mut row = self.endpoint.row(&deliveries, &before)?;
         row.checked = self.finish().await?;
         row.what = name.to_owned();
         row.unit = "deliveries";
         row.seconds = seconds;
-        row.planned_rate = Some(plan.rate.per_second() * expected as f64 / written.schedule.len() as f64);
-        row.set_achieved(achieved(&written, &deliveries, expected));
-        row.failures = written.tally.failures();
-        row.figures = self.figures(&written.tally);
+        row.planned_rate = Some(plan.rate.per_second() * expected as f64 / schedule.len() as f64);
+        // The achieved fraction is the lower of the writes' and the deliveries'.
+        let delivered = deliveries.count() as f64 / expected.max(1) as f64;
+        let pace = deliveries.pace(schedule.time_for(schedule.len()));
+        row.set_achieved(AchievedFraction(writes.achieved(&schedule).0.min(delivered * pace)));
+        row.failures = writes.failures();
+        let write_latency = writes.latency.percentiles();
+        row.figures = vec![
+            Figure { what: "writes", value: writes.count() as f64 },
+            Figure { what: "write p50 ms", value: write_latency.p50 },
+            Figure { what: "write p99 ms", value: write_latency.p99 },
+            Figure { what: "watches open after s", value: self.opening.latency.max / 1e3 },
+            Figure { what: "streams resumed", value: self.stats.resumed.load(Ordering::Relaxed) as f64 },
+        ];
         Ok(row)
     }
 
-    fn figures(&self, writes: &Tally) -> Vec<Figure> {
-        vec![
-            Figure { what: "writes", value: writes.count() as f64 },
-            Figure { what: "write p50 ms", value: writes.latency.percentiles().p50 },
-            Figure { what: "write p99 ms", value: writes.latency.percentiles().p99 },
-            Figure { what: "watches open after s", value: self.opening.latency.max / 1e3 },
-            Figure { what: "streams resumed", value: self.stats.resumed() as f64 },
-        ]
-    }
-
-    async fn wait_until_open(&mut self) -> Result<(), RunError> {
-        let stats = self.stats.clone();
-        let count = self.watches.len() as u64;
-        let opened = self.supervise(OPEN_TIMEOUT, async move { stats.wait_for_open(count).await }).await?;
-        opened.ok_or_else(|| RunError::Unfit("timed out opening the watches".to_owned()))
-    }
-
-    async fn write(&mut self, mut mix: WriteMix, plan: Plan) -> Result<WriteResults, RunError> {
+    async fn write(&mut self, mut mix: WriteMix, plan: Plan) -> Result<(Schedule, Tally), RunError> {
         let schedule = plan.begin(Instant::now());
         let mut tally = Tally::new(schedule.started_at());
         let write = |number, since| mix.write(number, since);
@@ -141,7 +133,7 @@ impl WatcherGroup {
             ended = self.ended.recv() => return Err(early_exit_error(ended)),
             written = writes => written?,
         }
-        Ok(WriteResults { schedule, tally })
+        Ok((schedule, tally))
     }
 
     /// Waits until each watcher has received its last matching write. Returns the expected number of
@@ -149,9 +141,7 @@ impl WatcherGroup {
     async fn wait_for_deliveries(&mut self) -> Result<u64, RunError> {
         let (targets, counts): (Vec<_>, Vec<_>) = self.watches.iter().map(WatchSpec::expected_writes).unzip();
         let stats = self.stats.clone();
-        let revisions = targets.clone();
-        let delivered = async move { stats.wait_for_revisions(&revisions).await };
-        if self.supervise(DELIVERY_TIMEOUT, delivered).await?.is_none() {
+        if self.supervise(DELIVERY_TIMEOUT, stats.wait_for_revisions(&targets)).await?.is_none() {
             let endpoint = self.endpoint.name.clone();
             let watchers = self.stats.lagging(&targets);
             return Err(RunError::Silent { endpoint, watchers, limit: DELIVERY_TIMEOUT });
@@ -200,14 +190,6 @@ fn early_exit_error(ended: Option<Result<FinishedWatcher, RunError>>) -> RunErro
         Some(Err(error)) => error,
         Some(Ok(_)) | None => RunError::Stopped,
     }
-}
-
-/// The achieved fraction of the schedule: the lower of the writes' and the deliveries'.
-fn achieved(written: &WriteResults, deliveries: &Tally, expected: u64) -> AchievedFraction {
-    let WriteResults { schedule, tally } = written;
-    let planned = schedule.time_for(schedule.len());
-    let delivered = deliveries.count() as f64 / expected.max(1) as f64;
-    AchievedFraction(tally.achieved(schedule).0.min(delivered * deliveries.pace(planned)))
 }
 
 #[doc(hidden)]

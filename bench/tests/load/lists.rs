@@ -6,7 +6,7 @@ use weir_bench::load::collection::ResourceKind;
 use weir_bench::load::fill::fill;
 use weir_bench::load::lists::{BeforeList, ListConsistency, ListEncoding, ListSettings, ListShape};
 use weir_bench::load::run::RunError;
-use weir_sim::Fits;
+use weir_sim::RequestFilter;
 
 use crate::common::{Fixture, plan, settings};
 
@@ -81,7 +81,7 @@ async fn failures_are_counted_and_void_the_row() {
     let fixture = Fixture::filled(ResourceKind::Pods, 10).await;
     let pods = fixture.sim.resource("pods").unwrap();
     // The first write of a run opens the connections and is not counted.
-    fixture.sim.instance(0).refuse(Fits::both("patch", pods), 4, 500);
+    fixture.sim.instance(0).refuse(RequestFilter::both("patch", pods), 4, 500);
     let row = FULL.run(&fixture.endpoint, plan(10)).await.unwrap();
     assert_eq!((row.count, row.failed(), row.void), (7, 3, true));
     assert!(row.failures[0].what.starts_with("500"), "{:?}", row.failures);

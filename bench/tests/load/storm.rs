@@ -10,7 +10,7 @@ use weir_bench::load::measure::{Endpoints, Scenario};
 use weir_bench::load::report::{Report, comparisons, html, table};
 use weir_bench::load::run::{Endpoint, RunError, WriteTarget};
 use weir_bench::load::storm::StormSettings;
-use weir_sim::{Fits, User};
+use weir_sim::{RequestFilter, User};
 
 use crate::common::{Fixture, plan, settings};
 
@@ -31,7 +31,11 @@ async fn all_clients_sync_after_retries() {
     let fixture = Fixture::filled(ResourceKind::Pods, 10).await;
     fixture.sim.with_users(|users| users.set("other", User::admin("other")));
     // One 429 for each client of the storm.
-    fixture.sim.instance(0).refuse(Fits::both("watch", fixture.sim.resource("pods").unwrap()), 20, 429);
+    fixture.sim.instance(0).refuse(
+        RequestFilter::both("watch", fixture.sim.resource("pods").unwrap()),
+        20,
+        429,
+    );
     fixture.sim.take_requests();
     let row = storm(true, &["admin", "other"]).run(&fixture.endpoint).await.unwrap();
     assert_eq!((row.count, row.checked, row.failed()), (20, 20, 0));

@@ -16,7 +16,7 @@ pub struct ExpectedState {
     listed_at: ResourceVersion,
     newest: ResourceVersion,
     objects: BTreeMap<ObjectKey, ObjectHistory>,
-    excluded: BTreeSet<ObjectKey>,
+    pub(super) excluded: BTreeSet<ObjectKey>,
     writes: BTreeMap<ResourceVersion, AcknowledgedWrite>,
 }
 
@@ -87,11 +87,6 @@ impl ExpectedState {
             let Attributes { uid_hash, node, tier } = &*history.attributes;
             *uid_hash != fnv1a64(object.uid.as_bytes()) || *node != object.node || *tier != object.tier
         })
-    }
-
-    /// Whether the object is excluded from verification.
-    pub(super) fn is_excluded(&self, key: &ObjectKey) -> bool {
-        self.excluded.contains(key)
     }
 
     /// The kind.

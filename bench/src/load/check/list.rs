@@ -50,7 +50,7 @@ impl ExpectedState {
     /// Compares the list with the expected objects. Both are in key order.
     fn check_content(&self, list: &DecodedList, scope: &Scope) -> Result<(), Violation> {
         let at = list.rv;
-        let is_verified = |key| self.kind().is_own(key) && !self.is_excluded(key);
+        let is_verified = |key| self.kind().is_own(key) && !self.excluded.contains(key);
         let mut items = list.items.iter().filter(|item| is_verified(&item.key)).peekable();
         for (key, history) in self.within(scope) {
             let missing = || Violation::Lacking { at, key: key.clone() };

@@ -55,25 +55,22 @@ impl ResponseBody {
 
     /// Reads the whole body. Also returns its size on the wire.
     pub async fn read_to_end(mut self) -> Result<(Bytes, u64), RequestError> {
-        let whole = self.read_at_least(usize::MAX);
-        let whole = tokio::time::timeout(RESPONSE_TIMEOUT, whole).await;
-        let whole = whole.map_err(|_| RequestError::Late(RESPONSE_TIMEOUT))??;
-        Ok((whole.freeze(), self.wire_bytes))
+        Ok((self.up_to(usize::MAX).await?, self.wire_bytes))
     }
 
     /// Reads until the body ends or at least `bytes` bytes have arrived.
-    pub(super) async fn up_to(mut self, bytes: usize) -> Result<Bytes, RequestError> {
-        let part = tokio::time::timeout(RESPONSE_TIMEOUT, self.read_at_least(bytes)).await;
-        Ok(part.map_err(|_| RequestError::Late(RESPONSE_TIMEOUT))??.freeze())
-    }
-
-    async fn read_at_least(&mut self, bytes: usize) -> Result<BytesMut, RequestError> {
-        let mut buffer = BytesMut::new();
-        while buffer.len() < bytes {
-            let Some(chunk) = self.next().await? else { break };
-            buffer.extend_from_slice(&chunk);
-        }
-        Ok(buffer)
+    pub(super) async fn up_to(&mut self, bytes: usize) -> Result<Bytes, RequestError> {
+        let read = async {
+            let mut buffer = BytesMut::new();
+            while buffer.len() < bytes {
+                let Some(chunk) = self.next().await? else { break };
+                buffer.extend_from_slice(&chunk);
+            }
+            Ok(buffer.freeze())
+        };
+        tokio::time::timeout(RESPONSE_TIMEOUT, read)
+            .await
+            .map_err(|_| RequestError::Late(RESPONSE_TIMEOUT))?
     }
 }
 

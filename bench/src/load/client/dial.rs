@@ -18,8 +18,8 @@ use weir_upstream::TaskExecutor;
 use super::RequestError;
 use crate::load::target::{Target, TlsSettings};
 
-pub(super) type Http1Sender = http1::SendRequest<Full<Bytes>>;
-pub(super) type Http2Sender = http2::SendRequest<Full<Bytes>>;
+pub(crate) type Http1Sender = http1::SendRequest<Full<Bytes>>;
+pub(crate) type Http2Sender = http2::SendRequest<Full<Bytes>>;
 
 /// A byte stream, with or without TLS.
 trait Stream: Read + Write + Send + Unpin {}
@@ -27,14 +27,14 @@ trait Stream: Read + Write + Send + Unpin {}
 impl<S: Read + Write + Send + Unpin> Stream for S {}
 
 /// client-go's HTTP/2 windows: 4 MiB per stream, effectively unlimited per connection.
-pub(crate) const STREAM_WINDOW: u32 = 4 << 20;
-pub(crate) const CONNECTION_WINDOW: u32 = 1 << 30;
+const STREAM_WINDOW: u32 = 4 << 20;
+const CONNECTION_WINDOW: u32 = 1 << 30;
 
 /// Timeout for the TCP and TLS handshakes together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Opens an HTTP/1.1 connection.
-pub(super) async fn http1(
+pub(crate) async fn http1(
     target: &Target,
     lifecycle: &Lifecycle,
     disconnected: &CancellationToken,
@@ -46,7 +46,7 @@ pub(super) async fn http1(
 }
 
 /// Opens an HTTP/2 connection.
-pub(super) async fn http2(
+pub(crate) async fn http2(
     target: &Target,
     lifecycle: &Lifecycle,
     disconnected: &CancellationToken,
@@ -81,9 +81,9 @@ fn drive_until(
 
 async fn connect(target: &Target, protocol: &[u8]) -> Result<Box<dyn Stream>, RequestError> {
     let connected = tokio::time::timeout(CONNECT_TIMEOUT, async {
-        let stream = TcpStream::connect(target.addresses()).await?;
+        let stream = TcpStream::connect(&*target.addresses).await?;
         stream.set_nodelay(true)?;
-        match target.tls() {
+        match &target.tls {
             Some(tls) => encrypt(stream, tls, protocol).await,
             None => Ok(Box::new(TokioIo::new(stream)) as Box<dyn Stream>),
         }

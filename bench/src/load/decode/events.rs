@@ -74,16 +74,12 @@ struct RawObject {
     metadata: RawMetadata,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
 struct RawMetadata {
-    #[serde(default)]
     name: String,
-    #[serde(default)]
     namespace: String,
-    #[serde(default)]
     resource_version: String,
-    #[serde(default)]
     annotations: HashMap<String, String>,
 }
 
@@ -155,8 +151,8 @@ impl EventCache {
     /// Decodes a line, using the cache. If another client changed the object after a write, that event still
     /// carries the write's annotations, so its scheduled time is cleared.
     pub fn read(&self, line: &Bytes) -> Result<Arc<Event>, DecodeError> {
-        if let Some(event) = self.0.lock().get(line) {
-            return Ok(event);
+        if let Some((_, event)) = self.0.lock().lines.iter().find(|(cached, _)| cached == line) {
+            return Ok(event.clone());
         }
         let mut event = Event::parse(line)?;
         let mut state = self.0.lock();
@@ -170,13 +166,5 @@ impl EventCache {
         // Copy the line, because a slice would keep its whole buffer alive.
         state.lines.push_front((Bytes::copy_from_slice(line), event.clone()));
         Ok(event)
-    }
-}
-
-// === impl CacheState ===
-
-impl CacheState {
-    fn get(&self, line: &Bytes) -> Option<Arc<Event>> {
-        self.lines.iter().find(|(cached, _)| cached == line).map(|(_, event)| event.clone())
     }
 }

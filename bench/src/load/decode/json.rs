@@ -42,7 +42,7 @@ struct RawMetadata<'a> {
 }
 
 #[derive(Deserialize)]
-struct RawObject {
+pub(super) struct RawObject {
     metadata: RawObjectMetadata,
     #[serde(default)]
     spec: RawSpec,
@@ -83,17 +83,13 @@ pub(super) fn list(body: &[u8]) -> Result<DecodedList, DecodeError> {
     Ok(DecodedList { rv: revision(&metadata.resource_version)?, next: metadata.next.into_owned(), items })
 }
 
-pub(super) fn object(body: &[u8]) -> Result<DecodedObject, DecodeError> {
-    convert_object(serde_json::from_slice(body)?)
-}
-
 pub(super) fn objects(body: &[u8]) -> Result<(ResourceVersion, Vec<DecodedObject>), DecodeError> {
     let RawList { metadata, items } = serde_json::from_slice::<RawList<'_, RawObject>>(body)?;
     let items = items.unwrap_or_default().into_iter().map(convert_object).collect::<Result<_, _>>()?;
     Ok((revision(&metadata.resource_version)?, items))
 }
 
-fn convert_object(raw: RawObject) -> Result<DecodedObject, DecodeError> {
+pub(super) fn convert_object(raw: RawObject) -> Result<DecodedObject, DecodeError> {
     let RawObject { metadata, spec } = raw;
     let key = ObjectKey::new(&metadata.namespace, &metadata.name);
     let rv = revision(&metadata.resource_version)?;

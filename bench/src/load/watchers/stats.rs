@@ -29,7 +29,8 @@ pub(super) struct WatchStats {
     reached: Vec<AtomicU64>,
     open: watch::Sender<u64>,
     events: watch::Sender<u64>,
-    resumed: AtomicU64,
+    /// Number of times that a watch resumed after its stream ended.
+    pub(super) resumed: AtomicU64,
 }
 
 // === impl WatchStats ===
@@ -69,11 +70,6 @@ impl WatchStats {
         std::mem::replace(&mut self.openings.lock(), Tally::new(self.started_at))
     }
 
-    /// Counts a watch that resumed after its stream ended.
-    pub(super) fn record_resume(&self) {
-        self.resumed.fetch_add(1, Ordering::Relaxed);
-    }
-
     /// Records an event. Only events from this measurement's writes count as deliveries.
     pub(super) fn record(&self, watcher: usize, event: &Event, bytes: usize) {
         self.reached[watcher].fetch_max(event.rv.get(), Ordering::Relaxed);
@@ -92,11 +88,6 @@ impl WatchStats {
         tally.record_response(latency, now);
         tally.bytes += bytes as u64;
         tally.wire_bytes += bytes as u64;
-    }
-
-    /// Number of times that watches resumed.
-    pub(super) fn resumed(&self) -> u64 {
-        self.resumed.load(Ordering::Relaxed)
     }
 
     /// All deliveries, with the timeline starting at `started_at`.

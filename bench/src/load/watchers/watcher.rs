@@ -1,6 +1,8 @@
 //! One watcher: reads a watch stream and resumes it when it ends.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
@@ -36,14 +38,6 @@ pub(super) struct FinishedWatcher {
     pub(super) check: WatchCheck,
     pub(super) path: String,
     pub(super) events: u64,
-}
-
-/// How a stream ended.
-enum StreamEnd {
-    /// The stream timed out or its connection broke; the watcher resumes.
-    Closed,
-    /// The watcher was stopped.
-    Stopped,
 }
 
 /// Maximum number of consecutive retries without an event.
@@ -92,11 +86,11 @@ impl Watcher {
             match self.connect().await? {
                 Ok(body) => {
                     if has_connected {
-                        self.stats.record_resume();
+                        self.stats.resumed.fetch_add(1, Ordering::Relaxed);
                     }
                     has_connected = true;
                     self.mark_open(&body);
-                    if let StreamEnd::Stopped = self.read(body, &mut events, done).await? {
+                    if self.read(body, &mut events, done).await?.is_break() {
                         let Self { number, check, path, .. } = self;
                         return Ok(FinishedWatcher { number, check, path, events });
                     }
@@ -115,7 +109,7 @@ impl Watcher {
     async fn connect(&mut self) -> Result<Result<ResponseBody, RequestError>, RunError> {
         let _permit = self.stats.opening.clone().acquire_owned().await;
         if self.begin == SyncMode::List && !self.check.is_live() {
-            let request = self.request("resourceVersion=0");
+            let request = ApiRequest::get(with_query(&self.path, "resourceVersion=0"));
             let listed = async { self.client.send(&request).await?.body.read_to_end().await };
             let (body, wire_bytes) = match listed.await {
                 Ok(listed) => listed,
@@ -127,11 +121,8 @@ impl Watcher {
             self.bytes = body.len() as u64;
             self.listed_wire_bytes = wire_bytes;
         }
-        Ok(self.client.send(&self.request(&self.query())).await.map(|response| response.body))
-    }
-
-    fn request(&self, query: &str) -> ApiRequest {
-        ApiRequest::get(with_query(&self.path, query))
+        let request = ApiRequest::get(with_query(&self.path, &self.query()));
+        Ok(self.client.send(&request).await.map(|response| response.body))
     }
 
     /// Counts the watcher as open once it has its initial state.
@@ -151,22 +142,26 @@ impl Watcher {
         format!("{watch}&sendInitialEvents=true&resourceVersionMatch=NotOlderThan")
     }
 
+    /// Reads a stream until it ends (`Continue`) or the watcher is stopped (`Break`).
     async fn read(
         &mut self,
         mut body: ResponseBody,
         events: &mut u64,
         done: &CancellationToken,
-    ) -> Result<StreamEnd, RunError> {
+    ) -> Result<ControlFlow<()>, RunError> {
         let mut lines = LineBuffer::default();
         loop {
             let chunk = tokio::select! {
                 biased;
-                () = done.cancelled() => return Ok(StreamEnd::Stopped),
+                () = done.cancelled() => return Ok(ControlFlow::Break(())),
                 () = self.endpoint.lifecycle.token().cancelled() => return Err(RunError::Stopped),
                 chunk = body.next() => chunk,
             };
             // A broken connection counts as a normal end, and a partial last line is discarded.
-            let Ok(Some(chunk)) = chunk else { return Ok(self.on_stream_end()) };
+            let Ok(Some(chunk)) = chunk else {
+                self.check.restart();
+                return Ok(ControlFlow::Continue(()));
+            };
             self.bytes += chunk.len() as u64;
             lines.push(&chunk);
             for line in lines.by_ref() {
@@ -183,11 +178,5 @@ impl Watcher {
                 self.stats.record(self.number, &event, line.len());
             }
         }
-    }
-
-    /// Handles the end of a stream. Incomplete initial events are discarded and requested again.
-    fn on_stream_end(&mut self) -> StreamEnd {
-        self.check.restart();
-        StreamEnd::Closed
     }
 }
