@@ -19,7 +19,6 @@ use crate::drain::DrainGuard;
 pub(super) struct Ends {
     pub(super) client: OnUpgrade,
     pub(super) upstream: OnUpgrade,
-
     /// The body of the 101 response, which holds the upstream pool's permit.
     pub(super) _body: ForwardedBody,
     pub(super) _drain: DrainGuard,
