@@ -6,6 +6,7 @@
 //! * [`verify`] checks on every new connection that upstream's history is unchanged.
 
 mod api_service;
+mod connection;
 pub mod consistency;
 pub mod discovery;
 mod error;
@@ -14,7 +15,6 @@ pub mod freshness;
 pub mod handle;
 pub(crate) mod health;
 pub mod list;
-mod list_loader;
 pub mod metrics;
 mod page_retry;
 pub mod plan;

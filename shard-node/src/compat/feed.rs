@@ -1,4 +1,4 @@
-//! The methods of `feed` and `feed_registry` under their names of release 0.1.
+//! The functions and methods of `feed` and `feed_registry` under their names of release 0.1.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use weir_core::interest::Scope;
 use weir_core::message::ListId;
 use weir_core::mirror::MirrorSpec;
 use weir_core::release::{MirrorDigest, Release};
-use weir_core::{History, ResourceVersion};
+use weir_core::{GroupVersionResource, History, RequestTarget, ResourceVersion};
 use weir_daemon::Lifecycle;
 use weir_upstream::{Connection, Upstream};
 
@@ -33,6 +33,16 @@ pub async fn read_scope(
     (scope, detail): (&Scope, Detail),
 ) -> Result<ScopeContent, RequestError> {
     scope::fetch(connection, spec, scope, detail).await
+}
+
+#[doc(hidden)]
+pub fn collection(resource: &GroupVersionResource, namespace: Option<&str>, query: &str) -> String {
+    format!("{}?{query}", RequestTarget::collection(resource, namespace))
+}
+
+#[doc(hidden)]
+pub fn object(resource: &GroupVersionResource, namespace: &str, name: &str) -> String {
+    RequestTarget::collection(resource, Some(namespace)).with_segment(name).to_string()
 }
 
 impl Reflector {
@@ -168,5 +178,25 @@ impl DiscoveryError {
     #[doc(hidden)]
     pub fn is_answer(&self) -> bool {
         self.is_definitive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_namespace_is_escaped_as_one_path_segment() {
+        let maps = GroupVersionResource::new("", "v1", "configmaps");
+        let gauges = GroupVersionResource::new("metering.test", "v1", "gauges");
+        for (namespace, path) in [
+            ("team-0", "/api/v1/namespaces/team-0/configmaps?limit=1"),
+            ("a/secrets?watch=1&x=", "/api/v1/namespaces/a%2Fsecrets%3Fwatch%3D1%26x%3D/configmaps?limit=1"),
+            ("a#b c%2f", "/api/v1/namespaces/a%23b%20c%252f/configmaps?limit=1"),
+        ] {
+            assert_eq!(collection(&maps, Some(namespace), "limit=1"), path);
+        }
+        assert_eq!(collection(&gauges, None, "x=1"), "/apis/metering.test/v1/gauges?x=1");
+        assert_eq!(object(&gauges, "n", "a/b"), "/apis/metering.test/v1/namespaces/n/gauges/a%2Fb");
     }
 }

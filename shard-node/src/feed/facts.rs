@@ -34,25 +34,21 @@ pub(super) async fn from_list(
     })
 }
 
-/// Learns the facts if the feed has none, as when it starts with a watch.
+/// Learns the facts from an empty list if the feed has none, as when it starts with a watch.
 pub(super) async fn learn(
     feed: &FeedHandle,
     connection: &Connection,
     spec: &MirrorSpec,
 ) -> Result<(), ListingError> {
-    if feed.facts().borrow().is_none() {
-        feed.set_facts(from_empty_list(connection, spec).await?);
+    if feed.facts().borrow().is_some() {
+        return Ok(());
     }
-    Ok(())
-}
-
-/// Learns the facts from an empty list.
-async fn from_empty_list(connection: &Connection, spec: &MirrorSpec) -> Result<MirrorFacts, ListingError> {
     let encoding = spec.id.encoding;
     let path = verify::empty_list(spec).to_string();
     let response = request::get_as(connection, &path, &encoding.accept_list()).await?;
     let warnings = request::warnings(response.headers());
     let skip = |_: &[u8]| Ok::<_, ListingError>(());
     let (_, envelope) = read_items(response.into_body(), encoding.format, None, skip).await?;
-    Ok(from_list(connection, spec, &envelope, warnings).await?)
+    feed.set_facts(from_list(connection, spec, &envelope, warnings).await?);
+    Ok(())
 }

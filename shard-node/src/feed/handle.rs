@@ -3,7 +3,7 @@
 mod compare;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -58,8 +58,8 @@ pub struct FeedHandle {
     counters: FeedCounters,
     pub(super) health: FeedHealth,
     consistency: Consistency,
-    /// How many statements with events were read.
-    event_batches: AtomicU64,
+    /// Counts the statements with events, so it stays constant while the resource is quiet.
+    pub(super) event_batches: AtomicU64,
     pub(super) page_size: PageSize,
     pub(super) page_bytes: PageBytes,
     pub(super) next_id: AtomicU64,
@@ -288,16 +288,6 @@ impl FeedHandle {
     /// Starts a catch-up, also while proofs are withheld. It may fail silently; callers repeat it.
     pub(super) async fn catch_up(&self) {
         let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, self.probes.newest(true)).await;
-    }
-
-    /// Counts a statement with events.
-    pub(super) fn count_event_batch(&self) {
-        self.event_batches.fetch_add(1, Ordering::Relaxed);
-    }
-
-    /// A count that stays constant while the resource is quiet.
-    pub(super) fn event_batches(&self) -> u64 {
-        self.event_batches.load(Ordering::Relaxed)
     }
 
     /// Advances an idle frontier periodically; runs until dropped. Upstream sends a watch only one bookmark a

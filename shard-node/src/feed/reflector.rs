@@ -11,6 +11,7 @@ mod timeouts;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rand::Rng;
@@ -26,12 +27,12 @@ use weir_upstream::{Connection, Role, Upstream};
 
 use self::continuity::{Contact, Continuity};
 pub use self::timeouts::ReflectorTimeouts;
+use super::connection::{FeedConnection, ListSummary};
 use super::discovery::{self, DescribeError};
 use super::error::{ReadError, ResourceStatus, with_timeout};
 use super::facts;
 use super::freshness::Prober;
 use super::handle::FeedHandle;
-use super::list_loader::{ListLoader, ListSummary};
 use super::plan::{FeedPlan, FeedStep, InstanceIndex};
 use super::ring::{Ring, SubscriberDemand};
 use super::side_requests::{SideOutcome, SideRequests};
@@ -159,7 +160,9 @@ impl Reflector {
             let delay = jittered(backoff.min(cap));
             if backoff <= cap || self.next_warning <= Instant::now() {
                 self.next_warning = Instant::now() + WARNING_INTERVAL;
-                self.log_failure(instance, &error, delay);
+                let error: &dyn std::error::Error = &error;
+                let resource = &self.spec.id.resource;
+                warn!(%resource, instance = instance.0, error, ?delay, "feed cannot read; retrying");
             }
             tokio::time::sleep(delay).await;
         }
@@ -216,12 +219,6 @@ impl Reflector {
         }
     }
 
-    fn log_failure(&self, instance: InstanceIndex, error: &ReadError, delay: Duration) {
-        let error: &dyn std::error::Error = error;
-        let resource = &self.spec.id.resource;
-        warn!(%resource, instance = instance.0, error, ?delay, "feed cannot read from upstream; retrying");
-    }
-
     /// Reads over one connection until it fails, the plan chooses another instance, or the history changes.
     async fn read_instance(&mut self, instance: InstanceIndex) -> Result<(), ReadError> {
         let instances = self.upstream.instances();
@@ -241,8 +238,12 @@ impl Reflector {
                 self.start_history(history);
             }
         }
-        let mut side_requests =
-            SideRequests::new(connection.clone(), self.spec.clone(), self.feed.clone(), self.timeouts.answer);
+        let mut side_requests = SideRequests::new(FeedConnection {
+            connection: connection.clone(),
+            spec: self.spec.clone(),
+            feed: self.feed.clone(),
+            timeout: self.timeouts.answer,
+        });
         let aggregated = api_service::until_aggregated(connection.clone(), self.spec.clone());
         let read = Box::pin(self.read_connection(&mut side_requests, &connection, instance));
         tokio::select! {
@@ -266,7 +267,7 @@ impl Reflector {
                     }
                     side_requests.clear();
                     let started = Instant::now();
-                    let listed = self.list(connection, instance).await;
+                    let listed = self.list(side_requests.context.clone(), instance).await;
                     listed.inspect_err(|_| self.failed_list_duration = started.elapsed())?;
                 }
                 FeedStep::Watch { instance: other, .. } if other != instance => return Ok(()),
@@ -298,10 +299,10 @@ impl Reflector {
     }
 
     /// Lists for all subscribers, because the feed is empty or no instance can resume from its position.
-    async fn list(&mut self, connection: &Arc<Connection>, instance: InstanceIndex) -> Result<(), ReadError> {
+    async fn list(&mut self, context: FeedConnection, instance: InstanceIndex) -> Result<(), ReadError> {
         // No proof is given before the watch after this list.
         self.feed.consistency().release_proofs();
-        self.continuity = Continuity::listing_on(connection);
+        self.continuity = Continuity::listing_on(&context.connection);
         let id = ListId(rand::random());
         let expired = self.plan.position();
         self.feed.update_ring(|ring| {
@@ -313,15 +314,10 @@ impl Reflector {
             }
             ring.begin_list(id);
         });
-        let list = ListLoader {
-            connection: connection.clone(),
-            spec: self.spec.clone(),
-            feed: self.feed.clone(),
-            timeout: self.timeouts.answer,
-        };
         // Collect separately, so that a failed list leaves no trace.
         let mut listed = HistoryEvidence::default();
-        let ListSummary { revision: at, objects } = list.load(id, |object| listed.on_listed(object)).await?;
+        let ListSummary { revision: at, objects } =
+            context.load_list(id, |object| listed.on_listed(object)).await?;
         self.evidence.merge(listed);
         self.feed.consistency().on_listed(at);
         info!(resource = %self.spec.id.resource, instance = instance.0, %at, objects, "listed");
@@ -378,7 +374,7 @@ impl Reflector {
             }
         };
         if error.is_connection_closed() {
-            self.continuity.hand_over(main, side_requests.take_late_list());
+            self.continuity.hand_over(main, side_requests.late_list.take());
         }
         Err(error)
     }
@@ -393,7 +389,7 @@ impl Reflector {
         self.feed.consistency().set_source(connection.instance().clone(), self.spec.clone());
         match self.continuity.on_watch_opened(connection).await {
             Contact::SameConnection | Contact::HandedOver(None) => {}
-            Contact::HandedOver(Some(list)) => side_requests.continue_late_list(list),
+            Contact::HandedOver(Some(list)) => side_requests.late_list = Some(list),
             Contact::Broken => {
                 self.feed.update_ring(Ring::give_up_list);
                 // A subscriber may have come further with another feed.
@@ -408,7 +404,7 @@ impl Reflector {
         self.feed.health.on_event();
         if let Some(newest) = statement.events().last() {
             self.evidence.on_change(newest);
-            self.feed.count_event_batch();
+            self.feed.event_batches.fetch_add(1, Ordering::Relaxed);
         }
         let to = statement.to();
         if self.plan.position().is_some_and(|position| to <= position) {

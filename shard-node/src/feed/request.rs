@@ -1,4 +1,4 @@
-//! A feed's upstream requests: builds paths, and turns responses other than 200 into errors.
+//! A feed's upstream requests: turns responses other than 200 into errors.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,6 @@ use http::{HeaderMap, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use serde::Deserialize;
-use weir_core::{GroupVersionResource, RequestTarget};
 use weir_proto::limits::MAX_OBJECT_BYTES;
 use weir_upstream::{Connection, SendError};
 
@@ -107,17 +106,6 @@ pub async fn get_json<T: for<'a> Deserialize<'a>>(
     decode_json(path, get(connection, path).await?).await
 }
 
-/// The path of a collection, in one namespace or in all, followed by a query that is already escaped. Prefer
-/// [`RequestTarget`], which escapes the query too.
-pub fn collection(resource: &GroupVersionResource, namespace: Option<&str>, query: &str) -> String {
-    format!("{}?{query}", RequestTarget::collection(resource, namespace))
-}
-
-/// The path of one object.
-pub fn object(resource: &GroupVersionResource, namespace: &str, name: &str) -> String {
-    RequestTarget::collection(resource, Some(namespace)).with_segment(name).to_string()
-}
-
 /// Maps a 404 to `None`.
 pub(super) fn ignore_not_found<T>(result: Result<T, RequestError>) -> Result<Option<T>, RequestError> {
     match result {
@@ -188,22 +176,5 @@ impl RequestError {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_namespace_is_escaped_as_one_path_segment() {
-        let maps = GroupVersionResource::new("", "v1", "configmaps");
-        let gauges = GroupVersionResource::new("metering.test", "v1", "gauges");
-        for (namespace, path) in [
-            ("team-0", "/api/v1/namespaces/team-0/configmaps?limit=1"),
-            ("a/secrets?watch=1&x=", "/api/v1/namespaces/a%2Fsecrets%3Fwatch%3D1%26x%3D/configmaps?limit=1"),
-            ("a#b c%2f", "/api/v1/namespaces/a%23b%20c%252f/configmaps?limit=1"),
-        ] {
-            assert_eq!(collection(&maps, Some(namespace), "limit=1"), path);
-        }
-        assert_eq!(collection(&gauges, None, "x=1"), "/apis/metering.test/v1/gauges?x=1");
-        assert_eq!(object(&gauges, "n", "a/b"), "/apis/metering.test/v1/namespaces/n/gauges/a%2Fb");
-    }
-}
+#[doc(hidden)]
+pub use crate::compat::feed::{collection, object};

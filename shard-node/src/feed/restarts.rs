@@ -4,6 +4,7 @@
 //! would stay at such a revision, and would have to relist when its own instance restarts next.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::broadcast::error::RecvError;
@@ -23,11 +24,11 @@ const CACHE_STARTUP: Duration = Duration::from_millis(500);
 /// returns. Runs until dropped.
 pub(super) async fn catch_up_during_restarts(feed: &FeedHandle, spec: &MirrorSpec, upstream: &Upstream) {
     let mut events = upstream.instance_events();
-    let mut batches = feed.event_batches();
+    let mut batches = feed.event_batches.load(Ordering::Relaxed);
     loop {
         match events.recv().await {
             Ok(InstanceEvent::Away) => {
-                let before = std::mem::replace(&mut batches, feed.event_batches());
+                let before = std::mem::replace(&mut batches, feed.event_batches.load(Ordering::Relaxed));
                 // Events keep the position recent, and a catch-up would fetch each of them twice.
                 if batches != before {
                     continue;

@@ -6,22 +6,19 @@
 //! connection accepts no more requests.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 use weir_core::message::{Change, ListId};
-use weir_core::mirror::MirrorSpec;
 use weir_core::statement::Statement;
 use weir_core::{History, ResourceVersion};
-use weir_upstream::Connection;
 
+use super::connection::{FeedConnection, ListSummary};
 use super::error::{ReadError, with_timeout};
 use super::freshness::{CATCH_UP_TIMEOUT_SECONDS, ProbeResponse};
 use super::handle::FeedHandle;
-use super::list_loader::{ListLoader, ListSummary};
 use super::ring::{self, Ring, SubscriberDemand};
 use super::verify::{REVISION_RECHECK_DELAY, newest_revision};
 use super::watch::FeedWatch;
@@ -36,15 +33,13 @@ pub(super) type LateList = InFlight<ListSummary>;
 
 /// The side requests in flight on one connection.
 pub(super) struct SideRequests {
-    connection: Arc<Connection>,
-    spec: Arc<MirrorSpec>,
-    feed: Arc<FeedHandle>,
-    /// The timeout for an upstream response.
-    timeout: Duration,
+    pub(super) context: FeedConnection,
     catch_up: Option<CatchUp>,
     backfill: Option<Backfill>,
-    list: Option<LateList>,
-    revision_check: Option<InFlight<RevisionCheck>>,
+    /// May have begun on the previous connection.
+    pub(super) late_list: Option<LateList>,
+    /// Reads upstream's newest revision, because a subscriber or the feed seems to be ahead of it.
+    revision_check: Option<InFlight<ResourceVersion>>,
     /// The end of the current backoff.
     not_before: Instant,
 }
@@ -73,13 +68,6 @@ struct CatchUp {
     target: ResourceVersion,
 }
 
-/// Upstream's newest revision, read because a subscriber or the feed seemed to be ahead of it.
-#[derive(Clone, Copy, Debug)]
-struct RevisionCheck {
-    expected: ResourceVersion,
-    revision: ResourceVersion,
-}
-
 /// A result of the side requests that the reflector has to handle.
 pub(super) enum SideOutcome {
     /// The catch-up watch produced a statement.
@@ -94,20 +82,12 @@ pub(super) enum SideOutcome {
 
 impl SideRequests {
     /// Creates an idle set of side requests for a connection.
-    pub(super) fn new(
-        connection: Arc<Connection>,
-        spec: Arc<MirrorSpec>,
-        feed: Arc<FeedHandle>,
-        timeout: Duration,
-    ) -> Self {
+    pub(super) fn new(context: FeedConnection) -> Self {
         Self {
-            connection,
-            spec,
-            feed,
-            timeout,
+            context,
             catch_up: None,
             backfill: None,
-            list: None,
+            late_list: None,
             revision_check: None,
             not_before: Instant::now(),
         }
@@ -117,19 +97,9 @@ impl SideRequests {
     pub(super) fn clear(&mut self) {
         self.catch_up = None;
         self.backfill = None;
-        self.list = None;
+        self.late_list = None;
         self.revision_check = None;
-        self.feed.update_ring(Ring::disconnect);
-    }
-
-    /// Takes the list for late subscribers, to continue it alongside the next connection's watch.
-    pub(super) fn take_late_list(&mut self) -> Option<LateList> {
-        self.list.take()
-    }
-
-    /// Continues a list that began on the previous connection.
-    pub(super) fn continue_late_list(&mut self, list: LateList) {
-        self.list = Some(list);
+        self.context.feed.update_ring(Ring::disconnect);
     }
 
     /// Starts a catch-up watch, unless one is still waiting for its bookmark. That bookmark may cover the
@@ -144,9 +114,7 @@ impl SideRequests {
     }
 
     fn open_watch(&self, after: ResourceVersion) -> SideWatch {
-        let connection = self.connection.clone();
-        let spec = self.spec.clone();
-        let timeout = self.timeout;
+        let FeedConnection { connection, spec, timeout, .. } = self.context.clone();
         SideWatch::Opening(Box::pin(async move {
             Ok(with_timeout(timeout, FeedWatch::open(&connection, &spec, after, CATCH_UP_TIMEOUT_SECONDS))
                 .await??)
@@ -156,7 +124,7 @@ impl SideRequests {
     /// Handles a probe's result: rechecks a revision below the frontier, and starts a requested catch-up.
     pub(super) fn on_probe_response(&mut self, response: &ProbeResponse) {
         if response.is_refusal() {
-            self.feed.counters().refused_questions.inc();
+            self.context.feed.counters().refused_questions.inc();
         }
         let ProbeResponse { revision: Some(revision), frontier, catches_up, .. } = *response else { return };
         if revision < frontier {
@@ -182,7 +150,7 @@ impl SideRequests {
     pub(super) async fn next(&mut self) -> Result<SideOutcome, ReadError> {
         loop {
             let is_backfill_idle = self.backfill.is_none();
-            let is_list_idle = self.list.is_none();
+            let is_list_idle = self.late_list.is_none();
             let is_check_idle = self.revision_check.is_none();
             let can_start = |demand: &SubscriberDemand| {
                 let SubscriberDemand { history, log, list, ahead, rewritten } = *demand;
@@ -194,10 +162,10 @@ impl SideRequests {
             };
             let demand = async {
                 tokio::time::sleep_until(self.not_before).await;
-                self.feed.wait_for_demand(can_start).await
+                self.context.feed.wait_for_demand(can_start).await
             };
             let catch_up = self.catch_up.as_mut().map(|catch_up| catch_up.watch.next());
-            let backfill = self.backfill.as_mut().map(|backfill| backfill.next(&self.feed));
+            let backfill = self.backfill.as_mut().map(|backfill| backfill.next(&self.context.feed));
             // Not biased, so that no branch starves another.
             tokio::select! {
                 demand = demand => {
@@ -219,7 +187,7 @@ impl SideRequests {
                     Ok(None) | Err(_) => self.catch_up = None,
                 },
                 Some(result) = OptionFuture::from(backfill) => self.on_backfill(result)?,
-                Some(result) = OptionFuture::from(self.list.as_mut()) => self.on_list(result)?,
+                Some(result) = OptionFuture::from(self.late_list.as_mut()) => self.on_list(result)?,
                 Some(result) = OptionFuture::from(self.revision_check.as_mut()) => {
                     self.on_revision_check(result)?;
                 }
@@ -232,7 +200,7 @@ impl SideRequests {
         if let (Some(after), None) = (log, &self.backfill) {
             self.start_backfill(after);
         }
-        if list && self.list.is_none() {
+        if list && self.late_list.is_none() {
             self.start_list();
         }
         if let Some(subscriber) = ahead {
@@ -245,21 +213,23 @@ impl SideRequests {
         if self.revision_check.is_some() {
             return;
         }
-        let connection = self.connection.clone();
-        let spec = self.spec.clone();
-        let timeout = self.timeout;
+        let FeedConnection { connection, spec, timeout, .. } = self.context.clone();
         self.revision_check = Some(Box::pin(async move {
             tokio::time::sleep(delay).await;
             let revision = with_timeout(timeout, newest_revision(&connection, &spec)).await??;
-            Ok(RevisionCheck { expected, revision })
+            if revision < expected {
+                // The next connection's checks decide whether this is a restore.
+                return Err(ReadError::RevisionRegressed { revision, frontier: expected });
+            }
+            Ok(revision)
         }));
     }
 
     fn start_backfill(&mut self, after: ResourceVersion) {
-        debug!(resource = %self.spec.id.resource, %after, "backfilling for late subscribers");
-        self.feed.update_ring(|ring| ring.begin_backfill(after));
-        self.feed.counters().backfills.inc();
-        self.feed.consistency().on_backfill(after, self.feed.position().unwrap_or(after));
+        debug!(resource = %self.context.spec.id.resource, %after, "backfilling for late subscribers");
+        self.context.feed.update_ring(|ring| ring.begin_backfill(after));
+        self.context.feed.counters().backfills.inc();
+        self.context.feed.consistency().on_backfill(after, self.context.feed.position().unwrap_or(after));
         let watch = self.open_watch(after);
         self.backfill = Some(Backfill { watch, pending_statement: None, has_advanced: false });
     }
@@ -269,22 +239,22 @@ impl SideRequests {
         match result {
             Ok(Some(statement)) => {
                 backfill.has_advanced |= statement.to() > statement.after();
-                if self.feed.update_ring(|ring| ring.push_backfill(statement)) {
+                if self.context.feed.update_ring(|ring| ring.push_backfill(statement)) {
                     self.backfill = None;
                 }
                 return Ok(());
             }
-            Ok(None) if backfill.has_advanced => self.feed.update_ring(Ring::end_backfill),
+            Ok(None) if backfill.has_advanced => self.context.feed.update_ring(Ring::end_backfill),
             Ok(None) => {
-                self.feed.update_ring(Ring::end_backfill);
+                self.context.feed.update_ring(Ring::end_backfill);
                 self.not_before = Instant::now() + FAILURE_BACKOFF;
             }
             Err(error) if error.is_expired() => {
-                info!(resource = %self.spec.id.resource, "backfill expired at this instance");
-                self.feed.update_ring(Ring::expire_backfill);
+                info!(resource = %self.context.spec.id.resource, "backfill expired at this instance");
+                self.context.feed.update_ring(Ring::expire_backfill);
             }
             Err(error) => {
-                self.feed.update_ring(Ring::end_backfill);
+                self.context.feed.update_ring(Ring::end_backfill);
                 self.back_off("backfill", error)?;
             }
         }
@@ -294,42 +264,32 @@ impl SideRequests {
 
     fn start_list(&mut self) {
         let id = ListId(rand::random());
-        self.feed.update_ring(|ring| ring.begin_list(id));
-        self.feed.counters().late_lists.inc();
-        let list = ListLoader {
-            connection: self.connection.clone(),
-            spec: self.spec.clone(),
-            feed: self.feed.clone(),
-            timeout: self.timeout,
-        };
-        self.list = Some(Box::pin(list.load(id, |_| {})));
+        self.context.feed.update_ring(|ring| ring.begin_list(id));
+        self.context.feed.counters().late_lists.inc();
+        self.late_list = Some(Box::pin(self.context.clone().load_list(id, |_| {})));
     }
 
     fn on_list(&mut self, result: Result<ListSummary, ReadError>) -> Result<(), ReadError> {
-        self.list = None;
+        self.late_list = None;
         match result {
             Ok(ListSummary { revision: at, objects }) => {
-                info!(resource = %self.spec.id.resource, %at, objects, "listed for late subscribers");
+                info!(resource = %self.context.spec.id.resource, %at, objects, "listed for late subscribers");
                 Ok(())
             }
             Err(error) => {
-                self.feed.update_ring(Ring::give_up_list);
+                self.context.feed.update_ring(Ring::give_up_list);
                 self.back_off("list for late subscribers", error)
             }
         }
     }
 
-    fn on_revision_check(&mut self, result: Result<RevisionCheck, ReadError>) -> Result<(), ReadError> {
+    fn on_revision_check(&mut self, result: Result<ResourceVersion, ReadError>) -> Result<(), ReadError> {
         self.revision_check = None;
-        let RevisionCheck { expected, revision } = match result {
-            Ok(check) => check,
-            Err(error) => return self.back_off("revision check", error),
-        };
-        if revision < expected {
-            // The next connection's checks decide whether this is a restore.
-            return Err(ReadError::RevisionRegressed { revision, frontier: expected });
+        match result {
+            Ok(revision) => self.context.feed.update_ring(|ring| ring.confirm_revision(revision)),
+            Err(error @ ReadError::RevisionRegressed { .. }) => return Err(error),
+            Err(error) => self.back_off("revision check", error)?,
         }
-        self.feed.update_ring(|ring| ring.confirm_revision(revision));
         Ok(())
     }
 
@@ -340,7 +300,7 @@ impl SideRequests {
         }
         self.not_before = Instant::now() + error.retry_after().max(FAILURE_BACKOFF);
         let error: &dyn std::error::Error = &error;
-        warn!(resource = %self.spec.id.resource, request, error, "feed's side request failed");
+        warn!(resource = %self.context.spec.id.resource, request, error, "feed's side request failed");
         Ok(())
     }
 }

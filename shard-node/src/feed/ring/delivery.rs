@@ -6,7 +6,7 @@ use weir_core::message::FeedMessage;
 use weir_core::release::ContentRelease;
 
 use super::lists::ListCursor;
-use super::log::NextStatement;
+use super::log::LogEntry;
 use super::subscriber::{ResumePosition, Stage, Subscriber, SubscriberId};
 use super::{Ring, RingPoll, STALL_TIMEOUT};
 
@@ -96,13 +96,13 @@ impl Ring {
         let reached = subscriber.reached?;
         let from_main = self.log.next_after(reached).map(|next| (next, Stage::Log));
         let next = from_main.or_else(|| Some((self.backfill.next_after(reached)?, Stage::Backfill)));
-        let (NextStatement { message, to }, stage) = next?;
+        let (&LogEntry { ref message, to, .. }, stage) = next?;
         subscriber.reached = Some(to);
         let needs_list = matches!(subscriber.stage, Stage::List(_)) && Some(to) <= self.expired_at;
         if !needs_list {
             subscriber.stage = stage;
         }
-        Some(message)
+        Some(message.clone())
     }
 
     fn next_chunk(&self, subscriber: &mut Subscriber, cursor: ListCursor) -> RingPoll {

@@ -19,20 +19,11 @@ pub(super) struct Log {
 
 /// One statement.
 #[derive(Debug)]
-struct LogEntry {
-    message: Arc<FeedMessage>,
-    after: ResourceVersion,
-    to: ResourceVersion,
-    bytes: usize,
-}
-
-/// The statement that continues from a reader's position.
-#[derive(Debug)]
-pub(super) struct NextStatement {
-    /// The statement.
+pub(super) struct LogEntry {
     pub(super) message: Arc<FeedMessage>,
-    /// The statement's end revision.
+    after: ResourceVersion,
     pub(super) to: ResourceVersion,
+    bytes: usize,
 }
 
 // === impl Log ===
@@ -60,10 +51,9 @@ impl Log {
     }
 
     /// The next statement for a reader that has everything up to `position`.
-    pub(super) fn next_after(&self, position: ResourceVersion) -> Option<NextStatement> {
+    pub(super) fn next_after(&self, position: ResourceVersion) -> Option<&LogEntry> {
         let index = self.entries.partition_point(|entry| entry.to <= position);
-        let entry = self.entries.get(index).filter(|entry| entry.after <= position)?;
-        Some(NextStatement { message: entry.message.clone(), to: entry.to })
+        self.entries.get(index).filter(|entry| entry.after <= position)
     }
 
     /// Whether a statement continues from `position`.

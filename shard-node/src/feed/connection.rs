@@ -1,4 +1,4 @@
-//! Loads a complete list into a feed's ring, with retries and at the pace of its subscribers.
+//! A feed's upstream connection, and the loading of a complete list over it into the ring.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,13 +15,13 @@ use super::list::{ListPager, ListingError, PAGE_SIZE, Page};
 use super::page_retry::PageRetry;
 use super::ring::Ring;
 
-/// Reads a complete list into the ring, fetching pages as subscribers make room.
-#[derive(Debug)]
-pub(super) struct ListLoader {
+/// An upstream connection together with the feed that reads it.
+#[derive(Clone, Debug)]
+pub(super) struct FeedConnection {
     pub(super) connection: Arc<Connection>,
     pub(super) spec: Arc<MirrorSpec>,
     pub(super) feed: Arc<FeedHandle>,
-    /// The timeout for a page of the initial size.
+    /// The timeout for a response, or for a list page of the initial size.
     pub(super) timeout: Duration,
 }
 
@@ -34,11 +34,12 @@ pub(super) struct ListSummary {
     pub(super) objects: usize,
 }
 
-// === impl ListLoader ===
+// === impl FeedConnection ===
 
-impl ListLoader {
-    /// Reads the list, calling `on_object` for every object.
-    pub(super) async fn load(
+impl FeedConnection {
+    /// Reads a complete list into the ring, fetching pages as subscribers make room. Calls `on_object` for
+    /// every object.
+    pub(super) async fn load_list(
         self,
         list: ListId,
         mut on_object: impl FnMut(&Object),
