@@ -305,11 +305,12 @@ fn error_status(error: &ForwardError, is_read: bool) -> Status {
         ForwardError::Unreachable(ConnectError::Share { .. }) => refusal::too_many_requests(),
         ForwardError::Unreachable(_) => refusal::unreachable(),
         ForwardError::Malformed(_) => Status::bad_request("the request is malformed and cannot be forwarded"),
-        ForwardError::Broken(_) | ForwardError::Answer(_) | ForwardError::Timeout if is_read => {
-            refusal::unreachable()
-        }
         ForwardError::Broken(_) | ForwardError::Answer(_) | ForwardError::Timeout => {
-            refusal::unknown_outcome()
+            if is_read {
+                refusal::unreachable()
+            } else {
+                refusal::unknown_outcome()
+            }
         }
     }
 }

@@ -258,27 +258,19 @@ impl CacheEntry {
         sent_at: Instant,
     ) -> Self {
         let now = Instant::now();
-        let allow_sent_at = match outcome {
-            ReviewOutcome::Allowed => Some(sent_at),
-            ReviewOutcome::Denied | ReviewOutcome::DeniedNow => None,
-            ReviewOutcome::Undecided | ReviewOutcome::Unreachable => {
-                previous.as_ref().and_then(|entry| entry.allow_sent_at)
-            }
-        };
-        let (decision, reason) = match outcome {
-            // Keep the previous reason if this review did not record one.
-            ReviewOutcome::Allowed => (
-                Some(Decision { is_allowed: true, at: now }),
-                reason.or(previous.and_then(|entry| entry.reason)),
-            ),
-            ReviewOutcome::Denied | ReviewOutcome::DeniedNow => {
-                (Some(Decision { is_allowed: false, at: now }), None)
-            }
-            ReviewOutcome::Undecided | ReviewOutcome::Unreachable => {
-                previous.map_or((None, None), |entry| (entry.decision, entry.reason))
-            }
-        };
-        Self { decision, allow_sent_at, reason, last_outcome: outcome, last_review_at: now }
+        let is_allowed = outcome == ReviewOutcome::Allowed;
+        let is_decided = !matches!(outcome, ReviewOutcome::Undecided | ReviewOutcome::Unreachable);
+        match previous {
+            Some(previous) if !is_decided => Self { last_outcome: outcome, last_review_at: now, ..previous },
+            previous => Self {
+                decision: is_decided.then_some(Decision { is_allowed, at: now }),
+                allow_sent_at: is_allowed.then_some(sent_at),
+                // An allow keeps the previous reason if its review did not record one.
+                reason: reason.or(previous.and_then(|entry| entry.reason)).filter(|_| is_allowed),
+                last_outcome: outcome,
+                last_review_at: now,
+            },
+        }
     }
 
     /// Whether the entry holds an allow from before the caller's last 401, regardless of failed reviews

@@ -20,16 +20,9 @@ pub enum Activity {
     Quiet,
 }
 
-/// The times of a frontier's latest advances.
+/// The times of a frontier's latest advances, oldest first.
 #[derive(Debug, Default)]
-pub struct ActivityTracker(Mutex<Advances>);
-
-#[derive(Debug, Default)]
-struct Advances {
-    times: [Option<Instant>; BUSY_ADVANCES],
-    /// The index of the oldest entry, which is replaced next.
-    oldest: usize,
-}
+pub struct ActivityTracker(Mutex<[Option<Instant>; BUSY_ADVANCES]>);
 
 // === impl Activity ===
 
@@ -49,15 +42,13 @@ impl ActivityTracker {
     /// Records an advance of the frontier.
     pub fn record(&self) {
         let mut advances = self.0.lock();
-        let oldest = advances.oldest;
-        advances.times[oldest] = Some(Instant::now());
-        advances.oldest = (oldest + 1) % BUSY_ADVANCES;
+        advances[0] = Some(Instant::now());
+        advances.rotate_left(1);
     }
 
     /// The current classification.
     pub fn activity(&self) -> Activity {
-        let advances = self.0.lock();
-        match advances.times[advances.oldest] {
+        match self.0.lock()[0] {
             Some(oldest) if oldest.elapsed() < WINDOW => Activity::Busy,
             Some(_) | None => Activity::Quiet,
         }

@@ -22,9 +22,9 @@ use weir_core::statement::Statement;
 
 use self::hubs::Hubs;
 use self::lease::{HubCell, Lease, Listener};
-use super::End;
 use super::activity::{Activity, ActivityTracker};
 use super::lag::LagDetector;
+use super::{End, Hub, HubBounds};
 use crate::link::Link;
 use crate::merge::{CREDIT, InterestId, LogRequestId, Merges, NodeIndex, Output, ShardIndex};
 use crate::peers::peer::remote::SessionEvent;
@@ -200,7 +200,8 @@ impl Fanout {
         }
         let after = state.merges.frontier();
         let (id, outputs) = state.merges.open(interest.clone(), after);
-        let cell = Arc::new(HubCell::new(id, interest.clone(), after));
+        let hub = Mutex::new(Hub::new(after, HubBounds::default()));
+        let cell = Arc::new(HubCell { id, interest: interest.clone(), hub });
         let listener = state.hubs.add_listener(&cell);
         self.execute(&mut state, outputs);
         if state.has_ended {

@@ -4,6 +4,9 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 
+/// The values of the label `how`, in the order of [`DecisionSource`].
+const LABELS: [&str; 7] = ["asked", "remembered", "shared", "grace", "unreachable", "undecided", "crowded"];
+
 /// The source of a request's decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::auth) enum DecisionSource {
@@ -31,32 +34,6 @@ pub struct DecisionMetrics {
     counters: [Counter; 7],
 }
 
-// === impl DecisionSource ===
-
-impl DecisionSource {
-    const ALL: [Self; 7] = [
-        Self::Reviewed,
-        Self::Cached,
-        Self::Shared,
-        Self::Grace,
-        Self::Unreachable,
-        Self::Undecided,
-        Self::QueueTimeout,
-    ];
-
-    fn label(self) -> &'static str {
-        match self {
-            Self::Reviewed => "asked",
-            Self::Cached => "remembered",
-            Self::Shared => "shared",
-            Self::Grace => "grace",
-            Self::Unreachable => "unreachable",
-            Self::Undecided => "undecided",
-            Self::QueueTimeout => "crowded",
-        }
-    }
-}
-
 // === impl DecisionMetrics ===
 
 impl DecisionMetrics {
@@ -82,8 +59,7 @@ impl DecisionMetrics {
 impl Default for DecisionMetrics {
     fn default() -> Self {
         let family = Family::<[(&'static str, &'static str); 1], Counter>::default();
-        let counters =
-            DecisionSource::ALL.map(|source| family.get_or_create(&[("how", source.label())]).clone());
+        let counters = LABELS.map(|label| family.get_or_create(&[("how", label)]).clone());
         Self { family, counters }
     }
 }

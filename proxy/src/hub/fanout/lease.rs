@@ -10,7 +10,7 @@ use weir_core::ResourceVersion;
 use weir_core::interest::Interest;
 
 use super::Fanout;
-use crate::hub::{Hub, HubBounds, Run};
+use crate::hub::{Hub, Run};
 use crate::merge::InterestId;
 use crate::shards::Shards;
 
@@ -36,14 +36,6 @@ pub struct Lease {
     fanout: Arc<Fanout>,
     cell: Arc<HubCell>,
     listener: Arc<Listener>,
-}
-
-// === impl HubCell ===
-
-impl HubCell {
-    pub(super) fn new(id: InterestId, interest: Arc<Interest>, after: ResourceVersion) -> Self {
-        Self { id, interest, hub: Mutex::new(Hub::new(after, HubBounds::default())) }
-    }
 }
 
 // === impl Listener ===
