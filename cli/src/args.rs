@@ -1,8 +1,9 @@
-//! Command-line options that several commands share. These modules only parse and validate.
+//! Command-line options that several commands share. `assemble` builds the running components from them.
 
 pub(crate) mod audit;
 pub(crate) mod authorization;
 pub(crate) mod common;
 pub(crate) mod limits;
+pub(crate) mod listen;
 pub(crate) mod parse;
 pub(crate) mod tls;

@@ -9,10 +9,10 @@ pub(crate) enum CliError {
     #[error("{0}")]
     Usage(String),
     /// A runtime failure.
-    #[error("{what}")]
+    #[error("{operation}")]
     Failed {
         /// The failed operation.
-        what: &'static str,
+        operation: &'static str,
         /// The underlying error.
         #[source]
         source: anyhow::Error,
@@ -27,14 +27,14 @@ pub(crate) enum CliError {
 impl CliError {
     /// A usage error with its causes on one line. Further lines, such as a parser's source excerpt, are
     /// dropped.
-    pub(crate) fn usage(what: &str, error: impl Into<anyhow::Error>) -> Self {
+    pub(crate) fn usage(flag: &str, error: impl Into<anyhow::Error>) -> Self {
         let causes = format!("{:#}", error.into());
-        Self::Usage(format!("{what}: {}", causes.lines().next().unwrap_or_default()))
+        Self::Usage(format!("{flag}: {}", causes.lines().next().unwrap_or_default()))
     }
 
-    /// A failure while doing `what`.
-    pub(crate) fn failed(what: &'static str, error: impl Into<anyhow::Error>) -> Self {
-        Self::Failed { what, source: error.into() }
+    /// A failure of `operation`.
+    pub(crate) fn failed(operation: &'static str, error: impl Into<anyhow::Error>) -> Self {
+        Self::Failed { operation, source: error.into() }
     }
 
     pub(crate) fn exit_code(&self) -> ExitCode {
@@ -46,10 +46,10 @@ impl CliError {
 }
 
 /// Prints the error to stderr.
-#[expect(clippy::print_stderr, reason = "the last word of the process to its user")]
-pub(crate) fn report(fault: &CliError) {
-    match fault {
-        CliError::Usage(_) | CliError::Stopped(_) => eprintln!("weir: {fault}"),
-        CliError::Failed { what, source } => eprintln!("weir: {what}: {source:#}"),
+#[expect(clippy::print_stderr, reason = "fatal errors are for the user, not for the log")]
+pub(crate) fn report(error: &CliError) {
+    match error {
+        CliError::Usage(_) | CliError::Stopped(_) => eprintln!("weir: {error}"),
+        CliError::Failed { operation, source } => eprintln!("weir: {operation}: {source:#}"),
     }
 }

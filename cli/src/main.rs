@@ -2,6 +2,7 @@
 //! exit with code 1.
 
 mod args;
+mod assemble;
 mod commands;
 mod error;
 mod process;
@@ -50,7 +51,7 @@ enum Command {
 
 fn main() -> ExitCode {
     let Arguments { command } = Arguments::parse();
-    let ended = process::block_on(async move {
+    let result = process::block_on(async move {
         match command {
             Command::Serve(arguments) => commands::serve::serve(*arguments).await,
             Command::Shard(arguments) => commands::shard::shard(*arguments).await,
@@ -64,11 +65,11 @@ fn main() -> ExitCode {
             Command::Bench(arguments) => commands::bench::bench(*arguments).await,
         }
     });
-    match ended {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
-        Err(fault) => {
-            error::report(&fault);
-            fault.exit_code()
+        Err(error) => {
+            error::report(&error);
+            error.exit_code()
         }
     }
 }

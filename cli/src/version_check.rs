@@ -11,7 +11,7 @@ use weir_upstream::{Instance, Role, Upstream};
 /// Major and minor version. Older apiservers cannot serve consistent reads from their watch cache.
 const OLDEST_SUPPORTED: [u32; 2] = [1, 31];
 /// An apiserver that starts together with weir gets five minutes to respond.
-const ATTEMPTS: u32 = 30;
+const MAX_ATTEMPTS: u32 = 30;
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Deserialize)]
@@ -24,15 +24,12 @@ struct Version {
 pub(crate) fn spawn(upstream: &Upstream, lifecycle: &Lifecycle) {
     for instance in upstream.instances().iter() {
         let instance = Arc::clone(instance);
-        let stop = lifecycle.token().clone();
-        lifecycle.spawn("version check", async move {
-            stop.run_until_cancelled(check(&instance)).await;
-        });
+        lifecycle.spawn_until_shutdown("version check", async move { check(&instance).await });
     }
 }
 
 async fn check(instance: &Arc<Instance>) {
-    for _ in 0..ATTEMPTS {
+    for _ in 0..MAX_ATTEMPTS {
         if let Some(version) = read_version(instance).await {
             if is_unsupported(&version) {
                 let [major, minor] = OLDEST_SUPPORTED;

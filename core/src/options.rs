@@ -18,7 +18,7 @@ use crate::status::Status;
 pub use intent::{
     Continuation, Freshness, GetIntent, ListAt, ListIntent, ListScope, PageLimit, PathForm, WatchIntent,
 };
-pub use time::{DurationError, WatchTimeout, request_timeout};
+pub use time::{DurationError, WatchTimeout, parse_nanoseconds, request_timeout};
 
 const SHARD_SELECTOR: &str = "shardSelector";
 

@@ -1,20 +1,14 @@
-//! Audit options, named as in kube-apiserver, and the sinks built from them.
+//! Audit options, named as in kube-apiserver.
 
 use std::path::PathBuf;
 
 use clap::Args;
 use tracing::warn;
 use weir_core::policy::MirrorPolicy;
-use weir_proxy::audit::file::{FileOptions, LogFile};
-use weir_proxy::audit::webhook::Webhook;
-use weir_proxy::audit::{Audit, Sink};
+use weir_proxy::audit::file::FileOptions;
 use weir_proxy::audited::Audited;
-use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
-use crate::error::CliError;
-use crate::process::Process;
-
-/// Where audit events go, and of which answers.
+/// The audited resources and the audit sinks.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AuditArguments {
     /// Resources whose reads from a mirror are audited, if a file or webhook is set; * selects all.
@@ -31,7 +25,7 @@ pub(crate) struct AuditArguments {
     audit_log_maxbackup: usize,
     /// Kubeconfig of a webhook that receives audit events in batches.
     #[arg(long, value_name = "FILE")]
-    audit_webhook_config_file: Option<PathBuf>,
+    pub(crate) audit_webhook_config_file: Option<PathBuf>,
 }
 
 // === impl AuditArguments ===
@@ -52,34 +46,16 @@ impl AuditArguments {
     pub(crate) fn warn_of_unaudited(&self, policy: &MirrorPolicy) {
         let audited = self.audited();
         for resource in policy.named.iter().filter(|resource| !self.has_sink() && audited.names(resource)) {
-            warn!(%resource, "reads from this mirror are in no audit log without --audit-log-path or a webhook");
+            warn!(%resource, "reads from this mirror are not audited; set --audit-log-path or a webhook");
         }
     }
 
-    /// Opens the file, loads the webhook's kubeconfig and spawns their writer tasks.
-    pub(crate) async fn start(&self, process: &Process) -> Result<Audit, CliError> {
-        let (lifecycle, mut sinks) = (&process.lifecycle, Vec::new());
-        if let Some(path) = &self.audit_log_path {
-            let options = FileOptions {
-                path: path.clone(),
-                max_bytes: u64::from(self.audit_log_maxsize) << 20,
-                max_backups: self.audit_log_maxbackup,
-            };
-            let file = LogFile::open(options).map_err(|error| CliError::usage("--audit-log-path", error))?;
-            let (sink, source) = Sink::new("file");
-            sinks.push(sink);
-            lifecycle.spawn("audit file", file.run(source, lifecycle.token().clone()));
-        }
-        if let Some(path) = &self.audit_webhook_config_file {
-            let origin = Origin::Kubeconfig { path: Some(path.clone()), context: None };
-            let to = Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, lifecycle).await;
-            let to = to.map_err(|error| CliError::usage("--audit-webhook-config-file", error))?;
-            let (sink, source) = Sink::new("webhook");
-            sinks.push(sink);
-            lifecycle.spawn("audit webhook", Webhook::new(to).run(source, lifecycle.token().clone()));
-        }
-        let audit = Audit::new(self.audited(), sinks);
-        process.metrics.with_registry(|registry| audit.register(registry));
-        Ok(audit)
+    /// The settings of the audit log, if there is one.
+    pub(crate) fn file_options(&self) -> Option<FileOptions> {
+        Some(FileOptions {
+            path: self.audit_log_path.clone()?,
+            max_bytes: u64::from(self.audit_log_maxsize) << 20,
+            max_backups: self.audit_log_maxbackup,
+        })
     }
 }

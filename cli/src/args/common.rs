@@ -11,17 +11,15 @@ use weir_core::GroupResource;
 use weir_core::policy::MirrorPolicy;
 use weir_daemon::Lifecycle;
 use weir_daemon::members::{Members, NodeAddress, StaticNode, SystemResolver};
-use weir_daemon::peer::{PeerFiles, PeerTls};
+use weir_daemon::peer::PeerFiles;
 use weir_daemon::telemetry::{self, LogFormat};
 use weir_shard_node::feed::freshness::tick::TickNamespace;
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
 use crate::args::parse;
 use crate::error::CliError;
-use crate::process::Process;
-use crate::process::memory;
 
-/// How upstream is reached.
+/// Options for connecting to upstream.
 #[derive(Debug, Args)]
 pub(crate) struct UpstreamArguments {
     /// Kubeconfig of weir's own identity, which must be allowed to list and watch the mirrored resources.
@@ -40,7 +38,7 @@ pub(crate) struct UpstreamArguments {
     pub(crate) upstream: Vec<Uri>,
 }
 
-/// Which shard nodes there are.
+/// Options for discovering the shard nodes.
 #[derive(Debug, Args)]
 #[group(required = true)]
 pub(crate) struct NodesArguments {
@@ -56,7 +54,7 @@ pub(crate) struct NodesArguments {
     shards: Option<u16>,
 }
 
-/// How mirrors are read.
+/// Options of the feeds.
 #[derive(Debug, Args)]
 pub(crate) struct FeedArguments {
     /// Prove quiet mirrors fresh by patching the object weir-tick in this namespace, at most five times a
@@ -65,7 +63,7 @@ pub(crate) struct FeedArguments {
     pub(crate) tick: Option<TickNamespace>,
 }
 
-/// How weir's own processes know each other.
+/// Options for mutual TLS between weir's processes.
 #[derive(Debug, Args)]
 pub(crate) struct PeerArguments {
     /// PEM file with the CA of shard nodes and proxies. Without it, a shard node listens on loopback only.
@@ -79,7 +77,7 @@ pub(crate) struct PeerArguments {
     peer_key: Option<PathBuf>,
 }
 
-/// What every process takes.
+/// Options of every long-running command.
 #[derive(Debug, Args)]
 pub(crate) struct CommonArguments {
     /// Mirror only these resources, and load them before reporting ready: pods,deployments.apps. By default
@@ -91,7 +89,7 @@ pub(crate) struct CommonArguments {
     pub(crate) idle: Duration,
     /// Memory limit for mirrors, such as 2Gi. Above it weir trims history and stops unused mirrors. A
     /// mirror that still does not fit is abandoned, and its reads pass through. Defaults to 80 % of the cgroup limit, if there is one.
-    #[arg(long, value_name = "BYTES", value_parser = memory::parse)]
+    #[arg(long, value_name = "BYTES", value_parser = parse::bytes)]
     pub(crate) memory_limit: Option<u64>,
     /// Serve /livez, /readyz and /metrics on this address, over plain HTTP.
     #[arg(long, value_name = "ADDRESS:PORT")]
@@ -102,7 +100,7 @@ pub(crate) struct CommonArguments {
     /// Write logs as JSON.
     #[arg(long)]
     pub(crate) log_json: bool,
-    /// End when the standard input does: so a process ends with the one that started it.
+    /// Exit when stdin closes, so that the process ends with its parent.
     #[arg(long, hide = true)]
     pub(crate) until_stdin_ends: bool,
 }
@@ -110,7 +108,7 @@ pub(crate) struct CommonArguments {
 // === impl UpstreamArguments ===
 
 impl UpstreamArguments {
-    /// Loads the upstream configuration and starts the version check.
+    /// Loads the upstream configuration without connecting.
     pub(crate) async fn load(self, lifecycle: &Lifecycle) -> Result<Upstream, CliError> {
         let Self { kubeconfig, context, in_cluster, upstream } = self;
         let origin =
@@ -138,15 +136,9 @@ impl NodesArguments {
 // === impl PeerArguments ===
 
 impl PeerArguments {
-    /// The peer TLS configuration, reloaded when its files change; `None` if not configured.
-    pub(crate) fn tls(self, process: &Process) -> Result<Option<PeerTls>, CliError> {
-        let Self { peer_ca: Some(ca), peer_cert: Some(certificate), peer_key: Some(key) } = self else {
-            return Ok(None);
-        };
-        let tls = PeerTls::from_files(PeerFiles { ca, certificate, key });
-        let tls = tls.map_err(|error| CliError::usage("--peer-ca, --peer-cert, --peer-key", error))?;
-        tls.spawn_reloader(&process.lifecycle, &process.reloads);
-        Ok(Some(tls))
+    /// The peer TLS files, if they are configured.
+    pub(crate) fn files(self) -> Option<PeerFiles> {
+        Some(PeerFiles { ca: self.peer_ca?, certificate: self.peer_cert?, key: self.peer_key? })
     }
 }
 

@@ -5,11 +5,11 @@ use weir_proxy::flow_control::{ClientLimiter, ClientLimits};
 use weir_proxy::server::accept::ConnectionLimits;
 
 /// Maximum `--goaway-chance`, as in kube-apiserver. Above it, handshakes would dominate.
-const MOST_LIKELY: f64 = 0.02;
+const MAX_GOAWAY_CHANCE: f64 = 0.02;
 
-/// Options of the door.
+/// Flow control options.
 #[derive(Debug, Args)]
-pub(crate) struct DoorArguments {
+pub(crate) struct LimitArguments {
     /// Enforce rate and concurrency limits on clients. Turn this off if a proxy in front of weir enforces its
     /// own.
     #[arg(long, value_name = "on|off", default_value = "on", hide_possible_values = true)]
@@ -26,11 +26,11 @@ enum Switch {
     Off,
 }
 
-// === impl DoorArguments ===
+// === impl LimitArguments ===
 
-impl DoorArguments {
+impl LimitArguments {
     /// The client limits of a process with this memory limit in bytes.
-    pub(crate) fn clients(&self, memory_limit: Option<u64>) -> ClientLimiter {
+    pub(crate) fn client_limiter(&self, memory_limit: Option<u64>) -> ClientLimiter {
         match self.client_limits {
             Switch::On => {
                 ClientLimiter::new(memory_limit.map(ClientLimits::for_memory_limit).unwrap_or_default())
@@ -41,7 +41,7 @@ impl DoorArguments {
 
     /// Connection limits. With client limits on, one address may use at most half, so it cannot starve the
     /// others.
-    pub(crate) fn entrance(&self, limits: ConnectionLimits) -> ConnectionLimits {
+    pub(crate) fn connection_limits(&self, limits: ConnectionLimits) -> ConnectionLimits {
         let of_one_address = match self.client_limits {
             Switch::On => Some(limits.connections.div_ceil(2)),
             Switch::Off => None,
@@ -50,7 +50,7 @@ impl DoorArguments {
     }
 
     /// These options as arguments for a child process.
-    pub(crate) fn told(&self) -> [[String; 2]; 2] {
+    pub(crate) fn child_arguments(&self) -> [[String; 2]; 2] {
         let Self { client_limits, goaway_chance } = self;
         let limits = match client_limits {
             Switch::On => "on",
@@ -65,9 +65,9 @@ impl DoorArguments {
 
 fn chance(text: &str) -> Result<f64, String> {
     let chance: f64 = text.parse().map_err(|error| format!("{error}"))?;
-    match (0.0..=MOST_LIKELY).contains(&chance) {
+    match (0.0..=MAX_GOAWAY_CHANCE).contains(&chance) {
         true => Ok(chance),
-        false => Err(format!("a chance from 0 to {MOST_LIKELY}")),
+        false => Err(format!("must be from 0 to {MAX_GOAWAY_CHANCE}")),
     }
 }
 
@@ -77,12 +77,14 @@ mod tests {
 
     #[test]
     fn client_limits_cap_one_address_at_half_the_connections() {
-        let of_one = |client_limits, connections| {
-            let door = DoorArguments { client_limits, goaway_chance: 0.0 };
-            door.entrance(ConnectionLimits { connections, ..ConnectionLimits::default() }).of_one_address
+        let per_address = |client_limits, connections| {
+            let limits = LimitArguments { client_limits, goaway_chance: 0.0 };
+            limits
+                .connection_limits(ConnectionLimits { connections, ..ConnectionLimits::default() })
+                .of_one_address
         };
-        assert_eq!((of_one(Switch::On, 1_000), of_one(Switch::On, 1)), (Some(500), Some(1)));
-        assert_eq!(of_one(Switch::Off, 1_000), None);
+        assert_eq!((per_address(Switch::On, 1_000), per_address(Switch::On, 1)), (Some(500), Some(1)));
+        assert_eq!(per_address(Switch::Off, 1_000), None);
     }
 
     #[test]

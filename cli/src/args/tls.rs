@@ -1,21 +1,17 @@
-//! Options of the client listener, and the TLS configuration built from them.
+//! TLS and connection options of the client listener.
 
 use std::path::PathBuf;
 
 use clap::Args;
 use http::HeaderName;
-use tracing::info;
-use weir_daemon::clients::{ClientTls, ListenerCertificate};
+use weir_daemon::clients::ListenerCertificate;
 use weir_proxy::server::accept::ConnectionLimits;
-use weir_upstream::{FrontProxyFiles, RequestHeaders, Upstream};
-
-use crate::error::CliError;
-use crate::process::Process;
+use weir_upstream::{FrontProxyFiles, RequestHeaders};
 
 /// Percentage of the open-file limit available to client connections. The rest is for upstream.
-const CONNECTIONS_OF_100_FILES: u64 = 75;
+const CLIENT_FILES_PERCENT: u64 = 75;
 
-/// How clients connect, beside where.
+/// Options of the client listener other than its address.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct TlsArguments {
     /// PEM file with the serving certificate and its chain, reloaded when it changes. Without it or
@@ -33,7 +29,7 @@ pub(crate) struct TlsArguments {
     /// PEM file with the CAs of client certificates, equal to the apiserver's --client-ca-file and reloaded
     /// when it changes. Requires --proxy-client-cert-file.
     #[arg(long, value_name = "FILE", requires_all = ["proxy_client_cert_file", "proxy_client_key_file"])]
-    client_ca_file: Option<PathBuf>,
+    pub(crate) client_ca_file: Option<PathBuf>,
     /// PEM file with weir's front-proxy certificate. It must match the apiserver's
     /// --requestheader-client-ca-file and --requestheader-allowed-names.
     #[arg(long, value_name = "FILE", requires_all = ["proxy_client_key_file", "client_ca_file"])]
@@ -62,25 +58,7 @@ pub(crate) struct TlsArguments {
 // === impl TlsArguments ===
 
 impl TlsArguments {
-    /// Builds the TLS configuration, which is reloaded when its files change.
-    pub(crate) fn tls(&self, process: &Process, upstream: &Upstream) -> Result<ClientTls, CliError> {
-        let tls = ClientTls::new(self.certificate(), self.client_ca_file.clone());
-        let tls = tls.map_err(|error| {
-            CliError::usage("--tls-cert-file, --tls-private-key-file, --client-ca-file", error)
-        })?;
-        match self.front_proxy() {
-            Some(files) => {
-                upstream.enable_front_proxy(files, &process.lifecycle, &process.reloads).map_err(
-                    |error| CliError::usage("--proxy-client-cert-file, --proxy-client-key-file", error),
-                )?;
-            }
-            None => info!("clients are not asked for certificates: there is no front-proxy pair"),
-        }
-        tls.spawn_reloader(&process.lifecycle, &process.reloads);
-        Ok(tls)
-    }
-
-    fn front_proxy(&self) -> Option<FrontProxyFiles> {
+    pub(crate) fn front_proxy(&self) -> Option<FrontProxyFiles> {
         let (certificate, key) =
             self.proxy_client_cert_file.clone().zip(self.proxy_client_key_file.clone())?;
         let headers = RequestHeaders {
@@ -93,18 +71,18 @@ impl TlsArguments {
     }
 
     /// Connection limits.
-    pub(crate) fn limits(&self) -> ConnectionLimits {
+    pub(crate) fn connection_limits(&self) -> ConnectionLimits {
         let limits = ConnectionLimits::default();
-        let asked = self.max_connections.map_or(limits.connections, |asked| asked as usize);
+        let requested = self.max_connections.map_or(limits.connections, |requested| requested as usize);
         // The limit was raised at startup, so this call only reads it.
         let files = weir_daemon::limits::raise_open_files().ok().flatten();
-        let room = files.map(|files| usize::try_from(files / 100 * CONNECTIONS_OF_100_FILES));
-        let room = room.and_then(Result::ok).unwrap_or(usize::MAX).max(1);
-        ConnectionLimits { connections: asked.min(room), ..limits }
+        let available = files.map(|files| usize::try_from(files / 100 * CLIENT_FILES_PERCENT));
+        let available = available.and_then(Result::ok).unwrap_or(usize::MAX).max(1);
+        ConnectionLimits { connections: requested.min(available), ..limits }
     }
 
     /// These options as arguments for a child process.
-    pub(crate) fn written(&self) -> Vec<String> {
+    pub(crate) fn child_arguments(&self) -> Vec<String> {
         let Self { tls_self_signed, max_connections, .. } = self;
         let files = [
             ("--tls-cert-file", &self.tls_cert_file),
@@ -119,20 +97,21 @@ impl TlsArguments {
             ("uid-headers", &self.requestheader_uid_headers),
             ("extra-headers-prefix", &self.requestheader_extra_headers_prefix),
         ];
-        let of_name = |(option, names): (&str, &Vec<HeaderName>)| {
+        let header_flag = |(option, names): (&str, &Vec<HeaderName>)| {
             let names: Vec<&str> = names.iter().map(HeaderName::as_str).collect();
             format!("--requestheader-{option}={}", names.join(","))
         };
-        let mut written: Vec<String> = names.into_iter().map(of_name).collect();
+        let mut arguments: Vec<String> = names.into_iter().map(header_flag).collect();
         for (name, file) in files {
-            written.extend(file.iter().flat_map(|file| [name.to_owned(), file.display().to_string()]));
+            arguments.extend(file.iter().flat_map(|file| [name.to_owned(), file.display().to_string()]));
         }
-        written.extend(tls_self_signed.iter().map(|names| format!("--tls-self-signed={}", names.join(","))));
-        written.extend(max_connections.iter().map(|most| format!("--max-connections={most}")));
-        written
+        arguments
+            .extend(tls_self_signed.iter().map(|names| format!("--tls-self-signed={}", names.join(","))));
+        arguments.extend(max_connections.iter().map(|max| format!("--max-connections={max}")));
+        arguments
     }
 
-    fn certificate(&self) -> ListenerCertificate {
+    pub(crate) fn certificate(&self) -> ListenerCertificate {
         match (&self.tls_cert_file, &self.tls_private_key_file, &self.tls_self_signed) {
             (Some(certificate), Some(key), _) => {
                 ListenerCertificate::Files { certificate: certificate.clone(), key: key.clone() }

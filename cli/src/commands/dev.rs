@@ -14,18 +14,20 @@ use clap::Args;
 use http::Uri;
 use weir_sim::{Churn, ChurnHandle, ChurnShape, ClusterConfig, Sim, SimConfig};
 
-use self::children::{Children, Shape, Told};
-use self::simulated::{Cluster, TOKEN, define_gauges};
+use self::children::{ChildOptions, Children, ProcessCounts};
+use self::simulated::{SimulatedCluster, TOKEN, define_gauges};
 use crate::args::common::FeedArguments;
-use crate::commands::serve::here;
+
+use crate::args::listen::ListenArguments;
+use crate::assemble;
 use crate::error::CliError;
-use crate::process::{ListenArguments, Process, print_ready};
+use crate::process::{Process, print_ready};
 
 /// Events that the simulated cluster retains: at least several minutes at the default rate.
-const KEPT_EVENTS: usize = 50_000;
+const RETAINED_EVENTS: usize = 50_000;
 
 /// The resources that the simulated cluster changes.
-const SIMULATED: [&str; 4] = ["pods", "nodes", "configmaps", "gauges.metering.weir.test"];
+const SIMULATED_RESOURCES: [&str; 4] = ["pods", "nodes", "configmaps", "gauges.metering.weir.test"];
 
 /// Arguments of `weir dev`.
 #[derive(Debug, Args)]
@@ -64,36 +66,36 @@ pub(crate) struct DevArguments {
 }
 
 /// The upstream behind weir.
-enum Front {
+enum Backend {
     /// A simulated cluster and its churn task.
-    Simulated(Cluster, ChurnHandle),
+    Simulated(SimulatedCluster, ChurnHandle),
     /// A real cluster.
     Real,
 }
 
 /// Serves until shutdown.
 pub(crate) async fn dev(mut arguments: DevArguments) -> Result<(), CliError> {
-    arguments.mirror_the_simulated();
-    let process = Process::begin("dev", &arguments.listen.common)?;
-    let front = match &arguments.kubeconfig {
-        Some(_) => Front::Real,
+    arguments.default_mirrors();
+    let process = Process::init("dev", &arguments.listen.common)?;
+    let backend = match &arguments.kubeconfig {
+        Some(_) => Backend::Real,
         None => arguments.simulate().await?,
     };
     let directory = std::env::temp_dir().join(format!("weir-dev-{}", std::process::id()));
-    let written = match &arguments.listen.write_kubeconfig {
+    let client_kubeconfig = match &arguments.listen.write_kubeconfig {
         Some(path) => path.clone(),
         None => directory.join("weir.kubeconfig"),
     };
-    let address = match (&front, arguments.processes()) {
+    let address = match (&backend, arguments.processes()) {
         (_, Some(_)) if arguments.listen.listen_h2c.is_some() => {
-            return Err(CliError::Usage("--listen-h2c: not with --proxies".to_owned()));
+            return Err(CliError::Usage("--listen-h2c: cannot be used with --proxies".to_owned()));
         }
         (_, Some(_)) if arguments.listen.audit.has_sink() => {
-            return Err(CliError::Usage("--audit-…: not with --proxies, which would share one".to_owned()));
+            return Err(CliError::Usage("--audit-…: cannot be used with --proxies".to_owned()));
         }
-        (_, Some(shape)) => {
-            let told = arguments.told((&directory, &written), &front);
-            let children = Children::start(shape, &told, &process.lifecycle);
+        (_, Some(counts)) => {
+            let options = arguments.child_options(&directory, &client_kubeconfig, &backend);
+            let children = Children::start(counts, &options, &process.lifecycle);
             let children = children.map_err(|error| CliError::failed("start the processes", error))?;
             let ready = async {
                 children.ready().await;
@@ -105,29 +107,31 @@ pub(crate) async fn dev(mut arguments: DevArguments) -> Result<(), CliError> {
             }
             children.address
         }
-        (Front::Simulated(cluster, _), None) => {
+        (Backend::Simulated(cluster, _), None) => {
             let upstream = cluster.upstream(&process.lifecycle).await?;
-            let listen = ListenArguments { write_kubeconfig: Some(written.clone()), ..arguments.listen };
-            let serve = listen.serve(&process, (upstream, here(arguments.shards, arguments.feeds.tick)));
+            let listen =
+                ListenArguments { write_kubeconfig: Some(client_kubeconfig.clone()), ..arguments.listen };
+            let backing = assemble::local_backing(arguments.shards, arguments.feeds.tick);
+            let serve = assemble::serve_clients(&process, &listen, upstream, backing);
             process.start(serve).await?.unwrap_or(listen.listen)
         }
-        (Front::Real, None) => {
+        (Backend::Real, None) => {
             return Err(CliError::Usage("--kubeconfig: needs --replicas and --proxies".to_owned()));
         }
     };
     if !process.lifecycle.is_stopping() {
         print_ready(address);
-        say_commands(address, &written, &front);
+        print_examples(address, &client_kubeconfig, &backend);
     }
-    let ended = process.run().await;
-    if let Front::Simulated(cluster, changes) = front {
+    let result = process.run().await;
+    if let Backend::Simulated(cluster, changes) = backend {
         changes.stop().await;
         cluster.stop().await;
     }
     if let Err(error) = std::fs::remove_dir_all(&directory) {
-        tracing::debug!(%error, "left files behind");
+        tracing::debug!(%error, "cannot remove temporary files");
     }
-    ended
+    result
 }
 
 // === impl DevArguments ===
@@ -135,22 +139,22 @@ pub(crate) async fn dev(mut arguments: DevArguments) -> Result<(), CliError> {
 impl DevArguments {
     /// Mirrors the simulated resources from the start, so that a new user's first command is served from a
     /// mirror. A single list would otherwise be passed through.
-    fn mirror_the_simulated(&mut self) {
+    fn default_mirrors(&mut self) {
         let mirror = &mut self.listen.common.mirror;
         if self.kubeconfig.is_none() && mirror.is_empty() {
-            *mirror = SIMULATED.map(str::to_owned).into();
+            *mirror = SIMULATED_RESOURCES.map(str::to_owned).into();
         }
     }
 
     /// Starts a simulated cluster.
-    async fn simulate(&self) -> Result<Front, CliError> {
+    async fn simulate(&self) -> Result<Backend, CliError> {
         let sim = self.simulation();
         sim.with(define_gauges)
             .map_err(|status| CliError::failed("define the custom resource", anyhow!(status.message)))?;
-        let churn = sim.with(|cluster| Churn::fill(cluster, self.seed, self.shape()));
-        let cluster = Cluster::start(&sim, self.instances).await?;
+        let churn = sim.with(|cluster| Churn::fill(cluster, self.seed, self.churn_shape()));
+        let cluster = SimulatedCluster::start(&sim, self.instances).await?;
         let changes = sim.run_churn(churn, Duration::from_secs(1) / self.changes);
-        Ok(Front::Simulated(cluster, changes))
+        Ok(Backend::Simulated(cluster, changes))
     }
 
     fn simulation(&self) -> Sim {
@@ -158,14 +162,14 @@ impl DevArguments {
             cluster: ClusterConfig {
                 seed: self.seed,
                 instances: usize::from(self.instances),
-                kept_events: Some(KEPT_EVENTS),
+                kept_events: Some(RETAINED_EVENTS),
                 ..ClusterConfig::default()
             },
             ..SimConfig::default()
         })
     }
 
-    fn shape(&self) -> ChurnShape {
+    fn churn_shape(&self) -> ChurnShape {
         ChurnShape {
             nodes: self.pods.div_ceil(20),
             namespaces: 3,
@@ -176,63 +180,65 @@ impl DevArguments {
     }
 
     /// The process counts; `None` in single-process mode.
-    fn processes(&self) -> Option<Shape> {
-        Some(Shape { shards: self.shards, replicas: self.replicas?, proxies: self.proxies? })
+    fn processes(&self) -> Option<ProcessCounts> {
+        Some(ProcessCounts { shards: self.shards, replicas: self.replicas?, proxies: self.proxies? })
     }
 
     /// The options for the child processes.
-    fn told(&self, (directory, written): (&Path, &Path), front: &Front) -> Told {
-        let (kubeconfig, urls) = match front {
-            Front::Simulated(cluster, _) => (cluster.kubeconfig(), cluster.urls()),
-            Front::Real => {
+    fn child_options(&self, directory: &Path, client_kubeconfig: &Path, backend: &Backend) -> ChildOptions {
+        let (kubeconfig, urls) = match backend {
+            Backend::Simulated(cluster, _) => (cluster.kubeconfig(), cluster.urls()),
+            Backend::Real => {
                 let urls = self.upstream.iter().map(Uri::to_string).collect();
                 (self.kubeconfig.clone().unwrap_or_default(), urls)
             }
         };
         let mut common = vec!["--kubeconfig".to_owned(), kubeconfig.display().to_string()];
         common.extend(urls.into_iter().flat_map(|url| ["--upstream".to_owned(), url]));
-        let ListenArguments { common: shared, tls, listen, drain, proof_limit, door, rights, .. } =
-            &self.listen;
+        let ListenArguments {
+            common: shared, tls, listen, drain, proof_limit, limits, authorization, ..
+        } = &self.listen;
         if !shared.mirror.is_empty() {
             common.extend(["--mirror".to_owned(), shared.mirror.join(",")]);
         }
-        let lasting = |name: &str, time: Duration| [name.to_owned(), format!("{}ms", time.as_millis())];
-        common.extend(lasting("--idle", shared.idle));
+        let duration_flag = |name: &str, time: Duration| [name.to_owned(), format!("{}ms", time.as_millis())];
+        common.extend(duration_flag("--idle", shared.idle));
         if let Some(bytes) = shared.memory_limit {
             common.extend(["--memory-limit".to_owned(), bytes.to_string()]);
         }
         let flags = [("--log-json", shared.log_json), ("--core-dumps", shared.core_dumps)];
         common.extend(flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| (*flag).to_owned()));
-        let times = [
-            lasting("--drain", *drain),
-            lasting("--proof-limit", *proof_limit),
-            lasting("--recheck-limit", rights.recheck_limit),
-            ["--recheck-rate".to_owned(), rights.recheck_rate.to_string()],
+        let proxy_flags = [
+            duration_flag("--drain", *drain),
+            duration_flag("--proof-limit", *proof_limit),
+            duration_flag("--recheck-limit", authorization.recheck_limit),
+            ["--recheck-rate".to_owned(), authorization.recheck_rate.to_string()],
         ];
         let tick = self.feeds.tick.iter();
-        let of_shards = tick.flat_map(|namespace| ["--tick".to_owned(), namespace.to_string()]).collect();
-        Told {
+        let shard_arguments =
+            tick.flat_map(|namespace| ["--tick".to_owned(), namespace.to_string()]).collect();
+        ChildOptions {
             directory: directory.to_owned(),
             listen: *listen,
-            written: written.to_owned(),
+            client_kubeconfig: client_kubeconfig.to_owned(),
             common,
-            of_shards,
-            of_proxies: tls
-                .written()
+            shard_arguments,
+            proxy_arguments: tls
+                .child_arguments()
                 .into_iter()
-                .chain(times.into_iter().chain(door.told()).flatten())
+                .chain(proxy_flags.into_iter().chain(limits.child_arguments()).flatten())
                 .collect(),
         }
     }
 }
 
 /// Prints example commands to run in another terminal.
-#[expect(clippy::print_stdout, reason = "what the command is for")]
-fn say_commands(address: SocketAddr, kubeconfig: &Path, front: &Front) {
+#[expect(clippy::print_stdout, reason = "stdout is the command's output")]
+fn print_examples(address: SocketAddr, kubeconfig: &Path, backend: &Backend) {
     let curl = format!("curl -sk -H 'Authorization: Bearer {TOKEN}'");
     println!("\nin another terminal:\n");
     println!("  kubectl --kubeconfig {} get pods -A --watch", kubeconfig.display());
-    let Front::Simulated(..) = front else { return };
+    let Backend::Simulated(..) = backend else { return };
     println!("  {curl} -i 'https://{address}/api/v1/pods?resourceVersion=0&limit=1' | head -c 600");
     println!(
         "  {curl} \"https://{address}/apis/metering.weir.test/v1/gauges?resourceVersion=0&\

@@ -10,8 +10,10 @@ use weir_proxy::mirror::registry::Backing;
 use weir_proxy::peers::Peers;
 
 use crate::args::common::{NodesArguments, PeerArguments, UpstreamArguments};
+use crate::args::listen::ListenArguments;
+use crate::assemble;
 use crate::error::CliError;
-use crate::process::{ListenArguments, Process, print_ready};
+use crate::process::{Process, print_ready};
 
 /// Arguments of `weir proxy`.
 #[derive(Debug, Args)]
@@ -29,14 +31,12 @@ pub(crate) struct ProxyArguments {
 /// Serves until shutdown.
 pub(crate) async fn proxy(arguments: ProxyArguments) -> Result<(), CliError> {
     let ProxyArguments { nodes, peers, upstream, listen } = arguments;
-    let process = Process::begin("proxy", &listen.common)?;
-    let tls = peers.tls(&process)?;
+    let process = Process::init("proxy", &listen.common)?;
+    let tls = assemble::peer_tls(&process, peers)?;
     if let Some(role) = tls.as_ref().map(PeerTls::role)
         && role != Caller::Proxy
     {
-        return Err(CliError::Usage(format!(
-            "--peer-cert: the certificate is that of {role}, not of a proxy"
-        )));
+        return Err(CliError::Usage(format!("--peer-cert: the certificate is for {role}, not for a proxy")));
     }
     let members = nodes.members(&process.lifecycle)?;
     let upstream = upstream.load(&process.lifecycle).await?;
@@ -51,7 +51,9 @@ pub(crate) async fn proxy(arguments: ProxyArguments) -> Result<(), CliError> {
         let _ = stop.run_until_cancelled(run).await;
     });
     let backing = Backing::Nodes(peers);
-    if let Some(address) = process.start(listen.serve(&process, (upstream, backing))).await? {
+    if let Some(address) =
+        process.start(assemble::serve_clients(&process, &listen, upstream, backing)).await?
+    {
         print_ready(address);
     }
     process.run().await

@@ -35,18 +35,18 @@ struct ServiceAccount {
 
 /// Error for a malformed service account name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a service account is given as NAMESPACE:NAME")]
-struct NotAnAccount;
+#[error("expected NAMESPACE:NAME")]
+struct InvalidServiceAccount;
 
 /// One rule, and why weir needs it.
 struct Rule {
-    why: &'static str,
-    what: What,
+    reason: &'static str,
+    target: RuleTarget,
     verbs: &'static [&'static str],
 }
 
 /// The target of a rule.
-enum What {
+enum RuleTarget {
     /// Non-resource URLs.
     Paths(Vec<String>),
     /// Resources of one group, restricted to `names` unless that is empty.
@@ -64,8 +64,8 @@ pub(crate) fn rbac(arguments: &RbacArguments) {
     let named = arguments.mirror.iter().filter(|name| !name.is_empty());
     let mirrored: BTreeSet<GroupResource> = named.map(|name| GroupResource::parse(name)).collect();
     let RbacArguments { service_account, proxy_service_account, .. } = arguments;
-    let reads = roles(&mirrored).into_iter().map(|role| (role, service_account));
-    let all = reads.chain([(answering(&mirrored), proxy_service_account)]);
+    let reads = shard_roles(&mirrored).into_iter().map(|role| (role, service_account));
+    let all = reads.chain([(proxy_role(&mirrored), proxy_service_account)]);
     let manifests = all.flat_map(|(role, account)| {
         let binding = account.as_ref().map(|account| binding(&role, account));
         std::iter::once(role.to_string()).chain(binding)
@@ -76,14 +76,14 @@ pub(crate) fn rbac(arguments: &RbacArguments) {
 // === impl ServiceAccount ===
 
 impl FromStr for ServiceAccount {
-    type Err = NotAnAccount;
+    type Err = InvalidServiceAccount;
 
-    fn from_str(text: &str) -> Result<Self, NotAnAccount> {
+    fn from_str(text: &str) -> Result<Self, InvalidServiceAccount> {
         match text.split_once(':') {
             Some((namespace, name)) if !namespace.is_empty() && !name.is_empty() => {
                 Ok(Self { namespace: namespace.to_owned(), name: name.to_owned() })
             }
-            _ => Err(NotAnAccount),
+            _ => Err(InvalidServiceAccount),
         }
     }
 }
@@ -102,10 +102,10 @@ impl Display for Role {
 
 impl Display for Rule {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        writeln!(f, "  # {}", self.why)?;
-        match &self.what {
-            What::Paths(paths) => writeln!(f, "  - nonResourceURLs: {}", list(paths))?,
-            What::Resources { group, resources, names } => {
+        writeln!(f, "  # {}", self.reason)?;
+        match &self.target {
+            RuleTarget::Paths(paths) => writeln!(f, "  - nonResourceURLs: {}", list(paths))?,
+            RuleTarget::Resources { group, resources, names } => {
                 writeln!(f, "  - apiGroups: {}\n    resources: {}", list(&[group]), list(resources))?;
                 if !names.is_empty() {
                     writeln!(f, "    resourceNames: {}", list(names))?;
@@ -118,74 +118,83 @@ impl Display for Rule {
 
 /// The roles for reading upstream: `weir-shard` for discovery and cluster identity, `weir-mirrored` for the
 /// mirrored resources.
-fn roles(mirrored: &BTreeSet<GroupResource>) -> Vec<Role> {
-    let rules = describing(mirrored).into_iter().chain(moving(mirrored)).chain([identity()]);
-    let serving = Role { name: "weir-shard", rules: rules.collect() };
+fn shard_roles(mirrored: &BTreeSet<GroupResource>) -> Vec<Role> {
+    let rules = discovery_rules(mirrored)
+        .into_iter()
+        .chain(api_service_watch_rule(mirrored))
+        .chain([cluster_identity_rule()]);
+    let shard = Role { name: "weir-shard", rules: rules.collect() };
     let mut by_group: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for GroupResource { group, resource } in mirrored {
         by_group.entry(group).or_default().push(resource.to_string());
     }
     let rules = by_group.into_iter().map(|(group, resources)| Rule {
-        why: "A mirror is read by list and watch alone.",
-        what: What::Resources { group: group.to_owned(), resources, names: Vec::new() },
+        reason: "Mirrors are loaded and updated with list and watch only.",
+        target: RuleTarget::Resources { group: group.to_owned(), resources, names: Vec::new() },
         verbs: &["list", "watch"],
     });
     let mirrors = Role { name: "weir-mirrored", rules: rules.collect() };
-    [serving, mirrors].into_iter().filter(|role| !role.rules.is_empty()).collect()
+    [shard, mirrors].into_iter().filter(|role| !role.rules.is_empty()).collect()
 }
 
 /// The rule for watching APIServices, which a custom resource's mirror does for its whole lifetime.
-fn moving(mirrored: &BTreeSet<GroupResource>) -> Option<Rule> {
-    let is_defined = mirrored.is_empty() || mirrored.iter().any(|resource| resource.group.contains('.'));
-    let why = "Whether another server takes a group over while its definitions stay.";
-    let rule = object(why, ("apiregistration.k8s.io", "apiservices"), Vec::new());
-    is_defined.then_some(Rule { verbs: &["watch"], ..rule })
+fn api_service_watch_rule(mirrored: &BTreeSet<GroupResource>) -> Option<Rule> {
+    let has_custom_resources =
+        mirrored.is_empty() || mirrored.iter().any(|resource| resource.group.contains('.'));
+    let reason = "Detects an aggregated API server taking over a group whose CRDs remain.";
+    let rule = get_rule(reason, "apiregistration.k8s.io", "apiservices", Vec::new());
+    has_custom_resources.then_some(Rule { verbs: &["watch"], ..rule })
 }
 
-fn identity() -> Rule {
-    object(
-        "The uid of kube-system is the cluster's identity: mirrors of another one are thrown away.",
-        ("", "namespaces"),
+fn cluster_identity_rule() -> Rule {
+    get_rule(
+        "The uid of kube-system identifies the cluster. Mirrors are discarded if it changes.",
+        "",
+        "namespaces",
         vec!["kube-system".to_owned()],
     )
 }
 
-fn object(why: &'static str, (group, resource): (&str, &str), names: Vec<String>) -> Rule {
+fn get_rule(reason: &'static str, group: &str, resource: &str, names: Vec<String>) -> Rule {
     Rule {
-        why,
-        what: What::Resources { group: group.to_owned(), resources: vec![resource.to_owned()], names },
+        reason,
+        target: RuleTarget::Resources {
+            group: group.to_owned(),
+            resources: vec![resource.to_owned()],
+            names,
+        },
         verbs: &["get"],
     }
 }
 
 /// Rules for the discovery that every process does before mirroring a resource. The core group has no
 /// aggregated server or CRDs, and a CRD's group always contains a dot.
-fn describing(mirrored: &BTreeSet<GroupResource>) -> Vec<Rule> {
+fn discovery_rules(mirrored: &BTreeSet<GroupResource>) -> Vec<Rule> {
     let is_any = mirrored.is_empty();
     let groups: BTreeSet<&str> = mirrored.iter().map(|resource| &*resource.group).collect();
-    let defined = mirrored.iter().filter(|resource| resource.group.contains('.'));
-    let defined: Vec<String> = defined.map(ToString::to_string).collect();
+    let custom_resources = mirrored.iter().filter(|resource| resource.group.contains('.'));
+    let custom_resources: Vec<String> = custom_resources.map(ToString::to_string).collect();
     let mut rules = vec![Rule {
-        why: "Discovery: the preferred version of a group, the kind of a resource, whether it can be watched.",
-        what: What::Paths(discovery(&groups)),
+        reason: "Discovery: the preferred version of a group, the kind of a resource, whether it can be watched.",
+        target: RuleTarget::Paths(discovery_paths(&groups)),
         verbs: &["get"],
     }];
     if is_any || groups.iter().any(|group| !group.is_empty()) {
-        let why = "Whether a group is served by an aggregated API server, whose revisions are its own.";
-        rules.push(object(why, ("apiregistration.k8s.io", "apiservices"), Vec::new()));
+        let reason = "Detects groups of aggregated API servers, which have their own resource versions.";
+        rules.push(get_rule(reason, "apiregistration.k8s.io", "apiservices", Vec::new()));
     }
-    if is_any || !defined.is_empty() {
-        let why = "By which fields a custom resource can be selected.";
-        rules.push(object(why, ("apiextensions.k8s.io", "customresourcedefinitions"), defined));
+    if is_any || !custom_resources.is_empty() {
+        let reason = "Reads the selectable fields of custom resources.";
+        rules.push(get_rule(reason, "apiextensions.k8s.io", "customresourcedefinitions", custom_resources));
     }
     rules
 }
 
 /// The role for serving clients. Clients with tokens can be authorized without it.
-fn answering(mirrored: &BTreeSet<GroupResource>) -> Role {
-    let resources = |why, (group, resources): (&str, &[&str]), verbs| Rule {
-        why,
-        what: What::Resources {
+fn proxy_role(mirrored: &BTreeSet<GroupResource>) -> Role {
+    let resources = |reason, (group, resources): (&str, &[&str]), verbs| Rule {
+        reason,
+        target: RuleTarget::Resources {
             group: group.to_owned(),
             resources: resources.iter().map(|resource| (*resource).to_owned()).collect(),
             names: Vec::new(),
@@ -193,23 +202,23 @@ fn answering(mirrored: &BTreeSet<GroupResource>) -> Role {
         verbs,
     };
     let kinds = ["roles", "rolebindings", "clusterroles", "clusterrolebindings"];
-    let about_callers = [
+    let authorization_rules = [
         resources(
-            "Whether users with certificates may read what they ask for. Take it out where all have tokens.",
+            "Authorizes users with client certificates. Not needed if all clients use tokens.",
             ("authorization.k8s.io", &["subjectaccessreviews"]),
             &["create"],
         ),
         resources(
-            "Whose rights have changed: their open watches are asked about at once. Without it, in their turn.",
+            "Reauthorizes open watches as soon as RBAC changes. Without it, they wait for the periodic re-check.",
             ("rbac.authorization.k8s.io", &kinds),
             &["list", "watch"],
         ),
     ];
-    let rules = describing(mirrored).into_iter().chain(about_callers);
+    let rules = discovery_rules(mirrored).into_iter().chain(authorization_rules);
     Role { name: "weir-proxy", rules: rules.collect() }
 }
 
-fn discovery(groups: &BTreeSet<&str>) -> Vec<String> {
+fn discovery_paths(groups: &BTreeSet<&str>) -> Vec<String> {
     if groups.is_empty() {
         return ["/api/v1", "/apis/*"].map(str::to_owned).to_vec();
     }
@@ -257,7 +266,7 @@ mod tests {
 
     fn printed(mirrored: &[&str]) -> String {
         let mirrored = mirrored.iter().map(|name| GroupResource::parse(name)).collect();
-        roles(&mirrored).iter().map(ToString::to_string).collect()
+        shard_roles(&mirrored).iter().map(ToString::to_string).collect()
     }
 
     /// The rule lines of the manifests, without comments.
@@ -308,7 +317,7 @@ mod tests {
 
     #[test]
     fn proxy_role_creates_access_reviews_and_reads_only_rbac_objects() {
-        let text = answering(&BTreeSet::from([GroupResource::parse("pods")])).to_string();
+        let text = proxy_role(&BTreeSet::from([GroupResource::parse("pods")])).to_string();
         for expected in [
             "resources: [\"subjectaccessreviews\"]\n    verbs: [\"create\"]",
             "resources: [\"roles\", \"rolebindings\", \"clusterroles\", \"clusterrolebindings\"]\n    verbs: [\"list\", \"watch\"]",
@@ -321,9 +330,9 @@ mod tests {
     #[test]
     fn names_are_quoted_and_accounts_have_two_parts() {
         assert!(printed(&["a\"b: *"]).contains(r#"resources: ["a\"b: *"]"#));
-        assert_eq!("weir".parse::<ServiceAccount>(), Err(NotAnAccount));
+        assert_eq!("weir".parse::<ServiceAccount>(), Err(InvalidServiceAccount));
         let account = "weir:weir-shard".parse::<ServiceAccount>().unwrap();
-        let role = &roles(&BTreeSet::new())[0];
+        let role = &shard_roles(&BTreeSet::new())[0];
         assert!(binding(role, &account).ends_with("    name: \"weir-shard\"\n    namespace: \"weir\"\n"));
     }
 }

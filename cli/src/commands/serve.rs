@@ -1,13 +1,12 @@
 //! `weir serve`: proxy and shards in one process, in front of a real cluster.
 
 use clap::Args;
-use weir_core::WindowBounds;
-use weir_proxy::mirror::registry::Backing;
-use weir_shard_node::feed::freshness::tick::TickNamespace;
 
 use crate::args::common::{FeedArguments, UpstreamArguments};
+use crate::args::listen::ListenArguments;
+use crate::assemble;
 use crate::error::CliError;
-use crate::process::{ListenArguments, Process, print_ready};
+use crate::process::{Process, print_ready};
 
 /// Arguments of `weir serve`.
 #[derive(Debug, Args)]
@@ -26,16 +25,13 @@ pub(crate) struct ServeArguments {
 /// Serves until shutdown.
 pub(crate) async fn serve(arguments: ServeArguments) -> Result<(), CliError> {
     let ServeArguments { upstream, shards, feeds, listen } = arguments;
-    let process = Process::begin("serve", &listen.common)?;
+    let process = Process::init("serve", &listen.common)?;
     let upstream = upstream.load(&process.lifecycle).await?;
-    let backing = here(shards, feeds.tick);
-    if let Some(address) = process.start(listen.serve(&process, (upstream, backing))).await? {
+    let backing = assemble::local_backing(shards, feeds.tick);
+    if let Some(address) =
+        process.start(assemble::serve_clients(&process, &listen, upstream, backing)).await?
+    {
         print_ready(address);
     }
     process.run().await
-}
-
-/// The backing for in-process shards.
-pub(crate) fn here(shards: u16, tick: Option<TickNamespace>) -> Backing {
-    Backing::Local { shards: usize::from(shards), bounds: WindowBounds::of_one_in(shards.into()), tick }
 }

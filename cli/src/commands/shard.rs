@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use clap::Args;
 use weir_core::{SlotSet, WindowBounds};
 use weir_daemon::members::NodeAddress;
-use weir_daemon::peer::{Caller, Dialer, PeerPort, PeerServer};
+use weir_daemon::peer::{Caller, Dialer, PeerPort, PeerServer, PeerTls};
 use weir_shard_node::follower::FollowLimits;
 use weir_shard_node::host::{Host, HostMetrics, HostParts};
 use weir_shard_node::rpc::ShardService;
@@ -16,6 +16,7 @@ use weir_shard_node::rpc::metrics::Metrics;
 use weir_shard_node::rpc::mirrors::Mirrors;
 
 use crate::args::common::{CommonArguments, FeedArguments, NodesArguments, PeerArguments, UpstreamArguments};
+use crate::assemble;
 use crate::error::CliError;
 use crate::process::memory;
 use crate::process::{Process, print_line};
@@ -25,7 +26,7 @@ use crate::process::{Process, print_line};
 pub(crate) struct ShardArguments {
     /// Shard that this node holds: 0/4 is the first of four.
     #[arg(long, value_name = "I/N", value_parser = parse_shard)]
-    shard: (usize, usize),
+    shard: ShardPosition,
     /// Address for proxies and other nodes. Addresses other than loopback need --peer-cert.
     #[arg(long, value_name = "ADDRESS:PORT")]
     listen: SocketAddr,
@@ -45,18 +46,26 @@ pub(crate) struct ShardArguments {
     common: CommonArguments,
 }
 
+/// Shard `index` of `count`.
+#[derive(Clone, Copy, Debug)]
+struct ShardPosition {
+    index: usize,
+    count: usize,
+}
+
 /// Serves until shutdown.
 pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), CliError> {
-    let ShardArguments { shard: (index, count), listen, advertise, nodes, peers, .. } = arguments;
+    let ShardArguments { shard: ShardPosition { index, count }, listen, advertise, nodes, peers, .. } =
+        arguments;
     let ShardArguments { upstream, feeds, common, .. } = arguments;
-    let process = Process::begin("shard", &common)?;
+    let process = Process::init("shard", &common)?;
     let lifecycle = process.lifecycle.clone();
-    let tls = peers.tls(&process)?;
-    if let Some(role) = tls.as_ref().map(weir_daemon::peer::PeerTls::role)
+    let tls = assemble::peer_tls(&process, peers)?;
+    if let Some(role) = tls.as_ref().map(PeerTls::role)
         && role != (Caller::Shard { index, count })
     {
         return Err(CliError::Usage(format!(
-            "--peer-cert: the certificate is that of {role}, not of shard {index}/{count}"
+            "--peer-cert: the certificate is for {role}, not for shard {index}/{count}"
         )));
     }
     let members = nodes.members(&lifecycle)?;
@@ -68,10 +77,11 @@ pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), CliError> {
     let address = port.local_address();
     let upstream = upstream.load(&lifecycle).await?;
     crate::version_check::spawn(&upstream, &lifecycle);
-    let metrics = (HostMetrics::default(), Metrics::default());
+    let host_metrics = HostMetrics::default();
+    let rpc_metrics = Metrics::default();
     process.metrics.with_registry(|registry| {
-        metrics.0.register(registry);
-        metrics.1.register(registry);
+        host_metrics.register(registry);
+        rpc_metrics.register(registry);
     });
     let host = Host::new(HostParts {
         upstream,
@@ -84,12 +94,12 @@ pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), CliError> {
         policy: common.policy(),
         idle: common.idle,
         limits: FollowLimits::default(),
-        metrics: metrics.0,
+        metrics: host_metrics,
         tick: feeds.tick,
     });
-    memory::keep(&process, (host.clone(), host.started()), common.memory_limit, host.admission());
+    memory::enforce_limit(&process, host.clone(), host.started(), common.memory_limit, host.admission());
     let feed = FeedService::new(host.feeds().clone(), lifecycle.clone());
-    let service = ShardService::new(Mirrors::of(host.clone()), lifecycle.clone(), metrics.1);
+    let service = ShardService::new(Mirrors::of(host.clone()), lifecycle.clone(), rpc_metrics);
     let server = PeerServer::new(feed, service, lifecycle.clone())
         .with_liveness(LivenessService(host.feeds().clone()));
     lifecycle.spawn_critical("peers", server.run(port));
@@ -104,11 +114,11 @@ pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), CliError> {
     process.run().await
 }
 
-fn parse_shard(text: &str) -> Result<(usize, usize), String> {
+fn parse_shard(text: &str) -> Result<ShardPosition, String> {
     let parsed =
         text.split_once('/').and_then(|(index, count)| Some((index.parse().ok()?, count.parse().ok()?)));
     match parsed {
-        Some((index, count)) if index < count && count <= 256 => Ok((index, count)),
-        _ => Err("a shard is I/N, with I less than N and N at most 256".to_owned()),
+        Some((index, count)) if index < count && count <= 256 => Ok(ShardPosition { index, count }),
+        _ => Err("expected I/N, with I less than N and N at most 256".to_owned()),
     }
 }

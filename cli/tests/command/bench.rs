@@ -62,8 +62,8 @@ fn rows_are_printed_and_written() {
         let output = bench(&target).args(command.split(' ')).args(count).output().unwrap();
         assert!(output.status.success(), "{command}: {}", text(&output.stderr));
     }
-    weir.tell(Signal::TERM);
-    weir.ended();
+    weir.signal(Signal::TERM);
+    weir.wait();
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn h2c_listener_serves_authenticated_clients_on_loopback_only() {
         bench(&["--server", &server, "--token", token]).args(command.split(' ')).assert().code(code);
     }
     let mut anywhere = Running::start("h2c-anywhere", &["--tls-self-signed", "--listen-h2c", "0.0.0.0:0"]);
-    assert_eq!(anywhere.ended().0.code(), Some(2));
+    assert_eq!(anywhere.wait().0.code(), Some(2));
 }
 
 #[test]

@@ -26,9 +26,9 @@ const KEPT: &str = "canary-kept-body";
 const WRITTEN: &str = "canary-written-body";
 
 /// Startup log message when client certificates are not requested.
-const NOT_ASKED: &str = "clients are not asked for certificates";
+const NO_CLIENT_CERTIFICATES: &str = "client certificate authentication is disabled";
 /// Startup log message when secrets are mirrored without an audit sink.
-const UNAUDITED: &str = "in no audit log";
+const UNAUDITED: &str = "are not audited";
 
 /// An in-process apiserver, weir's kubeconfig for it, and TLS keys for weir.
 pub(crate) struct Cluster {
@@ -86,23 +86,23 @@ impl Drop for Cluster {
 
 /// Sends authorized, unauthenticated and invalid requests over both protocols. Only authorized responses may
 /// contain object contents.
-async fn visit(running: &Running, keys: Option<&Keys>) {
+async fn send_requests(running: &Running, keys: Option<&Keys>) {
     let token = |token: &str| json!({ "token": token });
     let mut readers = vec![
-        Client::of(running, "token", (token(READER), keys)).await,
-        Client::of(running, "http1", (token(READER), keys)).await.over_http1(READER),
+        Client::of(running, "token", token(READER), keys).await,
+        Client::of(running, "http1", token(READER), keys).await.over_http1(READER),
     ];
     if let Some(keys) = keys {
-        readers.push(Client::of(running, "certificate", (keys.reader(), Some(keys))).await);
+        readers.push(Client::of(running, "certificate", keys.reader(), Some(keys)).await);
     }
     for reader in &readers {
         reads_and_writes(reader).await;
     }
     for unknown in [
-        Client::of(running, "unknown", (token(UNKNOWN), keys)).await,
-        Client::of(running, "unknown-http1", (token(UNKNOWN), keys)).await.over_http1(UNKNOWN),
+        Client::of(running, "unknown", token(UNKNOWN), keys).await,
+        Client::of(running, "unknown-http1", token(UNKNOWN), keys).await.over_http1(UNKNOWN),
     ] {
-        let (code, body) = unknown.ask(Method::GET, "/api/v1/secrets?resourceVersion=0", "").await;
+        let (code, body) = unknown.send(Method::GET, "/api/v1/secrets?resourceVersion=0", "").await;
         assert!(code == 401 && !body.contains("canary"), "{code} {body}");
     }
 }
@@ -115,17 +115,17 @@ async fn reads_and_writes(reader: &Client) {
             format!("{all}?watch=1&resourceVersion=0&timeoutSeconds=1"),
             format!("{all}/kept"),
         ] {
-            let (code, body) = reader.ask(Method::GET, &path, "").await;
+            let (code, body) = reader.send(Method::GET, &path, "").await;
             assert!(code == 200 && body.contains(KEPT), "{path}: {code} {body}");
         }
         let name = &reader.name;
         let made = format!(r#"{{"metadata":{{"name":"made-{name}"}},"data":{{"value":"{WRITTEN}"}}}}"#);
-        assert_eq!(reader.ask(Method::POST, &all, &made).await.0, 201);
+        assert_eq!(reader.send(Method::POST, &all, &made).await.0, 201);
     }
     for path in
         ["/api/v1/configmaps?limit=no", "/api/v1/pods", "/nope", "/api/v1/configmaps?shardSelector=no"]
     {
-        let (code, body) = reader.ask(Method::GET, path, "").await;
+        let (code, body) = reader.send(Method::GET, path, "").await;
         assert!(code >= 400 && !body.contains("canary"), "{path}: {code} {body}");
     }
 }
@@ -144,7 +144,7 @@ fn files(directory: &Path, found: &mut Vec<PathBuf>) {
 }
 
 /// Asserts that no file left by the process contains a canary, key files aside.
-fn search(running: &Running, canaries: &[String]) {
+fn assert_no_leak(running: &Running, canaries: &[String]) {
     let mut found = Vec::new();
     files(&running.directory, &mut found);
     assert!(found.iter().any(|path| path.ends_with("log")), "{found:?}");
@@ -187,7 +187,7 @@ async fn serve_leaks_no_secrets() {
     let cluster = Cluster::start("serve").await;
     let (kubeconfig, audit) = (cluster.kubeconfig(), cluster.directory.join("audit.log"));
     let keys = cluster.keys.arguments();
-    let mut more = vec![
+    let mut flags = vec![
         "--kubeconfig",
         &kubeconfig,
         "--mirror",
@@ -201,23 +201,23 @@ async fn serve_leaks_no_secrets() {
         "--audit-log-path",
         audit.to_str().unwrap(),
     ];
-    more.extend(keys.iter().map(String::as_str));
-    let mut running = Running::run("serve", "canaries", &more);
-    let operators = running.line();
+    flags.extend(keys.iter().map(String::as_str));
+    let mut running = Running::run("serve", "canaries", &flags);
+    let admin_address = running.line();
     running.ready();
     let limits = std::fs::read_to_string(format!("/proc/{}/limits", running.child.id())).unwrap();
     let cores = limits.lines().find(|line| line.starts_with("Max core file size")).unwrap();
     assert_eq!(cores.split_ascii_whitespace().nth(4), Some("0"), "{cores}");
-    visit(&running, Some(&cluster.keys)).await;
-    let told = metrics(operators.strip_prefix("admin: http://").unwrap().trim_end());
-    assert!(told.contains("weir_decisions_total") && !told.contains("canary"), "{told}");
-    running.tell(Signal::TERM);
-    running.ended();
+    send_requests(&running, Some(&cluster.keys)).await;
+    let page = metrics(admin_address.strip_prefix("admin: http://").unwrap().trim_end());
+    assert!(page.contains("weir_decisions_total") && !page.contains("canary"), "{page}");
+    running.signal(Signal::TERM);
+    running.wait();
     let log = log(&running);
     assert!(log.contains("TRACE"), "trace logging is enabled");
-    assert!(!log.contains(NOT_ASKED) && !log.contains(UNAUDITED));
+    assert!(!log.contains(NO_CLIENT_CERTIFICATES) && !log.contains(UNAUDITED));
     let canaries = [canaries(&running), cluster.keys.canaries.clone()].concat();
-    search(&running, &canaries);
+    assert_no_leak(&running, &canaries);
     let events = std::fs::read_to_string(audit).unwrap();
     assert!(
         events.lines().count() >= 4 && !canaries.iter().any(|canary| events.contains(canary)),
@@ -229,7 +229,7 @@ async fn serve_leaks_no_secrets() {
 async fn shards_and_proxies_leak_no_secrets() {
     let cluster = Cluster::start("processes").await;
     let kubeconfig = cluster.kubeconfig();
-    let more = [
+    let flags = [
         "--kubeconfig",
         &kubeconfig,
         "--upstream",
@@ -245,15 +245,15 @@ async fn shards_and_proxies_leak_no_secrets() {
         "--proxies",
         "1",
     ];
-    let mut running = Running::run("dev", "canaries-processes", &more);
+    let mut running = Running::run("dev", "canaries-processes", &flags);
     while !running.line().starts_with("ready: ") {}
     let canaries = canaries(&running);
     assert!(canaries.len() > 5, "the canaries include the peer keys");
-    visit(&running, None).await;
-    search(&running, &canaries);
-    running.tell(Signal::TERM);
-    running.ended();
+    send_requests(&running, None).await;
+    assert_no_leak(&running, &canaries);
+    running.signal(Signal::TERM);
+    running.wait();
     let log = log(&running);
-    assert!(log.contains("TRACE") && log.contains(NOT_ASKED) && log.contains(UNAUDITED));
-    search(&running, &canaries);
+    assert!(log.contains("TRACE") && log.contains(NO_CLIENT_CERTIFICATES) && log.contains(UNAUDITED));
+    assert_no_leak(&running, &canaries);
 }

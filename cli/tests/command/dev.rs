@@ -26,16 +26,16 @@ pub(crate) struct Running {
 // === impl Running ===
 
 impl Running {
-    pub(crate) fn start(name: &str, more: &[&str]) -> Self {
+    pub(crate) fn start(name: &str, flags: &[&str]) -> Self {
         Self::spawn("dev", name, |command| {
-            command.args(more);
+            command.args(flags);
         })
     }
 
     /// Starts a subcommand with trace logging.
-    pub(crate) fn run(command: &str, name: &str, more: &[&str]) -> Self {
+    pub(crate) fn run(command: &str, name: &str, flags: &[&str]) -> Self {
         Self::spawn(command, name, |command| {
-            command.args(more).env("WEIR_LOG", "trace");
+            command.args(flags).env("WEIR_LOG", "trace");
         })
     }
 
@@ -66,7 +66,7 @@ impl Running {
 
     /// The next line that it prints.
     pub(crate) fn line(&mut self) -> String {
-        self.within(|stdout| {
+        self.read_stdout(|stdout| {
             let mut line = String::new();
             stdout.read_line(&mut line).unwrap();
             line
@@ -74,28 +74,28 @@ impl Running {
     }
 
     /// Sends it a signal.
-    pub(crate) fn tell(&self, signal: Signal) {
+    pub(crate) fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.child), signal).unwrap();
     }
 
     /// Sends a signal, then returns the exit status and remaining stdout.
-    fn end(&mut self, signal: Signal) -> (ExitStatus, String) {
-        self.tell(signal);
-        self.ended()
+    fn stop(&mut self, signal: Signal) -> (ExitStatus, String) {
+        self.signal(signal);
+        self.wait()
     }
 
     /// Waits for the process to exit, and returns its status and remaining stdout.
-    pub(crate) fn ended(&mut self) -> (ExitStatus, String) {
-        let said = self.within(|stdout| {
+    pub(crate) fn wait(&mut self) -> (ExitStatus, String) {
+        let text = self.read_stdout(|stdout| {
             let mut text = String::new();
             stdout.read_to_string(&mut text).unwrap();
             text
         });
-        (self.child.wait().unwrap(), said)
+        (self.child.wait().unwrap(), text)
     }
 
     /// Reads stdout, killing the process if that takes longer than `LIMIT`.
-    fn within(&mut self, read: impl FnOnce(&mut BufReader<ChildStdout>) -> String) -> String {
+    fn read_stdout(&mut self, read: impl FnOnce(&mut BufReader<ChildStdout>) -> String) -> String {
         let (done, is_done) = sync_channel::<()>(1);
         let pid = Pid::from_child(&self.child);
         std::thread::scope(|scope| {
@@ -120,22 +120,22 @@ impl Drop for Running {
     }
 }
 
-/// Sends a GET using the written kubeconfig. Returns the status code, `weir-answered-by` header and body.
+/// Sends a GET using the written kubeconfig. Returns the status code, `weir-answered-answered_by` header and body.
 async fn get(running: &Running, path: &str) -> (u16, String, String) {
     let lifecycle = Lifecycle::new();
     let origin = Origin::Kubeconfig { path: Some(running.directory.join("kubeconfig")), context: None };
     let options = UpstreamOptions { origin, urls: Vec::new() };
     let weir = Upstream::load(options, &lifecycle).await.unwrap();
     let connection = weir.instances()[0].connect(Role::Feed).await.unwrap();
-    let answer = connection.send(Request::get(path).body(Bytes::new()).unwrap()).await.unwrap();
-    let code = answer.status().as_u16();
-    let by = answer.headers()["weir-answered-by"].to_str().unwrap().to_owned();
-    let body = answer.into_body().collect().await.unwrap().to_bytes();
+    let response = connection.send(Request::get(path).body(Bytes::new()).unwrap()).await.unwrap();
+    let code = response.status().as_u16();
+    let answered_by = response.headers()["weir-answered-by"].to_str().unwrap().to_owned();
+    let body = response.into_body().collect().await.unwrap().to_bytes();
     drop(connection);
     // Close the connection, or weir would wait for this client at shutdown.
     lifecycle.stop(StopCause::Asked);
     assert!(lifecycle.stopped(LIMIT).await.left.is_empty());
-    (code, by, String::from_utf8(body.to_vec()).unwrap())
+    (code, answered_by, String::from_utf8(body.to_vec()).unwrap())
 }
 
 #[tokio::test]
@@ -145,21 +145,22 @@ async fn dev_reports_ready_serves_and_exits() {
         &["--mirror", "pods,gauges.metering.weir.test", "--shards", "3", "--pods", "40", "--drain", "1s"],
     );
     running.ready();
-    let (code, by, body) = get(&running, "/api/v1/pods?resourceVersion=0").await;
-    assert_eq!((code, by.as_str()), (200, "mirror"), "{body}");
+    let (code, answered_by, body) = get(&running, "/api/v1/pods?resourceVersion=0").await;
+    assert_eq!((code, answered_by.as_str()), (200, "mirror"), "{body}");
     assert!(
         body.starts_with(r#"{"kind":"PodList","apiVersion":"v1","metadata":{"resourceVersion":""#),
         "{body}"
     );
-    let (code, by, body) = get(&running, "/apis/metering.weir.test/v1/gauges?resourceVersion=0").await;
-    assert_eq!((code, by.as_str()), (200, "mirror"), "{body}");
+    let (code, answered_by, body) =
+        get(&running, "/apis/metering.weir.test/v1/gauges?resourceVersion=0").await;
+    assert_eq!((code, answered_by.as_str()), (200, "mirror"), "{body}");
     assert!(body.starts_with(r#"{"apiVersion":"metering.weir.test/v1","items":[{"apiVersion":"#), "{body}");
-    let (code, by, body) = get(&running, "/version").await;
-    assert_eq!((code, by.as_str()), (200, "passed; not a read of objects"), "{body}");
-    let (status, said) = running.end(Signal::TERM);
+    let (code, answered_by, body) = get(&running, "/version").await;
+    assert_eq!((code, answered_by.as_str()), (200, "passed; not a read of objects"), "{body}");
+    let (status, text) = running.stop(Signal::TERM);
     let log = std::fs::read_to_string(running.directory.join("log")).unwrap();
     assert_eq!(status.code(), Some(0), "{log}");
-    assert!(said.contains("kubectl --kubeconfig") && said.contains("curl"), "{said}");
+    assert!(text.contains("kubectl --kubeconfig") && text.contains("curl"), "{text}");
     assert!(log.contains("received a shutdown signal") && !log.contains("did not stop in time"), "{log}");
 }
 
@@ -172,7 +173,7 @@ async fn dev_ends_on_an_interrupt_and_leaves_no_files_behind() {
         entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect::<Vec<_>>()
     };
     assert_eq!(names(&running).len(), 3, "{:?}", names(&running));
-    let (status, _) = running.end(Signal::INT);
+    let (status, _) = running.stop(Signal::INT);
     assert_eq!(status.code(), Some(0));
     let mut left = names(&running);
     left.sort();
@@ -184,8 +185,8 @@ fn mirroring_an_unknown_resource_is_a_usage_error() {
     let mut command = assert_cmd::Command::cargo_bin("weir").unwrap();
     command.args(["dev", "--listen", "127.0.0.1:0", "--mirror", "gadgets.weir.test"]).timeout(LIMIT);
     let output = command.output().unwrap();
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(output.status.code(), Some(2), "{said}");
-    let last = said.lines().last().unwrap();
-    assert!(last.starts_with("weir: ") && last.contains("gadgets.weir.test"), "{said}");
+    let text = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(2), "{text}");
+    let last = text.lines().last().unwrap();
+    assert!(last.starts_with("weir: ") && last.contains("gadgets.weir.test"), "{text}");
 }

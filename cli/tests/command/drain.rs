@@ -53,11 +53,11 @@ impl Drop for Clients {
 }
 
 /// Sends a GET and returns its body. Asserts status 200 and that `weir-answered-by` starts with `by`.
-async fn ask(connection: &Connection, path: &str, by: &str) -> Incoming {
-    let answer = connection.send(Request::get(path).body(Bytes::new()).unwrap()).await.unwrap();
-    let answered = answer.headers()["weir-answered-by"].to_str().unwrap();
-    assert!(answer.status() == 200 && answered.starts_with(by), "{path}: {} {answered}", answer.status());
-    answer.into_body()
+async fn get(connection: &Connection, path: &str, by: &str) -> Incoming {
+    let response = connection.send(Request::get(path).body(Bytes::new()).unwrap()).await.unwrap();
+    let answered = response.headers()["weir-answered-by"].to_str().unwrap();
+    assert!(response.status() == 200 && answered.starts_with(by), "{path}: {} {answered}", response.status());
+    response.into_body()
 }
 
 async fn json(body: Incoming) -> Value {
@@ -88,12 +88,12 @@ pub(crate) fn admin(address: &str, path: &str) -> (u16, String) {
     (head[9..12].parse().unwrap(), body.to_owned())
 }
 
-/// Polls until `is_so` returns true, or panics after `LIMIT`.
-pub(crate) async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
+/// Polls until `condition` returns true, or panics after `LIMIT`.
+pub(crate) async fn until(description: &str, mut condition: impl AsyncFnMut() -> bool) {
     let deadline = Instant::now() + LIMIT;
     let mut tick = tokio::time::interval(Duration::from_millis(20));
-    while !is_so().await {
-        assert!(Instant::now() < deadline, "{what}: timed out");
+    while !condition().await {
+        assert!(Instant::now() < deadline, "{description}: timed out");
         tick.tick().await;
     }
 }
@@ -108,23 +108,23 @@ const PASSED: &str = "/apis/metering.weir.test/v1/gauges?watch=1&resourceVersion
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn drain_ends_watches_gradually_at_resumable_points() {
-    let more = ["--pods", "40", "--mirror", "pods", "--changes", "50", "--drain", "5s"];
-    let mut running = Running::start("drain", &more);
+    let flags = ["--pods", "40", "--mirror", "pods", "--changes", "50", "--drain", "5s"];
+    let mut running = Running::start("drain", &flags);
     running.ready();
     let clients = Clients::of(&running).await;
     let connection = clients.connect().await.unwrap();
-    let list = json(ask(&connection, "/api/v1/pods?resourceVersion=0", "mirror").await).await;
+    let list = json(get(&connection, "/api/v1/pods?resourceVersion=0", "mirror").await).await;
     let at = list["metadata"]["resourceVersion"].as_str().unwrap();
     let mut watches = JoinSet::new();
     for (path, count, by) in [(PODS, 40, "mirror"), (PODS_WITHOUT, 5, "mirror"), (PASSED, 5, "passed; ")] {
         for _ in 0..count {
-            let body = ask(&connection, &format!("{path}{at}"), by).await;
+            let body = get(&connection, &format!("{path}{at}"), by).await;
             let (first, mut has_first) = mpsc::channel(1);
             watches.spawn(watch(body, path, first));
             tokio::time::timeout(LIMIT, has_first.recv()).await.unwrap().unwrap();
         }
     }
-    running.tell(Signal::TERM);
+    running.signal(Signal::TERM);
     let watched = tokio::time::timeout(LIMIT, watches.join_all()).await.unwrap();
     for Watched { path, lines, .. } in &watched {
         assert!(lines.is_sorted_by_key(revision), "{path}");
@@ -139,7 +139,7 @@ async fn drain_ends_watches_gradually_at_resumable_points() {
     let spread = ends().max().unwrap() - ends().min().unwrap();
     assert!(spread > Duration::from_secs(1), "all ended within {spread:?}");
     drop((connection, clients));
-    let (status, _) = running.ended();
+    let (status, _) = running.wait();
     let log = std::fs::read_to_string(running.directory.join("log")).unwrap();
     assert_eq!(status.code(), Some(0), "{log}");
     assert!(log.contains("draining") && !log.contains("did not stop in time"), "{log}");
@@ -147,25 +147,25 @@ async fn drain_ends_watches_gradually_at_resumable_points() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn draining_process_is_live_but_not_ready_and_exits_on_a_second_signal() {
-    let more = ["--pods", "40", "--mirror", "pods", "--drain", "1h", "--admin", "127.0.0.1:0"];
-    let mut running = Running::start("second", &more);
+    let flags = ["--pods", "40", "--mirror", "pods", "--drain", "1h", "--admin", "127.0.0.1:0"];
+    let mut running = Running::start("second", &flags);
     let line = running.line();
-    let operators = line.strip_prefix("admin: http://").unwrap().trim_end();
+    let admin_address = line.strip_prefix("admin: http://").unwrap().trim_end();
     running.ready();
-    assert_eq!(admin(operators, "/readyz").0, 200);
+    assert_eq!(admin(admin_address, "/readyz").0, 200);
     let clients = Clients::of(&running).await;
     let connection = clients.connect().await.unwrap();
-    let _watch = ask(&connection, "/api/v1/pods?watch=1&resourceVersion=0", "mirror").await;
-    running.tell(Signal::TERM);
-    until("not ready", async || admin(operators, "/readyz") == (503, "not draining\n".to_owned())).await;
-    assert_eq!(admin(operators, "/livez").0, 200);
+    let _watch = get(&connection, "/api/v1/pods?watch=1&resourceVersion=0", "mirror").await;
+    running.signal(Signal::TERM);
+    until("not ready", async || admin(admin_address, "/readyz") == (503, "not draining\n".to_owned())).await;
+    assert_eq!(admin(admin_address, "/livez").0, 200);
     let list = || Request::get("/api/v1/pods?resourceVersion=0").body(Bytes::new()).unwrap();
     until("the old connection takes no request", async || connection.send(list()).await.is_err()).await;
     let other = clients.connect().await.expect("new connections are accepted while draining");
-    assert!(json(ask(&other, "/api/v1/pods?resourceVersion=0", "mirror").await).await["items"].is_array());
+    assert!(json(get(&other, "/api/v1/pods?resourceVersion=0", "mirror").await).await["items"].is_array());
     assert!(running.child.try_wait().unwrap().is_none());
-    running.tell(Signal::TERM);
-    let (status, _) = running.ended();
+    running.signal(Signal::TERM);
+    let (status, _) = running.wait();
     let log = std::fs::read_to_string(running.directory.join("log")).unwrap();
     assert_eq!(status.code(), Some(0), "{log}");
     assert!(log.contains("received a second signal"), "{log}");
@@ -174,22 +174,26 @@ async fn draining_process_is_live_but_not_ready_and_exits_on_a_second_signal() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn in_flight_list_finishes_after_the_listener_closes() {
     const DRAIN: Duration = Duration::from_secs(30);
-    let more = ["--pods", "3000", "--mirror", "pods", "--changes", "1", "--drain", "30s"];
-    let mut running = Running::start("list", &more);
+    let flags = ["--pods", "3000", "--mirror", "pods", "--changes", "1", "--drain", "30s"];
+    let mut running = Running::start("list", &flags);
     let address = running.ready();
     let clients = Clients::of(&running).await;
     let connection = clients.connect().await.unwrap();
     // The list is larger than the client's and the sockets' buffers.
-    let body = ask(&connection, "/api/v1/pods?resourceVersion=0", "mirror").await;
-    running.tell(Signal::TERM);
-    let told = Instant::now();
-    until("nobody is let in", async || TcpStream::connect(&address).is_err()).await;
+    let body = get(&connection, "/api/v1/pods?resourceVersion=0", "mirror").await;
+    running.signal(Signal::TERM);
+    let signalled_at = Instant::now();
+    until("the listener is closed", async || TcpStream::connect(&address).is_err()).await;
     assert!(running.child.try_wait().unwrap().is_none(), "it waits for the list");
     let body = body.collect().await.unwrap().to_bytes();
     assert!(body.len() > 4 << 20, "the list is too small: {} bytes", body.len());
     let list: Value = serde_json::from_slice(&body).unwrap();
     assert!(list["items"].as_array().unwrap().len() > 2_000);
-    let (status, _) = running.ended();
+    let (status, _) = running.wait();
     assert_eq!(status.code(), Some(0));
-    assert!(told.elapsed() < DRAIN, "the drain took {:?} with no clients left", told.elapsed());
+    assert!(
+        signalled_at.elapsed() < DRAIN,
+        "the drain took {:?} with no clients left",
+        signalled_at.elapsed()
+    );
 }

@@ -20,11 +20,11 @@ const STEPS: [&str; 4] = [
 const MAPS: &str = "/api/v1/configmaps?resourceVersion=0";
 const PODS: &str = "/api/v1/pods?resourceVersion=0";
 /// Objects created between two metric scrapes.
-const AT_ONCE: usize = 10;
+const CREATES_PER_SCRAPE: usize = 10;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn memory_pressure_steps_are_taken_in_order() {
-    let more = [
+    let flags = [
         "--pods",
         "40",
         "--mirror",
@@ -36,28 +36,28 @@ async fn memory_pressure_steps_are_taken_in_order() {
         "--admin",
         "127.0.0.1:0",
     ];
-    let mut running = Running::start("memory", &[&more[..], &["--memory-limit", "4Mi"]].concat());
+    let mut running = Running::start("memory", &[&flags[..], &["--memory-limit", "4Mi"]].concat());
     let line = running.line();
-    let operators = line.strip_prefix("admin: http://").unwrap().trim_end();
+    let admin_address = line.strip_prefix("admin: http://").unwrap().trim_end();
     running.ready();
     let clients = Clients::of(&running).await;
     let connection = clients.connect().await.unwrap();
     // Start a metadata mirror that stays unused afterward.
     assert_eq!(watch(&connection, "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1").await, 200);
     let (mut seen, deadline, mut number) = (Vec::new(), Instant::now() + 3 * LIMIT, 0);
-    let mut looks = tokio::time::interval(Duration::from_millis(200));
+    let mut ticks = tokio::time::interval(Duration::from_millis(200));
     while seen.len() < STEPS.len() {
-        assert!(Instant::now() < deadline, "only {seen:?}\n{}", admin(operators, "/metrics").1);
-        looks.tick().await;
-        for _ in 0..AT_ONCE {
+        assert!(Instant::now() < deadline, "only {seen:?}\n{}", admin(admin_address, "/metrics").1);
+        ticks.tick().await;
+        for _ in 0..CREATES_PER_SCRAPE {
             create(&connection, number).await;
             number += 1;
         }
         for _ in 0..3 {
             list(&connection).await;
         }
-        let metrics = admin(operators, "/metrics").1;
-        let is_new = |step: &&str| !seen.contains(step) && counted(&metrics, step) > 0;
+        let metrics = admin(admin_address, "/metrics").1;
+        let is_new = |step: &&str| !seen.contains(step) && metric_value(&metrics, step) > 0;
         let new: Vec<_> = STEPS.into_iter().filter(is_new).collect();
         seen.extend(new);
     }
@@ -65,9 +65,9 @@ async fn memory_pressure_steps_are_taken_in_order() {
     assert_eq!((list(&connection).await, watch(&connection, "application/json").await), (200, 200));
     assert!(answered_by(&connection, MAPS).await.starts_with("passed; "));
     assert_eq!(answered_by(&connection, PODS).await, "mirror");
-    let metrics = admin(operators, "/metrics").1;
-    assert_eq!(counted(&metrics, "weir_memory_limit_bytes"), 4 << 20);
-    assert_eq!(counted(&metrics, "weir_memory_lists_refused_total"), 0);
+    let metrics = admin(admin_address, "/metrics").1;
+    assert_eq!(metric_value(&metrics, "weir_memory_limit_bytes"), 4 << 20);
+    assert_eq!(metric_value(&metrics, "weir_memory_lists_refused_total"), 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -98,8 +98,8 @@ async fn create(connection: &Connection, number: usize) {
     let body = format!(r#"{{"metadata":{{"name":"large-{number}"}},"data":{{"text":"{text}"}}}}"#);
     let request =
         Request::post("/api/v1/namespaces/team-0/configmaps").header("content-type", "application/json");
-    let answer = connection.send(request.body(Bytes::from(body)).unwrap()).await.unwrap();
-    assert_eq!(answer.status(), 201);
+    let response = connection.send(request.body(Bytes::from(body)).unwrap()).await.unwrap();
+    assert_eq!(response.status(), 201);
 }
 
 /// Sends a full list that the response cache can share, and returns its status code.
@@ -114,12 +114,12 @@ async fn watch(connection: &Connection, form: &str) -> u16 {
 }
 
 async fn code(connection: &Connection, request: Request<Bytes>) -> u16 {
-    let answer = connection.send(request).await.unwrap();
-    assert_eq!(answer.status() == 429, answer.headers().contains_key("retry-after"));
-    answer.status().as_u16()
+    let response = connection.send(request).await.unwrap();
+    assert_eq!(response.status() == 429, response.headers().contains_key("retry-after"));
+    response.status().as_u16()
 }
 
-fn counted(metrics: &str, name: &str) -> u64 {
+fn metric_value(metrics: &str, name: &str) -> u64 {
     let line = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     line.unwrap_or_else(|| panic!("no {name}")).parse().unwrap()
 }

@@ -11,16 +11,16 @@ async fn process_is_live_but_not_ready_while_a_mirror_loads() {
     let cluster = Cluster::start("loading").await;
     let instance = cluster.sim.instance(0);
     instance.throttle_only(Fits::resource(cluster.sim.resource("secrets").unwrap()), Some(1));
-    let more =
+    let flags =
         ["--kubeconfig", &cluster.kubeconfig(), "--mirror", "configmaps,secrets", "--admin", "127.0.0.1:0"];
-    let mut running = Running::run("serve", "loading", &more);
+    let mut running = Running::run("serve", "loading", &flags);
     let line = running.line();
-    let operators = line.strip_prefix("admin: http://").unwrap().trim_end();
+    let admin_address = line.strip_prefix("admin: http://").unwrap().trim_end();
     let is_of_secrets = |line: &RequestLine| line.uri.contains("/secrets");
     until("secrets are read", async || cluster.sim.take_requests().iter().any(is_of_secrets)).await;
-    assert_eq!((admin(operators, "/livez").0, admin(operators, "/readyz").0), (200, 503));
+    assert_eq!((admin(admin_address, "/livez").0, admin(admin_address, "/readyz").0), (200, 503));
     instance.throttle(None);
     instance.cut_streams();
     running.ready();
-    assert_eq!(admin(operators, "/readyz").0, 200);
+    assert_eq!(admin(admin_address, "/readyz").0, 200);
 }

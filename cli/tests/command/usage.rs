@@ -45,24 +45,24 @@ fn weir(arguments: &[&str]) -> Command {
 
 /// Runs an invalid command line, asserts exit code 2 and returns stderr.
 #[track_caller]
-fn refusal(arguments: &[&str]) -> String {
+fn usage_error(arguments: &[&str]) -> String {
     let output = weir(arguments).output().unwrap();
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(output.status.code(), Some(2), "{arguments:?}: {said}");
+    let text = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(2), "{arguments:?}: {text}");
     assert!(output.stdout.is_empty(), "{arguments:?}: {:?}", String::from_utf8_lossy(&output.stdout));
-    said
+    text
 }
 
 /// Asserts that stderr ends with a one-line error containing `words`, preceded only by INFO logs.
 #[track_caller]
-fn refused(arguments: &[&str], words: &[&str]) {
-    let said = refusal(arguments);
-    let mut log: Vec<_> = said.lines().collect();
-    let sentence = log.pop().unwrap();
-    assert!(log.iter().all(|line| line.contains(" INFO ")), "{arguments:?}: {said}");
-    assert!(sentence.starts_with("weir: "), "{said}");
+fn assert_usage_error(arguments: &[&str], words: &[&str]) {
+    let text = usage_error(arguments);
+    let mut log: Vec<_> = text.lines().collect();
+    let message = log.pop().unwrap();
+    assert!(log.iter().all(|line| line.contains(" INFO ")), "{arguments:?}: {text}");
+    assert!(message.starts_with("weir: "), "{text}");
     for word in words {
-        assert!(sentence.contains(word), "{word} in {sentence}");
+        assert!(message.contains(word), "{word} in {message}");
     }
 }
 
@@ -108,8 +108,8 @@ fn version_flag_prints_the_package_version() {
 
 #[test]
 fn missing_command_prints_usage() {
-    assert!(refusal(&[]).contains("Usage: weir"));
-    assert!(refusal(&["nonsense"]).contains("'nonsense'"));
+    assert!(usage_error(&[]).contains("Usage: weir"));
+    assert!(usage_error(&["nonsense"]).contains("'nonsense'"));
 }
 
 #[test]
@@ -139,21 +139,21 @@ fn wrong_flags_are_named() {
         (&["dev", "--instances", "0"], "--instances"),
         (&["dev", "--seed", "x"], "--seed"),
     ] {
-        assert!(refusal(arguments).contains(word), "{arguments:?}");
+        assert!(usage_error(arguments).contains(word), "{arguments:?}");
     }
 }
 
 #[test]
 fn a_kubeconfig_that_cannot_be_used_is_named_in_one_sentence() {
     let directory = Directory::new("kubeconfig");
-    refused(&["serve", "--kubeconfig", "/nonexistent/config"], &["/nonexistent/config"]);
+    assert_usage_error(&["serve", "--kubeconfig", "/nonexistent/config"], &["/nonexistent/config"]);
     let broken = directory.write("broken", "clusters: [");
-    refused(&["serve", "--kubeconfig", &broken], &["--kubeconfig"]);
+    assert_usage_error(&["serve", "--kubeconfig", &broken], &["--kubeconfig"]);
     let empty = directory.write("empty", "apiVersion: v1\nkind: Config\n");
-    refused(&["serve", "--kubeconfig", &empty], &["--kubeconfig"]);
+    assert_usage_error(&["serve", "--kubeconfig", &empty], &["--kubeconfig"]);
     let token = directory.write("token", &kubeconfig("{token: t}"));
-    refused(&["serve", "--kubeconfig", &token, "--context", "absent"], &["absent"]);
-    refused(&["serve", "--in-cluster"], &[]);
+    assert_usage_error(&["serve", "--kubeconfig", &token, "--context", "absent"], &["absent"]);
+    assert_usage_error(&["serve", "--in-cluster"], &[]);
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn a_kubeconfig_for_clients_with_a_certificate_is_refused_and_not_written() {
     let to = directory.path("written");
     let listen = ["--listen", "127.0.0.1:0"];
     let arguments = [&["serve", "--kubeconfig", &from, "--write-kubeconfig", &to][..], &listen].concat();
-    refused(&arguments, &["--write-kubeconfig", "client certificate"]);
+    assert_usage_error(&arguments, &["--write-kubeconfig", "client certificate"]);
     assert!(!std::path::Path::new(&to).exists());
 }
 
@@ -177,23 +177,23 @@ fn unusable_listen_address_or_certificate_is_named() {
     let directory = Directory::new("listen");
     let from = directory.write("kubeconfig", &kubeconfig("{token: t}"));
     let first = ["serve", "--kubeconfig", from.as_str()];
-    let serve = |more: &[&'static str]| [&first[..], more].concat();
-    refused(&serve(&["--listen", "0.0.0.0:0"]), &["--listen", "loopback"]);
-    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = taken.local_addr().unwrap().to_string();
-    refused(&["serve", "--kubeconfig", &from, "--listen", &address], &["--listen", &address]);
+    let serve = |flags: &[&'static str]| [&first[..], flags].concat();
+    assert_usage_error(&serve(&["--listen", "0.0.0.0:0"]), &["--listen", "loopback"]);
+    let occupied = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = occupied.local_addr().unwrap().to_string();
+    assert_usage_error(&["serve", "--kubeconfig", &from, "--listen", &address], &["--listen", &address]);
     let files = ["--tls-cert-file", "/nonexistent/a.crt", "--tls-private-key-file", "/nonexistent/a.key"];
-    refused(&serve(&[&["--listen", "127.0.0.1:0"][..], &files].concat()), &["/nonexistent/a.crt"]);
+    assert_usage_error(&serve(&[&["--listen", "127.0.0.1:0"][..], &files].concat()), &["/nonexistent/a.crt"]);
     let unwritable = ["--listen", "127.0.0.1:0", "--write-kubeconfig", "/nonexistent/there"];
-    refused(&serve(&unwritable), &["--write-kubeconfig"]);
+    assert_usage_error(&serve(&unwritable), &["--write-kubeconfig"]);
 }
 
 #[test]
 fn startup_error_exits_without_waiting_for_stdin() {
     let directory = Directory::new("pipe");
     let from = directory.write("kubeconfig", &kubeconfig("{token: t}"));
-    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = taken.local_addr().unwrap().to_string();
+    let occupied = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = occupied.local_addr().unwrap().to_string();
     let mut child = std::process::Command::new(assert_cmd::cargo::cargo_bin("weir"))
         .args(["serve", "--kubeconfig", &from, "--listen", &address, "--until-stdin-ends"])
         .stdin(Stdio::piped())
@@ -202,11 +202,11 @@ fn startup_error_exits_without_waiting_for_stdin() {
         .unwrap();
     // Keep stdin open so that the process must exit by itself. If it hangs, dropping stdin stops it.
     let _stdin = child.stdin.take();
-    let (tell, told) = std::sync::mpsc::channel();
-    std::thread::spawn(move || tell.send(child.wait_with_output()));
-    let output = told.recv_timeout(LIMIT).expect("it ends").unwrap();
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert!(output.status.code() == Some(2) && said.contains(&address), "{said}");
+    let (sender, receiver) = std::sync::mpsc::channel();
+    std::thread::spawn(move || sender.send(child.wait_with_output()));
+    let output = receiver.recv_timeout(LIMIT).expect("it ends").unwrap();
+    let text = String::from_utf8(output.stderr).unwrap();
+    assert!(output.status.code() == Some(2) && text.contains(&address), "{text}");
 }
 
 #[test]
@@ -224,19 +224,19 @@ fn process_retries_an_unreachable_upstream_and_exits_on_sigterm() {
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
-        let said = BufReader::new(child.stderr.take().unwrap());
-        let (tell, told) = std::sync::mpsc::channel();
+        let text = BufReader::new(child.stderr.take().unwrap());
+        let (sender, receiver) = std::sync::mpsc::channel();
         std::thread::spawn(move || {
-            said.lines().map_while(Result::ok).for_each(|line| drop(tell.send(line)));
+            text.lines().map_while(Result::ok).for_each(|line| drop(sender.send(line)));
         });
         // Wait for two attempts to reach upstream.
         for _ in 0..2 {
-            while !told.recv_timeout(LIMIT).expect(command).contains(" yet") {}
+            while !receiver.recv_timeout(LIMIT).expect(command).contains(" yet") {}
         }
         kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
-        let (tell, told) = std::sync::mpsc::channel();
-        std::thread::spawn(move || tell.send(child.wait()));
-        let status = told.recv_timeout(LIMIT).expect("it ends").unwrap();
+        let (sender, receiver) = std::sync::mpsc::channel();
+        std::thread::spawn(move || sender.send(child.wait()));
+        let status = receiver.recv_timeout(LIMIT).expect("it ends").unwrap();
         assert_eq!(status.code(), Some(0), "{command}");
     }
 }

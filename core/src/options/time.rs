@@ -67,7 +67,7 @@ impl WatchTimeout {
 }
 
 /// Go's `time.ParseDuration`: an optional sign, then numbers with units, or a bare `0`.
-fn parse_nanoseconds(text: &str) -> Result<i64, DurationError> {
+pub fn parse_nanoseconds(text: &str) -> Result<i64, DurationError> {
     let invalid = || DurationError::Invalid(text.to_owned());
     let is_negative = text.starts_with('-');
     let mut rest = text.strip_prefix(['-', '+']).unwrap_or(text);

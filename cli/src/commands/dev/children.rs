@@ -21,13 +21,13 @@ use crate::process::print_line;
 /// Below the ephemeral port range, so that a restarted child finds its port free.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
 /// Delay before restarting a child.
-const RESTART_AFTER: Duration = Duration::from_millis(200);
+const RESTART_BACKOFF: Duration = Duration::from_millis(200);
 /// Timeout for a child to exit.
-const END_LIMIT: Duration = Duration::from_secs(45);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Process counts.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Shape {
+pub(crate) struct ProcessCounts {
     /// Number of shards.
     pub(crate) shards: u16,
     /// Shard nodes per shard.
@@ -38,24 +38,24 @@ pub(crate) struct Shape {
 
 /// Options for the child processes.
 #[derive(Clone, Debug)]
-pub(crate) struct Told {
+pub(crate) struct ChildOptions {
     /// Where certificates are written.
     pub(crate) directory: PathBuf,
     /// The first proxy's address; port 0 takes a free one.
     pub(crate) listen: SocketAddr,
     /// Path of the first proxy's client kubeconfig. The others append `.1`, `.2`, … to it.
-    pub(crate) written: PathBuf,
+    pub(crate) client_kubeconfig: PathBuf,
     /// Extra arguments for every child: upstream, mirrors and logging.
     pub(crate) common: Vec<String>,
     /// Extra arguments for every shard node.
-    pub(crate) of_shards: Vec<String>,
+    pub(crate) shard_arguments: Vec<String>,
     /// Extra arguments for every proxy.
-    pub(crate) of_proxies: Vec<String>,
+    pub(crate) proxy_arguments: Vec<String>,
 }
 
 /// The command line and readiness of one child, kept across restarts.
 #[derive(Debug)]
-struct Spec {
+struct ChildSpec {
     /// Display name.
     name: String,
     listen: String,
@@ -67,7 +67,7 @@ struct Spec {
 /// The children.
 #[derive(Debug)]
 pub(crate) struct Children {
-    specs: Vec<Arc<Spec>>,
+    specs: Vec<Arc<ChildSpec>>,
     /// Where the first proxy listens.
     pub(crate) address: SocketAddr,
 }
@@ -76,43 +76,50 @@ pub(crate) struct Children {
 
 impl Children {
     /// Starts all children, each supervised by a task of `lifecycle`.
-    pub(crate) fn start(shape: Shape, told: &Told, lifecycle: &Lifecycle) -> anyhow::Result<Self> {
-        let certificates = told.directory.join("certs");
-        certs::write_trial(&certificates, usize::from(shape.shards)).context("make certificates")?;
-        let nodes = (0..shape.replicas).flat_map(|_| 0..shape.shards);
+    pub(crate) fn start(
+        counts: ProcessCounts,
+        options: &ChildOptions,
+        lifecycle: &Lifecycle,
+    ) -> anyhow::Result<Self> {
+        let certificates = options.directory.join("certs");
+        certs::write_trial(&certificates, usize::from(counts.shards)).context("generate certificates")?;
+        let nodes = (0..counts.replicas).flat_map(|_| 0..counts.shards);
         let nodes: Vec<(u16, SocketAddr)> =
             nodes.map(|shard| Ok((shard, free_address()?))).collect::<anyhow::Result<_>>()?;
-        let mut named = Vec::new();
+        let mut node_flags = Vec::new();
         for (shard, address) in &nodes {
-            named.extend(["--node".to_owned(), format!("{shard}/{}={address}", shape.shards)]);
+            node_flags.extend(["--node".to_owned(), format!("{shard}/{}={address}", counts.shards)]);
         }
         let mut specs = Vec::new();
         for (shard, address) in nodes {
-            let shard_of = format!("{shard}/{}", shape.shards);
-            let first = ["shard", "--shard", &shard_of, "--listen", &address.to_string()].map(str::to_owned);
+            let position = format!("{shard}/{}", counts.shards);
+            let first = ["shard", "--shard", &position, "--listen", &address.to_string()].map(str::to_owned);
             let certificate = format!("shard-{shard}");
-            let peers = peers(&certificates, &certificate);
-            let arguments = [first.to_vec(), named.clone(), peers, told.of_shards.clone()].concat();
-            specs.push(told.spec(format!("shard {shard_of}"), address.to_string(), arguments)?);
+            let peer_flags = peer_flags(&certificates, &certificate);
+            let arguments =
+                [first.to_vec(), node_flags.clone(), peer_flags, options.shard_arguments.clone()].concat();
+            specs.push(options.spec(format!("shard {position}"), address.to_string(), arguments)?);
         }
         let mut first = None;
-        for proxy in 0..shape.proxies {
-            let address = match (proxy, told.listen.port()) {
-                (0, port) if port != 0 => told.listen,
+        for proxy in 0..counts.proxies {
+            let address = match (proxy, options.listen.port()) {
+                (0, port) if port != 0 => options.listen,
                 _ => free_address()?,
             };
             first = first.or(Some(address));
-            let written = told.kubeconfig(proxy).display().to_string();
-            let arguments = ["proxy", "--listen", &address.to_string(), "--write-kubeconfig", &written];
+            let client_kubeconfig = options.kubeconfig(proxy).display().to_string();
+            let arguments =
+                ["proxy", "--listen", &address.to_string(), "--write-kubeconfig", &client_kubeconfig];
             let arguments = arguments.map(str::to_owned).to_vec();
-            let peers = peers(&certificates, "proxy");
-            let arguments = [arguments, named.clone(), peers, told.of_proxies.clone()].concat();
-            specs.push(told.spec("proxy".to_owned(), format!("https://{address}"), arguments)?);
+            let peer_flags = peer_flags(&certificates, "proxy");
+            let arguments =
+                [arguments, node_flags.clone(), peer_flags, options.proxy_arguments.clone()].concat();
+            specs.push(options.spec("proxy".to_owned(), format!("https://{address}"), arguments)?);
         }
-        let specs: Vec<Arc<Spec>> = specs.into_iter().map(Arc::new).collect();
+        let specs: Vec<Arc<ChildSpec>> = specs.into_iter().map(Arc::new).collect();
         for spec in &specs {
             let (spec, stop) = (spec.clone(), lifecycle.clone());
-            lifecycle.spawn(format!("child {}", spec.name), async move { spec.keep(&stop).await });
+            lifecycle.spawn(format!("child {}", spec.name), async move { spec.supervise(&stop).await });
         }
         Ok(Self { specs, address: first.context("there is no proxy")? })
     }
@@ -126,18 +133,18 @@ impl Children {
     }
 }
 
-// === impl Told ===
+// === impl ChildOptions ===
 
-impl Told {
-    fn spec(&self, name: String, listen: String, mut arguments: Vec<String>) -> anyhow::Result<Spec> {
+impl ChildOptions {
+    fn spec(&self, name: String, listen: String, mut arguments: Vec<String>) -> anyhow::Result<ChildSpec> {
         let admin = free_address()?;
         arguments.extend(["--admin".to_owned(), admin.to_string(), "--until-stdin-ends".to_owned()]);
         arguments.extend(self.common.clone());
-        Ok(Spec { name, listen, admin, arguments, ready: watch::Sender::new(false) })
+        Ok(ChildSpec { name, listen, admin, arguments, ready: watch::Sender::new(false) })
     }
 
     fn kubeconfig(&self, proxy: u16) -> PathBuf {
-        let mut name = self.written.clone().into_os_string();
+        let mut name = self.client_kubeconfig.clone().into_os_string();
         if proxy > 0 {
             name.push(format!(".{proxy}"));
         }
@@ -145,19 +152,19 @@ impl Told {
     }
 }
 
-// === impl Spec ===
+// === impl ChildSpec ===
 
-impl Spec {
+impl ChildSpec {
     /// Restarts the child until shutdown, then waits for it to exit.
-    async fn keep(&self, lifecycle: &Lifecycle) {
+    async fn supervise(&self, lifecycle: &Lifecycle) {
         let stop = lifecycle.token();
         while !stop.is_cancelled() {
             match self.spawn() {
-                Ok(child) => self.attend(child, lifecycle).await,
-                Err(error) => warn!(child = %self.name, %error, "cannot start a child"),
+                Ok(child) => self.monitor(child, lifecycle).await,
+                Err(error) => warn!(child = %self.name, %error, "cannot start a child process"),
             }
             // The loop condition checks for cancellation.
-            let _ = stop.run_until_cancelled(tokio::time::sleep(RESTART_AFTER)).await;
+            let _ = stop.run_until_cancelled(tokio::time::sleep(RESTART_BACKOFF)).await;
         }
     }
 
@@ -169,7 +176,7 @@ impl Spec {
     }
 
     /// Monitors one run of the child, until it exits or shutdown stops it.
-    async fn attend(&self, mut child: Child, lifecycle: &Lifecycle) {
+    async fn monitor(&self, mut child: Child, lifecycle: &Lifecycle) {
         let Self { name, listen, admin, .. } = self;
         print_line(&format!(
             "child: {name} pid {} listen {listen} admin {admin}",
@@ -178,7 +185,7 @@ impl Spec {
         // Closing this pipe makes the child exit.
         let stdin = child.stdin.take();
         let lines = child.stdout.take().map(|stdout| BufReader::new(stdout).lines());
-        let told = async {
+        let read_output = async {
             let Some(mut lines) = lines else { return };
             while let Ok(Some(line)) = lines.next_line().await {
                 if line.starts_with("ready: ") {
@@ -186,21 +193,21 @@ impl Spec {
                 }
             }
         };
-        let ended = async { tokio::join!(child.wait(), told).0 };
-        if let Some(ended) = lifecycle.token().run_until_cancelled(ended).await {
-            warn!(child = %name, ?ended, "a child has ended, starting it again");
+        let result = async { tokio::join!(child.wait(), read_output).0 };
+        if let Some(result) = lifecycle.token().run_until_cancelled(result).await {
+            warn!(child = %name, ?result, "child process exited; restarting it");
             self.ready.send_replace(false);
             return;
         }
         drop(stdin);
-        match tokio::time::timeout(END_LIMIT, child.wait()).await {
-            Ok(ended) => info!(child = %name, ?ended, "child ended"),
-            Err(_) => warn!(child = %name, "a child does not end, killing it"),
+        match tokio::time::timeout(EXIT_TIMEOUT, child.wait()).await {
+            Ok(result) => info!(child = %name, ?result, "child process exited"),
+            Err(_) => warn!(child = %name, "child process did not exit in time; killing it"),
         }
     }
 }
 
-fn peers(certificates: &Path, name: &str) -> Vec<String> {
+fn peer_flags(certificates: &Path, name: &str) -> Vec<String> {
     let file = |name: &str| certificates.join(name).display().to_string();
     let (certificate, key) = (file(&format!("{name}.crt")), file(&format!("{name}.key")));
     [

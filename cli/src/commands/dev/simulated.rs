@@ -17,17 +17,18 @@ use crate::error::CliError;
 pub(super) const TOKEN: &str = "admin";
 
 /// The running simulator instances and the directory with their kubeconfig.
-pub(super) struct Cluster {
+pub(super) struct SimulatedCluster {
     handles: Vec<Handle>,
     pub(super) directory: PathBuf,
 }
 
-// === impl Cluster ===
+// === impl SimulatedCluster ===
 
-impl Cluster {
+impl SimulatedCluster {
     /// Starts the instances and writes their kubeconfig and CA.
     pub(super) async fn start(sim: &Sim, instances: u8) -> Result<Self, CliError> {
-        let tls = ServerTls::self_made().map_err(|error| CliError::failed("make a certificate", error))?;
+        let tls =
+            ServerTls::self_signed().map_err(|error| CliError::failed("generate a certificate", error))?;
         let mut handles = Vec::new();
         for index in 0..usize::from(instances) {
             let listen = Listen { listener: None, tls: Some(tls.config.clone()) };
@@ -42,10 +43,11 @@ impl Cluster {
     }
 
     pub(super) async fn upstream(&self, lifecycle: &Lifecycle) -> Result<Upstream, CliError> {
-        let origin = Origin::Kubeconfig { path: Some(self.directory.join("kubeconfig")), context: None };
+        let origin = Origin::Kubeconfig { path: Some(self.kubeconfig()), context: None };
         let urls = self.urls().into_iter().map(|url| url.parse::<Uri>());
         let urls = urls.collect::<Result<_, _>>();
-        let urls = urls.map_err(|error| CliError::failed("name the simulated apiservers", error))?;
+        let urls =
+            urls.map_err(|error| CliError::failed("parse the URLs of the simulated apiservers", error))?;
         let loaded = Upstream::load(UpstreamOptions { origin, urls }, lifecycle).await;
         loaded.map_err(|error| CliError::failed("reach the simulated apiserver", error))
     }
@@ -65,7 +67,7 @@ impl Cluster {
             handle.shutdown().await;
         }
         if let Err(error) = std::fs::remove_dir_all(&self.directory) {
-            tracing::debug!(%error, "left files of the simulated cluster behind");
+            tracing::debug!(%error, "cannot remove the files of the simulated cluster");
         }
     }
 }

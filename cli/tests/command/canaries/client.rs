@@ -26,7 +26,7 @@ pub(super) struct Client {
 
 impl Client {
     /// Creates a client from a kubeconfig `user` entry. Pass `keys` if the process was started with them.
-    pub(super) async fn of(running: &Running, name: &str, (user, keys): (Value, Option<&Keys>)) -> Self {
+    pub(super) async fn of(running: &Running, name: &str, user: Value, keys: Option<&Keys>) -> Self {
         let text = std::fs::read_to_string(running.directory.join("kubeconfig")).unwrap();
         let mut config: Value = serde_json::from_str(&text).unwrap();
         config["users"][0]["user"] = user;
@@ -47,18 +47,18 @@ impl Client {
     }
 
     /// Sends a request and returns the status code and body.
-    pub(super) async fn ask(&self, method: Method, path: &str, body: &str) -> (u16, String) {
+    pub(super) async fn send(&self, method: Method, path: &str, body: &str) -> (u16, String) {
         let request = Request::builder().method(method).uri(path).header(CONTENT_TYPE, "application/json");
         let body = Bytes::from(body.to_owned());
-        let Some(shown) = &self.http1 else {
+        let Some(authorization) = &self.http1 else {
             let connection = self.weir.instances()[0].connect(Role::Feed).await.unwrap();
             let request = request.body(body).unwrap();
-            return whole(timeout(LIMIT, connection.send(request)).await.unwrap().unwrap()).await;
+            return read_response(timeout(LIMIT, connection.send(request)).await.unwrap().unwrap()).await;
         };
         // Without an `Upgrade` header, the upgrade path sends a plain HTTP/1.1 request.
         let body = Full::new(body).map_err(|never| match never {}).boxed_unsync();
-        let request = request.header(AUTHORIZATION, shown).body(body).unwrap();
-        whole(timeout(LIMIT, self.weir.upgrade(request, Affinity(0))).await.unwrap().unwrap()).await
+        let request = request.header(AUTHORIZATION, authorization).body(body).unwrap();
+        read_response(timeout(LIMIT, self.weir.upgrade(request, Affinity(0))).await.unwrap().unwrap()).await
     }
 }
 
@@ -68,11 +68,11 @@ impl Drop for Client {
     }
 }
 
-async fn whole<B: Body<Data = Bytes>>(answer: Response<B>) -> (u16, String)
+async fn read_response<B: Body<Data = Bytes>>(response: Response<B>) -> (u16, String)
 where
     B::Error: std::fmt::Debug,
 {
-    let code = answer.status().as_u16();
-    let body = timeout(LIMIT, answer.into_body().collect()).await.unwrap();
+    let code = response.status().as_u16();
+    let body = timeout(LIMIT, response.into_body().collect()).await.unwrap();
     (code, String::from_utf8_lossy(&body.unwrap().to_bytes()).into_owned())
 }

@@ -66,7 +66,7 @@ impl Keys {
         for (end, text) in [("ca", ca.pem()), ("crt", certificate.pem()), ("key", pem.clone())] {
             std::fs::write(self.file(name, end), text).unwrap();
         }
-        self.canaries.extend(written(&key.serialize_der(), &pem));
+        self.canaries.extend(key_fragments(&key.serialize_der(), &pem));
         certificate.der().to_vec()
     }
 }
@@ -78,11 +78,11 @@ fn authority() -> Ca {
 }
 
 /// Fragments of a key as they could be logged: a PEM line, a `Debug` byte list and hex digits.
-fn written(der: &[u8], pem: &str) -> Vec<String> {
+fn key_fragments(der: &[u8], pem: &str) -> Vec<String> {
     // Skip the prefix that all keys of this type share.
     let secret = &der[36..52];
-    let shown = format!("{secret:?}");
+    let debug = format!("{secret:?}");
     let digits: String = secret.iter().map(|byte| format!("{byte:02x}")).collect();
     let line = pem.lines().nth(2).expect("a key takes three lines").to_owned();
-    vec![line, shown.trim_matches(['[', ']']).to_owned(), digits]
+    vec![line, debug.trim_matches(['[', ']']).to_owned(), digits]
 }

@@ -1,0 +1,47 @@
+//! Options of the commands that serve clients.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+
+use super::audit::AuditArguments;
+use super::authorization::AuthorizationArguments;
+use super::common::CommonArguments;
+use super::limits::LimitArguments;
+use super::parse;
+use super::tls::TlsArguments;
+
+/// Options of every command that serves clients.
+#[derive(Debug, Args)]
+pub(crate) struct ListenArguments {
+    /// Address for clients. Addresses other than loopback need --tls-cert-file or --tls-self-signed. Port 0
+    /// picks a free port.
+    #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:6543")]
+    pub(crate) listen: SocketAddr,
+    /// Additional loopback address for HTTP/2 without TLS, for benchmarks. It has its own connection limit.
+    #[arg(long, value_name = "ADDRESS:PORT")]
+    pub(crate) listen_h2c: Option<SocketAddr>,
+    /// Write a kubeconfig with weir's address and CA and with weir's own credential, for trials.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) write_kubeconfig: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) tls: TlsArguments,
+    /// Time over which watches are ended on shutdown, while weir reports not ready. A second signal stops it
+    /// at once.
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse::duration)]
+    pub(crate) drain: Duration,
+    /// Time to wait for a freshness proof before a consistent read is passed through; at most 3s. Large quiet
+    /// resources need 0.3 to 1.3 s.
+    #[arg(long, value_name = "DURATION", default_value = "500ms", value_parser = parse::proof_limit)]
+    pub(crate) proof_limit: Duration,
+    #[command(flatten)]
+    pub(crate) limits: LimitArguments,
+    #[command(flatten)]
+    pub(crate) authorization: AuthorizationArguments,
+    #[command(flatten)]
+    pub(crate) audit: AuditArguments,
+    #[command(flatten)]
+    pub(crate) common: CommonArguments,
+}

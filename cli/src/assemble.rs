@@ -1,0 +1,176 @@
+//! Builds the running components of a process from its command-line options.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use tracing::{info, warn};
+use weir_core::WindowBounds;
+use weir_daemon::clients::{ClientPort, ClientTls};
+use weir_daemon::memory_pressure::MemoryPressure;
+use weir_daemon::peer::PeerTls;
+use weir_proxy::audit::file::LogFile;
+use weir_proxy::audit::webhook::Webhook;
+use weir_proxy::audit::{Audit, Sink};
+use weir_proxy::auth::{Authorizer, RbacReader, Rechecks, StandingLimits};
+use weir_proxy::drain::Drain;
+use weir_proxy::handler::Proxy;
+use weir_proxy::metrics::MirrorMetrics;
+use weir_proxy::mirror::registry::{Backing, Mirrors};
+use weir_proxy::passthrough::Passthrough;
+use weir_proxy::server::Server;
+use weir_shard_node::feed::freshness::tick::TickNamespace;
+use weir_upstream::{Origin, Upstream, UpstreamOptions};
+
+use crate::args::audit::AuditArguments;
+use crate::args::common::PeerArguments;
+use crate::args::listen::ListenArguments;
+use crate::args::tls::TlsArguments;
+use crate::error::CliError;
+use crate::process::{ClientDrain, Process, memory, write_atomically};
+
+/// Assembles the server, waits until the `--mirror` resources are ready and starts serving. Returns the listen address.
+pub(crate) async fn serve_clients(
+    process: &Process,
+    listen: &ListenArguments,
+    upstream: Upstream,
+    backing: Backing,
+) -> Result<SocketAddr, CliError> {
+    let lifecycle = &process.lifecycle;
+    let port = bind(process, listen, &upstream)?;
+    let h2c = listen.listen_h2c.map(bind_h2c).transpose()?;
+    let address = port.local_address();
+    let policy = listen.common.policy();
+    listen.audit.warn_of_unaudited(&policy);
+    let mirrors = Mirrors::new(upstream.clone(), lifecycle.clone(), (policy, backing));
+    let mirrors = mirrors.idle_for(listen.common.idle).proved_within(listen.proof_limit);
+    let mirrors = Arc::new(mirrors);
+    let metrics = Box::new(MirrorMetrics(mirrors.clone()));
+    let limiter = listen.limits.client_limiter(memory::effective_limit(listen.common.memory_limit));
+    process.metrics.with_registry(|registry| {
+        registry.register_collector(metrics);
+        mirrors.register(registry);
+        limiter.register(registry);
+    });
+    let memory_pressure = MemoryPressure::default();
+    memory::enforce_limit(
+        process,
+        mirrors.clone(),
+        mirrors.started(),
+        listen.common.memory_limit,
+        &memory_pressure,
+    );
+    let started = mirrors.start_named().await;
+    started.map_err(|error| CliError::usage("start the mirrors", error))?;
+    let passthrough = Passthrough::new(upstream.clone(), lifecycle.clone());
+    let ClientDrain { drain, .. } =
+        process.clients.get_or_init(|| ClientDrain { drain: Drain::new(), duration: listen.drain });
+    let audit = start_audit(process, &listen.audit).await?;
+    // After the last usage error, so that no connection warning precedes its message.
+    crate::version_check::spawn(&upstream, lifecycle);
+    let authorizer = start_authorizer(process, listen, &upstream);
+    let proxy = Proxy::new(mirrors, authorizer, passthrough, drain.clone());
+    let proxy =
+        Arc::new(proxy.with_memory_pressure(memory_pressure).with_client_limits(limiter).with_audit(audit));
+    let server = Server::new(proxy, lifecycle.clone())
+        .with_connection_limits(listen.limits.connection_limits(listen.tls.connection_limits()));
+    let server = server.with_goaway_chance(listen.limits.goaway_chance);
+    process.metrics.with_registry(|registry| server.register(registry));
+    for port in h2c.into_iter().chain([port]) {
+        lifecycle.spawn_critical("listener", server.clone().run(port));
+    }
+    process.readiness.started();
+    Ok(address)
+}
+
+/// The backing for in-process shards.
+pub(crate) fn local_backing(shards: u16, tick: Option<TickNamespace>) -> Backing {
+    Backing::Local { shards: usize::from(shards), bounds: WindowBounds::of_one_in(shards.into()), tick }
+}
+
+/// The peer TLS configuration, reloaded when its files change; `None` if not configured.
+pub(crate) fn peer_tls(process: &Process, arguments: PeerArguments) -> Result<Option<PeerTls>, CliError> {
+    let Some(files) = arguments.files() else { return Ok(None) };
+    let tls = PeerTls::from_files(files);
+    let tls = tls.map_err(|error| CliError::usage("--peer-ca, --peer-cert, --peer-key", error))?;
+    tls.spawn_reloader(&process.lifecycle, &process.reloads);
+    Ok(Some(tls))
+}
+
+/// Binds the client listener and writes the `--write-kubeconfig` file.
+fn bind(process: &Process, listen: &ListenArguments, upstream: &Upstream) -> Result<ClientPort, CliError> {
+    let tls = client_tls(process, &listen.tls, upstream)?;
+    let port = ClientPort::bind(listen.listen, tls.clone());
+    let port = port.map_err(|error| CliError::usage("--listen", error))?;
+    if let Some(path) = &listen.write_kubeconfig {
+        let server = format!("https://{}", port.local_address());
+        let text = upstream.export_kubeconfig(&server, tls.ca_pem());
+        let text = text.map_err(|error| CliError::usage("--write-kubeconfig", error))?;
+        write_atomically(path, &text).map_err(|error| CliError::usage("--write-kubeconfig", error))?;
+    }
+    Ok(port)
+}
+
+fn bind_h2c(address: SocketAddr) -> Result<ClientPort, CliError> {
+    let port = ClientPort::bind_plain(address).map_err(|error| CliError::usage("--listen-h2c", error))?;
+    warn!(address = %port.local_address(), "listening without TLS");
+    Ok(port)
+}
+
+/// Builds the listener's TLS configuration and enables the front proxy. Both reload their files when they change.
+fn client_tls(
+    process: &Process,
+    arguments: &TlsArguments,
+    upstream: &Upstream,
+) -> Result<ClientTls, CliError> {
+    let Process { lifecycle, reloads, .. } = process;
+    let tls = ClientTls::new(arguments.certificate(), arguments.client_ca_file.clone());
+    let tls = tls.map_err(|error| {
+        CliError::usage("--tls-cert-file, --tls-private-key-file, --client-ca-file", error)
+    })?;
+    if let Some(files) = arguments.front_proxy() {
+        let enabled = upstream.enable_front_proxy(files, lifecycle, reloads);
+        enabled
+            .map_err(|error| CliError::usage("--proxy-client-cert-file, --proxy-client-key-file", error))?;
+    } else {
+        info!("client certificate authentication is disabled: no front-proxy certificate is configured");
+    }
+    tls.spawn_reloader(lifecycle, reloads);
+    Ok(tls)
+}
+
+/// Opens the audit log, loads the webhook's kubeconfig and spawns their writer tasks.
+async fn start_audit(process: &Process, arguments: &AuditArguments) -> Result<Audit, CliError> {
+    let lifecycle = &process.lifecycle;
+    let mut sinks = Vec::new();
+    if let Some(options) = arguments.file_options() {
+        let file = LogFile::open(options).map_err(|error| CliError::usage("--audit-log-path", error))?;
+        let (sink, source) = Sink::new("file");
+        sinks.push(sink);
+        lifecycle.spawn("audit file", file.run(source, lifecycle.token().clone()));
+    }
+    if let Some(path) = &arguments.audit_webhook_config_file {
+        let origin = Origin::Kubeconfig { path: Some(path.clone()), context: None };
+        let server = Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, lifecycle).await;
+        let server = server.map_err(|error| CliError::usage("--audit-webhook-config-file", error))?;
+        let (sink, source) = Sink::new("webhook");
+        sinks.push(sink);
+        lifecycle.spawn("audit webhook", Webhook::new(server).run(source, lifecycle.token().clone()));
+    }
+    let audit = Audit::new(arguments.audited(), sinks);
+    process.metrics.with_registry(|registry| audit.register(registry));
+    Ok(audit)
+}
+
+/// Builds the authorizer and spawns the task that reauthorizes open watches.
+fn start_authorizer(process: &Process, listen: &ListenArguments, upstream: &Upstream) -> Authorizer {
+    let limits =
+        StandingLimits { unanswered: listen.authorization.recheck_limit, ..StandingLimits::default() };
+    let authorizer = Authorizer::new(upstream.clone()).rechecked(limits).explaining(listen.audit.audited());
+    process.metrics.with_registry(|registry| authorizer.register(registry));
+    let rechecks = Rechecks::new(authorizer.clone(), listen.authorization.recheck_rate).run();
+    let rbac = RbacReader::new(upstream.clone(), authorizer.clone()).run();
+    process
+        .lifecycle
+        .spawn_until_shutdown("reauthorization", Box::pin(async { tokio::join!(rechecks, rbac) }));
+    authorizer
+}
