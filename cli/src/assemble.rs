@@ -11,7 +11,7 @@ use weir_daemon::peer::PeerTls;
 use weir_proxy::audit::file::LogFile;
 use weir_proxy::audit::webhook::Webhook;
 use weir_proxy::audit::{Audit, Sink};
-use weir_proxy::auth::{Authorizer, RbacReader, Rechecks, StandingLimits};
+use weir_proxy::auth::{Authorizer, RbacReader, RecheckLimits, Rechecks};
 use weir_proxy::drain::Drain;
 use weir_proxy::handler::Proxy;
 use weir_proxy::metrics::MirrorMetrics;
@@ -41,8 +41,8 @@ pub(crate) async fn serve_clients(
     let address = port.local_address();
     let policy = listen.common.policy();
     listen.audit.warn_of_unaudited(&policy);
-    let mirrors = Mirrors::new(upstream.clone(), lifecycle.clone(), (policy, backing));
-    let mirrors = mirrors.idle_for(listen.common.idle).proved_within(listen.proof_limit);
+    let mirrors = Mirrors::with_backing(upstream.clone(), lifecycle.clone(), policy, backing);
+    let mirrors = mirrors.with_idle_timeout(listen.common.idle).with_proof_timeout(listen.proof_limit);
     let mirrors = Arc::new(mirrors);
     let metrics = Box::new(MirrorMetrics(mirrors.clone()));
     let limiter = listen.limits.client_limiter(memory::effective_limit(listen.common.memory_limit));
@@ -59,7 +59,7 @@ pub(crate) async fn serve_clients(
         listen.common.memory_limit,
         &memory_pressure,
     );
-    let started = mirrors.start_named().await;
+    let started = mirrors.start_configured().await;
     started.map_err(|error| CliError::usage("start the mirrors", error))?;
     let passthrough = Passthrough::new(upstream.clone(), lifecycle.clone());
     let ClientDrain { drain, .. } =
@@ -84,7 +84,7 @@ pub(crate) async fn serve_clients(
 
 /// The backing for in-process shards.
 pub(crate) fn local_backing(shards: u16, tick: Option<TickNamespace>) -> Backing {
-    Backing::Local { shards: usize::from(shards), bounds: WindowBounds::of_one_in(shards.into()), tick }
+    Backing::Local { shards: usize::from(shards), bounds: WindowBounds::per_shard(shards.into()), tick }
 }
 
 /// The peer TLS configuration, reloaded when its files change; `None` if not configured.
@@ -163,9 +163,10 @@ async fn start_audit(process: &Process, arguments: &AuditArguments) -> Result<Au
 
 /// Builds the authorizer and spawns the task that reauthorizes open watches.
 fn start_authorizer(process: &Process, listen: &ListenArguments, upstream: &Upstream) -> Authorizer {
-    let limits =
-        StandingLimits { unanswered: listen.authorization.recheck_limit, ..StandingLimits::default() };
-    let authorizer = Authorizer::new(upstream.clone()).rechecked(limits).explaining(listen.audit.audited());
+    let limits = RecheckLimits { unanswered: listen.authorization.recheck_limit, ..RecheckLimits::default() };
+    let authorizer = Authorizer::new(upstream.clone())
+        .with_recheck_limits(limits)
+        .with_audit_policy(listen.audit.audited());
     process.metrics.with_registry(|registry| authorizer.register(registry));
     let rechecks = Rechecks::new(authorizer.clone(), listen.authorization.recheck_rate).run();
     let rbac = RbacReader::new(upstream.clone(), authorizer.clone()).run();

@@ -134,7 +134,7 @@ impl Process {
             let Some(ClientDrain { drain, duration }) = clients.get() else { return };
             tracing::info!(seconds = duration.as_secs_f64(), "draining");
             drain.begin(*duration);
-            drain.out().await;
+            drain.finished().await;
         };
         let stopped = lifecycle.run(signals, drain_clients, grace).await;
         if let Some(admin) = admin {

@@ -6,7 +6,7 @@ use clap::Args;
 use tracing::warn;
 use weir_core::policy::MirrorPolicy;
 use weir_proxy::audit::file::FileOptions;
-use weir_proxy::audited::Audited;
+use weir_proxy::audited::AuditPolicy;
 
 /// The audited resources and the audit sinks.
 #[derive(Clone, Debug, Args)]
@@ -37,8 +37,8 @@ impl AuditArguments {
     }
 
     /// The audited resources.
-    pub(crate) fn audited(&self) -> Audited {
-        Audited::of(&self.audit)
+    pub(crate) fn audited(&self) -> AuditPolicy {
+        AuditPolicy::of(&self.audit)
     }
 
     /// Warns about audited resources that are mirrored without a sink. Upstream never sees reads served from

@@ -7,13 +7,13 @@ use clap::Args;
 use weir_core::{SlotSet, WindowBounds};
 use weir_daemon::members::NodeAddress;
 use weir_daemon::peer::{Caller, Dialer, PeerPort, PeerServer, PeerTls};
-use weir_shard_node::follower::FollowLimits;
+use weir_shard_node::follower::FollowTimeouts;
 use weir_shard_node::host::{Host, HostMetrics, HostParts};
 use weir_shard_node::rpc::ShardService;
 use weir_shard_node::rpc::feed::FeedService;
 use weir_shard_node::rpc::liveness::LivenessService;
-use weir_shard_node::rpc::metrics::Metrics;
-use weir_shard_node::rpc::mirrors::Mirrors;
+use weir_shard_node::rpc::metrics::ShardServiceMetrics;
+use weir_shard_node::rpc::mirrors::ServedMirrors;
 
 use crate::args::common::{CommonArguments, FeedArguments, NodesArguments, PeerArguments, UpstreamArguments};
 use crate::assemble;
@@ -78,7 +78,7 @@ pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), CliError> {
     let upstream = upstream.load(&lifecycle).await?;
     crate::version_check::spawn(&upstream, &lifecycle);
     let host_metrics = HostMetrics::default();
-    let rpc_metrics = Metrics::default();
+    let rpc_metrics = ShardServiceMetrics::default();
     process.metrics.with_registry(|registry| {
         host_metrics.register(registry);
         rpc_metrics.register(registry);
@@ -90,16 +90,22 @@ pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), CliError> {
         dialer: Dialer::new(tls, lifecycle.clone()),
         own: advertise.unwrap_or_else(|| address.into()),
         slots: SlotSet::of_shard(index, count),
-        bounds: WindowBounds::of_one_in(count),
+        bounds: WindowBounds::per_shard(count),
         policy: common.policy(),
         idle: common.idle,
-        limits: FollowLimits::default(),
+        limits: FollowTimeouts::default(),
         metrics: host_metrics,
         tick: feeds.tick,
     });
-    memory::enforce_limit(&process, host.clone(), host.started(), common.memory_limit, host.admission());
+    memory::enforce_limit(
+        &process,
+        host.clone(),
+        host.started(),
+        common.memory_limit,
+        host.memory_pressure(),
+    );
     let feed = FeedService::new(host.feeds().clone(), lifecycle.clone());
-    let service = ShardService::new(Mirrors::of(host.clone()), lifecycle.clone(), rpc_metrics);
+    let service = ShardService::new(ServedMirrors::of(host.clone()), lifecycle.clone(), rpc_metrics);
     let server = PeerServer::new(feed, service, lifecycle.clone())
         .with_liveness(LivenessService(host.feeds().clone()));
     lifecycle.spawn_critical("peers", server.run(port));

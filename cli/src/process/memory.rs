@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use weir_daemon::limits;
 use weir_daemon::memory_pressure::MemoryPressure;
-use weir_shard_node::memory::{CHECK_EVERY, Holder, Keeper, MemoryMetrics};
+use weir_shard_node::memory::{CHECK_INTERVAL, MemoryHolder, MemoryLimiter, MemoryMetrics};
 
 use super::Process;
 
@@ -25,7 +25,7 @@ fn limit(flag: Option<u64>, cgroup: Option<u64>) -> Option<u64> {
 
 /// Spawns the task that enforces the memory limit, if there is one. `started` is the epoch of the shards'
 /// clock.
-pub(crate) fn enforce_limit<H: Holder + Send + Sync + 'static>(
+pub(crate) fn enforce_limit<H: MemoryHolder + Send + Sync + 'static>(
     process: &Process,
     holder: Arc<H>,
     started: Instant,
@@ -37,11 +37,11 @@ pub(crate) fn enforce_limit<H: Holder + Send + Sync + 'static>(
     process.metrics.with_registry(|registry| metrics.register(registry));
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     tracing::info!(limit, "memory limit");
-    let keeper = Keeper::new(limit, (holder, started), memory_pressure.clone(), metrics);
+    let limiter = MemoryLimiter::for_holder(limit, holder, started, memory_pressure.clone(), metrics);
     let stop = process.lifecycle.token().clone();
     process.lifecycle.spawn_critical("memory limit", async move {
         // The lifecycle distinguishes cancellation from an unexpected exit.
-        let _ = stop.run_until_cancelled(keeper.run(CHECK_EVERY)).await;
+        let _ = stop.run_until_cancelled(limiter.run(CHECK_INTERVAL)).await;
     });
 }
 

@@ -12,7 +12,7 @@ use http::Method;
 use rustix::process::Signal;
 use serde_json::json;
 use weir_daemon::clients::{ClientTls, ListenerCertificate};
-use weir_sim::{Handle, Listen, Node, Op, Right, Sim, SimConfig, User};
+use weir_sim::{Handle, Listen, Node, Op, PolicyRule, Sim, SimConfig, User};
 
 use self::client::Client;
 use self::keys::Keys;
@@ -43,10 +43,10 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) async fn start(name: &str) -> Self {
-        let reader = Right::new(&["get", "list", "watch", "create"], "", &["configmaps", "secrets"]);
+        let reader = PolicyRule::new(&["get", "list", "watch", "create"], "", &["configmaps", "secrets"]);
         let users = vec![
             (OWN.to_owned(), User::admin("weir")),
-            (READER.to_owned(), User::named("reader").may(reader)),
+            (READER.to_owned(), User::named("reader").with_rule(reader)),
         ];
         let sim = Sim::new(SimConfig { users, ..SimConfig::default() });
         for resource in ["configmaps", "secrets"] {

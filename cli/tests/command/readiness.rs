@@ -1,6 +1,6 @@
 //! Tests that a process becomes ready only after its `--mirror` resources have loaded.
 
-use weir_sim::{Fits, RequestLine};
+use weir_sim::{RequestFilter, RequestLine};
 
 use crate::canaries::Cluster;
 use crate::dev::Running;
@@ -10,7 +10,7 @@ use crate::drain::{admin, until};
 async fn process_is_live_but_not_ready_while_a_mirror_loads() {
     let cluster = Cluster::start("loading").await;
     let instance = cluster.sim.instance(0);
-    instance.throttle_only(Fits::resource(cluster.sim.resource("secrets").unwrap()), Some(1));
+    instance.throttle_only(RequestFilter::resource(cluster.sim.resource("secrets").unwrap()), Some(1));
     let flags =
         ["--kubeconfig", &cluster.kubeconfig(), "--mirror", "configmaps,secrets", "--admin", "127.0.0.1:0"];
     let mut running = Running::run("serve", "loading", &flags);
