@@ -27,18 +27,18 @@ pub(super) async fn catch_up_during_restarts(feed: &FeedHandle, spec: &MirrorSpe
     let mut batches = feed.event_batches.load(Ordering::Relaxed);
     loop {
         match events.recv().await {
-            Ok(InstanceEvent::Away) => {
+            Ok(InstanceEvent::Unavailable) => {
                 let before = std::mem::replace(&mut batches, feed.event_batches.load(Ordering::Relaxed));
                 // Events keep the position recent, and a catch-up would fetch each of them twice.
                 if batches != before {
                     continue;
                 }
             }
-            Ok(InstanceEvent::Returned(instance)) if spec.form == JsonForm::Custom => {
+            Ok(InstanceEvent::Ready(instance)) if spec.form == JsonForm::Custom => {
                 let _ = timeout(CACHE_REQUEST_TIMEOUT, Box::pin(start_watch_cache(&instance, spec))).await;
                 sleep(CACHE_STARTUP).await;
             }
-            Ok(InstanceEvent::Returned(_)) | Err(RecvError::Lagged(_)) => {}
+            Ok(InstanceEvent::Ready(_)) | Err(RecvError::Lagged(_)) => {}
             Err(RecvError::Closed) => return std::future::pending().await,
         }
         feed.catch_up().await;

@@ -24,7 +24,7 @@ use crate::{
     instance::Instance,
 };
 
-/// The interval of [`InstanceEvent::Away`].
+/// The interval of [`InstanceEvent::Unavailable`].
 const EVENT_INTERVAL: Duration = Duration::from_secs(1);
 /// How often an instance is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -38,9 +38,9 @@ const MAX_DENIALS: u32 = 20;
 #[derive(Clone, Debug)]
 pub enum InstanceEvent {
     /// At least one instance is unreachable or not ready. Repeated every second.
-    Away,
+    Unavailable,
     /// This instance is ready again, or has been added.
-    Returned(Arc<Instance>),
+    Ready(Arc<Instance>),
 }
 
 /// Monitors one set of instances.
@@ -64,7 +64,7 @@ pub(crate) async fn monitor(upstream: Upstream, events: broadcast::Sender<Instan
                 sleep(EVENT_INTERVAL).await;
                 if monitor.unavailable.load(Ordering::Relaxed) > 0 {
                     // Sending fails only without subscribers.
-                    let _ = events.send(InstanceEvent::Away);
+                    let _ = events.send(InstanceEvent::Unavailable);
                 }
             }
         };
@@ -92,7 +92,7 @@ impl Monitor<'_> {
             self.unavailable.fetch_add(1, Ordering::Relaxed);
             connection = Some(until_ready(instance).await);
             self.unavailable.fetch_sub(1, Ordering::Relaxed);
-            let _ = self.events.send(InstanceEvent::Returned(Arc::clone(instance)));
+            let _ = self.events.send(InstanceEvent::Ready(Arc::clone(instance)));
         }
     }
 }
