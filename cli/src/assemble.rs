@@ -7,7 +7,7 @@ use tracing::{info, warn};
 use weir_core::WindowBounds;
 use weir_daemon::clients::{ClientPort, ClientTls};
 use weir_daemon::memory_pressure::MemoryPressure;
-use weir_daemon::peer::PeerTls;
+use weir_daemon::peer::{Caller, PeerTls};
 use weir_proxy::audit::file::LogFile;
 use weir_proxy::audit::webhook::Webhook;
 use weir_proxy::audit::{Audit, Sink};
@@ -87,11 +87,22 @@ pub(crate) fn local_backing(shards: u16, tick: Option<TickNamespace>) -> Backing
     Backing::Local { shards: usize::from(shards), bounds: WindowBounds::per_shard(shards.into()), tick }
 }
 
-/// The peer TLS configuration, reloaded when its files change; `None` if not configured.
-pub(crate) fn peer_tls(process: &Process, arguments: PeerArguments) -> Result<Option<PeerTls>, CliError> {
+/// The peer TLS configuration, reloaded when its files change; `None` if not configured. The certificate
+/// must be for `role`.
+pub(crate) fn peer_tls(
+    process: &Process,
+    arguments: PeerArguments,
+    role: Caller,
+) -> Result<Option<PeerTls>, CliError> {
     let Some(files) = arguments.files() else { return Ok(None) };
     let tls = PeerTls::from_files(files);
     let tls = tls.map_err(|error| CliError::usage("--peer-ca, --peer-cert, --peer-key", error))?;
+    if tls.role() != role {
+        return Err(CliError::Usage(format!(
+            "--peer-cert: the certificate is for {}, not for {role}",
+            tls.role()
+        )));
+    }
     tls.spawn_reloader(&process.lifecycle, &process.reloads);
     Ok(Some(tls))
 }

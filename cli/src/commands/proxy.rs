@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use clap::Args;
-use weir_daemon::peer::{Caller, Dialer, PeerTls};
+use weir_daemon::peer::{Caller, Dialer};
 use weir_proxy::metrics::PeerMetrics;
 use weir_proxy::mirror::registry::Backing;
 use weir_proxy::peers::Peers;
@@ -32,12 +32,7 @@ pub(crate) struct ProxyArguments {
 pub(crate) async fn proxy(arguments: ProxyArguments) -> Result<(), CliError> {
     let ProxyArguments { nodes, peers, upstream, listen } = arguments;
     let process = Process::init("proxy", &listen.common)?;
-    let tls = assemble::peer_tls(&process, peers)?;
-    if let Some(role) = tls.as_ref().map(PeerTls::role)
-        && role != Caller::Proxy
-    {
-        return Err(CliError::Usage(format!("--peer-cert: the certificate is for {role}, not for a proxy")));
-    }
+    let tls = assemble::peer_tls(&process, peers, Caller::Proxy)?;
     let members = nodes.members(&process.lifecycle)?;
     let upstream = upstream.load(&process.lifecycle).await?;
     let dialer = Dialer::new(tls, process.lifecycle.clone());

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use clap::Args;
 use weir_core::{SlotSet, WindowBounds};
 use weir_daemon::members::NodeAddress;
-use weir_daemon::peer::{Caller, Dialer, PeerPort, PeerServer, PeerTls};
+use weir_daemon::peer::{Caller, Dialer, PeerPort, PeerServer};
 use weir_shard_node::follower::FollowTimeouts;
 use weir_shard_node::host::{Host, HostMetrics, HostParts};
 use weir_shard_node::rpc::ShardService;
@@ -60,14 +60,7 @@ pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), CliError> {
     let ShardArguments { upstream, feeds, common, .. } = arguments;
     let process = Process::init("shard", &common)?;
     let lifecycle = process.lifecycle.clone();
-    let tls = assemble::peer_tls(&process, peers)?;
-    if let Some(role) = tls.as_ref().map(PeerTls::role)
-        && role != (Caller::Shard { index, count })
-    {
-        return Err(CliError::Usage(format!(
-            "--peer-cert: the certificate is for {role}, not for shard {index}/{count}"
-        )));
-    }
+    let tls = assemble::peer_tls(&process, peers, Caller::Shard { index, count })?;
     let members = nodes.members(&lifecycle)?;
     if members.shards() != count {
         let shards = members.shards();
