@@ -45,7 +45,9 @@ impl AuditArguments {
     /// a mirror, so they would be in no audit log.
     pub(crate) fn warn_of_unaudited(&self, policy: &MirrorPolicy) {
         let audited = self.audited();
-        for resource in policy.named.iter().filter(|resource| !self.has_sink() && audited.names(resource)) {
+        for resource in
+            policy.named.iter().filter(|resource| !self.has_sink() && audited.covers_group_resource(resource))
+        {
             warn!(%resource, "reads from this mirror are not audited; set --audit-log-path or a webhook");
         }
     }

@@ -42,7 +42,7 @@ struct State {
 
 impl Webhook {
     pub(super) async fn start(tasks: &Lifecycle) -> Self {
-        let tls = ServerTls::self_made().unwrap();
+        let tls = ServerTls::self_signed().unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("https://{}", listener.local_addr().unwrap());
         let state = Arc::new(Mutex::new(State { mood: Mood::Takes, taken: Vec::new() }));
