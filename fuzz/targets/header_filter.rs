@@ -4,10 +4,10 @@
 
 #[path = "../../proxy/src/passthrough/tests/filter/check.rs"]
 mod check;
-#[expect(dead_code, reason = "the filter alone is of interest here")]
+#[expect(dead_code, reason = "only the filter is fuzzed")]
 #[path = "../../upstream/src/front_proxy/headers.rs"]
 mod claims;
-#[expect(dead_code, reason = "the same")]
+#[expect(dead_code, reason = "only the filter is fuzzed")]
 #[path = "../../proxy/src/passthrough/headers.rs"]
 mod connection;
 
