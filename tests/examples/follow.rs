@@ -28,13 +28,13 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
 /// Which objects of one kind are followed.
-struct Followed {
+struct WatchTarget {
     plural: &'static str,
     config: watcher::Config,
 }
 
 /// A question whose answer comes on stdout.
-type Held = Box<dyn Fn() -> Map<String, Value> + Send>;
+type StoreSnapshot = Box<dyn Fn() -> Map<String, Value> + Send>;
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
@@ -55,14 +55,15 @@ async fn main() -> anyhow::Result<()> {
     let gauges: Api<DynamicObject> = Api::namespaced_with(client.clone(), namespace, &gauge);
     let config_maps: Api<ConfigMap> = Api::namespaced(client, namespace);
 
-    let left = Followed { plural: "configmaps", config: config.clone().labels("side=left") };
-    let all = Followed { plural: "gauges", config };
-    let (held_left, following_left) = follow(config_maps, (), left);
-    let (held_all, following_all) = follow(gauges, gauge, all);
-    let asked =
-        tokio::task::spawn_blocking(move || answer(&[("configmaps", held_left), ("gauges", held_all)]));
+    let left = WatchTarget { plural: "configmaps", config: config.clone().labels("side=left") };
+    let all = WatchTarget { plural: "gauges", config };
+    let (left_snapshot, following_left) = follow(config_maps, (), left);
+    let (all_snapshot, following_all) = follow(gauges, gauge, all);
+    let snapshots = tokio::task::spawn_blocking(move || {
+        serve_snapshots(&[("configmaps", left_snapshot), ("gauges", all_snapshot)])
+    });
     tokio::select! {
-        end = asked => end?,
+        end = snapshots => end?,
         end = following_left => end,
         end = following_all => end,
     }
@@ -78,32 +79,32 @@ async fn connect(kubeconfig: &str) -> anyhow::Result<Client> {
 fn follow<K>(
     api: Api<K>,
     kind: K::DynamicType,
-    followed: Followed,
-) -> (Held, BoxFuture<'static, anyhow::Result<()>>)
+    target: WatchTarget,
+) -> (StoreSnapshot, BoxFuture<'static, anyhow::Result<()>>)
 where
     K: Resource + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
     K::DynamicType: Eq + std::hash::Hash + Clone + Send + Sync + 'static,
 {
     let writer = Writer::<K>::new(kind);
     let reader: Store<K> = writer.as_reader();
-    let Followed { plural, config } = followed;
-    let held = move || {
+    let WatchTarget { plural, config } = target;
+    let snapshot = move || {
         reader.state().iter().map(|object| (key(&**object), json!(object.resource_version()))).collect()
     };
-    let shown = async move {
+    let run = async move {
         let events = watcher::watcher(api, config).default_backoff().reflect(writer);
         let mut events = std::pin::pin!(events);
         while let Some(event) = events.next().await {
-            tell(&shown(plural, event))?;
+            print_line(&event_line(plural, event))?;
         }
         anyhow::bail!("the watcher of {plural} has ended")
     };
-    (Box::new(held), Box::pin(shown))
+    (Box::new(snapshot), Box::pin(run))
 }
 
 /// One thing shown, as the suite reads it.
-fn shown<K: ResourceExt>(plural: &str, event: watcher::Result<Event<K>>) -> Value {
-    let of = |what: &str, object: &K| json!({"kind": plural, "what": what, "key": key(object), "rv": object.resource_version()});
+fn event_line<K: ResourceExt>(plural: &str, event: watcher::Result<Event<K>>) -> Value {
+    let of = |value: &str, object: &K| json!({"kind": plural, "what": value, "key": key(object), "rv": object.resource_version()});
     match event {
         Ok(Event::Init) => json!({"kind": plural, "what": "listing"}),
         Ok(Event::InitApply(object)) => of("listed", &object),
@@ -122,18 +123,18 @@ fn key<K: ResourceExt>(object: &K) -> String {
 }
 
 /// Answers what the reflectors hold for as long as somebody asks.
-fn answer(reflectors: &[(&str, Held)]) -> anyhow::Result<()> {
+fn serve_snapshots(reflectors: &[(&str, StoreSnapshot)]) -> anyhow::Result<()> {
     for line in io::stdin().lock().lines() {
         line.context("stdin")?;
-        let held: Map<String, Value> =
-            reflectors.iter().map(|(plural, held)| ((*plural).to_owned(), held().into())).collect();
-        tell(&json!({"held": held}))?;
+        let snapshot: Map<String, Value> =
+            reflectors.iter().map(|(plural, snapshot)| ((*plural).to_owned(), snapshot().into())).collect();
+        print_line(&json!({"held": snapshot}))?;
     }
     Ok(())
 }
 
 /// Writes one whole line, whoever else writes.
-fn tell(what: &Value) -> anyhow::Result<()> {
+fn print_line(value: &Value) -> anyhow::Result<()> {
     let mut stdout = io::stdout().lock();
-    writeln!(stdout, "{what}").and_then(|()| stdout.flush()).context("stdout")
+    writeln!(stdout, "{value}").and_then(|()| stdout.flush()).context("stdout")
 }

@@ -16,8 +16,8 @@ use bytes::Bytes;
 use weir_core::message::EventKind;
 use weir_core::{ObjectKey, ResourceVersion};
 
-pub use history::{Expected, History, Recorded};
-pub use lists::{Listing, check_list};
+pub use history::{Expected, History, RecordedChange};
+pub use lists::{ObservedList, check_list};
 pub use watches::{Item, Watch, check_watch};
 
 /// One version of one object, as upstream wrote it.
@@ -35,7 +35,7 @@ pub struct Version {
 
 /// An event as a client saw it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct ObservedEvent {
     /// Its type.
     pub kind: EventKind,
     /// Its object.
@@ -47,7 +47,7 @@ pub type Selection<'a> = &'a dyn Fn(&Version) -> bool;
 
 /// What is wrong with what a client saw.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Fault {
+pub enum CheckError {
     /// An event of the client's selection never came.
     #[error("event {missing} was dropped: nothing of it came before {next}")]
     Dropped {
@@ -155,3 +155,8 @@ impl Version {
 fn describe(version: &Version) -> String {
     format!("{}@{} uid {} {}", version.key, version.rv, version.uid, String::from_utf8_lossy(&version.body))
 }
+
+#[doc(hidden)]
+pub use self::{
+    CheckError as Fault, ObservedEvent as Seen, ObservedList as Listing, RecordedChange as Recorded,
+};

@@ -13,7 +13,7 @@ use weir_core::selector::{FieldSelector, FieldTable, LabelSelector};
 use weir_core::shard_selector::ShardSelector;
 use weir_core::{GroupVersionResource, Object, ObjectKey, ResourceVersion, fnv1a64};
 
-use crate::checker::{History, Seen, Version};
+use crate::checker::{History, ObservedEvent, Version};
 
 /// What an object of the model says.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub struct Pod {
 
 /// An interest and what it means, in plain code.
 #[derive(Clone)]
-pub struct Wanted {
+pub struct ModelInterest {
     /// For messages.
     pub name: String,
     /// As weir understands it.
@@ -162,7 +162,7 @@ impl Upstream {
     }
 
     /// Whether a version of this log is of the interest.
-    pub fn means(&self, wanted: &Wanted, version: &Version) -> bool {
+    pub fn means(&self, wanted: &ModelInterest, version: &Version) -> bool {
         self.written.get(&version.rv).is_some_and(|pod| (wanted.means)(pod))
     }
 
@@ -187,9 +187,9 @@ impl Upstream {
     }
 }
 
-// === impl Wanted ===
+// === impl ModelInterest ===
 
-impl Wanted {
+impl ModelInterest {
     /// Everything.
     pub fn everything() -> Self {
         Self::of("everything", Interest::everything(), |_| true)
@@ -275,8 +275,8 @@ pub fn version(object: &Object) -> Version {
 }
 
 /// An event as the checker sees it.
-pub fn seen(event: &InterestEvent) -> Seen {
-    Seen { kind: event.kind, version: version(&event.object) }
+pub fn seen(event: &InterestEvent) -> ObservedEvent {
+    ObservedEvent { kind: event.kind, version: version(&event.object) }
 }
 
 fn sharded(path: &str, start: u128, end: u128) -> Interest {
@@ -288,3 +288,6 @@ fn sharded(path: &str, start: u128, end: u128) -> Interest {
 fn table() -> FieldTable {
     FieldTable::of(&GroupVersionResource::new("", "v1", "pods"), None).expect("pods have a table")
 }
+
+#[doc(hidden)]
+pub use ModelInterest as Wanted;

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use weir_core::message::{ChangeKind, EventKind};
 use weir_core::{ObjectKey, ResourceVersion};
 
-use super::{Seen, Selection, Version};
+use super::{ObservedEvent, Selection, Version};
 
 /// One change with what it replaced.
 #[derive(Clone, Debug)]
-pub struct Recorded {
+pub struct RecordedChange {
     /// Whether the object is there afterwards.
     pub kind: ChangeKind,
     /// The new version, or the last content of a deleted one; it carries the change's revision.
@@ -24,11 +24,11 @@ pub struct History {
     start: ResourceVersion,
     initial: BTreeMap<ObjectKey, Version>,
     present: BTreeMap<ObjectKey, Version>,
-    changes: Vec<Recorded>,
+    changes: Vec<RecordedChange>,
 }
 
 /// An event that a client of a selection has to see.
-pub type Expected = Seen;
+pub type Expected = ObservedEvent;
 
 // === impl History ===
 
@@ -47,7 +47,7 @@ impl History {
             ChangeKind::Put => self.present.insert(version.key.clone(), version.clone()),
             ChangeKind::Delete => self.present.remove(&version.key),
         };
-        self.changes.push(Recorded { kind, version, previous });
+        self.changes.push(RecordedChange { kind, version, previous });
     }
 
     /// Where the history begins.
@@ -61,7 +61,7 @@ impl History {
     }
 
     /// The changes in (after, to].
-    pub fn between(&self, after: ResourceVersion, to: ResourceVersion) -> &[Recorded] {
+    pub fn between(&self, after: ResourceVersion, to: ResourceVersion) -> &[RecordedChange] {
         let first = self.changes.partition_point(|change| change.version.rv <= after);
         let end = self.changes.partition_point(|change| change.version.rv <= to);
         &self.changes[first..end.max(first)]
@@ -103,9 +103,9 @@ impl History {
     }
 }
 
-// === impl Recorded ===
+// === impl RecordedChange ===
 
-impl Recorded {
+impl RecordedChange {
     /// How the change looks to a client: an object that leaves the selection is deleted for it, with the content that the
     /// client knew and the revision of the change.
     pub fn seen_by(&self, selection: Selection<'_>) -> Option<Expected> {
@@ -115,13 +115,17 @@ impl Recorded {
             ChangeKind::Delete => None,
         };
         match (was, is, self.kind) {
-            (None, Some(version), _) => Some(Seen { kind: EventKind::Added, version: version.clone() }),
-            (Some(_), Some(version), _) => Some(Seen { kind: EventKind::Modified, version: version.clone() }),
+            (None, Some(version), _) => {
+                Some(ObservedEvent { kind: EventKind::Added, version: version.clone() })
+            }
+            (Some(_), Some(version), _) => {
+                Some(ObservedEvent { kind: EventKind::Modified, version: version.clone() })
+            }
             (Some(_), None, ChangeKind::Delete) => {
-                Some(Seen { kind: EventKind::Deleted, version: self.version.clone() })
+                Some(ObservedEvent { kind: EventKind::Deleted, version: self.version.clone() })
             }
             (Some(was), None, ChangeKind::Put) => {
-                Some(Seen { kind: EventKind::Deleted, version: was.carrying(self.version.rv) })
+                Some(ObservedEvent { kind: EventKind::Deleted, version: was.carrying(self.version.rv) })
             }
             (None, None, _) => None,
         }

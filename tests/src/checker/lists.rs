@@ -2,11 +2,11 @@
 
 use weir_core::ResourceVersion;
 
-use super::{Fault, History, Selection, Version, describe};
+use super::{CheckError, History, Selection, Version, describe};
 
 /// What one client saw of one list, its pages joined.
 #[derive(Clone, Debug, Default)]
-pub struct Listing {
+pub struct ObservedList {
     /// The revision that the list carries.
     pub at: ResourceVersion,
     /// The items in the order in which they came.
@@ -18,12 +18,16 @@ pub struct Listing {
 }
 
 /// Judges a list.
-pub fn check_list(history: &History, selection: Selection<'_>, list: &Listing) -> Result<(), Fault> {
+pub fn check_list(
+    history: &History,
+    selection: Selection<'_>,
+    list: &ObservedList,
+) -> Result<(), CheckError> {
     if list.at < history.start() {
-        return Err(Fault::BeyondHistory(list.at));
+        return Err(CheckError::BeyondHistory(list.at));
     }
     if list.at < list.not_older_than {
-        return Err(Fault::OldList { at: list.at, not_older_than: list.not_older_than });
+        return Err(CheckError::OldList { at: list.at, not_older_than: list.not_older_than });
     }
     let expected: Vec<Version> =
         history.snapshot(list.at).into_iter().filter(|version| selection(version)).collect();
@@ -33,7 +37,7 @@ pub fn check_list(history: &History, selection: Selection<'_>, list: &Listing) -
         let (saw, wanted) = (list.items.get(place), expected.get(place));
         if saw != wanted {
             let (saw, expected) = (saw.map_or_else(end, describe), wanted.map_or_else(end, describe));
-            return Err(Fault::NotTheSnapshot { at, place, saw, expected });
+            return Err(CheckError::NotTheSnapshot { at, place, saw, expected });
         }
     }
     Ok(())

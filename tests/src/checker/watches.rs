@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use weir_core::ResourceVersion;
 
-use super::{Fault, History, Seen, Selection, describe};
+use super::{CheckError, History, ObservedEvent, Selection, describe};
 
 /// What one client saw of one watch, over all its reconnects: a client that resumes goes on in the same record.
 #[derive(Clone, Debug, Default)]
@@ -21,46 +21,46 @@ pub struct Watch {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Item {
     /// An event.
-    Event(Seen),
+    Event(ObservedEvent),
     /// A bookmark.
     Bookmark(ResourceVersion),
 }
 
 /// How far a watch has been read.
-struct Reading<'a> {
+struct WatchChecker<'a> {
     history: &'a History,
     selection: Selection<'a>,
     after: ResourceVersion,
     position: ResourceVersion,
-    came: BTreeSet<ResourceVersion>,
+    received: BTreeSet<ResourceVersion>,
     later: BTreeSet<ResourceVersion>,
 }
 
 /// Judges a watch.
-pub fn check_watch(history: &History, selection: Selection<'_>, watch: &Watch) -> Result<(), Fault> {
+pub fn check_watch(history: &History, selection: Selection<'_>, watch: &Watch) -> Result<(), CheckError> {
     if watch.after < history.start() {
-        return Err(Fault::BeyondHistory(watch.after));
+        return Err(CheckError::BeyondHistory(watch.after));
     }
     let later = watch.items.iter().filter_map(|item| match item {
         Item::Event(seen) => Some(seen.version.rv),
         Item::Bookmark(_) => None,
     });
-    let mut reading = Reading {
+    let mut checker = WatchChecker {
         history,
         selection,
         after: watch.after,
         position: watch.after,
-        came: BTreeSet::new(),
+        received: BTreeSet::new(),
         later: later.collect(),
     };
     for item in &watch.items {
         match item {
-            Item::Event(seen) => reading.event(seen)?,
-            Item::Bookmark(promised) => reading.bookmark(*promised)?,
+            Item::Event(seen) => checker.event(seen)?,
+            Item::Bookmark(promised) => checker.bookmark(*promised)?,
         }
     }
-    match reading.next_missing(watch.complete_to) {
-        Some(missing) => Err(Fault::Silent { missing, to: watch.complete_to }),
+    match checker.next_missing(watch.complete_to) {
+        Some(missing) => Err(CheckError::Silent { missing, to: watch.complete_to }),
         None => Ok(()),
     }
 }
@@ -82,48 +82,48 @@ impl Watch {
     }
 }
 
-// === impl Reading ===
+// === impl WatchChecker ===
 
-impl Reading<'_> {
-    fn event(&mut self, seen: &Seen) -> Result<(), Fault> {
+impl WatchChecker<'_> {
+    fn event(&mut self, seen: &ObservedEvent) -> Result<(), CheckError> {
         let rv = seen.version.rv;
-        if self.came.contains(&rv) {
-            return Err(Fault::Repeated(rv));
+        if self.received.contains(&rv) {
+            return Err(CheckError::Repeated(rv));
         }
         if rv <= self.after {
-            return Err(Fault::Stale { rv, after: self.after });
+            return Err(CheckError::Stale { rv, after: self.after });
         }
         if rv <= self.position {
-            return Err(Fault::OutOfOrder { late: rv, behind: self.position });
+            return Err(CheckError::OutOfOrder { late: rv, behind: self.position });
         }
         let mut expected = self.history.events(self.selection, self.position, rv);
         match expected.next() {
-            None => return Err(Fault::Invented(rv)),
+            None => return Err(CheckError::Invented(rv)),
             Some(first) if first.version.rv < rv => {
                 let missing = first.version.rv;
                 let is_late = self.later.contains(&missing);
                 return Err(match is_late {
-                    true => Fault::OutOfOrder { late: missing, behind: rv },
-                    false => Fault::Dropped { missing, next: rv },
+                    true => CheckError::OutOfOrder { late: missing, behind: rv },
+                    false => CheckError::Dropped { missing, next: rv },
                 });
             }
             Some(first) if first != *seen => {
                 let (saw, expected) = (seen.describe(), first.describe());
-                return Err(Fault::Differs { rv, saw, expected });
+                return Err(CheckError::Differs { rv, saw, expected });
             }
             Some(_) => {}
         }
-        self.came.insert(rv);
+        self.received.insert(rv);
         self.position = rv;
         Ok(())
     }
 
-    fn bookmark(&mut self, promised: ResourceVersion) -> Result<(), Fault> {
+    fn bookmark(&mut self, promised: ResourceVersion) -> Result<(), CheckError> {
         if promised < self.position {
-            return Err(Fault::BookmarkBehind { promised, position: self.position });
+            return Err(CheckError::BookmarkBehind { promised, position: self.position });
         }
         if let Some(missing) = self.next_missing(promised) {
-            return Err(Fault::Promised { promised, missing });
+            return Err(CheckError::Promised { promised, missing });
         }
         self.position = promised;
         Ok(())
@@ -134,9 +134,9 @@ impl Reading<'_> {
     }
 }
 
-// === impl Seen ===
+// === impl ObservedEvent ===
 
-impl Seen {
+impl ObservedEvent {
     fn describe(&self) -> String {
         format!("{:?} {}", self.kind, describe(&self.version))
     }

@@ -13,8 +13,8 @@ use weir_core::window::Window;
 use weir_core::{History, Object, ResourceVersion, SlotSet};
 use weir_proxy::hub::Read;
 use weir_proxy::merge::InterestId;
-use weir_tests::checker::{Item, Listing, Watch};
-use weir_tests::model::{Wanted, seen, version};
+use weir_tests::checker::{Item, ObservedList, Watch};
+use weir_tests::model::{ModelInterest, seen, version};
 
 use crate::proxy::{Proxy, ProxyContext};
 use crate::shard::Shard;
@@ -27,7 +27,7 @@ pub(crate) struct Client {
     /// The history that it reads.
     pub(crate) epoch: usize,
     pub(crate) watch: Watch,
-    pub(crate) list: Option<Listing>,
+    pub(crate) list: Option<ObservedList>,
     pub(crate) phase: ClientPhase,
     /// The hub that it has joined.
     hub: Option<InterestId>,
@@ -40,7 +40,7 @@ pub(crate) struct Client {
 #[derive(Debug)]
 pub(crate) enum ClientPhase {
     /// Reading a snapshot in chunks.
-    Listing { at: ResourceVersion, parts: Vec<ShardSnapshot>, objects: Vec<Arc<Object>> },
+    ObservedList { at: ResourceVersion, parts: Vec<ShardSnapshot>, objects: Vec<Arc<Object>> },
     /// Reading the shared hub.
     Following,
     /// Reading a private interest until it reaches the shared hub's floor.
@@ -78,7 +78,7 @@ pub(crate) struct ShardSnapshot {
 
 /// The state that a client's step uses.
 pub(crate) struct ClientContext<'a> {
-    pub(crate) selector: &'a Wanted,
+    pub(crate) selector: &'a ModelInterest,
     pub(crate) proxy: &'a mut Proxy,
     pub(crate) proxy_context: ProxyContext<'a>,
     pub(crate) rng: &'a mut StdRng,
@@ -111,14 +111,14 @@ impl Client {
             parts.push(ShardSnapshot { shard, slots, ordinal, from: None, is_done: false });
         }
         let Some(at) = Window::highest_common(windows) else { return false };
-        self.phase = ClientPhase::Listing { at, parts, objects: Vec::new() };
+        self.phase = ClientPhase::ObservedList { at, parts, objects: Vec::new() };
         true
     }
 
     /// Runs one step. Returns false if there was nothing to do.
     pub(crate) fn step(&mut self, context: &mut ClientContext<'_>) -> bool {
         match std::mem::replace(&mut self.phase, ClientPhase::Following) {
-            ClientPhase::Listing { at, parts, objects } => self.list(at, parts, objects, context),
+            ClientPhase::ObservedList { at, parts, objects } => self.list(at, parts, objects, context),
             ClientPhase::Following => self.follow(context),
             ClientPhase::CatchingUp(private) => self.catch_up(private, context),
             ClientPhase::Replaying(replay) => self.replay(replay, context),
@@ -191,10 +191,10 @@ impl Client {
             context.proxy_context.coverage.lists += 1;
             objects.sort_by(|a, b| a.key().cmp(b.key()));
             let items = objects.iter().map(|object| version(object)).collect();
-            self.list = Some(Listing { at, items, left: 0, not_older_than: ResourceVersion::ZERO });
+            self.list = Some(ObservedList { at, items, left: 0, not_older_than: ResourceVersion::ZERO });
             self.watch = Watch::starting_at(at);
         } else {
-            self.phase = ClientPhase::Listing { at, parts, objects };
+            self.phase = ClientPhase::ObservedList { at, parts, objects };
         }
         true
     }

@@ -9,7 +9,7 @@ use weir_core::{SlotSet, WindowBounds};
 use weir_proxy::hub::HubBounds;
 use weir_proxy::merge::NodeIndex;
 use weir_shard_node::feed::ring::RingBounds;
-use weir_tests::model::Wanted;
+use weir_tests::model::ModelInterest;
 
 /// The maximum number of events in one log response.
 pub(crate) const MAX_LOG: u64 = 4;
@@ -105,21 +105,21 @@ fn window(rng: &mut StdRng) -> WindowBounds {
 }
 
 /// The interests that clients choose from.
-pub(crate) fn interests(rng: &mut StdRng) -> Vec<Wanted> {
+pub(crate) fn interests(rng: &mut StdRng) -> Vec<ModelInterest> {
     let half = 1_u128 << 63;
     let start = u128::from(rng.random::<u64>());
     let mut interests = vec![
-        Wanted::everything(),
-        Wanted::namespace("ns1"),
-        Wanted::name("ns0", "pod1"),
-        Wanted::app("red"),
-        Wanted::namespace_without_app("ns0", "red"),
-        Wanted::node("node1"),
-        Wanted::node_and_app("node0", "blue"),
-        Wanted::uids(0, half),
-        Wanted::uids(half, half * 2),
-        Wanted::uids(start / 2, start / 2 + half / 16),
-        Wanted::namespaces(0, half),
+        ModelInterest::everything(),
+        ModelInterest::namespace("ns1"),
+        ModelInterest::name("ns0", "pod1"),
+        ModelInterest::app("red"),
+        ModelInterest::namespace_without_app("ns0", "red"),
+        ModelInterest::node("node1"),
+        ModelInterest::node_and_app("node0", "blue"),
+        ModelInterest::uids(0, half),
+        ModelInterest::uids(half, half * 2),
+        ModelInterest::uids(start / 2, start / 2 + half / 16),
+        ModelInterest::namespaces(0, half),
     ];
     // A few at a time, so that clients share hubs.
     for _ in 0..interests.len() - 4 {

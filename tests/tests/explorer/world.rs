@@ -9,7 +9,7 @@ use rand::{Rng, SeedableRng};
 use weir_core::message::FromNode;
 use weir_core::{History, ResourceVersion, SlotSet};
 use weir_shard_node::shard::Outgoing;
-use weir_tests::model::{Pod, Upstream, Wanted};
+use weir_tests::model::{ModelInterest, Pod, Upstream};
 
 use crate::client::{Client, ClientContext};
 use crate::coverage::Coverage;
@@ -28,7 +28,7 @@ pub(crate) struct World {
     /// Upstream's histories; a restored backup begins another.
     pub(crate) histories: Vec<Upstream>,
     pub(crate) compacted: ResourceVersion,
-    pub(crate) interests: Vec<Wanted>,
+    pub(crate) interests: Vec<ModelInterest>,
     pub(crate) feeds: Vec<Feed>,
     /// The slots of each shard.
     pub(crate) slots: Vec<SlotSet>,

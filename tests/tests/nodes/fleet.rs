@@ -20,16 +20,16 @@ use weir_daemon::{Lifecycle, StopCause};
 use weir_proxy::mirror::registry::Backing;
 use weir_proxy::peers::Peers;
 use weir_shard_node::feed::freshness::tick::TickNamespace;
-use weir_shard_node::follower::FollowLimits;
+use weir_shard_node::follower::FollowTimeouts;
 use weir_shard_node::host::{Host, HostMetrics, HostParts};
 use weir_shard_node::rpc::ShardService;
 use weir_shard_node::rpc::feed::FeedService;
 use weir_shard_node::rpc::liveness::LivenessService;
-use weir_shard_node::rpc::metrics::Metrics;
-use weir_shard_node::rpc::mirrors::Mirrors;
+use weir_shard_node::rpc::metrics::ShardServiceMetrics;
+use weir_shard_node::rpc::mirrors::ServedMirrors;
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
-use crate::client::LIMIT;
+use crate::client::TIMEOUT;
 use crate::relay::Relays;
 use crate::world::{Settings, WEIR};
 
@@ -40,12 +40,12 @@ const REPLICAS: usize = 2;
 
 /// What a test may want otherwise.
 #[derive(Default)]
-pub(crate) struct Wanted {
+pub(crate) struct FleetOptions {
     /// Which nodes each one sees; without it, all of them.
     pub(crate) views: Option<fn(usize) -> Vec<usize>>,
     /// A node that does not see itself, and reaches others through relays only, which can be cut.
     pub(crate) relayed: Option<usize>,
-    pub(crate) limits: FollowLimits,
+    pub(crate) limits: FollowTimeouts,
     /// Whether each node authenticates with its own token; see [`token_of`].
     pub(crate) has_own_tokens: bool,
 }
@@ -54,12 +54,12 @@ pub(crate) struct Wanted {
 pub(crate) struct Fleet {
     pub(crate) peers: Arc<Peers>,
     pub(crate) relays: Relays,
-    plan: Arc<Plan>,
+    config: Arc<FleetConfig>,
     nodes: Vec<Node>,
 }
 
 /// What all nodes have in common.
-struct Plan {
+struct FleetConfig {
     shards: usize,
     addresses: Vec<SocketAddr>,
     bounds: WindowBounds,
@@ -67,7 +67,7 @@ struct Plan {
     idle: Duration,
     upstream: UpstreamOptions,
     has_own_tokens: bool,
-    limits: FollowLimits,
+    limits: FollowTimeouts,
     tick: Option<TickNamespace>,
     /// Whom each node sees, by the addresses by which it does.
     views: Vec<Vec<SocketAddr>>,
@@ -77,11 +77,11 @@ struct Plan {
 struct Node {
     shard: usize,
     address: SocketAddr,
-    running: Mutex<Option<Running>>,
+    running: Mutex<Option<RunningNode>>,
 }
 
 /// A node that runs.
-struct Running {
+struct RunningNode {
     runtime: Runtime,
     lifecycle: Lifecycle,
     host: Weak<Host>,
@@ -89,25 +89,25 @@ struct Running {
 }
 
 /// Addresses as DNS would give them: nothing says which shard a node is of, and not all need be there.
-struct Named(Vec<SocketAddr>);
+struct StaticResolver(Vec<SocketAddr>);
 
 /// A node that hangs, until this is dropped.
-pub(crate) struct Hanging {
-    _held: std::sync::mpsc::SyncSender<()>,
+pub(crate) struct HangGuard {
+    _release: std::sync::mpsc::SyncSender<()>,
 }
 
-// === impl Wanted ===
+// === impl FleetOptions ===
 
-impl Wanted {
+impl FleetOptions {
     fn views(&self, addresses: &[SocketAddr], relays: &Relays) -> Vec<Vec<SocketAddr>> {
         let view = |index: usize| {
-            let mut seen = self.views.map_or((0..addresses.len()).collect(), |views| views(index));
+            let mut visible = self.views.map_or((0..addresses.len()).collect(), |views| views(index));
             let is_relayed = self.relayed == Some(index);
-            seen.retain(|other| !is_relayed || *other != index);
+            visible.retain(|other| !is_relayed || *other != index);
             let address = |other: usize| {
                 if is_relayed { relays.to(addresses[other]) } else { addresses[other] }
             };
-            seen.into_iter().map(address).collect()
+            visible.into_iter().map(address).collect()
         };
         (0..addresses.len()).map(view).collect()
     }
@@ -127,7 +127,7 @@ impl Fleet {
         let bound: Vec<_> = (0..shards * REPLICAS).map(|_| bind(SocketAddr::new(own, 0))).collect();
         let addresses: Vec<_> = bound.iter().map(|(_, port)| port.local_address()).collect();
         let relays = Relays::new(lifecycle.clone());
-        let plan = Plan {
+        let config = FleetConfig {
             shards,
             bounds: settings.bounds,
             policy: settings.policy(),
@@ -139,23 +139,25 @@ impl Fleet {
             views: settings.fleet.views(&addresses, &relays),
             addresses,
         };
-        let plan = Arc::new(plan);
-        let started = join_all(bound.into_iter().enumerate().map(|(index, bound)| plan.run(index, bound)));
+        let config = Arc::new(config);
+        let started = join_all(
+            bound.into_iter().enumerate().map(|(index, (runtime, port))| config.run(index, runtime, port)),
+        );
         let nodes = started.await.into_iter().zip(0..).map(|(running, index)| Node {
-            shard: plan.shard_of(index),
-            address: plan.addresses[index],
+            shard: config.shard_of(index),
+            address: config.addresses[index],
             running: Mutex::new(Some(running)),
         });
         let nodes = nodes.collect();
         let dialer = Dialer::new(None, lifecycle.clone());
         let peers = Arc::new(Peers::new(dialer, lifecycle.clone(), shards));
         let (run, stop) =
-            (peers.clone().run(plan.members(&plan.addresses, lifecycle)), lifecycle.token().clone());
+            (peers.clone().run(config.members(&config.addresses, lifecycle)), lifecycle.token().clone());
         lifecycle.spawn_critical("nodes", async move {
             // Whether it was told or ended by itself, the lifecycle knows.
             let _ = stop.run_until_cancelled(run).await;
         });
-        let fleet = Self { peers: peers.clone(), relays, plan, nodes };
+        let fleet = Self { peers: peers.clone(), relays, config, nodes };
         fleet.ready().await;
         (fleet, Backing::Nodes(peers))
     }
@@ -184,26 +186,27 @@ impl Fleet {
     pub(crate) async fn kill(&self, index: usize) {
         let running = self.nodes[index].running.lock().unwrap().take().expect("the node runs");
         running.check();
-        let Running { runtime, .. } = running;
+        let RunningNode { runtime, .. } = running;
         // The end of a runtime waits for its threads, which nobody may do inside another one.
-        tokio::task::spawn_blocking(move || runtime.shutdown_timeout(LIMIT)).await.unwrap();
+        tokio::task::spawn_blocking(move || runtime.shutdown_timeout(TIMEOUT)).await.unwrap();
     }
 
     /// Ends a node as a signal does: it is told, and finishes.
     pub(crate) async fn stop(&self, index: usize) {
         let running = self.nodes[index].running.lock().unwrap().take().expect("the node runs");
         running.check();
-        let Running { runtime, lifecycle, .. } = running;
+        let RunningNode { runtime, lifecycle, .. } = running;
         lifecycle.stop(StopCause::Asked);
-        let stopped = lifecycle.stopped(LIMIT).await;
+        let stopped = lifecycle.stopped(TIMEOUT).await;
         assert!(stopped.left.is_empty(), "left of a node: {:?}", stopped.left);
-        tokio::task::spawn_blocking(move || runtime.shutdown_timeout(LIMIT)).await.unwrap();
+        tokio::task::spawn_blocking(move || runtime.shutdown_timeout(TIMEOUT)).await.unwrap();
     }
 
     /// Starts a node that does not run, with nothing, at its old address.
     pub(crate) async fn revive(&self, index: usize) {
         let node = &self.nodes[index];
-        let running = self.plan.run(index, bind(node.address)).await;
+        let (runtime, port) = bind(node.address);
+        let running = self.config.run(index, runtime, port).await;
         let before = node.running.lock().unwrap().replace(running);
         assert!(before.is_none(), "a node runs once");
     }
@@ -216,7 +219,7 @@ impl Fleet {
                 std::mem::replace(&mut running.ready, done)
             });
             if let Some(ready) = ready {
-                timeout(LIMIT, ready).await.expect("a node is ready in time").unwrap();
+                timeout(TIMEOUT, ready).await.expect("a node is ready in time").unwrap();
             }
         }
     }
@@ -236,17 +239,17 @@ impl Fleet {
     }
 
     /// Holds the only thread of a node.
-    pub(crate) async fn hang(&self, index: usize) -> Hanging {
-        let (held, until) = std::sync::mpsc::sync_channel::<()>(1);
-        let (begun, has_begun) = tokio::sync::oneshot::channel();
+    pub(crate) async fn hang(&self, index: usize) -> HangGuard {
+        let (release, until) = std::sync::mpsc::sync_channel::<()>(1);
+        let (blocked, is_blocked) = tokio::sync::oneshot::channel();
         let hold = async move {
-            let _ = begun.send(());
+            let _ = blocked.send(());
             // An error is the end of the wait.
             let _ = until.recv();
         };
         self.nodes[index].running.lock().unwrap().as_ref().expect("the node runs").runtime.spawn(hold);
-        has_begun.await.unwrap();
-        Hanging { _held: held }
+        is_blocked.await.unwrap();
+        HangGuard { _release: release }
     }
 }
 
@@ -260,9 +263,9 @@ impl Drop for Fleet {
     }
 }
 
-// === impl Plan ===
+// === impl FleetConfig ===
 
-impl Plan {
+impl FleetConfig {
     fn shard_of(&self, index: usize) -> usize {
         index % self.shards
     }
@@ -279,21 +282,21 @@ impl Plan {
         options
     }
 
-    fn members(&self, seen: &[SocketAddr], lifecycle: &Lifecycle) -> Members {
+    fn members(&self, visible: &[SocketAddr], lifecycle: &Lifecycle) -> Members {
         let name = "nodes.weir.test:1".parse().unwrap();
-        Members::dns(name, self.shards, Named(seen.to_vec()), lifecycle)
+        Members::dns(name, self.shards, StaticResolver(visible.to_vec()), lifecycle)
     }
 
     /// Runs a node behind a port that is bound.
-    async fn run(self: &Arc<Self>, index: usize, (runtime, port): (Runtime, PeerPort)) -> Running {
-        let (plan, lifecycle) = (self.clone(), Lifecycle::new());
-        let host = runtime.spawn(plan.begin(index, port, lifecycle.clone())).await.unwrap();
+    async fn run(self: &Arc<Self>, index: usize, runtime: Runtime, port: PeerPort) -> RunningNode {
+        let (config, lifecycle) = (self.clone(), Lifecycle::new());
+        let host = runtime.spawn(config.start_host(index, port, lifecycle.clone())).await.unwrap();
         let weak = Arc::downgrade(&host);
         let ready = runtime.spawn(async move { host.start().await });
-        Running { runtime, lifecycle, host: weak, ready }
+        RunningNode { runtime, lifecycle, host: weak, ready }
     }
 
-    async fn begin(self: Arc<Self>, index: usize, port: PeerPort, lifecycle: Lifecycle) -> Arc<Host> {
+    async fn start_host(self: Arc<Self>, index: usize, port: PeerPort, lifecycle: Lifecycle) -> Arc<Host> {
         let host = Host::new(HostParts {
             upstream: Upstream::load(self.upstream_of(index), &lifecycle).await.unwrap(),
             lifecycle: lifecycle.clone(),
@@ -309,7 +312,11 @@ impl Plan {
             tick: self.tick.clone(),
         });
         let feed = FeedService::new(host.feeds().clone(), lifecycle.clone());
-        let service = ShardService::new(Mirrors::of(host.clone()), lifecycle.clone(), Metrics::default());
+        let service = ShardService::new(
+            ServedMirrors::of(host.clone()),
+            lifecycle.clone(),
+            ShardServiceMetrics::default(),
+        );
         let server = PeerServer::new(feed, service, lifecycle.clone())
             .with_liveness(LivenessService(host.feeds().clone()));
         lifecycle.spawn_critical("peers", server.run(port));
@@ -317,17 +324,17 @@ impl Plan {
     }
 }
 
-// === impl Named ===
+// === impl StaticResolver ===
 
-impl Resolve for Named {
+impl Resolve for StaticResolver {
     async fn resolve(&self, _: &NodeAddress) -> std::io::Result<Vec<SocketAddr>> {
         Ok(self.0.clone())
     }
 }
 
-// === impl Running ===
+// === impl RunningNode ===
 
-impl Running {
+impl RunningNode {
     fn check(&self) {
         let is_stopping = self.lifecycle.is_stopping();
         assert!(!is_stopping || std::thread::panicking(), "a task of a node panicked or ended");
@@ -343,7 +350,7 @@ pub(crate) fn token_of(index: usize) -> String {
 fn bind(address: SocketAddr) -> (Runtime, PeerPort) {
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let port = {
-        let _inside = runtime.enter();
+        let _guard = runtime.enter();
         PeerPort::bind(address, None).unwrap()
     };
     (runtime, port)

@@ -3,16 +3,16 @@
 use futures_util::future::join_all;
 use weir_sim::User;
 
-use crate::deaths::feed_of;
 use crate::fleet::token_of;
-use crate::stream::{Event, Watching};
+use crate::restarts::feed_node;
+use crate::stream::{Event, WatchStream};
 use crate::world::World;
 
 const MAPS: &str = "/api/v1/configmaps?resourceVersion=0";
 const HALF: &str = "shardSelector=shardRange(object.metadata.uid,%270x0%27,%270x8000000000000000%27)";
 
 /// A world whose nodes have a token each, and a watch that has had an event.
-async fn start(seed: u64) -> (World, Watching) {
+async fn start(seed: u64) -> (World, WatchStream) {
     let world = World::with(seed, |settings| {
         settings.mirrors = vec!["configmaps"];
         settings.fleet.has_own_tokens = true;
@@ -20,7 +20,7 @@ async fn start(seed: u64) -> (World, Watching) {
     })
     .await;
     let path = format!("/api/v1/configmaps?watch=1&resourceVersion={}", world.head());
-    let mut watch = world.client.watch(&path).await.mirrored();
+    let mut watch = world.client.watch(&path).await.assert_mirrored();
     world.create("team-0", "before");
     watch.change().await;
     (world, watch)
@@ -33,21 +33,21 @@ fn revoke(world: &World, nodes: impl IntoIterator<Item = usize>) {
     world.sim.instance(1).cut_streams();
 }
 
-async fn assert_passes_through(world: &World, watch: Watching, answered_by: &str) {
+async fn assert_passes_through(world: &World, watch: WatchStream, answered_by: &str) {
     world.create("team-0", "missed");
-    assert_eq!(watch.rest().await.last(), Some(&Event::End));
+    assert_eq!(watch.read_to_end().await.last(), Some(&Event::End));
     assert_eq!(world.mirrors.stale(), 1);
     let list = world.client.get(MAPS).await;
     assert_eq!(list.answered_by(), answered_by);
     assert!(list.text().contains("\"missed\""));
-    world.client.get(&format!("{MAPS}&{HALF}")).await.refused(429, "TooManyRequests");
+    world.client.get(&format!("{MAPS}&{HALF}")).await.assert_status(429, "TooManyRequests");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn subscribers_leave_a_feed_that_fails_for_ever_and_clients_notice_nothing() {
     let (world, mut watch) = start(221).await;
     let (maps, mark) = (world.collection("configmaps"), world.mark());
-    revoke(&world, [feed_of(&world, &maps)]);
+    revoke(&world, [feed_node(&world, &maps)]);
     let written = world.create("team-0", "after");
     assert_eq!(watch.change().await.version.rv, written);
     assert_eq!(world.feed_lists(&maps, mark), []);
@@ -58,10 +58,10 @@ async fn without_a_working_feed_reads_pass_through_until_any_node_has_one() {
     let (world, watch) = start(222).await;
     revoke(&world, 0..world.fleet.len());
     assert_passes_through(&world, watch, "passed; freshness").await;
-    let other = (feed_of(&world, &world.collection("configmaps")) + 1) % world.fleet.len();
+    let other = (feed_node(&world, &world.collection("configmaps")) + 1) % world.fleet.len();
     world.sim.with_users(|users| users.set(&token_of(other), User::admin("weir")));
     world.until("the mirror serves again", || world.mirrors.stale() == 0).await;
-    assert!(world.client.get(MAPS).await.mirrored().text().contains("\"missed\""));
+    assert!(world.client.get(MAPS).await.assert_mirrored().text().contains("\"missed\""));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -78,6 +78,6 @@ async fn an_object_of_nine_megabytes_is_carried_in_events_and_lists() {
     let written = world.patch("team-0", "before", &format!(r#"{{"data":{{"n":"{text}"}}}}"#));
     let seen = watch.change().await.version;
     assert!(seen.rv == written && seen.body.len() > text.len());
-    world.settled(&world.collection("configmaps")).await;
-    assert!(world.client.get(MAPS).await.mirrored().text().len() > text.len());
+    world.wait_for_sync(&world.collection("configmaps")).await;
+    assert!(world.client.get(MAPS).await.assert_mirrored().text().len() > text.len());
 }

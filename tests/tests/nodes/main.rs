@@ -5,58 +5,58 @@
 //! at a known moment; between them and the proxy everything is as between processes.
 
 #[cfg(test)]
-use scenarios::{client, faults, plans, relay, scale, stream, truth, upgrades, watcher, world};
+use scenarios::{client, fault_plans, faults, oracle, relay, scale, stream, upgrades, watcher, world};
 
 #[cfg(test)]
-mod deaths;
+mod failed_mirrors;
 #[cfg(test)]
 mod fleet;
 #[cfg(test)]
-mod kinds;
+mod hangs;
 #[cfg(test)]
 mod liveness;
 #[cfg(test)]
-mod silence;
+mod membership;
 #[cfg(test)]
-mod views;
+mod restarts;
 
 /// The scenarios, which find the fleet of this target in place of their own.
 #[cfg(test)]
 #[path = "../simulated"]
 mod scenarios {
     pub(crate) mod audits;
-    pub(crate) mod beyond;
+    pub(crate) mod authorization;
     pub(crate) mod certificates;
-    pub(crate) mod checks;
     #[expect(dead_code, reason = "`quiet` is no scenario here: its time is not that of the nodes' threads")]
     pub(crate) mod client;
-    pub(crate) mod crowds;
-    pub(crate) mod door;
-    pub(crate) mod ending;
-    pub(crate) mod entrance;
+    pub(crate) mod client_limits;
+    pub(crate) mod connection_limits;
+    pub(crate) mod encodings;
+    pub(crate) mod fault_plans;
     pub(crate) mod faults;
     pub(crate) mod forbidden;
-    pub(crate) mod forms;
-    pub(crate) mod fresh;
+    pub(crate) mod freshness;
     pub(crate) mod lagging;
     pub(crate) mod lists;
     pub(crate) mod loading;
+    pub(crate) mod many_clients;
+    pub(crate) mod memory_pressure;
     pub(crate) mod metadata;
+    pub(crate) mod mirror_lifecycle;
+    pub(crate) mod newer_upstream;
     pub(crate) mod options;
+    pub(crate) mod oracle;
     pub(crate) mod overload;
-    pub(crate) mod passing;
-    pub(crate) mod plans;
+    pub(crate) mod passthrough;
     pub(crate) mod rechecks;
-    pub(crate) mod refusals;
     pub(crate) mod relay;
     pub(crate) mod restores;
-    pub(crate) mod rights;
     pub(crate) mod scale;
+    pub(crate) mod self_checks;
     pub(crate) mod shards;
-    pub(crate) mod slow;
+    pub(crate) mod slow_clients;
     pub(crate) mod stream;
     pub(crate) mod ticks;
-    pub(crate) mod truth;
     pub(crate) mod upgrades;
     pub(crate) mod watcher;
     pub(crate) mod watches;

@@ -4,7 +4,7 @@ use weir_core::message::{Change, FeedMessage, InterestEvent, ListChunk, ListId, 
 use weir_core::statement::Statement;
 use weir_core::{History, SlotSet, SourceId};
 use weir_shard_node::feed::ring::{ResumePosition, Ring, RingBounds, RingPoll, SubscriberId};
-use weir_tests::model::Wanted;
+use weir_tests::model::ModelInterest;
 
 use crate::script::{Script, rv};
 
@@ -15,7 +15,7 @@ fn log(
 ) -> Result<Statement<InterestEvent>, weir_core::message::ShardReadError> {
     script.nodes[0].store().log(&LogRequest {
         history: History::FIRST,
-        interest: Wanted::everything().interest,
+        interest: ModelInterest::everything().interest,
         slots: SlotSet::ALL,
         after: rv(after),
         to: rv(to),

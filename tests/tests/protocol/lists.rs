@@ -4,14 +4,14 @@ use weir_core::message::{ShardReadError, SnapshotRequest, SnapshotStart};
 use weir_core::window::Window;
 use weir_core::{ResourceVersion, SlotSet, WindowBounds};
 use weir_proxy::hub::{Hub, HubBounds, Read};
-use weir_tests::model::Wanted;
+use weir_tests::model::ModelInterest;
 
 use crate::script::{Script, rv, unbounded_window};
 
 fn request(slots: SlotSet, at: u64, from: Option<SnapshotStart>) -> SnapshotRequest {
     SnapshotRequest {
         history: weir_core::History::FIRST,
-        interest: Wanted::everything().interest,
+        interest: ModelInterest::everything().interest,
         slots,
         at: rv(at),
         from,
@@ -93,7 +93,7 @@ fn f18_a_hub_that_drops_events_raises_its_floor() {
     script.feed(0, 5);
     let log = script.nodes[0].store().log(&weir_core::message::LogRequest {
         history: weir_core::History::FIRST,
-        interest: Wanted::everything().interest,
+        interest: ModelInterest::everything().interest,
         slots: SlotSet::ALL,
         after: rv(1),
         to: rv(5),

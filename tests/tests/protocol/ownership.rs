@@ -7,7 +7,7 @@ use weir_core::message::{
 use weir_core::{History, SlotSet};
 use weir_proxy::merge::ShardIndex;
 use weir_shard_node::shard::SessionId;
-use weir_tests::model::Wanted;
+use weir_tests::model::ModelInterest;
 
 use crate::script::{Script, pod_in, rv, unbounded_window};
 
@@ -18,7 +18,7 @@ fn f12_a_node_serves_all_requested_slots_or_none() {
     let mut script = Script::new(2, 8);
     script.write(0, "a");
     script.feed(0, 2);
-    let interest = Wanted::everything().interest;
+    let interest = ModelInterest::everything().interest;
     let history = History::FIRST;
     let slots = SlotSet::ALL;
     let store = script.nodes[0].store();

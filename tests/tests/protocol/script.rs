@@ -11,7 +11,7 @@ use weir_core::statement::{Gap, Statement};
 use weir_core::{ResourceVersion, Slot, SlotSet, SourceId, WindowBounds};
 use weir_proxy::merge::{InterestId, LogRequestId, Merges, NodeIndex, Output};
 use weir_shard_node::shard::{MirrorShard, SessionId};
-use weir_tests::model::{Pod, Upstream, Wanted};
+use weir_tests::model::{ModelInterest, Pod, Upstream};
 
 const SESSION: SessionId = SessionId(0);
 const SOURCE: SourceId = SourceId(7);
@@ -207,7 +207,7 @@ impl Script {
 
     /// Opens the unfiltered interest from `after`.
     pub(crate) fn open(&mut self, after: u64) -> InterestId {
-        let (id, outputs) = self.merges.open(Wanted::everything().interest, rv(after));
+        let (id, outputs) = self.merges.open(ModelInterest::everything().interest, rv(after));
         self.dispatch(outputs);
         id
     }

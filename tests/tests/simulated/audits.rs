@@ -5,7 +5,7 @@ mod webhook;
 use serde_json::{Value, json};
 use weir_daemon::{Lifecycle, StopCause};
 
-use self::webhook::{Mood, Webhook};
+use self::webhook::{Behavior, Webhook};
 use crate::stream::Event;
 use crate::world::{BOB, World};
 
@@ -22,7 +22,7 @@ fn events(world: &World) -> Vec<Value> {
 }
 
 /// So many events, once they are there.
-async fn at_last(world: &World, count: usize) -> Vec<Value> {
+async fn wait_for_events(world: &World, count: usize) -> Vec<Value> {
     world.until("all events are written", || events(world).len() >= count).await;
     let events = events(world);
     assert_eq!(events.len(), count, "{events:#?}");
@@ -33,9 +33,9 @@ async fn at_last(world: &World, count: usize) -> Vec<Value> {
 async fn what_a_mirror_answers_is_audited_and_what_upstream_answers_is_not() {
     let world = world(81).await;
     let bob = world.client.with_token(BOB).with_header("audit-id", "by-the-client");
-    let list = bob.get(OWN).await.mirrored();
+    let list = bob.get(OWN).await.assert_mirrored();
     assert_eq!(list.headers["audit-id"], "by-the-client");
-    let [event] = &at_last(&world, 1).await[..] else { unreachable!("one was counted") };
+    let [event] = &wait_for_events(&world, 1).await[..] else { unreachable!("one was counted") };
     let (received, reached) = (&event["requestReceivedTimestamp"], &event["stageTimestamp"]);
     assert!(received.as_str() <= reached.as_str() && received.as_str().unwrap().ends_with('Z'), "{event}");
     let expected = json!({
@@ -50,19 +50,19 @@ async fn what_a_mirror_answers_is_audited_and_what_upstream_answers_is_not() {
     });
     assert_eq!(*event, expected);
     // Another kind, another's words, and a refusal.
-    world.client.get("/api/v1/pods?resourceVersion=0").await.mirrored();
+    world.client.get("/api/v1/pods?resourceVersion=0").await.assert_mirrored();
     assert_eq!(bob.get("/api/v1/namespaces/team-1/configmaps?resourceVersion=0").await.code, 403);
-    let mut watch = bob.watch(&format!("{OWN}&watch=1&timeoutSeconds=1")).await.mirrored();
+    let mut watch = bob.watch(&format!("{OWN}&watch=1&timeoutSeconds=1")).await.assert_mirrored();
     while watch.next().await != Event::End {}
-    world.client.get(&format!("{OWN}&fieldSelector=nonsense%3D1")).await.refused(400, "BadRequest");
-    let events = at_last(&world, 4).await;
-    let said = |event: &Value| {
-        let of = |path: &str| event.pointer(path).unwrap().to_string();
-        format!("{} {} {}", of("/stage"), of("/verb"), of("/responseStatus/code"))
+    world.client.get(&format!("{OWN}&fieldSelector=nonsense%3D1")).await.assert_status(400, "BadRequest");
+    let events = wait_for_events(&world, 4).await;
+    let summary = |event: &Value| {
+        let field = |path: &str| event.pointer(path).unwrap().to_string();
+        format!("{} {} {}", field("/stage"), field("/verb"), field("/responseStatus/code"))
     };
-    let said: Vec<_> = events.iter().skip(1).map(said).collect();
+    let summary: Vec<_> = events.iter().skip(1).map(summary).collect();
     let watch = [r#""ResponseStarted" "watch" 200"#, r#""ResponseComplete" "watch" 200"#];
-    assert_eq!(said, [watch[0], watch[1], r#""ResponseComplete" "list" 400"#]);
+    assert_eq!(summary, [watch[0], watch[1], r#""ResponseComplete" "list" 400"#]);
     assert_eq!(events[3]["responseStatus"]["reason"], "BadRequest");
 }
 
@@ -73,15 +73,15 @@ async fn while_events_cannot_be_written_upstream_answers() {
     assert_eq!(up(), 1.0);
     let directory = world.audit_log().parent().unwrap().to_owned();
     std::fs::remove_dir_all(&directory).unwrap();
-    world.client.get(OWN).await.mirrored();
+    world.client.get(OWN).await.assert_mirrored();
     world.until("the sink is down", || up() == 0.0).await;
     let passed = world.client.get(OWN).await;
     assert_eq!((passed.code, passed.answered_by()), (200, "passed; audit"));
-    world.client.get("/api/v1/pods?resourceVersion=0").await.mirrored();
+    world.client.get("/api/v1/pods?resourceVersion=0").await.assert_mirrored();
     std::fs::create_dir(&directory).unwrap();
     world.until("the sink is up", || up() == 1.0).await;
-    world.client.get(OWN).await.mirrored();
-    at_last(&world, 2).await;
+    world.client.get(OWN).await.assert_mirrored();
+    wait_for_events(&world, 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -94,23 +94,23 @@ async fn while_a_webhook_takes_no_events_upstream_answers_and_then_it_gets_what_
     })
     .await;
     let up = || world.metric(r#"weir_audit_up{sink="webhook"}"#);
-    let mut answered = 0;
-    for mood in [Mood::Refuses, Mood::Breaks] {
-        world.client.get(OWN).await.mirrored();
-        world.until("the event is taken", || webhook.taken().len() == answered + 1).await;
-        webhook.be(mood);
-        world.client.get(OWN).await.mirrored();
+    let mut audited = 0;
+    for behavior in [Behavior::Reject, Behavior::Abort] {
+        world.client.get(OWN).await.assert_mirrored();
+        world.until("the event is taken", || webhook.received_events().len() == audited + 1).await;
+        webhook.set_behavior(behavior);
+        world.client.get(OWN).await.assert_mirrored();
         world.until("the sink is down", || up() == 0.0).await;
         let passed = world.client.get(OWN).await;
-        assert_eq!((passed.code, passed.answered_by()), (200, "passed; audit"), "{mood:?}");
-        world.client.get("/api/v1/pods?resourceVersion=0").await.mirrored();
-        webhook.be(Mood::Takes);
+        assert_eq!((passed.code, passed.answered_by()), (200, "passed; audit"), "{behavior:?}");
+        world.client.get("/api/v1/pods?resourceVersion=0").await.assert_mirrored();
+        webhook.set_behavior(Behavior::Accept);
         world.until("the sink is up", || up() == 1.0).await;
-        answered += 2;
+        audited += 2;
         assert_eq!(
-            webhook.taken(),
-            at_last(&world, answered).await,
-            "{mood:?}: one for each answer of the mirror"
+            webhook.received_events(),
+            wait_for_events(&world, audited).await,
+            "{behavior:?}: one for each answer of the mirror"
         );
     }
     tasks.stop(StopCause::Asked);

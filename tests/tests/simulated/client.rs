@@ -29,10 +29,10 @@ use tokio_rustls::client::TlsStream;
 use weir_daemon::Lifecycle;
 use weir_upstream::TaskExecutor;
 
-use crate::stream::Watching;
+use crate::stream::WatchStream;
 
 /// Nothing that these tests wait for takes longer, by far; a hang is a failure.
-pub(crate) const LIMIT: Duration = Duration::from_secs(20);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What hyper's client gives a stream and a connection, and a client that reads little.
 #[derive(Clone, Copy)]
@@ -64,18 +64,18 @@ pub(crate) struct Client {
     certificate: Option<Arc<CertifiedKey>>,
     headers: HeaderMap,
     tasks: Lifecycle,
-    open: Arc<Mutex<Open>>,
+    open: Arc<Mutex<Connections>>,
 }
 
 /// The connection of an HTTP/2 client, and the tasks of all its connections.
 #[derive(Default)]
-struct Open {
+struct Connections {
     shared: Option<http2::SendRequest<Full<Bytes>>>,
     tasks: Vec<AbortHandle>,
 }
 
 /// An answer whose body may still be coming.
-pub(crate) struct Answer {
+pub(crate) struct StreamingResponse {
     pub(crate) code: u16,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Incoming,
@@ -83,13 +83,13 @@ pub(crate) struct Answer {
 
 /// An answer that was read.
 #[derive(Debug)]
-pub(crate) struct Whole {
+pub(crate) struct BufferedResponse {
     pub(crate) code: u16,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
 }
 
-const WIDE: Windows = Windows { stream: 2 << 20, connection: 8 << 20 };
+const DEFAULT_WINDOWS: Windows = Windows { stream: 2 << 20, connection: 8 << 20 };
 
 // === impl Server ===
 
@@ -100,14 +100,20 @@ impl Server {
         Self { address, roots: Arc::new(roots) }
     }
 
-    async fn connect(&self, protocol: Protocol, shown: Option<&Arc<CertifiedKey>>) -> TlsStream<TcpStream> {
+    async fn connect(
+        &self,
+        protocol: Protocol,
+        certificate: Option<&Arc<CertifiedKey>>,
+    ) -> TlsStream<TcpStream> {
         let builder = ClientConfig::builder_with_provider(weir_daemon::tls::provider());
         let builder = builder.with_safe_default_protocol_versions().unwrap();
         let builder = builder.with_root_certificates(self.roots.clone());
-        let mut config = match shown {
+        let mut config = match certificate {
             None => builder.with_no_client_auth(),
             // Whatever the server hints at: clients may show what it does not trust.
-            Some(shown) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(shown.clone()))),
+            Some(certificate) => {
+                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certificate.clone())))
+            }
         };
         config.alpn_protocols = vec![match protocol {
             Protocol::Http1 => b"http/1.1".to_vec(),
@@ -130,21 +136,29 @@ impl Client {
         headers.insert("accept", "application/json".parse().unwrap());
         headers.insert("authorization", format!("Bearer {token}").parse().unwrap());
         let open = Arc::default();
-        Self { server, protocol: Protocol::Http2, windows: WIDE, certificate: None, headers, tasks, open }
+        Self {
+            server,
+            protocol: Protocol::Http2,
+            windows: DEFAULT_WINDOWS,
+            certificate: None,
+            headers,
+            tasks,
+            open,
+        }
     }
 
     /// The same on a connection of its own.
-    pub(crate) fn alone(&self) -> Self {
+    pub(crate) fn with_new_connection(&self) -> Self {
         Self { open: Arc::default(), ..self.clone() }
     }
 
     /// One that leaves the server little room for what it does not read.
-    pub(crate) fn narrow(&self) -> Self {
-        Self { windows: Windows { stream: 65_535, connection: 65_535 }, ..self.alone() }
+    pub(crate) fn with_small_window(&self) -> Self {
+        Self { windows: Windows { stream: 65_535, connection: 65_535 }, ..self.with_new_connection() }
     }
 
-    pub(crate) fn speaking(&self, protocol: Protocol) -> Self {
-        Self { protocol, ..self.alone() }
+    pub(crate) fn with_protocol(&self, protocol: Protocol) -> Self {
+        Self { protocol, ..self.with_new_connection() }
     }
 
     /// The same with another token.
@@ -171,8 +185,8 @@ impl Client {
     }
 
     /// The same with a certificate, on a connection of its own.
-    pub(crate) fn showing(&self, certificate: Arc<CertifiedKey>) -> Self {
-        Self { certificate: Some(certificate), ..self.alone() }
+    pub(crate) fn with_certificate(&self, certificate: Arc<CertifiedKey>) -> Self {
+        Self { certificate: Some(certificate), ..self.with_new_connection() }
     }
 
     /// The same with one more header for each value.
@@ -185,41 +199,46 @@ impl Client {
     }
 
     /// GET, to the end of the body.
-    pub(crate) async fn get(&self, path: &str) -> Whole {
-        self.open(path).await.whole().await
+    pub(crate) async fn get(&self, path: &str) -> BufferedResponse {
+        self.open(path).await.buffer().await
     }
 
     /// GET, to the head of the answer.
-    pub(crate) async fn open(&self, path: &str) -> Answer {
+    pub(crate) async fn open(&self, path: &str) -> StreamingResponse {
         self.send("GET", path, Bytes::new()).await
     }
 
     /// GET of a watch.
-    pub(crate) async fn watch(&self, path: &str) -> Watching {
-        let answer = self.open(path).await;
-        if answer.code != 200 {
-            panic!("{path}: {:?}", answer.whole().await);
+    pub(crate) async fn watch(&self, path: &str) -> WatchStream {
+        let response = self.open(path).await;
+        if response.code != 200 {
+            panic!("{path}: {:?}", response.buffer().await);
         }
-        Watching::new(path, answer)
+        WatchStream::new(path, response)
     }
 
     /// GET; `None` where the answer broke off before its head was out.
-    pub(crate) async fn open_or_broken(&self, path: &str) -> Option<Answer> {
+    pub(crate) async fn try_open(&self, path: &str) -> Option<StreamingResponse> {
         self.try_send("GET", path, Bytes::new()).await.ok()
     }
 
-    pub(crate) async fn send(&self, method: &str, path: &str, body: Bytes) -> Answer {
+    pub(crate) async fn send(&self, method: &str, path: &str, body: Bytes) -> StreamingResponse {
         self.try_send(method, path, body).await.unwrap_or_else(|error| panic!("{path}: {error:?}"))
     }
 
-    async fn try_send(&self, method: &str, path: &str, body: Bytes) -> Result<Answer, hyper::Error> {
-        let sent = timeout(LIMIT, self.exchange(method, path, body)).await;
+    async fn try_send(
+        &self,
+        method: &str,
+        path: &str,
+        body: Bytes,
+    ) -> Result<StreamingResponse, hyper::Error> {
+        let sent = timeout(TIMEOUT, self.exchange(method, path, body)).await;
         let (head, body) = sent.unwrap_or_else(|_| panic!("no answer to {path} in time"))?.into_parts();
-        Ok(Answer { code: head.status.as_u16(), headers: head.headers, body })
+        Ok(StreamingResponse { code: head.status.as_u16(), headers: head.headers, body })
     }
 
     /// Ends all connections at once, as the death of the client does.
-    pub(crate) fn vanish(&self) {
+    pub(crate) fn disconnect(&self) {
         let mut open = self.open.lock().unwrap();
         open.shared = None;
         open.tasks.drain(..).for_each(|task| task.abort());
@@ -250,7 +269,7 @@ impl Client {
                         self.open.lock().unwrap().shared = None;
                         self.http2().await.send_request(request).await
                     }
-                    answer => answer,
+                    response => response,
                 }
             }
         }
@@ -259,7 +278,7 @@ impl Client {
     async fn http1(&self) -> http1::SendRequest<Full<Bytes>> {
         let stream = self.connect(self.protocol).await;
         let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.unwrap();
-        self.carry(async move { drop(connection.await) });
+        self.spawn_connection(async move { drop(connection.await) });
         sender
     }
 
@@ -273,35 +292,35 @@ impl Client {
         builder.initial_stream_window_size(self.windows.stream);
         builder.initial_connection_window_size(self.windows.connection);
         let (sender, connection) = builder.handshake(TokioIo::new(stream)).await.unwrap();
-        self.carry(async move { drop(connection.await) });
+        self.spawn_connection(async move { drop(connection.await) });
         self.open.lock().unwrap().shared = Some(sender.clone());
         sender
     }
 
-    fn carry(&self, connection: impl Future<Output = ()> + Send + 'static) {
+    fn spawn_connection(&self, connection: impl Future<Output = ()> + Send + 'static) {
         let task = self.tasks.spawn("test client connection", connection);
         self.open.lock().unwrap().tasks.push(task);
     }
 }
 
-// === impl Answer ===
+// === impl StreamingResponse ===
 
-impl Answer {
-    pub(crate) async fn whole(self) -> Whole {
-        self.whole_or_broken().await.expect("a body that ends")
+impl StreamingResponse {
+    pub(crate) async fn buffer(self) -> BufferedResponse {
+        self.try_buffer().await.expect("a body that ends")
     }
 
     /// `None` for a body that broke off, as one that upstream breaks off has to.
-    pub(crate) async fn whole_or_broken(self) -> Option<Whole> {
+    pub(crate) async fn try_buffer(self) -> Option<BufferedResponse> {
         let Self { code, headers, body } = self;
-        let body = timeout(LIMIT, body.collect()).await.expect("no end of the body in time");
-        Some(Whole { code, headers, body: body.ok()?.to_bytes() })
+        let body = timeout(TIMEOUT, body.collect()).await.expect("no end of the body in time");
+        Some(BufferedResponse { code, headers, body: body.ok()?.to_bytes() })
     }
 }
 
-// === impl Whole ===
+// === impl BufferedResponse ===
 
-impl Whole {
+impl BufferedResponse {
     pub(crate) fn text(&self) -> &str {
         std::str::from_utf8(&self.body).unwrap()
     }
@@ -317,12 +336,12 @@ impl Whole {
 
     /// Whether the mirror answered.
     pub(crate) fn is_mirrored(&self) -> bool {
-        is_of_mirror(self.answered_by())
+        is_mirror_header(self.answered_by())
     }
 
     /// An answer from the mirror, as it has to be.
     #[track_caller]
-    pub(crate) fn mirrored(self) -> Self {
+    pub(crate) fn assert_mirrored(self) -> Self {
         assert!(
             self.code == 200 && self.is_mirrored(),
             "{} by {}: {}",
@@ -335,7 +354,7 @@ impl Whole {
 
     /// An answer that had to be fresh: upstream's own, where a busy machine left no time for a proof.
     #[track_caller]
-    pub(crate) fn fresh(self) -> Self {
+    pub(crate) fn assert_consistent(self) -> Self {
         assert_eq!(self.code, 200, "{}", self.text());
         assert!(self.is_mirrored() || self.answered_by() == "passed; freshness", "{}", self.answered_by());
         self
@@ -343,7 +362,7 @@ impl Whole {
 
     /// A refusal with this code and reason.
     #[track_caller]
-    pub(crate) fn refused(&self, code: u16, reason: &str) {
+    pub(crate) fn assert_status(&self, code: u16, reason: &str) {
         let status = self.json();
         assert_eq!((self.code, &status["code"], &status["kind"]), (code, &code.into(), &"Status".into()));
         assert_eq!(status["reason"], reason, "{status}");
@@ -351,7 +370,7 @@ impl Whole {
 }
 
 /// Whether the header that says who answered names the mirror, with or without what proved that it was fresh.
-pub(crate) fn is_of_mirror(answered_by: &str) -> bool {
+pub(crate) fn is_mirror_header(answered_by: &str) -> bool {
     answered_by.split("; ").next() == Some("mirror")
 }
 

@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use weir_sim::{Fault, Fits, InstanceId, Node};
-use weir_tests::checker::Listing;
+use weir_sim::{Fault, InstanceId, Node, RequestFilter};
+use weir_tests::checker::ObservedList;
 
+use crate::oracle::{Collection, Selection};
 use crate::stream::Event;
-use crate::truth::{Choice, Collection};
-use crate::watcher::{Resumes, Saw, Start, Watcher};
+use crate::watcher::{ResumePolicy, SyncMode, Watcher, WatcherLog};
 use crate::world::World;
 
 /// Clients who read while something happens.
@@ -19,38 +19,42 @@ const READERS: usize = 8;
 /// Some watchers of pods.
 pub(crate) async fn watchers(world: &World, pods: &Collection) -> Vec<Watcher> {
     let mut watchers = Vec::new();
-    let choices = [
-        Choice::all(pods),
-        Choice::all(pods).tier("front"),
-        Choice::all(pods).in_namespace("team-0"),
-        Choice::all(pods).on_node("node-3"),
+    let selections = [
+        Selection::all(pods),
+        Selection::all(pods).tier("front"),
+        Selection::all(pods).in_namespace("team-0"),
+        Selection::all(pods).on_node("node-3"),
     ];
-    for (index, choice) in choices.into_iter().enumerate() {
-        let start = if index % 2 == 0 { Start::List } else { Start::Stream };
-        let resumes = if index < 2 { Resumes::WhenEnded } else { Resumes::Often };
-        watchers.push(Watcher::start(world, choice, (start, resumes), index as u64).await);
+    for (index, selection) in selections.into_iter().enumerate() {
+        let start = if index % 2 == 0 { SyncMode::List } else { SyncMode::Stream };
+        let resumes = if index < 2 { ResumePolicy::WhenEnded } else { ResumePolicy::Often };
+        watchers.push(Watcher::start(world, selection, start, resumes, index as u64).await);
     }
     watchers
 }
 
 /// What all of them saw, once they have come to the last event.
-pub(crate) async fn finish(world: &World, pods: &Collection, watchers: Vec<Watcher>) -> Vec<Saw> {
-    let truth = pods.truth(&world.sim);
-    let mut saw = Vec::new();
+pub(crate) async fn finish(world: &World, pods: &Collection, watchers: Vec<Watcher>) -> Vec<WatcherLog> {
+    let oracle = pods.oracle(&world.sim);
+    let mut observed = Vec::new();
     for watcher in watchers {
-        saw.push(watcher.finish(world, &truth).await);
+        observed.push(watcher.finish(world, &oracle).await);
     }
-    saw
+    observed
 }
 
 /// Nobody noticed a thing, and nothing was listed again.
 #[track_caller]
-pub(crate) fn unnoticed(world: &World, pods: &Collection, (saw, mark): (&[Saw], usize)) {
-    for saw in saw {
-        assert_eq!((saw.rounds.len(), saw.breaks, saw.refusals), (1, 0, 0), "a client had to begin again");
+pub(crate) fn assert_no_disruption(world: &World, pods: &Collection, observed: &[WatcherLog], mark: usize) {
+    for observed in observed {
+        assert_eq!(
+            (observed.rounds.len(), observed.breaks, observed.refusals),
+            (1, 0, 0),
+            "a client had to begin again"
+        );
     }
     assert_eq!(world.feed_lists(pods, mark), [], "a feed listed again");
-    world.answered_by_weir(mark);
+    world.assert_no_passthrough(mark);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -68,10 +72,10 @@ async fn cl04_streams_of_the_feed_that_break_or_end_cost_clients_nothing() {
             _ => world.sim.instance(0).cut_streams(),
         }
         world.churn(25);
-        world.settled(&pods).await;
+        world.wait_for_sync(&pods).await;
     }
-    let saw = finish(&world, &pods, watchers).await;
-    unnoticed(&world, &pods, (&saw, mark));
+    let observed = finish(&world, &pods, watchers).await;
+    assert_no_disruption(&world, &pods, &observed, mark);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -79,45 +83,45 @@ async fn rf03_an_instance_that_restarts_is_left_for_the_other_and_nothing_is_lis
     let world = World::start(32).await;
     let pods = world.collection("pods");
     world.churn(10);
-    world.settled(&pods).await;
+    world.wait_for_sync(&pods).await;
     let mark = world.mark();
     let watchers = watchers(&world, &pods).await;
     for _ in 0..4 {
         let instance = world.feed_instance(&pods).await;
-        world.churn_and(20, |cluster| cluster.inject(Fault::Restart(InstanceId(instance))));
-        world.settled(&pods).await;
+        world.churn_then_apply(20, |cluster| cluster.inject(Fault::Restart(InstanceId(instance))));
+        world.wait_for_sync(&pods).await;
         assert_ne!(world.feed_instance(&pods).await, instance, "its history begins behind the feed");
         // The restarted one serves as the other one from here on.
         world.churn(10);
-        world.settled(&pods).await;
+        world.wait_for_sync(&pods).await;
     }
-    let saw = finish(&world, &pods, watchers).await;
-    unnoticed(&world, &pods, (&saw, mark));
+    let observed = finish(&world, &pods, watchers).await;
+    assert_no_disruption(&world, &pods, &observed, mark);
 }
 
 /// Clients read at upstream, from before something happens until after it, and each read succeeds.
-async fn reading_during(world: &World, happens: impl Future<Output = ()>) {
-    let (answered, is_over) = (AtomicUsize::new(0), AtomicBool::new(false));
-    let (answered, is_over) = (&answered, &is_over);
+async fn read_during(world: &World, fault: impl Future<Output = ()>) {
+    let (responses, is_done) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let (responses, is_done) = (&responses, &is_done);
     let readers = (0..READERS).map(|number| async move {
-        let client = world.client.with_token(&format!("reader-{number}")).alone();
-        while !is_over.load(Ordering::Relaxed) {
+        let client = world.client.with_token(&format!("reader-{number}")).with_new_connection();
+        while !is_done.load(Ordering::Relaxed) {
             let get = client.get("/api/v1/nodes/node-0").await;
             assert_eq!((get.code, get.is_mirrored()), (200, false), "{}", get.text());
-            answered.fetch_add(1, Ordering::Relaxed);
+            responses.fetch_add(1, Ordering::Relaxed);
         }
     });
-    let many_more = async || {
-        let enough = answered.load(Ordering::Relaxed) + 20 * READERS;
-        world.until("many reads", || answered.load(Ordering::Relaxed) >= enough).await;
+    let wait_for_reads = async || {
+        let enough = responses.load(Ordering::Relaxed) + 20 * READERS;
+        world.until("many reads", || responses.load(Ordering::Relaxed) >= enough).await;
     };
-    let happens = async {
-        many_more().await;
-        happens.await;
-        many_more().await;
-        is_over.store(true, Ordering::Relaxed);
+    let fault = async {
+        wait_for_reads().await;
+        fault.await;
+        wait_for_reads().await;
+        is_done.store(true, Ordering::Relaxed);
     };
-    tokio::join!(join_all(readers), happens);
+    tokio::join!(join_all(readers), fault);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -129,12 +133,16 @@ async fn cl05_an_instance_that_dies_is_left_for_the_other_and_fails_no_read() {
     let death = async {
         world.kill(world.feed_instance(&pods).await);
         world.churn(40);
-        world.settled(&pods).await;
+        world.wait_for_sync(&pods).await;
     };
-    reading_during(&world, death).await;
-    let saw = finish(&world, &pods, watchers).await;
-    for saw in &saw {
-        assert_eq!((saw.rounds.len(), saw.breaks, saw.refusals), (1, 0, 0), "a client had to begin again");
+    read_during(&world, death).await;
+    let observed = finish(&world, &pods, watchers).await;
+    for observed in &observed {
+        assert_eq!(
+            (observed.rounds.len(), observed.breaks, observed.refusals),
+            (1, 0, 0),
+            "a client had to begin again"
+        );
     }
     assert_eq!(world.feed_lists(&pods, mark), [], "a feed listed again");
 }
@@ -146,17 +154,17 @@ async fn wr10_a_log_that_nobody_has_ends_all_watches_with_410_and_lists_are_righ
     for _ in 0..3 {
         let mark = world.mark();
         let watchers = watchers(&world, &pods).await;
-        world.churn_and(30, |cluster| {
+        world.churn_then_apply(30, |cluster| {
             cluster.inject(Fault::Restart(InstanceId(0)));
             cluster.inject(Fault::Restart(InstanceId(1)));
         });
         world.churn(5);
         world
-            .until("all watchers begin again", || watchers.iter().all(|one| one.saw().rounds.len() == 2))
+            .until("all watchers begin again", || watchers.iter().all(|one| one.observed().rounds.len() == 2))
             .await;
         world.churn(20);
-        for saw in finish(&world, &pods, watchers).await {
-            assert_eq!((saw.rounds.len(), saw.breaks), (2, 0), "one 410, then one list");
+        for observed in finish(&world, &pods, watchers).await {
+            assert_eq!((observed.rounds.len(), observed.breaks), (2, 0), "one 410, then one list");
         }
         let lists = world.feed_lists(&pods, mark);
         assert_eq!(lists.len(), 1, "one list for everyone: {lists:#?}");
@@ -167,29 +175,29 @@ async fn wr10_a_log_that_nobody_has_ends_all_watches_with_410_and_lists_are_righ
 async fn wr05_watches_that_open_while_the_mirror_is_listed_again_miss_nothing() {
     let world = World::start(35).await;
     let pods = world.collection("pods");
-    let churning = world.churning(Duration::from_millis(2));
-    let choice = Choice::all(&pods);
+    let churn = world.start_churn(Duration::from_millis(2));
+    let selection = Selection::all(&pods);
     let mut watches = Vec::new();
     for round in 0..40 {
         if round % 4 == 0 {
-            world.churn_and(3, |cluster| {
+            world.churn_then_apply(3, |cluster| {
                 cluster.inject(Fault::Restart(InstanceId(0)));
                 cluster.inject(Fault::Restart(InstanceId(1)));
             });
         }
-        let list = world.client.get(&choice.path("resourceVersion=0")).await;
+        let list = world.client.get(&selection.path("resourceVersion=0")).await;
         let (meta, items) = pods.items(&list);
-        let listing = Listing { at: meta.at(), items, ..Listing::default() };
-        let path = choice.path(&format!("watch=1&resourceVersion={}", meta.at()));
+        let listing = ObservedList { at: meta.at(), items, ..ObservedList::default() };
+        let path = selection.path(&format!("watch=1&resourceVersion={}", meta.at()));
         watches.push((listing, world.client.watch(&path).await));
     }
-    churning.stop(&world).await;
-    let truth = pods.truth(&world.sim);
+    churn.stop(&world).await;
+    let oracle = pods.oracle(&world.sim);
     for (listing, mut stream) in watches {
-        truth.check_list(&choice, &listing);
-        let goal = truth.last_event(&choice, listing.at).unwrap_or(listing.at);
+        oracle.check_list(&selection, &listing);
+        let target = oracle.last_event(&selection, listing.at).unwrap_or(listing.at);
         let mut watch = weir_tests::checker::Watch::starting_at(listing.at);
-        while watch.position() < goal {
+        while watch.position() < target {
             match stream.next().await {
                 event @ (Event::Change(_) | Event::Bookmark { .. }) => watch.items.extend(event.item()),
                 Event::Error { code: 410, .. } | Event::End => break,
@@ -198,7 +206,7 @@ async fn wr05_watches_that_open_while_the_mirror_is_listed_again_miss_nothing() 
                 event => panic!("{event:?}"),
             }
         }
-        truth.check_watch(&choice, &watch);
+        oracle.check_watch(&selection, &watch);
     }
 }
 
@@ -210,16 +218,16 @@ async fn rf09_refusals_for_a_while_are_few_tries_and_no_list() {
         let mark = world.mark();
         let watchers = watchers(&world, &pods).await;
         for instance in [0, 1] {
-            world.sim.instance(instance).refuse(Fits::both("watch", pods.id), 2, code);
+            world.sim.instance(instance).refuse(RequestFilter::both("watch", pods.id), 2, code);
         }
         world.sim.with(|cluster| {
             cluster.inject(Fault::CutStreams(InstanceId(0)));
             cluster.inject(Fault::CutStreams(InstanceId(1)));
         });
         world.churn(20);
-        world.settled(&pods).await;
-        let saw = finish(&world, &pods, watchers).await;
-        unnoticed(&world, &pods, (&saw, mark));
+        world.wait_for_sync(&pods).await;
+        let observed = finish(&world, &pods, watchers).await;
+        assert_no_disruption(&world, &pods, &observed, mark);
         let is_feed =
             |line: &&weir_sim::RequestLine| line.user_agent.contains("(feed)") && line.verb == "watch";
         let tries: Vec<_> = world.since(mark).iter().filter(is_feed).map(|line| line.code).collect();
@@ -237,7 +245,7 @@ async fn rf09_first_lists_that_break_off_or_are_refused_are_read_again() {
             let pods = sim.resource("pods").unwrap();
             for instance in [0, 1] {
                 sim.instance(instance).truncate_at(pods, 5_000);
-                sim.instance(instance).not_ready(Fits::both("list", pods), 1);
+                sim.instance(instance).not_ready(RequestFilter::both("list", pods), 1);
             }
         };
     })
@@ -245,10 +253,10 @@ async fn rf09_first_lists_that_break_off_or_are_refused_are_read_again() {
     let pods = world.collection("pods");
     let lists: Vec<_> = world.feed_lists(&pods, 0).iter().map(|line| line.code).collect();
     assert!(lists.len() <= 6, "{lists:?}");
-    let list = world.client.get(&Choice::all(&pods).path("resourceVersion=0")).await.mirrored();
+    let list = world.client.get(&Selection::all(&pods).path("resourceVersion=0")).await.assert_mirrored();
     let (meta, items) = pods.items(&list);
-    let listing = Listing { at: meta.at(), items, ..Listing::default() };
-    pods.truth(&world.sim).check_list(&Choice::all(&pods), &listing);
+    let listing = ObservedList { at: meta.at(), items, ..ObservedList::default() };
+    pods.oracle(&world.sim).check_list(&Selection::all(&pods), &listing);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -260,14 +268,14 @@ async fn cs02_a_lagging_instance_delays_its_clients_and_shows_them_nothing_wrong
     for behind in [3, 30, 1] {
         instance.delay(behind);
         world.churn(40);
-        let list = world.client.get(&Choice::all(&pods).path("resourceVersion=0")).await.mirrored();
+        let list = world.client.get(&Selection::all(&pods).path("resourceVersion=0")).await.assert_mirrored();
         let (meta, items) = pods.items(&list);
-        let listing = Listing { at: meta.at(), items, ..Listing::default() };
-        pods.truth(&world.sim).check_list(&Choice::all(&pods), &listing);
+        let listing = ObservedList { at: meta.at(), items, ..ObservedList::default() };
+        pods.oracle(&world.sim).check_list(&Selection::all(&pods), &listing);
     }
     instance.catch_up();
-    for saw in finish(&world, &pods, watchers).await {
-        assert_eq!((saw.rounds.len(), saw.breaks, saw.refusals), (1, 0, 0));
+    for observed in finish(&world, &pods, watchers).await {
+        assert_eq!((observed.rounds.len(), observed.breaks, observed.refusals), (1, 0, 0));
     }
 }
 
@@ -275,22 +283,24 @@ async fn cs02_a_lagging_instance_delays_its_clients_and_shows_them_nothing_wrong
 async fn rl02_a_new_default_of_a_custom_resource_ends_its_watches_and_shows_in_lists() {
     let world = World::start(38).await;
     let gauges = world.collection("gauges.metering.weir.test");
-    let all = Choice::all(&gauges);
-    let stream = world.client.watch(&all.path("watch=1&resourceVersion=0")).await.mirrored();
+    let all = Selection::all(&gauges);
+    let stream = world.client.watch(&all.path("watch=1&resourceVersion=0")).await.assert_mirrored();
     let pods = world.collection("pods");
     let mut untouched = world
         .client
-        .watch(&Choice::all(&pods).path(&format!("watch=1&resourceVersion={}", world.head())))
+        .watch(&Selection::all(&pods).path(&format!("watch=1&resourceVersion={}", world.head())))
         .await;
     // The change of the definition is a revision too, so no feed is at upstream's newest any more.
     let (path, value) = (vec!["spec".to_owned(), "colour".to_owned()], Node::from("green"));
-    world.churn_and(3, |cluster| cluster.inject(Fault::AddDefault { resource: gauges.id, path, value }));
-    let events = stream.rest().await;
+    world.churn_then_apply(3, |cluster| {
+        cluster.inject(Fault::AddDefault { resource: gauges.id, path, value })
+    });
+    let events = stream.read_to_end().await;
     assert!(events[events.len() - 2].is_expired(), "{:?}", events.last());
     // The watch has ended with the first shard that heard of it; until all have, upstream answers.
-    let list = world.mirrored(&all.path("resourceVersion=0")).await;
+    let list = world.get_when_mirrored(&all.path("resourceVersion=0")).await;
     let (meta, items) = gauges.items(&list);
-    assert_eq!(items.len(), gauges.truth(&world.sim).count(&all));
+    assert_eq!(items.len(), gauges.oracle(&world.sim).count(&all));
     assert!(items.iter().all(|item| item.body.windows(16).any(|text| text == br#""colour":"green""#)));
     let exact = all.path(&format!("resourceVersion={}&resourceVersionMatch=Exact", meta.at()));
     assert_eq!(list.text(), world.upstream(0).get(&exact).await.text());
@@ -303,9 +313,9 @@ async fn streams_that_end_cleanly_are_gone_on_with() {
     let world = World::start(39).await;
     let maps = world.collection("configmaps");
     let mark = world.mark();
-    let choice = Choice::all(&maps).named("a");
-    let path = choice.path(&format!("watch=1&resourceVersion={}", world.head()));
-    let mut stream = world.client.watch(&path).await.mirrored();
+    let selection = Selection::all(&maps).named("a");
+    let path = selection.path(&format!("watch=1&resourceVersion={}", world.head()));
+    let mut stream = world.client.watch(&path).await.assert_mirrored();
     for _ in 0..10 {
         let created = world.create("team-1", "a");
         assert_eq!(stream.change().await.version.rv, created);

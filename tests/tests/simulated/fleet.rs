@@ -12,14 +12,14 @@ pub(crate) struct Fleet;
 
 /// Nothing can be otherwise.
 #[derive(Default)]
-pub(crate) struct Wanted;
+pub(crate) struct FleetOptions;
 
 // === impl Fleet ===
 
 impl Fleet {
     /// The shards of a world with these settings.
     pub(crate) async fn start(settings: &Settings, _: &UpstreamOptions, _: &Lifecycle) -> (Self, Backing) {
-        let Wanted = settings.fleet;
+        let FleetOptions = settings.fleet;
         (Self, Backing::Local { shards: settings.shards, bounds: settings.bounds, tick: settings.tick() })
     }
 

@@ -1,16 +1,17 @@
 //! What weir itself may not read: upstream answers, as if weir were not there, until weir may.
 
-use weir_sim::{Fits, RequestLine, Right, Sim, User};
+use weir_sim::{PolicyRule, RequestFilter, RequestLine, Sim, User};
 
-use super::rights::until;
+use super::rules::until;
+use crate::oracle::Selection;
 use crate::stream::Event;
-use crate::truth::Choice;
 use crate::world::{WEIR, World};
 
 /// Lets weir read pods, and do with others what these rights say.
-fn let_weir(sim: &Sim, rights: &[(&[&str], &str)]) {
-    let pods = User::named("weir").may(Right::new(&["list", "watch"], "", &["pods"]));
-    let weir = rights.iter().fold(pods, |weir, (verbs, kind)| weir.may(Right::new(verbs, "", &[*kind])));
+fn grant_to_weir(sim: &Sim, rules: &[(&[&str], &str)]) {
+    let pods = User::named("weir").with_rule(PolicyRule::new(&["list", "watch"], "", &["pods"]));
+    let weir =
+        rules.iter().fold(pods, |weir, (verbs, kind)| weir.with_rule(PolicyRule::new(verbs, "", &[*kind])));
     sim.with_users(|users| users.set(WEIR, weir));
 }
 
@@ -18,35 +19,38 @@ fn let_weir(sim: &Sim, rights: &[(&[&str], &str)]) {
 async fn what_weir_may_not_read_is_upstreams_at_once_and_mirrored_when_weir_may() {
     let world = World::with(151, |settings| {
         settings.mirrors = Vec::new();
-        settings.before = |sim| let_weir(sim, &[(&["list"], "nodes"), (&["watch"], "services")]);
+        settings.before = |sim| grant_to_weir(sim, &[(&["list"], "nodes"), (&["watch"], "services")]);
     })
     .await;
     let kinds = ["configmaps", "nodes", "services"].map(|name| world.collection(name));
     for kind in &kinds {
-        let watch = world.client.watch(&Choice::all(kind).path("watch=1&resourceVersion=0")).await;
+        let watch = world.client.watch(&Selection::all(kind).path("watch=1&resourceVersion=0")).await;
         assert_eq!(watch.answered_by(), "passed; not mirrored", "{}", kind.gvr());
     }
     let maps = world.sim.resource("configmaps").unwrap();
     let throttle = |rate| {
         for instance in [0, 1] {
-            world.sim.instance(instance).throttle_only(Fits::both("list", maps), rate);
+            world.sim.instance(instance).throttle_only(RequestFilter::both("list", maps), rate);
         }
     };
     throttle(Some(4_000));
-    let list = Choice::all(&kinds[0]).path("resourceVersion=0");
+    let list = Selection::all(&kinds[0]).path("resourceVersion=0");
     let (mark, mut open) = (world.mark(), Vec::new());
     for _ in 0..20 {
-        let answer = world.client.open(&list).await;
-        assert_eq!(answer.code, 200, "nobody waits for a place");
-        open.push(answer);
+        let response = world.client.open(&list).await;
+        assert_eq!(response.code, 200, "nobody waits for a place");
+        open.push(response);
     }
     let is_clients = |line: &RequestLine| !line.user_agent.contains("(feed)");
     assert_eq!(world.since(mark).into_iter().filter(is_clients).count(), 20, "each is one request upstream");
     drop(open);
     throttle(None);
-    let_weir(&world.sim, &["configmaps", "nodes", "services"].map(|kind| (&["list", "watch"][..], kind)));
+    grant_to_weir(
+        &world.sim,
+        &["configmaps", "nodes", "services"].map(|kind| (&["list", "watch"][..], kind)),
+    );
     for kind in &kinds {
-        world.mirrored(&Choice::all(kind).path("resourceVersion=0")).await;
+        world.get_when_mirrored(&Selection::all(kind).path("resourceVersion=0")).await;
     }
 }
 
@@ -54,16 +58,16 @@ async fn what_weir_may_not_read_is_upstreams_at_once_and_mirrored_when_weir_may(
 async fn a_mirror_ends_that_weir_may_not_read_any_more() {
     let world = World::with(152, |settings| {
         settings.mirrors = vec!["pods", "configmaps"];
-        settings.before = |sim| let_weir(sim, &[(&["list", "watch"], "configmaps")]);
+        settings.before = |sim| grant_to_weir(sim, &[(&["list", "watch"], "configmaps")]);
     })
     .await;
-    let maps = Choice::all(&world.collection("configmaps"));
+    let maps = Selection::all(&world.collection("configmaps"));
     let from_now = maps.path(&format!("watch=1&resourceVersion={}", world.head()));
-    let mut watch = world.client.watch(&from_now).await.mirrored();
-    let_weir(&world.sim, &[]);
-    until(&world.client, &maps.path(""), |answer| answer.answered_by() == "passed; not mirrored").await;
+    let mut watch = world.client.watch(&from_now).await.assert_mirrored();
+    grant_to_weir(&world.sim, &[]);
+    until(&world.client, &maps.path(""), |response| response.answered_by() == "passed; not mirrored").await;
     assert!(matches!(watch.next().await, Event::Error { code: 410, .. }), "nothing would lead it on");
     let watch = world.client.watch(&from_now).await;
     assert_eq!(watch.answered_by(), "passed; not mirrored");
-    world.client.get("/api/v1/pods?resourceVersion=0").await.mirrored();
+    world.client.get("/api/v1/pods?resourceVersion=0").await.assert_mirrored();
 }

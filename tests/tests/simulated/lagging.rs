@@ -7,8 +7,8 @@ use weir_sim::RequestLine;
 use weir_tests::checker::Version;
 
 use crate::client::{Client, header};
-use crate::stream::{Event, Watching};
-use crate::truth::{Choice, Collection};
+use crate::oracle::{Collection, Selection};
+use crate::stream::{Event, WatchStream};
 use crate::world::World;
 
 /// As client-go asks for the state before a watch.
@@ -19,7 +19,7 @@ const WATCH_LIST: &str =
 async fn large(seed: u64) -> (World, Collection) {
     let world = World::with(seed, |settings| settings.shape.config_maps = 1_500).await;
     let maps = world.collection("configmaps");
-    world.settled(&maps).await;
+    world.wait_for_sync(&maps).await;
     (world, maps)
 }
 
@@ -44,59 +44,59 @@ fn reader(world: &World) -> Client {
 }
 
 /// What upstream was asked in the client's name behind a mark.
-fn of_reader(world: &World, mark: usize) -> Vec<RequestLine> {
+fn reader_requests(world: &World, mark: usize) -> Vec<RequestLine> {
     world.since(mark).into_iter().filter(|line| line.user_agent == "reader").collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ov04_lists_that_cannot_be_proved_fresh_reach_upstream_one_large_one_at_a_time() {
     let (world, maps) = large(121).await;
-    let (mark, client, path) = (world.mark(), reader(&world), Choice::all(&maps).path(""));
+    let (mark, client, path) = (world.mark(), reader(&world), Selection::all(&maps).path(""));
     mute(&world, &maps);
     let written = world.patch("team-0", "settings-0", r#"{"data":{"n":"behind"}}"#);
     // Nobody reads its body, so it goes on.
-    let first = client.narrow().open(&path).await;
+    let first = client.with_small_window().open(&path).await;
     assert_eq!((first.code, header(&first.headers, "weir-answered-by")), (200, "passed; freshness"));
     let others = join_all((0..40).map(|_| client.get(&path))).await;
     for other in &others {
-        other.refused(429, "TooManyRequests");
+        other.assert_status(429, "TooManyRequests");
         assert!(other.headers["retry-after"].to_str().unwrap().parse::<u32>().unwrap() >= 1);
     }
-    assert_eq!(of_reader(&world, mark).len(), 1, "one for all");
+    assert_eq!(reader_requests(&world, mark).len(), 1, "one for all");
     // What is small has its own places.
-    let small = client.get(&Choice::all(&maps).in_namespace("team-0").path("")).await;
+    let small = client.get(&Selection::all(&maps).in_namespace("team-0").path("")).await;
     assert_eq!((small.code, small.answered_by()), (200, "passed; freshness"));
     assert!(maps.items(&small).0.at() >= written);
-    let page = client.get(&Choice::all(&maps).path("limit=10")).await;
+    let page = client.get(&Selection::all(&maps).path("limit=10")).await;
     assert_eq!((page.code, page.answered_by()), (200, "passed; freshness"));
     // What may be old is the mirror's as ever.
-    client.get(&Choice::all(&maps).path("resourceVersion=0")).await.mirrored();
+    client.get(&Selection::all(&maps).path("resourceVersion=0")).await.assert_mirrored();
     unmute(&world, &maps);
     drop(first);
-    world.settled(&maps).await;
-    let list = world.mirrored(&path).await;
+    world.wait_for_sync(&maps).await;
+    let list = world.get_when_mirrored(&path).await;
     assert!(maps.items(&list).0.at() >= written);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ov04_lists_without_a_place_get_what_comes_meanwhile() {
     let (world, maps) = large(122).await;
-    let path = Choice::all(&maps).path("");
+    let path = Selection::all(&maps).path("");
     mute(&world, &maps);
     let written = world.patch("team-0", "settings-0", r#"{"data":{"n":"behind"}}"#);
-    let first = world.client.narrow().open(&path).await;
+    let first = world.client.with_small_window().open(&path).await;
     assert_eq!(header(&first.headers, "weir-answered-by"), "passed; freshness");
     let mark = world.mark();
     let proofs = || world.since(mark).iter().filter(|line| line.uri.contains("fieldSelector")).count();
     let client = reader(&world);
-    let come = async {
+    let resume_feed = async {
         // By then the first time is over, and the place was looked for.
         world.until("a second question", || proofs() >= 3).await;
         unmute(&world, &maps);
     };
-    let (list, ()) = tokio::join!(client.get(&path), come);
-    assert!(maps.items(&list.mirrored()).0.at() >= written);
-    assert_eq!(of_reader(&world, mark).len(), 0);
+    let (list, ()) = tokio::join!(client.get(&path), resume_feed);
+    assert!(maps.items(&list.assert_mirrored()).0.at() >= written);
+    assert_eq!(reader_requests(&world, mark).len(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -106,24 +106,24 @@ async fn ov04_watch_lists_that_cannot_be_proved_fresh_show_upstreams_state_and_g
     mute(&world, &maps);
     let written = world.patch("team-0", "settings-0", r#"{"data":{"n":"behind"}}"#);
     let gone = world.delete("team-0", "settings-3");
-    for choice in [
-        Choice::all(&maps),
-        Choice::all(&maps).in_namespace("team-0"),
-        Choice::all(&maps).in_namespace("team-0").named("settings-0"),
-        Choice::all(&maps).tier("front"),
+    for selection in [
+        Selection::all(&maps),
+        Selection::all(&maps).in_namespace("team-0"),
+        Selection::all(&maps).in_namespace("team-0").named("settings-0"),
+        Selection::all(&maps).tier("front"),
     ] {
-        let path = choice.path(WATCH_LIST);
+        let path = selection.path(WATCH_LIST);
         let mut stream = client.watch(&path).await;
         assert_eq!(stream.answered_by(), "mirror; list", "{path}");
-        let at = shows(&world, &choice, &mut stream).await;
+        let at = check_initial_events(&world, &selection, &mut stream).await;
         assert!(at >= written && at >= gone);
     }
-    let upstream = of_reader(&world, mark);
+    let upstream = reader_requests(&world, mark);
     assert!(upstream.iter().all(|line| line.verb == "list"), "a watch is at upstream: {upstream:#?}");
     // It goes on behind what it was shown, as soon as the mirror comes there.
-    let choice = Choice::all(&maps).in_namespace("team-0");
-    let mut stream = client.watch(&choice.path(WATCH_LIST)).await;
-    let at = shows(&world, &choice, &mut stream).await;
+    let selection = Selection::all(&maps).in_namespace("team-0");
+    let mut stream = client.watch(&selection.path(WATCH_LIST)).await;
+    let at = check_initial_events(&world, &selection, &mut stream).await;
     let next = world.patch("team-0", "settings-0", r#"{"data":{"n":"next"}}"#);
     assert!(at < next);
     unmute(&world, &maps);
@@ -140,18 +140,22 @@ async fn ov04_watch_lists_that_cannot_be_proved_fresh_show_upstreams_state_and_g
 }
 
 /// Reads the initial events, which must be what upstream holds; their revision.
-async fn shows(world: &World, choice: &Choice, stream: &mut Watching) -> ResourceVersion {
+async fn check_initial_events(
+    world: &World,
+    selection: &Selection,
+    stream: &mut WatchStream,
+) -> ResourceVersion {
     let lines = stream.initial_lines().await;
-    let (last, shown) = lines.split_last().expect("an end mark");
+    let (last, initial) = lines.split_last().expect("an end mark");
     let Event::Bookmark { at, .. } = Event::parse(last) else { panic!("no end mark") };
-    let exact = choice.path(&format!("resourceVersion={at}&resourceVersionMatch=Exact"));
-    let (_, held) = choice.collection.items(&world.upstream(0).get(&exact).await);
+    let exact = selection.path(&format!("resourceVersion={at}&resourceVersionMatch=Exact"));
+    let (_, expected) = selection.collection.items(&world.upstream(0).get(&exact).await);
     // The bytes of an event and of an item of a list differ.
     let names = |version: Version| (version.key, version.uid, version.rv);
-    let seen = shown.iter().map(|line| match Event::parse(line) {
+    let seen = initial.iter().map(|line| match Event::parse(line) {
         Event::Change(seen) => names(seen.version),
         other => panic!("{other:?}"),
     });
-    assert_eq!(seen.collect::<Vec<_>>(), held.into_iter().map(names).collect::<Vec<_>>());
+    assert_eq!(seen.collect::<Vec<_>>(), expected.into_iter().map(names).collect::<Vec<_>>());
     at
 }

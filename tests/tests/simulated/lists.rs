@@ -3,26 +3,26 @@
 use std::time::Duration;
 
 use weir_core::ResourceVersion;
-use weir_tests::checker::Listing;
+use weir_tests::checker::ObservedList;
 
 use crate::client::Client;
-use crate::truth::{Choice, Collection, Sixteenths};
+use crate::oracle::{Collection, HashRange, Selection};
 use crate::world::World;
 
 const COLLECTIONS: [&str; 4] = ["pods", "configmaps", "nodes", "gauges.metering.weir.test"];
 
 /// All pages of a list whose first one is asked for with these options.
-async fn pages(client: &Client, choice: &Choice, more: &str) -> Listing {
-    let mut listing = Listing::default();
+async fn pages(client: &Client, selection: &Selection, extra_query: &str) -> ObservedList {
+    let mut listing = ObservedList::default();
     let mut token = String::new();
     loop {
         let path = match &*token {
-            "" => choice.path(more),
-            token => choice.path(&format!("limit=7&continue={token}")),
+            "" => selection.path(extra_query),
+            token => selection.path(&format!("limit=7&continue={token}")),
         };
         let page = client.get(&path).await;
-        let page = if token.is_empty() { page.fresh() } else { page.mirrored() };
-        let (meta, items) = choice.collection.items(&page);
+        let page = if token.is_empty() { page.assert_consistent() } else { page.assert_mirrored() };
+        let (meta, items) = selection.collection.items(&page);
         if listing.items.is_empty() {
             listing.at = meta.at();
         }
@@ -36,24 +36,24 @@ async fn pages(client: &Client, choice: &Choice, more: &str) -> Listing {
 }
 
 /// Both answers to the same request for an exact state.
-async fn same_bytes(world: &World, choice: &Choice, at: ResourceVersion, more: &str) {
-    let path = choice.path(&format!("resourceVersion={at}&resourceVersionMatch=Exact&{more}"));
-    let ours = world.client.get(&path).await.mirrored();
+async fn assert_same_bytes(world: &World, selection: &Selection, at: ResourceVersion, extra_query: &str) {
+    let path = selection.path(&format!("resourceVersion={at}&resourceVersionMatch=Exact&{extra_query}"));
+    let ours = world.client.get(&path).await.assert_mirrored();
     let theirs = world.upstream(0).get(&path).await;
     assert_eq!(theirs.code, 200, "{}", theirs.text());
     assert_eq!(ours.text(), theirs.text(), "{path}");
 }
 
-fn selections(collection: &Collection) -> Vec<Choice> {
-    let all = || Choice::all(collection);
-    let mut choices = vec![all(), all().tier("front"), all().not_tier("back"), all().named("node-1")];
+fn selections(collection: &Collection) -> Vec<Selection> {
+    let all = || Selection::all(collection);
+    let mut selections = vec![all(), all().tier("front"), all().not_tier("back"), all().named("node-1")];
     if collection.path(Some("a")).contains("nodes") {
-        return choices;
+        return selections;
     }
-    choices.push(all().in_namespace("team-1"));
-    choices.push(all().in_namespace("team-0").tier("back"));
-    choices.push(all().in_namespace("nowhere"));
-    choices
+    selections.push(all().in_namespace("team-1"));
+    selections.push(all().in_namespace("team-0").tier("back"));
+    selections.push(all().in_namespace("nowhere"));
+    selections
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -62,46 +62,48 @@ async fn a_list_is_upstreams_own_bytes_at_its_revision() {
     world.churn(300);
     for name in COLLECTIONS {
         let collection = world.collection(name);
-        world.settled(&collection).await;
+        world.wait_for_sync(&collection).await;
         let mark = world.mark();
-        for choice in selections(&collection) {
-            let any = world.client.get(&choice.path("resourceVersion=0")).await.mirrored();
+        for selection in selections(&collection) {
+            let any = world.client.get(&selection.path("resourceVersion=0")).await.assert_mirrored();
             let (meta, items) = collection.items(&any);
-            let listing = Listing { at: meta.at(), items, ..Listing::default() };
-            collection.truth(&world.sim).check_list(&choice, &listing);
-            for more in ["", "limit=3", "pretty=true", "limit=5&pretty=1"] {
-                same_bytes(&world, &choice, meta.at(), more).await;
+            let listing = ObservedList { at: meta.at(), items, ..ObservedList::default() };
+            collection.oracle(&world.sim).check_list(&selection, &listing);
+            for extra_query in ["", "limit=3", "pretty=true", "limit=5&pretty=1"] {
+                assert_same_bytes(&world, &selection, meta.at(), extra_query).await;
             }
-            let exact = choice.path(&format!("resourceVersion={}&resourceVersionMatch=Exact", meta.at()));
-            assert_eq!(any.text(), world.client.get(&exact).await.mirrored().text());
+            let exact = selection.path(&format!("resourceVersion={}&resourceVersionMatch=Exact", meta.at()));
+            assert_eq!(any.text(), world.client.get(&exact).await.assert_mirrored().text());
         }
-        world.answered_by_weir(mark);
+        world.assert_no_passthrough(mark);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pg07_pages_under_churn_are_one_snapshot() {
     let world = World::start(12).await;
-    let churning = world.churning(Duration::from_millis(1));
+    let churn = world.start_churn(Duration::from_millis(1));
     let pods = world.collection("pods");
-    let uids = Sixteenths { from: 3, to: 12 };
+    let uids = HashRange { from: 3, to: 12 };
     let mut lists = Vec::new();
-    for choice in [Choice::all(&pods), Choice::all(&pods).tier("front"), Choice::all(&pods).uids(uids)] {
+    for selection in
+        [Selection::all(&pods), Selection::all(&pods).tier("front"), Selection::all(&pods).uids(uids)]
+    {
         for first in ["limit=7", "limit=7&resourceVersion=1&resourceVersionMatch=NotOlderThan"] {
             let (head, mark) = (world.head(), world.mark());
-            let mut listing = pages(&world.client, &choice, first).await;
+            let mut listing = pages(&world.client, &selection, first).await;
             if first == "limit=7" {
                 listing.not_older_than = head;
             } else {
-                world.answered_by_weir(mark);
+                world.assert_no_passthrough(mark);
             }
-            lists.push((choice.clone(), listing));
+            lists.push((selection.clone(), listing));
         }
     }
-    churning.stop(&world).await;
-    let truth = pods.truth(&world.sim);
-    for (choice, listing) in &lists {
-        truth.check_list(choice, listing);
+    churn.stop(&world).await;
+    let oracle = pods.oracle(&world.sim);
+    for (selection, listing) in &lists {
+        oracle.check_list(selection, listing);
     }
 }
 
@@ -111,14 +113,14 @@ async fn pg10_every_page_says_how_many_are_left_as_upstreams_does() {
     world.churn(300);
     for name in COLLECTIONS {
         let collection = world.collection(name);
-        world.settled(&collection).await;
-        for choice in [Choice::all(&collection), Choice::all(&collection).tier("front")] {
-            let first = world.client.get(&choice.path("resourceVersion=0")).await.mirrored();
+        world.wait_for_sync(&collection).await;
+        for selection in [Selection::all(&collection), Selection::all(&collection).tier("front")] {
+            let first = world.client.get(&selection.path("resourceVersion=0")).await.assert_mirrored();
             let at = collection.items(&first).0.at();
             let mut query = format!("limit=3&resourceVersion={at}&resourceVersionMatch=Exact");
             loop {
-                let path = choice.path(&query);
-                let ours = world.client.get(&path).await.mirrored();
+                let path = selection.path(&query);
+                let ours = world.client.get(&path).await.assert_mirrored();
                 assert_eq!(ours.text(), world.upstream(0).get(&path).await.text(), "{path}");
                 let token = collection.items(&ours).0.token;
                 if token.is_empty() {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use weir_sim::{Fits, InstanceHandle, Sim, User};
+use weir_sim::{InstanceHandle, RequestFilter, Sim, User};
 
 use crate::client::header;
 use crate::stream::Event;
@@ -19,32 +19,32 @@ fn instances(sim: &Sim) -> [InstanceHandle; 2] {
 async fn start(seed: u64) -> World {
     let world = World::with(seed, |settings| {
         settings.mirrors = vec!["configmaps"];
-        settings.has_wires = true;
+        settings.has_relays = true;
     })
     .await;
     world.create("team-0", "before");
-    world.settled(&world.collection("configmaps")).await;
+    world.wait_for_sync(&world.collection("configmaps")).await;
     world
 }
 
 /// Breaks the feed with `fault`, and checks that an open watch ends cleanly in time and that reads pass through.
 async fn assert_becomes_stale(world: &World, fault: impl Fn(&InstanceHandle)) {
     let path = format!("/api/v1/configmaps?watch=1&resourceVersion={}", world.head());
-    let watch = world.client.watch(&path).await.mirrored();
+    let watch = world.client.watch(&path).await.assert_mirrored();
     for instance in instances(&world.sim) {
         fault(&instance);
         instance.cut_streams();
     }
     let broken = Instant::now();
     world.create("team-0", "missed");
-    assert_eq!(watch.rest().await, [Event::End]);
+    assert_eq!(watch.read_to_end().await, [Event::End]);
     assert!((10..15).contains(&broken.elapsed().as_secs()), "ended after {:?}", broken.elapsed());
     assert_eq!(world.mirrors.stale(), 1);
     let list = world.client.get(MAPS).await;
     assert_eq!(list.answered_by(), "passed; freshness");
     assert!(list.text().contains("\"missed\""));
     for query in ["", "&watch=1"] {
-        world.client.get(&format!("{MAPS}{query}&{HALF}")).await.refused(429, "TooManyRequests");
+        world.client.get(&format!("{MAPS}{query}&{HALF}")).await.assert_status(429, "TooManyRequests");
     }
 }
 
@@ -58,7 +58,7 @@ async fn a_mirror_whose_credentials_are_rejected_passes_through_and_returns_by_i
     assert_eq!(resumed.change().await.version.rv, world.head());
     world.sim.with_users(|users| users.set(WEIR, User::admin("weir")));
     sleep(Duration::from_secs(40)).await;
-    let list = world.client.get(MAPS).await.mirrored();
+    let list = world.client.get(MAPS).await.assert_mirrored();
     assert!(list.text().contains("\"missed\"") && !list.headers.contains_key("warning"));
     assert_eq!(world.mirrors.stale(), 0);
 }
@@ -67,14 +67,14 @@ async fn a_mirror_whose_credentials_are_rejected_passes_through_and_returns_by_i
 async fn watches_that_are_accepted_and_then_fail_do_not_keep_a_mirror_live() {
     let world = start(452).await;
     let maps = world.sim.resource("configmaps").unwrap();
-    assert_becomes_stale(&world, |instance| instance.fail_with(maps, u32::MAX, (500, 0))).await;
+    assert_becomes_stale(&world, |instance| instance.fail_watches(maps, u32::MAX, 500, 0)).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_long_retry_after_does_not_keep_a_mirror_live() {
     let world = start(453).await;
     let maps = world.sim.resource("configmaps").unwrap();
-    assert_becomes_stale(&world, |instance| instance.fail_with(maps, u32::MAX, (429, 30))).await;
+    assert_becomes_stale(&world, |instance| instance.fail_watches(maps, u32::MAX, 429, 30)).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -91,7 +91,7 @@ async fn the_age_counts_from_the_last_sign_of_life_if_packets_are_dropped() {
 async fn a_feed_leaves_a_silent_instance_before_its_mirror_is_stale() {
     let world = start(457).await;
     let path = format!("/api/v1/configmaps?watch=1&resourceVersion={}", world.head());
-    let mut watch = world.client.watch(&path).await.mirrored();
+    let mut watch = world.client.watch(&path).await.assert_mirrored();
     world.cut(world.feed_instance(&world.collection("configmaps")).await);
     sleep(Duration::from_secs(30)).await;
     let written = world.create("team-0", "after");
@@ -100,11 +100,11 @@ async fn a_feed_leaves_a_silent_instance_before_its_mirror_is_stale() {
 
 async fn assert_warns_with_the_age(remove_instance: fn(&World, usize)) {
     let world = start(454).await;
-    assert!(!world.client.get(MAPS).await.mirrored().headers.contains_key("warning"));
+    assert!(!world.client.get(MAPS).await.assert_mirrored().headers.contains_key("warning"));
     remove_instance(&world, 0);
     remove_instance(&world, 1);
     sleep(Duration::from_secs(40)).await;
-    let list = world.client.get(MAPS).await.mirrored();
+    let list = world.client.get(MAPS).await.assert_mirrored();
     let warning = header(&list.headers, "warning");
     let age =
         warning.strip_prefix("299 - ").and_then(|text| text.split(' ').find_map(|word| word.parse().ok()));
@@ -117,18 +117,18 @@ async fn watches_that_wait_for_a_first_list_that_fails_pass_through() {
     let world = World::with(455, |settings| settings.mirrors = Vec::new()).await;
     let maps = world.sim.resource("configmaps").unwrap();
     for instance in instances(&world.sim) {
-        instance.refuse(Fits::both("list", maps), u32::MAX, 500);
+        instance.refuse(RequestFilter::both("list", maps), u32::MAX, 500);
     }
     let mut watch = world.client.watch(&format!("{MAPS}&watch=1")).await;
     assert_eq!(watch.answered_by(), "passed; mirror is loading");
     watch.change().await;
-    world.client.get(&format!("{MAPS}&watch=1&{HALF}")).await.refused(429, "TooManyRequests");
+    world.client.get(&format!("{MAPS}&watch=1&{HALF}")).await.assert_status(429, "TooManyRequests");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_shard_selector_gets_429_while_the_feed_cannot_start() {
     let world = World::with(456, |settings| settings.mirrors = Vec::new()).await;
     world.sim.with_users(|users| users.revoke(WEIR));
-    world.client.get(&format!("{MAPS}&{HALF}")).await.refused(429, "TooManyRequests");
+    world.client.get(&format!("{MAPS}&{HALF}")).await.assert_status(429, "TooManyRequests");
     assert_eq!(world.client.watch(&format!("{MAPS}&watch=1")).await.answered_by(), "passed; not mirrored");
 }

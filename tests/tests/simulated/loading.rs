@@ -4,9 +4,9 @@
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use crate::client::{LIMIT, header};
+use crate::client::{TIMEOUT, header};
+use crate::oracle::{Collection, Selection};
 use crate::stream::Event;
-use crate::truth::{Choice, Collection};
 use crate::world::{BOB, World};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -14,11 +14,11 @@ async fn rf02_a_kind_that_nobody_asked_for_yet_answers_at_once() {
     let world = World::with(111, |settings| settings.mirrors = Vec::new()).await;
     for name in ["pods", "gauges.metering.weir.test", "deployments.apps"] {
         let collection = world.collection(name);
-        let choice = Choice::all(&collection);
-        let list = world.client.get(&choice.path("resourceVersion=0")).await;
+        let selection = Selection::all(&collection);
+        let list = world.client.get(&selection.path("resourceVersion=0")).await;
         assert_eq!(list.code, 200, "{}", list.text());
-        world.client.watch(&choice.path("watch=1&resourceVersion=0")).await.mirrored();
-        world.client.get(&choice.path("resourceVersion=0")).await.mirrored();
+        world.client.watch(&selection.path("watch=1&resourceVersion=0")).await.assert_mirrored();
+        world.client.get(&selection.path("resourceVersion=0")).await.assert_mirrored();
     }
 }
 
@@ -26,9 +26,9 @@ async fn rf02_a_kind_that_nobody_asked_for_yet_answers_at_once() {
 async fn ov05_many_first_watches_are_one_list_at_upstream() {
     let world = World::with(112, |settings| settings.mirrors = Vec::new()).await;
     let pods = world.collection("pods");
-    let path = Choice::all(&pods).path("watch=1&resourceVersion=0");
-    let clients = (0..30).map(|_| world.client.alone());
-    let streams = join_all(clients.map(async |client| client.watch(&path).await.mirrored())).await;
+    let path = Selection::all(&pods).path("watch=1&resourceVersion=0");
+    let clients = (0..30).map(|_| world.client.with_new_connection());
+    let streams = join_all(clients.map(async |client| client.watch(&path).await.assert_mirrored())).await;
     for mut stream in streams {
         assert!(matches!(stream.next().await, Event::Change(_)));
     }
@@ -47,30 +47,30 @@ async fn rf01_while_a_mirror_loads_few_requests_reach_upstream() {
         };
     })
     .await;
-    let path = Choice::all(&world.collection("pods")).path("resourceVersion=0");
+    let path = Selection::all(&world.collection("pods")).path("resourceVersion=0");
     let lone = world.client.open(&path).await;
     assert_eq!(header(&lone.headers, "weir-answered-by"), "passed; lone request");
     let reader = |number| world.client.with_token(&format!("reader-{number}"));
-    let mut held = Vec::new();
+    let mut in_flight = Vec::new();
     for number in 0..8 {
-        let answer = reader(number / 7).open(&path).await;
+        let response = reader(number / 7).open(&path).await;
         assert_eq!(
-            (answer.code, header(&answer.headers, "weir-answered-by")),
+            (response.code, header(&response.headers, "weir-answered-by")),
             (200, "passed; mirror is loading")
         );
-        held.push(answer);
+        in_flight.push(response);
         if number == 6 {
             // One client has seven of eight places, whether or not it reads what it was given.
-            reader(0).get(&path).await.refused(429, "TooManyRequests");
+            reader(0).get(&path).await.assert_status(429, "TooManyRequests");
         }
     }
     let refused = reader(4).get(&path).await;
-    refused.refused(429, "TooManyRequests");
+    refused.assert_status(429, "TooManyRequests");
     // Behind the one before.
     assert_eq!(refused.headers["retry-after"], "1");
     // A place that is given back is there for others, as soon as weir hears of it.
-    held.pop();
-    let deadline = Instant::now() + LIMIT;
+    in_flight.pop();
+    let deadline = Instant::now() + TIMEOUT;
     while reader(4).open(&path).await.code != 200 {
         assert!(Instant::now() < deadline, "no place");
         tokio::task::yield_now().await;
@@ -81,23 +81,23 @@ async fn rf01_while_a_mirror_loads_few_requests_reach_upstream() {
 async fn what_is_asked_for_once_is_upstreams_and_what_is_asked_for_again_is_mirrored() {
     let world = World::with(115, |settings| settings.mirrors = Vec::new()).await;
     let (pods, maps) = (world.collection("pods"), world.collection("configmaps"));
-    let is_begun = |collection: &Collection| world.mirrors.is_started(&collection.mirror_id());
+    let is_started = |collection: &Collection| world.mirrors.is_started(&collection.mirror_id());
     for path in ["/api/v1/namespaces/team-0/configmaps/settings-0?resourceVersion=0"; 3] {
         assert_eq!(world.client.get(path).await.answered_by(), "passed; lone request");
     }
-    let list = Choice::all(&maps).path("");
+    let list = Selection::all(&maps).path("");
     assert_eq!(world.client.get(&list).await.answered_by(), "passed; lone request");
-    world.client.with_token(BOB).get(&list).await.refused(403, "Forbidden");
-    assert!(!is_begun(&maps), "who may not read begins nothing");
-    let page = world.client.get(&Choice::all(&pods).path("limit=2")).await;
+    world.client.with_token(BOB).get(&list).await.assert_status(403, "Forbidden");
+    assert!(!is_started(&maps), "who may not read begins nothing");
+    let page = world.client.get(&Selection::all(&pods).path("limit=2")).await;
     assert_eq!(page.answered_by(), "passed; lone request");
     let token = page.json()["metadata"]["continue"].as_str().unwrap().to_owned();
-    assert!(!is_begun(&pods));
-    world.client.get(&Choice::all(&pods).path(&format!("limit=2&continue={token}"))).await;
-    assert!(is_begun(&pods), "a page behind the first one");
+    assert!(!is_started(&pods));
+    world.client.get(&Selection::all(&pods).path(&format!("limit=2&continue={token}"))).await;
+    assert!(is_started(&pods), "a page behind the first one");
     world.client.get(&list).await;
-    assert!(is_begun(&maps), "the second list");
-    world.mirrored(&list).await;
+    assert!(is_started(&maps), "the second list");
+    world.get_when_mirrored(&list).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -128,10 +128,10 @@ async fn kinds_that_are_never_mirrored_unasked_are_upstreams() {
 async fn a_watch_whose_mirror_does_not_load_is_told_when_to_come_again() {
     let world = World::with(116, |settings| settings.mirrors = Vec::new()).await;
     for instance in [0, 1] {
-        let pods = weir_sim::Fits::resource(world.sim.resource("pods").unwrap());
+        let pods = weir_sim::RequestFilter::resource(world.sim.resource("pods").unwrap());
         world.sim.instance(instance).throttle_only(pods, Some(100));
     }
     let refused = world.client.get("/api/v1/pods?watch=1&resourceVersion=0").await;
-    refused.refused(429, "TooManyRequests");
+    refused.assert_status(429, "TooManyRequests");
     assert!(refused.headers.contains_key("retry-after"));
 }

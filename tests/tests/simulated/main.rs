@@ -6,33 +6,31 @@
 #[cfg(test)]
 mod audits;
 #[cfg(test)]
-mod beyond;
+mod authorization;
 #[cfg(test)]
 mod certificates;
 #[cfg(test)]
-mod checks;
-#[cfg(test)]
 mod client;
 #[cfg(test)]
-mod crowds;
+mod client_limits;
 #[cfg(test)]
-mod door;
+mod connection_limits;
 #[cfg(test)]
-mod ending;
+mod encodings;
 #[cfg(test)]
-mod entrance;
+mod fault_plans;
 #[cfg(test)]
 mod faults;
 #[cfg(test)]
-mod feeding;
+mod feed_streams;
 #[cfg(test)]
 mod fleet;
 #[cfg(test)]
 mod forbidden;
 #[cfg(test)]
-mod forms;
+mod freshness;
 #[cfg(test)]
-mod fresh;
+mod idle_connections;
 #[cfg(test)]
 mod lagging;
 #[cfg(test)]
@@ -42,40 +40,42 @@ mod liveness;
 #[cfg(test)]
 mod loading;
 #[cfg(test)]
+mod many_clients;
+#[cfg(test)]
 mod memory;
+#[cfg(test)]
+mod memory_pressure;
 mod metadata;
+#[cfg(test)]
+mod mirror_lifecycle;
+#[cfg(test)]
+mod newer_upstream;
 #[cfg(test)]
 mod options;
 #[cfg(test)]
+mod oracle;
+#[cfg(test)]
 mod overload;
 #[cfg(test)]
-mod passing;
-#[cfg(test)]
-mod plans;
-#[cfg(test)]
-mod quiet;
+mod passthrough;
 #[cfg(test)]
 mod rechecks;
-#[cfg(test)]
-mod refusals;
 #[cfg(test)]
 mod relay;
 #[cfg(test)]
 mod restores;
 #[cfg(test)]
-mod rights;
-#[cfg(test)]
 mod scale;
+#[cfg(test)]
+mod self_checks;
 #[cfg(test)]
 mod shards;
 #[cfg(test)]
-mod slow;
+mod slow_clients;
 #[cfg(test)]
 mod stream;
 #[cfg(test)]
 mod ticks;
-#[cfg(test)]
-mod truth;
 #[cfg(test)]
 mod upgrades;
 #[cfg(test)]

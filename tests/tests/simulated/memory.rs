@@ -3,15 +3,15 @@
 
 use weir_shard_node::memory::MemoryHolder;
 
+use crate::oracle::{Collection, Selection};
 use crate::stream::Event;
-use crate::truth::{Choice, Collection};
 use crate::world::World;
 
-fn held(world: &World) -> usize {
-    world.mirrors.cells().iter().map(|cell| cell.holdings().accounted()).sum()
+fn used_bytes(world: &World) -> usize {
+    world.mirrors.cells().iter().map(|cell| cell.stats().accounted()).sum()
 }
 
-fn is_there(world: &World, collection: &Collection) -> bool {
+fn has_mirror(world: &World, collection: &Collection) -> bool {
     world.mirrors.state(&collection.mirror_id()).is_some()
 }
 
@@ -21,16 +21,16 @@ async fn windows_are_cut_and_what_is_answered_stays_right() {
     let maps = world.collection("configmaps");
     let mut watch = world
         .client
-        .watch(&Choice::all(&maps).path(&format!("watch=1&resourceVersion={}", world.head())))
+        .watch(&Selection::all(&maps).path(&format!("watch=1&resourceVersion={}", world.head())))
         .await;
     let below = world.create("team-0", "first");
     world.churn(400);
-    world.settled(&maps).await;
-    let before = held(&world);
+    world.wait_for_sync(&maps).await;
+    let before = used_bytes(&world);
     world.check_memory(before - 1, 400);
-    let after = held(&world);
+    let after = used_bytes(&world);
     assert!(after < before && after > before / 2, "some of it goes: {before} to {after}");
-    let log_bytes: usize = world.mirrors.cells().iter().map(|cell| cell.holdings().log_bytes).sum();
+    let log_bytes: usize = world.mirrors.cells().iter().map(|cell| cell.stats().log_bytes).sum();
     world.check_memory(after - log_bytes, 400);
     let floor = world.mirror(&maps).window().unwrap().floor;
     assert!(floor > below, "windows are short now");
@@ -41,14 +41,14 @@ async fn windows_are_cut_and_what_is_answered_stays_right() {
 async fn lists_that_are_kept_for_several_clients_go_first() {
     let world = World::with(144, |settings| settings.shape.config_maps = 1_000).await;
     let maps = world.collection("configmaps");
-    world.settled(&maps).await;
+    world.wait_for_sync(&maps).await;
     let client = world.client.with_header("accept-encoding", "gzip");
-    let path = Choice::all(&maps).path("resourceVersion=0");
+    let path = Selection::all(&maps).path("resourceVersion=0");
     // Clients share a list where they ask at one revision, and the mirror may come to another one between them.
     let shared = async || {
         for _ in 0..50 {
             let lists = futures_util::future::join_all((0..3).map(|_| client.get(&path))).await;
-            lists.into_iter().for_each(|list| drop(list.mirrored()));
+            lists.into_iter().for_each(|list| drop(list.assert_mirrored()));
             if world.mirrors.body_cache().bytes() > 1_000 {
                 return;
             }
@@ -56,9 +56,13 @@ async fn lists_that_are_kept_for_several_clients_go_first() {
         panic!("nothing is kept for several clients");
     };
     shared().await;
-    let (mirrored, kept) = (held(&world), world.mirrors.body_cache().bytes());
-    world.check_memory(mirrored + kept - 1, 400);
-    assert_eq!((world.mirrors.body_cache().bytes(), held(&world)), (0, mirrored), "windows stay as they are");
+    let (mirrored, cached) = (used_bytes(&world), world.mirrors.body_cache().bytes());
+    world.check_memory(mirrored + cached - 1, 400);
+    assert_eq!(
+        (world.mirrors.body_cache().bytes(), used_bytes(&world)),
+        (0, mirrored),
+        "windows stay as they are"
+    );
     shared().await;
 }
 
@@ -66,18 +70,18 @@ async fn lists_that_are_kept_for_several_clients_go_first() {
 async fn mirrors_that_nobody_uses_end_at_the_limit() {
     let world = World::with(142, |settings| settings.mirrors = Vec::new()).await;
     let (pods, maps) = (world.collection("pods"), world.collection("configmaps"));
-    let path = |collection: &Collection| Choice::all(collection).path("watch=1&resourceVersion=0");
-    let mut watch = world.client.watch(&path(&maps)).await.mirrored();
-    drop(world.client.watch(&path(&pods)).await.mirrored());
+    let path = |collection: &Collection| Selection::all(collection).path("watch=1&resourceVersion=0");
+    let mut watch = world.client.watch(&path(&maps)).await.assert_mirrored();
+    drop(world.client.watch(&path(&pods)).await.assert_mirrored());
     world.until("nobody watches pods", || world.interests(&pods) == 0).await;
-    let whole = held(&world);
+    let whole = used_bytes(&world);
     world
         .until("the mirror of pods ends", || {
             world.check_memory(whole - 1, 0);
-            !is_there(&world, &pods)
+            !has_mirror(&world, &pods)
         })
         .await;
-    assert!(is_there(&world, &maps), "it is in use");
+    assert!(has_mirror(&world, &maps), "it is in use");
     let written = world.create("team-0", "later");
     while watch.change().await.version.rv != written {}
 }
@@ -86,14 +90,14 @@ async fn mirrors_that_nobody_uses_end_at_the_limit() {
 async fn a_mirror_that_outgrows_the_limit_is_passed_through_and_the_others_go_on() {
     let world = World::start(145).await;
     let maps = world.collection("configmaps");
-    let limit = held(&world) + 100_000;
+    let limit = used_bytes(&world) + 100_000;
     let from_now = format!("watch=1&resourceVersion={}", world.head());
-    let watch = world.client.watch(&Choice::all(&maps).path(&from_now)).await.mirrored();
+    let watch = world.client.watch(&Selection::all(&maps).path(&from_now)).await.assert_mirrored();
     world.enlarge_config_maps();
-    world.settled(&maps).await;
+    world.wait_for_sync(&maps).await;
     let mark = world.mark();
     world.check_memory(limit, 0);
-    assert!(watch.rest().await.iter().any(Event::is_expired));
+    assert!(watch.read_to_end().await.iter().any(Event::is_expired));
     world.assert_only_config_maps_pass_through().await;
     assert_eq!(world.feed_lists(&maps, mark), []);
 }
@@ -101,8 +105,8 @@ async fn a_mirror_that_outgrows_the_limit_is_passed_through_and_the_others_go_on
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_mirror_that_does_not_fit_is_abandoned_while_it_loads() {
     let world = World::with(146, |settings| settings.mirrors = Vec::new()).await;
-    let _in_use = world.client.watch("/api/v1/pods?watch=1&resourceVersion=0").await.mirrored();
-    let limit = held(&world) + 100_000;
+    let _in_use = world.client.watch("/api/v1/pods?watch=1&resourceVersion=0").await.assert_mirrored();
+    let limit = used_bytes(&world) + 100_000;
     world.abandon_config_maps_while_they_load(|| world.check_memory(limit, 0)).await;
     let mark = world.mark();
     world.assert_only_config_maps_pass_through().await;

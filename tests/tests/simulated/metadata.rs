@@ -1,8 +1,8 @@
 //! Metadata alone, as collectors of garbage and of metrics ask for it: a mirror of its own beside that of the whole objects.
 
-use crate::client::{Client, Whole};
+use crate::client::{BufferedResponse, Client};
 use crate::stream::Event;
-use crate::truth::Collection;
+use crate::upstream_lines::Collection;
 use crate::world::World;
 
 const LIST: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
@@ -16,14 +16,14 @@ fn both(world: &World, accept: &str) -> (Client, Client) {
 }
 
 /// The mirror's state, and upstream's answer to the same at exactly that revision.
-async fn compared(world: &World, path: &str, query: &str) -> Whole {
+async fn compare_lists(world: &World, path: &str, query: &str) -> BufferedResponse {
     let (weir, upstream) = both(world, LIST);
-    let ours = world.mirrored_for(&weir, &format!("{path}?resourceVersion=0&{query}")).await;
+    let ours = world.get_when_mirrored_as(&weir, &format!("{path}?resourceVersion=0&{query}")).await;
     let rv = ours.json()["metadata"]["resourceVersion"].as_str().expect("a list has a revision").to_owned();
     let exact = format!("{path}?resourceVersion={rv}&resourceVersionMatch=Exact&{query}");
     let theirs = upstream.get(&exact).await;
     assert_eq!(ours.text(), theirs.text(), "{path} {query}");
-    assert_eq!(weir.get(&exact).await.mirrored().text(), theirs.text(), "{exact}");
+    assert_eq!(weir.get(&exact).await.assert_mirrored().text(), theirs.text(), "{exact}");
     ours
 }
 
@@ -33,12 +33,12 @@ async fn lists_of_metadata_are_upstreams_byte_for_byte() {
     world.churn(60);
     for name in ["configmaps", "nodes", "gauges.metering.weir.test"] {
         let path = world.collection(name).path(None);
-        let whole = compared(&world, &path, "").await;
+        let whole = compare_lists(&world, &path, "").await;
         assert!(!whole.json()["items"].as_array().unwrap().is_empty(), "{name}");
-        let none = compared(&world, &path, "labelSelector=nobody%3Dhas").await;
+        let none = compare_lists(&world, &path, "labelSelector=nobody%3Dhas").await;
         assert!(none.json()["items"].is_null(), "{}", none.text());
-        compared(&world, &path, "pretty=true").await;
-        compared(&world, &path, "fieldSelector=metadata.name!%3Dx").await;
+        compare_lists(&world, &path, "pretty=true").await;
+        compare_lists(&world, &path, "fieldSelector=metadata.name!%3Dx").await;
     }
 }
 
@@ -47,13 +47,13 @@ async fn pages_and_parts_of_metadata_join_to_the_whole() {
     let world = World::start(132).await;
     world.churn(60);
     let path = world.collection("configmaps").path(None);
-    let whole = compared(&world, &path, "").await.json();
+    let whole = compare_lists(&world, &path, "").await.json();
     let (all, rv) =
         (whole["items"].as_array().unwrap(), whole["metadata"]["resourceVersion"].as_str().unwrap());
     let (weir, upstream) = both(&world, LIST);
     let (mut page, mut paged) = (format!("{path}?limit=7&resourceVersion={rv}"), Vec::new());
     loop {
-        let (ours, theirs) = (weir.get(&page).await.mirrored(), upstream.get(&page).await);
+        let (ours, theirs) = (weir.get(&page).await.assert_mirrored(), upstream.get(&page).await);
         assert_eq!(ours.text(), theirs.text(), "{page}");
         let list = ours.json();
         paged.extend(list["items"].as_array().unwrap().clone());
@@ -66,7 +66,7 @@ async fn pages_and_parts_of_metadata_join_to_the_whole() {
         let part =
             format!("{path}?resourceVersion={rv}&shardSelector=shardRange(object.metadata.uid,{half})");
         in_halves.extend(
-            weir.get(&part).await.mirrored().json()["items"].as_array().into_iter().flatten().cloned(),
+            weir.get(&part).await.assert_mirrored().json()["items"].as_array().into_iter().flatten().cloned(),
         );
     }
     let name = |item: &serde_json::Value| {
@@ -83,18 +83,18 @@ async fn objects_and_watches_of_metadata_are_upstreams() {
     let world = World::start(133).await;
     world.create("team-0", "first");
     for name in ["configmaps", "gauges.metering.weir.test"] {
-        watched(&world, &world.collection(name)).await;
+        compare_watches(&world, &world.collection(name)).await;
     }
     let (weir, upstream) = both(&world, ONE);
     let path = "/api/v1/namespaces/team-0/configmaps/first";
-    let ours = weir.get(&format!("{path}?resourceVersion=0")).await.mirrored();
+    let ours = weir.get(&format!("{path}?resourceVersion=0")).await.assert_mirrored();
     assert_eq!(ours.text(), upstream.get(path).await.text());
 }
 
 /// From the state on and from a revision on, with the end mark of both.
-async fn watched(world: &World, collection: &Collection) {
+async fn compare_watches(world: &World, collection: &Collection) {
     let path = collection.path(None);
-    compared(world, &path, "").await;
+    compare_lists(world, &path, "").await;
     let head = world.head();
     world.churn(40);
     let (weir, upstream) = both(world, ONE);
@@ -102,21 +102,22 @@ async fn watched(world: &World, collection: &Collection) {
     let initial = format!(
         "{path}?watch=1&allowWatchBookmarks=true&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&resourceVersion={last}"
     );
-    let (mut ours, mut theirs) = (weir.watch(&initial).await.mirrored(), upstream.watch(&initial).await);
-    let (mut shown, mut truth) = (ours.initial_lines().await, theirs.initial_lines().await);
+    let (mut ours, mut theirs) =
+        (weir.watch(&initial).await.assert_mirrored(), upstream.watch(&initial).await);
+    let (mut actual, mut upstream_lines) = (ours.initial_lines().await, theirs.initial_lines().await);
     // Upstream may be further; what marks the end is like a bookmark otherwise.
-    let (end, expected) = (shown.pop().expect("an end mark"), truth.pop().expect("an end mark"));
-    assert_eq!(shown, truth, "{initial}");
+    let (end, expected) = (actual.pop().expect("an end mark"), upstream_lines.pop().expect("an end mark"));
+    assert_eq!(actual, upstream_lines, "{initial}");
     let cut = |line: &[u8]| {
         String::from_utf8_lossy(line).split("resourceVersion").next().unwrap_or_default().to_owned()
     };
     assert_eq!(cut(&end), cut(&expected));
     let later = format!("{path}?watch=1&resourceVersion={head}");
-    let (mut ours, mut theirs) = (weir.watch(&later).await.mirrored(), upstream.watch(&later).await);
+    let (mut ours, mut theirs) = (weir.watch(&later).await.assert_mirrored(), upstream.watch(&later).await);
     while let Ok(line) = theirs.line().await {
         assert_eq!(ours.line().await, Ok(line.clone()), "{later}");
         let Event::Change(seen) = Event::parse(&line) else { panic!("{line:?}") };
-        if collection.truth(&world.sim).now().last() <= seen.version.rv {
+        if collection.upstream_lines(&world.sim).current().last() <= seen.version.rv {
             return;
         }
     }
@@ -127,9 +128,9 @@ async fn what_is_not_in_metadata_is_looked_for_upstream() {
     let world = World::start(134).await;
     let (weir, _) = both(&world, LIST);
     let pods = world.collection("pods").path(None);
-    world.mirrored_for(&weir, &format!("{pods}?resourceVersion=0")).await;
-    let answer = weir.get(&format!("{pods}?resourceVersion=0&fieldSelector=spec.nodeName%3Dnode-0")).await;
-    assert_eq!((answer.code, answer.answered_by()), (200, "passed; encoding"));
+    world.get_when_mirrored_as(&weir, &format!("{pods}?resourceVersion=0")).await;
+    let response = weir.get(&format!("{pods}?resourceVersion=0&fieldSelector=spec.nodeName%3Dnode-0")).await;
+    assert_eq!((response.code, response.answered_by()), (200, "passed; encoding"));
     let refused = weir.get(&format!("{pods}?resourceVersion=0&fieldSelector=spec.nothing%3D1")).await;
-    refused.refused(400, "BadRequest");
+    refused.assert_status(400, "BadRequest");
 }

@@ -3,8 +3,8 @@
 
 use futures_util::future::join_all;
 
-use crate::client::{Client, Whole};
-use crate::truth::Collection;
+use crate::client::{BufferedResponse, Client};
+use crate::oracle::Collection;
 use crate::world::World;
 
 /// A world in which nothing moves and the mirror of config maps is at upstream's newest revision.
@@ -13,21 +13,21 @@ async fn quiet(seed: u64) -> (World, Collection) {
     world.churn(60);
     world.create("team-0", "last");
     let maps = world.collection("configmaps");
-    world.settled(&maps).await;
+    world.wait_for_sync(&maps).await;
     (world, maps)
 }
 
 /// The same requests at weir and at upstream, many at once; ordinary bookmarks, which come by chance, left out.
-async fn both(world: &World, paths: &[String]) -> Vec<(Whole, Whole)> {
-    let ask = async |client: Client| join_all(paths.iter().map(|path| client.get(path))).await;
-    let (ours, theirs) = tokio::join!(ask(world.client.clone()), ask(world.upstream(0)));
+async fn both(world: &World, paths: &[String]) -> Vec<(BufferedResponse, BufferedResponse)> {
+    let get_all = async |client: Client| join_all(paths.iter().map(|path| client.get(path))).await;
+    let (ours, theirs) = tokio::join!(get_all(world.client.clone()), get_all(world.upstream(0)));
     ours.into_iter().zip(theirs).collect()
 }
 
-fn without_plain_bookmarks(answer: &Whole) -> String {
+fn without_plain_bookmarks(response: &BufferedResponse) -> String {
     let is_plain =
         |line: &&str| line.starts_with(r#"{"type":"BOOKMARK""#) && !line.contains("initial-events-end");
-    let lines: Vec<_> = answer.text().split_inclusive('\n').filter(|line| !is_plain(line)).collect();
+    let lines: Vec<_> = response.text().split_inclusive('\n').filter(|line| !is_plain(line)).collect();
     lines.concat()
 }
 
@@ -160,10 +160,10 @@ fn without_floor(body: &str) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ct02_a_watch_lasts_as_long_as_it_was_asked_to() {
     let (world, maps) = quiet(95).await;
-    let began = tokio::time::Instant::now();
+    let started_at = tokio::time::Instant::now();
     let path = format!("{}?watch=1&resourceVersion={}&timeoutSeconds=2", maps.path(None), world.head());
-    let rest = world.client.watch(&path).await.mirrored().rest().await;
-    let lasted = began.elapsed().as_secs_f64();
+    let rest = world.client.watch(&path).await.assert_mirrored().read_to_end().await;
+    let lasted = started_at.elapsed().as_secs_f64();
     assert_eq!(rest, [crate::stream::Event::End]);
     assert!((1.99..4.0).contains(&lasted), "{lasted} s");
 }

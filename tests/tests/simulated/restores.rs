@@ -5,20 +5,20 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use weir_core::ResourceVersion;
 use weir_sim::{AWKWARD_NAMES, Cluster, Fault, Node, Op, Preconditions, Seed, StoreKey, object};
-use weir_tests::checker::{History, Listing};
+use weir_tests::checker::{History, ObservedList};
 
-use crate::plans::seeds;
+use crate::fault_plans::seeds;
+use crate::oracle::{Collection, Oracle, Selection};
 use crate::stream::Event;
-use crate::truth::{Choice, Collection, Truth};
 use crate::world::World;
 
 /// A list of whatever the mirror has, judged by the history that upstream has now.
-async fn check_list(world: &World, collection: &Collection, choice: &Choice) -> ResourceVersion {
-    let list = world.client.get(&choice.path("resourceVersion=0")).await;
+async fn check_list(world: &World, collection: &Collection, selection: &Selection) -> ResourceVersion {
+    let list = world.client.get(&selection.path("resourceVersion=0")).await;
     assert_eq!(list.code, 200, "{}", list.text());
     let (meta, items) = collection.items(&list);
-    let listing = Listing { at: meta.at(), items, ..Listing::default() };
-    collection.truth(&world.sim).check_list(choice, &listing);
+    let listing = ObservedList { at: meta.at(), items, ..ObservedList::default() };
+    collection.oracle(&world.sim).check_list(selection, &listing);
     meta.at()
 }
 
@@ -30,20 +30,20 @@ async fn cs05_after_a_restore_all_watches_end_and_the_old_history_is_gone() {
     world.sim.back_up();
     let fork = world.head();
     world.churn(60);
-    world.settled(&pods).await;
-    let old = pods.truth(&world.sim).now().last();
-    let all = Choice::all(&pods);
-    let choices = [all.clone(), all.clone().tier("front"), all.clone().in_namespace("nowhere")];
+    world.wait_for_sync(&pods).await;
+    let old = pods.oracle(&world.sim).current().last();
+    let all = Selection::all(&pods);
+    let selections = [all.clone(), all.clone().tier("front"), all.clone().in_namespace("nowhere")];
     let mut streams = Vec::new();
-    for choice in &choices {
+    for selection in &selections {
         for after in [fork, old] {
-            let path = choice.path(&format!("watch=1&allowWatchBookmarks=true&resourceVersion={after}"));
-            streams.push(world.client.watch(&path).await.mirrored());
+            let path = selection.path(&format!("watch=1&allowWatchBookmarks=true&resourceVersion={after}"));
+            streams.push(world.client.watch(&path).await.assert_mirrored());
         }
     }
     world.sim.restore();
     for stream in streams {
-        let rest = stream.rest().await;
+        let rest = stream.read_to_end().await;
         assert!(rest[rest.len() - 2].is_expired(), "{rest:?}");
     }
     // The streams of one mirror end one after the other; from here on all of them have.
@@ -51,12 +51,12 @@ async fn cs05_after_a_restore_all_watches_end_and_the_old_history_is_gone() {
     assert!(at < old, "{at} is of the new history, {old} of the old one");
     for after in [old.get(), old.get() - 1, fork.get() + 1] {
         let stream = world.client.watch(&all.path(&format!("watch=1&resourceVersion={after}"))).await;
-        assert!(stream.rest().await[0].is_expired(), "{after} may be of the old history");
+        assert!(stream.read_to_end().await[0].is_expired(), "{after} may be of the old history");
     }
     world.churn(30);
-    world.settled(&pods).await;
-    for choice in &choices {
-        check_list(&world, &pods, choice).await;
+    world.wait_for_sync(&pods).await;
+    for selection in &selections {
+        check_list(&world, &pods, selection).await;
     }
 }
 
@@ -67,17 +67,17 @@ async fn cs05_a_new_history_that_has_overtaken_the_old_one_is_noticed() {
     world.churn(20);
     world.sim.back_up();
     world.churn(10);
-    world.settled(&pods).await;
-    let old = pods.truth(&world.sim).now().last();
-    let all = Choice::all(&pods);
+    world.wait_for_sync(&pods).await;
+    let old = pods.oracle(&world.sim).current().last();
+    let all = Selection::all(&pods);
     let path = all.path(&format!("watch=1&resourceVersion={old}"));
-    let stream = world.client.watch(&path).await.mirrored();
+    let stream = world.client.watch(&path).await.assert_mirrored();
     // Numbers alone show nothing: when weir connects again, upstream is beyond where it was.
-    world.first_then_churn(|cluster| cluster.inject(Fault::Restore), 60);
-    let rest = stream.rest().await;
+    world.apply_then_churn(|cluster| cluster.inject(Fault::Restore), 60);
+    let rest = stream.read_to_end().await;
     let is_new = |event: &Event| matches!(event, Event::Change(seen) if seen.version.rv > old);
     assert!(rest[rest.len() - 2].is_expired() && !rest.iter().any(is_new), "{rest:?}");
-    world.settled(&pods).await;
+    world.wait_for_sync(&pods).await;
     check_list(&world, &pods, &all).await;
 }
 
@@ -85,18 +85,18 @@ async fn cs05_a_new_history_that_has_overtaken_the_old_one_is_noticed() {
 async fn cs05_a_watch_list_after_a_restore_goes_on_in_the_new_history() {
     let world = World::start(43).await;
     let maps = world.collection("configmaps");
-    let choice = Choice::all(&maps).in_namespace("team-0");
+    let selection = Selection::all(&maps).in_namespace("team-0");
     world.create("team-0", "kept");
     world.sim.back_up();
     world.create("team-0", "lost");
-    world.settled(&maps).await;
-    let path = choice.path(&format!("watch=1&resourceVersion={}", world.head()));
-    let stream = world.client.watch(&path).await.mirrored();
+    world.wait_for_sync(&maps).await;
+    let path = selection.path(&format!("watch=1&resourceVersion={}", world.head()));
+    let stream = world.client.watch(&path).await.assert_mirrored();
     world.sim.restore();
-    assert!(stream.rest().await[0].is_expired());
+    assert!(stream.read_to_end().await[0].is_expired());
     let query = "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&resourceVersion=0\
                  &allowWatchBookmarks=true";
-    let mut stream = world.client.watch(&choice.path(query)).await;
+    let mut stream = world.client.watch(&selection.path(query)).await;
     let lines = stream.initial_lines().await;
     let text = String::from_utf8(lines.concat()).unwrap();
     assert!(text.contains(r#""name":"kept""#) && !text.contains(r#""name":"lost""#), "{text}");
@@ -114,38 +114,38 @@ async fn cs05_a_watch_list_after_a_restore_goes_on_in_the_new_history() {
 }
 
 /// Whether both histories wrote the same object at that revision, which weir would have to read more to tell apart.
-fn looks_alike(truth: &Truth, at: ResourceVersion) -> bool {
+fn looks_alike(oracle: &Oracle, at: ResourceVersion) -> bool {
     let written = |history: &History| {
         let before = ResourceVersion::new(at.get() - 1);
         history.between(before, at).first().map(|change| (change.version.uid.clone(), change.kind))
     };
-    let [.., old, new] = &truth.lives[..] else { return false };
+    let [.., old, new] = &oracle.histories[..] else { return false };
     written(old) == written(new)
 }
 
 async fn restore_again_and_again(number: u64) {
     let world = World::start(number).await;
     let pods = world.collection("pods");
-    let all = Choice::all(&pods);
+    let all = Selection::all(&pods);
     let mut seed = Seed::new(number);
     for _ in 0..4 {
         world.sim.back_up();
         let fork = world.head();
-        while pods.truth(&world.sim).now().last() <= fork {
+        while pods.oracle(&world.sim).current().last() <= fork {
             world.churn(1 + seed.below(20));
         }
-        world.settled(&pods).await;
-        let stream = world.client.watch(&all.path("watch=1&resourceVersion=0")).await.mirrored();
-        let old = pods.truth(&world.sim).now().last();
+        world.wait_for_sync(&pods).await;
+        let stream = world.client.watch(&all.path("watch=1&resourceVersion=0")).await.assert_mirrored();
+        let old = pods.oracle(&world.sim).current().last();
         // The new history is behind the old one at first, or beyond it before anyone looks.
-        world.first_then_churn(|cluster| cluster.inject(Fault::Restore), seed.below(40));
-        if looks_alike(&pods.truth(&world.sim), old) {
+        world.apply_then_churn(|cluster| cluster.inject(Fault::Restore), seed.below(40));
+        if looks_alike(&pods.oracle(&world.sim), old) {
             return;
         }
-        let rest = stream.rest().await;
+        let rest = stream.read_to_end().await;
         assert!(rest[rest.len() - 2].is_expired(), "fork {fork}, old {old}: {rest:?}");
         world.churn(5);
-        world.settled(&pods).await;
+        world.wait_for_sync(&pods).await;
         check_list(&world, &pods, &all).await;
     }
 }
@@ -161,32 +161,32 @@ async fn cs05_one_restore_after_the_other_each_ends_what_was_open() {
 async fn rf01_while_the_new_history_is_listed_few_requests_reach_upstream() {
     let world = World::with(45, |settings| settings.add_readers(5)).await;
     let pods = world.collection("pods");
-    let all = Choice::all(&pods);
+    let all = Selection::all(&pods);
     world.sim.back_up();
     world.churn(20);
-    world.settled(&pods).await;
-    let stream = world.client.watch(&all.path("watch=1&resourceVersion=0")).await.mirrored();
+    world.wait_for_sync(&pods).await;
+    let stream = world.client.watch(&all.path("watch=1&resourceVersion=0")).await.assert_mirrored();
     // The list takes some seconds, and as long as it takes all who were told to begin again come at once.
     for instance in [0, 1] {
         world.sim.instance(instance).throttle(Some(60_000));
     }
     world.sim.restore();
-    stream.rest().await;
+    stream.read_to_end().await;
     let path = all.path("resourceVersion=0");
     let reader = |number: usize| world.client.with_token(&format!("reader-{}", number % 5));
-    let answers = join_all((0..20).map(async |number| reader(number).open(&path).await)).await;
-    let codes = |code| answers.iter().filter(|answer| answer.code == code).count();
+    let responses = join_all((0..20).map(async |number| reader(number).open(&path).await)).await;
+    let codes = |code| responses.iter().filter(|response| response.code == code).count();
     assert_eq!((codes(200), codes(429)), (8, 12));
     for instance in [0, 1] {
         world.sim.instance(instance).throttle(None);
     }
-    drop(answers);
+    drop(responses);
     // A watch is not refused, and does not burden upstream: it waits for the list.
     let mark = world.mark();
-    let mut stream = world.client.watch(&all.path("watch=1&resourceVersion=0")).await.mirrored();
+    let mut stream = world.client.watch(&all.path("watch=1&resourceVersion=0")).await.assert_mirrored();
     assert!(matches!(stream.next().await, Event::Change(_)));
-    world.client.get(&path).await.mirrored();
-    world.answered_by_weir(mark);
+    world.client.get(&path).await.assert_mirrored();
+    world.assert_no_passthrough(mark);
 }
 
 /// A new connection reads the newest object by its name, to check for a restore.
@@ -194,16 +194,20 @@ async fn rf01_while_the_new_history_is_listed_few_requests_reach_upstream() {
 async fn a_name_that_needs_escaping_is_not_mistaken_for_a_restore() {
     let world = World::with(46, |settings| settings.mirrors = vec!["configmaps"]).await;
     let maps = world.collection("configmaps");
-    let all = Choice::all(&maps);
+    let all = Selection::all(&maps);
     let path = all.path(&format!("watch=1&resourceVersion={}", world.head()));
-    let mut stream = world.client.watch(&path).await.mirrored();
+    let mut stream = world.client.watch(&path).await.assert_mirrored();
     let mark = world.mark();
     for name in AWKWARD_NAMES {
         let body = object([("metadata", object([("name", Node::from(name))]))]);
         let create = Op::Create { resource: maps.id, namespace: Some("team-0".to_owned()), body };
         let created = world.sim.apply(create).unwrap().object.rv();
         assert_eq!(stream.change().await.version.rv, created, "{name}");
-        let list = world.client.get(&all.clone().in_namespace("team-0").named(name).path("")).await.fresh();
+        let list = world
+            .client
+            .get(&all.clone().in_namespace("team-0").named(name).path(""))
+            .await
+            .assert_consistent();
         assert_eq!(maps.items(&list).1.len(), 1, "{name}");
         world.sim.instance(world.feed_instance(&maps).await).cut_streams();
     }
@@ -222,21 +226,21 @@ async fn no_consistent_list_is_wrong_after_a_restore_that_passes_the_cheap_check
     })
     .await;
     let nodes = world.collection("nodes");
-    let all = Choice::all(&nodes);
+    let all = Selection::all(&nodes);
     world.sim.back_up();
     world.sim.with(|cluster| create_nodes(cluster, "lost", 2));
     let key = StoreKey::new(None, "lost-1");
     world.sim.apply(Op::Delete { resource: nodes.id, key, only_if: Preconditions::default() }).unwrap();
-    world.settled(&nodes).await;
+    world.wait_for_sync(&nodes).await;
     let path = all.path(&format!("watch=1&resourceVersion={}", world.head()));
-    let stream = world.client.watch(&path).await.mirrored();
+    let stream = world.client.watch(&path).await.assert_mirrored();
     world.sim.with(|cluster| {
         cluster.inject(Fault::Restore);
         create_nodes(cluster, "new", 5);
     });
     let is_right = |text: &str| text.contains(r#""name":"new-0""#) && !text.contains(r#""name":"lost-0""#);
     let consistent_lists = async {
-        let deadline = tokio::time::Instant::now() + crate::client::LIMIT;
+        let deadline = tokio::time::Instant::now() + crate::client::TIMEOUT;
         loop {
             let list = world.client.get(&all.path("")).await;
             assert!(list.code != 200 || is_right(list.text()), "a wrong list by {}", list.answered_by());
@@ -246,7 +250,7 @@ async fn no_consistent_list_is_wrong_after_a_restore_that_passes_the_cheap_check
             assert!(tokio::time::Instant::now() < deadline, "the mirror does not return");
         }
     };
-    let (events, ()) = tokio::join!(stream.rest(), consistent_lists);
+    let (events, ()) = tokio::join!(stream.read_to_end(), consistent_lists);
     assert!(events[events.len() - 2].is_expired(), "{events:?}");
 }
 

@@ -3,20 +3,20 @@
 
 use std::collections::BTreeSet;
 
-use weir_tests::checker::Listing;
+use weir_tests::checker::ObservedList;
 
 use crate::client::header;
+use crate::oracle::{HashRange, Selection};
 use crate::stream::Event;
-use crate::truth::{Choice, Sixteenths};
 use crate::world::World;
 
 const HALF: &str =
     "shardSelector=shardRange(object.metadata.uid,%270x0000000000000000%27,%270x8000000000000000%27)";
 
 /// So many parts of the whole.
-fn parts(count: u8) -> Vec<Sixteenths> {
+fn parts(count: u8) -> Vec<HashRange> {
     let bound = |part: u8| u8::try_from(u16::from(part) * 16 / u16::from(count)).unwrap();
-    (0..count).map(|part| Sixteenths { from: bound(part), to: bound(part + 1) }).collect()
+    (0..count).map(|part| HashRange { from: bound(part), to: bound(part + 1) }).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -25,27 +25,27 @@ async fn sh01_parts_join_to_the_whole_in_lists_pages_and_watch_lists() {
     world.churn(100);
     for name in ["pods", "nodes", "gauges.metering.weir.test"] {
         let collection = world.collection(name);
-        world.settled(&collection).await;
-        let truth = collection.truth(&world.sim);
-        let whole = truth.now().snapshot(truth.now().last()).len();
+        world.wait_for_sync(&collection).await;
+        let oracle = collection.oracle(&world.sim);
+        let whole = oracle.current().snapshot(oracle.current().last()).len();
         let mark = world.mark();
         for count in [1, 2, 3, 4, 7, 16] {
             let (mut listed, mut streamed) = (Vec::new(), Vec::new());
             for range in parts(count) {
-                let choice = Choice::all(&collection).uids(range);
-                let list = world.client.get(&choice.path("resourceVersion=0")).await.mirrored();
+                let selection = Selection::all(&collection).uids(range);
+                let list = world.client.get(&selection.path("resourceVersion=0")).await.assert_mirrored();
                 let (meta, items) = collection.items(&list);
                 let selector = list.json()["metadata"]["shardInfo"]["selector"].as_str().unwrap().to_owned();
                 assert_eq!(selector, header(&list.headers, "weir-shard-selector"));
                 assert!(selector.contains(&format!("'0x{:016x}'", u128::from(range.to) << 60)), "{selector}");
-                let listing = Listing { at: meta.at(), items, ..Listing::default() };
-                truth.check_list(&choice, &listing);
+                let listing = ObservedList { at: meta.at(), items, ..ObservedList::default() };
+                oracle.check_list(&selection, &listing);
                 listed.extend(listing.items.iter().map(|item| item.uid.clone()));
-                let path = choice.path(
+                let path = selection.path(
                     "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&resourceVersion=0\
                      &allowWatchBookmarks=true",
                 );
-                let mut stream = world.client.watch(&path).await.mirrored();
+                let mut stream = world.client.watch(&path).await.assert_mirrored();
                 assert_eq!(header(&stream.headers, "weir-shard-selector"), selector);
                 for line in stream.initial_lines().await {
                     if let Event::Change(seen) = Event::parse(&line) {
@@ -57,7 +57,7 @@ async fn sh01_parts_join_to_the_whole_in_lists_pages_and_watch_lists() {
             assert_eq!(listed.len(), whole, "no hole");
             assert_eq!(listed, streamed);
         }
-        world.answered_by_weir(mark);
+        world.assert_no_passthrough(mark);
     }
 }
 
@@ -67,8 +67,8 @@ async fn sh07_objects_without_a_namespace_lie_in_the_part_of_the_empty_text() {
     let nodes = world.collection("nodes");
     let mut counts = Vec::new();
     for range in parts(16) {
-        let choice = Choice::all(&nodes).namespaces(range);
-        let list = world.client.get(&choice.path("resourceVersion=0")).await.mirrored();
+        let selection = Selection::all(&nodes).namespaces(range);
+        let list = world.client.get(&selection.path("resourceVersion=0")).await.assert_mirrored();
         counts.push(nodes.items(&list).1.len());
     }
     let mut expected = vec![0; 16];
@@ -101,9 +101,9 @@ async fn sh03_broken_selectors_are_400_before_any_stream() {
     for selector in broken {
         let selector = selector.replace('\'', "%27").replace('|', "%7C");
         for query in ["resourceVersion=0", "watch=1&resourceVersion=0", "limit=2", ""] {
-            let answer = world.client.get(&format!("/api/v1/pods?{query}&shardSelector={selector}")).await;
-            answer.refused(400, "BadRequest");
-            assert!(answer.is_mirrored(), "{selector}");
+            let response = world.client.get(&format!("/api/v1/pods?{query}&shardSelector={selector}")).await;
+            response.assert_status(400, "BadRequest");
+            assert!(response.is_mirrored(), "{selector}");
         }
     }
 }
@@ -113,12 +113,12 @@ async fn sh10_a_selector_in_a_pair_that_cannot_be_decoded_is_400() {
     let world = World::start(74).await;
     for pair in ["shardSelector=%zz", "shardSelector=a%", "shardSelector=a;b", "shardSelector%zz=a"] {
         for query in ["resourceVersion=0", "watch=1&resourceVersion=0"] {
-            let answer = world.client.get(&format!("/api/v1/pods?{query}&{pair}")).await;
-            assert_eq!(answer.code, 400, "{pair}: {} {}", answer.answered_by(), answer.text().len());
+            let response = world.client.get(&format!("/api/v1/pods?{query}&{pair}")).await;
+            assert_eq!(response.code, 400, "{pair}: {} {}", response.answered_by(), response.text().len());
         }
     }
     let spelled = "%73hard%53elector=shardRange(object.metadata.uid%2C'0x0'%2C'0x8')";
-    world.client.get(&format!("/api/v1/pods?resourceVersion=0&{spelled}")).await.mirrored();
+    world.client.get(&format!("/api/v1/pods?resourceVersion=0&{spelled}")).await.assert_mirrored();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -136,17 +136,17 @@ async fn sh02_forms_that_weir_cannot_serve_are_406_with_a_selector() {
         for path in
             ["/api/v1/pods?resourceVersion=0", "/api/v1/pods?watch=1&resourceVersion=0", "/api/v1/pods?"]
         {
-            let answer = client.get(&format!("{path}&{HALF}")).await;
-            assert_eq!(answer.code, 406, "{accept}: {}", answer.answered_by());
+            let response = client.get(&format!("{path}&{HALF}")).await;
+            assert_eq!(response.code, 406, "{accept}: {}", response.answered_by());
         }
     }
     for path in
         ["/api/v1/services?", "/api/v1/secrets?", "/api/v1/events?watch=1", "/apis/apps/v1/deployments?"]
     {
-        let answer = world.client.get(&format!("{path}&{HALF}")).await;
-        answer.refused(406, "NotAcceptable");
+        let response = world.client.get(&format!("{path}&{HALF}")).await;
+        response.assert_status(406, "NotAcceptable");
     }
-    world.answered_by_weir(mark);
+    world.assert_no_passthrough(mark);
 }
 
 /// Upstream reads no options of lists in a get, and the part of an object is that object.
@@ -162,8 +162,8 @@ async fn a_get_has_no_parts() {
         for selector in
             [HALF, "shardSelector=bad", "shardSelector=bad%zz", "shardSelector=", "%73hardSelector=x"]
         {
-            let answer = world.client.get(&format!("{path}?{selector}&{version}")).await;
-            assert_eq!((answer.code, answer.text()), (200, expected.text()), "{selector}&{version}");
+            let response = world.client.get(&format!("{path}?{selector}&{version}")).await;
+            assert_eq!((response.code, response.text()), (200, expected.text()), "{selector}&{version}");
         }
     }
     assert!(
@@ -183,8 +183,8 @@ async fn a_selector_without_a_value_is_none() {
             for selector in
                 ["shardSelector=", "shardSelector", "%73hardSelector=", "shardSelector=&shardSelector=x"]
             {
-                let answer = client.get(&format!("{path}&{selector}")).await;
-                assert_eq!(answer.code, expected.code, "{accept} {path} {selector}: {}", answer.text());
+                let response = client.get(&format!("{path}&{selector}")).await;
+                assert_eq!(response.code, expected.code, "{accept} {path} {selector}: {}", response.text());
             }
         }
     }
@@ -205,14 +205,14 @@ async fn sh09_a_deletion_of_a_part_deletes_nothing() {
         ("/api/v1/namespaces/team-0/configmaps", "shardSelector=%zz"),
         ("/api/v1/namespaces/team-0/services", HALF),
     ] {
-        let answer = world.client.send("DELETE", &format!("{path}?{selector}"), bytes::Bytes::new()).await;
-        let answer = answer.whole().await;
-        assert_eq!(answer.code, 400, "{path}?{selector}: {}", answer.text());
+        let response = world.client.send("DELETE", &format!("{path}?{selector}"), bytes::Bytes::new()).await;
+        let response = response.buffer().await;
+        assert_eq!(response.code, 400, "{path}?{selector}: {}", response.text());
     }
     assert_eq!(world.head(), before, "nothing was written");
-    assert_eq!(maps.truth(&world.sim).count(&Choice::all(&maps)), 12);
-    let saw = world.requests();
-    assert!(!saw.iter().any(|line| line.uri.contains("shardSelector")));
+    assert_eq!(maps.oracle(&world.sim).count(&Selection::all(&maps)), 12);
+    let observed = world.requests();
+    assert!(!observed.iter().any(|line| line.uri.contains("shardSelector")));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -222,19 +222,19 @@ async fn sh05_events_reach_their_part_and_no_other() {
     let after = world.head();
     let mut streams = Vec::new();
     for range in parts(3) {
-        let choice = Choice::all(&pods).uids(range).tier("front");
-        let path = choice.path(&format!("watch=1&resourceVersion={after}"));
-        streams.push((choice, world.client.watch(&path).await.mirrored()));
+        let selection = Selection::all(&pods).uids(range).tier("front");
+        let path = selection.path(&format!("watch=1&resourceVersion={after}"));
+        streams.push((selection, world.client.watch(&path).await.assert_mirrored()));
     }
     world.churn(150);
-    let truth = pods.truth(&world.sim);
+    let oracle = pods.oracle(&world.sim);
     let mut sum = 0;
-    for (choice, mut stream) in streams {
-        let expected = truth.events(&choice, after);
+    for (selection, mut stream) in streams {
+        let expected = oracle.events(&selection, after);
         sum += expected.len();
         for event in expected {
             assert_eq!(stream.change().await, event);
         }
     }
-    assert_eq!(sum, truth.events(&Choice::all(&pods).tier("front"), after).len());
+    assert_eq!(sum, oracle.events(&Selection::all(&pods).tier("front"), after).len());
 }

@@ -10,13 +10,13 @@ use serde_json::value::RawValue;
 use tokio::time::timeout;
 use weir_core::ResourceVersion;
 use weir_core::message::EventKind;
-use weir_tests::checker::{Item, Seen};
+use weir_tests::checker::{Item, ObservedEvent};
 
-use crate::client::{Answer, LIMIT, header, is_of_mirror};
-use crate::truth;
+use crate::client::{StreamingResponse, TIMEOUT, header, is_mirror_header};
+use crate::oracle;
 
 /// A watch that is open.
-pub(crate) struct Watching {
+pub(crate) struct WatchStream {
     path: String,
     pub(crate) headers: HeaderMap,
     body: Incoming,
@@ -27,9 +27,9 @@ pub(crate) struct Watching {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
     /// An event of an object.
-    Change(Seen),
+    Change(ObservedEvent),
     /// A bookmark; whether it marks the end of initial events.
-    Bookmark { at: ResourceVersion, marks_end: bool },
+    Bookmark { at: ResourceVersion, is_initial_events_end: bool },
     /// An ERROR event with the code and reason of its Status.
     Error { code: u16, reason: String },
     /// The end of the stream, as it should end.
@@ -65,11 +65,16 @@ struct ErrorStatus {
     reason: String,
 }
 
-// === impl Watching ===
+// === impl WatchStream ===
 
-impl Watching {
-    pub(crate) fn new(path: &str, answer: Answer) -> Self {
-        Self { path: path.to_owned(), headers: answer.headers, body: answer.body, unread: BytesMut::new() }
+impl WatchStream {
+    pub(crate) fn new(path: &str, response: StreamingResponse) -> Self {
+        Self {
+            path: path.to_owned(),
+            headers: response.headers,
+            body: response.body,
+            unread: BytesMut::new(),
+        }
     }
 
     /// The header that says who answers.
@@ -79,19 +84,19 @@ impl Watching {
 
     /// Whether the mirror answers.
     pub(crate) fn is_mirrored(&self) -> bool {
-        is_of_mirror(self.answered_by())
+        is_mirror_header(self.answered_by())
     }
 
     /// A watch of the mirror, as it has to be.
     #[track_caller]
-    pub(crate) fn mirrored(self) -> Self {
+    pub(crate) fn assert_mirrored(self) -> Self {
         assert!(self.is_mirrored(), "{} by {}", self.path, self.answered_by());
         self
     }
 
     /// The next line, with its end; how the stream ended if there is none.
     pub(crate) async fn line(&mut self) -> Result<Bytes, Event> {
-        let line = timeout(LIMIT, self.line_at_last()).await;
+        let line = timeout(TIMEOUT, self.line_without_timeout()).await;
         line.unwrap_or_else(|_| panic!("nothing came on {} in time", self.path))
     }
 
@@ -104,15 +109,15 @@ impl Watching {
     }
 
     /// The next event, however long it takes. Dropping the future loses nothing.
-    pub(crate) async fn next_at_last(&mut self) -> Event {
-        match self.line_at_last().await {
+    pub(crate) async fn next_without_timeout(&mut self) -> Event {
+        match self.line_without_timeout().await {
             Ok(line) => Event::parse(&line),
             Err(end) => end,
         }
     }
 
     /// The next event, which has to be one of an object.
-    pub(crate) async fn change(&mut self) -> Seen {
+    pub(crate) async fn change(&mut self) -> ObservedEvent {
         match self.next().await {
             Event::Change(seen) => seen,
             other => panic!("{}: {other:?} in place of an event", self.path),
@@ -120,7 +125,7 @@ impl Watching {
     }
 
     /// Everything up to the end of the stream, which comes last.
-    pub(crate) async fn rest(mut self) -> Vec<Event> {
+    pub(crate) async fn read_to_end(mut self) -> Vec<Event> {
         let mut events = Vec::new();
         loop {
             let event = self.next().await;
@@ -138,13 +143,13 @@ impl Watching {
         loop {
             let line = self.line().await.unwrap_or_else(|end| panic!("{}: {end:?}", self.path));
             lines.push(line.clone());
-            if matches!(Event::parse(&line), Event::Bookmark { marks_end: true, .. }) {
+            if matches!(Event::parse(&line), Event::Bookmark { is_initial_events_end: true, .. }) {
                 return lines;
             }
         }
     }
 
-    async fn line_at_last(&mut self) -> Result<Bytes, Event> {
+    async fn line_without_timeout(&mut self) -> Result<Bytes, Event> {
         loop {
             if let Some(end) = self.unread.iter().position(|byte| *byte == b'\n') {
                 return Ok(self.unread.split_to(end + 1).freeze());
@@ -168,16 +173,16 @@ impl Event {
         let parsed: Line<'_> =
             serde_json::from_slice(line).unwrap_or_else(|error| panic!("{error}: {}", text()));
         let object = parsed.object.get();
-        let change = |kind| Self::Change(Seen { kind, version: truth::version_of(object) });
+        let change = |kind| Self::Change(ObservedEvent { kind, version: oracle::version_of(object) });
         match parsed.kind {
             "ADDED" => change(EventKind::Added),
             "MODIFIED" => change(EventKind::Modified),
             "DELETED" => change(EventKind::Deleted),
             "BOOKMARK" => {
                 let Bookmark { metadata } = serde_json::from_str(object).unwrap();
-                let marks_end =
+                let is_initial_events_end =
                     metadata.annotations.get("k8s.io/initial-events-end").is_some_and(|v| v == "true");
-                Self::Bookmark { at: metadata.resource_version.parse().unwrap(), marks_end }
+                Self::Bookmark { at: metadata.resource_version.parse().unwrap(), is_initial_events_end }
             }
             "ERROR" => {
                 let ErrorStatus { code, reason } = serde_json::from_str(object).unwrap();

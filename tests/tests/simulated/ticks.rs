@@ -7,22 +7,22 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 use weir_core::ResourceVersion;
-use weir_sim::{Fits, Node, Op, RequestLine, Sim};
-use weir_tests::checker::Listing;
+use weir_sim::{Node, Op, RequestFilter, RequestLine, Sim};
+use weir_tests::checker::ObservedList;
 
-use crate::client::{LIMIT, Whole};
+use crate::client::{BufferedResponse, TIMEOUT};
+use crate::oracle::{Collection, Selection};
 use crate::stream::Event;
-use crate::truth::{Choice, Collection};
 use crate::world::{Settings, World};
 
 const TICK: &str = "mirror; tick";
 /// Ticks of one feed are so far apart.
-const APART: Duration = Duration::from_millis(200);
+const TICK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// More config maps than are compared, and ticks of them.
 fn large(settings: &mut Settings) {
     settings.shape.config_maps = 1_100;
-    settings.ticks_in = Some("team-0");
+    settings.tick_namespace = Some("team-0");
     settings.before = create_tick;
 }
 
@@ -33,7 +33,7 @@ fn create_tick(sim: &Sim) {
 }
 
 /// A catch-up gets its bookmark in time.
-fn catching_up(settings: &mut Settings) {
+fn enable_catch_up(settings: &mut Settings) {
     settings.sim.timing.last_bookmark = Duration::from_millis(2_900);
     settings.sim.timing.bookmark_period = Duration::from_millis(100);
 }
@@ -44,13 +44,13 @@ fn ticks(world: &World, mark: usize) -> Vec<RequestLine> {
 }
 
 /// A list that has to be fresh, of a page that is cheap to send.
-async fn page(world: &World, maps: &Collection) -> Whole {
-    world.client.get(&Choice::all(maps).path("limit=3")).await.fresh()
+async fn page(world: &World, maps: &Collection) -> BufferedResponse {
+    world.client.get(&Selection::all(maps).path("limit=3")).await.assert_consistent()
 }
 
 /// Waits until ticks prove something: a proxy hears with other answers of its feed that it can tick.
-async fn ticking(world: &World, maps: &Collection) {
-    let deadline = Instant::now() + LIMIT;
+async fn wait_for_ticks(world: &World, maps: &Collection) {
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         world.touch_node();
         if page(world, maps).await.answered_by() == TICK {
@@ -65,7 +65,7 @@ async fn cs03_a_large_quiet_collection_is_proved_fresh_by_ticks() {
     let world = World::with(91, large).await;
     let maps = world.collection("configmaps");
     let named = "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true&labelSelector=tier%3Dnone";
-    ticking(&world, &maps).await;
+    wait_for_ticks(&world, &maps).await;
     let mark = world.mark();
     let mut by_tick = [0; 3];
     for _ in 0..5 {
@@ -75,14 +75,14 @@ async fn cs03_a_large_quiet_collection_is_proved_fresh_by_ticks() {
         by_tick[0] += usize::from(list.answered_by() == TICK);
 
         let head = world.touch_node();
-        let mut stream = world.client.watch(&Choice::all(&maps).path(named)).await;
+        let mut stream = world.client.watch(&Selection::all(&maps).path(named)).await;
         let end = stream.initial_lines().await.pop().unwrap();
         assert!(matches!(Event::parse(&end), Event::Bookmark { at, .. } if at >= head));
         by_tick[1] += usize::from(stream.answered_by() == TICK);
 
         let head = world.touch_node();
         let newer = format!("limit=3&resourceVersion={head}&resourceVersionMatch=NotOlderThan");
-        let list = world.client.get(&Choice::all(&maps).path(&newer)).await.mirrored();
+        let list = world.client.get(&Selection::all(&maps).path(&newer)).await.assert_mirrored();
         assert!(maps.items(&list).0.at() >= head);
         by_tick[2] += usize::from(list.answered_by() == TICK);
     }
@@ -100,19 +100,20 @@ async fn two_hundred_that_wait_at_once_cause_few_ticks() {
     // As long as a busy machine may take to answer as many.
     let patient = |settings: &mut Settings| {
         large(settings);
-        settings.proof_limit = Duration::from_secs(3);
+        settings.proof_timeout = Duration::from_secs(3);
     };
     let world = World::with(92, patient).await;
     let maps = world.collection("configmaps");
-    ticking(&world, &maps).await;
-    let (mark, began) = (world.mark(), Instant::now());
+    wait_for_ticks(&world, &maps).await;
+    let (mark, started_at) = (world.mark(), Instant::now());
     let head = world.touch_node();
     let lists = join_all((0..200).map(|_| page(&world, &maps))).await;
     let by_tick = lists.iter().filter(|list| list.answered_by() == TICK).count();
     assert!(lists.iter().all(|list| maps.items(list).0.at() >= head));
-    let (ticks, most) = (ticks(&world, mark).len(), began.elapsed().div_duration_f64(APART) + 2.0);
-    println!("{ticks} ticks, {by_tick} of 200 proved by them, at most {most} ticks");
-    assert!(ticks > 0 && (ticks as f64) < most, "{ticks} ticks, {most}");
+    let (ticks, max) =
+        (ticks(&world, mark).len(), started_at.elapsed().div_duration_f64(TICK_INTERVAL) + 2.0);
+    println!("{ticks} ticks, {by_tick} of 200 proved by them, at most {max} ticks");
+    assert!(ticks > 0 && (ticks as f64) < max, "{ticks} ticks, {max}");
     assert!(by_tick > 0);
 }
 
@@ -120,25 +121,26 @@ async fn two_hundred_that_wait_at_once_cause_few_ticks() {
 async fn cs01_what_was_acknowledged_is_in_a_list_that_a_tick_proved() {
     let world = World::with(93, large).await;
     let maps = world.collection("configmaps");
-    ticking(&world, &maps).await;
+    wait_for_ticks(&world, &maps).await;
     let feed = world.feed_instance(&maps).await;
     // The event of a tick is held back as the others are.
     world.sim.instance(feed).delay(2);
-    let churning = world.churning(Duration::from_millis(20));
-    let choice = Choice::all(&maps).in_namespace("team-0");
+    let churn = world.start_churn(Duration::from_millis(20));
+    let selection = Selection::all(&maps).in_namespace("team-0");
     let mut lists = Vec::new();
     for round in 0..30 {
         let acknowledged = world.create("team-0", &format!("fresh-{round}"));
-        let list = world.client.get(&choice.path("")).await.fresh();
+        let list = world.client.get(&selection.path("")).await.assert_consistent();
         let by_tick = list.answered_by() == TICK;
         let (meta, items) = maps.items(&list);
-        let listing = Listing { at: meta.at(), items, not_older_than: acknowledged, ..Listing::default() };
+        let listing =
+            ObservedList { at: meta.at(), items, not_older_than: acknowledged, ..ObservedList::default() };
         lists.push((listing, by_tick));
     }
-    churning.stop(&world).await;
-    let truth = maps.truth(&world.sim);
+    churn.stop(&world).await;
+    let oracle = maps.oracle(&world.sim);
     for (listing, _) in &lists {
-        truth.check_list(&choice, listing);
+        oracle.check_list(&selection, listing);
     }
     println!("{} of 30 by ticks", lists.iter().filter(|(_, by_tick)| *by_tick).count());
 }
@@ -147,29 +149,29 @@ async fn cs01_what_was_acknowledged_is_in_a_list_that_a_tick_proved() {
 async fn without_a_tick_object_a_catch_up_proves_it() {
     let world = World::with(94, |settings| {
         large(settings);
-        catching_up(settings);
+        enable_catch_up(settings);
         settings.before = |_| {};
     })
     .await;
-    falls_back(&world, 404).await;
+    assert_falls_back(&world, 404).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_the_right_to_tick_a_catch_up_proves_it() {
     let world = World::with(95, |settings| {
         large(settings);
-        catching_up(settings);
+        enable_catch_up(settings);
     })
     .await;
     for instance in 0..2 {
         let maps = world.sim.resource("configmaps").unwrap();
-        world.sim.instance(instance).refuse(Fits::both("patch", maps), u32::MAX, 403);
+        world.sim.instance(instance).refuse(RequestFilter::both("patch", maps), u32::MAX, 403);
     }
-    falls_back(&world, 403).await;
+    assert_falls_back(&world, 403).await;
 }
 
 /// Lists are proved by a catch-up, and one tick was tried, with this answer.
-async fn falls_back(world: &World, code: u16) {
+async fn assert_falls_back(world: &World, code: u16) {
     let maps = world.collection("configmaps");
     let mut caught_up = 0;
     for _ in 0..8 {
@@ -188,8 +190,8 @@ async fn falls_back(world: &World, code: u16) {
 async fn nothing_is_written_unless_ticks_are_asked_for() {
     let world = World::with(96, |settings| {
         large(settings);
-        catching_up(settings);
-        settings.ticks_in = None;
+        enable_catch_up(settings);
+        settings.tick_namespace = None;
     })
     .await;
     let maps = world.collection("configmaps");

@@ -10,16 +10,16 @@ use tokio::time::{Instant, interval};
 use weir_core::ResourceVersion;
 use weir_core::message::EventKind;
 use weir_sim::Seed;
-use weir_tests::checker::{Item, Listing, Watch};
+use weir_tests::checker::{Item, ObservedList, Watch};
 
-use crate::client::{Answer, Client, LIMIT};
-use crate::stream::{Event, Watching};
-use crate::truth::{Choice, Truth};
+use crate::client::{Client, StreamingResponse, TIMEOUT};
+use crate::oracle::{Oracle, Selection};
+use crate::stream::{Event, WatchStream};
 use crate::world::World;
 
 /// How a watcher gets its first state, and another one after a 410.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Start {
+pub(crate) enum SyncMode {
     /// With a list of whatever the mirror has.
     List,
     /// With the initial events of a WatchList.
@@ -28,7 +28,7 @@ pub(crate) enum Start {
 
 /// When a watcher resumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Resumes {
+pub(crate) enum ResumePolicy {
     /// After every few events.
     Often,
     /// When its stream has ended.
@@ -37,9 +37,9 @@ pub(crate) enum Resumes {
 
 /// What a watcher saw.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct Saw {
+pub(crate) struct WatcherLog {
     /// One state and what was watched from it on, for each time that it needed a state.
-    pub(crate) rounds: Vec<(Listing, Watch)>,
+    pub(crate) rounds: Vec<(ObservedList, Watch)>,
     /// How often it resumed.
     pub(crate) resumes: usize,
     /// How many streams broke.
@@ -50,25 +50,25 @@ pub(crate) struct Saw {
 
 /// A watcher at work.
 pub(crate) struct Watcher {
-    choice: Choice,
-    goal: watch::Sender<Option<ResourceVersion>>,
-    saw: Arc<Mutex<Saw>>,
+    selection: Selection,
+    target: watch::Sender<Option<ResourceVersion>>,
+    observed: Arc<Mutex<WatcherLog>>,
     task: AbortHandle,
 }
 
-struct Work {
+struct WatcherTask {
     client: Client,
-    choice: Choice,
-    start: Start,
-    resumes: Resumes,
+    selection: Selection,
+    start: SyncMode,
+    resumes: ResumePolicy,
     seed: Seed,
-    goal: watch::Receiver<Option<ResourceVersion>>,
-    saw: Arc<Mutex<Saw>>,
+    target: watch::Receiver<Option<ResourceVersion>>,
+    observed: Arc<Mutex<WatcherLog>>,
 }
 
-// === impl Saw ===
+// === impl WatcherLog ===
 
-impl Saw {
+impl WatcherLog {
     fn position(&self) -> ResourceVersion {
         self.rounds.last().map(|(_, watch)| watch.position()).unwrap_or_default()
     }
@@ -84,49 +84,55 @@ impl Saw {
 
 impl Watcher {
     /// Starts one; it has its first state when this returns.
-    pub(crate) async fn start(world: &World, choice: Choice, how: (Start, Resumes), seed: u64) -> Self {
-        let (goal, wanted) = watch::channel(None);
-        let saw = Arc::default();
-        let mut work = Work {
+    pub(crate) async fn start(
+        world: &World,
+        selection: Selection,
+        start: SyncMode,
+        resumes: ResumePolicy,
+        seed: u64,
+    ) -> Self {
+        let (target, target_receiver) = watch::channel(None);
+        let observed = Arc::default();
+        let mut watcher = WatcherTask {
             client: world.client.clone(),
-            choice: choice.clone(),
-            start: how.0,
-            resumes: how.1,
+            selection: selection.clone(),
+            start,
+            resumes,
             seed: Seed::new(seed),
-            goal: wanted,
-            saw: Arc::clone(&saw),
+            target: target_receiver,
+            observed: Arc::clone(&observed),
         };
-        let stream = work.begin().await;
-        let task = world.tasks.spawn("watcher", async move { work.run(stream).await });
-        Self { choice, goal, saw, task }
+        let stream = watcher.list_and_watch().await;
+        let task = world.tasks.spawn("watcher", async move { watcher.run(stream).await });
+        Self { selection, target, observed, task }
     }
 
     /// What it saw so far.
-    pub(crate) fn saw(&self) -> Saw {
-        self.saw.lock().unwrap().clone()
+    pub(crate) fn observed(&self) -> WatcherLog {
+        self.observed.lock().unwrap().clone()
     }
 
     /// Where it is.
     pub(crate) fn position(&self) -> ResourceVersion {
-        self.saw.lock().unwrap().position()
+        self.observed.lock().unwrap().position()
     }
 
     /// Lets it come to the last event of its choice, and judges all that it saw.
-    pub(crate) async fn finish(self, world: &World, truth: &Truth) -> Saw {
-        let goal = truth.last_event(&self.choice, ResourceVersion::ZERO).unwrap_or_default();
-        self.goal.send_replace(Some(goal));
-        let what = format!("{:?} comes to {goal}", self.choice);
-        world.until(&what, || self.task.is_finished()).await;
-        assert!(self.position() >= goal, "{what}: a watcher panicked");
-        let mut saw = self.saw();
-        if let Some((_, last)) = saw.rounds.last_mut() {
-            last.complete_to = goal;
+    pub(crate) async fn finish(self, world: &World, oracle: &Oracle) -> WatcherLog {
+        let target = oracle.last_event(&self.selection, ResourceVersion::ZERO).unwrap_or_default();
+        self.target.send_replace(Some(target));
+        let description = format!("{:?} comes to {target}", self.selection);
+        world.until(&description, || self.task.is_finished()).await;
+        assert!(self.position() >= target, "{description}: a watcher panicked");
+        let mut observed = self.observed();
+        if let Some((_, last)) = observed.rounds.last_mut() {
+            last.complete_to = target;
         }
-        for (listing, watch) in &saw.rounds {
-            truth.check_list(&self.choice, listing);
-            truth.check_watch(&self.choice, watch);
+        for (listing, watch) in &observed.rounds {
+            oracle.check_list(&self.selection, listing);
+            oracle.check_watch(&self.selection, watch);
         }
-        saw
+        observed
     }
 }
 
@@ -136,125 +142,125 @@ impl Drop for Watcher {
     }
 }
 
-// === impl Work ===
+// === impl WatcherTask ===
 
-impl Work {
-    async fn run(mut self, mut stream: Watching) {
-        let mut left = self.few();
+impl WatcherTask {
+    async fn run(mut self, mut stream: WatchStream) {
+        let mut left = self.events_until_resume();
         while !self.is_done() {
             let event = tokio::select! {
-                event = stream.next_at_last() => event,
-                _ = self.goal.changed() => continue,
+                event = stream.next_without_timeout() => event,
+                _ = self.target.changed() => continue,
             };
             match event {
                 Event::Change(_) | Event::Bookmark { .. } => {
-                    self.note(&event);
+                    self.record(&event);
                     left = left.saturating_sub(1);
-                    if left == 0 && self.resumes == Resumes::Often {
+                    if left == 0 && self.resumes == ResumePolicy::Often {
                         stream = self.resume().await;
-                        left = self.few();
+                        left = self.events_until_resume();
                     }
                 }
                 Event::End => stream = self.resume().await,
                 Event::Break => {
-                    self.saw.lock().unwrap().breaks += 1;
+                    self.observed.lock().unwrap().breaks += 1;
                     stream = self.resume().await;
                 }
-                Event::Error { code: 410, .. } => stream = self.begin().await,
-                Event::Error { .. } => panic!("{:?}: {event:?}", self.choice),
+                Event::Error { code: 410, .. } => stream = self.list_and_watch().await,
+                Event::Error { .. } => panic!("{:?}: {event:?}", self.selection),
             }
         }
     }
 
     /// A state, and the stream that goes on from it.
-    async fn begin(&mut self) -> Watching {
+    async fn list_and_watch(&mut self) -> WatchStream {
         let not_older_than = self.position();
         let (mut listing, stream) = match self.start {
-            Start::List => {
-                let path = self.choice.path("resourceVersion=0");
+            SyncMode::List => {
+                let path = self.selection.path("resourceVersion=0");
                 let list = loop {
-                    if let Some(list) = self.insist(&path).await.whole_or_broken().await {
+                    if let Some(list) = self.open_with_retry(&path).await.try_buffer().await {
                         break list;
                     }
                 };
-                let (meta, items) = self.choice.collection.items(&list);
-                let listing = Listing { at: meta.at(), items, ..Listing::default() };
+                let (meta, items) = self.selection.collection.items(&list);
+                let listing = ObservedList { at: meta.at(), items, ..ObservedList::default() };
                 let stream = self.open(listing.at).await;
                 (listing, stream)
             }
-            Start::Stream => self.initial_events().await,
+            SyncMode::Stream => self.initial_events().await,
         };
         listing.not_older_than = not_older_than;
         let watch = Watch::starting_at(listing.at);
-        self.saw.lock().unwrap().rounds.push((listing, watch));
+        self.observed.lock().unwrap().rounds.push((listing, watch));
         stream
     }
 
-    async fn initial_events(&mut self) -> (Listing, Watching) {
+    async fn initial_events(&mut self) -> (ObservedList, WatchStream) {
         let query = "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&resourceVersion=0\
                      &allowWatchBookmarks=true";
-        let path = self.choice.path(query);
-        let mut stream = Watching::new(&path, self.insist(&path).await);
-        let mut listing = Listing::default();
+        let path = self.selection.path(query);
+        let mut stream = WatchStream::new(&path, self.open_with_retry(&path).await);
+        let mut listing = ObservedList::default();
         loop {
             match stream.next().await {
                 Event::Change(seen) => {
                     assert_eq!(seen.kind, EventKind::Added, "an initial event");
                     listing.items.push(seen.version);
                 }
-                Event::Bookmark { at, marks_end: true } => {
+                Event::Bookmark { at, is_initial_events_end: true } => {
                     listing.at = at;
                     return (listing, stream);
                 }
                 // What had come is no state: it is asked for once more.
                 Event::End | Event::Break | Event::Error { .. } => {
-                    listing = Listing::default();
-                    stream = Watching::new(&path, self.insist(&path).await);
+                    listing = ObservedList::default();
+                    stream = WatchStream::new(&path, self.open_with_retry(&path).await);
                 }
-                Event::Bookmark { .. } => panic!("{:?}: a bookmark among the initial events", self.choice),
+                Event::Bookmark { .. } => panic!("{:?}: a bookmark among the initial events", self.selection),
             }
         }
     }
 
-    async fn resume(&mut self) -> Watching {
-        self.saw.lock().unwrap().resumes += 1;
+    async fn resume(&mut self) -> WatchStream {
+        self.observed.lock().unwrap().resumes += 1;
         self.open(self.position()).await
     }
 
-    async fn open(&self, after: ResourceVersion) -> Watching {
-        let path = self.choice.path(&format!("watch=1&allowWatchBookmarks=true&resourceVersion={after}"));
-        Watching::new(&path, self.insist(&path).await)
+    async fn open(&self, after: ResourceVersion) -> WatchStream {
+        let path = self.selection.path(&format!("watch=1&allowWatchBookmarks=true&resourceVersion={after}"));
+        WatchStream::new(&path, self.open_with_retry(&path).await)
     }
 
     /// An answer that is one; refusals are taken for what they are, a reason to try again.
-    async fn insist(&self, path: &str) -> Answer {
-        let deadline = Instant::now() + LIMIT;
+    async fn open_with_retry(&self, path: &str) -> StreamingResponse {
+        let deadline = Instant::now() + TIMEOUT;
         let mut tick = interval(Duration::from_millis(20));
         loop {
             tick.tick().await;
-            match self.client.open_or_broken(path).await {
-                Some(answer) if answer.code == 200 => return answer,
-                _ => self.saw.lock().unwrap().refusals += 1,
+            match self.client.try_open(path).await {
+                Some(response) if response.code == 200 => return response,
+                _ => self.observed.lock().unwrap().refusals += 1,
             }
             assert!(Instant::now() < deadline, "{path}: refused for too long");
         }
     }
 
-    fn note(&self, event: &Event) {
-        let mut saw = self.saw.lock().unwrap();
-        let (_, watch) = saw.rounds.last_mut().expect("a state came first");
+    fn record(&self, event: &Event) {
+        let mut observed = self.observed.lock().unwrap();
+        let (_, watch) = observed.rounds.last_mut().expect("a state came first");
         watch.items.extend(event.item());
     }
 
     fn position(&self) -> ResourceVersion {
-        self.saw.lock().unwrap().position()
+        self.observed.lock().unwrap().position()
     }
 
     fn is_done(&self) -> bool {
-        self.goal.borrow().is_some_and(|goal| self.position() >= goal)
+        self.target.borrow().is_some_and(|target| self.position() >= target)
     }
 
-    fn few(&mut self) -> usize {
+    fn events_until_resume(&mut self) -> usize {
         1 + self.seed.below(12)
     }
 }

@@ -9,17 +9,17 @@ use weir_sim::Seed;
 use weir_tests::checker::{Item, Watch};
 
 use crate::client::Protocol;
+use crate::oracle::{HashRange, Selection};
 use crate::stream::Event;
-use crate::truth::{Choice, Sixteenths};
-use crate::watcher::{Resumes, Start, Watcher};
+use crate::watcher::{ResumePolicy, SyncMode, Watcher};
 use crate::world::World;
 
 /// Twenty different choices over three collections.
-fn choices(world: &World) -> Vec<Choice> {
+fn selections(world: &World) -> Vec<Selection> {
     let (pods, maps) = (world.collection("pods"), world.collection("configmaps"));
     let gauges = world.collection("gauges.metering.weir.test");
-    let all = Choice::all;
-    let range = |from, to| Sixteenths { from, to };
+    let all = Selection::all;
+    let range = |from, to| HashRange { from, to };
     vec![
         all(&pods),
         all(&pods).in_namespace("team-0"),
@@ -47,68 +47,71 @@ fn choices(world: &World) -> Vec<Choice> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wr04_watches_that_resume_anywhere_see_every_event_once() {
     let world = World::start(21).await;
-    let churning = world.churning(Duration::from_millis(1));
+    let churn = world.start_churn(Duration::from_millis(1));
     let mark = world.mark();
     let mut watchers = Vec::new();
-    for (index, choice) in choices(&world).into_iter().enumerate() {
-        let start = if index % 2 == 0 { Start::List } else { Start::Stream };
-        let resumes = if index % 3 == 0 { Resumes::WhenEnded } else { Resumes::Often };
-        watchers.push(Watcher::start(&world, choice, (start, resumes), index as u64).await);
+    for (index, selection) in selections(&world).into_iter().enumerate() {
+        let start = if index % 2 == 0 { SyncMode::List } else { SyncMode::Stream };
+        let resumes = if index % 3 == 0 { ResumePolicy::WhenEnded } else { ResumePolicy::Often };
+        watchers.push(Watcher::start(&world, selection, start, resumes, index as u64).await);
     }
     let after = world.head().get() + 500;
     world.until("500 changes", || world.head().get() >= after).await;
-    churning.stop(&world).await;
-    let truths: Vec<_> = ["pods", "configmaps", "gauges.metering.weir.test"]
-        .map(|name| world.collection(name).truth(&world.sim))
+    churn.stop(&world).await;
+    let oracles: Vec<_> = ["pods", "configmaps", "gauges.metering.weir.test"]
+        .map(|name| world.collection(name).oracle(&world.sim))
         .into();
     let (mut events, mut resumes) = (0, 0);
     for (index, watcher) in watchers.into_iter().enumerate() {
-        let truth = &truths[match index {
+        let oracle = &oracles[match index {
             0..12 => 0,
             12..16 => 1,
             _ => 2,
         }];
-        let saw = watcher.finish(&world, truth).await;
-        assert_eq!((saw.rounds.len(), saw.breaks), (1, 0), "nobody had to list again");
-        (events, resumes) = (events + saw.events(), resumes + saw.resumes);
+        let observed = watcher.finish(&world, oracle).await;
+        assert_eq!((observed.rounds.len(), observed.breaks), (1, 0), "nobody had to list again");
+        (events, resumes) = (events + observed.events(), resumes + observed.resumes);
     }
     println!("{events} events, {resumes} resumes");
     assert!(events > 500 && resumes > 60, "the test tests too little");
-    world.answered_by_weir(mark);
+    world.assert_no_passthrough(mark);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wr02_watches_from_anywhere_in_the_window_see_all_that_follows() {
     let world = World::start(20).await;
-    let (pods, begun) = (world.collection("pods"), world.head().get());
+    let (pods, first) = (world.collection("pods"), world.head().get());
     world.churn(200);
-    world.settled(&pods).await;
-    let churning = world.churning(Duration::from_millis(2));
+    world.wait_for_sync(&pods).await;
+    let churn = world.start_churn(Duration::from_millis(2));
     let mut seed = Seed::new(20);
-    let choices =
-        [Choice::all(&pods), Choice::all(&pods).tier("back"), Choice::all(&pods).in_namespace("team-2")];
+    let selections = [
+        Selection::all(&pods),
+        Selection::all(&pods).tier("back"),
+        Selection::all(&pods).in_namespace("team-2"),
+    ];
     let mut streams = Vec::new();
     for _ in 0..60 {
-        let choice = seed.pick(&choices).unwrap().clone();
+        let selection = seed.pick(&selections).unwrap().clone();
         let reached = world.mirror(&pods).window().unwrap().frontier.get();
-        let after = begun + seed.below((reached - begun + 1) as usize) as u64;
-        let path = choice.path(&format!("watch=1&resourceVersion={after}"));
-        let stream = world.client.watch(&path).await.mirrored();
-        streams.push((choice, Watch::starting_at(ResourceVersion::new(after)), stream));
+        let after = first + seed.below((reached - first + 1) as usize) as u64;
+        let path = selection.path(&format!("watch=1&resourceVersion={after}"));
+        let stream = world.client.watch(&path).await.assert_mirrored();
+        streams.push((selection, Watch::starting_at(ResourceVersion::new(after)), stream));
         // Some are gone before they were read.
         if seed.percent(30) {
             streams.swap_remove(seed.below(streams.len()));
         }
     }
-    churning.stop(&world).await;
-    let truth = pods.truth(&world.sim);
+    churn.stop(&world).await;
+    let oracle = pods.oracle(&world.sim);
     // All at once: what one stream's client does not read takes room of their common connection.
-    let read = streams.into_iter().map(async |(choice, mut watch, mut stream)| {
-        watch.complete_to = truth.last_event(&choice, watch.after).unwrap_or_default();
+    let read = streams.into_iter().map(async |(selection, mut watch, mut stream)| {
+        watch.complete_to = oracle.last_event(&selection, watch.after).unwrap_or_default();
         while watch.position() < watch.complete_to {
             watch.items.push(Item::Event(stream.change().await));
         }
-        truth.check_watch(&choice, &watch);
+        oracle.check_watch(&selection, &watch);
     });
     join_all(read).await;
 }
@@ -117,36 +120,37 @@ async fn wr02_watches_from_anywhere_in_the_window_see_all_that_follows() {
 async fn bw08_bookmarks_promise_what_was_sent_and_come_to_those_who_want_them() {
     let world = World::start(28).await;
     let pods = world.collection("pods");
-    let churning = world.churning(Duration::from_millis(5));
+    let churn = world.start_churn(Duration::from_millis(5));
     let mut streams = Vec::new();
-    for choice in [
-        Choice::all(&pods),
-        Choice::all(&pods).tier("front"),
-        Choice::all(&pods).in_namespace("nowhere"),
-        Choice::all(&pods).uids(Sixteenths { from: 15, to: 16 }).named("absent"),
+    for selection in [
+        Selection::all(&pods),
+        Selection::all(&pods).tier("front"),
+        Selection::all(&pods).in_namespace("nowhere"),
+        Selection::all(&pods).uids(HashRange { from: 15, to: 16 }).named("absent"),
     ] {
-        for wish in ["", "&allowWatchBookmarks=true"] {
+        for bookmark_option in ["", "&allowWatchBookmarks=true"] {
             let after = world.mirror(&pods).window().unwrap().frontier;
-            let path = choice.path(&format!("watch=1&resourceVersion={after}&timeoutSeconds=4{wish}"));
-            let stream = world.client.watch(&path).await.mirrored();
-            streams.push((choice.clone(), wish, after, stream));
+            let path =
+                selection.path(&format!("watch=1&resourceVersion={after}&timeoutSeconds=4{bookmark_option}"));
+            let stream = world.client.watch(&path).await.assert_mirrored();
+            streams.push((selection.clone(), bookmark_option, after, stream));
         }
     }
-    let read = streams
-        .into_iter()
-        .map(async |(choice, wish, after, stream)| (choice, wish, after, stream.rest().await));
+    let read = streams.into_iter().map(async |(selection, bookmark_option, after, stream)| {
+        (selection, bookmark_option, after, stream.read_to_end().await)
+    });
     let read = join_all(read).await;
-    churning.stop(&world).await;
-    let truth = pods.truth(&world.sim);
-    for (choice, wish, after, events) in read {
+    churn.stop(&world).await;
+    let oracle = pods.oracle(&world.sim);
+    for (selection, bookmark_option, after, events) in read {
         assert_eq!(events.last(), Some(&Event::End));
-        let is_plain = |event: &&Event| matches!(event, Event::Bookmark { marks_end: false, .. });
+        let is_plain = |event: &&Event| matches!(event, Event::Bookmark { is_initial_events_end: false, .. });
         let bookmarks = events.iter().filter(is_plain).count();
         // One that comes early, as they may, comes once more when it is due.
-        let expected = if wish.is_empty() { 0..=0 } else { 1..=2 };
-        assert!(expected.contains(&bookmarks), "{bookmarks} of {choice:?}{wish}");
+        let expected = if bookmark_option.is_empty() { 0..=0 } else { 1..=2 };
+        assert!(expected.contains(&bookmarks), "{bookmarks} of {selection:?}{bookmark_option}");
         let items = events.iter().filter_map(Event::item).collect();
-        truth.check_watch(&choice, &Watch { after, items, complete_to: after });
+        oracle.check_watch(&selection, &Watch { after, items, complete_to: after });
     }
 }
 
@@ -158,17 +162,17 @@ async fn bw01_a_watch_list_is_upstreams_own_bytes() {
                  &resourceVersion=";
     for name in ["pods", "gauges.metering.weir.test"] {
         let collection = world.collection(name);
-        world.settled(&collection).await;
-        for choice in [
-            Choice::all(&collection),
-            Choice::all(&collection).in_namespace("team-1").tier("front"),
-            Choice::all(&collection).in_namespace("nowhere"),
+        world.wait_for_sync(&collection).await;
+        for selection in [
+            Selection::all(&collection),
+            Selection::all(&collection).in_namespace("team-1").tier("front"),
+            Selection::all(&collection).in_namespace("nowhere"),
         ] {
-            let path = choice.path(&format!("{query}0"));
-            let ours = world.client.watch(&path).await.mirrored().initial_lines().await;
+            let path = selection.path(&format!("{query}0"));
+            let ours = world.client.watch(&path).await.assert_mirrored().initial_lines().await;
             let end = Event::parse(ours.last().unwrap());
             let Event::Bookmark { at, .. } = end else { panic!("{end:?}") };
-            let path = choice.path(&format!("{query}{at}"));
+            let path = selection.path(&format!("{query}{at}"));
             let theirs = world.upstream(1).watch(&path).await.initial_lines().await;
             assert_eq!(ours, theirs, "{path}");
         }
@@ -179,7 +183,7 @@ async fn bw01_a_watch_list_is_upstreams_own_bytes() {
 async fn se02_objects_enter_and_leave_a_selection_with_upstreams_bytes() {
     let world = World::start(23).await;
     let maps = world.collection("configmaps");
-    let choice = Choice::all(&maps).in_namespace("team-0").tier("front").named("a");
+    let selection = Selection::all(&maps).in_namespace("team-0").tier("front").named("a");
     let before = world.head();
     world.create("team-0", "a");
     for patch in [
@@ -192,8 +196,8 @@ async fn se02_objects_enter_and_leave_a_selection_with_upstreams_bytes() {
     }
     world.delete("team-0", "a");
     world.create("team-0", "a");
-    let path = choice.path(&format!("watch=1&resourceVersion={before}"));
-    let mut ours = world.client.watch(&path).await.mirrored();
+    let path = selection.path(&format!("watch=1&resourceVersion={before}"));
+    let mut ours = world.client.watch(&path).await.assert_mirrored();
     let mut theirs = world.upstream(0).watch(&path).await;
     let mut kinds = Vec::new();
     for _ in 0..6 {
@@ -210,10 +214,13 @@ async fn se02_objects_enter_and_leave_a_selection_with_upstreams_bytes() {
 async fn wr13_a_name_that_comes_back_is_another_object_each_time() {
     let world = World::start(24).await;
     let maps = world.collection("configmaps");
-    let choice = Choice::all(&maps).named("a");
+    let selection = Selection::all(&maps).named("a");
     let before = world.head();
-    let mut stream =
-        world.client.watch(&choice.path(&format!("watch=1&resourceVersion={before}"))).await.mirrored();
+    let mut stream = world
+        .client
+        .watch(&selection.path(&format!("watch=1&resourceVersion={before}")))
+        .await
+        .assert_mirrored();
     let mut watch = Watch::starting_at(before);
     for _ in 0..100 {
         world.create("team-0", "a");
@@ -223,7 +230,7 @@ async fn wr13_a_name_that_comes_back_is_another_object_each_time() {
     for _ in 0..100 {
         watch.items.extend(stream.next().await.item());
     }
-    maps.truth(&world.sim).check_watch(&choice, &watch);
+    maps.oracle(&world.sim).check_watch(&selection, &watch);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -234,9 +241,9 @@ async fn cs07_a_watch_ahead_of_its_mirror_stays_open_and_gets_what_follows() {
     world.churn(50);
     let at = world.touch_node();
     assert!(world.mirror(&maps).window().unwrap().frontier < at);
-    let choice = Choice::all(&maps);
+    let selection = Selection::all(&maps);
     let mut stream =
-        world.client.watch(&choice.path(&format!("watch=1&resourceVersion={at}"))).await.mirrored();
+        world.client.watch(&selection.path(&format!("watch=1&resourceVersion={at}"))).await.assert_mirrored();
     let written = world.create("team-0", "late");
     assert_eq!(stream.change().await.version.rv, written);
 }
@@ -247,8 +254,8 @@ async fn cs05_a_watch_beyond_upstream_ends_with_410() {
     let pods = world.collection("pods");
     let beyond = ResourceVersion::new(world.head().get() + 1_000);
     let stream =
-        world.client.watch(&Choice::all(&pods).path(&format!("watch=1&resourceVersion={beyond}"))).await;
-    let rest = stream.mirrored().rest().await;
+        world.client.watch(&Selection::all(&pods).path(&format!("watch=1&resourceVersion={beyond}"))).await;
+    let rest = stream.assert_mirrored().read_to_end().await;
     assert_eq!(rest, [Event::Error { code: 410, reason: "Expired".to_owned() }, Event::End]);
 }
 
@@ -258,24 +265,24 @@ async fn a_stop_ends_watches_cleanly_and_leaves_no_task() {
     let pods = world.collection("pods");
     let mut streams = Vec::new();
     for protocol in [Protocol::Http1, Protocol::Http2] {
-        let path = Choice::all(&pods).path(&format!("watch=1&resourceVersion={}", world.head()));
-        streams.push(world.client.speaking(protocol).watch(&path).await.mirrored());
+        let path = Selection::all(&pods).path(&format!("watch=1&resourceVersion={}", world.head()));
+        streams.push(world.client.with_protocol(protocol).watch(&path).await.assert_mirrored());
     }
     let left = world.stop().await;
     assert_eq!(left, Vec::<String>::new());
     for stream in streams {
-        assert_eq!(stream.rest().await, [Event::End]);
+        assert_eq!(stream.read_to_end().await, [Event::End]);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn both_protocols_carry_the_same_watch() {
     let world = World::start(27).await;
-    let choice = Choice::all(&world.collection("configmaps"));
-    let path = choice.path(&format!("watch=1&resourceVersion={}&timeoutSeconds=5", world.head()));
+    let selection = Selection::all(&world.collection("configmaps"));
+    let path = selection.path(&format!("watch=1&resourceVersion={}&timeoutSeconds=5", world.head()));
     for protocol in [Protocol::Http1, Protocol::Http2] {
-        let client = world.client.speaking(protocol);
-        let mut stream = client.watch(&path).await.mirrored();
+        let client = world.client.with_protocol(protocol);
+        let mut stream = client.watch(&path).await.assert_mirrored();
         let name = format!("{protocol:?}").to_lowercase();
         let written = world.create("team-0", &name);
         loop {

@@ -6,23 +6,23 @@ use futures_util::future::join_all;
 use weir_core::ResourceVersion;
 use weir_core::continue_token::{ContinueToken, KeySpelling, TokenVersion};
 use weir_proxy::link::Link;
-use weir_tests::checker::{Listing, Watch};
+use weir_tests::checker::{ObservedList, Watch};
 
+use crate::oracle::{Collection, HashRange, Selection};
 use crate::stream::Event;
-use crate::truth::{Choice, Collection, Sixteenths};
 use crate::world::{Settings, World};
 
 /// A world whose mirrors keep five events.
 async fn short(seed: u64) -> (World, Collection) {
-    let world = World::with(seed, Settings::keep_little).await;
+    let world = World::with(seed, Settings::use_small_window).await;
     let pods = world.collection("pods");
     (world, pods)
 }
 
 /// So many changes that the window has moved on behind `before`.
-async fn move_on(world: &World, pods: &Collection, before: ResourceVersion) {
+async fn advance_floor(world: &World, pods: &Collection, before: ResourceVersion) {
     world.churn(60);
-    world.settled(pods).await;
+    world.wait_for_sync(pods).await;
     let mirror = world.mirror(pods);
     // That of every replica: which one is asked depends on who is furthest then.
     let has_moved = |link: &Link| link.status().is_some_and(|status| status.window.floor > before);
@@ -33,50 +33,53 @@ async fn move_on(world: &World, pods: &Collection, before: ResourceVersion) {
 async fn wr07_every_resume_below_the_floor_gets_410_and_relists_from_the_mirror() {
     let (world, pods) = short(101).await;
     let before = world.head();
-    move_on(&world, &pods, before).await;
-    let all = Choice::all(&pods).tier("front");
-    let part = all.clone().uids(Sixteenths { from: 0, to: 8 });
+    advance_floor(&world, &pods, before).await;
+    let all = Selection::all(&pods).tier("front");
+    let part = all.clone().uids(HashRange { from: 0, to: 8 });
     let mark = world.mark();
-    let resume = async |choice: &Choice| {
-        let stream = world.client.watch(&choice.path(&format!("watch=1&resourceVersion={before}"))).await;
-        let events = stream.mirrored().rest().await;
+    let resume = async |selection: &Selection| {
+        let stream = world.client.watch(&selection.path(&format!("watch=1&resourceVersion={before}"))).await;
+        let events = stream.assert_mirrored().read_to_end().await;
         assert!(events[0].is_expired() && events[1] == Event::End, "{events:?}");
-        let list = world.client.get(&choice.path(&format!("resourceVersion={before}"))).await.mirrored();
+        let list =
+            world.client.get(&selection.path(&format!("resourceVersion={before}"))).await.assert_mirrored();
         let at = pods.items(&list).0.at();
-        world.client.watch(&choice.path(&format!("watch=1&resourceVersion={at}"))).await.mirrored()
+        world.client.watch(&selection.path(&format!("watch=1&resourceVersion={at}"))).await.assert_mirrored()
     };
     // More than the fallback limiter has permits.
     join_all([&all; 60].into_iter().chain([&part]).map(resume)).await;
-    world.answered_by_weir(mark);
+    world.assert_no_passthrough(mark);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_few_resumes_from_before_an_on_demand_mirror_pass_through_and_the_others_get_410() {
     let world = World::with(106, |settings| settings.mirrors = Vec::new()).await;
     let pods = world.collection("pods");
-    let choice = Choice::all(&pods);
-    let list = world.client.get(&choice.path("")).await;
+    let selection = Selection::all(&pods);
+    let list = world.client.get(&selection.path("")).await;
     assert_eq!(list.answered_by(), "passed; lone request");
     let before = pods.items(&list).0.at();
     world.churn(60);
     let query = format!("watch=1&resourceVersion={before}");
-    let mut first = world.client.watch(&choice.path(&query)).await;
+    let mut first = world.client.watch(&selection.path(&query)).await;
     assert_eq!(first.answered_by(), "passed; too old");
-    let truth = pods.truth(&world.sim);
+    let oracle = pods.oracle(&world.sim);
     let mut watch = Watch::starting_at(before);
-    watch.complete_to = truth.last_event(&choice, before).unwrap();
+    watch.complete_to = oracle.last_event(&selection, before).unwrap();
     while watch.position() < watch.complete_to {
         watch.items.extend(first.next().await.item());
     }
-    truth.check_watch(&choice, &watch);
-    let part = choice.clone().uids(Sixteenths { from: 0, to: 8 });
-    assert!(world.client.watch(&part.path(&query)).await.mirrored().rest().await[0].is_expired());
+    oracle.check_watch(&selection, &watch);
+    let part = selection.clone().uids(HashRange { from: 0, to: 8 });
+    assert!(
+        world.client.watch(&part.path(&query)).await.assert_mirrored().read_to_end().await[0].is_expired()
+    );
     let mut passed = vec![first];
     for _ in 1..60 {
-        let stream = world.client.watch(&choice.path(&query)).await;
+        let stream = world.client.watch(&selection.path(&query)).await;
         match stream.answered_by() {
             "passed; too old" => passed.push(stream),
-            _ => assert!(stream.mirrored().rest().await[0].is_expired()),
+            _ => assert!(stream.assert_mirrored().read_to_end().await[0].is_expired()),
         }
     }
     assert_eq!(passed.len(), 25);
@@ -85,29 +88,29 @@ async fn a_few_resumes_from_before_an_on_demand_mirror_pass_through_and_the_othe
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pg01_pages_from_behind_the_window_are_upstreams_and_then_a_fresh_token() {
     let (world, pods) = short(102).await;
-    let choice = Choice::all(&pods);
-    let first = world.client.get(&choice.path("limit=9")).await;
+    let selection = Selection::all(&pods);
+    let first = world.client.get(&selection.path("limit=9")).await;
     assert_eq!(first.code, 200);
     let (meta, mut items) = pods.items(&first);
-    move_on(&world, &pods, meta.at()).await;
-    let next = world.client.get(&choice.path(&format!("limit=9&continue={}", meta.token))).await;
+    advance_floor(&world, &pods, meta.at()).await;
+    let next = world.client.get(&selection.path(&format!("limit=9&continue={}", meta.token))).await;
     assert_eq!((next.code, next.answered_by()), (200, "passed; too old"), "{}", next.text());
     let (second, more) = pods.items(&next);
     assert_eq!(second.at(), meta.at(), "one snapshot");
     items.extend(more);
-    let left = pods.truth(&world.sim).now().snapshot(meta.at()).len() - items.len();
-    let listing = Listing { at: meta.at(), items, left, ..Listing::default() };
-    pods.truth(&world.sim).check_list(&choice, &listing);
+    let left = pods.oracle(&world.sim).current().snapshot(meta.at()).len() - items.len();
+    let listing = ObservedList { at: meta.at(), items, left, ..ObservedList::default() };
+    pods.oracle(&world.sim).check_list(&selection, &listing);
     world.sim.compact();
-    let path = choice.path(&format!("limit=9&continue={}", second.token));
+    let path = selection.path(&format!("limit=9&continue={}", second.token));
     let gone = world.client.get(&path).await;
     assert_eq!(gone.text(), world.upstream(0).get(&path).await.text());
-    gone.refused(410, "Expired");
+    gone.assert_status(410, "Expired");
     let fresh = gone.json()["metadata"]["continue"].as_str().unwrap().to_owned();
-    let rest = world.client.get(&choice.path(&format!("continue={fresh}"))).await;
+    let rest = world.client.get(&selection.path(&format!("continue={fresh}"))).await;
     assert_eq!(rest.code, 200, "{}", rest.text());
     let (meta, rest) = pods.items(&rest);
-    let now = pods.truth(&world.sim).now().snapshot(meta.at());
+    let now = pods.oracle(&world.sim).current().snapshot(meta.at());
     let last = &listing.items.last().unwrap().key;
     let behind: Vec<_> = now.into_iter().filter(|version| version.key.as_str() > last.as_str()).collect();
     assert_eq!(rest, behind, "what follows the last page, at a new revision");
@@ -118,7 +121,7 @@ async fn pg12_tokens_of_other_makers_reach_no_further_than_upstreams() {
     let world = World::start(103).await;
     world.create("team-0", "last");
     let maps = world.collection("configmaps");
-    world.settled(&maps).await;
+    world.wait_for_sync(&maps).await;
     let head = world.head();
     let token = |rv, start: &str, spelling| ContinueToken { rv, start: start.to_owned() }.encode(spelling);
     let mut tokens = vec!["e30".to_owned(), "eyJ2IjoieCJ9".to_owned(), "%00".to_owned()];
@@ -148,60 +151,60 @@ async fn pg12_tokens_of_other_makers_reach_no_further_than_upstreams() {
 async fn exact_states_from_behind_the_window_are_upstreams() {
     let (world, pods) = short(104).await;
     let before = world.head();
-    move_on(&world, &pods, before).await;
-    let path = Choice::all(&pods).path(&format!("resourceVersion={before}&resourceVersionMatch=Exact"));
+    advance_floor(&world, &pods, before).await;
+    let path = Selection::all(&pods).path(&format!("resourceVersion={before}&resourceVersionMatch=Exact"));
     let list = world.client.get(&path).await;
     assert_eq!((list.code, list.answered_by()), (200, "passed; too old"));
     assert_eq!(list.text(), world.upstream(0).get(&path).await.text());
     world.sim.compact();
     let gone = world.client.get(&path).await;
-    gone.refused(410, "Expired");
+    gone.assert_status(410, "Expired");
     // Who has a list that old asks with its parts too.
-    let part = Choice::all(&pods).uids(Sixteenths { from: 0, to: 8 });
+    let part = Selection::all(&pods).uids(HashRange { from: 0, to: 8 });
     let part = part.path(&format!("resourceVersion={before}&resourceVersionMatch=Exact"));
     let mark = world.mark();
-    world.client.get(&part).await.refused(410, "Expired");
+    world.client.get(&part).await.assert_status(410, "Expired");
     // And who has a token that old gets one that goes on, as without parts.
     let token = ContinueToken { rv: TokenVersion::At(before), start: "team-0/a".to_owned() };
     let page = format!("limit=1&continue={}", token.encode(KeySpelling::Bare));
-    let page = Choice::all(&pods).uids(Sixteenths { from: 0, to: 8 }).path(&page);
+    let page = Selection::all(&pods).uids(HashRange { from: 0, to: 8 }).path(&page);
     let gone = world.client.get(&page).await;
-    gone.refused(410, "Expired");
+    gone.assert_status(410, "Expired");
     let status: serde_json::Value = serde_json::from_str(gone.text()).unwrap();
     let token = ContinueToken::decode(status["metadata"]["continue"].as_str().unwrap_or_default());
     assert_eq!(token.unwrap(), ContinueToken { rv: TokenVersion::Latest, start: "team-0/a".to_owned() });
-    world.answered_by_weir(mark);
+    world.assert_no_passthrough(mark);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_old_state_is_the_mirrors_until_upstream_says_that_it_has_forgotten_it() {
-    let world = World::with(105, |settings| settings.remembered = Duration::from_millis(20)).await;
+    let world = World::with(105, |settings| settings.compaction_interval = Duration::from_millis(20)).await;
     let pods = world.collection("pods");
-    let (all, part) = (Choice::all(&pods), Choice::all(&pods).uids(Sixteenths { from: 0, to: 8 }));
-    let (first, _) = pods.items(&world.client.get(&all.path("limit=9")).await.fresh());
+    let (all, part) = (Selection::all(&pods), Selection::all(&pods).uids(HashRange { from: 0, to: 8 }));
+    let (first, _) = pods.items(&world.client.get(&all.path("limit=9")).await.assert_consistent());
     let exact = format!("resourceVersion={}&resourceVersionMatch=Exact", first.at());
     let old = [format!("limit=9&continue={}", first.token), exact];
     world.churn(60);
-    world.settled(&pods).await;
+    world.wait_for_sync(&pods).await;
     let mirror = world.mirror(&pods);
     world.until("the state is old", || mirror.compaction().may_be_compacted(first.at())).await;
     for query in &old {
-        world.client.get(&all.path(query)).await.mirrored();
+        world.client.get(&all.path(query)).await.assert_mirrored();
     }
     world.sim.compact();
     for query in &old {
         let gone = world.client.get(&all.path(query)).await;
         assert_eq!(gone.text(), world.upstream(0).get(&all.path(query)).await.text());
         assert_eq!(gone.answered_by(), "passed; too old");
-        gone.refused(410, "Expired");
+        gone.assert_status(410, "Expired");
         // Who asks for a part of the hash space has nobody else to ask.
-        world.client.get(&part.path(query)).await.mirrored();
+        world.client.get(&part.path(query)).await.assert_mirrored();
     }
     // An upstream that says nothing has not said that.
     for instance in [0, 1] {
         world.kill(instance);
     }
     for query in &old {
-        world.client.get(&all.path(query)).await.mirrored();
+        world.client.get(&all.path(query)).await.assert_mirrored();
     }
 }

@@ -23,7 +23,7 @@ use weir_daemon::clients::{ClientPort, ClientTls, ListenerCertificate};
 use weir_daemon::memory_pressure::MemoryPressure;
 use weir_daemon::reload::ReloadMetrics;
 use weir_daemon::{Lifecycle, StopCause};
-use weir_proxy::auth::{Authorizer, RbacReader, Rechecks, StandingLimits};
+use weir_proxy::auth::{Authorizer, RbacReader, RecheckLimits, Rechecks};
 use weir_proxy::drain::Drain;
 use weir_proxy::flow_control::{ClientLimiter, ClientLimits};
 use weir_proxy::handler::Proxy;
@@ -36,15 +36,15 @@ use weir_proxy::passthrough::Passthrough;
 use weir_proxy::server::accept::ConnectionLimits;
 use weir_proxy::server::{HEADER_TIMEOUT, Server as ProxyServer, WRITE_TIMEOUT};
 use weir_shard_node::feed::freshness::tick::TickNamespace;
-use weir_sim::{Churn, ChurnShape, ClusterConfig, RequestLine, Right, Sim, SimConfig, User};
+use weir_sim::{Churn, ChurnShape, ClusterConfig, PolicyRule, RequestLine, Sim, SimConfig, User};
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
 use self::cluster::{Directory, Instance};
 pub(crate) use self::pki::Pki;
-use crate::client::{Client, LIMIT, Server, Whole};
-use crate::fleet::{Fleet, Wanted};
+use crate::client::{BufferedResponse, Client, Server, TIMEOUT};
+use crate::fleet::{Fleet, FleetOptions};
+use crate::oracle::Collection;
 use crate::relay::Relays;
-use crate::truth::Collection;
 
 /// What a test may want otherwise.
 pub(crate) struct Settings {
@@ -53,23 +53,23 @@ pub(crate) struct Settings {
     pub(crate) bounds: WindowBounds,
     pub(crate) shards: usize,
     /// How often mirrors are compared with upstream without a reason.
-    pub(crate) check_every: Duration,
+    pub(crate) check_interval: Duration,
     /// What a test may want otherwise of the fleet.
-    pub(crate) fleet: Wanted,
+    pub(crate) fleet: FleetOptions,
     /// Mirrors that are ready before the world is; without any, a resource is mirrored when it is asked for.
     pub(crate) mirrors: Vec<&'static str>,
     /// How long a mirror goes on that nobody uses.
     pub(crate) idle: Duration,
     /// How long a mirror may take to prove that it is fresh.
-    pub(crate) proof_limit: Duration,
+    pub(crate) proof_timeout: Duration,
     /// How long upstream is taken to remember a state that is over.
-    pub(crate) remembered: Duration,
+    pub(crate) compaction_interval: Duration,
     /// The namespace in which feeds tick, if they are to.
-    pub(crate) ticks_in: Option<&'static str>,
+    pub(crate) tick_namespace: Option<&'static str>,
     /// What a client may cost.
     pub(crate) limits: ClientLimits,
     /// How many connections there may be.
-    pub(crate) entrance: ConnectionLimits,
+    pub(crate) connection_limits: ConnectionLimits,
     /// How long a client is waited for that asks for nothing.
     pub(crate) header_timeout: Duration,
     /// How long an answer goes on that nobody reads.
@@ -79,9 +79,11 @@ pub(crate) struct Settings {
     /// How likely a request is the last that its connection takes.
     pub(crate) goaway_chance: f64,
     /// Whether there are wires between weir and upstream that can be cut.
-    pub(crate) has_wires: bool,
+    pub(crate) has_relays: bool,
     /// When rights are asked for again, and how often a second.
-    pub(crate) rechecks: (StandingLimits, u32),
+    pub(crate) recheck_limits: RecheckLimits,
+    /// The most re-checks per second.
+    pub(crate) recheck_qps: u32,
     /// Answers about these are audited, in a file of the world's directory.
     pub(crate) audited: Option<&'static str>,
     /// Where events of them go besides.
@@ -102,15 +104,23 @@ pub(crate) struct World {
     pub(crate) clients: ClientLimiter,
     metrics: Metrics,
     /// What is refused for want of memory.
-    admission: MemoryPressure,
+    memory_pressure: MemoryPressure,
     churn: Arc<Mutex<Churn>>,
     is_stopped: bool,
     pki: Pki,
     requests: Mutex<Vec<RequestLine>>,
     instances: Vec<Instance>,
     /// Between weir and each instance.
-    wires: Vec<Relays>,
+    relays: Vec<Relays>,
     directory: Directory,
+}
+
+/// The inputs of a world's proxy.
+struct ProxyParts<'a> {
+    mirrors: &'a Arc<Mirrors>,
+    memory_pressure: &'a MemoryPressure,
+    clients: &'a ClientLimiter,
+    upstream: Upstream,
 }
 
 /// The token that may do everything.
@@ -124,8 +134,8 @@ pub(crate) const BOB: &str = "bob-token";
 
 impl Settings {
     fn new(seed: u64) -> Self {
-        let reader = Right::new(&["get", "list", "watch"], "", &["configmaps"]).in_namespace("team-0");
-        let bob = User::named("bob").may(reader);
+        let reader = PolicyRule::new(&["get", "list", "watch"], "", &["configmaps"]).in_namespace("team-0");
+        let bob = User::named("bob").with_rule(reader);
         let users = [(ADMIN, User::admin("admin")), (WEIR, User::admin("weir")), (BOB, bob)];
         let users = users.map(|(token, user)| (token.to_owned(), user)).to_vec();
         Self {
@@ -137,21 +147,22 @@ impl Settings {
             shape: ChurnShape::default(),
             bounds: WindowBounds::default(),
             shards: 4,
-            check_every: CHECK_INTERVAL,
+            check_interval: CHECK_INTERVAL,
             fleet: Default::default(),
             mirrors: vec!["pods", "configmaps", "nodes", "gauges.metering.weir.test"],
             idle: IDLE_TIMEOUT,
-            proof_limit: PROOF_TIMEOUT,
-            remembered: COMPACTION_INTERVAL,
-            ticks_in: None,
+            proof_timeout: PROOF_TIMEOUT,
+            compaction_interval: COMPACTION_INTERVAL,
+            tick_namespace: None,
             limits: ClientLimits::default(),
-            entrance: ConnectionLimits::default(),
+            connection_limits: ConnectionLimits::default(),
             header_timeout: HEADER_TIMEOUT,
             write_timeout: WRITE_TIMEOUT,
             has_certificates: false,
             goaway_chance: 0.0,
-            has_wires: false,
-            rechecks: (StandingLimits::default(), 20),
+            has_relays: false,
+            recheck_limits: RecheckLimits::default(),
+            recheck_qps: 20,
             audited: None,
             webhook: None,
             before: |_| {},
@@ -165,42 +176,46 @@ impl Settings {
 
     /// Where feeds tick.
     pub(crate) fn tick(&self) -> Option<TickNamespace> {
-        self.ticks_in.map(|namespace| namespace.parse().unwrap())
+        self.tick_namespace.map(|namespace| namespace.parse().unwrap())
     }
 
     /// The proxy with all that it judges and tells by, and what operators see of it.
     fn serve(
         &self,
-        (mirrors, admission, clients): (&Arc<Mirrors>, &MemoryPressure, &ClientLimiter),
-        (upstream, directory, pki): (Upstream, &Directory, &Pki),
+        parts: ProxyParts<'_>,
+        directory: &Directory,
+        pki: &Pki,
         lifecycle: &Lifecycle,
     ) -> (Server, Metrics) {
+        let ProxyParts { mirrors, memory_pressure, clients, upstream } = parts;
         let (audit, audited) = self.audit(directory, lifecycle);
-        let authorizer = Authorizer::new(upstream.clone()).explaining(audited);
-        let authorizer = rechecked(authorizer, (self.rechecks, &upstream), lifecycle);
+        let authorizer = Authorizer::new(upstream.clone()).with_audit_policy(audited);
+        let authorizer =
+            spawn_rechecks(authorizer, self.recheck_limits, self.recheck_qps, &upstream, lifecycle);
         let metrics = Metrics::new("tests", lifecycle);
         let passthrough = Passthrough::new(upstream, lifecycle.clone());
         let proxy = Proxy::new(mirrors.clone(), authorizer.clone(), passthrough, Drain::new());
         let proxy = proxy
-            .with_memory_pressure(admission.clone())
+            .with_memory_pressure(memory_pressure.clone())
             .with_client_limits(clients.clone())
             .with_audit(audit.clone());
         let server = metrics.with_registry(|registry| {
             authorizer.register(registry);
             audit.register(registry);
-            self.listen(proxy, lifecycle, (pki, registry))
+            self.listen(proxy, lifecycle, pki, registry)
         });
         (server, metrics)
     }
 
     /// The proxy behind a free port.
-    fn listen(&self, proxy: Proxy, lifecycle: &Lifecycle, (pki, registry): (&Pki, &mut Registry)) -> Server {
+    fn listen(&self, proxy: Proxy, lifecycle: &Lifecycle, pki: &Pki, registry: &mut Registry) -> Server {
         let client_ca = self.has_certificates.then(|| pki.client_ca());
         let tls = ClientTls::new(ListenerCertificate::Loopback, client_ca).unwrap();
         let port = ClientPort::bind("127.0.0.1:0".parse().unwrap(), tls.clone()).unwrap();
         let server = Server::new(port.local_address(), tls.ca_pem().unwrap());
         let proxy = ProxyServer::new(Arc::new(proxy), lifecycle.clone());
-        let proxy = proxy.with_connection_limits(self.entrance).with_header_timeout(self.header_timeout);
+        let proxy =
+            proxy.with_connection_limits(self.connection_limits).with_header_timeout(self.header_timeout);
         let proxy = proxy.with_write_timeout(self.write_timeout).with_goaway_chance(self.goaway_chance);
         proxy.register(registry);
         lifecycle.spawn_critical("listener", proxy.run(port));
@@ -214,7 +229,7 @@ impl Settings {
     }
 
     /// Mirrors that keep five events.
-    pub(crate) fn keep_little(&mut self) {
+    pub(crate) fn use_small_window(&mut self) {
         self.bounds = WindowBounds {
             max_events: 5,
             free_bytes: 0,
@@ -244,13 +259,13 @@ impl World {
         (settings.before)(&sim);
         let directory = Directory::new();
         let pki = Pki::new(&directory.0);
-        let instances = cluster::serve(&sim, (&directory, &pki)).await;
+        let instances = cluster::serve(&sim, &directory, &pki).await;
         let lifecycle = Lifecycle::new();
         let origin = Origin::Kubeconfig { path: Some(directory.0.join("kubeconfig")), context: None };
         let tasks = Lifecycle::new();
-        let wires: Vec<_> = instances.iter().map(|_| Relays::new(tasks.clone())).collect();
-        let addresses = instances.iter().zip(&wires).map(|(one, wire)| match settings.has_wires {
-            true => wire.to(one.server.address),
+        let relays: Vec<_> = instances.iter().map(|_| Relays::new(tasks.clone())).collect();
+        let addresses = instances.iter().zip(&relays).map(|(one, relay)| match settings.has_relays {
+            true => relay.to(one.server.address),
             false => one.server.address,
         });
         let urls = addresses.map(|address| format!("https://{address}").parse().unwrap());
@@ -263,12 +278,13 @@ impl World {
         let mirrors = Mirrors::with_backing(upstream.clone(), lifecycle.clone(), settings.policy(), backing)
             .with_idle_timeout(settings.idle);
         let mirrors =
-            mirrors.with_check_interval(settings.check_every).with_proof_timeout(settings.proof_limit);
-        let mirrors = Arc::new(mirrors.with_compaction_interval(settings.remembered));
-        timeout(LIMIT, mirrors.start_configured()).await.expect("mirrors ready in time").unwrap();
-        let (admission, clients) = (MemoryPressure::default(), ClientLimiter::new(settings.limits));
-        let proxied = (&mirrors, &admission, &clients);
-        let (server, metrics) = settings.serve(proxied, (upstream, &directory, &pki), &lifecycle);
+            mirrors.with_check_interval(settings.check_interval).with_proof_timeout(settings.proof_timeout);
+        let mirrors = Arc::new(mirrors.with_compaction_interval(settings.compaction_interval));
+        timeout(TIMEOUT, mirrors.start_configured()).await.expect("mirrors ready in time").unwrap();
+        let (memory_pressure, clients) = (MemoryPressure::default(), ClientLimiter::new(settings.limits));
+        let parts =
+            ProxyParts { mirrors: &mirrors, memory_pressure: &memory_pressure, clients: &clients, upstream };
+        let (server, metrics) = settings.serve(parts, &directory, &pki, &lifecycle);
         let client = Client::new(server, ADMIN, tasks.clone());
         let (churn, requests) = (Arc::new(Mutex::new(churn)), Mutex::default());
         Self {
@@ -280,13 +296,13 @@ impl World {
             tasks,
             clients,
             metrics,
-            admission,
+            memory_pressure,
             churn,
             is_stopped: false,
             pki,
             requests,
             instances,
-            wires,
+            relays,
             directory,
         }
     }
@@ -309,7 +325,7 @@ impl World {
 
     /// Nothing comes through between weir and an instance from now on, and nobody is told.
     pub(crate) fn cut(&self, instance: usize) {
-        self.wires[instance].cut();
+        self.relays[instance].cut();
     }
 
     pub(crate) fn collection(&self, name: &str) -> Collection {
@@ -336,10 +352,10 @@ impl World {
     }
 
     /// Waits until the mirror of a resource has the last event of its collection.
-    pub(crate) async fn settled(&self, collection: &Collection) {
-        let last = collection.truth(&self.sim).now().last();
+    pub(crate) async fn wait_for_sync(&self, collection: &Collection) {
+        let last = collection.oracle(&self.sim).current().last();
         let mirror = self.mirror(collection);
-        let reached = timeout(LIMIT, mirror.reached(last)).await;
+        let reached = timeout(TIMEOUT, mirror.reached(last)).await;
         reached.unwrap_or_else(|_| {
             panic!("{} at {:?}, not at {last} in time", collection.gvr(), mirror.window())
         });
@@ -356,34 +372,34 @@ impl World {
     pub(crate) async fn stop(&mut self) -> Vec<String> {
         self.is_stopped = true;
         self.lifecycle.stop(StopCause::Asked);
-        let stopped = self.lifecycle.stopped(LIMIT).await;
+        let stopped = self.lifecycle.stopped(TIMEOUT).await;
         stopped.left.into_iter().map(std::borrow::Cow::into_owned).collect()
     }
 
     /// The answer of a mirror that may be on its way to it.
-    pub(crate) async fn mirrored(&self, path: &str) -> Whole {
-        self.mirrored_for(&self.client, path).await
+    pub(crate) async fn get_when_mirrored(&self, path: &str) -> BufferedResponse {
+        self.get_when_mirrored_as(&self.client, path).await
     }
 
     /// The same for another client.
-    pub(crate) async fn mirrored_for(&self, client: &Client, path: &str) -> Whole {
-        let deadline = Instant::now() + LIMIT;
+    pub(crate) async fn get_when_mirrored_as(&self, client: &Client, path: &str) -> BufferedResponse {
+        let deadline = Instant::now() + TIMEOUT;
         let mut tick = interval(Duration::from_millis(2));
         loop {
             tick.tick().await;
-            let answer = client.get(path).await;
-            if answer.is_mirrored() || Instant::now() > deadline {
-                return answer.mirrored();
+            let response = client.get(path).await;
+            if response.is_mirrored() || Instant::now() > deadline {
+                return response.assert_mirrored();
             }
         }
     }
 
     /// Waits until something is so.
-    pub(crate) async fn until(&self, what: &str, mut is_so: impl FnMut() -> bool) {
-        let deadline = Instant::now() + LIMIT;
+    pub(crate) async fn until(&self, description: &str, mut condition: impl FnMut() -> bool) {
+        let deadline = Instant::now() + TIMEOUT;
         let mut tick = interval(Duration::from_millis(2));
-        while !is_so() {
-            assert!(Instant::now() < deadline, "{what}: not in time");
+        while !condition() {
+            assert!(Instant::now() < deadline, "{description}: not in time");
             tick.tick().await;
         }
     }
@@ -394,7 +410,7 @@ impl Drop for World {
         let is_stopped = self.lifecycle.is_stopping() && !self.is_stopped;
         self.lifecycle.stop(StopCause::Asked);
         self.tasks.stop(StopCause::Asked);
-        self.client.vanish();
+        self.client.disconnect();
         self.fleet.check();
         assert!(!is_stopped || std::thread::panicking(), "a task of weir's panicked or ended");
     }
@@ -410,12 +426,14 @@ fn log_if_wanted() {
 }
 
 /// What judges callers, and goes on doing it.
-fn rechecked(
+fn spawn_rechecks(
     authorizer: Authorizer,
-    ((limits, rate), upstream): ((StandingLimits, u32), &Upstream),
+    limits: RecheckLimits,
+    rate: u32,
+    upstream: &Upstream,
     lifecycle: &Lifecycle,
 ) -> Authorizer {
-    let authorizer = authorizer.rechecked(limits);
+    let authorizer = authorizer.with_recheck_limits(limits);
     let rechecks = Rechecks::new(authorizer.clone(), NonZeroU32::new(rate).unwrap()).run();
     let rbac = RbacReader::new(upstream.clone(), authorizer.clone()).run();
     let stop = lifecycle.token().clone();

@@ -18,12 +18,12 @@ use weir_upstream::{Origin, TaskExecutor, Upstream, UpstreamOptions};
 
 /// What it does with a list of events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Mood {
-    Takes,
+pub(super) enum Behavior {
+    Accept,
     /// It says that it cannot.
-    Refuses,
+    Reject,
     /// It breaks off instead of answering.
-    Breaks,
+    Abort,
 }
 
 /// It runs as long as its tasks do.
@@ -34,8 +34,8 @@ pub(super) struct Webhook {
 }
 
 struct State {
-    mood: Mood,
-    taken: Vec<Value>,
+    behavior: Behavior,
+    received_events: Vec<Value>,
 }
 
 // === impl Webhook ===
@@ -45,51 +45,51 @@ impl Webhook {
         let tls = ServerTls::self_signed().unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("https://{}", listener.local_addr().unwrap());
-        let state = Arc::new(Mutex::new(State { mood: Mood::Takes, taken: Vec::new() }));
+        let state = Arc::new(Mutex::new(State { behavior: Behavior::Accept, received_events: Vec::new() }));
         let (shared, spawner) = (state.clone(), tasks.clone());
         let acceptor = TlsAcceptor::from(tls.config);
         tasks.spawn("webhook", async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let connection = serve(stream, acceptor.clone(), (shared.clone(), spawner.clone()));
+                let connection = serve(stream, acceptor.clone(), shared.clone(), spawner.clone());
                 spawner.spawn("webhook connection", connection);
             }
         });
         Self { upstream: upstream(&url, &tls.ca_pem.unwrap(), tasks).await, state }
     }
 
-    pub(super) fn be(&self, mood: Mood) {
-        self.state.lock().unwrap().mood = mood;
+    pub(super) fn set_behavior(&self, behavior: Behavior) {
+        self.state.lock().unwrap().behavior = behavior;
     }
 
     /// The events that it took, in their order.
-    pub(super) fn taken(&self) -> Vec<Value> {
-        self.state.lock().unwrap().taken.clone()
+    pub(super) fn received_events(&self) -> Vec<Value> {
+        self.state.lock().unwrap().received_events.clone()
     }
 }
 
 // === impl State ===
 
 impl State {
-    fn answer(&mut self, list: &[u8]) -> Result<Response<Full<Bytes>>, &'static str> {
+    fn response(&mut self, list: &[u8]) -> Result<Response<Full<Bytes>>, &'static str> {
         let mut list: Value = serde_json::from_slice(list).unwrap();
         assert_eq!((&list["kind"], &list["apiVersion"]), (&json!("EventList"), &json!("audit.k8s.io/v1")));
-        let mut answer = Response::new(Full::default());
-        match self.mood {
-            Mood::Takes => self.taken.append(list["items"].as_array_mut().unwrap()),
-            Mood::Refuses => *answer.status_mut() = StatusCode::SERVICE_UNAVAILABLE,
-            Mood::Breaks => return Err("broken on purpose"),
+        let mut response = Response::new(Full::default());
+        match self.behavior {
+            Behavior::Accept => self.received_events.append(list["items"].as_array_mut().unwrap()),
+            Behavior::Reject => *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE,
+            Behavior::Abort => return Err("broken on purpose"),
         }
-        Ok(answer)
+        Ok(response)
     }
 }
 
-async fn serve(stream: TcpStream, tls: TlsAcceptor, (state, tasks): (Arc<Mutex<State>>, Lifecycle)) {
+async fn serve(stream: TcpStream, tls: TlsAcceptor, state: Arc<Mutex<State>>, tasks: Lifecycle) {
     let stream = TokioIo::new(tls.accept(stream).await.unwrap());
     let service = service_fn(|request: Request<Incoming>| {
         let state = state.clone();
         async move {
             let list = request.into_body().collect().await.unwrap().to_bytes();
-            state.lock().unwrap().answer(&list)
+            state.lock().unwrap().response(&list)
         }
     });
     let server = http2::Builder::new(TaskExecutor::new(tasks, "webhook stream"));

@@ -7,10 +7,10 @@ use http::Request;
 use http_body_util::Full;
 use hyper::client::conn::http1;
 
-use super::{Answer, Client, Protocol, Server, Whole};
+use super::{BufferedResponse, Client, Protocol, Server, StreamingResponse};
 
 /// A connection on which one request follows the other.
-pub(crate) struct Kept {
+pub(crate) struct KeepAliveConnection {
     client: Client,
     sender: http1::SendRequest<Full<Bytes>>,
 }
@@ -19,9 +19,9 @@ pub(crate) struct Kept {
 
 impl Client {
     /// The same, which finds the server at another address.
-    pub(crate) fn by(&self, address: SocketAddr) -> Self {
+    pub(crate) fn via(&self, address: SocketAddr) -> Self {
         let server = Server { address, ..self.server.clone() };
-        Self { server, ..self.alone() }
+        Self { server, ..self.with_new_connection() }
     }
 
     /// Where it finds the server.
@@ -35,22 +35,22 @@ impl Client {
     }
 
     /// A connection that is kept between requests.
-    pub(crate) async fn kept(&self) -> Kept {
-        let client = self.speaking(Protocol::Http1);
-        Kept { sender: client.http1().await, client }
+    pub(crate) async fn keep_alive(&self) -> KeepAliveConnection {
+        let client = self.with_protocol(Protocol::Http1);
+        KeepAliveConnection { sender: client.http1().await, client }
     }
 }
 
-// === impl Kept ===
+// === impl KeepAliveConnection ===
 
-impl Kept {
+impl KeepAliveConnection {
     /// GET, to the end of the body; `None` if the connection is gone.
-    pub(crate) async fn get(&mut self, path: &str) -> Option<Whole> {
+    pub(crate) async fn get(&mut self, path: &str) -> Option<BufferedResponse> {
         let mut request = Request::get(path).body(Full::default()).unwrap();
         *request.headers_mut() = self.client.headers.clone();
         request.headers_mut().insert("host", self.client.server.address.to_string().parse().unwrap());
         self.sender.ready().await.ok()?;
         let (head, body) = self.sender.send_request(request).await.ok()?.into_parts();
-        Answer { code: head.status.as_u16(), headers: head.headers, body }.whole_or_broken().await
+        StreamingResponse { code: head.status.as_u16(), headers: head.headers, body }.try_buffer().await
     }
 }

@@ -6,7 +6,7 @@ use weir_daemon::Lifecycle;
 use weir_proxy::audit::file::{FileOptions, LogFile};
 use weir_proxy::audit::webhook::Webhook;
 use weir_proxy::audit::{Audit, Sink};
-use weir_proxy::audited::Audited;
+use weir_proxy::audited::AuditPolicy;
 
 use super::cluster::Directory;
 use super::{Settings, World};
@@ -24,8 +24,8 @@ impl World {
 
 impl Settings {
     /// Where events go, and of which answers.
-    pub(super) fn audit(&self, directory: &Directory, lifecycle: &Lifecycle) -> (Audit, Audited) {
-        let audited = Audited::of(&self.audited.map(str::to_owned).into_iter().collect::<Vec<_>>());
+    pub(super) fn audit(&self, directory: &Directory, lifecycle: &Lifecycle) -> (Audit, AuditPolicy) {
+        let audited = AuditPolicy::of(&self.audited.map(str::to_owned).into_iter().collect::<Vec<_>>());
         let path = log_in(directory);
         std::fs::create_dir(path.parent().expect("it is in a directory of its own")).unwrap();
         let (sink, source) = Sink::new("file");

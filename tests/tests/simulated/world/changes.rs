@@ -9,7 +9,7 @@ use weir_sim::{Cluster, Node, Op, Preconditions, StoreKey};
 use super::World;
 
 /// A churn that goes on until it is stopped or dropped.
-pub(crate) struct Churning(tokio::task::AbortHandle);
+pub(crate) struct ChurnTask(tokio::task::AbortHandle);
 
 // === impl World ===
 
@@ -22,7 +22,7 @@ impl World {
     }
 
     /// Makes so many random changes and something else at one blow: nobody sees the one without the other.
-    pub(crate) fn churn_and(&self, steps: usize, then: impl FnOnce(&mut Cluster)) {
+    pub(crate) fn churn_then_apply(&self, steps: usize, then: impl FnOnce(&mut Cluster)) {
         self.sim.with(|cluster| {
             let mut churn = self.churn.lock().unwrap();
             for _ in 0..steps {
@@ -33,7 +33,7 @@ impl World {
     }
 
     /// The same the other way round.
-    pub(crate) fn first_then_churn(&self, first: impl FnOnce(&mut Cluster), steps: usize) {
+    pub(crate) fn apply_then_churn(&self, first: impl FnOnce(&mut Cluster), steps: usize) {
         self.sim.with(|cluster| {
             first(cluster);
             let mut churn = self.churn.lock().unwrap();
@@ -44,7 +44,7 @@ impl World {
     }
 
     /// Makes random changes beside the test.
-    pub(crate) fn churning(&self, every: Duration) -> Churning {
+    pub(crate) fn start_churn(&self, every: Duration) -> ChurnTask {
         let (sim, churn) = (self.sim.clone(), self.churn.clone());
         let task = self.tasks.spawn("churn", async move {
             let mut tick = interval(every);
@@ -54,7 +54,7 @@ impl World {
                 sim.with(|cluster| churn.lock().unwrap().step(cluster));
             }
         });
-        Churning(task)
+        ChurnTask(task)
     }
 
     /// Creates a config map and returns its revision.
@@ -92,16 +92,16 @@ impl World {
     }
 }
 
-// === impl Churning ===
+// === impl ChurnTask ===
 
-impl Churning {
+impl ChurnTask {
     pub(crate) async fn stop(self, world: &World) {
         self.0.abort();
         world.until("the churn stops", || self.0.is_finished()).await;
     }
 }
 
-impl Drop for Churning {
+impl Drop for ChurnTask {
     fn drop(&mut self) {
         self.0.abort();
     }

@@ -32,7 +32,7 @@ pub(super) fn define_gauges(cluster: &mut Cluster) {
 }
 
 /// The instances of the simulation, and the kubeconfig by which weir finds them.
-pub(super) async fn serve(sim: &Sim, (directory, pki): (&Directory, &Pki)) -> Vec<Instance> {
+pub(super) async fn serve(sim: &Sim, directory: &Directory, pki: &Pki) -> Vec<Instance> {
     let tls = ClientTls::new(ListenerCertificate::Loopback, Some(pki.proxy_ca())).unwrap();
     let ca_pem = tls.ca_pem().unwrap().to_owned();
     sim.with_users(|users| users.trust_front_proxy(&pki.front));

@@ -7,17 +7,17 @@ use tokio::time::Instant;
 use weir_daemon::memory_pressure::MemoryPressure;
 use weir_proxy::mirror::registry::Mirrors;
 use weir_shard_node::memory::{MemoryHolder, MemoryLimiter, MemoryMetrics};
-use weir_shard_node::shard::cell::NodeCell;
-use weir_sim::Fits;
+use weir_shard_node::shard::cell::ShardCell;
+use weir_sim::RequestFilter;
 
 use super::World;
-use crate::truth::{Choice, Sixteenths};
+use crate::oracle::{HashRange, Selection};
 
 /// A process with one byte that cannot be freed.
 struct Unfreeable;
 
 impl MemoryHolder for Unfreeable {
-    fn cells(&self) -> Vec<Arc<NodeCell>> {
+    fn cells(&self) -> Vec<Arc<ShardCell>> {
         Vec::new()
     }
 
@@ -41,9 +41,14 @@ impl World {
     pub(crate) fn check_memory(&self, limit: usize, aged: u64) {
         let started = self.mirrors.started().checked_sub(Duration::from_secs(aged)).unwrap();
         let metrics = MemoryMetrics::default();
-        let keeper: MemoryLimiter<Mirrors> =
-            MemoryLimiter::for_holder(limit, self.mirrors.clone(), started, self.admission.clone(), metrics);
-        keeper.check();
+        let limiter: MemoryLimiter<Mirrors> = MemoryLimiter::for_holder(
+            limit,
+            self.mirrors.clone(),
+            started,
+            self.memory_pressure.clone(),
+            metrics,
+        );
+        limiter.check();
     }
 
     /// Adds 2 MB of config maps, in fewer objects than one page holds.
@@ -60,7 +65,7 @@ impl World {
     /// one slow page, so the mirror must be abandoned before a store has any of it.
     pub(crate) async fn abandon_config_maps_while_they_load(&self, check_limits: impl Fn()) {
         self.enlarge_config_maps();
-        let lists = Fits::both("list", self.sim.resource("configmaps").unwrap());
+        let lists = RequestFilter::both("list", self.sim.resource("configmaps").unwrap());
         let throttle = |rate| {
             for instance in [0, 1] {
                 self.sim.instance(instance).throttle_only(lists.clone(), rate);
@@ -82,27 +87,27 @@ impl World {
 
     /// Asserts how reads are served after the mirror of config maps was abandoned.
     pub(crate) async fn assert_only_config_maps_pass_through(&self) {
-        let maps = Choice::all(&self.collection("configmaps")).in_namespace("team-1");
-        let part = maps.clone().uids(Sixteenths { from: 0, to: 8 });
+        let maps = Selection::all(&self.collection("configmaps")).in_namespace("team-1");
+        let part = maps.clone().uids(HashRange { from: 0, to: 8 });
         for query in ["resourceVersion=0", "watch=1&resourceVersion=0"] {
-            self.client.get(&part.path(query)).await.refused(429, "TooManyRequests");
+            self.client.get(&part.path(query)).await.assert_status(429, "TooManyRequests");
         }
         let watch = self.client.watch(&maps.path("watch=1&resourceVersion=0")).await;
         assert_eq!(watch.answered_by(), "passed; not mirrored");
         let list = self.client.get(&maps.path("resourceVersion=0")).await;
         assert_eq!((list.code, list.answered_by()), (200, "passed; not mirrored"));
-        self.client.get("/api/v1/pods?resourceVersion=0").await.mirrored();
-        self.client.watch("/api/v1/pods?watch=1&resourceVersion=0").await.mirrored();
+        self.client.get("/api/v1/pods?resourceVersion=0").await.assert_mirrored();
+        self.client.watch("/api/v1/pods?watch=1&resourceVersion=0").await.assert_mirrored();
     }
 
     /// One check that finds a process over its limit with nothing to free. Without `admission`, the process is the proxy.
-    pub(crate) fn exhaust_memory(&self, admission: Option<&MemoryPressure>) {
-        let admission = admission.unwrap_or(&self.admission).clone();
+    pub(crate) fn exhaust_memory(&self, memory_pressure: Option<&MemoryPressure>) {
+        let memory_pressure = memory_pressure.unwrap_or(&self.memory_pressure).clone();
         MemoryLimiter::for_holder(
             0,
             Arc::new(Unfreeable),
             Instant::now(),
-            admission,
+            memory_pressure,
             MemoryMetrics::default(),
         )
         .check();

@@ -13,14 +13,14 @@ use rustls_pki_types::PrivatePkcs8KeyDer;
 use weir_upstream::{FrontProxyFiles, RequestHeaders};
 
 /// A certificate that a client shows.
-pub(crate) type Shown = Arc<CertifiedKey>;
+pub(crate) type ClientCertificate = Arc<CertifiedKey>;
 
 type Ca = CertifiedIssuer<'static, KeyPair>;
 
 /// The CAs of a world.
 pub(crate) struct Pki {
     clients: Ca,
-    strangers: Ca,
+    untrusted: Ca,
     /// The front proxy's, in DER.
     pub(crate) front: Vec<u8>,
     directory: PathBuf,
@@ -30,14 +30,14 @@ pub(crate) struct Pki {
 
 impl Pki {
     pub(super) fn new(directory: &Path) -> Self {
-        let (clients, strangers, proxies) = (ca("clients"), ca("strangers"), ca("proxies"));
+        let (clients, untrusted, proxies) = (ca("clients"), ca("strangers"), ca("proxies"));
         std::fs::write(directory.join("client-ca.crt"), clients.pem()).unwrap();
         std::fs::write(directory.join("proxy-ca.crt"), proxies.pem()).unwrap();
         let key = KeyPair::generate().unwrap();
         let front = leaf("front-proxy", &[]).signed_by(&key, &proxies).unwrap();
         std::fs::write(directory.join("front.crt"), front.pem()).unwrap();
         std::fs::write(directory.join("front.key"), key.serialize_pem()).unwrap();
-        Self { clients, strangers, front: front.der().to_vec(), directory: directory.to_owned() }
+        Self { clients, untrusted, front: front.der().to_vec(), directory: directory.to_owned() }
     }
 
     /// What clients' certificates are verified against.
@@ -59,28 +59,28 @@ impl Pki {
     }
 
     /// A certificate of a user with at most two groups.
-    pub(crate) fn client(&self, name: &str, groups: &[&str]) -> Shown {
-        shown(&self.clients, &leaf(name, groups))
+    pub(crate) fn client(&self, name: &str, groups: &[&str]) -> ClientCertificate {
+        issue(&self.clients, &leaf(name, groups))
     }
 
     /// One of a CA that weir does not know.
-    pub(crate) fn stranger(&self, name: &str) -> Shown {
-        shown(&self.strangers, &leaf(name, &["system:masters"]))
+    pub(crate) fn untrusted(&self, name: &str) -> ClientCertificate {
+        issue(&self.untrusted, &leaf(name, &["system:masters"]))
     }
 
     /// A certificate that is good for some seconds yet.
-    pub(crate) fn expiring(&self, name: &str, lasts: Duration) -> Shown {
+    pub(crate) fn expiring(&self, name: &str, lasts: Duration) -> ClientCertificate {
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
         let mut params = leaf(name, &[]);
         params.not_after = date_time_ymd(1970, 1, 1) + since_epoch + lasts;
-        shown(&self.clients, &params)
+        issue(&self.clients, &params)
     }
 
     /// One that was good once.
-    pub(crate) fn expired(&self, name: &str) -> Shown {
+    pub(crate) fn expired(&self, name: &str) -> ClientCertificate {
         let mut params = leaf(name, &["system:masters"]);
         params.not_after = date_time_ymd(2020, 1, 1);
-        shown(&self.clients, &params)
+        issue(&self.clients, &params)
     }
 }
 
@@ -104,7 +104,7 @@ fn leaf(name: &str, groups: &[&str]) -> CertificateParams {
     params
 }
 
-fn shown(ca: &Ca, params: &CertificateParams) -> Shown {
+fn issue(ca: &Ca, params: &CertificateParams) -> ClientCertificate {
     let key = KeyPair::generate().unwrap();
     let certificate = params.signed_by(&key, ca).unwrap();
     let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();

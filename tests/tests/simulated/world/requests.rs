@@ -3,7 +3,7 @@
 use weir_sim::RequestLine;
 
 use super::World;
-use crate::truth::Collection;
+use crate::oracle::Collection;
 
 // === impl World ===
 
@@ -29,10 +29,10 @@ impl World {
     /// comparisons with a small collection, which ask for other numbers at once.
     pub(crate) fn feed_lists(&self, collection: &Collection, mark: usize) -> Vec<RequestLine> {
         let is_list = |line: &RequestLine| {
-            let is_question = ["fieldSelector", "limit=1000", "limit=5000", "limit=200"]
+            let is_probe = ["fieldSelector", "limit=1000", "limit=5000", "limit=200"]
                 .iter()
                 .any(|part| line.uri.contains(part));
-            line.user_agent.contains("(feed)") && line.verb == "list" && !is_question
+            line.user_agent.contains("(feed)") && line.verb == "list" && !is_probe
         };
         let path = format!("{}?", collection.path(None));
         self.since(mark).into_iter().filter(|line| is_list(line) && line.uri.contains(&path)).collect()
@@ -55,7 +55,7 @@ impl World {
 
     /// Nothing behind the mark came from a client: weir answered by itself.
     #[track_caller]
-    pub(crate) fn answered_by_weir(&self, mark: usize) {
+    pub(crate) fn assert_no_passthrough(&self, mark: usize) {
         let is_own = |line: &&RequestLine| {
             ["(feed)", "(review)", "(proof)"].iter().any(|role| line.user_agent.contains(role))
         };

@@ -6,8 +6,8 @@ use std::time::Duration;
 use weir_proxy::mirror::registry::MirrorState;
 use weir_sim::{Node, Op, StoreKey};
 
+use crate::oracle::{Collection, Selection};
 use crate::stream::Event;
-use crate::truth::{Choice, Collection};
 use crate::world::World;
 
 /// How long a mirror goes on here that nobody uses.
@@ -15,12 +15,12 @@ const IDLE: Duration = Duration::from_millis(400);
 
 /// Starts a mirror, and leaves it alone.
 async fn list(world: &World, collection: &Collection) {
-    let path = Choice::all(collection).path("watch=1&resourceVersion=0&timeoutSeconds=1");
-    world.client.watch(&path).await.mirrored();
-    world.mirrored(&Choice::all(collection).path("resourceVersion=0")).await;
+    let path = Selection::all(collection).path("watch=1&resourceVersion=0&timeoutSeconds=1");
+    world.client.watch(&path).await.assert_mirrored();
+    world.get_when_mirrored(&Selection::all(collection).path("resourceVersion=0")).await;
 }
 
-fn is_there(world: &World, collection: &Collection) -> bool {
+fn has_mirror(world: &World, collection: &Collection) -> bool {
     world.mirrors.state(&collection.mirror_id()).is_some()
 }
 
@@ -35,19 +35,19 @@ async fn a_mirror_ends_that_nobody_uses_and_gives_its_memory_back() {
     let world = World::with(131, |settings| (settings.mirrors, settings.idle) = (Vec::new(), IDLE)).await;
     let (pods, maps) = (world.collection("pods"), world.collection("configmaps"));
     let mut watch =
-        world.client.watch(&Choice::all(&pods).path("watch=1&resourceVersion=0")).await.mirrored();
+        world.client.watch(&Selection::all(&pods).path("watch=1&resourceVersion=0")).await.assert_mirrored();
     assert!(matches!(watch.next().await, Event::Change(_)));
     let kept = Arc::downgrade(&world.mirror(&pods));
     list(&world, &maps).await;
     let unused = Arc::downgrade(&world.mirror(&maps));
-    world.until("the mirror of config maps ends", || !is_there(&world, &maps)).await;
+    world.until("the mirror of config maps ends", || !has_mirror(&world, &maps)).await;
     world.until("nothing is left of it", || unused.upgrade().is_none()).await;
-    assert!(is_there(&world, &pods) && kept.upgrade().is_some(), "somebody watches pods");
+    assert!(has_mirror(&world, &pods) && kept.upgrade().is_some(), "somebody watches pods");
     drop(watch);
-    world.until("the mirror of pods ends", || !is_there(&world, &pods)).await;
+    world.until("the mirror of pods ends", || !has_mirror(&world, &pods)).await;
     world.until("nothing is left of it", || kept.upgrade().is_none()).await;
     list(&world, &maps).await;
-    assert!(is_there(&world, &maps), "who comes later starts another");
+    assert!(has_mirror(&world, &maps), "who comes later starts another");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -59,19 +59,19 @@ async fn a_mirror_that_is_named_never_ends_for_want_of_users() {
     let mut ticks = tokio::time::interval(IDLE);
     for _ in 0..4 {
         ticks.tick().await;
-        world.client.get(&Choice::all(&pods).path("resourceVersion=0")).await.mirrored();
+        world.client.get(&Selection::all(&pods).path("resourceVersion=0")).await.assert_mirrored();
     }
-    assert!(before.upgrade().is_some() && is_there(&world, &nodes));
+    assert!(before.upgrade().is_some() && has_mirror(&world, &nodes));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rl01_a_kind_that_is_deleted_ends_its_watches_and_comes_back_anew() {
     let world = World::start(133).await;
     let gauges = world.collection("gauges.metering.weir.test");
-    let choice = Choice::all(&gauges);
-    let from_now = choice.path(&format!("watch=1&resourceVersion={}", world.head()));
-    world.settled(&gauges).await;
-    let mut watch = world.client.watch(&from_now).await.mirrored();
+    let selection = Selection::all(&gauges);
+    let from_now = selection.path(&format!("watch=1&resourceVersion={}", world.head()));
+    world.wait_for_sync(&gauges).await;
+    let mut watch = world.client.watch(&from_now).await.assert_mirrored();
     let before = Arc::downgrade(&world.mirror(&gauges));
     serve_gauges(&world, false);
     assert!(matches!(watch.next().await, Event::Error { code: 410, .. }), "its client has to list again");
@@ -79,25 +79,25 @@ async fn rl01_a_kind_that_is_deleted_ends_its_watches_and_comes_back_anew() {
     drop(watch);
     world.until("the mirror is gone", || before.upgrade().is_none()).await;
     for query in ["resourceVersion=0", "watch=1&resourceVersion=0", ""] {
-        let answer = world.client.get(&choice.path(query)).await;
-        assert_eq!(answer.code, 404, "{query}: {}", answer.text());
-        assert!(answer.answered_by().starts_with("passed; "), "{query}");
+        let response = world.client.get(&selection.path(query)).await;
+        assert_eq!(response.code, 404, "{query}: {}", response.text());
+        assert!(response.answered_by().starts_with("passed; "), "{query}");
     }
     serve_gauges(&world, true);
-    world.mirrored(&choice.path("resourceVersion=0")).await;
-    world.client.watch(&choice.path("watch=1&resourceVersion=0")).await.mirrored();
-    world.settled(&gauges).await;
+    world.get_when_mirrored(&selection.path("resourceVersion=0")).await;
+    world.client.watch(&selection.path("watch=1&resourceVersion=0")).await.assert_mirrored();
+    world.wait_for_sync(&gauges).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rl02_a_kind_whose_selectable_fields_change_is_mirrored_anew() {
     let world = World::start(134).await;
     let gauges = world.collection("gauges.metering.weir.test");
-    let by_unit = Choice::all(&gauges).path("resourceVersion=0&fieldSelector=spec.unit%3Dms");
-    world.client.get(&by_unit).await.mirrored();
-    world.settled(&gauges).await;
-    let from_now = Choice::all(&gauges).path(&format!("watch=1&resourceVersion={}", world.head()));
-    let mut watch = world.client.watch(&from_now).await.mirrored();
+    let by_unit = Selection::all(&gauges).path("resourceVersion=0&fieldSelector=spec.unit%3Dms");
+    world.client.get(&by_unit).await.assert_mirrored();
+    world.wait_for_sync(&gauges).await;
+    let from_now = Selection::all(&gauges).path(&format!("watch=1&resourceVersion={}", world.head()));
+    let mut watch = world.client.watch(&from_now).await.assert_mirrored();
     world.sim.with(|cluster| {
         let resource = cluster.resource("customresourcedefinitions.apiextensions.k8s.io").unwrap();
         let patch = r#"{"spec":{"versions":[{"name":"v1","served":true,"selectableFields":[]}]}}"#;
@@ -113,10 +113,10 @@ async fn rl02_a_kind_whose_selectable_fields_change_is_mirrored_anew() {
     );
     drop(watch);
     let by_unit = by_unit.as_str();
-    world.mirrored(&Choice::all(&gauges).path("resourceVersion=0")).await;
-    let answer = world.client.get(by_unit).await;
-    assert_eq!(answer.code, 400, "the field is not selectable any more: {}", answer.text());
-    let is_anew =
+    world.get_when_mirrored(&Selection::all(&gauges).path("resourceVersion=0")).await;
+    let response = world.client.get(by_unit).await;
+    assert_eq!(response.code, 400, "the field is not selectable any more: {}", response.text());
+    let is_rebuilt =
         matches!(&*world.mirrors.state(&gauges.mirror_id()).unwrap().borrow(), MirrorState::Ready(_));
-    assert!(is_anew);
+    assert!(is_rebuilt);
 }

@@ -3,20 +3,20 @@
 use futures_util::future::join_all;
 use weir_sim::{Node, Op};
 
-use crate::client::{Protocol, Whole};
+use crate::client::{BufferedResponse, Protocol};
+use crate::oracle::Selection;
 use crate::stream::Event;
-use crate::truth::Choice;
 use crate::world::World;
 
 /// Both answers to a request in a form.
-async fn both(world: &World, accept: &str, path: &str) -> (Whole, Whole) {
+async fn both(world: &World, accept: &str, path: &str) -> (BufferedResponse, BufferedResponse) {
     let (ours, theirs) = (world.client.with_header("accept", accept), world.upstream(0));
     let theirs = theirs.with_header("accept", accept);
     tokio::join!(ours.get(path), theirs.get(path))
 }
 
 /// The body without the floor that a 410 names, which differs between servers.
-fn without_floor(response: &Whole) -> String {
+fn without_floor(response: &BufferedResponse) -> String {
     let body = response.body.escape_ascii().to_string();
     let Some((head, rest)) = body.split_once("too old resource version: 1 (") else { return body };
     format!("{head}{}", rest.trim_start_matches(|digit: char| digit.is_ascii_digit()))
@@ -27,7 +27,7 @@ async fn ng01_other_forms_are_upstreams_own() {
     let world = World::start(121).await;
     world.create("team-0", "last");
     let maps = world.collection("configmaps");
-    world.settled(&maps).await;
+    world.wait_for_sync(&maps).await;
     let head = world.head();
     let paths = [
         format!("/api/v1/configmaps?resourceVersion={head}&resourceVersionMatch=Exact"),
@@ -54,10 +54,10 @@ async fn ng01_other_forms_are_upstreams_own() {
         "application/json;q=0.1,application/yaml",
     ] {
         // Of custom resources there is none; of others there is a mirror, if upstream writes it, which the simulated one does not.
-        let is_asked = |path: &&String| !accept.contains("protobuf") || path.starts_with("/apis/metering");
-        let asked: Vec<_> = paths.iter().filter(is_asked).collect();
-        let answers = join_all(asked.iter().map(|path| both(&world, accept, path))).await;
-        for (path, (ours, theirs)) in asked.iter().zip(answers) {
+        let applies = |path: &&String| !accept.contains("protobuf") || path.starts_with("/apis/metering");
+        let requested: Vec<_> = paths.iter().filter(applies).collect();
+        let responses = join_all(requested.iter().map(|path| both(&world, accept, path))).await;
+        for (path, (ours, theirs)) in requested.iter().zip(responses) {
             assert_eq!(
                 (ours.code, without_floor(&ours)),
                 (theirs.code, without_floor(&theirs)),
@@ -102,18 +102,18 @@ async fn pg09_keys_are_ordered_as_upstream_orders_them() {
         }
     }
     let maps = world.collection("configmaps");
-    world.settled(&maps).await;
+    world.wait_for_sync(&maps).await;
     let head = world.head();
     let exact = format!("resourceVersion={head}&resourceVersionMatch=Exact");
     for namespace in [None, Some("ns"), Some("ns1"), Some("ns.1")] {
         let path = format!("{}?{exact}", maps.path(namespace));
-        let ours = world.client.get(&path).await.mirrored();
+        let ours = world.client.get(&path).await.assert_mirrored();
         assert_eq!(ours.text(), world.upstream(0).get(&path).await.text());
         let mut path = format!("{path}&limit=1");
         let mut paged = Vec::new();
         loop {
             let (ours, theirs) =
-                (world.client.get(&path).await.mirrored(), world.upstream(0).get(&path).await);
+                (world.client.get(&path).await.assert_mirrored(), world.upstream(0).get(&path).await);
             assert_eq!(ours.text(), theirs.text(), "{path}");
             let (meta, items) = maps.items(&ours);
             paged.extend(items);
@@ -135,15 +135,15 @@ async fn se05_a_namespace_is_not_a_prefix() {
         world.sim.apply(Op::Create { resource: namespaces, namespace: None, body }).unwrap();
     }
     let maps = world.collection("configmaps");
-    let choice = Choice::all(&maps).in_namespace("ns1");
-    let path = choice.path(&format!("watch=1&resourceVersion={}", world.head()));
-    let mut stream = world.client.watch(&path).await.mirrored();
-    let named = Choice::all(&maps).named("a");
+    let selection = Selection::all(&maps).in_namespace("ns1");
+    let path = selection.path(&format!("watch=1&resourceVersion={}", world.head()));
+    let mut stream = world.client.watch(&path).await.assert_mirrored();
+    let named = Selection::all(&maps).named("a");
     let mut by_name = world
         .client
         .watch(&named.path(&format!("watch=1&resourceVersion={}", world.head())))
         .await
-        .mirrored();
+        .assert_mirrored();
     let mut last = None;
     for name in ["a", "aa", "b"] {
         for namespace in ["ns11", "ns1-x", "ns1"] {
@@ -158,9 +158,9 @@ async fn se05_a_namespace_is_not_a_prefix() {
             }
         }
     }
-    world.settled(&maps).await;
+    world.wait_for_sync(&maps).await;
     for query in ["resourceVersion=0", "limit=2", &format!("resourceVersion={}", last.unwrap())] {
-        let list = world.client.get(&choice.path(query)).await;
+        let list = world.client.get(&selection.path(query)).await;
         assert!(maps.items(&list).1.iter().all(|item| item.key.namespace() == "ns1"), "{query}");
     }
 }
@@ -176,9 +176,9 @@ async fn an_answer_to_head_has_no_body() {
         ("/apis/metering.weir.test/v1/gauges?resourceVersion=0", 200),
     ] {
         for protocol in [Protocol::Http1, Protocol::Http2] {
-            let client = world.client.speaking(protocol);
-            let answer = client.send("HEAD", path, bytes::Bytes::new()).await.whole().await;
-            assert_eq!((answer.code, answer.text()), (code, ""), "{protocol:?} {path}");
+            let client = world.client.with_protocol(protocol);
+            let response = client.send("HEAD", path, bytes::Bytes::new()).await.buffer().await;
+            assert_eq!((response.code, response.text()), (code, ""), "{protocol:?} {path}");
         }
     }
 }

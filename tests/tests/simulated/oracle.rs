@@ -7,10 +7,12 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use weir_core::message::ChangeKind;
 use weir_core::{ObjectKey, ResourceVersion};
-use weir_sim::{EventType, Object, Record, ResourceId, ResourceInfo, Sim, Upheaval};
-use weir_tests::checker::{History, Item, Listing, Seen, Version, Watch, check_list, check_watch};
+use weir_sim::{EventType, LogDisruption, Object, Record, ResourceId, ResourceInfo, Sim};
+use weir_tests::checker::{
+    History, Item, ObservedEvent, ObservedList, Version, Watch, check_list, check_watch,
+};
 
-use crate::client::Whole;
+use crate::client::BufferedResponse;
 
 /// One collection of the simulation.
 #[derive(Clone, Debug)]
@@ -18,33 +20,33 @@ pub(crate) struct Collection {
     pub(crate) id: ResourceId,
     info: ResourceInfo,
     /// Whether it is compared without what only one release of upstream writes.
-    is_of_any_release: bool,
+    ignores_release: bool,
 }
 
 /// The lives of a collection's log: each restored backup begins another.
-pub(crate) struct Truth {
-    pub(crate) lives: Vec<History>,
+pub(crate) struct Oracle {
+    pub(crate) histories: Vec<History>,
 }
 
 /// What a client asks for, and which objects that means.
 #[derive(Clone)]
-pub(crate) struct Choice {
+pub(crate) struct Selection {
     pub(crate) collection: Collection,
     pub(crate) namespace: Option<String>,
     /// Parameters of the query, each with a `&` behind it.
     pub(crate) query: String,
-    means: Arc<dyn Fn(&Version) -> bool + Send + Sync>,
+    predicate: Arc<dyn Fn(&Version) -> bool + Send + Sync>,
 }
 
 /// Half-open range of hashes in 16ths of the space.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Sixteenths {
+pub(crate) struct HashRange {
     pub(crate) from: u8,
     pub(crate) to: u8,
 }
 
 #[derive(Deserialize)]
-struct Named {
+struct PartialObject {
     metadata: Metadata,
 }
 
@@ -79,7 +81,8 @@ pub(crate) const NEW_DEFAULT: &str = r#","enableServiceLinks":true"#;
 
 /// The version whose JSON this is.
 pub(crate) fn version_of(json: &str) -> Version {
-    let Named { metadata } = serde_json::from_str(json).unwrap_or_else(|error| panic!("{error}: {json}"));
+    let PartialObject { metadata } =
+        serde_json::from_str(json).unwrap_or_else(|error| panic!("{error}: {json}"));
     Version {
         key: ObjectKey::new(&metadata.namespace, &metadata.name),
         uid: metadata.uid.into(),
@@ -111,18 +114,18 @@ impl Collection {
     pub(crate) fn named(sim: &Sim, name: &str) -> Self {
         let id = sim.resource(name).unwrap_or_else(|| panic!("no resource {name}"));
         let info = sim.read(|cluster| cluster.catalog().info(id).clone());
-        Self { id, info, is_of_any_release: false }
+        Self { id, info, ignores_release: false }
     }
 
     /// The same, whichever release of upstream has written it.
-    pub(crate) fn of_any_release(self) -> Self {
-        Self { is_of_any_release: true, ..self }
+    pub(crate) fn ignoring_release(self) -> Self {
+        Self { ignores_release: true, ..self }
     }
 
     /// A version as it is compared.
-    fn compared(&self, version: &Version) -> Version {
+    fn normalize(&self, version: &Version) -> Version {
         let mut version = version.clone();
-        if self.is_of_any_release {
+        if self.ignores_release {
             let body = std::str::from_utf8(&version.body).unwrap();
             version.body = body.replace(NEW_DEFAULT, "").into();
         }
@@ -142,12 +145,12 @@ impl Collection {
     pub(crate) fn path(&self, namespace: Option<&str>) -> String {
         let gvr = self.gvr();
         let root = if gvr.group.is_empty() { "/api".to_owned() } else { format!("/apis/{}", gvr.group) };
-        let place = namespace.map_or_else(String::new, |namespace| format!("namespaces/{namespace}/"));
-        format!("{root}/{}/{place}{}", gvr.version, gvr.resource)
+        let prefix = namespace.map_or_else(String::new, |namespace| format!("namespaces/{namespace}/"));
+        format!("{root}/{}/{prefix}{}", gvr.version, gvr.resource)
     }
 
     /// The items of a list as single objects: built-in kinds lack kind and apiVersion there.
-    pub(crate) fn items(&self, list: &Whole) -> (ListMetadata, Vec<Version>) {
+    pub(crate) fn items(&self, list: &BufferedResponse) -> (ListMetadata, Vec<Version>) {
         let parsed: List<'_> =
             serde_json::from_slice(&list.body).unwrap_or_else(|error| panic!("{error}: {}", list.text()));
         let full = |item: &&RawValue| match self.info.is_custom() {
@@ -163,26 +166,26 @@ impl Collection {
     }
 
     /// What the log says of it.
-    pub(crate) fn truth(&self, sim: &Sim) -> Truth {
-        let mut lives = vec![History::default()];
+    pub(crate) fn oracle(&self, sim: &Sim) -> Oracle {
+        let mut histories = vec![History::default()];
         for record in sim.log() {
-            let life = lives.last_mut().unwrap();
+            let life = histories.last_mut().unwrap();
             match record {
                 Record::Event(event) if event.resource == self.id => {
                     let kind = match event.event {
                         EventType::Added | EventType::Modified => ChangeKind::Put,
                         EventType::Deleted => ChangeKind::Delete,
                     };
-                    life.push(kind, self.compared(&recorded(&event.object)));
+                    life.push(kind, self.normalize(&recorded(&event.object)));
                 }
-                Record::Upheaval(Upheaval::Restored(at)) => {
+                Record::Upheaval(LogDisruption::Restored(at)) => {
                     let next = life.cut_at(at);
-                    lives.push(next);
+                    histories.push(next);
                 }
                 Record::Event(_) | Record::Upheaval(_) => {}
             }
         }
-        Truth { lives }
+        Oracle { histories }
     }
 }
 
@@ -194,121 +197,129 @@ impl ListMetadata {
     }
 }
 
-// === impl Truth ===
+// === impl Oracle ===
 
-impl Truth {
+impl Oracle {
     /// The log of the present life.
-    pub(crate) fn now(&self) -> &History {
-        self.lives.last().unwrap()
+    pub(crate) fn current(&self) -> &History {
+        self.histories.last().unwrap()
     }
 
     /// The revision of the last event that a client of the choice has to see, if any lies behind `after`.
-    pub(crate) fn last_event(&self, choice: &Choice, after: ResourceVersion) -> Option<ResourceVersion> {
-        let now = self.now();
-        now.events(&*choice.means, after, now.last()).last().map(|seen| seen.version.rv)
+    pub(crate) fn last_event(
+        &self,
+        selection: &Selection,
+        after: ResourceVersion,
+    ) -> Option<ResourceVersion> {
+        let now = self.current();
+        now.events(&*selection.predicate, after, now.last()).last().map(|seen| seen.version.rv)
     }
 
     /// The events of the choice behind `after`.
-    pub(crate) fn events(&self, choice: &Choice, after: ResourceVersion) -> Vec<Seen> {
-        let now = self.now();
-        now.events(&*choice.means, after, now.last()).collect()
+    pub(crate) fn events(&self, selection: &Selection, after: ResourceVersion) -> Vec<ObservedEvent> {
+        let now = self.current();
+        now.events(&*selection.predicate, after, now.last()).collect()
     }
 
     /// How many objects of the choice there are.
-    pub(crate) fn count(&self, choice: &Choice) -> usize {
-        self.now().snapshot(self.now().last()).iter().filter(|version| (choice.means)(version)).count()
+    pub(crate) fn count(&self, selection: &Selection) -> usize {
+        self.current()
+            .snapshot(self.current().last())
+            .iter()
+            .filter(|version| (selection.predicate)(version))
+            .count()
     }
 
     #[track_caller]
-    pub(crate) fn check_watch(&self, choice: &Choice, watch: &Watch) {
-        let compared = |item: &Item| match item {
-            Item::Event(Seen { kind, version }) => {
-                Item::Event(Seen { kind: *kind, version: choice.collection.compared(version) })
+    pub(crate) fn check_watch(&self, selection: &Selection, watch: &Watch) {
+        let normalize = |item: &Item| match item {
+            Item::Event(ObservedEvent { kind, version }) => {
+                Item::Event(ObservedEvent { kind: *kind, version: selection.collection.normalize(version) })
             }
             Item::Bookmark(at) => Item::Bookmark(*at),
         };
-        let watch = &Watch { items: watch.items.iter().map(compared).collect(), ..*watch };
-        if let Err(fault) = check_watch(self.now(), &*choice.means, watch) {
+        let watch = &Watch { items: watch.items.iter().map(normalize).collect(), ..*watch };
+        if let Err(fault) = check_watch(self.current(), &*selection.predicate, watch) {
             let at = watch.items.iter().map(|item| match item {
                 Item::Event(seen) => format!("{:?}@{}", seen.kind, seen.version.rv),
                 Item::Bookmark(at) => format!("bookmark@{at}"),
             });
-            panic!("{choice:?} from {}: {fault}\n{:?}", watch.after, at.collect::<Vec<_>>());
+            panic!("{selection:?} from {}: {fault}\n{:?}", watch.after, at.collect::<Vec<_>>());
         }
     }
 
     /// Judges a list that was read in one go or whose pages were joined.
     #[track_caller]
-    pub(crate) fn check_list(&self, choice: &Choice, listing: &Listing) {
-        let items = listing.items.iter().map(|version| choice.collection.compared(version)).collect();
-        let listing = &Listing { items, ..*listing };
-        if let Err(fault) = check_list(self.now(), &*choice.means, listing) {
-            panic!("{choice:?}: {fault}");
+    pub(crate) fn check_list(&self, selection: &Selection, listing: &ObservedList) {
+        let items = listing.items.iter().map(|version| selection.collection.normalize(version)).collect();
+        let listing = &ObservedList { items, ..*listing };
+        if let Err(fault) = check_list(self.current(), &*selection.predicate, listing) {
+            panic!("{selection:?}: {fault}");
         }
     }
 }
 
-// === impl Choice ===
+// === impl Selection ===
 
-impl Choice {
+impl Selection {
     /// All objects of a collection.
     pub(crate) fn all(collection: &Collection) -> Self {
         Self {
             collection: collection.clone(),
             namespace: None,
             query: String::new(),
-            means: Arc::new(|_| true),
+            predicate: Arc::new(|_| true),
         }
     }
 
     pub(crate) fn in_namespace(self, namespace: &str) -> Self {
         let owned = namespace.to_owned();
-        let means = move |version: &Version| version.key.namespace() == owned;
-        Self { namespace: Some(namespace.to_owned()), ..self.and("", means) }
+        let predicate = move |version: &Version| version.key.namespace() == owned;
+        Self { namespace: Some(namespace.to_owned()), ..self.and("", predicate) }
     }
 
     /// Objects with that label value; the label is named nowhere else in an object.
     pub(crate) fn tier(self, tier: &str) -> Self {
         let text = format!(r#""tier":"{tier}""#);
-        let means = move |version: &Version| contains(version, &text);
-        self.and(&format!("labelSelector=tier%3D{tier}&"), means)
+        let predicate = move |version: &Version| contains(version, &text);
+        self.and(&format!("labelSelector=tier%3D{tier}&"), predicate)
     }
 
     pub(crate) fn not_tier(self, tier: &str) -> Self {
         let text = format!(r#""tier":"{tier}""#);
-        let means = move |version: &Version| !contains(version, &text);
-        self.and(&format!("labelSelector=tier%21%3D{tier}&"), means)
+        let predicate = move |version: &Version| !contains(version, &text);
+        self.and(&format!("labelSelector=tier%21%3D{tier}&"), predicate)
     }
 
     pub(crate) fn on_node(self, node: &str) -> Self {
         let text = format!(r#""nodeName":"{node}""#);
-        let means = move |version: &Version| contains(version, &text);
-        self.and(&format!("fieldSelector=spec.nodeName%3D{node}&"), means)
+        let predicate = move |version: &Version| contains(version, &text);
+        self.and(&format!("fieldSelector=spec.nodeName%3D{node}&"), predicate)
     }
 
     pub(crate) fn with_unit(self, unit: &str) -> Self {
         let text = format!(r#""unit":"{unit}""#);
-        let means = move |version: &Version| contains(version, &text);
-        self.and(&format!("fieldSelector=spec.unit%3D{unit}&"), means)
+        let predicate = move |version: &Version| contains(version, &text);
+        self.and(&format!("fieldSelector=spec.unit%3D{unit}&"), predicate)
     }
 
     pub(crate) fn named(self, name: &str) -> Self {
         let owned = name.to_owned();
-        let means = move |version: &Version| version.key.name() == owned;
+        let predicate = move |version: &Version| version.key.name() == owned;
         let selector = weir_core::selector::FieldSelector::equals("metadata.name", name).to_string();
-        self.and(&format!("fieldSelector={}&", weir_core::query::escape(&selector)), means)
+        self.and(&format!("fieldSelector={}&", weir_core::query::escape(&selector)), predicate)
     }
 
     /// Objects whose uid's hash lies in the range.
-    pub(crate) fn uids(self, range: Sixteenths) -> Self {
-        let means = move |version: &Version| range.contains(fnv(&version.uid));
-        self.and(&range.selector("uid"), means)
+    pub(crate) fn uids(self, range: HashRange) -> Self {
+        let predicate = move |version: &Version| range.contains(fnv(&version.uid));
+        self.and(&range.selector("uid"), predicate)
     }
 
     /// Objects whose namespace's hash lies in the range.
-    pub(crate) fn namespaces(self, range: Sixteenths) -> Self {
-        let means = move |version: &Version| range.contains(fnv(version.key.namespace()));
-        self.and(&range.selector("namespace"), means)
+    pub(crate) fn namespaces(self, range: HashRange) -> Self {
+        let predicate = move |version: &Version| range.contains(fnv(version.key.namespace()));
+        self.and(&range.selector("namespace"), predicate)
     }
 
     /// The path of the collection with the selectors and more parameters.
@@ -317,13 +328,13 @@ impl Choice {
     }
 
     fn and(self, query: &str, also: impl Fn(&Version) -> bool + Send + Sync + 'static) -> Self {
-        let before = self.means;
-        let means = Arc::new(move |version: &Version| before(version) && also(version));
-        Self { query: self.query + query, means, ..self }
+        let before = self.predicate;
+        let predicate = Arc::new(move |version: &Version| before(version) && also(version));
+        Self { query: self.query + query, predicate, ..self }
     }
 }
 
-impl std::fmt::Debug for Choice {
+impl std::fmt::Debug for Selection {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.path(""))
     }
@@ -333,9 +344,9 @@ fn contains(version: &Version, text: &str) -> bool {
     std::str::from_utf8(&version.body).unwrap().contains(text)
 }
 
-// === impl Sixteenths ===
+// === impl HashRange ===
 
-impl Sixteenths {
+impl HashRange {
     pub(crate) fn contains(self, hash: u64) -> bool {
         let sixteenth = u8::try_from(hash >> 60).unwrap();
         self.from <= sixteenth && sixteenth < self.to

@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::stream::Watching;
-use crate::truth::{Choice, Collection};
+use crate::oracle::{Collection, Selection};
+use crate::stream::WatchStream;
 use crate::world::World;
 
 /// A watch of config maps that goes on.
-async fn watched(world: &World) -> (Collection, Watching) {
+async fn watch_config_maps(world: &World) -> (Collection, WatchStream) {
     let maps = world.collection("configmaps");
-    let path = Choice::all(&maps).path(&format!("watch=1&resourceVersion={}", world.head()));
-    let stream = world.client.watch(&path).await.mirrored();
+    let path = Selection::all(&maps).path(&format!("watch=1&resourceVersion={}", world.head()));
+    let stream = world.client.watch(&path).await.assert_mirrored();
     (maps, stream)
 }
 
@@ -22,7 +22,7 @@ async fn en_05_events_are_whole_however_upstream_sends_them() {
     for (bytes, length) in [(1, 9), (7, 1_460), (1_460, 100_000), (65_537, 3 << 20)] {
         // A new world each time: an instance keeps its piece size until a watch takes it.
         let world = World::start(151).await;
-        let (maps, mut stream) = watched(&world).await;
+        let (maps, mut stream) = watch_config_maps(&world).await;
         world.create("team-0", "torn");
         stream.change().await;
         for instance in [0, 1].map(|number| world.sim.instance(number)) {
@@ -46,17 +46,17 @@ async fn en_05_events_are_whole_however_upstream_sends_them() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wr_14_streams_that_say_an_error_are_left_and_asked_again_when_they_want() {
     let world = World::start(152).await;
-    let (maps, mut stream) = watched(&world).await;
+    let (maps, mut stream) = watch_config_maps(&world).await;
     for (code, retry_after) in [(500, 0), (504, 0), (429, 2)] {
         for instance in [0, 1].map(|number| world.sim.instance(number)) {
-            instance.fail_with(maps.id, 1, (code, retry_after));
+            instance.fail_watches(maps.id, 1, code, retry_after);
             instance.cut_streams();
         }
-        let began = Instant::now();
+        let started_at = Instant::now();
         let written = world.create("team-0", &format!("after-{code}"));
         assert_eq!(stream.change().await.version.rv, written, "after {code}");
         assert!(
-            began.elapsed() >= Duration::from_secs(retry_after.into()),
+            started_at.elapsed() >= Duration::from_secs(retry_after.into()),
             "after {code} it was asked at once"
         );
     }
@@ -65,13 +65,13 @@ async fn wr_14_streams_that_say_an_error_are_left_and_asked_again_when_they_want
     instances.iter().for_each(weir_sim::InstanceHandle::hold);
     let written = world.create("team-0", "after-410");
     for instance in instances {
-        instance.fail_with(maps.id, 1, (410, 0));
+        instance.fail_watches(maps.id, 1, 410, 0);
         instance.cut_streams();
         instance.catch_up();
     }
-    let rest = stream.rest().await;
+    let rest = stream.read_to_end().await;
     assert!(rest[rest.len() - 2].is_expired(), "{rest:?}");
-    world.settled(&maps).await;
-    let list = world.client.get(&Choice::all(&maps).path("resourceVersion=0")).await.mirrored();
+    world.wait_for_sync(&maps).await;
+    let list = world.client.get(&Selection::all(&maps).path("resourceVersion=0")).await.assert_mirrored();
     assert!(maps.items(&list).1.iter().any(|version| version.rv == written));
 }

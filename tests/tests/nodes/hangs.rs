@@ -3,27 +3,31 @@
 
 use std::time::Duration;
 
-use weir_shard_node::follower::FollowLimits;
-use weir_tests::checker::Listing;
+use weir_shard_node::follower::FollowTimeouts;
+use weir_tests::checker::ObservedList;
 
 use crate::faults::{finish, watchers};
-use crate::truth::{Choice, Collection};
-use crate::watcher::Saw;
+use crate::oracle::{Collection, Selection};
+use crate::watcher::WatcherLog;
 use crate::world::{Settings, World};
 
 /// A consistent list, judged: it holds what was written before it was asked for.
-async fn fresh_list(world: &World, collection: &Collection) {
+async fn check_consistent_list(world: &World, collection: &Collection) {
     let head = world.head();
-    let list = world.client.get(&Choice::all(collection).path("")).await.fresh();
+    let list = world.client.get(&Selection::all(collection).path("")).await.assert_consistent();
     let (meta, items) = collection.items(&list);
-    let listing = Listing { at: meta.at(), items, not_older_than: head, ..Listing::default() };
-    collection.truth(&world.sim).check_list(&Choice::all(collection), &listing);
+    let listing = ObservedList { at: meta.at(), items, not_older_than: head, ..ObservedList::default() };
+    collection.oracle(&world.sim).check_list(&Selection::all(collection), &listing);
 }
 
 /// No watcher noticed a thing, and nothing was listed again. Lists that had to be fresh may have been upstream's.
-fn undisturbed(world: &World, (collection, mark): (&Collection, usize), saw: &[Saw]) {
-    for saw in saw {
-        assert_eq!((saw.rounds.len(), saw.breaks, saw.refusals), (1, 0, 0), "a client had to begin again");
+fn assert_no_relist(world: &World, collection: &Collection, mark: usize, observed: &[WatcherLog]) {
+    for observed in observed {
+        assert_eq!(
+            (observed.rounds.len(), observed.breaks, observed.refusals),
+            (1, 0, 0),
+            "a client had to begin again"
+        );
     }
     assert_eq!(world.feed_lists(collection, mark), [], "a feed listed again");
 }
@@ -34,20 +38,20 @@ async fn a_node_that_hangs_is_left_and_clients_notice_nothing() {
     let pods = world.collection("pods");
     let mark = world.mark();
     let watchers = watchers(&world, &pods).await;
-    let churning = world.churning(Duration::from_millis(10));
+    let churn = world.start_churn(Duration::from_millis(10));
     for index in 0..world.fleet.len() {
         let lost = world.fleet.peers.sessions_lost();
         let hanging = world.fleet.hang(index).await;
         world.until("the node is left", || world.fleet.peers.sessions_lost() > lost).await;
-        world.settled(&pods).await;
-        fresh_list(&world, &pods).await;
+        world.wait_for_sync(&pods).await;
+        check_consistent_list(&world, &pods).await;
         drop(hanging);
         let peers = &world.fleet.peers;
         world.until("the node is back", || peers.sessions_up() == world.fleet.len()).await;
     }
-    churning.stop(&world).await;
-    let saw = finish(&world, &pods, watchers).await;
-    undisturbed(&world, (&pods, mark), &saw);
+    churn.stop(&world).await;
+    let observed = finish(&world, &pods, watchers).await;
+    assert_no_relist(&world, &pods, mark, &observed);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -61,15 +65,15 @@ async fn both_replicas_that_hang_are_a_hole_and_what_was_open_goes_on_when_they_
         hanging.push(world.fleet.hang(index).await);
     }
     world.churn(20);
-    world.until("the hole is seen", || world.fleet.peers.holes() == [1]).await;
-    let list = world.client.get(&Choice::all(&pods).path("resourceVersion=0")).await;
+    world.until("the hole is seen", || world.fleet.peers.unavailable_shards() == [1]).await;
+    let list = world.client.get(&Selection::all(&pods).path("resourceVersion=0")).await;
     assert_eq!((list.code, list.answered_by()), (200, "passed; mirror is loading"));
     drop(hanging);
     world.churn(20);
-    world.settled(&pods).await;
-    let saw = finish(&world, &pods, watchers).await;
-    for saw in &saw {
-        assert_eq!((saw.rounds.len(), saw.breaks), (1, 0), "a client had to begin again");
+    world.wait_for_sync(&pods).await;
+    let observed = finish(&world, &pods, watchers).await;
+    for observed in &observed {
+        assert_eq!((observed.rounds.len(), observed.breaks), (1, 0), "a client had to begin again");
     }
     assert_eq!(world.feed_lists(&pods, mark), [], "a feed listed again");
 }
@@ -78,11 +82,11 @@ async fn both_replicas_that_hang_are_a_hole_and_what_was_open_goes_on_when_they_
 fn relayed(settings: &mut Settings) {
     settings.fleet.relayed = Some(0);
     let long = Duration::from_secs(600);
-    settings.fleet.limits = FollowLimits { silent: long, behind: long, ..FollowLimits::default() };
+    settings.fleet.limits = FollowTimeouts { silent: long, behind: long, ..FollowTimeouts::default() };
 }
 
 /// Makes the proxy follow node 0, and nobody else of its shard.
-async fn follow_the_first(world: &World) -> usize {
+async fn fail_over_to_node_0(world: &World) -> usize {
     let other = world.fleet.of_shard(0)[1];
     world.fleet.kill(other).await;
     let peers = &world.fleet.peers;
@@ -96,47 +100,47 @@ async fn a_node_that_is_cut_from_its_feed_lags_and_is_left_for_its_replica() {
     let pods = world.collection("pods");
     let mark = world.mark();
     let watchers = watchers(&world, &pods).await;
-    let other = follow_the_first(&world).await;
+    let other = fail_over_to_node_0(&world).await;
     world.churn(20);
-    world.settled(&pods).await;
+    world.wait_for_sync(&pods).await;
     world.fleet.revive(other).await;
     world.fleet.ready().await;
-    let moves = world.mirror(&pods).fanout().moves();
+    let failovers = world.mirror(&pods).fanout().failovers();
     world.fleet.relays.cut();
-    let churning = world.churning(Duration::from_millis(10));
+    let churn = world.start_churn(Duration::from_millis(10));
     for _ in 0..5 {
-        fresh_list(&world, &pods).await;
+        check_consistent_list(&world, &pods).await;
     }
-    world.until("the node is left", || world.mirror(&pods).fanout().moves() > moves).await;
+    world.until("the node is left", || world.mirror(&pods).fanout().failovers() > failovers).await;
     for _ in 0..5 {
-        fresh_list(&world, &pods).await;
+        check_consistent_list(&world, &pods).await;
     }
-    churning.stop(&world).await;
-    world.settled(&pods).await;
+    churn.stop(&world).await;
+    world.wait_for_sync(&pods).await;
     world.fleet.relays.heal();
-    let saw = finish(&world, &pods, watchers).await;
-    undisturbed(&world, (&pods, mark), &saw);
+    let observed = finish(&world, &pods, watchers).await;
+    assert_no_relist(&world, &pods, mark, &observed);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rf08_a_revision_that_the_only_node_has_not_is_waited_for_and_shown_when_it_comes() {
     let world = World::with(214, relayed).await;
     let maps = world.collection("configmaps");
-    world.settled(&maps).await;
-    follow_the_first(&world).await;
+    world.wait_for_sync(&maps).await;
+    fail_over_to_node_0(&world).await;
     world.fleet.relays.cut();
     let written = world.create("team-0", "late");
-    let choice = Choice::all(&maps);
-    let late = choice.path(&format!("resourceVersion={written}&resourceVersionMatch=NotOlderThan"));
-    let answer = world.client.get(&late).await;
-    let is_late = answer.code == 504 || answer.answered_by().starts_with("passed");
-    assert!(is_late, "{} {}", answer.code, answer.answered_by());
-    let mut stream = world.client.watch(&choice.path(&format!("watch=1&resourceVersion={written}"))).await;
-    fresh_list(&world, &maps).await;
+    let selection = Selection::all(&maps);
+    let late = selection.path(&format!("resourceVersion={written}&resourceVersionMatch=NotOlderThan"));
+    let response = world.client.get(&late).await;
+    let is_late = response.code == 504 || response.answered_by().starts_with("passed");
+    assert!(is_late, "{} {}", response.code, response.answered_by());
+    let mut stream = world.client.watch(&selection.path(&format!("watch=1&resourceVersion={written}"))).await;
+    check_consistent_list(&world, &maps).await;
     world.fleet.relays.heal();
-    world.settled(&maps).await;
+    world.wait_for_sync(&maps).await;
     let next = world.patch("team-0", "late", r#"{"data":{"n":"1"}}"#);
     assert_eq!(stream.change().await.version.rv, next, "what follows, and nothing else");
-    let list = world.client.get(&late).await.mirrored();
+    let list = world.client.get(&late).await.assert_mirrored();
     assert!(maps.items(&list).0.at() >= written);
 }

@@ -8,12 +8,12 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
-use crate::client::{LIMIT, Protocol};
-use crate::truth::Choice;
+use crate::client::{Protocol, TIMEOUT};
+use crate::oracle::Selection;
 use crate::world::World;
 
 /// A client that begins a handshake and never goes on, and comes again when it is sent away.
-async fn never_ends(address: std::net::SocketAddr, first_bytes: &[u8]) {
+async fn stall_handshakes(address: std::net::SocketAddr, first_bytes: &[u8]) {
     loop {
         let mut stream = TcpStream::connect(address).await.unwrap();
         // It may be sent away at any time.
@@ -31,71 +31,76 @@ fn metric(world: &World, name: &str) -> u64 {
 async fn handshakes_that_never_end_delay_neither_open_streams_nor_newcomers() {
     const HANDSHAKES: usize = 16;
     let world = World::with(181, |settings| {
-        settings.entrance.handshakes = HANDSHAKES;
-        settings.entrance.hurried = Duration::from_millis(100);
+        settings.connection_limits.handshakes = HANDSHAKES;
+        settings.connection_limits.hurried = Duration::from_millis(100);
     })
     .await;
     let maps = world.collection("configmaps");
-    let watch = Choice::all(&maps).path(&format!("watch=1&resourceVersion={}", world.head()));
-    let mut stream = world.client.watch(&watch).await.mirrored();
+    let watch = Selection::all(&maps).path(&format!("watch=1&resourceVersion={}", world.head()));
+    let mut stream = world.client.watch(&watch).await.assert_mirrored();
     let address = world.client.address();
     // Nothing, the beginning of a ClientHello, and something else.
     for first_bytes in [&b""[..], b"\x16\x03\x01\x02\x00\x01\x00", b"GET / HTTP/1.1\r\n"] {
         for _ in 0..2 * HANDSHAKES {
             let stop = world.tasks.token().clone();
             world.tasks.spawn("storm", async move {
-                stop.run_until_cancelled(never_ends(address, first_bytes)).await;
+                stop.run_until_cancelled(stall_handshakes(address, first_bytes)).await;
             });
         }
     }
-    let gave_way = r#"client_handshakes_failed_total{reason="hurried"}"#;
-    world.until("the storm is there", || metric(&world, gave_way) > HANDSHAKES as u64).await;
+    let evicted = r#"client_handshakes_failed_total{reason="hurried"}"#;
+    world.until("the storm is there", || metric(&world, evicted) > HANDSHAKES as u64).await;
     for round in 0..3 {
-        let began = Instant::now();
+        let started_at = Instant::now();
         let written = world.create("team-0", &format!("written-{round}"));
         assert_eq!(stream.change().await.version.rv, written);
-        let list = world.client.alone().get(&Choice::all(&maps).path("resourceVersion=0")).await.mirrored();
+        let list = world
+            .client
+            .with_new_connection()
+            .get(&Selection::all(&maps).path("resourceVersion=0"))
+            .await
+            .assert_mirrored();
         assert!(maps.items(&list).0.at() >= written);
         // A handshake may take 10 s; the storm of 96 gives way in six steps of 0.1 s.
-        assert!(began.elapsed() < Duration::from_secs(10), "round {round}: {:?}", began.elapsed());
+        assert!(started_at.elapsed() < Duration::from_secs(10), "round {round}: {:?}", started_at.elapsed());
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_is_one_too_many_waits_until_another_has_gone() {
-    let world = World::with(182, |settings| settings.entrance.connections = 3).await;
+    let world = World::with(182, |settings| settings.connection_limits.connections = 3).await;
     let maps = world.collection("configmaps");
-    let list = Choice::all(&maps).path("resourceVersion=0");
-    let others = [0; 3].map(|_| world.client.alone());
+    let list = Selection::all(&maps).path("resourceVersion=0");
+    let others = [0; 3].map(|_| world.client.with_new_connection());
     for other in &others {
-        other.get(&list).await.mirrored();
+        other.get(&list).await.assert_mirrored();
     }
-    let late = world.client.alone();
-    let mut asked = pin!(late.get(&list));
+    let late = world.client.with_new_connection();
+    let mut request = pin!(late.get(&list));
     let full = world.until("a place is waited for", || metric(&world, "client_connections_full_total") == 1);
     tokio::select! {
         biased;
-        _ = asked.as_mut() => panic!("there is no place"),
+        _ = request.as_mut() => panic!("there is no place"),
         () = full => {}
     }
-    others[0].get(&list).await.mirrored();
+    others[0].get(&list).await.assert_mirrored();
     assert_eq!(metric(&world, "client_connections"), 3);
-    others[1].vanish();
-    timeout(LIMIT, asked).await.expect("there is a place").mirrored();
+    others[1].disconnect();
+    timeout(TIMEOUT, request).await.expect("there is a place").assert_mirrored();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_address_has_as_many_connections_as_it_may_and_no_more() {
-    let world = World::with(184, |settings| settings.entrance.of_one_address = Some(2)).await;
-    let list = Choice::all(&world.collection("configmaps")).path("resourceVersion=0");
-    let others = [0; 2].map(|_| world.client.alone());
+    let world = World::with(184, |settings| settings.connection_limits.of_one_address = Some(2)).await;
+    let list = Selection::all(&world.collection("configmaps")).path("resourceVersion=0");
+    let others = [0; 2].map(|_| world.client.with_new_connection());
     for other in &others {
-        other.get(&list).await.mirrored();
+        other.get(&list).await.assert_mirrored();
     }
     let address = world.client.address();
     for refused in 1..=3 {
         let mut stream = TcpStream::connect(address).await.unwrap();
-        let ended = timeout(LIMIT, stream.read(&mut [0])).await.expect("it is ended at once");
+        let ended = timeout(TIMEOUT, stream.read(&mut [0])).await.expect("it is ended at once");
         assert!(!ended.is_ok_and(|read| read > 0));
         assert_eq!(metric(&world, "client_connections_refused_total"), refused);
     }
@@ -105,21 +110,21 @@ async fn one_address_has_as_many_connections_as_it_may_and_no_more() {
     let _elsewhere = elsewhere.connect(address).await.unwrap();
     world.until("it is let in", || metric(&world, "client_connections") == 4).await;
     for other in &others {
-        other.get(&list).await.mirrored();
+        other.get(&list).await.assert_mirrored();
     }
-    others[1].vanish();
+    others[1].disconnect();
     world.until("it is gone", || metric(&world, "client_connections") == 3).await;
-    world.client.alone().get(&list).await.mirrored();
+    world.client.with_new_connection().get(&list).await.assert_mirrored();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_never_asks_is_sent_away_and_one_that_waits_for_events_is_not() {
     let world = World::with(183, |settings| settings.header_timeout = Duration::from_millis(300)).await;
     let maps = world.collection("configmaps");
-    let watch = Choice::all(&maps).path(&format!("watch=1&resourceVersion={}", world.head()));
+    let watch = Selection::all(&maps).path(&format!("watch=1&resourceVersion={}", world.head()));
     let mut streams = Vec::new();
     for protocol in [Protocol::Http1, Protocol::Http2] {
-        streams.push(world.client.speaking(protocol).watch(&watch).await.mirrored());
+        streams.push(world.client.with_protocol(protocol).watch(&watch).await.assert_mirrored());
     }
     for (protocol, first_bytes) in [
         (Protocol::Http1, &b""[..]),
@@ -130,7 +135,7 @@ async fn a_client_that_never_asks_is_sent_away_and_one_that_waits_for_events_is_
         let mut stream = world.client.connect(protocol).await;
         stream.write_all(first_bytes).await.unwrap();
         let ended = async { while stream.read(&mut [0; 1024]).await.is_ok_and(|read| read > 0) {} };
-        timeout(LIMIT, ended).await.unwrap_or_else(|_| panic!("{protocol:?} {first_bytes:?}"));
+        timeout(TIMEOUT, ended).await.unwrap_or_else(|_| panic!("{protocol:?} {first_bytes:?}"));
     }
     // One that lives, answers pings, and asks for nothing.
     let io = TokioIo::new(world.client.connect(Protocol::Http2).await);
@@ -139,7 +144,7 @@ async fn a_client_that_never_asks_is_sent_away_and_one_that_waits_for_events_is_
         hyper::client::conn::http2::handshake::<_, _, http_body_util::Empty<bytes::Bytes>>(executor, io)
             .await
             .unwrap();
-    let _ = timeout(LIMIT, connection).await.expect("it is sent away");
+    let _ = timeout(TIMEOUT, connection).await.expect("it is sent away");
     let written = world.create("team-0", "written");
     for stream in &mut streams {
         assert_eq!(stream.change().await.version.rv, written);

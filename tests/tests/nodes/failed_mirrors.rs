@@ -1,9 +1,9 @@
 //! One kind that cannot be read, or held, is one kind that is not mirrored: nodes and proxies start without it, and have it later.
 
 use weir_shard_node::memory::{MemoryHolder, MemoryLimiter, MemoryMetrics};
-use weir_sim::Fits;
+use weir_sim::RequestFilter;
 
-use crate::truth::Choice;
+use crate::oracle::Selection;
 use crate::world::World;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -13,24 +13,24 @@ async fn rf05_a_kind_that_upstream_cannot_list_keeps_no_other_from_its_start() {
         settings.before = |sim| {
             let maps = sim.resource("configmaps").unwrap();
             for instance in [0, 1] {
-                sim.instance(instance).refuse(Fits::both("list", maps), 3, 500);
+                sim.instance(instance).refuse(RequestFilter::both("list", maps), 3, 500);
             }
         };
     })
     .await;
-    let path = Choice::all(&world.collection("configmaps")).path("resourceVersion=0");
+    let path = Selection::all(&world.collection("configmaps")).path("resourceVersion=0");
     let broken = world.client.get(&path).await;
     assert!(broken.code == 500 && broken.answered_by().starts_with("passed; "), "{}", broken.answered_by());
     for name in ["pods", "nodes"] {
         let collection = world.collection(name);
-        let path = Choice::all(&collection).path("resourceVersion=0");
-        world.mirrored(&path).await;
+        let path = Selection::all(&collection).path("resourceVersion=0");
+        world.get_when_mirrored(&path).await;
         world.churn(10);
-        world.settled(&collection).await;
-        world.client.get(&path).await.mirrored();
+        world.wait_for_sync(&collection).await;
+        world.client.get(&path).await.assert_mirrored();
     }
     // As soon as upstream can, weir can.
-    world.mirrored(&path).await;
+    world.get_when_mirrored(&path).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -42,13 +42,13 @@ async fn full_nodes_serve_what_they_have_and_another_kind_is_upstreams_until_one
     })
     .await;
     let (maps, pods) = (world.collection("configmaps"), world.collection("pods"));
-    world.mirrored(&Choice::all(&maps).path("resourceVersion=0")).await;
+    world.get_when_mirrored(&Selection::all(&maps).path("resourceVersion=0")).await;
     let replicas = world.fleet.of_shard(0);
-    let carries = |node: &usize| {
+    let is_serving = |node: &usize| {
         let hosted = world.fleet.host(*node).hosted(&maps.mirror_id());
         hosted.is_some_and(|hosted| hosted.cell.window().is_some() && hosted.cell.sessions() > 0)
     };
-    world.until("both replicas carry config maps", || replicas.iter().all(carries)).await;
+    world.until("both replicas carry config maps", || replicas.iter().all(is_serving)).await;
     let check = |node: usize, limit: usize| {
         let host = world.fleet.host(node);
         MemoryLimiter::for_holder(
@@ -63,11 +63,11 @@ async fn full_nodes_serve_what_they_have_and_another_kind_is_upstreams_until_one
     for node in &replicas {
         world.exhaust_memory(Some(world.fleet.host(*node).memory_pressure()));
     }
-    let watch = world.client.watch(&Choice::all(&pods).path("watch=1&resourceVersion=0")).await;
+    let watch = world.client.watch(&Selection::all(&pods).path("watch=1&resourceVersion=0")).await;
     assert_eq!(watch.answered_by(), "passed; not mirrored");
-    world.client.get(&Choice::all(&maps).path("resourceVersion=0")).await.mirrored();
+    world.client.get(&Selection::all(&maps).path("resourceVersion=0")).await.assert_mirrored();
     check(replicas[0], 1 << 30);
-    world.mirrored(&Choice::all(&pods).path("resourceVersion=0")).await;
+    world.get_when_mirrored(&Selection::all(&pods).path("resourceVersion=0")).await;
     assert!(!world.fleet.host(replicas[1]).is_started(&pods.mirror_id()));
     let mirror = world.mirror(&pods);
     world.fleet.kill(replicas[0]).await;
@@ -77,24 +77,24 @@ async fn full_nodes_serve_what_they_have_and_another_kind_is_upstreams_until_one
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_mirror_that_does_not_fit_on_the_nodes_is_abandoned_while_it_loads() {
     let world = World::with(233, |settings| settings.mirrors = Vec::new()).await;
-    let _in_use = world.client.watch("/api/v1/pods?watch=1&resourceVersion=0").await.mirrored();
+    let _in_use = world.client.watch("/api/v1/pods?watch=1&resourceVersion=0").await.assert_mirrored();
     let is_loaded = |node| world.fleet.host(node).cells().iter().any(|cell| cell.window().is_some());
     world.until("every node holds the pods", || (0..world.fleet.len()).all(is_loaded)).await;
-    let keepers: Vec<_> = (0..world.fleet.len())
+    let limiters: Vec<_> = (0..world.fleet.len())
         .map(|node| {
             let host = world.fleet.host(node);
-            let held: usize = host.cells().iter().map(|cell| cell.holdings().accounted()).sum();
-            let admission = host.memory_pressure().clone();
+            let used_bytes: usize = host.cells().iter().map(|cell| cell.stats().accounted()).sum();
+            let memory_pressure = host.memory_pressure().clone();
             MemoryLimiter::for_holder(
-                held + 100_000,
+                used_bytes + 100_000,
                 host.clone(),
                 host.started(),
-                admission,
+                memory_pressure,
                 MemoryMetrics::default(),
             )
         })
         .collect();
-    world.abandon_config_maps_while_they_load(|| keepers.iter().for_each(MemoryLimiter::check)).await;
+    world.abandon_config_maps_while_they_load(|| limiters.iter().for_each(MemoryLimiter::check)).await;
     let mark = world.mark();
     world.assert_only_config_maps_pass_through().await;
     assert_eq!(world.feed_lists(&world.collection("configmaps"), mark), []);

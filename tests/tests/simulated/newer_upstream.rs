@@ -1,15 +1,15 @@
 //! An upstream that is newer than what is known here: nothing of what it says is lost without a word.
 
-use weir_sim::{Effect, Fault, Fits, InstanceId, ResourceId, Rule};
+use weir_sim::{Effect, Fault, InstanceId, RequestFilter, ResourceId, Rule};
 
+use crate::oracle::Selection;
 use crate::stream::Event;
-use crate::truth::Choice;
 use crate::world::World;
 
 /// Plants an effect on the next requests of a verb for a collection, at both instances.
-fn plant(world: &World, (verb, resource, times): (&'static str, ResourceId, u32), effect: Effect) {
+fn inject_effect(world: &World, verb: &'static str, resource: ResourceId, effect: Effect) {
     for instance in [0, 1].map(InstanceId) {
-        let rule = Rule { fits: Fits::both(verb, resource), times, effect };
+        let rule = Rule { fits: RequestFilter::both(verb, resource), times: u32::MAX, effect };
         world.sim.with(|cluster| cluster.inject(Fault::Rule(instance, rule)));
     }
 }
@@ -20,18 +20,22 @@ async fn en03_lists_that_say_more_of_themselves_are_upstreams_and_all_else_is_th
     for name in ["configmaps", "gauges.metering.weir.test"] {
         let collection = world.collection(name);
         let resource = world.sim.resource(name).unwrap();
-        plant(&world, ("list", resource, u32::MAX), Effect::SayMore);
-        let all = Choice::all(&collection);
-        let mut watch = world.client.watch(&all.path("watch=1&resourceVersion=0")).await.mirrored();
+        inject_effect(&world, "list", resource, Effect::SayMore);
+        let all = Selection::all(&collection);
+        let mut watch = world.client.watch(&all.path("watch=1&resourceVersion=0")).await.assert_mirrored();
         assert!(matches!(watch.next().await, Event::Change(_)));
         for query in ["resourceVersion=0", "", "limit=2"] {
-            let answer = world.client.get(&all.path(query)).await;
-            assert_eq!((answer.code, answer.answered_by()), (200, "passed; upstream says more"), "{query}");
-            assert_eq!(answer.json()["metadata"]["summary"], "new", "{query}");
+            let response = world.client.get(&all.path(query)).await;
+            assert_eq!(
+                (response.code, response.answered_by()),
+                (200, "passed; upstream says more"),
+                "{query}"
+            );
+            assert_eq!(response.json()["metadata"]["summary"], "new", "{query}");
         }
         // Whoever asks for hash ranges has nobody else to ask.
         let half = all.path("resourceVersion=0&shardSelector=shardRange(object.metadata.uid,%270x0%27,%270x8000000000000000%27)");
-        world.client.get(&half).await.mirrored();
+        world.client.get(&half).await.assert_mirrored();
     }
 }
 
@@ -40,12 +44,12 @@ async fn en03_an_event_of_a_new_type_loses_nothing() {
     let world = World::with(152, |settings| settings.mirrors.clear()).await;
     let maps = world.collection("configmaps");
     let resource = world.sim.resource("configmaps").unwrap();
-    let all = Choice::all(&maps);
+    let all = Selection::all(&maps);
     let path = all.path("watch=1&resourceVersion=0");
-    let mut watch = world.client.watch(&path).await.mirrored();
-    world.settled(&maps).await;
+    let mut watch = world.client.watch(&path).await.assert_mirrored();
+    world.wait_for_sync(&maps).await;
     // Each watch has it behind its first change: whoever asks for the same again is told the same again.
-    plant(&world, ("watch", resource, u32::MAX), Effect::SaySynced);
+    inject_effect(&world, "watch", resource, Effect::SaySynced);
     for instance in [0, 1] {
         world.sim.instance(instance).end_streams();
     }
@@ -55,7 +59,7 @@ async fn en03_an_event_of_a_new_type_loses_nothing() {
             match watch.next().await {
                 Event::Change(change) if change.version.rv >= written => break,
                 Event::Change(_) => {}
-                event if event.is_expired() => watch = world.client.watch(&path).await.mirrored(),
+                event if event.is_expired() => watch = world.client.watch(&path).await.assert_mirrored(),
                 other => panic!("{other:?}"),
             }
         }

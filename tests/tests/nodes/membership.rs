@@ -1,7 +1,7 @@
 //! Nodes that see different ones: no answer depends on whom a node takes for the feed.
 
 use crate::faults::{finish, watchers};
-use crate::truth::Choice;
+use crate::oracle::Selection;
 use crate::world::World;
 
 /// Nobody sees itself: of two nodes each takes the other one for the feed.
@@ -18,12 +18,16 @@ async fn ds01_nodes_that_take_each_other_for_the_feed_read_upstream_and_ask_no_f
     let watchers = watchers(&world, &pods).await;
     for _ in 0..5 {
         world.churn(30);
-        world.settled(&pods).await;
-        world.client.get(&Choice::all(&pods).path("resourceVersion=0")).await.mirrored();
+        world.wait_for_sync(&pods).await;
+        world.client.get(&Selection::all(&pods).path("resourceVersion=0")).await.assert_mirrored();
     }
-    let saw = finish(&world, &pods, watchers).await;
-    for saw in &saw {
-        assert_eq!((saw.rounds.len(), saw.breaks, saw.refusals), (1, 0, 0), "a client had to begin again");
+    let observed = finish(&world, &pods, watchers).await;
+    for observed in &observed {
+        assert_eq!(
+            (observed.rounds.len(), observed.breaks, observed.refusals),
+            (1, 0, 0),
+            "a client had to begin again"
+        );
     }
     assert_eq!(world.feed_lists(&pods, mark), [], "a feed listed again");
 }

@@ -5,20 +5,20 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 use weir_core::ResourceVersion;
-use weir_sim::{Fits, RequestLine};
-use weir_tests::checker::Listing;
+use weir_sim::{RequestFilter, RequestLine};
+use weir_tests::checker::ObservedList;
 
+use crate::oracle::Selection;
 use crate::scale::pick;
 use crate::stream::Event;
-use crate::truth::Choice;
 use crate::world::{BOB, World};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cs01_what_was_acknowledged_is_in_the_next_list() {
     let world = World::with(81, |settings| settings.shape.pods = 10).await;
     let maps = world.collection("configmaps");
-    let choice = Choice::all(&maps).in_namespace("team-0");
-    let churning = world.churning(Duration::from_millis(2));
+    let selection = Selection::all(&maps).in_namespace("team-0");
+    let churn = world.start_churn(Duration::from_millis(2));
     let feed = world.feed_instance(&maps).await;
     world.sim.instance(feed).delay(3);
     // The other instance acknowledges a write before the feed's has it.
@@ -29,23 +29,28 @@ async fn cs01_what_was_acknowledged_is_in_the_next_list() {
         let body = format!(r#"{{"data":{{"round":"{round}"}}}}"#);
         let writer = writer.with_header("content-type", "application/merge-patch+json");
         let path = "/api/v1/namespaces/team-0/configmaps/settings-0";
-        let written = writer.send("PATCH", path, Bytes::from(body)).await.whole().await;
+        let written = writer.send("PATCH", path, Bytes::from(body)).await.buffer().await;
         if written.code == 404 {
             // The churn has removed it for a while.
             continue;
         }
         let acknowledged: ResourceVersion =
             written.json()["metadata"]["resourceVersion"].as_str().unwrap().parse().unwrap();
-        let list = world.client.get(&choice.path("")).await;
+        let list = world.client.get(&selection.path("")).await;
         assert_eq!(list.code, 200, "{}", list.text());
         mirrored += usize::from(list.is_mirrored());
         let (meta, items) = maps.items(&list);
-        lists.push(Listing { at: meta.at(), items, not_older_than: acknowledged, ..Listing::default() });
+        lists.push(ObservedList {
+            at: meta.at(),
+            items,
+            not_older_than: acknowledged,
+            ..ObservedList::default()
+        });
     }
-    churning.stop(&world).await;
-    let truth = maps.truth(&world.sim);
+    churn.stop(&world).await;
+    let oracle = maps.oracle(&world.sim);
     for listing in &lists {
-        truth.check_list(&choice, listing);
+        oracle.check_list(&selection, listing);
     }
     println!("{mirrored} of {} from the mirror", lists.len());
     assert!(lists.len() > 20 && mirrored > lists.len() / 4, "{mirrored} of {}", lists.len());
@@ -62,7 +67,7 @@ async fn cs03_a_quiet_collection_is_proved_fresh_while_others_go_on() {
     let mut mirrored = 0;
     for _ in 0..5 {
         let head = world.touch_node();
-        let list = world.client.get(&Choice::all(&maps).path("")).await.fresh();
+        let list = world.client.get(&Selection::all(&maps).path("")).await.assert_consistent();
         assert!(maps.items(&list).0.at() >= head);
         mirrored += usize::from(list.is_mirrored());
     }
@@ -74,19 +79,19 @@ async fn answers_name_what_proved_them_and_are_counted_by_it() {
     let world = World::start(86).await;
     let maps = world.collection("configmaps");
     let named = "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan";
-    let all = Choice::all(&maps);
-    for (query, word) in [("resourceVersion=0", "mirror"), ("watch=1&resourceVersion=0", "mirror")] {
+    let all = Selection::all(&maps);
+    for (query, expected) in [("resourceVersion=0", "mirror"), ("watch=1&resourceVersion=0", "mirror")] {
         let stream = world.client.watch(&all.path(query)).await;
-        assert_eq!(stream.answered_by(), word, "{query}");
+        assert_eq!(stream.answered_by(), expected, "{query}");
     }
     assert_eq!(proofs(&world, ""), 0, "nothing needed one");
     // A machine without time for it may leave some to upstream.
     for round in 0..10 {
         world.touch_node();
-        let list = world.client.get(&all.path("")).await.fresh();
-        assert!(is_named(list.answered_by()), "{}", list.answered_by());
+        let list = world.client.get(&all.path("")).await.assert_consistent();
+        assert!(names_proof(list.answered_by()), "{}", list.answered_by());
         let stream = world.client.watch(&all.path(named)).await;
-        assert!(is_named(stream.answered_by()), "{}", stream.answered_by());
+        assert!(names_proof(stream.answered_by()), "{}", stream.answered_by());
         assert_eq!(proofs(&world, ""), 2 * (round + 1));
     }
 }
@@ -100,13 +105,13 @@ async fn a_large_quiet_collection_is_upstreams_or_proved_after_a_second_as_confi
     ] {
         let world = World::with(seed, |settings| {
             settings.shape.config_maps = objects;
-            settings.proof_limit = limit;
+            settings.proof_timeout = limit;
         })
         .await;
         let maps = world.collection("configmaps");
-        world.settled(&maps).await;
+        world.wait_for_sync(&maps).await;
         let head = world.touch_node();
-        let list = world.client.get(&Choice::all(&maps).path("")).await;
+        let list = world.client.get(&Selection::all(&maps).path("")).await;
         assert_eq!((list.code, list.answered_by()), (200, by), "{objects} {limit:?}");
         let proof = by.strip_prefix("mirror; ").unwrap_or("passed");
         assert_eq!(proofs(&world, &format!(r#"proof="{proof}",pace="quiet""#)), 1);
@@ -118,11 +123,11 @@ async fn a_large_quiet_collection_is_upstreams_or_proved_after_a_second_as_confi
 async fn callers_of_one_namespace_who_come_after_each_other_share_what_upstream_is_asked() {
     let world = World::start(89).await;
     let maps = world.collection("configmaps");
-    world.settled(&maps).await;
-    let named = Choice::all(&maps).in_namespace("team-0").named("settings-0");
+    world.wait_for_sync(&maps).await;
+    let named = Selection::all(&maps).in_namespace("team-0").named("settings-0");
     let path = named
         .path("watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true");
-    let (mark, began) = (world.mark(), Instant::now());
+    let (mark, started_at) = (world.mark(), Instant::now());
     for _ in 0..10 {
         let head = world.touch_node();
         let callers = (0..20).map(|_| world.client.watch(&path));
@@ -132,23 +137,28 @@ async fn callers_of_one_namespace_who_come_after_each_other_share_what_upstream_
             assert!(stream.is_mirrored() && at >= head);
         }
     }
-    let asked = world.since(mark);
-    let lists = asked.iter().filter(|line| line.uri.contains("/team-0/") && line.verb == "list").count();
-    let most = 11.0 + began.elapsed().as_secs_f64() * 10.0;
-    assert!(lists as f64 <= most, "{lists} lists for 200 callers, {most} at most");
+    let upstream_requests = world.since(mark);
+    let lists =
+        upstream_requests.iter().filter(|line| line.uri.contains("/team-0/") && line.verb == "list").count();
+    let max = 11.0 + started_at.elapsed().as_secs_f64() * 10.0;
+    assert!(lists as f64 <= max, "{lists} lists for 200 callers, {max} at most");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refused_question_leaves_the_other_proofs_to_its_caller() {
-    let world = World::with(92, |settings| settings.proof_limit = Duration::from_secs(3)).await;
+    let world = World::with(92, |settings| settings.proof_timeout = Duration::from_secs(3)).await;
     let maps = world.collection("configmaps");
-    world.settled(&maps).await;
+    world.wait_for_sync(&maps).await;
     let (resource, mark) = (world.sim.resource("configmaps").unwrap(), world.mark());
     let codes = [429, 400, 500];
     for code in codes {
         let head = world.touch_node();
-        world.sim.instance(world.feed_instance(&maps).await).refuse(Fits::both("list", resource), 1, code);
-        let list = world.client.get(&Choice::all(&maps).path("")).await.mirrored();
+        world.sim.instance(world.feed_instance(&maps).await).refuse(
+            RequestFilter::both("list", resource),
+            1,
+            code,
+        );
+        let list = world.client.get(&Selection::all(&maps).path("")).await.assert_mirrored();
         assert!(maps.items(&list).0.at() >= head, "{code}");
     }
     let refused = world.since(mark).into_iter().map(|line| line.code).filter(|code| codes.contains(code));
@@ -159,49 +169,50 @@ async fn a_refused_question_leaves_the_other_proofs_to_its_caller() {
 async fn what_proves_an_answer_is_asked_for_while_its_caller_is_judged_unless_they_are_a_stranger() {
     let world = World::start(94).await;
     let maps = world.collection("configmaps");
-    world.settled(&maps).await;
-    let path = |space| Choice::all(&maps).in_namespace(space).named("settings-0").path("");
-    let stranger = world.client.with_token(BOB);
-    let _open = world.client.watch(&Choice::all(&maps).path("watch=1&resourceVersion=0")).await.mirrored();
+    world.wait_for_sync(&maps).await;
+    let path = |namespace| Selection::all(&maps).in_namespace(namespace).named("settings-0").path("");
+    let new_user = world.client.with_token(BOB);
+    let _open =
+        world.client.watch(&Selection::all(&maps).path("watch=1&resourceVersion=0")).await.assert_mirrored();
     // No review comes to its end.
     for instance in [0, 1] {
-        world.sim.instance(instance).throttle_only(Fits::verb("create"), Some(1));
+        world.sim.instance(instance).throttle_only(RequestFilter::verb("create"), Some(1));
     }
     let mark = world.mark();
-    let asked = |space: &str| {
-        let space = format!("/{space}/");
-        world.since(mark).iter().filter(|line| line.verb == "list" && line.uri.contains(&space)).count()
+    let upstream_requests = |namespace: &str| {
+        let namespace = format!("/{namespace}/");
+        world.since(mark).iter().filter(|line| line.verb == "list" && line.uri.contains(&namespace)).count()
     };
-    let is_judged = |user: &str| {
+    let is_reviewed = |user: &str| {
         world.since(mark).iter().any(|line| line.uri.contains("accessreviews") && line.user == user)
     };
-    let (of_stranger, of_client) = (path("team-0"), path("team-1"));
+    let (new_user_path, client_path) = (path("team-0"), path("team-1"));
     let all = async {
-        world.until("the stranger is being judged", || is_judged("bob")).await;
+        world.until("the stranger is being judged", || is_reviewed("bob")).await;
         tokio::select! {
-            _ = world.client.get(&of_client) => panic!("an answer without a permit"),
-            () = world.until("a question beside a review", || asked("team-1") > 0) => {}
+            _ = world.client.get(&client_path) => panic!("an answer without a permit"),
+            () = world.until("a question beside a review", || upstream_requests("team-1") > 0) => {}
         }
     };
     tokio::select! {
-        _ = stranger.get(&of_stranger) => panic!("an answer without a permit"),
+        _ = new_user.get(&new_user_path) => panic!("an answer without a permit"),
         () = all => {}
     }
-    assert_eq!(asked("team-0"), 0);
+    assert_eq!(upstream_requests("team-0"), 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn callers_of_a_large_namespace_are_asked_for_by_name_however_many_they_are() {
     let world = World::with(93, |settings| {
         settings.shape.config_maps = 3_300;
-        settings.proof_limit = Duration::from_secs(3);
+        settings.proof_timeout = Duration::from_secs(3);
     })
     .await;
     let maps = world.collection("configmaps");
-    world.settled(&maps).await;
+    world.wait_for_sync(&maps).await;
     let head = world.touch_node();
     let paths = (0..20).map(|number| {
-        let named = Choice::all(&maps).in_namespace("team-0").named(&format!("settings-{}", 3 * number));
+        let named = Selection::all(&maps).in_namespace("team-0").named(&format!("settings-{}", 3 * number));
         named.path("")
     });
     let paths: Vec<_> = paths.collect();
@@ -216,27 +227,27 @@ async fn callers_of_a_large_namespace_are_asked_for_by_name_however_many_they_ar
 async fn callers_who_come_while_a_second_watch_is_open_neither_end_it_nor_wait_in_vain() {
     let world = World::with(90, |settings| {
         settings.shape.config_maps = 1_100;
-        settings.proof_limit = Duration::from_secs(3);
+        settings.proof_timeout = Duration::from_secs(3);
     })
     .await;
     let maps = world.collection("configmaps");
-    world.settled(&maps).await;
-    let (mark, path, began) = (world.mark(), Choice::all(&maps).path("limit=1"), Instant::now());
+    world.wait_for_sync(&maps).await;
+    let (mark, path, started_at) = (world.mark(), Selection::all(&maps).path("limit=1"), Instant::now());
     let callers = (0..50).map(async |number| {
-        tokio::time::sleep_until(began + number * Duration::from_millis(50)).await;
+        tokio::time::sleep_until(started_at + number * Duration::from_millis(50)).await;
         let head = world.touch_node();
         let list = world.client.get(&path).await;
         assert_eq!((list.code, list.is_mirrored()), (200, true), "{number}: {}", list.answered_by());
         assert!(maps.items(&list).0.at() >= head);
     });
     futures_util::future::join_all(callers).await;
-    let is_second = |line: &&RequestLine| line.verb == "watch" && line.uri.ends_with("timeoutSeconds=3");
-    let watches = world.since(mark).iter().filter(is_second).count();
+    let is_catch_up = |line: &&RequestLine| line.verb == "watch" && line.uri.ends_with("timeoutSeconds=3");
+    let watches = world.since(mark).iter().filter(is_catch_up).count();
     assert!((1..=10).contains(&watches), "{watches} second watches for 50 callers in 3 s");
 }
 
 /// Whether the header says what proved an answer, or that there was no proof.
-fn is_named(answered_by: &str) -> bool {
+fn names_proof(answered_by: &str) -> bool {
     ["mirror; revision", "mirror; comparison", "mirror; catch-up", "passed; freshness"].contains(&answered_by)
 }
 
@@ -255,12 +266,12 @@ fn proofs(world: &World, labels: &str) -> usize {
 async fn bw03_a_watch_list_that_must_be_fresh_shows_what_was_acknowledged() {
     let world = World::start(83).await;
     let maps = world.collection("configmaps");
-    let choice = Choice::all(&maps).in_namespace("team-1");
+    let selection = Selection::all(&maps).in_namespace("team-1");
     let query = "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true";
     for round in 0..30 {
         let name = format!("fresh-{round}");
         let written = world.create("team-1", &name);
-        let mut stream = world.client.watch(&choice.path(query)).await;
+        let mut stream = world.client.watch(&selection.path(query)).await;
         let lines = stream.initial_lines().await;
         let names = |line: &&Bytes| matches!(Event::parse(line), Event::Change(seen) if seen.version.key.name() == name);
         assert_eq!(lines.iter().filter(names).count(), 1, "{name}");
@@ -289,8 +300,8 @@ async fn cs08_gets_are_never_older_than_what_was_acknowledged() {
             assert_eq!(get.code, 200, "{}", get.text());
             assert_eq!(get.json()["metadata"]["resourceVersion"], written.to_string());
         }
-        world.settled(&maps).await;
-        let any = world.client.get(&format!("{path}?resourceVersion=0")).await.mirrored();
+        world.wait_for_sync(&maps).await;
+        let any = world.client.get(&format!("{path}?resourceVersion=0")).await.assert_mirrored();
         assert_eq!(any.text(), unset.text());
     }
     world.delete("team-0", "a");
@@ -304,9 +315,10 @@ async fn a_name_is_asked_for_as_selectors_write_it() {
     world.sim.take_requests();
     world.touch_node();
     let path = "/api/v1/namespaces/team-0/configmaps?fieldSelector=metadata.name%3Da%5C%2Cb%5C%3Dc";
-    world.client.get(path).await.fresh();
-    let asked = world.sim.take_requests();
-    let named: Vec<_> = asked.iter().filter(|line| line.uri.contains("metadata.name%3Da")).collect();
+    world.client.get(path).await.assert_consistent();
+    let upstream_requests = world.sim.take_requests();
+    let named: Vec<_> =
+        upstream_requests.iter().filter(|line| line.uri.contains("metadata.name%3Da")).collect();
     assert!(!named.is_empty() && named.iter().all(|line| line.code == 200), "{named:?}");
 }
 
@@ -316,25 +328,26 @@ async fn rf08_a_revision_that_nobody_has_is_waited_for_and_then_too_large() {
     let maps = world.collection("configmaps");
     let beyond = world.head().get() + 1_000;
     let query = format!("resourceVersion={beyond}&resourceVersionMatch=NotOlderThan");
-    let began = Instant::now();
-    let path = Choice::all(&maps).path(&query);
-    let watch_list =
-        Choice::all(&maps).path(&format!("{query}&watch=1&sendInitialEvents=true&allowWatchBookmarks=true"));
+    let started_at = Instant::now();
+    let path = Selection::all(&maps).path(&query);
+    let watch_list = Selection::all(&maps)
+        .path(&format!("{query}&watch=1&sendInitialEvents=true&allowWatchBookmarks=true"));
     let (list, stream) = tokio::join!(world.client.get(&path), world.client.watch(&watch_list));
-    assert!(began.elapsed() >= Duration::from_millis(2_900), "{:?}", began.elapsed());
-    list.refused(504, "Timeout");
+    assert!(started_at.elapsed() >= Duration::from_millis(2_900), "{:?}", started_at.elapsed());
+    list.assert_status(504, "Timeout");
     let status = list.json();
     assert_eq!(status["details"]["causes"][0]["reason"], "ResourceVersionTooLarge", "{status}");
     assert_eq!(list.headers["retry-after"], "1");
-    let events = stream.rest().await;
+    let events = stream.read_to_end().await;
     assert_eq!(events, [Event::Error { code: 504, reason: "Timeout".to_owned() }, Event::End]);
     // A revision that comes within the time is waited for.
     let soon = world.head().get() + 2;
-    let path = Choice::all(&maps).path(&format!("resourceVersion={soon}&resourceVersionMatch=NotOlderThan"));
+    let path =
+        Selection::all(&maps).path(&format!("resourceVersion={soon}&resourceVersionMatch=NotOlderThan"));
     let write = async {
         world.create("team-0", "one");
         world.create("team-0", "two");
     };
     let (list, ()) = tokio::join!(world.client.get(&path), write);
-    assert!(maps.items(&list.mirrored()).0.at().get() >= soon);
+    assert!(maps.items(&list.assert_mirrored()).0.at().get() >= soon);
 }

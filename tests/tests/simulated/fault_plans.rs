@@ -9,15 +9,15 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use weir_sim::{FaultPlan, PlanShape, Seed};
-use weir_tests::checker::Listing;
+use weir_tests::checker::ObservedList;
 
-use crate::truth::{Choice, Sixteenths};
-use crate::watcher::{Resumes, Start, Watcher};
+use crate::oracle::{HashRange, Selection};
+use crate::watcher::{ResumePolicy, SyncMode, Watcher};
 use crate::world::World;
 
 /// Seeds of a usual run, and how many run at once: most of their time is waiting.
 const SEEDS: u64 = 4;
-const AT_ONCE: usize = 6;
+const CONCURRENCY: usize = 6;
 
 /// Events that a plan spreads its faults over.
 const EVENTS: usize = 400;
@@ -29,15 +29,15 @@ pub(crate) fn seeds() -> u64 {
     text.map_or(SEEDS, |text| text.parse().unwrap())
 }
 
-fn choices(world: &World) -> Vec<Choice> {
+fn selections(world: &World) -> Vec<Selection> {
     let (pods, gauges) = (world.collection("pods"), world.collection("gauges.metering.weir.test"));
     vec![
-        Choice::all(&pods),
-        Choice::all(&pods).tier("front"),
-        Choice::all(&pods).in_namespace("team-1"),
-        Choice::all(&pods).uids(Sixteenths { from: 5, to: 13 }),
-        Choice::all(&gauges),
-        Choice::all(&gauges).with_unit("ms").in_namespace("team-0"),
+        Selection::all(&pods),
+        Selection::all(&pods).tier("front"),
+        Selection::all(&pods).in_namespace("team-1"),
+        Selection::all(&pods).uids(HashRange { from: 5, to: 13 }),
+        Selection::all(&gauges),
+        Selection::all(&gauges).with_unit("ms").in_namespace("team-0"),
     ]
 }
 
@@ -45,7 +45,7 @@ async fn run(seed: u64) {
     let world = World::with(seed, |settings| {
         settings.shards = [4, 1, 7, 32][(seed % 4) as usize];
         if seed % 3 == 2 {
-            settings.keep_little();
+            settings.use_small_window();
         }
         // A lagging instance lets consistent reads wait so long.
         settings.sim.timing.patience = Duration::from_millis(200);
@@ -53,27 +53,30 @@ async fn run(seed: u64) {
     .await;
     let resources = ["pods", "gauges.metering.weir.test"].map(|name| world.collection(name).id).to_vec();
     let mut watchers = Vec::new();
-    for (index, choice) in choices(&world).into_iter().enumerate() {
-        let start = if index % 2 == 0 { Start::List } else { Start::Stream };
-        let resumes = if index % 3 == 0 { Resumes::Often } else { Resumes::WhenEnded };
-        watchers.push((choice.clone(), Watcher::start(&world, choice, (start, resumes), seed).await));
+    for (index, selection) in selections(&world).into_iter().enumerate() {
+        let start = if index % 2 == 0 { SyncMode::List } else { SyncMode::Stream };
+        let resumes = if index % 3 == 0 { ResumePolicy::Often } else { ResumePolicy::WhenEnded };
+        watchers.push((selection.clone(), Watcher::start(&world, selection, start, resumes, seed).await));
     }
-    let begun = world.sim.read(weir_sim::Cluster::written);
-    let shape = PlanShape { instances: 2, resources, events: begun + EVENTS as u64, faults: 16 };
+    let written = world.sim.read(weir_sim::Cluster::written);
+    let shape = PlanShape { instances: 2, resources, events: written + EVENTS as u64, faults: 16 };
     let plan = FaultPlan::random(&mut Seed::new(seed), &shape);
     world.sim.with(|cluster| cluster.set_plan(plan));
     let mut lists = Vec::new();
     for round in 0..EVENTS / 10 {
         world.churn(10);
-        let choices = choices(&world);
-        let choice = choices[round % choices.len()].clone();
+        let selections = selections(&world);
+        let selection = selections[round % selections.len()].clone();
         let query = ["resourceVersion=0", "", "limit=500"][round % 3];
         let head = world.head();
-        let Some(answer) = world.client.open_or_broken(&choice.path(query)).await else { continue };
-        if let Some(list) = answer.whole_or_broken().await.filter(|list| list.code == 200) {
-            let (meta, items) = choice.collection.items(&list);
+        let Some(response) = world.client.try_open(&selection.path(query)).await else { continue };
+        if let Some(list) = response.try_buffer().await.filter(|list| list.code == 200) {
+            let (meta, items) = selection.collection.items(&list);
             let not_older_than = if round % 3 == 0 { weir_core::ResourceVersion::ZERO } else { head };
-            lists.push((choice, Listing { at: meta.at(), items, not_older_than, ..Listing::default() }));
+            lists.push((
+                selection,
+                ObservedList { at: meta.at(), items, not_older_than, ..ObservedList::default() },
+            ));
         }
     }
     world.sim.with(|cluster| cluster.set_plan(FaultPlan::default()));
@@ -81,12 +84,12 @@ async fn run(seed: u64) {
         world.sim.instance(instance).catch_up();
     }
     world.churn(20);
-    for (choice, watcher) in watchers {
-        let truth = choice.collection.truth(&world.sim);
-        watcher.finish(&world, &truth).await;
+    for (selection, watcher) in watchers {
+        let oracle = selection.collection.oracle(&world.sim);
+        watcher.finish(&world, &oracle).await;
     }
-    for (choice, listing) in &lists {
-        choice.collection.truth(&world.sim).check_list(choice, listing);
+    for (selection, listing) in &lists {
+        selection.collection.oracle(&world.sim).check_list(selection, listing);
     }
 }
 
@@ -102,8 +105,8 @@ async fn passes(seed: u64) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whatever_goes_wrong_upstream_what_clients_see_is_true() {
     let seeds: Vec<u64> = (0..seeds()).collect();
-    for some in seeds.chunks(AT_ONCE) {
-        let passed = join_all(some.iter().map(|seed| passes(*seed))).await;
-        assert!(passed.iter().all(|is_ok| *is_ok), "some of {some:?}");
+    for batch in seeds.chunks(CONCURRENCY) {
+        let passed = join_all(batch.iter().map(|seed| passes(*seed))).await;
+        assert!(passed.iter().all(|is_ok| *is_ok), "some of {batch:?}");
     }
 }
