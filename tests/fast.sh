@@ -13,7 +13,7 @@ run() {
   name=$(basename "$1")/$(basename "${2%-*}")
   log=$logs/$(basename "$2")
   SECONDS=0
-  local skipped=(--skip scenarios:: --skip overload::ov02_ --skip checks::a_large_cluster_scoped_ --skip drain::)
+  local skipped=(--skip scenarios:: --skip overload::ov02_ --skip self_checks::a_large_cluster_scoped_ --skip drain::)
   if ! (cd "$1" && "$2" "${skipped[@]}") > "$log" 2>&1; then
     verdict=FAIL
     grep -av '^test .* ok$' "$log"

@@ -1,8 +1,7 @@
-//! kube-rs as a client of weir: follows two collections with its watcher and reflector, as they are, and tells of everything
-//! that they show.
+//! Runs kube-rs' unmodified watcher and reflector against weir for two collections, and prints every event.
 //!
-//! tests/real/clients runs it and judges what it says; nothing here knows what is right. One line of JSON on stdout for each
-//! thing shown; an empty line on stdin asks for what the reflectors hold, and its end ends the program.
+//! tests/real/clients runs this program and verifies its output, which is one JSON line per event. An empty
+//! line on stdin prints the reflectors' stores. The program exits when stdin closes.
 //!
 //!     follow KUBECONFIG NAMESPACE list|stream
 
@@ -27,13 +26,13 @@ use kube::{
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
-/// Which objects of one kind are followed.
+/// A resource and the selectors to watch it with.
 struct WatchTarget {
     plural: &'static str,
     config: watcher::Config,
 }
 
-/// A question whose answer comes on stdout.
+/// Returns the keys and resourceVersions in a reflector's store.
 type StoreSnapshot = Box<dyn Fn() -> Map<String, Value> + Send>;
 
 #[tokio::main]
@@ -75,7 +74,7 @@ async fn connect(kubeconfig: &str) -> anyhow::Result<Client> {
     Ok(Client::try_from(config)?)
 }
 
-/// Starts a watcher with a reflector behind it. It never ends by itself: kube-rs tries again after whatever happens.
+/// Starts a watcher that feeds a reflector. It never ends, because kube-rs retries every error.
 fn follow<K>(
     api: Api<K>,
     kind: K::DynamicType,
@@ -102,7 +101,7 @@ where
     (Box::new(snapshot), Box::pin(run))
 }
 
-/// One thing shown, as the suite reads it.
+/// Encodes a watcher event in the format that the suite parses.
 fn event_line<K: ResourceExt>(plural: &str, event: watcher::Result<Event<K>>) -> Value {
     let of = |value: &str, object: &K| json!({"kind": plural, "what": value, "key": key(object), "rv": object.resource_version()});
     match event {
@@ -122,7 +121,7 @@ fn key<K: ResourceExt>(object: &K) -> String {
     format!("{}/{}", object.namespace().unwrap_or_default(), object.name_any())
 }
 
-/// Answers what the reflectors hold for as long as somebody asks.
+/// Prints the reflectors' stores for each line on stdin.
 fn serve_snapshots(reflectors: &[(&str, StoreSnapshot)]) -> anyhow::Result<()> {
     for line in io::stdin().lock().lines() {
         line.context("stdin")?;
@@ -133,7 +132,7 @@ fn serve_snapshots(reflectors: &[(&str, StoreSnapshot)]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Writes one whole line, whoever else writes.
+/// Writes one line atomically with respect to other threads.
 fn print_line(value: &Value) -> anyhow::Result<()> {
     let mut stdout = io::stdout().lock();
     writeln!(stdout, "{value}").and_then(|()| stdout.flush()).context("stdout")

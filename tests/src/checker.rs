@@ -1,8 +1,8 @@
-//! The checker: judges what a client saw against upstream's log. Plain functions over recorded histories, so that
-//! property tests, the explorer and runs against a real apiserver share one opinion of what is right.
+//! Verifies the lists and watches that a client observed against upstream's log. Property tests, the explorer
+//! and the cluster scenarios share this definition of correctness.
 //!
-//! It knows nothing of how weir works. It replays the log for each question, which is slow and easy to believe; a history
-//! has to be recorded from upstream itself, never from weir.
+//! The checker shares no logic with weir. It replays the log for every check, which is slow but easy to
+//! verify. The history must be recorded from upstream, never from weir.
 
 mod history;
 mod lists;
@@ -23,125 +23,125 @@ pub use watches::{Item, Watch, check_watch};
 /// One version of one object, as upstream wrote it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Version {
-    /// The key.
+    /// The namespace and name.
     pub key: ObjectKey,
-    /// The uid; a recreated name has another.
+    /// The UID, which differs when a name is recreated.
     pub uid: Arc<str>,
-    /// The resourceVersion that the body carries.
+    /// The resourceVersion in the body.
     pub rv: ResourceVersion,
-    /// The JSON.
+    /// The object as JSON.
     pub body: Bytes,
 }
 
-/// An event as a client saw it.
+/// A watch event as a client observed it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObservedEvent {
-    /// Its type.
+    /// The event type.
     pub kind: EventKind,
-    /// Its object.
+    /// The event's object.
     pub version: Version,
 }
 
-/// Which objects a client asked for, judged by the test, not by weir.
+/// A predicate for the objects that a client selected, independent of weir's own matching.
 pub type Selection<'a> = &'a dyn Fn(&Version) -> bool;
 
-/// What is wrong with what a client saw.
+/// A difference between a client's observations and upstream's log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CheckError {
-    /// An event of the client's selection never came.
-    #[error("event {missing} was dropped: nothing of it came before {next}")]
+    /// A selected event was skipped.
+    #[error("event {missing} was dropped before {next}")]
     Dropped {
-        /// The event that is missing.
+        /// The skipped event.
         missing: ResourceVersion,
-        /// What came in its place.
+        /// The event that arrived instead.
         next: ResourceVersion,
     },
-    /// An event came twice.
+    /// An event arrived twice.
     #[error("event {0} was repeated")]
     Repeated(ResourceVersion),
-    /// An event came behind a later one.
-    #[error("event {late} came behind {behind}")]
+    /// An event arrived after a later one.
+    #[error("event {late} arrived after {behind}")]
     OutOfOrder {
-        /// The event that came late.
+        /// The event that arrived late.
         late: ResourceVersion,
-        /// What came before it.
+        /// The later event that preceded it.
         behind: ResourceVersion,
     },
-    /// An event came that the client had already when it began.
-    #[error("event {rv} is stale: the client began at {after}")]
+    /// An event is not newer than the start of the watch.
+    #[error("event {rv} is stale: the watch started at {after}")]
     Stale {
-        /// The event.
+        /// The event's revision.
         rv: ResourceVersion,
-        /// Where the client began.
+        /// The start of the watch.
         after: ResourceVersion,
     },
-    /// An event that upstream never made, or that is not of the selection.
+    /// An event is not in upstream's log, or does not match the selection.
     #[error("event {0} does not exist for this selection")]
     Invented(ResourceVersion),
-    /// An event whose type, object or content differs from upstream's.
+    /// An event's type or object differs from upstream's.
     #[error("event {rv} differs: saw {saw}, expected {expected}")]
     Differs {
-        /// The event.
+        /// The event's revision.
         rv: ResourceVersion,
-        /// What the client saw.
+        /// The observed event.
         saw: String,
-        /// What upstream's log says.
+        /// The event in upstream's log.
         expected: String,
     },
-    /// A bookmark promised what had not been sent, or went back.
-    #[error("bookmark {promised} promises too much: {missing} had not been sent")]
+    /// A bookmark covers an event that had not been sent.
+    #[error("bookmark {promised} arrived before event {missing}")]
     Promised {
-        /// The bookmark.
+        /// The bookmark's revision.
         promised: ResourceVersion,
-        /// The first event that it covers and the client lacks.
+        /// The first missing event that it covers.
         missing: ResourceVersion,
     },
-    /// A bookmark lies behind what the client had.
-    #[error("bookmark {promised} lies behind {position}")]
+    /// A bookmark is older than the client's position.
+    #[error("bookmark {promised} is older than {position}")]
     BookmarkBehind {
-        /// The bookmark.
+        /// The bookmark's revision.
         promised: ResourceVersion,
-        /// Where the client stood.
+        /// The client's position.
         position: ResourceVersion,
     },
-    /// The stream is silent about an event that it should have brought by now.
-    #[error("silent: event {missing} never came, though the stream should be complete to {to}")]
+    /// The watch stopped short of the revision that it had to reach.
+    #[error("event {missing} is missing from a watch that must be complete up to {to}")]
     Silent {
-        /// The first event that is missing.
+        /// The first missing event.
         missing: ResourceVersion,
-        /// Up to where the stream should have come.
+        /// The revision that the watch had to reach.
         to: ResourceVersion,
     },
-    /// A list older than what had to be shown.
+    /// A list is stale.
     #[error("list at {at} is older than {not_older_than}")]
     OldList {
         /// The list's revision.
         at: ResourceVersion,
-        /// The lowest revision that was allowed.
+        /// The lowest allowed revision.
         not_older_than: ResourceVersion,
     },
-    /// A list that is not the collection at its revision.
+    /// A list differs from the collection at its revision.
     #[error("list at {at} is not the collection at that revision: at {place} saw {saw}, expected {expected}")]
     NotTheSnapshot {
         /// The list's revision.
         at: ResourceVersion,
-        /// Which item.
+        /// The index of the first differing item.
         place: usize,
-        /// What the client saw.
+        /// The observed item.
         saw: String,
-        /// What the replay says.
+        /// The item in the replayed snapshot.
         expected: String,
     },
-    /// A question about a revision that the history doesn't reach or cover.
-    #[error("the history cannot judge {0}")]
+    /// The revision is older than the recorded history.
+    #[error("revision {0} is older than the recorded history")]
     BeyondHistory(ResourceVersion),
 }
 
 // === impl Version ===
 
 impl Version {
-    /// The same content carrying another resourceVersion: a textual replacement of the first mention, apart from how weir
-    /// does it.
+    /// Returns this version with another resourceVersion. Replaces the text, so as not to depend on weir's
+    /// implementation.
     #[must_use]
     pub fn carrying(&self, rv: ResourceVersion) -> Self {
         let body = String::from_utf8_lossy(&self.body);
@@ -151,7 +151,7 @@ impl Version {
     }
 }
 
-/// One line about a version, for faults.
+/// Formats a version for an error message.
 fn describe(version: &Version) -> String {
     format!("{}@{} uid {} {}", version.key, version.rv, version.uid, String::from_utf8_lossy(&version.body))
 }

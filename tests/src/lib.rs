@@ -1,5 +1,5 @@
-//! Integration, conformance and fault tests, and what they share: the checker, which judges what clients saw, and a model
-//! of upstream to drive the synchronous types with.
+//! Shared code for the integration, conformance and fault tests: a checker for clients' observations, and a
+//! model of upstream that drives the synchronous types.
 
 pub mod checker;
 pub mod model;

@@ -1,7 +1,7 @@
-//! A small upstream to test against: pods with labels and a node, written one change at a time into a log that is known in
-//! full, and interests that are judged by plain code beside weir's own matching.
+//! A minimal upstream: pods with a label and a node, a complete log of their changes, and interests with
+//! predicates that are independent of weir's matching.
 //!
-//! Its objects are real JSON that goes through the same scan as upstream's; only their content is small.
+//! The objects are small but real JSON, parsed by the same scanner as upstream's.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,35 +15,35 @@ use weir_core::{GroupVersionResource, Object, ObjectKey, ResourceVersion, fnv1a6
 
 use crate::checker::{History, ObservedEvent, Version};
 
-/// What an object of the model says.
+/// A pod of the model.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pod {
-    /// Its namespace.
+    /// `metadata.namespace`.
     pub namespace: String,
-    /// Its name.
+    /// `metadata.name`.
     pub name: String,
-    /// Its uid.
+    /// `metadata.uid`.
     pub uid: String,
     /// The label `app`; none when empty.
     pub app: String,
     /// `spec.nodeName`; none when empty.
     pub node: String,
-    /// Bytes of content besides.
+    /// The number of filler bytes.
     pub padding: usize,
 }
 
-/// An interest and what it means, in plain code.
+/// An interest and an independent predicate for it.
 #[derive(Clone)]
 pub struct ModelInterest {
-    /// For messages.
+    /// A name for failure messages.
     pub name: String,
-    /// As weir understands it.
+    /// The interest that weir evaluates.
     pub interest: Arc<Interest>,
-    /// What it means.
+    /// The predicate that the test evaluates.
     pub means: Arc<dyn Fn(&Pod) -> bool>,
 }
 
-/// The upstream: its log, and what it holds.
+/// The model's log and current state.
 #[derive(Clone, Debug)]
 pub struct Upstream {
     schema: Arc<ObjectSchema>,
@@ -69,17 +69,17 @@ impl Pod {
         }
     }
 
-    /// Its key.
+    /// The pod's namespace and name.
     pub fn key(&self) -> ObjectKey {
         ObjectKey::new(&self.namespace, &self.name)
     }
 
-    /// The hash that spreads it over shards.
+    /// The hash that assigns the pod to a shard.
     pub fn hash(&self) -> u64 {
         fnv1a64(self.uid.as_bytes())
     }
 
-    /// As upstream's list shows it at `rv`.
+    /// The pod as a list item at `rv`.
     pub fn json(&self, rv: ResourceVersion) -> String {
         let Self { namespace, name, uid, app, node, padding } = self;
         let labels = if app.is_empty() { String::new() } else { format!(r#","labels":{{"app":"{app}"}}"#) };
@@ -94,7 +94,7 @@ impl Pod {
 // === impl Upstream ===
 
 impl Upstream {
-    /// An empty one; its first write has the revision behind `revision`.
+    /// An empty upstream whose first write follows `revision`.
     pub fn new(revision: ResourceVersion) -> Self {
         let schema = ObjectSchema::new(table()).expect("the paths of pods' fields are known");
         Self {
@@ -112,12 +112,12 @@ impl Upstream {
         &self.history
     }
 
-    /// Upstream's newest revision, of whatever resource.
+    /// The latest revision across all resources.
     pub fn revision(&self) -> ResourceVersion {
         self.revision
     }
 
-    /// Something else than pods was written.
+    /// Advances the revision, like a write to another resource.
     pub fn skip(&mut self) {
         self.revision = self.revision.next();
     }
@@ -127,7 +127,7 @@ impl Upstream {
         self.write(ChangeKind::Put, pod)
     }
 
-    /// Deletes a pod, if it is there.
+    /// Deletes a pod if it exists.
     pub fn delete(&mut self, key: &ObjectKey) -> Option<ResourceVersion> {
         let pod = self.pods.get(key)?.clone();
         Some(self.write(ChangeKind::Delete, pod))
@@ -150,7 +150,7 @@ impl Upstream {
         self.history.snapshot(at).iter().map(|version| Arc::new(self.parse(&version.body))).collect()
     }
 
-    /// The backup taken at `at`: the same history up to there. What is written next takes the same numbers again.
+    /// Restores a backup taken at `at`. Later writes reuse the revisions after it.
     #[must_use]
     pub fn restored(&self, at: ResourceVersion) -> Self {
         let history = self.history.cut_at(at);
@@ -161,7 +161,7 @@ impl Upstream {
         Self { schema: self.schema.clone(), history, changes, pods, written, revision: at.min(self.revision) }
     }
 
-    /// Whether a version of this log is of the interest.
+    /// Whether a version from this log matches the interest.
     pub fn means(&self, wanted: &ModelInterest, version: &Version) -> bool {
         self.written.get(&version.rv).is_some_and(|pod| (wanted.means)(pod))
     }
@@ -190,7 +190,7 @@ impl Upstream {
 // === impl ModelInterest ===
 
 impl ModelInterest {
-    /// Everything.
+    /// All pods.
     pub fn everything() -> Self {
         Self::of("everything", Interest::everything(), |_| true)
     }
@@ -264,7 +264,7 @@ impl ModelInterest {
     }
 }
 
-/// A version as the checker sees the object.
+/// Converts an object for the checker.
 pub fn version(object: &Object) -> Version {
     Version {
         key: object.key().clone(),
@@ -274,7 +274,7 @@ pub fn version(object: &Object) -> Version {
     }
 }
 
-/// An event as the checker sees it.
+/// Converts an event for the checker.
 pub fn seen(event: &InterestEvent) -> ObservedEvent {
     ObservedEvent { kind: event.kind, version: version(&event.object) }
 }

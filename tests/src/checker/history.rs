@@ -1,4 +1,4 @@
-//! Upstream's log as a test recorded it. It may begin with a list; what lies before that list cannot be judged.
+//! Upstream's log as recorded by a test. It may start from a list; earlier revisions cannot be checked.
 
 use std::collections::BTreeMap;
 
@@ -7,14 +7,14 @@ use weir_core::{ObjectKey, ResourceVersion};
 
 use super::{ObservedEvent, Selection, Version};
 
-/// One change with what it replaced.
+/// A change and the version that it replaced.
 #[derive(Clone, Debug)]
 pub struct RecordedChange {
-    /// Whether the object is there afterwards.
+    /// Whether the object was written or deleted.
     pub kind: ChangeKind,
-    /// The new version, or the last content of a deleted one; it carries the change's revision.
+    /// The new version, or the last state of a deleted object, at the change's revision.
     pub version: Version,
-    /// What was there before.
+    /// The replaced version.
     pub previous: Option<Version>,
 }
 
@@ -27,22 +27,22 @@ pub struct History {
     changes: Vec<RecordedChange>,
 }
 
-/// An event that a client of a selection has to see.
+/// An event that a client must observe.
 pub type Expected = ObservedEvent;
 
 // === impl History ===
 
 impl History {
-    /// A history that begins with the collection at `at`.
+    /// Starts a history from a list at `at`.
     pub fn from_list(at: ResourceVersion, versions: impl IntoIterator<Item = Version>) -> Self {
         let initial: BTreeMap<_, _> =
             versions.into_iter().map(|version| (version.key.clone(), version)).collect();
         Self { start: at, present: initial.clone(), initial, changes: Vec::new() }
     }
 
-    /// Adds a change; its revision must lie behind all others.
+    /// Appends a change. Panics unless its revision is the highest so far.
     pub fn push(&mut self, kind: ChangeKind, version: Version) {
-        assert!(version.rv > self.last(), "upstream's log rises: {} behind {}", version.rv, self.last());
+        assert!(version.rv > self.last(), "revisions must increase: {} after {}", version.rv, self.last());
         let previous = match kind {
             ChangeKind::Put => self.present.insert(version.key.clone(), version.clone()),
             ChangeKind::Delete => self.present.remove(&version.key),
@@ -50,7 +50,7 @@ impl History {
         self.changes.push(RecordedChange { kind, version, previous });
     }
 
-    /// Where the history begins.
+    /// The revision at which the history starts.
     pub fn start(&self) -> ResourceVersion {
         self.start
     }
@@ -67,7 +67,7 @@ impl History {
         &self.changes[first..end.max(first)]
     }
 
-    /// The same log up to `at`, as a restored backup has it.
+    /// Returns the log up to `at`, as in a restored backup.
     #[must_use]
     pub fn cut_at(&self, at: ResourceVersion) -> Self {
         let mut cut = Self::from_list(self.start, self.initial.values().cloned());
@@ -77,7 +77,7 @@ impl History {
         cut
     }
 
-    /// The collection at `at`, in the order of the keys' bytes.
+    /// The collection at `at`, in bytewise key order.
     pub fn snapshot(&self, at: ResourceVersion) -> Vec<Version> {
         if at >= self.last() {
             return self.present.values().cloned().collect();
@@ -92,7 +92,7 @@ impl History {
         present.into_values().collect()
     }
 
-    /// What a client of the selection has to see in (after, to]. Events outside the selection are left out.
+    /// The events in (after, to] that a client with this selection must observe.
     pub fn events<'a>(
         &'a self,
         selection: Selection<'a>,
@@ -106,8 +106,8 @@ impl History {
 // === impl RecordedChange ===
 
 impl RecordedChange {
-    /// How the change looks to a client: an object that leaves the selection is deleted for it, with the content that the
-    /// client knew and the revision of the change.
+    /// The event that a client with this selection receives. An object that leaves the selection is DELETED,
+    /// with its previous content and the change's revision.
     pub fn seen_by(&self, selection: Selection<'_>) -> Option<Expected> {
         let was = self.previous.as_ref().filter(|previous| selection(previous));
         let is = match self.kind {

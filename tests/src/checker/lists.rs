@@ -1,23 +1,23 @@
-//! Lists: one state of the collection, in key order, however many pages it took, and not older than what had to be shown.
+//! Checks that a list is one snapshot in key order across all its pages, and is not stale.
 
 use weir_core::ResourceVersion;
 
 use super::{CheckError, History, Selection, Version, describe};
 
-/// What one client saw of one list, its pages joined.
+/// A list as one client observed it, with its pages joined.
 #[derive(Clone, Debug, Default)]
 pub struct ObservedList {
-    /// The revision that the list carries.
+    /// The list's resourceVersion.
     pub at: ResourceVersion,
-    /// The items in the order in which they came.
+    /// The items in the order received.
     pub items: Vec<Version>,
-    /// How many items were left when the client stopped reading; 0 after the last page.
+    /// The number of items that the client did not read; 0 after the last page.
     pub left: usize,
-    /// The lowest revision that may be shown: what the client knew, or what upstream had acknowledged.
+    /// The lowest allowed revision: the client's position, or the last write that upstream acknowledged.
     pub not_older_than: ResourceVersion,
 }
 
-/// Judges a list.
+/// Checks a list against the history.
 pub fn check_list(
     history: &History,
     selection: Selection<'_>,

@@ -1,4 +1,4 @@
-//! Each fault, made by hand in an otherwise right record, is found.
+//! Checks that each kind of error is detected when injected into a valid record.
 
 use weir_core::message::{ChangeKind, EventKind};
 use weir_core::{ObjectKey, ResourceVersion};
@@ -25,7 +25,7 @@ fn is_red(version: &Version) -> bool {
     String::from_utf8_lossy(&version.body).contains(r#""color":"red""#)
 }
 
-/// a is red from 2, blue from 5; b is red from 3 until its end at 7; c is red from 4 and again written at 8.
+/// `a` is red from 2 and blue from 5. `b` is red from 3 and deleted at 7. `c` is red from 4 and updated at 8.
 fn history() -> History {
     let mut history = History::default();
     history.push(ChangeKind::Put, version("a", 2, "red"));
@@ -49,7 +49,7 @@ fn error_after(corrupt: impl FnOnce(&mut Watch)) -> CheckError {
 }
 
 #[test]
-fn what_is_right_passes() {
+fn a_valid_watch_passes() {
     let watch = valid_watch();
     let kinds = watch.items.iter().map(|item| match item {
         Item::Event(seen) => (seen.version.rv.get(), seen.kind),
@@ -78,7 +78,7 @@ fn a_dropped_event_is_found() {
 }
 
 #[test]
-fn a_dropped_end_is_found() {
+fn a_missing_last_event_is_found() {
     let error = error_after(|watch| drop(watch.items.pop()));
     assert_eq!(error, CheckError::Silent { missing: rv(8), to: rv(8) });
 }
@@ -116,7 +116,7 @@ fn an_event_outside_the_selection_is_found() {
 }
 
 #[test]
-fn a_bookmark_that_promises_too_much_is_found() {
+fn a_bookmark_ahead_of_its_events_is_found() {
     let error = error_after(|watch| watch.items.insert(1, Item::Bookmark(rv(4))));
     assert_eq!(error, CheckError::Promised { promised: rv(4), missing: rv(4) });
     let error = error_after(|watch| watch.items.insert(4, Item::Bookmark(rv(6))));
@@ -124,7 +124,7 @@ fn a_bookmark_that_promises_too_much_is_found() {
 }
 
 #[test]
-fn bookmarks_that_hold_pass() {
+fn valid_bookmarks_pass() {
     let mut watch = valid_watch();
     watch.items.insert(1, Item::Bookmark(rv(3)));
     watch.items.insert(4, Item::Bookmark(rv(5)));
@@ -174,7 +174,7 @@ fn a_list_that_is_short_or_long_or_out_of_order_is_found() {
 }
 
 #[test]
-fn an_old_list_is_found() {
+fn a_stale_list_is_found() {
     let list = ObservedList { not_older_than: rv(5), ..listing(4, Vec::new()) };
     let error = check_list(&history(), &|_| false, &list).unwrap_err();
     assert_eq!(error, CheckError::OldList { at: rv(4), not_older_than: rv(5) });

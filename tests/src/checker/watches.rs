@@ -1,4 +1,5 @@
-//! Watches: order, completeness, no repeat, truth of each event, and bookmarks that promise no more than was sent.
+//! Checks that a watch is ordered, complete and free of duplicates, and that its events and bookmarks are
+//! correct.
 
 use std::collections::BTreeSet;
 
@@ -6,18 +7,18 @@ use weir_core::ResourceVersion;
 
 use super::{CheckError, History, ObservedEvent, Selection, describe};
 
-/// What one client saw of one watch, over all its reconnects: a client that resumes goes on in the same record.
+/// A watch as one client observed it, across all its reconnects.
 #[derive(Clone, Debug, Default)]
 pub struct Watch {
-    /// Where the client began; it had everything up to here.
+    /// The revision after which the watch started.
     pub after: ResourceVersion,
-    /// What it saw, in order.
+    /// The events and bookmarks in the order received.
     pub items: Vec<Item>,
-    /// Up to where it must have seen everything; for a watch that ended, where it began says nothing more.
+    /// The revision up to which the client must have received every event.
     pub complete_to: ResourceVersion,
 }
 
-/// Something that came on a watch.
+/// An event or bookmark on a watch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Item {
     /// An event.
@@ -26,7 +27,7 @@ pub enum Item {
     Bookmark(ResourceVersion),
 }
 
-/// How far a watch has been read.
+/// The state of checking one watch.
 struct WatchChecker<'a> {
     history: &'a History,
     selection: Selection<'a>,
@@ -36,7 +37,7 @@ struct WatchChecker<'a> {
     later: BTreeSet<ResourceVersion>,
 }
 
-/// Judges a watch.
+/// Checks a watch against the history.
 pub fn check_watch(history: &History, selection: Selection<'_>, watch: &Watch) -> Result<(), CheckError> {
     if watch.after < history.start() {
         return Err(CheckError::BeyondHistory(watch.after));
@@ -68,12 +69,12 @@ pub fn check_watch(history: &History, selection: Selection<'_>, watch: &Watch) -
 // === impl Watch ===
 
 impl Watch {
-    /// A record of a client that begins at `after`.
+    /// An empty record of a watch that starts after `after`.
     pub fn starting_at(after: ResourceVersion) -> Self {
         Self { after, items: Vec::new(), complete_to: ResourceVersion::ZERO }
     }
 
-    /// Where the client would resume.
+    /// The revision from which the client would resume.
     pub fn position(&self) -> ResourceVersion {
         self.items.last().map_or(self.after, |item| match item {
             Item::Event(seen) => seen.version.rv,

@@ -40,7 +40,7 @@ pub(crate) struct Client {
 #[derive(Debug)]
 pub(crate) enum ClientPhase {
     /// Reading a snapshot in chunks.
-    ObservedList { at: ResourceVersion, parts: Vec<ShardSnapshot>, objects: Vec<Arc<Object>> },
+    Listing { at: ResourceVersion, parts: Vec<ShardSnapshot>, objects: Vec<Arc<Object>> },
     /// Reading the shared hub.
     Following,
     /// Reading a private interest until it reaches the shared hub's floor.
@@ -111,14 +111,14 @@ impl Client {
             parts.push(ShardSnapshot { shard, slots, ordinal, from: None, is_done: false });
         }
         let Some(at) = Window::highest_common(windows) else { return false };
-        self.phase = ClientPhase::ObservedList { at, parts, objects: Vec::new() };
+        self.phase = ClientPhase::Listing { at, parts, objects: Vec::new() };
         true
     }
 
     /// Runs one step. Returns false if there was nothing to do.
     pub(crate) fn step(&mut self, context: &mut ClientContext<'_>) -> bool {
         match std::mem::replace(&mut self.phase, ClientPhase::Following) {
-            ClientPhase::ObservedList { at, parts, objects } => self.list(at, parts, objects, context),
+            ClientPhase::Listing { at, parts, objects } => self.list(at, parts, objects, context),
             ClientPhase::Following => self.follow(context),
             ClientPhase::CatchingUp(private) => self.catch_up(private, context),
             ClientPhase::Replaying(replay) => self.replay(replay, context),
@@ -194,7 +194,7 @@ impl Client {
             self.list = Some(ObservedList { at, items, left: 0, not_older_than: ResourceVersion::ZERO });
             self.watch = Watch::starting_at(at);
         } else {
-            self.phase = ClientPhase::ObservedList { at, parts, objects };
+            self.phase = ClientPhase::Listing { at, parts, objects };
         }
         true
     }

@@ -1,4 +1,5 @@
-//! One kind that cannot be read, or held, is one kind that is not mirrored: nodes and proxies start without it, and have it later.
+//! A resource that cannot be listed or does not fit in memory is passed through until it can be mirrored.
+//! Other mirrors are unaffected.
 
 use weir_shard_node::memory::{MemoryHolder, MemoryLimiter, MemoryMetrics};
 use weir_sim::RequestFilter;
@@ -7,7 +8,7 @@ use crate::oracle::Selection;
 use crate::world::World;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rf05_a_kind_that_upstream_cannot_list_keeps_no_other_from_its_start() {
+async fn rf05_a_resource_that_cannot_be_listed_does_not_block_other_mirrors() {
     let world = World::with(231, |settings| {
         settings.mirrors = Vec::new();
         settings.before = |sim| {
@@ -29,15 +30,15 @@ async fn rf05_a_kind_that_upstream_cannot_list_keeps_no_other_from_its_start() {
         world.wait_for_sync(&collection).await;
         world.client.get(&path).await.assert_mirrored();
     }
-    // As soon as upstream can, weir can.
+    // The mirror loads as soon as upstream recovers.
     world.get_when_mirrored(&path).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn full_nodes_serve_what_they_have_and_another_kind_is_upstreams_until_one_has_room() {
+async fn full_nodes_keep_their_mirrors_and_new_resources_pass_through() {
     let world = World::with(232, |settings| {
         settings.mirrors = Vec::new();
-        // Some in each shard.
+        // Enough to populate every shard.
         settings.shape.config_maps = 200;
     })
     .await;
@@ -71,7 +72,7 @@ async fn full_nodes_serve_what_they_have_and_another_kind_is_upstreams_until_one
     assert!(!world.fleet.host(replicas[1]).is_started(&pods.mirror_id()));
     let mirror = world.mirror(&pods);
     world.fleet.kill(replicas[0]).await;
-    world.until("the mirror ends that only a full node is left for", || mirror.has_ended()).await;
+    world.until("the mirror stops when only a full node is left", || mirror.has_ended()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

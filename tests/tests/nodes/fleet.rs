@@ -1,8 +1,8 @@
-//! The shard nodes of a world: each has a runtime of its own, and nothing in common with the proxy or another node but the
-//! sockets between them. A node that is killed takes all its tasks and connections with it at once, as a process does; one
-//! that hangs has its only thread held, so that its kernel answers for it and nobody else.
+//! The shard nodes of a test world. Each has its own runtime and shares only sockets with the proxy and the
+//! other nodes. Killing a node drops all its tasks and connections, as for a process. Hanging a node blocks
+//! its only thread, so only the kernel responds.
 //!
-//! Each fleet has a loopback address of its own. A port that a node gave up can so be taken by nobody but the node itself.
+//! Each fleet has its own loopback address, so no other test can take the port of a stopped node.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, Weak};
@@ -33,24 +33,24 @@ use crate::client::TIMEOUT;
 use crate::relay::Relays;
 use crate::world::{Settings, WEIR};
 
-/// Shards of a fleet at most; a world that asks for more gets so many. Each costs a runtime for each of its replicas.
+/// Caps the number of shards, because each replica costs a runtime.
 const MAX_SHARDS: usize = 2;
-/// Nodes of each shard.
+/// Nodes per shard.
 const REPLICAS: usize = 2;
 
-/// What a test may want otherwise.
+/// Per-test options of the fleet.
 #[derive(Default)]
 pub(crate) struct FleetOptions {
-    /// Which nodes each one sees; without it, all of them.
+    /// The nodes that each node discovers; all by default.
     pub(crate) views: Option<fn(usize) -> Vec<usize>>,
-    /// A node that does not see itself, and reaches others through relays only, which can be cut.
+    /// A node that does not discover itself and reaches the others only through relays, which a test can cut.
     pub(crate) relayed: Option<usize>,
     pub(crate) limits: FollowTimeouts,
     /// Whether each node authenticates with its own token; see [`token_of`].
     pub(crate) has_own_tokens: bool,
 }
 
-/// All nodes of a world, and the proxy's view of them.
+/// The nodes of a world and the proxy's sessions with them.
 pub(crate) struct Fleet {
     pub(crate) peers: Arc<Peers>,
     pub(crate) relays: Relays,
@@ -58,7 +58,7 @@ pub(crate) struct Fleet {
     nodes: Vec<Node>,
 }
 
-/// What all nodes have in common.
+/// The configuration that all nodes share.
 struct FleetConfig {
     shards: usize,
     addresses: Vec<SocketAddr>,
@@ -69,7 +69,7 @@ struct FleetConfig {
     has_own_tokens: bool,
     limits: FollowTimeouts,
     tick: Option<TickNamespace>,
-    /// Whom each node sees, by the addresses by which it does.
+    /// The peer addresses that each node discovers.
     views: Vec<Vec<SocketAddr>>,
 }
 
@@ -80,7 +80,7 @@ struct Node {
     running: Mutex<Option<RunningNode>>,
 }
 
-/// A node that runs.
+/// A running node.
 struct RunningNode {
     runtime: Runtime,
     lifecycle: Lifecycle,
@@ -88,10 +88,10 @@ struct RunningNode {
     ready: JoinHandle<()>,
 }
 
-/// Addresses as DNS would give them: nothing says which shard a node is of, and not all need be there.
+/// Resolves to fixed addresses. As with DNS, they do not identify shards and may be incomplete.
 struct StaticResolver(Vec<SocketAddr>);
 
-/// A node that hangs, until this is dropped.
+/// Keeps a node hung until dropped.
 pub(crate) struct HangGuard {
     _release: std::sync::mpsc::SyncSender<()>,
 }
@@ -116,7 +116,7 @@ impl FleetOptions {
 // === impl Fleet ===
 
 impl Fleet {
-    /// The nodes of a world with these settings, and the proxy's way to them; all have what is mirrored from the start.
+    /// Starts the nodes and the proxy's sessions, and waits until the configured mirrors are loaded.
     pub(crate) async fn start(
         settings: &Settings,
         upstream: &UpstreamOptions,
@@ -154,7 +154,7 @@ impl Fleet {
         let (run, stop) =
             (peers.clone().run(config.members(&config.addresses, lifecycle)), lifecycle.token().clone());
         lifecycle.spawn_critical("nodes", async move {
-            // Whether it was told or ended by itself, the lifecycle knows.
+            // The lifecycle reports an exit that it did not request.
             let _ = stop.run_until_cancelled(run).await;
         });
         let fleet = Self { peers: peers.clone(), relays, config, nodes };
@@ -162,7 +162,7 @@ impl Fleet {
         (fleet, Backing::Nodes(peers))
     }
 
-    /// How many nodes there are.
+    /// The number of nodes.
     pub(crate) fn len(&self) -> usize {
         self.nodes.len()
     }
@@ -177,41 +177,41 @@ impl Fleet {
         self.nodes[index].address.into()
     }
 
-    /// The mirrors of a node that runs.
+    /// The mirrors of a running node.
     pub(crate) fn host(&self, index: usize) -> Arc<Host> {
         self.nodes[index].running.lock().unwrap().as_ref().unwrap().host.upgrade().unwrap()
     }
 
-    /// Ends a node with all that it has, at once.
+    /// Kills a node without a graceful shutdown.
     pub(crate) async fn kill(&self, index: usize) {
-        let running = self.nodes[index].running.lock().unwrap().take().expect("the node runs");
+        let running = self.nodes[index].running.lock().unwrap().take().expect("the node is running");
         running.check();
         let RunningNode { runtime, .. } = running;
-        // The end of a runtime waits for its threads, which nobody may do inside another one.
+        // Shutting down a runtime blocks, which is not allowed in an async context.
         tokio::task::spawn_blocking(move || runtime.shutdown_timeout(TIMEOUT)).await.unwrap();
     }
 
-    /// Ends a node as a signal does: it is told, and finishes.
+    /// Stops a node gracefully, as on SIGTERM.
     pub(crate) async fn stop(&self, index: usize) {
-        let running = self.nodes[index].running.lock().unwrap().take().expect("the node runs");
+        let running = self.nodes[index].running.lock().unwrap().take().expect("the node is running");
         running.check();
         let RunningNode { runtime, lifecycle, .. } = running;
         lifecycle.stop(StopCause::Asked);
         let stopped = lifecycle.stopped(TIMEOUT).await;
-        assert!(stopped.left.is_empty(), "left of a node: {:?}", stopped.left);
+        assert!(stopped.left.is_empty(), "tasks left after shutdown: {:?}", stopped.left);
         tokio::task::spawn_blocking(move || runtime.shutdown_timeout(TIMEOUT)).await.unwrap();
     }
 
-    /// Starts a node that does not run, with nothing, at its old address.
+    /// Restarts a stopped node, empty, at the same address.
     pub(crate) async fn revive(&self, index: usize) {
         let node = &self.nodes[index];
         let (runtime, port) = bind(node.address);
         let running = self.config.run(index, runtime, port).await;
         let before = node.running.lock().unwrap().replace(running);
-        assert!(before.is_none(), "a node runs once");
+        assert!(before.is_none(), "the node was already running");
     }
 
-    /// Waits until all nodes that run have all that they begin with.
+    /// Waits until all running nodes have loaded their configured mirrors.
     pub(crate) async fn ready(&self) {
         for node in &self.nodes {
             let ready = node.running.lock().unwrap().as_mut().map(|running| {
@@ -224,12 +224,12 @@ impl Fleet {
         }
     }
 
-    /// Connections that the proxy opens when bulk is first asked for, and keeps: one a node, of which dialing makes a task.
+    /// The number of bulk connections that the proxy opens lazily and keeps: one per node, each with a task.
     pub(crate) fn kept_connections(&self) -> usize {
         self.nodes.len()
     }
 
-    /// No task of a node that runs has panicked, or ended without being told.
+    /// Asserts that no task of a running node has panicked or exited unexpectedly.
     pub(crate) fn check(&self) {
         for node in &self.nodes {
             if let Some(running) = &*node.running.lock().unwrap() {
@@ -238,16 +238,16 @@ impl Fleet {
         }
     }
 
-    /// Holds the only thread of a node.
+    /// Blocks the node's only thread.
     pub(crate) async fn hang(&self, index: usize) -> HangGuard {
         let (release, until) = std::sync::mpsc::sync_channel::<()>(1);
         let (blocked, is_blocked) = tokio::sync::oneshot::channel();
         let hold = async move {
             let _ = blocked.send(());
-            // An error is the end of the wait.
+            // Returns an error when the guard is dropped.
             let _ = until.recv();
         };
-        self.nodes[index].running.lock().unwrap().as_ref().expect("the node runs").runtime.spawn(hold);
+        self.nodes[index].running.lock().unwrap().as_ref().expect("the node is running").runtime.spawn(hold);
         is_blocked.await.unwrap();
         HangGuard { _release: release }
     }
@@ -287,7 +287,7 @@ impl FleetConfig {
         Members::dns(name, self.shards, StaticResolver(visible.to_vec()), lifecycle)
     }
 
-    /// Runs a node behind a port that is bound.
+    /// Runs a node on a bound port.
     async fn run(self: &Arc<Self>, index: usize, runtime: Runtime, port: PeerPort) -> RunningNode {
         let (config, lifecycle) = (self.clone(), Lifecycle::new());
         let host = runtime.spawn(config.start_host(index, port, lifecycle.clone())).await.unwrap();
@@ -346,7 +346,7 @@ pub(crate) fn token_of(index: usize) -> String {
     format!("node-token-{index}")
 }
 
-/// A runtime of one thread, and a port bound in it.
+/// Creates a single-threaded runtime and binds a port in it.
 fn bind(address: SocketAddr) -> (Runtime, PeerPort) {
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let port = {

@@ -1,5 +1,5 @@
-//! Nodes that are there and say nothing, or nothing new: one that hangs is left when others have gone on without it, one that
-//! lags when its replica has; when all are silent, nobody is at fault.
+//! Shard nodes that hang or lag. The proxy fails over from a hung node when other nodes still respond, and
+//! from a lagging node when its replica is ahead.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::oracle::{Collection, Selection};
 use crate::watcher::WatcherLog;
 use crate::world::{Settings, World};
 
-/// A consistent list, judged: it holds what was written before it was asked for.
+/// Checks that a consistent list includes every earlier write.
 async fn check_consistent_list(world: &World, collection: &Collection) {
     let head = world.head();
     let list = world.client.get(&Selection::all(collection).path("")).await.assert_consistent();
@@ -20,20 +20,20 @@ async fn check_consistent_list(world: &World, collection: &Collection) {
     collection.oracle(&world.sim).check_list(&Selection::all(collection), &listing);
 }
 
-/// No watcher noticed a thing, and nothing was listed again. Lists that had to be fresh may have been upstream's.
+/// Asserts that no watcher was disrupted and no feed relisted. Consistent lists may have passed through.
 fn assert_no_relist(world: &World, collection: &Collection, mark: usize, observed: &[WatcherLog]) {
     for observed in observed {
         assert_eq!(
             (observed.rounds.len(), observed.breaks, observed.refusals),
             (1, 0, 0),
-            "a client had to begin again"
+            "a watcher was disrupted"
         );
     }
-    assert_eq!(world.feed_lists(collection, mark), [], "a feed listed again");
+    assert_eq!(world.feed_lists(collection, mark), [], "a feed relisted");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_hangs_is_left_and_clients_notice_nothing() {
+async fn failover_from_a_hung_node_does_not_disrupt_clients() {
     let world = World::start(211).await;
     let pods = world.collection("pods");
     let mark = world.mark();
@@ -42,7 +42,7 @@ async fn a_node_that_hangs_is_left_and_clients_notice_nothing() {
     for index in 0..world.fleet.len() {
         let lost = world.fleet.peers.sessions_lost();
         let hanging = world.fleet.hang(index).await;
-        world.until("the node is left", || world.fleet.peers.sessions_lost() > lost).await;
+        world.until("the proxy fails over", || world.fleet.peers.sessions_lost() > lost).await;
         world.wait_for_sync(&pods).await;
         check_consistent_list(&world, &pods).await;
         drop(hanging);
@@ -55,7 +55,7 @@ async fn a_node_that_hangs_is_left_and_clients_notice_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn both_replicas_that_hang_are_a_hole_and_what_was_open_goes_on_when_they_wake() {
+async fn reads_pass_through_while_both_replicas_hang_and_watches_survive() {
     let world = World::start(212).await;
     let pods = world.collection("pods");
     let mark = world.mark();
@@ -65,7 +65,7 @@ async fn both_replicas_that_hang_are_a_hole_and_what_was_open_goes_on_when_they_
         hanging.push(world.fleet.hang(index).await);
     }
     world.churn(20);
-    world.until("the hole is seen", || world.fleet.peers.unavailable_shards() == [1]).await;
+    world.until("the shard is unavailable", || world.fleet.peers.unavailable_shards() == [1]).await;
     let list = world.client.get(&Selection::all(&pods).path("resourceVersion=0")).await;
     assert_eq!((list.code, list.answered_by()), (200, "passed; mirror is loading"));
     drop(hanging);
@@ -73,29 +73,29 @@ async fn both_replicas_that_hang_are_a_hole_and_what_was_open_goes_on_when_they_
     world.wait_for_sync(&pods).await;
     let observed = finish(&world, &pods, watchers).await;
     for observed in &observed {
-        assert_eq!((observed.rounds.len(), observed.breaks), (1, 0), "a client had to begin again");
+        assert_eq!((observed.rounds.len(), observed.breaks), (1, 0), "a watcher was disrupted");
     }
-    assert_eq!(world.feed_lists(&pods, mark), [], "a feed listed again");
+    assert_eq!(world.feed_lists(&pods, mark), [], "a feed relisted");
 }
 
-/// A world in which node 0 alone reaches the others through relays, and does not judge whom it follows.
+/// Routes node 0's peer connections through relays, and keeps it from leaving a silent or lagging feed.
 fn relayed(settings: &mut Settings) {
     settings.fleet.relayed = Some(0);
     let long = Duration::from_secs(600);
     settings.fleet.limits = FollowTimeouts { silent: long, behind: long, ..FollowTimeouts::default() };
 }
 
-/// Makes the proxy follow node 0, and nobody else of its shard.
+/// Kills node 0's replica, so that the proxy follows node 0. Returns the replica's index.
 async fn fail_over_to_node_0(world: &World) -> usize {
     let other = world.fleet.of_shard(0)[1];
     world.fleet.kill(other).await;
     let peers = &world.fleet.peers;
-    world.until("the other one is lost", || peers.sessions_up() == world.fleet.len() - 1).await;
+    world.until("the replica's session ends", || peers.sessions_up() == world.fleet.len() - 1).await;
     other
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_is_cut_from_its_feed_lags_and_is_left_for_its_replica() {
+async fn the_proxy_fails_over_from_a_lagging_node_to_its_replica() {
     let world = World::with(213, relayed).await;
     let pods = world.collection("pods");
     let mark = world.mark();
@@ -111,7 +111,7 @@ async fn a_node_that_is_cut_from_its_feed_lags_and_is_left_for_its_replica() {
     for _ in 0..5 {
         check_consistent_list(&world, &pods).await;
     }
-    world.until("the node is left", || world.mirror(&pods).fanout().failovers() > failovers).await;
+    world.until("the proxy fails over", || world.mirror(&pods).fanout().failovers() > failovers).await;
     for _ in 0..5 {
         check_consistent_list(&world, &pods).await;
     }
@@ -123,7 +123,7 @@ async fn a_node_that_is_cut_from_its_feed_lags_and_is_left_for_its_replica() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rf08_a_revision_that_the_only_node_has_not_is_waited_for_and_shown_when_it_comes() {
+async fn rf08_a_revision_ahead_of_the_only_node_is_served_once_it_arrives() {
     let world = World::with(214, relayed).await;
     let maps = world.collection("configmaps");
     world.wait_for_sync(&maps).await;
@@ -140,7 +140,7 @@ async fn rf08_a_revision_that_the_only_node_has_not_is_waited_for_and_shown_when
     world.fleet.relays.heal();
     world.wait_for_sync(&maps).await;
     let next = world.patch("team-0", "late", r#"{"data":{"n":"1"}}"#);
-    assert_eq!(stream.change().await.version.rv, next, "what follows, and nothing else");
+    assert_eq!(stream.change().await.version.rv, next, "expected only the next event");
     let list = world.client.get(&late).await.assert_mirrored();
     assert!(maps.items(&list).0.at() >= written);
 }

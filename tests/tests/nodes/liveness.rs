@@ -11,7 +11,7 @@ use crate::world::World;
 const MAPS: &str = "/api/v1/configmaps?resourceVersion=0";
 const HALF: &str = "shardSelector=shardRange(object.metadata.uid,%270x0%27,%270x8000000000000000%27)";
 
-/// A world whose nodes have a token each, and a watch that has had an event.
+/// Starts a world with one token per node, and a watch that has received an event.
 async fn start(seed: u64) -> (World, WatchStream) {
     let world = World::with(seed, |settings| {
         settings.mirrors = vec!["configmaps"];
@@ -44,7 +44,7 @@ async fn assert_passes_through(world: &World, watch: WatchStream, answered_by: &
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn subscribers_leave_a_feed_that_fails_for_ever_and_clients_notice_nothing() {
+async fn subscribers_leave_a_failing_feed_without_disrupting_clients() {
     let (world, mut watch) = start(221).await;
     let (maps, mark) = (world.collection("configmaps"), world.mark());
     revoke(&world, [feed_node(&world, &maps)]);

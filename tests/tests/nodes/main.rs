@@ -1,8 +1,8 @@
-//! The whole of weir in front of a simulated apiserver with its shards on nodes of their own: the scenarios of the target
-//! `simulated` (but `quiet`, which makes time pass), which have the same results here, and what becomes of clients when nodes are killed, hang, lag or come back.
+//! End-to-end tests with the shards on separate nodes. Runs the scenarios of the `simulated` target, except
+//! those that pause time, plus tests in which nodes crash, hang, lag or restart.
 //!
-//! The nodes run in threads of this process, not in processes of their own, so that a test can look at them and a fault hits
-//! at a known moment; between them and the proxy everything is as between processes.
+//! The nodes are threads of this process, so that a test can inspect them and time its faults exactly. They
+//! communicate with the proxy only over sockets.
 
 #[cfg(test)]
 use scenarios::{client, fault_plans, faults, oracle, relay, scale, stream, upgrades, watcher, world};
@@ -20,14 +20,14 @@ mod membership;
 #[cfg(test)]
 mod restarts;
 
-/// The scenarios, which find the fleet of this target in place of their own.
+/// The shared scenarios, which use this target's `crate::fleet`.
 #[cfg(test)]
 #[path = "../simulated"]
 mod scenarios {
     pub(crate) mod audits;
     pub(crate) mod authorization;
     pub(crate) mod certificates;
-    #[expect(dead_code, reason = "`quiet` is no scenario here: its time is not that of the nodes' threads")]
+    #[expect(dead_code, reason = "`idle_connections` is not run here: paused time does not reach the nodes")]
     pub(crate) mod client;
     pub(crate) mod client_limits;
     pub(crate) mod connection_limits;
@@ -61,6 +61,6 @@ mod scenarios {
     pub(crate) mod watcher;
     pub(crate) mod watches;
     pub(crate) mod windows;
-    #[expect(dead_code, reason = "`quiet` is no scenario here: its time is not that of the nodes' threads")]
+    #[expect(dead_code, reason = "`idle_connections` is not run here: paused time does not reach the nodes")]
     pub(crate) mod world;
 }

@@ -1,19 +1,19 @@
-//! Nodes that see different ones: no answer depends on whom a node takes for the feed.
+//! Responses stay correct when nodes disagree about the membership, and so about which node runs a feed.
 
 use crate::faults::{finish, watchers};
 use crate::oracle::Selection;
 use crate::world::World;
 
-/// Nobody sees itself: of two nodes each takes the other one for the feed.
+/// Each node discovers only its neighbor, so each expects the other to run the feed.
 fn each_other(index: usize) -> Vec<usize> {
     vec![index ^ 1]
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ds01_nodes_that_take_each_other_for_the_feed_read_upstream_and_ask_no_further() {
+async fn ds01_nodes_that_pick_each_other_as_feed_do_not_forward_in_a_loop() {
     let world = World::with(221, |settings| settings.fleet.views = Some(each_other)).await;
     let pods = world.collection("pods");
-    assert_eq!(world.feed_lists(&pods, 0).len(), world.fleet.len(), "each is the feed of another one");
+    assert_eq!(world.feed_lists(&pods, 0).len(), world.fleet.len(), "each node runs a feed for its neighbor");
     let mark = world.mark();
     let watchers = watchers(&world, &pods).await;
     for _ in 0..5 {
@@ -26,8 +26,8 @@ async fn ds01_nodes_that_take_each_other_for_the_feed_read_upstream_and_ask_no_f
         assert_eq!(
             (observed.rounds.len(), observed.breaks, observed.refusals),
             (1, 0, 0),
-            "a client had to begin again"
+            "a watcher was disrupted"
         );
     }
-    assert_eq!(world.feed_lists(&pods, mark), [], "a feed listed again");
+    assert_eq!(world.feed_lists(&pods, mark), [], "a feed relisted");
 }

@@ -1,5 +1,5 @@
-//! Nodes that end abruptly and come back with nothing: what one had, its replica has, and clients notice nothing; what none
-//! has, upstream is asked for once, and until then nobody is given a part for the whole.
+//! Shard nodes that crash and restart empty. While a replica survives, clients are unaffected. Otherwise the
+//! mirror is relisted once, and no client gets a partial result meanwhile.
 
 use std::time::Duration;
 
@@ -15,21 +15,21 @@ use crate::oracle::{Collection, Selection};
 use crate::upgrades::{self, wait_for_feed_instance, wait_for_head};
 use crate::world::World;
 
-/// The node that everybody takes for the feed of a collection.
+/// The node that runs a collection's feed.
 pub(crate) fn feed_node(world: &World, collection: &Collection) -> usize {
     let addresses: Vec<_> = (0..world.fleet.len()).map(|index| world.fleet.address(index)).collect();
     let order = rendezvous::order(addresses.iter().map(NodeAddress::as_str), &collection.mirror_id());
     addresses.iter().position(|address| address.as_str() == order[0]).unwrap()
 }
 
-/// Waits until the proxy has lost so many sessions in all, and has one with every node.
+/// Waits until the proxy has lost `lost` sessions in total and has a session with every node again.
 async fn wait_for_reconnect(world: &World, lost: u64) {
     let peers = &world.fleet.peers;
     world.until("the sessions end", || peers.sessions_lost() >= lost).await;
     world.until("all nodes are back", || peers.sessions_up() == world.fleet.len()).await;
 }
 
-/// Ways to ask for the whole of a collection at once.
+/// Queries that return a whole collection in one response.
 const LIST_QUERIES: [&str; 5] = [
     "",
     "resourceVersion=0",
@@ -38,7 +38,7 @@ const LIST_QUERIES: [&str; 5] = [
     "resourceVersionMatch=NotOlderThan&resourceVersion=1",
 ];
 
-/// A list that is whole, or a refusal by which a client knows to come again.
+/// Asserts that a response is a complete list, or a 429 with `Retry-After`.
 fn assert_complete_or_429(
     world: &World,
     collection: &Collection,
@@ -58,7 +58,7 @@ fn assert_complete_or_429(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rf03_nodes_that_die_one_by_one_and_come_back_empty_cost_nobody_anything() {
+async fn rf03_nodes_crashing_one_by_one_do_not_disrupt_clients() {
     let world = World::start(201).await;
     let pods = world.collection("pods");
     world.churn(50);
@@ -86,7 +86,7 @@ async fn rf03_nodes_that_die_one_by_one_and_come_back_empty_cost_nobody_anything
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rf03_a_rolling_restart_of_all_nodes_is_no_list_and_no_reset() {
+async fn rf03_a_rolling_restart_causes_no_relist() {
     let world = World::start(202).await;
     let pods = world.collection("pods");
     let mark = world.mark();
@@ -107,7 +107,7 @@ async fn rf03_a_rolling_restart_of_all_nodes_is_no_list_and_no_reset() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_feed_that_dies_with_batches_on_their_way_is_followed_by_another_one() {
+async fn another_node_takes_over_a_feed_that_crashes_with_batches_in_flight() {
     let world = World::start(203).await;
     let pods = world.collection("pods");
     let mark = world.mark();
@@ -128,7 +128,7 @@ async fn a_feed_that_dies_with_batches_on_their_way_is_followed_by_another_one()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ds05_without_a_node_for_a_shard_nobody_is_given_a_part_for_the_whole() {
+async fn ds05_an_unavailable_shard_never_yields_a_partial_list() {
     let world = World::start(204).await;
     let pods = world.collection("pods");
     world.churn(30);
@@ -148,7 +148,7 @@ async fn ds05_without_a_node_for_a_shard_nobody_is_given_a_part_for_the_whole() 
         }
     }
     assert_eq!(world.fleet.peers.unavailable_shards(), [0]);
-    assert!(passed > 0, "the hole was seen by nobody");
+    assert!(passed > 0, "no list passed through while the shard was unavailable");
     let query = "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&resourceVersion=0\
                  &allowWatchBookmarks=true";
     let stream = world.client.watch(&Selection::all(&pods).path(query)).await;
@@ -159,13 +159,13 @@ async fn ds05_without_a_node_for_a_shard_nobody_is_given_a_part_for_the_whole() 
         world.fleet.revive(index).await;
     }
     world.fleet.ready().await;
-    world.until("the hole is gone", || world.fleet.peers.unavailable_shards().is_empty()).await;
+    world.until("the shard is available", || world.fleet.peers.unavailable_shards().is_empty()).await;
     world.get_when_mirrored(&Selection::all(&pods).path("resourceVersion=0")).await;
     world.churn(10);
     for observed in finish(&world, &pods, watchers).await {
         assert!(
             (1..=2).contains(&observed.rounds.len()),
-            "one new list for what nobody had: {}",
+            "expected at most one relist: {}",
             observed.rounds.len()
         );
     }
@@ -173,7 +173,7 @@ async fn ds05_without_a_node_for_a_shard_nobody_is_given_a_part_for_the_whole() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn after_the_death_of_all_nodes_upstream_lists_each_mirror_once() {
+async fn each_mirror_is_listed_once_after_all_nodes_crash() {
     let world = World::start(205).await;
     let pods = world.collection("pods");
     let watchers = watchers(&world, &pods).await;
@@ -192,15 +192,19 @@ async fn after_the_death_of_all_nodes_upstream_lists_each_mirror_once() {
         }
     }
     for observed in finish(&world, &pods, watchers).await {
-        assert!(observed.rounds.len() <= 3, "one new list for each time: {}", observed.rounds.len());
+        assert!(
+            observed.rounds.len() <= 3,
+            "expected at most one relist per crash: {}",
+            observed.rounds.len()
+        );
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_feed_that_is_taken_over_while_two_releases_serve_stays_with_the_one_that_wrote_the_mirror() {
+async fn feed_failover_during_an_upgrade_stays_on_the_same_release() {
     let world = upgrades::start(209).await;
     let pods = world.collection("pods").ignoring_release();
-    // All feeds of a mirror begin at the same instance.
+    // All feeds of a mirror start at the same instance.
     let first = world.feed_instance(&pods).await;
     let mark = world.mark();
     let watchers = watchers(&world, &pods).await;

@@ -1,4 +1,5 @@
-//! Answers of a mirror that upstream's audit log does not have are in weir's; what cannot be in it is upstream's to answer.
+//! Requests that a mirror serves are written to weir's audit log. While that is impossible, they pass
+//! through.
 
 mod webhook;
 
@@ -15,13 +16,13 @@ async fn world(seed: u64) -> World {
     World::with(seed, |settings| settings.audited = Some("configmaps")).await
 }
 
-/// The events of the log.
+/// Reads the audit log.
 fn events(world: &World) -> Vec<Value> {
     let text = std::fs::read_to_string(world.audit_log()).unwrap_or_default();
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-/// So many events, once they are there.
+/// Waits until the audit log has exactly `count` events.
 async fn wait_for_events(world: &World, count: usize) -> Vec<Value> {
     world.until("all events are written", || events(world).len() >= count).await;
     let events = events(world);
@@ -30,7 +31,7 @@ async fn wait_for_events(world: &World, count: usize) -> Vec<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_mirror_answers_is_audited_and_what_upstream_answers_is_not() {
+async fn only_requests_served_by_a_mirror_are_audited() {
     let world = world(81).await;
     let bob = world.client.with_token(BOB).with_header("audit-id", "by-the-client");
     let list = bob.get(OWN).await.assert_mirrored();
@@ -49,7 +50,7 @@ async fn what_a_mirror_answers_is_audited_and_what_upstream_answers_is_not() {
         "annotations": {"authorization.k8s.io/decision": "allow", "authorization.k8s.io/reason": ""},
     });
     assert_eq!(*event, expected);
-    // Another kind, another's words, and a refusal.
+    // An unaudited resource and a passed-through 403 add no event. A watch adds two, and weir's own 400 one.
     world.client.get("/api/v1/pods?resourceVersion=0").await.assert_mirrored();
     assert_eq!(bob.get("/api/v1/namespaces/team-1/configmaps?resourceVersion=0").await.code, 403);
     let mut watch = bob.watch(&format!("{OWN}&watch=1&timeoutSeconds=1")).await.assert_mirrored();
@@ -67,7 +68,7 @@ async fn what_a_mirror_answers_is_audited_and_what_upstream_answers_is_not() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn while_events_cannot_be_written_upstream_answers() {
+async fn audited_reads_pass_through_while_the_log_file_is_down() {
     let world = world(82).await;
     let up = || world.metric(r#"weir_audit_up{sink="file"}"#);
     assert_eq!(up(), 1.0);
@@ -85,7 +86,7 @@ async fn while_events_cannot_be_written_upstream_answers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn while_a_webhook_takes_no_events_upstream_answers_and_then_it_gets_what_waited() {
+async fn audited_reads_pass_through_while_the_webhook_is_down_and_no_event_is_lost() {
     let tasks = Lifecycle::new();
     let webhook = Webhook::start(&tasks).await;
     let to = webhook.upstream.clone();
@@ -97,7 +98,7 @@ async fn while_a_webhook_takes_no_events_upstream_answers_and_then_it_gets_what_
     let mut audited = 0;
     for behavior in [Behavior::Reject, Behavior::Abort] {
         world.client.get(OWN).await.assert_mirrored();
-        world.until("the event is taken", || webhook.received_events().len() == audited + 1).await;
+        world.until("the webhook accepts the event", || webhook.received_events().len() == audited + 1).await;
         webhook.set_behavior(behavior);
         world.client.get(OWN).await.assert_mirrored();
         world.until("the sink is down", || up() == 0.0).await;
@@ -110,7 +111,7 @@ async fn while_a_webhook_takes_no_events_upstream_answers_and_then_it_gets_what_
         assert_eq!(
             webhook.received_events(),
             wait_for_events(&world, audited).await,
-            "{behavior:?}: one for each answer of the mirror"
+            "{behavior:?}: expected one event per mirrored request"
         );
     }
     tasks.stop(StopCause::Asked);

@@ -1,4 +1,5 @@
-//! Who may read what: nobody receives an object that upstream would not have given them, and a refusal is upstream's own.
+//! Authorization: a client receives only objects that upstream would return to it, and denials come from
+//! upstream.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +13,7 @@ use crate::world::{BOB, World};
 
 const SHARD: &str = "shardSelector=shardRange(object.metadata.uid,%270x0%27,%270x8000000000000000%27)";
 
-/// Weir passes a read through, and the answer is upstream's own.
+/// Asserts that a read passes through and equals upstream's response. Returns the status code.
 async fn assert_passes_through(world: &World, ours: &Client, theirs: &Client, path: &str) -> u16 {
     let (ours, theirs) = (ours.get(path).await, theirs.get(path).await);
     assert!(ours.answered_by().starts_with("passed; "), "{path}: {}", ours.answered_by());
@@ -23,7 +24,7 @@ async fn assert_passes_through(world: &World, ours: &Client, theirs: &Client, pa
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn callers_without_rights_get_upstreams_own_refusal() {
+async fn unauthorized_clients_get_the_denial_from_upstream() {
     let world = World::start(61).await;
     world.churn(50);
     let (bob, upstream_client) = (world.client.with_token(BOB), world.upstream(0).with_token(BOB));
@@ -47,7 +48,7 @@ async fn callers_without_rights_get_upstreams_own_refusal() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unknown_tokens_and_no_tokens_are_upstreams_matter() {
+async fn unknown_and_missing_tokens_pass_through() {
     let world = World::start(62).await;
     let upstream_client = world.upstream(1);
     let path = "/api/v1/pods?resourceVersion=0";
@@ -61,9 +62,9 @@ async fn unknown_tokens_and_no_tokens_are_upstreams_matter() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn au01_impersonation_is_passed_on_and_judged_by_upstream() {
+async fn au01_impersonation_passes_through() {
     let world = World::start(63).await;
-    // Each instance has a newest state of its own.
+    // The instances may be at different revisions.
     let exact = format!("resourceVersion={}&resourceVersionMatch=Exact", world.head());
     let path = &format!("/api/v1/namespaces/team-0/configmaps?{exact}");
     for name in ["impersonate-user", "Impersonate-User", "IMPERSONATE-USER"] {
@@ -87,7 +88,7 @@ async fn au01_impersonation_is_passed_on_and_judged_by_upstream() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn shard_selectors_of_callers_without_rights_are_refused_and_never_seen_upstream() {
+async fn unauthorized_shard_selectors_are_rejected_and_never_reach_upstream() {
     let world = World::start(64).await;
     let (bob, upstream_client) = (world.client.with_token(BOB), world.upstream(0).with_token(BOB));
     let encoded = "%73hardSelector=shardRange(object.metadata.uid,%270x0%27,%270x8%27)";
@@ -106,7 +107,7 @@ async fn shard_selectors_of_callers_without_rights_are_refused_and_never_seen_up
         let unknown = world.client.with_token("nobody").get(&format!("{path}&{selector}")).await;
         assert_eq!(unknown.code, 401, "{}", unknown.text());
     }
-    // Somebody upstream would let, but whom weir cannot have judged.
+    // Upstream would allow this request, but weir does not authorize impersonation.
     let impersonated = world.client.with_header("impersonate-user", "admin");
     let response = impersonated.get(&format!("/api/v1/pods?resourceVersion=0&{SHARD}")).await;
     response.assert_status(429, "TooManyRequests");
@@ -117,7 +118,7 @@ async fn shard_selectors_of_callers_without_rights_are_refused_and_never_seen_up
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn au07_rights_that_are_given_count_at_once_and_rights_that_are_taken_within_seconds() {
+async fn au07_grants_apply_immediately_and_revocations_within_seconds() {
     let world = World::start(65).await;
     let pods = Selection::all(&world.collection("pods")).path("resourceVersion=0");
     let bob = world.client.with_token(BOB);
@@ -125,7 +126,7 @@ async fn au07_rights_that_are_given_count_at_once_and_rights_that_are_taken_with
     assert_eq!(bob.get(&pods).await.code, 403);
     world.sim.with_users(|users| users.set(BOB, authorized()));
     let mark = world.mark();
-    // Upstream answers until it is asked again whether the mirror may.
+    // Reads pass through until the cached denial expires.
     until(&bob, &pods, |response| {
         assert_eq!(response.code, 200);
         response.is_mirrored()
@@ -133,7 +134,7 @@ async fn au07_rights_that_are_given_count_at_once_and_rights_that_are_taken_with
     .await;
     bob.get(&pods).await.assert_mirrored();
     let is_review = |line: &&RequestLine| line.uri.contains("selfsubjectaccessreviews");
-    assert_eq!(world.since(mark).iter().filter(is_review).count(), 1, "a yes counts for the next one too");
+    assert_eq!(world.since(mark).iter().filter(is_review).count(), 1, "the decision must be cached");
     world.sim.with_users(|users| users.set(BOB, User::named("bob")));
     until(&bob, &pods, |response| response.code == 403).await;
     world.sim.with_users(|users| users.set(BOB, authorized()));
@@ -142,7 +143,7 @@ async fn au07_rights_that_are_given_count_at_once_and_rights_that_are_taken_with
     until(&bob, &pods, |response| response.code == 401).await;
 }
 
-/// A node as kube-apiserver's authorizer for nodes judges it: its own pods by selector, and nothing else of them.
+/// A user with the Node authorizer's rule for pods: only its own, by field selector.
 fn node_user(name: &str) -> User {
     let own = PolicyRule::new(&["list", "watch"], "", &["pods"]).selecting(&format!("spec.nodeName={name}"));
     User {
@@ -152,7 +153,7 @@ fn node_user(name: &str) -> User {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn au05_what_a_selector_allows_is_allowed_with_this_selector_only() {
+async fn au05_a_decision_for_a_selector_applies_only_to_that_selector() {
     let world = World::start(68).await;
     for name in ["node-0", "node-1"] {
         world.sim.with_users(|users| users.set(name, node_user(name)));
@@ -174,13 +175,13 @@ async fn au05_what_a_selector_allows_is_allowed_with_this_selector_only() {
     ] {
         assert_eq!(assert_passes_through(&world, &node, &upstream_client, path).await, 403, "{path}");
     }
-    // A yes to one node is none to another, and none to the same for less.
+    // A cached decision applies neither to another node nor to a broader request.
     let other = world.client.with_token("node-1");
     assert_eq!(other.get(own).await.code, 403);
     other.get("/api/v1/pods?resourceVersion=0&fieldSelector=spec.nodeName%3Dnode-1").await.assert_mirrored();
 }
 
-/// Asks until the answer is as wanted.
+/// Polls until a response satisfies the condition.
 pub(crate) async fn until(client: &Client, path: &str, condition: impl Fn(&BufferedResponse) -> bool) {
     let poll = async {
         let mut tick = tokio::time::interval(Duration::from_millis(20));
@@ -192,7 +193,7 @@ pub(crate) async fn until(client: &Client, path: &str, condition: impl Fn(&Buffe
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn while_upstream_is_gone_its_last_word_counts_and_nobody_else_is_let_in() {
+async fn only_cached_decisions_are_honored_while_upstream_is_down() {
     let world = World::start(67).await;
     let own = "/api/v1/namespaces/team-0/configmaps?resourceVersion=0";
     let bob = world.client.with_token(BOB);
@@ -201,7 +202,7 @@ async fn while_upstream_is_gone_its_last_word_counts_and_nobody_else_is_let_in()
     for instance in [0, 1] {
         world.kill(instance);
     }
-    // Past the seconds for which a yes counts by itself.
+    // Continue past the TTL of an allowed decision.
     until(&bob, own, |response| {
         assert_eq!(response.code, 200, "{}", response.text());
         response.is_mirrored()
@@ -219,7 +220,7 @@ async fn while_upstream_is_gone_its_last_word_counts_and_nobody_else_is_let_in()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn au12_a_path_means_the_same_to_the_check_and_to_upstream() {
+async fn au12_unusual_paths_are_authorized_as_upstream_does() {
     let world = World::start(66).await;
     let (bob, upstream_client) = (world.client.with_token(BOB), world.upstream(0).with_token(BOB));
     for path in [

@@ -1,5 +1,5 @@
-//! Clients that show a certificate: weir verifies them, asks upstream for their rights in its own name, and passes them on under
-//! theirs.
+//! Client certificates: weir verifies them, authorizes with its own credentials, and forwards requests as a
+//! front proxy.
 
 use bytes::Bytes;
 use serde_json::json;
@@ -16,7 +16,7 @@ async fn world(seed: u64) -> World {
     World::with(seed, |settings| settings.has_certificates = true).await
 }
 
-/// Whom upstream takes the client for.
+/// The user that upstream authenticates the client as.
 async fn self_subject_review(client: &Client) -> serde_json::Value {
     let response = client.send("POST", SELF_SUBJECT_REVIEWS, Bytes::from_static(b"{}")).await.buffer().await;
     assert_eq!(response.code, 201, "{}", response.text());
@@ -24,7 +24,7 @@ async fn self_subject_review(client: &Client) -> serde_json::Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn au13_a_client_with_a_certificate_is_the_user_that_it_names_in_mirrors_and_at_upstream() {
+async fn au13_a_certificate_authenticates_its_user_at_weir_and_upstream() {
     let world = world(191).await;
     let bob = world.client.anonymous().with_certificate(world.pki().client("bob", &["devs", "ops"]));
     bob.get(OWN).await.assert_mirrored();
@@ -47,7 +47,7 @@ async fn au13_a_client_with_a_certificate_is_the_user_that_it_names_in_mirrors_a
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn au13_a_watch_with_a_certificate_is_answered_by_the_mirror_and_goes_on() {
+async fn au13_a_mirror_serves_a_watch_with_a_client_certificate() {
     let world = world(192).await;
     let maps = world.collection("configmaps");
     let bob = world.client.anonymous().with_certificate(world.pki().client("bob", &[]));
@@ -57,7 +57,7 @@ async fn au13_a_watch_with_a_certificate_is_answered_by_the_mirror_and_goes_on()
     let mut stream = bob.watch(&path).await.assert_mirrored();
     let written = world.create("team-0", "seen");
     assert_eq!(stream.change().await.version.rv, written);
-    // One review for the watch, and one for all the lists of a few seconds; all of them are weir's own.
+    // One review for the watch and one, cached, for the lists. weir sends both with its own credentials.
     for _ in 0..10 {
         bob.get(OWN).await.assert_mirrored();
     }
@@ -70,11 +70,11 @@ async fn au13_a_watch_with_a_certificate_is_answered_by_the_mirror_and_goes_on()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn au13_a_certificate_wins_over_a_token_and_one_that_is_not_trusted_counts_for_nothing() {
+async fn au13_a_trusted_certificate_overrides_a_token_and_an_untrusted_one_is_ignored() {
     let world = world(193).await;
     let (pki, admin) = (world.pki(), &world.client);
     let both = admin.with_certificate(pki.client("bob", &[]));
-    assert_eq!(both.get(FOREIGN).await.code, 403, "the token is not looked at");
+    assert_eq!(both.get(FOREIGN).await.code, 403, "the token must be ignored");
     assert_eq!(self_subject_review(&both).await["username"], "bob");
     let theirs = world.upstream(0).with_token("of-nobody").get(FOREIGN).await;
     for certificate in [pki.untrusted("admin"), pki.expired("admin")] {
@@ -88,11 +88,11 @@ async fn au13_a_certificate_wins_over_a_token_and_one_that_is_not_trusted_counts
         with_token.get(OWN).await.assert_mirrored();
         assert_eq!(self_subject_review(&with_token).await["username"], "bob");
     }
-    assert_eq!(admin.anonymous().get(FOREIGN).await.code, 403, "who shows nothing is anonymous");
+    assert_eq!(admin.anonymous().get(FOREIGN).await.code, 403, "a client without credentials is anonymous");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn au02_a_client_with_a_certificate_cannot_say_more_of_itself_than_that_says() {
+async fn au02_a_certificate_client_cannot_spoof_front_proxy_headers() {
     let world = world(194).await;
     let bob = world.client.anonymous().with_certificate(world.pki().client("bob", &["devs"]));
     let expected = self_subject_review(&bob).await;
@@ -115,7 +115,7 @@ async fn au02_a_client_with_a_certificate_cannot_say_more_of_itself_than_that_sa
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn au13_an_upstream_that_does_not_believe_weir_is_told_nothing_of_users() {
+async fn au13_requests_are_not_forwarded_while_upstream_distrusts_the_front_proxy() {
     let world = world(195).await;
     world.sim.with_users(weir_sim::Users::distrust_front_proxies);
     let admin = world.client.anonymous().with_certificate(world.pki().client("admin", &["system:masters"]));
@@ -126,12 +126,12 @@ async fn au13_an_upstream_that_does_not_believe_weir_is_told_nothing_of_users() 
         "{}",
         refused.text()
     );
-    assert!(world.requests().iter().all(|line| !line.uri.ends_with("services")), "it never went out");
-    // Others are not touched, and what is decided by weir's own question is not either.
+    assert!(world.requests().iter().all(|line| !line.uri.ends_with("services")), "the request was forwarded");
+    // Token clients are unaffected, and so are reads that weir authorizes by SubjectAccessReview.
     assert_eq!(world.client.get("/api/v1/services").await.code, 200);
     admin.get(FOREIGN).await.assert_mirrored();
     world.sim.with_users(|users| users.trust_front_proxy(&world.pki().front));
     let back =
         tokio::time::timeout(TIMEOUT, async { while admin.get("/api/v1/services").await.code != 200 {} });
-    back.await.expect("it is believed again");
+    back.await.expect("upstream trusts the front proxy again");
 }

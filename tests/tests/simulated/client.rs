@@ -1,7 +1,6 @@
-//! An HTTP client that keeps every byte: HTTP/2 or HTTP/1.1 over TLS, a bearer token or none.
+//! An HTTP/2 and HTTP/1.1 test client over TLS that preserves the response bytes.
 //!
-//! A client of client-go puts all its requests on one connection, and so does this one; a test about connections takes a
-//! client [`Client::alone`].
+//! Like client-go, it multiplexes all requests on one connection. See [`Client::with_new_connection`].
 
 mod connections;
 
@@ -31,31 +30,31 @@ use weir_upstream::TaskExecutor;
 
 use crate::stream::WatchStream;
 
-/// Nothing that these tests wait for takes longer, by far; a hang is a failure.
+/// A generous bound on every wait, so that a hang fails the test.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What hyper's client gives a stream and a connection, and a client that reads little.
+/// HTTP/2 flow-control window sizes, in bytes.
 #[derive(Clone, Copy)]
 pub(crate) struct Windows {
     pub(crate) stream: u32,
     pub(crate) connection: u32,
 }
 
-/// Which HTTP.
+/// The HTTP version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Protocol {
     Http1,
     Http2,
 }
 
-/// Where a server is and how to trust it.
+/// A server's address and trust roots.
 #[derive(Clone)]
 pub(crate) struct Server {
     pub(crate) address: SocketAddr,
     roots: Arc<RootCertStore>,
 }
 
-/// Somebody who asks.
+/// A client. Clones share its HTTP/2 connection.
 #[derive(Clone)]
 pub(crate) struct Client {
     server: Server,
@@ -67,21 +66,21 @@ pub(crate) struct Client {
     open: Arc<Mutex<Connections>>,
 }
 
-/// The connection of an HTTP/2 client, and the tasks of all its connections.
+/// A client's HTTP/2 connection and the tasks of all its connections.
 #[derive(Default)]
 struct Connections {
     shared: Option<http2::SendRequest<Full<Bytes>>>,
     tasks: Vec<AbortHandle>,
 }
 
-/// An answer whose body may still be coming.
+/// A response whose body is unread.
 pub(crate) struct StreamingResponse {
     pub(crate) code: u16,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Incoming,
 }
 
-/// An answer that was read.
+/// A response whose body has been read.
 #[derive(Debug)]
 pub(crate) struct BufferedResponse {
     pub(crate) code: u16,
@@ -110,7 +109,7 @@ impl Server {
         let builder = builder.with_root_certificates(self.roots.clone());
         let mut config = match certificate {
             None => builder.with_no_client_auth(),
-            // Whatever the server hints at: clients may show what it does not trust.
+            // Ignore the server's CA hints, so that tests can present untrusted certificates.
             Some(certificate) => {
                 builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certificate.clone())))
             }
@@ -147,12 +146,12 @@ impl Client {
         }
     }
 
-    /// The same on a connection of its own.
+    /// A copy with its own connection.
     pub(crate) fn with_new_connection(&self) -> Self {
         Self { open: Arc::default(), ..self.clone() }
     }
 
-    /// One that leaves the server little room for what it does not read.
+    /// A copy with minimal flow-control windows, so that unread data soon blocks the server.
     pub(crate) fn with_small_window(&self) -> Self {
         Self { windows: Windows { stream: 65_535, connection: 65_535 }, ..self.with_new_connection() }
     }
@@ -161,12 +160,12 @@ impl Client {
         Self { protocol, ..self.with_new_connection() }
     }
 
-    /// The same with another token.
+    /// A copy with another bearer token.
     pub(crate) fn with_token(&self, token: &str) -> Self {
         self.with_header("authorization", &format!("Bearer {token}"))
     }
 
-    /// The same with no credential.
+    /// A copy without a bearer token.
     pub(crate) fn anonymous(&self) -> Self {
         let mut client = self.clone();
         client.headers.remove("authorization");
@@ -179,17 +178,17 @@ impl Client {
         client
     }
 
-    /// A connection on which nothing has been said.
+    /// Opens a TLS connection without sending anything on it.
     pub(crate) async fn connect(&self, protocol: Protocol) -> TlsStream<TcpStream> {
         self.server.connect(protocol, self.certificate.as_ref()).await
     }
 
-    /// The same with a certificate, on a connection of its own.
+    /// A copy with a client certificate and its own connection.
     pub(crate) fn with_certificate(&self, certificate: Arc<CertifiedKey>) -> Self {
         Self { certificate: Some(certificate), ..self.with_new_connection() }
     }
 
-    /// The same with one more header for each value.
+    /// A copy that sends the header once per value.
     pub(crate) fn with_headers(&self, name: &'static str, values: impl Iterator<Item = String>) -> Self {
         let mut client = self.clone();
         for value in values {
@@ -198,17 +197,17 @@ impl Client {
         client
     }
 
-    /// GET, to the end of the body.
+    /// Sends a GET and reads the body.
     pub(crate) async fn get(&self, path: &str) -> BufferedResponse {
         self.open(path).await.buffer().await
     }
 
-    /// GET, to the head of the answer.
+    /// Sends a GET and returns after the response head.
     pub(crate) async fn open(&self, path: &str) -> StreamingResponse {
         self.send("GET", path, Bytes::new()).await
     }
 
-    /// GET of a watch.
+    /// Opens a watch. Panics unless the status is 200.
     pub(crate) async fn watch(&self, path: &str) -> WatchStream {
         let response = self.open(path).await;
         if response.code != 200 {
@@ -217,7 +216,7 @@ impl Client {
         WatchStream::new(path, response)
     }
 
-    /// GET; `None` where the answer broke off before its head was out.
+    /// Like [`Self::open`], but returns `None` if the request fails before the response head.
     pub(crate) async fn try_open(&self, path: &str) -> Option<StreamingResponse> {
         self.try_send("GET", path, Bytes::new()).await.ok()
     }
@@ -233,11 +232,11 @@ impl Client {
         body: Bytes,
     ) -> Result<StreamingResponse, hyper::Error> {
         let sent = timeout(TIMEOUT, self.exchange(method, path, body)).await;
-        let (head, body) = sent.unwrap_or_else(|_| panic!("no answer to {path} in time"))?.into_parts();
+        let (head, body) = sent.unwrap_or_else(|_| panic!("timed out waiting for {path}"))?.into_parts();
         Ok(StreamingResponse { code: head.status.as_u16(), headers: head.headers, body })
     }
 
-    /// Ends all connections at once, as the death of the client does.
+    /// Aborts all connections, like a crashed client.
     pub(crate) fn disconnect(&self) {
         let mut open = self.open.lock().unwrap();
         open.shared = None;
@@ -263,8 +262,8 @@ impl Client {
                 let mut sender = self.http2().await;
                 *request.uri_mut() = format!("https://{}{path}", self.server.address).parse().unwrap();
                 match sender.send_request(request.clone()).await {
-                    // It was never sent, since the connection takes no more, which its sender learns late; or it crossed the
-                    // GOAWAY that says so, and nobody looked at it.
+                    // Retry if the request was never sent because the connection was closing, or if it raced
+                    // with a GOAWAY and was not processed.
                     Err(error) if error.is_canceled() || has_crossed_goaway(&error) => {
                         self.open.lock().unwrap().shared = None;
                         self.http2().await.send_request(request).await
@@ -310,10 +309,10 @@ impl StreamingResponse {
         self.try_buffer().await.expect("a body that ends")
     }
 
-    /// `None` for a body that broke off, as one that upstream breaks off has to.
+    /// Reads the body. Returns `None` if it was aborted.
     pub(crate) async fn try_buffer(self) -> Option<BufferedResponse> {
         let Self { code, headers, body } = self;
-        let body = timeout(TIMEOUT, body.collect()).await.expect("no end of the body in time");
+        let body = timeout(TIMEOUT, body.collect()).await.expect("the body ends in time");
         Some(BufferedResponse { code, headers, body: body.ok()?.to_bytes() })
     }
 }
@@ -329,17 +328,17 @@ impl BufferedResponse {
         serde_json::from_slice(&self.body).unwrap_or_else(|error| panic!("{error}: {}", self.text()))
     }
 
-    /// The header that says who answered.
+    /// The `weir-answered-by` header.
     pub(crate) fn answered_by(&self) -> &str {
         header(&self.headers, "weir-answered-by")
     }
 
-    /// Whether the mirror answered.
+    /// Whether a mirror served the response.
     pub(crate) fn is_mirrored(&self) -> bool {
         is_mirror_header(self.answered_by())
     }
 
-    /// An answer from the mirror, as it has to be.
+    /// Asserts a 200 from a mirror.
     #[track_caller]
     pub(crate) fn assert_mirrored(self) -> Self {
         assert!(
@@ -352,7 +351,8 @@ impl BufferedResponse {
         self
     }
 
-    /// An answer that had to be fresh: upstream's own, where a busy machine left no time for a proof.
+    /// Asserts a 200 for a consistent read. On a busy machine the proof may time out and the request pass
+    /// through.
     #[track_caller]
     pub(crate) fn assert_consistent(self) -> Self {
         assert_eq!(self.code, 200, "{}", self.text());
@@ -360,7 +360,7 @@ impl BufferedResponse {
         self
     }
 
-    /// A refusal with this code and reason.
+    /// Asserts a `Status` response with this code and reason.
     #[track_caller]
     pub(crate) fn assert_status(&self, code: u16, reason: &str) {
         let status = self.json();
@@ -369,17 +369,17 @@ impl BufferedResponse {
     }
 }
 
-/// Whether the header that says who answered names the mirror, with or without what proved that it was fresh.
+/// Whether a `weir-answered-by` value names the mirror, with or without a proof.
 pub(crate) fn is_mirror_header(answered_by: &str) -> bool {
     answered_by.split("; ").next() == Some("mirror")
 }
 
-/// A header's text; empty if there is none.
+/// A header's value, or an empty string.
 pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
     headers.get(name).map_or("", |value| value.to_str().unwrap())
 }
 
-/// Whether the other side ended the connection in peace before it looked at the request.
+/// Whether the server sent a graceful GOAWAY before processing the request.
 fn has_crossed_goaway(error: &hyper::Error) -> bool {
     let reason = std::error::Error::source(error).and_then(|source| source.downcast_ref::<h2::Error>());
     reason.is_some_and(|error| {

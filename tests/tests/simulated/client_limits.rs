@@ -1,5 +1,5 @@
-//! What clients may have open, and how large a request may be: whoever wants more is refused, and nobody else notices. Counts are
-//! judged, of what was let in and of what came to others.
+//! Per-client in-flight limits and header size limits. Excess requests are rejected without affecting other
+//! clients. The tests assert counts, not timings.
 
 use futures_util::future::join_all;
 use weir_proxy::flow_control::{ClientLimits, InFlightLimits};
@@ -12,7 +12,7 @@ use crate::stream::WatchStream;
 use crate::watcher::{ResumePolicy, SyncMode, Watcher};
 use crate::world::{Settings, World};
 
-/// What one client may have open here.
+/// The per-client limits of these tests.
 const SMALL_LIMITS: InFlightLimits =
     InFlightLimits { lists: 6, bytes: 1 << 30, watches: 20, late: 2, interests: 5 };
 
@@ -27,7 +27,7 @@ fn noisy(world: &World) -> Client {
     world.client.with_new_connection().with_token("noisy-token").with_header("user-agent", agent)
 }
 
-/// Whether it was refused for what its client has open.
+/// Whether the request was rejected by an in-flight limit.
 async fn is_refused(response: StreamingResponse) -> bool {
     if response.code != 429 {
         return false;
@@ -39,7 +39,7 @@ async fn is_refused(response: StreamingResponse) -> bool {
     true
 }
 
-/// How often operators see the noisy one refused.
+/// The noisy client's rejections under this limit, according to the metrics.
 fn rejection_count(world: &World, limit: &str) -> usize {
     let mut registry = prometheus_client::registry::Registry::default();
     world.clients.register(&mut registry);
@@ -50,7 +50,7 @@ fn rejection_count(world: &World, limit: &str) -> usize {
     line.unwrap_or_else(|| panic!("{series} in {text}")).parse().unwrap()
 }
 
-/// Opens watches without end; those that were let in, and how many were not.
+/// Opens `times` watches. Returns the admitted ones and the number rejected.
 async fn open_watches(client: &Client, path: &str, times: usize) -> (Vec<WatchStream>, usize) {
     let (mut open, mut refused) = (Vec::new(), 0);
     for _ in 0..times {
@@ -64,7 +64,7 @@ async fn open_watches(client: &Client, path: &str, times: usize) -> (Vec<WatchSt
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ov09_a_noisy_identity_has_its_share_open_and_others_go_on() {
+async fn ov09_the_watch_limit_rejects_only_the_noisy_client() {
     let world = World::with(421, small_limits).await;
     let maps = world.collection("configmaps");
     let all = Selection::all(&maps);
@@ -75,25 +75,29 @@ async fn ov09_a_noisy_identity_has_its_share_open_and_others_go_on() {
     assert_eq!((in_flight.len(), refused), (20, 80));
     assert_eq!(rejection_count(&world, "watches"), 80);
     let upstream_requests = world.since(mark).into_iter().filter(|line| line.user == "noisy");
-    assert!(upstream_requests.count() < 20, "its rights were asked for with each refusal");
+    assert!(upstream_requests.count() < 20, "rejected requests caused access reviews");
 
-    // The others have as many of their own, and answers.
+    // Other clients have their own limits and are still served.
     for round in 0..30 {
         world.client.get(&all.path("resourceVersion=0")).await.assert_mirrored();
         world.patch("team-0", "settings-0", &format!(r#"{{"data":{{"round":"{round}"}}}}"#));
     }
     let (others, refused) = open_watches(&world.client, &watch, 15).await;
     assert_eq!((others.len(), refused), (15, 0));
-    // What one gives up it may have again.
+    // Closing watches frees their permits.
     drop(in_flight);
     let retry = async { while is_refused(noisy.open(&watch).await).await {} };
-    tokio::time::timeout(crate::client::TIMEOUT, retry).await.expect("a place that was given back");
+    tokio::time::timeout(crate::client::TIMEOUT, retry).await.expect("a permit is released");
     let observed = watcher.finish(&world, &maps.oracle(&world.sim)).await;
-    assert_eq!((observed.rounds.len(), observed.breaks, observed.refusals), (1, 0, 0), "nobody else notices");
+    assert_eq!(
+        (observed.rounds.len(), observed.breaks, observed.refusals),
+        (1, 0, 0),
+        "another client was disrupted"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ov09_lists_that_are_not_read_are_as_many_as_one_identity_may_have() {
+async fn ov09_unread_lists_count_against_the_list_limit() {
     let world = World::with(422, |settings| {
         small_limits(settings);
         settings.shape.config_maps = 3_000;
@@ -118,14 +122,14 @@ async fn ov09_lists_that_are_not_read_are_as_many_as_one_identity_may_have() {
     let read = join_all(in_flight.into_iter().map(StreamingResponse::buffer)).await;
     assert!(
         read.into_iter().all(|list| list.assert_mirrored().body.len() > 100_000),
-        "what was begun comes whole"
+        "admitted lists must complete"
     );
     let retry = async { while is_refused(noisy.open(&list).await).await {} };
-    tokio::time::timeout(crate::client::TIMEOUT, retry).await.expect("a place that was given back");
+    tokio::time::timeout(crate::client::TIMEOUT, retry).await.expect("a permit is released");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ov09_one_identity_watches_so_many_different_things_and_any_number_of_objects() {
+async fn ov09_the_interest_limit_exempts_single_object_watches() {
     let world = World::with(423, small_limits).await;
     let maps = world.collection("configmaps");
     let (noisy, after) = (noisy(&world), world.head());
@@ -150,11 +154,11 @@ async fn ov09_one_identity_watches_so_many_different_things_and_any_number_of_ob
     world.client.watch(&labelled(9)).await.assert_mirrored();
     drop(in_flight);
     let retry = async { while is_refused(noisy.open(&labelled(9)).await).await {} };
-    tokio::time::timeout(crate::client::TIMEOUT, retry).await.expect("a place that was given back");
+    tokio::time::timeout(crate::client::TIMEOUT, retry).await.expect("a permit is released");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn headers_may_be_as_many_and_as_large_as_at_upstream() {
+async fn header_limits_match_upstream() {
     let world = World::start(424).await;
     let list = "/api/v1/configmaps?resourceVersion=0";
     for protocol in [Protocol::Http1, Protocol::Http2] {

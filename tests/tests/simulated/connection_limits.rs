@@ -1,4 +1,4 @@
-//! Connections of clients before their first request: what those cost others who never come so far, and where the rest waits.
+//! Limits on client connections, and on connections that never send a request.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -12,23 +12,23 @@ use crate::client::{Protocol, TIMEOUT};
 use crate::oracle::Selection;
 use crate::world::World;
 
-/// A client that begins a handshake and never goes on, and comes again when it is sent away.
+/// Starts a handshake without finishing it, and reconnects whenever it is disconnected.
 async fn stall_handshakes(address: std::net::SocketAddr, first_bytes: &[u8]) {
     loop {
         let mut stream = TcpStream::connect(address).await.unwrap();
-        // It may be sent away at any time.
+        // The server may close the connection at any time.
         let _ = stream.write_all(first_bytes).await;
         let _ = stream.read(&mut [0]).await;
     }
 }
 
-/// The value of a metric of the server.
+/// Reads a server metric.
 fn metric(world: &World, name: &str) -> u64 {
     world.metric(&format!("weir_{name}")) as u64
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn handshakes_that_never_end_delay_neither_open_streams_nor_newcomers() {
+async fn stalled_handshakes_delay_neither_open_streams_nor_new_clients() {
     const HANDSHAKES: usize = 16;
     let world = World::with(181, |settings| {
         settings.connection_limits.handshakes = HANDSHAKES;
@@ -39,7 +39,7 @@ async fn handshakes_that_never_end_delay_neither_open_streams_nor_newcomers() {
     let watch = Selection::all(&maps).path(&format!("watch=1&resourceVersion={}", world.head()));
     let mut stream = world.client.watch(&watch).await.assert_mirrored();
     let address = world.client.address();
-    // Nothing, the beginning of a ClientHello, and something else.
+    // No bytes, the start of a ClientHello, and plain HTTP.
     for first_bytes in [&b""[..], b"\x16\x03\x01\x02\x00\x01\x00", b"GET / HTTP/1.1\r\n"] {
         for _ in 0..2 * HANDSHAKES {
             let stop = world.tasks.token().clone();
@@ -49,7 +49,7 @@ async fn handshakes_that_never_end_delay_neither_open_streams_nor_newcomers() {
         }
     }
     let evicted = r#"client_handshakes_failed_total{reason="hurried"}"#;
-    world.until("the storm is there", || metric(&world, evicted) > HANDSHAKES as u64).await;
+    world.until("stalled handshakes are evicted", || metric(&world, evicted) > HANDSHAKES as u64).await;
     for round in 0..3 {
         let started_at = Instant::now();
         let written = world.create("team-0", &format!("written-{round}"));
@@ -61,13 +61,13 @@ async fn handshakes_that_never_end_delay_neither_open_streams_nor_newcomers() {
             .await
             .assert_mirrored();
         assert!(maps.items(&list).0.at() >= written);
-        // A handshake may take 10 s; the storm of 96 gives way in six steps of 0.1 s.
+        // The handshake timeout is 10 s, but the 96 stalled handshakes are evicted in six steps of 0.1 s.
         assert!(started_at.elapsed() < Duration::from_secs(10), "round {round}: {:?}", started_at.elapsed());
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_is_one_too_many_waits_until_another_has_gone() {
+async fn a_connection_over_the_limit_waits_until_another_closes() {
     let world = World::with(182, |settings| settings.connection_limits.connections = 3).await;
     let maps = world.collection("configmaps");
     let list = Selection::all(&maps).path("resourceVersion=0");
@@ -77,20 +77,21 @@ async fn who_is_one_too_many_waits_until_another_has_gone() {
     }
     let late = world.client.with_new_connection();
     let mut request = pin!(late.get(&list));
-    let full = world.until("a place is waited for", || metric(&world, "client_connections_full_total") == 1);
+    let full = world
+        .until("a connection waits for a permit", || metric(&world, "client_connections_full_total") == 1);
     tokio::select! {
         biased;
-        _ = request.as_mut() => panic!("there is no place"),
+        _ = request.as_mut() => panic!("served above the connection limit"),
         () = full => {}
     }
     others[0].get(&list).await.assert_mirrored();
     assert_eq!(metric(&world, "client_connections"), 3);
     others[1].disconnect();
-    timeout(TIMEOUT, request).await.expect("there is a place").assert_mirrored();
+    timeout(TIMEOUT, request).await.expect("a permit is released").assert_mirrored();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_address_has_as_many_connections_as_it_may_and_no_more() {
+async fn connections_over_the_per_address_limit_are_closed() {
     let world = World::with(184, |settings| settings.connection_limits.of_one_address = Some(2)).await;
     let list = Selection::all(&world.collection("configmaps")).path("resourceVersion=0");
     let others = [0; 2].map(|_| world.client.with_new_connection());
@@ -100,25 +101,25 @@ async fn one_address_has_as_many_connections_as_it_may_and_no_more() {
     let address = world.client.address();
     for refused in 1..=3 {
         let mut stream = TcpStream::connect(address).await.unwrap();
-        let ended = timeout(TIMEOUT, stream.read(&mut [0])).await.expect("it is ended at once");
+        let ended = timeout(TIMEOUT, stream.read(&mut [0])).await.expect("the connection is closed");
         assert!(!ended.is_ok_and(|read| read > 0));
         assert_eq!(metric(&world, "client_connections_refused_total"), refused);
     }
-    // From elsewhere on this machine.
+    // Connect from another loopback address.
     let elsewhere = tokio::net::TcpSocket::new_v4().unwrap();
     elsewhere.bind("127.0.0.2:0".parse().unwrap()).unwrap();
     let _elsewhere = elsewhere.connect(address).await.unwrap();
-    world.until("it is let in", || metric(&world, "client_connections") == 4).await;
+    world.until("the connection is accepted", || metric(&world, "client_connections") == 4).await;
     for other in &others {
         other.get(&list).await.assert_mirrored();
     }
     others[1].disconnect();
-    world.until("it is gone", || metric(&world, "client_connections") == 3).await;
+    world.until("the connection is closed", || metric(&world, "client_connections") == 3).await;
     world.client.with_new_connection().get(&list).await.assert_mirrored();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_never_asks_is_sent_away_and_one_that_waits_for_events_is_not() {
+async fn the_header_timeout_closes_silent_connections_but_not_idle_watches() {
     let world = World::with(183, |settings| settings.header_timeout = Duration::from_millis(300)).await;
     let maps = world.collection("configmaps");
     let watch = Selection::all(&maps).path(&format!("watch=1&resourceVersion={}", world.head()));
@@ -137,14 +138,14 @@ async fn a_client_that_never_asks_is_sent_away_and_one_that_waits_for_events_is_
         let ended = async { while stream.read(&mut [0; 1024]).await.is_ok_and(|read| read > 0) {} };
         timeout(TIMEOUT, ended).await.unwrap_or_else(|_| panic!("{protocol:?} {first_bytes:?}"));
     }
-    // One that lives, answers pings, and asks for nothing.
+    // A live client that responds to pings but sends no request.
     let io = TokioIo::new(world.client.connect(Protocol::Http2).await);
     let executor = weir_daemon::TaskExecutor::new(world.tasks.clone(), "silent client");
     let (_sender, connection) =
         hyper::client::conn::http2::handshake::<_, _, http_body_util::Empty<bytes::Bytes>>(executor, io)
             .await
             .unwrap();
-    let _ = timeout(TIMEOUT, connection).await.expect("it is sent away");
+    let _ = timeout(TIMEOUT, connection).await.expect("the idle connection is closed");
     let written = world.create("team-0", "written");
     for stream in &mut streams {
         assert_eq!(stream.change().await.version.rv, written);

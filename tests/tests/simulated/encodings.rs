@@ -1,4 +1,4 @@
-//! Forms of answers: what weir cannot write it passes through; and the order of keys, which is not that of names.
+//! Encodings that weir does not produce pass through. Also covers key order, warnings and HEAD.
 
 use futures_util::future::join_all;
 use weir_sim::{Node, Op};
@@ -8,7 +8,7 @@ use crate::oracle::Selection;
 use crate::stream::Event;
 use crate::world::World;
 
-/// Both answers to a request in a form.
+/// Sends a request with this `Accept` to weir and to upstream.
 async fn both(world: &World, accept: &str, path: &str) -> (BufferedResponse, BufferedResponse) {
     let (ours, theirs) = (world.client.with_header("accept", accept), world.upstream(0));
     let theirs = theirs.with_header("accept", accept);
@@ -23,7 +23,7 @@ fn without_floor(response: &BufferedResponse) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ng01_other_forms_are_upstreams_own() {
+async fn ng01_other_encodings_match_upstream() {
     let world = World::start(121).await;
     world.create("team-0", "last");
     let maps = world.collection("configmaps");
@@ -53,7 +53,8 @@ async fn ng01_other_forms_are_upstreams_own() {
         "text/html",
         "application/json;q=0.1,application/yaml",
     ] {
-        // Of custom resources there is none; of others there is a mirror, if upstream writes it, which the simulated one does not.
+        // Only custom resources are compared for protobuf. The others would be mirrored, and the simulator
+        // cannot encode them.
         let applies = |path: &&String| !accept.contains("protobuf") || path.starts_with("/apis/metering");
         let requested: Vec<_> = paths.iter().filter(applies).collect();
         let responses = join_all(requested.iter().map(|path| both(&world, accept, path))).await;
@@ -72,9 +73,9 @@ async fn ng01_other_forms_are_upstreams_own() {
     }
 }
 
-/// What upstream warns of on one path of a resource, it warns of on all of them.
+/// Upstream sends a resource's warning on all of its paths.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn warnings_are_in_every_answer_about_a_resource() {
+async fn warnings_are_sent_on_every_path_of_a_resource() {
     let world = World::with(123, |settings| settings.mirrors.push("endpoints")).await;
     for path in [
         "/api/v1/endpoints?resourceVersion=0",
@@ -165,9 +166,9 @@ async fn se05_a_namespace_is_not_a_prefix() {
     }
 }
 
-/// Nothing follows the head of an answer to HEAD, in HTTP/2 as little as in HTTP/1.1: peers end streams, or connections, on it.
+/// A response to HEAD has no body in either protocol. Clients reset the stream or the connection if it does.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_answer_to_head_has_no_body() {
+async fn a_response_to_head_has_no_body() {
     let world = World::start(124).await;
     for (path, code) in [
         ("/api/v1/pods?shardSelector=x", 400),

@@ -1,7 +1,7 @@
-//! Random faults under random changes, many seeds: whatever goes wrong upstream, what clients are shown is true.
+//! Random upstream faults during random changes: clients must only observe correct data.
 //!
-//! `WEIR_SEEDS=200` runs more seeds. The plan of faults counts events and so repeats under its seed; how requests fall among
-//! them does not, since the connections are real.
+//! `WEIR_SEEDS=200` runs more seeds. A seed reproduces the fault plan, which counts events, but not the
+//! timing of requests, because the connections are real.
 
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
@@ -15,16 +15,16 @@ use crate::oracle::{HashRange, Selection};
 use crate::watcher::{ResumePolicy, SyncMode, Watcher};
 use crate::world::World;
 
-/// Seeds of a usual run, and how many run at once: most of their time is waiting.
+/// The default number of seeds. Several run concurrently, because they mostly wait.
 const SEEDS: u64 = 4;
 const CONCURRENCY: usize = 6;
 
-/// Events that a plan spreads its faults over.
+/// The number of events over which a plan spreads its faults.
 const EVENTS: usize = 400;
 
-/// How many seeds a test runs.
+/// The number of seeds to run.
 pub(crate) fn seeds() -> u64 {
-    #[expect(clippy::disallowed_methods, reason = "the tester's own switch, not a setting of weir")]
+    #[expect(clippy::disallowed_methods, reason = "a test switch, not a setting of weir")]
     let text = std::env::var("WEIR_SEEDS");
     text.map_or(SEEDS, |text| text.parse().unwrap())
 }
@@ -47,7 +47,7 @@ async fn run(seed: u64) {
         if seed % 3 == 2 {
             settings.use_small_window();
         }
-        // A lagging instance lets consistent reads wait so long.
+        // How long a lagging instance blocks a consistent read.
         settings.sim.timing.patience = Duration::from_millis(200);
     })
     .await;
@@ -93,7 +93,7 @@ async fn run(seed: u64) {
     }
 }
 
-/// One seed; whether it passed.
+/// Runs one seed and returns whether it passed.
 async fn passes(seed: u64) -> bool {
     let is_ok = AssertUnwindSafe(run(seed)).catch_unwind().await.is_ok();
     if !is_ok {
@@ -103,7 +103,7 @@ async fn passes(seed: u64) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whatever_goes_wrong_upstream_what_clients_see_is_true() {
+async fn clients_observe_correct_data_under_random_faults() {
     let seeds: Vec<u64> = (0..seeds()).collect();
     for batch in seeds.chunks(CONCURRENCY) {
         let passed = join_all(batch.iter().map(|seed| passes(*seed))).await;

@@ -1,5 +1,4 @@
-//! What goes wrong upstream and costs clients nothing, or a reconnect, or at worst a new list; never a gap, and upstream no
-//! storm of lists.
+//! Upstream faults cost a client at most a reconnect or a relist. They never cause a gap or a storm of lists.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -13,10 +12,10 @@ use crate::stream::Event;
 use crate::watcher::{ResumePolicy, SyncMode, Watcher, WatcherLog};
 use crate::world::World;
 
-/// Clients who read while something happens.
+/// The number of clients that read during a fault.
 const READERS: usize = 8;
 
-/// Some watchers of pods.
+/// Starts four watchers of pods with different selections.
 pub(crate) async fn watchers(world: &World, pods: &Collection) -> Vec<Watcher> {
     let mut watchers = Vec::new();
     let selections = [
@@ -33,7 +32,7 @@ pub(crate) async fn watchers(world: &World, pods: &Collection) -> Vec<Watcher> {
     watchers
 }
 
-/// What all of them saw, once they have come to the last event.
+/// Waits until the watchers have the last event, checks their logs and returns them.
 pub(crate) async fn finish(world: &World, pods: &Collection, watchers: Vec<Watcher>) -> Vec<WatcherLog> {
     let oracle = pods.oracle(&world.sim);
     let mut observed = Vec::new();
@@ -43,22 +42,22 @@ pub(crate) async fn finish(world: &World, pods: &Collection, watchers: Vec<Watch
     observed
 }
 
-/// Nobody noticed a thing, and nothing was listed again.
+/// Asserts that no watcher was disrupted, no feed relisted and no request passed through.
 #[track_caller]
 pub(crate) fn assert_no_disruption(world: &World, pods: &Collection, observed: &[WatcherLog], mark: usize) {
     for observed in observed {
         assert_eq!(
             (observed.rounds.len(), observed.breaks, observed.refusals),
             (1, 0, 0),
-            "a client had to begin again"
+            "a watcher was disrupted"
         );
     }
-    assert_eq!(world.feed_lists(pods, mark), [], "a feed listed again");
+    assert_eq!(world.feed_lists(pods, mark), [], "a feed relisted");
     world.assert_no_passthrough(mark);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cl04_streams_of_the_feed_that_break_or_end_cost_clients_nothing() {
+async fn cl04_broken_or_ended_feed_watches_do_not_disrupt_clients() {
     let world = World::start(31).await;
     let pods = world.collection("pods");
     let mark = world.mark();
@@ -79,7 +78,7 @@ async fn cl04_streams_of_the_feed_that_break_or_end_cost_clients_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rf03_an_instance_that_restarts_is_left_for_the_other_and_nothing_is_listed() {
+async fn rf03_a_feed_fails_over_from_a_restarted_instance_without_a_relist() {
     let world = World::start(32).await;
     let pods = world.collection("pods");
     world.churn(10);
@@ -90,8 +89,12 @@ async fn rf03_an_instance_that_restarts_is_left_for_the_other_and_nothing_is_lis
         let instance = world.feed_instance(&pods).await;
         world.churn_then_apply(20, |cluster| cluster.inject(Fault::Restart(InstanceId(instance))));
         world.wait_for_sync(&pods).await;
-        assert_ne!(world.feed_instance(&pods).await, instance, "its history begins behind the feed");
-        // The restarted one serves as the other one from here on.
+        assert_ne!(
+            world.feed_instance(&pods).await,
+            instance,
+            "the restarted instance lacks the feed's revision"
+        );
+        // The restarted instance is the failover target of the next round.
         world.churn(10);
         world.wait_for_sync(&pods).await;
     }
@@ -99,7 +102,7 @@ async fn rf03_an_instance_that_restarts_is_left_for_the_other_and_nothing_is_lis
     assert_no_disruption(&world, &pods, &observed, mark);
 }
 
-/// Clients read at upstream, from before something happens until after it, and each read succeeds.
+/// Runs passed-through reads before, during and after `fault`, and asserts that all succeed.
 async fn read_during(world: &World, fault: impl Future<Output = ()>) {
     let (responses, is_done) = (AtomicUsize::new(0), AtomicBool::new(false));
     let (responses, is_done) = (&responses, &is_done);
@@ -125,7 +128,7 @@ async fn read_during(world: &World, fault: impl Future<Output = ()>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cl05_an_instance_that_dies_is_left_for_the_other_and_fails_no_read() {
+async fn cl05_a_crashed_instance_fails_no_read() {
     let world = World::with(33, |settings| settings.add_readers(READERS)).await;
     let pods = world.collection("pods");
     let mark = world.mark();
@@ -141,14 +144,14 @@ async fn cl05_an_instance_that_dies_is_left_for_the_other_and_fails_no_read() {
         assert_eq!(
             (observed.rounds.len(), observed.breaks, observed.refusals),
             (1, 0, 0),
-            "a client had to begin again"
+            "a watcher was disrupted"
         );
     }
-    assert_eq!(world.feed_lists(&pods, mark), [], "a feed listed again");
+    assert_eq!(world.feed_lists(&pods, mark), [], "a feed relisted");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn wr10_a_log_that_nobody_has_ends_all_watches_with_410_and_lists_are_right() {
+async fn wr10_lost_history_ends_all_watches_with_410_and_causes_one_relist() {
     let world = World::start(34).await;
     let pods = world.collection("pods");
     for _ in 0..3 {
@@ -160,19 +163,19 @@ async fn wr10_a_log_that_nobody_has_ends_all_watches_with_410_and_lists_are_righ
         });
         world.churn(5);
         world
-            .until("all watchers begin again", || watchers.iter().all(|one| one.observed().rounds.len() == 2))
+            .until("all watchers relist", || watchers.iter().all(|one| one.observed().rounds.len() == 2))
             .await;
         world.churn(20);
         for observed in finish(&world, &pods, watchers).await {
             assert_eq!((observed.rounds.len(), observed.breaks), (2, 0), "one 410, then one list");
         }
         let lists = world.feed_lists(&pods, mark);
-        assert_eq!(lists.len(), 1, "one list for everyone: {lists:#?}");
+        assert_eq!(lists.len(), 1, "expected one relist: {lists:#?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn wr05_watches_that_open_while_the_mirror_is_listed_again_miss_nothing() {
+async fn wr05_watches_opened_during_a_relist_miss_no_event() {
     let world = World::start(35).await;
     let pods = world.collection("pods");
     let churn = world.start_churn(Duration::from_millis(2));
@@ -201,7 +204,7 @@ async fn wr05_watches_that_open_while_the_mirror_is_listed_again_miss_nothing() 
             match stream.next().await {
                 event @ (Event::Change(_) | Event::Bookmark { .. }) => watch.items.extend(event.item()),
                 Event::Error { code: 410, .. } | Event::End => break,
-                // One that came below the new floor was passed, and upstream restarted once more.
+                // A watch from below the new floor passed through, and upstream restarted again.
                 Event::Break if !stream.is_mirrored() => break,
                 event => panic!("{event:?}"),
             }
@@ -211,7 +214,7 @@ async fn wr05_watches_that_open_while_the_mirror_is_listed_again_miss_nothing() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rf09_refusals_for_a_while_are_few_tries_and_no_list() {
+async fn rf09_temporary_errors_cause_few_retries_and_no_relist() {
     for code in [429, 500, 401, 503] {
         let world = World::with(u64::from(code), |settings| settings.mirrors = vec!["pods"]).await;
         let pods = world.collection("pods");
@@ -231,14 +234,14 @@ async fn rf09_refusals_for_a_while_are_few_tries_and_no_list() {
         let is_feed =
             |line: &&weir_sim::RequestLine| line.user_agent.contains("(feed)") && line.verb == "watch";
         let tries: Vec<_> = world.since(mark).iter().filter(is_feed).map(|line| line.code).collect();
-        // With a 401 come new credentials, and one more try at once.
+        // A 401 reloads the credentials and is retried immediately.
         assert!((4..=6).contains(&tries.len()), "{tries:?}");
         assert!(tries.iter().filter(|one| **one == code).count() >= 3, "{tries:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rf09_first_lists_that_break_off_or_are_refused_are_read_again() {
+async fn rf09_a_truncated_or_rejected_initial_list_is_retried() {
     let world = World::with(36, |settings| {
         settings.mirrors = vec!["pods"];
         settings.before = |sim| {
@@ -260,7 +263,7 @@ async fn rf09_first_lists_that_break_off_or_are_refused_are_read_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cs02_a_lagging_instance_delays_its_clients_and_shows_them_nothing_wrong() {
+async fn cs02_a_lagging_instance_causes_delay_but_no_wrong_data() {
     let world = World::start(37).await;
     let pods = world.collection("pods");
     let watchers = watchers(&world, &pods).await;
@@ -290,14 +293,14 @@ async fn rl02_a_new_default_of_a_custom_resource_ends_its_watches_and_shows_in_l
         .client
         .watch(&Selection::all(&pods).path(&format!("watch=1&resourceVersion={}", world.head())))
         .await;
-    // The change of the definition is a revision too, so no feed is at upstream's newest any more.
+    // Changing the CRD advances the revision, so no feed is at upstream's latest.
     let (path, value) = (vec!["spec".to_owned(), "colour".to_owned()], Node::from("green"));
     world.churn_then_apply(3, |cluster| {
-        cluster.inject(Fault::AddDefault { resource: gauges.id, path, value })
+        cluster.inject(Fault::AddDefault { resource: gauges.id, path, value });
     });
     let events = stream.read_to_end().await;
     assert!(events[events.len() - 2].is_expired(), "{:?}", events.last());
-    // The watch has ended with the first shard that heard of it; until all have, upstream answers.
+    // The watch ends when the first shard is invalidated. Reads pass through until all are rebuilt.
     let list = world.get_when_mirrored(&all.path("resourceVersion=0")).await;
     let (meta, items) = gauges.items(&list);
     assert_eq!(items.len(), gauges.oracle(&world.sim).count(&all));
@@ -305,11 +308,11 @@ async fn rl02_a_new_default_of_a_custom_resource_ends_its_watches_and_shows_in_l
     let exact = all.path(&format!("resourceVersion={}&resourceVersionMatch=Exact", meta.at()));
     assert_eq!(list.text(), world.upstream(0).get(&exact).await.text());
     world.churn(20);
-    assert!(matches!(untouched.next().await, Event::Change(_)), "pods are no gauges");
+    assert!(matches!(untouched.next().await, Event::Change(_)), "watches of pods must be unaffected");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn streams_that_end_cleanly_are_gone_on_with() {
+async fn a_feed_resumes_after_its_watch_ends_cleanly() {
     let world = World::start(39).await;
     let maps = world.collection("configmaps");
     let mark = world.mark();

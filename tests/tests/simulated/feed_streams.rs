@@ -1,4 +1,4 @@
-//! What upstream's streams may do to those who read them: come in pieces, or be opened and say an error.
+//! Upstream watch streams that arrive in arbitrary chunks, or that open and then send an ERROR event.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use crate::oracle::{Collection, Selection};
 use crate::stream::WatchStream;
 use crate::world::World;
 
-/// A watch of config maps that goes on.
+/// Opens a watch of ConfigMaps at the latest revision.
 async fn watch_config_maps(world: &World) -> (Collection, WatchStream) {
     let maps = world.collection("configmaps");
     let path = Selection::all(&maps).path(&format!("watch=1&resourceVersion={}", world.head()));
@@ -16,9 +16,9 @@ async fn watch_config_maps(world: &World) -> (Collection, WatchStream) {
     (maps, stream)
 }
 
-/// One event is as large as upstream takes at most, and each has what a cut could tear apart.
+/// The events contain multi-byte characters and escapes, and one has upstream's maximum size.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn en_05_events_are_whole_however_upstream_sends_them() {
+async fn en_05_events_are_reassembled_from_any_chunk_size() {
     for (bytes, length) in [(1, 9), (7, 1_460), (1_460, 100_000), (65_537, 3 << 20)] {
         // A new world each time: an instance keeps its piece size until a watch takes it.
         let world = World::start(151).await;
@@ -42,9 +42,9 @@ async fn en_05_events_are_whole_however_upstream_sends_them() {
     }
 }
 
-/// Their code is 200, and nothing else comes.
+/// These streams have status 200 and contain only the ERROR event.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn wr_14_streams_that_say_an_error_are_left_and_asked_again_when_they_want() {
+async fn wr_14_a_feed_retries_after_an_error_event_and_honors_retry_after() {
     let world = World::start(152).await;
     let (maps, mut stream) = watch_config_maps(&world).await;
     for (code, retry_after) in [(500, 0), (504, 0), (429, 2)] {
@@ -57,10 +57,10 @@ async fn wr_14_streams_that_say_an_error_are_left_and_asked_again_when_they_want
         assert_eq!(stream.change().await.version.rv, written, "after {code}");
         assert!(
             started_at.elapsed() >= Duration::from_secs(retry_after.into()),
-            "after {code} it was asked at once"
+            "after {code} Retry-After was ignored"
         );
     }
-    // No instance has the log any more: there is a new list, and who watched is told.
+    // No instance has the history any more, so the feed relists and open watches get 410.
     let instances = [0, 1].map(|number| world.sim.instance(number));
     instances.iter().for_each(weir_sim::InstanceHandle::hold);
     let written = world.create("team-0", "after-410");

@@ -1,13 +1,13 @@
-//! What weir itself may not read: upstream answers, as if weir were not there, until weir may.
+//! Resources that weir is not authorized to read pass through until it is.
 
 use weir_sim::{PolicyRule, RequestFilter, RequestLine, Sim, User};
 
-use super::rules::until;
+use super::authorization::until;
 use crate::oracle::Selection;
 use crate::stream::Event;
 use crate::world::{WEIR, World};
 
-/// Lets weir read pods, and do with others what these rights say.
+/// Sets weir's permissions to reading pods plus these verbs and resources.
 fn grant_to_weir(sim: &Sim, rules: &[(&[&str], &str)]) {
     let pods = User::named("weir").with_rule(PolicyRule::new(&["list", "watch"], "", &["pods"]));
     let weir =
@@ -16,7 +16,7 @@ fn grant_to_weir(sim: &Sim, rules: &[(&[&str], &str)]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_weir_may_not_read_is_upstreams_at_once_and_mirrored_when_weir_may() {
+async fn a_resource_forbidden_to_weir_passes_through_until_it_is_allowed() {
     let world = World::with(151, |settings| {
         settings.mirrors = Vec::new();
         settings.before = |sim| grant_to_weir(sim, &[(&["list"], "nodes"), (&["watch"], "services")]);
@@ -38,11 +38,15 @@ async fn what_weir_may_not_read_is_upstreams_at_once_and_mirrored_when_weir_may(
     let (mark, mut open) = (world.mark(), Vec::new());
     for _ in 0..20 {
         let response = world.client.open(&list).await;
-        assert_eq!(response.code, 200, "nobody waits for a place");
+        assert_eq!(response.code, 200, "no permit is needed");
         open.push(response);
     }
     let is_clients = |line: &RequestLine| !line.user_agent.contains("(feed)");
-    assert_eq!(world.since(mark).into_iter().filter(is_clients).count(), 20, "each is one request upstream");
+    assert_eq!(
+        world.since(mark).into_iter().filter(is_clients).count(),
+        20,
+        "expected one upstream request per list"
+    );
     drop(open);
     throttle(None);
     grant_to_weir(
@@ -55,7 +59,7 @@ async fn what_weir_may_not_read_is_upstreams_at_once_and_mirrored_when_weir_may(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_mirror_ends_that_weir_may_not_read_any_more() {
+async fn a_mirror_stops_when_weir_loses_its_permission() {
     let world = World::with(152, |settings| {
         settings.mirrors = vec!["pods", "configmaps"];
         settings.before = |sim| grant_to_weir(sim, &[(&["list", "watch"], "configmaps")]);
@@ -66,7 +70,10 @@ async fn a_mirror_ends_that_weir_may_not_read_any_more() {
     let mut watch = world.client.watch(&from_now).await.assert_mirrored();
     grant_to_weir(&world.sim, &[]);
     until(&world.client, &maps.path(""), |response| response.answered_by() == "passed; not mirrored").await;
-    assert!(matches!(watch.next().await, Event::Error { code: 410, .. }), "nothing would lead it on");
+    assert!(
+        matches!(watch.next().await, Event::Error { code: 410, .. }),
+        "expected 410 from the stopped mirror"
+    );
     let watch = world.client.watch(&from_now).await;
     assert_eq!(watch.answered_by(), "passed; not mirrored");
     world.client.get("/api/v1/pods?resourceVersion=0").await.assert_mirrored();

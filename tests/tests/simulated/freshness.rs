@@ -1,4 +1,5 @@
-//! Reads that must be fresh: what upstream acknowledged before the request is in the answer, whoever gives it.
+//! Consistent reads include every write that upstream acknowledged before the request, whether or not a
+//! mirror serves them.
 
 use std::time::Duration;
 
@@ -14,14 +15,14 @@ use crate::stream::Event;
 use crate::world::{BOB, World};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cs01_what_was_acknowledged_is_in_the_next_list() {
+async fn cs01_a_consistent_list_includes_acknowledged_writes() {
     let world = World::with(81, |settings| settings.shape.pods = 10).await;
     let maps = world.collection("configmaps");
     let selection = Selection::all(&maps).in_namespace("team-0");
     let churn = world.start_churn(Duration::from_millis(2));
     let feed = world.feed_instance(&maps).await;
     world.sim.instance(feed).delay(3);
-    // The other instance acknowledges a write before the feed's has it.
+    // The other instance acknowledges a write before the feed's instance has it.
     let writer = world.upstream(1 - feed);
     let mut lists = Vec::new();
     let (mut mirrored, rounds) = (0, pick(80, 200));
@@ -31,7 +32,7 @@ async fn cs01_what_was_acknowledged_is_in_the_next_list() {
         let path = "/api/v1/namespaces/team-0/configmaps/settings-0";
         let written = writer.send("PATCH", path, Bytes::from(body)).await.buffer().await;
         if written.code == 404 {
-            // The churn has removed it for a while.
+            // The churn has deleted the object for now.
             continue;
         }
         let acknowledged: ResourceVersion =
@@ -57,7 +58,7 @@ async fn cs01_what_was_acknowledged_is_in_the_next_list() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cs03_a_quiet_collection_is_proved_fresh_while_others_go_on() {
+async fn cs03_an_idle_collection_is_proved_fresh_while_others_change() {
     let world = World::with(82, |settings| {
         settings.sim.timing.last_bookmark = Duration::from_millis(2_900);
         settings.sim.timing.bookmark_period = Duration::from_millis(100);
@@ -75,7 +76,7 @@ async fn cs03_a_quiet_collection_is_proved_fresh_while_others_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn answers_name_what_proved_them_and_are_counted_by_it() {
+async fn responses_and_metrics_name_the_proof() {
     let world = World::start(86).await;
     let maps = world.collection("configmaps");
     let named = "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan";
@@ -84,8 +85,8 @@ async fn answers_name_what_proved_them_and_are_counted_by_it() {
         let stream = world.client.watch(&all.path(query)).await;
         assert_eq!(stream.answered_by(), expected, "{query}");
     }
-    assert_eq!(proofs(&world, ""), 0, "nothing needed one");
-    // A machine without time for it may leave some to upstream.
+    assert_eq!(proofs(&world, ""), 0, "these reads need no proof");
+    // On a busy machine some of these may pass through.
     for round in 0..10 {
         world.touch_node();
         let list = world.client.get(&all.path("")).await.assert_consistent();
@@ -97,7 +98,7 @@ async fn answers_name_what_proved_them_and_are_counted_by_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_large_quiet_collection_is_upstreams_or_proved_after_a_second_as_configured() {
+async fn the_proof_for_an_idle_collection_depends_on_its_size_and_the_timeout() {
     for (seed, objects, limit, by) in [
         (87, 1_001, Duration::from_millis(200), "passed; freshness"),
         (88, 1_001, Duration::from_secs(3), "mirror; catch-up"),
@@ -120,7 +121,7 @@ async fn a_large_quiet_collection_is_upstreams_or_proved_after_a_second_as_confi
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn callers_of_one_namespace_who_come_after_each_other_share_what_upstream_is_asked() {
+async fn successive_clients_of_one_namespace_share_probes() {
     let world = World::start(89).await;
     let maps = world.collection("configmaps");
     world.wait_for_sync(&maps).await;
@@ -145,7 +146,7 @@ async fn callers_of_one_namespace_who_come_after_each_other_share_what_upstream_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refused_question_leaves_the_other_proofs_to_its_caller() {
+async fn a_rejected_probe_falls_back_to_other_proofs() {
     let world = World::with(92, |settings| settings.proof_timeout = Duration::from_secs(3)).await;
     let maps = world.collection("configmaps");
     world.wait_for_sync(&maps).await;
@@ -162,11 +163,11 @@ async fn a_refused_question_leaves_the_other_proofs_to_its_caller() {
         assert!(maps.items(&list).0.at() >= head, "{code}");
     }
     let refused = world.since(mark).into_iter().map(|line| line.code).filter(|code| codes.contains(code));
-    assert_eq!(refused.collect::<Vec<_>>(), codes, "each once");
+    assert_eq!(refused.collect::<Vec<_>>(), codes, "a rejected probe must not be retried");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_proves_an_answer_is_asked_for_while_its_caller_is_judged_unless_they_are_a_stranger() {
+async fn the_proof_is_prefetched_during_authorization_only_for_known_clients() {
     let world = World::start(94).await;
     let maps = world.collection("configmaps");
     world.wait_for_sync(&maps).await;
@@ -174,7 +175,7 @@ async fn what_proves_an_answer_is_asked_for_while_its_caller_is_judged_unless_th
     let new_user = world.client.with_token(BOB);
     let _open =
         world.client.watch(&Selection::all(&maps).path("watch=1&resourceVersion=0")).await.assert_mirrored();
-    // No review comes to its end.
+    // Stall all access reviews.
     for instance in [0, 1] {
         world.sim.instance(instance).throttle_only(RequestFilter::verb("create"), Some(1));
     }
@@ -188,21 +189,21 @@ async fn what_proves_an_answer_is_asked_for_while_its_caller_is_judged_unless_th
     };
     let (new_user_path, client_path) = (path("team-0"), path("team-1"));
     let all = async {
-        world.until("the stranger is being judged", || is_reviewed("bob")).await;
+        world.until("the new user's review starts", || is_reviewed("bob")).await;
         tokio::select! {
-            _ = world.client.get(&client_path) => panic!("an answer without a permit"),
-            () = world.until("a question beside a review", || upstream_requests("team-1") > 0) => {}
+            _ = world.client.get(&client_path) => panic!("served before authorization"),
+            () = world.until("a probe runs during the review", || upstream_requests("team-1") > 0) => {}
         }
     };
     tokio::select! {
-        _ = new_user.get(&new_user_path) => panic!("an answer without a permit"),
+        _ = new_user.get(&new_user_path) => panic!("served before authorization"),
         () = all => {}
     }
     assert_eq!(upstream_requests("team-0"), 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn callers_of_a_large_namespace_are_asked_for_by_name_however_many_they_are() {
+async fn named_reads_in_a_large_namespace_are_probed_by_name() {
     let world = World::with(93, |settings| {
         settings.shape.config_maps = 3_300;
         settings.proof_timeout = Duration::from_secs(3);
@@ -224,7 +225,7 @@ async fn callers_of_a_large_namespace_are_asked_for_by_name_however_many_they_ar
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn callers_who_come_while_a_second_watch_is_open_neither_end_it_nor_wait_in_vain() {
+async fn clients_that_arrive_during_a_catch_up_watch_share_it() {
     let world = World::with(90, |settings| {
         settings.shape.config_maps = 1_100;
         settings.proof_timeout = Duration::from_secs(3);
@@ -243,15 +244,15 @@ async fn callers_who_come_while_a_second_watch_is_open_neither_end_it_nor_wait_i
     futures_util::future::join_all(callers).await;
     let is_catch_up = |line: &&RequestLine| line.verb == "watch" && line.uri.ends_with("timeoutSeconds=3");
     let watches = world.since(mark).iter().filter(is_catch_up).count();
-    assert!((1..=10).contains(&watches), "{watches} second watches for 50 callers in 3 s");
+    assert!((1..=10).contains(&watches), "{watches} catch-up watches for 50 callers in 3 s");
 }
 
-/// Whether the header says what proved an answer, or that there was no proof.
+/// Whether the header names a proof, or a passthrough for lack of one.
 fn names_proof(answered_by: &str) -> bool {
     ["mirror; revision", "mirror; comparison", "mirror; catch-up", "passed; freshness"].contains(&answered_by)
 }
 
-/// How many proofs were wanted of the mirror of config maps, as an operator sees it.
+/// The number of proofs with these labels for ConfigMaps, according to the metrics.
 fn proofs(world: &World, labels: &str) -> usize {
     let mut registry = prometheus_client::registry::Registry::default();
     world.mirrors.register(&mut registry);
@@ -263,7 +264,7 @@ fn proofs(world: &World, labels: &str) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bw03_a_watch_list_that_must_be_fresh_shows_what_was_acknowledged() {
+async fn bw03_a_consistent_watch_list_includes_acknowledged_writes() {
     let world = World::start(83).await;
     let maps = world.collection("configmaps");
     let selection = Selection::all(&maps).in_namespace("team-1");
@@ -281,7 +282,7 @@ async fn bw03_a_watch_list_that_must_be_fresh_shows_what_was_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cs08_gets_are_never_older_than_what_was_acknowledged() {
+async fn cs08_consistent_gets_include_acknowledged_writes() {
     let world = World::start(84).await;
     let maps = world.collection("configmaps");
     let path = "/api/v1/namespaces/team-0/configmaps/a";
@@ -308,9 +309,9 @@ async fn cs08_gets_are_never_older_than_what_was_acknowledged() {
     assert_eq!(world.client.get(path).await.code, 404);
 }
 
-/// What upstream holds by a name is asked for in upstream's grammar, whatever stands in the name.
+/// A name in a probe is escaped according to the field selector grammar.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_name_is_asked_for_as_selectors_write_it() {
+async fn a_name_is_escaped_in_a_probe() {
     let world = World::start(87).await;
     world.sim.take_requests();
     world.touch_node();
@@ -323,7 +324,7 @@ async fn a_name_is_asked_for_as_selectors_write_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rf08_a_revision_that_nobody_has_is_waited_for_and_then_too_large() {
+async fn rf08_a_future_revision_times_out_with_resource_version_too_large() {
     let world = World::start(85).await;
     let maps = world.collection("configmaps");
     let beyond = world.head().get() + 1_000;
@@ -340,7 +341,7 @@ async fn rf08_a_revision_that_nobody_has_is_waited_for_and_then_too_large() {
     assert_eq!(list.headers["retry-after"], "1");
     let events = stream.read_to_end().await;
     assert_eq!(events, [Event::Error { code: 504, reason: "Timeout".to_owned() }, Event::End]);
-    // A revision that comes within the time is waited for.
+    // A revision that arrives before the timeout is waited for.
     let soon = world.head().get() + 2;
     let path =
         Selection::all(&maps).path(&format!("resourceVersion={soon}&resourceVersionMatch=NotOlderThan"));

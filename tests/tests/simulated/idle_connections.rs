@@ -1,5 +1,5 @@
-//! Connections on which nothing is said for long, and those whose other end has gone without a word. Where time has to pass it is
-//! the test's: it goes on at once when nobody has anything to do.
+//! Idle connections, and connections whose peer vanished without closing them. Tests that need long waits use
+//! paused time.
 
 use std::time::Duration;
 
@@ -12,12 +12,12 @@ use crate::relay::Relays;
 use crate::stream::{Event, WatchStream};
 use crate::world::World;
 
-/// A kind that has no mirror here.
+/// A resource that is not mirrored.
 const PASSED: &str = "/api/v1/services";
-/// Within this a peer is found that has vanished.
+/// The time within which a vanished peer must be detected.
 const DETECTION_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// Watches of this kind over both protocols.
+/// Opens a watch over each HTTP version.
 async fn both(world: &World, path: &str) -> Vec<WatchStream> {
     let mut streams = Vec::new();
     for protocol in [Protocol::Http1, Protocol::Http2] {
@@ -26,20 +26,20 @@ async fn both(world: &World, path: &str) -> Vec<WatchStream> {
     streams
 }
 
-/// Makes an object of the kind that has no mirror.
+/// Creates an object of the resource that is not mirrored.
 async fn create_passed(world: &World, name: &str) {
     let body = format!(r#"{{"apiVersion":"v1","kind":"Service","metadata":{{"name":"{name}"}}}}"#);
     let path = "/api/v1/namespaces/team-0/services";
     assert_eq!(world.client.with_new_connection().send("POST", path, Bytes::from(body)).await.code, 201);
 }
 
-/// The next event, which may take long in the test's time.
+/// Waits up to `limit` for the next event.
 async fn next_within(stream: &mut WatchStream, limit: Duration) -> Event {
     timeout(limit, stream.next_without_timeout()).await.expect("an event or the end")
 }
 
 #[tokio::test(start_paused = true)]
-async fn cl06_quiet_watches_live_on_and_are_not_opened_again() {
+async fn cl06_idle_watches_stay_open() {
     let world = World::start(401).await;
     let maps = world.collection("configmaps");
     let query = format!("watch=1&resourceVersion={}&timeoutSeconds=3000", world.head());
@@ -57,8 +57,8 @@ async fn cl06_quiet_watches_live_on_and_are_not_opened_again() {
     let watches: Vec<_> = world.since(mark).into_iter().filter(|line| line.verb == "watch").collect();
     let client_watches = watches.iter().filter(|line| line.user_agent == "weir-tests").count();
     assert_eq!(client_watches, 0, "a watch was opened again");
-    // Four mirrors, each of whose watches upstream ends after five minutes at the earliest. Who serves the custom one is not told
-    // here, and asked as seldom.
+    // There are four mirrors, and upstream ends a watch after five minutes at the earliest. The watch of the
+    // custom resource's APIService is renewed as rarely.
     let lasting = watches.iter().filter(|line| !line.uri.ends_with("timeoutSeconds=3"));
     let (api_service_watches, feed_watches): (Vec<_>, Vec<_>) =
         lasting.partition(|line| line.uri.contains("/apiservices?"));
@@ -67,12 +67,12 @@ async fn cl06_quiet_watches_live_on_and_are_not_opened_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn cl07_a_connection_is_kept_for_longer_than_clients_keep_theirs() {
+async fn cl07_the_idle_timeout_exceeds_that_of_go_clients() {
     let world = World::start(402).await;
     let maps = world.collection("configmaps");
     let list = Selection::all(&maps).path("resourceVersion=0");
     let (mut kept, shared) = (world.client.keep_alive().await, world.client.with_new_connection());
-    // Go's clients let go of a connection after 90 s.
+    // Go clients close an idle connection after 90 s.
     for _ in 0..3 {
         kept.get(&list).await.expect("a connection that is still there").assert_mirrored();
         shared.get(&list).await.assert_mirrored();
@@ -80,13 +80,13 @@ async fn cl07_a_connection_is_kept_for_longer_than_clients_keep_theirs() {
     }
     assert_eq!(shared.connections(), 1);
     sleep(Duration::from_secs(300)).await;
-    assert!(kept.get(&list).await.is_none(), "but not for ever");
+    assert!(kept.get(&list).await.is_none(), "an idle connection must close eventually");
     shared.get(&list).await.assert_mirrored();
-    assert_eq!(shared.connections(), 2, "it was told so, and has made another");
+    assert_eq!(shared.connections(), 2, "the client must reconnect after GOAWAY");
 }
 
 #[tokio::test(start_paused = true)]
-async fn cl01_a_feed_whose_instance_vanished_goes_on_at_another() {
+async fn cl01_a_feed_fails_over_from_a_vanished_instance() {
     let world = World::with(403, |settings| settings.has_relays = true).await;
     let maps = world.collection("configmaps");
     let selection = Selection::all(&maps);
@@ -105,7 +105,7 @@ async fn cl01_a_feed_whose_instance_vanished_goes_on_at_another() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn cl01_a_passed_watch_breaks_when_its_instance_vanished() {
+async fn cl01_a_passed_through_watch_is_aborted_when_its_instance_vanishes() {
     let world = World::with(404, |settings| settings.has_relays = true).await;
     let mut streams = both(&world, &format!("{PASSED}?watch=1&resourceVersion={}", world.head())).await;
     (0..2).for_each(|instance| world.cut(instance));
@@ -117,7 +117,7 @@ async fn cl01_a_passed_watch_breaks_when_its_instance_vanished() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn cl01_what_a_vanished_client_held_is_given_back() {
+async fn cl01_the_resources_of_a_vanished_client_are_released() {
     let world = World::start(405).await;
     let maps = world.collection("configmaps");
     let relays = Relays::new(world.tasks.clone());
@@ -133,15 +133,11 @@ async fn cl01_what_a_vanished_client_held_is_given_back() {
     assert_eq!(world.interests(&maps), 0, "a minute later");
     relays.heal();
     for stream in &mut streams {
-        assert_eq!(
-            next_within(stream, DETECTION_TIMEOUT).await,
-            Event::Break,
-            "a client that comes back is told"
-        );
+        assert_eq!(next_within(stream, DETECTION_TIMEOUT).await, Event::Break, "the stream must be aborted");
     }
 }
 
-/// Somebody whose every request is the last on its connection.
+/// Asserts that a client whose every request triggers a GOAWAY reconnects, and that its open watch survives.
 async fn assert_reconnects(world: &World, client: &Client) {
     let maps = world.collection("configmaps");
     let all = Selection::all(&maps);
@@ -156,7 +152,7 @@ async fn assert_reconnects(world: &World, client: &Client) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cl10_a_client_moves_on_by_and_by_and_what_is_open_goes_on() {
+async fn cl10_goaway_moves_a_client_without_ending_its_watches() {
     let world = World::with(406, |settings| settings.goaway_chance = 1.0).await;
     assert_reconnects(&world, &world.client.with_new_connection()).await;
     let list = "/api/v1/configmaps?resourceVersion=0";
@@ -167,7 +163,7 @@ async fn cl10_a_client_moves_on_by_and_by_and_what_is_open_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cl10_a_client_that_is_not_told_to_move_keeps_its_connection() {
+async fn cl10_without_goaway_a_client_keeps_its_connection() {
     let world = World::start(407).await;
     let (client, list) = (world.client.with_new_connection(), "/api/v1/configmaps?resourceVersion=0");
     for _ in 0..300 {
@@ -177,7 +173,7 @@ async fn cl10_a_client_that_is_not_told_to_move_keeps_its_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ct05_no_watch_of_many_in_a_row_ends_before_its_first_event() {
+async fn ct05_watches_opened_in_a_row_all_get_their_first_event() {
     let world = World::start(408).await;
     let maps = world.collection("configmaps");
     let query = format!("watch=1&resourceVersion={}&timeoutSeconds=300", world.head());

@@ -1,5 +1,5 @@
-//! A mirror whose feed is held up while upstream is well: what needs to be fresh is asked of upstream for few at once, and no
-//! watch is left there.
+//! A mirror whose feed is stalled while upstream is healthy: few consistent lists pass through at a time, and
+//! no watch stays upstream.
 
 use futures_util::future::join_all;
 use weir_core::ResourceVersion;
@@ -11,11 +11,11 @@ use crate::oracle::{Collection, Selection};
 use crate::stream::{Event, WatchStream};
 use crate::world::World;
 
-/// As client-go asks for the state before a watch.
+/// The query of client-go's WatchList.
 const WATCH_LIST: &str =
     "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true";
 
-/// Config maps that are more than one page, and three namespaces of them that are less.
+/// Starts a world whose ConfigMaps exceed one page in total but not in any of the three namespaces.
 async fn large(seed: u64) -> (World, Collection) {
     let world = World::with(seed, |settings| settings.shape.config_maps = 1_500).await;
     let maps = world.collection("configmaps");
@@ -23,7 +23,7 @@ async fn large(seed: u64) -> (World, Collection) {
     (world, maps)
 }
 
-/// Lets no watch of the collection say anything at upstream.
+/// Stalls all upstream watches of the collection.
 fn mute(world: &World, maps: &Collection) {
     let resource = world.sim.resource(&maps.gvr().resource).unwrap();
     for instance in [0, 1] {
@@ -38,23 +38,23 @@ fn unmute(world: &World, maps: &Collection) {
     }
 }
 
-/// The client, so that its requests can be told from weir's and from those of others.
+/// A client whose requests can be identified in upstream's log.
 fn reader(world: &World) -> Client {
     world.client.with_header("user-agent", "reader")
 }
 
-/// What upstream was asked in the client's name behind a mark.
+/// The reader's requests that reached upstream since `mark`.
 fn reader_requests(world: &World, mark: usize) -> Vec<RequestLine> {
     world.since(mark).into_iter().filter(|line| line.user_agent == "reader").collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ov04_lists_that_cannot_be_proved_fresh_reach_upstream_one_large_one_at_a_time() {
+async fn ov04_large_lists_without_a_proof_pass_through_one_at_a_time() {
     let (world, maps) = large(121).await;
     let (mark, client, path) = (world.mark(), reader(&world), Selection::all(&maps).path(""));
     mute(&world, &maps);
     let written = world.patch("team-0", "settings-0", r#"{"data":{"n":"behind"}}"#);
-    // Nobody reads its body, so it goes on.
+    // The body is not read, so the request keeps its permit.
     let first = client.with_small_window().open(&path).await;
     assert_eq!((first.code, header(&first.headers, "weir-answered-by")), (200, "passed; freshness"));
     let others = join_all((0..40).map(|_| client.get(&path))).await;
@@ -62,14 +62,14 @@ async fn ov04_lists_that_cannot_be_proved_fresh_reach_upstream_one_large_one_at_
         other.assert_status(429, "TooManyRequests");
         assert!(other.headers["retry-after"].to_str().unwrap().parse::<u32>().unwrap() >= 1);
     }
-    assert_eq!(reader_requests(&world, mark).len(), 1, "one for all");
-    // What is small has its own places.
+    assert_eq!(reader_requests(&world, mark).len(), 1, "only one large list may pass through");
+    // Small lists have separate permits.
     let small = client.get(&Selection::all(&maps).in_namespace("team-0").path("")).await;
     assert_eq!((small.code, small.answered_by()), (200, "passed; freshness"));
     assert!(maps.items(&small).0.at() >= written);
     let page = client.get(&Selection::all(&maps).path("limit=10")).await;
     assert_eq!((page.code, page.answered_by()), (200, "passed; freshness"));
-    // What may be old is the mirror's as ever.
+    // The mirror still serves reads that allow stale data.
     client.get(&Selection::all(&maps).path("resourceVersion=0")).await.assert_mirrored();
     unmute(&world, &maps);
     drop(first);
@@ -79,7 +79,7 @@ async fn ov04_lists_that_cannot_be_proved_fresh_reach_upstream_one_large_one_at_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ov04_lists_without_a_place_get_what_comes_meanwhile() {
+async fn ov04_a_list_waiting_for_a_permit_is_served_when_the_mirror_catches_up() {
     let (world, maps) = large(122).await;
     let path = Selection::all(&maps).path("");
     mute(&world, &maps);
@@ -90,8 +90,8 @@ async fn ov04_lists_without_a_place_get_what_comes_meanwhile() {
     let proofs = || world.since(mark).iter().filter(|line| line.uri.contains("fieldSelector")).count();
     let client = reader(&world);
     let resume_feed = async {
-        // By then the first time is over, and the place was looked for.
-        world.until("a second question", || proofs() >= 3).await;
+        // By then the first proof has timed out and the request has tried to get a permit.
+        world.until("the proof is retried", || proofs() >= 3).await;
         unmute(&world, &maps);
     };
     let (list, ()) = tokio::join!(client.get(&path), resume_feed);
@@ -100,7 +100,7 @@ async fn ov04_lists_without_a_place_get_what_comes_meanwhile() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ov04_watch_lists_that_cannot_be_proved_fresh_show_upstreams_state_and_go_on_here() {
+async fn ov04_a_watch_list_without_a_proof_lists_upstream_and_continues_from_the_mirror() {
     let (world, maps) = large(123).await;
     let (mark, client) = (world.mark(), reader(&world));
     mute(&world, &maps);
@@ -119,8 +119,8 @@ async fn ov04_watch_lists_that_cannot_be_proved_fresh_show_upstreams_state_and_g
         assert!(at >= written && at >= gone);
     }
     let upstream = reader_requests(&world, mark);
-    assert!(upstream.iter().all(|line| line.verb == "list"), "a watch is at upstream: {upstream:#?}");
-    // It goes on behind what it was shown, as soon as the mirror comes there.
+    assert!(upstream.iter().all(|line| line.verb == "list"), "a watch passed through: {upstream:#?}");
+    // The watch continues after its initial state once the mirror catches up.
     let selection = Selection::all(&maps).in_namespace("team-0");
     let mut stream = client.watch(&selection.path(WATCH_LIST)).await;
     let at = check_initial_events(&world, &selection, &mut stream).await;
@@ -130,7 +130,7 @@ async fn ov04_watch_lists_that_cannot_be_proved_fresh_show_upstreams_state_and_g
     loop {
         match stream.next().await {
             Event::Change(seen) => {
-                assert_eq!(seen.version.rv, next, "neither what was shown nor anything else comes");
+                assert_eq!(seen.version.rv, next, "expected only the next event");
                 break;
             }
             Event::Bookmark { at: position, .. } => assert!(position >= at && position < next),
@@ -139,7 +139,7 @@ async fn ov04_watch_lists_that_cannot_be_proved_fresh_show_upstreams_state_and_g
     }
 }
 
-/// Reads the initial events, which must be what upstream holds; their revision.
+/// Checks the initial events against upstream and returns their revision.
 async fn check_initial_events(
     world: &World,
     selection: &Selection,
@@ -150,7 +150,7 @@ async fn check_initial_events(
     let Event::Bookmark { at, .. } = Event::parse(last) else { panic!("no end mark") };
     let exact = selection.path(&format!("resourceVersion={at}&resourceVersionMatch=Exact"));
     let (_, expected) = selection.collection.items(&world.upstream(0).get(&exact).await);
-    // The bytes of an event and of an item of a list differ.
+    // An event's object and a list item are encoded differently.
     let names = |version: Version| (version.key, version.uid, version.rv);
     let seen = initial.iter().map(|line| match Event::parse(line) {
         Event::Change(seen) => names(seen.version),

@@ -1,4 +1,4 @@
-//! Lists: byte for byte what upstream says at the same revision, and one snapshot however many pages it takes.
+//! Lists equal upstream's byte for byte at the same revision, and their pages form one snapshot.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::world::World;
 
 const COLLECTIONS: [&str; 4] = ["pods", "configmaps", "nodes", "gauges.metering.weir.test"];
 
-/// All pages of a list whose first one is asked for with these options.
+/// Reads all pages of a list. `extra_query` applies to the first page.
 async fn pages(client: &Client, selection: &Selection, extra_query: &str) -> ObservedList {
     let mut listing = ObservedList::default();
     let mut token = String::new();
@@ -35,7 +35,7 @@ async fn pages(client: &Client, selection: &Selection, extra_query: &str) -> Obs
     }
 }
 
-/// Both answers to the same request for an exact state.
+/// Asserts that weir and upstream return the same bytes for an exact list.
 async fn assert_same_bytes(world: &World, selection: &Selection, at: ResourceVersion, extra_query: &str) {
     let path = selection.path(&format!("resourceVersion={at}&resourceVersionMatch=Exact&{extra_query}"));
     let ours = world.client.get(&path).await.assert_mirrored();
@@ -57,7 +57,7 @@ fn selections(collection: &Collection) -> Vec<Selection> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_list_is_upstreams_own_bytes_at_its_revision() {
+async fn a_list_equals_upstream_byte_for_byte() {
     let world = World::start(11).await;
     world.churn(300);
     for name in COLLECTIONS {
@@ -108,7 +108,7 @@ async fn pg07_pages_under_churn_are_one_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pg10_every_page_says_how_many_are_left_as_upstreams_does() {
+async fn pg10_remaining_item_count_matches_upstream() {
     let world = World::start(13).await;
     world.churn(300);
     for name in COLLECTIONS {

@@ -1,4 +1,4 @@
-//! The liveness rule as clients see it, in paused time: feeds that fail for ever, and an apiserver that nobody reaches.
+//! The liveness rule as clients see it, in paused time: feeds that fail for ever, and an unreachable apiserver.
 
 use std::time::Duration;
 

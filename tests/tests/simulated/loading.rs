@@ -1,5 +1,4 @@
-//! Mirrors that start when they are asked for: upstream answers until they can, a few requests at once, and reads its
-//! collection once for everyone.
+//! On-demand mirrors. While one loads, few requests pass through at a time, and upstream is listed once.
 
 use futures_util::future::join_all;
 use tokio::time::Instant;
@@ -10,7 +9,7 @@ use crate::stream::Event;
 use crate::world::{BOB, World};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rf02_a_kind_that_nobody_asked_for_yet_answers_at_once() {
+async fn rf02_the_first_request_for_a_resource_is_served_immediately() {
     let world = World::with(111, |settings| settings.mirrors = Vec::new()).await;
     for name in ["pods", "gauges.metering.weir.test", "deployments.apps"] {
         let collection = world.collection(name);
@@ -23,7 +22,7 @@ async fn rf02_a_kind_that_nobody_asked_for_yet_answers_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ov05_many_first_watches_are_one_list_at_upstream() {
+async fn ov05_concurrent_first_watches_cause_one_upstream_list() {
     let world = World::with(112, |settings| settings.mirrors = Vec::new()).await;
     let pods = world.collection("pods");
     let path = Selection::all(&pods).path("watch=1&resourceVersion=0");
@@ -60,25 +59,25 @@ async fn rf01_while_a_mirror_loads_few_requests_reach_upstream() {
         );
         in_flight.push(response);
         if number == 6 {
-            // One client has seven of eight places, whether or not it reads what it was given.
+            // One client may hold seven of the eight permits, whether or not it reads its responses.
             reader(0).get(&path).await.assert_status(429, "TooManyRequests");
         }
     }
     let refused = reader(4).get(&path).await;
     refused.assert_status(429, "TooManyRequests");
-    // Behind the one before.
+    // This rejection is scheduled after the previous one.
     assert_eq!(refused.headers["retry-after"], "1");
-    // A place that is given back is there for others, as soon as weir hears of it.
+    // A released permit becomes available once weir notices the cancellation.
     in_flight.pop();
     let deadline = Instant::now() + TIMEOUT;
     while reader(4).open(&path).await.code != 200 {
-        assert!(Instant::now() < deadline, "no place");
+        assert!(Instant::now() < deadline, "no permit was released");
         tokio::task::yield_now().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_asked_for_once_is_upstreams_and_what_is_asked_for_again_is_mirrored() {
+async fn a_mirror_starts_on_the_second_list_or_a_continuation() {
     let world = World::with(115, |settings| settings.mirrors = Vec::new()).await;
     let (pods, maps) = (world.collection("pods"), world.collection("configmaps"));
     let is_started = |collection: &Collection| world.mirrors.is_started(&collection.mirror_id());
@@ -88,20 +87,20 @@ async fn what_is_asked_for_once_is_upstreams_and_what_is_asked_for_again_is_mirr
     let list = Selection::all(&maps).path("");
     assert_eq!(world.client.get(&list).await.answered_by(), "passed; lone request");
     world.client.with_token(BOB).get(&list).await.assert_status(403, "Forbidden");
-    assert!(!is_started(&maps), "who may not read begins nothing");
+    assert!(!is_started(&maps), "an unauthorized list must not start a mirror");
     let page = world.client.get(&Selection::all(&pods).path("limit=2")).await;
     assert_eq!(page.answered_by(), "passed; lone request");
     let token = page.json()["metadata"]["continue"].as_str().unwrap().to_owned();
     assert!(!is_started(&pods));
     world.client.get(&Selection::all(&pods).path(&format!("limit=2&continue={token}"))).await;
-    assert!(is_started(&pods), "a page behind the first one");
+    assert!(is_started(&pods), "a continuation must start the mirror");
     world.client.get(&list).await;
-    assert!(is_started(&maps), "the second list");
+    assert!(is_started(&maps), "a second list must start the mirror");
     world.get_when_mirrored(&list).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn kinds_that_are_never_mirrored_unasked_are_upstreams() {
+async fn excluded_resources_are_not_mirrored_on_demand() {
     let world = World::with(114, |settings| settings.mirrors = Vec::new()).await;
     for path in [
         "/api/v1/secrets?resourceVersion=0",
@@ -111,7 +110,7 @@ async fn kinds_that_are_never_mirrored_unasked_are_upstreams() {
         "/apis/nonsense.weir.test/v1/things?resourceVersion=0",
         "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews?resourceVersion=0",
     ] {
-        // A lone list begins no mirror of any kind.
+        // A single list never starts a mirror.
         world.client.get(path).await;
         let (ours, theirs) = (world.client.get(path).await, world.upstream(0).get(path).await);
         assert!(ours.answered_by().starts_with("passed; "), "{path}: {}", ours.answered_by());
@@ -125,7 +124,7 @@ async fn kinds_that_are_never_mirrored_unasked_are_upstreams() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_whose_mirror_does_not_load_is_told_when_to_come_again() {
+async fn a_watch_gets_429_when_its_mirror_loads_too_slowly() {
     let world = World::with(116, |settings| settings.mirrors = Vec::new()).await;
     for instance in [0, 1] {
         let pods = weir_sim::RequestFilter::resource(world.sim.resource("pods").unwrap());

@@ -1,7 +1,7 @@
-//! The whole of weir in front of a simulated apiserver, over real connections, judged by the checker against upstream's log.
-//! A test here says what a client sees; which part of weir is at fault when it fails, the tests of the parts say.
+//! End-to-end tests of weir against the simulated apiserver, over real connections. They check what clients
+//! observe against upstream's log; the crates' own tests locate a failure.
 //!
-//! Time is real, so nothing here waits for a time to pass where it can wait for something to happen.
+//! Most tests run in real time, so they wait for conditions instead of sleeping.
 
 #[cfg(test)]
 mod audits;

@@ -1,4 +1,4 @@
-//! Many callers at once, as kubelets are: what upstream sees of them.
+//! The upstream load caused by many concurrent clients, such as kubelets.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ const WATCH_LIST: &str =
     "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_crowd_shares_lists_of_the_whole_kind_and_each_is_shown_their_own_write() {
+async fn concurrent_consistent_lists_share_probes_and_see_their_own_writes() {
     const CALLERS: usize = 60;
     const ROUNDS: usize = 5;
     let world = World::with(95, |settings| settings.proof_timeout = Duration::from_secs(3)).await;
@@ -38,8 +38,8 @@ async fn a_crowd_shares_lists_of_the_whole_kind_and_each_is_shown_their_own_writ
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_crowd_that_upstream_is_slow_to_judge_waits_here_and_is_not_passed_on() {
-    /// More than upstream is ever asked at once.
+async fn clients_do_not_pass_through_while_access_reviews_are_slow() {
+    /// More than the limit on concurrent access reviews.
     const CALLERS: usize = 1_200;
     let world = World::start(96).await;
     let maps = world.collection("configmaps");
@@ -47,7 +47,7 @@ async fn a_crowd_that_upstream_is_slow_to_judge_waits_here_and_is_not_passed_on(
     let instances = [0, 1].map(|instance| world.sim.instance(instance));
     instances.iter().for_each(|instance| instance.throttle_only(RequestFilter::verb("create"), Some(1_000)));
     let clients = [world.client.with_new_connection(), world.client.with_new_connection()];
-    // Else each caller dials, and so many handshakes give way to one another.
+    // Connect first. Otherwise every caller dials, and the handshakes evict each other.
     for client in &clients {
         client.get("/version").await;
     }
@@ -61,7 +61,7 @@ async fn a_crowd_that_upstream_is_slow_to_judge_waits_here_and_is_not_passed_on(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ov05_an_upstream_that_has_no_time_for_reviews_is_not_given_the_watches_instead() {
+async fn ov05_few_watches_pass_through_while_access_reviews_get_429() {
     let world = World::start(97).await;
     let maps = world.collection("configmaps");
     world.wait_for_sync(&maps).await;
@@ -88,7 +88,7 @@ async fn ov05_an_upstream_that_has_no_time_for_reviews_is_not_given_the_watches_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ov05_informers_of_a_large_quiet_kind_wait_for_the_proof_and_list_nothing_at_upstream() {
+async fn ov05_informers_of_a_large_idle_resource_wait_for_the_proof() {
     let world = World::with(98, |settings| {
         settings.shape.config_maps = 1_001;
         settings.proof_timeout = Duration::from_millis(1);

@@ -1,5 +1,5 @@
-//! What a process gives up that has the shards too, and what its clients notice. The limit is looked at when a test says so;
-//! that it is looked at every second, and what a shard node gives up, is tested where it is made.
+//! What a proxy with local shards evicts at its memory limit, and the effect on clients. The tests trigger
+//! each check; the shard-node crate tests the periodic one.
 
 use weir_shard_node::memory::MemoryHolder;
 
@@ -16,7 +16,7 @@ fn has_mirror(world: &World, collection: &Collection) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn windows_are_cut_and_what_is_answered_stays_right() {
+async fn windows_shrink_at_the_limit_without_losing_events_of_open_watches() {
     let world = World::start(141).await;
     let maps = world.collection("configmaps");
     let mut watch = world
@@ -29,22 +29,22 @@ async fn windows_are_cut_and_what_is_answered_stays_right() {
     let before = used_bytes(&world);
     world.check_memory(before - 1, 400);
     let after = used_bytes(&world);
-    assert!(after < before && after > before / 2, "some of it goes: {before} to {after}");
+    assert!(after < before && after > before / 2, "expected a partial eviction: {before} to {after}");
     let log_bytes: usize = world.mirrors.cells().iter().map(|cell| cell.stats().log_bytes).sum();
     world.check_memory(after - log_bytes, 400);
     let floor = world.mirror(&maps).window().unwrap().floor;
     assert!(floor > below, "windows are short now");
-    assert_eq!(watch.change().await.version.rv, below, "an open watch has what it was to get");
+    assert_eq!(watch.change().await.version.rv, below, "an open watch must keep its events");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lists_that_are_kept_for_several_clients_go_first() {
+async fn cached_list_bodies_are_evicted_first() {
     let world = World::with(144, |settings| settings.shape.config_maps = 1_000).await;
     let maps = world.collection("configmaps");
     world.wait_for_sync(&maps).await;
     let client = world.client.with_header("accept-encoding", "gzip");
     let path = Selection::all(&maps).path("resourceVersion=0");
-    // Clients share a list where they ask at one revision, and the mirror may come to another one between them.
+    // Clients share a cached list only at the same revision, and the mirror may advance between them.
     let shared = async || {
         for _ in 0..50 {
             let lists = futures_util::future::join_all((0..3).map(|_| client.get(&path))).await;
@@ -53,7 +53,7 @@ async fn lists_that_are_kept_for_several_clients_go_first() {
                 return;
             }
         }
-        panic!("nothing is kept for several clients");
+        panic!("no list body was cached");
     };
     shared().await;
     let (mirrored, cached) = (used_bytes(&world), world.mirrors.body_cache().bytes());
@@ -67,13 +67,13 @@ async fn lists_that_are_kept_for_several_clients_go_first() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn mirrors_that_nobody_uses_end_at_the_limit() {
+async fn idle_mirrors_stop_at_the_limit() {
     let world = World::with(142, |settings| settings.mirrors = Vec::new()).await;
     let (pods, maps) = (world.collection("pods"), world.collection("configmaps"));
     let path = |collection: &Collection| Selection::all(collection).path("watch=1&resourceVersion=0");
     let mut watch = world.client.watch(&path(&maps)).await.assert_mirrored();
     drop(world.client.watch(&path(&pods)).await.assert_mirrored());
-    world.until("nobody watches pods", || world.interests(&pods) == 0).await;
+    world.until("the watch of pods is closed", || world.interests(&pods) == 0).await;
     let whole = used_bytes(&world);
     world
         .until("the mirror of pods ends", || {
@@ -81,13 +81,13 @@ async fn mirrors_that_nobody_uses_end_at_the_limit() {
             !has_mirror(&world, &pods)
         })
         .await;
-    assert!(has_mirror(&world, &maps), "it is in use");
+    assert!(has_mirror(&world, &maps), "a mirror in use must keep running");
     let written = world.create("team-0", "later");
     while watch.change().await.version.rv != written {}
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_mirror_that_outgrows_the_limit_is_passed_through_and_the_others_go_on() {
+async fn only_the_mirror_that_outgrows_the_limit_passes_through() {
     let world = World::start(145).await;
     let maps = world.collection("configmaps");
     let limit = used_bytes(&world) + 100_000;

@@ -1,10 +1,10 @@
-//! What is refused when the memory limit is reached and nothing is left to give up.
+//! Requests that are rejected at the memory limit when nothing is left to evict.
 
 use crate::oracle::Selection;
 use crate::world::World;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn at_last_lists_are_refused_and_then_watches_and_what_is_open_goes_on() {
+async fn lists_are_rejected_before_watches_and_open_watches_continue() {
     let world = World::start(143).await;
     let maps = world.collection("configmaps");
     let (list, watch) =

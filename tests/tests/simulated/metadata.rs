@@ -1,8 +1,8 @@
-//! Metadata alone, as collectors of garbage and of metrics ask for it: a mirror of its own beside that of the whole objects.
+//! `PartialObjectMetadata` requests, as sent by the garbage collector, are served by a separate mirror.
 
 use crate::client::{BufferedResponse, Client};
+use crate::oracle::Collection;
 use crate::stream::Event;
-use crate::upstream_lines::Collection;
 use crate::world::World;
 
 const LIST: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
@@ -10,12 +10,12 @@ const ONE: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,
 const HALVES: [&str; 2] =
     ["%270x0%27,%270x8000000000000000%27", "%270x8000000000000000%27,%270x10000000000000000%27"];
 
-/// Clients of weir and of upstream that accept this.
+/// Clients of weir and of upstream with this `Accept`.
 fn both(world: &World, accept: &str) -> (Client, Client) {
     (world.client.with_header("accept", accept), world.upstream(0).with_header("accept", accept))
 }
 
-/// The mirror's state, and upstream's answer to the same at exactly that revision.
+/// Compares the mirror's list with upstream's at the same revision, and returns it.
 async fn compare_lists(world: &World, path: &str, query: &str) -> BufferedResponse {
     let (weir, upstream) = both(world, LIST);
     let ours = world.get_when_mirrored_as(&weir, &format!("{path}?resourceVersion=0&{query}")).await;
@@ -28,7 +28,7 @@ async fn compare_lists(world: &World, path: &str, query: &str) -> BufferedRespon
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lists_of_metadata_are_upstreams_byte_for_byte() {
+async fn metadata_lists_equal_upstream_byte_for_byte() {
     let world = World::start(131).await;
     world.churn(60);
     for name in ["configmaps", "nodes", "gauges.metering.weir.test"] {
@@ -43,7 +43,7 @@ async fn lists_of_metadata_are_upstreams_byte_for_byte() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pages_and_parts_of_metadata_join_to_the_whole() {
+async fn metadata_pages_and_shards_add_up_to_the_full_list() {
     let world = World::start(132).await;
     world.churn(60);
     let path = world.collection("configmaps").path(None);
@@ -79,7 +79,7 @@ async fn pages_and_parts_of_metadata_join_to_the_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn objects_and_watches_of_metadata_are_upstreams() {
+async fn metadata_gets_and_watches_match_upstream() {
     let world = World::start(133).await;
     world.create("team-0", "first");
     for name in ["configmaps", "gauges.metering.weir.test"] {
@@ -91,7 +91,7 @@ async fn objects_and_watches_of_metadata_are_upstreams() {
     assert_eq!(ours.text(), upstream.get(path).await.text());
 }
 
-/// From the state on and from a revision on, with the end mark of both.
+/// Compares a WatchList and a resumed watch with upstream's.
 async fn compare_watches(world: &World, collection: &Collection) {
     let path = collection.path(None);
     compare_lists(world, &path, "").await;
@@ -105,7 +105,7 @@ async fn compare_watches(world: &World, collection: &Collection) {
     let (mut ours, mut theirs) =
         (weir.watch(&initial).await.assert_mirrored(), upstream.watch(&initial).await);
     let (mut actual, mut upstream_lines) = (ours.initial_lines().await, theirs.initial_lines().await);
-    // Upstream may be further; what marks the end is like a bookmark otherwise.
+    // Upstream may be ahead, so the final bookmarks are compared only up to their revision.
     let (end, expected) = (actual.pop().expect("an end mark"), upstream_lines.pop().expect("an end mark"));
     assert_eq!(actual, upstream_lines, "{initial}");
     let cut = |line: &[u8]| {
@@ -117,14 +117,14 @@ async fn compare_watches(world: &World, collection: &Collection) {
     while let Ok(line) = theirs.line().await {
         assert_eq!(ours.line().await, Ok(line.clone()), "{later}");
         let Event::Change(seen) = Event::parse(&line) else { panic!("{line:?}") };
-        if collection.upstream_lines(&world.sim).current().last() <= seen.version.rv {
+        if collection.oracle(&world.sim).current().last() <= seen.version.rv {
             return;
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_not_in_metadata_is_looked_for_upstream() {
+async fn a_field_selector_outside_metadata_passes_through() {
     let world = World::start(134).await;
     let (weir, _) = both(&world, LIST);
     let pods = world.collection("pods").path(None);

@@ -1,4 +1,4 @@
-//! Mirrors that end: nobody uses them any more, or upstream serves their resource no longer, or as something else.
+//! Mirrors stop when they are idle, or when upstream removes or redefines their resource.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,10 +10,10 @@ use crate::oracle::{Collection, Selection};
 use crate::stream::Event;
 use crate::world::World;
 
-/// How long a mirror goes on here that nobody uses.
+/// The idle timeout of these tests.
 const IDLE: Duration = Duration::from_millis(400);
 
-/// Starts a mirror, and leaves it alone.
+/// Starts a mirror and leaves it idle.
 async fn list(world: &World, collection: &Collection) {
     let path = Selection::all(collection).path("watch=1&resourceVersion=0&timeoutSeconds=1");
     world.client.watch(&path).await.assert_mirrored();
@@ -24,14 +24,14 @@ fn has_mirror(world: &World, collection: &Collection) -> bool {
     world.mirrors.state(&collection.mirror_id()).is_some()
 }
 
-/// Serves gauges or not, at both instances.
+/// Sets whether both instances serve gauges.
 fn serve_gauges(world: &World, is_served: bool) {
     let gauges = world.sim.resource("gauges.metering.weir.test").unwrap();
     world.sim.with(|cluster| cluster.set_served(gauges, is_served));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_mirror_ends_that_nobody_uses_and_gives_its_memory_back() {
+async fn an_idle_mirror_stops_and_frees_its_memory() {
     let world = World::with(131, |settings| (settings.mirrors, settings.idle) = (Vec::new(), IDLE)).await;
     let (pods, maps) = (world.collection("pods"), world.collection("configmaps"));
     let mut watch =
@@ -41,21 +41,21 @@ async fn a_mirror_ends_that_nobody_uses_and_gives_its_memory_back() {
     list(&world, &maps).await;
     let unused = Arc::downgrade(&world.mirror(&maps));
     world.until("the mirror of config maps ends", || !has_mirror(&world, &maps)).await;
-    world.until("nothing is left of it", || unused.upgrade().is_none()).await;
-    assert!(has_mirror(&world, &pods) && kept.upgrade().is_some(), "somebody watches pods");
+    world.until("the mirror is dropped", || unused.upgrade().is_none()).await;
+    assert!(has_mirror(&world, &pods) && kept.upgrade().is_some(), "a watched mirror must keep running");
     drop(watch);
     world.until("the mirror of pods ends", || !has_mirror(&world, &pods)).await;
-    world.until("nothing is left of it", || kept.upgrade().is_none()).await;
+    world.until("the mirror is dropped", || kept.upgrade().is_none()).await;
     list(&world, &maps).await;
-    assert!(has_mirror(&world, &maps), "who comes later starts another");
+    assert!(has_mirror(&world, &maps), "a later request must restart the mirror");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_mirror_that_is_named_never_ends_for_want_of_users() {
+async fn a_configured_mirror_has_no_idle_timeout() {
     let world = World::with(132, |settings| settings.idle = IDLE).await;
     let (pods, nodes) = (world.collection("pods"), world.collection("nodes"));
     let before = Arc::downgrade(&world.mirror(&nodes));
-    // As long as a mirror that ends takes, again and again.
+    // Wait several idle timeouts.
     let mut ticks = tokio::time::interval(IDLE);
     for _ in 0..4 {
         ticks.tick().await;
@@ -65,7 +65,7 @@ async fn a_mirror_that_is_named_never_ends_for_want_of_users() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rl01_a_kind_that_is_deleted_ends_its_watches_and_comes_back_anew() {
+async fn rl01_removing_a_resource_ends_its_watches_and_it_is_mirrored_again_later() {
     let world = World::start(133).await;
     let gauges = world.collection("gauges.metering.weir.test");
     let selection = Selection::all(&gauges);
@@ -74,7 +74,7 @@ async fn rl01_a_kind_that_is_deleted_ends_its_watches_and_comes_back_anew() {
     let mut watch = world.client.watch(&from_now).await.assert_mirrored();
     let before = Arc::downgrade(&world.mirror(&gauges));
     serve_gauges(&world, false);
-    assert!(matches!(watch.next().await, Event::Error { code: 410, .. }), "its client has to list again");
+    assert!(matches!(watch.next().await, Event::Error { code: 410, .. }), "expected 410");
     assert_eq!(watch.next().await, Event::End);
     drop(watch);
     world.until("the mirror is gone", || before.upgrade().is_none()).await;
@@ -90,7 +90,7 @@ async fn rl01_a_kind_that_is_deleted_ends_its_watches_and_comes_back_anew() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rl02_a_kind_whose_selectable_fields_change_is_mirrored_anew() {
+async fn rl02_changing_selectable_fields_rebuilds_the_mirror() {
     let world = World::start(134).await;
     let gauges = world.collection("gauges.metering.weir.test");
     let by_unit = Selection::all(&gauges).path("resourceVersion=0&fieldSelector=spec.unit%3Dms");
@@ -109,7 +109,7 @@ async fn rl02_a_kind_whose_selectable_fields_change_is_mirrored_anew() {
     }
     assert!(
         matches!(watch.next().await, Event::Error { code: 410, .. }),
-        "what it was told may be otherwise"
+        "expected 410 after the CRD changed"
     );
     drop(watch);
     let by_unit = by_unit.as_str();

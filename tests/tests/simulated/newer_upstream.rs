@@ -1,4 +1,4 @@
-//! An upstream that is newer than what is known here: nothing of what it says is lost without a word.
+//! An upstream newer than weir: unknown list fields and event types are never dropped silently.
 
 use weir_sim::{Effect, Fault, InstanceId, RequestFilter, ResourceId, Rule};
 
@@ -6,7 +6,7 @@ use crate::oracle::Selection;
 use crate::stream::Event;
 use crate::world::World;
 
-/// Plants an effect on the next requests of a verb for a collection, at both instances.
+/// Applies an effect to all later requests with this verb and resource, on both instances.
 fn inject_effect(world: &World, verb: &'static str, resource: ResourceId, effect: Effect) {
     for instance in [0, 1].map(InstanceId) {
         let rule = Rule { fits: RequestFilter::both(verb, resource), times: u32::MAX, effect };
@@ -15,7 +15,7 @@ fn inject_effect(world: &World, verb: &'static str, resource: ResourceId, effect
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn en03_lists_that_say_more_of_themselves_are_upstreams_and_all_else_is_the_mirrors() {
+async fn en03_lists_with_unknown_metadata_pass_through_and_watches_stay_mirrored() {
     let world = World::with(151, |settings| settings.mirrors.clear()).await;
     for name in ["configmaps", "gauges.metering.weir.test"] {
         let collection = world.collection(name);
@@ -33,14 +33,14 @@ async fn en03_lists_that_say_more_of_themselves_are_upstreams_and_all_else_is_th
             );
             assert_eq!(response.json()["metadata"]["summary"], "new", "{query}");
         }
-        // Whoever asks for hash ranges has nobody else to ask.
+        // A request with a shard selector cannot pass through.
         let half = all.path("resourceVersion=0&shardSelector=shardRange(object.metadata.uid,%270x0%27,%270x8000000000000000%27)");
         world.client.get(&half).await.assert_mirrored();
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn en03_an_event_of_a_new_type_loses_nothing() {
+async fn en03_an_unknown_event_type_loses_no_change() {
     let world = World::with(152, |settings| settings.mirrors.clear()).await;
     let maps = world.collection("configmaps");
     let resource = world.sim.resource("configmaps").unwrap();
@@ -48,7 +48,7 @@ async fn en03_an_event_of_a_new_type_loses_nothing() {
     let path = all.path("watch=1&resourceVersion=0");
     let mut watch = world.client.watch(&path).await.assert_mirrored();
     world.wait_for_sync(&maps).await;
-    // Each watch has it behind its first change: whoever asks for the same again is told the same again.
+    // Every watch gets the unknown event after its first change, so retrying the watch does not help.
     inject_effect(&world, "watch", resource, Effect::SaySynced);
     for instance in [0, 1] {
         world.sim.instance(instance).end_streams();

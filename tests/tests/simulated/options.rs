@@ -1,5 +1,5 @@
-//! Options: every combination gets the answer that upstream gives, byte for byte, refusals included. Both are asked in a
-//! quiet world in which the newest revision is one of the collection, so there is one right answer.
+//! Every combination of list and watch options gets upstream's response byte for byte, errors included. The
+//! cluster is idle and its latest write is to the collection, so only one response is correct.
 
 use futures_util::future::join_all;
 
@@ -7,7 +7,7 @@ use crate::client::{BufferedResponse, Client};
 use crate::oracle::Collection;
 use crate::world::World;
 
-/// A world in which nothing moves and the mirror of config maps is at upstream's newest revision.
+/// Starts an idle world whose ConfigMap mirror is at upstream's latest revision.
 async fn quiet(seed: u64) -> (World, Collection) {
     let world = World::start(seed).await;
     world.churn(60);
@@ -17,7 +17,7 @@ async fn quiet(seed: u64) -> (World, Collection) {
     (world, maps)
 }
 
-/// The same requests at weir and at upstream, many at once; ordinary bookmarks, which come by chance, left out.
+/// Sends the same requests concurrently to weir and to upstream.
 async fn both(world: &World, paths: &[String]) -> Vec<(BufferedResponse, BufferedResponse)> {
     let get_all = async |client: Client| join_all(paths.iter().map(|path| client.get(path))).await;
     let (ours, theirs) = tokio::join!(get_all(world.client.clone()), get_all(world.upstream(0)));
@@ -32,7 +32,7 @@ fn without_plain_bookmarks(response: &BufferedResponse) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn watches_with_any_options_are_upstreams_own() {
+async fn watches_match_upstream_for_all_options() {
     let (world, maps) = quiet(91).await;
     let head = world.head().get();
     let mut paths = Vec::new();
@@ -57,7 +57,7 @@ async fn watches_with_any_options_are_upstreams_own() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pg03_lists_with_any_options_are_upstreams_own() {
+async fn pg03_lists_match_upstream_for_all_options() {
     let (world, maps) = quiet(92).await;
     let head = world.head().get();
     let mut paths = Vec::new();
@@ -80,7 +80,7 @@ async fn pg03_lists_with_any_options_are_upstreams_own() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn refusals_are_upstreams_own() {
+async fn invalid_options_get_the_same_errors_as_upstream() {
     let (world, maps) = quiet(93).await;
     let queries = [
         "limit=x",
@@ -111,7 +111,7 @@ async fn refusals_are_upstreams_own() {
         "timeout=x&resourceVersion=0",
         "timeoutSeconds=x&resourceVersion=0",
     ];
-    // A list takes no notice of the last option, and a watch that is none of the refusals ends.
+    // Lists ignore `timeoutSeconds`, and it ends the watches that are accepted.
     let path = |query: &&str| match query.contains("timeoutSeconds") {
         true => format!("{}?{query}", maps.path(None)),
         false => format!("{}?{query}&timeoutSeconds=1", maps.path(None)),
@@ -123,7 +123,7 @@ async fn refusals_are_upstreams_own() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn se06_the_old_paths_of_watches_are_upstreams_own() {
+async fn se06_legacy_watch_paths_match_upstream() {
     let (world, _) = quiet(94).await;
     let head = world.head();
     let mut paths = Vec::new();
@@ -158,7 +158,7 @@ fn without_floor(body: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ct02_a_watch_lasts_as_long_as_it_was_asked_to() {
+async fn ct02_a_watch_ends_after_timeout_seconds() {
     let (world, maps) = quiet(95).await;
     let started_at = tokio::time::Instant::now();
     let path = format!("{}?watch=1&resourceVersion={}&timeoutSeconds=2", maps.path(None), world.head());
@@ -169,7 +169,7 @@ async fn ct02_a_watch_lasts_as_long_as_it_was_asked_to() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ng12_answers_to_people_are_indented_as_upstreams() {
+async fn ng12_pretty_printing_matches_upstream() {
     let (world, maps) = quiet(96).await;
     let head = world.head();
     let exact = format!("resourceVersion={head}&resourceVersionMatch=Exact");

@@ -1,5 +1,5 @@
-//! The truth: upstream's log as the simulation recorded it, in the checker's terms, and what a client asks for in words that
-//! weir has no part in: a selection is judged by the text of an object and by a hash made here.
+//! The test oracle: the simulator's log in the checker's types, and selections that match on an object's text
+//! and a local hash function, independently of weir.
 
 use std::sync::Arc;
 
@@ -14,31 +14,31 @@ use weir_tests::checker::{
 
 use crate::client::BufferedResponse;
 
-/// One collection of the simulation.
+/// A resource of the simulator.
 #[derive(Clone, Debug)]
 pub(crate) struct Collection {
     pub(crate) id: ResourceId,
     info: ResourceInfo,
-    /// Whether it is compared without what only one release of upstream writes.
+    /// Whether comparisons ignore fields that only one upstream release writes.
     ignores_release: bool,
 }
 
-/// The lives of a collection's log: each restored backup begins another.
+/// A collection's histories. Each restore starts a new one.
 pub(crate) struct Oracle {
     pub(crate) histories: Vec<History>,
 }
 
-/// What a client asks for, and which objects that means.
+/// A request's namespace and selectors, with a predicate for the objects that they match.
 #[derive(Clone)]
 pub(crate) struct Selection {
     pub(crate) collection: Collection,
     pub(crate) namespace: Option<String>,
-    /// Parameters of the query, each with a `&` behind it.
+    /// Query parameters, each followed by `&`.
     pub(crate) query: String,
     predicate: Arc<dyn Fn(&Version) -> bool + Send + Sync>,
 }
 
-/// Half-open range of hashes in 16ths of the space.
+/// A half-open hash range, in sixteenths of the hash space.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HashRange {
     pub(crate) from: u8,
@@ -67,7 +67,7 @@ struct List<'a> {
     items: Vec<&'a RawValue>,
 }
 
-/// What a list says of itself.
+/// A list's `metadata`.
 #[derive(Deserialize, Debug, Clone)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ListMetadata {
@@ -76,10 +76,10 @@ pub(crate) struct ListMetadata {
     pub(crate) token: String,
 }
 
-/// What the newer release of the simulation writes of a pod, and the older one does not.
+/// A pod default that only the simulator's newer release writes.
 pub(crate) const NEW_DEFAULT: &str = r#","enableServiceLinks":true"#;
 
-/// The version whose JSON this is.
+/// Parses an object's JSON.
 pub(crate) fn version_of(json: &str) -> Version {
     let PartialObject { metadata } =
         serde_json::from_str(json).unwrap_or_else(|error| panic!("{error}: {json}"));
@@ -100,7 +100,7 @@ fn recorded(object: &Object) -> Version {
     }
 }
 
-/// FNV-1a with 64 bits, as the shard selectors' documentation defines it.
+/// 64-bit FNV-1a, as specified for shard selectors.
 pub(crate) fn fnv(text: &str) -> u64 {
     text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
@@ -110,19 +110,19 @@ pub(crate) fn fnv(text: &str) -> u64 {
 // === impl Collection ===
 
 impl Collection {
-    /// The collection that users write so: `pods`, `gauges.metering.weir.test`.
+    /// Looks up a resource by name, such as `pods` or `gauges.metering.weir.test`.
     pub(crate) fn named(sim: &Sim, name: &str) -> Self {
         let id = sim.resource(name).unwrap_or_else(|| panic!("no resource {name}"));
         let info = sim.read(|cluster| cluster.catalog().info(id).clone());
         Self { id, info, ignores_release: false }
     }
 
-    /// The same, whichever release of upstream has written it.
+    /// Makes comparisons ignore which upstream release wrote an object.
     pub(crate) fn ignoring_release(self) -> Self {
         Self { ignores_release: true, ..self }
     }
 
-    /// A version as it is compared.
+    /// Normalizes a version for comparison.
     fn normalize(&self, version: &Version) -> Version {
         let mut version = version.clone();
         if self.ignores_release {
@@ -136,12 +136,12 @@ impl Collection {
         &self.info.gvr
     }
 
-    /// Its mirror in JSON.
+    /// The ID of the collection's JSON mirror.
     pub(crate) fn mirror_id(&self) -> weir_core::MirrorId {
         self.gvr().clone().mirrored_as(weir_core::mirror::MirrorEncoding::JSON)
     }
 
-    /// The path of the collection, or of it in one namespace.
+    /// The collection's path, optionally within a namespace.
     pub(crate) fn path(&self, namespace: Option<&str>) -> String {
         let gvr = self.gvr();
         let root = if gvr.group.is_empty() { "/api".to_owned() } else { format!("/apis/{}", gvr.group) };
@@ -149,7 +149,7 @@ impl Collection {
         format!("{root}/{}/{prefix}{}", gvr.version, gvr.resource)
     }
 
-    /// The items of a list as single objects: built-in kinds lack kind and apiVersion there.
+    /// Parses a list. Adds `kind` and `apiVersion` to built-in items, which omit them.
     pub(crate) fn items(&self, list: &BufferedResponse) -> (ListMetadata, Vec<Version>) {
         let parsed: List<'_> =
             serde_json::from_slice(&list.body).unwrap_or_else(|error| panic!("{error}: {}", list.text()));
@@ -165,7 +165,7 @@ impl Collection {
         (parsed.metadata, items)
     }
 
-    /// What the log says of it.
+    /// Builds the oracle from the simulator's log.
     pub(crate) fn oracle(&self, sim: &Sim) -> Oracle {
         let mut histories = vec![History::default()];
         for record in sim.log() {
@@ -200,12 +200,12 @@ impl ListMetadata {
 // === impl Oracle ===
 
 impl Oracle {
-    /// The log of the present life.
+    /// The history since the last restore.
     pub(crate) fn current(&self) -> &History {
         self.histories.last().unwrap()
     }
 
-    /// The revision of the last event that a client of the choice has to see, if any lies behind `after`.
+    /// The revision of the selection's last event after `after`, if any.
     pub(crate) fn last_event(
         &self,
         selection: &Selection,
@@ -215,13 +215,13 @@ impl Oracle {
         now.events(&*selection.predicate, after, now.last()).last().map(|seen| seen.version.rv)
     }
 
-    /// The events of the choice behind `after`.
+    /// The selection's events after `after`.
     pub(crate) fn events(&self, selection: &Selection, after: ResourceVersion) -> Vec<ObservedEvent> {
         let now = self.current();
         now.events(&*selection.predicate, after, now.last()).collect()
     }
 
-    /// How many objects of the choice there are.
+    /// The number of selected objects.
     pub(crate) fn count(&self, selection: &Selection) -> usize {
         self.current()
             .snapshot(self.current().last())
@@ -248,7 +248,7 @@ impl Oracle {
         }
     }
 
-    /// Judges a list that was read in one go or whose pages were joined.
+    /// Checks a list, with its pages joined.
     #[track_caller]
     pub(crate) fn check_list(&self, selection: &Selection, listing: &ObservedList) {
         let items = listing.items.iter().map(|version| selection.collection.normalize(version)).collect();
@@ -278,7 +278,7 @@ impl Selection {
         Self { namespace: Some(namespace.to_owned()), ..self.and("", predicate) }
     }
 
-    /// Objects with that label value; the label is named nowhere else in an object.
+    /// Objects with this `tier` label. The key appears nowhere else in an object.
     pub(crate) fn tier(self, tier: &str) -> Self {
         let text = format!(r#""tier":"{tier}""#);
         let predicate = move |version: &Version| contains(version, &text);
@@ -322,7 +322,7 @@ impl Selection {
         self.and(&range.selector("namespace"), predicate)
     }
 
-    /// The path of the collection with the selectors and more parameters.
+    /// The request path with the selectors and `more` parameters.
     pub(crate) fn path(&self, more: &str) -> String {
         format!("{}?{}{more}", self.collection.path(self.namespace.as_deref()), self.query)
     }

@@ -1,7 +1,7 @@
-//! More than a few clients need: bursts of writes, many large states at once, and clients that ask without end. Whoever keeps
-//! to the rules notices nothing of it, and upstream little.
+//! Overload: write bursts, many concurrent WatchLists, and clients in a retry loop. Well-behaved clients are
+//! unaffected and upstream sees little of the load.
 //!
-//! What the machine has time for is not judged. Counts are: of streams that lived on, of requests that reached upstream.
+//! The tests assert counts of surviving streams and upstream requests, not timings.
 
 use futures_util::future::join_all;
 use tokio::time::timeout;
@@ -20,7 +20,7 @@ use crate::world::{Settings, World};
 const WATCH_LIST: &str = "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&resourceVersion=0\
                           &allowWatchBookmarks=true";
 
-/// Changes so many config maps, one after the other, as fast as upstream takes it, and goes round when there are no more.
+/// Updates the ConfigMaps round-robin, as fast as possible.
 async fn burst(world: &World, namespaces: usize, maps: usize, updates: std::ops::Range<usize>) {
     for update in updates {
         let (namespace, name) =
@@ -33,13 +33,13 @@ async fn burst(world: &World, namespaces: usize, maps: usize, updates: std::ops:
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ov02_a_burst_of_updates_ends_no_watch_and_makes_nobody_list() {
+async fn ov02_a_burst_of_updates_ends_no_watch_and_causes_no_relist() {
     let (namespaces, objects) = (48, pick(2_000, 8_000));
     // More than the 4,096 events that a hub holds.
     let updates = pick(5_000, 10_000);
     let world = World::with(151, |settings| {
         (settings.shape.namespaces, settings.shape.config_maps) = (namespaces, objects);
-        // The simulation is not what is tested: it keeps the whole burst.
+        // Keep the whole burst in the simulator's history.
         settings.sim.cluster.watch_history = 20_000;
     })
     .await;
@@ -61,7 +61,7 @@ async fn ov02_a_burst_of_updates_ends_no_watch_and_makes_nobody_list() {
         .await;
     let cut = watchers.iter().filter(|watcher| watcher.observed().resumes > 0).count();
     assert_eq!(cut, 0, "streams were cut");
-    // Now all of them are, in the middle of another one.
+    // Disconnect all watchers in the middle of a second burst.
     let half = updates + 500;
     burst(&world, namespaces, objects, updates..half).await;
     world.client.disconnect();
@@ -69,9 +69,9 @@ async fn ov02_a_burst_of_updates_ends_no_watch_and_makes_nobody_list() {
     let oracle = maps.oracle(&world.sim);
     for watcher in watchers {
         let observed = watcher.finish(&world, &oracle).await;
-        assert_eq!(observed.rounds.len(), 1, "who was cut goes on where it was");
+        assert_eq!(observed.rounds.len(), 1, "a disconnected watcher must resume without a relist");
     }
-    assert_eq!(world.feed_lists(&maps, mark), [], "a feed listed again");
+    assert_eq!(world.feed_lists(&maps, mark), [], "a feed relisted");
     world.assert_no_passthrough(mark);
 }
 
@@ -93,7 +93,7 @@ async fn state(stream: &mut WatchStream) -> ObservedList {
     }
 }
 
-/// Writes, waits for the mirror and asks for what was written, so many times; how often the mirror gave the answer.
+/// Each round writes, waits for the mirror and sends a consistent list. Returns how many the mirror served.
 async fn write_and_list(world: &World, maps: &Collection, rounds: std::ops::Range<usize>) -> usize {
     let selection = Selection::all(maps).in_namespace("team-0");
     let (mirror, mut mirrored) = (world.mirror(maps), 0);
@@ -109,7 +109,7 @@ async fn write_and_list(world: &World, maps: &Collection, rounds: std::ops::Rang
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ov12_many_states_of_a_large_collection_hold_up_neither_writes_nor_fresh_lists() {
+async fn ov12_large_watch_lists_block_neither_events_nor_consistent_lists() {
     let world = World::with(152, |settings| {
         (settings.shape.namespaces, settings.shape.config_maps) = (30, 3_000);
     })
@@ -123,12 +123,12 @@ async fn ov12_many_states_of_a_large_collection_hold_up_neither_writes_nor_fresh
         );
     }
     let mark = world.mark();
-    // None of them is read: each has its state half sent.
+    // No stream is read, so each is blocked in its initial events.
     let rounds = 20;
     let mirrored = write_and_list(&world, &maps, 0..rounds).await;
     println!("{mirrored} of {rounds} fresh lists from the mirror");
-    assert!(mirrored >= rounds - 2, "the others fell through to upstream");
-    // All are, at once.
+    assert!(mirrored >= rounds - 2, "too many lists passed through");
+    // Now read all of them concurrently.
     let (states, _) = tokio::join!(
         join_all(streams.iter_mut().map(state)),
         write_and_list(&world, &maps, rounds..rounds + 10)
@@ -144,22 +144,22 @@ async fn ov12_many_states_of_a_large_collection_hold_up_neither_writes_nor_fresh
         }
         oracle.check_watch(&selection, &watch);
     }
-    assert_eq!(world.feed_lists(&maps, mark), [], "a feed listed again");
+    assert_eq!(world.feed_lists(&maps, mark), [], "a feed relisted");
 }
 
-/// Somebody of this name, who may read config maps.
+/// Adds a user who may read ConfigMaps.
 fn reader(settings: &mut Settings, name: &str) {
     let rule = PolicyRule::new(&["get", "list", "watch"], "", &["configmaps"]);
     settings.sim.users.push((format!("{name}-token"), User::named(name).with_rule(rule)));
 }
 
-/// Its client, which says what it is.
+/// A client for that user, with its own User-Agent.
 fn client_of(world: &World, name: &str) -> Client {
     let agent = format!("{name}-controller/v1.2 (linux/amd64)");
     world.client.with_new_connection().with_token(&format!("{name}-token")).with_header("user-agent", &agent)
 }
 
-/// Whether this was a refusal for what the client had cost before.
+/// Whether the request was rejected by a rate limit.
 fn is_limited(response: &BufferedResponse) -> bool {
     if response.code != 429 {
         return false;
@@ -170,7 +170,8 @@ fn is_limited(response: &BufferedResponse) -> bool {
     true
 }
 
-/// Asks so often, without a pause; how often it was refused for what it had cost. Nothing of such a request reaches upstream.
+/// Sends a request `times` times and returns how many were rate limited. Asserts that those never reach
+/// upstream.
 async fn count_rejections(world: &World, name: &str, path: &str, times: usize) -> usize {
     let client = client_of(world, name);
     let mut limited = 0;
@@ -180,17 +181,13 @@ async fn count_rejections(world: &World, name: &str, path: &str, times: usize) -
         if is_limited(&response) {
             limited += 1;
             let upstream_requests = world.since(mark).into_iter().filter(|line| line.user == name);
-            assert_eq!(
-                upstream_requests.collect::<Vec<_>>(),
-                [],
-                "upstream was asked for a request that is refused"
-            );
+            assert_eq!(upstream_requests.collect::<Vec<_>>(), [], "a rejected request reached upstream");
         }
     }
     limited
 }
 
-/// How often operators see a client refused.
+/// A client's rejections under this limit, according to the metrics.
 fn rejection_count(world: &World, name: &str, limit: &str) -> usize {
     let mut registry = prometheus_client::registry::Registry::default();
     world.clients.register(&mut registry);
@@ -202,7 +199,7 @@ fn rejection_count(world: &World, name: &str, limit: &str) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ov09_a_client_that_watches_an_expired_revision_in_a_loop_is_refused_before_upstream_is_asked() {
+async fn ov09_a_loop_of_expired_watches_is_rate_limited_before_reaching_upstream() {
     let world = World::with(153, |settings| {
         settings.use_small_window();
         settings.sim.cluster.watch_history = 5;
@@ -223,23 +220,27 @@ async fn ov09_a_client_that_watches_an_expired_revision_in_a_loop_is_refused_bef
     assert!(expired_response.text().contains(r#""reason":"Expired""#), "{}", expired_response.text());
     let limited = count_rejections(&world, "broken", &path, 120).await;
     println!("{limited} of 120 refused at once");
-    assert!((1..=80).contains(&limited), "forty are told what is wrong");
+    assert!((1..=80).contains(&limited), "at least forty requests must get the 410");
     assert_eq!(rejection_count(&world, "broken", "refusals"), limited);
-    // It is let in again by and by, and what it may have costs it nothing.
+    // The client is admitted again as its bucket refills, and valid requests cost no tokens.
     let (broken, list) = (client_of(&world, "broken"), Selection::all(&maps).path("resourceVersion=0"));
     let admitted = async { while is_limited(&broken.get(&list).await) {} };
-    timeout(TIMEOUT, admitted).await.expect("a place within a second or so");
+    timeout(TIMEOUT, admitted).await.expect("the bucket refills");
     for _ in 0..10 {
         broken.get(&list).await.assert_mirrored();
     }
     client_of(&world, "other").get(&list).await.assert_mirrored();
     world.create("team-0", "last");
     let observed = healthy.finish(&world, &maps.oracle(&world.sim)).await;
-    assert_eq!((observed.rounds.len(), observed.breaks, observed.refusals), (1, 0, 0), "nobody else notices");
+    assert_eq!(
+        (observed.rounds.len(), observed.breaks, observed.refusals),
+        (1, 0, 0),
+        "another client was disrupted"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ov09_a_client_that_lists_everything_in_a_loop_is_refused_before_upstream_is_asked() {
+async fn ov09_a_loop_of_full_lists_is_rate_limited_before_reaching_upstream() {
     let world = World::with(154, |settings| {
         settings.shape.config_maps = 500;
         settings.limits.list_bytes = RateLimit { a_second: 1, at_once: 2 << 20 };
@@ -252,7 +253,7 @@ async fn ov09_a_client_that_lists_everything_in_a_loop_is_refused_before_upstrea
     let path = Selection::all(&maps).path("resourceVersion=0");
     let size = client_of(&world, "other").get(&path).await.assert_mirrored().body.len();
     assert!(size > 64 << 10);
-    // One may be billed a moment after its client has read it.
+    // A list may be charged shortly after the client has read it.
     let allowed = (2 << 20) / size + 1;
     let limited = count_rejections(&world, "greedy", &path, allowed + 30).await;
     assert!((29..=30).contains(&limited), "{limited} refused of {allowed} + 30");

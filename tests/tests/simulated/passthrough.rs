@@ -1,4 +1,4 @@
-//! What weir passes through, with the rest of weir around it: ends of streams, writes, an instance that says nothing.
+//! Passthrough, end to end: how streams end, writes, and a frozen instance.
 
 use std::time::{Duration, Instant};
 
@@ -9,11 +9,11 @@ use crate::stream::Event;
 use crate::world::World;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cl02_a_passed_watch_ends_as_upstreams_ended_within_a_second() {
+async fn cl02_the_end_of_a_passed_through_watch_propagates_within_a_second() {
     let world = World::start(131).await;
     let path = "/api/v1/services?watch=1&resourceVersion=0";
     for is_clean in [true, false] {
-        // A busy machine may take longer now and then, weir may not.
+        // Take the best of three, because a busy machine may delay any one attempt.
         let mut quickest = Duration::MAX;
         for _ in 0..3 {
             let stream = world.client.watch(path).await;
@@ -58,7 +58,7 @@ async fn pf04_writes_reach_upstream_and_come_back_in_watches() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ct04_while_an_instance_says_nothing_the_mirror_answers_and_what_waits_is_right() {
+async fn ct04_reads_are_served_correctly_while_an_instance_is_frozen() {
     let world = World::start(133).await;
     let maps = world.collection("configmaps");
     let all = Selection::all(&maps);

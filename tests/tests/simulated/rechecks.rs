@@ -1,4 +1,4 @@
-//! Open watches end when their clients may not have more of them, cleanly and at once where upstream says what has changed.
+//! Open watches end cleanly when their authorization is revoked, and promptly when an RBAC change reveals it.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ use crate::world::{ADMIN, BOB, World};
 
 const OWN: &str = "/api/v1/namespaces/team-0/configmaps?watch=1&resourceVersion=0&sendInitialEvents=false&resourceVersionMatch=NotOlderThan";
 
-/// A world whose questions are asked again after this time.
+/// Starts a world with this minimum re-check interval.
 async fn world(seed: u64, soonest: Duration) -> World {
     World::with(seed, |settings| {
         settings.recheck_limits = RecheckLimits { soonest, ..RecheckLimits::default() };
@@ -21,7 +21,7 @@ async fn world(seed: u64, soonest: Duration) -> World {
     .await
 }
 
-/// Upstream has role bindings, and one of Bob's.
+/// Registers RoleBindings and creates one for Bob.
 fn with_bindings(sim: &Sim) {
     let bindings = GroupVersionResource::new("rbac.authorization.k8s.io", "v1", "rolebindings");
     let info = ResourceInfo::built_in(bindings, "RoleBinding", Scope::Namespaced);
@@ -32,7 +32,7 @@ fn with_bindings(sim: &Sim) {
     sim.apply(Op::Create { resource, namespace: Some("team-0".to_owned()), body }).unwrap();
 }
 
-/// Takes somebody's right, as the deletion of the binding does that gave it.
+/// Revokes Bob's permissions and deletes his RoleBinding.
 fn unbind(world: &World) {
     world.sim.with_users(|users| users.set(BOB, User::named("bob")));
     let resource = world.sim.resource("rolebindings.rbac.authorization.k8s.io").unwrap();
@@ -40,12 +40,12 @@ fn unbind(world: &World) {
     world.sim.apply(Op::Delete { resource, key, only_if: Preconditions::default() }).unwrap();
 }
 
-/// The next event is the end, as it should be, however long after the last one.
+/// Asserts that the watch ends cleanly without another event.
 async fn assert_ends(watch: &mut WatchStream) {
     assert_eq!(watch.next().await, Event::End);
 }
 
-/// Opens it and lets it show a change.
+/// Opens a watch and waits until it delivers a change.
 async fn watch(world: &World, client: &Client) -> WatchStream {
     let mut watch = client.watch(OWN).await.assert_mirrored();
     let patch = format!(r#"{{"data":{{"n":"{}"}}}}"#, world.head());
@@ -55,13 +55,13 @@ async fn watch(world: &World, client: &Client) -> WatchStream {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn au07_a_watch_ends_cleanly_when_its_right_is_taken() {
+async fn au07_a_watch_ends_cleanly_when_its_permission_is_revoked() {
     let world = world(71, Duration::from_millis(200)).await;
     let bob = world.client.with_token(BOB);
     let (mut kept, mut lost) = (watch(&world, &world.client).await, watch(&world, &bob).await);
     world.sim.with_users(|users| users.set(BOB, User::named("bob")));
     assert_ends(&mut lost).await;
-    assert_eq!(bob.get(OWN).await.code, 403, "and its client is told why");
+    assert_eq!(bob.get(OWN).await.code, 403, "a new request must be denied");
     let last = world.patch("team-0", "settings-0", r#"{"data":{"n":"last"}}"#);
     while kept.change().await.version.rv != last {}
     assert_eq!(world.metric(r#"weir_rights_lost_total{why="denied"}"#), 1.0);
@@ -69,7 +69,7 @@ async fn au07_a_watch_ends_cleanly_when_its_right_is_taken() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn au07_a_watch_ends_when_its_certificate_does_though_upstream_still_says_yes() {
+async fn au07_a_watch_ends_when_its_certificate_expires() {
     let world = World::with(75, |settings| {
         let soonest = Duration::from_millis(200);
         settings.recheck_limits = RecheckLimits { soonest, ..RecheckLimits::default() };
@@ -81,13 +81,13 @@ async fn au07_a_watch_ends_when_its_certificate_does_though_upstream_still_says_
     let expiring = bob.with_certificate(world.pki().expiring("bob", Duration::from_secs(4)));
     let (mut kept, mut lost) = (watch(&world, &lasting).await, watch(&world, &expiring).await);
     while lost.next().await != Event::End {}
-    assert_eq!(expiring.get(OWN).await.code, 401, "and its client is told why");
+    assert_eq!(expiring.get(OWN).await.code, 401, "a new request must be denied");
     let last = world.patch("team-0", "settings-0", r#"{"data":{"n":"last"}}"#);
     while kept.change().await.version.rv != last {}
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn au08_a_watch_ends_when_its_token_is_taken_back() {
+async fn au08_a_watch_ends_when_its_token_is_revoked() {
     let world = world(72, Duration::from_millis(200)).await;
     let bob = world.client.with_token(BOB);
     let mut watch = watch(&world, &bob).await;
@@ -97,7 +97,7 @@ async fn au08_a_watch_ends_when_its_token_is_taken_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn au08_a_watch_ends_when_another_request_shows_that_its_token_was_taken_back() {
+async fn au08_a_watch_ends_when_another_request_with_its_token_gets_401() {
     let world = world(77, Duration::from_secs(3_600)).await;
     let bob = world.client.with_token(BOB);
     let (mut one, mut other) = (watch(&world, &bob).await, watch(&world, &bob).await);
@@ -112,7 +112,7 @@ async fn au08_a_watch_ends_when_another_request_shows_that_its_token_was_taken_b
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn au07_whom_a_deleted_binding_names_is_asked_about_before_a_thousand_others() {
+async fn au07_subjects_of_a_deleted_binding_are_rechecked_first() {
     const OTHERS: usize = 1_000;
     let world = world(73, Duration::from_secs(5)).await;
     world.until("bindings are watched", || world.metric("weir_recheck_kinds_watched") == 3.0).await;
@@ -126,8 +126,8 @@ async fn au07_whom_a_deleted_binding_names_is_asked_about_before_a_thousand_othe
     }
     let mut bob = watch(&world, &world.client.with_token(BOB)).await;
     let grants = || world.metric("weir_recheck_questions");
-    world.until("all stand", || grants() == (OTHERS + 1) as f64).await;
-    assert!(world.metric("weir_recheck_period_seconds") > 50.0, "the round is long");
+    world.until("all grants are registered", || grants() == (OTHERS + 1) as f64).await;
+    assert!(world.metric("weir_recheck_period_seconds") > 50.0, "expected a long re-check period");
     let (mark, started_at) = (world.mark(), Instant::now());
     unbind(&world);
     assert_ends(&mut bob).await;
@@ -142,7 +142,7 @@ async fn au07_whom_a_deleted_binding_names_is_asked_about_before_a_thousand_othe
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn au07_without_any_answer_a_watch_ends_after_a_while_and_not_before() {
+async fn au07_a_watch_ends_after_the_grace_period_when_rechecks_fail() {
     let unanswered = Duration::from_secs(3);
     let world = World::with(74, |settings| {
         let limits = RecheckLimits { soonest: Duration::from_millis(100), unanswered };
@@ -161,7 +161,7 @@ async fn au07_without_any_answer_a_watch_ends_after_a_while_and_not_before() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn au07_the_budget_is_kept_however_many_watches_there_are() {
+async fn au07_rechecks_stay_within_their_rate_limit() {
     let world = World::with(75, |settings| {
         let limits = RecheckLimits { soonest: Duration::from_millis(10), ..RecheckLimits::default() };
         settings.recheck_limits = limits;
@@ -178,7 +178,7 @@ async fn au07_the_budget_is_kept_however_many_watches_there_are() {
     let started_at = Instant::now();
     let before = world.metric(r#"weir_rechecks_total{answer="allowed"}"#);
     let reviews = || world.metric(r#"weir_rechecks_total{answer="allowed"}"#) - before;
-    world.until("ten more", || reviews() >= 10.0).await;
+    world.until("ten more re-checks", || reviews() >= 10.0).await;
     let (count, seconds) = (reviews(), started_at.elapsed().as_secs_f64());
     assert!(count <= 5.0 * seconds + 5.0 + 1.0, "{count} in {seconds} s");
 }

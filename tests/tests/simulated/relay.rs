@@ -1,5 +1,5 @@
-//! Wires with a switch: a relay in front of a server carries bytes both ways until it is cut. Then it keeps its connections,
-//! and makes new ones, and nothing comes through: what a network does that drops packets.
+//! TCP relays that simulate a network partition. A cut relay keeps and accepts connections but forwards
+//! nothing.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -9,7 +9,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use weir_daemon::Lifecycle;
 
-/// Relays that are cut together. Their tasks end with the lifecycle.
+/// A group of relays that are cut together. Their tasks end with the lifecycle.
 pub(crate) struct Relays {
     carries: watch::Sender<bool>,
     lifecycle: Lifecycle,
@@ -22,7 +22,7 @@ impl Relays {
         Self { carries: watch::Sender::new(true), lifecycle }
     }
 
-    /// The address of a new relay to a server.
+    /// Starts a relay to `server` and returns its address.
     pub(crate) fn to(&self, server: SocketAddr) -> SocketAddr {
         let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let address = listener.local_addr().unwrap();
@@ -52,18 +52,18 @@ impl Relays {
         address
     }
 
-    /// Nothing comes through from now on.
+    /// Stops forwarding.
     pub(crate) fn cut(&self) {
         self.carries.send_replace(false);
     }
 
-    /// Everything comes through again, first what was held.
+    /// Resumes forwarding, starting with the buffered bytes.
     pub(crate) fn heal(&self) {
         self.carries.send_replace(true);
     }
 }
 
-/// Carries bytes one way until that way ends.
+/// Forwards bytes in one direction until it closes.
 async fn carry(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut carries: watch::Receiver<bool>) {
     let mut buffer = vec![0; 16 << 10];
     loop {

@@ -1,5 +1,5 @@
-//! A backup that was restored: revisions go back, and numbers of two histories look alike. Everyone is told so, and nothing
-//! of the history that no longer is was shown to anyone who was told.
+//! Restores from backup: revisions go back and are reused. Every watch ends with 410, and no client sees the
+//! old history afterwards.
 
 use futures_util::StreamExt;
 use futures_util::future::join_all;
@@ -12,7 +12,7 @@ use crate::oracle::{Collection, Oracle, Selection};
 use crate::stream::Event;
 use crate::world::World;
 
-/// A list of whatever the mirror has, judged by the history that upstream has now.
+/// Checks a list at `resourceVersion=0` against upstream's current history, and returns its revision.
 async fn check_list(world: &World, collection: &Collection, selection: &Selection) -> ResourceVersion {
     let list = world.client.get(&selection.path("resourceVersion=0")).await;
     assert_eq!(list.code, 200, "{}", list.text());
@@ -46,7 +46,7 @@ async fn cs05_after_a_restore_all_watches_end_and_the_old_history_is_gone() {
         let rest = stream.read_to_end().await;
         assert!(rest[rest.len() - 2].is_expired(), "{rest:?}");
     }
-    // The streams of one mirror end one after the other; from here on all of them have.
+    // A mirror's streams end one by one. All have ended by now.
     let at = check_list(&world, &pods, &all).await;
     assert!(at < old, "{at} is of the new history, {old} of the old one");
     for after in [old.get(), old.get() - 1, fork.get() + 1] {
@@ -72,7 +72,7 @@ async fn cs05_a_new_history_that_has_overtaken_the_old_one_is_noticed() {
     let all = Selection::all(&pods);
     let path = all.path(&format!("watch=1&resourceVersion={old}"));
     let stream = world.client.watch(&path).await.assert_mirrored();
-    // Numbers alone show nothing: when weir connects again, upstream is beyond where it was.
+    // Revisions alone reveal nothing: upstream is already ahead when weir reconnects.
     world.apply_then_churn(|cluster| cluster.inject(Fault::Restore), 60);
     let rest = stream.read_to_end().await;
     let is_new = |event: &Event| matches!(event, Event::Change(seen) if seen.version.rv > old);
@@ -82,7 +82,7 @@ async fn cs05_a_new_history_that_has_overtaken_the_old_one_is_noticed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cs05_a_watch_list_after_a_restore_goes_on_in_the_new_history() {
+async fn cs05_a_watch_list_after_a_restore_follows_the_new_history() {
     let world = World::start(43).await;
     let maps = world.collection("configmaps");
     let selection = Selection::all(&maps).in_namespace("team-0");
@@ -113,7 +113,7 @@ async fn cs05_a_watch_list_after_a_restore_goes_on_in_the_new_history() {
     }
 }
 
-/// Whether both histories wrote the same object at that revision, which weir would have to read more to tell apart.
+/// Whether both histories wrote the same object at `at`, which weir's cheap checks cannot distinguish.
 fn looks_alike(oracle: &Oracle, at: ResourceVersion) -> bool {
     let written = |history: &History| {
         let before = ResourceVersion::new(at.get() - 1);
@@ -137,7 +137,7 @@ async fn restore_again_and_again(number: u64) {
         world.wait_for_sync(&pods).await;
         let stream = world.client.watch(&all.path("watch=1&resourceVersion=0")).await.assert_mirrored();
         let old = pods.oracle(&world.sim).current().last();
-        // The new history is behind the old one at first, or beyond it before anyone looks.
+        // When weir reconnects, the new history may be behind the old one or ahead of it.
         world.apply_then_churn(|cluster| cluster.inject(Fault::Restore), seed.below(40));
         if looks_alike(&pods.oracle(&world.sim), old) {
             return;
@@ -151,7 +151,7 @@ async fn restore_again_and_again(number: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cs05_one_restore_after_the_other_each_ends_what_was_open() {
+async fn cs05_each_of_several_restores_ends_open_watches() {
     // A lower revision counts as a restore only after two seconds, so several seeds run at once.
     let runs = futures_util::stream::iter(0..seeds());
     runs.for_each_concurrent(6, |seed| Box::pin(restore_again_and_again(seed))).await;
@@ -166,7 +166,7 @@ async fn rf01_while_the_new_history_is_listed_few_requests_reach_upstream() {
     world.churn(20);
     world.wait_for_sync(&pods).await;
     let stream = world.client.watch(&all.path("watch=1&resourceVersion=0")).await.assert_mirrored();
-    // The list takes some seconds, and as long as it takes all who were told to begin again come at once.
+    // The relist takes several seconds, during which all clients that got 410 list again.
     for instance in [0, 1] {
         world.sim.instance(instance).throttle(Some(60_000));
     }
@@ -181,7 +181,7 @@ async fn rf01_while_the_new_history_is_listed_few_requests_reach_upstream() {
         world.sim.instance(instance).throttle(None);
     }
     drop(responses);
-    // A watch is not refused, and does not burden upstream: it waits for the list.
+    // A watch is neither rejected nor passed through: it waits for the relist.
     let mark = world.mark();
     let mut stream = world.client.watch(&all.path("watch=1&resourceVersion=0")).await.assert_mirrored();
     assert!(matches!(stream.next().await, Event::Change(_)));

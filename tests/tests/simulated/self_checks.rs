@@ -1,5 +1,5 @@
-//! Self-checks: what upstream's watches have kept from weir, or changed without an event, is found by comparing with its
-//! lists, counted, and repaired by beginning anew.
+//! Self-checks compare a mirror with upstream's lists. They detect and count lost events and silent changes,
+//! and rebuild the mirror.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::oracle::{Collection, Selection};
 use crate::stream::{Event, WatchStream};
 use crate::world::World;
 
-/// A world in which watches say soon how far they are, and mirrors are compared so often.
+/// Starts a world with frequent bookmarks and the given self-check interval.
 async fn start(seed: u64, check_interval: Duration) -> World {
     let world = World::with(seed, |settings| {
         settings.sim.timing.last_bookmark = Duration::from_millis(2_900);
@@ -23,7 +23,7 @@ async fn start(seed: u64, check_interval: Duration) -> World {
     world.await
 }
 
-/// A number that an operator sees of a resource.
+/// Reads a per-resource counter.
 fn count(world: &World, name: &str, resource: &str) -> u64 {
     let mut registry = prometheus_client::registry::Registry::default();
     world.mirrors.register(&mut registry);
@@ -37,7 +37,7 @@ fn failures(world: &World, resource: &str) -> u64 {
     count(world, "self_check_failures", resource)
 }
 
-/// Has the next event of config maps be lost on its way, and makes one, and one of another kind.
+/// Creates a ConfigMap whose event upstream drops, then advances the revision with a Node update.
 async fn drop_next_event(world: &World, maps: &Collection) -> ResourceVersion {
     world.sim.instance(world.feed_instance(maps).await).lose_next(maps.id);
     let lost = world.create("team-0", "lost");
@@ -45,7 +45,7 @@ async fn drop_next_event(world: &World, maps: &Collection) -> ResourceVersion {
     lost
 }
 
-/// The mirror was built anew: who watched has to list, and finds what upstream has.
+/// Asserts that the watch ends with 410 and that the rebuilt mirror equals upstream. Returns its list.
 async fn assert_rebuilt(world: &World, collection: &Collection, watch: WatchStream) -> BufferedResponse {
     let events = watch.read_to_end().await;
     assert!(events[events.len() - 2].is_expired(), "{:?}", events.last());
@@ -58,7 +58,7 @@ async fn assert_rebuilt(world: &World, collection: &Collection, watch: WatchStre
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_event_that_a_list_meets_is_found_and_the_mirror_begins_anew() {
+async fn a_consistent_list_detects_a_lost_event_and_the_mirror_is_rebuilt() {
     let world = start(95, Duration::from_secs(3_600)).await;
     let maps = world.collection("configmaps");
     let all = Selection::all(&maps);
@@ -68,13 +68,13 @@ async fn a_lost_event_that_a_list_meets_is_found_and_the_mirror_begins_anew() {
     let deadline = Instant::now() + TIMEOUT;
     while failures(&world, "configmaps") == 0 {
         assert!(Instant::now() < deadline, "not found in time");
-        // A mirror that has come to upstream's newest revision already has nothing to compare.
+        // A mirror at upstream's latest revision needs no comparison.
         world.touch_node();
         world.client.get(&all.path("")).await.assert_consistent();
     }
     assert!(assert_rebuilt(&world, &maps, watch).await.text().contains(r#""name":"lost""#));
     assert_eq!(world.feed_lists(&maps, mark).len(), 1);
-    // A client that has missed the event has a position behind it, and must not go on from there.
+    // A client that missed the event has a later position, and must not resume from it.
     let resumed = world.client.watch(&all.path(&format!("watch=1&resourceVersion={lost}"))).await;
     assert!(matches!(&resumed.read_to_end().await[..], [error, Event::End] if error.is_expired()));
     let mut stream = world.client.watch(&all.path("watch=1&resourceVersion=0")).await.assert_mirrored();
@@ -84,7 +84,7 @@ async fn a_lost_event_that_a_list_meets_is_found_and_the_mirror_begins_anew() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_event_is_found_without_a_client_that_meets_it() {
+async fn the_periodic_check_detects_a_lost_event() {
     let world = start(96, Duration::from_millis(200)).await;
     let maps = world.collection("configmaps");
     let watch =
@@ -96,13 +96,13 @@ async fn a_lost_event_is_found_without_a_client_that_meets_it() {
         let path =
             Selection::all(&world.collection(other)).path("watch=1&resourceVersion=0&timeoutSeconds=1");
         let events = world.client.watch(&path).await.assert_mirrored().read_to_end().await;
-        assert_eq!(events.last(), Some(&Event::End), "{other}: nothing of it was lost");
+        assert_eq!(events.last(), Some(&Event::End), "{other}: an unaffected watch must end cleanly");
         assert_eq!(failures(&world, other), 0);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_default_that_came_without_an_event_is_found_by_its_bytes() {
+async fn the_periodic_check_detects_a_default_added_without_an_event() {
     let world = start(97, Duration::from_millis(200)).await;
     let gauges = world.collection("gauges.metering.weir.test");
     let all = Selection::all(&gauges);
@@ -113,18 +113,18 @@ async fn a_default_that_came_without_an_event_is_found_by_its_bytes() {
     let patch = Node::parse(br#"{"metadata":{"labels":{"newest":"of-all"}}}"#).unwrap();
     world.sim.apply(Op::Patch { resource: gauges.id, key, patch }).unwrap();
     let watch = world.client.watch(&all.path("watch=1&resourceVersion=0")).await.assert_mirrored();
-    // A feed that has come to upstream's newest revision goes on from there, and is told nothing of the default.
+    // A feed at upstream's latest revision resumes from there and gets no event for the default.
     world.wait_for_sync(&gauges).await;
     let mark = world.mark();
     world.sim.add_default(gauges.id, &["spec", "colour"], Node::from("green"));
     world.until("the default is found", || failures(&world, "gauges.metering.weir.test") == 1).await;
-    assert_eq!(world.feed_lists(&gauges, mark), [], "no 410 has told of it");
+    assert_eq!(world.feed_lists(&gauges, mark), [], "the feed must not have relisted yet");
     let list = assert_rebuilt(&world, &gauges, watch).await;
     assert!(list.text().matches(r#""colour":"green""#).count() >= items.len());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn mirrors_that_are_right_pass_their_checks_whatever_goes_on() {
+async fn correct_mirrors_pass_their_checks_under_churn_and_restarts() {
     let world = start(98, Duration::from_millis(50)).await;
     let churn = world.start_churn(Duration::from_millis(2));
     let kinds = ["pods", "configmaps", "gauges.metering.weir.test"];

@@ -1,5 +1,5 @@
-//! Shard selectors: parts that join to the whole and do not overlap, on every form that weir serves; a refusal on the others,
-//! because upstream might answer with everything.
+//! Shard selectors partition a collection in every format that weir serves. Other formats are rejected,
+//! because upstream might ignore the selector and return everything.
 
 use std::collections::BTreeSet;
 
@@ -13,14 +13,14 @@ use crate::world::World;
 const HALF: &str =
     "shardSelector=shardRange(object.metadata.uid,%270x0000000000000000%27,%270x8000000000000000%27)";
 
-/// So many parts of the whole.
+/// Splits the hash space into `count` ranges.
 fn parts(count: u8) -> Vec<HashRange> {
     let bound = |part: u8| u8::try_from(u16::from(part) * 16 / u16::from(count)).unwrap();
     (0..count).map(|part| HashRange { from: bound(part), to: bound(part + 1) }).collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sh01_parts_join_to_the_whole_in_lists_pages_and_watch_lists() {
+async fn sh01_ranges_partition_lists_and_watch_lists() {
     let world = World::start(71).await;
     world.churn(100);
     for name in ["pods", "nodes", "gauges.metering.weir.test"] {
@@ -62,7 +62,7 @@ async fn sh01_parts_join_to_the_whole_in_lists_pages_and_watch_lists() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sh07_objects_without_a_namespace_lie_in_the_part_of_the_empty_text() {
+async fn sh07_cluster_scoped_objects_hash_as_the_empty_namespace() {
     let world = World::start(72).await;
     let nodes = world.collection("nodes");
     let mut counts = Vec::new();
@@ -72,13 +72,13 @@ async fn sh07_objects_without_a_namespace_lie_in_the_part_of_the_empty_text() {
         counts.push(nodes.items(&list).1.len());
     }
     let mut expected = vec![0; 16];
-    // FNV-1a of no bytes begins with 0xc.
+    // The FNV-1a hash of the empty string starts with 0xc.
     expected[0xc] = 5;
     assert_eq!(counts, expected);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sh03_broken_selectors_are_400_before_any_stream() {
+async fn sh03_invalid_selectors_get_400() {
     let world = World::start(73).await;
     let range = |field: &str, from: &str, to: &str| format!("shardRange({field},{from},{to})");
     let (uid, low, high) = ("object.metadata.uid", "'0x0000000000000000'", "'0x8000000000000000'");
@@ -109,7 +109,7 @@ async fn sh03_broken_selectors_are_400_before_any_stream() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sh10_a_selector_in_a_pair_that_cannot_be_decoded_is_400() {
+async fn sh10_an_undecodable_selector_parameter_gets_400() {
     let world = World::start(74).await;
     for pair in ["shardSelector=%zz", "shardSelector=a%", "shardSelector=a;b", "shardSelector%zz=a"] {
         for query in ["resourceVersion=0", "watch=1&resourceVersion=0"] {
@@ -122,7 +122,7 @@ async fn sh10_a_selector_in_a_pair_that_cannot_be_decoded_is_400() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sh02_forms_that_weir_cannot_serve_are_406_with_a_selector() {
+async fn sh02_unsupported_requests_with_a_selector_get_406() {
     let world = World::start(75).await;
     let mark = world.mark();
     for accept in [
@@ -149,9 +149,9 @@ async fn sh02_forms_that_weir_cannot_serve_are_406_with_a_selector() {
     world.assert_no_passthrough(mark);
 }
 
-/// Upstream reads no options of lists in a get, and the part of an object is that object.
+/// Upstream ignores list options on a GET of one object.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_get_has_no_parts() {
+async fn a_get_ignores_the_selector() {
     let world = World::start(78).await;
     let path = "/api/v1/namespaces/team-0/configmaps";
     let list: serde_json::Value =
@@ -168,13 +168,13 @@ async fn a_get_has_no_parts() {
     }
     assert!(
         !world.requests().iter().any(|line| line.uri.contains("hardSelector")),
-        "upstream sees none of it"
+        "a shard selector reached upstream"
     );
 }
 
-/// Upstream takes a selector without a value for none, and of several the first one counts.
+/// Upstream treats an empty selector as absent, and uses the first of several.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_selector_without_a_value_is_none() {
+async fn an_empty_selector_is_ignored() {
     let world = World::start(79).await;
     for accept in ["application/json", "application/yaml", "application/json;as=Table;v=v1;g=meta.k8s.io"] {
         let client = world.client.with_header("accept", accept);
@@ -190,12 +190,12 @@ async fn a_selector_without_a_value_is_none() {
     }
     assert!(
         !world.requests().iter().any(|line| line.uri.contains("hardSelector")),
-        "upstream sees none of it"
+        "a shard selector reached upstream"
     );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sh09_a_deletion_of_a_part_deletes_nothing() {
+async fn sh09_delete_collection_with_a_selector_is_rejected() {
     let world = World::start(76).await;
     let maps = world.collection("configmaps");
     let before = world.head();
@@ -216,7 +216,7 @@ async fn sh09_a_deletion_of_a_part_deletes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sh05_events_reach_their_part_and_no_other() {
+async fn sh05_events_reach_only_their_range() {
     let world = World::start(77).await;
     let pods = world.collection("pods");
     let after = world.head();

@@ -1,4 +1,4 @@
-//! Clients that do not read, and clients that are gone: neither costs anyone else anything, and what they held is given back.
+//! Clients that stop reading or disconnect do not affect others, and their resources are released.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use crate::stream::{Event, WatchStream};
 use crate::watcher::{ResumePolicy, SyncMode, Watcher};
 use crate::world::{Settings, World};
 
-/// Enough that no buffer on the way holds a few of them.
+/// An object size at which a few objects overflow every buffer on the path.
 const LARGE: usize = 256 << 10;
 
-/// Writes a config map that is large so many times.
+/// Writes a large value to a ConfigMap `times` times.
 fn write_large(world: &World, name: &str, times: usize) {
     for time in 0..times {
         let patch = format!(r#"{{"data":{{"n":"{time}","large":"{}"}}}}"#, "x".repeat(LARGE));
@@ -22,7 +22,7 @@ fn write_large(world: &World, name: &str, times: usize) {
     }
 }
 
-/// Reads on until the last event of the choice or a reset, and judges what came; whether it was a reset.
+/// Reads and checks a watch up to its last event or a 410. Returns whether it got the 410.
 async fn read_until_expired(
     world: &World,
     mut stream: WatchStream,
@@ -46,7 +46,7 @@ async fn read_until_expired(
     false
 }
 
-/// A watch that is open and not read, and one like it that is.
+/// Opens a watch that is not read, and a healthy watcher of the same selection.
 async fn stalled(world: &World, maps: &Collection) -> (WatchStream, Watch, Watcher, Selection) {
     world.create("team-0", "large");
     world.wait_for_sync(maps).await;
@@ -59,35 +59,38 @@ async fn stalled(world: &World, maps: &Collection) -> (WatchStream, Watch, Watch
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ov01_a_watch_that_is_not_read_for_long_gets_every_event_later() {
+async fn ov01_a_stalled_watch_gets_every_event_later() {
     let world = World::start(51).await;
     let maps = world.collection("configmaps");
     let (stream, watch, healthy, selection) = stalled(&world, &maps).await;
     write_large(&world, "large", 12);
     let observed = healthy.finish(&world, &maps.oracle(&world.sim)).await;
-    assert_eq!((observed.rounds.len(), observed.breaks), (1, 0), "the other one is no slower");
-    assert!(!read_until_expired(&world, stream, watch, &selection).await, "the window has it all");
+    assert_eq!((observed.rounds.len(), observed.breaks), (1, 0), "the healthy watcher was disrupted");
+    assert!(
+        !read_until_expired(&world, stream, watch, &selection).await,
+        "the window must cover the stalled watch"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ov01_a_watch_that_is_not_read_for_too_long_is_told_so() {
+async fn ov01_a_watch_stalled_beyond_the_window_gets_410() {
     let world = World::with(52, Settings::use_small_window).await;
     let maps = world.collection("configmaps");
     let (stream, watch, healthy, selection) = stalled(&world, &maps).await;
-    // More than the hub holds, which is 8 MiB.
+    // More than the hub's 8 MiB.
     for _ in 0..8 {
         write_large(&world, "large", 6);
         world.wait_for_sync(&maps).await;
         let position = world.head();
-        world.until("the other one reads on", || healthy.position() >= position).await;
+        world.until("the healthy watcher catches up", || healthy.position() >= position).await;
     }
     let observed = healthy.finish(&world, &maps.oracle(&world.sim)).await;
-    assert_eq!((observed.rounds.len(), observed.breaks), (1, 0), "the other one is no slower");
-    assert!(read_until_expired(&world, stream, watch, &selection).await, "neither hub nor window has it all");
+    assert_eq!((observed.rounds.len(), observed.breaks), (1, 0), "the healthy watcher was disrupted");
+    assert!(read_until_expired(&world, stream, watch, &selection).await, "expected 410 beyond the window");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ov06_a_list_that_is_not_read_holds_up_nobody_and_stays_exact() {
+async fn ov06_a_stalled_list_blocks_no_other_client_and_stays_consistent() {
     let world = World::start(53).await;
     let maps = world.collection("configmaps");
     for number in 0..8 {
@@ -120,10 +123,10 @@ async fn ov06_a_list_that_is_not_read_holds_up_nobody_and_stays_exact() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_list_whose_revision_goes_while_it_is_sent_breaks_off() {
+async fn a_list_is_aborted_when_its_revision_is_evicted() {
     let world = World::with(56, Settings::use_small_window).await;
     let maps = world.collection("configmaps");
-    // More than one piece of a snapshot, so that the end is read when the revision has gone.
+    // More than one snapshot chunk, so that the last is read after its revision is evicted.
     for number in 0..2_300 {
         world.create("team-0", &format!("small-{number:04}"));
     }
@@ -136,10 +139,11 @@ async fn a_list_whose_revision_goes_while_it_is_sent_breaks_off() {
         world.patch("team-1", "settings-1", &format!(r#"{{"data":{{"round":"{round}"}}}}"#));
         world.wait_for_sync(&maps).await;
     }
-    assert!(response.try_buffer().await.is_none(), "the end could not be read");
+    assert!(response.try_buffer().await.is_none(), "the list must be aborted");
 }
 
-/// Opens requests of many kinds on many connections, and ends them in all the ways that clients end.
+/// Opens varied requests on many connections and abandons them in different ways. Returns the number of
+/// interests that were open.
 async fn open_and_abandon(world: &World, collections: &[Collection], count: usize) -> usize {
     let client = world.client.with_new_connection();
     let mut in_flight = Vec::new();
@@ -175,12 +179,12 @@ async fn open_and_abandon(world: &World, collections: &[Collection], count: usiz
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ov08_clients_that_vanish_leave_nothing_behind() {
+async fn ov08_disconnected_clients_leak_no_interest_or_task() {
     let world = World::start(54).await;
     let collections = ["pods", "configmaps", "nodes"].map(|name| world.collection(name));
     let interests = || collections.iter().map(|collection| world.interests(collection)).sum::<usize>();
-    // Connections to upstream are kept for the next request of their kind, and those to nodes that bulk goes over, one a node. A task
-    // of each fourth client would be more.
+    // Allow for pooled upstream connections and one bulk connection per node. Leaking a task for every fourth
+    // client would exceed this.
     let max = world.lifecycle.len() + 24 + world.fleet.kept_connections();
     for count in [12, 96] {
         assert!(open_and_abandon(&world, &collections, count).await > 3);
@@ -210,9 +214,9 @@ async fn cl08_hundreds_of_watches_on_one_connection_leave_room_for_other_request
     }
 }
 
-/// Clients that are careful, as this one is, end a connection on which a hundred frames without data came.
+/// The h2 client closes a connection after a hundred empty DATA frames.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cl08_watches_that_come_and_go_leave_their_connection_to_others() {
+async fn cl08_short_watches_do_not_close_a_shared_connection() {
     let world = World::start(57).await;
     let maps = world.collection("configmaps");
     let client = world.client.with_new_connection();
@@ -235,7 +239,7 @@ const BODY: Bytes =
     Bytes::from_static(br#"{"kind":"ConfigMap","apiVersion":"v1","metadata":{"name":"made"}}"#);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_answer_that_nobody_reads_gives_up_what_it_holds_and_one_without_events_goes_on() {
+async fn the_write_timeout_aborts_unread_responses_but_not_idle_watches() {
     let world = World::with(57, |settings| {
         settings.mirrors = vec!["nodes"];
         settings.write_timeout = Duration::from_millis(800);
@@ -255,7 +259,7 @@ async fn an_answer_that_nobody_reads_gives_up_what_it_holds_and_one_without_even
         .watch(&selection.clone().in_namespace("team-1").path(&watch))
         .await;
     assert!(idle.is_mirrored() && !passed.is_mirrored());
-    // More than the buffers of two sockets hold.
+    // More than two sockets can buffer.
     for number in 0..80 {
         let name = format!("large-{number}");
         world.create("team-0", &name);
@@ -268,9 +272,9 @@ async fn an_answer_that_nobody_reads_gives_up_what_it_holds_and_one_without_even
         let unread = client.open(&selection.path("")).await;
         assert_eq!(unread.code, 200);
         let write_timeouts = || world.metric("weir_client_answers_unread_total");
-        world.until("it is given up", || write_timeouts() == (number + 1) as f64).await;
+        world.until("the write times out", || write_timeouts() == (number + 1) as f64).await;
         world.until("its connection ends", || connections() == before).await;
-        assert!(unread.try_buffer().await.is_none(), "{protocol:?}: half a list looks like a whole one");
+        assert!(unread.try_buffer().await.is_none(), "{protocol:?}: a truncated list ended cleanly");
     }
     world.create("team-1", "late");
     passed.change().await;

@@ -1,5 +1,5 @@
-//! The stream of a watch: its lines as they came, and what they say. It is pulled, so a test that does not ask for the next
-//! event is a client that does not read.
+//! Reads and parses a watch response. It reads only on demand, so a test that stops polling acts as a stalled
+//! client.
 
 use bytes::{Bytes, BytesMut};
 use http::HeaderMap;
@@ -15,7 +15,7 @@ use weir_tests::checker::{Item, ObservedEvent};
 use crate::client::{StreamingResponse, TIMEOUT, header, is_mirror_header};
 use crate::oracle;
 
-/// A watch that is open.
+/// An open watch.
 pub(crate) struct WatchStream {
     path: String,
     pub(crate) headers: HeaderMap,
@@ -23,18 +23,18 @@ pub(crate) struct WatchStream {
     unread: BytesMut,
 }
 
-/// What came on a watch.
+/// An event on a watch, or its end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
-    /// An event of an object.
+    /// An ADDED, MODIFIED or DELETED event.
     Change(ObservedEvent),
-    /// A bookmark; whether it marks the end of initial events.
+    /// A BOOKMARK event.
     Bookmark { at: ResourceVersion, is_initial_events_end: bool },
     /// An ERROR event with the code and reason of its Status.
     Error { code: u16, reason: String },
-    /// The end of the stream, as it should end.
+    /// The stream ended cleanly.
     End,
-    /// The end of the stream by a break.
+    /// The stream was aborted.
     Break,
 }
 
@@ -77,27 +77,27 @@ impl WatchStream {
         }
     }
 
-    /// The header that says who answers.
+    /// The `weir-answered-by` header.
     pub(crate) fn answered_by(&self) -> &str {
         header(&self.headers, "weir-answered-by")
     }
 
-    /// Whether the mirror answers.
+    /// Whether a mirror serves the watch.
     pub(crate) fn is_mirrored(&self) -> bool {
         is_mirror_header(self.answered_by())
     }
 
-    /// A watch of the mirror, as it has to be.
+    /// Asserts that a mirror serves the watch.
     #[track_caller]
     pub(crate) fn assert_mirrored(self) -> Self {
         assert!(self.is_mirrored(), "{} by {}", self.path, self.answered_by());
         self
     }
 
-    /// The next line, with its end; how the stream ended if there is none.
+    /// The next line including its newline, or how the stream ended.
     pub(crate) async fn line(&mut self) -> Result<Bytes, Event> {
         let line = timeout(TIMEOUT, self.line_without_timeout()).await;
-        line.unwrap_or_else(|_| panic!("nothing came on {} in time", self.path))
+        line.unwrap_or_else(|_| panic!("timed out reading {}", self.path))
     }
 
     /// The next event.
@@ -108,7 +108,7 @@ impl WatchStream {
         }
     }
 
-    /// The next event, however long it takes. Dropping the future loses nothing.
+    /// The next event, without a timeout. Cancel safe.
     pub(crate) async fn next_without_timeout(&mut self) -> Event {
         match self.line_without_timeout().await {
             Ok(line) => Event::parse(&line),
@@ -116,7 +116,7 @@ impl WatchStream {
         }
     }
 
-    /// The next event, which has to be one of an object.
+    /// The next event, which must be a change.
     pub(crate) async fn change(&mut self) -> ObservedEvent {
         match self.next().await {
             Event::Change(seen) => seen,
@@ -124,7 +124,7 @@ impl WatchStream {
         }
     }
 
-    /// Everything up to the end of the stream, which comes last.
+    /// All remaining events, followed by how the stream ended.
     pub(crate) async fn read_to_end(mut self) -> Vec<Event> {
         let mut events = Vec::new();
         loop {
@@ -137,7 +137,7 @@ impl WatchStream {
         }
     }
 
-    /// Everything up to the bookmark that ends the initial events; the lines as they came.
+    /// The raw lines up to and including the initial-events-end bookmark.
     pub(crate) async fn initial_lines(&mut self) -> Vec<Bytes> {
         let mut lines = Vec::new();
         loop {
@@ -167,7 +167,7 @@ impl WatchStream {
 // === impl Event ===
 
 impl Event {
-    /// Reads one line.
+    /// Parses one line.
     pub(crate) fn parse(line: &[u8]) -> Self {
         let text = || String::from_utf8_lossy(line).into_owned();
         let parsed: Line<'_> =
@@ -192,7 +192,7 @@ impl Event {
         }
     }
 
-    /// What the checker judges of it.
+    /// Converts a change or bookmark for the checker.
     pub(crate) fn item(&self) -> Option<Item> {
         match self {
             Self::Change(seen) => Some(Item::Event(seen.clone())),
@@ -201,7 +201,7 @@ impl Event {
         }
     }
 
-    /// Whether the client has to list again.
+    /// Whether this is a 410 error.
     pub(crate) fn is_expired(&self) -> bool {
         matches!(self, Self::Error { code: 410, .. })
     }

@@ -1,6 +1,6 @@
-//! Ticks: a large collection in which nothing happens is proved fresh by a write of its tick object, few writes serve many, and
-//! without the object or the right to write it everything is as without ticks. The collection is too large to be compared, and
-//! upstream's bookmarks come too late for a catch-up, so no other proof of it comes in time.
+//! Ticks prove a large idle collection fresh by writing its tick object. One write serves many reads, and
+//! without the object or the permission the other proofs apply. In these tests the collection is too large
+//! for a comparison, and by default bookmarks are too slow for a catch-up.
 
 use std::time::Duration;
 
@@ -16,10 +16,10 @@ use crate::stream::Event;
 use crate::world::{Settings, World};
 
 const TICK: &str = "mirror; tick";
-/// Ticks of one feed are so far apart.
+/// The minimum interval between a feed's ticks.
 const TICK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// More config maps than are compared, and ticks of them.
+/// Enables ticks, with too many ConfigMaps for a comparison.
 fn large(settings: &mut Settings) {
     settings.shape.config_maps = 1_100;
     settings.tick_namespace = Some("team-0");
@@ -32,23 +32,23 @@ fn create_tick(sim: &Sim) {
     sim.apply(Op::Create { resource, namespace: Some("team-0".to_owned()), body }).unwrap();
 }
 
-/// A catch-up gets its bookmark in time.
+/// Makes bookmarks fast enough for a catch-up.
 fn enable_catch_up(settings: &mut Settings) {
     settings.sim.timing.last_bookmark = Duration::from_millis(2_900);
     settings.sim.timing.bookmark_period = Duration::from_millis(100);
 }
 
-/// The ticks behind a mark.
+/// The tick requests since `mark`.
 fn ticks(world: &World, mark: usize) -> Vec<RequestLine> {
     world.since(mark).into_iter().filter(|line| line.verb == "patch").collect()
 }
 
-/// A list that has to be fresh, of a page that is cheap to send.
+/// Sends a consistent list with a small limit.
 async fn page(world: &World, maps: &Collection) -> BufferedResponse {
     world.client.get(&Selection::all(maps).path("limit=3")).await.assert_consistent()
 }
 
-/// Waits until ticks prove something: a proxy hears with other answers of its feed that it can tick.
+/// Waits until a tick proves a read. The proxy learns that ticks are available from earlier probe responses.
 async fn wait_for_ticks(world: &World, maps: &Collection) {
     let deadline = Instant::now() + TIMEOUT;
     loop {
@@ -86,7 +86,7 @@ async fn cs03_a_large_quiet_collection_is_proved_fresh_by_ticks() {
         assert!(maps.items(&list).0.at() >= head);
         by_tick[2] += usize::from(list.answered_by() == TICK);
     }
-    // A machine without time for it may leave some to upstream.
+    // On a busy machine some of these may pass through.
     println!("by ticks: {by_tick:?}");
     assert!(by_tick.iter().all(|count| *count > 1), "{by_tick:?}");
     let ticks = ticks(&world, mark);
@@ -96,8 +96,8 @@ async fn cs03_a_large_quiet_collection_is_proved_fresh_by_ticks() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_hundred_that_wait_at_once_cause_few_ticks() {
-    // As long as a busy machine may take to answer as many.
+async fn two_hundred_concurrent_reads_cause_few_ticks() {
+    // Give a busy machine time to serve them all.
     let patient = |settings: &mut Settings| {
         large(settings);
         settings.proof_timeout = Duration::from_secs(3);
@@ -118,12 +118,12 @@ async fn two_hundred_that_wait_at_once_cause_few_ticks() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cs01_what_was_acknowledged_is_in_a_list_that_a_tick_proved() {
+async fn cs01_a_list_proved_by_a_tick_includes_acknowledged_writes() {
     let world = World::with(93, large).await;
     let maps = world.collection("configmaps");
     wait_for_ticks(&world, &maps).await;
     let feed = world.feed_instance(&maps).await;
-    // The event of a tick is held back as the others are.
+    // The tick's event is delayed like any other.
     world.sim.instance(feed).delay(2);
     let churn = world.start_churn(Duration::from_millis(20));
     let selection = Selection::all(&maps).in_namespace("team-0");
@@ -146,7 +146,7 @@ async fn cs01_what_was_acknowledged_is_in_a_list_that_a_tick_proved() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_tick_object_a_catch_up_proves_it() {
+async fn a_missing_tick_object_falls_back_to_catch_up() {
     let world = World::with(94, |settings| {
         large(settings);
         enable_catch_up(settings);
@@ -157,7 +157,7 @@ async fn without_a_tick_object_a_catch_up_proves_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_the_right_to_tick_a_catch_up_proves_it() {
+async fn a_forbidden_tick_falls_back_to_catch_up() {
     let world = World::with(95, |settings| {
         large(settings);
         enable_catch_up(settings);
@@ -170,7 +170,7 @@ async fn without_the_right_to_tick_a_catch_up_proves_it() {
     assert_falls_back(&world, 403).await;
 }
 
-/// Lists are proved by a catch-up, and one tick was tried, with this answer.
+/// Asserts that a catch-up proves lists, after one tick failed with `code`.
 async fn assert_falls_back(world: &World, code: u16) {
     let maps = world.collection("configmaps");
     let mut caught_up = 0;
@@ -187,7 +187,7 @@ async fn assert_falls_back(world: &World, code: u16) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_is_written_unless_ticks_are_asked_for() {
+async fn nothing_is_written_unless_ticks_are_enabled() {
     let world = World::with(96, |settings| {
         large(settings);
         enable_catch_up(settings);

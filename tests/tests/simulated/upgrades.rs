@@ -1,6 +1,5 @@
-//! An upgrade of upstream, one instance after the other, and back. The newer release writes a default of pods that the older one
-//! does not know, at the same resourceVersions; everything else both write alike. Pods are listed anew, once; nobody who watches
-//! anything else notices.
+//! A rolling upgrade and rollback of upstream. The newer release adds a default to pods at unchanged
+//! resourceVersions. Pods are relisted once, and watchers of other resources are unaffected.
 
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ use crate::oracle::{Collection, NEW_DEFAULT, Selection};
 use crate::watcher::{ResumePolicy, SyncMode, Watcher};
 use crate::world::World;
 
-/// Who watches pods, and who watches what both releases write alike.
+/// Watchers of pods, which the upgrade changes, and of ConfigMaps, which it does not.
 struct WatcherSets {
     pods: Collection,
     maps: Collection,
@@ -27,7 +26,7 @@ fn become_older(sim: &Sim) {
     }
 }
 
-/// A world whose upstream is the older release, and in which watches say soon how far they are.
+/// Starts a world with the older release and frequent bookmarks.
 pub(crate) async fn start(seed: u64) -> World {
     let world = World::with(seed, |settings| {
         settings.sim.timing.bookmark_period = Duration::from_millis(100);
@@ -36,7 +35,7 @@ pub(crate) async fn start(seed: u64) -> World {
     world.await
 }
 
-/// Waits until the feed of a collection reads an instance.
+/// Waits until a collection's feed reads from `instance`.
 pub(crate) async fn wait_for_feed_instance(world: &World, collection: &Collection, instance: usize) {
     let deadline = Instant::now() + TIMEOUT;
     let mut tick = interval(Duration::from_millis(5));
@@ -46,19 +45,19 @@ pub(crate) async fn wait_for_feed_instance(world: &World, collection: &Collectio
     }
 }
 
-/// Waits until feeds have come to upstream's present. An instance that starts anew has no log from before, so a feed that is
-/// behind its start has to list in any case.
+/// Waits until the feeds reach upstream's latest revision. A restarted instance has no earlier history, so a
+/// feed that is behind would have to relist anyway.
 pub(crate) async fn wait_for_head(world: &World, collections: [&Collection; 2]) {
     let head = world.head();
     world.sim.with(Cluster::notify_progress);
     for collection in collections {
         let mirror = world.mirror(collection);
         let is_at_head = || mirror.window().is_some_and(|window| window.frontier >= head);
-        world.until("a feed is level", is_at_head).await;
+        world.until("the feed reaches upstream's latest revision", is_at_head).await;
     }
 }
 
-/// Waits until the mirror answers byte by byte what upstream does, whichever instance says it.
+/// Waits until the mirror's list equals that of both instances byte for byte.
 async fn wait_until_equal_to_upstream(world: &World, collection: &Collection) -> String {
     let (all, deadline) = (Selection::all(collection), Instant::now() + TIMEOUT);
     loop {
@@ -89,13 +88,13 @@ impl WatcherSets {
         Self { pods, maps, pod_watchers, map_watchers }
     }
 
-    /// How often each of those has begun who watch pods.
+    /// How many times each pod watcher has synced.
     fn rounds(&self) -> Vec<usize> {
         self.pod_watchers.iter().map(|watcher| watcher.observed().rounds.len()).collect()
     }
 
-    /// One instance after the other becomes a release. `compared` is called when nobody serves the other one any more and both
-    /// collections were compared.
+    /// Moves the instances to `release` one by one. Calls `after_comparison` once the previous release is
+    /// gone and both collections have been compared.
     async fn upgrade(&self, world: &World, release: Release, after_comparison: impl Fn()) {
         wait_for_head(world, [&self.pods, &self.maps]).await;
         let mark = world.mark();
@@ -111,18 +110,18 @@ impl WatcherSets {
         let text = wait_until_equal_to_upstream(world, &self.pods).await;
         assert_eq!(text.contains(NEW_DEFAULT), release == Release::V1_37);
         wait_until_equal_to_upstream(world, &self.maps).await;
-        assert_eq!(world.feed_lists(&self.pods, mark).len(), 2, "one to compare, one for everybody");
-        assert_eq!(world.feed_lists(&self.maps, mark).len(), 1, "one to compare");
+        assert_eq!(world.feed_lists(&self.pods, mark).len(), 2, "one list to compare and one to rebuild");
+        assert_eq!(world.feed_lists(&self.maps, mark).len(), 1, "one list to compare");
     }
 
-    /// Judges what everybody saw, and says how often each has begun who watches pods.
+    /// Checks all watchers, and returns how many times each pod watcher has synced.
     async fn finish(self, world: &World) -> Vec<usize> {
         let Self { pods, maps, pod_watchers, map_watchers } = self;
         for observed in finish(world, &maps, map_watchers).await {
             assert_eq!(
                 (observed.rounds.len(), observed.breaks, observed.refusals),
                 (1, 0, 0),
-                "both write config maps alike"
+                "watchers of config maps must be unaffected"
             );
         }
         finish(world, &pods, pod_watchers).await.iter().map(|observed| observed.rounds.len()).collect()
@@ -130,23 +129,23 @@ impl WatcherSets {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_upgrade_of_a_quiet_cluster_and_back_shows_in_what_it_changes() {
+async fn upgrade_and_rollback_of_an_idle_cluster_rebuild_only_changed_resources() {
     let world = start(110).await;
     let sets = WatcherSets::start(&world).await;
     for (release, syncs) in [(Release::V1_37, 1_usize), (Release::V1_36, 2)] {
         let write_something = || {
-            assert_eq!(sets.rounds(), [syncs; 4], "nobody is told before there is something else to read");
+            assert_eq!(sets.rounds(), [syncs; 4], "no watcher may relist before the next write");
             world.touch_node();
         };
         sets.upgrade(&world, release, write_something).await;
-        world.until("whoever watches pods begins again", || sets.rounds() == [syncs + 1; 4]).await;
+        world.until("the pod watchers relist", || sets.rounds() == [syncs + 1; 4]).await;
     }
     world.churn(20);
     assert_eq!(sets.finish(&world).await, [3; 4], "once for each change of release");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_upgrade_of_a_busy_cluster_and_back_loses_no_event() {
+async fn upgrade_and_rollback_of_a_busy_cluster_lose_no_event() {
     let world = start(111).await;
     let sets = WatcherSets::start(&world).await;
     let churn = world.start_churn(Duration::from_millis(2));
@@ -154,13 +153,13 @@ async fn an_upgrade_of_a_busy_cluster_and_back_loses_no_event() {
         sets.upgrade(&world, release, || {}).await;
     }
     churn.stop(&world).await;
-    // Whoever resumes just when there is a new list is led on by upstream, past it.
+    // A watcher that resumes during the relist may pass through and avoid the 410.
     let syncs = sets.finish(&world).await;
     assert!(syncs.iter().all(|syncs| *syncs <= 3), "at most once for each change of release: {syncs:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_feed_that_is_cut_off_stays_with_its_release_while_two_serve() {
+async fn a_feed_reconnects_to_the_same_release_during_an_upgrade() {
     let world = start(112).await;
     let pods = world.collection("pods").ignoring_release();
     let instance = world.feed_instance(&pods).await;

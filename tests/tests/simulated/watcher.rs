@@ -1,5 +1,5 @@
-//! A client that watches a choice and resumes at random positions, and keeps all that it saw in one record for the checker.
-//! When it is told to list again it does, and goes on in another record.
+//! An informer-like client that resumes at random positions and records what it observes for the checker.
+//! After a 410 it relists and starts a new record.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -17,12 +17,12 @@ use crate::oracle::{Oracle, Selection};
 use crate::stream::{Event, WatchStream};
 use crate::world::World;
 
-/// How a watcher gets its first state, and another one after a 410.
+/// How a watcher gets its initial state, at first and after a 410.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SyncMode {
-    /// With a list of whatever the mirror has.
+    /// A list at `resourceVersion=0`.
     List,
-    /// With the initial events of a WatchList.
+    /// The initial events of a WatchList.
     Stream,
 }
 
@@ -35,20 +35,20 @@ pub(crate) enum ResumePolicy {
     WhenEnded,
 }
 
-/// What a watcher saw.
+/// Everything that a watcher observed.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct WatcherLog {
-    /// One state and what was watched from it on, for each time that it needed a state.
+    /// One initial state and the watch that followed it, per sync.
     pub(crate) rounds: Vec<(ObservedList, Watch)>,
-    /// How often it resumed.
+    /// The number of resumes.
     pub(crate) resumes: usize,
-    /// How many streams broke.
+    /// The number of aborted streams.
     pub(crate) breaks: usize,
-    /// How many requests were refused.
+    /// The number of failed requests.
     pub(crate) refusals: usize,
 }
 
-/// A watcher at work.
+/// A handle to a running watcher.
 pub(crate) struct Watcher {
     selection: Selection,
     target: watch::Sender<Option<ResourceVersion>>,
@@ -73,7 +73,7 @@ impl WatcherLog {
         self.rounds.last().map(|(_, watch)| watch.position()).unwrap_or_default()
     }
 
-    /// How many events came.
+    /// The number of events received.
     pub(crate) fn events(&self) -> usize {
         let items = self.rounds.iter().flat_map(|(_, watch)| &watch.items);
         items.filter(|item| matches!(item, Item::Event(_))).count()
@@ -83,7 +83,7 @@ impl WatcherLog {
 // === impl Watcher ===
 
 impl Watcher {
-    /// Starts one; it has its first state when this returns.
+    /// Starts a watcher and waits for its initial state.
     pub(crate) async fn start(
         world: &World,
         selection: Selection,
@@ -107,21 +107,21 @@ impl Watcher {
         Self { selection, target, observed, task }
     }
 
-    /// What it saw so far.
+    /// A copy of the log so far.
     pub(crate) fn observed(&self) -> WatcherLog {
         self.observed.lock().unwrap().clone()
     }
 
-    /// Where it is.
+    /// The revision from which the watcher would resume.
     pub(crate) fn position(&self) -> ResourceVersion {
         self.observed.lock().unwrap().position()
     }
 
-    /// Lets it come to the last event of its choice, and judges all that it saw.
+    /// Waits for the selection's last event, then checks and returns the log.
     pub(crate) async fn finish(self, world: &World, oracle: &Oracle) -> WatcherLog {
         let target = oracle.last_event(&self.selection, ResourceVersion::ZERO).unwrap_or_default();
         self.target.send_replace(Some(target));
-        let description = format!("{:?} comes to {target}", self.selection);
+        let description = format!("{:?} reaches {target}", self.selection);
         world.until(&description, || self.task.is_finished()).await;
         assert!(self.position() >= target, "{description}: a watcher panicked");
         let mut observed = self.observed();
@@ -172,7 +172,7 @@ impl WatcherTask {
         }
     }
 
-    /// A state, and the stream that goes on from it.
+    /// Gets the initial state and returns the watch that follows it.
     async fn list_and_watch(&mut self) -> WatchStream {
         let not_older_than = self.position();
         let (mut listing, stream) = match self.start {
@@ -212,7 +212,7 @@ impl WatcherTask {
                     listing.at = at;
                     return (listing, stream);
                 }
-                // What had come is no state: it is asked for once more.
+                // The initial state is incomplete, so start over.
                 Event::End | Event::Break | Event::Error { .. } => {
                     listing = ObservedList::default();
                     stream = WatchStream::new(&path, self.open_with_retry(&path).await);
@@ -232,7 +232,7 @@ impl WatcherTask {
         WatchStream::new(&path, self.open_with_retry(&path).await)
     }
 
-    /// An answer that is one; refusals are taken for what they are, a reason to try again.
+    /// Retries until the status is 200, and counts the failures.
     async fn open_with_retry(&self, path: &str) -> StreamingResponse {
         let deadline = Instant::now() + TIMEOUT;
         let mut tick = interval(Duration::from_millis(20));
@@ -248,7 +248,7 @@ impl WatcherTask {
 
     fn record(&self, event: &Event) {
         let mut observed = self.observed.lock().unwrap();
-        let (_, watch) = observed.rounds.last_mut().expect("a state came first");
+        let (_, watch) = observed.rounds.last_mut().expect("the initial state precedes events");
         watch.items.extend(event.item());
     }
 

@@ -1,4 +1,4 @@
-//! Watches: many at once with different selectors, that resume wherever they like; where they begin; how they end.
+//! Watches: concurrent selections, resumes at arbitrary revisions, bookmarks and termination.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::stream::Event;
 use crate::watcher::{ResumePolicy, SyncMode, Watcher};
 use crate::world::World;
 
-/// Twenty different choices over three collections.
+/// Twenty selections across three collections.
 fn selections(world: &World) -> Vec<Selection> {
     let (pods, maps) = (world.collection("pods"), world.collection("configmaps"));
     let gauges = world.collection("gauges.metering.weir.test");
@@ -69,16 +69,16 @@ async fn wr04_watches_that_resume_anywhere_see_every_event_once() {
             _ => 2,
         }];
         let observed = watcher.finish(&world, oracle).await;
-        assert_eq!((observed.rounds.len(), observed.breaks), (1, 0), "nobody had to list again");
+        assert_eq!((observed.rounds.len(), observed.breaks), (1, 0), "a watcher was disrupted");
         (events, resumes) = (events + observed.events(), resumes + observed.resumes);
     }
     println!("{events} events, {resumes} resumes");
-    assert!(events > 500 && resumes > 60, "the test tests too little");
+    assert!(events > 500 && resumes > 60, "too few events or resumes for a meaningful test");
     world.assert_no_passthrough(mark);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn wr02_watches_from_anywhere_in_the_window_see_all_that_follows() {
+async fn wr02_a_watch_from_any_revision_in_the_window_gets_all_later_events() {
     let world = World::start(20).await;
     let (pods, first) = (world.collection("pods"), world.head().get());
     world.churn(200);
@@ -98,14 +98,14 @@ async fn wr02_watches_from_anywhere_in_the_window_see_all_that_follows() {
         let path = selection.path(&format!("watch=1&resourceVersion={after}"));
         let stream = world.client.watch(&path).await.assert_mirrored();
         streams.push((selection, Watch::starting_at(ResourceVersion::new(after)), stream));
-        // Some are gone before they were read.
+        // Drop some without reading them.
         if seed.percent(30) {
             streams.swap_remove(seed.below(streams.len()));
         }
     }
     churn.stop(&world).await;
     let oracle = pods.oracle(&world.sim);
-    // All at once: what one stream's client does not read takes room of their common connection.
+    // Read concurrently: an unread stream uses up the shared connection's window.
     let read = streams.into_iter().map(async |(selection, mut watch, mut stream)| {
         watch.complete_to = oracle.last_event(&selection, watch.after).unwrap_or_default();
         while watch.position() < watch.complete_to {
@@ -117,7 +117,7 @@ async fn wr02_watches_from_anywhere_in_the_window_see_all_that_follows() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bw08_bookmarks_promise_what_was_sent_and_come_to_those_who_want_them() {
+async fn bw08_bookmarks_are_correct_and_sent_only_on_request() {
     let world = World::start(28).await;
     let pods = world.collection("pods");
     let churn = world.start_churn(Duration::from_millis(5));
@@ -146,7 +146,7 @@ async fn bw08_bookmarks_promise_what_was_sent_and_come_to_those_who_want_them() 
         assert_eq!(events.last(), Some(&Event::End));
         let is_plain = |event: &&Event| matches!(event, Event::Bookmark { is_initial_events_end: false, .. });
         let bookmarks = events.iter().filter(is_plain).count();
-        // One that comes early, as they may, comes once more when it is due.
+        // An early bookmark is allowed, and is followed by the regular one.
         let expected = if bookmark_option.is_empty() { 0..=0 } else { 1..=2 };
         assert!(expected.contains(&bookmarks), "{bookmarks} of {selection:?}{bookmark_option}");
         let items = events.iter().filter_map(Event::item).collect();
@@ -155,7 +155,7 @@ async fn bw08_bookmarks_promise_what_was_sent_and_come_to_those_who_want_them() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bw01_a_watch_list_is_upstreams_own_bytes() {
+async fn bw01_a_watch_list_equals_upstream_byte_for_byte() {
     let world = World::start(22).await;
     world.churn(100);
     let query = "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true\
@@ -180,7 +180,7 @@ async fn bw01_a_watch_list_is_upstreams_own_bytes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn se02_objects_enter_and_leave_a_selection_with_upstreams_bytes() {
+async fn se02_entering_and_leaving_a_selection_matches_upstream() {
     let world = World::start(23).await;
     let maps = world.collection("configmaps");
     let selection = Selection::all(&maps).in_namespace("team-0").tier("front").named("a");
@@ -211,7 +211,7 @@ async fn se02_objects_enter_and_leave_a_selection_with_upstreams_bytes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn wr13_a_name_that_comes_back_is_another_object_each_time() {
+async fn wr13_a_recreated_name_is_a_new_object() {
     let world = World::start(24).await;
     let maps = world.collection("configmaps");
     let selection = Selection::all(&maps).named("a");
@@ -237,7 +237,7 @@ async fn wr13_a_name_that_comes_back_is_another_object_each_time() {
 async fn cs07_a_watch_ahead_of_its_mirror_stays_open_and_gets_what_follows() {
     let world = World::start(25).await;
     let maps = world.collection("configmaps");
-    // Other collections go on, so upstream's revision lies beyond what the mirror of config maps knows.
+    // Writes to other resources move upstream's revision past the ConfigMap mirror's.
     world.churn(50);
     let at = world.touch_node();
     assert!(world.mirror(&maps).window().unwrap().frontier < at);

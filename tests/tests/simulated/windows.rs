@@ -12,19 +12,19 @@ use crate::oracle::{Collection, HashRange, Selection};
 use crate::stream::Event;
 use crate::world::{Settings, World};
 
-/// A world whose mirrors keep five events.
+/// Starts a world whose mirrors keep five events.
 async fn short(seed: u64) -> (World, Collection) {
     let world = World::with(seed, Settings::use_small_window).await;
     let pods = world.collection("pods");
     (world, pods)
 }
 
-/// So many changes that the window has moved on behind `before`.
+/// Writes until the floor is above `before`.
 async fn advance_floor(world: &World, pods: &Collection, before: ResourceVersion) {
     world.churn(60);
     world.wait_for_sync(pods).await;
     let mirror = world.mirror(pods);
-    // That of every replica: which one is asked depends on who is furthest then.
+    // Wait for every replica, because a read goes to whichever is furthest ahead.
     let has_moved = |link: &Link| link.status().is_some_and(|status| status.window.floor > before);
     world.until("the windows move on", || mirror.shards().links().values().all(has_moved)).await;
 }
@@ -86,7 +86,7 @@ async fn a_few_resumes_from_before_an_on_demand_mirror_pass_through_and_the_othe
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pg01_pages_from_behind_the_window_are_upstreams_and_then_a_fresh_token() {
+async fn pg01_pages_below_the_floor_pass_through_until_the_token_expires() {
     let (world, pods) = short(102).await;
     let selection = Selection::all(&pods);
     let first = world.client.get(&selection.path("limit=9")).await;
@@ -117,7 +117,7 @@ async fn pg01_pages_from_behind_the_window_are_upstreams_and_then_a_fresh_token(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pg12_tokens_of_other_makers_reach_no_further_than_upstreams() {
+async fn pg12_forged_continue_tokens_behave_as_upstream() {
     let world = World::start(103).await;
     world.create("team-0", "last");
     let maps = world.collection("configmaps");
@@ -148,7 +148,7 @@ async fn pg12_tokens_of_other_makers_reach_no_further_than_upstreams() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn exact_states_from_behind_the_window_are_upstreams() {
+async fn exact_lists_below_the_floor_pass_through() {
     let (world, pods) = short(104).await;
     let before = world.head();
     advance_floor(&world, &pods, before).await;
@@ -159,12 +159,12 @@ async fn exact_states_from_behind_the_window_are_upstreams() {
     world.sim.compact();
     let gone = world.client.get(&path).await;
     gone.assert_status(410, "Expired");
-    // Who has a list that old asks with its parts too.
+    // The same applies with a shard selector.
     let part = Selection::all(&pods).uids(HashRange { from: 0, to: 8 });
     let part = part.path(&format!("resourceVersion={before}&resourceVersionMatch=Exact"));
     let mark = world.mark();
     world.client.get(&part).await.assert_status(410, "Expired");
-    // And who has a token that old gets one that goes on, as without parts.
+    // An expired continue token is replaced by a usable one, as without a shard selector.
     let token = ContinueToken { rv: TokenVersion::At(before), start: "team-0/a".to_owned() };
     let page = format!("limit=1&continue={}", token.encode(KeySpelling::Bare));
     let page = Selection::all(&pods).uids(HashRange { from: 0, to: 8 }).path(&page);
@@ -177,7 +177,7 @@ async fn exact_states_from_behind_the_window_are_upstreams() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_old_state_is_the_mirrors_until_upstream_says_that_it_has_forgotten_it() {
+async fn the_mirror_serves_an_old_revision_until_upstream_confirms_its_compaction() {
     let world = World::with(105, |settings| settings.compaction_interval = Duration::from_millis(20)).await;
     let pods = world.collection("pods");
     let (all, part) = (Selection::all(&pods), Selection::all(&pods).uids(HashRange { from: 0, to: 8 }));
@@ -197,10 +197,10 @@ async fn an_old_state_is_the_mirrors_until_upstream_says_that_it_has_forgotten_i
         assert_eq!(gone.text(), world.upstream(0).get(&all.path(query)).await.text());
         assert_eq!(gone.answered_by(), "passed; too old");
         gone.assert_status(410, "Expired");
-        // Who asks for a part of the hash space has nobody else to ask.
+        // A request with a shard selector cannot pass through.
         world.client.get(&part.path(query)).await.assert_mirrored();
     }
-    // An upstream that says nothing has not said that.
+    // An unreachable upstream has not confirmed the compaction.
     for instance in [0, 1] {
         world.kill(instance);
     }

@@ -1,7 +1,7 @@
-//! The whole of weir in one process in front of a simulated apiserver of two instances, and a client of it. Between them
-//! everything is real: TLS, HTTP/2, tokens, access reviews, the kubeconfig file.
+//! The test fixture: weir in one process, a simulated apiserver with two instances, and a client. TLS,
+//! HTTP/2, tokens, access reviews and the kubeconfig are real.
 //!
-//! A world ends with its value. A task of weir's that panics fails the test that owns the world, even if no client noticed.
+//! Dropping a world stops it. A panic in one of weir's tasks fails the test even if no client noticed.
 
 mod audit;
 mod changes;
@@ -46,53 +46,53 @@ use crate::fleet::{Fleet, FleetOptions};
 use crate::oracle::Collection;
 use crate::relay::Relays;
 
-/// What a test may want otherwise.
+/// Per-test settings.
 pub(crate) struct Settings {
     pub(crate) sim: SimConfig,
     pub(crate) shape: ChurnShape,
     pub(crate) bounds: WindowBounds,
     pub(crate) shards: usize,
-    /// How often mirrors are compared with upstream without a reason.
+    /// The interval of periodic self-checks.
     pub(crate) check_interval: Duration,
-    /// What a test may want otherwise of the fleet.
+    /// Options of the fleet.
     pub(crate) fleet: FleetOptions,
-    /// Mirrors that are ready before the world is; without any, a resource is mirrored when it is asked for.
+    /// Mirrors that load at startup. If empty, resources are mirrored on demand.
     pub(crate) mirrors: Vec<&'static str>,
-    /// How long a mirror goes on that nobody uses.
+    /// The idle timeout of on-demand mirrors.
     pub(crate) idle: Duration,
-    /// How long a mirror may take to prove that it is fresh.
+    /// The timeout of a freshness proof.
     pub(crate) proof_timeout: Duration,
-    /// How long upstream is taken to remember a state that is over.
+    /// Upstream's assumed compaction interval.
     pub(crate) compaction_interval: Duration,
-    /// The namespace in which feeds tick, if they are to.
+    /// The namespace of tick objects; `None` disables ticks.
     pub(crate) tick_namespace: Option<&'static str>,
-    /// What a client may cost.
+    /// Per-client limits.
     pub(crate) limits: ClientLimits,
-    /// How many connections there may be.
+    /// Limits on client connections.
     pub(crate) connection_limits: ConnectionLimits,
-    /// How long a client is waited for that asks for nothing.
+    /// How long a connection may take to send a request.
     pub(crate) header_timeout: Duration,
-    /// How long an answer goes on that nobody reads.
+    /// How long a response may stay unread.
     pub(crate) write_timeout: Duration,
-    /// Whether clients may show certificates, and weir is a front proxy.
+    /// Whether weir accepts client certificates and acts as a front proxy.
     pub(crate) has_certificates: bool,
-    /// How likely a request is the last that its connection takes.
+    /// The probability that a request triggers a GOAWAY.
     pub(crate) goaway_chance: f64,
-    /// Whether there are wires between weir and upstream that can be cut.
+    /// Whether weir reaches upstream through relays, which [`World::cut`] needs.
     pub(crate) has_relays: bool,
-    /// When rights are asked for again, and how often a second.
+    /// The timing of authorization re-checks.
     pub(crate) recheck_limits: RecheckLimits,
     /// The most re-checks per second.
     pub(crate) recheck_qps: u32,
-    /// Answers about these are audited, in a file of the world's directory.
+    /// The audited resource. Events go to [`World::audit_log`].
     pub(crate) audited: Option<&'static str>,
-    /// Where events of them go besides.
+    /// An additional audit sink.
     pub(crate) webhook: Option<Upstream>,
-    /// Done to the simulation before weir reads from it.
+    /// Prepares the simulator before weir starts.
     pub(crate) before: fn(&Sim),
 }
 
-/// All of it.
+/// A running weir with its upstream and a client.
 pub(crate) struct World {
     pub(crate) sim: Sim,
     pub(crate) client: Client,
@@ -100,17 +100,17 @@ pub(crate) struct World {
     pub(crate) mirrors: Arc<Mirrors>,
     pub(crate) fleet: Fleet,
     pub(crate) tasks: Lifecycle,
-    /// What clients have cost.
+    /// The proxy's per-client limiter.
     pub(crate) clients: ClientLimiter,
     metrics: Metrics,
-    /// What is refused for want of memory.
+    /// Decides which requests are rejected at the memory limit.
     memory_pressure: MemoryPressure,
     churn: Arc<Mutex<Churn>>,
     is_stopped: bool,
     pki: Pki,
     requests: Mutex<Vec<RequestLine>>,
     instances: Vec<Instance>,
-    /// Between weir and each instance.
+    /// One group of relays per instance.
     relays: Vec<Relays>,
     directory: Directory,
 }
@@ -123,11 +123,11 @@ struct ProxyParts<'a> {
     upstream: Upstream,
 }
 
-/// The token that may do everything.
+/// An administrator's token.
 pub(crate) const ADMIN: &str = "admin";
-/// Weir's own, which may do everything too, unless a test takes from it.
+/// weir's token: an administrator's, unless a test restricts it.
 pub(crate) const WEIR: &str = "weir-token";
-/// The token of somebody who may read config maps in `team-0` and nothing else.
+/// The token of a user who may only read ConfigMaps in `team-0`.
 pub(crate) const BOB: &str = "bob-token";
 
 // === impl Settings ===
@@ -169,17 +169,17 @@ impl Settings {
         }
     }
 
-    /// What is mirrored.
+    /// The mirror policy.
     pub(crate) fn policy(&self) -> MirrorPolicy {
         MirrorPolicy { named: self.mirrors.iter().map(|name| GroupResource::parse(name)).collect() }
     }
 
-    /// Where feeds tick.
+    /// The tick namespace, parsed.
     pub(crate) fn tick(&self) -> Option<TickNamespace> {
         self.tick_namespace.map(|namespace| namespace.parse().unwrap())
     }
 
-    /// The proxy with all that it judges and tells by, and what operators see of it.
+    /// Starts the proxy with authorization, auditing and metrics.
     fn serve(
         &self,
         parts: ProxyParts<'_>,
@@ -207,7 +207,7 @@ impl Settings {
         (server, metrics)
     }
 
-    /// The proxy behind a free port.
+    /// Serves the proxy on a free port.
     fn listen(&self, proxy: Proxy, lifecycle: &Lifecycle, pki: &Pki, registry: &mut Registry) -> Server {
         let client_ca = self.has_certificates.then(|| pki.client_ca());
         let tls = ClientTls::new(ListenerCertificate::Loopback, client_ca).unwrap();
@@ -222,13 +222,13 @@ impl Settings {
         server
     }
 
-    /// Tokens of others who may do everything, `reader-0` and so on.
+    /// Adds administrators with the tokens `reader-0`, `reader-1` and so on.
     pub(crate) fn add_readers(&mut self, count: usize) {
         let reader = |name: String| (name.clone(), User::admin(&name));
         self.sim.users.extend((0..count).map(|number| reader(format!("reader-{number}"))));
     }
 
-    /// Mirrors that keep five events.
+    /// Limits the mirrors' windows to five events.
     pub(crate) fn use_small_window(&mut self) {
         self.bounds = WindowBounds {
             max_events: 5,
@@ -243,7 +243,7 @@ impl Settings {
 // === impl World ===
 
 impl World {
-    /// A world in which pods, config maps, nodes and gauges are mirrored.
+    /// Starts a world that mirrors pods, ConfigMaps, nodes and gauges.
     pub(crate) async fn start(seed: u64) -> Self {
         Self::with(seed, |_| {}).await
     }
@@ -307,23 +307,23 @@ impl World {
         }
     }
 
-    /// Certificates.
+    /// The world's CAs.
     pub(crate) fn pki(&self) -> &Pki {
         &self.pki
     }
 
-    /// A client of one instance, past weir.
+    /// A client that connects directly to an upstream instance.
     pub(crate) fn upstream(&self, instance: usize) -> Client {
         let server = self.instances[instance].server.clone();
         Client::new(server, ADMIN, self.tasks.clone()).with_header("user-agent", "oracle")
     }
 
-    /// The death of an instance.
+    /// Kills an upstream instance.
     pub(crate) fn kill(&self, instance: usize) {
         drop(self.instances[instance].handle.lock().unwrap().take());
     }
 
-    /// Nothing comes through between weir and an instance from now on, and nobody is told.
+    /// Silently drops all traffic between weir and an instance.
     pub(crate) fn cut(&self, instance: usize) {
         self.relays[instance].cut();
     }
@@ -332,7 +332,7 @@ impl World {
         Collection::named(&self.sim, name)
     }
 
-    /// The mirror of a resource that is mirrored.
+    /// A resource's mirror, which must be ready.
     pub(crate) fn mirror(&self, collection: &Collection) -> Arc<Mirror> {
         let state = self.mirrors.state(&collection.mirror_id()).expect("a mirror was asked for");
         match &*state.borrow() {
@@ -341,12 +341,12 @@ impl World {
         }
     }
 
-    /// How many interests are open in the mirror of a resource.
+    /// The number of open interests in a resource's mirror.
     pub(crate) fn interests(&self, collection: &Collection) -> usize {
         self.mirror(collection).fanout().interests()
     }
 
-    /// The newest revision of upstream.
+    /// Upstream's latest revision.
     pub(crate) fn head(&self) -> ResourceVersion {
         self.sim.read(|cluster| cluster.log().head())
     }
@@ -361,14 +361,14 @@ impl World {
         });
     }
 
-    /// A number that operators see, by its name and labels.
+    /// Reads a metric by name and labels; 0 if it is absent.
     pub(crate) fn metric(&self, name: &str) -> f64 {
         let text = self.metrics.encode();
         let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         line.map_or(0.0, |value| value.parse().unwrap())
     }
 
-    /// Stops weir as a signal does, and says which of its tasks did not end.
+    /// Stops weir as on SIGTERM, and returns the names of tasks that did not end.
     pub(crate) async fn stop(&mut self) -> Vec<String> {
         self.is_stopped = true;
         self.lifecycle.stop(StopCause::Asked);
@@ -376,12 +376,12 @@ impl World {
         stopped.left.into_iter().map(std::borrow::Cow::into_owned).collect()
     }
 
-    /// The answer of a mirror that may be on its way to it.
+    /// Retries a GET until a mirror serves it.
     pub(crate) async fn get_when_mirrored(&self, path: &str) -> BufferedResponse {
         self.get_when_mirrored_as(&self.client, path).await
     }
 
-    /// The same for another client.
+    /// Like [`Self::get_when_mirrored`], with another client.
     pub(crate) async fn get_when_mirrored_as(&self, client: &Client, path: &str) -> BufferedResponse {
         let deadline = Instant::now() + TIMEOUT;
         let mut tick = interval(Duration::from_millis(2));
@@ -394,12 +394,12 @@ impl World {
         }
     }
 
-    /// Waits until something is so.
+    /// Polls until the condition holds. Panics with `description` on timeout.
     pub(crate) async fn until(&self, description: &str, mut condition: impl FnMut() -> bool) {
         let deadline = Instant::now() + TIMEOUT;
         let mut tick = interval(Duration::from_millis(2));
         while !condition() {
-            assert!(Instant::now() < deadline, "{description}: not in time");
+            assert!(Instant::now() < deadline, "timed out waiting until {description}");
             tick.tick().await;
         }
     }
@@ -416,16 +416,16 @@ impl Drop for World {
     }
 }
 
-/// What weir logs is shown where the tester asks for it.
-#[expect(clippy::disallowed_methods, reason = "the tester's own switch, not a setting of weir")]
+/// Prints weir's log if `WEIR_LOG` is set.
+#[expect(clippy::disallowed_methods, reason = "a test switch, not a setting of weir")]
 fn log_if_wanted() {
     if std::env::var("WEIR_LOG").is_ok() {
-        // Only the first world of a process can.
+        // Fails for all but the first world of a process.
         let _ = weir_daemon::telemetry::start(weir_daemon::telemetry::LogFormat::Text, None);
     }
 }
 
-/// What judges callers, and goes on doing it.
+/// Enables re-checks on the authorizer, and spawns them and the RBAC reader.
 fn spawn_rechecks(
     authorizer: Authorizer,
     limits: RecheckLimits,

@@ -60,7 +60,7 @@ var exclusiveRust = map[string][]string{
 }
 
 // checksumScenario waits for a second comparison, and weir reuses the first for 100 times as long as it took.
-const checksumScenario = "checks::a_large_cluster_scoped_"
+const checksumScenario = "self_checks::a_large_cluster_scoped_"
 
 // realJobs has a job for every Go package with tests, so that a new package cannot be forgotten.
 func realJobs(ctx context.Context, s settings) ([]job, error) {

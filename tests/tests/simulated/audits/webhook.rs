@@ -1,4 +1,4 @@
-//! A webhook that takes audit events, or does not, as a test says.
+//! An audit webhook that a test can make fail.
 
 use std::sync::{Arc, Mutex};
 
@@ -16,19 +16,19 @@ use weir_daemon::Lifecycle;
 use weir_daemon::tls::ServerTls;
 use weir_upstream::{Origin, TaskExecutor, Upstream, UpstreamOptions};
 
-/// What it does with a list of events.
+/// How the webhook responds to an `EventList`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Behavior {
     Accept,
-    /// It says that it cannot.
+    /// Responds with 503.
     Reject,
-    /// It breaks off instead of answering.
+    /// Resets the stream.
     Abort,
 }
 
-/// It runs as long as its tasks do.
+/// A running webhook, which stops with its lifecycle.
 pub(super) struct Webhook {
-    /// Whom to send to.
+    /// A client for the webhook.
     pub(super) upstream: Upstream,
     state: Arc<Mutex<State>>,
 }
@@ -61,7 +61,7 @@ impl Webhook {
         self.state.lock().unwrap().behavior = behavior;
     }
 
-    /// The events that it took, in their order.
+    /// The accepted events, in order.
     pub(super) fn received_events(&self) -> Vec<Value> {
         self.state.lock().unwrap().received_events.clone()
     }
@@ -70,7 +70,7 @@ impl Webhook {
 // === impl State ===
 
 impl State {
-    fn response(&mut self, list: &[u8]) -> Result<Response<Full<Bytes>>, &'static str> {
+    fn respond(&mut self, list: &[u8]) -> Result<Response<Full<Bytes>>, &'static str> {
         let mut list: Value = serde_json::from_slice(list).unwrap();
         assert_eq!((&list["kind"], &list["apiVersion"]), (&json!("EventList"), &json!("audit.k8s.io/v1")));
         let mut response = Response::new(Full::default());
@@ -89,14 +89,14 @@ async fn serve(stream: TcpStream, tls: TlsAcceptor, state: Arc<Mutex<State>>, ta
         let state = state.clone();
         async move {
             let list = request.into_body().collect().await.unwrap().to_bytes();
-            state.lock().unwrap().response(&list)
+            state.lock().unwrap().respond(&list)
         }
     });
     let server = http2::Builder::new(TaskExecutor::new(tasks, "webhook stream"));
     let _ = server.serve_connection(stream, service).await;
 }
 
-/// The webhook as a kubeconfig says where it is.
+/// Builds a client for the webhook from a temporary kubeconfig.
 async fn upstream(url: &str, ca_pem: &str, tasks: &Lifecycle) -> Upstream {
     let name = format!("weir-webhook-{}", url.rsplit(':').next().unwrap());
     let directory = std::env::temp_dir().join(format!("{name}-{}", std::process::id()));

@@ -1,4 +1,4 @@
-//! Clients by their connections: where these go, how many there were, and one of HTTP/1.1 that is kept between requests.
+//! Connection control for the test client: its address, its connection count and HTTP/1.1 keep-alive.
 
 use std::net::SocketAddr;
 
@@ -9,7 +9,7 @@ use hyper::client::conn::http1;
 
 use super::{BufferedResponse, Client, Protocol, Server, StreamingResponse};
 
-/// A connection on which one request follows the other.
+/// An HTTP/1.1 connection that is reused for several requests.
 pub(crate) struct KeepAliveConnection {
     client: Client,
     sender: http1::SendRequest<Full<Bytes>>,
@@ -18,23 +18,23 @@ pub(crate) struct KeepAliveConnection {
 // === impl Client ===
 
 impl Client {
-    /// The same, which finds the server at another address.
+    /// A copy that reaches the server at another address.
     pub(crate) fn via(&self, address: SocketAddr) -> Self {
         let server = Server { address, ..self.server.clone() };
         Self { server, ..self.with_new_connection() }
     }
 
-    /// Where it finds the server.
+    /// The server's address.
     pub(crate) fn address(&self) -> SocketAddr {
         self.server.address
     }
 
-    /// How many connections it has made.
+    /// The number of connections opened so far.
     pub(crate) fn connections(&self) -> usize {
         self.open.lock().unwrap().tasks.len()
     }
 
-    /// A connection that is kept between requests.
+    /// Opens an HTTP/1.1 keep-alive connection.
     pub(crate) async fn keep_alive(&self) -> KeepAliveConnection {
         let client = self.with_protocol(Protocol::Http1);
         KeepAliveConnection { sender: client.http1().await, client }
@@ -44,7 +44,7 @@ impl Client {
 // === impl KeepAliveConnection ===
 
 impl KeepAliveConnection {
-    /// GET, to the end of the body; `None` if the connection is gone.
+    /// Sends a GET and reads the body. Returns `None` if the connection is closed.
     pub(crate) async fn get(&mut self, path: &str) -> Option<BufferedResponse> {
         let mut request = Request::get(path).body(Full::default()).unwrap();
         *request.headers_mut() = self.client.headers.clone();

@@ -1,4 +1,4 @@
-//! Where answers of mirrors are audited: a file, and a webhook where a test has one.
+//! The world's audit sinks: a file and an optional webhook.
 
 use std::path::PathBuf;
 
@@ -14,7 +14,7 @@ use super::{Settings, World};
 // === impl World ===
 
 impl World {
-    /// Where audit events are.
+    /// The audit log's path.
     pub(crate) fn audit_log(&self) -> PathBuf {
         log_in(&self.directory)
     }
@@ -23,7 +23,7 @@ impl World {
 // === impl Settings ===
 
 impl Settings {
-    /// Where events go, and of which answers.
+    /// Starts the audit sinks, and returns them with the policy.
     pub(super) fn audit(&self, directory: &Directory, lifecycle: &Lifecycle) -> (Audit, AuditPolicy) {
         let audited = AuditPolicy::of(&self.audited.map(str::to_owned).into_iter().collect::<Vec<_>>());
         let path = log_in(directory);

@@ -1,4 +1,4 @@
-//! What a test does to the cluster: random changes, and some of its own to config maps and nodes.
+//! Writes to the simulated cluster: random churn, and specific changes to ConfigMaps and nodes.
 
 use std::time::Duration;
 
@@ -8,20 +8,20 @@ use weir_sim::{Cluster, Node, Op, Preconditions, StoreKey};
 
 use super::World;
 
-/// A churn that goes on until it is stopped or dropped.
+/// Background churn, which runs until stopped or dropped.
 pub(crate) struct ChurnTask(tokio::task::AbortHandle);
 
 // === impl World ===
 
 impl World {
-    /// Makes so many random changes, one after the other.
+    /// Makes `steps` random changes.
     pub(crate) fn churn(&self, steps: usize) {
         for _ in 0..steps {
             self.sim.with(|cluster| self.churn.lock().unwrap().step(cluster));
         }
     }
 
-    /// Makes so many random changes and something else at one blow: nobody sees the one without the other.
+    /// Makes `steps` random changes and then calls `then`, atomically.
     pub(crate) fn churn_then_apply(&self, steps: usize, then: impl FnOnce(&mut Cluster)) {
         self.sim.with(|cluster| {
             let mut churn = self.churn.lock().unwrap();
@@ -32,7 +32,7 @@ impl World {
         });
     }
 
-    /// The same the other way round.
+    /// Calls `first` and then makes `steps` random changes, atomically.
     pub(crate) fn apply_then_churn(&self, first: impl FnOnce(&mut Cluster), steps: usize) {
         self.sim.with(|cluster| {
             first(cluster);
@@ -43,7 +43,7 @@ impl World {
         });
     }
 
-    /// Makes random changes beside the test.
+    /// Makes random changes in the background.
     pub(crate) fn start_churn(&self, every: Duration) -> ChurnTask {
         let (sim, churn) = (self.sim.clone(), self.churn.clone());
         let task = self.tasks.spawn("churn", async move {
@@ -83,7 +83,7 @@ impl World {
         self.sim.apply(op).unwrap().event.unwrap().rv
     }
 
-    /// Changes a node, and so moves upstream's revision on without a change of any other collection.
+    /// Updates a node, which advances upstream's revision without changing another collection.
     pub(crate) fn touch_node(&self) -> ResourceVersion {
         let resource = self.sim.resource("nodes").unwrap();
         let patch = format!(r#"{{"metadata":{{"labels":{{"touched":"{}"}}}}}}"#, self.head());

@@ -1,4 +1,4 @@
-//! The simulated cluster as weir finds it: instances behind TLS, the kubeconfig, the definition of the custom resource.
+//! Sets up the simulated cluster: TLS instances, the kubeconfig and the CRD.
 
 use std::path::PathBuf;
 use std::sync::Mutex;
@@ -11,16 +11,16 @@ use weir_sim::{Cluster, Handle, Listen, Node, Op, ResourceInfo, Scope, Sim};
 use super::{Pki, WEIR};
 use crate::client::Server;
 
-/// One instance; its handle is gone when it has died.
+/// An upstream instance. Its handle is `None` once it is killed.
 pub(super) struct Instance {
     pub(super) handle: Mutex<Option<Handle>>,
     pub(super) server: Server,
 }
 
-/// A directory that is removed with its value.
+/// A temporary directory, removed on drop.
 pub(super) struct Directory(pub(super) PathBuf);
 
-/// The definition of the custom resource, by which weir knows that it is one and which of its fields are selectable.
+/// Creates the CRD, from which weir learns that gauges are custom resources and which fields are selectable.
 pub(super) fn define_gauges(cluster: &mut Cluster) {
     let definitions = GroupVersionResource::new("apiextensions.k8s.io", "v1", "customresourcedefinitions");
     let resource =
@@ -31,7 +31,7 @@ pub(super) fn define_gauges(cluster: &mut Cluster) {
     cluster.apply(Op::Create { resource, namespace: None, body }).unwrap();
 }
 
-/// The instances of the simulation, and the kubeconfig by which weir finds them.
+/// Starts the simulator's instances and writes the kubeconfig.
 pub(super) async fn serve(sim: &Sim, directory: &Directory, pki: &Pki) -> Vec<Instance> {
     let tls = ClientTls::new(ListenerCertificate::Loopback, Some(pki.proxy_ca())).unwrap();
     let ca_pem = tls.ca_pem().unwrap().to_owned();

@@ -1,4 +1,4 @@
-//! The memory limit, looked at when a test says so.
+//! Memory limit checks that a test triggers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +37,7 @@ impl MemoryHolder for Unfreeable {
 // === impl World ===
 
 impl World {
-    /// Looks once, as if everything were older than it is by so many seconds.
+    /// Runs one check as if `aged` more seconds had passed.
     pub(crate) fn check_memory(&self, limit: usize, aged: u64) {
         let started = self.mirrors.started().checked_sub(Duration::from_secs(aged)).unwrap();
         let metrics = MemoryMetrics::default();
@@ -100,7 +100,7 @@ impl World {
         self.client.watch("/api/v1/pods?watch=1&resourceVersion=0").await.assert_mirrored();
     }
 
-    /// One check that finds a process over its limit with nothing to free. Without `admission`, the process is the proxy.
+    /// Runs one check that finds a process over its limit with nothing to free. `None` selects the proxy.
     pub(crate) fn exhaust_memory(&self, memory_pressure: Option<&MemoryPressure>) {
         let memory_pressure = memory_pressure.unwrap_or(&self.memory_pressure).clone();
         MemoryLimiter::for_holder(

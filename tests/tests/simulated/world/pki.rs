@@ -1,4 +1,4 @@
-//! Certificates of clients, of those whom nobody knows, and of weir as a front proxy.
+//! Certificates for trusted and untrusted clients, and for weir as a front proxy.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use rustls::sign::CertifiedKey;
 use rustls_pki_types::PrivatePkcs8KeyDer;
 use weir_upstream::{FrontProxyFiles, RequestHeaders};
 
-/// A certificate that a client shows.
+/// A client certificate with its key.
 pub(crate) type ClientCertificate = Arc<CertifiedKey>;
 
 type Ca = CertifiedIssuer<'static, KeyPair>;
@@ -21,7 +21,7 @@ type Ca = CertifiedIssuer<'static, KeyPair>;
 pub(crate) struct Pki {
     clients: Ca,
     untrusted: Ca,
-    /// The front proxy's, in DER.
+    /// The front proxy's certificate, in DER.
     pub(crate) front: Vec<u8>,
     directory: PathBuf,
 }
@@ -40,12 +40,12 @@ impl Pki {
         Self { clients, untrusted, front: front.der().to_vec(), directory: directory.to_owned() }
     }
 
-    /// What clients' certificates are verified against.
+    /// The CA with which weir verifies clients.
     pub(super) fn client_ca(&self) -> PathBuf {
         self.directory.join("client-ca.crt")
     }
 
-    /// What upstream asks a front proxy for.
+    /// The CA with which upstream verifies the front proxy.
     pub(super) fn proxy_ca(&self) -> PathBuf {
         self.directory.join("proxy-ca.crt")
     }
@@ -63,12 +63,12 @@ impl Pki {
         issue(&self.clients, &leaf(name, groups))
     }
 
-    /// One of a CA that weir does not know.
+    /// A certificate from an untrusted CA.
     pub(crate) fn untrusted(&self, name: &str) -> ClientCertificate {
         issue(&self.untrusted, &leaf(name, &["system:masters"]))
     }
 
-    /// A certificate that is good for some seconds yet.
+    /// A certificate that expires after `lasts`.
     pub(crate) fn expiring(&self, name: &str, lasts: Duration) -> ClientCertificate {
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
         let mut params = leaf(name, &[]);
@@ -76,7 +76,7 @@ impl Pki {
         issue(&self.clients, &params)
     }
 
-    /// One that was good once.
+    /// An expired certificate.
     pub(crate) fn expired(&self, name: &str) -> ClientCertificate {
         let mut params = leaf(name, &["system:masters"]);
         params.not_after = date_time_ymd(2020, 1, 1);
@@ -94,7 +94,7 @@ fn ca(name: &str) -> Ca {
 fn leaf(name: &str, groups: &[&str]) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, name);
-    // rcgen takes an attribute once; by its number it is another one.
+    // rcgen keeps one value per attribute type, but treats the raw OID as a different type.
     let attributes = [DnType::OrganizationName, DnType::CustomDnType(vec![2, 5, 4, 10])];
     for (attribute, group) in attributes.into_iter().zip(groups) {
         params.distinguished_name.push(attribute, *group);

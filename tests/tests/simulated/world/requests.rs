@@ -1,4 +1,5 @@
-//! What upstream was asked, and by whom: weir's own requests name their purpose in the User-Agent, clients' keep theirs.
+//! Queries on upstream's request log. weir's own requests name their purpose in the User-Agent;
+//! passed-through ones keep the client's.
 
 use weir_sim::RequestLine;
 
@@ -8,25 +9,25 @@ use crate::oracle::Collection;
 // === impl World ===
 
 impl World {
-    /// All requests that upstream got.
+    /// All requests that upstream received.
     pub(crate) fn requests(&self) -> Vec<RequestLine> {
         let mut requests = self.requests.lock().unwrap();
         requests.extend(self.sim.take_requests());
         requests.clone()
     }
 
-    /// How many requests upstream got; what comes later is [`World::since`].
+    /// The current length of the request log, for [`World::since`].
     pub(crate) fn mark(&self) -> usize {
         self.requests().len()
     }
 
-    /// The requests that upstream got behind a mark.
+    /// The requests that upstream received since `mark`.
     pub(crate) fn since(&self, mark: usize) -> Vec<RequestLine> {
         self.requests().split_off(mark)
     }
 
-    /// Lists of a collection by its feed behind a mark: not the questions for a revision, which name nobody, and not the
-    /// comparisons with a small collection, which ask for other numbers at once.
+    /// The feed's full lists of a collection since `mark`. Excludes revision probes and comparisons, which
+    /// have a field selector or a different limit.
     pub(crate) fn feed_lists(&self, collection: &Collection, mark: usize) -> Vec<RequestLine> {
         let is_list = |line: &RequestLine| {
             let is_probe = ["fieldSelector", "limit=1000", "limit=5000", "limit=200"]
@@ -38,7 +39,8 @@ impl World {
         self.since(mark).into_iter().filter(|line| is_list(line) && line.uri.contains(&path)).collect()
     }
 
-    /// The instance that the feed of a collection reads. A mirror is ready before its feed watches, so this may wait.
+    /// The instance that a collection's feed watches. May wait, because a mirror is ready before its feed
+    /// watches.
     pub(crate) async fn feed_instance(&self, collection: &Collection) -> usize {
         let path = format!("{}?", collection.path(None));
         let is_watch = |line: &&RequestLine| {
@@ -49,11 +51,11 @@ impl World {
                 && !is_short
         };
         let newest = || self.requests().iter().rev().find(is_watch).map(|line| line.instance.0);
-        self.until("a feed that watches", || newest().is_some()).await;
-        newest().expect("requests are not forgotten")
+        self.until("the feed watches", || newest().is_some()).await;
+        newest().expect("the request log only grows")
     }
 
-    /// Nothing behind the mark came from a client: weir answered by itself.
+    /// Asserts that no client request reached upstream since `mark`.
     #[track_caller]
     pub(crate) fn assert_no_passthrough(&self, mark: usize) {
         let is_own = |line: &&RequestLine| {
@@ -61,6 +63,6 @@ impl World {
         };
         let foreign = |line: &RequestLine| !is_own(&line) && line.user_agent != "oracle";
         let foreign: Vec<_> = self.since(mark).into_iter().filter(foreign).collect();
-        assert!(foreign.is_empty(), "upstream was asked: {foreign:#?}");
+        assert!(foreign.is_empty(), "client requests reached upstream: {foreign:#?}");
     }
 }
