@@ -16,6 +16,8 @@ mod memory;
 #[cfg(test)]
 mod readiness;
 #[cfg(test)]
+mod released_api;
+#[cfg(test)]
 mod usage;
 #[cfg(test)]
 mod version_check;
