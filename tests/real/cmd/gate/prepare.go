@@ -35,6 +35,10 @@ func prepare(ctx context.Context, s settings, r *report, n needs) (binaries []ru
 		}
 		golang = []step{{name: "gofmt", args: []string{"sh", "-c", "! gofmt -l tests/real | grep ."}}}
 	}
+	if s.isWhole() && s.long {
+		// The targets include sources by path, and libFuzzer needs a C++ compiler.
+		rust = append(rust, step{name: "fuzz targets", args: []string{"cargo", "check", "--quiet", "--manifest-path", "fuzz/Cargo.toml"}})
+	}
 	// Always `cargo test --workspace`: any other selection changes the features of tokio and rebuilds all that uses it.
 	build := []string{"cargo", "test", "--workspace", "--no-run", "--quiet", "--message-format", "json-render-diagnostics"}
 	if n.rustTests {
