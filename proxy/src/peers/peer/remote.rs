@@ -298,4 +298,4 @@ impl State {
 }
 
 #[doc(hidden)]
-pub use self::{ReplicaStatus as Standing, SessionEvent as FlushEntry};
+pub use self::{ReplicaStatus as Standing, SessionEvent as Said};
