@@ -17,6 +17,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::{Either, select};
 use tokio::sync::{Notify, OnceCell};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use weir_core::interest::Scope;
@@ -100,7 +101,7 @@ pub async fn wait_until_fresh(
     freshness: Freshness,
     fallback: ProofFallback,
 ) -> Result<Fresh, NotFresh> {
-    let (started, pace) = (Instant::now(), mirror.fanout().activity());
+    let (started, activity) = (Instant::now(), mirror.fanout().activity());
     let reached = match freshness {
         Freshness::Any => return newest(mirror).await,
         Freshness::NotOlderThan(wanted) if mirror.newest().is_some_and(|newest| newest >= wanted) => {
@@ -115,7 +116,7 @@ pub async fn wait_until_fresh(
         Err(NotFresh::Refuse(_)) => Some(ProofOutcome::Refused),
     };
     if let Some(outcome) = outcome {
-        mirror.proofs().record(outcome, pace, started.elapsed());
+        mirror.proofs().record(outcome, activity, started.elapsed());
     }
     reached
 }
@@ -150,7 +151,13 @@ async fn wait_until_consistent(
         proved = Box::pin(prove(mirror, scope)) => proved,
         () = Box::pin(proof_timeout(mirror, scope, fallback)) => None,
     };
-    proved.ok_or_else(|| proof_failure(fallback))
+    proved.ok_or_else(|| match fallback {
+        ProofFallback::Upstream | ProofFallback::UpstreamIfSmall => NotFresh::Pass(PassReason::Freshness),
+        ProofFallback::Nobody => {
+            let message = "the mirror could not prove in time that it is fresh";
+            NotFresh::Refuse(Box::new(Status::timeout(message, 1)))
+        }
+    })
 }
 
 /// Resolves when a proof that starts now times out.
@@ -249,17 +256,10 @@ async fn first_success(
     one: impl Future<Output = Option<Fresh>>,
     other: impl Future<Output = Option<Fresh>>,
 ) -> Option<Fresh> {
-    let (mut one, mut other) = (pin!(one), pin!(other));
-    tokio::select! {
-        biased;
-        fresh = &mut one => match fresh {
-            Some(fresh) => Some(fresh),
-            None => other.await,
-        },
-        fresh = &mut other => match fresh {
-            Some(fresh) => Some(fresh),
-            None => one.await,
-        },
+    match select(pin!(one), pin!(other)).await {
+        Either::Left((None, other)) => other.await,
+        Either::Right((None, one)) => one.await,
+        Either::Left((fresh, _)) | Either::Right((fresh, _)) => fresh,
     }
 }
 
@@ -330,14 +330,4 @@ async fn reach_revision(mirror: &Mirror, wanted: ResourceVersion) -> Result<Proo
     }
     let current = mirror.newest().unwrap_or_default();
     Err(NotFresh::Refuse(Box::new(Status::too_large_resource_version(wanted, current))))
-}
-
-fn proof_failure(fallback: ProofFallback) -> NotFresh {
-    match fallback {
-        ProofFallback::Upstream | ProofFallback::UpstreamIfSmall => NotFresh::Pass(PassReason::Freshness),
-        ProofFallback::Nobody => {
-            let message = "the mirror could not prove in time that it is fresh";
-            NotFresh::Refuse(Box::new(Status::timeout(message, 1)))
-        }
-    }
 }

@@ -203,15 +203,8 @@ impl Proxy {
         if !self.audit.is_up() {
             return None;
         }
+        let RequestContext { parts, request, .. } = context;
         let user = self.authorizer.identity(permit).await?;
-        let reason = permit.reason();
-        Some(AuditContext::new(
-            &self.audit,
-            context.parts,
-            context.request,
-            user,
-            reason.as_deref(),
-            received,
-        ))
+        Some(AuditContext::new(&self.audit, parts, request, user, permit.reason().as_deref(), received))
     }
 }

@@ -2,12 +2,15 @@
 
 use http::request::Parts;
 use http::{Uri, header};
-use weir_core::accept::{self, Asked, Encoding, Family, MetaVersion, Negotiated, Transform, Want};
+use weir_core::accept::{
+    self, Encoding, MetaVersion, NegotiatedFormat, NegotiationRequest, ReadVerb, Transform,
+};
 use weir_core::continue_token::ContinueToken;
 use weir_core::mirror::{Extent, Format, MirrorEncoding};
 use weir_core::options::{Freshness, GetIntent, PathForm};
 use weir_core::query::Query;
 use weir_core::request_info::{RequestInfo, RequestInfoError, Shape, Verb};
+use weir_core::resource::Family;
 use weir_core::{GroupVersionResource, MirrorId, Status};
 
 use crate::passthrough::{self, PassReason};
@@ -125,23 +128,23 @@ impl ReadRequest {
 
     /// Negotiates the response encoding. `None` if no mirror can provide it.
     pub fn negotiate(&self, parts: &Parts, family: Family) -> Option<ResponseFormat> {
-        let want = match self.kind() {
-            ReadKind::Get => Want::Get,
-            ReadKind::List => Want::List,
-            ReadKind::Watch => Want::Watch,
+        let verb = match self.kind() {
+            ReadKind::Get => ReadVerb::Get,
+            ReadKind::List => ReadVerb::List,
+            ReadKind::Watch => ReadVerb::Watch,
         };
         let inputs = negotiation_inputs(parts, &self.query)?;
-        let Negotiated { encoding, transform } = accept::negotiate(&inputs, want, family).ok()?;
+        let NegotiatedFormat { encoding, transform } = accept::negotiate(&inputs, verb, family).ok()?;
         let (format, is_pretty) = match encoding {
             Encoding::Json => (Format::Json, false),
             Encoding::PrettyJson => (Format::Json, true),
             Encoding::Protobuf => (Format::Protobuf, false),
             Encoding::Yaml => return None,
         };
-        let extent = match (transform, want) {
+        let extent = match (transform, verb) {
             (Transform::None, _) => Extent::Whole,
-            (Transform::PartialObjectMetadataList(MetaVersion::V1), Want::List)
-            | (Transform::PartialObjectMetadata(MetaVersion::V1), Want::Get | Want::Watch) => {
+            (Transform::PartialObjectMetadataList(MetaVersion::V1), ReadVerb::List)
+            | (Transform::PartialObjectMetadata(MetaVersion::V1), ReadVerb::Get | ReadVerb::Watch) => {
                 Extent::Metadata
             }
             _ => return None,
@@ -149,17 +152,17 @@ impl ReadRequest {
         Some(ResponseFormat { encoding: MirrorEncoding { format, extent }, is_pretty })
     }
 
-    /// The ID of the mirror that serves `form`.
-    pub fn mirror_id(&self, form: ResponseFormat) -> MirrorId {
-        self.resource.clone().mirrored_as(form.encoding)
+    /// The ID of the mirror that serves `format`.
+    pub fn mirror_id(&self, format: ResponseFormat) -> MirrorId {
+        self.resource.clone().mirrored_as(format.encoding)
     }
 }
 
 /// The inputs to content negotiation. `None` if a header is not visible ASCII, which upstream may still
 /// accept.
-pub fn negotiation_inputs<'a>(parts: &'a Parts, query: &'a Query) -> Option<Asked<'a>> {
+pub fn negotiation_inputs<'a>(parts: &'a Parts, query: &'a Query) -> Option<NegotiationRequest<'a>> {
     let text = |name| parts.headers.get(name).map(|value| value.to_str()).transpose().ok();
-    Some(Asked {
+    Some(NegotiationRequest {
         accept: text(header::ACCEPT)?,
         user_agent: text(header::USER_AGENT)?,
         raw_query: parts.uri.query().unwrap_or_default(),

@@ -13,15 +13,18 @@ mod write_buffer;
 mod write_timeout;
 
 use std::convert::Infallible;
+use std::future::pending;
 use std::net::IpAddr;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use http::header::CONNECTION;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
-use hyper::server::conn::http1;
+use hyper::server::conn::http1::{self, UpgradeableConnection};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use prometheus_client::registry::Registry;
@@ -29,7 +32,7 @@ use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 use weir_daemon::Lifecycle;
-use weir_daemon::clients::{ClientPort, ClientTls, Presented};
+use weir_daemon::clients::{ClientPort, ClientTls, PresentedChain};
 use weir_upstream::BoxError;
 
 use self::accept::{
@@ -40,7 +43,7 @@ use self::idle::{ConnectionActivity, Timeout, Timeouts};
 use self::linger::LingeringClose;
 use self::socket::{ByteStream, Socket, Transport};
 use self::write_buffer::{LargeFrames, WriteBuffer};
-use self::write_timeout::WriteTimeout;
+use self::write_timeout::{TimedBody, WriteTimeout};
 use crate::drain::Drain;
 use crate::flow_control::cpu::accounting::ConnectionClient;
 use crate::flow_control::cpu::coop;
@@ -82,16 +85,9 @@ pub struct Server {
 struct ConnectionContext {
     proxy: Arc<Proxy>,
     address: IpAddr,
-    presented: Option<Arc<Presented>>,
-    seat: ConnectionPermits,
+    chain: Option<Arc<PresentedChain>>,
+    permits: ConnectionPermits,
     client: ConnectionClient,
-}
-
-/// An accepted connection before its handshake.
-struct AcceptedConnection {
-    stream: TcpStream,
-    address: IpAddr,
-    permit: HandshakePermit,
 }
 
 // === impl Server ===
@@ -147,22 +143,22 @@ impl Server {
     async fn accept(self, port: ClientPort) {
         let drain = self.drain().clone();
         let acceptor = Acceptor::new(self.limits, self.metrics.clone());
-        let mut closed = std::pin::pin!(drain.closed());
+        let mut closed = pin!(drain.closed());
         loop {
             let next = async {
                 let permit = acceptor.reserve().await;
                 let (stream, address) = port.listener().accept().await;
                 let permit = acceptor.admit_address(permit, address.ip())?;
-                Some(AcceptedConnection { stream, address: address.ip(), permit })
+                Some((stream, address.ip(), permit))
             };
             tokio::select! {
                 biased;
                 () = closed.as_mut() => return,
                 accepted = next => {
                     // The connection exceeded the per-address limit and was closed.
-                    let Some(accepted) = accepted else { continue };
+                    let Some((stream, address, permit)) = accepted else { continue };
                     let (server, acceptor, tls) = (self.clone(), acceptor.clone(), port.tls().cloned());
-                    let connection = async move { server.connection(accepted, &acceptor, tls.as_ref()).await };
+                    let connection = server.connection(stream, address, permit, acceptor, tls);
                     self.lifecycle.spawn("client connection", connection);
                 }
             }
@@ -173,16 +169,25 @@ impl Server {
         self.proxy.drain()
     }
 
-    async fn connection(self, accepted: AcceptedConnection, acceptor: &Acceptor, tls: Option<&ClientTls>) {
-        let (_counted, address) = (self.drain().client(), accepted.address);
+    async fn connection(
+        self,
+        stream: TcpStream,
+        address: IpAddr,
+        permit: HandshakePermit,
+        acceptor: Acceptor,
+        tls: Option<ClientTls>,
+    ) {
+        let _drain_guard = self.drain().client();
         // Boxed, or the task would hold the handshake's state for the connection's lifetime.
-        let (transport, presented, permit) = match Box::pin(accepted.open(acceptor, tls)).await {
+        let opening = Box::pin(open(stream, permit, &acceptor, tls.as_ref()));
+        let (transport, chain, permit) = match opening.await {
             Ok(opened) => opened,
             Err(error) => return debug!(error = &error as &dyn std::error::Error, "TLS handshake failed"),
         };
-        let (seat, client) = (ConnectionPermits::new(permit), self.proxy.clients().cpu().connect(address));
+        let permits = ConnectionPermits::new(permit);
+        let client = self.proxy.clients().cpu().connect(address);
         let context =
-            ConnectionContext { proxy: self.proxy.clone(), address, presented, seat, client: client.clone() };
+            ConnectionContext { proxy: self.proxy.clone(), address, chain, permits, client: client.clone() };
         let stream = |transport| LingeringClose::new(coop::count_writes(Socket::new(transport)));
         let serving = match transport {
             Transport::Tls(_) => self.http1(stream(transport), context).boxed(),
@@ -199,40 +204,26 @@ impl Server {
     }
 
     async fn http1(self, stream: impl ByteStream, context: ConnectionContext) -> Result<(), BoxError> {
-        let (drain, timeouts, activity) = (self.drain().clone(), self.timeouts, ConnectionActivity::new());
+        let activity = ConnectionActivity::new();
         let stream = activity.track_reads(stream);
-        let write_timeout = WriteTimeout::new(activity.clone(), self.metrics.write_timeouts());
-        let (requests, responses) = (activity.clone(), write_timeout.clone());
+        let write_timeout = WriteTimeout::new(activity, self.metrics.write_timeouts.clone());
+        let responses = write_timeout.clone();
         let service = service_fn(move |request: Request<Incoming>| {
-            let (context, is_last, in_flight) =
-                (context.clone(), self.should_send_goaway(), requests.begin());
-            let responses = responses.clone();
-            boxed(async move {
-                let mut response = context.handle(request).await;
+            let is_last = should_send_goaway(self.goaway_chance);
+            context.clone().respond(request, responses.clone(), move |response| {
                 if is_last && response.status() != StatusCode::SWITCHING_PROTOCOLS {
                     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
                 }
-                response.map(|body| responses.track(body, in_flight))
             })
         });
         let mut builder = http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(None);
-        builder.max_headers(MAX_HEADERS).keep_alive(!drain.has_begun());
+        builder.max_headers(MAX_HEADERS).keep_alive(!self.drain().has_begun());
         let connection = builder.serve_connection(TokioIo::new(stream), service).with_upgrades();
-        let mut connection = std::pin::pin!(connection);
-        tokio::select! {
-            // A request that has arrived wins over the idle and header timeouts. The write timeout goes first
-            // because a busy connection leaves no budget for timers polled after it.
-            biased;
-            () = write_timeout.all_aborted(timeouts.write) => return Ok(()),
-            served = connection.as_mut() => return Ok(served?),
-            timeout = activity.expired(timeouts) => match timeout {
-                Timeout::Header => return Ok(()),
-                Timeout::Idle => connection.as_mut().graceful_shutdown(),
-            },
-            () = drain_signal(&drain) => connection.as_mut().graceful_shutdown(),
-        }
-        Ok(closed(connection, activity, write_timeout, timeouts).await?)
+        let connection = pin!(connection);
+        Ok(self
+            .drive(connection, &write_timeout, pending(), UpgradeableConnection::graceful_shutdown)
+            .await?)
     }
 
     async fn http2(
@@ -240,25 +231,22 @@ impl Server {
         buffer: WriteBuffer<impl ByteStream>,
         context: ConnectionContext,
     ) -> Result<(), BoxError> {
-        let (drain, timeouts, streams) = (self.drain().clone(), self.timeouts, StreamExecutor::default());
-        let (activity, goaway) = (ConnectionActivity::new(), CancellationToken::new());
-        let write_timeout = WriteTimeout::new(activity.clone(), self.metrics.write_timeouts());
-        let (requests, responses, send_goaway) = (activity.clone(), write_timeout.clone(), goaway.clone());
+        let write_timeout = WriteTimeout::new(ConnectionActivity::new(), self.metrics.write_timeouts.clone());
+        let goaway = CancellationToken::new();
+        let (responses, send_goaway) = (write_timeout.clone(), goaway.clone());
         let service = service_fn(move |request: Request<Incoming>| {
-            let (context, responses, in_flight) = (context.clone(), responses.clone(), requests.begin());
-            if self.should_send_goaway() {
+            if should_send_goaway(self.goaway_chance) {
                 send_goaway.cancel();
             }
             // hyper omits the body of a HEAD response only in HTTP/1.1.
             let is_head = request.method() == Method::HEAD;
-            boxed(async move {
-                let mut response = context.handle(request).await;
+            context.clone().respond(request, responses.clone(), move |response| {
                 if is_head {
                     *response.body_mut() = ProxyBody::none();
                 }
-                response.map(|body| responses.track(body, in_flight))
             })
         });
+        let streams = StreamExecutor::default();
         let mut builder = hyper::server::conn::http2::Builder::new(streams.clone());
         builder
             .timer(TokioTimer::new())
@@ -268,85 +256,97 @@ impl Server {
             .keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_TIMEOUT);
         let connection = builder.serve_connection(TokioIo::new(buffer.clone()), service);
-        let mut connection = streams.drive(connection, buffer);
+        let connection = pin!(streams.drive(connection, buffer));
+        self.drive(connection, &write_timeout, goaway.cancelled(), |both| {
+            both.get_mut().connection().graceful_shutdown();
+        })
+        .await
+    }
+
+    /// Drives a connection to its end. The idle timeout, `goaway` and a drain call `shut_down`, after which
+    /// in-flight responses continue as long as the client reads them.
+    async fn drive<C: Future<Output = Result<(), E>>, E>(
+        &self,
+        mut connection: Pin<&mut C>,
+        write_timeout: &WriteTimeout,
+        goaway: impl Future<Output = ()>,
+        shut_down: fn(Pin<&mut C>),
+    ) -> Result<(), E> {
+        let activity = write_timeout.activity();
         tokio::select! {
             // A request that has arrived wins over the idle and header timeouts. The write timeout goes first
             // because a busy connection leaves no budget for timers polled after it.
             biased;
-            () = write_timeout.all_aborted(timeouts.write) => return Ok(()),
-            served = &mut connection => return served,
-            timeout = activity.expired(timeouts) => match timeout {
-                Timeout::Header => return Ok(()),
-                Timeout::Idle => connection.connection().graceful_shutdown(),
-            },
-            () = goaway.cancelled() => connection.connection().graceful_shutdown(),
-            () = drain_signal(&drain) => connection.connection().graceful_shutdown(),
+            () = write_timeout.all_aborted(self.timeouts.write) => return Ok(()),
+            served = connection.as_mut() => return served,
+            timeout = activity.expired(self.timeouts) => if timeout == Timeout::Header { return Ok(()) },
+            () = goaway => {}
+            () = drain_signal(self.drain()) => {}
         }
-        closed(connection, activity, write_timeout, timeouts).await
-    }
-
-    fn should_send_goaway(&self) -> bool {
-        self.goaway_chance > 0.0 && rand::random_bool(self.goaway_chance)
-    }
-}
-
-// === impl AcceptedConnection ===
-
-impl AcceptedConnection {
-    /// Performs the TLS handshake, if any. Returns the transport, the client certificate and the connection's
-    /// permits.
-    async fn open(
-        self,
-        acceptor: &Acceptor,
-        tls: Option<&ClientTls>,
-    ) -> Result<(Transport, Option<Arc<Presented>>, ConnectionPermit), HandshakeError> {
-        let Some(tls) = tls else { return Ok((Transport::Plain(self.stream), None, self.permit.connection)) };
-        let (stream, permit) = acceptor.handshake(self.stream, self.permit, tls).await?;
-        let (_, session) = stream.get_ref();
-        let presented = tls.presented(session.peer_certificates()).map(Arc::new);
-        let transport =
-            if session.alpn_protocol() == Some(b"h2") { Transport::CorkedTls } else { Transport::Tls };
-        Ok((transport(Box::new(stream)), presented, permit))
+        shut_down(connection.as_mut());
+        tokio::select! {
+            biased;
+            () = write_timeout.all_aborted(self.timeouts.write) => Ok(()),
+            served = connection => served,
+            // The write timeout replaces the idle timeout, so that the client can read the last response.
+            _ = activity.expired(Timeouts { idle: self.timeouts.write, ..self.timeouts }) => Ok(()),
+        }
     }
 }
 
 // === impl ConnectionContext ===
 
 impl ConnectionContext {
+    /// Counts a request as in flight and handles it. `adjust` makes the changes that the HTTP version needs.
+    ///
+    /// The future is boxed so that its memory is freed once it returns. hyper keeps the future's storage while
+    /// the response is sent, which is hours for a watch. Boxing also erases a type that would exceed the
+    /// compiler's recursion limit.
+    fn respond(
+        self,
+        request: Request<Incoming>,
+        write_timeout: WriteTimeout,
+        adjust: impl FnOnce(&mut Response<ProxyBody>) + Send + 'static,
+    ) -> BoxFuture<'static, Result<Response<TimedBody>, Infallible>> {
+        let in_flight = write_timeout.activity().begin();
+        Box::pin(async move {
+            let mut response = self.handle(request).await;
+            adjust(&mut response);
+            Ok(response.map(|body| write_timeout.track(body, in_flight)))
+        })
+    }
+
     async fn handle(self, mut request: Request<Incoming>) -> Response<ProxyBody> {
         request.extensions_mut().insert(PeerAddress(self.address));
-        request.extensions_mut().insert(self.seat);
+        request.extensions_mut().insert(self.permits);
         request.extensions_mut().insert(self.client.clone());
-        if let Some(presented) = self.presented {
-            request.extensions_mut().insert(presented);
+        if let Some(chain) = self.chain {
+            request.extensions_mut().insert(chain);
         }
         coop::spend_on_request().await;
         self.client.run_handler(async move { self.proxy.handle(request).await }.boxed()).await
     }
 }
 
-/// Boxes a handler future so that its memory is freed once it returns. hyper keeps the future's storage while
-/// the response is sent, which is hours for a watch. Boxing also erases a type that would exceed the
-/// compiler's recursion limit.
-fn boxed<B>(
-    response: impl Future<Output = Response<B>> + Send + 'static,
-) -> impl Future<Output = Result<Response<B>, Infallible>> {
-    response.boxed().map(Ok)
+/// Performs the TLS handshake, if any. Returns the transport, the client's certificates and the connection's
+/// permits.
+async fn open(
+    stream: TcpStream,
+    permit: HandshakePermit,
+    acceptor: &Acceptor,
+    tls: Option<&ClientTls>,
+) -> Result<(Transport, Option<Arc<PresentedChain>>, ConnectionPermit), HandshakeError> {
+    let Some(tls) = tls else { return Ok((Transport::Plain(stream), None, permit.connection)) };
+    let (stream, permit) = acceptor.handshake(stream, permit, tls).await?;
+    let (_, session) = stream.get_ref();
+    let chain = tls.presented(session.peer_certificates()).map(Arc::new);
+    let transport =
+        if session.alpn_protocol() == Some(b"h2") { Transport::CorkedTls } else { Transport::Tls };
+    Ok((transport(Box::new(stream)), chain, permit))
 }
 
-/// Drives a closing connection. In-flight responses continue as long as the client reads them.
-async fn closed<E>(
-    connection: impl Future<Output = Result<(), E>>,
-    activity: ConnectionActivity,
-    write_timeout: WriteTimeout,
-    timeouts: Timeouts,
-) -> Result<(), E> {
-    tokio::select! {
-        biased;
-        () = write_timeout.all_aborted(timeouts.write) => Ok(()),
-        served = connection => served,
-        _ = activity.expired(timeouts.closing()) => Ok(()),
-    }
+fn should_send_goaway(chance: f64) -> bool {
+    chance > 0.0 && rand::random_bool(chance)
 }
 
 /// Resolves when a connection that is accepted now must close for a drain.

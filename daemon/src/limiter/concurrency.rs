@@ -154,6 +154,8 @@ impl ConcurrencyLimiter {
             permit.total_permit = self.0.total.clone().try_acquire_owned().ok();
         }
         if permit.total_permit.is_none() {
+            // Released under the lock, or a concurrent request would find the client at its limit.
+            permit.client_permit = None;
             let retry_after = state.refuse(client, self.0.limits.total, now);
             return Err(Refusal { exceeded: Exceeded::Total, retry_after });
         }

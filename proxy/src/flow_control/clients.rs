@@ -119,13 +119,8 @@ impl ClientLimiter {
     ) -> Result<RequestGuard, Rejection> {
         let permits = (request.kind() != ReadKind::Get).then(|| {
             let of_client = self.0.by_client.lock().get_or_insert(client, || InFlight::new(limits.of_one));
-            InFlightPermits::acquire(
-                parts,
-                request.kind(),
-                of_client,
-                self.0.total.clone(),
-                self.0.metrics.clone(),
-            )
+            let Shared { total, metrics, .. } = &*self.0;
+            InFlightPermits::acquire(parts, request.kind(), of_client, total.clone(), metrics.clone())
         });
         Ok(RequestGuard::new(client, self.0.rates.clone(), permits.transpose()?, may_be_large(request)))
     }

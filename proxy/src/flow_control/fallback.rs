@@ -135,10 +135,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn admits_up_to_the_limit_and_reuses_released_permits() {
         let limiter = FallbackLimiter::new();
-        let mut held: Vec<_> = (0..MAX_LISTS).map(|_| limiter.list(ListSize::Small, None).unwrap()).collect();
+        let mut permits: Vec<_> =
+            (0..MAX_LISTS).map(|_| limiter.list(ListSize::Small, None).unwrap()).collect();
         assert_eq!(refused(limiter.list(ListSize::Small, None)), 1);
-        held.pop();
-        held.push(limiter.list(ListSize::Small, None).unwrap());
+        permits.pop();
+        permits.push(limiter.list(ListSize::Small, None).unwrap());
         assert_eq!(
             (0..MAX_WATCHES).filter_map(|_| limiter.watch(None).ok()).collect::<Vec<_>>().len(),
             MAX_WATCHES
@@ -191,7 +192,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn retry_after_grows_with_earlier_rejections() {
         let limiter = FallbackLimiter::new();
-        let _permit: Vec<_> = (0..MAX_LISTS).map(|_| limiter.list(ListSize::Small, None).unwrap()).collect();
+        let _permits: Vec<_> = (0..MAX_LISTS).map(|_| limiter.list(ListSize::Small, None).unwrap()).collect();
         let delays: Vec<_> = (0..400).map(|_| refused(limiter.list(ListSize::Small, None))).collect();
         assert!(delays.is_sorted());
         // Eight retries per second.
@@ -211,7 +212,7 @@ mod tests {
             tokio::time::advance(Duration::from_secs(16)).await;
             drop(permit);
         }
-        let _permit: Vec<_> = (0..MAX_LISTS).map(|_| limiter.list(ListSize::Small, None).unwrap()).collect();
+        let _permits: Vec<_> = (0..MAX_LISTS).map(|_| limiter.list(ListSize::Small, None).unwrap()).collect();
         let delays: Vec<_> = (0..4).map(|_| refused(limiter.list(ListSize::Small, None))).collect();
         assert_eq!(delays, [2, 4, 6, 8], "16 s hold time over eight permits");
     }

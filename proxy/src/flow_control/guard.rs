@@ -120,13 +120,11 @@ impl RequestGuard {
     ) -> Result<(), Rejection> {
         let Some(permits) = self.permits().filter(|_| interest.scope.name.is_none()) else { return Ok(()) };
         let key = INTEREST_HASHER.hash_one((resource, interest));
-        permits
-            .of_client
-            .add_interest(key)
-            .map_err(|exceeded| permits.metrics.reject_client(parts, exceeded))?;
-        if let Err(exceeded) = permits.total.add_interest(key) {
-            permits.of_client.remove_interest(key);
-            return Err(permits.metrics.reject_total(exceeded));
+        let InFlightPermits { of_client, total, metrics, .. } = permits;
+        of_client.add_interest(key).map_err(|exceeded| metrics.reject_client(parts, exceeded))?;
+        if let Err(exceeded) = total.add_interest(key) {
+            of_client.remove_interest(key);
+            return Err(metrics.reject_total(exceeded));
         }
         // A request has at most one interest.
         let _ = permits.interest.set(key);

@@ -68,10 +68,8 @@ impl InFlight {
         } else if self.bytes() < self.limits.bytes {
             (&self.lists, Limit::ListsInFlight)
         } else {
-            return Err(LimitExceeded {
-                limit: Limit::BytesInFlight,
-                retry_after: self.lists.next_retry_after(),
-            });
+            let retry_after = self.lists.next_retry_after();
+            return Err(LimitExceeded { limit: Limit::BytesInFlight, retry_after });
         };
         limiter.try_acquire(None).map_err(|refusal| LimitExceeded { limit, retry_after: refusal.retry_after })
     }
@@ -80,10 +78,8 @@ impl InFlight {
     pub(super) fn add_interest(&self, interest: u64) -> Result<(), LimitExceeded> {
         let mut interests = self.interests.lock();
         if interests.len() >= self.limits.interests && !interests.contains_key(&interest) {
-            return Err(LimitExceeded {
-                limit: Limit::Interests,
-                retry_after: self.watches.next_retry_after(),
-            });
+            let retry_after = self.watches.next_retry_after();
+            return Err(LimitExceeded { limit: Limit::Interests, retry_after });
         }
         *interests.entry(interest).or_default() += 1;
         Ok(())

@@ -10,11 +10,9 @@ use http::request::Parts;
 use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
-use prometheus_client::metrics::{
-    counter::Counter,
-    family::Family,
-    gauge::{ConstGauge, Gauge},
-};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::Registry;
 use tracing::warn;
 
@@ -48,21 +46,12 @@ pub(super) struct InFlightGauges(pub(super) Arc<InFlight>);
 impl ClientMetrics {
     /// Registers the metrics.
     pub(super) fn register(&self, registry: &mut Registry) {
-        registry.register(
-            "client_limited",
-            "Requests rejected by a per-client limit, by the first word of the User-Agent",
-            self.limited.clone(),
-        );
-        registry.register(
-            "clients_full",
-            "Requests rejected by a limit on all clients together",
-            self.full.clone(),
-        );
-        registry.register(
-            "client_connections_heavy",
-            "Connections moved to background threads for their client's CPU use",
-            self.heavy_connections.clone(),
-        );
+        let limited = "Requests rejected by a per-client limit, by the first word of the User-Agent";
+        registry.register("client_limited", limited, self.limited.clone());
+        let full = "Requests rejected by a limit on all clients together";
+        registry.register("clients_full", full, self.full.clone());
+        let heavy = "Connections moved to background threads for their client's CPU use";
+        registry.register("client_connections_heavy", heavy, self.heavy_connections.clone());
     }
 
     /// Counts and returns a rejection by a global concurrency limit. Logs when the count reaches a power of two.

@@ -3,8 +3,7 @@
 
 use std::sync::Arc;
 
-use weir_core::interest::{Interest, Scope};
-use weir_core::interest::{MAX_COMPARED_COLLECTION, MAX_COMPARED_SCOPE};
+use weir_core::interest::{Interest, MAX_COMPARED_COLLECTION, MAX_COMPARED_SCOPE, Scope};
 use weir_core::{ResourceVersion, Slot};
 
 use super::Fresh;
@@ -32,7 +31,7 @@ pub(super) async fn prove_by_comparison(
     // A key has one UID at a time: if that UID's shard has the object, no other shard does.
     let slot = upstream.entries().first().filter(|_| is_one_object).map(|entry| Slot::of_uid(&entry.uid));
     let within = (probed != scope).then(|| probed.clone());
-    let mut suspicion = history.map(|history| UpstreamSample {
+    let mut sample = history.map(|history| UpstreamSample {
         history,
         scope: scope.clone(),
         held: upstream.clone(),
@@ -50,7 +49,7 @@ pub(super) async fn prove_by_comparison(
                     ..Fresh::at(at).proved_by(Proof::Comparison)
                 }),
                 Some(_) => {
-                    suspicion.take().into_iter().for_each(|suspicion| mirror.report_mismatch(suspicion));
+                    sample.take().into_iter().for_each(|sample| mirror.report_mismatch(sample));
                     None
                 }
                 None => None,
@@ -75,17 +74,13 @@ pub(super) async fn probe_scope(mirror: &Mirror, scope: &Scope) -> Scope {
     if !scope.is_one_object(mirror.spec().is_namespaced) {
         return namespace;
     }
-    let may_probe_by_name = mirror.point_reads().try_probe_by_name(scope.namespace.as_ref());
-    let max_shared = mirror
-        .point_reads()
-        .record_read(scope.namespace.as_ref())
-        .max((!may_probe_by_name).then_some(MAX_COMPARED_SCOPE));
-    if let Some(max_shared) = max_shared
-        && mirror
-            .point_reads()
-            .object_count(count(mirror, &Scope::default(), MAX_COMPARED_COLLECTION))
-            .await
-            .is_some_and(|objects| objects <= max_shared)
+    let reads = mirror.point_reads();
+    let may_probe_by_name = reads.try_probe_by_name(scope.namespace.as_ref());
+    let max_shared = reads.record_read(scope.namespace.as_ref());
+    if let Some(max_shared) = max_shared.max((!may_probe_by_name).then_some(MAX_COMPARED_SCOPE))
+        && let Some(objects) =
+            reads.object_count(count(mirror, &Scope::default(), MAX_COMPARED_COLLECTION)).await
+        && objects <= max_shared
     {
         return Scope::default();
     }

@@ -49,11 +49,9 @@ pub(crate) async fn authorize(
     if let Some(decision) = decision.as_mut().now_or_never() {
         return (decision, PrefetchedProof::default());
     }
-    let pending = authorizer
-        .has_watch_grant(parts)
-        .then(|| PendingProof::for_request(mirrors, parts, request))
-        .flatten();
-    let Some(mut pending) = pending else { return (decision.await, PrefetchedProof::default()) };
+    let pending =
+        authorizer.has_watch_grant(parts).then(|| PendingProof::for_request(mirrors, parts, request));
+    let Some(mut pending) = pending.flatten() else { return (decision.await, PrefetchedProof::default()) };
     let decision = tokio::select! {
         biased;
         decision = &mut decision => decision,
@@ -95,26 +93,24 @@ impl PendingProof {
         if request.has_shard_selector() {
             return None;
         }
-        let form = request.negotiate(parts, request.resource.likely_family())?;
-        let state = mirrors.state(&request.mirror_id(form))?.borrow().clone();
+        let format = request.negotiate(parts, request.resource.likely_family())?;
+        let state = mirrors.state(&request.mirror_id(format))?.borrow().clone();
         let MirrorState::Ready(mirror) = state else { return None };
         let mut options = ListOptions::decode(&request.query).ok()?;
         options.validate(WatchListGate::On).ok()?;
         let ReadScope { interest, reach, .. } =
             resolve_scope(&mirror, &options, namespace.as_deref(), name.as_deref()).ok()?;
-        let freshness = if options.is_watch(*path) {
-            match options.watch_intent().ok()? {
-                WatchIntent::State { freshness, .. } | WatchIntent::Changes { freshness } => freshness,
-                WatchIntent::After(_) => return None,
-            }
+        let (freshness, fallback) = if options.is_watch(*path) {
+            let (WatchIntent::State { freshness, .. } | WatchIntent::Changes { freshness }) =
+                options.watch_intent().ok()?
+            else {
+                return None;
+            };
+            (freshness, ProofFallback::UpstreamIfSmall)
         } else {
-            match options.list_intent(reach).ok()?.at {
-                ListAt::Latest(freshness) => freshness,
-                ListAt::Exact(_) | ListAt::Stored(_) | ListAt::Continue(_) => return None,
-            }
+            let ListAt::Latest(freshness) = options.list_intent(reach).ok()?.at else { return None };
+            (freshness, ProofFallback::Upstream)
         };
-        let fallback =
-            if options.is_watch(*path) { ProofFallback::UpstreamIfSmall } else { ProofFallback::Upstream };
         (freshness == Freshness::Consistent).then(|| Self::start(mirror, interest.scope.clone(), fallback))
     }
 

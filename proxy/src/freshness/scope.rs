@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use weir_core::Status;
-use weir_core::interest::{FieldTarget, FieldTerm, Interest, Scope};
-use weir_core::options::{ListOptions, Reach};
+use weir_core::interest::{Interest, Scope};
+use weir_core::options::{ListOptions, ListScope};
+use weir_core::selector::{FieldTarget, FieldTerm};
 
 use crate::mirror::Mirror;
 
@@ -12,7 +13,7 @@ use crate::mirror::Mirror;
 pub(crate) struct ReadScope {
     pub(crate) interest: Arc<Interest>,
     pub(crate) namespace: Option<Arc<str>>,
-    pub(crate) reach: Reach,
+    pub(crate) reach: ListScope,
 }
 
 /// Combines the path's namespace and name with the selectors in `options`.
@@ -39,6 +40,6 @@ pub(crate) fn resolve_scope(
     Ok(ReadScope {
         interest: Arc::new(Interest::new(scope, options.label_selector.clone(), fields, shard)),
         namespace,
-        reach: if is_point { Reach::Object } else { Reach::Collection },
+        reach: if is_point { ListScope::Object } else { ListScope::Collection },
     })
 }

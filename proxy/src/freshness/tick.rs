@@ -20,7 +20,7 @@ const RESPONSE_GRACE: Duration = Duration::from_millis(5);
 const CATCH_UP_DELAY: Duration = Duration::from_millis(250);
 
 /// The tick of one request.
-pub(crate) struct TickRequest<'a> {
+pub(super) struct TickRequest<'a> {
     mirror: &'a Mirror,
     stage: watch::Sender<Stage>,
 }
@@ -38,13 +38,13 @@ enum Stage {
 
 impl<'a> TickRequest<'a> {
     /// Creates the state without requesting a tick yet.
-    pub(crate) fn new(mirror: &'a Mirror) -> Self {
+    pub(super) fn new(mirror: &'a Mirror) -> Self {
         let stage = if mirror.feed().can_tick() { Stage::NotRequested } else { Stage::Abandoned };
         Self { mirror, stage: watch::Sender::new(stage) }
     }
 
     /// Requests a tick and resolves when the mirror reaches it. Never resolves if there is no tick.
-    pub(crate) async fn reached(&self) {
+    pub(super) async fn reached(&self) {
         if *self.stage.borrow() != Stage::Abandoned {
             sleep(TICK_DELAY).await;
             self.stage.send_replace(Stage::Requested);
@@ -60,7 +60,7 @@ impl<'a> TickRequest<'a> {
     }
 
     /// Resolves when the catch-up watch should start: immediately if there is no tick.
-    pub(crate) async fn deferral_ended(&self) {
+    pub(super) async fn deferral_ended(&self) {
         let mut stage = self.stage.subscribe();
         let abandoned = stage.wait_for(|stage| *stage == Stage::Abandoned);
         if timeout(CATCH_UP_DELAY, abandoned).await.is_err() {
@@ -77,7 +77,7 @@ impl<'a> TickRequest<'a> {
 
     /// Credits a proof by revision or catch-up to the tick if it was written. `tick_reached` is the future from
     /// [`TickRequest::reached`], which may be about to complete.
-    pub(crate) async fn credit(&self, proof: Proof, tick_reached: impl Future<Output = ()>) -> Proof {
+    pub(super) async fn credit(&self, proof: Proof, tick_reached: impl Future<Output = ()>) -> Proof {
         if !matches!(proof, Proof::Revision | Proof::CatchUp) {
             return proof;
         }

@@ -62,15 +62,9 @@ enum PageError {
 impl UpstreamListSource {
     /// Reads the first page. With a `limit`, reads at most that many objects and no further pages.
     pub async fn open(self, limit: Option<usize>, permit: FallbackPermit) -> Result<UpstreamList, BoxError> {
-        let (objects, envelope) = self.page(limit.unwrap_or(PAGE_SIZE), None).await?;
+        let (ready, envelope) = self.page(limit.unwrap_or(PAGE_SIZE), None).await?;
         let next = envelope.continue_token.filter(|_| limit.is_none());
-        Ok(UpstreamList {
-            source: self,
-            at: envelope.resource_version,
-            ready: objects,
-            next,
-            _permit: permit,
-        })
+        Ok(UpstreamList { source: self, at: envelope.resource_version, ready, next, _permit: permit })
     }
 
     async fn page(

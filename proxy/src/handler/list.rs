@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use weir_core::continue_token::{ContinueToken, KeySpelling, TokenVersion};
 use weir_core::interest::{Interest, Scope};
-use weir_core::message::{SnapshotStart, Unanswered};
+use weir_core::message::{ShardReadError, SnapshotStart};
 use weir_core::mirror::Format;
-use weir_core::options::{Freshness, ListAt, ListIntent, PageLimit, Reach};
+use weir_core::options::{Freshness, ListAt, ListIntent, ListScope, PageLimit};
 use weir_core::{ObjectKey, ResourceVersion, Status};
 
 use crate::freshness::prefetch::PrefetchedProof;
@@ -42,7 +42,7 @@ pub struct ListRequest<'a> {
     /// The namespace that continue tokens are relative to.
     pub namespace: Option<&'a str>,
     /// Whether the list can match more than one object.
-    pub reach: Reach,
+    pub reach: ListScope,
     /// The prefetched freshness proof, if any.
     pub ahead: &'a PrefetchedProof,
     /// The fallback if the mirror cannot prove freshness in time.
@@ -117,7 +117,7 @@ impl ListRequest<'_> {
     /// Waits for the mirror to reach `at`. A single-object list at a future revision is passed through,
     /// because upstream reads it from storage and returns a different error.
     async fn exactly(&self, at: ResourceVersion) -> Result<Fresh, ListOutcome> {
-        if self.reach == Reach::Object && self.is_in_the_future(at) {
+        if self.reach == ListScope::Object && self.is_in_the_future(at) {
             return Err(ListOutcome::Pass(PassReason::NotReached));
         }
         freshness::wait_for_revision(self.mirror, at).await?;
@@ -140,7 +140,7 @@ impl ListRequest<'_> {
         &self,
         at: Fresh,
         start: Option<SnapshotStart>,
-    ) -> Result<(ListMeta, ListItems), Unanswered> {
+    ) -> Result<(ListMeta, ListItems), ShardReadError> {
         let (meta, shards) = (self.meta(at.label), self.mirror.shards());
         let mut snapshot = shards.snapshot(&self.interest, at.content, start.clone()).await?;
         if self.mirror.spec().id.encoding.format == Format::Json {
@@ -162,24 +162,23 @@ impl ListRequest<'_> {
         at: Fresh,
         start: Option<SnapshotStart>,
         limit: PageLimit,
-    ) -> Result<(ListMeta, ListItems), Unanswered> {
+    ) -> Result<(ListMeta, ListItems), ShardReadError> {
         let limit = usize::try_from(limit.get()).unwrap_or(usize::MAX);
         let mut page = self.mirror.shards().snapshot(&self.interest, at.content, start.clone()).await?;
         let objects = page.next(limit).await?;
         let mut meta = self.meta(at.label);
-        let Some(last) = objects.get(limit - 1).map(|object| object.key().clone()) else {
+        // For a single object, upstream looks up one key and returns no continue token.
+        let last = objects.get(limit - 1).filter(|_| self.reach != ListScope::Object);
+        let Some(last) = last.map(|object| object.key().clone()) else {
             return Ok((meta, ListItems::Page(objects)));
         };
-        if self.reach == Reach::Object {
-            // Upstream looks up a single key here, so it returns no continue token.
-            return Ok((meta, ListItems::Page(objects)));
-        }
         let remaining = match self.interest.has_no_selector() {
             true => self.remaining(at, start.as_ref(), limit, &last).await?,
             false => self.count_after(at.content, &last, 1).await?,
         };
         if remaining > 0 {
-            meta.continue_token = self.token(&last, at.label).encode(KeySpelling::Slash);
+            let key = if self.namespace.is_some() { last.name() } else { last.as_str() };
+            meta.continue_token = ContinueToken::after(key, at.label).encode(KeySpelling::Slash);
             meta.remaining = self.interest.has_no_selector().then_some(remaining);
         }
         Ok((meta, ListItems::Page(objects)))
@@ -193,7 +192,7 @@ impl ListRequest<'_> {
         start: Option<&SnapshotStart>,
         limit: usize,
         last: &ObjectKey,
-    ) -> Result<usize, Unanswered> {
+    ) -> Result<usize, ShardReadError> {
         let cached = match start {
             None => Some(self.count(at.content, None, usize::MAX).await?),
             Some(start) => self.count_key(at, start).and_then(|key| self.mirror.remaining_counts().get(&key)),
@@ -222,7 +221,7 @@ impl ListRequest<'_> {
         at: ResourceVersion,
         last: &ObjectKey,
         max: usize,
-    ) -> Result<usize, Unanswered> {
+    ) -> Result<usize, ShardReadError> {
         self.count(at, Some(&SnapshotStart::Behind(last.clone())), max).await
     }
 
@@ -231,18 +230,10 @@ impl ListRequest<'_> {
         at: ResourceVersion,
         from: Option<&SnapshotStart>,
         max: usize,
-    ) -> Result<usize, Unanswered> {
+    ) -> Result<usize, ShardReadError> {
         let scope = Scope { namespace: self.interest.scope.namespace.clone(), name: None };
         let everything = Arc::new(Interest::all_of(scope));
         Ok(self.mirror.shards().count_from(&everything, at, from, max).await?.objects)
-    }
-
-    fn token(&self, last: &ObjectKey, at: ResourceVersion) -> ContinueToken {
-        let key = match self.namespace {
-            Some(_) => last.name(),
-            None => last.as_str(),
-        };
-        ContinueToken::after(key, at)
     }
 
     fn meta(&self, at: ResourceVersion) -> ListMeta {
@@ -251,12 +242,12 @@ impl ListRequest<'_> {
     }
 
     /// Passes through a list that is outside the mirror's window, since upstream may be able to serve it.
-    fn outside_window(&self, error: Unanswered, at: ResourceVersion) -> ListOutcome {
+    fn outside_window(&self, error: ShardReadError, at: ResourceVersion) -> ListOutcome {
         tracing::debug!(%error, %at, resource = %self.mirror.spec().id.resource, "list is outside the window");
-        match error {
-            Unanswered::TooOld { .. } => ListOutcome::Pass(PassReason::TooOld),
-            Unanswered::NotReached { .. } => ListOutcome::Pass(PassReason::NotReached),
-            Unanswered::NotMine | Unanswered::Empty => ListOutcome::Pass(PassReason::Loading),
-        }
+        ListOutcome::Pass(match error {
+            ShardReadError::TooOld { .. } => PassReason::TooOld,
+            ShardReadError::NotReached { .. } => PassReason::NotReached,
+            ShardReadError::NotMine | ShardReadError::Empty => PassReason::Loading,
+        })
     }
 }

@@ -11,6 +11,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use http::response::Parts;
 use http::{StatusCode, header};
 use http_body::Body;
@@ -32,7 +33,7 @@ const SILENT_REJECTION_WINDOW: Duration = Duration::from_millis(900);
 
 /// Tracks event boundaries in a watch stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Framing {
+pub(super) enum Framing {
     /// Newline-delimited events.
     Lines {
         /// Whether the last byte was a newline.
@@ -51,7 +52,7 @@ pub(crate) enum Framing {
 struct UpstreamWatch<B> {
     body: B,
     framing: Framing,
-    turn: DrainDeadline,
+    drain: DrainDeadline,
     /// The fallback limiter permit, if any, and the deadline for ending the watch.
     permit: Option<(FallbackPermit, Instant)>,
     expired: Option<ExpiredEvent>,
@@ -64,15 +65,15 @@ struct ExpiredEvent {
 }
 
 /// Builds the response body for an upstream watch with known framing.
-pub(crate) fn watch(
+pub(super) fn watch(
     body: PassedBody,
     reason: PassReason,
     framing: Framing,
-    turn: DrainDeadline,
+    drain: DrainDeadline,
     permit: Option<FallbackPermit>,
 ) -> ProxyBody {
     let expired = (reason == PassReason::TooOld).then(|| ExpiredEvent::of(framing));
-    let watch = UpstreamWatch::new(body, framing, turn, permit).or_expired(expired);
+    let watch = UpstreamWatch { expired, ..UpstreamWatch::new(body, framing, drain, permit) };
     ProxyBody::stream(futures_util::stream::try_unfold(watch, |mut watch| async move {
         Ok::<_, BoxError>(watch.next().await?.map(|data| (Segments::from(data), watch)))
     }))
@@ -82,7 +83,7 @@ pub(crate) fn watch(
 
 impl Framing {
     /// The framing of a watch response. `None` for errors, compressed bodies and unknown media types.
-    pub(crate) fn of(response: &Parts) -> Option<Self> {
+    pub(super) fn of(response: &Parts) -> Option<Self> {
         if response.status != StatusCode::OK || response.headers.contains_key(header::CONTENT_ENCODING) {
             return None;
         }
@@ -145,13 +146,9 @@ impl<B> UpstreamWatch<B>
 where
     B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin,
 {
-    fn new(body: B, framing: Framing, turn: DrainDeadline, permit: Option<FallbackPermit>) -> Self {
+    fn new(body: B, framing: Framing, drain: DrainDeadline, permit: Option<FallbackPermit>) -> Self {
         let permit = permit.map(|permit| (permit, Instant::now() + rand::random_range(FALLBACK_LIFETIME)));
-        Self { body, framing, turn, permit, expired: None }
-    }
-
-    fn or_expired(self, expired: Option<ExpiredEvent>) -> Self {
-        Self { expired, ..self }
+        Self { body, framing, drain, permit, expired: None }
     }
 
     /// The next bytes, or `None` once upstream, the lifetime or a drain ends the watch. Trailers are ignored.
@@ -160,20 +157,14 @@ where
         loop {
             let is_at_boundary = self.framing.is_at_boundary();
             let is_lifetime_over = end.is_some_and(|end| Instant::now() >= end);
-            if is_at_boundary && (is_lifetime_over || self.turn.has_passed()) {
+            if is_at_boundary && (is_lifetime_over || self.drain.has_passed()) {
                 return Ok(None);
             }
-            let lifetime_ended = async {
-                match end {
-                    Some(end) => sleep_until(end).await,
-                    None => std::future::pending().await,
-                }
-            };
             let frame = tokio::select! {
                 biased;
                 frame = self.body.frame() => frame,
-                () = self.turn.wait(), if is_at_boundary => return Ok(None),
-                () = lifetime_ended, if is_at_boundary => return Ok(None),
+                () = self.drain.wait(), if is_at_boundary => return Ok(None),
+                Some(()) = OptionFuture::from(end.map(sleep_until)), if is_at_boundary => return Ok(None),
             };
             let Some(frame) = frame.transpose().map_err(Into::into)? else {
                 let expired = self.expired.take().filter(|expired| Instant::now() < expired.until);
@@ -242,8 +233,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_fallback_watch_ends_between_events_after_a_jittered_lifetime() {
-        let gate = FallbackLimiter::new();
-        let permit = || Some(gate.watch(None).unwrap());
+        let limiter = FallbackLimiter::new();
+        let permit = || Some(limiter.watch(None).unwrap());
         let mut lifetimes = Vec::new();
         for _ in 0..20 {
             lifetimes.push(lifetime(&[b"{1}\n"], permit()).await);
@@ -267,7 +258,7 @@ mod tests {
         let end = futures_util::stream::once(tokio::time::sleep(after)).filter_map(async |()| None);
         let body = StreamBody::new(Box::pin(chunks.chain(end)));
         let watch = UpstreamWatch::<_>::new(body, framing, Drain::new().deadline(), None);
-        let mut watch = watch.or_expired(Some(ExpiredEvent::of(framing)));
+        let mut watch = UpstreamWatch { expired: Some(ExpiredEvent::of(framing)), ..watch };
         let mut relayed = Vec::new();
         while let Some(data) = watch.next().await.map_err(|error: BoxError| error).unwrap() {
             relayed.push(data);

@@ -36,14 +36,6 @@ pub enum WatchOutcome {
     Failed(Status),
 }
 
-/// The start of a watch.
-struct WatchStart {
-    /// The start state. Events after its `label` are sent.
-    at: Fresh,
-    has_initial_events: bool,
-    has_end_bookmark: bool,
-}
-
 /// A watch request against a mirror.
 #[derive(Debug)]
 pub struct WatchRequest<'a> {
@@ -67,11 +59,12 @@ impl WatchRequest<'_> {
         let intent = self.options.watch_intent()?;
         let Some(timeout) = self.timeout() else { return Ok(WatchOutcome::Over) };
         let history = self.mirror.shards().history();
-        let WatchStart { at, has_initial_events, has_end_bookmark } =
-            match self.resolve_start(intent, fallback).await {
-                Ok(start) => start,
-                Err(other) => return Ok(other),
-            };
+        let has_initial_events = matches!(intent, WatchIntent::State { .. });
+        let has_end_bookmark = matches!(intent, WatchIntent::State { has_end_bookmark: true, .. });
+        let at = match self.resolve_start(intent, fallback).await {
+            Ok(at) => at,
+            Err(outcome) => return Ok(outcome),
+        };
         // Open the hub before reading the snapshot, so that later events are already being delivered.
         let lease = self.mirror.fanout().follow(self.interest);
         if history.is_none() || self.mirror.shards().history() != history {
@@ -89,22 +82,21 @@ impl WatchRequest<'_> {
         Ok(WatchOutcome::Answer(Box::new(plan), at.proof))
     }
 
+    /// The state at which the watch starts. Events after its `label` are sent.
     async fn resolve_start(
         &self,
         intent: WatchIntent,
         fallback: ProofFallback,
-    ) -> Result<WatchStart, WatchOutcome> {
-        let (freshness, has_initial_events, has_end_bookmark) = match intent {
+    ) -> Result<Fresh, WatchOutcome> {
+        let freshness = match intent {
             WatchIntent::After(after) => return resume(self.mirror, after).await,
-            WatchIntent::State { freshness, has_end_bookmark } => (freshness, true, has_end_bookmark),
-            WatchIntent::Changes { freshness } => (freshness, false, false),
+            WatchIntent::State { freshness, .. } | WatchIntent::Changes { freshness } => freshness,
         };
         let fresh = self.ahead.wait_until_fresh(self.mirror, &self.interest.scope, freshness, fallback).await;
-        let at = fresh.map_err(|not_fresh| match not_fresh {
+        fresh.map_err(|not_fresh| match not_fresh {
             NotFresh::Pass(reason) => WatchOutcome::Pass(reason),
             NotFresh::Refuse(status) => WatchOutcome::Failed(*status),
-        })?;
-        Ok(WatchStart { at, has_initial_events, has_end_bookmark })
+        })
     }
 
     /// Starts the watch from an upstream list and continues it in the mirror, for when freshness was not
@@ -156,16 +148,14 @@ impl WatchRequest<'_> {
         follower: HubFollower,
         timeout: Duration,
     ) -> WatchPlan {
-        let facts = self.mirror.facts();
+        let facts = self.mirror.facts().filter(|_| self.options.allow_watch_bookmarks);
         let now = Instant::now();
         WatchPlan {
             frames: EventEncoder::new(self.mirror.spec()),
             initial,
             has_end_bookmark,
             follower,
-            bookmarks: facts
-                .filter(|_| self.options.allow_watch_bookmarks)
-                .map(|facts| facts.bookmark.clone()),
+            bookmarks: facts.map(|facts| facts.bookmark.clone()),
             // Treat a timeout that overflows the clock as unset.
             deadline: now.checked_add(timeout).unwrap_or(now + 2 * MIN_DEFAULT_TIMEOUT),
             turn: self.drain.deadline(),
@@ -175,7 +165,7 @@ impl WatchRequest<'_> {
 
 /// Resumes a watch from a revision. A revision beyond the mirror's is valid if upstream has reached it, since
 /// it may come from a list of another resource. If upstream has not, its history was rolled back.
-async fn resume(mirror: &Mirror, after: ResourceVersion) -> Result<WatchStart, WatchOutcome> {
+async fn resume(mirror: &Mirror, after: ResourceVersion) -> Result<Fresh, WatchOutcome> {
     let window = mirror.window().ok_or(WatchOutcome::Pass(PassReason::Loading))?;
     if !mirror.may_resume(after) {
         // Upstream would accept this revision and skip events that the client never received.
@@ -191,5 +181,5 @@ async fn resume(mirror: &Mirror, after: ResourceVersion) -> Result<WatchStart, W
             None => return Err(WatchOutcome::Pass(PassReason::NotReached)),
         }
     }
-    Ok(WatchStart { at: Fresh::at(after), has_initial_events: false, has_end_bookmark: false })
+    Ok(Fresh::at(after))
 }

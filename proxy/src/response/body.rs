@@ -24,6 +24,9 @@ use crate::passthrough::PassedBody;
 /// A stream of data.
 pub type DataStream = Pin<Box<dyn Stream<Item = Result<Segments, BoxError>> + Send>>;
 
+/// The next frame of a body, or its end.
+pub(crate) type NextFrame = Option<Result<Frame<Segments>, BoxError>>;
+
 /// A response body.
 pub enum ProxyBody {
     /// A complete body in memory.
@@ -91,12 +94,12 @@ impl ProxyBody {
         Self::Served(Box::new(GuardedBody::new(self, guard)))
     }
 
-    fn poll_inner(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Frame<Segments>>, BoxError>> {
-        let frame = match self {
+    fn poll_inner(&mut self, context: &mut Context<'_>) -> Poll<NextFrame> {
+        match self {
             Self::Full(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes.into())))),
             Self::Stream(stream, guards) => {
                 if guards.is_revoked(context) {
-                    return Poll::Ready(Ok(None));
+                    return Poll::Ready(None);
                 }
                 stream.as_mut().poll_next(context).map_ok(Frame::data)
             }
@@ -105,8 +108,7 @@ impl ProxyBody {
                 frame.map_ok(|frame| frame.map_data(Segments::from)).map_err(Into::into)
             }
             Self::Served(guarded) => guarded.poll_frame(context),
-        };
-        frame.map(Option::transpose)
+        }
     }
 }
 
@@ -115,10 +117,7 @@ impl Body for ProxyBody {
     type Error = BoxError;
 
     /// Skips empty data frames: clients close a connection that carries too many of them.
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Segments>, BoxError>>> {
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<NextFrame> {
         loop {
             let frame = ready!(self.poll_inner(context)?);
             let is_empty = |frame: &Frame<Segments>| frame.data_ref().is_some_and(Segments::is_empty);
@@ -152,6 +151,6 @@ impl Body for ProxyBody {
 impl BodyGuards {
     /// Whether the watch grant was revoked. If not, registers the waker for revocation.
     fn is_revoked(&mut self, context: &mut Context<'_>) -> bool {
-        self.standing.as_mut().is_some_and(|standing| standing.poll_revoked(context).is_ready())
+        self.standing.as_mut().is_some_and(|grant| grant.poll_revoked(context).is_ready())
     }
 }

@@ -60,22 +60,12 @@ impl SharedBodyCache {
         build: F,
     ) -> Result<ProxyBody, Unshared<F>> {
         let mut build = Some(build);
-        let building = async {
-            match build.take() {
-                Some(build) => compress_all(build(), self.max_body).await,
-                // Unreachable: this block runs at most once.
-                None => None,
-            }
-        };
+        let building = async { compress_all(build.take()?(), self.max_body).await };
         let Some(chunks) = self.bodies.get_or_make(key, building).await else {
             return Err(build.map_or(Unshared::Discovered, Unshared::Known));
         };
-        let mut next = 0;
-        let chunks = std::iter::from_fn(move || {
-            next += 1;
-            chunks.get(next - 1).cloned()
-        });
-        Ok(ProxyBody::stream(stream::iter(chunks.map(|chunk| Ok(Segments::from(chunk))))))
+        let chunks = (0..chunks.len()).map(move |index| Ok(Segments::from(chunks[index].clone())));
+        Ok(ProxyBody::stream(stream::iter(chunks)))
     }
 }
 

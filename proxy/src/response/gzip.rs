@@ -10,7 +10,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use flate2::{Compress, Compression, Crc, FlushCompress};
 use futures_util::{StreamExt, stream};
 use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, HeaderMap, HeaderValue, VARY};
-use weir_core::accept::{GZIP_ABOVE_BYTES, takes_gzip};
+use weir_core::accept::{GZIP_ABOVE_BYTES, accepts_gzip};
 use weir_upstream::BoxError;
 
 use super::body::{DataStream, ProxyBody, Segments};
@@ -42,12 +42,6 @@ struct CompressedStream {
     encoder: Option<MemberEncoder>,
 }
 
-/// The start of a body, read far enough to decide whether to compress it.
-struct Prefix {
-    chunks: VecDeque<Result<Segments, BoxError>>,
-    is_long: bool,
-}
-
 /// Encodes the chunks of a watch as gzip members.
 #[derive(Default)]
 pub(crate) struct WatchCompressor {
@@ -57,7 +51,7 @@ pub(crate) struct WatchCompressor {
 
 /// Whether the client accepts gzip.
 pub(crate) fn is_accepted(headers: &HeaderMap) -> bool {
-    takes_gzip(headers.get(ACCEPT_ENCODING).and_then(|value| value.to_str().ok()))
+    accepts_gzip(headers.get(ACCEPT_ENCODING).and_then(|value| value.to_str().ok()))
 }
 
 /// Sets the headers of a gzip-encoded response.
@@ -78,9 +72,9 @@ pub async fn compress(body: ProxyBody) -> (ProxyBody, bool) {
             (ProxyBody::full(out), true)
         }
         ProxyBody::Stream(mut stream, guards) => {
-            let Prefix { chunks, is_long } = read_prefix(&mut stream).await;
+            let (chunks, length) = read_prefix(&mut stream).await;
             let whole = stream::iter(chunks).chain(stream);
-            if !is_long {
+            if length <= GZIP_ABOVE_BYTES {
                 return (ProxyBody::Stream(whole.boxed(), guards), false);
             }
             let compressing = CompressedStream {
@@ -97,7 +91,8 @@ pub async fn compress(body: ProxyBody) -> (ProxyBody, bool) {
     }
 }
 
-async fn read_prefix(stream: &mut DataStream) -> Prefix {
+/// Reads far enough to decide whether to compress. Returns the chunks and their length in bytes.
+async fn read_prefix(stream: &mut DataStream) -> (VecDeque<Result<Segments, BoxError>>, usize) {
     let (mut chunks, mut length) = (VecDeque::new(), 0);
     while length <= GZIP_ABOVE_BYTES {
         let Some(chunk) = stream.next().await else { break };
@@ -108,7 +103,7 @@ async fn read_prefix(stream: &mut DataStream) -> Prefix {
             break;
         }
     }
-    Prefix { chunks, is_long: length > GZIP_ABOVE_BYTES }
+    (chunks, length)
 }
 
 // === impl CompressedStream ===

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use futures_util::stream;
-use weir_core::message::{Unanswered, list_item_bytes};
+use weir_core::message::{ShardReadError, list_item_bytes};
 use weir_core::mirror::{Format, MirrorFacts, MirrorSpec};
 use weir_core::{Object, ResourceVersion};
 use weir_upstream::BoxError;
@@ -69,20 +69,15 @@ struct ListStream {
     tail: Option<Bytes>,
     /// The declared item bytes that are still to be sent.
     declared_bytes: Option<u64>,
-    writer: ItemWriter,
-}
-
-/// The item encoder.
-enum ItemWriter {
-    Json(json::ItemEncoder),
-    Protobuf,
+    /// `None` for protobuf, whose items need no state.
+    json: Option<json::ItemEncoder>,
 }
 
 /// An error that aborts a list body midway.
 #[derive(Debug, thiserror::Error)]
 enum ListBodyError {
     #[error(transparent)]
-    Unanswered(#[from] Unanswered),
+    Shard(#[from] ShardReadError),
     #[error("the list's items differ from its declared length")]
     LengthMismatch,
 }
@@ -93,15 +88,13 @@ pub fn list_body(
     facts: &MirrorFacts,
     meta: &ListMeta,
     items: ListItems,
-    form: ResponseFormat,
+    format: ResponseFormat,
 ) -> ProxyBody {
-    let (Envelope { head, tail, declared_bytes }, writer) = match form.encoding.format {
-        Format::Json => {
-            (json::envelope(spec, facts, meta), ItemWriter::Json(json::ItemEncoder::new(spec, form)))
-        }
-        Format::Protobuf => (protobuf::envelope(spec, facts, meta, items.bytes()), ItemWriter::Protobuf),
+    let (Envelope { head, tail, declared_bytes }, json) = match format.encoding.format {
+        Format::Json => (json::envelope(spec, facts, meta), Some(json::ItemEncoder::new(spec, format))),
+        Format::Protobuf => (protobuf::envelope(spec, facts, meta, items.bytes()), None),
     };
-    let list_stream = ListStream { items, head: Some(head), tail: Some(tail), declared_bytes, writer };
+    let list_stream = ListStream { items, head: Some(head), tail: Some(tail), declared_bytes, json };
     ProxyBody::stream(stream::try_unfold(list_stream, |mut list_stream| async move {
         let chunk = list_stream.next().await.map_err(BoxError::from)?;
         Ok::<_, BoxError>(chunk.map(|chunk| (chunk, list_stream)))
@@ -109,12 +102,12 @@ pub fn list_body(
 }
 
 /// Builds the response body for one object.
-pub fn object(spec: &MirrorSpec, object: &Object, form: ResponseFormat) -> ProxyBody {
-    let mut segments = match form.encoding.format {
+pub fn object(spec: &MirrorSpec, object: &Object, format: ResponseFormat) -> ProxyBody {
+    let mut segments = match format.encoding.format {
         Format::Json => json::object(spec, object),
         Format::Protobuf => protobuf::object(spec, object),
     };
-    if form.is_pretty {
+    if format.is_pretty {
         return ProxyBody::full(Indenter::default().indent(&segments));
     }
     if segments.len() <= MAX_COPIED_BYTES {
@@ -137,7 +130,7 @@ impl ListItems {
     }
 
     /// The next batch of objects. Empty at the end.
-    async fn next(&mut self) -> Result<Vec<Arc<Object>>, Unanswered> {
+    async fn next(&mut self) -> Result<Vec<Arc<Object>>, ShardReadError> {
         match self {
             Self::Page(objects) => Ok(take_batch(objects)),
             Self::Counted { first, .. } if !first.is_empty() => Ok(take_batch(first)),
@@ -158,48 +151,28 @@ impl ListStream {
     async fn next(&mut self) -> Result<Option<Segments>, ListBodyError> {
         let objects = self.items.next().await?;
         let mut chunk = self.head.take().map(Segments::from).unwrap_or_default();
-        if !objects.is_empty() {
-            if let Some(declared_bytes) = &mut self.declared_bytes {
-                let bytes = objects.iter().map(|object| list_item_bytes(object)).sum();
-                *declared_bytes = declared_bytes.checked_sub(bytes).ok_or(ListBodyError::LengthMismatch)?;
+        if objects.is_empty() {
+            let Some(tail) = self.tail.take() else { return Ok(None) };
+            if self.declared_bytes.is_some_and(|bytes| bytes > 0) {
+                return Err(ListBodyError::LengthMismatch);
             }
-            self.writer.push(&objects, &mut chunk);
-            return Ok(Some(self.writer.finish(chunk)));
+            if let Some(json) = &self.json {
+                json.end(&mut chunk);
+            }
+            chunk.push(tail);
+        } else if let Some(declared_bytes) = &mut self.declared_bytes {
+            let bytes = objects.iter().map(|object| list_item_bytes(object)).sum();
+            *declared_bytes = declared_bytes.checked_sub(bytes).ok_or(ListBodyError::LengthMismatch)?;
         }
-        let Some(tail) = self.tail.take() else { return Ok(None) };
-        if self.declared_bytes.is_some_and(|bytes| bytes > 0) {
-            return Err(ListBodyError::LengthMismatch);
+        match &mut self.json {
+            Some(json) => {
+                json.push(&objects, &mut chunk);
+                chunk = json.finish(chunk);
+            }
+            None if objects.is_empty() => {}
+            None => protobuf::push_items(&objects, &mut chunk),
         }
-        self.writer.end(&mut chunk);
-        chunk.push(tail);
-        Ok(Some(self.writer.finish(chunk)))
-    }
-}
-
-// === impl ItemWriter ===
-
-impl ItemWriter {
-    fn push(&mut self, objects: &[Arc<Object>], chunk: &mut Segments) {
-        match self {
-            Self::Json(items) => items.push(objects, chunk),
-            Self::Protobuf => protobuf::push_items(objects, chunk),
-        }
-    }
-
-    /// Writes the bytes that follow the last item.
-    fn end(&self, chunk: &mut Segments) {
-        match self {
-            Self::Json(items) => items.end(chunk),
-            Self::Protobuf => {}
-        }
-    }
-
-    /// Indents a chunk if the client asked for pretty JSON.
-    fn finish(&mut self, chunk: Segments) -> Segments {
-        match self {
-            Self::Json(items) => items.finish(chunk),
-            Self::Protobuf => chunk,
-        }
+        Ok(Some(chunk))
     }
 }
 

@@ -236,7 +236,7 @@ impl WatchStream {
             let at = self.plan.follower.cursor();
             (self.plan.initial, self.charge) = (None, None);
             if let Some(template) = self.plan.bookmarks.as_ref().filter(|_| self.plan.has_end_bookmark) {
-                chunk = self.plan.frames.end_bookmark(template, at);
+                chunk = self.plan.frames.bookmark_event(template.end(at));
             }
         }
         Ok(Some(chunk))
@@ -254,7 +254,7 @@ impl WatchStream {
     fn progress_bookmark(&self) -> Option<Segments> {
         let reached = self.plan.follower.cursor();
         let template = self.plan.bookmarks.as_ref()?;
-        (reached > self.baseline).then(|| self.plan.frames.bookmark(template, reached))
+        (reached > self.baseline).then(|| self.plan.frames.bookmark_event(template.plain(reached)))
     }
 
     /// When the next bookmark is due.

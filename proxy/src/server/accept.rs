@@ -5,7 +5,6 @@
 //! delay watch events. It also waits for the client, which may stall, so it holds a permit. When permits run
 //! out, stalled handshakes are aborted.
 
-use std::future::Future;
 use std::io;
 use std::net::IpAddr;
 use std::num::NonZeroUsize;
@@ -56,7 +55,7 @@ pub struct ConnectionLimits {
 
 /// The connection and handshake limiter. Clones share the state.
 #[derive(Clone, Debug)]
-pub(crate) struct Acceptor(Arc<Shared>);
+pub(super) struct Acceptor(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
@@ -75,28 +74,28 @@ struct Shared {
 
 /// The connection and handshake permits for the next connection.
 #[derive(Debug)]
-pub(crate) struct AcceptPermit {
+pub(super) struct AcceptPermit {
     connection: GaugedPermit,
     handshake: GaugedPermit,
 }
 
 /// The global and per-address permits of an accepted connection. An upgraded connection keeps them.
 #[derive(Debug)]
-pub(crate) struct ConnectionPermit {
+pub(super) struct ConnectionPermit {
     _connection: GaugedPermit,
     _address: LimiterPermit,
 }
 
 /// The permits of an accepted connection before its handshake.
 #[derive(Debug)]
-pub(crate) struct HandshakePermit {
-    pub(crate) connection: ConnectionPermit,
+pub(super) struct HandshakePermit {
+    pub(super) connection: ConnectionPermit,
     handshake: GaugedPermit,
 }
 
 /// A permit that is counted in a gauge until dropped.
 #[derive(Debug)]
-pub(crate) struct GaugedPermit {
+pub(super) struct GaugedPermit {
     gauge: Gauge,
     _permit: OwnedSemaphorePermit,
 }
@@ -109,7 +108,8 @@ pub struct ConnectionMetrics {
     full: Counter,
     refused: Counter,
     failed: Family<FailureLabels, Counter>,
-    write_timeouts: Counter,
+    /// Responses aborted by the write timeout.
+    pub(super) write_timeouts: Counter,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -119,7 +119,7 @@ struct FailureLabels {
 
 /// The reason why a TLS handshake failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum HandshakeError {
+pub(super) enum HandshakeError {
     /// The client aborted the handshake or used another protocol.
     #[error("handshake failed")]
     Failed(#[source] io::Error),
@@ -150,7 +150,7 @@ impl Default for ConnectionLimits {
 // === impl Acceptor ===
 
 impl Acceptor {
-    pub(crate) fn new(limits: ConnectionLimits, metrics: ConnectionMetrics) -> Self {
+    pub(super) fn new(limits: ConnectionLimits, metrics: ConnectionMetrics) -> Self {
         let per_address = limits.of_one_address.unwrap_or(usize::MAX);
         Self(Arc::new(Shared {
             limits,
@@ -166,12 +166,15 @@ impl Acceptor {
     }
 
     /// Waits for the permits to accept one more connection. Cancel safe.
-    pub(crate) async fn reserve(&self) -> AcceptPermit {
-        let Shared { connections, handshakes, is_accept_waiting, metrics, .. } = &*self.0;
+    pub(super) async fn reserve(&self) -> AcceptPermit {
+        let Shared { limits, connections, handshakes, is_accept_waiting, metrics, .. } = &*self.0;
         let connection = match connections.clone().try_acquire_owned() {
             Ok(permit) => permit,
             Err(_) => {
-                self.record_full();
+                metrics.full.inc();
+                if is_warning_due(&self.0.connections_warned_at) {
+                    warn!(connections = limits.connections, "connection limit reached; new connections wait");
+                }
                 acquire(connections).await
             }
         };
@@ -189,7 +192,7 @@ impl Acceptor {
     }
 
     /// Adds the per-address permit for an accepted connection. `None` if the address is at its limit.
-    pub(crate) fn admit_address(&self, permit: AcceptPermit, from: IpAddr) -> Option<HandshakePermit> {
+    pub(super) fn admit_address(&self, permit: AcceptPermit, from: IpAddr) -> Option<HandshakePermit> {
         let AcceptPermit { connection, handshake } = permit;
         let Ok(address) = self.0.addresses.try_acquire(Some(ClientIdentity::address_key(Some(from)))) else {
             self.0.metrics.refused.inc();
@@ -203,21 +206,17 @@ impl Acceptor {
     }
 
     /// Performs the TLS handshake. Hold the returned permits for the lifetime of the connection.
-    pub(crate) async fn handshake(
+    pub(super) async fn handshake(
         &self,
         stream: TcpStream,
         permit: HandshakePermit,
         tls: &ClientTls,
     ) -> Result<(TlsStream<TcpStream>, ConnectionPermit), HandshakeError> {
         let HandshakePermit { connection, handshake: _handshake } = permit;
-        let result = self.negotiate(stream, tls).await;
-        match result {
-            Ok(stream) => Ok((stream, connection)),
-            Err(error) => {
-                self.0.metrics.failed.get_or_create(&FailureLabels { reason: error.reason() }).inc();
-                Err(error)
-            }
-        }
+        let stream = self.negotiate(stream, tls).await.inspect_err(|error| {
+            self.0.metrics.failed.get_or_create(&FailureLabels { reason: error.reason() }).inc();
+        })?;
+        Ok((stream, connection))
     }
 
     async fn negotiate(
@@ -254,13 +253,6 @@ impl Acceptor {
             done = step => done.map_err(HandshakeError::Failed),
             () = sleep_until(deadline) => Err(HandshakeError::Timeout),
             () = preempted => Err(HandshakeError::Preempted),
-        }
-    }
-
-    fn record_full(&self) {
-        self.0.metrics.full.inc();
-        if is_warning_due(&self.0.connections_warned_at) {
-            warn!(connections = self.0.limits.connections, "connection limit reached; new connections wait");
         }
     }
 }
@@ -325,11 +317,6 @@ impl ConnectionMetrics {
         registry.register("client_handshakes_failed", failed, self.failed.clone());
         let write_timeouts = "Responses aborted because the client stopped reading";
         registry.register("client_answers_unread", write_timeouts, self.write_timeouts.clone());
-    }
-
-    /// The counter of responses aborted by the write timeout.
-    pub(crate) fn write_timeouts(&self) -> Counter {
-        self.write_timeouts.clone()
     }
 }
 

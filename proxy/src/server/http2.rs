@@ -24,7 +24,7 @@ use self::streams::Streams;
 use super::write_buffer::WriteBuffer;
 
 /// The maximum concurrent streams per connection. client-go puts all its watches on one connection.
-pub(crate) const MAX_STREAMS: u32 = 1_000;
+pub(super) const MAX_STREAMS: u32 = 1_000;
 /// The maximum streams including reset ones that have not finished yet. A client that resets faster loses its
 /// connection, as with upstream.
 const MAX_UNFINISHED_STREAMS: usize = 4 * MAX_STREAMS as usize;
@@ -33,10 +33,10 @@ const PARTS: usize = 2;
 
 /// The hyper executor that collects a connection's streams. Clones share the state.
 #[derive(Clone, Default)]
-pub(crate) struct StreamExecutor(Arc<Shared>);
+pub(super) struct StreamExecutor(Arc<Shared>);
 
 /// A connection and its streams, which are dropped with it.
-pub(crate) struct Http2Connection<C, S> {
+pub(super) struct Http2Connection<C, S> {
     connection: C,
     buffer: WriteBuffer<S>,
     streams: Streams,
@@ -70,7 +70,7 @@ struct RapidReset;
 
 impl StreamExecutor {
     /// Combines a connection built with this executor and its write buffer into one future.
-    pub(crate) fn drive<C, S>(self, connection: C, buffer: WriteBuffer<S>) -> Http2Connection<C, S> {
+    pub(super) fn drive<C, S>(self, connection: C, buffer: WriteBuffer<S>) -> Http2Connection<C, S> {
         Http2Connection {
             connection,
             buffer,
@@ -90,7 +90,7 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for StreamE
 // === impl Http2Connection ===
 
 impl<C: Future<Output = hyper::Result<()>> + Unpin, S> Http2Connection<C, S> {
-    pub(crate) fn connection(&mut self) -> Pin<&mut C> {
+    pub(super) fn connection(&mut self) -> Pin<&mut C> {
         Pin::new(&mut self.connection)
     }
 

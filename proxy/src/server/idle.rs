@@ -15,19 +15,19 @@ use tokio_util::io::InspectReader;
 
 /// The timeouts of a connection.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Timeouts {
+pub(super) struct Timeouts {
     /// From the first to the last byte of the request headers. For the first request, from the connection's
     /// start.
-    pub(crate) header: Duration,
+    pub(super) header: Duration,
     /// From the end of one request to the next.
-    pub(crate) idle: Duration,
+    pub(super) idle: Duration,
     /// The write timeout: how long a client may leave available response data unread.
-    pub(crate) write: Duration,
+    pub(super) write: Duration,
 }
 
 /// The timeout that expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Timeout {
+pub(super) enum Timeout {
     /// The request header timeout.
     Header,
     /// The idle timeout.
@@ -36,7 +36,7 @@ pub(crate) enum Timeout {
 
 /// Tracks a connection's in-flight requests and pending headers. Clones share the state.
 #[derive(Clone, Debug)]
-pub(crate) struct ConnectionActivity(watch::Sender<ActivityState>);
+pub(super) struct ConnectionActivity(watch::Sender<ActivityState>);
 
 #[derive(Clone, Copy, Debug)]
 struct ActivityState {
@@ -49,29 +49,19 @@ struct ActivityState {
 
 /// Counts a request as in flight until dropped.
 #[derive(Debug)]
-pub(crate) struct InFlightGuard(ConnectionActivity);
-
-// === impl Timeouts ===
-
-impl Timeouts {
-    /// The timeouts of a closing connection. The idle timeout becomes the write timeout, so that the last
-    /// response can drain.
-    pub(crate) fn closing(self) -> Self {
-        Self { idle: self.write, ..self }
-    }
-}
+pub(super) struct InFlightGuard(ConnectionActivity);
 
 // === impl ConnectionActivity ===
 
 impl ConnectionActivity {
     /// Creates the state of a new connection, which starts the header timeout.
-    pub(crate) fn new() -> Self {
+    pub(super) fn new() -> Self {
         let now = Instant::now();
         Self(watch::Sender::new(ActivityState { requests: 0, idle_since: now, header: Some(now) }))
     }
 
     /// Records the start of a request.
-    pub(crate) fn begin(&self) -> InFlightGuard {
+    pub(super) fn begin(&self) -> InFlightGuard {
         self.0.send_if_modified(|state| {
             (state.requests, state.header) = (state.requests + 1, None);
             state.requests == 1
@@ -80,7 +70,7 @@ impl ConnectionActivity {
     }
 
     /// Waits until the header or idle timeout expires.
-    pub(crate) async fn expired(&self, timeouts: Timeouts) -> Timeout {
+    pub(super) async fn expired(&self, timeouts: Timeouts) -> Timeout {
         let mut updates = self.0.subscribe();
         loop {
             let state = *updates.borrow_and_update();
@@ -88,29 +78,22 @@ impl ConnectionActivity {
                 Some(header) => (header + timeouts.header, Timeout::Header),
                 None => (state.idle_since + timeouts.idle, Timeout::Idle),
             };
-            let expired = async {
-                match state.requests {
-                    0 => sleep_until(at).await,
-                    _ => std::future::pending().await,
-                }
-                expired
-            };
             tokio::select! {
                 biased;
                 // Cannot fail: `self` owns the sender.
                 _ = updates.changed() => {}
-                expired = expired => return expired,
+                () = async { sleep_until(at).await }, if state.requests == 0 => return expired,
             }
         }
     }
 
     /// The number of requests in flight.
-    pub(crate) fn requests(&self) -> usize {
+    pub(super) fn requests(&self) -> usize {
         self.0.borrow().requests
     }
 
     /// Wraps a stream so that the first byte of a request starts the header timeout.
-    pub(crate) fn track_reads<S: AsyncRead>(
+    pub(super) fn track_reads<S: AsyncRead>(
         &self,
         stream: S,
     ) -> InspectReader<S, impl FnMut(&[u8]) + use<S>> {
@@ -124,11 +107,11 @@ impl ConnectionActivity {
 
     fn start_header_timeout(&self) {
         self.0.send_if_modified(|state| {
-            let begins = state.requests == 0 && state.header.is_none();
-            if begins {
+            let is_first_byte = state.requests == 0 && state.header.is_none();
+            if is_first_byte {
                 state.header = Some(Instant::now());
             }
-            begins
+            is_first_byte
         });
     }
 }

@@ -17,7 +17,7 @@ const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A byte stream whose shutdown waits for the peer to close.
 #[derive(Debug)]
-pub(crate) struct LingeringClose<S> {
+pub(super) struct LingeringClose<S> {
     stream: S,
     /// The linger timer, set once the write side is shut down.
     timer: Option<Pin<Box<Sleep>>>,
@@ -26,7 +26,7 @@ pub(crate) struct LingeringClose<S> {
 // === impl LingeringClose ===
 
 impl<S> LingeringClose<S> {
-    pub(crate) fn new(stream: S) -> Self {
+    pub(super) fn new(stream: S) -> Self {
         Self { stream, timer: None }
     }
 }

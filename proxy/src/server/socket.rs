@@ -16,20 +16,20 @@ use super::write_buffer::MAX_BUFFERED;
 use crate::flow_control::cpu::background;
 
 /// A bidirectional byte stream.
-pub(crate) trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
+pub(super) trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> ByteStream for S {}
 
 /// A connection to a client.
 #[derive(Debug)]
-pub(crate) struct Socket {
+pub(super) struct Socket {
     transport: Transport,
     is_in_background: bool,
 }
 
 /// The transport of a connection.
 #[derive(Debug)]
-pub(crate) enum Transport {
+pub(super) enum Transport {
     /// TLS that sends each write immediately.
     Tls(Box<TlsStream<TcpStream>>),
     /// TLS that buffers records until a flush or until [`MAX_BUFFERED`] bytes are pending.
@@ -41,7 +41,7 @@ pub(crate) enum Transport {
 // === impl Socket ===
 
 impl Socket {
-    pub(crate) fn new(mut transport: Transport) -> Self {
+    pub(super) fn new(mut transport: Transport) -> Self {
         if let Transport::CorkedTls(tls) = &mut transport {
             tls.get_mut().1.set_buffer_limit(Some(MAX_BUFFERED));
         }

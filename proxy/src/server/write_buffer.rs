@@ -18,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// The maximum buffered bytes, even if the client does not read. With four TLS record headers this fits the
 /// 64 KiB that the kernel sends as one packet.
-pub(crate) const MAX_BUFFERED: usize = 63 << 10;
+pub(super) const MAX_BUFFERED: usize = 63 << 10;
 /// The maximum payload of a TLS record.
 const MAX_RECORD: usize = 16 << 10;
 /// Below this size, copying a frame is cheaper than giving it its own record.
@@ -33,11 +33,11 @@ thread_local! {
 
 /// A byte stream that coalesces writes. Clones share the stream and must stay in one task.
 #[derive(Debug)]
-pub(crate) struct WriteBuffer<S>(Arc<Mutex<Buffered<S>>>);
+pub(super) struct WriteBuffer<S>(Arc<Mutex<Buffered<S>>>);
 
 /// The place where large frames are buffered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LargeFrames {
+pub(super) enum LargeFrames {
     /// In the inner stream, as TLS records, until it is flushed.
     InStream,
     /// In this buffer, like small frames.
@@ -57,7 +57,7 @@ struct Buffered<S> {
 // === impl WriteBuffer ===
 
 impl<S: AsyncWrite + Unpin> WriteBuffer<S> {
-    pub(crate) fn new(stream: S, large_frames: LargeFrames) -> Self {
+    pub(super) fn new(stream: S, large_frames: LargeFrames) -> Self {
         Self(Arc::new(Mutex::new(Buffered {
             stream,
             large_frames,
@@ -68,7 +68,7 @@ impl<S: AsyncWrite + Unpin> WriteBuffer<S> {
     }
 
     /// Writes and flushes all buffered bytes.
-    pub(crate) fn poll_send(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+    pub(super) fn poll_send(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.0.lock().poll_send(context)
     }
 }

@@ -22,14 +22,14 @@ use tracing::debug;
 use weir_upstream::BoxError;
 
 use super::idle::{ConnectionActivity, InFlightGuard};
-use crate::response::body::{ProxyBody, Segments};
+use crate::response::body::{NextFrame, ProxyBody, Segments};
 
 /// The number of checks per timeout period.
 const CHECKS_PER_TIMEOUT: u32 = 4;
 
 /// The in-flight responses of one connection. Clones share the state.
 #[derive(Clone)]
-pub(crate) struct WriteTimeout(Arc<Shared>);
+pub(super) struct WriteTimeout(Arc<Shared>);
 
 struct Shared {
     activity: ConnectionActivity,
@@ -45,7 +45,7 @@ struct Registry {
 }
 
 /// The body that hyper polls. The request counts as in flight until it is dropped.
-pub(crate) struct TimedBody {
+pub(super) struct TimedBody {
     kind: BodyKind,
     _request: InFlightGuard,
 }
@@ -65,15 +65,12 @@ struct Registration {
     id: u64,
 }
 
-/// The next frame of a body, or its end.
-type Polled = Option<Result<Frame<Segments>, BoxError>>;
-
 /// A streamed response.
 struct TrackedBody {
     /// `None` once aborted.
     body: Option<ProxyBody>,
     /// A frame fetched by a check that hyper has not polled for yet. Boxed because it is rare.
-    ready: Option<Box<Polled>>,
+    ready: Option<Box<NextFrame>>,
     progress: ReadProgress,
 }
 
@@ -99,12 +96,17 @@ struct WriteTimedOut;
 
 impl WriteTimeout {
     /// Creates an empty set for a connection. `aborted` counts aborted responses.
-    pub(crate) fn new(activity: ConnectionActivity, aborted: Counter) -> Self {
+    pub(super) fn new(activity: ConnectionActivity, aborted: Counter) -> Self {
         Self(Arc::new(Shared { activity, registry: Mutex::default(), aborted }))
     }
 
+    /// The connection's in-flight requests.
+    pub(super) fn activity(&self) -> &ConnectionActivity {
+        &self.0.activity
+    }
+
     /// Wraps a response body, subjecting a streamed one to the write timeout.
-    pub(crate) fn track(&self, body: ProxyBody, request: InFlightGuard) -> TimedBody {
+    pub(super) fn track(&self, body: ProxyBody, request: InFlightGuard) -> TimedBody {
         if let ProxyBody::Full(bytes) = body {
             let bytes = bytes.filter(|bytes| !bytes.is_empty());
             return TimedBody { kind: BodyKind::Complete(bytes), _request: request };
@@ -121,7 +123,7 @@ impl WriteTimeout {
 
     /// Aborts responses that stay unread for `limit`. Resolves when all of the connection's requests have
     /// been aborted.
-    pub(crate) async fn all_aborted(&self, limit: Duration) {
+    pub(super) async fn all_aborted(&self, limit: Duration) {
         loop {
             sleep(limit / CHECKS_PER_TIMEOUT).await;
             let aborted = self.check(limit);
@@ -166,7 +168,7 @@ impl TrackedBody {
         Self { body: Some(body), ready: None, progress: ReadProgress::Delivered(Instant::now()) }
     }
 
-    fn poll(&mut self, context: &mut Context<'_>) -> Poll<Polled> {
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<NextFrame> {
         let Some(body) = &mut self.body else { return Poll::Ready(Some(Err(WriteTimedOut.into()))) };
         let frame = match self.ready.take() {
             Some(ready) => Poll::Ready(*ready),
@@ -184,8 +186,8 @@ impl TrackedBody {
     fn check(&mut self, limit: Duration) -> Option<ProxyBody> {
         let now = Instant::now();
         match (self.progress, &mut self.body) {
-            (ReadProgress::Delivered(since), Some(body))
-                if now.duration_since(since) >= limit / CHECKS_PER_TIMEOUT =>
+            (ReadProgress::Delivered(at), Some(body))
+                if now.duration_since(at) >= limit / CHECKS_PER_TIMEOUT =>
             {
                 if let Poll::Ready(frame) = Pin::new(body).poll_frame(&mut Context::from_waker(Waker::noop()))
                 {
@@ -193,7 +195,7 @@ impl TrackedBody {
                 }
                 None
             }
-            (ReadProgress::Unread(since), _) if now.duration_since(since) >= limit => {
+            (ReadProgress::Unread(at), _) if now.duration_since(at) >= limit => {
                 (self.ready, self.progress) = (None, ReadProgress::Aborted);
                 self.body.take()
             }
@@ -208,10 +210,7 @@ impl Body for TimedBody {
     type Data = Segments;
     type Error = BoxError;
 
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Segments>, BoxError>>> {
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<NextFrame> {
         match &mut self.kind {
             BodyKind::Complete(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes.into())))),
             BodyKind::Streamed { tracked, .. } => tracked.lock().poll(context),

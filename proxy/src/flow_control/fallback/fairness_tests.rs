@@ -32,15 +32,15 @@ impl Contention {
     async fn starved_after(&self, length: Duration) -> usize {
         let limiter = FallbackLimiter::new();
         let end = Instant::now() + length;
-        let mut held: Vec<(Instant, FallbackPermit)> = Vec::new();
+        let mut permits: Vec<(Instant, FallbackPermit)> = Vec::new();
         let mut retries: BTreeMap<u64, Instant> =
             (0..self.patient_clients).map(|client| (100 + client, Instant::now())).collect();
         while !retries.is_empty() && Instant::now() < end {
             let now = Instant::now();
-            held.retain(|(until, _)| now < *until);
+            permits.retain(|(until, _)| now < *until);
             for client in [1, 2] {
                 while let Ok(permit) = (self.greedy)(&limiter, client) {
-                    held.push((now + self.hold, permit));
+                    permits.push((now + self.hold, permit));
                 }
             }
             retries.retain(|client, retry| {
@@ -49,7 +49,7 @@ impl Contention {
                 }
                 match (self.patient)(&limiter, *client) {
                     Ok(permit) => {
-                        held.push((now + self.hold, permit));
+                        permits.push((now + self.hold, permit));
                         false
                     }
                     rejected => {

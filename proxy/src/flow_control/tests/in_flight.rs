@@ -28,14 +28,14 @@ async fn the_per_client_limit_leaves_room_for_other_clients() {
     for path in [LIST, WATCH] {
         let clients = for_three();
         let (greedy, other) = (TestRequest::by("greedy", path), TestRequest::by("other", path));
-        let mut held: Vec<_> = (0..2).map(|_| open(&clients, &greedy)).collect();
+        let mut guards: Vec<_> = (0..2).map(|_| open(&clients, &greedy)).collect();
         assert_eq!(greedy.refused(&clients).map(|_| ()), Some(()), "{path}");
         let _others: Vec<_> = (0..2).map(|_| open(&clients, &other)).collect();
-        held.pop();
-        held.push(open(&clients, &greedy));
+        guards.pop();
+        guards.push(open(&clients, &greedy));
         let get = TestRequest::by("greedy", "/api/v1/namespaces/a/pods/b?resourceVersion=0");
         assert_eq!(get.refused(&clients), None, "one object is free");
-        drop(held);
+        drop(guards);
         assert_eq!(greedy.refused(&clients), None);
     }
 }
@@ -44,10 +44,10 @@ async fn the_per_client_limit_leaves_room_for_other_clients() {
 async fn the_global_limit_applies_to_all_clients_together() {
     let clients = for_three();
     let named = |number: usize| TestRequest::by(&format!("client-{number}"), LIST);
-    let mut held: Vec<_> = (0..6).map(|number| open(&clients, &named(number))).collect();
+    let mut guards: Vec<_> = (0..6).map(|number| open(&clients, &named(number))).collect();
     let waits: Vec<_> = (0..10).map(|_| named(9).refused(&clients).unwrap()).collect();
     assert!(waits.is_sorted() && waits[9] > waits[0], "retries are spread: {waits:?}");
-    held.pop();
+    guards.pop();
     assert_eq!(named(9).refused(&clients), None);
 }
 
@@ -104,21 +104,21 @@ async fn interests_are_counted_once_however_many_watch_them() {
     let wide = InFlightLimits { watches: 100, interests: 2, ..FEW };
     let all = InFlightLimits { watches: 100, interests: 3, ..FEW };
     let clients = ClientLimiter::new(ClientLimits { of_one: wide, of_all: all, ..LIMITS });
-    let mut held = Vec::new();
+    let mut guards = Vec::new();
     for name in ["a", "b", "a", "b"] {
-        held.push(watched(&clients, "greedy", &in_namespace(name)).unwrap());
+        guards.push(watched(&clients, "greedy", &in_namespace(name)).unwrap());
     }
     assert_eq!(watched(&clients, "greedy", &in_namespace("c")).unwrap_err().code, 429);
     let scope = Scope { namespace: Some("c".into()), name: Some("one".into()) };
-    held.push(
+    guards.push(
         watched(&clients, "greedy", &Interest::new(scope, Default::default(), Vec::new(), None)).unwrap(),
     );
-    held.push(watched(&clients, "other", &in_namespace("a")).unwrap());
-    held.push(watched(&clients, "other", &in_namespace("c")).unwrap());
+    guards.push(watched(&clients, "other", &in_namespace("a")).unwrap());
+    guards.push(watched(&clients, "other", &in_namespace("c")).unwrap());
     let refused = watched(&clients, "third", &in_namespace("d")).unwrap_err();
     assert!(refused.message.starts_with("all clients together"), "{}", refused.message);
     assert_eq!(clients.0.total.interests(), 3, "a rejected interest is not counted");
-    held.clear();
+    guards.clear();
     assert_eq!(clients.0.total.interests(), 0);
     watched(&clients, "greedy", &in_namespace("c")).unwrap();
 }
@@ -160,8 +160,8 @@ async fn without_limits_nothing_is_refused() {
     let clients = ClientLimiter::unlimited();
     let request = TestRequest::by("anybody", WATCH);
     assert_eq!(request.accepted_until_limited(&clients, |_| Outcome::RelayDenial), None);
-    let held: Vec<_> = (0..1_000).map(|_| open(&clients, &request)).collect();
-    assert_eq!((held.len(), clients.0.total.watches.in_flight()), (1_000, 0));
+    let guards: Vec<_> = (0..1_000).map(|_| open(&clients, &request)).collect();
+    assert_eq!((guards.len(), clients.0.total.watches.in_flight()), (1_000, 0));
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,7 +6,7 @@ use http::StatusCode;
 use tokio::time::timeout;
 use weir_core::interest::{Interest, Scope};
 use weir_core::mirror::{Extent, MirrorEncoding, MirrorFacts};
-use weir_core::options::{ListIntent, ListOptions, Reach};
+use weir_core::options::{ListIntent, ListOptions, ListScope};
 use weir_core::{RequestTarget, Status};
 
 use super::MirrorRead;
@@ -136,7 +136,8 @@ impl MirrorRead<'_> {
             return ListSize::Object;
         }
         let is_page = intent.limit.is_some_and(|limit| limit.get() < LARGE_LIST_OBJECTS as u64);
-        let (false, Reach::Collection, Some(newest)) = (is_page, scope.reach, self.mirror.newest()) else {
+        let (false, ListScope::Collection, Some(newest)) = (is_page, scope.reach, self.mirror.newest())
+        else {
             return ListSize::Small;
         };
         let scope = Scope { namespace: scope.namespace.clone(), name: None };

@@ -3,11 +3,10 @@
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use http_body::{Body, Frame};
-use weir_upstream::BoxError;
+use http_body::Body;
 
-use super::ProxyBody;
 use super::segments::Segments;
+use super::{NextFrame, ProxyBody};
 use crate::flow_control::{ByteCharge, RequestGuard};
 
 /// A response body that holds its request guard.
@@ -25,10 +24,7 @@ impl GuardedBody {
         Self { body, guard, charge, bytes_in_flight: 0 }
     }
 
-    pub(super) fn poll_frame(
-        &mut self,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Segments>, BoxError>>> {
+    pub(super) fn poll_frame(&mut self, context: &mut Context<'_>) -> Poll<NextFrame> {
         self.set_bytes_in_flight(0);
         let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
         if let Some(Ok(frame)) = &frame {

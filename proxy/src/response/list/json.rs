@@ -77,12 +77,12 @@ fn metadata(meta: &ListMeta, layout: JsonLayout) -> String {
 // === impl ItemEncoder ===
 
 impl ItemEncoder {
-    pub(super) fn new(spec: &MirrorSpec, form: ResponseFormat) -> Self {
+    pub(super) fn new(spec: &MirrorSpec, format: ResponseFormat) -> Self {
         let (type_meta, empty_list) = match spec.layout() {
             JsonLayout::Struct | JsonLayout::Alphabetical => (None, "[]"),
             JsonLayout::Metadata => (Some(type_meta(spec)), "null"),
         };
-        let indenter = form.is_pretty.then(Indenter::default);
+        let indenter = format.is_pretty.then(Indenter::default);
         Self { has_any: false, type_meta, empty_list, indenter }
     }
 
@@ -106,6 +106,7 @@ impl ItemEncoder {
         chunk.push(Bytes::from_static(end.as_bytes()));
     }
 
+    /// Indents a chunk if the client asked for pretty JSON.
     pub(super) fn finish(&mut self, chunk: Segments) -> Segments {
         match &mut self.indenter {
             Some(indenter) => indenter.indent(&chunk).into(),

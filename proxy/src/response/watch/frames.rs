@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use weir_core::message::{EventKind, InterestEvent};
-use weir_core::mirror::{BookmarkTemplate, Format, JsonLayout, MirrorSpec};
+use weir_core::mirror::{Format, JsonLayout, MirrorSpec};
 use weir_core::protobuf::{Message, UNKNOWN_TAIL, push_open, varint_len};
-use weir_core::{Object, ResourceVersion, Status};
+use weir_core::{Object, Status};
 
 use crate::response::body::Segments;
 use crate::response::prefixed::PrefixedBatch;
@@ -88,17 +88,8 @@ impl EventEncoder {
         }
     }
 
-    /// An ordinary bookmark.
-    pub(super) fn bookmark(&self, template: &BookmarkTemplate, at: ResourceVersion) -> Segments {
-        self.bookmark_event(template.plain(at))
-    }
-
-    /// The bookmark that ends the initial events.
-    pub(super) fn end_bookmark(&self, template: &BookmarkTemplate, at: ResourceVersion) -> Segments {
-        self.bookmark_event(template.end(at))
-    }
-
-    fn bookmark_event(&self, object: Vec<u8>) -> Segments {
+    /// Encodes a BOOKMARK event.
+    pub(super) fn bookmark_event(&self, object: Vec<u8>) -> Segments {
         let mut segments = Segments::default();
         match &self.0 {
             Layout::Json { .. } => {

@@ -13,7 +13,7 @@ use weir_core::message::{Change, ChangeKind, FeedMessage, ListChunk, ListId};
 use weir_core::object::ObjectSchema;
 use weir_core::selector::FieldTable;
 use weir_core::{MirrorId, SlotSet, SourceId, Statement, WindowBounds};
-use weir_shard_node::shard::cell::NodeCell;
+use weir_shard_node::shard::cell::ShardCell;
 
 use super::*;
 use crate::drain::Drain;
@@ -32,7 +32,7 @@ const LISTED_BYTES: usize = 800_000;
 struct Fixture {
     listed: u64,
     spec: MirrorSpec,
-    node: Arc<NodeCell>,
+    node: Arc<ShardCell>,
     fanout: Arc<Fanout>,
     drain: Drain,
     _tasks: JoinSet<()>,
@@ -66,7 +66,7 @@ impl Fixture {
         let schema = ObjectSchema::new(FieldTable::of(&id.resource, None).unwrap()).unwrap();
         let (kind, is_namespaced, form) = ("ConfigMap".into(), true, JsonForm::BuiltIn);
         let spec = MirrorSpec { id, kind, is_namespaced, form, schema: Arc::new(schema) };
-        let node = Arc::new(NodeCell::new(SlotSet::of_shard(0, 1), WindowBounds::default()));
+        let node = Arc::new(ShardCell::new(SlotSet::of_shard(0, 1), WindowBounds::default()));
         let fanout = Arc::new(Fanout::new(Shards::local(vec![node.clone()])));
         let mut tasks = JoinSet::new();
         tasks.spawn(fanout.clone().run());

@@ -36,7 +36,7 @@ impl Fixture {
         let permit = self.acceptor.reserve().await;
         let (stream, from) = self.listener.accept().await.unwrap();
         let permit = self.acceptor.admit_address(permit, from.ip()).unwrap();
-        self.acceptor.handshake(stream, permit, &self.tls).await.map(|(_, counted)| counted)
+        self.acceptor.handshake(stream, permit, &self.tls).await.map(|(_, permit)| permit)
     }
 
     async fn connected(&self) -> io::Result<client::TlsStream<TcpStream>> {

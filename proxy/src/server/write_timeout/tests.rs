@@ -66,7 +66,7 @@ async fn an_unread_response_is_aborted_and_its_body_dropped() {
 
 #[tokio::test(start_paused = true)]
 async fn a_response_that_was_never_polled_is_aborted() {
-    let Fixture { write_timeout, timed_body: _answering, bytes, .. } = fixture();
+    let Fixture { write_timeout, timed_body: _unread, bytes, .. } = fixture();
     bytes.send(b"first").await.unwrap();
     assert!(are_all_aborted(&write_timeout, 10 * TIMEOUT).await);
     assert!(bytes.is_closed());
@@ -118,7 +118,7 @@ async fn a_check_does_not_replace_the_readers_waker() {
 async fn a_connection_lives_for_as_long_as_one_of_its_requests_does() {
     let Fixture { activity, write_timeout, timed_body: _unread, bytes, .. } = fixture();
     bytes.send(b"unread").await.unwrap();
-    let unanswered = activity.begin();
+    let pending_request = activity.begin();
     let (mut read, more) = track_response(&write_timeout, &activity);
     assert!(read.frame().now_or_never().is_none());
     assert!(!are_all_aborted(&write_timeout, 10 * TIMEOUT).await);
@@ -127,6 +127,6 @@ async fn a_connection_lives_for_as_long_as_one_of_its_requests_does() {
     assert_eq!(text(&mut read).await, "event");
     drop(read);
     assert!(!are_all_aborted(&write_timeout, 10 * TIMEOUT).await, "one request has no response yet");
-    drop(unanswered);
+    drop(pending_request);
     assert!(are_all_aborted(&write_timeout, TIMEOUT).await);
 }
