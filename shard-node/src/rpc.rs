@@ -22,7 +22,7 @@ mod testing;
 mod tests;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 
 use tonic::{Request, Response, Status, Streaming};
 use weir_core::message::{ObjectCount, ShardReadError};
@@ -40,9 +40,8 @@ use self::access::Method;
 use self::bulk::BulkReadLimiter;
 use self::metrics::ShardServiceMetrics;
 use self::mirrors::ServedMirrors;
-use self::sender::ResponseStream;
+use self::sender::{ResponseSender, ResponseStream, SendError};
 use crate::host::HostedMirror;
-use crate::shard::SessionId;
 use crate::shard::cell::StoreStatus;
 
 /// Serves the mirrors of this process. Clones share the same state.
@@ -101,8 +100,8 @@ impl Shard for ShardService {
             Err(reason) => sender.send_only((&ListResponse::Unanswered(reason)).into()),
             Ok(hosted) => {
                 let request = list.resolve(hosted.spec.schema.table())?;
-                let task = list::run(self.0.clone(), caller, hosted, request, sender);
-                self.0.lifecycle.spawn("list", task);
+                let read = async move |sender: &_| list::stream(&hosted.cell, request, sender).await;
+                self.0.lifecycle.spawn("list", self.0.clone().stream_read(caller, sender, read));
             }
         }
         Ok(Response::new(responses))
@@ -117,8 +116,8 @@ impl Shard for ShardService {
             Err(reason) => sender.send_only((&LogResponse::Unanswered(reason)).into()),
             Ok(hosted) => {
                 let request = log.resolve(hosted.spec.schema.table())?;
-                let task = log::run(self.0.clone(), caller, hosted, request, sender);
-                self.0.lifecycle.spawn("log", task);
+                let read = async move |sender: &_| log::stream(&hosted, request, sender).await;
+                self.0.lifecycle.spawn("log", self.0.clone().stream_read(caller, sender, read));
             }
         }
         Ok(Response::new(responses))
@@ -137,10 +136,7 @@ impl Shard for ShardService {
             }
             Err(reason) => Err(reason),
         };
-        let response = match counted {
-            Ok(counted) => CountResponse::Counted(counted),
-            Err(reason) => CountResponse::Unanswered(reason),
-        };
+        let response = counted.map_or_else(CountResponse::Unanswered, CountResponse::Counted);
         Ok(Response::new((&response).into()))
     }
 
@@ -155,9 +151,23 @@ impl Shard for ShardService {
 // === impl ShardServiceState ===
 
 impl ShardServiceState {
-    /// Allocates a session id that is unique in this process.
-    fn next_session_id(&self) -> SessionId {
-        SessionId(self.last_session_id.fetch_add(1, Ordering::Relaxed) + 1)
+    /// Runs a streamed read under a permit. The wait for the permit ends if the peer closes the stream or
+    /// shutdown starts.
+    async fn stream_read<T>(
+        self: Arc<Self>,
+        caller: Caller,
+        sender: ResponseSender<T>,
+        read: impl AsyncFnOnce(&ResponseSender<T>) -> Result<(), SendError>,
+    ) {
+        let _permit = tokio::select! {
+            biased;
+            () = sender.closed() => return,
+            () = sender.stopping() => return sender.end(SendError::ShuttingDown.into()).await,
+            permit = self.bulk.acquire(caller) => permit,
+        };
+        if let Err(error) = read(&sender).await {
+            sender.end(error.into()).await;
+        }
     }
 
     /// Looks up the mirror of a request. Fails unless this node has it and holds all the slots.

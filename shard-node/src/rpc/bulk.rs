@@ -5,7 +5,6 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use weir_core::message::{CountRequest, ObjectCount, ShardReadError, SnapshotStart};
 use weir_daemon::peer::Caller;
 
-use super::sender::{ResponseSender, SendError};
 use crate::shard::cell::ShardCell;
 
 /// The most reads in flight for proxies; further ones wait. Each references a chunk of up to 2,000 objects
@@ -39,20 +38,6 @@ impl BulkReadLimiter {
             Caller::Shard { .. } => &self.nodes,
         };
         pool.acquire().await.expect("the semaphore is never closed")
-    }
-
-    /// Waits for a permit for a streamed response, unless the peer closes the stream or shutdown starts.
-    pub(super) async fn acquire_for_stream<T>(
-        &self,
-        caller: Caller,
-        sender: &ResponseSender<T>,
-    ) -> Result<SemaphorePermit<'_>, SendError> {
-        tokio::select! {
-            biased;
-            () = sender.closed() => Err(SendError::Closed),
-            () = sender.stopping() => Err(SendError::ShuttingDown),
-            permit = self.acquire(caller) => Ok(permit),
-        }
     }
 
     /// Counts the matching objects under a permit, yielding between chunks.

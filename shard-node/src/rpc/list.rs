@@ -5,34 +5,15 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use weir_core::message::{SnapshotChunk, SnapshotRequest, SnapshotStart};
-use weir_daemon::peer::Caller;
 use weir_proto::read::ListResponse;
 use weir_proto::wire;
 
-use super::ShardServiceState;
 use super::batch::batch_len;
 use super::sender::{ResponseSender, SendError};
-use crate::host::HostedMirror;
 use crate::shard::cell::ShardCell;
 
 /// Streams chunks until the snapshot ends, the requested limit is reached, or a chunk cannot be served.
-pub(super) async fn run(
-    service: Arc<ShardServiceState>,
-    caller: Caller,
-    hosted: Arc<HostedMirror>,
-    request: SnapshotRequest,
-    sender: ResponseSender<wire::ListAnswer>,
-) {
-    let _permit = match service.bulk.acquire_for_stream(caller, &sender).await {
-        Ok(permit) => permit,
-        Err(error) => return sender.end(error.into()).await,
-    };
-    if let Err(error) = stream(&hosted.cell, request, &sender).await {
-        sender.end(error.into()).await;
-    }
-}
-
-async fn stream(
+pub(super) async fn stream(
     cell: &ShardCell,
     mut request: SnapshotRequest,
     sender: &ResponseSender<wire::ListAnswer>,

@@ -1,37 +1,18 @@
 //! Streams an interest's log as contiguous statements. The floor is checked again for each, and the response
 //! never goes beyond the store's frontier.
 
-use std::sync::Arc;
-
 use weir_core::message::LogRequest;
-use weir_daemon::peer::Caller;
 use weir_proto::read::LogResponse;
 use weir_proto::{MirrorRange, wire};
 
-use super::ShardServiceState;
 use super::batch::split_statement;
 use super::sender::{ResponseSender, SendError};
 use crate::host::HostedMirror;
 
 /// Streams statements until `to` or the frontier is reached, or a chunk cannot be served.
-pub(super) async fn run(
-    service: Arc<ShardServiceState>,
-    caller: Caller,
-    hosted: Arc<HostedMirror>,
-    request: LogRequest,
-    sender: ResponseSender<wire::LogAnswer>,
-) {
-    let _permit = match service.bulk.acquire_for_stream(caller, &sender).await {
-        Ok(permit) => permit,
-        Err(error) => return sender.end(error.into()).await,
-    };
-    if let Err(error) = stream(&hosted, request, &sender).await {
-        sender.end(error.into()).await;
-    }
-}
-
+///
 /// Always sends the first statement, but does not repeat a frontier that has not advanced.
-async fn stream(
+pub(super) async fn stream(
     hosted: &HostedMirror,
     mut request: LogRequest,
     sender: &ResponseSender<wire::LogAnswer>,

@@ -11,6 +11,7 @@ mod tests;
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -102,7 +103,7 @@ pub(super) async fn run(
 impl Session {
     fn new(service: Arc<ShardServiceState>, sender: ResponseSender<Encoded<wire::FromNode>>) -> Self {
         Self {
-            id: service.next_session_id(),
+            id: SessionId(service.last_session_id.fetch_add(1, Ordering::Relaxed) + 1),
             service,
             sender,
             notify: OutboxNotify { now: Arc::default(), later: Arc::default() },

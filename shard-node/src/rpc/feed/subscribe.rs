@@ -1,6 +1,7 @@
 //! The task that streams a feed to one remote subscriber. It ends when the subscriber disconnects, stops
 //! reading or falls behind the ring, or at shutdown.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use tonic::Status;
@@ -10,7 +11,7 @@ use weir_proto::feed::{FeedResponse, Subscribed};
 use weir_proto::{Encoded, MirrorRange, Protocol, wire};
 
 use super::encode::EncodingCache;
-use crate::feed_registry::{FeedUpdate, LocalSubscription, SubscriberLagged};
+use crate::feed_registry::{FeedUpdate, LocalSubscription};
 use crate::rpc::sender::{ResponseSender, SendError};
 
 /// A subscriber's slots and capabilities.
@@ -30,15 +31,6 @@ struct SubscriptionSender {
     next_part: u32,
 }
 
-/// The reason why a subscription ended.
-#[derive(Debug, thiserror::Error)]
-enum SubscriptionError {
-    #[error(transparent)]
-    Send(#[from] SendError),
-    #[error(transparent)]
-    Lagged(#[from] SubscriberLagged),
-}
-
 /// Streams the feed's messages until the subscription ends.
 pub(super) async fn run(
     subscription: LocalSubscription,
@@ -47,24 +39,21 @@ pub(super) async fn run(
     sender: ResponseSender<Encoded<wire::FeedAnswer>>,
 ) {
     let mut stream = SubscriptionSender { subscriber, encodings, sender, next_part: 0 };
-    let Err(error) = stream.run(subscription).await;
-    stream.sender.end(error.into()).await;
+    let Err(status) = stream.run(subscription).await;
+    stream.sender.end(status).await;
 }
 
 // === impl SubscriptionSender ===
 
 impl SubscriptionSender {
-    async fn run(
-        &mut self,
-        mut subscription: LocalSubscription,
-    ) -> Result<std::convert::Infallible, SubscriptionError> {
+    async fn run(&mut self, mut subscription: LocalSubscription) -> Result<Infallible, Status> {
         self.send(&FeedResponse::Subscribed(first_response(&subscription, self.subscriber.protocol))).await?;
         loop {
             let update = tokio::select! {
                 biased;
                 () = self.sender.stopping() => return Err(SendError::ShuttingDown.into()),
                 () = self.sender.closed() => return Err(SendError::Closed.into()),
-                update = subscription.next() => update?,
+                update = subscription.next() => update.map_err(|lagged| Status::out_of_range(lagged.to_string()))?,
             };
             match update {
                 FeedUpdate::Facts(facts) => self.send(&FeedResponse::Facts((*facts).clone())).await?,
@@ -107,14 +96,5 @@ fn first_response(subscription: &LocalSubscription, protocol: Protocol) -> Subsc
         spec: (*feed.spec).clone(),
         facts: feed.handle.facts().borrow().as_deref().cloned(),
         history: feed.handle.history(),
-    }
-}
-
-impl From<SubscriptionError> for Status {
-    fn from(error: SubscriptionError) -> Self {
-        match error {
-            SubscriptionError::Send(error) => error.into(),
-            SubscriptionError::Lagged(error) => Self::out_of_range(error.to_string()),
-        }
     }
 }
