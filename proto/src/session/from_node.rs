@@ -154,7 +154,10 @@ impl FlushEntry {
         use wire::said::What;
         let at = ResourceVersion::new;
         Ok(Self::Node(match entry {
-            What::Statement(statement) => NodeMessage::Said(deliveries(statement, schema)?),
+            What::Statement(wire::SessionStatement { source, after, to, events }) => {
+                let events = convert_all(events, |event| delivery(event, schema))?;
+                NodeMessage::Said(statement(source, after, to, events)?)
+            }
             What::Live(live) => NodeMessage::Live { id: OpenId(live.id), at: at(live.at) },
             What::NotMine(id) => NodeMessage::NotMine(OpenId(id)),
             What::Left(left) => NodeMessage::Left { id: OpenId(left.id), at: at(left.at) },
@@ -177,24 +180,23 @@ impl FlushEntry {
 
 impl From<&FlushEntry> for wire::said::What {
     fn from(entry: &FlushEntry) -> Self {
-        match entry {
-            FlushEntry::Node(NodeMessage::Said(statement)) => Self::Statement(statement.into()),
-            FlushEntry::Node(NodeMessage::Live { id, at }) => {
-                Self::Live(wire::Live { id: id.0, at: at.get() })
-            }
-            FlushEntry::Node(NodeMessage::NotMine(id)) => Self::NotMine(id.0),
-            FlushEntry::Node(NodeMessage::Left { id, at }) => {
-                Self::Left(wire::Left { id: id.0, at: at.get() })
-            }
-            FlushEntry::Node(NodeMessage::TooOld(id)) => Self::TooOld(id.0),
-            FlushEntry::Node(NodeMessage::Restored { highest, history }) => {
+        let message = match entry {
+            FlushEntry::Node(message) => message,
+            FlushEntry::Floor(floor) => return Self::Floor(floor.get()),
+        };
+        match message {
+            NodeMessage::Said(statement) => Self::Statement(statement.into()),
+            NodeMessage::Live { id, at } => Self::Live(wire::Live { id: id.0, at: at.get() }),
+            NodeMessage::NotMine(id) => Self::NotMine(id.0),
+            NodeMessage::Left { id, at } => Self::Left(wire::Left { id: id.0, at: at.get() }),
+            NodeMessage::TooOld(id) => Self::TooOld(id.0),
+            NodeMessage::Restored { highest, history } => {
                 Self::Restored(wire::Restored { highest: highest.get(), history: history.get() })
             }
-            FlushEntry::Node(NodeMessage::History(history)) => Self::History(history.get()),
-            FlushEntry::Node(NodeMessage::Named { id, edit, at }) => {
+            NodeMessage::History(history) => Self::History(history.get()),
+            NodeMessage::Named { id, edit, at } => {
                 Self::Named(wire::Named { id: id.0, edit: edit.get(), at: at.get() })
             }
-            FlushEntry::Floor(floor) => Self::Floor(floor.get()),
         }
     }
 }
@@ -224,18 +226,6 @@ impl From<&Delivery> for wire::Delivery {
             tags: tags.iter().map(tag).collect(),
         }
     }
-}
-
-fn deliveries(
-    encoded: wire::SessionStatement,
-    schema: &ObjectSchema,
-) -> Result<Statement<Delivery>, ProtocolError> {
-    statement(
-        encoded.source,
-        encoded.after,
-        encoded.to,
-        convert_all(encoded.events, |event| delivery(event, schema))?,
-    )
 }
 
 /// Validates an event, which must carry exactly the objects that its tags need.
