@@ -37,7 +37,7 @@ use crate::feed::metrics::FeedMetrics;
 use crate::feed::reflector::Reflector;
 use crate::feed::ring::ResumePosition;
 use crate::liveness::probe::UpstreamProbe;
-use memory::AbandonedFeeds;
+use crate::memory::AbandonedMirrors;
 use starting::DiscoveryError;
 
 /// How long a feed keeps running without subscribers: long enough for a rolling restart of all of them.
@@ -96,7 +96,8 @@ pub struct FeedRegistry {
     tick: Option<TickNamespace>,
     replicas: Option<Arc<dyn Replicas>>,
     feeds: Mutex<HashMap<MirrorId, watch::Sender<FeedState>>>,
-    abandoned: AbandonedFeeds,
+    /// The feeds that were abandoned at the memory limit.
+    abandoned: watch::Sender<AbandonedMirrors>,
 }
 
 // === impl RunningFeed ===
@@ -142,7 +143,7 @@ impl FeedRegistry {
             idle_timeout: IDLE_TIMEOUT,
             tick: None,
             replicas: None,
-            abandoned: AbandonedFeeds::default(),
+            abandoned: watch::Sender::default(),
             feeds: Mutex::default(),
         }
     }
@@ -227,7 +228,7 @@ impl FeedRegistry {
 
     /// Subscribes under the lock, so that a feed about to stop either sees the subscriber or is not found.
     fn lookup(self: &Arc<Self>, id: &MirrorId, position: ResumePosition) -> FeedLookup {
-        if self.abandoned.contains(id) {
+        if self.is_abandoned(id) {
             return FeedLookup::Refused(FeedStartError::Unmirrored(UnmirroredReason::Forbidden));
         }
         let mut feeds = self.feeds.lock();
@@ -275,7 +276,7 @@ impl FeedRegistry {
         tokio::select! {
             biased;
             () = self.until_idle(id, &handle) => {}
-            () = self.abandoned.until_contains(id) => drop(self.feeds.lock().remove(id)),
+            () = self.until_abandoned(id) => drop(self.feeds.lock().remove(id)),
             // The resource is gone or has changed; the next subscriber repeats discovery.
             () = reflector.run() => drop(self.feeds.lock().remove(id)),
         }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 use weir_core::policy::MirrorPolicy;
 use weir_core::{MirrorId, SlotSet, WindowBounds};
@@ -36,6 +36,7 @@ use crate::assembly::Assembly;
 use crate::feed::freshness::tick::TickNamespace;
 use crate::feed_registry::FeedRegistry;
 use crate::follower::{FeedFollower, FollowMetrics, FollowTimeouts, FollowerState};
+use crate::interval::delayed_interval;
 use crate::memory::AbandonedMirrors;
 use crate::peers::PeerNodes;
 use crate::shard::cell::ShardCell;
@@ -264,8 +265,7 @@ impl Host {
             return std::future::pending().await;
         }
         let mut checks =
-            interval((self.idle_timeout / IDLE_CHECKS_PER_TIMEOUT).max(Duration::from_millis(1)));
-        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            delayed_interval((self.idle_timeout / IDLE_CHECKS_PER_TIMEOUT).max(Duration::from_millis(1)));
         loop {
             checks.tick().await;
             let is_idle = |entry: &mut Entry| {

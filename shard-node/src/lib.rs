@@ -20,6 +20,7 @@ pub mod feed;
 pub mod feed_registry;
 pub mod follower;
 pub mod host;
+mod interval;
 pub mod liveness;
 pub mod memory;
 pub mod peers;

@@ -22,7 +22,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 use tracing::{error, info, warn};
 use weir_core::MirrorId;
 use weir_daemon::memory_pressure::MemoryPressure;
@@ -30,6 +30,7 @@ use weir_daemon::memory_pressure::MemoryPressure;
 pub use self::abandoned::AbandonedMirrors;
 pub use self::footprint::Footprint;
 pub use self::metrics::MemoryMetrics;
+use crate::interval::delayed_interval;
 use crate::shard::cell::ShardCell;
 use crate::store::{StoreStats, TREE_BYTES};
 
@@ -128,8 +129,7 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
 
     /// Checks the limit every `check_interval`, and more often while a list is loading. Runs until dropped.
     pub async fn run(self, check_interval: Duration) {
-        let mut ticks = interval(check_interval.min(LOADING_CHECK_INTERVAL));
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = delayed_interval(check_interval.min(LOADING_CHECK_INTERVAL));
         let mut next_check = Instant::now();
         loop {
             let now = ticks.tick().await;

@@ -15,7 +15,7 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tonic::Status;
 use tonic::transport::Channel;
 use tracing::warn;
@@ -31,6 +31,7 @@ use weir_proto::wire::shard_client::ShardClient;
 use weir_proto::{ProtocolError, wire};
 
 use self::liveness::PeerLiveness;
+use crate::interval::delayed_interval;
 
 /// The interval at which every node is polled for its windows.
 const POLL_INTERVAL: Duration = Duration::from_millis(350);
@@ -200,9 +201,8 @@ impl PeerNodes {
     }
 
     async fn poll_windows(&self) {
-        let mut rounds = interval(POLL_INTERVAL);
         // A burst of missed ticks after this process was paused would make the others appear to hang.
-        rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut rounds = delayed_interval(POLL_INTERVAL);
         let mut in_flight = FuturesUnordered::new();
         loop {
             tokio::select! {

@@ -18,6 +18,7 @@ use weir_core::window::Window;
 use weir_core::{History, MirrorId, SlotSet};
 use weir_daemon::members::NodeAddress;
 
+use self::copy::DonorClient;
 use crate::peers::PeerNodes;
 use crate::shard::cell::{ShardCell, StoreStatus};
 pub use copy::CopyError;
@@ -61,7 +62,8 @@ pub async fn copy_replica(
     started: Instant,
 ) -> bool {
     for donor in donors {
-        match copy::fetch_all(nodes, donor, spec, cell.slots()).await {
+        let client = DonorClient { nodes, donor, spec, slots: cell.slots() };
+        match client.fetch_all().await {
             Ok(copy) => {
                 let objects = copy.object_count();
                 let events = copy.event_count();
@@ -96,7 +98,8 @@ pub async fn catch_up(
         is_compatible && donor.window.contains(frontier) && donor.window.frontier > frontier
     };
     for donor in donors.iter().filter(has_log) {
-        match copy::fetch_log(nodes, donor, spec, cell.slots(), frontier).await {
+        let client = DonorClient { nodes, donor, spec, slots: cell.slots() };
+        match client.fetch_log(frontier).await {
             Ok(log) => {
                 log.install(cell, started.elapsed());
                 return cell.history_and_window().is_some_and(|(_, window)| window.frontier > frontier);

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::Instant;
 use weir_core::interest::Scope;
 use weir_core::message::{FeedMessage, ListChunk};
 use weir_core::mirror::MirrorFacts;
@@ -23,6 +23,7 @@ use super::list::PageSize;
 use super::list::memory::PageBytes;
 use super::metrics::FeedCounters;
 use super::ring::{self, ResumePosition, Ring, RingBounds, RingPoll, SubscriberDemand, SubscriberId};
+use crate::interval::delayed_interval;
 
 /// The capacity of a feed's ring.
 const DEFAULT_BOUNDS: RingBounds = RingBounds {
@@ -308,8 +309,7 @@ impl FeedHandle {
     /// Advances the ring's clock periodically; runs until dropped.
     pub(super) async fn run_ring_clock(&self) {
         let started = Instant::now();
-        let mut tick = tokio::time::interval(RING_CLOCK_INTERVAL);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut tick = delayed_interval(RING_CLOCK_INTERVAL);
         loop {
             tick.tick().await;
             self.update_ring(|ring| ring.pass_time(started.elapsed()));

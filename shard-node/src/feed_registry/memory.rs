@@ -3,41 +3,26 @@
 
 use std::sync::Arc;
 
-use tokio::sync::watch;
 use weir_core::MirrorId;
 
 use super::{FeedRegistry, RunningFeed};
-use crate::memory::AbandonedMirrors;
 
-/// The feeds that were abandoned at the memory limit.
-#[derive(Debug, Default)]
-pub(super) struct AbandonedFeeds {
-    mirrors: AbandonedMirrors,
-    changed: watch::Sender<()>,
-}
-
-// === impl AbandonedFeeds ===
-
-impl AbandonedFeeds {
-    /// Whether the feed's backoff is still running.
-    pub(super) fn contains(&self, id: &MirrorId) -> bool {
-        self.mirrors.retry_at(id).is_some()
+impl FeedRegistry {
+    /// Whether the feed was abandoned at the memory limit and its backoff is still running.
+    pub(super) fn is_abandoned(&self, id: &MirrorId) -> bool {
+        self.abandoned.borrow().retry_at(id).is_some()
     }
 
     /// Resolves when the feed is abandoned.
-    pub(super) async fn until_contains(&self, id: &MirrorId) {
+    pub(super) async fn until_abandoned(&self, id: &MirrorId) {
         // The sender lives in self, so the channel cannot close.
-        let _ = self.changed.subscribe().wait_for(|()| self.contains(id)).await;
+        let _ = self.abandoned.subscribe().wait_for(|abandoned| abandoned.retry_at(id).is_some()).await;
     }
-}
 
-// === impl FeedRegistry ===
-
-impl FeedRegistry {
     /// The running feeds that hold part of a list.
     pub(crate) fn listing(&self) -> Vec<Arc<RunningFeed>> {
         let ids: Vec<_> = self.feeds.lock().keys().cloned().collect();
-        let running = ids.iter().filter(|id| !self.abandoned.contains(id)).filter_map(|id| self.running(id));
+        let running = ids.iter().filter(|id| !self.is_abandoned(id)).filter_map(|id| self.running(id));
         running.filter(|feed| feed.handle.list_bytes() > 0).collect()
     }
 
@@ -45,8 +30,7 @@ impl FeedRegistry {
     /// that only watches goes on for the other nodes.
     pub(crate) fn abandon_if_listing(&self, id: &MirrorId) {
         if self.running(id).is_some_and(|feed| feed.handle.list_bytes() > 0) {
-            self.abandoned.mirrors.record(id);
-            self.abandoned.changed.send_replace(());
+            self.abandoned.send_modify(|abandoned| abandoned.record(id));
         }
     }
 }

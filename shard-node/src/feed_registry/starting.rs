@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use tokio::time::timeout;
 use tracing::debug;
 use weir_core::mirror::MirrorSpec;
@@ -22,9 +21,6 @@ const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(2);
 const UNMIRRORED_TTL: Duration = Duration::from_secs(5);
 /// How long a failure to reach upstream is cached.
 const UNREACHABLE_TTL: Duration = Duration::from_millis(500);
-
-/// A discovery request in flight to one instance.
-type DiscoveryFuture<'a, T> = BoxFuture<'a, Result<T, DescribeError>>;
 
 /// The reason why discovery failed.
 #[derive(Debug, thiserror::Error)]
@@ -45,9 +41,7 @@ pub enum DiscoveryError {
 
 /// Discovers the resource of a mirror.
 pub async fn describe(upstream: &Upstream, id: &MirrorId) -> Result<MirrorSpec, DiscoveryError> {
-    let discover = |connection: Connection| -> DiscoveryFuture<'_, MirrorSpec> {
-        Box::pin(async move { discovery::describe(&connection, id).await })
-    };
+    let discover = |connection| async move { discovery::describe(&connection, id).await };
     try_instances(upstream, 0, &id.group_resource(), discover).await
 }
 
@@ -57,12 +51,10 @@ pub async fn readable(
     id: &MirrorId,
     first: usize,
 ) -> Result<MirrorSpec, DiscoveryError> {
-    let discover = |connection: Connection| -> DiscoveryFuture<'_, MirrorSpec> {
-        Box::pin(async move {
-            let spec = discovery::describe(&connection, id).await?;
-            discovery::try_reading(&connection, &spec).await?;
-            Ok(spec)
-        })
+    let discover = |connection| async move {
+        let spec = discovery::describe(&connection, id).await?;
+        discovery::try_reading(&connection, &spec).await?;
+        Ok(spec)
     };
     try_instances(upstream, first, &id.group_resource(), discover).await
 }
@@ -72,25 +64,23 @@ pub async fn preferred(
     upstream: &Upstream,
     resource: &GroupResource,
 ) -> Result<GroupVersionResource, DiscoveryError> {
-    let discover = |connection: Connection| -> DiscoveryFuture<'_, GroupVersionResource> {
-        Box::pin(async move { discovery::preferred(&connection, resource).await })
-    };
+    let discover = |connection| async move { discovery::preferred(&connection, resource).await };
     try_instances(upstream, 0, resource, discover).await
 }
 
 /// Tries each instance until one gives a definitive response, including "not found". A 403 is not definitive:
 /// an apiserver that is starting may return it, and one instance that grants access is enough.
-async fn try_instances<'a, T>(
+async fn try_instances<T, F: Future<Output = Result<T, DescribeError>>>(
     upstream: &Upstream,
     first: usize,
     resource: &GroupResource,
-    discover: impl Fn(Connection) -> DiscoveryFuture<'a, T>,
+    discover: impl Fn(Connection) -> F,
 ) -> Result<T, DiscoveryError> {
     let instances = upstream.instances();
     let mut last_error = DiscoveryError::NoInstance;
     for offset in 0..instances.len() {
         let instance = &instances[(first + offset) % instances.len()];
-        let attempt = async { Ok(discover(instance.connect(Role::Feed).await?).await?) };
+        let attempt = async { Ok(Box::pin(discover(instance.connect(Role::Feed).await?)).await?) };
         let error = match timeout(DISCOVERY_TIMEOUT, attempt).await.unwrap_or(Err(DiscoveryError::Silent)) {
             Ok(value) => return Ok(value),
             Err(error) if error.is_definitive() => return Err(error),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::Instant;
 use tracing::warn;
 use weir_core::message::{FeedMessage, ShardReadError};
 use weir_core::statement::Gap;
@@ -16,10 +16,11 @@ use crate::feed::consistency::{ChecksumQuery, REPLICA_POLL_INTERVAL, ReplicaChec
 use crate::feed::handle::FeedHandle;
 use crate::feed::ring::{ResumePosition, RingPoll, SubscriberId};
 use crate::feed::subscription::Subscription;
+use crate::interval::delayed_interval;
 use crate::shard::cell::{ShardCell, StoreStatus};
 
 /// The interval at which a quiet window is trimmed; its shortest age bound is 75 s.
-const TRIM_INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const TRIM_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A shard in this process, as a feed compares it with upstream.
 #[derive(Debug)]
@@ -29,8 +30,7 @@ pub(crate) struct LocalReplica(pub(crate) Arc<ShardCell>);
 pub async fn run(feed: Arc<FeedHandle>, cell: Arc<ShardCell>, id: SubscriberId, started: Instant) {
     feed.consistency().add_replicas(Arc::new(LocalReplica(cell.clone())));
     let subscription = Subscription::new(feed, id, resume_position(&cell));
-    let mut trim = tokio::time::interval(TRIM_INTERVAL);
-    trim.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut trim = delayed_interval(TRIM_INTERVAL);
     loop {
         tokio::select! {
             biased;

@@ -213,19 +213,17 @@ fn initial_reached(at: ResourceVersion, resume: ResumePosition) -> ResourceVersi
 }
 
 fn to_event(response: FeedResponse, range: &MirrorRange) -> Result<FeedEvent, ProtocolError> {
-    Ok(match response {
-        FeedResponse::Statement { range: actual, statement } => {
-            if actual != *range {
-                return Err(ProtocolError::Invalid("feed_statement.slots"));
-            }
-            FeedEvent::Message(FeedMessage::Statement(statement))
+    Ok(FeedEvent::Message(match response {
+        FeedResponse::Statement { range: actual, statement } if actual == *range => {
+            FeedMessage::Statement(statement)
         }
-        FeedResponse::List { source: _, chunk } => FeedEvent::Message(FeedMessage::List(chunk)),
-        FeedResponse::Restored(history) => FeedEvent::Message(FeedMessage::Restored(history)),
-        FeedResponse::Written(written) => FeedEvent::Message(FeedMessage::Written(written)),
-        FeedResponse::Facts(facts) => FeedEvent::Facts(Arc::new(facts)),
+        FeedResponse::Statement { .. } => return Err(ProtocolError::Invalid("feed_statement.slots")),
+        FeedResponse::List { source: _, chunk } => FeedMessage::List(chunk),
+        FeedResponse::Restored(history) => FeedMessage::Restored(history),
+        FeedResponse::Written(written) => FeedMessage::Written(written),
+        FeedResponse::Facts(facts) => return Ok(FeedEvent::Facts(Arc::new(facts))),
         FeedResponse::Subscribed(_) => return Err(ProtocolError::Invalid("feed_answer.subscribed")),
-    })
+    }))
 }
 
 fn rpc_error(status: Status) -> FollowError {

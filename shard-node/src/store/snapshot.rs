@@ -2,7 +2,7 @@
 //! window separately, so writers never wait for a whole list.
 
 use std::collections::BTreeSet;
-use std::ops::Bound;
+use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
 use weir_core::interest::Interest;
@@ -111,13 +111,11 @@ impl StoreContent {
     /// Reads a chunk through the hash index. The cost depends on the size of the ranges, not of the mirror.
     fn read_ranges(&self, request: &SnapshotRequest, ranges: &[HashRange]) -> SnapshotChunk {
         let prefix = request.interest.scope.prefix();
-        let (start, _) = bounds(request.from.as_ref(), &prefix);
+        let remaining = bounds(request.from.as_ref(), &prefix);
+        let is_wanted = |key: &str| RangeBounds::<str>::contains(&remaining, key) && key.starts_with(&prefix);
         let mut keys = BTreeSet::new();
         for range in ranges {
-            keys.extend(
-                self.keys_in_range(*range)
-                    .filter(|key| is_in_range(key, start) && key.as_str().starts_with(&prefix)),
-            );
+            keys.extend(self.keys_in_range(*range).filter(|key| is_wanted(key.as_str())));
         }
         let versions = keys.iter().filter_map(|key| self.keys.get_key_value(*key));
         read_chunk(versions, request)
@@ -157,12 +155,4 @@ fn bounds<'a>(from: Option<&'a SnapshotStart>, prefix: &'a str) -> (Bound<&'a st
         Some(_) | None => Bound::Included(prefix),
     };
     (start, Bound::Unbounded)
-}
-
-fn is_in_range(key: &ObjectKey, start: Bound<&str>) -> bool {
-    match start {
-        Bound::Included(start) => key.as_str() >= start,
-        Bound::Excluded(start) => key.as_str() > start,
-        Bound::Unbounded => true,
-    }
 }

@@ -73,44 +73,11 @@ pub(super) struct ReplicaCopy {
 }
 
 /// A copy in progress from one donor.
-struct DonorClient<'a> {
-    nodes: &'a PeerNodes,
-    donor: &'a Donor,
-    spec: &'a MirrorSpec,
-    slots: SlotSet,
-}
-
-/// Copies a donor's content for the given slots.
-pub(super) async fn fetch_all(
-    nodes: &PeerNodes,
-    donor: &Donor,
-    spec: &MirrorSpec,
-    slots: SlotSet,
-) -> Result<ReplicaCopy, CopyError> {
-    let client = DonorClient { nodes, donor, spec, slots };
-    let mut last_error = CopyError::Changed;
-    for divisor in START_DIVISORS {
-        let window = client.window().await?;
-        match client.copy_from(start_revision(window, divisor)).await {
-            Err(CopyError::Unanswered(error @ ShardReadError::TooOld { .. })) => last_error = error.into(),
-            copied => return copied,
-        }
-    }
-    Err(last_error)
-}
-
-/// Copies a donor's log after a position, without a snapshot.
-pub(super) async fn fetch_log(
-    nodes: &PeerNodes,
-    donor: &Donor,
-    spec: &MirrorSpec,
-    slots: SlotSet,
-    after: ResourceVersion,
-) -> Result<ReplicaCopy, CopyError> {
-    let client = DonorClient { nodes, donor, spec, slots };
-    client
-        .catch_up(ReplicaCopy { history: donor.history, at: after, pages: Vec::new(), log: Vec::new() })
-        .await
+pub(super) struct DonorClient<'a> {
+    pub(super) nodes: &'a PeerNodes,
+    pub(super) donor: &'a Donor,
+    pub(super) spec: &'a MirrorSpec,
+    pub(super) slots: SlotSet,
 }
 
 /// The revision `1 / divisor` of the way from floor to frontier.
@@ -122,6 +89,27 @@ fn start_revision(window: Window, divisor: u64) -> ResourceVersion {
 // === impl DonorClient ===
 
 impl DonorClient<'_> {
+    /// Copies the donor's content.
+    pub(super) async fn fetch_all(&self) -> Result<ReplicaCopy, CopyError> {
+        let mut last_error = CopyError::Changed;
+        for divisor in START_DIVISORS {
+            let window = self.window().await?;
+            match self.copy_from(start_revision(window, divisor)).await {
+                Err(CopyError::Unanswered(error @ ShardReadError::TooOld { .. })) => {
+                    last_error = error.into();
+                }
+                copied => return copied,
+            }
+        }
+        Err(last_error)
+    }
+
+    /// Copies the donor's log after a position, without a snapshot.
+    pub(super) async fn fetch_log(&self, after: ResourceVersion) -> Result<ReplicaCopy, CopyError> {
+        let copy = ReplicaCopy { history: self.donor.history, at: after, pages: Vec::new(), log: Vec::new() };
+        self.catch_up(copy).await
+    }
+
     async fn window(&self) -> Result<Window, CopyError> {
         let mirror = &self.spec.id;
         let windows = self.nodes.windows(&self.donor.address, std::slice::from_ref(mirror)).await?;

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, OptionFuture};
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
+use tokio::time::Instant;
 use tracing::{debug, info, warn};
 use weir_core::message::FeedMessage;
 use weir_core::release::ReleaseAnnouncement;
@@ -16,14 +16,13 @@ use weir_daemon::members::NodeAddress;
 
 use super::FeedFollower;
 use crate::follower::FollowTimeouts;
-use crate::follower::local::resume_position;
+use crate::follower::local::{TRIM_INTERVAL, resume_position};
 use crate::follower::stream::{FeedEvent, FeedStream, FollowError, SubscribeParams};
+use crate::interval::delayed_interval;
 use crate::liveness::{FeedPhase, Liveness};
 
 /// The interval at which the follower checks the feed's health and looks for a better feed.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// The interval at which a quiet window is trimmed; its shortest age bound is 75 s.
-const TRIM_INTERVAL: Duration = Duration::from_secs(5);
 /// The retry delay for a preferred feed that reads from a different apiserver release.
 const OTHER_RELEASE_RETRY_DELAY: Duration = Duration::from_secs(60);
 
@@ -331,10 +330,4 @@ fn subscribe_after(follower: &FeedFollower, address: NodeAddress, delay: Duratio
             }
         }),
     }
-}
-
-fn delayed_interval(period: Duration) -> Interval {
-    let mut interval = interval(period);
-    interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    interval
 }
