@@ -230,13 +230,12 @@ fn process_retries_an_unreachable_upstream_and_exits_on_sigterm() {
             text.lines().map_while(Result::ok).for_each(|line| drop(sender.send(line)));
         });
         // Wait for two attempts to reach upstream.
-        for _ in 0..2 {
-            while !receiver.recv_timeout(LIMIT).expect(command).contains(" yet") {}
-        }
+        let lines = std::iter::from_fn(|| receiver.recv_timeout(LIMIT).ok()).take(50);
+        let attempts = lines.filter(|line| line.contains("cannot discover")).take(2).count();
         kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
         let (sender, receiver) = std::sync::mpsc::channel();
         std::thread::spawn(move || sender.send(child.wait()));
         let status = receiver.recv_timeout(LIMIT).expect("it ends").unwrap();
-        assert_eq!(status.code(), Some(0), "{command}");
+        assert_eq!((attempts, status.code()), (2, Some(0)), "{command}");
     }
 }

@@ -156,14 +156,14 @@ async fn unauthenticated_clients_have_their_own_connections() {
         (None, "bad", 2),
         (Some("wrong"), "bad", 3),
         (Some("good"), "good 2", 1),
-        (Some("also wrong"), "bad", 4),
-        (Some("wrong again"), "bad", 5),
-        (Some("also good"), "good 3", 6),
-        (Some("also good"), "good 4", 1),
+        (Some("also-wrong"), "bad", 4),
+        (Some("wrong-again"), "bad", 5),
+        (Some("also-good"), "good 3", 6),
+        (Some("also-good"), "good 4", 1),
         (Some("good"), "good 5", 1),
         // A known credential that becomes invalid closes the shared connection, but only once.
-        (Some("also good"), "bad", 1),
-        (Some("also good"), "bad", 7),
+        (Some("also-good"), "bad", 1),
+        (Some("also-good"), "bad", 7),
         (Some("good"), "good 6", 8),
     ] {
         send(&upstream, post(token, body)).await.unwrap();

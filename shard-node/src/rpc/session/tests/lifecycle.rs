@@ -70,7 +70,7 @@ async fn a_peer_without_a_common_version_is_refused() {
     peer.send(&ToNode::Hello(ProtocolRange::new(7, 9).unwrap())).await;
     let status = peer.end().await;
     assert_eq!(status.code(), Code::FailedPrecondition);
-    assert!(status.message().contains("protocols 7 to 9"), "{status}");
+    assert!(status.message().contains("versions 7 to 9"), "{status}");
 }
 
 #[tokio::test(start_paused = true)]
