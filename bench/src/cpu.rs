@@ -16,8 +16,6 @@ pub fn used() -> Duration {
     Duration::new(used.tv_sec as u64, used.tv_nsec as u32)
 }
 
-// === impl Utilization ===
-
 impl Utilization {
     /// Utilization from `used` CPU time in `within` wall time.
     pub fn of(used: Duration, within: Duration) -> Self {

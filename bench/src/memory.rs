@@ -27,8 +27,6 @@ pub struct Memory {
 #[derive(Clone, Copy, Debug)]
 pub struct Megabytes(pub usize);
 
-// === impl Memory ===
-
 impl Memory {
     /// Reads the current usage.
     pub fn now() -> Result<Self> {

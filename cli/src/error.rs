@@ -22,8 +22,6 @@ pub(crate) enum CliError {
     Stopped(String),
 }
 
-// === impl CliError ===
-
 impl CliError {
     /// A usage error with its causes on one line. Further lines, such as a parser's source excerpt, are
     /// dropped.

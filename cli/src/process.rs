@@ -55,8 +55,6 @@ pub(crate) fn block_on(command: impl Future<Output = Result<(), CliError>>) -> R
     result
 }
 
-// === impl Process ===
-
 impl Process {
     /// Initializes the process: logging, resource limits, signal handlers, metrics and the admin server.
     pub(crate) fn init(role: &'static str, common: &CommonArguments) -> Result<Self, CliError> {

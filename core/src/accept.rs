@@ -162,8 +162,6 @@ fn is_routed(accept: &str) -> bool {
         })
 }
 
-// === impl NegotiationRequest ===
-
 impl NegotiationRequest<'_> {
     fn encoding(&self, media: Media, has_pretty_parameter: bool) -> Encoding {
         match media {
@@ -189,8 +187,6 @@ impl NegotiationRequest<'_> {
     }
 }
 
-// === impl NegotiatedFormat ===
-
 impl NegotiatedFormat {
     /// Returns the format of watch events, or 406 for YAML. Call it after validating the options and setting
     /// up the watch, to keep kube-apiserver's order of errors.
@@ -206,8 +202,6 @@ impl NegotiatedFormat {
         Ok(Self { encoding, ..self })
     }
 }
-
-// === impl Encoding ===
 
 impl Encoding {
     /// The `Content-Type` of a response. Media type parameters of the request are never echoed.
@@ -228,8 +222,6 @@ impl Encoding {
     }
 }
 
-// === impl MetaVersion ===
-
 impl MetaVersion {
     /// The `apiVersion` of a converted object.
     pub fn api_version(self) -> &'static str {
@@ -240,8 +232,6 @@ impl MetaVersion {
     }
 }
 
-// === impl Media ===
-
 impl Media {
     fn content_type(self) -> &'static str {
         match self {
@@ -251,8 +241,6 @@ impl Media {
         }
     }
 }
-
-// === impl Status ===
 
 impl Status {
     /// Encodes the status as a response body.

@@ -9,8 +9,6 @@ use crate::resource_version::ResourceVersion;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Checksum(u64);
 
-// === impl Checksum ===
-
 impl Checksum {
     /// The checksum with this value.
     pub const fn new(value: u64) -> Self {

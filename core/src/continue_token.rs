@@ -76,8 +76,6 @@ pub enum TokenError {
 
 pub use go_json::GoJsonError;
 
-// === impl ContinueToken ===
-
 impl ContinueToken {
     /// A token that continues after `key`, which is relative to the list.
     pub fn after(key: &str, rv: ResourceVersion) -> Self {
@@ -139,15 +137,11 @@ fn is_clean(start: &str) -> bool {
     start.is_empty() || start.split('/').all(|segment| !matches!(segment, "" | "." | ".."))
 }
 
-// === impl TokenError ===
-
 impl From<TokenError> for Status {
     fn from(error: TokenError) -> Self {
         Self::bad_request(format!("invalid continue token: continue key is not valid: {error}"))
     }
 }
-
-// === impl Status ===
 
 impl Status {
     /// 410: a continue token has expired. The status carries a new token that continues in the latest state

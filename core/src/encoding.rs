@@ -30,8 +30,6 @@ pub enum Extent {
     Metadata,
 }
 
-// === impl MirrorEncoding ===
-
 impl MirrorEncoding {
     /// Full objects in JSON.
     pub const JSON: Self = Self { format: Format::Json, extent: Extent::Whole };
@@ -72,8 +70,6 @@ impl MirrorEncoding {
         }
     }
 }
-
-// === impl Format ===
 
 impl Format {
     /// The media type of lists and single objects.

@@ -58,8 +58,6 @@ pub(crate) fn quote_in_time(text: &str) -> String {
     quoted
 }
 
-// === impl NumberError ===
-
 impl NumberError {
     fn new(function: &'static str, text: &str, digits: &str) -> Self {
         let is_number = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());

@@ -26,8 +26,6 @@ pub struct HashRange {
 #[error("the start of a hash range must be less than its end")]
 pub struct EmptyRange;
 
-// === impl HashRange ===
-
 impl HashRange {
     /// The whole hash space.
     pub const ALL: Self = Self { first: 0, last: u64::MAX };

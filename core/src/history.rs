@@ -11,8 +11,6 @@ use std::fmt;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct History(u64);
 
-// === impl History ===
-
 impl History {
     /// The history before any known restore.
     pub const FIRST: Self = Self(0);

@@ -42,8 +42,6 @@ pub struct Interest {
     canonical: Box<str>,
 }
 
-// === impl Interest ===
-
 impl Interest {
     /// An interest in every object in `scope`.
     pub fn all_of(scope: Scope) -> Self {
@@ -136,8 +134,6 @@ impl Hash for Interest {
     }
 }
 
-// === impl Scope ===
-
 impl Scope {
     /// Whether the object is in the scope.
     pub fn contains(&self, object: &Object) -> bool {
@@ -161,8 +157,6 @@ impl Scope {
         self.namespace.as_deref().map_or_else(String::new, |namespace| format!("{namespace}/{name}"))
     }
 }
-
-// === impl FieldTerm ===
 
 impl FieldTerm {
     /// Whether the object matches the term.

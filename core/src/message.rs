@@ -206,8 +206,6 @@ pub enum FromNode {
     History(History),
 }
 
-// === impl Event ===
-
 impl Event for Change {
     fn rv(&self) -> ResourceVersion {
         self.rv
@@ -226,8 +224,6 @@ impl Event for Delivery {
     }
 }
 
-// === impl Interest ===
-
 impl Interest {
     /// The watch event type for a change from `previous` to `current`, or `None` if neither matches.
     pub fn event_kind(&self, previous: Option<&Object>, current: Option<&Object>) -> Option<EventKind> {
@@ -242,8 +238,6 @@ impl Interest {
     }
 }
 
-// === impl Delivery ===
-
 impl Delivery {
     /// The event for a registration tagged with `kind`, or `None` if the delivery lacks that object.
     pub fn for_tag(&self, kind: EventKind) -> Option<InterestEvent> {
@@ -254,8 +248,6 @@ impl Delivery {
         Some(InterestEvent { rv: self.rv, kind, object: object? })
     }
 }
-
-// === impl NamesEdit ===
 
 impl NamesEdit {
     /// The first update of a name set.
@@ -277,8 +269,6 @@ impl NamesEdit {
         Self(self.0.saturating_add(1))
     }
 }
-
-// === impl FeedMessage ===
 
 impl FeedMessage {
     /// A copy without the events and objects outside `slots`. A statement keeps its interval.

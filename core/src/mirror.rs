@@ -67,8 +67,6 @@ pub enum JsonLayout {
     Alphabetical,
 }
 
-// === impl JsonForm ===
-
 impl JsonForm {
     /// Whether the resource is built in or custom.
     pub fn family(self) -> Family {
@@ -78,8 +76,6 @@ impl JsonForm {
         }
     }
 }
-
-// === impl MirrorSpec ===
 
 impl MirrorSpec {
     /// The `apiVersion` of the mirror's objects and lists.

@@ -73,8 +73,6 @@ enum FieldContent {
     Decoded(Box<str>),
 }
 
-// === impl ObjectKey ===
-
 impl ObjectKey {
     /// Builds a key. An empty namespace means cluster-scoped.
     pub fn new(namespace: &str, name: &str) -> Self {
@@ -120,8 +118,6 @@ impl fmt::Display for ObjectKey {
         f.write_str(&self.0)
     }
 }
-
-// === impl Object ===
 
 impl Object {
     /// Parses and copies an object from an upstream list or watch event.
@@ -266,8 +262,6 @@ impl Object {
         std::str::from_utf8(span.of(&self.bytes)).unwrap_or_default()
     }
 }
-
-// === impl FieldContent ===
 
 impl FieldContent {
     /// Maps a missing or empty value to `Absent`. Upstream omits `false` and 0, and `FieldTable` resolves

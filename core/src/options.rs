@@ -76,8 +76,6 @@ enum DecodeError {
     Fields(#[from] FieldSelectorError),
 }
 
-// === impl ListOptions ===
-
 impl ListOptions {
     /// Decodes the options. Returns 400 for an invalid number or selector, reporting numbers first regardless
     /// of their order in the query.
@@ -138,8 +136,6 @@ impl ListOptions {
         Ok(options)
     }
 }
-
-// === impl ShardText ===
 
 impl ShardText {
     fn of(query: &Query) -> Self {

@@ -17,8 +17,6 @@ pub struct MirrorPolicy {
     pub named: BTreeSet<GroupResource>,
 }
 
-// === impl MirrorPolicy ===
-
 impl MirrorPolicy {
     /// Whether the resource may be mirrored.
     pub fn allows(&self, resource: &GroupVersionResource) -> bool {

@@ -25,8 +25,6 @@ struct Pair {
     value: String,
 }
 
-// === impl Query ===
-
 impl Query {
     /// Parses a query string without its leading `?`. Never fails: see [`Query::dropped`].
     pub fn parse(raw: &str) -> Self {

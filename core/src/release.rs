@@ -46,8 +46,6 @@ pub struct ReleaseAnnouncement {
     pub imprint: Option<MirrorDigest>,
 }
 
-// === impl Release ===
-
 impl Release {
     /// The release with this version string.
     pub fn named(version: &str) -> Self {
@@ -65,16 +63,12 @@ impl Release {
     }
 }
 
-// === impl ContentRelease ===
-
 impl ContentRelease {
     /// Whether both are equal or either is unknown.
     pub fn is_compatible_with(self, other: Self) -> bool {
         self == other || [self, other].contains(&Self::Unknown)
     }
 }
-
-// === impl MirrorDigest ===
 
 impl MirrorDigest {
     /// The digest of an empty mirror at `at`.

@@ -89,8 +89,6 @@ pub enum RequestInfoError {
     NoResource,
 }
 
-// === impl RequestInfo ===
-
 impl RequestInfo {
     /// Parses a request. `raw_path` is the undecoded path, without the query.
     pub fn parse(method: &str, raw_path: &str, query: &Query) -> Result<Self, RequestInfoError> {
@@ -224,8 +222,6 @@ fn decode(raw: &str) -> Result<String, RequestInfoError> {
     let decoded: Vec<u8> = percent_encoding::percent_decode_str(raw).collect();
     String::from_utf8(decoded).map_err(|_| RequestInfoError::NotUtf8)
 }
-
-// === impl Verb ===
 
 impl Verb {
     /// The verb as written in RBAC rules.

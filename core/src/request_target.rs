@@ -30,8 +30,6 @@ pub struct RequestTarget {
     query: String,
 }
 
-// === impl RequestTarget ===
-
 impl RequestTarget {
     /// Starts from a path that is already escaped: a literal, or the path of a client's request.
     pub fn from_escaped_path(path: &str) -> Self {

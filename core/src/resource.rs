@@ -55,8 +55,6 @@ pub enum Family {
     Custom,
 }
 
-// === impl GroupResource ===
-
 impl GroupResource {
     /// Splits `plural` or `plural.group` at the first dot.
     pub fn parse(text: &str) -> Self {
@@ -70,8 +68,6 @@ impl fmt::Display for GroupResource {
         write_group_resource(f, &self.group, &self.resource)
     }
 }
-
-// === impl GroupVersionResource ===
 
 impl GroupVersionResource {
     /// Creates an identifier from its parts.

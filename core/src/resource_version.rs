@@ -13,8 +13,6 @@ pub struct ResourceVersion(u64);
 #[error("invalid resourceVersion")]
 pub struct NotAResourceVersion;
 
-// === impl ResourceVersion ===
-
 impl ResourceVersion {
     /// The lowest value, which means "any state" in the API. No object has it.
     pub const ZERO: Self = Self(0);

@@ -137,8 +137,6 @@ pub fn identify(bytes: &[u8]) -> Result<ScannedObject<'_>, ScanError> {
     walk::JsonScanner::new(Cursor::new(bytes)?, &FieldPaths::default()).identify()
 }
 
-// === impl Span ===
-
 impl Span {
     /// The span `start..end`. Both offsets must be below 4 GiB.
     pub(crate) fn new(start: usize, end: usize) -> Self {
@@ -166,8 +164,6 @@ impl Span {
     }
 }
 
-// === impl Text ===
-
 impl Text<'_> {
     /// Whether the value is empty or missing.
     pub fn is_empty(&self) -> bool {
@@ -179,8 +175,6 @@ impl Text<'_> {
         matches!(self.value, Cow::Borrowed(_))
     }
 }
-
-// === impl Part ===
 
 impl fmt::Display for Part {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -196,8 +190,6 @@ impl fmt::Display for Part {
         })
     }
 }
-
-// === impl ScannedObject ===
 
 impl ScannedObject<'_> {
     /// Sorts the labels by key and keeps the last of any duplicates.

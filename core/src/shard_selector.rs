@@ -103,8 +103,6 @@ pub enum ShardSelectorError {
 /// Formats a bound in canonical form: `0x` and at least 16 digits.
 struct Hex(u128);
 
-// === impl ShardSelector ===
-
 impl ShardSelector {
     /// Parses the `shardSelector` parameter.
     pub fn parse(text: &str) -> Result<Self, ShardSelectorError> {
@@ -146,8 +144,6 @@ impl fmt::Display for ShardSelector {
     }
 }
 
-// === impl ShardField ===
-
 impl ShardField {
     /// The field path as written in a selector.
     pub fn path(self) -> &'static str {
@@ -158,8 +154,6 @@ impl ShardField {
     }
 }
 
-// === impl Bound ===
-
 impl fmt::Display for Bound {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -169,15 +163,11 @@ impl fmt::Display for Bound {
     }
 }
 
-// === impl Hex ===
-
 impl fmt::Display for Hex {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:#018x}", self.0)
     }
 }
-
-// === impl ShardSelectorError ===
 
 impl From<ShardSelectorError> for Status {
     /// Maps to 400, because the request is invalid. kube-apiserver returns 500 without a reason.

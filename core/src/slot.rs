@@ -13,8 +13,6 @@ pub struct Slot(u8);
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct SlotSet([u64; 4]);
 
-// === impl Slot ===
-
 impl Slot {
     /// The number of slots.
     pub const COUNT: usize = 256;
@@ -39,8 +37,6 @@ impl Slot {
         Self::of(fnv1a64(uid.as_bytes()))
     }
 }
-
-// === impl SlotSet ===
 
 impl SlotSet {
     /// The empty set.
@@ -129,8 +125,6 @@ impl fmt::Debug for SlotSet {
         write!(f, "SlotSet({d:016x}{c:016x}{b:016x}{a:016x})")
     }
 }
-
-// === impl HashRange ===
 
 impl HashRange {
     /// The slots that overlap the range.

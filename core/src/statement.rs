@@ -48,8 +48,6 @@ pub struct Gap {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Progress(ResourceVersion);
 
-// === impl Statement ===
-
 impl<E: Event> Statement<E> {
     /// Creates a statement, validating its interval and event order. Statements from the network go through
     /// this.
@@ -108,8 +106,6 @@ impl<E: Event> Statement<E> {
         }
     }
 }
-
-// === impl Progress ===
 
 impl Progress {
     /// A receiver that has everything up to `at`, from a list or from a copy of a replica.

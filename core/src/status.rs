@@ -59,8 +59,6 @@ pub struct Cause {
     pub field: Cow<'static, str>,
 }
 
-// === impl Status ===
-
 impl Status {
     /// Creates a status without details.
     pub fn new(code: u16, reason: &'static str, message: impl Into<Cow<'static, str>>) -> Self {

@@ -30,8 +30,6 @@ pub struct Window {
     pub frontier: ResourceVersion,
 }
 
-// === impl WindowBounds ===
-
 impl WindowBounds {
     /// The default limits for one of `shards` shards, which split `free_bytes` between them.
     pub fn per_shard(shards: usize) -> Self {
@@ -51,8 +49,6 @@ impl Default for WindowBounds {
         }
     }
 }
-
-// === impl Window ===
 
 impl Window {
     /// Whether a snapshot at `at` can be served.

@@ -54,8 +54,6 @@ struct AdminState {
     metrics: Metrics,
 }
 
-// === impl AdminPort ===
-
 impl AdminPort {
     /// Binds a loopback address. Port 0 picks a free port. Must be called within a tokio runtime.
     pub fn bind(address: SocketAddr) -> Result<Self, AdminError> {
@@ -77,8 +75,6 @@ impl AdminPort {
         self.0.local_address()
     }
 }
-
-// === impl Admin ===
 
 impl Admin {
     /// Serves on `port` until [`Admin::shutdown`]. Marks `readiness` as draining when the process starts to shut

@@ -88,8 +88,6 @@ pub struct ClientPort {
     tls: Option<ClientTls>,
 }
 
-// === impl ClientTls ===
-
 impl ClientTls {
     /// Loads or generates the serving certificate. With `client_ca`, the listener also requests optional
     /// client certificates.
@@ -154,8 +152,6 @@ impl fmt::Debug for Inner {
     }
 }
 
-// === impl ServingCertificate ===
-
 impl ServingCertificate {
     fn new(certificate: ListenerCertificate) -> Result<(Self, Option<String>), TlsError> {
         let names = match certificate {
@@ -180,8 +176,6 @@ impl ResolvesServerCert for ServingCertificate {
         })
     }
 }
-
-// === impl ClientPort ===
 
 impl ClientPort {
     /// Binds `address`. Port 0 picks a free port. Must be called within a tokio runtime.

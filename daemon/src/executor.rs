@@ -24,8 +24,6 @@ enum OnShutdown {
     Cancel,
 }
 
-// === impl TaskExecutor ===
-
 impl TaskExecutor {
     /// An executor whose tasks run to completion, even during shutdown.
     pub fn new(lifecycle: Lifecycle, name: &'static str) -> Self {

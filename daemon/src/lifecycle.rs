@@ -88,8 +88,6 @@ struct TaskGuard {
     is_finished: bool,
 }
 
-// === impl Lifecycle ===
-
 impl Lifecycle {
     /// Creates a lifecycle with no tasks.
     pub fn new() -> Self {
@@ -238,8 +236,6 @@ impl Lifecycle {
     }
 }
 
-// === impl Shared ===
-
 impl Shared {
     fn stop(&self, cause: StopCause) {
         // Set the cause before cancelling, so that a task that sees the cancellation also sees the cause.
@@ -257,8 +253,6 @@ impl Shared {
     }
 }
 
-// === impl TaskTable ===
-
 impl TaskTable {
     fn insert(&mut self, name: Cow<'static, str>) -> u64 {
         let id = self.next_id;
@@ -267,8 +261,6 @@ impl TaskTable {
         id
     }
 }
-
-// === impl TaskGuard ===
 
 impl TaskGuard {
     fn finish(mut self) {
@@ -289,8 +281,6 @@ impl Drop for TaskGuard {
         }
     }
 }
-
-// === impl StopCause ===
 
 impl StopCause {
     /// Whether the cause is an internal failure, which warrants a nonzero exit code.

@@ -65,8 +65,6 @@ pub enum ListenError {
     },
 }
 
-// === impl SocketOptions ===
-
 impl Default for SocketOptions {
     /// Detects a dead peer within 45 s: 30 s idle, then 15 s of unacknowledged probes, 5 s apart.
     fn default() -> Self {
@@ -97,8 +95,6 @@ impl SocketOptions {
         set_user_timeout(&socket, self.unacknowledged)
     }
 }
-
-// === impl Listener ===
 
 impl Listener {
     /// Binds a loopback address. Port 0 picks a free port. Must be called within a tokio runtime.

@@ -33,8 +33,6 @@ pub fn most_peers_responded(responded: usize, others: usize) -> bool {
     responded > 0 && responded * 4 >= others * 3
 }
 
-// === impl Members ===
-
 impl Members {
     /// Creates a static member list. Reports all validation errors together.
     pub fn fixed(nodes: Vec<StaticNode>) -> Result<Self, MembersError> {

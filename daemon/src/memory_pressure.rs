@@ -20,8 +20,6 @@ pub enum RequestClass {
 /// The level at which all classes are rejected.
 const ALL: u8 = 2;
 
-// === impl MemoryPressure ===
-
 impl MemoryPressure {
     /// Whether new requests of a class are rejected.
     pub fn refuses(&self, class: RequestClass) -> bool {
@@ -43,8 +41,6 @@ impl MemoryPressure {
         RequestClass::at_level(level)
     }
 }
-
-// === impl RequestClass ===
 
 impl RequestClass {
     fn level(self) -> u8 {

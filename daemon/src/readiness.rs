@@ -55,8 +55,6 @@ enum Phase {
     Draining,
 }
 
-// === impl Readiness ===
-
 impl Readiness {
     /// Creates an empty set in the starting phase, which is not ready.
     pub fn new() -> Self {
@@ -118,8 +116,6 @@ impl Default for Readiness {
     }
 }
 
-// === impl Condition ===
-
 impl Condition {
     /// Sets the condition's value.
     pub fn set(&self, holds: bool) {
@@ -136,8 +132,6 @@ impl Drop for Condition {
         self.shared.change(|state| state.conditions.remove(&self.id));
     }
 }
-
-// === impl Shared ===
 
 impl Shared {
     fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
@@ -157,15 +151,11 @@ impl Shared {
     }
 }
 
-// === impl State ===
-
 impl State {
     fn is_ready(&self) -> bool {
         self.phase == Phase::Started && self.conditions.values().all(|check| check.holds)
     }
 }
-
-// === impl Phase ===
 
 impl Phase {
     /// The name of the phase's check. It states the requirement, so it also explains a failure.

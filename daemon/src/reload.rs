@@ -90,8 +90,6 @@ enum PollResult {
     Invalid(FileContents),
 }
 
-// === impl Reloadable ===
-
 impl<T, E> Reloadable<T, E>
 where
     T: Send + Sync + 'static,
@@ -154,8 +152,6 @@ impl<T, E> fmt::Debug for Reloadable<T, E> {
     }
 }
 
-// === impl ReloadMetrics ===
-
 impl ReloadMetrics {
     /// Registers the reload metrics.
     pub fn register(&self, registry: &mut Registry) {
@@ -181,8 +177,6 @@ impl ReloadMetrics {
         self.stale.get_or_create(&FileSetLabels { files }).set(i64::from(is_stale));
     }
 }
-
-// === impl Reloader ===
 
 impl<T, E> Reloader<T, E>
 where
@@ -239,8 +233,6 @@ where
         }
     }
 }
-
-// === impl FileContents ===
 
 impl FileContents {
     async fn read(files: &FileSet) -> Result<Self, TlsError> {

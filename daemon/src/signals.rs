@@ -30,8 +30,6 @@ enum Source {
     Scripted(tokio::sync::mpsc::Receiver<Signal>),
 }
 
-// === impl Signal ===
-
 impl fmt::Display for Signal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -40,8 +38,6 @@ impl fmt::Display for Signal {
         })
     }
 }
-
-// === impl Signals ===
 
 impl Signals {
     /// Installs handlers for SIGTERM and SIGINT.

@@ -102,8 +102,6 @@ pub fn provider() -> Arc<CryptoProvider> {
     CryptoProvider::get_default().map_or_else(|| Arc::new(ring::default_provider()), Arc::clone)
 }
 
-// === impl ServerTls ===
-
 impl ServerTls {
     /// Loads a certificate chain and key from PEM files.
     pub fn from_files(certificate: &Path, key: &Path) -> Result<Self, TlsError> {
@@ -119,8 +117,6 @@ impl ServerTls {
         Ok(Self { config: server_config(chain, key)?, ca_pem: Some(ca_pem) })
     }
 }
-
-// === impl SelfSigned ===
 
 impl SelfSigned {
     /// Generates a certificate for the loopback names and `names`.

@@ -41,8 +41,6 @@ pub struct WireCodec<E, D>(PhantomData<fn(E) -> D>);
 #[derive(Clone, Copy, Debug)]
 pub struct MessageCoder<T>(PhantomData<fn(T) -> T>);
 
-// === impl Encoded ===
-
 impl<M: Message + Default> Encoded<M> {
     /// Encodes a message now, so that its clones share the bytes.
     pub fn once(message: &M) -> Self {
@@ -65,8 +63,6 @@ impl<M: Message + Default> Encoded<M> {
         }
     }
 }
-
-// === impl Frame ===
 
 impl<M: Message + Default + 'static> Frame for M {
     fn length(&self) -> usize {
@@ -102,8 +98,6 @@ impl<M: Message + Default + 'static> Frame for Encoded<M> {
     }
 }
 
-// === impl WireCodec ===
-
 impl<E, D> Default for WireCodec<E, D> {
     fn default() -> Self {
         Self(PhantomData)
@@ -124,8 +118,6 @@ impl<E: Frame, D: Frame> Codec for WireCodec<E, D> {
         MessageCoder(PhantomData)
     }
 }
-
-// === impl MessageCoder ===
 
 impl<T: Frame> Encoder for MessageCoder<T> {
     type Item = T;

@@ -81,8 +81,6 @@ pub struct Subscribed {
     pub history: History,
 }
 
-// === impl Subscribe ===
-
 impl From<&Subscribe> for wire::Subscribe {
     fn from(subscribe: &Subscribe) -> Self {
         let Subscribe { spoken, range: MirrorRange { mirror, slots }, after, history, writer } = subscribe;
@@ -110,8 +108,6 @@ impl TryFrom<wire::Subscribe> for Subscribe {
         })
     }
 }
-
-// === impl FeedResponse ===
 
 impl FeedResponse {
     /// Wraps a feed message for a subscriber of `range`. `source` is the feed's upstream connection.
@@ -209,8 +205,6 @@ fn change(change: wire::Change, schema: &ObjectSchema) -> Result<Change, Protoco
     let object = object(change.object, schema)?;
     Ok(Change { rv: object.rv(), kind, object })
 }
-
-// === impl Subscribed ===
 
 impl From<&Subscribed> for wire::Subscribed {
     fn from(subscribed: &Subscribed) -> Self {

@@ -16,8 +16,6 @@ pub struct ProtocolRange {
     newest: Protocol,
 }
 
-// === impl Protocol ===
-
 impl Protocol {
     /// The first version.
     pub const V1: Self = Self(1);
@@ -27,8 +25,6 @@ impl Protocol {
         self.0
     }
 }
-
-// === impl ProtocolRange ===
 
 impl ProtocolRange {
     /// The versions that this process supports.

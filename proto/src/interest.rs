@@ -47,8 +47,6 @@ pub enum NamedTarget {
     NeverSet,
 }
 
-// === impl NamedInterest ===
-
 impl NamedInterest {
     /// Converts an interest whose fields refer to `table`.
     pub fn of(interest: &Interest, table: &FieldTable) -> Result<Self, ProtocolError> {
@@ -114,8 +112,6 @@ impl TryFrom<wire::Interest> for NamedInterest {
 pub(crate) fn interest(interest: Option<wire::Interest>) -> Result<NamedInterest, ProtocolError> {
     required(interest, "interest")?.try_into()
 }
-
-// === impl NamedTerm ===
 
 impl NamedTerm {
     fn of(term: &FieldTerm, table: &FieldTable) -> Result<Self, ProtocolError> {

@@ -34,8 +34,6 @@ pub struct FeedReport {
     pub error: Option<String>,
 }
 
-// === impl ReportRequest ===
-
 impl From<ReportRequest> for wire::ReportRequest {
     fn from(ReportRequest: ReportRequest) -> Self {
         Self { hello: Some(ProtocolRange::OURS.hello()) }
@@ -50,8 +48,6 @@ impl TryFrom<wire::ReportRequest> for ReportRequest {
         Ok(Self)
     }
 }
-
-// === impl FeedReports ===
 
 impl From<FeedReports> for wire::FeedReports {
     fn from(FeedReports(feeds): FeedReports) -> Self {

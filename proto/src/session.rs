@@ -43,8 +43,6 @@ pub struct Witness {
     pub hash: u64,
 }
 
-// === impl MirrorNumber ===
-
 impl MirrorNumber {
     /// Wraps a number; `None` for 0.
     pub fn new(number: u32) -> Option<Self> {
@@ -65,15 +63,11 @@ fn edit(number: u64) -> Result<NamesEdit, ProtocolError> {
     NamesEdit::new(number).ok_or(ProtocolError::Missing("edit"))
 }
 
-// === impl Registration ===
-
 impl Registration {
     fn read(mirror: u32, id: u64) -> Result<Self, ProtocolError> {
         Ok(Self { mirror: MirrorNumber::read(mirror)?, id: OpenId(id) })
     }
 }
-
-// === impl Witness ===
 
 impl Witness {
     /// The witness for the event that delivered `object`.

@@ -29,8 +29,6 @@ struct Shared {
     sinks: Vec<Sink>,
 }
 
-// === impl Audit ===
-
 impl Audit {
     /// Sends events for the resources of `policy` to all `sinks`. Without a sink, nothing is audited.
     pub fn new(policy: AuditPolicy, sinks: Vec<Sink>) -> Self {

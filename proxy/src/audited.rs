@@ -13,8 +13,6 @@ pub enum AuditPolicy {
     Only(BTreeSet<GroupResource>),
 }
 
-// === impl AuditPolicy ===
-
 impl AuditPolicy {
     /// Parses resource names from the command line. `*` means all.
     pub fn of(names: &[String]) -> Self {

@@ -103,8 +103,6 @@ pub struct Authorizer {
 #[derive(Debug, Default)]
 struct ForbiddenWarning(Mutex<Option<Instant>>);
 
-// === impl ForbiddenWarning ===
-
 impl ForbiddenWarning {
     /// Whether `caller` is a certificate user and upstream has recently forbidden such reviews.
     fn covers(&self, caller: &Caller) -> bool {
@@ -121,16 +119,12 @@ impl ForbiddenWarning {
     }
 }
 
-// === impl Permit ===
-
 impl Permit {
     /// The review's reason, if the resource is audited and upstream gave one.
     pub fn reason(&self) -> Option<Arc<str>> {
         self.reason.clone()
     }
 }
-
-// === impl Authorizer ===
 
 impl Authorizer {
     /// Creates an authorizer with default limits.

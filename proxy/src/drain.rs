@@ -76,8 +76,6 @@ struct Deadlines {
     latest: Instant,
 }
 
-// === impl Drain ===
-
 impl Drain {
     /// Creates a drain that has not begun.
     pub fn new() -> Self {
@@ -163,8 +161,6 @@ impl Drain {
     }
 }
 
-// === impl Period ===
-
 impl Period {
     fn at(&self, fraction: f64) -> Instant {
         self.begin + self.length.mul_f64(fraction)
@@ -181,8 +177,6 @@ impl Period {
         }
     }
 }
-
-// === impl DrainDeadline ===
 
 impl DrainDeadline {
     /// Whether the watch's deadline has passed.

@@ -81,8 +81,6 @@ pub struct Fresh {
     pub slot: Option<Slot>,
 }
 
-// === impl Fresh ===
-
 impl Fresh {
     /// The state at `revision`, without a proof.
     pub fn at(revision: ResourceVersion) -> Self {

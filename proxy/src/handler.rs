@@ -58,8 +58,6 @@ struct RequestContext<'a> {
     guard: &'a RequestGuard,
 }
 
-// === impl Proxy ===
-
 impl Proxy {
     /// Creates a proxy that serves from `mirrors` and ends client requests when `drain` begins.
     pub fn new(

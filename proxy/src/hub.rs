@@ -78,8 +78,6 @@ pub enum Read {
     Ended(End),
 }
 
-// === impl HubBounds ===
-
 impl Default for HubBounds {
     /// 4,096 events or 8 MiB: a few seconds of a busy resource, so that a slightly slow watch needs no
     /// replay.
@@ -87,8 +85,6 @@ impl Default for HubBounds {
         Self { max_events: 4_096, max_bytes: 8 << 20 }
     }
 }
-
-// === impl Hub ===
 
 impl Hub {
     /// Creates an empty hub for the events after `floor`.

@@ -37,8 +37,6 @@ pub struct LocalLink {
     outbox: Arc<OnceLock<Arc<Outbox>>>,
 }
 
-// === impl Link ===
-
 impl Link {
     /// Creates a link to a node in this process.
     pub fn local(cell: Arc<ShardCell>) -> Self {
@@ -130,8 +128,6 @@ impl Link {
         }
     }
 }
-
-// === impl LocalLink ===
 
 impl LocalLink {
     /// The local node, for synchronous calls.

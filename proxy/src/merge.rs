@@ -53,8 +53,6 @@ pub struct Merges {
     next_interest: u64,
 }
 
-// === impl Merges ===
-
 impl Merges {
     /// Creates the merges for `shards`, which must partition the slot space. Nodes are added with their
     /// sessions. `credit` is the flow-control window per registration; see [`CREDIT`].

@@ -19,8 +19,6 @@ pub struct PeerMetrics(pub Arc<Peers>);
 #[derive(Debug)]
 pub struct MirrorMetrics(pub Arc<Mirrors>);
 
-// === impl PeerMetrics ===
-
 impl Collector for PeerMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let Self(peers) = self;
@@ -31,8 +29,6 @@ impl Collector for PeerMetrics {
         counter(&mut encoder, "sessions_lost", help, peers.sessions_lost())
     }
 }
-
-// === impl MirrorMetrics ===
 
 impl Collector for MirrorMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {

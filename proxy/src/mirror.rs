@@ -73,8 +73,6 @@ struct RestoreFence {
     until: Instant,
 }
 
-// === impl Mirror ===
-
 impl Mirror {
     fn new(
         spec: Arc<MirrorSpec>,

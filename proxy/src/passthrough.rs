@@ -72,8 +72,6 @@ pub struct Passthrough {
     hasher: RandomState,
 }
 
-// === impl Passthrough ===
-
 impl Passthrough {
     /// Creates a passthrough that spawns upgrade tunnels on `lifecycle`.
     pub fn new(upstream: Upstream, lifecycle: Lifecycle) -> Self {

@@ -53,8 +53,6 @@ struct State {
     has_unavailable: bool,
 }
 
-// === impl Peers ===
-
 impl Peers {
     /// Creates an empty set. [`Peers::run`] populates it.
     pub fn new(dialer: Dialer, lifecycle: Lifecycle, shards: usize) -> Self {

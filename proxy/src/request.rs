@@ -66,8 +66,6 @@ pub struct ResponseFormat {
     pub is_pretty: bool,
 }
 
-// === impl ReadRequest ===
-
 impl ReadRequest {
     /// Parses a request. `Err` is the reason to pass it through if no mirror could serve it.
     pub fn parse(parts: &Parts) -> Result<Self, PassReason> {

@@ -90,8 +90,6 @@ struct ConnectionContext {
     client: ConnectionClient,
 }
 
-// === impl Server ===
-
 impl Server {
     /// Creates a server with default limits and timeouts.
     pub fn new(proxy: Arc<Proxy>, lifecycle: Lifecycle) -> Self {
@@ -293,8 +291,6 @@ impl Server {
         }
     }
 }
-
-// === impl ConnectionContext ===
 
 impl ConnectionContext {
     /// Counts a request as in flight and handles it. `adjust` makes the changes that the HTTP version needs.

@@ -34,8 +34,6 @@ struct Inner {
     links: ArcSwap<BTreeMap<NodeIndex, Link>>,
 }
 
-// === impl Shards ===
-
 impl Shards {
     /// Creates the shards, without any nodes yet.
     pub fn new(slots: Vec<SlotSet>) -> Self {

@@ -100,8 +100,6 @@ pub struct FeedRegistry {
     abandoned: watch::Sender<AbandonedMirrors>,
 }
 
-// === impl RunningFeed ===
-
 impl RunningFeed {
     /// Discovers a mirror's resource, starting at `first_instance` of upstream, and creates its feed. The caller
     /// runs the reflector.
@@ -122,8 +120,6 @@ impl RunningFeed {
         Ok((Self { spec, handle }, reflector))
     }
 }
-
-// === impl FeedRegistry ===
 
 impl FeedRegistry {
     /// Creates an empty registry.
@@ -321,8 +317,6 @@ impl FeedRegistry {
         usize::try_from(hash % self.upstream.instances().len().max(1) as u64).unwrap_or(0)
     }
 }
-
-// === impl FeedState ===
 
 impl FeedState {
     fn report(&self) -> FeedReport {

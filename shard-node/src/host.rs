@@ -114,8 +114,6 @@ struct Entry {
     last_used: Instant,
 }
 
-// === impl Host ===
-
 impl Host {
     /// Creates a host with no mirrors; see [`Host::start`].
     pub fn new(parts: HostParts) -> Arc<Self> {
@@ -307,8 +305,6 @@ impl Host {
         true
     }
 }
-
-// === impl Entry ===
 
 impl Entry {
     /// The store of this node's shard.

@@ -102,8 +102,6 @@ pub struct MemoryLimiter<H> {
     started: Instant,
 }
 
-// === impl StoreStats ===
-
 impl StoreStats {
     /// The bytes that count against the memory limit.
     pub fn accounted(&self) -> usize {
@@ -111,8 +109,6 @@ impl StoreStats {
         live_objects * TREE_BYTES + live_bytes + log_bytes + index_bytes
     }
 }
-
-// === impl MemoryLimiter ===
 
 impl<H: MemoryHolder> MemoryLimiter<H> {
     /// Creates a limiter for `limit` bytes. `started` is the epoch of the stores' clock.

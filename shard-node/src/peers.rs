@@ -67,8 +67,6 @@ pub struct PeerNodes {
     reports: Mutex<HashMap<NodeAddress, NodeReports>>,
 }
 
-// === impl PeerNodes ===
-
 impl PeerNodes {
     /// Creates the view of the node whose address is `own_address`.
     pub fn new(own_address: NodeAddress, members: Members, dialer: Dialer) -> Self {

@@ -58,8 +58,6 @@ struct ShardServiceState {
     last_session_id: AtomicU64,
 }
 
-// === impl ShardService ===
-
 impl ShardService {
     /// Creates the service. Sessions and response streams run as tasks of `lifecycle` and end at shutdown.
     pub fn new(mirrors: ServedMirrors, lifecycle: Lifecycle, metrics: ShardServiceMetrics) -> Self {
@@ -147,8 +145,6 @@ impl Shard for ShardService {
         Ok(Response::new((&windows).into()))
     }
 }
-
-// === impl ShardServiceState ===
 
 impl ShardServiceState {
     /// Runs a streamed read under a permit. The wait for the permit ends if the peer closes the stream or

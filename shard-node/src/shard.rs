@@ -51,8 +51,6 @@ pub struct MirrorShard {
     sessions: Sessions,
 }
 
-// === impl MirrorShard ===
-
 impl MirrorShard {
     /// Creates an empty shard.
     pub fn new(slots: SlotSet, bounds: WindowBounds) -> Self {

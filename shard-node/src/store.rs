@@ -111,8 +111,6 @@ pub enum ListOutcome {
     Ignored,
 }
 
-// === impl Store ===
-
 impl Store {
     /// An empty store for these slots.
     pub fn new(slots: SlotSet, bounds: WindowBounds) -> Self {
@@ -247,8 +245,6 @@ impl Store {
         self.content.as_ref().ok_or(ShardReadError::Empty)
     }
 }
-
-// === impl StoreContent ===
 
 impl StoreContent {
     fn from_list(at: ResourceVersion, objects: Vec<Arc<Object>>) -> Self {

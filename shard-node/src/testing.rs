@@ -26,8 +26,6 @@ pub(crate) fn table() -> FieldTable {
     FieldTable::of(&GroupVersionResource::new("", "v1", "pods"), None).unwrap()
 }
 
-// === impl Pod ===
-
 impl Pod {
     pub(crate) fn new(namespace: &str, name: &str, uid: &str) -> Self {
         let [namespace, name, uid] = [namespace, name, uid].map(str::to_owned);

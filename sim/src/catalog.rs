@@ -71,8 +71,6 @@ pub struct Catalog {
     unserved: BTreeSet<ResourceId>,
 }
 
-// === impl ResourceInfo ===
-
 impl ResourceInfo {
     /// A namespaced custom resource.
     pub fn custom(gvr: GroupVersionResource, kind: &str) -> Self {
@@ -120,8 +118,6 @@ impl fmt::Display for ResourceInfo {
         write!(f, "{}", self.gvr.group_resource())
     }
 }
-
-// === impl Catalog ===
 
 impl Catalog {
     /// The built-in resources.
@@ -192,8 +188,6 @@ struct BuiltIn {
     caching: Caching,
     tail: &'static str,
 }
-
-// === impl BuiltIn ===
 
 impl BuiltIn {
     const fn core(resource: &'static str, kind: &'static str, short: &'static str) -> Self {

@@ -83,15 +83,11 @@ const APPS: [&str; 5] = ["shop", "search", "mail", "ledger", "thumbs"];
 /// Maximum number of deleted names waiting to be recreated. Beyond it, the oldest is recreated immediately.
 const MAX_DELETED_NAMES: usize = 32;
 
-// === impl ChurnShape ===
-
 impl Default for ChurnShape {
     fn default() -> Self {
         Self { nodes: 5, namespaces: 3, pods: 40, config_maps: 12, gauges: 10 }
     }
 }
-
-// === impl Churn ===
 
 impl Churn {
     /// Creates the initial objects and returns the churn. Registers the custom resource if necessary.
@@ -260,8 +256,6 @@ impl Churn {
     }
 }
 
-// === impl Sim ===
-
 impl Sim {
     /// Spawns a task that runs one churn step per `interval` until the handle is dropped.
     pub fn run_churn(&self, mut churn: Churn, interval: Duration) -> ChurnHandle {
@@ -282,8 +276,6 @@ impl Sim {
         ChurnHandle { tasks, guard: stop.drop_guard() }
     }
 }
-
-// === impl ChurnHandle ===
 
 impl ChurnHandle {
     /// Stops the churn and waits for its task to exit.

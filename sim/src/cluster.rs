@@ -66,8 +66,6 @@ pub struct Cluster {
 
 const NAMESPACES: [&str; 4] = ["default", "kube-node-lease", "kube-public", "kube-system"];
 
-// === impl ClusterConfig ===
-
 impl Default for ClusterConfig {
     fn default() -> Self {
         Self {
@@ -81,8 +79,6 @@ impl Default for ClusterConfig {
         }
     }
 }
-
-// === impl Cluster ===
 
 impl Cluster {
     /// Creates a cluster with the default namespaces.

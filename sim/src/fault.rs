@@ -141,8 +141,6 @@ pub struct PlanShape {
     pub faults: usize,
 }
 
-// === impl RequestFilter ===
-
 impl RequestFilter {
     /// Matches every request for a resource.
     pub fn resource(resource: ResourceId) -> Self {
@@ -163,8 +161,6 @@ impl RequestFilter {
         self.verb.is_none_or(|own| own == verb) && (self.resource.is_none() || self.resource == resource)
     }
 }
-
-// === impl Rules ===
 
 impl Rules {
     pub(crate) fn add(&mut self, rule: Rule) {
@@ -201,8 +197,6 @@ impl Rules {
         self.take(verb, resource, |effect| (effect == expected).then_some(())).is_some()
     }
 }
-
-// === impl FaultPlan ===
 
 impl FaultPlan {
     /// Creates a plan from faults and the event counts at which they are due.

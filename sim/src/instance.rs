@@ -48,8 +48,6 @@ pub struct Instance {
     last_end: StreamEnd,
 }
 
-// === impl Instance ===
-
 impl Instance {
     /// Creates an instance whose watch history begins at the log's current revision.
     pub(crate) fn starting_on(log: &Log) -> Self {

@@ -25,8 +25,6 @@ pub enum Node {
     Object(Vec<(String, Node)>),
 }
 
-// === impl Node ===
-
 impl Node {
     /// Parses JSON text.
     ///
@@ -227,8 +225,6 @@ pub fn object<const N: usize>(pairs: [(&str, Node); N]) -> Node {
 }
 
 struct NodeVisitor;
-
-// === impl NodeVisitor ===
 
 impl<'de> Visitor<'de> for NodeVisitor {
     type Value = Node;

@@ -68,8 +68,6 @@ struct Version {
     object: Option<Arc<Object>>,
 }
 
-// === impl LogEvent ===
-
 impl LogEvent {
     /// The object's key.
     pub fn key(&self) -> &StoreKey {
@@ -81,8 +79,6 @@ impl LogEvent {
         self.object.uid()
     }
 }
-
-// === impl Log ===
 
 impl Log {
     /// An empty log at revision `head`.
@@ -219,8 +215,6 @@ impl Log {
         &mut self.tables[resource.0]
     }
 }
-
-// === impl Version ===
 
 impl Version {
     fn of(versions: &[Self], at: ResourceVersion) -> Option<&Arc<Object>> {

@@ -51,8 +51,6 @@ const METADATA_ORDER: [&str; 15] = [
     "managedFields",
 ];
 
-// === impl StoreKey ===
-
 impl StoreKey {
     /// The key of an object.
     pub fn new(namespace: Option<&str>, name: &str) -> Self {
@@ -86,8 +84,6 @@ impl fmt::Display for StoreKey {
         f.write_str(&self.0)
     }
 }
-
-// === impl Object ===
 
 impl Object {
     /// Builds an object from a tree whose metadata has name, UID, resourceVersion and, if namespaced, a

@@ -113,8 +113,6 @@ pub(crate) struct InstanceReader<'a> {
     pub(crate) info: &'a ResourceInfo,
 }
 
-// === impl ListVersion ===
-
 impl ListVersion {
     /// The lowest revision that an instance must have reached.
     fn min_revision(self) -> ResourceVersion {
@@ -134,15 +132,11 @@ impl ListVersion {
     }
 }
 
-// === impl ListQuery ===
-
 impl ListQuery {
     fn prefix(&self) -> String {
         self.namespace.as_ref().map_or_else(String::new, |namespace| format!("{namespace}/"))
     }
 }
-
-// === impl InstanceReader ===
 
 impl InstanceReader<'_> {
     /// Serves a list.

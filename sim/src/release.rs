@@ -19,8 +19,6 @@ pub enum Release {
     V1_37,
 }
 
-// === impl Release ===
-
 impl Release {
     /// The `minor` field of `/version`.
     pub(crate) fn minor(self) -> &'static str {

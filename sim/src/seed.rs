@@ -8,8 +8,6 @@ use rand::{Rng, SeedableRng};
 #[derive(Debug, Clone)]
 pub struct Seed(StdRng);
 
-// === impl Seed ===
-
 impl Seed {
     /// Creates a generator from a seed value.
     pub fn new(number: u64) -> Self {

@@ -13,8 +13,6 @@ pub struct Selection {
     pub fields: FieldSelector,
 }
 
-// === impl Selection ===
-
 impl Selection {
     /// All objects.
     pub fn everything() -> Self {

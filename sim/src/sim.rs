@@ -90,8 +90,6 @@ struct Shared {
 /// should drain it with [`Sim::take_requests`].
 const MAX_LOGGED_REQUESTS: usize = 65_536;
 
-// === impl SimConfig ===
-
 impl Default for SimConfig {
     fn default() -> Self {
         Self {
@@ -101,8 +99,6 @@ impl Default for SimConfig {
         }
     }
 }
-
-// === impl Timing ===
 
 impl Default for Timing {
     fn default() -> Self {
@@ -115,8 +111,6 @@ impl Default for Timing {
         }
     }
 }
-
-// === impl Sim ===
 
 impl Sim {
     /// Starts a simulation; nothing listens yet.
@@ -237,8 +231,6 @@ impl Sim {
         &self.0.timing
     }
 }
-
-// === impl InstanceHandle ===
 
 impl InstanceHandle {
     /// The instance's index.

@@ -82,8 +82,6 @@ pub struct ResourceAttributes {
     pub fields: Vec<String>,
 }
 
-// === impl User ===
-
 impl User {
     /// A member of `system:masters`.
     pub fn admin(name: &str) -> Self {
@@ -155,8 +153,6 @@ impl User {
     }
 }
 
-// === impl Attributes ===
-
 impl Attributes {
     /// The verb.
     pub fn verb(&self) -> &str {
@@ -176,8 +172,6 @@ impl Attributes {
         prefixed
     }
 }
-
-// === impl PolicyRule ===
 
 impl PolicyRule {
     /// Allows `verbs` on `resources` of `group`, cluster-wide.
@@ -222,8 +216,6 @@ impl PolicyRule {
     }
 }
 
-// === impl ResourceAttributes ===
-
 impl ResourceAttributes {
     /// The terms of a field selector; empty if it cannot be parsed.
     pub(crate) fn terms(selector: &str) -> Vec<String> {
@@ -231,8 +223,6 @@ impl ResourceAttributes {
         selector.requirements().iter().map(ToString::to_string).collect()
     }
 }
-
-// === impl Users ===
 
 impl Users {
     /// Maps a token to a user, replacing any earlier mapping.

@@ -106,8 +106,6 @@ pub struct Watch {
     end_mark: Option<ResourceVersion>,
 }
 
-// === impl Watch ===
-
 impl Watch {
     /// The watch request.
     pub fn query(&self) -> &WatchQuery {
@@ -124,8 +122,6 @@ impl Watch {
         in_namespace && self.query.selection.matches(object)
     }
 }
-
-// === impl InstanceReader ===
 
 impl InstanceReader<'_> {
     /// Opens a watch. `capacity` bounds the instance's history, in events.

@@ -83,8 +83,6 @@ pub(crate) struct LogWriter<'a> {
     pub(crate) info: &'a ResourceInfo,
 }
 
-// === impl Op ===
-
 impl Op {
     /// The resource that it changes.
     pub fn resource(&self) -> ResourceId {
@@ -96,8 +94,6 @@ impl Op {
         }
     }
 }
-
-// === impl LogWriter ===
 
 impl LogWriter<'_> {
     /// Applies a write.

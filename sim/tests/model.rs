@@ -27,8 +27,6 @@ mod tests {
         lists: usize,
     }
 
-    // === impl Reflector ===
-
     impl Reflector {
         fn start(cluster: &mut Cluster, instance: InstanceId, resource: ResourceId) -> Self {
             let mut reflector = Self {

@@ -137,8 +137,6 @@ pub enum CheckError {
     BeyondHistory(ResourceVersion),
 }
 
-// === impl Version ===
-
 impl Version {
     /// Returns this version with another resourceVersion. Replaces the text, so as not to depend on weir's
     /// implementation.

@@ -54,8 +54,6 @@ pub struct Upstream {
     revision: ResourceVersion,
 }
 
-// === impl Pod ===
-
 impl Pod {
     /// A pod without label, node and padding.
     pub fn new(namespace: &str, name: &str, uid: &str) -> Self {
@@ -90,8 +88,6 @@ impl Pod {
         )
     }
 }
-
-// === impl Upstream ===
 
 impl Upstream {
     /// An empty upstream whose first write follows `revision`.
@@ -186,8 +182,6 @@ impl Upstream {
         Object::parse(body, &self.schema).expect("a pod of the model is an object")
     }
 }
-
-// === impl ModelInterest ===
 
 impl ModelInterest {
     /// All pods.

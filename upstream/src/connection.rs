@@ -78,8 +78,6 @@ struct Http1Socket {
     sender: http1::SendRequest<RequestBody>,
 }
 
-// === impl Role ===
-
 impl Role {
     fn options(self) -> ConnectOptions {
         let pings = if self == Self::Feed { PingConfig::FEED } else { PingConfig::DEFAULT };
@@ -97,8 +95,6 @@ impl Role {
     }
 }
 
-// === impl Instance ===
-
 impl Instance {
     /// Opens a connection with weir's own credentials, for one role.
     pub async fn connect(self: &Arc<Self>, role: Role) -> Result<Connection, ConnectError> {
@@ -110,8 +106,6 @@ impl Instance {
         Ok(Connection { instance: Arc::clone(self), id, role, sockets })
     }
 }
-
-// === impl Connection ===
 
 impl Connection {
     /// The connection's id; with HTTP/1.1, that of the first TCP connection.

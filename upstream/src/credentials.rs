@@ -67,8 +67,6 @@ pub(crate) struct AuthHeaders {
     pub(crate) headers: HeaderMap,
 }
 
-// === impl TlsIdentity ===
-
 impl TlsIdentity {
     /// The HTTP/1.1-only variant of this identity.
     pub(crate) fn over_http1(self) -> Self {
@@ -83,8 +81,6 @@ impl TlsIdentity {
         matches!(self, Self::FrontProxy | Self::FrontProxyHttp1)
     }
 }
-
-// === impl CredentialStore ===
 
 impl CredentialStore {
     /// Builds the credentials of a configuration read from `origin`, and starts the task that reloads them.

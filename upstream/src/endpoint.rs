@@ -37,8 +37,6 @@ struct ConnectFailures {
     suspect_for: Duration,
 }
 
-// === impl Endpoint ===
-
 impl Endpoint {
     pub(crate) fn new(target: Target, credentials: Arc<CredentialStore>, lifecycle: Lifecycle) -> Self {
         Self { target, credentials, lifecycle, failures: Mutex::default(), responsiveness: Mutex::default() }

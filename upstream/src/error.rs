@@ -205,8 +205,6 @@ pub enum FailureKind {
 /// A boxed error, as used by bodies and services.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-// === impl ConnectError ===
-
 impl ConnectError {
     /// The class of this failure.
     pub fn kind(&self) -> FailureKind {
@@ -244,8 +242,6 @@ impl ConnectError {
     }
 }
 
-// === impl SendError ===
-
 impl SendError {
     /// The class of this failure.
     pub fn kind(&self) -> FailureKind {
@@ -258,8 +254,6 @@ impl SendError {
         }
     }
 }
-
-// === impl ForwardError ===
 
 impl ForwardError {
     pub(crate) fn no_front_proxy() -> Self {

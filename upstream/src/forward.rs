@@ -49,8 +49,6 @@ enum PoolKind {
     Own,
 }
 
-// === impl Upstream ===
-
 impl Upstream {
     /// Forwards a request on connections that carry none of weir's credentials. Its URI is a path and query.
     /// `Host` is set here; all other headers are up to the caller.
@@ -125,8 +123,6 @@ impl Upstream {
     }
 }
 
-// === impl PoolKind ===
-
 impl PoolKind {
     async fn check_out(
         self,
@@ -165,8 +161,6 @@ impl PoolKind {
         }
     }
 }
-
-// === impl ForwardedBody ===
 
 impl ForwardedBody {
     fn wrap(response: Response<Incoming>, connection: PooledConnection) -> Response<Self> {

@@ -30,8 +30,6 @@ pub(crate) struct FrontProxy {
     headers: RequestHeaders,
 }
 
-// === impl FrontProxy ===
-
 impl FrontProxy {
     /// Reads the key pair, and spawns the task that reloads it.
     pub(crate) fn start(

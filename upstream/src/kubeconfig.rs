@@ -46,8 +46,6 @@ pub enum ExportError {
     Encode(#[from] serde_json::Error),
 }
 
-// === impl Origin ===
-
 impl Origin {
     /// Returns the configuration, and an origin that names the context in use. A later `kubectl config use-context` must not
     /// make a reload send the credentials of another cluster to this one.

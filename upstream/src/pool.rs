@@ -125,8 +125,6 @@ struct StreamSlot {
     connections: Arc<Mutex<ConnectionSet>>,
 }
 
-// === impl Pool ===
-
 impl Pool {
     /// Creates an empty pool whose connections use `identity`.
     pub(crate) fn new(identity: TlsIdentity) -> Self {
@@ -206,16 +204,12 @@ impl Pool {
     }
 }
 
-// === impl ClassPools ===
-
 impl ClassPools {
     fn all(&self) -> [&SubPool; 4] {
         let Self { writes, reviews, streams, reads } = self;
         [writes, reviews, streams, reads]
     }
 }
-
-// === impl SubPool ===
 
 impl SubPool {
     fn new(identity: TlsIdentity, limiter: ConcurrencyLimiter) -> Self {
@@ -294,8 +288,6 @@ impl SubPool {
     }
 }
 
-// === impl PooledConnection ===
-
 impl PooledConnection {
     /// Removes the connection from the pool, because it is about to close.
     pub(crate) fn evict(&self) {
@@ -313,8 +305,6 @@ impl PooledConnection {
         lock(connections).insert_http1(sender);
     }
 }
-
-// === impl StreamSlot ===
 
 impl Drop for StreamSlot {
     fn drop(&mut self) {

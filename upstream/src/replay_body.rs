@@ -69,8 +69,6 @@ struct Attempt {
 #[error("this attempt was abandoned for a retry")]
 struct Abandoned;
 
-// === impl ReplayBudget ===
-
 impl Default for ReplayBudget {
     fn default() -> Self {
         Self::new(BUDGET_BYTES)
@@ -89,8 +87,6 @@ impl ReplayBudget {
         Arc::clone(&self.0).try_acquire_many_owned(u32::try_from(bytes).ok()?).ok()
     }
 }
-
-// === impl ReplayBody ===
 
 impl ReplayBody {
     /// Reserves memory for the copy, until the response begins.
@@ -162,8 +158,6 @@ fn expected_bytes(body: &RequestBody) -> usize {
     body.size_hint().upper().map_or(MAX_BODY_BYTES, |bytes| usize::try_from(bytes).unwrap_or(usize::MAX))
 }
 
-// === impl Shared ===
-
 impl Shared {
     /// The copied bytes that the latest attempt has yet to read.
     fn unread_data(&self) -> &[u8] {
@@ -205,8 +199,6 @@ impl Shared {
     }
 }
 
-// === impl BodyCopy ===
-
 impl BodyCopy {
     /// The copy with one more frame, or `None` if the frame does not fit.
     fn with(mut self, frame: &Frame<Bytes>) -> Option<Self> {
@@ -224,8 +216,6 @@ impl BodyCopy {
         Some(self)
     }
 }
-
-// === impl Attempt ===
 
 impl Body for Attempt {
     type Data = Bytes;

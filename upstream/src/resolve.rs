@@ -29,8 +29,6 @@ pub(crate) struct Target {
     pub(crate) base_path: String,
 }
 
-// === impl Target ===
-
 impl Target {
     /// Parses an upstream URL. `tls_server_name` replaces the host in certificate verification.
     pub(crate) fn new(url: &Uri, tls_server_name: Option<&str>) -> Result<Self, LoadError> {

@@ -105,8 +105,6 @@ pub(crate) enum SendFailure {
     TimedOut,
 }
 
-// === impl ConnectOptions ===
-
 impl ConnectOptions {
     /// The settings of a connection that many clients share.
     ///
@@ -237,8 +235,6 @@ where
     });
 }
 
-// === impl Transport ===
-
 impl Transport {
     /// Sets the request's URI and host for this instance and protocol, preserving the path byte for byte.
     pub(crate) fn set_uri(
@@ -320,8 +316,6 @@ fn join_cookies(headers: &mut HeaderMap) -> Result<(), http::Error> {
     Ok(())
 }
 
-// === impl Http2Connection ===
-
 impl Http2Connection {
     /// How long the acknowledgement of a ping has been outstanding.
     pub(crate) fn unresponsive_for(&self) -> Duration {
@@ -345,8 +339,6 @@ impl Http2Connection {
         self.max_streams.load(Ordering::Relaxed)
     }
 }
-
-// === impl SendFailure ===
 
 impl SendFailure {
     /// The connection's error; `None` for a timeout.

@@ -63,8 +63,6 @@ struct Shared {
     lifecycle: Lifecycle,
 }
 
-// === impl Upstream ===
-
 impl Upstream {
     /// Loads the configuration and runs the credential plugin, if any, without connecting. Must be called
     /// inside a Tokio runtime; later tasks are spawned through `lifecycle`.
@@ -230,8 +228,6 @@ impl fmt::Debug for Upstream {
         f.debug_struct("Upstream").field("instances", &self.0.instances.load()).finish_non_exhaustive()
     }
 }
-
-// === impl Shared ===
 
 impl Shared {
     /// Replaces the instances. Unchanged ones keep their connections.

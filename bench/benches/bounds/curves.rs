@@ -66,8 +66,6 @@ pub(crate) async fn measure(scale: Scale) -> Result<bool> {
     Ok(table.holds())
 }
 
-// === impl Curve ===
-
 impl Curve {
     async fn measure(&self, table: &mut Table, scale: Scale) -> Result<()> {
         let mut points = Vec::new();

@@ -149,8 +149,6 @@ async fn spawn_proxies(
     Ok(worker)
 }
 
-// === impl Writer ===
-
 impl Writer {
     /// Measures a process under `load`, after a warm-up.
     async fn sample(&mut self, worker: &mut Worker, load: Load) -> Result<LoadSample> {

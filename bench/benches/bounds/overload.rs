@@ -72,8 +72,6 @@ async fn run(name: &str, shape: CollectionShape, table: &mut Table) -> Result<()
     weir.end().await
 }
 
-// === impl Fixture ===
-
 impl Fixture {
     async fn start(shape: CollectionShape) -> Result<(Self, Server)> {
         let script = Arc::new(Script::new(Resource::PODS, shape));

@@ -110,8 +110,6 @@ fn median_p99(rounds: Vec<Vec<u64>>) -> u64 {
         .percentile(50)
 }
 
-// === impl BulkReader ===
-
 impl BulkReader {
     /// Starts the node and its reader. Also returns the node's address.
     async fn start(setup: &ClusterSetup) -> Result<(Self, String)> {
@@ -147,8 +145,6 @@ impl BulkReader {
         self.node.end().await
     }
 }
-
-// === impl LatencyProbe ===
 
 impl LatencyProbe {
     fn start(proxy: &ProxyNode, lifecycle: &Lifecycle) -> Self {

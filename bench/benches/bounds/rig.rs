@@ -85,8 +85,6 @@ struct Rig {
     released: u64,
 }
 
-// === impl Scale ===
-
 impl Scale {
     /// Parses the arguments after the measurement's name.
     pub(crate) fn read(arguments: &[String]) -> Result<Self> {
@@ -122,8 +120,6 @@ impl Scale {
         }
     }
 }
-
-// === impl Load ===
 
 impl Load {
     /// The baseline that measurements vary.
@@ -161,8 +157,6 @@ impl Load {
         self.watchers / self.shape.nodes
     }
 }
-
-// === impl Rig ===
 
 impl Rig {
     async fn measure(&mut self, server: &mut Server) -> Result<Measured> {
@@ -217,8 +211,6 @@ impl Rig {
         Ok(self.counter.deliveries()? / self.load.deliveries_per_update())
     }
 }
-
-// === impl Measured ===
 
 impl Measured {
     /// Updates per second delivered to all their watchers.

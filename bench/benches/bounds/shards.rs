@@ -68,8 +68,6 @@ pub(crate) async fn measure() -> Result<bool> {
     Ok(table.holds())
 }
 
-// === impl WatchedMirror ===
-
 impl WatchedMirror {
     async fn start(shards: usize, pods: &PodMirror, objects: &[Arc<Object>], lifecycle: &Lifecycle) -> Self {
         let mirror = LocalMirror::new(shards, WindowBounds::default());

@@ -16,8 +16,6 @@ pub(crate) struct Worker {
     output: Option<BufReader<ChildStdout>>,
 }
 
-// === impl Worker ===
-
 impl Worker {
     /// Starts this program in another role, as a client of weir.
     pub(crate) fn spawn_client(role: &str, server: &ServerFixture, arguments: &[String]) -> Result<Self> {

@@ -45,8 +45,6 @@ enum Sender {
     Http2(Http2Sender),
 }
 
-// === impl Dialer ===
-
 impl Dialer {
     /// Creates a dialer for `address` that trusts the CA in `ca_file`.
     pub fn new(address: SocketAddr, ca_file: &Path, lifecycle: Lifecycle) -> Result<Self> {
@@ -64,8 +62,6 @@ impl Dialer {
         Ok(Client { address: *address, sender })
     }
 }
-
-// === impl Client ===
 
 impl Client {
     /// Sends a GET. Fails unless the response is successful and served from a mirror.

@@ -44,8 +44,6 @@ pub struct ManualFeed {
     started: Instant,
 }
 
-// === impl ManualFeed ===
-
 impl ManualFeed {
     /// Applies a message to all shards.
     pub fn push(&self, message: &FeedMessage) {
@@ -55,8 +53,6 @@ impl ManualFeed {
         }
     }
 }
-
-// === impl LocalMirror ===
 
 impl LocalMirror {
     /// Creates an empty mirror. Events are not delivered until [`LocalMirror::start`].

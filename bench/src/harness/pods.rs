@@ -41,8 +41,6 @@ pub struct PodMirror {
     pub facts: MirrorFacts,
 }
 
-// === impl PodNumber ===
-
 impl PodNumber {
     /// The pod's JSON at `rv`, with a size in the given range.
     pub fn json(self, rv: ResourceVersion, size: PodBytes) -> String {
@@ -121,8 +119,6 @@ impl PodNumber {
     }
 }
 
-// === impl PodBytes ===
-
 impl PodBytes {
     /// The smallest pod, without environment variables.
     pub const SMALL: Self = Self { least: 0, most: 0 };
@@ -132,8 +128,6 @@ impl PodBytes {
         Self { least: bytes, most: bytes }
     }
 }
-
-// === impl PodMirror ===
 
 impl PodMirror {
     /// A mirror of core/v1 pods in JSON.

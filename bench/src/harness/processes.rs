@@ -61,8 +61,6 @@ pub struct ProxyNode {
     pub mirror: Arc<Mirror>,
 }
 
-// === impl ClusterSetup ===
-
 impl ClusterSetup {
     /// Issues certificates from one CA for a proxy and for every shard of each shard count in `counts`.
     pub fn new(origin: UpstreamAccess, files: &TempDir, counts: &[usize]) -> Result<Self> {
@@ -106,8 +104,6 @@ impl ClusterSetup {
     }
 }
 
-// === impl ShardPosition ===
-
 impl ShardPosition {
     /// Binds a loopback port for a node of this shard.
     pub fn bind(self, setup: &ClusterSetup) -> Result<PeerPort> {
@@ -133,8 +129,6 @@ impl ShardPosition {
         format!("shard-{index}-of-{count}")
     }
 }
-
-// === impl ShardNode ===
 
 impl ShardNode {
     /// Starts a node with `nodes` (including itself) as members, and waits until it has loaded the
@@ -178,8 +172,6 @@ impl ShardNode {
         Ok(hosted.cell.stats().live_objects)
     }
 }
-
-// === impl ProxyNode ===
 
 impl ProxyNode {
     /// Starts a proxy for `shards` shards on `nodes`, and waits until its mirror is ready.

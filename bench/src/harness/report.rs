@@ -26,8 +26,6 @@ pub enum Verdict {
 #[derive(Clone, Debug)]
 pub struct SortedSamples(Vec<u64>);
 
-// === impl Table ===
-
 impl Table {
     /// Prints the title and header.
     pub fn new(title: &str) -> Result<Self> {
@@ -57,8 +55,6 @@ impl Table {
     }
 }
 
-// === impl Verdict ===
-
 impl Verdict {
     /// The verdict for a bound on bytes or counts.
     pub fn of(holds: bool) -> Self {
@@ -70,8 +66,6 @@ impl Verdict {
         if holds { Self::Holds } else { Self::Missed }
     }
 }
-
-// === impl SortedSamples ===
 
 impl SortedSamples {
     /// Sorts `values`.

@@ -53,8 +53,6 @@ struct ScriptServer {
 
 type Body = UnsyncBoxBody<Bytes, hyper::Error>;
 
-// === impl ScriptedUpstream ===
-
 impl ScriptedUpstream {
     /// Starts listening and writes a kubeconfig for this server.
     pub async fn start(scripts: Vec<Arc<Script>>, lifecycle: &Lifecycle) -> Result<Self> {
@@ -85,8 +83,6 @@ impl ScriptedUpstream {
         self.lists.swap(0, Ordering::Relaxed)
     }
 }
-
-// === impl ScriptServer ===
 
 impl ScriptServer {
     async fn accept(self, listener: TcpListener) {

@@ -57,8 +57,6 @@ pub struct WeirServer {
     pub ca_pem: String,
 }
 
-// === impl WeirServer ===
-
 impl WeirServer {
     /// Starts it and waits for its mirrors.
     pub async fn launch(
@@ -93,8 +91,6 @@ impl WeirServer {
         })
     }
 }
-
-// === impl ServerFixture ===
 
 impl ServerFixture {
     /// Fills upstream, starts weir in front of it and waits for the mirror.

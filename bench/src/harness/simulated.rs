@@ -60,8 +60,6 @@ pub fn name(number: usize) -> String {
     format!("map-{number:06}")
 }
 
-// === impl SimulatedUpstream ===
-
 impl SimulatedUpstream {
     /// Populates the simulator, starts serving it and writes a kubeconfig for it.
     pub async fn start(collection: Collection) -> Result<Self> {
@@ -84,8 +82,6 @@ impl SimulatedUpstream {
     }
 }
 
-// === impl UpstreamAccess ===
-
 impl UpstreamAccess {
     /// Writes a kubeconfig for the server at `address`.
     pub(crate) fn write(files: &TempDir, address: SocketAddr, tls: &ServerTls) -> Result<Self> {
@@ -102,8 +98,6 @@ impl UpstreamAccess {
         Ok(Upstream::load(UpstreamOptions { origin, urls }, lifecycle).await?)
     }
 }
-
-// === impl TempDir ===
 
 impl TempDir {
     pub(crate) fn new() -> Result<Self> {

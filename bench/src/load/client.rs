@@ -130,8 +130,6 @@ const MAX_ERROR_BODY_BYTES: usize = 65_536;
 /// Watches per HTTP/2 connection. kube-apiserver allows 100 streams; the rest are left for other requests.
 const STREAMS_PER_CONNECTION: usize = 90;
 
-// === impl HttpVersion ===
-
 impl HttpVersion {
     /// Number of connections needed for `watches` concurrent watches.
     pub fn connections_for(self, watches: usize) -> usize {
@@ -141,8 +139,6 @@ impl HttpVersion {
         }
     }
 }
-
-// === impl ApiRequest ===
 
 impl ApiRequest {
     /// A GET that accepts JSON.
@@ -167,8 +163,6 @@ impl ApiRequest {
         Self { method: Method::PATCH, path: path.into(), accept: media_types::JSON, body }
     }
 }
-
-// === impl LoadClient ===
 
 impl LoadClient {
     /// Creates a client. Connections are opened on demand.
@@ -320,8 +314,6 @@ impl LoadClient {
 
 /// Result of one attempt: a response, or an error that returns the request if it was not sent.
 type Attempt = (Result<Response<Incoming>, TrySendError<Request<Full<Bytes>>>>, Option<PooledConnection>);
-
-// === impl PooledConnection ===
 
 impl PooledConnection {
     /// Returns the connection to the pool after the body was fully read.

@@ -66,8 +66,6 @@ pub enum Scope {
 /// Characters to percent-encode in a query: all but the unreserved ones.
 const QUERY_ESCAPES: AsciiSet = NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-// === impl ResourceKind ===
-
 impl ResourceKind {
     /// All supported resources.
     pub const ALL: [Self; 8] = [
@@ -158,8 +156,6 @@ impl FromStr for ResourceKind {
         Self::ALL.into_iter().find(|kind| kind.plural() == text).ok_or(UnknownKind)
     }
 }
-
-// === impl Scope ===
 
 impl Scope {
     /// The list or watch path, with selectors. It ends in `?` if there are none.

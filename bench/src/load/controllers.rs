@@ -23,8 +23,6 @@ pub struct ControllerSettings {
     pub tokens: Vec<String>,
 }
 
-// === impl ControllerSettings ===
-
 impl ControllerSettings {
     /// Measures two rows: the initial sync of all informers, and the delivery of writes spread evenly over
     /// the resources.

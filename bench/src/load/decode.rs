@@ -62,8 +62,6 @@ pub enum DecodeError {
     EventType(String),
 }
 
-// === impl DecodedList ===
-
 impl DecodedList {
     /// Decodes a JSON or protobuf list. Protobuf is recognized by its four-byte magic prefix.
     pub fn parse(body: &[u8]) -> Result<Self, DecodeError> {
@@ -73,8 +71,6 @@ impl DecodedList {
         }
     }
 }
-
-// === impl DecodedObject ===
 
 impl DecodedObject {
     /// Decodes one JSON object.

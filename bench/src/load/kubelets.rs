@@ -56,8 +56,6 @@ const NODE_BYTES: usize = 6_000;
 /// Number of nodes or leases created concurrently.
 const CREATE_CONCURRENCY: usize = 32;
 
-// === impl KubeletSettings ===
-
 impl KubeletSettings {
     /// Measures two rows: the initial sync of all informers, and deliveries. The plan's rate applies to pod
     /// status updates; all other writes are additional.
@@ -122,8 +120,6 @@ impl KubeletSettings {
         Ok(WriteFlow { writer, keys, patch, weight: count as f64 / interval.as_secs_f64() })
     }
 }
-
-// === impl KubeletResources ===
 
 impl KubeletResources {
     /// The watches of all kubelets, with one client per kubelet.

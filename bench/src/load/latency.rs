@@ -30,8 +30,6 @@ pub struct Percentiles {
     pub max: f64,
 }
 
-// === impl Latency ===
-
 impl Latency {
     /// Creates an empty histogram.
     pub fn new() -> Self {

@@ -40,8 +40,6 @@ struct RawPages {
     wire_bytes: u64,
 }
 
-// === impl ListSettings ===
-
 impl ListSettings {
     /// Measures one row.
     pub async fn run(&self, endpoint: &Endpoint, plan: Plan) -> Result<Row, RunError> {
@@ -141,8 +139,6 @@ impl ListSettings {
         matches!(self.shape, ListShape::Paged(_))
     }
 }
-
-// === impl Lister ===
 
 impl Lister {
     async fn list(self: Arc<Self>, number: u64, mut since: Instant) -> Result<Outcome, RunError> {

@@ -45,8 +45,6 @@ pub enum Endpoints {
     },
 }
 
-// === impl Scenario ===
-
 impl Scenario {
     /// Runs the scenario and adds its results to `report`. Completed rounds are kept if a later one fails.
     pub async fn run(&self, endpoints: &Endpoints, plan: Plan, report: &mut Report) -> Result<(), RunError> {

@@ -110,8 +110,6 @@ pub struct Figure {
     pub value: f64,
 }
 
-// === impl Report ===
-
 impl Report {
     /// Creates an empty report that starts now.
     pub fn begin(command: Vec<String>) -> Self {
@@ -126,8 +124,6 @@ impl Report {
         }
     }
 }
-
-// === impl Row ===
 
 impl Row {
     /// An empty row.

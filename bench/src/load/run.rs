@@ -116,8 +116,6 @@ const MAX_IN_FLIGHT: usize = 4_096;
 /// Scheduling slack that is not charged to the server: up to 1 ms for the timer and 1 ms for a busy runtime.
 const SCHEDULING_SLACK: Duration = Duration::from_millis(2);
 
-// === impl Endpoint ===
-
 impl Endpoint {
     /// Creates a client with its own connections.
     pub fn client(&self) -> LoadClient {

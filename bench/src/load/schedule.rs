@@ -53,8 +53,6 @@ pub struct Plan {
 #[serde(transparent)]
 pub struct AchievedFraction(pub f64);
 
-// === impl Rate ===
-
 impl Rate {
     /// Creates a rate, which must be above 0 and at most 1,000,000.
     pub fn new(per_second: f64) -> Result<Self, InvalidRate> {
@@ -75,8 +73,6 @@ impl FromStr for Rate {
         text.parse().map_err(|_| InvalidRate).and_then(Self::new)
     }
 }
-
-// === impl Plan ===
 
 impl Plan {
     /// A plan without bursts.
@@ -102,8 +98,6 @@ impl Plan {
         }
     }
 }
-
-// === impl Schedule ===
 
 impl Schedule {
     /// Number of requests.
@@ -143,8 +137,6 @@ impl Schedule {
         AchievedFraction(completed * pace(&mut arrivals, fastest, |count| self.time_for(count as u64)))
     }
 }
-
-// === impl AchievedFraction ===
 
 impl AchievedFraction {
     /// Whether too little of the schedule was achieved for the results to be valid.

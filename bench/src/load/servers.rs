@@ -68,8 +68,6 @@ pub struct ProcessError {
     pub source: Option<std::io::Error>,
 }
 
-// === impl ServerPid ===
-
 impl ServerPid {
     /// Reads the process's cumulative usage.
     pub fn usage(self) -> Result<ProcessUsage, ProcessError> {
@@ -88,8 +86,6 @@ impl ServerPid {
         std::fs::read_to_string(path).map_err(|source| ProcessError { pid: self.0, source: Some(source) })
     }
 }
-
-// === impl UsageSnapshot ===
 
 impl UsageSnapshot {
     /// Takes a snapshot.

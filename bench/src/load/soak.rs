@@ -29,8 +29,6 @@ pub struct SoakSettings {
 /// Page size, as in kubectl.
 const PAGE_SIZE: u32 = 500;
 
-// === impl SoakSettings ===
-
 impl SoakSettings {
     /// Number of iterations in `duration`.
     pub(super) fn iterations(&self, duration: Duration) -> u32 {

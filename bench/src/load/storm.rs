@@ -62,8 +62,6 @@ struct SyncedClient {
 /// failure.
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
-// === impl StormSettings ===
-
 impl StormSettings {
     /// Measures one row.
     pub async fn run(&self, endpoint: &Endpoint) -> Result<Row, RunError> {
@@ -165,8 +163,6 @@ impl StormSettings {
         Ok(nodes)
     }
 }
-
-// === impl StormClient ===
 
 impl StormClient {
     async fn sync(self, timeout: Duration) -> Result<SyncedClient, RunError> {

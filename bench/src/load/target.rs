@@ -115,8 +115,6 @@ pub enum TargetError {
     NotLoopback(String),
 }
 
-// === impl Target ===
-
 impl Target {
     /// Loads and resolves a target without connecting to it. Rejects addresses outside `allowed`.
     pub async fn load(source: &TargetSource, allowed: AllowedTargets) -> Result<Self, TargetError> {
@@ -163,8 +161,6 @@ impl Target {
         &self.authority
     }
 }
-
-// === impl TargetSource ===
 
 impl TargetSource {
     async fn read(&self) -> Result<Config, TargetError> {

@@ -46,8 +46,6 @@ pub struct WatcherGroup {
     opening: Row,
 }
 
-// === impl WatcherGroup ===
-
 impl WatcherGroup {
     /// Opens all watches and waits until each is established and in sync.
     pub async fn open(

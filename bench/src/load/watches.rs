@@ -42,8 +42,6 @@ pub enum WatchScope {
 #[error("expected one of  whole, node, name, shard:N")]
 pub struct UnknownWatchScope;
 
-// === impl WatchSettings ===
-
 impl WatchSettings {
     /// Measures one row.
     pub async fn run(&self, endpoint: &Endpoint, plan: Plan) -> Result<Row, RunError> {
@@ -81,8 +79,6 @@ impl fmt::Display for WatchSettings {
         }
     }
 }
-
-// === impl WatchScope ===
 
 impl FromStr for WatchScope {
     type Err = UnknownWatchScope;

@@ -53,8 +53,6 @@ struct WriteGuard<'a> {
     number: u64,
 }
 
-// === impl Clock ===
-
 impl Clock {
     /// Reads both clocks.
     pub fn start() -> Self {
@@ -78,8 +76,6 @@ impl Clock {
         nanos >= self.nanos
     }
 }
-
-// === impl Writer ===
 
 impl Writer {
     /// Creates a writer for the objects in `expected`.
@@ -163,8 +159,6 @@ impl Writer {
         }
     }
 }
-
-// === impl Shared ===
 
 impl Shared {
     fn begin(&self) -> WriteGuard<'_> {

@@ -28,8 +28,6 @@ pub(crate) struct AuditArguments {
     pub(crate) audit_webhook_config_file: Option<PathBuf>,
 }
 
-// === impl AuditArguments ===
-
 impl AuditArguments {
     /// Whether an audit file or webhook is configured.
     pub(crate) fn has_sink(&self) -> bool {

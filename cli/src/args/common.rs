@@ -105,8 +105,6 @@ pub(crate) struct CommonArguments {
     pub(crate) until_stdin_ends: bool,
 }
 
-// === impl UpstreamArguments ===
-
 impl UpstreamArguments {
     /// Loads the upstream configuration without connecting.
     pub(crate) async fn load(self, lifecycle: &Lifecycle) -> Result<Upstream, CliError> {
@@ -117,8 +115,6 @@ impl UpstreamArguments {
         loaded.map_err(|error| CliError::usage("--kubeconfig, --upstream", error))
     }
 }
-
-// === impl NodesArguments ===
 
 impl NodesArguments {
     /// The shard node membership, static or from DNS.
@@ -133,16 +129,12 @@ impl NodesArguments {
     }
 }
 
-// === impl PeerArguments ===
-
 impl PeerArguments {
     /// The peer TLS files, if they are configured.
     pub(crate) fn files(self) -> Option<PeerFiles> {
         Some(PeerFiles { ca: self.peer_ca?, certificate: self.peer_cert?, key: self.peer_key? })
     }
 }
-
-// === impl CommonArguments ===
 
 impl CommonArguments {
     /// Starts logging.

@@ -26,8 +26,6 @@ enum Switch {
     Off,
 }
 
-// === impl LimitArguments ===
-
 impl LimitArguments {
     /// The client limits of a process with this memory limit in bytes.
     pub(crate) fn client_limiter(&self, memory_limit: Option<u64>) -> ClientLimiter {

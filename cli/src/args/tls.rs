@@ -55,8 +55,6 @@ pub(crate) struct TlsArguments {
     max_connections: Option<u32>,
 }
 
-// === impl TlsArguments ===
-
 impl TlsArguments {
     pub(crate) fn front_proxy(&self) -> Option<FrontProxyFiles> {
         let (certificate, key) =

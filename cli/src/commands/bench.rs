@@ -107,8 +107,6 @@ fn write(option: &str, path: &Path, text: &str) -> Result<(), CliError> {
     write_atomically(path, text).map_err(|error| CliError::usage(option, error))
 }
 
-// === impl BenchCommand ===
-
 impl BenchCommand {
     async fn run(self, endpoints: &Endpoints, report: &mut Report) -> Result<(), CliError> {
         let (scenarios, plan) = match self {

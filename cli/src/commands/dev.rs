@@ -134,8 +134,6 @@ pub(crate) async fn dev(mut arguments: DevArguments) -> Result<(), CliError> {
     result
 }
 
-// === impl DevArguments ===
-
 impl DevArguments {
     /// Mirrors the simulated resources from the start, so that a new user's first command is served from a
     /// mirror. A single list would otherwise be passed through.

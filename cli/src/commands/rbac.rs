@@ -73,8 +73,6 @@ pub(crate) fn rbac(arguments: &RbacArguments) {
     print_line(manifests.collect::<Vec<_>>().join("---\n").trim_end());
 }
 
-// === impl ServiceAccount ===
-
 impl FromStr for ServiceAccount {
     type Err = InvalidServiceAccount;
 
@@ -88,8 +86,6 @@ impl FromStr for ServiceAccount {
     }
 }
 
-// === impl Role ===
-
 impl Display for Role {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         writeln!(f, "apiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRole\nmetadata:")?;
@@ -97,8 +93,6 @@ impl Display for Role {
         self.rules.iter().try_for_each(|rule| rule.fmt(f))
     }
 }
-
-// === impl Rule ===
 
 impl Display for Rule {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {

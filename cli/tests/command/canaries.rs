@@ -39,8 +39,6 @@ pub(crate) struct Cluster {
     keys: Keys,
 }
 
-// === impl Cluster ===
-
 impl Cluster {
     pub(crate) async fn start(name: &str) -> Self {
         let reader = PolicyRule::new(&["get", "list", "watch", "create"], "", &["configmaps", "secrets"]);

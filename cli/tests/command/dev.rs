@@ -23,8 +23,6 @@ pub(crate) struct Running {
     pub(crate) directory: PathBuf,
 }
 
-// === impl Running ===
-
 impl Running {
     pub(crate) fn start(name: &str, flags: &[&str]) -> Self {
         Self::spawn("dev", name, |command| {

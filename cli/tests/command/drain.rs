@@ -31,8 +31,6 @@ struct Watched {
     ended: Instant,
 }
 
-// === impl Clients ===
-
 impl Clients {
     pub(crate) async fn of(running: &Running) -> Self {
         let lifecycle = Lifecycle::new();

@@ -31,8 +31,6 @@ pub(super) fn clauses(header: &str) -> Vec<Clause<'_>> {
     clauses
 }
 
-// === impl Clause ===
-
 impl<'a> Clause<'a> {
     fn parse(text: &'a str) -> Option<Self> {
         let (range, parameters) =

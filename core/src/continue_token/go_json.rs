@@ -48,8 +48,6 @@ pub(super) struct Fields {
     pub(super) start: String,
 }
 
-// === impl Fields ===
-
 impl Fields {
     pub(super) fn read(json: &[u8]) -> Result<Self, GoJsonError> {
         syntax::check(json)?;

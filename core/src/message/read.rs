@@ -86,8 +86,6 @@ pub struct SnapshotChunk {
     pub next: Option<ObjectKey>,
 }
 
-// === impl ObjectCount ===
-
 impl ObjectCount {
     /// Counts one object.
     pub fn add(&mut self, object: &Object) {

@@ -33,8 +33,6 @@ const END_ANNOTATION: &str = "k8s.io/initial-events-end";
 /// The annotation as a JSON map entry.
 const END_ENTRY: &str = r#""k8s.io/initial-events-end":"true""#;
 
-// === impl BookmarkTemplate ===
-
 impl BookmarkTemplate {
     /// Builds a template from the object of an initial-events-end bookmark. Returns `None` for any other
     /// object.
@@ -119,8 +117,6 @@ impl BookmarkTemplate {
         &self.end
     }
 }
-
-// === impl SplitObject ===
 
 impl SplitObject {
     fn new(head: String, tail: String) -> Self {

@@ -15,8 +15,6 @@ pub struct MirrorId {
     pub encoding: MirrorEncoding,
 }
 
-// === impl MirrorId ===
-
 impl MirrorId {
     /// The mirror of full objects in JSON for this resource.
     pub fn json(group: &str, version: &str, resource: &str) -> Self {
@@ -38,8 +36,6 @@ impl fmt::Display for MirrorId {
         }
     }
 }
-
-// === impl GroupVersionResource ===
 
 impl GroupVersionResource {
     /// The ID of this resource's mirror in `encoding`.

@@ -78,8 +78,6 @@ pub enum ListError {
     NoResourceVersion,
 }
 
-// === impl ListReader ===
-
 impl ListReader {
     /// Creates a parser for a body in `format`.
     pub fn new(format: Format) -> Self {

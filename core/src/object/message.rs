@@ -36,8 +36,6 @@ struct ProtobufScanner<'a> {
     found: ScannedObject<'a>,
 }
 
-// === impl ProtobufScanner ===
-
 impl<'a> ProtobufScanner<'a> {
     fn object(&mut self, fields: Fields<'a>, root: &NumberNode) -> Result<(), ScanError> {
         let all = fields.inside(Span::default());

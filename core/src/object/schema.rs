@@ -34,8 +34,6 @@ enum Paths {
     Identity,
 }
 
-// === impl ObjectSchema ===
-
 impl ObjectSchema {
     /// A schema for JSON objects with these selectable fields.
     pub fn new(table: FieldTable) -> Result<Self, FieldPathError> {

@@ -31,8 +31,6 @@ pub enum WatchFrameError {
     NoObject,
 }
 
-// === impl WatchFrame ===
-
 impl WatchFrame {
     /// The length of the first frame in `bytes`, including its prefix. Returns `None` if the prefix is
     /// incomplete.

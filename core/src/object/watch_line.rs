@@ -46,8 +46,6 @@ pub enum WatchLineError {
 const KINDS: [WatchKind; 5] =
     [WatchKind::Added, WatchKind::Modified, WatchKind::Deleted, WatchKind::Bookmark, WatchKind::Error];
 
-// === impl WatchLine ===
-
 impl WatchLine {
     /// Parses one line. Surrounding whitespace, including a trailing newline, is allowed.
     pub fn parse(line: &[u8]) -> Result<Self, WatchLineError> {
@@ -103,8 +101,6 @@ impl WatchLine {
         Ok(Self { kind, object: object.ok_or(WatchLineError::NoObject)? })
     }
 }
-
-// === impl WatchKind ===
 
 impl WatchKind {
     /// The event type as written on the wire.

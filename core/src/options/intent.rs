@@ -113,16 +113,12 @@ struct VersionError {
     source: NumberError,
 }
 
-// === impl ListIntent ===
-
 impl ListIntent {
     /// Whether the list is unpaginated: it has no limit and no continue token.
     pub fn is_whole(&self) -> bool {
         self.limit.is_none() && !matches!(self.at, ListAt::Continue(_))
     }
 }
-
-// === impl ListOptions ===
 
 impl ListOptions {
     /// Whether the request is a watch.
@@ -202,8 +198,6 @@ impl ListOptions {
     }
 }
 
-// === impl Continuation ===
-
 impl Continuation {
     /// Decodes the token with `decode`. If it is valid, returns 400 if the request also has a
     /// `resourceVersion` other than `0`.
@@ -218,8 +212,6 @@ impl Continuation {
     }
 }
 
-// === impl PageLimit ===
-
 impl PageLimit {
     /// Returns `None`, meaning no limit, if `limit` is zero or negative.
     pub fn new(limit: i64) -> Option<Self> {
@@ -231,8 +223,6 @@ impl PageLimit {
         self.0.get()
     }
 }
-
-// === impl GetIntent ===
 
 impl GetIntent {
     /// Returns the intent of a get. Only `resourceVersion` and `export` are read; list options are ignored.

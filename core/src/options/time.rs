@@ -52,8 +52,6 @@ pub fn request_timeout(query: &Query, max_timeout: Duration) -> Result<Duration,
     Ok(if requested == 0 { max_timeout } else { max_timeout.min(Duration::from_nanos(requested)) })
 }
 
-// === impl WatchTimeout ===
-
 impl WatchTimeout {
     /// Converts `timeoutSeconds`. Like kube-apiserver, wraps around if it overflows 64 bits of nanoseconds.
     pub fn of(timeout_seconds: Option<i64>) -> Self {

@@ -15,8 +15,6 @@ const INITIAL: &str = "sendInitialEvents";
 #[derive(Default)]
 struct ErrorList(Vec<Cause>);
 
-// === impl ListOptions ===
-
 impl ListOptions {
     /// Applies the defaults and validates the options. Returns 422 for an invalid combination.
     pub fn validate(&mut self, gate: WatchListGate) -> Result<(), Status> {
@@ -89,8 +87,6 @@ fn validate_watch(options: &ListOptions, gate: WatchListGate) -> ErrorList {
     }
     errors
 }
-
-// === impl ErrorList ===
 
 impl ErrorList {
     fn forbid(&mut self, field: &'static str, text: &str) {

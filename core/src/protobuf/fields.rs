@@ -45,8 +45,6 @@ pub fn varint(bytes: &[u8]) -> Option<(u64, usize)> {
     None
 }
 
-// === impl Fields ===
-
 impl<'a> Fields<'a> {
     /// Iterates over the message `bytes`. Fails if it is too long for 32-bit offsets.
     pub fn new(bytes: &'a [u8]) -> Result<Self, ScanError> {

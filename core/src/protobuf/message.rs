@@ -26,8 +26,6 @@ pub fn varint_len(value: u64) -> usize {
     (64 - (value | 1).leading_zeros() as usize).div_ceil(7)
 }
 
-// === impl Message ===
-
 impl Message {
     /// Appends a string field.
     pub fn text(self, field: u32, text: &str) -> Self {

@@ -121,8 +121,6 @@ fn is_clean(segment: &str) -> bool {
     !matches!(segment, "" | "." | "..") && segment.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'%')
 }
 
-// === impl UnservedReason ===
-
 impl UnservedReason {
     /// A short description for headers, logs and metric labels.
     pub fn as_str(self) -> &'static str {

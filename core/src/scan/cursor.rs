@@ -34,8 +34,6 @@ struct ContainerStack {
     below: Vec<u64>,
 }
 
-// === impl Cursor ===
-
 impl<'a> Cursor<'a> {
     /// Creates a cursor at offset 0. Fails if `bytes` is not UTF-8 or is too long for 32-bit offsets.
     pub(crate) fn new(bytes: &'a [u8]) -> Result<Self, ScanError> {
@@ -307,8 +305,6 @@ impl<'a> Cursor<'a> {
         Ok(())
     }
 }
-
-// === impl ContainerStack ===
 
 impl ContainerStack {
     #[inline(always)]

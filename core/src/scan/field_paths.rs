@@ -38,8 +38,6 @@ pub(super) struct PathNode {
     indexes: Vec<(usize, PathNode)>,
 }
 
-// === impl FieldPaths ===
-
 impl FieldPaths {
     /// Builds the trie from paths such as `[["spec", "nodeName"], ["status", "podIPs", "[0]", "ip"]]`.
     pub fn new<P: AsRef<[S]>, S: AsRef<str>>(paths: &[P]) -> Result<Self, FieldPathError> {
@@ -74,8 +72,6 @@ impl FieldPaths {
         &self.root
     }
 }
-
-// === impl PathNode ===
 
 impl PathNode {
     /// The child for an object key.

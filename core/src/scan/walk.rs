@@ -22,8 +22,6 @@ enum Position {
     Elsewhere,
 }
 
-// === impl JsonScanner ===
-
 impl<'a, 'p> JsonScanner<'a, 'p> {
     pub(super) fn new(cursor: Cursor<'a>, paths: &'p FieldPaths) -> Self {
         let found = ScannedObject { fields: vec![None; paths.len()], ..ScannedObject::default() };
@@ -218,8 +216,6 @@ impl<'a, 'p> JsonScanner<'a, 'p> {
         }
     }
 }
-
-// === impl Position ===
 
 impl Position {
     fn child(self, key: &str) -> Self {

@@ -50,8 +50,6 @@ pub enum FieldSelectorError {
     Unescaped(u32),
 }
 
-// === impl FieldSelector ===
-
 impl FieldSelector {
     /// The empty selector, which matches every object.
     pub const fn everything() -> Self {
@@ -117,8 +115,6 @@ impl fmt::Display for FieldSelector {
     }
 }
 
-// === impl FieldRequirement ===
-
 impl fmt::Display for FieldRequirement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { label, operator, value } = self;
@@ -132,8 +128,6 @@ impl fmt::Display for FieldRequirement {
         Ok(())
     }
 }
-
-// === impl FieldOperator ===
 
 impl FieldOperator {
     /// Whether a field's `value` satisfies the operator with the term's value, `expected`.

@@ -118,8 +118,6 @@ struct Label {
     value: FieldValue,
 }
 
-// === impl FieldTable ===
-
 impl FieldTable {
     /// The table for a resource. Pass `custom` for a custom resource. Returns `None` for Events, whose fields
     /// have no single path, so their requests must be delegated upstream.
@@ -244,8 +242,6 @@ impl FieldTable {
     }
 }
 
-// === impl FieldValue ===
-
 impl FieldValue {
     /// Translates a term into an equivalent one on the serialized value, which omits `false` and 0.
     fn term(self, target: FieldTarget, is_negated: bool, value: &str) -> FieldTerm {
@@ -260,8 +256,6 @@ impl FieldValue {
         }
     }
 }
-
-// === impl FieldLabelError ===
 
 impl From<FieldLabelError> for Status {
     fn from(error: FieldLabelError) -> Self {

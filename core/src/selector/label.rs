@@ -41,8 +41,6 @@ pub enum LabelOperator {
     LessThan(i64),
 }
 
-// === impl LabelSelector ===
-
 impl LabelSelector {
     /// The empty selector, which matches every object.
     pub const fn everything() -> Self {
@@ -94,8 +92,6 @@ impl fmt::Display for LabelSelector {
         Ok(())
     }
 }
-
-// === impl LabelRequirement ===
 
 impl LabelRequirement {
     pub(super) fn new(key: String, operator: LabelOperator) -> Self {

@@ -61,8 +61,6 @@ pub(super) enum Literal {
     Other(&'static str),
 }
 
-// === impl Expr ===
-
 impl Expr {
     /// cel-go's number for the expression kind, which appears in error messages.
     pub(super) fn kind(&self) -> u8 {

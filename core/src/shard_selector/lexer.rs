@@ -74,8 +74,6 @@ pub(super) fn lex(text: &str) -> Result<Vec<Token>, CelError> {
     Ok(tokens)
 }
 
-// === impl Token ===
-
 impl fmt::Display for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -87,8 +85,6 @@ impl fmt::Display for Token {
         }
     }
 }
-
-// === impl Number ===
 
 impl Number {
     /// Whether a preceding minus is part of the literal.

@@ -62,8 +62,6 @@ pub(super) fn parse(text: &str) -> Result<Expr, CelError> {
     if parser.at < parser.tokens.len() { Err(parser.unexpected()) } else { Ok(node.expr) }
 }
 
-// === impl Parser ===
-
 impl Parser {
     fn expr(&mut self) -> Result<Node, CelError> {
         self.depth += 1;
@@ -305,8 +303,6 @@ impl Parser {
         self.tokens.get(self.at).map_or(CelError::End, |token| CelError::Unexpected(token.to_string()))
     }
 }
-
-// === impl Node ===
 
 impl Node {
     fn leaf(expr: Expr) -> Self {

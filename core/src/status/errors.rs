@@ -10,8 +10,6 @@ use crate::resource_version::ResourceVersion;
 pub const DEADLINE_BODY: &str = "{\"metadata\":{},\"status\":\"Failure\",\"message\":\"Timeout: request did not complete \
     within the allotted timeout\",\"reason\":\"Timeout\",\"details\":{},\"code\":504}\n";
 
-// === impl Status ===
-
 /// Errors in the request.
 impl Status {
     /// 400 `BadRequest`.
@@ -114,8 +112,6 @@ impl Status {
             .with_details(Details::retry_after(retry_after_seconds))
     }
 }
-
-// === impl Details ===
 
 impl Details {
     /// Details that identify an object, or a resource if `name` is empty. As in kube-apiserver, `kind` is the

@@ -25,8 +25,6 @@ struct Registries {
     weir: Registry,
 }
 
-// === impl Metrics ===
-
 impl Metrics {
     /// Creates a registry with the build info, memory, file descriptor, CPU and task metrics. `role` labels
     /// the build info, for example `proxy`.

@@ -103,8 +103,6 @@ fn text(status: StatusCode, text: String) -> Response<Full<Bytes>> {
     response
 }
 
-// === impl Page ===
-
 impl Page {
     fn parse(uri: &http::Uri) -> Option<Self> {
         match uri.path() {
@@ -115,8 +113,6 @@ impl Page {
         }
     }
 }
-
-// === impl Detail ===
 
 impl Detail {
     /// Verbose if the query has a `verbose` parameter, whatever its value.

@@ -49,8 +49,6 @@ struct CachedVerification {
     result: ChainVerification,
 }
 
-// === impl PresentedChain ===
-
 impl PresentedChain {
     pub(super) fn new(tls: ClientTls, chain: Vec<CertificateDer<'static>>) -> Self {
         Self { tls, chain, cached: Mutex::new(None) }

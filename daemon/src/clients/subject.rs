@@ -17,8 +17,6 @@ const IA5: u8 = 0x16;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Subject(Vec<(Vec<u8>, String)>);
 
-// === impl Subject ===
-
 impl Subject {
     /// Parses the content of the subject's outer sequence. Returns `None` if it is malformed or uses an
     /// unsupported string type.

@@ -28,8 +28,6 @@ pub(super) fn from_pem(path: &Path, pem: &[u8]) -> Result<CaVerifier, TlsError> 
     Ok(WebPkiClientVerifier::builder_with_provider(roots, provider()).build()?)
 }
 
-// === impl DeferredVerifier ===
-
 impl ClientCertVerifier for DeferredVerifier {
     fn client_auth_mandatory(&self) -> bool {
         false

@@ -92,8 +92,6 @@ struct ClientSlot {
     users: usize,
 }
 
-// === impl ConcurrencyLimits ===
-
 impl ConcurrencyLimits {
     /// At most `permits` in use, any number of them by one client. `usize::MAX` is unlimited.
     pub fn total(permits: usize) -> Self {
@@ -119,8 +117,6 @@ impl ConcurrencyLimits {
         Self { hold_time, ..self }
     }
 }
-
-// === impl ConcurrencyLimiter ===
 
 impl ConcurrencyLimiter {
     /// Creates a limiter with all permits free.
@@ -213,8 +209,6 @@ impl ConcurrencyLimiter {
     }
 }
 
-// === impl State ===
-
 impl State {
     /// Records a refusal at the total limit and returns its Retry-After.
     fn refuse(&mut self, client: Option<u64>, total: usize, now: Instant) -> u32 {
@@ -235,8 +229,6 @@ impl State {
         whole_seconds(self.backlog_until.duration_since(now).max(MIN_RETRY_AFTER))
     }
 }
-
-// === impl LimiterPermit ===
 
 impl LimiterPermit {
     /// Returns the permit of a request that another limiter refused for `retry_after` seconds. The client

@@ -36,8 +36,6 @@ pub(super) struct RefusedClient {
     reserved_until: Option<Instant>,
 }
 
-// === impl RefusedClients ===
-
 impl RefusedClients {
     /// An empty queue, in which at most `max_reservations` permits are kept from any one client.
     pub(super) fn new(max_reservations: usize) -> Self {
@@ -100,8 +98,6 @@ impl RefusedClients {
         self.queue.iter_mut().find(|refused| refused.client == client)
     }
 }
-
-// === impl RefusedClient ===
 
 impl RefusedClient {
     fn reserve(&mut self, wait: Duration, now: Instant) {

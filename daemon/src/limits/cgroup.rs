@@ -44,8 +44,6 @@ pub(super) fn memory_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64
     limits.min()
 }
 
-// === impl Version ===
-
 impl Version {
     /// The process's cgroup in this hierarchy, from the lines `id:controllers:path` of `/proc/self/cgroup`.
     fn cgroup(self, memberships: &str) -> Option<&str> {
@@ -74,8 +72,6 @@ impl Version {
         }
     }
 }
-
-// === impl Mount ===
 
 impl<'a> Mount<'a> {
     /// Parses a line of `/proc/self/mountinfo`; see proc_pid_mountinfo(5).

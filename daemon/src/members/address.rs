@@ -21,8 +21,6 @@ pub enum AddressError {
     Host,
 }
 
-// === impl NodeAddress ===
-
 impl NodeAddress {
     /// The address as `HOST:PORT`.
     pub fn as_str(&self) -> &str {

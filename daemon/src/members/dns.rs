@@ -53,15 +53,11 @@ enum LookupState {
     Failing,
 }
 
-// === impl SystemResolver ===
-
 impl Resolve for SystemResolver {
     async fn resolve(&self, name: &NodeAddress) -> io::Result<Vec<SocketAddr>> {
         Ok(tokio::net::lookup_host(name.as_str()).await?.collect())
     }
 }
-
-// === impl LookupState ===
 
 impl LookupState {
     /// Records an outcome and returns whether it differs from the previous one.

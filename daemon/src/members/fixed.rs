@@ -114,8 +114,6 @@ fn missing_shards(nodes: &[StaticNode], count: usize) -> impl Iterator<Item = No
         .map(move |index| NodeListError::Hole { index, count })
 }
 
-// === impl StaticNode ===
-
 impl FromStr for StaticNode {
     type Err = StaticNodeError;
 
@@ -138,8 +136,6 @@ impl fmt::Display for StaticNode {
     }
 }
 
-// === impl MembersError ===
-
 impl fmt::Display for MembersError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (i, fault) in self.faults.iter().enumerate() {
@@ -149,8 +145,6 @@ impl fmt::Display for MembersError {
         Ok(())
     }
 }
-
-// === impl NodeListError ===
 
 impl fmt::Display for NodeListError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -46,8 +46,6 @@ pub enum CallerError {
     SeveralRoles,
 }
 
-// === impl Caller ===
-
 impl Caller {
     /// The caller of a request, or `None` if it did not come through a [`PeerServer`](super::PeerServer).
     pub fn of(extensions: &http::Extensions) -> Option<Self> {

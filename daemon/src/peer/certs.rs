@@ -74,8 +74,6 @@ pub enum CertsError {
     },
 }
 
-// === impl PeerCa ===
-
 impl PeerCa {
     /// Generates a new CA.
     pub fn generate() -> Result<Self, CertsError> {
@@ -114,8 +112,6 @@ impl PeerCa {
         Ok(PeerIdentity { certificate_pem, key_pem: key.serialize_pem() })
     }
 }
-
-// === impl PeerIdentity ===
 
 impl PeerIdentity {
     /// Writes `NAME.crt` and `NAME.key` into `directory`. Fails if either exists.

@@ -94,8 +94,6 @@ pub enum DialError {
     },
 }
 
-// === impl Dialer ===
-
 impl Dialer {
     /// Creates a dialer. Without `tls` it uses plaintext HTTP/2.
     pub fn new(tls: Option<PeerTls>, lifecycle: Lifecycle) -> Self {

@@ -34,8 +34,6 @@ pub enum NodeReports {
     },
 }
 
-// === impl NodeReports ===
-
 impl NodeReports {
     /// Requests the reports of the node behind a connection.
     pub async fn fetch(channel: Channel) -> Self {

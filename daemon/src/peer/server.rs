@@ -66,8 +66,6 @@ pub struct PeerServer<F, S> {
 /// A type-erased gRPC service.
 type BoxedService = dyn Fn(Request<Incoming>) -> BoxFuture<Response<Body>, Infallible> + Send + Sync;
 
-// === impl PeerPort ===
-
 impl PeerPort {
     /// Binds `address`, which must be loopback if `tls` is `None`. Port 0 picks a free port. Must be called
     /// within a tokio runtime.
@@ -83,8 +81,6 @@ impl PeerPort {
         self.listener.local_address()
     }
 }
-
-// === impl PeerServer ===
 
 impl<F: Feed, S: Shard> PeerServer<F, S> {
     /// Creates a server that accepts messages of up to [`MAX_MESSAGE_BYTES`].

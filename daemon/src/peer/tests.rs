@@ -59,8 +59,6 @@ struct Node {
     service: FakeService,
 }
 
-// === impl TempDirectory ===
-
 impl TempDirectory {
     pub(crate) fn new() -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(0);
@@ -90,8 +88,6 @@ impl Drop for TempDirectory {
         let _ = fs::remove_dir_all(&self.0);
     }
 }
-
-// === impl FakeService ===
 
 impl FakeService {
     fn callers(&self) -> Vec<Option<Caller>> {
@@ -140,8 +136,6 @@ impl Shard for FakeService {
         Ok(Response::new(Windows::default()))
     }
 }
-
-// === impl Node ===
 
 impl Node {
     fn start(tls: Option<PeerTls>) -> Self {

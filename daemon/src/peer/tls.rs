@@ -83,8 +83,6 @@ pub(super) enum AcceptError {
     Role(#[from] CallerError),
 }
 
-// === impl PeerTls ===
-
 impl PeerTls {
     /// Loads the files. [`PeerTls::spawn_reloader`] keeps the configuration up to date.
     pub fn from_files(files: PeerFiles) -> Result<Self, PeerTlsError> {
@@ -148,8 +146,6 @@ impl PeerTls {
         self.0.current()
     }
 }
-
-// === impl PeerConfig ===
 
 impl PeerConfig {
     fn build(files: &PeerFiles, contents: &FileContents) -> Result<Self, PeerTlsError> {

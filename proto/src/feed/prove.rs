@@ -61,8 +61,6 @@ pub struct Entry {
     pub digest: Option<u64>,
 }
 
-// === impl Prove ===
-
 impl Prove {
     /// A request for the revision only.
     pub fn revision(mirror: MirrorId) -> Self {
@@ -114,8 +112,6 @@ impl TryFrom<wire::Prove> for Prove {
         })
     }
 }
-
-// === impl Proof ===
 
 impl From<&Proof> for wire::Proof {
     fn from(proof: &Proof) -> Self {

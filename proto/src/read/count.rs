@@ -39,8 +39,6 @@ pub enum CountResponse {
     Unanswered(ShardReadError),
 }
 
-// === impl Count ===
-
 impl Count {
     /// Converts a store request whose fields refer to `table`.
     pub fn of(mirror: &MirrorId, request: &CountRequest, table: &FieldTable) -> Result<Self, ProtocolError> {

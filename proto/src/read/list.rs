@@ -40,8 +40,6 @@ pub enum ListResponse {
     Unanswered(ShardReadError),
 }
 
-// === impl List ===
-
 impl List {
     /// Converts a store request whose fields refer to `table`.
     pub fn of(
@@ -104,8 +102,6 @@ impl TryFrom<wire::List> for List {
         })
     }
 }
-
-// === impl ListResponse ===
 
 impl ListResponse {
     /// Validates a message against the mirror's schema.

@@ -44,8 +44,6 @@ pub enum LogResponse {
     Unanswered(ShardReadError),
 }
 
-// === impl Log ===
-
 impl Log {
     /// Converts a store request whose fields refer to `table`.
     pub fn of(mirror: &MirrorId, request: &LogRequest, table: &FieldTable) -> Result<Self, ProtocolError> {
@@ -99,8 +97,6 @@ impl TryFrom<wire::Log> for Log {
         })
     }
 }
-
-// === impl LogResponse ===
 
 impl LogResponse {
     /// Validates a message against the mirror's schema.

@@ -39,8 +39,6 @@ pub struct MirrorWindow {
     pub writer: ContentRelease,
 }
 
-// === impl WindowRequest, Windows ===
-
 impl From<&WindowRequest> for wire::WindowRequest {
     fn from(WindowRequest(mirrors): &WindowRequest) -> Self {
         Self {

@@ -78,8 +78,6 @@ pub enum FlushEntry {
     Floor(ResourceVersion),
 }
 
-// === impl FromNode ===
-
 impl FromNode {
     /// Validates a message. A proxy does not inspect objects, so a bare schema is enough for all mirrors.
     pub fn read(message: wire::FromNode, schema: &ObjectSchema) -> Result<Self, ProtocolError> {
@@ -146,8 +144,6 @@ impl From<&FromNode> for wire::FromNode {
         Self { message: Some(message) }
     }
 }
-
-// === impl FlushEntry ===
 
 impl FlushEntry {
     fn read(entry: wire::said::What, schema: &ObjectSchema) -> Result<Self, ProtocolError> {
@@ -248,8 +244,6 @@ fn delivery(delivery: wire::Delivery, schema: &ObjectSchema) -> Result<Delivery,
     }
     Ok(Delivery { rv: ResourceVersion::new(rv), present, gone, tags })
 }
-
-// === impl UnmirroredReason ===
 
 impl UnmirroredReason {
     fn read(reason: i32) -> Result<Self, ProtocolError> {

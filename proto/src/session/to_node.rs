@@ -66,8 +66,6 @@ pub struct Names {
     pub removed: Vec<ObjectKey>,
 }
 
-// === impl ToNode ===
-
 impl From<&ToNode> for wire::ToNode {
     fn from(message: &ToNode) -> Self {
         use wire::to_node::Message;
@@ -110,8 +108,6 @@ impl TryFrom<wire::ToNode> for ToNode {
         })
     }
 }
-
-// === impl Open ===
 
 impl Open {
     /// Converts a registration whose fields refer to `table`.
@@ -174,8 +170,6 @@ impl TryFrom<wire::Open> for Open {
         })
     }
 }
-
-// === impl Names ===
 
 impl Names {
     /// Converts an edit of a name set in `mirror`.

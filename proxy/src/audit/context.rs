@@ -26,8 +26,6 @@ pub struct AuditContext {
     has_begun: bool,
 }
 
-// === impl AuditContext ===
-
 impl AuditContext {
     /// Creates the context without logging anything. `reason` is that of upstream's access review.
     pub(crate) fn new(

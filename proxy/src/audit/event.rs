@@ -85,8 +85,6 @@ struct ResponseStatus {
     code: u16,
 }
 
-// === impl Event ===
-
 impl Event {
     /// Creates the event for an authorized request.
     pub(crate) fn new(

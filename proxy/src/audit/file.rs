@@ -56,8 +56,6 @@ struct OpenFile {
     length: u64,
 }
 
-// === impl LogFile ===
-
 impl LogFile {
     /// Opens the file for appending.
     pub fn open(options: FileOptions) -> Result<Self, FileError> {

@@ -55,8 +55,6 @@ pub(super) trait Writer: Send {
     fn write(&mut self, lines: &[Bytes]) -> impl Future<Output = (usize, Result<(), Self::Error>)> + Send;
 }
 
-// === impl Sink ===
-
 impl Sink {
     /// Creates a queue. `name` is its `sink` label in metrics.
     pub fn new(name: &'static str) -> (Self, Source) {
@@ -97,8 +95,6 @@ impl Sink {
         };
     }
 }
-
-// === impl Source ===
 
 impl Source {
     /// Writes events until `stop` is cancelled, then flushes the queue without retries.

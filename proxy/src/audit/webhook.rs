@@ -42,8 +42,6 @@ pub struct Webhook {
     failures: usize,
 }
 
-// === impl Webhook ===
-
 impl Webhook {
     /// Creates a client for the server in `upstream`, without connecting.
     pub fn new(upstream: Upstream) -> Self {

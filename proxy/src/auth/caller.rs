@@ -28,8 +28,6 @@ pub(super) enum Caller {
     User(Arc<CertificateUser>),
 }
 
-// === impl Caller ===
-
 impl Caller {
     /// The caller of a request. Fails for impersonation and for requests without a token or certificate.
     pub(super) fn of(parts: &Parts) -> Result<Self, NoPermit> {

@@ -98,8 +98,6 @@ fn has_token(headers: &HeaderMap) -> bool {
             .any(|protocol| protocol.trim().starts_with(TOKEN_PROTOCOL))
 }
 
-// === impl CertificateUser ===
-
 impl CertificateUser {
     /// The user that a certificate names. An unusable certificate is an error rather than anonymous, as
     /// upstream, where its failure as a front proxy certificate counts as an error.

@@ -111,16 +111,12 @@ struct Decision {
     at: Instant,
 }
 
-// === impl DecisionLimits ===
-
 impl Default for DecisionLimits {
     fn default() -> Self {
         let seconds = Duration::from_secs;
         Self { allowed: seconds(5), denied: seconds(1), outage: seconds(300), unanswered: seconds(1) }
     }
 }
-
-// === impl DecisionCache ===
 
 impl DecisionCache {
     /// Creates an empty cache.
@@ -241,15 +237,11 @@ impl DecisionCache {
     }
 }
 
-// === impl Verdict ===
-
 impl Verdict {
     fn without_reason(outcome: ReviewOutcome, at: Instant) -> Self {
         Self { reviewed: outcome, at, reason: None }
     }
 }
-
-// === impl CacheEntry ===
 
 impl CacheEntry {
     fn updated(

@@ -105,15 +105,11 @@ pub struct WatchGrant {
     is_revoked: bool,
 }
 
-// === impl RecheckLimits ===
-
 impl Default for RecheckLimits {
     fn default() -> Self {
         Self { soonest: Duration::from_secs(5), unanswered: Duration::from_secs(3_600) }
     }
 }
-
-// === impl WatchGrants ===
 
 impl WatchGrants {
     /// Creates an empty set.
@@ -296,8 +292,6 @@ impl WatchGrants {
         true
     }
 }
-
-// === impl WatchGrant ===
 
 impl WatchGrant {
     /// Ends this grant alone. Returns false if it had ended already.

@@ -64,8 +64,6 @@ struct ReviewStatus {
     user_info: Identity,
 }
 
-// === impl Identity ===
-
 impl Identity {
     /// Parses a SelfSubjectReview response.
     pub(super) fn of_review(body: &[u8]) -> Option<Self> {
@@ -78,8 +76,6 @@ impl Identity {
         self.groups.iter().any(|group| group == NODES_GROUP)
     }
 }
-
-// === impl IdentityCache ===
 
 impl IdentityCache {
     /// Creates an empty cache.

@@ -94,8 +94,6 @@ struct Binding {
     subjects: Box<[Subject]>,
 }
 
-// === impl RbacKind ===
-
 impl RbacKind {
     /// All four resources.
     pub(super) const ALL: [Self; 4] =
@@ -119,8 +117,6 @@ impl RbacKind {
     }
 }
 
-// === impl RbacObject ===
-
 impl RbacObject<'_> {
     /// The object's key.
     pub(super) fn key(&self, kind: RbacKind) -> RbacKey {
@@ -140,8 +136,6 @@ impl RbacObject<'_> {
     }
 }
 
-// === impl RawSubject ===
-
 impl RawSubject {
     /// Converts to a user or group. A ServiceAccount's namespace defaults to its binding's.
     fn into_subject(self, binding_namespace: &str) -> Option<Subject> {
@@ -157,8 +151,6 @@ impl RawSubject {
         }
     }
 }
-
-// === impl RbacIndex ===
 
 impl RbacIndex {
     /// Adds or updates an object. Returns the subjects that may have lost permissions.
@@ -224,15 +216,11 @@ impl RbacIndex {
     }
 }
 
-// === impl RbacKey ===
-
 impl RbacKey {
     fn scope(&self) -> Option<Box<str>> {
         (!self.namespace.is_empty()).then(|| self.namespace.clone())
     }
 }
-
-// === impl Binding ===
 
 impl Binding {
     /// The subjects that lose this binding's role when it is replaced by `next`.

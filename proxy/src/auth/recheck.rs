@@ -31,8 +31,6 @@ pub struct Rechecks {
     rate: NonZeroU32,
 }
 
-// === impl Rechecks ===
-
 impl Rechecks {
     /// Creates the task for the authorizer's watch grants, limited to `rate` reviews per second.
     pub fn new(authorizer: Authorizer, rate: NonZeroU32) -> Self {

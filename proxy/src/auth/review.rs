@@ -69,8 +69,6 @@ struct ReviewStatus {
     evaluation_error: String,
 }
 
-// === impl AccessReview ===
-
 impl<'a> AccessReview<'a> {
     /// The JSON request body of the review for a request.
     pub(super) fn body(info: &'a RequestInfo) -> Bytes {
@@ -79,8 +77,6 @@ impl<'a> AccessReview<'a> {
         serde_json::to_vec(&review).expect("structs of strings always serialize").into()
     }
 }
-
-// === impl ResourceAttributes ===
 
 impl<'a> ResourceAttributes<'a> {
     /// Extracts a request's attributes.

@@ -50,8 +50,6 @@ pub(super) struct InFlightByClient {
     sweep_at: usize,
 }
 
-// === impl ClientLimiter ===
-
 impl ClientLimiter {
     /// Creates a limiter with the given limits.
     pub fn new(limits: ClientLimits) -> Self {
@@ -131,8 +129,6 @@ impl Default for ClientLimiter {
         Self::new(ClientLimits::default())
     }
 }
-
-// === impl InFlightByClient ===
 
 impl InFlightByClient {
     fn get_or_insert(&mut self, client: u64, new: impl FnOnce() -> InFlight) -> Arc<InFlight> {

@@ -64,16 +64,12 @@ pub struct RateLimit {
     pub at_once: u64,
 }
 
-// === impl RateLimit ===
-
 impl RateLimit {
     /// Creates a full bucket.
     pub(super) fn bucket(self, now: Instant) -> TokenBucket {
         TokenBucket::new(self.a_second, self.at_once, now)
     }
 }
-
-// === impl ClientLimits ===
 
 impl ClientLimits {
     /// The default limits for a process with this memory limit in bytes. Below 4 GiB, the lists, bytes,

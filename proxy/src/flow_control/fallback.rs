@@ -54,8 +54,6 @@ pub struct FallbackPermit {
     _large: Option<LimiterPermit>,
 }
 
-// === impl FallbackLimiter ===
-
 impl FallbackLimiter {
     /// Creates a limiter with all permits free.
     pub fn new() -> Self {

@@ -51,8 +51,6 @@ pub(crate) struct ByteCharge {
     sent: u64,
 }
 
-// === impl RequestGuard ===
-
 impl RequestGuard {
     pub(super) fn new(
         client: u64,
@@ -142,8 +140,6 @@ impl RequestGuard {
     }
 }
 
-// === impl InFlightPermits ===
-
 impl InFlightPermits {
     pub(super) fn acquire(
         parts: &Parts,
@@ -167,8 +163,6 @@ impl Drop for InFlightPermits {
         self.total.remove_interest(*interest);
     }
 }
-
-// === impl ByteCharge ===
 
 impl ByteCharge {
     /// Records bytes sent.

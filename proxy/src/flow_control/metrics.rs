@@ -41,8 +41,6 @@ pub(super) struct ClientMetrics {
 #[derive(Debug)]
 pub(super) struct InFlightGauges(pub(super) Arc<InFlight>);
 
-// === impl ClientMetrics ===
-
 impl ClientMetrics {
     /// Registers the metrics.
     pub(super) fn register(&self, registry: &mut Registry) {
@@ -109,8 +107,6 @@ fn label(limit: Limit) -> &'static str {
         Limit::Interests => "interests",
     }
 }
-
-// === impl InFlightGauges ===
 
 impl Collector for InFlightGauges {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {

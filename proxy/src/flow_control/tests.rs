@@ -35,8 +35,6 @@ const LIST: &str = "/api/v1/pods?resourceVersion=0";
 /// A parsed request from a client.
 struct TestRequest(Parts, ReadRequest);
 
-// === impl TestRequest ===
-
 impl TestRequest {
     fn by(token: &str, path: &str) -> Self {
         let authorization = format!("Bearer {token}");

@@ -60,8 +60,6 @@ pub(crate) async fn authorize(
     (decision, PrefetchedProof(Mutex::new(Some(pending))))
 }
 
-// === impl PrefetchedProof ===
-
 impl PrefetchedProof {
     /// Like [`freshness::wait_until_fresh`], but reuses the prefetched proof if its mirror, scope and history match.
     pub(crate) async fn wait_until_fresh(
@@ -83,8 +81,6 @@ impl PrefetchedProof {
         freshness::wait_until_fresh(mirror, scope, freshness, fallback).await
     }
 }
-
-// === impl PendingProof ===
 
 impl PendingProof {
     /// Starts a proof if the request is a consistent read of a ready mirror.

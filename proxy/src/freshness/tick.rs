@@ -34,8 +34,6 @@ enum Stage {
     Abandoned,
 }
 
-// === impl TickRequest ===
-
 impl<'a> TickRequest<'a> {
     /// Creates the state without requesting a tick yet.
     pub(super) fn new(mirror: &'a Mirror) -> Self {

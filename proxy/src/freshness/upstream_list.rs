@@ -57,8 +57,6 @@ enum PageError {
     RevisionChanged { expected: ResourceVersion, actual: ResourceVersion },
 }
 
-// === impl UpstreamListSource ===
-
 impl UpstreamListSource {
     /// Reads the first page. With a `limit`, reads at most that many objects and no further pages.
     pub async fn open(self, limit: Option<usize>, permit: FallbackPermit) -> Result<UpstreamList, BoxError> {
@@ -104,8 +102,6 @@ impl UpstreamListSource {
         Ok((objects, reader.finish()?))
     }
 }
-
-// === impl UpstreamList ===
 
 impl UpstreamList {
     /// The list's revision.

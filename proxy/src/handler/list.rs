@@ -70,8 +70,6 @@ impl From<NotFresh> for ListOutcome {
     }
 }
 
-// === impl ListRequest ===
-
 impl ListRequest<'_> {
     /// Serves the list.
     pub async fn serve(&self, intent: &ListIntent) -> ListOutcome {

@@ -79,8 +79,6 @@ pub(super) fn watch(
     }))
 }
 
-// === impl Framing ===
-
 impl Framing {
     /// The framing of a watch response. `None` for errors, compressed bodies and unknown media types.
     pub(super) fn of(response: &Parts) -> Option<Self> {
@@ -127,8 +125,6 @@ impl Framing {
     }
 }
 
-// === impl ExpiredEvent ===
-
 impl ExpiredEvent {
     fn of(framing: Framing) -> Self {
         let status = Status::watch_compacted();
@@ -139,8 +135,6 @@ impl ExpiredEvent {
         Self { event, until: Instant::now() + SILENT_REJECTION_WINDOW }
     }
 }
-
-// === impl UpstreamWatch ===
 
 impl<B> UpstreamWatch<B>
 where

@@ -51,8 +51,6 @@ pub struct WatchRequest<'a> {
     pub drain: &'a Drain,
 }
 
-// === impl WatchRequest ===
-
 impl WatchRequest<'_> {
     /// Starts the watch. `fallback` is the fallback if the mirror cannot prove freshness in time.
     pub async fn start(&self, fallback: ProofFallback) -> Result<WatchOutcome, Status> {

@@ -24,8 +24,6 @@ pub enum Activity {
 #[derive(Debug, Default)]
 pub struct ActivityTracker(Mutex<[Option<Instant>; BUSY_ADVANCES]>);
 
-// === impl Activity ===
-
 impl Activity {
     /// The metric label value.
     pub fn label(self) -> &'static str {
@@ -35,8 +33,6 @@ impl Activity {
         }
     }
 }
-
-// === impl ActivityTracker ===
 
 impl ActivityTracker {
     /// Records an advance of the frontier.

@@ -65,8 +65,6 @@ struct State {
     has_ended: bool,
 }
 
-// === impl Fanout ===
-
 impl Fanout {
     /// Creates the fan-out for a mirror's shards. It makes no progress until [`Fanout::run`] is polled.
     pub fn new(shards: Shards) -> Self {

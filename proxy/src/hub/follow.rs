@@ -79,8 +79,6 @@ struct ReplayRange {
     progress: Progress,
 }
 
-// === impl HubFollower ===
-
 impl HubFollower {
     /// Creates a follower for the events after `after`, a revision of `history`.
     pub fn new(lease: Lease, after: ResourceVersion, history: Option<History>) -> Self {

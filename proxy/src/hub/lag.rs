@@ -26,8 +26,6 @@ struct NodeLag {
     steps: u32,
 }
 
-// === impl LagDetector ===
-
 impl LagDetector {
     /// Takes each followed node with its revision and that of its shard's furthest replica. Returns the nodes
     /// to fail over from.

@@ -12,8 +12,6 @@ use weir_core::{History, ResourceVersion, SlotSet};
 use super::range::Range;
 use super::{End, InterestId, Merges, NodeIndex, Output, ShardIndex};
 
-// === impl Merges ===
-
 impl Merges {
     /// Adds a session with a node that holds `slots`. It replaces any previous session, whose messages must
     /// no longer be passed in. The node can serve once it has sent a statement.

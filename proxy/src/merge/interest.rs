@@ -31,8 +31,6 @@ pub(super) struct Buffered {
     pub(super) event: InterestEvent,
 }
 
-// === impl Merge ===
-
 impl Merge {
     pub(super) fn frontier(&self, nodes: &Nodes) -> ResourceVersion {
         let positions = self.ranges.values().map(|range| range.position(nodes.frontier_of(range.node())));

@@ -4,8 +4,6 @@
 use super::range::Range;
 use super::{Merges, NodeIndex};
 
-// === impl Merges ===
-
 impl Merges {
     /// The number of buffered events in the ranges that follow `node`.
     pub fn buffered(&self, node: NodeIndex) -> usize {

@@ -38,8 +38,6 @@ pub(super) struct Nodes {
     pub(super) failovers: u64,
 }
 
-// === impl Nodes ===
-
 impl Nodes {
     pub(super) fn new(shards: Vec<SlotSet>) -> Self {
         let chosen = vec![None; shards.len()];
@@ -117,8 +115,6 @@ impl Nodes {
         serving.max_by_key(|(index, node)| (!node.is_lagging, node.frontier, *index)).map(|(index, _)| index)
     }
 }
-
-// === impl NodeState ===
 
 impl NodeState {
     fn new(slots: SlotSet) -> Self {

@@ -50,8 +50,6 @@ enum Phase {
     Live(OpenId),
 }
 
-// === impl Range ===
-
 impl Range {
     pub(super) fn new(slots: SlotSet, after: ResourceVersion) -> Self {
         let progress = Progress::starting_at(after);

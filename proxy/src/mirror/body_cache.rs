@@ -40,8 +40,6 @@ pub struct BodyKey {
     pub is_pretty: bool,
 }
 
-// === impl BodyCache ===
-
 impl Default for BodyCache {
     fn default() -> Self {
         let weight = |_: &BodyKey, body: &Body| {
@@ -77,8 +75,6 @@ impl BodyCache {
         let _ = self.0.run_pending_tasks().now_or_never();
     }
 }
-
-// === impl BodyKey ===
 
 impl PartialEq for BodyKey {
     fn eq(&self, other: &Self) -> bool {

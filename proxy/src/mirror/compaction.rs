@@ -30,8 +30,6 @@ struct Sample {
     frontier: ResourceVersion,
 }
 
-// === impl CompactionEstimate ===
-
 impl CompactionEstimate {
     /// Creates an empty record for upstream's compaction `interval`.
     pub fn new(interval: Duration) -> Self {

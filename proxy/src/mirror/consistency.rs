@@ -75,8 +75,6 @@ pub fn everything_in(scope: Scope) -> Arc<Interest> {
     Arc::new(Interest::all_of(scope))
 }
 
-// === impl ConsistencyChecker ===
-
 impl ConsistencyChecker {
     pub(crate) fn new(mirror: Arc<Mirror>, interval: Duration, counts: CheckCounts) -> Self {
         Self {

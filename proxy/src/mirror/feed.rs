@@ -48,8 +48,6 @@ pub struct RemoteFeed {
     can_tick: AtomicBool,
 }
 
-// === impl Feed ===
-
 impl Feed {
     /// Upstream's newest revision, probed on the feed's apiserver instance after this call started. `None` if
     /// the probe fails. With `catch_up`, the feed also works to reach that revision.
@@ -136,8 +134,6 @@ impl Feed {
         }
     }
 }
-
-// === impl RemoteFeed ===
 
 impl RemoteFeed {
     pub(super) fn new(

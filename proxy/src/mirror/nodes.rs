@@ -32,8 +32,6 @@ pub(super) struct NodeTracker {
     is_spec_changed: AtomicBool,
 }
 
-// === impl NodeTracker ===
-
 impl NodeTracker {
     pub(super) fn new(id: &MirrorId, peers: &Arc<Peers>, fanout: &Arc<Fanout>) -> Self {
         Self {

@@ -48,8 +48,6 @@ struct CachedCount {
     at: Instant,
 }
 
-// === impl PointReads ===
-
 impl PointReads {
     /// Whether a read may probe its object by name. Rejected reads consume tokens too, so a namespace that
     /// stays above the rate gets no probes by name.

@@ -61,8 +61,6 @@ pub struct Proofs {
     timeout: Duration,
 }
 
-// === impl Proof ===
-
 impl Proof {
     /// The value in metric labels and in the `Weir-Answered-By` header.
     pub fn label(self) -> &'static str {
@@ -81,8 +79,6 @@ impl Proof {
     }
 }
 
-// === impl ProofOutcome ===
-
 impl ProofOutcome {
     fn label(self) -> &'static str {
         match self {
@@ -92,8 +88,6 @@ impl ProofOutcome {
         }
     }
 }
-
-// === impl ProofMetrics ===
 
 impl Default for ProofMetrics {
     fn default() -> Self {
@@ -121,8 +115,6 @@ impl ProofMetrics {
         Proofs { metrics: self.clone(), resource: resource.to_string(), timeout: PROOF_TIMEOUT }
     }
 }
-
-// === impl Proofs ===
 
 impl Proofs {
     /// Sets the proof timeout.

@@ -137,8 +137,6 @@ pub(super) enum Refusal {
     MemoryLimit,
 }
 
-// === impl Entry ===
-
 impl Entry {
     fn new(id: MirrorId) -> Self {
         Self {
@@ -165,8 +163,6 @@ impl Entry {
     }
 }
 
-// === impl MirrorState ===
-
 impl MirrorState {
     /// Waits until the mirror is loaded, refused or over. An emptied mirror counts as loading.
     pub async fn loaded(state: &mut watch::Receiver<Self>) {
@@ -179,8 +175,6 @@ impl MirrorState {
     }
 }
 
-// === impl StartError ===
-
 impl StartError {
     pub(super) fn refusal(&self) -> Refusal {
         match self {
@@ -190,8 +184,6 @@ impl StartError {
         }
     }
 }
-
-// === impl Mirrors ===
 
 impl Mirrors {
     /// Creates an empty registry.

@@ -26,8 +26,6 @@ pub struct PageStart {
     pub from: Arc<str>,
 }
 
-// === impl RemainingCounts ===
-
 impl Default for RemainingCounts {
     fn default() -> Self {
         Self(Mutex::new(LruCache::sparse(MAX_COUNTS)))

@@ -29,8 +29,6 @@ struct UsageState {
 #[derive(Debug)]
 pub struct UsageGuard(Arc<MirrorUsage>);
 
-// === impl MirrorUsage ===
-
 impl MirrorUsage {
     /// Creates the state of a new mirror, without users.
     pub fn new() -> Self {
@@ -109,8 +107,6 @@ impl Default for MirrorUsage {
         Self::new()
     }
 }
-
-// === impl UsageGuard ===
 
 impl Clone for UsageGuard {
     fn clone(&self) -> Self {

@@ -29,8 +29,6 @@ enum Source {
     Full(Option<Bytes>),
 }
 
-// === impl PassedBody ===
-
 impl PassedBody {
     pub(super) fn full(bytes: impl Into<Bytes>) -> Self {
         let bytes = bytes.into();

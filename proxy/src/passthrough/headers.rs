@@ -25,8 +25,6 @@ pub(super) struct Via {
     http2: HeaderValue,
 }
 
-// === impl Via ===
-
 impl Via {
     pub(super) fn random() -> Self {
         let name = format!("weir-{:016x}", rand::random::<u64>());

@@ -34,8 +34,6 @@ pub enum PassReason {
     Audit,
 }
 
-// === impl PassReason ===
-
 impl PassReason {
     /// The reason in a few words.
     pub fn reason(self) -> &'static str {

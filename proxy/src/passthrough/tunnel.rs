@@ -32,8 +32,6 @@ pub struct ConnectionPermits {
     _permits: Arc<dyn Any + Send + Sync>,
 }
 
-// === impl ConnectionPermits ===
-
 impl ConnectionPermits {
     /// Keeps `permits` alive until the last clone is dropped.
     pub fn new(permits: impl Any + Send + Sync) -> Self {

@@ -22,8 +22,6 @@ struct NodeActivity {
     silent_steps: u32,
 }
 
-// === impl LivenessCheck ===
-
 impl LivenessCheck {
     /// Takes each connected node's total message count and returns the hung nodes.
     pub fn step(&mut self, messages: impl IntoIterator<Item = (usize, u64)>) -> Vec<usize> {

@@ -69,8 +69,6 @@ struct Splitter {
     to_merges: Vec<FromNode>,
 }
 
-// === impl NameSets ===
-
 impl NameSets {
     /// Resets the state for a new session.
     pub(super) fn reset(&mut self, is_namespaced: bool) {
@@ -294,8 +292,6 @@ impl Default for NameSets {
         }
     }
 }
-
-// === impl Splitter ===
 
 impl Splitter {
     /// Flushes the events so far, then ends registration `id`.

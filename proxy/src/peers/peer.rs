@@ -62,8 +62,6 @@ struct State {
     numbers: HashMap<MirrorNumber, Arc<RemoteMirror>>,
 }
 
-// === impl Peer ===
-
 impl Peer {
     pub(super) fn new(index: usize, address: NodeAddress, dialer: Dialer) -> Self {
         Self {
@@ -264,8 +262,6 @@ impl Peer {
         }
     }
 }
-
-// === impl State ===
 
 impl State {
     fn send(&self, message: &ToNode) {

@@ -50,8 +50,6 @@ pub struct BodyGuards {
     pub audit: Option<Box<AuditContext>>,
 }
 
-// === impl ProxyBody ===
-
 impl ProxyBody {
     /// Creates a complete body.
     pub fn full(bytes: impl Into<Bytes>) -> Self {
@@ -145,8 +143,6 @@ impl Body for ProxyBody {
         }
     }
 }
-
-// === impl BodyGuards ===
 
 impl BodyGuards {
     /// Whether the watch grant was revoked. If not, registers the waker for revocation.

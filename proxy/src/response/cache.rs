@@ -35,8 +35,6 @@ pub(crate) enum Unshared<F> {
     Discovered,
 }
 
-// === impl SharedBodyCache ===
-
 impl SharedBodyCache {
     /// Creates a cache that stores its bodies in `bodies`.
     pub(crate) fn new(bodies: BodyCache) -> Self {

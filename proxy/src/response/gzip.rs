@@ -106,8 +106,6 @@ async fn read_prefix(stream: &mut DataStream) -> (VecDeque<Result<Segments, BoxE
     (chunks, length)
 }
 
-// === impl CompressedStream ===
-
 impl CompressedStream {
     /// The next compressed chunk, or `None` at the end.
     async fn next(&mut self) -> Result<Option<Segments>, BoxError> {
@@ -150,8 +148,6 @@ fn split(data: &Segments) -> VecDeque<Segments> {
     }
     chunks
 }
-
-// === impl WatchCompressor ===
 
 impl WatchCompressor {
     /// Encodes a chunk of initial events as a member. `is_last` frees the compressor.
@@ -204,8 +200,6 @@ fn push_trailer(crc: &Crc, out: &mut Vec<u8>) {
     out.put_u32_le(crc.sum());
     out.put_u32_le(crc.amount());
 }
-
-// === impl MemberEncoder ===
 
 impl MemberEncoder {
     fn new() -> Self {

@@ -16,8 +16,6 @@ pub enum InitialEvents {
     Upstream(Box<UpstreamList>),
 }
 
-// === impl InitialEvents ===
-
 impl InitialEvents {
     /// The next batch of objects. Empty at the end.
     pub async fn next(&mut self) -> Result<Vec<Arc<Object>>, BoxError> {

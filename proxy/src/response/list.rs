@@ -117,8 +117,6 @@ pub fn object(spec: &MirrorSpec, object: &Object, format: ResponseFormat) -> Pro
     ProxyBody::stream(stream::iter([Ok(segments)]))
 }
 
-// === impl ListItems ===
-
 impl ListItems {
     /// The items' protobuf size in bytes, if known.
     fn bytes(&self) -> Option<u64> {
@@ -143,8 +141,6 @@ fn take_batch(objects: &mut Vec<Arc<Object>>) -> Vec<Arc<Object>> {
     let rest = objects.split_off(batch_of(objects.iter()));
     std::mem::replace(objects, rest)
 }
-
-// === impl ListStream ===
 
 impl ListStream {
     /// The next chunk, or `None` at the end.

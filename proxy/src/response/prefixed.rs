@@ -11,8 +11,6 @@ pub(super) struct PrefixedBatch {
     parts: Vec<(usize, Bytes)>,
 }
 
-// === impl PrefixedBatch ===
-
 impl PrefixedBatch {
     /// Allocates for `parts` parts with headers of about `header` bytes each.
     pub(super) fn with_capacity(parts: usize, header: usize) -> Self {

@@ -15,8 +15,6 @@ pub struct Indenter {
     is_opening: bool,
 }
 
-// === impl Indenter ===
-
 impl Indenter {
     /// Indents the next chunk.
     pub fn indent(&mut self, segments: &Segments) -> Bytes {

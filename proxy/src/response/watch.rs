@@ -75,16 +75,12 @@ pub(crate) fn client_watch(plan: WatchPlan, guard: &RequestGuard, is_compressed:
     stream.body()
 }
 
-// === impl WatchPlan ===
-
 impl WatchPlan {
     /// Whether upstream would compress this watch: it has initial events and allows bookmarks.
     pub(crate) fn is_streamed_list(&self) -> bool {
         self.initial.is_some() && self.bookmarks.is_some()
     }
 }
-
-// === impl WatchStream ===
 
 impl WatchStream {
     fn new(mut plan: WatchPlan) -> Self {

@@ -131,8 +131,6 @@ pub(super) enum HandshakeError {
     Preempted,
 }
 
-// === impl ConnectionLimits ===
-
 impl Default for ConnectionLimits {
     fn default() -> Self {
         let cores = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
@@ -146,8 +144,6 @@ impl Default for ConnectionLimits {
         }
     }
 }
-
-// === impl Acceptor ===
 
 impl Acceptor {
     pub(super) fn new(limits: ConnectionLimits, metrics: ConnectionMetrics) -> Self {
@@ -270,8 +266,6 @@ fn is_warning_due(warned_at: &Mutex<Option<Instant>>) -> bool {
 /// Signals that the accept loop is waiting, until dropped.
 struct WaitingAccept<'a>(&'a watch::Sender<bool>);
 
-// === impl WaitingAccept ===
-
 impl<'a> WaitingAccept<'a> {
     fn new(is_accept_waiting: &'a watch::Sender<bool>) -> Self {
         is_accept_waiting.send_replace(true);
@@ -285,8 +279,6 @@ impl Drop for WaitingAccept<'_> {
     }
 }
 
-// === impl GaugedPermit ===
-
 impl GaugedPermit {
     fn new(gauge: &Gauge, permit: OwnedSemaphorePermit) -> Self {
         gauge.inc();
@@ -299,8 +291,6 @@ impl Drop for GaugedPermit {
         self.gauge.dec();
     }
 }
-
-// === impl ConnectionMetrics ===
 
 impl ConnectionMetrics {
     /// Registers the metrics.
@@ -319,8 +309,6 @@ impl ConnectionMetrics {
         registry.register("client_answers_unread", write_timeouts, self.write_timeouts.clone());
     }
 }
-
-// === impl HandshakeError ===
 
 impl HandshakeError {
     fn reason(&self) -> &'static str {

@@ -66,8 +66,6 @@ enum Part {
 #[error("the client opens and resets streams faster than they end")]
 struct RapidReset;
 
-// === impl StreamExecutor ===
-
 impl StreamExecutor {
     /// Combines a connection built with this executor and its write buffer into one future.
     pub(super) fn drive<C, S>(self, connection: C, buffer: WriteBuffer<S>) -> Http2Connection<C, S> {
@@ -86,8 +84,6 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for StreamE
         self.0.accepted.lock().push(stream.boxed());
     }
 }
-
-// === impl Http2Connection ===
 
 impl<C: Future<Output = hyper::Result<()>> + Unpin, S> Http2Connection<C, S> {
     pub(super) fn connection(&mut self) -> Pin<&mut C> {
@@ -154,8 +150,6 @@ impl<C: Future<Output = hyper::Result<()>> + Unpin, S: AsyncWrite + Unpin> Futur
         Poll::Pending
     }
 }
-
-// === impl Shared ===
 
 impl Wake for Shared {
     fn wake(self: Arc<Self>) {

@@ -51,8 +51,6 @@ struct ActivityState {
 #[derive(Debug)]
 pub(super) struct InFlightGuard(ConnectionActivity);
 
-// === impl ConnectionActivity ===
-
 impl ConnectionActivity {
     /// Creates the state of a new connection, which starts the header timeout.
     pub(super) fn new() -> Self {
@@ -115,8 +113,6 @@ impl ConnectionActivity {
         });
     }
 }
-
-// === impl InFlightGuard ===
 
 impl Drop for InFlightGuard {
     fn drop(&mut self) {

@@ -23,8 +23,6 @@ pub(super) struct LingeringClose<S> {
     timer: Option<Pin<Box<Sleep>>>,
 }
 
-// === impl LingeringClose ===
-
 impl<S> LingeringClose<S> {
     pub(super) fn new(stream: S) -> Self {
         Self { stream, timer: None }

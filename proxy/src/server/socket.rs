@@ -38,8 +38,6 @@ pub(super) enum Transport {
     Plain(TcpStream),
 }
 
-// === impl Socket ===
-
 impl Socket {
     pub(super) fn new(mut transport: Transport) -> Self {
         if let Transport::CorkedTls(tls) = &mut transport {

@@ -54,8 +54,6 @@ struct Buffered<S> {
     sent: usize,
 }
 
-// === impl WriteBuffer ===
-
 impl<S: AsyncWrite + Unpin> WriteBuffer<S> {
     pub(super) fn new(stream: S, large_frames: LargeFrames) -> Self {
         Self(Arc::new(Mutex::new(Buffered {
@@ -126,8 +124,6 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteBuffer<S> {
         Pin::new(&mut buffered.stream).poll_shutdown(context)
     }
 }
-
-// === impl Buffered ===
 
 impl<S: AsyncWrite + Unpin> Buffered<S> {
     /// Copies as much as fits into the buffer and returns the byte count.

@@ -92,8 +92,6 @@ enum ReadProgress {
 #[error("the client stopped reading the response")]
 struct WriteTimedOut;
 
-// === impl WriteTimeout ===
-
 impl WriteTimeout {
     /// Creates an empty set for a connection. `aborted` counts aborted responses.
     pub(super) fn new(activity: ConnectionActivity, aborted: Counter) -> Self {
@@ -152,15 +150,11 @@ impl WriteTimeout {
     }
 }
 
-// === impl Registration ===
-
 impl Drop for Registration {
     fn drop(&mut self) {
         self.write_timeout.0.registry.lock().bodies.remove(&self.id);
     }
 }
-
-// === impl TrackedBody ===
 
 impl TrackedBody {
     fn new(body: ProxyBody) -> Self {
@@ -203,8 +197,6 @@ impl TrackedBody {
         }
     }
 }
-
-// === impl TimedBody ===
 
 impl Body for TimedBody {
     type Data = Segments;

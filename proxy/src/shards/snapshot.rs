@@ -67,8 +67,6 @@ pub fn batch_of<'a>(objects: impl Iterator<Item = &'a Arc<Object>>) -> usize {
     objects.take(MAX_BATCH_OBJECTS).take_while(fits).count()
 }
 
-// === impl Snapshot ===
-
 impl Snapshot {
     pub(super) async fn open(
         shards: &Shards,
@@ -159,8 +157,6 @@ impl Snapshot {
         Ok(())
     }
 }
-
-// === impl ShardReader ===
 
 impl ShardReader {
     fn first_key(&self) -> Option<&str> {

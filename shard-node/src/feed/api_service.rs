@@ -54,8 +54,6 @@ struct ApiServiceSpec {
     service: Option<IgnoredAny>,
 }
 
-// === impl ApiService ===
-
 impl ApiService {
     /// Whether it routes to an aggregated server.
     fn is_aggregated(&self) -> bool {

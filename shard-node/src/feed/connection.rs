@@ -34,8 +34,6 @@ pub(super) struct ListSummary {
     pub(super) objects: usize,
 }
 
-// === impl FeedConnection ===
-
 impl FeedConnection {
     /// Reads a complete list into the ring, fetching pages as subscribers make room. Calls `on_object` for
     /// every object.

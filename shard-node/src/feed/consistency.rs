@@ -71,16 +71,12 @@ pub(super) enum CompareError {
     List(#[from] ReadError),
 }
 
-// === impl Comparison ===
-
 impl Comparison {
     /// A result that another process reported.
     pub fn new(history: History, revision: ResourceVersion, differing_replicas: usize) -> Self {
         Self { history, revision, differing_replicas }
     }
 }
-
-// === impl Consistency ===
 
 impl Default for Consistency {
     fn default() -> Self {
@@ -174,8 +170,6 @@ impl Consistency {
         })
     }
 }
-
-// === impl CompareError ===
 
 impl CompareError {
     /// Whether a shard or upstream may have dropped the revision for good.

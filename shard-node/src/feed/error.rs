@@ -56,8 +56,6 @@ pub(super) async fn with_timeout<T>(
     tokio::time::timeout(timeout, request).await.map_err(|_| ReadError::Timeout(timeout))
 }
 
-// === impl ReadError ===
-
 impl ReadError {
     /// Whether upstream no longer has the events after the requested revision, or they cannot be decoded.
     pub(super) fn is_expired(&self) -> bool {

@@ -94,8 +94,6 @@ pub fn probe_channel(tick: Option<Tick>) -> (ProbeClient, Prober) {
     (client, prober)
 }
 
-// === impl ProbeClient ===
-
 impl ProbeClient {
     /// Returns upstream's newest revision, from a probe sent after this call started. `None` if the feed has
     /// no connection, loses it, or has too many callers. With `catch_up`, the feed also advances to that
@@ -131,8 +129,6 @@ impl ProbeClient {
         self.tick.as_ref().is_some_and(|tick| tick.is_available())
     }
 }
-
-// === impl Prober ===
 
 impl Prober {
     /// Accepts callers and sends their probes, until one completes. Cancel safe.

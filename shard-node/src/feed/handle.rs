@@ -66,8 +66,6 @@ pub struct FeedHandle {
     pub(super) next_id: AtomicU64,
 }
 
-// === impl FeedHandle ===
-
 impl FeedHandle {
     /// Creates an empty feed. Its reflector serves the probes sent through `probes`.
     pub fn new(probes: ProbeClient) -> Self {

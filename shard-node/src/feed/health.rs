@@ -56,8 +56,6 @@ pub(crate) fn error_chain(error: &(dyn Error + 'static)) -> String {
     chain.join(": ").chars().take(MAX_ERROR_CHARS).collect()
 }
 
-// === impl FeedHealth ===
-
 impl FeedHealth {
     /// Upstream accepted the main watch.
     pub(super) fn on_watch_opened(&self) -> OpenWatch<'_> {
@@ -98,8 +96,6 @@ impl FeedHealth {
     }
 }
 
-// === impl OpenWatch ===
-
 impl OpenWatch<'_> {
     /// Counts the watch as working only while its connection responds to pings. A hung apiserver and a
     /// network that drops packets both leave a watch open.
@@ -119,8 +115,6 @@ impl Drop for OpenWatch<'_> {
         state.connection = None;
     }
 }
-
-// === impl HealthState ===
 
 impl HealthState {
     /// How long ago the open watch last worked; `None` if there is none, or it has not worked yet.

@@ -108,8 +108,6 @@ pub(super) async fn read_items<T, E: From<ListingError>>(
     Ok((items, reader.finish().map_err(ListingError::Page)?))
 }
 
-// === impl PageSize ===
-
 impl Default for PageSize {
     fn default() -> Self {
         Self(AtomicUsize::new(PAGE_SIZE))
@@ -129,16 +127,12 @@ impl PageSize {
     }
 }
 
-// === impl ListingError ===
-
 impl ListingError {
     /// Whether the list's revision has been compacted.
     pub(super) fn is_expired(&self) -> bool {
         matches!(self, Self::Request(error) if error.code() == Some(410))
     }
 }
-
-// === impl ListPager ===
 
 impl<'a> ListPager<'a> {
     /// Starts a list. Its resourceVersion is unset, so upstream returns its most recent state.

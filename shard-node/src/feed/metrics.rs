@@ -42,8 +42,6 @@ pub struct FeedCounters {
     pub refused_questions: Counter,
 }
 
-// === impl FeedMetrics ===
-
 impl FeedMetrics {
     /// Registers the counters.
     pub fn register(&self, registry: &mut Registry) {

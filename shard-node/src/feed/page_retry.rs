@@ -35,8 +35,6 @@ pub(super) struct PageRetry<'a> {
     retries: Option<u32>,
 }
 
-// === impl PageRetry ===
-
 impl<'a> PageRetry<'a> {
     /// With a `release`, a new connection must serve the same one: behind a load balancer it may reach an
     /// upgraded apiserver, which serializes objects differently.

@@ -86,8 +86,6 @@ enum ReadGoal {
     Log(ResourceVersion),
 }
 
-// === impl FeedPlan ===
-
 impl FeedPlan {
     /// Creates the plan of an empty feed. It starts at instance `first`, so that feeds spread over the
     /// instances.
@@ -251,8 +249,6 @@ impl FeedPlan {
         }
     }
 }
-
-// === impl FeedStep ===
 
 impl FeedStep {
     /// The instance to read from.

@@ -76,8 +76,6 @@ enum AfterWatch {
     Reconnect,
 }
 
-// === impl Reflector ===
-
 impl Reflector {
     /// Creates a reflector that starts at instance `first_instance`, which spreads mirrors over the
     /// instances.

@@ -156,8 +156,6 @@ async fn collect_body(path: &str, response: Response<Incoming>) -> Result<Bytes,
         .map_err(|source| RequestError::Body { path: path.to_owned(), source })
 }
 
-// === impl RequestError ===
-
 impl RequestError {
     /// The delay that upstream requested before a retry.
     pub fn retry_after(&self) -> Duration {

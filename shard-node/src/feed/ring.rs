@@ -79,8 +79,6 @@ pub enum RingPoll {
     Behind,
 }
 
-// === impl Ring ===
-
 impl Ring {
     /// An empty ring.
     pub fn new(bounds: RingBounds) -> Self {
@@ -281,8 +279,6 @@ impl Ring {
         self.backfill.drop_up_to(backfilled);
     }
 }
-
-// === impl Subscriber ===
 
 impl Subscriber {
     /// Whether it is waiting for or reading a backfill.

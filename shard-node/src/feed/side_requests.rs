@@ -78,8 +78,6 @@ pub(super) enum SideOutcome {
     ReleaseMismatch,
 }
 
-// === impl SideRequests ===
-
 impl SideRequests {
     /// Creates an idle set of side requests for a connection.
     pub(super) fn new(context: FeedConnection) -> Self {
@@ -305,8 +303,6 @@ impl SideRequests {
     }
 }
 
-// === impl SideWatch ===
-
 impl SideWatch {
     /// The next statement; `None` at the end of the watch. Cancel safe.
     async fn next(&mut self) -> Result<Option<Statement<Change>>, ReadError> {
@@ -318,8 +314,6 @@ impl SideWatch {
         }
     }
 }
-
-// === impl Backfill ===
 
 impl Backfill {
     /// The next statement, once the ring has room for it. Cancel safe.

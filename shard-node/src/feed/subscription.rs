@@ -22,8 +22,6 @@ impl FeedHandle {
     }
 }
 
-// === impl Subscription ===
-
 impl Subscription {
     /// Subscribes with an id that must be unique within the feed.
     pub fn new(feed: Arc<FeedHandle>, id: SubscriberId, position: ResumePosition) -> Self {

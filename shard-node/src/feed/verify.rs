@@ -77,8 +77,6 @@ struct Metadata {
     uid: String,
 }
 
-// === impl HistoryEvidence ===
-
 impl HistoryEvidence {
     /// Records a change.
     pub fn on_change(&mut self, change: &Change) {

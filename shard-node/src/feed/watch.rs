@@ -78,8 +78,6 @@ pub struct FeedWatch {
     buffer: EventBuffer,
 }
 
-// === impl FeedWatch ===
-
 impl FeedWatch {
     /// Opens a watch after `after` that upstream ends after `timeout_seconds`.
     pub async fn open(
@@ -153,8 +151,6 @@ impl FeedWatch {
         Ok(Change { rv: object.rv(), kind, object: Arc::new(object) })
     }
 }
-
-// === impl WatchError ===
 
 impl WatchError {
     /// Whether an event can be neither kept nor skipped. A new watch would repeat it, so only a list gets

@@ -12,8 +12,6 @@ pub struct FeedRegistryMetrics {
     pub subscriptions: Counter,
 }
 
-// === impl FeedRegistryMetrics ===
-
 impl FeedRegistryMetrics {
     /// Registers the metrics.
     pub fn register(&self, registry: &mut Registry) {

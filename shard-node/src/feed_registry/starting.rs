@@ -94,8 +94,6 @@ async fn try_instances<T, F: Future<Output = Result<T, DescribeError>>>(
     Err(last_error)
 }
 
-// === impl DiscoveryError ===
-
 impl DiscoveryError {
     /// Whether this is a definitive response from upstream, as opposed to a failure that a retry may clear.
     pub fn is_definitive(&self) -> bool {

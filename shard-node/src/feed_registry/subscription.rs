@@ -32,8 +32,6 @@ pub struct LocalSubscription {
     facts: watch::Receiver<Option<Arc<MirrorFacts>>>,
 }
 
-// === impl LocalSubscription ===
-
 impl LocalSubscription {
     pub(super) fn new(feed: Arc<RunningFeed>, position: ResumePosition) -> Self {
         let mut facts = feed.handle.facts();

@@ -27,8 +27,6 @@ impl Default for FeedBackoff {
     }
 }
 
-// === impl FeedBackoffs ===
-
 impl FeedBackoffs {
     /// Records a failure to connect, subscribe or make progress. Returns the backoff.
     pub(super) fn on_failure(&mut self, address: &NodeAddress) -> Duration {

@@ -78,8 +78,6 @@ async fn apply(cell: &ShardCell, message: &FeedMessage, started: Instant) -> boo
     }
 }
 
-// === impl LocalReplica ===
-
 impl Replicas for LocalReplica {
     fn checksums(&self, query: &ChecksumQuery) -> Vec<BoxFuture<'static, Option<ReplicaChecksum>>> {
         let cell = self.0.clone();

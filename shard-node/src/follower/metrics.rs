@@ -16,8 +16,6 @@ pub struct FollowMetrics {
     pub warm_starts: Counter,
 }
 
-// === impl FollowMetrics ===
-
 impl FollowMetrics {
     /// Registers the metrics.
     pub fn register(&self, registry: &mut Registry) {

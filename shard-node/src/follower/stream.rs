@@ -92,8 +92,6 @@ enum Transport {
     Remote(Streaming<Encoded<wire::FeedAnswer>>),
 }
 
-// === impl FeedStream ===
-
 impl FeedStream {
     /// Subscribes to a node's feed.
     pub(super) async fn open(

@@ -75,8 +75,6 @@ struct Refusals {
     is_inconclusive: bool,
 }
 
-// === impl FeedFollower ===
-
 impl FeedFollower {
     /// Creates a follower. It does nothing until [`Self::run`] is polled.
     pub fn from_parts(parts: FollowerParts) -> Self {
@@ -296,8 +294,6 @@ impl FeedFollower {
         });
     }
 }
-
-// === impl Refusals ===
 
 impl Refusals {
     fn record(&mut self, error: &FollowError) {

@@ -25,8 +25,6 @@ pub struct HostedMirror {
     pub cell: Arc<ShardCell>,
 }
 
-// === impl HostedMirror ===
-
 impl HostedMirror {
     /// The mirror's id.
     pub fn id(&self) -> &MirrorId {

@@ -17,8 +17,6 @@ pub struct HostMetrics {
     pub follow: FollowMetrics,
 }
 
-// === impl HostMetrics ===
-
 impl HostMetrics {
     /// Registers the metrics.
     pub fn register(&self, registry: &mut Registry) {

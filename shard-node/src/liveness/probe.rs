@@ -44,8 +44,6 @@ struct ProbeResult {
     responded: bool,
 }
 
-// === impl UpstreamProbe ===
-
 impl UpstreamProbe {
     /// Sends nothing until [`UpstreamProbe::responds`] is called.
     pub fn new(upstream: Upstream, lifecycle: Lifecycle) -> Arc<Self> {

@@ -83,8 +83,6 @@ struct Checkpoint {
     position: ResourceVersion,
 }
 
-// === impl Liveness ===
-
 impl Liveness {
     /// Applies the rule. `elapsed` is the time since the previous call; call it several times a second.
     pub fn observe(&mut self, elapsed: Duration, observation: &Observation<'_>) -> Health {
@@ -227,15 +225,11 @@ impl Liveness {
     }
 }
 
-// === impl Observation ===
-
 impl Observation<'_> {
     fn has_feed(&self, phase: FeedPhase) -> bool {
         self.feeds.iter().any(|feed| feed.phase == phase)
     }
 }
-
-// === impl Checkpoint ===
 
 impl Checkpoint {
     fn of(feed: &FeedReport) -> Option<Self> {

@@ -20,8 +20,6 @@ pub struct MemoryMetrics {
     pub(super) watches: Counter,
 }
 
-// === impl MemoryMetrics ===
-
 impl MemoryMetrics {
     /// Registers the metrics.
     pub fn register(&self, registry: &mut Registry) {

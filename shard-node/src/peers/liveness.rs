@@ -31,8 +31,6 @@ struct PeerState {
     is_down: bool,
 }
 
-// === impl PeerLiveness ===
-
 impl PeerLiveness {
     /// Starts a round. Returns the nodes to poll: those without a poll in flight.
     pub(super) fn start_round(&mut self, nodes: &[NodeAddress]) -> Vec<NodeAddress> {

@@ -22,8 +22,6 @@ pub(super) struct BulkReadLimiter {
     nodes: Semaphore,
 }
 
-// === impl BulkReadLimiter ===
-
 impl Default for BulkReadLimiter {
     fn default() -> Self {
         Self { proxies: Semaphore::new(MAX_PROXY_READS), nodes: Semaphore::new(MAX_NODE_READS) }

@@ -42,8 +42,6 @@ struct FeedServiceState {
     encodings: Arc<EncodingCache>,
 }
 
-// === impl FeedService ===
-
 impl FeedService {
     /// Creates the service. Subscriptions run as tasks of `lifecycle` and end at shutdown.
     pub fn new(feeds: Arc<FeedRegistry>, lifecycle: Lifecycle) -> Self {

@@ -22,8 +22,6 @@ pub struct ShardServiceMetrics {
     pub logs: Counter,
 }
 
-// === impl ShardServiceMetrics ===
-
 impl ShardServiceMetrics {
     /// Registers the metrics. Counters are exposed with the suffix `_total`.
     pub fn register(&self, registry: &mut Registry) {

@@ -26,8 +26,6 @@ enum MirrorSource {
     Fixed(FixedMirrors),
 }
 
-// === impl ServedMirrors ===
-
 impl ServedMirrors {
     /// Serves the mirrors of a host, which starts them on demand.
     pub fn of(host: Arc<Host>) -> Self {

@@ -51,8 +51,6 @@ pub(super) fn channel<T>(lifecycle: &Lifecycle) -> (ResponseSender<T>, ResponseS
     (ResponseSender { sender, lifecycle: lifecycle.clone() }, ResponseStream(receiver))
 }
 
-// === impl ResponseSender ===
-
 impl<T> ResponseSender<T> {
     /// Sends a message once the buffer has room. Cancel safe.
     pub(super) async fn send(&self, message: T) -> Result<(), SendError> {
@@ -95,8 +93,6 @@ impl<T> ResponseSender<T> {
     }
 }
 
-// === impl ResponseStream ===
-
 impl<T> Stream for ResponseStream<T> {
     type Item = Result<T, Status>;
 
@@ -104,8 +100,6 @@ impl<T> Stream for ResponseStream<T> {
         self.0.poll_recv(context)
     }
 }
-
-// === impl SendError ===
 
 impl From<SendError> for Status {
     fn from(error: SendError) -> Self {

@@ -98,8 +98,6 @@ pub(super) async fn run(
     }
 }
 
-// === impl Session ===
-
 impl Session {
     fn new(service: Arc<ShardServiceState>, sender: ResponseSender<Encoded<wire::FromNode>>) -> Self {
         Self {
@@ -290,8 +288,6 @@ impl Session {
         Ok(self.sender.send(Encoded::Message(message.into())).await?)
     }
 }
-
-// === impl SessionError ===
 
 impl From<SessionError> for Status {
     fn from(error: SessionError) -> Self {

@@ -90,8 +90,6 @@ pub(super) fn schema() -> ObjectSchema {
     ObjectSchema::new(table()).unwrap()
 }
 
-// === impl TestNode ===
-
 impl TestNode {
     /// Creates a service without mirrors.
     pub(super) fn new(slots: SlotSet) -> Self {
@@ -159,8 +157,6 @@ impl TestNode {
     }
 }
 
-// === impl TestMirror ===
-
 impl TestMirror {
     pub(super) fn cell(&self) -> &ShardCell {
         &self.hosted.cell
@@ -180,8 +176,6 @@ impl TestMirror {
         self.cell().on_feed(message, Duration::ZERO).unwrap();
     }
 }
-
-// === impl TestPeer ===
 
 impl TestPeer {
     pub(super) fn new(

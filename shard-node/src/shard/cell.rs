@@ -71,8 +71,6 @@ pub struct StoreStatus {
     pub writer: ContentRelease,
 }
 
-// === impl ShardCell ===
-
 impl ShardCell {
     /// Creates an empty shard.
     pub fn new(slots: SlotSet, bounds: WindowBounds) -> Self {
@@ -240,8 +238,6 @@ impl ShardCell {
     }
 }
 
-// === impl Outbox ===
-
 impl Outbox {
     /// Takes all queued messages.
     pub fn take(&self) -> VecDeque<FromNode> {
@@ -279,8 +275,6 @@ impl Outbox {
     }
 }
 
-// === impl OutboxQueue ===
-
 impl OutboxQueue {
     /// Whether this message reaches the awaited revision.
     fn reaches(&mut self, message: &FromNode) -> bool {
@@ -307,8 +301,6 @@ impl OutboxQueue {
         true
     }
 }
-
-// === impl OutboxNotify ===
 
 impl From<Arc<Notify>> for OutboxNotify {
     /// Uses one notifier for all messages.

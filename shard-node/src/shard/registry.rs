@@ -58,8 +58,6 @@ pub(super) struct InterestRegistry {
     unindexed: Vec<Registration>,
 }
 
-// === impl InterestRegistry ===
-
 impl InterestRegistry {
     pub(super) fn len(&self) -> usize {
         self.bucket_of.len()
@@ -196,8 +194,6 @@ impl InterestRegistry {
         buckets
     }
 }
-
-// === impl Bucket ===
 
 impl Bucket {
     fn for_interest(interest: &Interest) -> Self {

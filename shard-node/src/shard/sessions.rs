@@ -51,15 +51,11 @@ struct Exhausted {
     at: ResourceVersion,
 }
 
-// === impl DeliveryBatch ===
-
 impl DeliveryBatch {
     pub(super) fn new(source: SourceId, to: ResourceVersion) -> Self {
         Self { source, to, deliveries: BTreeMap::new(), exhausted: Vec::new() }
     }
 }
-
-// === impl Sessions ===
 
 impl Sessions {
     pub(super) fn attach(&mut self, session: SessionId, at: ResourceVersion) {
@@ -194,8 +190,6 @@ impl Sessions {
         self.0.keys().map(|id| (*id, message())).collect()
     }
 }
-
-// === impl SessionState ===
 
 impl SessionState {
     fn end(&mut self, id: OpenId) -> bool {

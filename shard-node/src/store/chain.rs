@@ -17,8 +17,6 @@ struct Version {
 #[derive(Debug, Default)]
 pub(super) struct VersionChain(SmallVec<[Version; 1]>);
 
-// === impl VersionChain ===
-
 impl VersionChain {
     pub(super) fn new(object: Arc<Object>) -> Self {
         let mut chain = Self::default();

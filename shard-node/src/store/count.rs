@@ -10,8 +10,6 @@ use super::chain::VersionChain;
 use super::snapshot::MAX_SCANNED;
 use super::{Store, StoreContent};
 
-// === impl Store ===
-
 impl Store {
     /// Counts matching objects, scanning a bounded number of keys. Also returns the key to continue after, or
     /// `None` at the end.
@@ -32,8 +30,6 @@ impl Store {
         })
     }
 }
-
-// === impl StoreContent ===
 
 impl StoreContent {
     /// The total at revision `at`; `None` if there are too many later changes to undo.

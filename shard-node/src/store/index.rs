@@ -56,8 +56,6 @@ enum BuildProgress {
     Complete,
 }
 
-// === impl Store ===
-
 impl Store {
     /// Whether an interest needs an index that is missing or incomplete.
     pub fn lacks_index(&self, interest: &Interest) -> bool {
@@ -77,8 +75,6 @@ impl Store {
         }
     }
 }
-
-// === impl Indexes ===
 
 impl Indexes {
     /// Indexes a version that replaces `previous`. `key` is the store's own copy, which lives as long as the
@@ -163,8 +159,6 @@ impl Indexes {
     }
 }
 
-// === impl Attribute ===
-
 impl Attribute {
     /// The attributes for which an interest requires an exact value, each with that value's hash.
     fn required(interest: &Interest) -> impl Iterator<Item = (Self, u64)> {
@@ -188,8 +182,6 @@ impl Attribute {
         matches!(self, Self::Label(_))
     }
 }
-
-// === impl Index ===
 
 impl Default for Index {
     fn default() -> Self {

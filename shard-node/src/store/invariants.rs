@@ -8,8 +8,6 @@ use weir_core::message::list_item_bytes;
 
 use super::{Store, StoreContent};
 
-// === impl Store ===
-
 impl Store {
     /// Panics if an invariant is violated.
     pub fn check(&self) {
@@ -22,8 +20,6 @@ impl Store {
         }
     }
 }
-
-// === impl StoreContent ===
 
 impl StoreContent {
     fn check_invariants(&self) {

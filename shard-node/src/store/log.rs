@@ -31,8 +31,6 @@ pub(super) struct ChangeLog {
     bytes: usize,
 }
 
-// === impl ChangeLog ===
-
 impl ChangeLog {
     pub(super) fn len(&self) -> usize {
         self.entries.len()
@@ -105,8 +103,6 @@ impl ChangeLog {
     }
 }
 
-// === impl LogEntry ===
-
 impl LogEntry {
     /// The bytes freed by dropping the entry.
     fn bytes(&self) -> usize {
@@ -117,8 +113,6 @@ impl LogEntry {
         size_of::<Self>() + deleted + self.previous.as_ref().map_or(0, |object| object.size())
     }
 }
-
-// === impl Store ===
 
 impl Store {
     /// Reads the events of an interest in (after, to], or a prefix of them. The statement's end shows how far

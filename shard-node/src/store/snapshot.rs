@@ -20,8 +20,6 @@ const TYPICAL_CHUNK_OBJECTS: f64 = 500.0;
 /// The cost of finding a key by its hash and sorting it, relative to scanning one in order.
 const SORT_COST: f64 = 4.0;
 
-// === impl Store ===
-
 impl Store {
     /// A chunk of the snapshot at `request.at`.
     pub fn snapshot(&self, request: &SnapshotRequest) -> Result<SnapshotChunk, ShardReadError> {
@@ -62,8 +60,6 @@ impl Store {
         matching * chunks * SORT_COST < content.live_objects as f64
     }
 }
-
-// === impl StoreContent ===
 
 impl StoreContent {
     pub(super) fn check_in_window(&self, at: ResourceVersion) -> Result<(), ShardReadError> {

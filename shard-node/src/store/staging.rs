@@ -37,8 +37,6 @@ pub(super) enum StagingOutcome {
     OutOfSequence,
 }
 
-// === impl Staging ===
-
 impl Staging {
     /// Adds a chunk.
     pub(super) fn add(&mut self, chunk: ListChunk) -> StagingOutcome {

@@ -86,8 +86,6 @@ fn start_revision(window: Window, divisor: u64) -> ResourceVersion {
     ResourceVersion::new(floor.get() + (frontier.get() - floor.get()) / divisor)
 }
 
-// === impl DonorClient ===
-
 impl DonorClient<'_> {
     /// Copies the donor's content.
     pub(super) async fn fetch_all(&self) -> Result<ReplicaCopy, CopyError> {
@@ -210,8 +208,6 @@ fn to_change(event: &InterestEvent) -> Option<Change> {
     };
     Some(Change { rv: *rv, kind, object: object.clone() })
 }
-
-// === impl ReplicaCopy ===
 
 impl ReplicaCopy {
     pub(super) fn object_count(&self) -> usize {

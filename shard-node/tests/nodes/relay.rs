@@ -17,8 +17,6 @@ pub(crate) struct Relay {
     _tasks: JoinSet<()>,
 }
 
-// === impl Relay ===
-
 impl Relay {
     /// Accepts connections on `listener` and forwards them to `to`.
     pub(crate) fn new(listener: TcpListener, to: SocketAddr) -> Self {

@@ -85,8 +85,6 @@ pub(crate) async fn until(description: &str, mut condition: impl FnMut() -> bool
     }
 }
 
-// === impl World ===
-
 impl World {
     pub(crate) async fn start(seed: u64) -> Self {
         static COUNT: AtomicUsize = AtomicUsize::new(0);
@@ -227,8 +225,6 @@ impl Drop for World {
         drop(std::fs::remove_dir_all(&self.directory));
     }
 }
-
-// === impl TestNode ===
 
 impl TestNode {
     /// The mirror of pods, started if necessary.

@@ -8,8 +8,6 @@ use crate::json::Node;
 use crate::object::Object;
 use weir_core::ResourceVersion;
 
-// === impl Cluster ===
-
 impl Cluster {
     /// Installs a fault plan. Its event counts include the events already written.
     pub fn set_plan(&mut self, plan: FaultPlan) {

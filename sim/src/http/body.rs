@@ -34,8 +34,6 @@ const MAX_UNCHUNKED_BYTES: usize = 2_048;
 /// Bytes per write. Buffering depends on how fast the client reads, not on this value.
 const CHUNK_BYTES: usize = 16 * 1_024;
 
-// === impl BodyFaults ===
-
 impl BodyFaults {
     /// Time to send `bytes` at the rate limit, if there is one.
     pub(crate) fn duration(self, bytes: usize) -> Option<Duration> {

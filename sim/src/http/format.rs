@@ -48,8 +48,6 @@ const NOT_ROUTED: &str = "406: Not Acceptable\n\nAvailable representations: appl
 const NOT_ACCEPTABLE: &str = "only the following media types are accepted: application/json, application/yaml, \
     application/vnd.kubernetes.protobuf";
 
-// === impl ResponseFormat ===
-
 impl ResponseFormat {
     /// The default format, for errors before negotiation and for responses with no other representation.
     pub(crate) fn plain(headers: &HeaderMap, query: &Query) -> Self {
@@ -144,8 +142,6 @@ impl ResponseFormat {
         }
     }
 }
-
-// === impl Layout ===
 
 impl Layout {
     fn text(self, tree: &Node) -> String {
@@ -281,8 +277,6 @@ fn clauses(headers: &HeaderMap) -> Option<Vec<Clause>> {
     clauses.sort_by(|a, b| b.quality.total_cmp(&a.quality));
     Some(clauses)
 }
-
-// === impl Clause ===
 
 impl Clause {
     fn parse(text: &str) -> Self {

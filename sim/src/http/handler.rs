@@ -93,8 +93,6 @@ pub(super) async fn handle(
     Ok(response)
 }
 
-// === impl AuthorizedRequest ===
-
 impl AuthorizedRequest {
     /// Handles the request within its `timeout` parameter. Watches have their own timeout.
     async fn dispatch_with_timeout(self, route: Route, verb: &str) -> Reply {
@@ -158,8 +156,6 @@ impl AuthorizedRequest {
         }
     }
 }
-
-// === impl ResourceRequest ===
 
 impl ResourceRequest {
     async fn dispatch(self) -> Reply {

@@ -28,8 +28,6 @@ pub(super) struct ValidatedOptions {
     pub(super) is_watch: bool,
 }
 
-// === impl ValidatedOptions ===
-
 impl ValidatedOptions {
     /// Parses and validates the options of a collection request.
     ///

@@ -37,8 +37,6 @@ pub(super) struct ResourceRequest {
     pub(super) info: Arc<ResourceInfo>,
 }
 
-// === impl AuthorizedRequest ===
-
 impl AuthorizedRequest {
     /// A JSON response, indented if the client prefers that.
     pub(super) fn json_reply(&self, code: u16, tree: &Node) -> Reply {

@@ -36,8 +36,6 @@ pub(super) const PLAIN: &str = "text/plain; charset=utf-8";
 const JSON: &str = "application/json";
 const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 
-// === impl Reply ===
-
 impl Reply {
     /// A JSON response.
     pub(super) fn json(code: u16, text: String) -> Self {
@@ -49,8 +47,6 @@ impl Reply {
         Self::Text(404, PLAIN, "404 page not found\n".to_owned())
     }
 }
-
-// === impl ResponseContext ===
 
 impl ResponseContext {
     /// Extracts the error format and audit ID from a request.

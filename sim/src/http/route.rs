@@ -54,8 +54,6 @@ pub(crate) enum PathForm {
     Watch,
 }
 
-// === impl Route ===
-
 impl Route {
     /// Parses a path.
     pub(crate) fn parse(path: &str) -> Self {

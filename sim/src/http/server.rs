@@ -49,8 +49,6 @@ pub struct Handle {
 const MAX_CONCURRENT_STREAMS: u32 = 100;
 const FRAME_BYTES: u32 = 262_144;
 
-// === impl Handle ===
-
 impl Handle {
     /// The listen address.
     pub fn addr(&self) -> SocketAddr {
@@ -71,8 +69,6 @@ impl Handle {
         tasks.wait().await;
     }
 }
-
-// === impl Sim ===
 
 impl Sim {
     /// Starts serving an instance.
@@ -111,8 +107,6 @@ struct Server {
     tasks: TaskTracker,
     stop: CancellationToken,
 }
-
-// === impl Server ===
 
 impl Server {
     /// Accepts connections until cancelled.
@@ -198,8 +192,6 @@ struct TrackedExecutor {
     tasks: TaskTracker,
     stop: CancellationToken,
 }
-
-// === impl TrackedExecutor ===
 
 impl<F> Executor<F> for TrackedExecutor
 where

@@ -139,8 +139,6 @@ fn watch_query(request: &ResourceRequest, options: &ValidatedOptions) -> Result<
     })
 }
 
-// === impl WatchStream ===
-
 impl WatchStream {
     /// Returns the next body frame and the remaining stream, which is `None` after an abort.
     async fn next(mut self) -> Option<(Result<Frame<Bytes>, BodyAborted>, Option<Self>)> {
@@ -237,8 +235,6 @@ impl WatchStream {
     }
 }
 
-// === impl EndAfter ===
-
 impl EndAfter {
     fn limit(self, max: usize) -> usize {
         match self {
@@ -256,8 +252,6 @@ impl EndAfter {
         }
     }
 }
-
-// === impl Effect ===
 
 impl Effect {
     fn end(self) -> Option<EndAfter> {

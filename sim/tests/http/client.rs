@@ -33,8 +33,6 @@ pub(crate) enum BodyEnd {
     Broken,
 }
 
-// === impl Client ===
-
 impl Client {
     pub(crate) fn with_token(&self, token: &str) -> Self {
         Self { addr: self.addr, token: token.to_owned() }
@@ -69,8 +67,6 @@ impl Client {
         timeout(TIMEOUT, Response::read(BufReader::new(stream))).await.expect("response timed out")
     }
 }
-
-// === impl Response ===
 
 impl Response {
     async fn read(mut stream: BufReader<TcpStream>) -> Self {

@@ -11,8 +11,6 @@ pub(crate) struct Fixture {
     pub(crate) handles: Vec<Handle>,
 }
 
-// === impl Fixture ===
-
 impl Fixture {
     pub(crate) async fn start() -> Self {
         Self::with(|_| {}).await

@@ -30,8 +30,6 @@ pub struct History {
 /// An event that a client must observe.
 pub type Expected = ObservedEvent;
 
-// === impl History ===
-
 impl History {
     /// Starts a history from a list at `at`.
     pub fn from_list(at: ResourceVersion, versions: impl IntoIterator<Item = Version>) -> Self {
@@ -102,8 +100,6 @@ impl History {
         self.between(after, to).iter().filter_map(move |change| change.seen_by(selection))
     }
 }
-
-// === impl RecordedChange ===
 
 impl RecordedChange {
     /// The event that a client with this selection receives. An object that leaves the selection is DELETED,

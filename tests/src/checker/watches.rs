@@ -66,8 +66,6 @@ pub fn check_watch(history: &History, selection: Selection<'_>, watch: &Watch) -
     }
 }
 
-// === impl Watch ===
-
 impl Watch {
     /// An empty record of a watch that starts after `after`.
     pub fn starting_at(after: ResourceVersion) -> Self {
@@ -82,8 +80,6 @@ impl Watch {
         })
     }
 }
-
-// === impl WatchChecker ===
 
 impl WatchChecker<'_> {
     fn event(&mut self, seen: &ObservedEvent) -> Result<(), CheckError> {
@@ -134,8 +130,6 @@ impl WatchChecker<'_> {
         self.history.events(self.selection, self.position, to).next().map(|seen| seen.version.rv)
     }
 }
-
-// === impl ObservedEvent ===
 
 impl ObservedEvent {
     fn describe(&self) -> String {

@@ -84,8 +84,6 @@ pub(crate) struct ClientContext<'a> {
     pub(crate) rng: &'a mut StdRng,
 }
 
-// === impl Client ===
-
 impl Client {
     /// Creates a client that watches an interest from `after`.
     pub(crate) fn new(proxy: usize, interest_index: usize, epoch: usize, after: ResourceVersion) -> Self {

@@ -116,8 +116,6 @@ const COUNTS: [Count; 35] = [
     ("copies_restarted", |coverage| &mut coverage.copies_restarted),
 ];
 
-// === impl Coverage ===
-
 impl Coverage {
     pub(crate) fn add(&mut self, mut other: Self) {
         for (_, count) in COUNTS {

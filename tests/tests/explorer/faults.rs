@@ -14,8 +14,6 @@ use crate::world::World;
 /// The first id of lists that go to a single node. Feeds never reach it.
 const FIRST_NODE_LIST_ID: u64 = 1 << 32;
 
-// === impl World ===
-
 impl World {
     /// Injects one random fault.
     pub(crate) fn inject_fault(&mut self) {

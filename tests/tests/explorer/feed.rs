@@ -51,8 +51,6 @@ pub(crate) struct FeedContext<'a> {
     pub(crate) coverage: &'a mut Coverage,
 }
 
-// === impl Feed ===
-
 impl Feed {
     pub(crate) fn new(index: usize, bounds: RingBounds) -> Self {
         Self {

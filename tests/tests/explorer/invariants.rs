@@ -22,8 +22,6 @@ pub(crate) struct FrontierSnapshot {
     failovers: u64,
 }
 
-// === impl Proxy ===
-
 impl Proxy {
     /// Captures the current frontiers.
     pub(crate) fn frontiers(&self) -> FrontierSnapshot {

@@ -33,8 +33,6 @@ struct Rules {
     failed_for: Duration,
 }
 
-// === impl World ===
-
 impl World {
     /// Runs with feeds that fail before step `at`.
     pub(crate) fn run_failing(mut self, failing: FailingFeeds, at: usize) {

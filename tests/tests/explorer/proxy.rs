@@ -64,8 +64,6 @@ pub(crate) struct ProxyContext<'a> {
     pub(crate) coverage: &'a mut Coverage,
 }
 
-// === impl Proxy ===
-
 impl Proxy {
     pub(crate) fn new(index: usize, settings: &Settings, nodes: &[Shard]) -> Self {
         Self {

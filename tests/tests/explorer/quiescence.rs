@@ -17,8 +17,6 @@ const MAX_ROUNDS: usize = 5_000;
 /// The steps of log requests per proxy and round.
 const LOG_STEPS_PER_ROUND: usize = 8;
 
-// === impl World ===
-
 impl World {
     pub(crate) fn run_to_quiescence(&mut self) {
         self.repair_all_sessions();

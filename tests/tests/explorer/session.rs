@@ -41,8 +41,6 @@ pub(crate) enum SessionState {
     Down,
 }
 
-// === impl Session ===
-
 impl Session {
     /// A session that is not connected yet.
     pub(crate) fn down(shard: &Shard) -> Self {

@@ -39,8 +39,6 @@ pub(crate) struct Settings {
     pub(crate) is_restored: bool,
 }
 
-// === impl Settings ===
-
 impl Settings {
     pub(crate) fn draw(rng: &mut StdRng) -> Self {
         let feeds = rng.random_range(1..=2);

@@ -28,8 +28,6 @@ pub(crate) struct Shard {
     subscribed: Vec<bool>,
 }
 
-// === impl Shard ===
-
 impl Shard {
     /// Creates an empty node.
     pub(crate) fn new(ordinal: usize, incarnation: usize, slots: SlotSet, settings: &Settings) -> Self {

@@ -33,8 +33,6 @@ pub(crate) enum CopyPhase {
     Following { donor: usize },
 }
 
-// === impl World ===
-
 impl World {
     /// Advances a random copy. Returns false if none is in progress.
     pub(crate) fn step_copy(&mut self) -> bool {

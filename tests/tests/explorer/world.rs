@@ -46,8 +46,6 @@ pub(crate) struct World {
     pub(crate) coverage: Coverage,
 }
 
-// === impl World ===
-
 impl World {
     pub(crate) fn new(seed: u64) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);

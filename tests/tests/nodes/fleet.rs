@@ -96,8 +96,6 @@ pub(crate) struct HangGuard {
     _release: std::sync::mpsc::SyncSender<()>,
 }
 
-// === impl FleetOptions ===
-
 impl FleetOptions {
     fn views(&self, addresses: &[SocketAddr], relays: &Relays) -> Vec<Vec<SocketAddr>> {
         let view = |index: usize| {
@@ -112,8 +110,6 @@ impl FleetOptions {
         (0..addresses.len()).map(view).collect()
     }
 }
-
-// === impl Fleet ===
 
 impl Fleet {
     /// Starts the nodes and the proxy's sessions, and waits until the configured mirrors are loaded.
@@ -263,8 +259,6 @@ impl Drop for Fleet {
     }
 }
 
-// === impl FleetConfig ===
-
 impl FleetConfig {
     fn shard_of(&self, index: usize) -> usize {
         index % self.shards
@@ -324,15 +318,11 @@ impl FleetConfig {
     }
 }
 
-// === impl StaticResolver ===
-
 impl Resolve for StaticResolver {
     async fn resolve(&self, _: &NodeAddress) -> std::io::Result<Vec<SocketAddr>> {
         Ok(self.0.clone())
     }
 }
-
-// === impl RunningNode ===
 
 impl RunningNode {
     fn check(&self) {

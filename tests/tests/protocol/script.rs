@@ -57,8 +57,6 @@ pub(crate) fn pod_in(slots: SlotSet, name: &str) -> Pod {
     pods.into_iter().find(|pod| slots.contains(Slot::of(pod.hash()))).expect("uids reach every slot")
 }
 
-// === impl Script ===
-
 impl Script {
     /// Creates one node per shard over an empty upstream. Each has listed and has a session with the proxy.
     pub(crate) fn new(nodes: usize, credit: u32) -> Self {

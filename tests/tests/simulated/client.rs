@@ -90,8 +90,6 @@ pub(crate) struct BufferedResponse {
 
 const DEFAULT_WINDOWS: Windows = Windows { stream: 2 << 20, connection: 8 << 20 };
 
-// === impl Server ===
-
 impl Server {
     pub(crate) fn new(address: SocketAddr, ca_pem: &str) -> Self {
         let mut roots = RootCertStore::empty();
@@ -124,8 +122,6 @@ impl Server {
         TlsConnector::from(Arc::new(config)).connect(name, stream).await.unwrap()
     }
 }
-
-// === impl Client ===
 
 impl Client {
     /// An HTTP/2 client with a token; its tasks are spawned by `tasks`.
@@ -302,8 +298,6 @@ impl Client {
     }
 }
 
-// === impl StreamingResponse ===
-
 impl StreamingResponse {
     pub(crate) async fn buffer(self) -> BufferedResponse {
         self.try_buffer().await.expect("a body that ends")
@@ -316,8 +310,6 @@ impl StreamingResponse {
         Some(BufferedResponse { code, headers, body: body.ok()?.to_bytes() })
     }
 }
-
-// === impl BufferedResponse ===
 
 impl BufferedResponse {
     pub(crate) fn text(&self) -> &str {

@@ -14,8 +14,6 @@ pub(crate) struct Fleet;
 #[derive(Default)]
 pub(crate) struct FleetOptions;
 
-// === impl Fleet ===
-
 impl Fleet {
     /// Returns the local backing for these settings.
     pub(crate) async fn start(settings: &Settings, _: &UpstreamOptions, _: &Lifecycle) -> (Self, Backing) {

@@ -107,8 +107,6 @@ pub(crate) fn fnv(text: &str) -> u64 {
     })
 }
 
-// === impl Collection ===
-
 impl Collection {
     /// Looks up a resource by name, such as `pods` or `gauges.metering.weir.test`.
     pub(crate) fn named(sim: &Sim, name: &str) -> Self {
@@ -189,15 +187,11 @@ impl Collection {
     }
 }
 
-// === impl ListMetadata ===
-
 impl ListMetadata {
     pub(crate) fn at(&self) -> ResourceVersion {
         self.resource_version.parse().unwrap()
     }
 }
-
-// === impl Oracle ===
 
 impl Oracle {
     /// The history since the last restore.
@@ -258,8 +252,6 @@ impl Oracle {
         }
     }
 }
-
-// === impl Selection ===
 
 impl Selection {
     /// All objects of a collection.
@@ -343,8 +335,6 @@ impl std::fmt::Debug for Selection {
 fn contains(version: &Version, text: &str) -> bool {
     std::str::from_utf8(&version.body).unwrap().contains(text)
 }
-
-// === impl HashRange ===
 
 impl HashRange {
     pub(crate) fn contains(self, hash: u64) -> bool {

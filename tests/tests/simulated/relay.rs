@@ -15,8 +15,6 @@ pub(crate) struct Relays {
     lifecycle: Lifecycle,
 }
 
-// === impl Relays ===
-
 impl Relays {
     pub(crate) fn new(lifecycle: Lifecycle) -> Self {
         Self { carries: watch::Sender::new(true), lifecycle }

@@ -65,8 +65,6 @@ struct ErrorStatus {
     reason: String,
 }
 
-// === impl WatchStream ===
-
 impl WatchStream {
     pub(crate) fn new(path: &str, response: StreamingResponse) -> Self {
         Self {
@@ -163,8 +161,6 @@ impl WatchStream {
         }
     }
 }
-
-// === impl Event ===
 
 impl Event {
     /// Parses one line.

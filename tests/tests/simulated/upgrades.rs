@@ -73,8 +73,6 @@ async fn wait_until_equal_to_upstream(world: &World, collection: &Collection) ->
     }
 }
 
-// === impl WatcherSets ===
-
 impl WatcherSets {
     async fn start(world: &World) -> Self {
         let pods = world.collection("pods").ignoring_release();

@@ -66,8 +66,6 @@ struct WatcherTask {
     observed: Arc<Mutex<WatcherLog>>,
 }
 
-// === impl WatcherLog ===
-
 impl WatcherLog {
     fn position(&self) -> ResourceVersion {
         self.rounds.last().map(|(_, watch)| watch.position()).unwrap_or_default()
@@ -79,8 +77,6 @@ impl WatcherLog {
         items.filter(|item| matches!(item, Item::Event(_))).count()
     }
 }
-
-// === impl Watcher ===
 
 impl Watcher {
     /// Starts a watcher and waits for its initial state.
@@ -141,8 +137,6 @@ impl Drop for Watcher {
         self.task.abort();
     }
 }
-
-// === impl WatcherTask ===
 
 impl WatcherTask {
     async fn run(mut self, mut stream: WatchStream) {

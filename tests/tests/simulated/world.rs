@@ -130,8 +130,6 @@ pub(crate) const WEIR: &str = "weir-token";
 /// The token of a user who may only read ConfigMaps in `team-0`.
 pub(crate) const BOB: &str = "bob-token";
 
-// === impl Settings ===
-
 impl Settings {
     fn new(seed: u64) -> Self {
         let reader = PolicyRule::new(&["get", "list", "watch"], "", &["configmaps"]).in_namespace("team-0");
@@ -239,8 +237,6 @@ impl Settings {
         };
     }
 }
-
-// === impl World ===
 
 impl World {
     /// Starts a world that mirrors pods, ConfigMaps, nodes and gauges.

@@ -31,8 +31,6 @@ pub(super) struct Credentials {
     headers: HeaderSource,
 }
 
-// === impl Credentials ===
-
 impl Credentials {
     /// Reads the files that `config` names, on a thread that may block.
     pub(super) async fn build(

@@ -119,8 +119,6 @@ fn command(program: &str, plugin: &ExecConfig, is_interactive: bool) -> Command 
     command
 }
 
-// === impl Process ===
-
 impl Process {
     async fn output(&mut self) -> Result<Vec<u8>, PluginError> {
         let stdout = self.child.stdout.take().ok_or(PluginError::Output)?;
@@ -149,8 +147,6 @@ impl Drop for Process {
         }
     }
 }
-
-// === impl PluginCredential ===
 
 impl PluginCredential {
     /// Accepts JSON and YAML, as client-go does. The parser's error is dropped because it quotes the input.

@@ -56,8 +56,6 @@ pub(super) struct Reloader {
     current: Arc<ArcSwap<Credentials>>,
 }
 
-// === impl Reloader ===
-
 impl Reloader {
     /// Builds the first credentials. Here every failure is an error.
     pub(super) async fn load(origin: Origin, config: Config) -> Result<Self, LoadError> {

@@ -28,8 +28,6 @@ struct Probes {
     last: Instant,
 }
 
-// === impl Responsiveness ===
-
 impl Responsiveness {
     pub(crate) fn record_response(&mut self, now: Instant) {
         *self = Self { last_response: Some(now), probes: None };

@@ -75,8 +75,6 @@ enum AttemptError {
     Final(ForwardError),
 }
 
-// === impl RetryingRequest ===
-
 impl<'a> RetryingRequest<'a> {
     pub(super) fn new(
         upstream: &'a Upstream,

@@ -38,8 +38,6 @@ const ESCAPED_IN_NAMES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').
 /// The default prefix, which is stripped from clients' requests whatever upstream is configured with.
 const DEFAULT_PREFIX: &str = "x-remote-";
 
-// === impl RequestHeaders ===
-
 impl Default for RequestHeaders {
     fn default() -> Self {
         let one = |name| vec![HeaderName::from_static(name)];
@@ -83,8 +81,6 @@ fn has_prefix(name: &str, prefix: &str) -> bool {
     name.len() >= prefix.len()
         && name.bytes().map(normalize).zip(prefix.bytes().map(normalize)).all(|(a, b)| a == b)
 }
-
-// === impl RemoteUser ===
 
 impl RemoteUser {
     /// Creates a user with the given name.

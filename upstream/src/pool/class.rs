@@ -26,8 +26,6 @@ const STREAMING_SUBRESOURCES: [&str; 5] = ["log", "exec", "attach", "portforward
 /// Subresources whose GET returns one object. Any other may be a stream of an aggregated API.
 const OBJECT_SUBRESOURCES: [&str; 2] = ["status", "scale"];
 
-// === impl TrafficClass ===
-
 impl TrafficClass {
     /// Classifies a forwarded request.
     pub(crate) fn classify(method: &Method, path: &PathAndQuery) -> Self {

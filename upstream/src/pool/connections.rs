@@ -41,8 +41,6 @@ struct IdleHttp1 {
     since: Instant,
 }
 
-// === impl ConnectionSet ===
-
 impl ConnectionSet {
     pub(super) fn reserve_http2(&mut self) -> Option<Arc<SharedHttp2>> {
         self.http2.retain(|shared| !shared.http2.is_closed());
@@ -93,8 +91,6 @@ impl ConnectionSet {
         self.http2.retain(|other| !Arc::ptr_eq(other, shared));
     }
 }
-
-// === impl SharedHttp2 ===
 
 impl SharedHttp2 {
     /// The count is incremented only under the pool's lock, so the limit holds.

@@ -42,8 +42,6 @@ struct Tokens {
     accepted: LruCache<u64, ()>,
 }
 
-// === impl CredentialCache ===
-
 impl Default for CredentialCache {
     fn default() -> Self {
         Self(Mutex::new(Tokens { rejected: LruCache::unbounded(), accepted: LruCache::unbounded() }))

@@ -26,8 +26,6 @@ pub(crate) struct PingConfig {
 #[derive(Clone, Debug)]
 pub(super) struct ReadDue(Arc<Mutex<Instant>>);
 
-// === impl PingConfig ===
-
 impl PingConfig {
     /// Finds a dead peer within 40 s. Giving up fails the requests of many clients, so it is not done early.
     pub(crate) const DEFAULT: Self =
@@ -36,8 +34,6 @@ impl PingConfig {
     /// Finds a dead peer within 7 s, so that a feed has a watch on another instance before its mirror is stale.
     pub(crate) const FEED: Self = Self { interval: Duration::from_secs(2), timeout: Duration::from_secs(5) };
 }
-
-// === impl ReadDue ===
 
 impl ReadDue {
     /// Zero until the bytes are due.

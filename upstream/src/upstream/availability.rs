@@ -80,8 +80,6 @@ pub(crate) async fn monitor(upstream: Upstream, events: broadcast::Sender<Instan
     }
 }
 
-// === impl Monitor ===
-
 impl Monitor<'_> {
     async fn follow(&self, instance: &Arc<Instance>, is_new: bool) {
         let mut connection = if is_new { None } else { instance.connect(Role::Feed).await.ok() };

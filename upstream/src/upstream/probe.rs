@@ -22,8 +22,6 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// By default this path bypasses the authorizers and API Priority and Fairness. An access review needs no etcd either.
 const PROBE_PATH: PathAndQuery = PathAndQuery::from_static("/livez?exclude=etcd");
 
-// === impl Upstream ===
-
 impl Upstream {
     /// Resolves when no instance responds to anything, and stays pending while one does. It is meant to race a request:
     /// against a hung upstream it takes 1.5 s, or 0.5 s if the silence is known already.

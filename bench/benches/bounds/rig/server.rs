@@ -51,8 +51,6 @@ pub(crate) struct ResourceUsage {
     pub(crate) hubs: u64,
 }
 
-// === impl Retention ===
-
 impl Retention {
     pub(super) fn bounds(self) -> WindowBounds {
         match self {
@@ -61,8 +59,6 @@ impl Retention {
         }
     }
 }
-
-// === impl Server ===
 
 impl Server {
     /// Starts the child process, which writes its CA to `ca_file`. Also returns its address.

@@ -24,8 +24,6 @@ pub(super) struct DeliveryCounter {
     first_error: OnceLock<anyhow::Error>,
 }
 
-// === impl Rig ===
-
 impl Rig {
     /// Starts weir and opens all watches.
     pub(super) async fn start(&self, upstream: &ScriptedUpstream, lifecycle: &Lifecycle) -> Result<Server> {
@@ -95,8 +93,6 @@ impl Rig {
         });
     }
 }
-
-// === impl DeliveryCounter ===
 
 impl DeliveryCounter {
     /// Number of events received so far. Fails if any watcher has failed.

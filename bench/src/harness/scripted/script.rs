@@ -63,8 +63,6 @@ pub struct StreamVerifier {
     partial_rv: u64,
 }
 
-// === impl Resource ===
-
 impl Resource {
     /// Pods, the only resource that can be selected by node.
     pub const PODS: Self = Self { group: "", plural: "pods", kind: "Pod" };
@@ -84,8 +82,6 @@ impl Resource {
         MirrorId::json(self.group, "v1", self.plural)
     }
 }
-
-// === impl Script ===
 
 impl Script {
     /// Creates a script with no updates released.
@@ -204,8 +200,6 @@ impl Script {
         );
     }
 }
-
-// === impl StreamVerifier ===
 
 impl StreamVerifier {
     /// Verifies a chunk of the stream and returns the number of events completed in it. Fails on an event

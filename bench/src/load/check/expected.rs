@@ -43,8 +43,6 @@ struct Attributes {
     tier: String,
 }
 
-// === impl ExpectedState ===
-
 impl ExpectedState {
     /// Builds the expected state from a list at revision `from`, ignoring objects that the generator did not
     /// create.
@@ -173,16 +171,12 @@ impl ExpectedState {
     }
 }
 
-// === impl AcknowledgedWrite ===
-
 impl AcknowledgedWrite {
     /// Whether the written object is in `scope`.
     pub fn is_in(&self, scope: &Scope) -> bool {
         self.attributes.as_ref().is_none_or(|attributes| attributes.is_in(scope, &self.key))
     }
 }
-
-// === impl Attributes ===
 
 impl Attributes {
     fn is_in(&self, scope: &Scope, key: &ObjectKey) -> bool {
@@ -196,8 +190,6 @@ impl Attributes {
         }
     }
 }
-
-// === impl ObjectHistory ===
 
 impl ObjectHistory {
     /// The newest known revision at or before `at`, or the first if all are later.

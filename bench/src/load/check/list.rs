@@ -17,8 +17,6 @@ pub enum Freshness {
     Exactly(ResourceVersion),
 }
 
-// === impl ExpectedState ===
-
 impl ExpectedState {
     /// Verifies a complete list, with its pages concatenated. A list older than the initial read is checked
     /// only for freshness and internal consistency, because the state at that time is unknown.

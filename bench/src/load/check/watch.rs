@@ -37,8 +37,6 @@ enum WatchPhase {
     Live,
 }
 
-// === impl WatchCheck ===
-
 impl WatchCheck {
     /// Creates the state for a new watch.
     pub fn new(scope: Scope, begin: WatchStart) -> Self {

@@ -19,8 +19,6 @@ pub struct ResponseBody {
     pooled: Option<PooledConnection>,
 }
 
-// === impl ResponseBody ===
-
 impl ResponseBody {
     pub(super) fn new(response: Response<Incoming>, pooled: Option<PooledConnection>) -> Self {
         let encoding = response.headers().get(CONTENT_ENCODING);

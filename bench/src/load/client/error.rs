@@ -53,8 +53,6 @@ pub enum RequestError {
     Inflate(#[source] std::io::Error),
 }
 
-// === impl RequestError ===
-
 impl RequestError {
     /// Whether the error is permanent: a 4xx status other than 429.
     pub fn is_final(&self) -> bool {

@@ -88,8 +88,6 @@ const MAX_CACHED_LINES: usize = 64;
 
 const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 
-// === impl Event ===
-
 impl Event {
     /// Decodes one line.
     pub fn parse(line: &[u8]) -> Result<Self, DecodeError> {
@@ -119,8 +117,6 @@ impl Event {
     }
 }
 
-// === impl LineBuffer ===
-
 impl LineBuffer {
     /// Appends a chunk.
     pub fn push(&mut self, chunk: &[u8]) {
@@ -144,8 +140,6 @@ impl Iterator for LineBuffer {
         Some(line)
     }
 }
-
-// === impl EventCache ===
 
 impl EventCache {
     /// Decodes a line, using the cache. If another client changed the object after a write, that event still

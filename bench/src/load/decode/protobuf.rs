@@ -79,8 +79,6 @@ fn text(bytes: &[u8]) -> Result<&str, DecodeError> {
     std::str::from_utf8(bytes).map_err(|_| DecodeError::Protobuf("a string is not UTF-8"))
 }
 
-// === impl Fields ===
-
 impl<'a> Fields<'a> {
     fn field(&mut self) -> Result<Option<(u64, &'a [u8])>, DecodeError> {
         let key = self.varint()?;

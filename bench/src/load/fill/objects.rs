@@ -24,8 +24,6 @@ const REPLICAS: usize = 10;
 /// Approximate size of one environment variable of a pod.
 const SETTING_BYTES: usize = 90;
 
-// === impl ObjectBodies ===
-
 impl ObjectBodies {
     pub(super) fn new(settings: FillSettings, key: &ObjectKey, number: usize) -> Self {
         let (mut object, status) = match settings.kind {

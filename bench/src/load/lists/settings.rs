@@ -78,8 +78,6 @@ pub enum BeforeList {
 #[error("expected one of  {0}")]
 pub struct UnknownValue(pub(crate) &'static str);
 
-// === impl ListEncoding ===
-
 impl ListEncoding {
     /// The `Accept` header for this encoding.
     pub(super) fn accept(self) -> &'static str {
@@ -106,8 +104,6 @@ impl FromStr for ListEncoding {
     }
 }
 
-// === impl ListConsistency ===
-
 impl FromStr for ListConsistency {
     type Err = UnknownValue;
 
@@ -120,8 +116,6 @@ impl FromStr for ListConsistency {
         }
     }
 }
-
-// === impl ListShape ===
 
 impl FromStr for ListShape {
     type Err = UnknownValue;
@@ -158,8 +152,6 @@ impl fmt::Display for ListShape {
         }
     }
 }
-
-// === impl ListSettings ===
 
 impl fmt::Display for ListSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

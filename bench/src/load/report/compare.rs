@@ -48,8 +48,6 @@ const METRICS: [(&str, Metric); 5] = [
     ("RSS MB", |row| (row.rss_bytes() > 0).then(|| row.rss_bytes() as f64 / 1e6)),
 ];
 
-// === impl Comparison ===
-
 impl Comparison {
     /// Compares the rounds of one measurement; `None` if there are none.
     pub fn of(pairs: &[(Row, Row)]) -> Option<Self> {
@@ -64,8 +62,6 @@ impl Comparison {
         })
     }
 }
-
-// === impl Ratio ===
 
 impl Ratio {
     fn of(name: &'static str, figure: Metric, pairs: &[(Row, Row)]) -> Option<Self> {

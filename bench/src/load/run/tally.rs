@@ -46,8 +46,6 @@ pub struct Tally {
 /// Maximum number of distinct error messages. Further ones are counted as "others".
 const MAX_FAILURE_MESSAGES: usize = 8;
 
-// === impl Tally ===
-
 impl Tally {
     /// Creates an empty tally whose timeline starts at `started_at`.
     pub fn new(started_at: Instant) -> Self {

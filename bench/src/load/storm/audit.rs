@@ -44,8 +44,6 @@ struct ObjectReference {
     resource: String,
 }
 
-// === impl AuditLog ===
-
 impl AuditLog {
     /// Opens the log, skipping the requests completed so far.
     pub(super) async fn from_now(path: &Path) -> io::Result<Self> {
@@ -69,8 +67,6 @@ impl AuditLog {
         Ok(counts.map(|(name, count)| Figure { what: name, value: count.into() }))
     }
 }
-
-// === impl RequestCounts ===
 
 impl RequestCounts {
     /// Counts the events in `log`, ignoring a partially written last line.
@@ -97,8 +93,6 @@ impl RequestCounts {
         }
     }
 }
-
-// === impl Event ===
 
 impl Event {
     /// Whether this is a list by weir with a page size other than the one that loads a mirror. A load that

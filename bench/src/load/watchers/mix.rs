@@ -29,8 +29,6 @@ struct FlowState {
     written: usize,
 }
 
-// === impl WriteFlow ===
-
 impl WriteFlow {
     /// A flow that patches the annotations of all the writer's objects.
     pub fn all_objects(writer: &Writer) -> Self {
@@ -38,8 +36,6 @@ impl WriteFlow {
         Self { writer: writer.clone(), keys, patch: Patch::Annotations, weight: 1.0 }
     }
 }
-
-// === impl WriteMix ===
 
 impl WriteMix {
     /// Combines the flows that have objects. Fails if none has.

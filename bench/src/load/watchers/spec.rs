@@ -29,8 +29,6 @@ pub enum SyncMode {
     WatchList,
 }
 
-// === impl WatchSpec ===
-
 impl WatchSpec {
     /// A watch by `client` of `scope` in the writer's collection.
     pub fn new(client: &LoadClient, writer: &Writer, scope: Scope) -> Self {
@@ -45,8 +43,6 @@ impl WatchSpec {
         })
     }
 }
-
-// === impl SyncMode ===
 
 impl FromStr for SyncMode {
     type Err = UnknownValue;

@@ -33,8 +33,6 @@ pub(super) struct WatchStats {
     pub(super) resumed: AtomicU64,
 }
 
-// === impl WatchStats ===
-
 impl WatchStats {
     /// Creates empty statistics.
     pub(super) fn new(clock: Clock, watchers: usize, max_opening: usize) -> Self {

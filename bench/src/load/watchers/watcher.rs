@@ -46,8 +46,6 @@ const MAX_RETRIES: usize = 20;
 /// Backoff before a watcher reconnects.
 const RECONNECT_BACKOFF: Duration = Duration::from_millis(200);
 
-// === impl Watcher ===
-
 impl Watcher {
     /// Creates a watcher without sending a request.
     pub(super) fn new(

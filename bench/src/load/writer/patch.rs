@@ -19,8 +19,6 @@ pub enum Patch {
     Renewal,
 }
 
-// === impl Patch ===
-
 impl Patch {
     /// The request for the object at a path.
     pub(super) fn request(self, path: &str, number: u64, due_nanos: u64) -> ApiRequest {

@@ -112,8 +112,6 @@ pub(super) struct TokenArguments {
     tokens: Option<PathBuf>,
 }
 
-// === impl TargetArguments ===
-
 impl TargetArguments {
     /// Loads the endpoint, or both compared endpoints, with their server processes.
     pub(super) async fn endpoints(self, lifecycle: &Lifecycle) -> Result<Endpoints, CliError> {
@@ -188,8 +186,6 @@ impl TargetArguments {
     }
 }
 
-// === impl PidArgument ===
-
 impl FromStr for PidArgument {
     type Err = InvalidPid;
 
@@ -204,16 +200,12 @@ impl FromStr for PidArgument {
     }
 }
 
-// === impl PlanArguments ===
-
 impl PlanArguments {
     /// The plan for these options, without bursts.
     pub(super) fn plan(&self) -> Plan {
         Plan { rate: self.rate, duration: self.duration, most: self.count, burst: NonZeroU32::MIN }
     }
 }
-
-// === impl TokenArguments ===
 
 impl TokenArguments {
     /// Reads the tokens file. Returns no tokens without `--tokens`.

@@ -34,8 +34,6 @@ pub(super) struct ControllerArguments {
     plan: PlanArguments,
 }
 
-// === impl ControllerArguments ===
-
 impl ControllerArguments {
     /// One measurement per `--begin` mode.
     pub(super) fn scenarios(&self) -> Result<(Vec<Scenario>, Plan), CliError> {

@@ -32,8 +32,6 @@ pub(super) struct FillArguments {
     under_way: u16,
 }
 
-// === impl FillArguments ===
-
 impl FillArguments {
     /// Creates the missing objects and prints the counts.
     pub(super) async fn run(self, endpoint: &Endpoint) -> Result<(), CliError> {

@@ -41,8 +41,6 @@ pub(super) struct KubeletArguments {
     plan: PlanArguments,
 }
 
-// === impl KubeletArguments ===
-
 impl KubeletArguments {
     /// One measurement per `--begin` mode.
     pub(super) fn scenarios(&self) -> Result<(Vec<Scenario>, Plan), CliError> {

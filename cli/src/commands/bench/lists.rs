@@ -31,8 +31,6 @@ pub(super) struct ListArguments {
     plan: PlanArguments,
 }
 
-// === impl ListArguments ===
-
 impl ListArguments {
     /// A measurement for each row.
     pub(super) fn scenarios(&self) -> (Vec<Scenario>, Plan) {

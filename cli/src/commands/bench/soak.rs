@@ -25,8 +25,6 @@ pub(super) struct SoakArguments {
     controllers: ControllerArguments,
 }
 
-// === impl SoakArguments ===
-
 impl SoakArguments {
     /// One soak test per `--begin` mode.
     pub(super) fn scenarios(&self) -> Result<(Vec<Scenario>, Plan), CliError> {

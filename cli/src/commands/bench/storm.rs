@@ -37,8 +37,6 @@ pub(super) struct StormArguments {
     audit_log: Option<PathBuf>,
 }
 
-// === impl StormArguments ===
-
 impl StormArguments {
     /// The one measurement; a storm has no schedule.
     pub(super) fn scenarios(self) -> Result<(Vec<Scenario>, Plan), CliError> {

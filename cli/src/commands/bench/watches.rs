@@ -34,8 +34,6 @@ pub(super) struct WatchArguments {
     plan: PlanArguments,
 }
 
-// === impl WatchArguments ===
-
 impl WatchArguments {
     /// A measurement for each row.
     pub(super) fn scenarios(&self) -> (Vec<Scenario>, Plan) {

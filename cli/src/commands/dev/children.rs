@@ -72,8 +72,6 @@ pub(crate) struct Children {
     pub(crate) address: SocketAddr,
 }
 
-// === impl Children ===
-
 impl Children {
     /// Starts all children, each supervised by a task of `lifecycle`.
     pub(crate) fn start(
@@ -133,8 +131,6 @@ impl Children {
     }
 }
 
-// === impl ChildOptions ===
-
 impl ChildOptions {
     fn spec(&self, name: String, listen: String, mut arguments: Vec<String>) -> anyhow::Result<ChildSpec> {
         let admin = free_address()?;
@@ -151,8 +147,6 @@ impl ChildOptions {
         name.into()
     }
 }
-
-// === impl ChildSpec ===
 
 impl ChildSpec {
     /// Restarts the child until shutdown, then waits for it to exit.

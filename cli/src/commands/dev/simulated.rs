@@ -22,8 +22,6 @@ pub(super) struct SimulatedCluster {
     pub(super) directory: PathBuf,
 }
 
-// === impl SimulatedCluster ===
-
 impl SimulatedCluster {
     /// Starts the instances and writes their kubeconfig and CA.
     pub(super) async fn start(sim: &Sim, instances: u8) -> Result<Self, CliError> {

@@ -22,8 +22,6 @@ pub(super) struct Client {
     http1: Option<String>,
 }
 
-// === impl Client ===
-
 impl Client {
     /// Creates a client from a kubeconfig `user` entry. Pass `keys` if the process was started with them.
     pub(super) async fn of(running: &Running, name: &str, user: Value, keys: Option<&Keys>) -> Self {

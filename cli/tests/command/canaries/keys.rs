@@ -18,8 +18,6 @@ pub(super) struct Keys {
     pub(super) canaries: Vec<String>,
 }
 
-// === impl Keys ===
-
 impl Keys {
     pub(super) fn new(directory: &Path) -> Self {
         let mut keys = Self { directory: directory.to_owned(), front: Vec::new(), canaries: Vec::new() };

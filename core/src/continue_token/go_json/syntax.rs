@@ -58,8 +58,6 @@ pub(super) fn quote_byte(byte: u8) -> String {
     }
 }
 
-// === impl SyntaxChecker ===
-
 impl SyntaxChecker<'_> {
     /// Advances past the next scalar, or to the closing byte of the next empty container.
     fn value(&mut self) -> Result<(), GoJsonError> {

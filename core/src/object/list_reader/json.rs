@@ -83,8 +83,6 @@ struct ShardInfo {
     selector: Option<String>,
 }
 
-// === impl JsonReader ===
-
 impl JsonReader {
     /// Appends a chunk of the body. Drain `next_item` before pushing the next one.
     pub(super) fn push(&mut self, chunk: &[u8]) {

@@ -43,8 +43,6 @@ struct FieldHeader {
     length: u64,
 }
 
-// === impl ProtobufReader ===
-
 impl ProtobufReader {
     pub(super) fn push(&mut self, chunk: &[u8]) {
         self.buffer.drain(..self.at);

@@ -17,8 +17,6 @@ pub(super) struct NumberNode {
     children: Vec<(u32, NumberNode)>,
 }
 
-// === impl NumberPaths ===
-
 impl NumberPaths {
     /// Builds the trie from a field table, keeping its order. Returns `None` if a field has no protobuf
     /// numbers.
@@ -43,8 +41,6 @@ impl NumberPaths {
         &self.root
     }
 }
-
-// === impl NumberNode ===
 
 impl NumberNode {
     /// The child for this field number.

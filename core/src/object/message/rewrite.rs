@@ -77,8 +77,6 @@ pub(crate) fn without_annotation(bytes: &[u8], key: &str) -> Result<Option<Vec<u
     Ok(has_annotation.then(|| [before, &new, after].concat()))
 }
 
-// === impl MetadataSpans ===
-
 impl MetadataSpans {
     fn of(bytes: &[u8]) -> Result<Option<Self>, ScanError> {
         let fields = Fields::new(bytes)?;

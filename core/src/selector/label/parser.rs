@@ -158,8 +158,6 @@ pub(crate) fn parse(text: &str) -> Result<Vec<LabelRequirement>, LabelSelectorEr
     }
 }
 
-// === impl Parser ===
-
 impl<'a> Parser<'a> {
     fn requirement(&mut self) -> Result<LabelRequirement, RequirementError> {
         let is_negated = self.next.0 == Token::Not;

@@ -63,8 +63,6 @@ struct Traits {
     has_break_before_blank: bool,
 }
 
-// === impl Traits ===
-
 impl Traits {
     fn of(text: &str) -> Self {
         let is_blank = |character: Option<char>| {

@@ -34,8 +34,6 @@ pub struct DecisionMetrics {
     counters: [Counter; 7],
 }
 
-// === impl DecisionMetrics ===
-
 impl DecisionMetrics {
     /// Registers the metrics.
     pub(in crate::auth) fn register(&self, registry: &mut Registry) {

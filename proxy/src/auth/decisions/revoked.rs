@@ -21,8 +21,6 @@ pub(super) struct RevokedCallers {
     has_any: Arc<AtomicBool>,
 }
 
-// === impl RevokedCallers ===
-
 impl RevokedCallers {
     pub(super) fn new() -> Self {
         Self { times: Arc::new(Mutex::new(LruCache::sparse(MAX_CALLERS))), has_any: Arc::default() }

@@ -22,8 +22,6 @@ pub(in crate::auth) struct RbacChange {
     pub(in crate::auth) namespace: Option<Box<str>>,
 }
 
-// === impl RbacChange ===
-
 impl RbacChange {
     /// Whether the change affects a user, directly or through a group.
     pub(super) fn affects(&self, identity: &Identity) -> bool {

@@ -35,8 +35,6 @@ struct GrantCollector {
     rate: Arc<AtomicU32>,
 }
 
-// === impl RecheckMetrics ===
-
 impl RecheckMetrics {
     /// Registers the metrics.
     pub(in crate::auth) fn register(&self, grants: &Arc<WatchGrants>, registry: &mut Registry) {
@@ -73,8 +71,6 @@ impl RecheckMetrics {
         self.revoked.get_or_create(&[("why", label)]).inc_by(watches as u64);
     }
 }
-
-// === impl GrantCollector ===
 
 impl GrantCollector {
     /// The seconds needed to reauthorize all grants, but at least the minimum interval.

@@ -35,8 +35,6 @@ enum Position {
     Ready(Instant),
 }
 
-// === impl FairQueue ===
-
 impl FairQueue {
     /// Schedules a review.
     pub(super) fn insert(&mut self, caller_key: CallerKey, at: Instant, key: DecisionKey) {

@@ -71,8 +71,6 @@ pub(super) struct CallerGrants {
     pub(super) keys: HashSet<DecisionKey>,
 }
 
-// === impl Due ===
-
 impl Due {
     /// Whether another re-check ahead of the round follows the one in flight.
     pub(super) fn has_urgent_repeat(self) -> bool {
@@ -83,8 +81,6 @@ impl Due {
         }
     }
 }
-
-// === impl State ===
 
 impl State {
     pub(super) fn step(&mut self, now: Instant) -> Step {

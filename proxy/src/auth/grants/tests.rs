@@ -21,8 +21,6 @@ fn caller(token: &str) -> Caller {
     Caller::Token(HeaderValue::from_str(&format!("Bearer {token}")).unwrap())
 }
 
-// === impl Fixture ===
-
 impl Fixture {
     fn new() -> Self {
         let decisions = DecisionCache::new(DecisionLimits::default(), DecisionMetrics::default());

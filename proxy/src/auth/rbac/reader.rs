@@ -86,8 +86,6 @@ type ResumeVersion = Option<Box<str>>;
 /// Counts a resource as watched until dropped.
 struct WatchedGuard<'a>(&'a RbacReader);
 
-// === impl RbacReader ===
-
 impl RbacReader {
     /// Creates a reader that reports to `authorizer`.
     pub fn new(upstream: Upstream, authorizer: Authorizer) -> Self {
@@ -257,8 +255,6 @@ impl RbacReader {
         }
     }
 }
-
-// === impl WatchedGuard ===
 
 impl<'a> WatchedGuard<'a> {
     fn new(reader: &'a RbacReader) -> Self {

@@ -85,8 +85,6 @@ enum ClientWeight {
 /// Counts a connection as heavy until dropped.
 struct HeavyConnection<'a>(&'a Gauge);
 
-// === impl CpuAccounting ===
-
 impl CpuAccounting {
     pub(crate) fn new(limits: Option<ClientLimits>, heavy_connections: Gauge) -> Self {
         Self {
@@ -119,8 +117,6 @@ impl CpuAccounting {
     }
 }
 
-// === impl Attribution ===
-
 impl Attribution {
     /// `None` if limits are disabled.
     pub(crate) fn of(parts: &Parts) -> Option<Self> {
@@ -142,8 +138,6 @@ impl Attribution {
     }
 }
 
-// === impl HeavyConnection ===
-
 impl<'a> HeavyConnection<'a> {
     fn new(gauge: &'a Gauge) -> Self {
         gauge.inc();
@@ -156,8 +150,6 @@ impl Drop for HeavyConnection<'_> {
         self.0.dec();
     }
 }
-
-// === impl ConnectionClient ===
 
 impl ConnectionClient {
     /// Runs the connection's future in its client's time slices.
@@ -186,8 +178,6 @@ impl ConnectionClient {
         self.client.lock().scheduler.clone()
     }
 }
-
-// === impl ChargedFuture ===
 
 impl<T: Send + 'static> ChargedFuture<'static, T> {
     /// Runs the future to completion, moving it between runtimes as the client becomes heavy or light.

@@ -32,8 +32,6 @@ thread_local! {
 #[derive(Debug, Default)]
 pub(crate) struct Background(OnceLock<Option<Runtime>>);
 
-// === impl Background ===
-
 impl Background {
     /// Runs `work` on the background runtime, or inline if its threads cannot be started.
     pub(crate) async fn run<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> T {

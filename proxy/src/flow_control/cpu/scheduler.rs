@@ -64,8 +64,6 @@ pub(crate) struct Ticket {
     number: u64,
 }
 
-// === impl ActiveClients ===
-
 impl ActiveClients {
     pub(crate) fn new() -> Self {
         Self { origin: Instant::now(), last: 0.into(), last_until: 0.into(), other_until: 0.into() }
@@ -91,8 +89,6 @@ impl ActiveClients {
         u64::try_from(now.duration_since(self.origin).as_millis()).unwrap_or(u64::MAX)
     }
 }
-
-// === impl ClientScheduler ===
 
 impl ClientScheduler {
     /// Creates a scheduler with `count` concurrent time slices and a CPU rate and burst in microseconds.
@@ -154,8 +150,6 @@ impl ClientScheduler {
     }
 }
 
-// === impl State ===
-
 impl State {
     /// Takes a time slice and returns `None` if one is free and no waiter is ahead. Otherwise returns the
     /// caller's ticket, assigning one if necessary.
@@ -198,8 +192,6 @@ impl State {
     }
 }
 
-// === impl TimeSlice ===
-
 impl Drop for TimeSlice {
     fn drop(&mut self) {
         let next = self.0.state.lock().release();
@@ -208,8 +200,6 @@ impl Drop for TimeSlice {
         }
     }
 }
-
-// === impl Ticket ===
 
 impl Drop for Ticket {
     fn drop(&mut self) {

@@ -46,8 +46,6 @@ struct OpenHub {
     is_deferred: bool,
 }
 
-// === impl Hubs ===
-
 impl Hubs {
     pub(super) fn get(&self, interest: &Interest) -> Option<Arc<HubCell>> {
         Some(self.open.get(self.ids.get(interest)?)?.cell.clone())
@@ -145,8 +143,6 @@ impl Hubs {
         Some(open_hub)
     }
 }
-
-// === impl OpenHub ===
 
 impl OpenHub {
     fn wake(&mut self, now: Instant) {

@@ -38,8 +38,6 @@ pub struct Lease {
     listener: Arc<Listener>,
 }
 
-// === impl Listener ===
-
 impl Listener {
     pub(super) fn new(number: u64) -> Self {
         Self { number, is_notified: AtomicBool::new(false), waker: AtomicWaker::new() }
@@ -58,8 +56,6 @@ impl Listener {
         self.is_notified.swap(false, Ordering::AcqRel)
     }
 }
-
-// === impl Lease ===
 
 impl Lease {
     pub(super) fn new(fanout: &Arc<Fanout>, cell: Arc<HubCell>, listener: Arc<Listener>) -> Self {

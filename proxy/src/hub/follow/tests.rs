@@ -26,8 +26,6 @@ fn rv(number: u64) -> ResourceVersion {
     ResourceVersion::new(number)
 }
 
-// === impl TestMirror ===
-
 impl TestMirror {
     async fn listed(at: u64) -> Self {
         let resource = GroupVersionResource::new("", "v1", "configmaps");

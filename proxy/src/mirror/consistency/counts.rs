@@ -23,8 +23,6 @@ pub struct CheckCounts {
     pub failures: Counter,
 }
 
-// === impl CheckMetrics ===
-
 impl CheckMetrics {
     /// Registers the metrics.
     pub fn register(&self, registry: &mut Registry) {

@@ -61,8 +61,6 @@ pub(super) fn channel_body() -> (BodySender, RequestBody) {
     (sender, ChannelBody(receiver).boxed_unsync())
 }
 
-// === impl ChannelBody ===
-
 impl Body for ChannelBody {
     type Data = Bytes;
     type Error = BoxError;
@@ -74,8 +72,6 @@ impl Body for ChannelBody {
         self.0.poll_recv(context)
     }
 }
-
-// === impl ScriptedUpstream ===
 
 impl ScriptedUpstream {
     /// HTTP/1.1 without TLS. An error of the handler breaks the connection.
@@ -281,8 +277,6 @@ pub(super) async fn http2_client(lifecycle: &Lifecycle, address: SocketAddr) -> 
     });
     sender
 }
-
-// === impl RawClient ===
 
 impl RawClient {
     pub(super) async fn connect(address: SocketAddr) -> Self {

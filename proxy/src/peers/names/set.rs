@@ -59,8 +59,6 @@ enum NameState {
     Removing,
 }
 
-// === impl NameSet ===
-
 impl NameSet {
     pub(super) fn new(slots: SlotSet) -> Self {
         Self {

@@ -15,8 +15,6 @@ pub(super) struct Outgoing {
     wake: Notify,
 }
 
-// === impl Outgoing ===
-
 impl Outgoing {
     pub(super) fn push(&self, message: &ToNode) {
         self.messages.lock().push_back(message.into());

@@ -73,8 +73,6 @@ struct Awaited {
     highest: ResourceVersion,
 }
 
-// === impl RemoteMirror ===
-
 impl RemoteMirror {
     pub(super) fn new(id: MirrorId, peer: Weak<Peer>, wake: Arc<Notify>) -> Self {
         Self {
@@ -274,8 +272,6 @@ impl RemoteMirror {
         self.wake.notify_one();
     }
 }
-
-// === impl State ===
 
 impl State {
     /// Resets the window and the awaited revisions.

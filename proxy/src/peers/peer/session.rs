@@ -57,8 +57,6 @@ pub enum SessionError {
 /// session and its registrations alive on the node.
 type RequestStreamGuard = oneshot::Sender<()>;
 
-// === impl Peer ===
-
 impl Peer {
     /// Maintains a session until dropped, or until the node is disconnected and has left the member list.
     pub(in crate::peers) async fn run(self: Arc<Self>) {

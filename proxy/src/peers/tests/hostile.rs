@@ -90,8 +90,6 @@ fn encoded(message: &FromNode) -> Vec<u8> {
     bytes.to_vec()
 }
 
-// === impl Fixture ===
-
 impl Fixture {
     async fn new() -> Self {
         let (peers, lifecycle) = peers(1);

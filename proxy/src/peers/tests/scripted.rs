@@ -43,8 +43,6 @@ struct Service {
     sessions: mpsc::Sender<Session>,
 }
 
-// === impl Node ===
-
 impl Node {
     pub(super) fn start() -> Self {
         Self::at("127.0.0.1:0".parse().unwrap())
@@ -91,8 +89,6 @@ pub(super) fn welcome(slots: SlotSet) -> FromNode {
     FromNode::Welcome { protocol, slots }
 }
 
-// === impl Session ===
-
 impl Session {
     pub(super) async fn receive(&mut self) -> ToNode {
         let message = timeout(TIMEOUT, self.received.message()).await.expect("a message in time");
@@ -129,8 +125,6 @@ impl Session {
         timeout(TIMEOUT, closed).await.expect("the proxy leaves in time");
     }
 }
-
-// === impl Service ===
 
 #[tonic::async_trait]
 impl Shard for Service {

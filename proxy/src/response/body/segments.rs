@@ -23,8 +23,6 @@ enum Parts {
     Shared(Arc<[Bytes]>),
 }
 
-// === impl Segments ===
-
 impl Segments {
     /// Appends a range.
     pub fn push(&mut self, part: Bytes) {
@@ -125,8 +123,6 @@ impl Buf for Segments {
         copied.into()
     }
 }
-
-// === impl Parts ===
 
 impl Default for Parts {
     fn default() -> Self {

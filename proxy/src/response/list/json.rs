@@ -74,8 +74,6 @@ fn metadata(meta: &ListMeta, layout: JsonLayout) -> String {
     format!("{{{}}}", parts.join(","))
 }
 
-// === impl ItemEncoder ===
-
 impl ItemEncoder {
     pub(super) fn new(spec: &MirrorSpec, format: ResponseFormat) -> Self {
         let (type_meta, empty_list) = match spec.layout() {

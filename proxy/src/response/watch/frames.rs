@@ -31,8 +31,6 @@ enum Layout {
     },
 }
 
-// === impl EventEncoder ===
-
 impl EventEncoder {
     /// Creates the encoder for a mirror.
     pub fn new(spec: &MirrorSpec) -> Self {
@@ -115,8 +113,6 @@ impl EventEncoder {
         }
     }
 }
-
-// === impl Layout ===
 
 impl Layout {
     fn json(spec: &MirrorSpec) -> Self {

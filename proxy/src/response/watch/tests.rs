@@ -53,8 +53,6 @@ fn rv(number: u64) -> ResourceVersion {
     ResourceVersion::new(number)
 }
 
-// === impl Fixture ===
-
 impl Fixture {
     async fn listed() -> Self {
         Self::of(LISTED).await

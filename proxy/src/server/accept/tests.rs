@@ -21,8 +21,6 @@ struct Fixture {
     address: SocketAddr,
 }
 
-// === impl Fixture ===
-
 impl Fixture {
     async fn new(limits: ConnectionLimits) -> Self {
         let acceptor = Acceptor::new(limits, ConnectionMetrics::default());

@@ -41,8 +41,6 @@ struct StreamWaker {
     woken: Arc<Woken>,
 }
 
-// === impl Streams ===
-
 impl Streams {
     /// Creates an empty set that wakes `connection` whenever a stream needs polling.
     pub(super) fn new(connection: Waker) -> Self {
@@ -78,8 +76,6 @@ impl Streams {
         }
     }
 }
-
-// === impl StreamWaker ===
 
 impl Wake for StreamWaker {
     fn wake(self: Arc<Self>) {

@@ -68,8 +68,6 @@ async fn read_page(
     Ok(MetadataPage { entries, continue_token: envelope.continue_token })
 }
 
-// === impl SlotChecksums ===
-
 impl SlotChecksums {
     /// The checksum of the objects in these slots.
     pub(super) fn sum(&self, slots: &SlotSet) -> Checksum {

@@ -25,8 +25,6 @@ pub(crate) struct ScopeCache {
     contents: HashMap<ProbeTopic, Arc<ScopeContent>>,
 }
 
-// === impl ScopeCache ===
-
 impl ScopeCache {
     /// Records upstream's revision, and clears the cache if it is newer.
     pub(crate) fn on_revision(&mut self, revision: ResourceVersion) {

@@ -80,8 +80,6 @@ struct WriteRate {
     per_second: f64,
 }
 
-// === impl ProbePacer ===
-
 impl<K: Eq + Hash + Clone> ProbePacer<K> {
     /// The earliest time to probe a scope, which may be in the past. `None` means any time.
     pub(crate) fn scope_due(&self, scope: &K) -> Option<Instant> {
@@ -201,8 +199,6 @@ impl<K: Eq + Hash + Clone> ProbePacer<K> {
         self.scopes.entry(scope.clone()).and_modify(|due| *due = until.max(*due)).or_insert(until);
     }
 }
-
-// === impl WriteRate ===
 
 impl WriteRate {
     fn observe(&mut self, revision: ResourceVersion, now: Instant) {

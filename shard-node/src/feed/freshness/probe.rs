@@ -45,16 +45,12 @@ pub(crate) struct Probe {
     pub(crate) tick: Option<Arc<Tick>>,
 }
 
-// === impl ProbeResponse ===
-
 impl ProbeResponse {
     /// Whether upstream rejected the probe.
     pub fn is_refusal(&self) -> bool {
         self.rejection.is_some()
     }
 }
-
-// === impl Probe ===
 
 impl Probe {
     /// Sends the probe and responds to its callers.

@@ -105,8 +105,6 @@ async fn decode_list(response: Response<Incoming>, detail: Detail) -> Result<Sco
     Ok(ScopeContent { is_whole, ..ScopeContent::whole(envelope.resource_version, entries) })
 }
 
-// === impl Detail ===
-
 impl Detail {
     /// The most objects in a scope whose list is not shared between namespaces.
     pub fn max_objects(self) -> usize {
@@ -123,8 +121,6 @@ impl Detail {
         }
     }
 }
-
-// === impl ScopeContent ===
 
 impl ScopeContent {
     /// Creates the complete content of a scope at a revision.
@@ -177,8 +173,6 @@ impl ScopeContent {
         Some(differing + entries.count())
     }
 }
-
-// === impl Entry ===
 
 impl Entry {
     pub(crate) fn read(item: &[u8], schema: &ObjectSchema, detail: Detail) -> Result<Self, BodyError> {

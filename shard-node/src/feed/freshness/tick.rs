@@ -83,8 +83,6 @@ struct Metadata {
     annotations: HashMap<String, String>,
 }
 
-// === impl TickNamespace ===
-
 impl FromStr for TickNamespace {
     type Err = NotANamespace;
 
@@ -105,8 +103,6 @@ impl std::fmt::Display for TickNamespace {
         f.write_str(&self.0)
     }
 }
-
-// === impl Tick ===
 
 impl Tick {
     /// Creates the tick of a mirror; `None` for a cluster-scoped resource.
@@ -166,8 +162,6 @@ impl Tick {
         *self.schedule.lock() = TickSchedule { next: Instant::now() + FAILURE_BACKOFF, has_failed: true };
     }
 }
-
-// === impl PatchResponse ===
 
 impl PatchResponse {
     fn revision_if_written(&self, value: &str) -> Result<ResourceVersion, TickError> {

@@ -43,16 +43,12 @@ struct TopicWaiters {
     unmarked: Vec<ProbeRequest>,
 }
 
-// === impl ProbeTopic ===
-
 impl ProbeTopic {
     /// Whether the topic is a single named object.
     pub(crate) fn is_named(&self) -> bool {
         matches!(self, Self::Scope(scope, _) if scope.name.is_some())
     }
 }
-
-// === impl ProbeRequest ===
 
 impl ProbeRequest {
     /// Sends a scope's content to the caller, unless it has gone.
@@ -87,8 +83,6 @@ impl ProbeRequest {
         }
     }
 }
-
-// === impl Waiters ===
 
 impl Waiters {
     /// Adds a caller. At the limit, evicts the callers that have gone, and rejects this one if there are
@@ -148,8 +142,6 @@ impl Waiters {
         self.0.clear();
     }
 }
-
-// === impl TopicWaiters ===
 
 impl TopicWaiters {
     fn len(&self) -> usize {

@@ -42,8 +42,6 @@ struct Handover {
     expires: Instant,
 }
 
-// === impl Continuity ===
-
 impl Continuity {
     /// The shards' content is about to be listed over this connection.
     pub(super) fn listing_on(connection: &Connection) -> Self {

@@ -35,8 +35,6 @@ const EXPIRY_TIMEOUT: Duration = Duration::from_millis(500);
 /// The interval at which upstream is polled for a newer revision.
 const REVISION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-// === impl Reflector ===
-
 impl Reflector {
     /// Learns the release behind a new connection. Returns false if another instance may still run the
     /// mirror's.

@@ -15,8 +15,6 @@ pub struct ReflectorTimeouts {
     pub look_every: Duration,
 }
 
-// === impl ReflectorTimeouts ===
-
 impl Default for ReflectorTimeouts {
     fn default() -> Self {
         Self {

@@ -10,8 +10,6 @@ use super::log::LogEntry;
 use super::subscriber::{ResumePosition, Stage, Subscriber, SubscriberId};
 use super::{Ring, RingPoll, STALL_TIMEOUT};
 
-// === impl Ring ===
-
 impl Ring {
     /// Adds a subscriber at its position. Whatever it needs that the ring lacks becomes demand for the
     /// reflector.

@@ -21,8 +21,6 @@ pub struct SubscriberDemand {
     pub rewritten: bool,
 }
 
-// === impl Ring ===
-
 impl Ring {
     /// The demand that no read in flight will satisfy.
     pub fn demand(&self) -> SubscriberDemand {
@@ -92,8 +90,6 @@ impl Ring {
         !is_in_flight && !self.is_caught_up(position) && !self.continues_from(position)
     }
 }
-
-// === impl SubscriberDemand ===
 
 impl SubscriberDemand {
     /// Whether there is no demand.

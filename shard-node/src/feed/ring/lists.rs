@@ -48,8 +48,6 @@ struct BufferedList {
     completed_at: Option<Duration>,
 }
 
-// === impl ListBuffer ===
-
 impl ListBuffer {
     pub(super) fn new(max_bytes: usize) -> Self {
         Self { max_bytes, bytes: 0, lists: Vec::new() }
@@ -144,8 +142,6 @@ impl ListBuffer {
         self.bytes
     }
 }
-
-// === impl BufferedList ===
 
 impl BufferedList {
     /// Whether the list is newer than `position`. True while its revision is unknown.

@@ -26,8 +26,6 @@ pub(super) struct LogEntry {
     bytes: usize,
 }
 
-// === impl Log ===
-
 impl Log {
     pub(super) fn new(max_bytes: usize) -> Self {
         Self { max_bytes, bytes: 0, entries: VecDeque::new() }

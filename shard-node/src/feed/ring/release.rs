@@ -32,8 +32,6 @@ pub enum ReleasePrerequisite {
     List,
 }
 
-// === impl Ring ===
-
 impl Ring {
     /// Records the release that serializes all further events, with its digest of the earlier content.
     /// Without a digest, either no subscriber holds another release's objects or a list follows.

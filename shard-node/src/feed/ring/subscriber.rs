@@ -52,8 +52,6 @@ pub(super) enum Stage {
     Lagged,
 }
 
-// === impl ResumePosition ===
-
 impl ResumePosition {
     /// A subscriber without content.
     pub const fn nothing(history: History) -> Self {

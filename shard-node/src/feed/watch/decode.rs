@@ -76,8 +76,6 @@ struct Metadata {
     resource_version: String,
 }
 
-// === impl EventBuffer ===
-
 impl EventBuffer {
     /// Creates an empty buffer.
     pub(crate) fn new(format: Format) -> Self {
@@ -115,8 +113,6 @@ impl EventBuffer {
         Some(events)
     }
 }
-
-// === impl EventBatch ===
 
 impl EventBatch {
     /// Yields each event's type and object bytes.

@@ -77,8 +77,6 @@ pub(super) struct ActiveFeed {
     is_failing: bool,
 }
 
-// === impl ActiveFeed ===
-
 impl ActiveFeed {
     pub(super) fn new(current: FeedStream, timeouts: FollowTimeouts) -> Self {
         Self {
@@ -269,8 +267,6 @@ impl ActiveFeed {
         true
     }
 }
-
-// === impl FeedFollower ===
 
 impl FeedFollower {
     /// Applies a message from a feed. After an error the node has to resubscribe.

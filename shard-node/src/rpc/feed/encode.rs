@@ -47,8 +47,6 @@ struct CacheEntry {
     _message: Arc<FeedMessage>,
 }
 
-// === impl EncodingCache ===
-
 impl EncodingCache {
     /// Encodes a message for a subscriber of `range`. For a list chunk, `next_part` numbers the first part.
     pub(super) fn get_or_encode(
@@ -64,8 +62,6 @@ impl EncodingCache {
         parts
     }
 }
-
-// === impl CacheEntries ===
 
 impl CacheEntries {
     fn entry(&mut self, message: &Arc<FeedMessage>, slots: SlotSet) -> EncodedParts {

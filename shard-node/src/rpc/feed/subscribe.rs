@@ -43,8 +43,6 @@ pub(super) async fn run(
     stream.sender.end(status).await;
 }
 
-// === impl SubscriptionSender ===
-
 impl SubscriptionSender {
     async fn run(&mut self, mut subscription: LocalSubscription) -> Result<Infallible, Status> {
         self.send(&FeedResponse::Subscribed(first_response(&subscription, self.subscriber.protocol))).await?;

@@ -23,8 +23,6 @@ enum FixedMirror {
     Running(Arc<HostedMirror>),
 }
 
-// === impl FixedMirrors ===
-
 impl FixedMirrors {
     /// Creates an empty set whose mirrors will hold these slots.
     pub(crate) fn new(slots: SlotSet) -> Self {
@@ -74,8 +72,6 @@ impl FixedMirrors {
         self.hosted.borrow().values().filter_map(FixedMirror::running).collect()
     }
 }
-
-// === impl FixedMirror ===
 
 impl FixedMirror {
     fn running(&self) -> Option<Arc<HostedMirror>> {

@@ -58,8 +58,6 @@ pub(super) enum OpenError {
     },
 }
 
-// === impl AttachedMirror ===
-
 impl AttachedMirror {
     /// Attaches a session to a mirror. Also returns the first message for the peer.
     pub(super) fn new(
@@ -161,8 +159,6 @@ impl Drop for AttachedMirror {
         self.hosted.cell.detach(self.session);
     }
 }
-
-// === impl OpenError ===
 
 impl From<OpenError> for Status {
     fn from(error: OpenError) -> Self {

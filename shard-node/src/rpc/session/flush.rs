@@ -40,8 +40,6 @@ pub(super) fn messages(parts: &[(MirrorNumber, FlushEntry)]) -> Vec<wire::FromNo
     builder.finish()
 }
 
-// === impl FlushBuilder ===
-
 impl FlushBuilder {
     fn push(&mut self, mirror: MirrorNumber, part: wire::said::What) {
         self.parts.push(wire::Said { mirror: mirror.get(), what: Some(part) });

@@ -49,8 +49,6 @@ pub(super) struct PeriodicWork {
     pub(super) is_heartbeat: bool,
 }
 
-// === impl FlushSchedule ===
-
 impl FlushSchedule {
     pub(super) fn new(now: Instant) -> Self {
         Self { last_flush: now, last_floor_check: None, urgency: Urgency::None }

@@ -13,8 +13,6 @@ use super::ShardCell;
 /// The number of objects read between two yields to the scheduler.
 const SCAN_CHUNK_OBJECTS: usize = 256;
 
-// === impl ShardCell ===
-
 impl ShardCell {
     /// Handles the announcement of the release that serializes the following events. Returns false if it
     /// serializes the stored objects differently; the writer is then `ContentRelease::Others` until the next list.

@@ -39,8 +39,6 @@ pub(super) struct NaiveStore {
     pub(super) recreated: BTreeMap<usize, u64>,
 }
 
-// === impl NaiveStore ===
-
 impl NaiveStore {
     /// The pod of this number; it gets another uid, and so another slot, each time it is created.
     pub(super) fn pod(&self, number: usize) -> Pod {

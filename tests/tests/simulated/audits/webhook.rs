@@ -38,8 +38,6 @@ struct State {
     received_events: Vec<Value>,
 }
 
-// === impl Webhook ===
-
 impl Webhook {
     pub(super) async fn start(tasks: &Lifecycle) -> Self {
         let tls = ServerTls::self_signed().unwrap();
@@ -66,8 +64,6 @@ impl Webhook {
         self.state.lock().unwrap().received_events.clone()
     }
 }
-
-// === impl State ===
 
 impl State {
     fn respond(&mut self, list: &[u8]) -> Result<Response<Full<Bytes>>, &'static str> {

@@ -15,8 +15,6 @@ pub(crate) struct KeepAliveConnection {
     sender: http1::SendRequest<Full<Bytes>>,
 }
 
-// === impl Client ===
-
 impl Client {
     /// A copy that reaches the server at another address.
     pub(crate) fn via(&self, address: SocketAddr) -> Self {
@@ -40,8 +38,6 @@ impl Client {
         KeepAliveConnection { sender: client.http1().await, client }
     }
 }
-
-// === impl KeepAliveConnection ===
 
 impl KeepAliveConnection {
     /// Sends a GET and reads the body. Returns `None` if the connection is closed.

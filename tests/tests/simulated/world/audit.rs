@@ -11,16 +11,12 @@ use weir_proxy::audited::AuditPolicy;
 use super::cluster::Directory;
 use super::{Settings, World};
 
-// === impl World ===
-
 impl World {
     /// The audit log's path.
     pub(crate) fn audit_log(&self) -> PathBuf {
         log_in(&self.directory)
     }
 }
-
-// === impl Settings ===
 
 impl Settings {
     /// Starts the audit sinks, and returns them with the policy.

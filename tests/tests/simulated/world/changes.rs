@@ -11,8 +11,6 @@ use super::World;
 /// Background churn, which runs until stopped or dropped.
 pub(crate) struct ChurnTask(tokio::task::AbortHandle);
 
-// === impl World ===
-
 impl World {
     /// Makes `steps` random changes.
     pub(crate) fn churn(&self, steps: usize) {
@@ -91,8 +89,6 @@ impl World {
         self.sim.apply(Op::Patch { resource, key: StoreKey::new(None, "node-0"), patch }).unwrap().object.rv()
     }
 }
-
-// === impl ChurnTask ===
 
 impl ChurnTask {
     pub(crate) async fn stop(self, world: &World) {

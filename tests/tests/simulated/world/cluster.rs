@@ -47,8 +47,6 @@ pub(super) async fn serve(sim: &Sim, directory: &Directory, pki: &Pki) -> Vec<In
     instances
 }
 
-// === impl Directory ===
-
 impl Directory {
     pub(super) fn new() -> Self {
         static COUNT: AtomicUsize = AtomicUsize::new(0);

@@ -34,8 +34,6 @@ impl MemoryHolder for Unfreeable {
     }
 }
 
-// === impl World ===
-
 impl World {
     /// Runs one check as if `aged` more seconds had passed.
     pub(crate) fn check_memory(&self, limit: usize, aged: u64) {

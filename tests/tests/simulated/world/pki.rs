@@ -26,8 +26,6 @@ pub(crate) struct Pki {
     directory: PathBuf,
 }
 
-// === impl Pki ===
-
 impl Pki {
     pub(super) fn new(directory: &Path) -> Self {
         let (clients, untrusted, proxies) = (ca("clients"), ca("strangers"), ca("proxies"));

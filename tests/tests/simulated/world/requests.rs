@@ -6,8 +6,6 @@ use weir_sim::RequestLine;
 use super::World;
 use crate::oracle::Collection;
 
-// === impl World ===
-
 impl World {
     /// All requests that upstream received.
     pub(crate) fn requests(&self) -> Vec<RequestLine> {

@@ -33,8 +33,6 @@ struct FakeApiserver {
     trusts_front_proxy: bool,
 }
 
-// === impl FakeApiserver ===
-
 impl FakeApiserver {
     async fn respond(self, request: Request<Incoming>) -> Result<Response<TestBody>, BoxError> {
         let peer: Peer = *request.extensions().get().unwrap();
@@ -66,8 +64,6 @@ struct Fixture {
     _lifecycle: Lifecycle,
     _server: TestServer,
 }
-
-// === impl Fixture ===
 
 impl Fixture {
     async fn new(protocol: ServerProtocol, trusts_front_proxy: bool) -> Self {

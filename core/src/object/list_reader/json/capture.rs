@@ -25,8 +25,6 @@ enum CaptureState {
     Scalar,
 }
 
-// === impl Capture ===
-
 impl Capture {
     /// The number of bytes read so far.
     pub(super) fn len(&self) -> usize {

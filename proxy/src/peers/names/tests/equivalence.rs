@@ -61,8 +61,6 @@ fn action() -> impl Strategy<Value = Action> {
     ]
 }
 
-// === impl Scenario ===
-
 impl Scenario {
     fn action(&mut self, action: &Action, sessions: &mut [&mut TestSession]) {
         match action {

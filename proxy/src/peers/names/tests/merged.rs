@@ -48,8 +48,6 @@ fn action() -> impl Strategy<Value = Action> {
     ]
 }
 
-// === impl Proxy ===
-
 impl Proxy {
     fn new(credit: Credit, set_credit: Credit) -> Self {
         let mut proxy = Self {

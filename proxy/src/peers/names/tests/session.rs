@@ -93,8 +93,6 @@ pub(super) fn interest(number: usize) -> Interest {
     }
 }
 
-// === impl TestUpstream ===
-
 impl TestUpstream {
     /// Installs an empty list on every node.
     pub(super) fn list(&mut self, sessions: &mut [&mut TestSession]) {
@@ -154,8 +152,6 @@ impl TestUpstream {
         self.at
     }
 }
-
-// === impl TestSession ===
 
 impl TestSession {
     fn new(sets: Option<NameSets>) -> Self {

@@ -26,8 +26,6 @@ const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 /// The node's own result, or an error of the transport or the encoding.
 type RpcResult<T> = Result<Result<T, ShardReadError>, BoxError>;
 
-// === impl RemoteMirror ===
-
 impl RemoteMirror {
     pub(crate) async fn snapshot(&self, request: &SnapshotRequest) -> Result<SnapshotChunk, ShardReadError> {
         self.call(|peer, spec| async move {

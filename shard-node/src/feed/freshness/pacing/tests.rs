@@ -13,8 +13,6 @@ struct ScriptedUpstream {
     writes_per_second: u64,
 }
 
-// === impl ScriptedUpstream ===
-
 impl ScriptedUpstream {
     fn new(writes_per_second: u64) -> Self {
         Self { pacer: ProbePacer::default(), started: Instant::now(), writes_per_second }

@@ -102,8 +102,6 @@ pub(super) async fn read_to(subscription: &Subscription, end: ResourceVersion) -
     read
 }
 
-// === impl FeedFixture ===
-
 impl FeedFixture {
     pub(super) async fn start(seed: u64) -> Self {
         Self::bounded(seed, 1 << 20).await

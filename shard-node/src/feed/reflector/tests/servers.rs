@@ -34,8 +34,6 @@ pub(super) struct Servers {
     to_first: Arc<AtomicUsize>,
 }
 
-// === impl Topology ===
-
 impl Topology {
     pub(super) fn instances(self) -> usize {
         match self {
@@ -44,8 +42,6 @@ impl Topology {
         }
     }
 }
-
-// === impl Servers ===
 
 impl Servers {
     pub(super) async fn start(sim: &Sim, topology: Topology, lifecycle: &Lifecycle) -> (Self, Upstream) {
