@@ -12,6 +12,7 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	flowcontrolv1 "k8s.io/api/flowcontrol/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	policyv1 "k8s.io/api/policy/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
@@ -31,6 +32,7 @@ type manifests struct {
 	networks   []networkingv1.NetworkPolicy
 	sets       []appsv1.StatefulSet
 	budgets    []policyv1.PodDisruptionBudget
+	schemas    []flowcontrolv1.FlowSchema
 
 	files map[string]string // raw text, by file name
 }
@@ -93,6 +95,8 @@ func (m *manifests) add(document []byte) error {
 		return decodeAppend(&m.sets, document)
 	case "policy/v1 PodDisruptionBudget":
 		return decodeAppend(&m.budgets, document)
+	case "flowcontrol.apiserver.k8s.io/v1 FlowSchema":
+		return decodeAppend(&m.schemas, document)
 	}
 	return fmt.Errorf("unexpected %s %s", is.APIVersion, is.Kind)
 }

@@ -1,6 +1,6 @@
 //! Verifies that upstream treats a connection as a front proxy's. TLS does not show this: upstream may treat
 //! the certificate as a user's, or ignore it. So weir sends a SelfSubjectReview as a random user, and the
-//! response must contain that name.
+//! response must contain that name. A 429 or 5xx shows nothing either way, so the check is repeated.
 
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use http::{HeaderMap, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use serde_json::Value;
 use tracing::warn;
+use weir_daemon::backoff::Backoff;
 
 use crate::{
     endpoint::Endpoint,
@@ -19,32 +20,66 @@ use crate::{
 };
 
 const REVIEW: &[u8] = br#"{"kind":"SelfSubjectReview","apiVersion":"authentication.k8s.io/v1"}"#;
-/// The timeout of the check, which is part of opening a connection.
+/// The group of the random user. The FlowSchema in `deploy/` selects the check by it.
+const GROUP: &str = "weir:front-proxy-check";
+/// The timeout of all attempts together, which are part of opening a connection.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// The most attempts on one connection. Their backoffs add up to at most 700 ms, after which the request
+/// moves on to the next instance.
+const MAX_ATTEMPTS: usize = 4;
+const MIN_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_millis(400);
 const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
-/// Verifies that upstream accepts a new connection as a front proxy's.
-pub(crate) async fn verify(endpoint: &Endpoint, transport: &mut Transport) -> Result<(), ConnectError> {
-    let name = || endpoint.name().to_owned();
-    let result = tokio::time::timeout(TIMEOUT, echoes_random_user(endpoint, transport)).await;
-    let is_trusted = result.map_err(|_| ConnectError::Timeout { instance: name() })??;
-    if is_trusted {
-        return Ok(());
-    }
-    warn!(
-        instance = endpoint.name(),
-        "upstream does not accept weir's certificate as a front-proxy certificate"
-    );
-    Err(ConnectError::NotFrontProxy { instance: name() })
+/// The result of one attempt.
+enum Verdict {
+    Trusted,
+    NotTrusted,
+    /// Upstream is overloaded or failing.
+    Unknown(StatusCode),
 }
 
-async fn echoes_random_user(endpoint: &Endpoint, transport: &mut Transport) -> Result<bool, ConnectError> {
+/// Verifies that upstream accepts a new connection as a front proxy's. A check that stays inconclusive counts
+/// as a timeout.
+pub(crate) async fn verify(endpoint: &Endpoint, transport: &mut Transport) -> Result<(), ConnectError> {
+    let instance = endpoint.name();
+    let timed_out = || ConnectError::Timeout { instance: instance.to_owned() };
+    let result = tokio::time::timeout(TIMEOUT, review_with_retries(endpoint, transport)).await;
+    match result.map_err(|_| timed_out())?? {
+        Verdict::Trusted => Ok(()),
+        Verdict::NotTrusted => {
+            warn!(instance, "upstream does not accept weir's certificate as a front-proxy certificate");
+            Err(ConnectError::NotFrontProxy { instance: instance.to_owned() })
+        }
+        Verdict::Unknown(status) => {
+            warn!(instance, %status, "cannot verify a front-proxy connection: upstream is overloaded or failing");
+            Err(timed_out())
+        }
+    }
+}
+
+async fn review_with_retries(
+    endpoint: &Endpoint,
+    transport: &mut Transport,
+) -> Result<Verdict, ConnectError> {
+    let mut backoff = Backoff::with_jitter(MIN_BACKOFF, MAX_BACKOFF);
+    for _ in 1..MAX_ATTEMPTS {
+        match review_random_user(endpoint, transport).await? {
+            Verdict::Unknown(_) => tokio::time::sleep(backoff.next_delay()).await,
+            verdict => return Ok(verdict),
+        }
+    }
+    review_random_user(endpoint, transport).await
+}
+
+async fn review_random_user(endpoint: &Endpoint, transport: &mut Transport) -> Result<Verdict, ConnectError> {
     let random_name = format!("weir:nobody:{:016x}", rand::random::<u64>());
     let not_trusted = || ConnectError::NotFrontProxy { instance: endpoint.name().to_owned() };
     let failed = |source| ConnectError::Http { instance: endpoint.name().to_owned(), source };
     let front_proxy = endpoint.credentials.front_proxy().ok_or_else(not_trusted)?;
     let mut request = json_post(SELF_SUBJECT_REVIEWS, HeaderMap::new(), Bytes::from_static(REVIEW));
-    let user = RemoteUser::new(&random_name).map_err(|_| not_trusted())?;
+    let user =
+        RemoteUser::new(&random_name).and_then(|user| user.in_groups([GROUP])).map_err(|_| not_trusted())?;
     user.apply(front_proxy.headers(), request.headers_mut());
     transport.set_uri(endpoint, &SELF_SUBJECT_REVIEWS, &mut request).map_err(|_| not_trusted())?;
     let timed_out = || ConnectError::Timeout { instance: endpoint.name().to_owned() };
@@ -53,9 +88,13 @@ async fn echoes_random_user(endpoint: &Endpoint, transport: &mut Transport) -> R
         .await
         .map_err(|failure| failure.into_error().map_or_else(timed_out, failed))?;
     let status = response.status();
-    let body =
-        Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await.map_err(|_| not_trusted())?;
+    let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await;
     transport.ready().await.map_err(failed)?;
-    let review: Value = serde_json::from_slice(&body.to_bytes()).unwrap_or_default();
-    Ok(status == StatusCode::CREATED && review["status"]["userInfo"]["username"] == random_name)
+    if status == StatusCode::TOO_MANY_REQUESTS || status.is_server_error() {
+        return Ok(Verdict::Unknown(status));
+    }
+    let review: Value =
+        serde_json::from_slice(&body.map_err(|_| not_trusted())?.to_bytes()).unwrap_or_default();
+    let is_echoed = status == StatusCode::CREATED && review["status"]["userInfo"]["username"] == random_name;
+    Ok(if is_echoed { Verdict::Trusted } else { Verdict::NotTrusted })
 }

@@ -31,6 +31,8 @@ type RequestLog = Arc<Mutex<Vec<Received>>>;
 struct FakeApiserver {
     log: RequestLog,
     trusts_front_proxy: bool,
+    /// The statuses of the next SelfSubjectReviews, last first. Later ones get 201.
+    review_failures: Arc<Mutex<Vec<StatusCode>>>,
 }
 
 impl FakeApiserver {
@@ -50,7 +52,8 @@ impl FakeApiserver {
         let _ = request.into_body().collect().await;
         if path.ends_with("/selfsubjectreviews") {
             let mut response = text(review.to_string());
-            *response.status_mut() = StatusCode::CREATED;
+            *response.status_mut() =
+                self.review_failures.lock().unwrap().pop().unwrap_or(StatusCode::CREATED);
             return Ok(response);
         }
         Ok(text("answer"))
@@ -61,6 +64,7 @@ impl FakeApiserver {
 struct Fixture {
     upstream: Upstream,
     log: RequestLog,
+    review_failures: Arc<Mutex<Vec<StatusCode>>>,
     _lifecycle: Lifecycle,
     _server: TestServer,
 }
@@ -69,7 +73,9 @@ impl Fixture {
     async fn new(protocol: ServerProtocol, trusts_front_proxy: bool) -> Self {
         let lifecycle = Lifecycle::new();
         let log = RequestLog::default();
-        let apiserver = FakeApiserver { log: log.clone(), trusts_front_proxy };
+        let apiserver =
+            FakeApiserver { log: log.clone(), trusts_front_proxy, review_failures: Arc::default() };
+        let review_failures = apiserver.review_failures.clone();
         let server =
             TestServer::start(&lifecycle, protocol, move |request| apiserver.clone().respond(request)).await;
         let upstream = server.upstream(&lifecycle, &json!({ "token": "of-weir" })).await;
@@ -81,7 +87,7 @@ impl Fixture {
             headers: RequestHeaders::default(),
         };
         upstream.enable_front_proxy(files, &lifecycle, &ReloadMetrics::default()).unwrap();
-        Self { upstream, log, _lifecycle: lifecycle, _server: server }
+        Self { upstream, log, review_failures, _lifecycle: lifecycle, _server: server }
     }
 
     /// The requests other than SelfSubjectReviews.
@@ -126,6 +132,7 @@ async fn only_authenticated_users_use_front_proxy_connections() {
             log.iter().filter(|received| received.path.ends_with("/selfsubjectreviews")).collect();
         assert_eq!(checks.len(), 1, "one check for the pooled connection: {checks:?}");
         assert!(checks[0].user.starts_with("weir:nobody:"));
+        assert_eq!(checks[0].headers["x-remote-group"], "weir:front-proxy-check");
     }
 }
 
@@ -146,6 +153,46 @@ async fn an_upstream_that_takes_the_certificate_for_a_users_is_sent_nothing() {
 }
 
 #[tokio::test]
+async fn a_check_that_gets_429_or_5xx_is_repeated_before_the_connection_is_used() {
+    for protocol in [ServerProtocol::Http2, ServerProtocol::Http1] {
+        let fixture = Fixture::new(protocol, true).await;
+        *fixture.review_failures.lock().unwrap() =
+            vec![StatusCode::INTERNAL_SERVER_ERROR, StatusCode::TOO_MANY_REQUESTS];
+        fixture.upstream.forward_as(&bob(), request("/as-bob"), Affinity(0)).await.unwrap();
+        let log = fixture.log.lock().unwrap();
+        let [checks @ .., forwarded] = &log[..] else { panic!("no request") };
+        assert_eq!((checks.len(), forwarded.user.as_str()), (3, "bob"), "{log:?}");
+        for check in checks {
+            assert!(check.path.ends_with("/selfsubjectreviews") && check.peer == forwarded.peer, "{log:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_connection_whose_check_stays_inconclusive_carries_nothing() {
+    let fixture = Fixture::new(ServerProtocol::Http2, true).await;
+    *fixture.review_failures.lock().unwrap() = vec![StatusCode::TOO_MANY_REQUESTS; 100];
+    let error = fixture.upstream.forward_as(&bob(), request("/as-bob"), Affinity(0)).await.unwrap_err();
+    assert!(matches!(error, ForwardError::Unreachable(ConnectError::Timeout { .. })), "{error:?}");
+    assert_eq!(fixture.forwarded(), []);
+    assert_eq!(fixture.log.lock().unwrap().len(), 4, "the attempts are bounded");
+
+    fixture.review_failures.lock().unwrap().clear();
+    fixture.upstream.forward_as(&bob(), request("/as-bob"), Affinity(0)).await.unwrap();
+    assert_eq!(fixture.log.lock().unwrap().len(), 6, "another check, and the request");
+}
+
+#[tokio::test]
+async fn a_repeated_check_still_detects_an_upstream_that_ignores_the_headers() {
+    let fixture = Fixture::new(ServerProtocol::Http2, false).await;
+    *fixture.review_failures.lock().unwrap() = vec![StatusCode::SERVICE_UNAVAILABLE];
+    let error = fixture.upstream.forward_as(&bob(), request("/as-bob"), Affinity(0)).await.unwrap_err();
+    assert!(matches!(error, ForwardError::Unreachable(ConnectError::NotFrontProxy { .. })), "{error:?}");
+    assert_eq!(fixture.forwarded(), []);
+    assert_eq!(fixture.log.lock().unwrap().len(), 2);
+}
+
+#[tokio::test]
 async fn an_upgrade_has_its_own_connection_that_is_verified_first() {
     let fixture = Fixture::new(ServerProtocol::Http2, true).await;
     let response = fixture.upstream.upgrade_as(&bob(), request("/exec"), Affinity(0)).await.unwrap();
@@ -160,7 +207,8 @@ async fn an_upgrade_has_its_own_connection_that_is_verified_first() {
 async fn without_a_front_proxy_certificate_no_user_is_forwarded() {
     let lifecycle = Lifecycle::new();
     let log = RequestLog::default();
-    let apiserver = FakeApiserver { log: log.clone(), trusts_front_proxy: true };
+    let apiserver =
+        FakeApiserver { log: log.clone(), trusts_front_proxy: true, review_failures: Arc::default() };
     let server = TestServer::start(&lifecycle, ServerProtocol::Http2, move |request| {
         apiserver.clone().respond(request)
     })
