@@ -42,7 +42,10 @@ pub(crate) async fn serve_clients(
     let policy = listen.common.policy();
     listen.audit.warn_of_unaudited(&policy);
     let mirrors = Mirrors::with_backing(upstream.clone(), lifecycle.clone(), policy, backing);
-    let mirrors = mirrors.with_idle_timeout(listen.common.idle).with_proof_timeout(listen.proof_limit);
+    let mut mirrors = mirrors.with_idle_timeout(listen.common.idle);
+    if let Some(timeout) = listen.proof_limit {
+        mirrors = mirrors.with_proof_timeout(timeout);
+    }
     let mirrors = Arc::new(mirrors);
     let metrics = Box::new(MirrorMetrics(mirrors.clone()));
     let limiter = listen.limits.client_limiter(memory::effective_limit(listen.common.memory_limit));

@@ -32,10 +32,10 @@ pub(crate) struct ListenArguments {
     /// at once.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse::duration)]
     pub(crate) drain: Duration,
-    /// Time to wait for a freshness proof before a consistent read is passed through; at most 3s. Large quiet
-    /// resources need 0.3 to 1.3 s.
-    #[arg(long, value_name = "DURATION", default_value = "500ms", value_parser = parse::proof_limit)]
-    pub(crate) proof_limit: Duration,
+    /// Time to wait for a freshness proof before a consistent read is passed through; at most 3s. The
+    /// default is 500ms, and 3s for over 1,000 objects, which need 0.3 to 1.3 s if they are quiet.
+    #[arg(long, value_name = "DURATION", value_parser = parse::proof_limit)]
+    pub(crate) proof_limit: Option<Duration>,
     #[command(flatten)]
     pub(crate) limits: LimitArguments,
     #[command(flatten)]

@@ -208,10 +208,10 @@ impl DevArguments {
         common.extend(flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| (*flag).to_owned()));
         let proxy_flags = [
             duration_flag("--drain", *drain),
-            duration_flag("--proof-limit", *proof_limit),
             duration_flag("--recheck-limit", authorization.recheck_limit),
             ["--recheck-rate".to_owned(), authorization.recheck_rate.to_string()],
         ];
+        let proof_flag = proof_limit.map(|limit| duration_flag("--proof-limit", limit));
         let tick = self.feeds.tick.iter();
         let shard_arguments =
             tick.flat_map(|namespace| ["--tick".to_owned(), namespace.to_string()]).collect();
@@ -224,7 +224,7 @@ impl DevArguments {
             proxy_arguments: tls
                 .child_arguments()
                 .into_iter()
-                .chain(proxy_flags.into_iter().chain(limits.child_arguments()).flatten())
+                .chain(proxy_flags.into_iter().chain(proof_flag).chain(limits.child_arguments()).flatten())
                 .collect(),
         }
     }

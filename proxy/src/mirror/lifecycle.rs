@@ -146,7 +146,10 @@ impl Mirrors {
         // Clears `Refused` from an earlier attempt.
         entry.state.send_replace(MirrorState::Loading);
         let resource = entry.id.group_resource();
-        let proofs = self.proof_metrics.of(&resource).with_timeout(self.proof_timeout);
+        let mut proofs = self.proof_metrics.of(&resource);
+        if let Some(timeout) = self.proof_timeout {
+            proofs = proofs.with_timeout(timeout);
+        }
         let compaction = CompactionEstimate::new(self.compaction_interval);
         let mirror = Arc::new(Mirror::new(spec, feed, fanout, proofs, compaction));
         let checker =

@@ -13,7 +13,7 @@ use crate::hub::activity::Activity;
 /// Latency histogram buckets in seconds. The last is upstream's own timeout for reaching a revision.
 const LATENCY_BUCKETS: [f64; 12] = [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 3.0];
 
-/// The default proof timeout, after which the request is passed through.
+/// The default proof timeout for a scope that is small enough to compare.
 pub const PROOF_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The `resource`, `proof` and `pace` labels: at most 14 series per resource.
@@ -58,7 +58,8 @@ pub struct ProofMetrics {
 pub struct Proofs {
     metrics: ProofMetrics,
     resource: String,
-    timeout: Duration,
+    /// The configured timeout, if any.
+    timeout: Option<Duration>,
 }
 
 impl Proof {
@@ -112,20 +113,25 @@ impl ProofMetrics {
 
     /// The metrics for `resource`, with the default timeout.
     pub fn of(&self, resource: &GroupResource) -> Proofs {
-        Proofs { metrics: self.clone(), resource: resource.to_string(), timeout: PROOF_TIMEOUT }
+        Proofs { metrics: self.clone(), resource: resource.to_string(), timeout: None }
     }
 }
 
 impl Proofs {
-    /// Sets the proof timeout.
+    /// Sets the proof timeout, which then applies to lists of any size.
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Self {
-        Self { timeout, ..self }
+        Self { timeout: Some(timeout), ..self }
     }
 
     /// The proof timeout, after which the request is passed through.
     pub fn timeout(&self) -> Duration {
-        self.timeout
+        self.timeout.unwrap_or(PROOF_TIMEOUT)
+    }
+
+    /// Whether the timeout was set with [`Proofs::with_timeout`].
+    pub(crate) fn has_configured_timeout(&self) -> bool {
+        self.timeout.is_some()
     }
 
     /// Records a request's outcome and how long it waited for a proof.

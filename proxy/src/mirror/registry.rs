@@ -28,7 +28,7 @@ use super::compaction::COMPACTION_INTERVAL;
 use super::consistency::CHECK_INTERVAL;
 use super::consistency::counts::CheckMetrics;
 use super::demand::ListDemand;
-use super::proofs::{PROOF_TIMEOUT, ProofMetrics};
+use super::proofs::ProofMetrics;
 use super::usage::{MirrorUsage, UsageGuard};
 use crate::peers::Peers;
 
@@ -100,7 +100,7 @@ pub struct Mirrors {
     /// The epoch of the local shards' clock.
     started: Instant,
     pub(super) idle_timeout: Duration,
-    pub(super) proof_timeout: Duration,
+    pub(super) proof_timeout: Option<Duration>,
     pub(super) check_interval: Duration,
     pub(super) compaction_interval: Duration,
     pub(super) proof_metrics: ProofMetrics,
@@ -201,7 +201,7 @@ impl Mirrors {
             backing,
             started: Instant::now(),
             idle_timeout: IDLE_TIMEOUT,
-            proof_timeout: PROOF_TIMEOUT,
+            proof_timeout: None,
             check_interval: CHECK_INTERVAL,
             compaction_interval: COMPACTION_INTERVAL,
             proof_metrics: ProofMetrics::default(),
@@ -220,10 +220,11 @@ impl Mirrors {
         Self { check_interval, ..self }
     }
 
-    /// Sets the proof timeout, after which a request is passed through.
+    /// Sets the proof timeout, after which a request is passed through. The default is 500 ms, and 3 s for a
+    /// scope that is too large to compare.
     #[must_use]
     pub fn with_proof_timeout(self, proof_timeout: Duration) -> Self {
-        Self { proof_timeout, ..self }
+        Self { proof_timeout: Some(proof_timeout), ..self }
     }
 
     /// Sets upstream's compaction interval.

@@ -106,7 +106,7 @@ async fn the_proof_for_an_idle_collection_depends_on_its_size_and_the_timeout() 
     ] {
         let world = World::with(seed, |settings| {
             settings.shape.config_maps = objects;
-            settings.proof_timeout = limit;
+            settings.proof_timeout = Some(limit);
         })
         .await;
         let maps = world.collection("configmaps");
@@ -118,6 +118,21 @@ async fn the_proof_for_an_idle_collection_depends_on_its_size_and_the_timeout() 
         assert_eq!(proofs(&world, &format!(r#"proof="{proof}",pace="quiet""#)), 1);
         assert!(maps.items(&list).0.at() >= head);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn by_default_a_list_of_a_large_quiet_collection_waits_for_the_catch_up() {
+    let world = World::with(99, |settings| {
+        settings.shape.config_maps = 1_001;
+        settings.proof_timeout = None;
+    })
+    .await;
+    let maps = world.collection("configmaps");
+    world.wait_for_sync(&maps).await;
+    let head = world.touch_node();
+    let list = world.client.get(&Selection::all(&maps).path("limit=1")).await;
+    assert_eq!((list.code, list.answered_by()), (200, "mirror; catch-up"));
+    assert!(maps.items(&list).0.at() >= head);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -147,7 +162,7 @@ async fn successive_clients_of_one_namespace_share_probes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rejected_probe_falls_back_to_other_proofs() {
-    let world = World::with(92, |settings| settings.proof_timeout = Duration::from_secs(3)).await;
+    let world = World::with(92, |settings| settings.proof_timeout = Some(Duration::from_secs(3))).await;
     let maps = world.collection("configmaps");
     world.wait_for_sync(&maps).await;
     let (resource, mark) = (world.sim.resource("configmaps").unwrap(), world.mark());
@@ -206,7 +221,7 @@ async fn the_proof_is_prefetched_during_authorization_only_for_known_clients() {
 async fn named_reads_in_a_large_namespace_are_probed_by_name() {
     let world = World::with(93, |settings| {
         settings.shape.config_maps = 3_300;
-        settings.proof_timeout = Duration::from_secs(3);
+        settings.proof_timeout = Some(Duration::from_secs(3));
     })
     .await;
     let maps = world.collection("configmaps");
@@ -228,7 +243,7 @@ async fn named_reads_in_a_large_namespace_are_probed_by_name() {
 async fn clients_that_arrive_during_a_catch_up_watch_share_it() {
     let world = World::with(90, |settings| {
         settings.shape.config_maps = 1_100;
-        settings.proof_timeout = Duration::from_secs(3);
+        settings.proof_timeout = Some(Duration::from_secs(3));
     })
     .await;
     let maps = world.collection("configmaps");

@@ -1,7 +1,10 @@
 //! A mirror whose feed is stalled while upstream is healthy: few consistent lists pass through at a time, and
 //! no watch stays upstream.
 
+use std::time::Duration;
+
 use futures_util::future::join_all;
+use tokio::time::Instant;
 use weir_core::ResourceVersion;
 use weir_sim::RequestLine;
 use weir_tests::checker::Version;
@@ -76,6 +79,31 @@ async fn ov04_large_lists_without_a_proof_pass_through_one_at_a_time() {
     world.wait_for_sync(&maps).await;
     let list = world.get_when_mirrored(&path).await;
     assert!(maps.items(&list).0.at() >= written);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn by_default_only_a_large_list_waits_three_seconds_before_it_is_passed_through() {
+    let world = World::with(124, |settings| {
+        settings.shape.config_maps = 1_500;
+        settings.proof_timeout = None;
+    })
+    .await;
+    let maps = world.collection("configmaps");
+    world.wait_for_sync(&maps).await;
+    mute(&world, &maps);
+    let written = world.patch("team-0", "settings-0", r#"{"data":{"n":"behind"}}"#);
+    let time_to_pass = async |selection: Selection| {
+        let started = Instant::now();
+        let list = world.client.get(&selection.path("limit=1")).await;
+        assert_eq!((list.code, list.answered_by()), (200, "passed; freshness"));
+        assert!(maps.items(&list).0.at() >= written);
+        started.elapsed()
+    };
+    let (small, large) = tokio::join!(
+        time_to_pass(Selection::all(&maps).in_namespace("team-0")),
+        time_to_pass(Selection::all(&maps))
+    );
+    assert!(small < Duration::from_secs(3) && large >= Duration::from_secs(3), "{small:?}, {large:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

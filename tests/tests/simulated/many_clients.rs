@@ -15,7 +15,7 @@ const WATCH_LIST: &str =
 async fn concurrent_consistent_lists_share_probes_and_see_their_own_writes() {
     const CALLERS: usize = 60;
     const ROUNDS: usize = 5;
-    let world = World::with(95, |settings| settings.proof_timeout = Duration::from_secs(3)).await;
+    let world = World::with(95, |settings| settings.proof_timeout = Some(Duration::from_secs(3))).await;
     let (maps, mark) = (world.collection("configmaps"), world.mark());
     world.wait_for_sync(&maps).await;
     for round in 0..ROUNDS {
@@ -91,7 +91,7 @@ async fn ov05_few_watches_pass_through_while_access_reviews_get_429() {
 async fn ov05_informers_of_a_large_idle_resource_wait_for_the_proof() {
     let world = World::with(98, |settings| {
         settings.shape.config_maps = 1_001;
-        settings.proof_timeout = Duration::from_millis(1);
+        settings.proof_timeout = Some(Duration::from_millis(1));
     })
     .await;
     let maps = world.collection("configmaps");

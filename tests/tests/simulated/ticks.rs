@@ -100,7 +100,7 @@ async fn two_hundred_concurrent_reads_cause_few_ticks() {
     // Give a busy machine time to serve them all.
     let patient = |settings: &mut Settings| {
         large(settings);
-        settings.proof_timeout = Duration::from_secs(3);
+        settings.proof_timeout = Some(Duration::from_secs(3));
     };
     let world = World::with(92, patient).await;
     let maps = world.collection("configmaps");

@@ -60,8 +60,8 @@ pub(crate) struct Settings {
     pub(crate) mirrors: Vec<&'static str>,
     /// The idle timeout of on-demand mirrors.
     pub(crate) idle: Duration,
-    /// The timeout of a freshness proof.
-    pub(crate) proof_timeout: Duration,
+    /// The timeout of a freshness proof; `None` for weir's default.
+    pub(crate) proof_timeout: Option<Duration>,
     /// Upstream's assumed compaction interval.
     pub(crate) compaction_interval: Duration,
     /// The namespace of tick objects; `None` disables ticks.
@@ -149,7 +149,7 @@ impl Settings {
             fleet: Default::default(),
             mirrors: vec!["pods", "configmaps", "nodes", "gauges.metering.weir.test"],
             idle: IDLE_TIMEOUT,
-            proof_timeout: PROOF_TIMEOUT,
+            proof_timeout: Some(PROOF_TIMEOUT),
             compaction_interval: COMPACTION_INTERVAL,
             tick_namespace: None,
             limits: ClientLimits::default(),
@@ -273,8 +273,10 @@ impl World {
         let (fleet, backing) = Fleet::start(&settings, &options, &lifecycle).await;
         let mirrors = Mirrors::with_backing(upstream.clone(), lifecycle.clone(), settings.policy(), backing)
             .with_idle_timeout(settings.idle);
-        let mirrors =
-            mirrors.with_check_interval(settings.check_interval).with_proof_timeout(settings.proof_timeout);
+        let mut mirrors = mirrors.with_check_interval(settings.check_interval);
+        if let Some(proof_timeout) = settings.proof_timeout {
+            mirrors = mirrors.with_proof_timeout(proof_timeout);
+        }
         let mirrors = Arc::new(mirrors.with_compaction_interval(settings.compaction_interval));
         timeout(TIMEOUT, mirrors.start_configured()).await.expect("mirrors ready in time").unwrap();
         let (memory_pressure, clients) = (MemoryPressure::default(), ClientLimiter::new(settings.limits));
