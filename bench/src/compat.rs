@@ -344,3 +344,7 @@ impl UpstreamAccess {
         self.connect(lifecycle).await
     }
 }
+
+// The released type had these auto traits. Its TLS configuration never changes.
+impl std::panic::UnwindSafe for client::Dialer {}
+impl std::panic::RefUnwindSafe for client::Dialer {}

@@ -1,5 +1,6 @@
 //! The names and signatures of earlier releases.
 
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::Path;
 
 use tokio_util::sync::CancellationToken;
@@ -7,7 +8,7 @@ use tonic::transport::Channel;
 
 use crate::admin::Admin;
 use crate::clients::{ChainVerification, ClientTls, PresentedChain};
-use crate::peer::{DialError, Dialer, PeerTls};
+use crate::peer::{DialError, Dialer, PeerServer, PeerTls};
 use crate::reload::{FileContents, ReloadMetrics, Reloadable};
 use crate::tls::{ServerTls, TlsError};
 use crate::{Lifecycle, Readiness};
@@ -94,3 +95,7 @@ impl ServerTls {
         Self::self_signed()
     }
 }
+
+// The released type had these auto traits, which its boxed liveness service would take away.
+impl<F: RefUnwindSafe, S: RefUnwindSafe> UnwindSafe for PeerServer<F, S> {}
+impl<F: RefUnwindSafe, S: RefUnwindSafe> RefUnwindSafe for PeerServer<F, S> {}

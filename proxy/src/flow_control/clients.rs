@@ -7,10 +7,14 @@
 //! penalized.
 
 use std::collections::HashMap;
+use std::fmt;
 use std::sync::{Arc, Weak};
 
 use http::request::Parts;
 use parking_lot::Mutex;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 use weir_upstream::ClientIdentity;
 
@@ -18,7 +22,7 @@ use super::config::ClientLimits;
 use super::cpu::accounting::CpuAccounting;
 use super::guard::{InFlightPermits, RequestGuard};
 use super::in_flight::InFlight;
-use super::metrics::{ClientMetrics, InFlightGauges};
+use super::metrics::ClientMetrics;
 use super::rate::RateLimiter;
 use super::rejection::Rejection;
 use crate::auth::certificate::CertificateUser;
@@ -76,7 +80,7 @@ impl ClientLimiter {
     /// Registers the metrics for rejections and in-flight requests.
     pub fn register(&self, registry: &mut Registry) {
         self.0.metrics.register(registry);
-        registry.register_collector(Box::new(InFlightGauges(self.0.total.clone())));
+        registry.register_collector(Box::new(self.clone()));
     }
 
     /// The scheduler of the clients' CPU time.
@@ -127,6 +131,25 @@ impl ClientLimiter {
 impl Default for ClientLimiter {
     fn default() -> Self {
         Self::new(ClientLimits::default())
+    }
+}
+
+/// Reports the requests that all clients together have in flight.
+impl Collector for ClientLimiter {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+        let total = &self.0.total;
+        let numbers = [
+            ("lists_open", "Lists in flight", total.lists.in_flight() as u64),
+            ("list_bytes_under_way", "Bytes of list responses in flight", total.bytes()),
+            ("watches_open", "Open watches", total.watches.in_flight() as u64),
+            ("watches_late", "Lagging watches that read the shards' logs", total.replays() as u64),
+            ("client_interests", "Interests counted against the client limits", total.interests() as u64),
+        ];
+        for (name, help, value) in numbers {
+            let metric = ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));
+            metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)?;
+        }
+        Ok(())
     }
 }
 

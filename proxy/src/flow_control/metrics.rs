@@ -2,21 +2,18 @@
 //! label length and cardinality are bounded.
 
 use std::collections::HashSet;
-use std::fmt;
 use std::sync::Arc;
 
 use http::header::USER_AGENT;
 use http::request::Parts;
 use parking_lot::Mutex;
-use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
+use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use tracing::warn;
 
-use super::in_flight::{InFlight, Limit, LimitExceeded};
+use super::in_flight::{Limit, LimitExceeded};
 use super::rejection::Rejection;
 
 /// The maximum number and length of client labels: 6 limits × 100 series.
@@ -36,10 +33,6 @@ pub(super) struct ClientMetrics {
     pub(super) heavy_connections: Gauge,
     names: Mutex<HashSet<Arc<str>>>,
 }
-
-/// Reports the requests that all clients together have in flight.
-#[derive(Debug)]
-pub(super) struct InFlightGauges(pub(super) Arc<InFlight>);
 
 impl ClientMetrics {
     /// Registers the metrics.
@@ -105,24 +98,6 @@ fn label(limit: Limit) -> &'static str {
         Limit::BytesInFlight => "bytes at once",
         Limit::Watches => "watches",
         Limit::Interests => "interests",
-    }
-}
-
-impl Collector for InFlightGauges {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let Self(total) = self;
-        let numbers = [
-            ("lists_open", "Lists in flight", total.lists.in_flight() as u64),
-            ("list_bytes_under_way", "Bytes of list responses in flight", total.bytes()),
-            ("watches_open", "Open watches", total.watches.in_flight() as u64),
-            ("watches_late", "Lagging watches that read the shards' logs", total.replays() as u64),
-            ("client_interests", "Interests counted against the client limits", total.interests() as u64),
-        ];
-        for (name, help, value) in numbers {
-            let metric = ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));
-            metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)?;
-        }
-        Ok(())
     }
 }
 
