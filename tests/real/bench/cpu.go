@@ -41,7 +41,7 @@ var comparisons = []comparison{
 	{"one of 16 ranges", "lists --shape sharded:16 --freshness any --write-between --rate 5", 14, 12},
 	{"label with 1 % hits", "lists --shape label --freshness any --write-between --rate 15", 14, 10},
 	{"pods of one node", "lists --shape same-node --freshness any --write-between --rate 80", 20, 10},
-	{"the same, another node and so a review each time", "lists --shape node --freshness any --write-between --rate 60", 14, 10},
+	{"pods of a new node each time, with a review", "lists --shape node --freshness any --write-between --rate 60", 14, 10},
 	{"500 watchers, single events", singleEvents, 14, 4},
 	{"500 watchers, bursts of 16", bursts, 14, 8},
 	{"LIST, protobuf", "lists --form protobuf --freshness any --write-between --rate 1", 16, 8},
