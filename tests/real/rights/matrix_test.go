@@ -74,21 +74,32 @@ func sendAll(t *testing.T, c caller, requests []readRequest) *responseCounts {
 
 // sendToBoth sends a request to weir and to upstream, and returns weir's response first.
 func sendToBoth(t *testing.T, request client.Request, weir, upstream *client.Client, weirFirst bool) (got, want client.Response, err error) {
-	send := func(c *client.Client, response *client.Response) error {
-		// A watch of one second can time out amid its initial events on a busy machine, at either server.
-		const attempts = 3
-		for attempt := 1; ; attempt++ {
-			var err error
-			*response, err = c.Send(t.Context(), request)
-			if err != nil || attempt == attempts || !lacksInitialEventsEnd(request, *response) {
-				return err
-			}
+	sendToWeir := func() (err error) { got, err = weir.Send(t.Context(), request); return err }
+	sendUpstream := func() (err error) { want, err = upstream.Send(t.Context(), request); return err }
+	if weirFirst {
+		err = errors.Join(sendToWeir(), sendUpstream())
+	} else {
+		err = errors.Join(sendUpstream(), sendToWeir())
+	}
+	// A watch of one second can time out amid its initial events on a busy machine, at either server.
+	const repeats = 2
+	for range repeats {
+		if err == nil && timedOutEarly(request, want, got) {
+			err = sendUpstream()
+		}
+		if err == nil && timedOutEarly(request, got, want) {
+			err = sendToWeir()
 		}
 	}
-	if weirFirst {
-		return got, want, errors.Join(send(weir, &got), send(upstream, &want))
-	}
-	return got, want, errors.Join(send(upstream, &want), send(weir, &got))
+	return got, want, err
+}
+
+// timedOutEarly reports whether a watch ended amid its initial events: it lacks their end bookmark, or it has only
+// the first part of the other server's response.
+func timedOutEarly(request client.Request, response, other client.Response) bool {
+	isTimedWatch := strings.Contains(request.Path, "timeoutSeconds=") && response.Status == http.StatusOK && other.Status == http.StatusOK
+	isPrefix := len(response.Body) < len(other.Body) && bytes.HasPrefix(other.Body, response.Body)
+	return isTimedWatch && isPrefix || lacksInitialEventsEnd(request, response)
 }
 
 // lacksInitialEventsEnd reports whether a streaming list ended before the bookmark that follows its initial events.
