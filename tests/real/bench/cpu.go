@@ -72,7 +72,7 @@ func runCPU(ctx context.Context, s settings) error {
 		if err := b.fill(ctx, "pods", s.pods, "--nodes", nodes); err != nil {
 			return err
 		}
-		results := newTable(b.out, "", "what", "KB", "kube-apiserver: ms each", "weir (with the writes)", "ratio (lowest - highest)", "goal", "")
+		results := newTable(b.out, "", "scenario", "KB", "kube-apiserver: ms each", "weir (with the writes)", "ratio (lowest - highest)", "goal", "")
 		err := measure(b, ctx, results)
 		fmt.Fprintf(b.out, "\nAll of it took %s.\n", time.Since(start).Round(time.Second))
 		return err

@@ -45,7 +45,7 @@ type part struct {
 
 // runParts runs the selected parts, which add their results to one table. A failed part does not stop the rest.
 func (b *testbed) runParts(ctx context.Context, parts ...part) error {
-	results := newTable(b.out, "", "what", "measured", "goal", "")
+	results := newTable(b.out, "", "scenario", "measured", "goal", "")
 	var errs []error
 	for _, p := range parts {
 		if !b.parts.MatchString(p.title) || ctx.Err() != nil {
