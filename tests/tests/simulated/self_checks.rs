@@ -70,7 +70,13 @@ async fn a_consistent_list_detects_a_lost_event_and_the_mirror_is_rebuilt() {
         assert!(Instant::now() < deadline, "not found in time");
         // A mirror at upstream's latest revision needs no comparison.
         world.touch_node();
-        world.client.get(&all.path("")).await.assert_consistent();
+        let list = world.client.get(&all.path("")).await;
+        if list.answered_by() == "passed; mirror is loading" {
+            // The rebuild overtook this list.
+            world.until("the loss is counted", || failures(&world, "configmaps") > 0).await;
+        } else {
+            list.assert_consistent();
+        }
     }
     assert!(assert_rebuilt(&world, &maps, watch).await.text().contains(r#""name":"lost""#));
     assert_eq!(world.feed_lists(&maps, mark).len(), 1);
