@@ -59,6 +59,9 @@ var exclusiveRust = map[string][]string{
 	"rust/cli/command":     {"drain::"},
 }
 
+// saturatingRust fills both cores by itself. Beside it, other jobs' timeouts expire, and so do its own.
+const saturatingRust = "rust/tests/nodes"
+
 // checksumScenario waits for a second comparison, and weir reuses the first for 100 times as long as it took.
 const checksumScenario = "self_checks::a_large_cluster_scoped_"
 

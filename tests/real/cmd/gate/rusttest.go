@@ -62,7 +62,9 @@ func rustJobs(s settings, binaries []rustBinary) []job {
 				args = append(args, "--skip", test)
 			}
 		}
-		jobs = append(jobs, rustJob(s, binary.name, command{dir: binary.dir, args: args, env: env}))
+		j := rustJob(s, binary.name, command{dir: binary.dir, args: args, env: env})
+		j.exclusive = binary.name == saturatingRust
+		jobs = append(jobs, j)
 	}
 	return jobs
 }
