@@ -1,5 +1,5 @@
-//! What a proxy with local shards evicts at its memory limit, and the effect on clients. The tests trigger
-//! each check; the shard-node crate tests the periodic one.
+//! Tests of eviction at the memory limit in a proxy with local shards, and of its effect on clients. The tests
+//! trigger each check; the shard-node crate tests the periodic one.
 
 use weir_shard_node::memory::MemoryHolder;
 

@@ -159,7 +159,7 @@ async fn exact_lists_below_the_floor_pass_through() {
     world.sim.compact();
     let gone = world.client.get(&path).await;
     gone.assert_status(410, "Expired");
-    // The same applies with a shard selector.
+    // A list with a shard selector expires too.
     let part = Selection::all(&pods).uids(HashRange { from: 0, to: 8 });
     let part = part.path(&format!("resourceVersion={before}&resourceVersionMatch=Exact"));
     let mark = world.mark();
