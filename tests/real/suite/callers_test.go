@@ -30,6 +30,7 @@ var endpointByTest struct {
 // endpoint returns this test's weir endpoint. Proxies are assigned round-robin, and a test keeps the same one
 // for all its clients and subtests, because one proxy may lag behind a revision that another has served.
 func endpoint(t testing.TB) client.Endpoint {
+	awaitRecovery(t)
 	name, _, _ := strings.Cut(t.Name(), "/")
 	endpointByTest.Lock()
 	defer endpointByTest.Unlock()

@@ -32,6 +32,7 @@ type trackedWatch struct {
 // startTrackedWatches opens one watch per kind. The watches must survive the injected faults.
 func startTrackedWatches(t testing.TB) []*trackedWatch {
 	t.Helper()
+	injectsUpstreamFaults(t)
 	var all []*trackedWatch
 	for _, k := range testResources {
 		f := &trackedWatch{kind: k, ns: createNamespace(t), client: mirrorClient(t, cluster.AdminToken)}
@@ -151,6 +152,7 @@ func TestRF07_ChangesDuringAnOutageAreDelivered(t *testing.T) {
 // TestCS07_RequestWaitsForFutureRevision delays weir's upstream traffic and requests a revision it has not
 // seen yet.
 func TestCS07_RequestWaitsForFutureRevision(t *testing.T) {
+	injectsUpstreamFaults(t)
 	const lag = 700 * time.Millisecond
 	upstream := upstreamClient(t, cluster.AdminToken)
 	for _, k := range testResources {
