@@ -5,6 +5,7 @@ use bytes::Bytes;
 use crate::interest::Interest;
 use crate::mirror::{BookmarkTemplate, SplitObject};
 use crate::release::ContentRelease;
+use crate::resource::{Family, GroupVersionResource};
 use crate::window::WindowBounds;
 
 impl BookmarkTemplate {
@@ -45,5 +46,39 @@ impl WindowBounds {
     #[doc(hidden)]
     pub fn of_one_in(shards: usize) -> Self {
         Self::per_shard(shards)
+    }
+}
+
+/// Some of the dotted API groups built into kube-apiserver.
+const BUILT_IN_GROUPS: [&str; 18] = [
+    "admissionregistration.k8s.io",
+    "apiextensions.k8s.io",
+    "apiregistration.k8s.io",
+    "authentication.k8s.io",
+    "authorization.k8s.io",
+    "certificates.k8s.io",
+    "coordination.k8s.io",
+    "discovery.k8s.io",
+    "events.k8s.io",
+    "flowcontrol.apiserver.k8s.io",
+    "internal.apiserver.k8s.io",
+    "networking.k8s.io",
+    "node.k8s.io",
+    "rbac.authorization.k8s.io",
+    "resource.k8s.io",
+    "scheduling.k8s.io",
+    "storage.k8s.io",
+    "storagemigration.k8s.io",
+];
+
+impl GroupVersionResource {
+    /// Guesses from the group whether the resource is built in. Only discovery can tell for certain.
+    #[doc(hidden)]
+    pub fn likely_family(&self) -> Family {
+        if !self.group.contains('.') || BUILT_IN_GROUPS.contains(&&*self.group) {
+            Family::BuiltIn
+        } else {
+            Family::Custom
+        }
     }
 }

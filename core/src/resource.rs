@@ -3,29 +3,6 @@
 use std::fmt;
 use std::sync::Arc;
 
-/// The dotted API groups built into kube-apiserver. Other dotted groups come from CRDs or aggregated API
-/// servers.
-const BUILT_IN_GROUPS: [&str; 18] = [
-    "admissionregistration.k8s.io",
-    "apiextensions.k8s.io",
-    "apiregistration.k8s.io",
-    "authentication.k8s.io",
-    "authorization.k8s.io",
-    "certificates.k8s.io",
-    "coordination.k8s.io",
-    "discovery.k8s.io",
-    "events.k8s.io",
-    "flowcontrol.apiserver.k8s.io",
-    "internal.apiserver.k8s.io",
-    "networking.k8s.io",
-    "node.k8s.io",
-    "rbac.authorization.k8s.io",
-    "resource.k8s.io",
-    "scheduling.k8s.io",
-    "storage.k8s.io",
-    "storagemigration.k8s.io",
-];
-
 /// A resource without its version, as users write it: `pods`, `deployments.apps`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct GroupResource {
@@ -87,16 +64,6 @@ impl GroupVersionResource {
     /// The group and resource, without the version.
     pub fn group_resource(&self) -> GroupResource {
         GroupResource { group: self.group.clone(), resource: self.resource.clone() }
-    }
-
-    /// Guesses from the group whether the resource is built in. A CRD can add a resource to a built-in group,
-    /// which only discovery reveals.
-    pub fn likely_family(&self) -> Family {
-        if !self.group.contains('.') || BUILT_IN_GROUPS.contains(&&*self.group) {
-            Family::BuiltIn
-        } else {
-            Family::Custom
-        }
     }
 
     /// The collection's path across all namespaces, for example `/apis/apps/v1/deployments`.

@@ -8,6 +8,7 @@ pub mod body_cache;
 pub mod compaction;
 pub mod consistency;
 mod demand;
+mod families;
 pub mod feed;
 mod lifecycle;
 mod memory;

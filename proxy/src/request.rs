@@ -150,6 +150,15 @@ impl ReadRequest {
         Some(ResponseFormat { encoding: MirrorEncoding { format, extent }, is_pretty })
     }
 
+    /// Like [`Self::negotiate`], for a family that may be unknown. It is then taken to be built in, which makes
+    /// a request for protobuf try that mirror, unless only a custom resource could satisfy the request.
+    pub(crate) fn negotiate_or_guess(&self, parts: &Parts, family: Option<Family>) -> Option<ResponseFormat> {
+        match family {
+            Some(family) => self.negotiate(parts, family),
+            None => self.negotiate(parts, Family::BuiltIn).or_else(|| self.negotiate(parts, Family::Custom)),
+        }
+    }
+
     /// The ID of the mirror that serves `format`.
     pub fn mirror_id(&self, format: ResponseFormat) -> MirrorId {
         self.resource.clone().mirrored_as(format.encoding)

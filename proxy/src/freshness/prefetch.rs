@@ -89,7 +89,7 @@ impl PendingProof {
         if request.has_shard_selector() {
             return None;
         }
-        let format = request.negotiate(parts, request.resource.likely_family())?;
+        let format = request.negotiate_or_guess(parts, mirrors.family(&request.resource))?;
         let state = mirrors.state(&request.mirror_id(format))?.borrow().clone();
         let MirrorState::Ready(mirror) = state else { return None };
         let mut options = ListOptions::decode(&request.query).ok()?;

@@ -54,7 +54,9 @@ impl Proxy {
         let is_refused =
             |format| !request.has_shard_selector() && self.mirrors.is_refused(&request.mirror_id(format));
         !self.mirrors.allows(&request.resource)
-            || request.negotiate(parts, request.resource.likely_family()).is_some_and(is_refused)
+            || request
+                .negotiate_or_guess(parts, self.mirrors.family(&request.resource))
+                .is_some_and(is_refused)
     }
 
     /// Leaves a read without a permit to upstream. If the access review was inconclusive, a limiter applies.
@@ -82,8 +84,10 @@ impl Proxy {
         let pass = |reason| Ok(Route::Upstream(Outcome::Delegate(reason, None)));
         let fall_back = |reason| self.fall_back(context, reason, None).map(Route::Upstream);
 
-        let family = request.resource.likely_family();
-        let Some(format) = request.negotiate(parts, family) else { return pass(PassReason::Encoding) };
+        let family = self.mirrors.family(&request.resource);
+        let Some(format) = request.negotiate_or_guess(parts, family) else {
+            return pass(PassReason::Encoding);
+        };
         let id = request.mirror_id(format);
         if !self.is_worth_a_mirror(request, &id) {
             return pass(PassReason::Lone);
@@ -110,12 +114,19 @@ impl Proxy {
                 return pass(PassReason::Loading);
             }
             MirrorState::Refused => return pass(PassReason::NotMirrored),
+            // Negotiate again: if upstream has refused protobuf, the client may accept JSON.
+            MirrorState::Loading | MirrorState::Over if self.mirrors.family(&request.resource) != family => {
+                return Box::pin(self.route(context)).await;
+            }
             MirrorState::Loading | MirrorState::Over => return fall_back(PassReason::Loading),
         };
-        // Only discovery tells which encodings the resource really has.
+        // The family may have been unknown or outdated before the mirror started.
         let actual_family = mirror.spec().form.family();
-        let format =
-            if actual_family == family { Some(format) } else { request.negotiate(parts, actual_family) };
+        let format = if family == Some(actual_family) {
+            Some(format)
+        } else {
+            request.negotiate(parts, actual_family)
+        };
         match format.filter(|format| format.encoding == id.encoding) {
             Some(format) => Ok(Route::Mirror { mirror, in_use, format }),
             None => pass(PassReason::Encoding),

@@ -13,7 +13,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
-use weir_core::mirror::{Health, MirrorSpec};
+use weir_core::mirror::{Health, MirrorEncoding, MirrorSpec};
+use weir_core::resource::Family;
 use weir_core::{SlotSet, WindowBounds};
 use weir_shard_node::assembly::Assembly;
 use weir_shard_node::feed::freshness::tick::TickNamespace;
@@ -37,6 +38,11 @@ impl Mirrors {
     pub(super) async fn run_mirror(self: Arc<Self>, entry: Arc<Entry>) {
         let mut is_first_failure = true;
         while let Err(error) = self.run_once(&entry).await {
+            if entry.id.encoding == MirrorEncoding::PROTOBUF && error.is_not_encoded() {
+                // Requests now negotiate another encoding, so none needs a retry.
+                self.families.record(&entry.id.resource, Family::Custom);
+                break;
+            }
             if std::mem::take(&mut is_first_failure) {
                 warn!(resource = %entry.id, error = &error as &dyn std::error::Error, "not mirrored");
             }
@@ -143,6 +149,7 @@ impl Mirrors {
     /// Publishes the mirror once it is loaded, tracks restores and runs the consistency check. Runs until
     /// dropped.
     async fn publish(&self, entry: &Entry, spec: Arc<MirrorSpec>, feed: Feed, fanout: Arc<Fanout>) {
+        self.families.record(&entry.id.resource, spec.form.family());
         // Clears `Refused` from an earlier attempt.
         entry.state.send_replace(MirrorState::Loading);
         let resource = entry.id.group_resource();

@@ -10,11 +10,14 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::warn;
 use weir_core::mirror::{Health, MirrorEncoding};
+use weir_core::object::SchemaError;
 use weir_core::policy::MirrorPolicy;
+use weir_core::resource::Family;
 use weir_core::{GroupResource, GroupVersionResource, MirrorId, WindowBounds};
 use weir_daemon::Lifecycle;
 use weir_proto::session::UnmirroredReason;
 use weir_shard_node::assembly::Assembly;
+use weir_shard_node::feed::discovery::DescribeError;
 use weir_shard_node::feed::freshness::tick::TickNamespace;
 use weir_shard_node::feed::metrics::FeedMetrics;
 use weir_shard_node::feed_registry::starting::{self, DiscoveryError};
@@ -29,6 +32,7 @@ use super::consistency::CHECK_INTERVAL;
 use super::consistency::counts::CheckMetrics;
 use super::demand::ListDemand;
 use super::proofs::ProofMetrics;
+use super::families::KnownFamilies;
 use super::usage::{MirrorUsage, UsageGuard};
 use crate::peers::Peers;
 
@@ -111,6 +115,7 @@ pub struct Mirrors {
     pub(super) abandoned: AbandonedMirrors,
     mirrors: DashMap<MirrorId, Arc<Entry>>,
     demand: ListDemand,
+    pub(super) families: KnownFamilies,
 }
 
 /// The registry entry of a started mirror.
@@ -176,6 +181,21 @@ impl MirrorState {
 }
 
 impl StartError {
+    /// Whether upstream does not serve the resource in the mirror's encoding.
+    pub(super) fn is_not_encoded(&self) -> bool {
+        matches!(
+            self,
+            Self::Unmirrored { reason: UnmirroredReason::NotEncoded, .. }
+                | Self::Describe {
+                    source: DiscoveryError::Describe(DescribeError::Schema {
+                        source: SchemaError::NoProtobuf,
+                        ..
+                    }),
+                    ..
+                }
+        )
+    }
+
     pub(super) fn refusal(&self) -> Refusal {
         match self {
             Self::Unmirrored { reason: UnmirroredReason::Forbidden, .. } => Refusal::MemoryLimit,
@@ -211,6 +231,7 @@ impl Mirrors {
             abandoned: AbandonedMirrors::default(),
             mirrors: DashMap::new(),
             demand: ListDemand::default(),
+            families: KnownFamilies::default(),
         }
     }
 
@@ -289,6 +310,11 @@ impl Mirrors {
     /// Whether the resource may be mirrored.
     pub fn allows(&self, resource: &GroupVersionResource) -> bool {
         self.policy.allows(resource)
+    }
+
+    /// Whether the resource is built in or custom. `None` until the start of a mirror has shown it.
+    pub(crate) fn family(&self, resource: &GroupVersionResource) -> Option<Family> {
+        self.families.get(resource)
     }
 
     /// Whether the mirror has been started or its resource is configured.

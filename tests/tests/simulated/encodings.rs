@@ -1,7 +1,9 @@
 //! Encodings that weir does not produce pass through. Also covers key order, warnings and HEAD.
 
 use futures_util::future::join_all;
-use weir_sim::{Node, Op};
+use weir_core::GroupVersionResource;
+use weir_core::mirror::MirrorEncoding;
+use weir_sim::{Node, Op, ResourceInfo, Scope};
 
 use crate::client::{BufferedResponse, Protocol};
 use crate::oracle::Selection;
@@ -70,6 +72,48 @@ async fn ng01_other_encodings_match_upstream() {
                 "{accept} {path}"
             );
         }
+    }
+}
+
+/// The simulated apiserver has no protobuf, so its 406 to the feed shows that weir tried the mirror.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn protobuf_is_tried_for_a_group_that_weir_does_not_know() {
+    fn evictions() -> GroupVersionResource {
+        GroupVersionResource::new("lifecycle.k8s.io", "v1alpha1", "evictions")
+    }
+    let world = World::with(124, |settings| {
+        settings.mirrors.clear();
+        settings.before = |sim| {
+            sim.with(|cluster| {
+                cluster.register(ResourceInfo::built_in(evictions(), "Eviction", Scope::Namespaced));
+            });
+        };
+    })
+    .await;
+    let client = world.client.with_header("accept", "application/vnd.kubernetes.protobuf");
+    let path = evictions().collection_path();
+    for _ in 0..2 {
+        let response = client.get(&format!("{path}?watch=1&resourceVersion=0")).await;
+        assert_eq!((response.code, response.answered_by()), (406, "passed; encoding"));
+        assert!(world.mirrors.state(&evictions().mirrored_as(MirrorEncoding::PROTOBUF)).is_none());
+    }
+    let requests = world.requests();
+    let mut by_feed = requests.iter().filter(|line| line.user_agent.contains("(feed)"));
+    assert!(by_feed.any(|line| line.uri.contains(&path) && line.code == 406), "{requests:#?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_watch_of_a_custom_resource_is_served_from_its_json_mirror() {
+    let gauges = GroupVersionResource::new("metering.weir.test", "v1", "gauges");
+    let path = format!("{}?resourceVersion=0", gauges.collection_path());
+    for accept in ["application/vnd.kubernetes.protobuf,application/json", "application/*"] {
+        let world = World::with(125, |settings| settings.mirrors.clear()).await;
+        let client = world.client.with_header("accept", accept);
+        let _watch = client.watch(&format!("{path}&watch=1")).await.assert_mirrored();
+        let list = client.get(&path).await.assert_mirrored();
+        assert_eq!(list.headers["content-type"], "application/json", "{accept}");
+        let protobuf = gauges.clone().mirrored_as(MirrorEncoding::PROTOBUF);
+        assert!(world.mirrors.state(&protobuf).is_none(), "{accept}: protobuf is still being tried");
     }
 }
 
