@@ -15,6 +15,8 @@ const CHECKSUM: &str = "weir-checksum";
 const COMPARE: &str = "weir-compare";
 /// On the response to such a `Prove`: the history that was compared.
 const HISTORY: &str = "weir-history";
+/// On a `Prove` for entries: the number of objects that the caller expects in the scope.
+const EXPECTED_OBJECTS: &str = "weir-expected-objects";
 
 /// The part of a comparison's result that `Proof` has no fields for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +71,20 @@ pub fn comparison_of(response: &Response<wire::Proof>) -> Option<ComparisonRepor
     })
 }
 
+/// A `Prove` with the number of objects that the caller expects in its scope, if it knows.
+pub fn prove_request(prove: wire::Prove, expected_objects: Option<usize>) -> Request<wire::Prove> {
+    let mut request = Request::new(prove);
+    if let Some(objects) = expected_objects {
+        request.metadata_mut().insert(EXPECTED_OBJECTS, objects.into());
+    }
+    request
+}
+
+/// The number of objects that the caller of a `Prove` expects in its scope.
+pub fn expected_objects(request: &Request<wire::Prove>) -> Option<usize> {
+    number(request.metadata(), EXPECTED_OBJECTS)
+}
+
 fn request_with_flag<T>(message: T, key: &'static str) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert(key, MetadataValue::from_static("1"));
@@ -95,5 +111,12 @@ mod tests {
         let report = ComparisonReport { history: History::new(3), differing_replicas: 2 };
         set_comparison(&mut proof, report);
         assert_eq!(comparison_of(&proof), Some(report));
+    }
+
+    #[test]
+    fn the_expected_number_of_objects_is_optional() {
+        for objects in [None, Some(0), Some(40)] {
+            assert_eq!(expected_objects(&prove_request(wire::Prove::default(), objects)), objects);
+        }
     }
 }

@@ -230,7 +230,7 @@ async fn prove_by_probe(mirror: &Mirror, scope: &Scope, tick_request: &TickReque
             sleep(head_start).await;
         }
         let compared = comparable().await?;
-        if compared.name.is_none() {
+        if compared.scope.name.is_none() {
             // While a tick is in flight, defer a multi-object comparison until the tick proves slow.
             tick_request.deferral_ended().await;
         }

@@ -11,6 +11,13 @@ use crate::mirror::Mirror;
 use crate::mirror::consistency::{self, UpstreamSample};
 use crate::mirror::proofs::Proof;
 
+/// A scope to list upstream for a comparison.
+pub(super) struct ProbedScope {
+    pub(super) scope: Scope,
+    /// The number of objects that the mirror has in it, if they were counted.
+    objects: Option<usize>,
+}
+
 /// Probes `probed` and waits until the mirror matches upstream's response or reaches its revision.
 ///
 /// A single-object read compares only that object; other reads compare the whole probed scope. A difference
@@ -19,14 +26,15 @@ use crate::mirror::proofs::Proof;
 pub(super) async fn prove_by_comparison(
     mirror: &Mirror,
     scope: &Scope,
-    probed: &Scope,
+    probed: &ProbedScope,
     wanted: ResourceVersion,
 ) -> Option<Fresh> {
+    let ProbedScope { scope: probed, objects } = probed;
     let is_one_object = scope.is_one_object(mirror.spec().is_namespaced);
     let scope = if is_one_object { scope } else { probed };
     let history = mirror.shards().history();
-    let upstream =
-        mirror.feed().part(probed.clone(), scope).await.filter(|upstream| upstream.revision() >= wanted)?;
+    let upstream = mirror.feed().sized_part(probed.clone(), scope, *objects).await;
+    let upstream = upstream.filter(|upstream| upstream.revision() >= wanted)?;
     let part = consistency::everything_in(scope.clone());
     // A key has one UID at a time: if that UID's shard has the object, no other shard does.
     let slot = upstream.entries().first().filter(|_| is_one_object).map(|entry| Slot::of_uid(&entry.uid));
@@ -78,8 +86,7 @@ pub(super) async fn probe_scope(mirror: &Mirror, scope: &Scope) -> Scope {
     let may_probe_by_name = reads.try_probe_by_name(scope.namespace.as_ref());
     let max_shared = reads.record_read(scope.namespace.as_ref());
     if let Some(max_shared) = max_shared.max((!may_probe_by_name).then_some(MAX_COMPARED_SCOPE))
-        && let Some(objects) =
-            reads.object_count(count(mirror, &Scope::default(), MAX_COMPARED_COLLECTION)).await
+        && let Some(objects) = collection_size(mirror).await
         && objects <= max_shared
     {
         return Scope::default();
@@ -89,13 +96,25 @@ pub(super) async fn probe_scope(mirror: &Mirror, scope: &Scope) -> Scope {
 
 /// The scope to compare, or `None` if `probed` is too large. A single-object read in a large namespace
 /// compares just that object, which costs upstream no more than serving the read.
-pub(super) async fn comparable(mirror: &Mirror, scope: &Scope, probed: &Scope) -> Option<Scope> {
-    // A scope wider than the namespace was already counted when it was chosen.
-    let is_shared = probed.namespace != scope.namespace;
-    if probed.name.is_some() || is_shared || count(mirror, probed, MAX_COMPARED_SCOPE).await.is_some() {
-        return Some(probed.clone());
+pub(super) async fn comparable(mirror: &Mirror, scope: &Scope, probed: &Scope) -> Option<ProbedScope> {
+    if probed.name.is_some() {
+        return Some(ProbedScope { scope: probed.clone(), objects: None });
     }
-    scope.is_one_object(mirror.spec().is_namespaced).then(|| scope.clone())
+    // A scope wider than the namespace was found small enough when it was chosen.
+    if probed.namespace != scope.namespace {
+        return Some(ProbedScope { scope: probed.clone(), objects: collection_size(mirror).await });
+    }
+    if let Some(objects) = count(mirror, probed, MAX_COMPARED_SCOPE).await {
+        return Some(ProbedScope { scope: probed.clone(), objects: Some(objects) });
+    }
+    scope
+        .is_one_object(mirror.spec().is_namespaced)
+        .then(|| ProbedScope { scope: scope.clone(), objects: None })
+}
+
+/// A recent count of the whole collection. `None` if it is too large for a shared list or the count fails.
+async fn collection_size(mirror: &Mirror) -> Option<usize> {
+    mirror.point_reads().object_count(count(mirror, &Scope::default(), MAX_COMPARED_COLLECTION)).await
 }
 
 /// Whether a scope is small enough to compare.

@@ -56,7 +56,7 @@ impl Feed {
             Self::Local(feed) => feed.newest(catch_up).await,
             Self::Remote(feed) => {
                 let prove = Prove { wants_catch_up: catch_up, ..feed.base_request() };
-                Some(feed.prove(prove).await?.revision)
+                Some(feed.prove(prove, None).await?.revision)
             }
         }
     }
@@ -66,22 +66,33 @@ impl Feed {
         match self {
             Self::Local(feed) => feed.scope(scope, detail).await,
             Self::Remote(feed) => {
-                feed.content(Prove { scope, wants_digests: detail == Detail::Bytes, ..feed.base_request() })
-                    .await
+                let prove = Prove { scope, wants_digests: detail == Detail::Bytes, ..feed.base_request() };
+                feed.content(prove, None).await
             }
         }
     }
 
     /// The metadata of `part`, from a probe of `scope` that is shared by the callers for all its parts.
     pub async fn part(&self, scope: Scope, part: &Scope) -> Option<Arc<ScopeContent>> {
+        self.sized_part(scope, part, None).await
+    }
+
+    /// Like [`Feed::part`], but cheaper for upstream if `scope` has about `expected_objects`.
+    pub(crate) async fn sized_part(
+        &self,
+        scope: Scope,
+        part: &Scope,
+        expected_objects: Option<usize>,
+    ) -> Option<Arc<ScopeContent>> {
+        let part = (scope != *part).then_some(part);
         let content = match self {
-            _ if scope == *part => return self.scope(scope, Detail::Metadata).await,
-            Self::Local(feed) => feed.scope(scope, Detail::Metadata).await,
+            Self::Local(feed) => feed.sized_scope(scope, Detail::Metadata, expected_objects).await?,
             Self::Remote(feed) => {
-                feed.content(Prove { scope, part: Some(part.clone()), ..feed.base_request() }).await
+                let prove = Prove { scope, part: part.cloned(), ..feed.base_request() };
+                feed.content(prove, expected_objects).await?
             }
         };
-        Some(Arc::new(content?.within(part)))
+        Some(part.map(|part| Arc::new(content.within(part))).unwrap_or(content))
     }
 
     /// The revision of a tick written after this call started. `None` if the feed cannot tick.
@@ -89,7 +100,7 @@ impl Feed {
         match self {
             Self::Local(feed) => feed.tick().await,
             Self::Remote(feed) => {
-                let proof = feed.prove(Prove { wants_tick: true, ..feed.base_request() }).await;
+                let proof = feed.prove(Prove { wants_tick: true, ..feed.base_request() }, None).await;
                 if proof.is_none() {
                     feed.can_tick.store(false, Ordering::Relaxed);
                 }
@@ -148,8 +159,8 @@ impl RemoteFeed {
         Prove::revision(self.id.clone())
     }
 
-    async fn content(&self, prove: Prove) -> Option<Arc<ScopeContent>> {
-        let proof = self.prove(Prove { wants_entries: true, ..prove }).await?;
+    async fn content(&self, prove: Prove, expected_objects: Option<usize>) -> Option<Arc<ScopeContent>> {
+        let proof = self.prove(Prove { wants_entries: true, ..prove }, expected_objects).await?;
         let entries = proof.entries?.into_iter();
         let entries = entries.map(|Entry { key, uid, rv, digest }| scope::Entry { key, uid, rv, digest });
         Some(Arc::new(ScopeContent::whole(proof.revision, entries.collect())))
@@ -183,9 +194,11 @@ impl RemoteFeed {
     }
 
     /// Tries the nodes in rendezvous order until one returns a proof.
-    async fn prove(&self, prove: Prove) -> Option<Proof> {
+    async fn prove(&self, prove: Prove, expected_objects: Option<usize>) -> Option<Proof> {
         for peer in self.by_preference() {
-            let Some(response) = Box::pin(send_prove(&peer, &prove)).await else { continue };
+            let Some(response) = Box::pin(send_prove(&peer, &prove, expected_objects)).await else {
+                continue;
+            };
             match Proof::try_from(response) {
                 Ok(proof) if proof.entries.is_some() == prove.wants_entries => {
                     self.can_tick.store(proof.can_tick, Ordering::Relaxed);
@@ -202,15 +215,15 @@ impl RemoteFeed {
     /// it.
     async fn invalidate(&self, history: History) {
         let prove = Prove { doubted: Some(history), ..self.base_request() };
-        join_all(self.reachable().iter().map(|peer| send_prove(peer, &prove))).await;
+        join_all(self.reachable().iter().map(|peer| send_prove(peer, &prove, None))).await;
     }
 }
 
 /// Sends a proof request to one node.
-async fn send_prove(peer: &Peer, prove: &Prove) -> Option<wire::Proof> {
+async fn send_prove(peer: &Peer, prove: &Prove, expected_objects: Option<usize>) -> Option<wire::Proof> {
     let request = async {
         let mut client = peer.feed().await.ok()?;
-        let response = client.prove(wire::Prove::from(prove)).await;
+        let response = client.prove(extensions::prove_request(prove.into(), expected_objects)).await;
         response
             .map_err(|status| debug!(address = %peer.address(), %status, "proof request to a node failed"))
             .ok()

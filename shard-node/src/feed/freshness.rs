@@ -107,8 +107,18 @@ impl ProbeClient {
     /// Returns the content of a scope at upstream's newest revision, from a probe sent after this call
     /// started. `None` as for [`ProbeClient::newest`], or if the scope is too large to compare.
     pub async fn scope(&self, scope: Scope, detail: Detail) -> Option<Arc<ScopeContent>> {
+        self.sized_scope(scope, detail, None).await
+    }
+
+    /// Like [`ProbeClient::scope`], but cheaper for upstream if the scope has about `expected_objects`.
+    pub(crate) async fn sized_scope(
+        &self,
+        scope: Scope,
+        detail: Detail,
+        expected_objects: Option<usize>,
+    ) -> Option<Arc<ScopeContent>> {
         let (reply, response) = oneshot::channel();
-        self.requests.try_send(ProbeRequest::Scope { reply, scope, detail }).ok()?;
+        self.requests.try_send(ProbeRequest::Scope { reply, scope, detail, expected_objects }).ok()?;
         response.await.ok()
     }
 

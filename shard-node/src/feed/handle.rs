@@ -178,7 +178,19 @@ impl FeedHandle {
 
     /// Lists the current content of a scope upstream; see [`ProbeClient::scope`].
     pub async fn scope(&self, scope: Scope, detail: Detail) -> Option<Arc<ScopeContent>> {
-        self.consistency.when_verified(|| self.probes.scope(scope.clone(), detail)).await
+        self.sized_scope(scope, detail, None).await
+    }
+
+    /// Like [`FeedHandle::scope`], but cheaper for upstream if the scope has about `expected_objects`.
+    pub async fn sized_scope(
+        &self,
+        scope: Scope,
+        detail: Detail,
+        expected_objects: Option<usize>,
+    ) -> Option<Arc<ScopeContent>> {
+        self.consistency
+            .when_verified(|| self.probes.sized_scope(scope.clone(), detail, expected_objects))
+            .await
     }
 
     /// The revision of a tick that was sent after this call started; see [`ProbeClient::tick`].

@@ -78,6 +78,7 @@ impl wire::feed_server::Feed for FeedService {
         // invalidate a history, which is dropped only once however many callers request that.
         authenticate(request.extensions())?;
         let wants_comparison = extensions::wants_comparison(&request);
+        let expected_objects = extensions::expected_objects(&request);
         let prove = Prove::try_from(request.into_inner())?;
         let running = self.0.feeds.running(&prove.mirror);
         let running =
@@ -85,7 +86,7 @@ impl wire::feed_server::Feed for FeedService {
         if wants_comparison {
             return compare(&running.handle).await;
         }
-        let proof = prove_at(&running.handle, &prove).await;
+        let proof = prove_at(&running.handle, &prove, expected_objects).await;
         let proof = proof.ok_or_else(|| Status::unavailable("the feed cannot prove freshness now"))?;
         Ok(Response::new((&proof).into()))
     }
@@ -104,7 +105,7 @@ async fn compare(feed: &FeedHandle) -> Result<Response<wire::Proof>, Status> {
 }
 
 /// Builds a proof. The position is read first, so it is no higher than the feed's when the probe is sent.
-async fn prove_at(feed: &FeedHandle, prove: &Prove) -> Option<Proof> {
+async fn prove_at(feed: &FeedHandle, prove: &Prove, expected_objects: Option<usize>) -> Option<Proof> {
     let asked_at = feed.position().unwrap_or_default();
     let source = feed.source().unwrap_or(SourceId(0));
     let proof = |revision, entries| Proof { source, revision, asked_at, entries, can_tick: feed.can_tick() };
@@ -118,7 +119,7 @@ async fn prove_at(feed: &FeedHandle, prove: &Prove) -> Option<Proof> {
         return Some(proof(feed.newest(prove.wants_catch_up).await?, None));
     }
     let detail = if prove.wants_digests { Detail::Bytes } else { Detail::Metadata };
-    let content = feed.scope(prove.scope.clone(), detail).await?;
+    let content = feed.sized_scope(prove.scope.clone(), detail, expected_objects).await?;
     let content = prove.part.as_ref().map(|part| Arc::new(content.within(part))).unwrap_or(content);
     let entries = content.entries().iter().cloned();
     let entries =

@@ -136,6 +136,22 @@ async fn by_default_a_list_of_a_large_quiet_collection_waits_for_the_catch_up() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_comparison_asks_for_little_more_than_the_mirror_holds() {
+    let world = World::with(100, |settings| settings.proof_timeout = Some(Duration::from_secs(3))).await;
+    let maps = world.collection("configmaps");
+    world.wait_for_sync(&maps).await;
+    let mark = world.mark();
+    world.touch_node();
+    let list = world.client.get(&Selection::all(&maps).path("")).await.assert_mirrored();
+    let objects = maps.items(&list).1.len();
+    let limits = world.sized_comparisons(&maps.path(None), mark);
+    assert!(
+        matches!(limits[..], [limit] if (objects + 16..objects + 32).contains(&limit)),
+        "{objects}: {limits:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn successive_clients_of_one_namespace_share_probes() {
     let world = World::start(89).await;
     let maps = world.collection("configmaps");

@@ -32,8 +32,10 @@ async fn concurrent_consistent_lists_share_probes_and_see_their_own_writes() {
             assert!(meta.at() >= head && items.len() == 1);
         }
     }
-    let shared =
+    // A list is repeated with the full limit if the collection has outgrown the last count.
+    let repeated =
         world.since(mark).iter().filter(|line| line.uri.contains("/v1/configmaps?limit=5000")).count();
+    let shared = world.sized_comparisons(&maps.path(None), mark).len() + repeated;
     assert!((1..CALLERS).contains(&shared), "{shared} lists of the whole kind");
 }
 

@@ -33,6 +33,9 @@ pub(crate) const ACCEPT_METADATA_LIST: &str = "application/vnd.kubernetes.protob
 /// The timeout for the body. Scopes are small, so a slower body has stalled, possibly with its connection.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// A list's limit exceeds the expected number of objects by at least this much, and is a multiple of it.
+const LIMIT_MARGIN: usize = 16;
+
 /// The level of detail that is read for each object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Detail {
@@ -73,9 +76,39 @@ pub async fn fetch(
     scope: &Scope,
     detail: Detail,
 ) -> Result<ScopeContent, RequestError> {
+    fetch_sized(connection, spec, scope, detail, None).await
+}
+
+/// Like [`fetch`], but first tries a limit just above `expected_objects`, because API Priority and Fairness
+/// charges a list by its limit. The second list starts from the beginning, so it is consistent by itself.
+pub(crate) async fn fetch_sized(
+    connection: &Connection,
+    spec: &MirrorSpec,
+    scope: &Scope,
+    detail: Detail,
+    expected_objects: Option<usize>,
+) -> Result<ScopeContent, RequestError> {
     let may_be_shared = detail == Detail::Metadata && *scope == Scope::default();
-    let mut target = RequestTarget::collection(&spec.id.resource, scope.namespace.as_deref())
-        .with_param("limit", if may_be_shared { MAX_COMPARED_COLLECTION } else { detail.max_objects() });
+    let full_limit = if may_be_shared { MAX_COMPARED_COLLECTION } else { detail.max_objects() };
+    let limit = expected_objects.map_or(full_limit, |objects| {
+        (objects.min(full_limit) + LIMIT_MARGIN).next_multiple_of(LIMIT_MARGIN).min(full_limit)
+    });
+    let content = fetch_page(connection, spec, scope, detail, limit).await?;
+    if content.is_whole || limit == full_limit {
+        return Ok(content);
+    }
+    fetch_page(connection, spec, scope, detail, full_limit).await
+}
+
+async fn fetch_page(
+    connection: &Connection,
+    spec: &MirrorSpec,
+    scope: &Scope,
+    detail: Detail,
+    limit: usize,
+) -> Result<ScopeContent, RequestError> {
+    let mut target =
+        RequestTarget::collection(&spec.id.resource, scope.namespace.as_deref()).with_param("limit", limit);
     if let Some(name) = &scope.name {
         target = target.with_name_selector(name);
     }

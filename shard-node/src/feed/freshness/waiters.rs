@@ -25,9 +25,19 @@ pub(crate) enum ProbeTopic {
 /// One caller's request and its response channel.
 #[derive(Debug)]
 pub(crate) enum ProbeRequest {
-    Newest { reply: oneshot::Sender<ResourceVersion>, catch_up: bool },
-    Scope { reply: oneshot::Sender<Arc<ScopeContent>>, scope: Scope, detail: Detail },
-    Tick { reply: oneshot::Sender<ResourceVersion> },
+    Newest {
+        reply: oneshot::Sender<ResourceVersion>,
+        catch_up: bool,
+    },
+    Scope {
+        reply: oneshot::Sender<Arc<ScopeContent>>,
+        scope: Scope,
+        detail: Detail,
+        expected_objects: Option<usize>,
+    },
+    Tick {
+        reply: oneshot::Sender<ResourceVersion>,
+    },
 }
 
 /// All waiting callers. There are typically hundreds of callers but only a few topics.
@@ -55,6 +65,14 @@ impl ProbeRequest {
     pub(crate) fn send_content(self, content: &Arc<ScopeContent>) {
         if let Self::Scope { reply, .. } = self {
             let _ = reply.send(content.clone());
+        }
+    }
+
+    /// The number of objects that the caller expects in its scope, if it knows.
+    pub(crate) fn expected_objects(&self) -> Option<usize> {
+        match self {
+            Self::Scope { expected_objects, .. } => *expected_objects,
+            Self::Newest { .. } | Self::Tick { .. } => None,
         }
     }
 
@@ -161,7 +179,7 @@ mod tests {
     fn scope(name: &str) -> (ProbeRequest, oneshot::Receiver<Arc<ScopeContent>>) {
         let (reply, response) = oneshot::channel();
         let scope = Scope { namespace: None, name: Some(name.into()) };
-        (ProbeRequest::Scope { reply, scope, detail: Detail::Metadata }, response)
+        (ProbeRequest::Scope { reply, scope, detail: Detail::Metadata, expected_objects: None }, response)
     }
 
     #[test]

@@ -6,6 +6,12 @@ use weir_sim::RequestLine;
 use super::World;
 use crate::oracle::Collection;
 
+/// The limit of a comparison that is sized by the mirror's count. No list that loads a mirror has such a limit.
+fn sized_limit(line: &RequestLine) -> Option<usize> {
+    let limit: usize = line.uri.split_once("?limit=")?.1.parse().ok()?;
+    (limit < 5_000 && limit.is_multiple_of(16)).then_some(limit)
+}
+
 impl World {
     /// All requests that upstream received.
     pub(crate) fn requests(&self) -> Vec<RequestLine> {
@@ -30,11 +36,19 @@ impl World {
         let is_list = |line: &RequestLine| {
             let is_probe = ["fieldSelector", "limit=1000", "limit=5000", "limit=200"]
                 .iter()
-                .any(|part| line.uri.contains(part));
+                .any(|part| line.uri.contains(part))
+                || sized_limit(line).is_some();
             line.user_agent.contains("(feed)") && line.verb == "list" && !is_probe
         };
         let path = format!("{}?", collection.path(None));
         self.since(mark).into_iter().filter(|line| is_list(line) && line.uri.contains(&path)).collect()
+    }
+
+    /// The limits of the comparisons of `path` since `mark` that are sized by the mirror's count.
+    pub(crate) fn sized_comparisons(&self, path: &str, mark: usize) -> Vec<usize> {
+        let path = format!("{path}?");
+        let is_probe = |line: &&RequestLine| line.user_agent.contains("(feed)") && line.uri.contains(&path);
+        self.since(mark).iter().filter(is_probe).filter_map(sized_limit).collect()
     }
 
     /// The instance that a collection's feed watches. May wait, because a mirror is ready before its feed

@@ -79,3 +79,27 @@ async fn cs01_a_cached_scope_is_reused_only_while_nothing_is_written() {
         assert!(probe().await.revision() >= fixture.last_write());
     }
 }
+
+#[tokio::test]
+async fn a_scope_that_is_larger_than_expected_is_listed_again_with_the_full_limit() {
+    let fixture = FeedFixture::start(44).await;
+    let _subscriber = fixture.feed.open(ResumePosition::at(FIRST, fixture.last_write()));
+    fixture.wait_until_connected().await;
+    let scope = Scope { namespace: Some("team-0".into()), name: None };
+    fixture.fill(20);
+    for (expected_objects, expected_limits) in [
+        (Some(0), &["16", "1000"][..]),
+        (Some(900), &["928"]),
+        (Some(usize::MAX), &["1000"]),
+        (None, &["1000"]),
+    ] {
+        // A write keeps the previous list from being reused.
+        fixture.write_others(1);
+        fixture.sim.take_requests();
+        let content = fixture.feed.sized_scope(scope.clone(), Detail::Metadata, expected_objects).await;
+        assert!(content.is_some_and(|content| content.is_whole() && content.entries().len() >= 20));
+        let requests = fixture.sim.take_requests();
+        let limits = requests.iter().filter_map(|line| Some(line.uri.split_once("/team-0/pods?limit=")?.1));
+        assert_eq!(limits.collect::<Vec<_>>(), expected_limits, "{expected_objects:?}");
+    }
+}
