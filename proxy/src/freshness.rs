@@ -43,6 +43,9 @@ const CATCH_UP_DELAY: Duration = Duration::from_millis(150);
 /// How long the revision probe is deferred when the comparison goes first: until the scope's next probe, plus
 /// upstream's wait for storage.
 const REVISION_PROBE_DELAY: Duration = Duration::from_millis(250);
+/// How long concurrent reads of a busy mirror defer their comparisons for the revision probe. The feed holds
+/// that probe for up to 200 ms so that they share it, which saves nothing if each then lists its scope.
+const SHARED_PROBE_DELAY: Duration = Duration::from_millis(250);
 /// The timeout for reaching a revision, equal to kube-apiserver's.
 const REVISION_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -211,6 +214,7 @@ async fn prove(mirror: &Mirror, scope: &Scope) -> Option<Fresh> {
 /// to need the comparison sends only that at first: the first probe makes upstream request progress from
 /// storage, and after any write in between, a second probe waits 100 ms for the next request.
 async fn prove_by_probe(mirror: &Mirror, scope: &Scope, tick_request: &TickRequest<'_>) -> Option<Fresh> {
+    let guard = mirror.proofs().start();
     let probed = probe_scope(mirror, scope).await;
     let head_start = match mirror.fanout().activity() {
         // The response for a single object includes upstream's revision.
@@ -223,11 +227,15 @@ async fn prove_by_probe(mirror: &Mirror, scope: &Scope, tick_request: &TickReque
         Activity::Quiet => QUIET_HEAD_START,
     };
     let (comparable_cell, comparison_ended) = (OnceCell::new(), Notify::new());
+    let revision_missed = Notify::new();
     let comparable =
         async || comparable_cell.get_or_init(|| comparable(mirror, scope, &probed)).await.as_ref();
     let compared = async {
         if !head_start.is_zero() {
             sleep(head_start).await;
+        }
+        if head_start == BUSY_HEAD_START && guard.has_concurrent_reads() {
+            let _ = timeout_at(Instant::now() + SHARED_PROBE_DELAY, revision_missed.notified()).await;
         }
         let compared = comparable().await?;
         if compared.scope.name.is_none() {
@@ -245,6 +253,7 @@ async fn prove_by_probe(mirror: &Mirror, scope: &Scope, tick_request: &TickReque
         if let Some(fresh) = reach_unaided(mirror, revision, head_start).await {
             return Some(fresh);
         }
+        revision_missed.notify_one();
         if !is_compared_first
             && comparable().await.is_some()
             && let Some(fresh) = reach_unaided(mirror, revision, CATCH_UP_DELAY).await
@@ -254,6 +263,7 @@ async fn prove_by_probe(mirror: &Mirror, scope: &Scope, tick_request: &TickReque
         catch_up_to(mirror, revision, tick_request).await?;
         Some(newest(mirror).await.ok()?.proved_by(Proof::CatchUp))
     };
+    let by_revision = by_revision.inspect(|_| revision_missed.notify_one());
     first_success(by_revision, compared.inspect(|_| comparison_ended.notify_one())).await
 }
 
@@ -281,13 +291,17 @@ async fn catch_up_to(
     revision: ResourceVersion,
     tick_request: &TickRequest<'_>,
 ) -> Option<()> {
+    let triggered = async {
+        tick_request.deferral_ended().await;
+        mirror.feed().newest(true).await
+    };
+    // Another read's catch-up may reach the revision while the feed holds this probe.
     tokio::select! {
         biased;
         () = mirror.reached(revision) => {}
-        () = tick_request.deferral_ended() => {
+        newest = triggered => {
             // Wait for the original revision, not this probe's: the catch-up that it triggers covers both.
-            let newest = mirror.feed().newest(true).await?;
-            mirror.record_proved(newest);
+            mirror.record_proved(newest?);
             mirror.reached(revision).await;
         }
     }

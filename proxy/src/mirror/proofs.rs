@@ -2,6 +2,7 @@
 //! are counted separately, because a busy one reaches a revision unaided and a quiet one needs further
 //! probes.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus_client::metrics::{counter::Counter, family::Family, histogram::Histogram};
@@ -60,7 +61,12 @@ pub struct Proofs {
     resource: String,
     /// The configured timeout, if any.
     timeout: Option<Duration>,
+    /// Each read that is being proved holds a reference.
+    in_progress: Arc<()>,
 }
+
+/// Counts a read as being proved until dropped.
+pub(crate) struct ProofGuard(Arc<()>);
 
 impl Proof {
     /// The value in metric labels and in the `Weir-Answered-By` header.
@@ -113,7 +119,12 @@ impl ProofMetrics {
 
     /// The metrics for `resource`, with the default timeout.
     pub fn of(&self, resource: &GroupResource) -> Proofs {
-        Proofs { metrics: self.clone(), resource: resource.to_string(), timeout: None }
+        Proofs {
+            metrics: self.clone(),
+            resource: resource.to_string(),
+            timeout: None,
+            in_progress: Arc::default(),
+        }
     }
 }
 
@@ -134,6 +145,11 @@ impl Proofs {
         self.timeout.is_some()
     }
 
+    /// Registers a read that is being proved.
+    pub(crate) fn start(&self) -> ProofGuard {
+        ProofGuard(self.in_progress.clone())
+    }
+
     /// Records a request's outcome and how long it waited for a proof.
     pub fn record(&self, outcome: ProofOutcome, activity: Activity, waited: Duration) {
         let label = [
@@ -143,6 +159,14 @@ impl Proofs {
         ];
         self.metrics.proofs.get_or_create(&label).inc();
         self.metrics.seconds.get_or_create(&label).observe(waited.as_secs_f64());
+    }
+}
+
+impl ProofGuard {
+    /// Whether another read of the mirror is being proved.
+    pub(crate) fn has_concurrent_reads(&self) -> bool {
+        // One reference is this guard's, and one is the mirror's.
+        Arc::strong_count(&self.0) > 2
     }
 }
 

@@ -11,6 +11,7 @@ pub(crate) mod cache;
 pub(crate) mod pacing;
 pub(crate) mod probe;
 pub mod scope;
+mod sharing;
 pub mod tick;
 pub(crate) mod waiters;
 
@@ -35,6 +36,7 @@ use self::pacing::ProbePacer;
 use self::probe::Probe;
 pub use self::probe::ProbeResponse;
 use self::scope::{Detail, ScopeContent};
+use self::sharing::ProbeSharing;
 use self::tick::Tick;
 use self::waiters::{MAX_WAITERS, ProbeRequest, ProbeTopic, Waiters};
 use super::watch::WatchError;
@@ -68,6 +70,7 @@ pub struct Prober {
     /// The topics of the probes in flight, and when each was sent.
     sent_at: HashMap<ProbeTopic, Instant>,
     pacer: ProbePacer<ProbeTopic>,
+    sharing: ProbeSharing,
     cache: ScopeCache,
     tick: Option<Arc<Tick>>,
     /// The time since which every probe has failed.
@@ -87,6 +90,7 @@ pub fn probe_channel(tick: Option<Tick>) -> (ProbeClient, Prober) {
         in_flight: FuturesUnordered::new(),
         sent_at: HashMap::new(),
         pacer: ProbePacer::default(),
+        sharing: ProbeSharing::default(),
         cache: ScopeCache::default(),
         tick,
         failing_since: None,
@@ -208,18 +212,26 @@ impl Prober {
                 !self.sent_at.contains_key(topic) && self.not_before(topic).is_none_or(|due| due <= now)
             };
             let topic = self.waiters.topics().find(is_due)?.clone();
+            let arrival_spread = self.waiters.arrival_spread(&topic);
             let requests = self.waiters.take(&topic);
             if !requests.is_empty() {
+                self.sharing.on_probe_sent(&topic, arrival_spread, now);
                 return Some((topic, requests));
             }
         }
     }
 
     /// A probe that confirms cached scopes, if a caller waits for one and the revision is probably unchanged.
+    /// The callers of a loaded scope share its next list instead.
     fn take_confirmation(&mut self) -> Option<(ProbeTopic, Vec<ProbeRequest>)> {
-        let is_cached = |topic| self.cache.contains(topic) && !self.sent_at.contains_key(topic);
+        let now = Instant::now();
+        let is_cached = |topic| {
+            self.cache.contains(topic)
+                && !self.sent_at.contains_key(topic)
+                && self.sharing.held_until(topic, now).is_none()
+        };
         let is_due = !self.sent_at.contains_key(&ProbeTopic::Confirmation)
-            && self.not_before(&ProbeTopic::Confirmation).is_none_or(|due| due <= Instant::now())
+            && self.not_before(&ProbeTopic::Confirmation).is_none_or(|due| due <= now)
             && self.pacer.is_revision_likely_unchanged()
             && self.waiters.topics().any(is_cached);
         is_due.then(|| {
@@ -253,7 +265,7 @@ impl Prober {
 
     /// The earliest time to probe a topic, which may be in the past. `None` means any time.
     fn not_before(&self, topic: &ProbeTopic) -> Option<Instant> {
-        match topic {
+        let paced = match topic {
             // `own_due` applies only after a rejection.
             ProbeTopic::Newest => self.pacer.revision_due().max(self.pacer.own_due(topic)),
             // A probe for one object is not shared with callers for other objects, so it need not wait for
@@ -267,7 +279,8 @@ impl Prober {
             }
             ProbeTopic::Scope(..) => self.pacer.scope_due(topic),
             ProbeTopic::Tick => self.tick.as_ref().map(|tick| tick.due()),
-        }
+        };
+        paced.max(self.sharing.held_until(topic, Instant::now()))
     }
 
     /// Records a probe's latency for pacing. Ticks are writes, which never wait for a progress notification.

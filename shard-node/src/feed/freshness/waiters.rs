@@ -1,8 +1,10 @@
 //! The callers that wait for a freshness probe, grouped by topic, with the oldest topic first.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 use weir_core::ResourceVersion;
 use weir_core::interest::Scope;
 
@@ -49,8 +51,15 @@ pub(crate) struct Waiters(Vec<TopicWaiters>);
 struct TopicWaiters {
     topic: ProbeTopic,
     /// The callers that were already waiting when the last confirmation was sent.
-    marked: Vec<ProbeRequest>,
-    unmarked: Vec<ProbeRequest>,
+    marked: Vec<Waiter>,
+    unmarked: Vec<Waiter>,
+}
+
+/// One waiting caller.
+#[derive(Debug)]
+struct Waiter {
+    request: ProbeRequest,
+    arrived_at: Instant,
 }
 
 impl ProbeTopic {
@@ -108,20 +117,21 @@ impl Waiters {
     pub(crate) fn push(&mut self, request: ProbeRequest) {
         if self.len() >= MAX_WAITERS {
             for TopicWaiters { marked, unmarked, .. } in &mut self.0 {
-                marked.retain(|request| !request.is_cancelled());
-                unmarked.retain(|request| !request.is_cancelled());
+                marked.retain(|waiter| !waiter.request.is_cancelled());
+                unmarked.retain(|waiter| !waiter.request.is_cancelled());
             }
             self.0.retain(|group| group.len() > 0);
             if self.len() >= MAX_WAITERS {
                 return;
             }
         }
-        match self.0.iter_mut().find(|group| request.has_topic(&group.topic)) {
-            Some(group) => group.unmarked.push(request),
+        let waiter = Waiter { request, arrived_at: Instant::now() };
+        match self.0.iter_mut().find(|group| waiter.request.has_topic(&group.topic)) {
+            Some(group) => group.unmarked.push(waiter),
             None => self.0.push(TopicWaiters {
-                topic: request.topic(),
+                topic: waiter.request.topic(),
                 marked: Vec::new(),
-                unmarked: vec![request],
+                unmarked: vec![waiter],
             }),
         }
     }
@@ -135,11 +145,22 @@ impl Waiters {
         self.0.iter().map(|group| &group.topic)
     }
 
+    /// The time between the arrivals of the first and the last caller that are still waiting for a topic.
+    pub(crate) fn arrival_spread(&self, topic: &ProbeTopic) -> Duration {
+        let groups = self.0.iter().filter(|group| group.topic == *topic);
+        let waiters = groups.flat_map(|group| group.marked.iter().chain(&group.unmarked));
+        let mut waiters = waiters.filter(|waiter| !waiter.request.is_cancelled());
+        let first = waiters.next();
+        first
+            .zip(waiters.next_back())
+            .map_or(Duration::ZERO, |(first, last)| last.arrived_at - first.arrived_at)
+    }
+
     /// Takes the callers that are still waiting for a topic.
     pub(crate) fn take(&mut self, topic: &ProbeTopic) -> Vec<ProbeRequest> {
         let taken = self.0.extract_if(.., |group| group.topic == *topic);
-        let requests = taken.flat_map(|group| group.marked.into_iter().chain(group.unmarked));
-        requests.filter(|request| !request.is_cancelled()).collect()
+        let waiters = taken.flat_map(|group| group.marked.into_iter().chain(group.unmarked));
+        waiters.map(|waiter| waiter.request).filter(|request| !request.is_cancelled()).collect()
     }
 
     /// Marks all current callers.
@@ -152,7 +173,7 @@ impl Waiters {
         let group = self.0.iter_mut().find(|group| group.topic == *topic);
         let marked = group.map(|group| std::mem::take(&mut group.marked));
         self.0.retain(|group| group.len() > 0);
-        marked.unwrap_or_default()
+        marked.into_iter().flatten().map(|waiter| waiter.request).collect()
     }
 
     /// Rejects all callers by dropping their senders.
@@ -232,6 +253,23 @@ mod tests {
         assert!(early_response.try_recv().is_ok() && late_response.try_recv().is_err());
         waiters.mark();
         assert_eq!(waiters.take(&topic).len(), 1, "a marked caller still gets the next list");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_arrival_spread_leaves_out_departed_callers() {
+        let gap = Duration::from_millis(30);
+        let mut waiters = Waiters::default();
+        let mut responses = Vec::new();
+        for _ in 0..3 {
+            let (request, response) = newest();
+            waiters.push(request);
+            responses.push(response);
+            tokio::time::advance(gap).await;
+        }
+        for gaps in [2, 1, 0] {
+            assert_eq!(waiters.arrival_spread(&ProbeTopic::Newest), gap * gaps);
+            drop(responses.remove(0));
+        }
     }
 
     #[test]

@@ -1,0 +1,169 @@
+//! Limits a topic under load to five probes a second, so that callers that arrive close together share one.
+//!
+//! Holding a probe back pays only if further callers arrive meanwhile. Clients that wait for one response
+//! before they send the next request would merely be slowed down. The rate of probes does not tell the two
+//! apart, so a loaded topic tries it, and stops for a while if its callers all arrived at once.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::waiters::ProbeTopic;
+
+/// The interval between the probes of a loaded topic, and so the longest that a caller is held.
+const SHARING_INTERVAL: Duration = Duration::from_millis(200);
+/// A topic without a probe for this long is no longer loaded.
+const IDLE_TIMEOUT: Duration = Duration::from_millis(400);
+/// The number of probes, each less than `SHARING_INTERVAL` after the last, that make a topic loaded.
+const LOAD_THRESHOLD: u32 = 10;
+/// Holding a probe was useful if its callers arrived at least this far apart.
+const MIN_ARRIVAL_SPREAD: Duration = Duration::from_millis(50);
+/// The number of useless holds in a row that are tolerated after a useful one, since arrivals are irregular.
+const MAX_USELESS_HOLDS: u32 = 3;
+/// How long sharing is suspended after it proved useless. Sequential callers lose 200 ms in this time.
+const SUSPENSION_PERIOD: Duration = Duration::from_secs(5);
+/// The most topics tracked, at about 150 bytes each. Further topics are not held.
+const MAX_TRACKED_TOPICS: usize = 1_024;
+
+/// Decides which topics' probes are held for further callers.
+#[derive(Debug, Default)]
+pub(crate) struct ProbeSharing(HashMap<ProbeTopic, TopicLoad>);
+
+/// The recent probes of one topic.
+#[derive(Debug)]
+struct TopicLoad {
+    last_sent_at: Instant,
+    /// The probes that counted towards `LOAD_THRESHOLD` since the topic was last idle.
+    rapid_probes: u32,
+    /// The useless holds that are still tolerated.
+    tolerance: u32,
+    suspended_until: Instant,
+}
+
+// === impl ProbeSharing ===
+
+impl ProbeSharing {
+    /// The time until which a topic's next probe is held, which may be in the past. `None` if it is not held.
+    pub(crate) fn held_until(&self, topic: &ProbeTopic, now: Instant) -> Option<Instant> {
+        self.0.get(topic).filter(|load| load.is_sharing(now)).map(|load| load.last_sent_at + SHARING_INTERVAL)
+    }
+
+    /// Records a probe whose first and last callers arrived `arrival_spread` apart. Ticks and single objects
+    /// have limits of their own.
+    pub(crate) fn on_probe_sent(&mut self, topic: &ProbeTopic, arrival_spread: Duration, now: Instant) {
+        if *topic == ProbeTopic::Tick || topic.is_named() {
+            return;
+        }
+        if let Some(load) = self.0.get_mut(topic) {
+            load.on_probe_sent(arrival_spread, now);
+            return;
+        }
+        if self.0.len() >= MAX_TRACKED_TOPICS {
+            self.0.retain(|_, load| !load.is_idle(now));
+        }
+        if self.0.len() < MAX_TRACKED_TOPICS {
+            let load = TopicLoad { last_sent_at: now, rapid_probes: 0, tolerance: 0, suspended_until: now };
+            self.0.insert(topic.clone(), load);
+        }
+    }
+}
+
+// === impl TopicLoad ===
+
+impl TopicLoad {
+    fn is_idle(&self, now: Instant) -> bool {
+        now >= self.last_sent_at + IDLE_TIMEOUT
+    }
+
+    fn is_sharing(&self, now: Instant) -> bool {
+        self.rapid_probes >= LOAD_THRESHOLD && now >= self.suspended_until && !self.is_idle(now)
+    }
+
+    fn on_probe_sent(&mut self, arrival_spread: Duration, now: Instant) {
+        if self.is_idle(now) {
+            self.rapid_probes = 0;
+            self.tolerance = 0;
+        } else if !self.is_sharing(now) {
+            let is_rapid = now < self.last_sent_at + SHARING_INTERVAL;
+            self.rapid_probes = self.rapid_probes.saturating_add(u32::from(is_rapid));
+        } else if arrival_spread >= MIN_ARRIVAL_SPREAD {
+            self.tolerance = MAX_USELESS_HOLDS;
+        } else if self.tolerance > 0 {
+            self.tolerance -= 1;
+        } else {
+            self.suspended_until = now + SUSPENSION_PERIOD;
+        }
+        self.last_sent_at = now;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TOPIC: ProbeTopic = ProbeTopic::Newest;
+
+    /// A topic whose probes are sent as soon as they are allowed.
+    struct ScriptedTopic {
+        sharing: ProbeSharing,
+        now: Instant,
+    }
+
+    impl ScriptedTopic {
+        fn new() -> Self {
+            Self { sharing: ProbeSharing::default(), now: Instant::now() }
+        }
+
+        /// Sends the probe of a caller that arrives after `gap`, and returns how long it was held. With
+        /// `is_joined`, further callers arrive during the hold, each after the same gap.
+        fn probe(&mut self, gap: Duration, is_joined: bool) -> Duration {
+            let arrived_at = self.now + gap;
+            self.now = self.sharing.held_until(&TOPIC, arrived_at).unwrap_or(arrived_at).max(arrived_at);
+            let hold = self.now - arrived_at;
+            let spread = if is_joined { hold.saturating_sub(gap) } else { Duration::ZERO };
+            self.sharing.on_probe_sent(&TOPIC, spread, self.now);
+            hold
+        }
+
+        fn loaded() -> Self {
+            let mut topic = Self::new();
+            for _ in 0..=LOAD_THRESHOLD {
+                assert_eq!(topic.probe(Duration::from_millis(40), true), Duration::ZERO);
+            }
+            topic
+        }
+    }
+
+    #[test]
+    fn independent_callers_share_five_probes_a_second() {
+        let mut topic = ScriptedTopic::loaded();
+        let started = topic.now;
+        for _ in 0..50 {
+            assert!(topic.probe(Duration::from_millis(40), true) <= Duration::from_millis(200));
+        }
+        assert_eq!(topic.now - started, Duration::from_secs(10));
+    }
+
+    #[test]
+    fn a_sequential_caller_is_held_once_in_five_seconds() {
+        let mut topic = ScriptedTopic::new();
+        let holds = (0..2_000).map(|_| topic.probe(Duration::from_millis(5), false));
+        assert_eq!(holds.filter(|hold| !hold.is_zero()).count(), 2);
+    }
+
+    #[test]
+    fn a_lone_caller_is_not_held_even_after_load() {
+        let mut topic = ScriptedTopic::loaded();
+        assert_eq!(topic.probe(IDLE_TIMEOUT, false), Duration::ZERO);
+        assert_eq!(topic.probe(Duration::from_millis(5), false), Duration::ZERO, "nor is its second probe");
+    }
+
+    #[test]
+    fn sharing_outlasts_a_few_useless_holds() {
+        let mut topic = ScriptedTopic::loaded();
+        topic.probe(Duration::from_millis(40), true);
+        let holds = (0..10).map(|_| u32::from(!topic.probe(Duration::from_millis(40), false).is_zero()));
+        assert_eq!(holds.sum::<u32>(), MAX_USELESS_HOLDS + 1);
+    }
+}
