@@ -43,6 +43,8 @@ const CATCH_UP_DELAY: Duration = Duration::from_millis(150);
 /// How long the revision probe is deferred when the comparison goes first: until the scope's next probe, plus
 /// upstream's wait for storage.
 const REVISION_PROBE_DELAY: Duration = Duration::from_millis(250);
+/// Replaces that delay for concurrent reads, whose scope the feed may probe only every 200 ms.
+const SHARED_REVISION_PROBE_DELAY: Duration = Duration::from_millis(350);
 /// How long concurrent reads of a busy mirror defer their comparisons for the revision probe. The feed holds
 /// that probe for up to 200 ms so that they share it, which saves nothing if each then lists its scope.
 const SHARED_PROBE_DELAY: Duration = Duration::from_millis(250);
@@ -247,7 +249,12 @@ async fn prove_by_probe(mirror: &Mirror, scope: &Scope, tick_request: &TickReque
     let by_revision = async {
         let is_compared_first = head_start.is_zero() && comparable().await.is_some();
         if is_compared_first {
-            let _ = timeout_at(Instant::now() + REVISION_PROBE_DELAY, comparison_ended.notified()).await;
+            let delay =
+                if guard.has_concurrent_reads() { SHARED_REVISION_PROBE_DELAY } else { REVISION_PROBE_DELAY };
+            let _ = timeout_at(Instant::now() + delay, comparison_ended.notified()).await;
+        }
+        if head_start != BUSY_HEAD_START && !mirror.feed().can_tick() && comparable().await.is_none() {
+            return prove_by_catch_up(mirror).await;
         }
         let revision = mirror.feed().newest(false).await?;
         if let Some(fresh) = reach_unaided(mirror, revision, head_start).await {
@@ -265,6 +272,18 @@ async fn prove_by_probe(mirror: &Mirror, scope: &Scope, tick_request: &TickReque
     };
     let by_revision = by_revision.inspect(|_| revision_missed.notify_one());
     first_success(by_revision, compared.inspect(|_| comparison_ended.notify_one())).await
+}
+
+/// Proves a quiet scope that has no quicker proof than a catch-up. One probe finds the revision and, if the feed
+/// is behind it, starts the catch-up.
+async fn prove_by_catch_up(mirror: &Mirror) -> Option<Fresh> {
+    let revision = mirror.feed().newest(true).await?;
+    mirror.record_proved(revision);
+    if let Some(fresh) = reach_unaided(mirror, revision, QUIET_HEAD_START).await {
+        return Some(fresh);
+    }
+    mirror.reached(revision).await;
+    Some(newest(mirror).await.ok()?.proved_by(Proof::CatchUp))
 }
 
 /// Returns the first `Some`, or `None` if both fail. Upstream may reject one probe and serve the other.

@@ -31,8 +31,8 @@ use super::compaction::COMPACTION_INTERVAL;
 use super::consistency::CHECK_INTERVAL;
 use super::consistency::counts::CheckMetrics;
 use super::demand::ListDemand;
-use super::proofs::ProofMetrics;
 use super::families::KnownFamilies;
+use super::proofs::ProofMetrics;
 use super::usage::{MirrorUsage, UsageGuard};
 use crate::peers::Peers;
 

@@ -41,8 +41,6 @@ struct TopicLoad {
     suspended_until: Instant,
 }
 
-// === impl ProbeSharing ===
-
 impl ProbeSharing {
     /// The time until which a topic's next probe is held, which may be in the past. `None` if it is not held.
     pub(crate) fn held_until(&self, topic: &ProbeTopic, now: Instant) -> Option<Instant> {
@@ -68,8 +66,6 @@ impl ProbeSharing {
         }
     }
 }
-
-// === impl TopicLoad ===
 
 impl TopicLoad {
     fn is_idle(&self, now: Instant) -> bool {
