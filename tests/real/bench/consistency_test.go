@@ -23,14 +23,14 @@ func TestListGoalsAreRelativeToTheOtherVariants(t *testing.T) {
 		apiserver int
 		want      bool
 	}{
-		{"busy, 5 ms above stale", small, true, milliseconds(7), 1, true},
-		{"busy, 6 ms above stale", small, true, milliseconds(8), 1, false},
-		{"busy, slow tail", small, true, milliseconds(3, 51), 1, false},
-		{"quiet, 5 ms above the apiserver", small, false, milliseconds(90), 85, true},
-		{"quiet, 6 ms above the apiserver", small, false, milliseconds(91), 85, false},
-		{"large, proved in time", large, false, milliseconds(900, 1_900), 85, true},
-		{"large, passed through in time", large, false, milliseconds(580), 85, true},
-		{"large, too slow", large, false, milliseconds(1_100, 2_100), 85, false},
+		{"busy, 200 ms above stale", small, true, milliseconds(202), 1, true},
+		{"busy, 201 ms above stale", small, true, milliseconds(203), 1, false},
+		{"busy, slow tail", small, true, milliseconds(3, 251), 1, false},
+		{"quiet, 200 ms above the apiserver", small, false, milliseconds(285), 85, true},
+		{"quiet, 201 ms above the apiserver", small, false, milliseconds(286), 85, false},
+		{"large, proved in time", large, false, milliseconds(1_100, 2_100), 85, true},
+		{"large, passed through", large, false, milliseconds(3_085), 85, false},
+		{"large, too slow", large, false, milliseconds(1_300, 2_300), 85, false},
 	} {
 		c := listCase{objects: test.objects, busy: test.busy, samples: [variants]*samples{
 			weirConsistent: {latency: test.weir}, apiserverConsistent: {latency: milliseconds(test.apiserver)}, weirStale: {latency: milliseconds(2)},

@@ -169,18 +169,18 @@ func (b *testbed) alternate(ctx context.Context, weir *cluster.Weir, c *listCase
 	return nil
 }
 
-// goal describes the case's latency goal and reports whether it is met.
+// goal describes the case's latency goal and reports whether it is met. At the benchmark's rates, a list waits up to
+// 200 ms to share a probe with others.
 func (c *listCase) goal() (string, bool) {
-	const margin = 5 * time.Millisecond
+	const margin = 200 * time.Millisecond
 	weir, apiserver := c.samples[weirConsistent].latency, c.samples[apiserverConsistent].latency
 	switch {
 	case c.busy:
-		return "p50 as without a proof + 5, p99 50", weir.p50() <= c.samples[weirStale].latency.p50()+margin && weir.p99() <= 50*time.Millisecond
+		return "p50 as without a proof + 200, p99 250", weir.p50() <= c.samples[weirStale].latency.p50()+margin && weir.p99() <= 250*time.Millisecond
 	case c.objects <= secretCount: // small enough for a proof by comparison
-		return "p50 as the apiserver + 5", weir.p50() <= apiserver.p50()+margin
+		return "p50 as the apiserver + 200", weir.p50() <= apiserver.p50()+margin
 	}
-	proved := weir.p50() <= time.Second && weir.p99() <= 2*time.Second
-	return "p50 1,000 and p99 2,000, or passed through after 500", proved || weir.p99() <= apiserver.p99()+500*time.Millisecond
+	return "p50 1,200 and p99 2,200", weir.p50() <= time.Second+margin && weir.p99() <= 2*time.Second+margin
 }
 
 // cpuPerList formats the mean and standard error of a component's CPU time per list, net of its use in the
