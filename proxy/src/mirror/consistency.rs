@@ -23,8 +23,10 @@ use self::counts::CheckCounts;
 use self::rebuilds::RebuildBackoff;
 use super::Mirror;
 
-/// The interval of periodic checks. Listing the metadata of 1,000 objects costs upstream about 2 ms.
-pub const CHECK_INTERVAL: Duration = Duration::from_secs(300);
+/// The interval of periodic checks. A feed makes a check of its own after each break in contact.
+pub const CHECK_INTERVAL: Duration = Duration::from_secs(3_600);
+/// The delay before a check that failed or found a difference is repeated.
+const RETRY_INTERVAL: Duration = Duration::from_secs(300);
 /// The minimum delay before a check that a mismatch triggers. On a busy mirror, every other comparison
 /// reports one.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -54,6 +56,8 @@ pub(crate) struct ConsistencyChecker {
     interval: Duration,
     counts: CheckCounts,
     rebuilds: RebuildBackoff,
+    /// The time from which the next periodic check is due.
+    next_check: Instant,
 }
 
 /// Counts the objects in `part` that differ between upstream's `content` and the mirror at `at`. `None` if the
@@ -83,34 +87,48 @@ impl ConsistencyChecker {
             interval,
             counts,
             rebuilds: RebuildBackoff::new(),
+            next_check: after_about(interval),
         }
     }
 
     /// Checks periodically and on reported mismatches. Runs until dropped.
     pub(crate) async fn run(mut self) {
         let mut not_before = Instant::now();
-        let mut next_check = self.next_check();
+        let mut next_round = self.next_round();
         loop {
-            let sample = tokio::select! {
+            tokio::select! {
                 biased;
-                () = sleep_until(next_check) => {
-                    next_check = self.next_check();
+                () = sleep_until(next_round) => {
                     self.invalidate_old_histories().await;
-                    let sample = self.sample().await;
-                    if !sample.as_ref().is_some_and(|sample| sample.scope == Scope::default()) {
-                        self.compare_whole_mirror().await;
+                    if self.next_check <= Instant::now() {
+                        self.check_periodically().await;
+                        not_before = Instant::now() + MIN_CHECK_INTERVAL;
                     }
-                    sample
+                    next_round = self.next_round();
                 }
-                sample = next_mismatch(&mut self.mismatches, not_before) => sample,
-            };
-            if let Some(sample) = sample {
-                self.check(&sample).await;
-                if let Some(wider) = self.widen(sample).await {
-                    self.check(&wider).await;
+                sample = next_mismatch(&mut self.mismatches, not_before) => {
+                    let Some(sample) = sample else { continue };
+                    self.check(&sample).await;
+                    if let Some(wider) = self.widen(sample).await {
+                        self.check(&wider).await;
+                    }
+                    not_before = Instant::now() + MIN_CHECK_INTERVAL;
                 }
-                not_before = Instant::now() + MIN_CHECK_INTERVAL;
             }
+        }
+    }
+
+    /// Checks the whole mirror. Only a result lets the next check wait for the full interval.
+    async fn check_periodically(&mut self) {
+        self.next_check = after_about(self.interval);
+        let sample = self.sample().await;
+        let is_whole = sample.as_ref().is_some_and(|sample| sample.scope == Scope::default());
+        let mut has_result = is_whole || self.compare_whole_mirror().await;
+        if let Some(sample) = sample {
+            has_result &= self.check(&sample).await;
+        }
+        if !has_result {
+            self.retry_soon();
         }
     }
 
@@ -120,34 +138,43 @@ impl ConsistencyChecker {
         Some(UpstreamSample { history, scope, held, within: None })
     }
 
-    /// The time of the next periodic check, jittered to spread mirrors and proxies.
-    fn next_check(&self) -> Instant {
-        Instant::now() + self.interval.mul_f64(rand::random_range(0.75..1.25))
+    /// The time to look for old histories and for a due check. Looking costs upstream nothing.
+    fn next_round(&self) -> Instant {
+        self.next_check.min(Instant::now() + RETRY_INTERVAL)
     }
 
-    async fn check(&mut self, sample: &UpstreamSample) {
-        if let Some(differing) = self.compare(sample).await {
-            self.record(sample.history, sample.held.revision(), differing).await;
-        }
+    fn retry_soon(&mut self) {
+        self.next_check = self.next_check.min(after_about(RETRY_INTERVAL));
     }
 
-    /// Checks a mirror that is too large for one response. The feed compares checksums, so the count that is
-    /// logged is of replicas.
-    async fn compare_whole_mirror(&mut self) {
-        let Some(comparison) = self.mirror.feed().compare().await else { return };
-        if self.mirror.shards().history() == Some(comparison.history) {
-            self.record(comparison.history, comparison.revision, comparison.differing_replicas).await;
-        }
+    /// Checks a sample, and returns whether that gave a result.
+    async fn check(&mut self, sample: &UpstreamSample) -> bool {
+        let Some(differing) = self.compare(sample).await else { return false };
+        self.record(sample.history, sample.held.revision(), differing).await;
+        true
+    }
+
+    /// Checks a mirror that is too large for one response, and returns whether that gave a result. The feed
+    /// compares checksums, so the count that is logged is of replicas.
+    async fn compare_whole_mirror(&mut self) -> bool {
+        let comparison = self.mirror.feed().compare().await;
+        let history = self.mirror.shards().history();
+        let Some(comparison) = comparison.filter(|comparison| history == Some(comparison.history)) else {
+            return false;
+        };
+        self.record(comparison.history, comparison.revision, comparison.differing_replicas).await;
+        true
     }
 
     /// Counts a result, and rebuilds a mirror that differs.
     async fn record(&mut self, history: History, at: ResourceVersion, differing: usize) {
-        let resource = &self.mirror.spec().id.resource;
         self.counts.checks.inc();
         if differing == 0 {
             return;
         }
         self.counts.failures.inc();
+        self.retry_soon();
+        let resource = &self.mirror.spec().id.resource;
         if !self.rebuilds.on_failure() {
             error!(%resource, %at, differing, "mirror differs from upstream again, backing off before the next rebuild");
             return;
@@ -199,6 +226,11 @@ impl ConsistencyChecker {
             self.mirror.feed().invalidate(History::new(history.get().saturating_sub(1))).await;
         }
     }
+}
+
+/// A time about `delay` from now, jittered to spread mirrors and proxies.
+fn after_about(delay: Duration) -> Instant {
+    Instant::now() + delay.mul_f64(rand::random_range(0.75..1.25))
 }
 
 /// Waits until `not_before`, then for the next mismatch. A newer mismatch supersedes a pending one.
