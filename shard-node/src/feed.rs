@@ -14,6 +14,7 @@ mod facts;
 pub mod freshness;
 pub mod handle;
 pub(crate) mod health;
+mod idle;
 pub mod list;
 pub mod metrics;
 mod page_retry;

@@ -26,7 +26,7 @@ use super::watch::decode::EventBuffer;
 const COLLECTION_PATH: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
 
 /// The `timeoutSeconds` of each watch.
-const WATCH_TIMEOUT_SECONDS: u32 = 540;
+const WATCH_TIMEOUT_SECONDS: u32 = 1_800;
 
 /// The delay between watches.
 const REWATCH_INTERVAL: Duration = Duration::from_secs(1);

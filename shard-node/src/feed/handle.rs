@@ -55,12 +55,16 @@ pub struct FeedHandle {
     new_demand: Notify,
     source: watch::Sender<Option<SourceId>>,
     facts: watch::Sender<Option<Arc<MirrorFacts>>>,
-    probes: ProbeClient,
+    pub(super) probes: ProbeClient,
     counters: FeedCounters,
     pub(super) health: FeedHealth,
     consistency: Consistency,
     /// Counts the statements with events, so it stays constant while the resource is quiet.
     pub(super) event_batches: AtomicU64,
+    /// Counts the statements since the main watch opened, including bookmarks that do not advance the position.
+    pub(super) statements: AtomicU64,
+    /// Counts the breaks in contact with upstream.
+    pub(super) breaks: AtomicU64,
     pub(super) page_size: PageSize,
     pub(super) page_bytes: PageBytes,
     pub(super) next_id: AtomicU64,
@@ -86,6 +90,8 @@ impl FeedHandle {
             health: FeedHealth::default(),
             consistency: Consistency::default(),
             event_batches: AtomicU64::new(0),
+            statements: AtomicU64::new(0),
+            breaks: AtomicU64::new(0),
             page_size: PageSize::default(),
             page_bytes: PageBytes::default(),
             next_id: AtomicU64::new(FIRST_ASSIGNED_ID),
@@ -299,21 +305,6 @@ impl FeedHandle {
     /// Starts a catch-up, also while proofs are withheld. It may fail silently; callers repeat it.
     pub(super) async fn catch_up(&self) {
         let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, self.probes.newest(true)).await;
-    }
-
-    /// Advances an idle frontier periodically; runs until dropped. Upstream sends a watch only one bookmark a
-    /// minute, and clients can resume only from the last revision that they were sent.
-    pub(super) async fn advance_idle_frontier(&self, interval: Duration) {
-        let mut previous = None;
-        loop {
-            tokio::time::sleep(interval.mul_f64(rand::random_range(0.9..1.1))).await;
-            let position = self.position();
-            if position.is_some() && position == previous {
-                // Ignore failures: the next round tries again.
-                let _ = self.probes.newest(true).await;
-            }
-            previous = position;
-        }
     }
 
     /// Advances the ring's clock periodically; runs until dropped.

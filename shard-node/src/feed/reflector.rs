@@ -14,7 +14,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use rand::Rng;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 use weir_core::message::{Change, ListId};
@@ -38,7 +37,7 @@ use super::ring::{Ring, SubscriberDemand};
 use super::side_requests::{SideOutcome, SideRequests};
 use super::verify::{HistoryEvidence, HistoryVerdict, KnownRevisions};
 use super::watch::{FeedWatch, WatchError};
-use super::{api_service, restarts};
+use super::{api_service, idle, restarts};
 
 /// While retries fail at the shortest interval, one failure in this time is logged as a warning.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
@@ -123,7 +122,7 @@ impl Reflector {
         tokio::select! {
             biased;
             () = feed.run_ring_clock() => {}
-            () = feed.advance_idle_frontier(idle_interval) => {}
+            () = idle::probe_while_idle(&feed, idle_interval) => {}
             () = feed.run_pending_comparisons() => {}
             () = Box::pin(restarts::catch_up_during_restarts(&feed, &spec, &upstream)) => {}
             () = read => {}
@@ -332,9 +331,7 @@ impl Reflector {
         after: ResourceVersion,
     ) -> Result<AfterWatch, ReadError> {
         let spec = self.spec.clone();
-        let bounds = self.timeouts.watch_at_least.as_secs()..self.timeouts.watch_at_most.as_secs();
-        let seconds = u32::try_from(rand::rng().random_range(bounds)).unwrap_or(u32::MAX);
-        let opening = FeedWatch::open(connection, &spec, after, seconds);
+        let opening = FeedWatch::open(connection, &spec, after, self.timeouts.watch_seconds(spec.form));
         let mut main = match with_timeout(self.timeouts.answer, opening).await? {
             Ok(watch) => watch,
             Err(error) => return self.on_watch_error(instance, after, error),
@@ -343,6 +340,7 @@ impl Reflector {
         let feed = self.feed.clone();
         let _open = feed.health.on_watch_opened().with_connection(connection.clone());
         self.feed.counters().watches.inc();
+        self.feed.statements.store(0, Ordering::Relaxed);
         self.plan.on_served();
         self.feed.set_source(Some(main.source()));
         self.feed.update_ring(|ring| ring.begin(after));
@@ -389,6 +387,7 @@ impl Reflector {
             Contact::SameConnection | Contact::HandedOver(None) => {}
             Contact::HandedOver(Some(list)) => side_requests.late_list = Some(list),
             Contact::Broken => {
+                self.feed.breaks.fetch_add(1, Ordering::Relaxed);
                 self.feed.update_ring(Ring::give_up_list);
                 // A subscriber may have come further with another feed.
                 let revision =
@@ -400,6 +399,7 @@ impl Reflector {
 
     fn on_statement(&mut self, instance: InstanceIndex, statement: Statement<Change>) {
         self.feed.health.on_event();
+        self.feed.statements.fetch_add(1, Ordering::Relaxed);
         if let Some(newest) = statement.events().last() {
             self.evidence.on_change(newest);
             self.feed.event_batches.fetch_add(1, Ordering::Relaxed);

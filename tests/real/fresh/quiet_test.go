@@ -11,15 +11,17 @@ import (
 
 	"weir.dev/tests/real/audit"
 	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/cluster"
 	"weir.dev/tests/real/modes"
 	"weir.dev/tests/real/wait"
 )
 
-// How long the quiet resource gets no writes, how often weir advances its mirror, and how often it sends
-// bookmarks.
 const (
-	idleDuration     = 75 * time.Second
-	advanceInterval  = 30 * time.Second
+	// idleDuration is how long the quiet resource gets no writes.
+	idleDuration = 75 * time.Second
+	// probeDelay is how long a feed stands still before it probes upstream.
+	probeDelay = 85 * time.Second
+	// bookmarkInterval is the time between bookmarks, both upstream's and weir's.
 	bookmarkInterval = 60 * time.Second
 	slack            = 15 * time.Second
 )
@@ -32,14 +34,8 @@ type idleWatch struct {
 	bookmarkRV uint64 // revision of the last bookmark
 }
 
-// ackedWrite is when a revision was acknowledged.
-type ackedWrite struct {
-	rv uint64
-	at time.Time
-}
-
 // TestBW09_IdleResourceBookmarksAdvance leaves one resource idle while others are written. Its watches must stay open
-// and receive recent bookmarks. After a compaction they must resume from those on new connections, without
+// and receive bookmarks that pass those writes. After a compaction they must resume from those on new connections, without
 // reaching upstream.
 func TestBW09_IdleResourceBookmarksAdvance(t *testing.T) {
 	skipInPlainMode(t)
@@ -62,6 +58,35 @@ func TestIdleResourceBookmarksAdvanceUnderFaults(t *testing.T) {
 	}
 }
 
+// TestIdleMirrorsSendOneRequestAMinute gives each deployment a resource of its own that nobody writes.
+func TestIdleMirrorsSendOneRequestAMinute(t *testing.T) {
+	skipInPlainMode(t)
+	if !modes.IsLong() {
+		t.Skip("long mode only")
+	}
+	const minutes = 3
+	kinds := []resource{
+		{"PodTemplate", "v1", "/api/v1", "podtemplates"},
+		{"ReplicationController", "v1", "/api/v1", "replicationcontrollers"},
+	}
+	for i, f := range deployments {
+		for _, endpoint := range f.weir.Endpoints {
+			mirrorAt(t, endpoint, kinds[i], 0)
+			weirClient(t, endpoint, "idler").MustWatch(t, kinds[i].collectionPath("")+"?watch=1&allowWatchBookmarks=true&resourceVersion=0")
+		}
+	}
+	since := time.Now()
+	written := writeElsewhere(t, since.Add(minutes*time.Minute))
+	for i, f := range deployments {
+		requests := feedRequests(t, kinds[i], since)
+		t.Logf("%s: %d requests in %d minutes: %v", f.name, len(requests), minutes, requests)
+		if len(requests) == 0 || len(requests) > minutes {
+			t.Errorf("%s: want at least one probe, and at most %d requests", f.name, minutes)
+		}
+		mirrorAt(t, f.weir.Endpoint(0), kinds[i], written)
+	}
+}
+
 func checkIdleWatchesAdvance(t *testing.T, w faultProfile) {
 	k, ns := limitRanges, createNamespace(t, "quiet")
 	first := mustWrite(t, http.MethodPost, k.collectionPath(ns), k.object("alone", 0))
@@ -72,9 +97,13 @@ func checkIdleWatchesAdvance(t *testing.T, w faultProfile) {
 	seed := newSeed()
 	t.Logf("seed %d", seed)
 	runWithFaults(t, w, seed, func() {
-		late := writeElsewhere(t, since.Add(idleDuration))
+		written := writeElsewhere(t, time.Now())
+		if !modes.IsLong() {
+			advanceWatchCaches(t, k)
+		}
+		writeElsewhere(t, since.Add(idleDuration))
 		for _, i := range watches {
-			i.awaitBookmark(t, late)
+			i.awaitBookmark(t, written)
 		}
 	})
 	compactEtcd(t, ns)
@@ -103,31 +132,33 @@ func openIdleWatches(t testing.TB, k resource, ns string, from uint64) []*idleWa
 	return all
 }
 
-// writeElsewhere updates another resource every second until the deadline. It returns the revision from
-// advanceInterval (plus slack) before the deadline, which is a lower bound for later bookmarks.
+// writeElsewhere creates an object of another resource, updates it every second until the deadline, and returns the
+// revision of its creation.
 func writeElsewhere(t testing.TB, until time.Time) uint64 {
 	t.Helper()
 	ns := createNamespace(t, "elsewhere")
-	mustWrite(t, http.MethodPost, gauges.collectionPath(ns), gauges.object("other", 0))
-	var all []ackedWrite
+	created := mustWrite(t, http.MethodPost, gauges.collectionPath(ns), gauges.object("other", 0))
 	for iteration := 1; time.Now().Before(until); iteration++ {
-		rv := mustWrite(t, http.MethodPatch, gauges.collectionPath(ns)+"/other", gauges.object("other", iteration))
-		all = append(all, ackedWrite{rv, time.Now()})
+		mustWrite(t, http.MethodPatch, gauges.collectionPath(ns)+"/other", gauges.object("other", iteration))
 		wait.Sleep(t.Context(), time.Second)
 	}
-	recent := all[0]
-	for _, w := range all {
-		if until.Sub(w.at) >= advanceInterval+slack {
-			recent = w
-		}
+	return created
+}
+
+// advanceWatchCaches sends each apiserver a consistent list, which saves the wait for the feeds' own probes.
+func advanceWatchCaches(t testing.TB, k resource) {
+	t.Helper()
+	for _, instance := range plane.Instances {
+		c := client.New(instance.Direct(), cluster.AdminToken, uniqueUserAgent("direct"))
+		t.Cleanup(c.Close)
+		c.Get(t, k.collectionPath(""))
 	}
-	return recent.rv
 }
 
 // awaitBookmark reads bookmarks until one reaches rv. Any other event fails the test.
 func (i *idleWatch) awaitBookmark(t testing.TB, rv uint64) {
 	t.Helper()
-	for deadline := time.Now().Add(bookmarkInterval + slack); i.bookmarkRV < rv; {
+	for deadline := time.Now().Add(probeDelay + 2*bookmarkInterval + slack); i.bookmarkRV < rv; {
 		event, err := i.stream.Next(time.Until(deadline))
 		if err != nil {
 			t.Fatalf("%s: no bookmark at %d or later, the last one was at %d: %v", i.deployment.name, rv, i.bookmarkRV, err)

@@ -2,6 +2,12 @@
 
 use std::time::Duration;
 
+use weir_core::mirror::JsonForm;
+
+/// A custom resource's watch lasts this many times as long, because each renewal repeats discovery, which
+/// takes five more requests. Upstream ends the watch at once if the definition changes.
+const CUSTOM_WATCH_FACTOR: u64 = 3;
+
 /// The timeouts of a feed's upstream requests.
 #[derive(Clone, Copy, Debug)]
 pub struct ReflectorTimeouts {
@@ -11,8 +17,18 @@ pub struct ReflectorTimeouts {
     pub watch_at_most: Duration,
     /// The timeout for a response or for one page of a list.
     pub answer: Duration,
-    /// The interval between checks for an idle frontier, which is advanced after one to two intervals.
+    /// The interval between catch-ups of an idle feed after a break in contact. At other times, an idle feed
+    /// probes upstream after 3.75 intervals.
     pub look_every: Duration,
+}
+
+impl ReflectorTimeouts {
+    /// A random `timeoutSeconds` for a main watch.
+    pub(super) fn watch_seconds(&self, form: JsonForm) -> u32 {
+        let seconds = rand::random_range(self.watch_at_least.as_secs()..self.watch_at_most.as_secs());
+        let factor = if form == JsonForm::Custom { CUSTOM_WATCH_FACTOR } else { 1 };
+        u32::try_from(seconds.saturating_mul(factor)).unwrap_or(u32::MAX)
+    }
 }
 
 impl Default for ReflectorTimeouts {
