@@ -99,7 +99,7 @@ async fn protobuf_is_tried_for_a_group_that_weir_does_not_know() {
     }
     let requests = world.requests();
     let mut by_feed = requests.iter().filter(|line| line.user_agent.contains("(feed)"));
-    assert!(by_feed.any(|line| line.uri.contains(&path) && line.code == 406), "{requests:#?}");
+    assert!(by_feed.any(|line| line.uri.contains("/evictions?") && line.code == 406), "{requests:#?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
