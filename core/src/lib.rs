@@ -31,6 +31,7 @@ pub mod shard_selector;
 pub mod slot;
 pub mod statement;
 pub mod status;
+pub mod table;
 pub mod window;
 
 pub use checksum::Checksum;

@@ -11,7 +11,7 @@ use weir_core::options::{Freshness, GetIntent, PathForm};
 use weir_core::query::Query;
 use weir_core::request_info::{RequestInfo, RequestInfoError, Shape, Verb};
 use weir_core::resource::Family;
-use weir_core::{GroupVersionResource, MirrorId, Status};
+use weir_core::{GroupVersionResource, MirrorId, Status, table};
 
 use crate::passthrough::{self, PassReason};
 
@@ -66,6 +66,13 @@ pub struct ResponseFormat {
     pub is_pretty: bool,
 }
 
+/// The mirror that would serve a read, and the encoding of the response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct MirrorChoice {
+    pub(crate) id: MirrorId,
+    pub(crate) format: ResponseFormat,
+}
+
 impl ReadRequest {
     /// Parses a request. `Err` is the reason to pass it through if no mirror could serve it.
     pub fn parse(parts: &Parts) -> Result<Self, PassReason> {
@@ -88,7 +95,12 @@ impl ReadRequest {
             Shape::Object { namespace, name } => Target::Object { namespace, name },
             Shape::Other(_) => return Err(PassReason::NotARead),
         };
-        Ok(Self { resource: info.group_version_resource(), info, query, target })
+        let resource = info.group_version_resource();
+        // Upstream serves no such version, and a client must not name a Table mirror by it.
+        if resource.served_version() != &*resource.version {
+            return Err(PassReason::NotMirrored);
+        }
+        Ok(Self { resource, info, query, target })
     }
 
     /// Whether a list or watch has a non-empty `shardSelector`, valid or not. Gets never do, because upstream
@@ -119,12 +131,20 @@ impl ReadRequest {
         }
     }
 
+    /// Whether it is a list of the whole resource, or the first page of one.
+    pub(crate) fn lists_everything(&self) -> bool {
+        let is_unset = |name| self.query.get(name).is_none_or(str::is_empty);
+        self.kind() == ReadKind::List
+            && matches!(self.target, Target::Collection { namespace: None, .. })
+            && ["labelSelector", "fieldSelector", "continue"].into_iter().all(is_unset)
+    }
+
     /// Whether a get must be consistent. Upstream serves such a get as cheaply as a freshness probe.
     pub fn needs_proof(&self) -> bool {
         GetIntent::of(&self.query) == GetIntent::Point(Freshness::Consistent)
     }
 
-    /// Negotiates the response encoding. `None` if no mirror can provide it.
+    /// Negotiates the response encoding. `None` if no mirror of objects or metadata can provide it.
     pub fn negotiate(&self, parts: &Parts, family: Family) -> Option<ResponseFormat> {
         let verb = match self.kind() {
             ReadKind::Get => ReadVerb::Get,
@@ -157,6 +177,35 @@ impl ReadRequest {
             Some(family) => self.negotiate(parts, family),
             None => self.negotiate(parts, Family::BuiltIn).or_else(|| self.negotiate(parts, Family::Custom)),
         }
+    }
+
+    /// Chooses the mirror for the request's `Accept` header. `None` if no mirror can provide the response.
+    pub(crate) fn choose_mirror(&self, parts: &Parts, family: Option<Family>) -> Option<MirrorChoice> {
+        match self.negotiate_or_guess(parts, family) {
+            Some(format) => Some(MirrorChoice { id: self.mirror_id(format), format }),
+            None => self.choose_table_mirror(parts),
+        }
+    }
+
+    /// A Table mirror serves lists and watches of `meta.k8s.io/v1` Tables in JSON, with metadata in the rows.
+    fn choose_table_mirror(&self, parts: &Parts) -> Option<MirrorChoice> {
+        let verb = match self.kind() {
+            ReadKind::Get => return None,
+            ReadKind::List => ReadVerb::List,
+            ReadKind::Watch => ReadVerb::Watch,
+        };
+        let id = table::mirror_of(&self.resource)?;
+        let inputs = negotiation_inputs(parts, &self.query)?;
+        let NegotiatedFormat { encoding, transform } =
+            accept::negotiate(&inputs, verb, Family::BuiltIn).ok()?;
+        // Upstream reads its option to omit the column definitions from a parameter named `-`.
+        let has_default_options =
+            matches!(self.query.get("includeObject"), None | Some("" | "Metadata")) && !self.query.has("-");
+        let is_served = transform == Transform::Table(MetaVersion::V1)
+            && matches!(encoding, Encoding::Json | Encoding::PrettyJson)
+            && has_default_options;
+        let format = ResponseFormat { encoding: id.encoding, is_pretty: encoding == Encoding::PrettyJson };
+        is_served.then_some(MirrorChoice { id, format })
     }
 
     /// The ID of the mirror that serves `format`.

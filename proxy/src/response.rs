@@ -8,4 +8,5 @@ pub mod list;
 pub(crate) mod prefixed;
 pub mod pretty;
 pub mod status;
+mod table;
 pub mod watch;

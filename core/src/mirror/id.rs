@@ -3,7 +3,12 @@
 use std::fmt;
 
 use crate::encoding::MirrorEncoding;
-use crate::resource::{GroupResource, GroupVersionResource};
+use crate::object::{ObjectSchema, SchemaError};
+use crate::resource::{GroupResource, GroupVersionResource, TABLE_SUFFIX};
+use crate::selector::FieldTable;
+
+/// The `Accept` header of a Table mirror's lists and watches.
+const ACCEPT_TABLE: &str = "application/json;as=Table;g=meta.k8s.io;v=v1";
 
 /// Identifies a mirror: one upstream collection in one encoding. Mirrors of the same resource share only its
 /// resourceVersions.
@@ -21,6 +26,34 @@ impl MirrorId {
         GroupVersionResource::new(group, version, resource).mirrored_as(MirrorEncoding::JSON)
     }
 
+    /// The mirror of this resource's Tables. It is a JSON metadata mirror whose objects also carry their
+    /// rows, under a version such as `v1+table`. A shard node that does not know Tables therefore refuses it
+    /// like any resource that upstream lacks, whereas an unknown encoding would end its session.
+    pub fn table(resource: &GroupVersionResource) -> Self {
+        let version = format!("{}{TABLE_SUFFIX}", resource.served_version()).into();
+        GroupVersionResource { version, ..resource.clone() }.mirrored_as(MirrorEncoding::JSON_METADATA)
+    }
+
+    /// Whether the mirror holds the rows of Tables.
+    pub fn is_table(&self) -> bool {
+        self.resource.version.ends_with(TABLE_SUFFIX)
+    }
+
+    /// The `Accept` header of the mirror's upstream lists.
+    pub fn accept_list(&self) -> String {
+        if self.is_table() { ACCEPT_TABLE.to_owned() } else { self.encoding.accept_list() }
+    }
+
+    /// The `Accept` header of the mirror's upstream watches.
+    pub fn accept_watch(&self) -> String {
+        if self.is_table() { ACCEPT_TABLE.to_owned() } else { self.encoding.accept_watch() }
+    }
+
+    /// The schema of the mirror's objects. Unlike plain metadata, rows are stored with their selectable fields.
+    pub fn schema(&self, fields: FieldTable) -> Result<ObjectSchema, SchemaError> {
+        ObjectSchema::of(fields, if self.is_table() { MirrorEncoding::JSON } else { self.encoding })
+    }
+
     /// The resource without its version.
     pub fn group_resource(&self) -> GroupResource {
         self.resource.group_resource()
@@ -30,7 +63,7 @@ impl MirrorId {
 impl fmt::Display for MirrorId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.resource.fmt(f)?;
-        match self.encoding.name() {
+        match self.encoding.name().filter(|_| !self.is_table()) {
             Some(name) => write!(f, " in {name}"),
             None => Ok(()),
         }

@@ -18,8 +18,9 @@ pub enum SchemaError {
     /// The selectable fields are too many or too deeply nested.
     #[error(transparent)]
     Paths(#[from] FieldPathError),
-    /// The fields have no protobuf numbers: kube-apiserver does not serve custom resources in protobuf.
-    #[error("custom resources have no protobuf encoding")]
+    /// Upstream does not serve the mirror's encoding: protobuf for a custom resource, whose fields have no
+    /// numbers, or a Table with the columns that weir knows.
+    #[error("upstream does not serve this encoding, or its Table has unknown columns")]
     NoProtobuf,
 }
 

@@ -89,8 +89,8 @@ impl PendingProof {
         if request.has_shard_selector() {
             return None;
         }
-        let format = request.negotiate_or_guess(parts, mirrors.family(&request.resource))?;
-        let state = mirrors.state(&request.mirror_id(format))?.borrow().clone();
+        let choice = request.choose_mirror(parts, mirrors.family(&request.resource))?;
+        let state = mirrors.state(&choice.id)?.borrow().clone();
         let MirrorState::Ready(mirror) = state else { return None };
         let mut options = ListOptions::decode(&request.query).ok()?;
         options.validate(WatchListGate::On).ok()?;

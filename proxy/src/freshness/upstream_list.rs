@@ -12,7 +12,7 @@ use http_body_util::BodyExt;
 use weir_core::interest::Interest;
 use weir_core::mirror::MirrorSpec;
 use weir_core::object::list_reader::{ListEnvelope, ListReader};
-use weir_core::{Object, RequestTarget, ResourceVersion, Status};
+use weir_core::{Object, RequestTarget, ResourceVersion, Status, table};
 use weir_upstream::BoxError;
 
 use crate::flow_control::fallback::FallbackPermit;
@@ -76,8 +76,9 @@ impl UpstreamListSource {
         for (name, value) in &self.selectors {
             target = target.with_param(name, value);
         }
-        let path = target.with_optional_param("continue", token).to_string();
-        let accept = self.spec.id.encoding.accept_list();
+        let path =
+            table::with_row_options(&self.spec, target).with_optional_param("continue", token).to_string();
+        let accept = self.spec.id.accept_list();
         let response = self.passthrough.get_as_client(&self.client, &path, &accept).await;
         let response = response.map_err(|status| PageError::NoResponse(Box::new(status)))?;
         if response.status() != StatusCode::OK {
@@ -92,7 +93,7 @@ impl UpstreamListSource {
             let Ok(data) = frame?.into_data() else { continue };
             reader.push(&data);
             while let Some(item) = reader.next_item()? {
-                let object = Object::parse(item, &self.spec.schema)?;
+                let object = Object::parse(&table::stored_item(&self.spec, item)?, &self.spec.schema)?;
                 // Upstream does not apply the shard selector.
                 if self.interest.matches(&object) {
                     objects.push_back(Arc::new(object));

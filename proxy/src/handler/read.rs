@@ -90,8 +90,9 @@ impl MirrorRead<'_> {
         let mut options = ListOptions::decode(&self.context.request.query)?;
         options.validate(WatchListGate::On)?;
         let scope = resolve_scope(&self.mirror, &options, namespace, name)?;
-        // A metadata-only mirror lacks the selected fields.
-        if self.format.encoding.extent == Extent::Metadata && scope.interest.uses_selectable_fields() {
+        let has_no_fields =
+            self.format.encoding.extent == Extent::Metadata && !self.mirror.spec().id.is_table();
+        if has_no_fields && scope.interest.uses_selectable_fields() {
             return self.fall_back(PassReason::Encoding);
         }
         if options.is_watch(path) {

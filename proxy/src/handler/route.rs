@@ -14,6 +14,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::watch;
 use weir_core::mirror::Health;
 use weir_core::{MirrorId, Status};
 
@@ -26,9 +27,9 @@ use crate::mirror::Mirror;
 use crate::mirror::registry::MirrorState;
 use crate::mirror::usage::UsageGuard;
 use crate::passthrough::PassReason;
-use crate::request::{self, ReadKind, ReadRequest, ResponseFormat};
+use crate::request::{self, MirrorChoice, ReadKind, ReadRequest, ResponseFormat};
 
-/// How long a watch or a sharded list waits for its mirror to load.
+/// How long a read waits for its mirror to load.
 pub(super) const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The destination of an authorized read.
@@ -78,17 +79,16 @@ impl Proxy {
         Ok(Outcome::Delegate(PassReason::NoPermit, permit))
     }
 
-    /// Finds or starts the mirror of an authorized read. A watch or a sharded list waits for it to load.
+    /// Finds or starts the mirror of an authorized read.
     pub(super) async fn route(&self, context: RequestContext<'_>) -> Result<Route, Rejection> {
         let RequestContext { parts, request, .. } = context;
         let pass = |reason| Ok(Route::Upstream(Outcome::Delegate(reason, None)));
         let fall_back = |reason| self.fall_back(context, reason, None).map(Route::Upstream);
 
         let family = self.mirrors.family(&request.resource);
-        let Some(format) = request.negotiate_or_guess(parts, family) else {
+        let Some(MirrorChoice { id, format }) = request.choose_mirror(parts, family) else {
             return pass(PassReason::Encoding);
         };
-        let id = request.mirror_id(format);
         if !self.is_worth_a_mirror(request, &id) {
             return pass(PassReason::Lone);
         }
@@ -96,14 +96,7 @@ impl Proxy {
             return fall_back(PassReason::Loading);
         }
         let (mut state, in_use) = self.mirrors.acquire(&id).await;
-        if request.is_watch() || request.has_shard_selector() {
-            tokio::select! {
-                biased;
-                () = MirrorState::loaded(&mut state) => {}
-                () = self.mirrors.until_stale(&id) => {}
-                () = tokio::time::sleep(LOAD_TIMEOUT) => return Err(self.flow_control.fallback.reject_watch()),
-            }
-        }
+        self.wait_for_load(request, &id, &mut state).await?;
         let state = state.borrow().clone();
         let mirror = match state {
             MirrorState::Ready(_) if self.mirrors.health(&id) == Health::Stale => {
@@ -113,6 +106,8 @@ impl Proxy {
             MirrorState::Refused if request.has_shard_selector() && self.mirrors.may_start_later(&id) => {
                 return pass(PassReason::Loading);
             }
+            // Upstream's columns are unknown, or the shard nodes are too old for Tables.
+            MirrorState::Refused if id.is_table() => return pass(PassReason::Encoding),
             MirrorState::Refused => return pass(PassReason::NotMirrored),
             // Negotiate again: if upstream has refused protobuf, the client may accept JSON.
             MirrorState::Loading | MirrorState::Over if self.mirrors.family(&request.resource) != family => {
@@ -122,7 +117,7 @@ impl Proxy {
         };
         // The family may have been unknown or outdated before the mirror started.
         let actual_family = mirror.spec().form.family();
-        let format = if family == Some(actual_family) {
+        let format = if family == Some(actual_family) || id.is_table() {
             Some(format)
         } else {
             request.negotiate(parts, actual_family)
@@ -130,6 +125,35 @@ impl Proxy {
         match format.filter(|format| format.encoding == id.encoding) {
             Some(format) => Ok(Route::Mirror { mirror, in_use, format }),
             None => pass(PassReason::Encoding),
+        }
+    }
+
+    /// Lets a watch or a sharded list wait for its mirror to load, and rejects it after [`LOAD_TIMEOUT`].
+    ///
+    /// The Table of a whole resource waits too, but is passed through afterwards. Passing it at once would make
+    /// upstream print every row twice, and the watch of `kubectl get --watch` would start below the floor.
+    async fn wait_for_load(
+        &self,
+        request: &ReadRequest,
+        id: &MirrorId,
+        state: &mut watch::Receiver<MirrorState>,
+    ) -> Result<(), Rejection> {
+        let needs_mirror = request.is_watch() || request.has_shard_selector();
+        let waits = needs_mirror
+            || (id.is_table()
+                && request.lists_everything()
+                && matches!(*state.borrow(), MirrorState::Loading));
+        if !waits {
+            return Ok(());
+        }
+        tokio::select! {
+            biased;
+            () = MirrorState::loaded(state) => Ok(()),
+            () = self.mirrors.until_stale(id) => Ok(()),
+            () = tokio::time::sleep(LOAD_TIMEOUT) => match needs_mirror {
+                true => Err(self.flow_control.fallback.reject_watch()),
+                false => Ok(()),
+            },
         }
     }
 

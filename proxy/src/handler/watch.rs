@@ -56,6 +56,9 @@ impl WatchRequest<'_> {
     pub async fn start(&self, fallback: ProofFallback) -> Result<WatchOutcome, Status> {
         let intent = self.options.watch_intent()?;
         let Some(timeout) = self.timeout() else { return Ok(WatchOutcome::Over) };
+        if self.mirror.spec().id.is_table() && self.mirror.facts().is_none_or(|facts| facts.lists_say_more) {
+            return Ok(WatchOutcome::Pass(PassReason::Encoding));
+        }
         let history = self.mirror.shards().history();
         let has_initial_events = matches!(intent, WatchIntent::State { .. });
         let has_end_bookmark = matches!(intent, WatchIntent::State { has_end_bookmark: true, .. });
@@ -146,10 +149,16 @@ impl WatchRequest<'_> {
         follower: HubFollower,
         timeout: Duration,
     ) -> WatchPlan {
-        let facts = self.mirror.facts().filter(|_| self.options.allow_watch_bookmarks);
+        let spec = self.mirror.spec();
+        let facts = self.mirror.facts();
+        let frames = match &facts {
+            Some(facts) if spec.id.is_table() => EventEncoder::for_table(facts),
+            Some(_) | None => EventEncoder::new(spec),
+        };
+        let facts = facts.filter(|_| self.options.allow_watch_bookmarks);
         let now = Instant::now();
         WatchPlan {
-            frames: EventEncoder::new(self.mirror.spec()),
+            frames,
             initial,
             has_end_bookmark,
             follower,

@@ -106,6 +106,12 @@ impl HubFollower {
         self.lease.is_stale()
     }
 
+    /// Whether [`Self::advance`] would find neither an event nor the end of the watch.
+    pub(crate) fn is_up_to_date(&mut self) -> bool {
+        let cursor = self.cursor;
+        matches!(self.lease.read(|hub| hub.read(cursor, 1)), Read::Nothing) && !self.is_lagging()
+    }
+
     /// Reads the next events from the hub, calling `encode` unless another watch has already encoded them.
     ///
     /// The cursor advances only by events, which avoids the mirror-wide lock. Call [`Self::advance`] to

@@ -143,6 +143,9 @@ impl WatchStream {
     fn read_hub(&mut self) -> FromHub {
         let coding = self.coding();
         let WatchPlan { follower, frames, .. } = &mut self.plan;
+        if !frames.is_shareable() {
+            return if follower.is_up_to_date() { FromHub::Nothing } else { FromHub::Unknown };
+        }
         follower.read_hub(coding, |events| apply_coding(frames.events(events), coding).parts().collect())
     }
 
@@ -150,7 +153,8 @@ impl WatchStream {
         if self.compressor.is_some() { Coding::Gzip } else { Coding::Identity }
     }
 
-    /// Builds a chunk for this watch alone, when it is lagging, has expired or is due for a bookmark.
+    /// Builds a chunk for this watch alone, when it is lagging, has expired, is due for a bookmark or sends
+    /// Tables.
     async fn next_private_chunk(&mut self, is_bookmark_due: bool) -> Option<Segments> {
         let next = self.advance().await?;
         if is_bookmark_due {
@@ -232,7 +236,7 @@ impl WatchStream {
             let at = self.plan.follower.cursor();
             (self.plan.initial, self.charge) = (None, None);
             if let Some(template) = self.plan.bookmarks.as_ref().filter(|_| self.plan.has_end_bookmark) {
-                chunk = self.plan.frames.bookmark_event(template.end(at));
+                chunk = self.plan.frames.bookmark_event(at, template.end(at));
             }
         }
         Ok(Some(chunk))
@@ -247,10 +251,10 @@ impl WatchStream {
     }
 
     /// A bookmark, if bookmarks are allowed and the cursor has passed the start revision.
-    fn progress_bookmark(&self) -> Option<Segments> {
+    fn progress_bookmark(&mut self) -> Option<Segments> {
         let reached = self.plan.follower.cursor();
         let template = self.plan.bookmarks.as_ref()?;
-        (reached > self.baseline).then(|| self.plan.frames.bookmark_event(template.plain(reached)))
+        (reached > self.baseline).then(|| self.plan.frames.bookmark_event(reached, template.plain(reached)))
     }
 
     /// When the next bookmark is due.

@@ -144,7 +144,7 @@ fn is_aggregated_object(object: &[u8]) -> bool {
 }
 
 fn api_service_name(resource: &GroupVersionResource) -> String {
-    format!("{}.{}", resource.version, resource.group)
+    format!("{}.{}", resource.served_version(), resource.group)
 }
 
 #[cfg(test)]

@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 use weir_core::mirror::{Extent, Format, JsonForm, MirrorSpec};
-use weir_core::object::{ObjectSchema, SchemaError};
+use weir_core::object::SchemaError;
 use weir_core::release::Release;
 use weir_core::selector::{CustomFields, FieldTable};
+use weir_core::table::EmptyTable;
 use weir_core::{GroupResource, GroupVersionResource, MirrorId, RequestTarget};
 use weir_upstream::Connection;
 
@@ -145,7 +146,7 @@ pub async fn describe(connection: &Connection, id: &MirrorId) -> Result<MirrorSp
     let custom = custom_fields(connection, resource, api_resource.namespaced).await?;
     let table = FieldTable::of(resource, custom.as_ref())
         .ok_or_else(|| DescribeError::Fields(group_resource.clone()))?;
-    let schema = ObjectSchema::of(table, id.encoding);
+    let schema = id.schema(table);
     let schema = schema.map_err(|source| DescribeError::Schema { id: id.clone(), source })?;
     Ok(MirrorSpec {
         id: id.clone(),
@@ -162,27 +163,40 @@ pub async fn describe(connection: &Connection, id: &MirrorId) -> Result<MirrorSp
 /// Tries an empty list and watch of the mirror, because upstream may not support the encoding or may forbid
 /// either verb. This is separate from [`describe`], which needs no permission to read the resource.
 pub async fn try_reading(connection: &Connection, spec: &MirrorSpec) -> Result<(), DescribeError> {
-    let encoding = spec.id.encoding;
+    let id = &spec.id;
     let list = verify::empty_list(spec);
-    let response = request::get_as(connection, &list.to_string(), &encoding.accept_list()).await;
-    match response {
-        Err(error) if error.code() == Some(406) => {
-            return Err(DescribeError::Schema { id: spec.id.clone(), source: SchemaError::NoProtobuf });
-        }
+    let is_encoded = match id.is_table() {
+        true => empty_table(connection, spec).await.map(|table| table.has_known_columns(id)),
+        false => request::get_as(connection, &list.to_string(), &id.accept_list()).await.map(|_| true),
+    };
+    let not_encoded = || DescribeError::Schema { id: id.clone(), source: SchemaError::NoProtobuf };
+    match is_encoded {
+        Ok(true) => {}
+        Ok(false) => return Err(not_encoded()),
+        Err(error) if error.code() == Some(406) => return Err(not_encoded()),
         // Every resource supports JSON.
-        Err(error) if encoding.format == Format::Json && is_transient(&error) => {}
-        response => drop(response?),
+        Err(error) if id.encoding.format == Format::Json && is_transient(&error) => {}
+        Err(error) => return Err(error.into()),
     }
     let watch = list
         .with_param("watch", true)
         .with_param("resourceVersion", 0)
         .with_param("timeoutSeconds", 1)
         .to_string();
-    match request::get_as(connection, &watch, &encoding.accept_watch()).await {
+    match request::get_as(connection, &watch, &id.accept_watch()).await {
         Err(error) if is_transient(&error) => {}
         response => drop(response?),
     }
     Ok(())
+}
+
+/// Lists no object as a Table, which shows the columns.
+pub(super) async fn empty_table(
+    connection: &Connection,
+    spec: &MirrorSpec,
+) -> Result<EmptyTable, RequestError> {
+    let path = verify::empty_list(spec).to_string();
+    request::decode_json(&path, request::get_as(connection, &path, &spec.id.accept_list()).await?).await
 }
 
 /// Whether an error status is unrelated to permissions: upstream is overloaded, or is still initializing the

@@ -1,5 +1,6 @@
-//! Learns the details of upstream's responses that a mirror reproduces: list kind, warnings and bookmark
-//! format. They come from a list or, if the feed starts with a watch, from a list that matches no object.
+//! Learns the details of upstream's responses that a mirror reproduces: list kind, warnings, bookmark format
+//! and a Table's columns. They come from a list or, if the feed starts with a watch, from a list that matches
+//! no object.
 
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use weir_upstream::Connection;
 use super::handle::FeedHandle;
 use super::list::{ListingError, read_items};
 use super::request::{self, RequestError};
-use super::verify;
+use super::{discovery, verify, watch};
 
 /// Builds the facts from a list's envelope and upstream's own bookmark for this resource.
 pub(super) async fn from_list(
@@ -20,16 +21,25 @@ pub(super) async fn from_list(
     envelope: &ListEnvelope,
     warnings: Vec<Arc<str>>,
 ) -> Result<MirrorFacts, RequestError> {
-    let template = super::watch::end_bookmark(connection, spec).await?;
+    let (template, has_unknown_columns) = if spec.id.is_table() {
+        let table = discovery::empty_table(connection, spec).await?;
+        let end_bookmark = watch::end_bookmark_object(connection, spec).await?;
+        (table.bookmark_template(end_bookmark.as_deref()), !table.has_known_columns(&spec.id))
+    } else {
+        (watch::end_bookmark(connection, spec).await?, false)
+    };
     // Compose the bookmark if upstream does not support `sendInitialEvents`.
     let bookmark = template.unwrap_or_else(|| BookmarkTemplate::composed(spec));
     if envelope.says_more {
         warn!(resource = %spec.id, "upstream's lists have unknown fields; passing lists through");
     }
+    if has_unknown_columns {
+        warn!(resource = %spec.id, "upstream's Tables have unknown columns; passing them through");
+    }
     Ok(MirrorFacts {
         list_kind: envelope.kind.as_str().into(),
         warnings,
-        lists_say_more: envelope.says_more,
+        lists_say_more: envelope.says_more || has_unknown_columns,
         bookmark,
     })
 }
@@ -45,7 +55,7 @@ pub(super) async fn learn(
     }
     let encoding = spec.id.encoding;
     let path = verify::empty_list(spec).to_string();
-    let response = request::get_as(connection, &path, &encoding.accept_list()).await?;
+    let response = request::get_as(connection, &path, &spec.id.accept_list()).await?;
     let warnings = request::warnings(response.headers());
     let skip = |_: &[u8]| Ok::<_, ListingError>(());
     let (_, envelope) = read_items(response.into_body(), encoding.format, None, skip).await?;

@@ -16,7 +16,7 @@ use weir_core::message::{ListChunk, ListId};
 use weir_core::mirror::{Format, MirrorSpec};
 use weir_core::object::ObjectError;
 use weir_core::object::list_reader::{ListEnvelope, ListError, ListReader};
-use weir_core::{Object, RequestTarget, ResourceVersion};
+use weir_core::{Object, RequestTarget, ResourceVersion, table};
 use weir_upstream::Connection;
 
 use self::memory::PageBytes;
@@ -164,16 +164,20 @@ impl<'a> ListPager<'a> {
     /// Reads the next page over this connection. After an error, the next call requests the same page.
     pub(super) async fn next_page_on(&mut self, connection: &Connection) -> Result<Page, ListingError> {
         let target = RequestTarget::collection(&self.spec.id.resource, None).with_param("limit", self.size);
+        let target = table::with_row_options(self.spec, target);
         let path = match (&self.continue_token, self.at.filter(|_| self.is_exact)) {
             (Some(token), _) => target.with_param("continue", token),
             (None, Some(at)) => target.with_exact_revision(at),
             (None, None) => target,
         }
         .to_string();
-        let accept = self.spec.id.encoding.accept_list();
+        let accept = self.spec.id.accept_list();
         let response = request::get_as(connection, &path, &accept).await?;
         let warnings = request::warnings(response.headers());
-        let parse = |item: &[u8]| Ok::<_, ListingError>(Arc::new(Object::parse(item, &self.spec.schema)?));
+        let parse = |item: &[u8]| {
+            let stored = table::stored_item(self.spec, item)?;
+            Ok::<_, ListingError>(Arc::new(Object::parse(&stored, &self.spec.schema)?))
+        };
         let format = self.spec.id.encoding.format;
         let (objects, envelope) = read_items(response.into_body(), format, self.page_bytes, parse).await?;
         let got = envelope.resource_version;

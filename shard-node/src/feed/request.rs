@@ -142,7 +142,8 @@ async fn send(
     Err(RequestError::Refused { path: path.to_owned(), code, reason, message, retry_after })
 }
 
-async fn decode_json<T: for<'a> Deserialize<'a>>(
+/// Decodes the JSON response to a request for `path`.
+pub(super) async fn decode_json<T: for<'a> Deserialize<'a>>(
     path: &str,
     response: Response<Incoming>,
 ) -> Result<T, RequestError> {

@@ -14,7 +14,7 @@ use weir_core::object::ObjectError;
 use weir_core::object::watch_frame::WatchFrameError;
 use weir_core::object::watch_line::{WatchKind, WatchLineError};
 use weir_core::statement::{MalformedStatement, SourceId, Statement};
-use weir_core::{Object, RequestTarget, ResourceVersion};
+use weir_core::{Object, RequestTarget, ResourceVersion, table};
 use weir_proto::limits::MAX_OBJECT_BYTES;
 use weir_upstream::Connection;
 
@@ -63,8 +63,8 @@ pub enum WatchError {
     /// Upstream has failed every freshness probe for a while.
     #[error("upstream fails every freshness probe")]
     Failing,
-    /// An ERROR event without a Status, or a bookmark without a revision.
-    #[error("cannot decode an ERROR event or a bookmark")]
+    /// An ERROR event without a Status, a bookmark without a revision, or a row that cannot be kept exact.
+    #[error("cannot decode an ERROR event, a bookmark or a row")]
     Unreadable(#[source] UnreadableEvent),
 }
 
@@ -86,11 +86,11 @@ impl FeedWatch {
         after: ResourceVersion,
         timeout_seconds: u32,
     ) -> Result<Self, WatchError> {
-        let path = watch_target(spec)
+        let path = table::with_row_options(spec, watch_target(spec))
             .with_param("resourceVersion", after)
             .with_param("timeoutSeconds", timeout_seconds)
             .to_string();
-        let response = request::get_as(connection, &path, &spec.id.encoding.accept_watch()).await?;
+        let response = request::get_as(connection, &path, &spec.id.accept_watch()).await?;
         // Over HTTP/1.1 each request may use a different connection, and the source identifies the
         // connection.
         let source = response.extensions().get::<SourceId>().copied().unwrap_or_else(|| connection.id());
@@ -147,7 +147,9 @@ impl FeedWatch {
         if object.len() > MAX_OBJECT_BYTES {
             return Err(WatchError::LongEvent);
         }
-        let object = Object::parse(object, &self.spec.schema)?;
+        let stored =
+            table::stored_event(&self.spec, object).map_err(|error| WatchError::Unreadable(error.into()))?;
+        let object = Object::parse(&stored, &self.spec.schema)?;
         Ok(Change { rv: object.rv(), kind, object: Arc::new(object) })
     }
 }
@@ -197,27 +199,33 @@ pub async fn end_bookmark(
     connection: &Connection,
     spec: &MirrorSpec,
 ) -> Result<Option<BookmarkTemplate>, RequestError> {
+    let object = end_bookmark_object(connection, spec).await?;
+    Ok(object.and_then(|object| BookmarkTemplate::of_end_bookmark(&object, spec.id.encoding.format)))
+}
+
+/// Like [`end_bookmark`], but returns the bookmark's object as upstream sent it.
+pub(super) async fn end_bookmark_object(
+    connection: &Connection,
+    spec: &MirrorSpec,
+) -> Result<Option<Vec<u8>>, RequestError> {
     let path = watch_target(spec)
         .with_param("sendInitialEvents", true)
         .with_param("resourceVersionMatch", "NotOlderThan")
         .with_name_selector(UNUSED_NAME)
         .with_param("timeoutSeconds", 3)
         .to_string();
-    let encoding = spec.id.encoding;
-    let mut body = match request::get_as(connection, &path, &encoding.accept_watch()).await {
+    let mut body = match request::get_as(connection, &path, &spec.id.accept_watch()).await {
         Ok(response) => response.into_body(),
         Err(error) if error.code().is_some() => return Ok(None),
         Err(error) => return Err(error),
     };
-    let mut buffer = EventBuffer::new(encoding.format);
+    let mut buffer = EventBuffer::new(spec.id.encoding.format);
     while let Some(Ok(frame)) = body.frame().await {
         buffer.push(&frame.into_data().unwrap_or_default());
         let Some(events) = buffer.take() else { continue };
         let first = events.iter().next().and_then(Result::ok);
         let bookmark = first.filter(|(kind, _)| *kind == WatchKind::Bookmark);
-        return Ok(
-            bookmark.and_then(|(_, object)| BookmarkTemplate::of_end_bookmark(object, encoding.format))
-        );
+        return Ok(bookmark.map(|(_, object)| object.to_vec()));
     }
     Ok(None)
 }

@@ -47,7 +47,7 @@ func (p *comparer) checkSource(ctx context.Context, r row, request compare.Reque
 			return ""
 		}
 	case "passed; encoding":
-		if served == metadataOnly && selectsOutsideMetadata(request) {
+		if !served.hasMirror(request) {
 			return ""
 		}
 	}
@@ -61,6 +61,7 @@ func TestWrongResponseSourceIsDetected(t *testing.T) {
 	}
 	p := newComparer(t)
 	const pods, partialPods = "/api/v1/pods?resourceVersion=0", `{"kind":"PartialObjectMetadataList","apiVersion":"meta.k8s.io/v1"}`
+	const table = `{"kind":"Table","apiVersion":"meta.k8s.io/v1"}`
 	for _, c := range []struct {
 		path, media, accept, body string
 		reason                    string
@@ -71,12 +72,15 @@ func TestWrongResponseSourceIsDetected(t *testing.T) {
 		{pods + "&fieldSelector=metadata.name%3Da", "application/json", partial, partialPods, "encoding", true},
 		{pods + "&fieldSelector=spec.nodeName%3Da", "application/json", partial, partialPods, "encoding", false},
 		{pods + "&fieldSelector=spec.nodeName%3Da", "application/json", partial, partialPods, "freshness", true},
-		{pods, "application/json", tables, `{"kind":"Table","apiVersion":"meta.k8s.io/v1"}`, "encoding", false},
+		{pods, "application/json", tables, table, "encoding", true},
+		{pods + "&includeObject=Object", "application/json", tables, table, "encoding", false},
+		{"/api/v1/secrets?resourceVersion=0", "application/json", tables, table, "encoding", false},
+		{"/api/v1/namespaces/orchard/pods/web?resourceVersion=0", "application/json", tables, table, "encoding", false},
 		{pods, "application/json", "v1beta1", `{"kind":"PartialObjectMetadataList","apiVersion":"meta.k8s.io/v1beta1"}`, "encoding", false},
 		{pods, protobuf, protobuf, "k8s\x00\x0a\x0d\x0a\x02v1\x12\x07PodList", "encoding", true},
 		{"/api/v1/pods?watch=1&timeoutSeconds=1", protobuf + ";stream=watch", protobuf, "", "loading", true},
 		{"/api/v1/pods?watch=1&timeoutSeconds=1", "application/json", partial, "", "encoding", true},
-		{"/api/v1/pods?watch=1&timeoutSeconds=1", "application/json", tables, "", "encoding", false},
+		{"/api/v1/pods?watch=1&timeoutSeconds=1", "application/json", tables, "", "encoding", true},
 		{"/api/v1/events?resourceVersion=0", "application/json", "", `{"kind":"EventList","apiVersion":"v1"}`, "not mirrored", false},
 	} {
 		r := row{id: t.Name(), method: http.MethodGet, path: c.path, auth: "admin", header: http.Header{"Accept": {c.accept}}}

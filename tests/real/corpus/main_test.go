@@ -15,6 +15,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -25,6 +26,7 @@ import (
 
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/compare"
 	"weir.dev/tests/real/modes"
 	"weir.dev/tests/real/wait"
 )
@@ -150,7 +152,11 @@ func warmMirrors(ctx context.Context) error {
 	}
 	group, sub := errgroup.WithContext(ctx)
 	for path := range collections {
-		for _, accept := range mirroredAccepts {
+		accepts := mirroredAccepts
+		if tableRows.hasMirror(compare.Request{Path: path}) {
+			accepts = slices.Concat(accepts, []string{tables})
+		}
+		for _, accept := range accepts {
 			group.Go(func() error {
 				return wait.Within(loadTimeout, func() error {
 					response, err := admin.Send(sub, client.Request{Path: path + "?watch=1&timeoutSeconds=1", Header: http.Header{"Accept": {accept}}})

@@ -1,27 +1,32 @@
-// Classifying responses as whole objects, metadata or neither.
+// Classifying responses as whole objects, metadata, rows or none of these.
 
 package corpus
 
 import (
 	"context"
 	"net/http"
+	"slices"
 	"strings"
 
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/compare"
 )
 
-// projection is how much of each object a response contains. Each projection has separate JSON and protobuf mirrors.
+// projection is how much of each object a response contains. Each projection has mirrors of its own.
 type projection string
 
 const (
 	fullObjects  projection = "whole objects"
 	metadataOnly projection = "metadata"
-	// noObjects is content that no mirror serves: Tables, YAML, v1beta1 metadata and errors.
+	tableRows    projection = "rows"
+	// noObjects is content that no mirror serves: YAML, v1beta1 metadata and Tables, and errors.
 	noObjects projection = "nothing"
 )
 
-// mirroredAccepts are the Accept headers that mirrors serve.
+// tableResources are the mirrored resources whose Tables are mirrored too.
+var tableResources = []string{"pods", "configmaps", "nodes", "services", "namespaces", "deployments", "daemonsets", "replicasets", "endpointslices"}
+
+// mirroredAccepts are the Accept headers that mirrors serve for every resource.
 var mirroredAccepts = []string{
 	"application/json", client.Protobuf + ",application/json",
 	partial, client.Protobuf + ";as=PartialObjectMetadata;g=meta.k8s.io;v=v1",
@@ -47,6 +52,8 @@ func (p *comparer) projectionOf(ctx context.Context, r row, response compare.Res
 
 func projectionOfKind(kind compare.Kind) projection {
 	switch {
+	case kind.Name == "Table" && kind.APIVersion == "meta.k8s.io/v1":
+		return tableRows
 	case kind.Name == "Table":
 		return noObjects
 	case !strings.HasPrefix(kind.Name, "PartialObjectMetadata"):
@@ -89,6 +96,23 @@ func (p *comparer) watchProjection(ctx context.Context, accept string, isCustom 
 	defer p.mu.Unlock()
 	p.streams[key] = served
 	return served, nil
+}
+
+// hasMirror reports whether a mirror holds the projection for this request.
+func (served projection) hasMirror(request compare.Request) bool {
+	switch served {
+	case fullObjects:
+		return true
+	case metadataOnly:
+		return !selectsOutsideMetadata(request)
+	case tableRows:
+		path, _, _ := strings.Cut(request.Path, "?")
+		parts := readPath.FindStringSubmatch(path)
+		included := request.Option("includeObject")
+		return parts != nil && slices.Contains(tableResources, parts[3]) && !isGet(request) && (included == "" || included == "Metadata")
+	default:
+		return false
+	}
 }
 
 // selectsOutsideMetadata reports whether the field selector uses a field outside metadata.

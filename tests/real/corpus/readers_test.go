@@ -118,11 +118,7 @@ func (o *watchPair) isWronglyForwarded() bool {
 		return false
 	}
 	kind, isKnown := compare.KindOf(o.want.response())
-	if !isKnown || projectionOfKind(kind) == noObjects {
-		return false
-	}
-	request := compare.Request{Path: o.row.path}
-	return projectionOfKind(kind) == fullObjects || !selectsOutsideMetadata(request)
+	return isKnown && projectionOfKind(kind).hasMirror(compare.Request{Path: o.row.path})
 }
 
 // finalState returns a client's final state after the events. It fails if an existing object is added, or a missing

@@ -238,7 +238,8 @@ func TestSH02_ShardSelectorIsNeverIgnored(t *testing.T) {
 	table := http.Header{"Accept": {"application/json;as=Table;v=v1;g=meta.k8s.io"}}
 	yaml := http.Header{"Accept": {"application/yaml"}}
 	for _, r := range []client.Request{
-		{Path: configMaps.collectionPath(ns) + "?resourceVersion=0" + half, Header: table},
+		{Path: configMaps.collectionPath(ns) + "?resourceVersion=0&includeObject=Object" + half, Header: table},
+		{Path: gauges.collectionPath(ns) + "?resourceVersion=0" + half, Header: table},
 		{Path: configMaps.collectionPath(ns) + "?resourceVersion=0" + half, Header: yaml},
 		{Path: "/api/v1/namespaces/" + ns + "/events?resourceVersion=0" + half},
 	} {

@@ -1,4 +1,4 @@
-//! Streaming parser for JSON lists.
+//! Streaming parser for JSON lists. The items of a Table are its rows.
 //!
 //! Custom resources put `metadata`, and so the list's resourceVersion, after the items, so the metadata is
 //! only available from [`JsonReader::finish`]. Items are delimited by counting braces; the object scanner
@@ -57,6 +57,7 @@ enum ListField {
     ApiVersion,
     Metadata,
     Items,
+    Columns,
     Other,
 }
 
@@ -225,11 +226,14 @@ impl JsonReader {
 
     fn field(&self, key: Range<usize>) -> Result<ListField, ListError> {
         let key: String = self.read("a key", key)?;
+        let is_table = self.envelope.kind == "Table";
         Ok(match key.as_str() {
             "kind" => ListField::Kind,
             "apiVersion" => ListField::ApiVersion,
             "metadata" => ListField::Metadata,
             "items" => ListField::Items,
+            "rows" if is_table => ListField::Items,
+            "columnDefinitions" if is_table => ListField::Columns,
             _ => ListField::Other,
         })
     }
@@ -248,6 +252,9 @@ impl JsonReader {
                 self.record_metadata(meta)?;
             }
             ListField::Items => self.read::<()>("items", value)?,
+            ListField::Columns => {
+                self.read::<IgnoredAny>("columnDefinitions", value)?;
+            }
             ListField::Other => {
                 self.read::<IgnoredAny>("an unknown key", value)?;
                 self.envelope.says_more = true;

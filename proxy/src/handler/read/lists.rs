@@ -80,12 +80,17 @@ impl MirrorRead<'_> {
             ahead: &self.proof,
             otherwise: fallback,
         };
-        let mut may_share = intent.is_whole() && gzip::is_accepted(&self.context.parts.headers);
+        let is_table = self.mirror.spec().id.is_table();
+        // A Table changes with the clock, even at one revision.
+        let mut may_share = !is_table && intent.is_whole() && gzip::is_accepted(&self.context.parts.headers);
         loop {
             // Read the facts first: facts learned during the read belong to a later state.
             let Some(facts) = self.mirror.facts() else {
                 return Ok(Outcome::Delegate(PassReason::Loading, None));
             };
+            if facts.lists_say_more && is_table {
+                return Ok(Outcome::Delegate(PassReason::Encoding, None));
+            }
             // A list with a shard selector cannot be passed through.
             if facts.lists_say_more && scope.interest.shard.is_none() {
                 return Ok(Outcome::Delegate(PassReason::SaysMore, None));

@@ -10,10 +10,13 @@ use super::{Envelope, ListMeta};
 use crate::request::ResponseFormat;
 use crate::response::body::Segments;
 use crate::response::pretty::Indenter;
+use crate::response::table;
 
 /// The JSON item encoder.
 pub(super) struct ItemEncoder {
     has_any: bool,
+    /// Whether the items are the rows of a Table.
+    is_table: bool,
     /// Replaces each item's opening brace, if items carry `kind` and `apiVersion`.
     type_meta: Option<Bytes>,
     /// The encoding of an empty item list.
@@ -22,6 +25,12 @@ pub(super) struct ItemEncoder {
 }
 
 pub(super) fn envelope(spec: &MirrorSpec, facts: &MirrorFacts, meta: &ListMeta) -> Envelope {
+    if spec.id.is_table() {
+        // Upstream leaves `shardInfo` out of a Table.
+        let head =
+            table::list_head(facts, &metadata(&ListMeta { shard: None, ..meta.clone() }, spec.layout()));
+        return Envelope { head, tail: Bytes::from_static(b"}\n"), declared_bytes: None };
+    }
     let (kind, api_version) = (&facts.list_kind, spec.api_version());
     let meta = metadata(meta, spec.layout());
     let (head, tail) = match spec.layout() {
@@ -76,15 +85,21 @@ fn metadata(meta: &ListMeta, layout: JsonLayout) -> String {
 
 impl ItemEncoder {
     pub(super) fn new(spec: &MirrorSpec, format: ResponseFormat) -> Self {
+        let is_table = spec.id.is_table();
         let (type_meta, empty_list) = match spec.layout() {
-            JsonLayout::Struct | JsonLayout::Alphabetical => (None, "[]"),
-            JsonLayout::Metadata => (Some(type_meta(spec)), "null"),
+            JsonLayout::Metadata if !is_table => (Some(type_meta(spec)), "null"),
+            JsonLayout::Struct | JsonLayout::Metadata | JsonLayout::Alphabetical => (None, "[]"),
         };
         let indenter = format.is_pretty.then(Indenter::default);
-        Self { has_any: false, type_meta, empty_list, indenter }
+        Self { has_any: false, is_table, type_meta, empty_list, indenter }
     }
 
     pub(super) fn push(&mut self, objects: &[Arc<Object>], chunk: &mut Segments) {
+        if self.is_table {
+            table::push_rows(objects, !self.has_any, chunk);
+            self.has_any |= !objects.is_empty();
+            return;
+        }
         for object in objects {
             let has_any = std::mem::replace(&mut self.has_any, true);
             chunk.push(Bytes::from_static(if has_any { b"," } else { b"[" }));

@@ -2,12 +2,14 @@
 
 use bytes::Bytes;
 use weir_core::message::{EventKind, InterestEvent};
-use weir_core::mirror::{Format, JsonLayout, MirrorSpec};
+use weir_core::mirror::{Format, JsonLayout, MirrorFacts, MirrorSpec};
+use weir_core::object::watch_line::WatchKind;
 use weir_core::protobuf::{Message, UNKNOWN_TAIL, push_open, varint_len};
-use weir_core::{Object, Status};
+use weir_core::{Object, ResourceVersion, Status};
 
 use crate::response::body::Segments;
 use crate::response::prefixed::PrefixedBatch;
+use crate::response::table::TableEvents;
 
 /// The maximum event header size without the envelope: the length, the longest event type and four field
 /// headers.
@@ -29,10 +31,11 @@ enum Layout {
         /// The `runtime.Unknown` envelope, up to the object's message.
         envelope: Vec<u8>,
     },
+    Table(TableEvents),
 }
 
 impl EventEncoder {
-    /// Creates the encoder for a mirror.
+    /// Creates the encoder for a mirror of objects.
     pub fn new(spec: &MirrorSpec) -> Self {
         Self(match spec.id.encoding.format {
             Format::Json => Layout::json(spec),
@@ -43,8 +46,18 @@ impl EventEncoder {
         })
     }
 
+    /// Creates the encoder for one watch of a Table mirror.
+    pub(crate) fn for_table(facts: &MirrorFacts) -> Self {
+        Self(Layout::Table(TableEvents::new(facts)))
+    }
+
+    /// Whether watches can share encoded events. A Table depends on the time, and on whether it comes first.
+    pub(super) fn is_shareable(&self) -> bool {
+        !matches!(self.0, Layout::Table(_))
+    }
+
     /// Encodes a batch of events.
-    pub(super) fn events(&self, events: &[InterestEvent]) -> Segments {
+    pub(super) fn events(&mut self, events: &[InterestEvent]) -> Segments {
         let mut chunk = Segments::default();
         self.push(events.iter().map(|event| (event.kind, &*event.object)), &mut chunk);
         chunk
@@ -52,11 +65,11 @@ impl EventEncoder {
 
     /// Appends encoded events to `to`.
     pub(super) fn push<'a>(
-        &self,
+        &mut self,
         events: impl ExactSizeIterator<Item = (EventKind, &'a Object)>,
         to: &mut Segments,
     ) {
-        match &self.0 {
+        match &mut self.0 {
             Layout::Json { type_meta, skip } => {
                 for (kind, object) in events {
                     to.push(Bytes::from_static(match kind {
@@ -73,23 +86,19 @@ impl EventEncoder {
                 let mut frames =
                     PrefixedBatch::with_capacity(events.len(), envelope.len() + MAX_EVENT_HEADER);
                 for (kind, object) in events {
-                    let kind = match kind {
-                        EventKind::Added => "ADDED",
-                        EventKind::Modified => "MODIFIED",
-                        EventKind::Deleted => "DELETED",
-                    };
-                    push_header(frames.header(), kind, envelope, object.bytes().len());
+                    push_header(frames.header(), watch_kind(kind).as_str(), envelope, object.bytes().len());
                     frames.part(object.bytes().clone());
                 }
                 frames.push(UNKNOWN_TAIL, to);
             }
+            Layout::Table(table) => table.push(events.map(|(kind, row)| (watch_kind(kind), row)), to),
         }
     }
 
-    /// Encodes a BOOKMARK event.
-    pub(super) fn bookmark_event(&self, object: Vec<u8>) -> Segments {
+    /// Encodes a BOOKMARK event, given the object that the bookmark template makes for `at`.
+    pub(super) fn bookmark_event(&mut self, at: ResourceVersion, object: Vec<u8>) -> Segments {
         let mut segments = Segments::default();
-        match &self.0 {
+        match &mut self.0 {
             Layout::Json { .. } => {
                 segments.push(Bytes::from_static(br#"{"type":"BOOKMARK","object":"#));
                 segments.push(object.into());
@@ -101,6 +110,7 @@ impl EventEncoder {
                 frame.part(object.into());
                 frame.push(UNKNOWN_TAIL, &mut segments);
             }
+            Layout::Table(table) => segments.push(table.bookmark(at, &object)),
         }
         segments
     }
@@ -108,7 +118,7 @@ impl EventEncoder {
     /// Encodes the ERROR event that ends a watch.
     pub(super) fn error(&self, status: &Status) -> Bytes {
         match &self.0 {
-            Layout::Json { .. } => status.to_watch_line().into(),
+            Layout::Json { .. } | Layout::Table(_) => status.to_watch_line().into(),
             Layout::Protobuf { .. } => status.to_watch_frame().into(),
         }
     }
@@ -123,6 +133,14 @@ impl Layout {
             }
             JsonLayout::Alphabetical => Self::Json { type_meta: Bytes::new(), skip: 0 },
         }
+    }
+}
+
+fn watch_kind(kind: EventKind) -> WatchKind {
+    match kind {
+        EventKind::Added => WatchKind::Added,
+        EventKind::Modified => WatchKind::Modified,
+        EventKind::Deleted => WatchKind::Deleted,
     }
 }
 
@@ -179,7 +197,10 @@ mod tests {
         let object = b"\x0a\x15\x0a\0\x12\0\x1a\0\"\0*\0\x32\x0512345\x38\0\x42\0";
         let expected = b"\0\0\0\x40\x0a\x08BOOKMARK\x12\x34\x0a\x32k8s\0\x0a\x0f\x0a\x02v1\x12\x09ConfigMap\
             \x12\x17\x0a\x15\x0a\0\x12\0\x1a\0\"\0*\0\x32\x0512345\x38\0\x42\0\x1a\0\"\0";
-        assert_eq!(bytes(frames().bookmark_event(object.to_vec())), &expected[..]);
+        assert_eq!(
+            bytes(frames().bookmark_event(ResourceVersion::new(12_345), object.to_vec())),
+            &expected[..]
+        );
     }
 
     #[test]

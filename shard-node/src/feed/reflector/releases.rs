@@ -74,6 +74,8 @@ impl Reflector {
         let position = self.feed.with_ring(Ring::highest_subscriber_position).unwrap_or_default().max(after);
         let digest = match prerequisite {
             ReleasePrerequisite::Nothing => None,
+            // The digest does not cover the column definitions, and only a list renews them.
+            ReleasePrerequisite::Imprint if self.spec.id.is_table() => None,
             ReleasePrerequisite::Imprint => {
                 compute_digest(connection, &self.spec, release, position, self.timeouts.answer).await?
             }

@@ -29,7 +29,7 @@ pub(crate) struct EventBatch {
     bytes: Bytes,
 }
 
-/// The reason why a BOOKMARK or ERROR event cannot be decoded.
+/// The reason why a BOOKMARK event, an ERROR event or a row cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum UnreadableEvent {
     /// Invalid JSON.
