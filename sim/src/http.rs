@@ -13,6 +13,7 @@ mod response;
 mod reviews;
 mod route;
 mod server;
+mod table;
 mod watch;
 mod writes;
 

@@ -3,10 +3,10 @@
 //! It reimplements kube-apiserver's behavior independently of weir's store, so that a bug in one cannot mask
 //! a bug in the other. [`Cluster`] is the synchronous state, without tokio; [`Sim`] adds a lock and HTTP.
 //!
-//! Unsupported features are rejected as kube-apiserver rejects unknown ones: protobuf, YAML and Table
-//! responses, patches other than merge patches, and server-side apply. Shard selectors are ignored, as with
-//! the feature gate off. There is no admission, defaulting or controller: objects are stored as written, and
-//! their namespace must exist.
+//! Unsupported features are rejected as kube-apiserver rejects unknown ones: protobuf and YAML responses,
+//! Tables other than those of pods, patches other than merge patches, and server-side apply. Shard selectors
+//! are ignored, as with the feature gate off. There is no admission, defaulting or controller: objects are
+//! stored as written, and their namespace must exist.
 
 mod catalog;
 mod churn;

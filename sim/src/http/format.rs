@@ -1,4 +1,4 @@
-//! Content negotiation and encoding: compact or pretty JSON, of full objects or metadata only.
+//! Content negotiation and encoding: compact or pretty JSON, of full objects, metadata only or Tables.
 //!
 //! Errors are negotiated separately: a client that accepts only metadata gets them pretty-printed.
 
@@ -8,6 +8,7 @@ use weir_core::query::Query;
 use weir_core::status::Details;
 use weir_core::{ResourceVersion, Status};
 
+use super::table::{self, Included};
 use crate::catalog::ResourceInfo;
 use crate::json::{Node, object};
 use crate::object::Object;
@@ -31,6 +32,8 @@ pub(crate) enum View {
     Metadata,
     /// `PartialObjectMetadataList`, for a list.
     MetadataList,
+    /// A Table, for pods.
+    Table(Included),
 }
 
 /// How JSON is laid out.
@@ -69,7 +72,13 @@ impl ResponseFormat {
             let status = Status::new(406, "NotAcceptable", NOT_ROUTED);
             return Err(Status { details: Some(Details::default()), ..status });
         }
-        let view = clauses.iter().find_map(|clause| clause.view);
+        let view = clauses.iter().find_map(|clause| match clause.view? {
+            View::Table(_) if &*info.gvr.resource != "pods" => None,
+            View::Table(_) if query.get("includeObject") == Some("Object") => {
+                Some(View::Table(Included::Object))
+            }
+            view => Some(view),
+        });
         let view = view.ok_or_else(|| Status::new(406, "NotAcceptable", NOT_ACCEPTABLE))?;
         Ok(Self { view, ..plain })
     }
@@ -85,6 +94,9 @@ impl ResponseFormat {
             (View::Whole, Layout::Compact) => format!("{}\n", String::from_utf8_lossy(object.bytes())),
             (View::Whole, Layout::Pretty) => object.tree().to_pretty(),
             (View::Metadata | View::MetadataList, layout) => layout.text(&object.metadata_only()),
+            (View::Table(included), layout) => {
+                layout.text(&table::of_one(&object.tree(), included.of(object)))
+            }
         }
     }
 
@@ -93,6 +105,13 @@ impl ResponseFormat {
         let text = match self.view {
             View::Whole => whole_list(info, page),
             View::Metadata | View::MetadataList => metadata_list(page).to_text(),
+            View::Table(included) => {
+                let rows = page.items.iter().map(|pod| table::row(&pod.tree(), included.of(pod)));
+                // In a Table, the newer release has another column instead.
+                let mut metadata = list_metadata(page);
+                metadata.remove("summary");
+                table::table(metadata, rows.collect(), page.says_more).to_text()
+            }
         };
         match self.layout {
             Layout::Compact => text + "\n",
@@ -114,13 +133,14 @@ impl ResponseFormat {
         }
         let api_version = Node::from(info.gvr.api_version());
         let kind = Node::from(info.kind.as_str());
+        let partial = object([
+            ("kind", Node::from("PartialObjectMetadata")),
+            ("apiVersion", Node::from("meta.k8s.io/v1")),
+            ("metadata", metadata.clone()),
+        ]);
         match self.view {
-            View::Metadata | View::MetadataList => object([
-                ("kind", Node::from("PartialObjectMetadata")),
-                ("apiVersion", Node::from("meta.k8s.io/v1")),
-                ("metadata", metadata),
-            ])
-            .to_text(),
+            View::Metadata | View::MetadataList => partial.to_text(),
+            View::Table(_) => table::of_one(&partial, partial.clone()).to_text(),
             View::Whole if info.is_custom() => {
                 metadata.sort_deep();
                 object([("apiVersion", api_version), ("kind", kind), ("metadata", metadata)]).to_text()
@@ -139,6 +159,7 @@ impl ResponseFormat {
         match self.view {
             View::Whole => String::from_utf8_lossy(object.bytes()).into_owned(),
             View::Metadata | View::MetadataList => object.metadata_only().to_text(),
+            View::Table(included) => table::of_one(&object.tree(), included.of(object)).to_text(),
         }
     }
 }
@@ -290,6 +311,7 @@ impl Clause {
             None => Some(View::Whole),
             Some("PartialObjectMetadata") if is_meta => Some(View::Metadata),
             Some("PartialObjectMetadataList") if is_meta => Some(View::MetadataList),
+            Some("Table") if is_meta => Some(View::Table(Included::Metadata)),
             Some(_) => None,
         };
         let known = ["application/json", "application/yaml", "application/vnd.kubernetes.protobuf", "*/*"];

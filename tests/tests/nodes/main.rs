@@ -56,6 +56,7 @@ mod scenarios {
     pub(crate) mod shards;
     pub(crate) mod slow_clients;
     pub(crate) mod stream;
+    pub(crate) mod tables;
     pub(crate) mod ticks;
     pub(crate) mod upgrades;
     pub(crate) mod watcher;

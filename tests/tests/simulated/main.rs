@@ -75,6 +75,8 @@ mod slow_clients;
 #[cfg(test)]
 mod stream;
 #[cfg(test)]
+mod tables;
+#[cfg(test)]
 mod ticks;
 #[cfg(test)]
 mod upgrades;

@@ -126,7 +126,7 @@ async fn sh02_unsupported_requests_with_a_selector_get_406() {
     let world = World::start(75).await;
     let mark = world.mark();
     for accept in [
-        "application/json;as=Table;v=v1;g=meta.k8s.io",
+        "application/json;as=Table;v=v1beta1;g=meta.k8s.io",
         "application/vnd.kubernetes.protobuf",
         "application/yaml",
         "application/json;as=PartialObjectMetadataList;v=v1beta1;g=meta.k8s.io",
