@@ -11,7 +11,7 @@ use weir_daemon::peer::{Caller, PeerTls};
 use weir_proxy::audit::file::LogFile;
 use weir_proxy::audit::webhook::Webhook;
 use weir_proxy::audit::{Audit, Sink};
-use weir_proxy::auth::{Authorizer, RbacReader, RecheckLimits, Rechecks};
+use weir_proxy::auth::{Authorizer, PodReader, RbacReader, RecheckLimits, Rechecks};
 use weir_proxy::drain::Drain;
 use weir_proxy::handler::Proxy;
 use weir_proxy::metrics::MirrorMetrics;
@@ -70,7 +70,7 @@ pub(crate) async fn serve_clients(
     let audit = start_audit(process, &listen.audit).await?;
     // After the last usage error, so that no connection warning precedes its message.
     crate::version_check::spawn(&upstream, lifecycle);
-    let authorizer = start_authorizer(process, listen, &upstream);
+    let authorizer = start_authorizer(process, listen, &upstream, &mirrors);
     let proxy = Proxy::new(mirrors, authorizer, passthrough, drain.clone());
     let proxy =
         Arc::new(proxy.with_memory_pressure(memory_pressure).with_client_limits(limiter).with_audit(audit));
@@ -175,11 +175,17 @@ async fn start_audit(process: &Process, arguments: &AuditArguments) -> Result<Au
     Ok(audit)
 }
 
-/// Builds the authorizer and spawns the task that reauthorizes open watches.
-fn start_authorizer(process: &Process, listen: &ListenArguments, upstream: &Upstream) -> Authorizer {
+/// Builds the authorizer and spawns the task that reads its inputs and reauthorizes open watches.
+fn start_authorizer(
+    process: &Process,
+    listen: &ListenArguments,
+    upstream: &Upstream,
+    mirrors: &Arc<Mirrors>,
+) -> Authorizer {
     let limits = RecheckLimits { unanswered: listen.authorization.recheck_limit, ..RecheckLimits::default() };
     let authorizer = Authorizer::new(upstream.clone())
         .with_recheck_limits(limits)
+        .with_upstream_authorizers(listen.authorization.upstream_authorizers)
         .with_audit_policy(listen.audit.audited());
     process.metrics.with_registry(|registry| authorizer.register(registry));
     let rechecks = Rechecks::new(authorizer.clone(), listen.authorization.recheck_rate).run();
@@ -187,5 +193,7 @@ fn start_authorizer(process: &Process, listen: &ListenArguments, upstream: &Upst
     process
         .lifecycle
         .spawn_until_shutdown("reauthorization", Box::pin(async { tokio::join!(rechecks, rbac) }));
+    let pods = PodReader::new(mirrors.clone(), &authorizer).run();
+    process.lifecycle.spawn_until_shutdown("pods for authorization", Box::pin(pods));
     authorizer
 }

@@ -1,14 +1,23 @@
-//! Authorization of reads. [`authorize`] sends upstream an access review for the caller and returns a
-//! [`Permit`]. Handlers require a permit, so no path serves data unchecked.
+//! Authorization of reads. [`authorize`] asks the local authorizer, or else sends upstream an access review
+//! for the caller, and returns a [`Permit`]. Handlers require a permit, so no path serves data unchecked.
 //!
 //! [`authorize`]: Authorizer::authorize
 
+mod attributes;
+mod bound_token;
 mod caller;
 pub mod certificate;
+mod chain;
+mod cross_check;
 pub mod decisions;
 mod grants;
 mod identity;
+mod local;
+mod local_reads;
+mod pod_reader;
+mod pods;
 mod rbac;
+mod reader;
 mod recheck;
 mod review;
 mod review_limit;
@@ -32,13 +41,17 @@ use weir_upstream::{ClientIdentity, ReviewResponse, Upstream};
 use crate::audited::AuditPolicy;
 
 use self::caller::Caller;
+pub use self::chain::{InvalidUpstreamAuthorizers, UpstreamAuthorizers};
+use self::cross_check::CrossChecks;
 use self::decisions::{CallerKey, DecisionCache, DecisionKey, DecisionSource, ReviewOutcome, ReviewResult};
 pub use self::decisions::{DecisionLimits, DecisionMetrics};
 pub use self::grants::{RecheckLimits, WatchGrant};
 use self::grants::{RecheckMetrics, RevocationCause, WatchGrants};
 pub use self::identity::Identity;
-use self::identity::{IdentityCache, LookupFailed};
-pub use self::rbac::RbacReader;
+use self::identity::{Authentication, IDENTITY_TTL, IdentityCache, LookupFailed};
+use self::local::LocalAuthorizer;
+pub use self::pod_reader::PodReader;
+pub use self::reader::RbacReader;
 pub use self::recheck::Rechecks;
 use self::review::ResourceAttributes;
 use self::review_limit::{ReviewLimiter, ReviewPermit};
@@ -51,11 +64,13 @@ const FORBIDDEN_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub struct Permit {
     key: DecisionKey,
-    /// When upstream made the decision.
+    /// When the decision was made.
     allowed_at: Instant,
     caller: Caller,
     /// The review's reason, if the resource is audited.
     reason: Option<Arc<str>>,
+    /// The identity behind a local decision.
+    authentication: Option<Arc<Authentication>>,
 }
 
 /// The reason why a request has no permit. Except for `Crowded`, the request is passed through.
@@ -91,6 +106,8 @@ pub struct Authorizer {
     decisions: DecisionCache,
     decision_metrics: DecisionMetrics,
     identities: IdentityCache,
+    local: Arc<LocalAuthorizer>,
+    cross_checks: Arc<CrossChecks>,
     limiter: ReviewLimiter,
     /// The resources for which review reasons are kept.
     audit_policy: Option<AuditPolicy>,
@@ -127,7 +144,7 @@ impl Permit {
 }
 
 impl Authorizer {
-    /// Creates an authorizer with default limits.
+    /// Creates an authorizer with default limits that decides nothing locally.
     pub fn new(upstream: Upstream) -> Self {
         let decision_metrics = DecisionMetrics::default();
         Self {
@@ -135,6 +152,8 @@ impl Authorizer {
             decisions: DecisionCache::new(DecisionLimits::default(), decision_metrics.clone()),
             decision_metrics,
             identities: IdentityCache::new(),
+            local: Arc::new(LocalAuthorizer::new(UpstreamAuthorizers::None)),
+            cross_checks: Arc::default(),
             limiter: ReviewLimiter::new(),
             audit_policy: None,
             grants: Arc::new(WatchGrants::new(RecheckLimits::default())),
@@ -147,6 +166,13 @@ impl Authorizer {
     #[must_use]
     pub fn with_decision_limits(self, limits: DecisionLimits) -> Self {
         Self { decisions: DecisionCache::new(limits, self.decision_metrics.clone()), ..self }
+    }
+
+    /// Sets the authorizers that weir may evaluate itself. It does so only while an [`RbacReader`] runs, and
+    /// [`Rechecks`] sends the cross-checks.
+    #[must_use]
+    pub fn with_upstream_authorizers(self, authorizers: UpstreamAuthorizers) -> Self {
+        Self { local: Arc::new(LocalAuthorizer::new(authorizers)), ..self }
     }
 
     /// Keeps review reasons for the audited resources.
@@ -164,13 +190,20 @@ impl Authorizer {
     /// Registers the metrics.
     pub fn register(&self, registry: &mut Registry) {
         self.decision_metrics.register(registry);
+        self.local.register(registry);
         self.recheck_metrics.register(&self.grants, registry);
     }
 
-    /// Authorizes a request from the cache or by an access review. Only an explicit allow yields a permit.
+    /// Authorizes a request locally, from the cache or by an access review. Only an explicit allow yields a
+    /// permit.
     pub async fn authorize(&self, parts: &Parts, info: &RequestInfo) -> Result<Permit, NoPermit> {
         let caller = Caller::of(parts)?;
         let key = self.decisions.key(&(&caller, ResourceAttributes::of(info)));
+        if !self.local.chain().is_none()
+            && let Some(permit) = self.authorize_locally(key, &caller, parts, info).boxed().await?
+        {
+            return Ok(permit);
+        }
         let caller_key = || self.decisions.caller_key(&caller);
         let verdict = match self.decisions.cached(key, caller_key).await {
             Some(verdict) => verdict,
@@ -184,9 +217,13 @@ impl Authorizer {
             }
         };
         match verdict.reviewed {
-            ReviewOutcome::Allowed => {
-                Ok(Permit { key, allowed_at: verdict.at, caller, reason: verdict.reason })
-            }
+            ReviewOutcome::Allowed => Ok(Permit {
+                key,
+                allowed_at: verdict.at,
+                caller,
+                reason: verdict.reason,
+                authentication: None,
+            }),
             ReviewOutcome::Denied | ReviewOutcome::DeniedNow => Err(NoPermit::Denied),
             ReviewOutcome::Undecided if !self.forbidden_warning.covers(&caller) => Err(NoPermit::Undecided),
             ReviewOutcome::Undecided | ReviewOutcome::Unreachable => Err(NoPermit::Unasked),
@@ -209,6 +246,13 @@ impl Authorizer {
         if self.decisions.is_revoked_since(caller_key, *allowed_at) {
             self.record_revoked(usize::from(grant.revoke()), RevocationCause::Denied);
         }
+        if let Some(read) = self.local_attributes(info) {
+            self.grants.set_attributes(*key, read);
+            if let Some(authentication) = &permit.authentication {
+                self.grants.set_authentication(caller_key, authentication.clone());
+            }
+            self.reevaluate(caller_key, Some(*key));
+        }
         grant
     }
 
@@ -216,7 +260,7 @@ impl Authorizer {
     /// the last known identity, so that a cached decision also serves audited resources.
     pub async fn identity(&self, permit: &Permit) -> Option<Arc<Identity>> {
         let caller_key = self.decisions.caller_key(&permit.caller);
-        let last_known = self.identities.last_known(caller_key).await;
+        let last_known = self.identities.last(caller_key).await.and_then(|known| known.identity.clone());
         tokio::select! {
             biased;
             identity = self.lookup_identity(caller_key, &permit.caller) => {
@@ -303,7 +347,7 @@ impl Authorizer {
         if review::is_from_gateway(&response) {
             return Err(ReviewOutcome::Unreachable);
         }
-        self.on_status(caller, response.status);
+        self.on_status(caller, response.status).await;
         Ok(response)
     }
 
@@ -321,14 +365,15 @@ impl Authorizer {
         }
     }
 
-    /// Handles upstream's status for a credential. A 401 evicts all its decisions and revokes all its watch
-    /// grants.
-    fn on_status(&self, caller: &Caller, status: StatusCode) {
+    /// Handles upstream's status for a credential. A 401 evicts its identity and decisions, and revokes all
+    /// its watch grants.
+    async fn on_status(&self, caller: &Caller, status: StatusCode) {
         if status == StatusCode::UNAUTHORIZED {
             let caller_key = self.decisions.caller_key(caller);
             // Evict before ending watches, so that a client that reconnects immediately gets no cached allow.
             self.decisions.revoke(caller_key);
             self.record_revoked(self.grants.revoke_caller(caller_key), RevocationCause::Denied);
+            self.identities.evict(caller_key).await;
         }
     }
 
@@ -339,26 +384,41 @@ impl Authorizer {
         }
     }
 
-    /// The caller's identity, cached.
+    /// The caller's identity, cached for longer than a decision may rest on it.
     async fn lookup_identity(&self, caller_key: CallerKey, caller: &Caller) -> Option<Arc<Identity>> {
+        self.authenticate(caller_key, caller, IDENTITY_TTL).await.ok()?.identity.clone()
+    }
+
+    /// Authenticates a caller, unless that was done within `max_age` or its token is still bound to its pod.
+    async fn authenticate(
+        &self,
+        caller_key: CallerKey,
+        caller: &Caller,
+        max_age: Duration,
+    ) -> Result<Arc<Authentication>, LookupFailed> {
         let token = match caller {
             Caller::Token(token) => token,
-            Caller::User(user) => return Some(user.identity()),
+            Caller::User(user) => return Ok(Authentication::of_certificate(user.identity(), Instant::now())),
         };
         let lookup = async {
-            let response = self
-                .upstream
-                .self_subject_review(token, caller.affinity())
-                .await
-                .map_err(|_| LookupFailed)?;
-            self.on_status(caller, response.status);
-            match response {
-                response if response.status.is_success() => Ok(Identity::of_review(&response.body)),
-                response if response.status.is_client_error() && response.status.as_u16() != 429 => Ok(None),
-                _ => Err(LookupFailed),
-            }
+            let sent_at = Instant::now();
+            let response = self.upstream.self_subject_review(token, caller.affinity()).await;
+            let response = response.map_err(|_| LookupFailed)?;
+            self.on_status(caller, response.status).await;
+            let identity = match response.status {
+                status if status.is_success() => Identity::of_review(&response.body),
+                status if status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS => None,
+                _ => return Err(LookupFailed),
+            };
+            Ok(Authentication::of_token(token, identity, sent_at))
         };
-        self.identities.get_or_lookup(caller_key, || lookup.boxed()).await
+        let is_usable = |known: &Authentication| {
+            let is_revoked =
+                known.identity.is_some() && self.decisions.is_revoked_since(caller_key, known.sent_at);
+            !is_revoked
+                && (known.sent_at.elapsed() < max_age || self.local.is_still_bound(known, Instant::now()))
+        };
+        self.identities.get_or_lookup(caller_key, is_usable, || lookup.boxed()).await
     }
 }
 

@@ -4,10 +4,11 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use clap::Args;
+use weir_proxy::auth::UpstreamAuthorizers;
 
 use crate::args::parse;
 
-/// Options for reauthorizing open watches.
+/// Options for authorizing reads and reauthorizing open watches.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AuthorizationArguments {
     /// Access reviews per second for reauthorizing open watches. A full round takes the number of distinct
@@ -17,4 +18,8 @@ pub(crate) struct AuthorizationArguments {
     /// End an open watch after its reauthorization has failed to get a decision for this long.
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse::duration)]
     pub(crate) recheck_limit: Duration,
+    /// The authorizers that the apiserver's chain begins with, which weir then evaluates itself: auto (read
+    /// /flagz), none (review every read), RBAC or Node,RBAC. Name them only if no webhook precedes them.
+    #[arg(long, value_name = "AUTHORIZERS", default_value = "auto")]
+    pub(crate) upstream_authorizers: UpstreamAuthorizers,
 }

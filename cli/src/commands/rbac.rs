@@ -24,6 +24,10 @@ pub(crate) struct RbacArguments {
     /// Bind the role for serving clients (`weir proxy` or `weir serve`) to this service account.
     #[arg(long, value_name = "NAMESPACE:NAME")]
     proxy_service_account: Option<ServiceAccount>,
+    /// Add the optional role weir-local-authorization, with which weir decides most reads without an access
+    /// review. It is bound to --proxy-service-account.
+    #[arg(long)]
+    local_authorization: bool,
 }
 
 /// The subject of a role binding.
@@ -65,7 +69,9 @@ pub(crate) fn rbac(arguments: &RbacArguments) {
     let mirrored: BTreeSet<GroupResource> = named.map(|name| GroupResource::parse(name)).collect();
     let RbacArguments { service_account, proxy_service_account, .. } = arguments;
     let reads = shard_roles(&mirrored).into_iter().map(|role| (role, service_account));
-    let all = reads.chain([(proxy_role(&mirrored), proxy_service_account)]);
+    let local = arguments.local_authorization.then(local_authorization_role);
+    let serves = std::iter::once(proxy_role(&mirrored)).chain(local);
+    let all = reads.chain(serves.map(|role| (role, proxy_service_account)));
     let manifests = all.flat_map(|(role, account)| {
         let binding = account.as_ref().map(|account| binding(&role, account));
         std::iter::once(role.to_string()).chain(binding)
@@ -210,6 +216,18 @@ fn proxy_role(mirrored: &BTreeSet<GroupResource>) -> Role {
     ];
     let rules = discovery_rules(mirrored).into_iter().chain(authorization_rules);
     Role { name: "weir-proxy", rules: rules.collect() }
+}
+
+/// The role for local authorization, which also needs the RBAC objects that `weir-proxy` may read.
+fn local_authorization_role() -> Role {
+    let flagz = Rule {
+        reason: "Shows whether the apiserver's authorizers begin with Node and RBAC.",
+        target: RuleTarget::Paths(vec!["/flagz".to_owned()]),
+        verbs: &["get"],
+    };
+    let reason = "Shows that a pod-bound token is still valid, without asking the apiserver.";
+    let accounts = Rule { verbs: &["list", "watch"], ..get_rule(reason, "", "serviceaccounts", Vec::new()) };
+    Role { name: "weir-local-authorization", rules: vec![flagz, accounts] }
 }
 
 fn discovery_paths(groups: &BTreeSet<&str>) -> Vec<String> {

@@ -102,6 +102,8 @@ struct CacheEntry {
     reason: Option<Arc<str>>,
     last_outcome: ReviewOutcome,
     last_review_at: Instant,
+    /// The local authorizer made the decision. It is used only if the next review finds upstream unreachable.
+    is_local: bool,
 }
 
 /// An allow or a denial by upstream.
@@ -118,12 +120,23 @@ impl Default for DecisionLimits {
     }
 }
 
+impl CallerKey {
+    /// The key under which the caller's periodic authentication is queued among reviews.
+    pub(super) fn authentication_key(self) -> DecisionKey {
+        DecisionKey(self.0)
+    }
+}
+
 impl DecisionCache {
     /// Creates an empty cache.
     pub fn new(limits: DecisionLimits, metrics: DecisionMetrics) -> Self {
         let cache = Cache::builder().max_capacity(MAX_DECISIONS).time_to_live(limits.outage).build();
         let revoked = RevokedCallers::new();
         Self { cache, hashers: [RandomState::new(), RandomState::new()], limits, metrics, revoked }
+    }
+
+    pub(super) fn limits(&self) -> DecisionLimits {
+        self.limits
     }
 
     /// Hashes a caller and request attributes into a cache key.
@@ -181,6 +194,24 @@ impl DecisionCache {
     /// Whether the key was reviewed within the outage grace period.
     pub(super) fn has(&self, key: DecisionKey) -> bool {
         self.cache.contains_key(&key)
+    }
+
+    /// Whether a recent review makes another one unnecessary.
+    pub(super) async fn has_verdict(&self, key: DecisionKey) -> bool {
+        self.cache.get(&key).await.is_some_and(|entry| entry.current_verdict(&self.limits).is_some())
+    }
+
+    /// Keeps an allow of the local authorizer for an outage.
+    pub(super) async fn record_local_allow(&self, key: DecisionKey, at: Instant) {
+        let entry = CacheEntry {
+            decision: Some(Decision { is_allowed: true, at }),
+            allow_sent_at: Some(at),
+            reason: None,
+            last_outcome: ReviewOutcome::Allowed,
+            last_review_at: at,
+            is_local: true,
+        };
+        self.cache.insert(key, entry).await;
     }
 
     /// Caches the result of a reauthorization. Its reason is kept only if the entry is new or already had
@@ -253,7 +284,9 @@ impl CacheEntry {
         let is_allowed = outcome == ReviewOutcome::Allowed;
         let is_decided = !matches!(outcome, ReviewOutcome::Undecided | ReviewOutcome::Unreachable);
         match previous {
-            Some(previous) if !is_decided => Self { last_outcome: outcome, last_review_at: now, ..previous },
+            Some(previous) if !is_decided => {
+                Self { last_outcome: outcome, last_review_at: now, is_local: false, ..previous }
+            }
             previous => Self {
                 decision: is_decided.then_some(Decision { is_allowed, at: now }),
                 allow_sent_at: is_allowed.then_some(sent_at),
@@ -261,6 +294,7 @@ impl CacheEntry {
                 reason: reason.or(previous.and_then(|entry| entry.reason)).filter(|_| is_allowed),
                 last_outcome: outcome,
                 last_review_at: now,
+                is_local: false,
             },
         }
     }
@@ -289,6 +323,7 @@ impl CacheEntry {
         };
         let at = self.last_review_at;
         match self.last_outcome {
+            _ if self.is_local => None,
             ReviewOutcome::Allowed | ReviewOutcome::Denied => decision_within(limits.allowed, limits.denied),
             ReviewOutcome::DeniedNow => None,
             _ if at.elapsed() >= limits.unanswered => None,

@@ -4,15 +4,18 @@
 //! Watches with the same caller and attributes share one review per round. Reviews affected by an RBAC change
 //! go first, then identity lookups for new callers, so that changes can be matched to them. Every fourth
 //! request is reserved for the periodic round. Within each queue, callers are served round-robin.
+//!
+//! Watches that the local authorizer allows need no review. At most their token is authenticated in the round.
 
 mod change;
+mod local;
 mod metrics;
 mod queue;
 mod state;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -24,11 +27,11 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 pub(super) use self::change::{RbacChange, Subject};
+pub(super) use self::local::{Credential, LocalGrant};
 pub(super) use self::metrics::RecheckMetrics;
 use self::state::{CallerGrants, Due, SharedReview, State};
 use super::caller::Caller;
 use super::decisions::{CallerKey, DecisionKey, ReviewOutcome};
-use super::identity::Identity;
 
 /// The time for upstream's authorizer to see an RBAC change. Earlier decisions may be outdated.
 const RBAC_SETTLE_TIME: Duration = Duration::from_secs(3);
@@ -70,6 +73,8 @@ pub(super) enum Step {
     Review(DueReview),
     /// Look up this caller's identity.
     Identify(CallerKey, Caller),
+    /// Authenticate this caller again, which confirms all its local grants.
+    Authenticate(CallerKey, Caller),
     /// Nothing is due until this time.
     Wait(Instant),
     /// Nothing is scheduled.
@@ -149,6 +154,7 @@ impl WatchGrants {
                 caller_key,
                 review,
                 namespace,
+                read: None,
                 allowed_at,
                 due,
                 is_affected_by_change,
@@ -159,7 +165,7 @@ impl WatchGrants {
             let State { callers, unidentified, .. } = &mut *state;
             let new_caller = || {
                 unidentified.insert(caller_key);
-                CallerGrants { caller: caller.to_stored(), identity: None, keys: HashSet::new() }
+                CallerGrants::new(caller.to_stored())
             };
             callers.entry(caller_key).or_insert_with(new_caller).keys.insert(key);
             drop(state);
@@ -220,13 +226,6 @@ impl WatchGrants {
     /// Revokes all grants of a caller that got a 401. Returns the number of watches ended.
     pub(super) fn revoke_caller(&self, caller_key: CallerKey) -> usize {
         self.state.lock().remove_caller(caller_key)
-    }
-
-    /// Records a caller's identity.
-    pub(super) fn set_identity(&self, caller_key: CallerKey, identity: Arc<Identity>) {
-        if let Some(grants) = self.state.lock().callers.get_mut(&caller_key) {
-            grants.identity = Some(identity);
-        }
     }
 
     /// Marks as urgent the reviews of callers that an RBAC change affects, or whose identity is unknown.

@@ -1,26 +1,39 @@
-//! The cache of caller identities, from SelfSubjectReviews.
+//! Caller identities, and the cache of SelfSubjectReviews.
 //!
-//! An identity never authorizes anything. It determines which watches an RBAC change affects, whose denials
-//! are not cached, and the user in the audit log.
+//! The local authorizer decides by a current identity. An older one still determines which watches an RBAC
+//! change affects, whose denials are not cached, and the user in the audit log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures_util::future::BoxFuture;
+use http::HeaderValue;
 use moka::future::Cache;
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
+use super::bound_token::{self, BoundToken};
 use super::decisions::CallerKey;
 
-/// The capacity of each of the two caches, which share their identities: 10,000 × ~600 bytes ≈ 6 MB, at worst
-/// twice that.
-const MAX_IDENTITIES: u64 = 10_000;
-/// The lifetime of a cached identity. It rarely changes and never decides access.
-const TTL: Duration = Duration::from_secs(60);
-/// How long an identity is kept for an upstream outage: its normal lifetime plus a decision's default grace
+/// The cache's capacity: 50,000 × ~1.5 KB ≈ 75 MB for pod-bound tokens. An evicted caller is looked up again.
+const MAX_IDENTITIES: u64 = 50_000;
+/// The age up to which an identity is used where it does not decide access.
+pub(super) const IDENTITY_TTL: Duration = Duration::from_secs(60);
+/// How long an identity is kept for an upstream outage: its longest lifetime plus a decision's default grace
 /// period.
-const OUTAGE_TTL: Duration = Duration::from_secs(360);
+const OUTAGE_TTL: Duration = bound_token::MAX_LIFETIME.saturating_add(Duration::from_secs(300));
+/// How long a lookup that its callers have abandoned can still be shared.
+const SHARING_TTL: Duration = Duration::from_secs(1);
+const POD_UID: &str = "authentication.kubernetes.io/pod-uid";
+/// The extra attributes that are known not to restrict a user.
+const KNOWN_EXTRA: [&str; 5] = [
+    "authentication.kubernetes.io/credential-id",
+    "authentication.kubernetes.io/node-name",
+    "authentication.kubernetes.io/node-uid",
+    "authentication.kubernetes.io/pod-name",
+    POD_UID,
+];
 /// The group of kubelets, whose permissions change with the pods bound to them.
 const NODES_GROUP: &str = "system:nodes";
 
@@ -41,6 +54,17 @@ pub struct Identity {
     pub extra: BTreeMap<String, Vec<String>>,
 }
 
+/// The result of authenticating a credential.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Authentication {
+    /// `None` if upstream refused to name the caller.
+    pub(super) identity: Option<Arc<Identity>>,
+    /// When the SelfSubjectReview was sent, or the certificate verified.
+    pub(super) sent_at: Instant,
+    /// The token's bindings, if it is pod-bound.
+    pub(super) bound: Option<BoundToken>,
+}
+
 /// The SelfSubjectReview failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct LookupFailed;
@@ -48,8 +72,9 @@ pub(super) struct LookupFailed;
 /// The identity cache. Clones share it.
 #[derive(Clone, Debug)]
 pub(super) struct IdentityCache {
-    fresh: Cache<CallerKey, Option<Arc<Identity>>>,
-    last_known: Cache<CallerKey, Option<Arc<Identity>>>,
+    known: Cache<CallerKey, Arc<Authentication>>,
+    /// Lets concurrent lookups share one review.
+    in_flight: Cache<CallerKey, Arc<Authentication>>,
 }
 
 #[derive(Deserialize)]
@@ -75,42 +100,84 @@ impl Identity {
     pub(super) fn is_node(&self) -> bool {
         self.groups.iter().any(|group| group == NODES_GROUP)
     }
+
+    /// Whether an authenticator has attached an attribute whose effect weir does not know.
+    pub(super) fn has_unknown_extra(&self) -> bool {
+        self.extra.keys().any(|key| !KNOWN_EXTRA.contains(&key.as_str()))
+    }
+}
+
+impl Authentication {
+    /// The authentication of a certificate that weir has just verified.
+    pub(super) fn of_certificate(identity: Arc<Identity>, now: Instant) -> Arc<Self> {
+        Arc::new(Self { identity: Some(identity), sent_at: now, bound: None })
+    }
+
+    /// Upstream's response about the token in `header`. The token counts as pod-bound only if that response
+    /// names the account and the pod of its claims.
+    pub(super) fn of_token(header: &HeaderValue, identity: Option<Identity>, sent_at: Instant) -> Self {
+        let bound = identity.as_ref().and_then(|user| {
+            let pod_uid = user.extra.get(POD_UID)?.first()?;
+            let token = BoundToken::parse(header, sent_at, SystemTime::now())?;
+            (token.pod_uid == *pod_uid && token.account_uid == user.uid && token.username() == user.username)
+                .then_some(token)
+        });
+        Self { identity: identity.map(Arc::new), sent_at, bound }
+    }
 }
 
 impl IdentityCache {
     /// Creates an empty cache.
     pub(super) fn new() -> Self {
         let cache = |lifetime| Cache::builder().max_capacity(MAX_IDENTITIES).time_to_live(lifetime).build();
-        Self { fresh: cache(TTL), last_known: cache(OUTAGE_TTL) }
+        Self { known: cache(OUTAGE_TTL), in_flight: cache(SHARING_TTL) }
     }
 
-    /// Upstream's last response about a caller, for use while upstream is unreachable.
-    pub(super) async fn last_known(&self, caller: CallerKey) -> Option<Arc<Identity>> {
-        self.last_known.get(&caller).await.flatten()
+    /// Upstream's last response about a caller, of any age.
+    pub(super) async fn last(&self, caller: CallerKey) -> Option<Arc<Authentication>> {
+        self.known.get(&caller).await
+    }
+
+    /// Forgets a caller that got a 401.
+    pub(super) async fn evict(&self, caller: CallerKey) {
+        self.known.invalidate(&caller).await;
     }
 
     #[cfg(test)]
     pub(super) async fn expire(&self, caller: CallerKey) {
-        self.fresh.invalidate(&caller).await;
+        let known = self.last(caller).await.unwrap();
+        let sent_at = known.sent_at - IDENTITY_TTL;
+        self.known
+            .insert(
+                caller,
+                Arc::new(Authentication { identity: known.identity.clone(), sent_at, bound: None }),
+            )
+            .await;
     }
 
-    /// A caller's identity. `None` if the review is rejected or fails; failures are not cached. Concurrent
-    /// calls share one review.
+    /// A caller's cached authentication if `is_usable` accepts it, and otherwise a new one. Failures are not
+    /// cached. Concurrent calls share one review.
     pub(super) async fn get_or_lookup<'a>(
         &self,
         caller: CallerKey,
-        lookup: impl FnOnce() -> BoxFuture<'a, Result<Option<Identity>, LookupFailed>> + Send,
-    ) -> Option<Arc<Identity>> {
-        if let Some(cached) = self.fresh.get(&caller).await {
-            return cached;
+        is_usable: impl FnOnce(&Authentication) -> bool + Send,
+        lookup: impl FnOnce() -> BoxFuture<'a, Result<Authentication, LookupFailed>> + Send,
+    ) -> Result<Arc<Authentication>, LookupFailed> {
+        if let Some(cached) = self.last(caller).await.filter(|cached| is_usable(cached)) {
+            return Ok(cached);
         }
         let init = async {
-            let identity = lookup().await?.map(Arc::new);
-            self.last_known.insert(caller, identity.clone()).await;
-            Ok::<_, LookupFailed>(identity)
+            let authentication = Arc::new(lookup().await?);
+            self.known.insert(caller, authentication.clone()).await;
+            Ok::<_, LookupFailed>(authentication)
         };
         // Boxed to keep this rare, large future out of every request's future.
-        Box::pin(self.fresh.try_get_with(caller, init)).await.ok().flatten()
+        let shared = Box::pin(async {
+            let result = self.in_flight.try_get_with(caller, init).await;
+            self.in_flight.invalidate(&caller).await;
+            result
+        });
+        shared.await.map_err(|_| LookupFailed)
     }
 }
 
@@ -135,18 +202,38 @@ mod tests {
     async fn identities_are_cached_and_failures_are_not() {
         let identities = IdentityCache::new();
         let lookups = AtomicUsize::new(0);
-        let get_or_lookup = async |result: Result<Option<Identity>, LookupFailed>| {
+        let get_or_lookup = async |result: Result<Option<Identity>, LookupFailed>, is_usable: bool| {
             let lookup = async {
                 lookups.fetch_add(1, Ordering::Relaxed);
-                result
+                Ok(Authentication::of_token(&HeaderValue::from_static("Bearer bob"), result?, Instant::now()))
             };
-            identities.get_or_lookup(CallerKey([1, 2]), || lookup.boxed()).await
+            identities.get_or_lookup(CallerKey([1, 2]), |_| is_usable, || lookup.boxed()).await
         };
-        assert_eq!(get_or_lookup(Err(LookupFailed)).await, None);
+        assert_eq!(get_or_lookup(Err(LookupFailed), true).await, Err(LookupFailed));
         let bob = Identity { username: "bob".to_owned(), ..Identity::default() };
         for _ in 0..3 {
-            assert_eq!(get_or_lookup(Ok(Some(bob.clone()))).await.as_deref(), Some(&bob));
+            assert_eq!(
+                get_or_lookup(Ok(Some(bob.clone())), true).await.unwrap().identity.as_deref(),
+                Some(&bob)
+            );
         }
         assert_eq!(lookups.load(Ordering::Relaxed), 2);
+        assert_eq!(get_or_lookup(Ok(None), false).await.unwrap().identity, None);
+    }
+
+    #[test]
+    fn a_token_is_pod_bound_only_if_upstream_confirms_its_claims() {
+        let is_bound = |username: &str, uid: &str, pod_uid: Option<&str>| {
+            let extra = pod_uid.map(|uid| (POD_UID.to_owned(), vec![uid.to_owned()])).into_iter().collect();
+            let user =
+                Identity { username: username.to_owned(), uid: uid.to_owned(), groups: Vec::new(), extra };
+            Authentication::of_token(&bound_token::test_header(u64::MAX, ""), Some(user), Instant::now())
+                .bound
+                .is_some()
+        };
+        let agent = "system:serviceaccount:harbor:agent";
+        assert!(is_bound(agent, "a1", Some("p1")));
+        assert!(!is_bound(agent, "a1", None) && !is_bound(agent, "a1", Some("p2")));
+        assert!(!is_bound(agent, "a2", Some("p1")) && !is_bound("bob", "a1", Some("p1")));
     }
 }

@@ -1,10 +1,10 @@
-//! An index of RBAC objects that determines whose watches to reauthorize first after a change.
+//! An index of RBAC objects. It evaluates reads, and determines whose watches a change may affect.
 //!
-//! It keeps only each binding's role and subjects and a hash of each role's rules; evaluating rules is left
-//! to upstream. RBAC is additive, so only removals affect anyone. Any change to a role's rules counts as a
-//! possible removal.
+//! RBAC is additive, so only removals affect anyone. Any change to a role's rules counts as a possible
+//! removal.
 
-mod reader;
+mod rules;
+mod subjects;
 #[cfg(test)]
 mod tests;
 
@@ -12,13 +12,18 @@ use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
+use weir_core::ObjectKey;
 
-pub use self::reader::RbacReader;
+use self::rules::Rules;
+use self::subjects::SubjectIndex;
+use super::attributes::Attributes;
 use super::grants::{RbacChange, Subject};
+use super::identity::Identity;
 
-/// The maximum indexed objects: 100,000 × ~300 bytes ≈ 30 MB; typical clusters have thousands. Beyond it a
-/// resource is not indexed, and its revocations wait for the periodic reauthorization.
+/// The maximum indexed objects: 100,000 × ~1.5 KB ≈ 150 MB; typical clusters have thousands. Beyond it a
+/// resource is not indexed: every read is reviewed, and revocations wait for the periodic reauthorization.
 const MAX_OBJECTS: usize = 100_000;
 
 /// The four RBAC resources.
@@ -38,7 +43,7 @@ pub(super) struct RbacKey {
     pub(super) name: Box<str>,
 }
 
-/// The fields of an RBAC object that weir uses.
+/// The fields of an RBAC object or service account that weir uses.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct RbacObject<'a> {
@@ -57,6 +62,8 @@ pub(super) struct RbacObject<'a> {
 pub(super) struct Metadata {
     pub(super) name: Box<str>,
     pub(super) namespace: Box<str>,
+    pub(super) uid: Box<str>,
+    pub(super) deletion_timestamp: Option<IgnoredAny>,
     pub(super) resource_version: Box<str>,
     /// A list's continue token.
     #[serde(rename = "continue")]
@@ -83,8 +90,19 @@ struct RoleRef {
 pub(super) struct RbacIndex {
     hasher: RandomState,
     bindings: HashMap<RbacKey, Binding>,
-    /// A hash of each role's rules.
-    roles: HashMap<RbacKey, u64>,
+    roles: HashMap<RbacKey, Role>,
+    by_subject: SubjectIndex,
+    /// The number of updates so far.
+    version: u64,
+}
+
+#[derive(Debug)]
+struct Role {
+    rules: Rules,
+    /// A hash of all its rules, including those that are not evaluated.
+    hash: u64,
+    /// The index's version when the rules last changed.
+    since: u64,
 }
 
 /// A binding's role and subjects.
@@ -117,6 +135,13 @@ impl RbacKind {
     }
 }
 
+impl Metadata {
+    /// The object's namespace and name.
+    pub(super) fn key(&self) -> ObjectKey {
+        ObjectKey::new(&self.namespace, &self.name)
+    }
+}
+
 impl RbacObject<'_> {
     /// The object's key.
     pub(super) fn key(&self, kind: RbacKind) -> RbacKey {
@@ -126,7 +151,11 @@ impl RbacObject<'_> {
     fn binding(self, kind: RbacKind) -> Binding {
         let RoleRef { kind: role_kind, name } = self.role_ref.unwrap_or_default();
         let namespace = self.metadata.namespace;
-        let subjects = self.subjects.unwrap_or_default().into_iter();
+        let is_valid = match kind {
+            RbacKind::RoleBinding => !namespace.is_empty() && ["Role", "ClusterRole"].contains(&&*role_kind),
+            _ => namespace.is_empty() && &*role_kind == "ClusterRole",
+        };
+        let subjects = self.subjects.filter(|_| is_valid).unwrap_or_default().into_iter();
         let subjects = subjects.filter_map(|subject| subject.into_subject(&namespace)).collect();
         let role = match (&*role_kind, kind) {
             ("Role", RbacKind::RoleBinding) => RbacKey { kind: RbacKind::Role, namespace, name },
@@ -145,7 +174,8 @@ impl RawSubject {
             "Group" => Some(Subject::Group(name)),
             "ServiceAccount" => {
                 let namespace = if namespace.is_empty() { binding_namespace } else { &namespace };
-                Some(Subject::User(format!("system:serviceaccount:{namespace}:{name}").into()))
+                let user = format!("system:serviceaccount:{namespace}:{name}");
+                (!namespace.is_empty()).then(|| Subject::User(user.into()))
             }
             _ => None,
         }
@@ -153,18 +183,45 @@ impl RawSubject {
 }
 
 impl RbacIndex {
+    /// Whether a binding allows the read. If so, returns the version of the later of the binding and its role.
+    pub(super) fn allows(&self, user: &Identity, read: &Attributes) -> Option<u64> {
+        self.by_subject.roles(user, &read.namespace).find_map(|(key, bound)| {
+            let role = self.roles.get(key).filter(|role| role.rules.allow(read))?;
+            Some(role.since.max(bound.since))
+        })
+    }
+
     /// Adds or updates an object. Returns the subjects that may have lost permissions.
     pub(super) fn set(&mut self, kind: RbacKind, object: RbacObject<'_>) -> Option<RbacChange> {
         let key = object.key(kind);
+        self.version += 1;
         if kind.is_role() {
-            let rules = self.hasher.hash_one(object.rules.map(RawValue::get).unwrap_or_default());
-            let previous = self.roles.insert(key.clone(), rules);
-            return previous.filter(|previous| *previous != rules).and_then(|_| self.subjects_of(&key));
+            return self.set_role(&key, object.rules.map(RawValue::get).unwrap_or_default());
         }
         let binding = object.binding(kind);
-        let removed = self.bindings.get(&key).and_then(|previous| previous.removed_subjects(&binding));
+        for subject in &binding.subjects {
+            self.by_subject.add(subject, &key.namespace, &binding.role, self.version);
+        }
+        let removed = self.remove_binding(&key).and_then(|previous| previous.removed_subjects(&binding));
         self.bindings.insert(key.clone(), binding);
         removed.map(|subjects| RbacChange { subjects, namespace: key.scope() })
+    }
+
+    fn set_role(&mut self, key: &RbacKey, rules: &str) -> Option<RbacChange> {
+        let hash = self.hasher.hash_one(rules);
+        if self.roles.get(key).is_some_and(|role| role.hash == hash) {
+            return None;
+        }
+        self.roles.insert(key.clone(), Role { rules: Rules::parse(rules), hash, since: self.version })?;
+        self.subjects_of(key)
+    }
+
+    fn remove_binding(&mut self, key: &RbacKey) -> Option<Binding> {
+        let binding = self.bindings.remove(key)?;
+        for subject in &binding.subjects {
+            self.by_subject.remove(subject, &key.namespace, &binding.role);
+        }
+        Some(binding)
     }
 
     /// Removes an object. Returns the subjects that may have lost permissions.
@@ -173,7 +230,7 @@ impl RbacIndex {
             self.roles.remove(key)?;
             return self.subjects_of(key);
         }
-        let Binding { subjects, .. } = self.bindings.remove(key)?;
+        let Binding { subjects, .. } = self.remove_binding(key)?;
         (!subjects.is_empty())
             .then(|| RbacChange { subjects: subjects.into_iter().collect(), namespace: key.scope() })
     }
@@ -193,7 +250,10 @@ impl RbacIndex {
 
     /// Removes all objects of `kind` without reporting them.
     pub(super) fn clear(&mut self, kind: RbacKind) {
-        self.bindings.retain(|key, _| key.kind != kind);
+        let bindings: Vec<_> = self.bindings.keys().filter(|key| key.kind == kind).cloned().collect();
+        for key in &bindings {
+            self.remove_binding(key);
+        }
         self.roles.retain(|key, _| key.kind != kind);
     }
 

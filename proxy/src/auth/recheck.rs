@@ -11,18 +11,23 @@ use std::time::Duration;
 use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, MissedTickBehavior, sleep_until};
 use weir_daemon::limiter::TokenBucket;
 
 use super::Authorizer;
 use super::caller::Caller;
 use super::decisions::{CallerKey, ReviewOutcome, ReviewResult};
 use super::grants::{DueReview, RevocationCause, Step, WatchGrants};
+use super::identity::IDENTITY_TTL;
 
 /// The maximum reviews in flight. More would only queue at a slow upstream.
 const MAX_IN_FLIGHT: usize = 32;
 /// The number of scans for expired grants per expiry period.
 const EXPIRY_SCANS: u32 = 20;
+/// The shortest interval of a timer.
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
+/// Local grants are copied to the decision cache, for use in an outage, in one evaluation out of this many.
+const RECORD_EVERY: u64 = 3;
 
 /// The reauthorization task.
 #[derive(Debug)]
@@ -40,10 +45,31 @@ impl Rechecks {
 
     /// Runs until dropped.
     pub async fn run(self) {
+        let cross_checks = self.authorizer.run_cross_checks();
+        tokio::join!(Box::pin(self.send_reviews()), Box::pin(self.evaluate_locally()), cross_checks);
+    }
+
+    /// Evaluates all open watches once in each round, which notices any change of pods, service accounts,
+    /// certificates and the inputs' state. RBAC changes are also evaluated as they arrive.
+    async fn evaluate_locally(&self) {
+        let mut rounds = tokio::time::interval(self.grants().limits().soonest.max(MIN_INTERVAL));
+        rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        for round in 0_u64.. {
+            rounds.tick().await;
+            for caller_key in self.grants().callers(|_| true) {
+                let local = self.authorizer.reevaluate(caller_key, None);
+                for grant in local.iter().filter(|_| round.is_multiple_of(RECORD_EVERY)) {
+                    self.authorizer.decisions.record_local_allow(grant.key, grant.allowed_at).await;
+                }
+                tokio::task::consume_budget().await;
+            }
+        }
+    }
+
+    async fn send_reviews(&self) {
         let mut bucket = rate_limiter(self.rate, Instant::now());
         let mut in_flight = FuturesUnordered::new();
-        let scan_interval =
-            (self.grants().limits().unanswered / EXPIRY_SCANS).max(Duration::from_millis(100));
+        let scan_interval = (self.grants().limits().unanswered / EXPIRY_SCANS).max(MIN_INTERVAL);
         let mut scans = tokio::time::interval(scan_interval);
         loop {
             let mut wake_at = None;
@@ -61,7 +87,13 @@ impl Rechecks {
                     }
                     Step::Identify(caller_key, caller) => {
                         bucket.take(1, now);
-                        in_flight.push(self.identify(caller_key, caller).right_future());
+                        in_flight.push(self.identify(caller_key, caller, IDENTITY_TTL).right_future());
+                        continue;
+                    }
+                    Step::Authenticate(caller_key, caller) => {
+                        bucket.take(1, now);
+                        let max_age = self.grants().limits().soonest;
+                        in_flight.push(self.identify(caller_key, caller, max_age).right_future());
                         continue;
                     }
                     Step::Wait(until) => wake_at = Some(until),
@@ -82,10 +114,13 @@ impl Rechecks {
         &self.authorizer.grants
     }
 
-    async fn identify(&self, caller_key: CallerKey, caller: Caller) {
-        if let Some(identity) = self.authorizer.lookup_identity(caller_key, &caller).await {
-            self.grants().set_identity(caller_key, identity);
+    /// Authenticates a caller unless that was done within `max_age`, and evaluates its watches. A failure ends
+    /// no watch before the re-check limit.
+    async fn identify(&self, caller_key: CallerKey, caller: Caller, max_age: Duration) {
+        if let Ok(authentication) = self.authorizer.authenticate(caller_key, &caller, max_age).await {
+            self.grants().set_authentication(caller_key, authentication);
         }
+        self.authorizer.reevaluate(caller_key, None);
     }
 
     async fn review(&self, due: DueReview) {
@@ -108,7 +143,7 @@ impl Rechecks {
         let (ended, cause) = self.grants().on_reviewed(key, outcome, Instant::now());
         self.authorizer.record_revoked(ended, cause);
         if needs_identity && outcome == ReviewOutcome::Allowed {
-            self.identify(caller_key, caller).await;
+            self.identify(caller_key, caller, IDENTITY_TTL).await;
         }
     }
 

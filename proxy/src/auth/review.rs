@@ -137,6 +137,14 @@ pub(super) fn recheck_outcome(response: &ReviewResponse, is_affected_by_change: 
     }
 }
 
+/// Whether upstream's authorizers allow a read. `None` if the review or one of them has failed.
+pub(super) fn decision(response: &ReviewResponse) -> Option<bool> {
+    let outcome = response.status.is_success().then(|| recheck_outcome(response, false))?;
+    [ReviewOutcome::Allowed, ReviewOutcome::Denied]
+        .contains(&outcome)
+        .then(|| outcome == ReviewOutcome::Allowed)
+}
+
 /// Whether a load balancer responded in place of an apiserver that it cannot reach. The apiserver's own
 /// errors are a Status.
 pub(super) fn is_from_gateway(response: &ReviewResponse) -> bool {

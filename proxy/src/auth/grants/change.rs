@@ -24,7 +24,7 @@ pub(in crate::auth) struct RbacChange {
 
 impl RbacChange {
     /// Whether the change affects a user, directly or through a group.
-    pub(super) fn affects(&self, identity: &Identity) -> bool {
+    pub(in crate::auth) fn affects(&self, identity: &Identity) -> bool {
         let is_subject = |subject| self.subjects.contains(&subject);
         is_subject(Subject::User(identity.username.as_str().into()))
             || identity.groups.iter().any(|group| is_subject(Subject::Group(group.as_str().into())))

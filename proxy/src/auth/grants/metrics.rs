@@ -84,6 +84,7 @@ impl GrantCollector {
 impl Collector for GrantCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let counts = self.grants.counts();
+        let round = self.grants.round_requests();
         let number = |count: usize| f64::from(u32::try_from(count).unwrap_or(u32::MAX));
         let mut gauge = |name: &str, help: &str, value: f64| {
             let metric = ConstGauge::new(value);
@@ -93,7 +94,7 @@ impl Collector for GrantCollector {
         gauge("recheck_questions", "Distinct access reviews needed by open watches", number(counts.reviews))?;
         gauge("recheck_callers", "Distinct credentials with open watches", number(counts.callers))?;
         gauge("recheck_urgent", "Access reviews prioritized after an RBAC change", number(counts.urgent))?;
-        gauge("recheck_period_seconds", "Time to reauthorize all open watches", self.period(counts.reviews))?;
+        gauge("recheck_period_seconds", "Time to reauthorize all open watches", self.period(round))?;
         let oldest = self.grants.oldest(Instant::now()).as_secs_f64();
         gauge("recheck_oldest_seconds", "Age of the oldest authorization of an open watch", oldest)
     }

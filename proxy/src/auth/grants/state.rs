@@ -10,9 +10,10 @@ use tokio::time::Instant;
 
 use super::queue::FairQueue;
 use super::{DueReview, RbacChange, Step};
+use crate::auth::attributes::Attributes;
 use crate::auth::caller::Caller;
 use crate::auth::decisions::{CallerKey, DecisionKey};
-use crate::auth::identity::Identity;
+use crate::auth::identity::{Authentication, Identity};
 
 /// The delays before each urgent review after an RBAC change. It is repeated because each apiserver's
 /// authorizer may see the change slightly later than weir.
@@ -43,7 +44,9 @@ pub(super) struct SharedReview {
     pub(super) caller_key: CallerKey,
     pub(super) review: Bytes,
     pub(super) namespace: Box<str>,
-    /// When upstream last allowed it.
+    /// The attributes, if the local authorizer may decide.
+    pub(super) read: Option<Box<Attributes>>,
+    /// When it was last allowed.
     pub(super) allowed_at: Instant,
     pub(super) due: Due,
     /// An RBAC change may have revoked it, and upstream has not allowed it since the change settled.
@@ -61,6 +64,8 @@ pub(super) enum Due {
     Urgent(Instant, usize),
     /// In flight, with the index of the next urgent review if an RBAC change affects it.
     InFlight(Option<usize>),
+    /// Not due while the local authorizer allows it.
+    Local,
 }
 
 /// A caller with grants. About 200 bytes plus its credential.
@@ -68,7 +73,26 @@ pub(super) enum Due {
 pub(super) struct CallerGrants {
     pub(super) caller: Caller,
     pub(super) identity: Option<Arc<Identity>>,
+    /// Upstream's last response about the caller, by which its grants are decided locally.
+    pub(super) authentication: Option<Arc<Authentication>>,
+    /// The time of its authentication in the periodic round, if one is queued.
+    pub(super) authentication_due: Option<Instant>,
+    /// When the last such authentication was started.
+    pub(super) attempted_at: Option<Instant>,
     pub(super) keys: HashSet<DecisionKey>,
+}
+
+impl CallerGrants {
+    pub(super) fn new(caller: Caller) -> Self {
+        Self {
+            caller,
+            identity: None,
+            authentication: None,
+            authentication_due: None,
+            attempted_at: None,
+            keys: HashSet::new(),
+        }
+    }
 }
 
 impl Due {
@@ -77,7 +101,7 @@ impl Due {
         match self {
             Self::InFlight(Some(attempt)) => attempt < URGENT_DELAYS.len(),
             Self::Urgent(..) => true,
-            Self::InFlight(None) | Self::Round(_) => false,
+            Self::InFlight(None) | Self::Round(_) | Self::Local => false,
         }
     }
 }
@@ -97,6 +121,9 @@ impl State {
             self.steps = self.steps.wrapping_add(1);
         }
         if let Some((caller_key, key)) = chosen {
+            if key == caller_key.authentication_key() {
+                return self.start_authentication(caller_key, now).unwrap_or(Step::Idle);
+            }
             return self.start_review(caller_key, key).map_or(Step::Idle, Step::Review);
         }
         if let Some(caller_key) = self.unidentified.pop_first()
@@ -108,13 +135,30 @@ impl State {
         next_due.map_or(Step::Idle, Step::Wait)
     }
 
+    /// Queues a caller's authentication in the round. Returns false if it is queued already.
+    pub(super) fn schedule_authentication(&mut self, caller_key: CallerKey, at: Instant) -> bool {
+        let grants = self.callers.get_mut(&caller_key).filter(|grants| grants.authentication_due.is_none());
+        let Some(grants) = grants else { return false };
+        grants.authentication_due = Some(at);
+        self.round.insert(caller_key, at, caller_key.authentication_key());
+        true
+    }
+
+    fn start_authentication(&mut self, caller_key: CallerKey, now: Instant) -> Option<Step> {
+        self.queues().for_each(|queue| queue.mark_served(caller_key));
+        let grants = self.callers.get_mut(&caller_key)?;
+        self.round.remove(caller_key, grants.authentication_due.take()?, caller_key.authentication_key());
+        grants.attempted_at = Some(now);
+        Some(Step::Authenticate(caller_key, grants.caller.clone()))
+    }
+
     fn start_review(&mut self, caller_key: CallerKey, key: DecisionKey) -> Option<DueReview> {
         self.queues().for_each(|queue| queue.mark_served(caller_key));
         self.unschedule(key);
         let shared = self.reviews.get_mut(&key)?;
         shared.due = Due::InFlight(match shared.due {
             Due::Urgent(_, attempt) => Some(attempt + 1),
-            Due::Round(_) | Due::InFlight(_) => None,
+            Due::Round(_) | Due::InFlight(_) | Due::Local => None,
         });
         let review = shared.review.clone();
         let grants = self.callers.get(&caller_key)?;
@@ -130,7 +174,7 @@ impl State {
         let urgent = match shared.due {
             Due::InFlight(Some(attempt)) => URGENT_DELAYS.get(attempt).map(|delay| (now + *delay, attempt)),
             Due::Urgent(at, attempt) => Some((at, attempt)),
-            Due::InFlight(None) | Due::Round(_) => None,
+            Due::InFlight(None) | Due::Round(_) | Due::Local => None,
         };
         shared.due = urgent.map_or(Due::Round(round), |(at, attempt)| Due::Urgent(at, attempt));
         self.queue(key);
@@ -143,11 +187,11 @@ impl State {
         match *due {
             Due::Round(at) => self.round.insert(*caller_key, at, key),
             Due::Urgent(at, _) => self.urgent[usize::from(!is_identified)].insert(*caller_key, at, key),
-            Due::InFlight(_) => {}
+            Due::InFlight(_) | Due::Local => {}
         }
     }
 
-    fn unschedule(&mut self, key: DecisionKey) {
+    pub(super) fn unschedule(&mut self, key: DecisionKey) {
         let Some(SharedReview { caller_key, due, .. }) = self.reviews.get(&key) else { return };
         match *due {
             Due::Round(at) => self.round.remove(*caller_key, at, key),
@@ -157,7 +201,7 @@ impl State {
                     urgent.remove(*caller_key, at, key);
                 }
             }
-            Due::InFlight(_) => {}
+            Due::InFlight(_) | Due::Local => {}
         }
     }
 
@@ -172,8 +216,12 @@ impl State {
 
     pub(super) fn prioritize(&mut self, change: &RbacChange, now: Instant) -> usize {
         self.changed_at = Some(now);
-        let is_in_scope =
-            |key: &DecisionKey| self.reviews.get(key).is_some_and(|shared| change.covers(&shared.namespace));
+        // Local grants have been evaluated again since the change.
+        let is_in_scope = |key: &DecisionKey| {
+            self.reviews
+                .get(key)
+                .is_some_and(|shared| !matches!(shared.due, Due::Local) && change.covers(&shared.namespace))
+        };
         let mut keys = Vec::new();
         for grants in self.callers.values() {
             if grants.identity.as_ref().is_none_or(|identity| change.affects(identity)) {
@@ -187,7 +235,7 @@ impl State {
             // A review in flight may have been decided before the change.
             shared.due = match shared.due {
                 Due::InFlight(_) => Due::InFlight(Some(0)),
-                Due::Round(_) | Due::Urgent(..) => Due::Urgent(now, 0),
+                Due::Round(_) | Due::Urgent(..) | Due::Local => Due::Urgent(now, 0),
             };
             self.queue(*key);
         }
@@ -208,6 +256,9 @@ impl State {
         if let Some(grants) = self.callers.get_mut(&shared.caller_key) {
             grants.keys.remove(&key);
             if grants.keys.is_empty() {
+                if let Some(at) = grants.authentication_due {
+                    self.round.remove(shared.caller_key, at, shared.caller_key.authentication_key());
+                }
                 self.callers.remove(&shared.caller_key);
                 self.unidentified.remove(&shared.caller_key);
             }

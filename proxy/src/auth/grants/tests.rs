@@ -1,11 +1,14 @@
 //! Tests of review order, revocation and RBAC changes for watch grants, with a manual clock.
 
+use std::collections::HashSet;
 use std::task::Waker;
 
 use http::HeaderValue;
 
 use super::*;
+use crate::auth::attributes::Attributes;
 use crate::auth::decisions::{DecisionCache, DecisionLimits, DecisionMetrics};
+use crate::auth::identity::{Authentication, Identity};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -41,7 +44,8 @@ impl Fixture {
         let caller_key = self.decisions.caller_key(&caller(token));
         let identity =
             Identity { username: name.to_owned(), groups: vec![group.to_owned()], ..Identity::default() };
-        self.grants.set_identity(caller_key, Arc::new(identity));
+        self.grants
+            .set_authentication(caller_key, Authentication::of_certificate(Arc::new(identity), self.now));
     }
 
     fn advance(&mut self, time: Duration) {
@@ -53,7 +57,7 @@ impl Fixture {
         loop {
             match self.grants.step(self.now) {
                 Step::Review(due) => return Some(due),
-                Step::Identify(..) => {}
+                Step::Identify(..) | Step::Authenticate(..) => {}
                 Step::Wait(_) | Step::Idle => return None,
             }
         }
@@ -317,5 +321,74 @@ fn a_change_affects_a_watch_until_upstream_allows_it_after_the_change_has_settle
         fixture.advance(5 * SECOND);
         assert_eq!(fixture.complete_all(ReviewOutcome::Allowed).len(), 1);
         assert!(!fixture.grants.is_affected_by_change(bob.key));
+    }
+}
+
+impl Fixture {
+    /// Registers a watch of bob's that may be decided locally.
+    fn local_watch(&self, namespace: &str) -> WatchGrant {
+        let grant = self.watch("bob", namespace);
+        let read = Attributes::parse(&format!("/api/v1/namespaces/{namespace}/pods?watch=1")).unwrap();
+        self.grants.set_attributes(grant.key, read);
+        self.identify("bob", "bob", "devs");
+        grant
+    }
+
+    /// Evaluates bob's watches with a local authorizer that allows `namespaces`. Returns the number allowed.
+    fn reevaluate(&self, namespaces: &[&str], credential: Credential) -> usize {
+        let allows = |_: &Identity, read: &Attributes| namespaces.contains(&&*read.namespace);
+        self.grants
+            .reevaluate(self.decisions.caller_key(&caller("bob")), None, self.now, allows, |_, _| credential)
+            .len()
+    }
+}
+
+#[test]
+fn a_local_grant_is_not_reviewed_until_it_is_no_longer_allowed() {
+    let mut fixture = Fixture::new();
+    let mut watches = [fixture.local_watch("a"), fixture.local_watch("b")];
+    for _ in 0..3 {
+        assert_eq!(fixture.reevaluate(&["a", "b"], Credential::Watched), 2);
+        fixture.advance(2_000 * SECOND);
+        assert!(matches!(fixture.grants.step(fixture.now), Step::Idle));
+        assert_eq!((fixture.grants.expire(fixture.now), fixture.grants.round_requests()), (0, 0));
+    }
+    assert_eq!(fixture.reevaluate(&["a"], Credential::Watched), 1);
+    assert_eq!(fixture.grants.on_rbac_change(&change("bob", None), fixture.now), 1);
+    assert_eq!(fixture.complete_all(ReviewOutcome::Denied), ["bob b"]);
+    assert_eq!(watches.each_mut().map(is_revoked), [false, true]);
+    assert_eq!(fixture.reevaluate(&["a"], Credential::Invalid), 0);
+    assert_eq!(fixture.complete_all(ReviewOutcome::Denied), ["bob a"]);
+}
+
+#[test]
+fn another_token_is_authenticated_once_a_round_for_all_its_watches() {
+    let mut fixture = Fixture::new();
+    let watches = [fixture.local_watch("a"), fixture.local_watch("b")];
+    for _ in 0..3 {
+        assert_eq!(fixture.reevaluate(&["a", "b"], Credential::Unwatched), 2);
+        fixture.advance(4 * SECOND);
+        fixture.reevaluate(&["a", "b"], Credential::Unwatched);
+        assert!(matches!(fixture.grants.step(fixture.now), Step::Wait(_)));
+        fixture.advance(SECOND);
+        assert!(matches!(fixture.grants.step(fixture.now), Step::Authenticate(..)));
+        assert!(matches!(fixture.grants.step(fixture.now), Step::Idle));
+    }
+    assert_eq!(fixture.grants.oldest(fixture.now), 15 * SECOND, "no authentication has succeeded");
+    fixture.identify("bob", "bob", "devs");
+    fixture.reevaluate(&["a", "b"], Credential::Unwatched);
+    assert_eq!((fixture.grants.oldest(fixture.now), fixture.grants.round_requests()), (Duration::ZERO, 1));
+    drop(watches);
+    assert!(matches!(fixture.grants.step(fixture.now), Step::Idle), "the queued authentication is dropped");
+}
+
+#[test]
+fn failing_authentications_end_local_grants_only_at_the_limit() {
+    let mut fixture = Fixture::new();
+    let _watch = fixture.local_watch("a");
+    for (seconds, ended) in [(3_599, 0), (1, 1)] {
+        fixture.advance(seconds * SECOND);
+        fixture.reevaluate(&["a"], Credential::Unwatched);
+        assert_eq!(fixture.grants.expire(fixture.now), ended);
     }
 }

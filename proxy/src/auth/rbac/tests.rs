@@ -80,6 +80,7 @@ fn objects_missing_from_a_relist_are_deleted() {
     assert_eq!(rbac.retain(RbacKind::RoleBinding, &kept), []);
     assert_eq!(rbac.retain(RbacKind::RoleBinding, &HashSet::new()).len(), 1);
     assert_eq!((rbac.bindings.len(), rbac.roles.len()), (0, 1), "other resources are untouched");
+    assert!(rbac.by_subject.is_empty());
 }
 
 #[test]

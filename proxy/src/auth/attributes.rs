@@ -1,0 +1,68 @@
+//! The attributes of a read that the local authorizer evaluates.
+
+use weir_core::request_info::{RequestInfo, Verb};
+use weir_core::selector::{FieldSelector, LabelSelector};
+
+/// A get, list or watch of a resource, as the RBAC and Node authorizers see it. Absent attributes are empty.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Attributes {
+    pub(super) verb: &'static str,
+    pub(super) group: Box<str>,
+    pub(super) resource: Box<str>,
+    pub(super) namespace: Box<str>,
+    /// The name in the path, or in a `metadata.name=` selector.
+    pub(super) name: Box<str>,
+    /// The value of a `spec.nodeName=` selector. A get and a `/watch/` path have none.
+    pub(super) selected_node: Box<str>,
+}
+
+impl Attributes {
+    /// `None` for any other request, for a subresource and for an invalid selector. Those are reviewed.
+    pub(super) fn of(info: &RequestInfo) -> Option<Self> {
+        let verb = match info.verb {
+            Verb::Get => "get",
+            Verb::List => "list",
+            Verb::Watch => "watch",
+            _ => return None,
+        };
+        if !info.is_resource_request || !info.subresource.is_empty() {
+            return None;
+        }
+        LabelSelector::parse(info.label_selector.as_deref().unwrap_or_default()).ok()?;
+        let fields = FieldSelector::parse(info.field_selector.as_deref().unwrap_or_default()).ok()?;
+        Some(Self {
+            verb,
+            group: info.group.as_str().into(),
+            resource: info.resource.as_str().into(),
+            namespace: info.namespace.as_str().into(),
+            name: info.name.as_str().into(),
+            selected_node: fields.exact("spec.nodeName").unwrap_or_default().into(),
+        })
+    }
+
+    /// The attributes of a GET of `target`, a path with an optional query.
+    #[cfg(test)]
+    pub(super) fn parse(target: &str) -> Option<Self> {
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        Self::of(&RequestInfo::parse("GET", path, &weir_core::query::Query::parse(query)).unwrap())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn subresources_other_paths_and_invalid_selectors_have_no_attributes() {
+        assert!(Attributes::parse("/api/v1/pods?labelSelector=a&fieldSelector=b%3Dc").is_some());
+        for target in [
+            "/api/v1/namespaces/harbor/pods/crane/log",
+            "/api/v1/proxy/nodes/n1",
+            "/healthz",
+            "/api/v1/pods?labelSelector=a+in",
+            "/api/v1/pods?fieldSelector=a",
+        ] {
+            assert_eq!(Attributes::parse(target), None, "{target}");
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! Reviews a sample of local decisions, and turns the local authorizer off if upstream disagrees.
+//!
+//! This catches a wrong `--upstream-authorizers`, and an instance behind a load balancer whose chain weir has
+//! not seen.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
+use tracing::error;
+
+use super::Authorizer;
+use super::attributes::Attributes;
+use super::caller::Caller;
+use super::chain::{Chain, Reason};
+use super::identity::Identity;
+use super::local::Basis;
+use super::review;
+
+/// One local decision in this many is sampled.
+const SAMPLE_ONE_IN: u32 = 100;
+/// The pause after each cross-check, which limits them to 5 a second.
+const PAUSE: Duration = Duration::from_millis(200);
+/// The time for both weir and upstream's authorizers to see a change that only one had seen.
+const SETTLE_TIME: Duration = Duration::from_secs(3);
+
+/// The sample that waits for its review. A newer one replaces it.
+#[derive(Debug, Default)]
+pub(super) struct CrossChecks {
+    pending: Mutex<Option<Sample>>,
+    offered: Notify,
+}
+
+/// A read that weir has allowed.
+#[derive(Debug)]
+pub(super) struct Sample {
+    pub(super) caller: Caller,
+    /// The review's request body.
+    pub(super) review: Bytes,
+    pub(super) user: Arc<Identity>,
+    pub(super) read: Attributes,
+    pub(super) basis: Basis,
+}
+
+impl CrossChecks {
+    /// Offers a local decision, and builds its sample if it is chosen.
+    pub(super) fn offer(&self, sample: impl FnOnce() -> Sample) {
+        if rand::random_ratio(1, SAMPLE_ONE_IN) {
+            *self.pending.lock() = Some(sample());
+            self.offered.notify_one();
+        }
+    }
+}
+
+impl Authorizer {
+    /// Reviews the samples. Runs until dropped.
+    pub(super) async fn run_cross_checks(&self) {
+        loop {
+            self.cross_checks.offered.notified().await;
+            let sample = self.cross_checks.pending.lock().take();
+            if let Some(sample) = sample.filter(|_| !self.local.chain().is_none()) {
+                Box::pin(self.cross_check(&sample)).await;
+                sleep(PAUSE).await;
+            }
+        }
+    }
+
+    async fn cross_check(&self, sample: &Sample) {
+        let metrics = &self.local.metrics;
+        let counter = match self.upstream_allows(sample).await {
+            Some(true) => &metrics.agreed,
+            Some(false) if self.is_denial_repeated(sample).await => {
+                let Attributes { verb, group, resource, .. } = &sample.read;
+                error!(
+                    verb,
+                    ?group,
+                    ?resource,
+                    "upstream denies a read that the local authorizer allowed; it is off until restart, check --upstream-authorizers"
+                );
+                self.local.set_chain(Chain::none(Reason::CrossCheck));
+                &metrics.denied
+            }
+            Some(false) | None => &metrics.inconclusive,
+        };
+        counter.inc();
+    }
+
+    /// Whether upstream still denies the read once changes have settled, although its basis is unchanged. A
+    /// probe rules out that the inputs are frozen by an instance that has lost etcd.
+    async fn is_denial_repeated(&self, sample: &Sample) -> bool {
+        let denied_at = Instant::now();
+        self.local.request_probe();
+        sleep(SETTLE_TIME).await;
+        self.upstream_allows(sample).await == Some(false)
+            && self.local.contact_at().is_some_and(|at| at >= denied_at)
+            && self.local.evaluate(&sample.user, &sample.read, Instant::now()) == Some(sample.basis)
+    }
+
+    /// `None` if upstream gives no decision, which includes a 401.
+    async fn upstream_allows(&self, sample: &Sample) -> Option<bool> {
+        review::decision(&self.send_review(&sample.caller, sample.review.clone()).await.ok()?)
+    }
+}

@@ -1,0 +1,129 @@
+//! Takes watches that the local authorizer allows out of the periodic round, and puts them back.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use super::WatchGrants;
+use super::state::{Due, State};
+use crate::auth::attributes::Attributes;
+use crate::auth::caller::Caller;
+use crate::auth::decisions::{CallerKey, DecisionKey};
+use crate::auth::identity::{Authentication, Identity};
+
+/// How far weir can tell by itself that a caller's credential is valid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::auth) enum Credential {
+    /// It is valid, and weir will see when that ends.
+    Watched,
+    /// Only upstream can tell, so it is authenticated once in each round.
+    Unwatched,
+    Invalid,
+}
+
+/// A grant that needs no review.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::auth) struct LocalGrant {
+    pub(in crate::auth) key: DecisionKey,
+    /// When both its credential and its permission were last confirmed.
+    pub(in crate::auth) allowed_at: Instant,
+}
+
+impl WatchGrants {
+    /// Makes a grant eligible for local decisions.
+    pub(in crate::auth) fn set_attributes(&self, key: DecisionKey, read: Attributes) {
+        if let Some(shared) = self.state.lock().reviews.get_mut(&key) {
+            shared.read.get_or_insert_with(|| Box::new(read));
+        }
+    }
+
+    /// Records upstream's response about a caller, unless a later one is known.
+    pub(in crate::auth) fn set_authentication(
+        &self,
+        caller_key: CallerKey,
+        authentication: Arc<Authentication>,
+    ) {
+        let mut state = self.state.lock();
+        state.unidentified.remove(&caller_key);
+        let Some(grants) = state.callers.get_mut(&caller_key) else { return };
+        if grants.authentication.as_ref().is_none_or(|known| known.sent_at <= authentication.sent_at) {
+            grants.identity = authentication.identity.clone().or(grants.identity.take());
+            grants.authentication = Some(authentication);
+        }
+    }
+
+    /// The identified callers that `filter` accepts. Only those can have local grants.
+    pub(in crate::auth) fn callers(&self, filter: impl Fn(&Identity) -> bool) -> Vec<CallerKey> {
+        let state = self.state.lock();
+        let callers =
+            state.callers.iter().filter(|(_, grants)| grants.identity.as_deref().is_some_and(&filter));
+        callers.map(|(caller_key, _)| *caller_key).collect()
+    }
+
+    /// Evaluates a caller's grants, or `only` one. Returns those that are now local; any other that was local
+    /// is due for a review. `allows` runs under the lock, so no outdated result can overwrite a later one.
+    pub(in crate::auth) fn reevaluate(
+        &self,
+        caller_key: CallerKey,
+        only: Option<DecisionKey>,
+        now: Instant,
+        allows: impl Fn(&Identity, &Attributes) -> bool,
+        credential: impl FnOnce(&Caller, &Authentication) -> Credential,
+    ) -> Vec<LocalGrant> {
+        let mut state = self.state.lock();
+        let Some(grants) = state.callers.get(&caller_key) else { return Vec::new() };
+        let Some(authentication) = grants.authentication.clone() else { return Vec::new() };
+        let is_allowed = |key: &DecisionKey| {
+            let read = state.reviews.get(key).and_then(|shared| shared.read.as_deref());
+            authentication.identity.as_deref().zip(read).is_some_and(|(user, read)| allows(user, read))
+        };
+        let keys = only.map_or_else(|| grants.keys.iter().copied().collect(), |key| vec![key]);
+        let (mut allowed, mut others): (Vec<_>, Vec<_>) = keys.into_iter().partition(is_allowed);
+        let mut confirmed_at = now;
+        let mut is_rescheduled = false;
+        match (!allowed.is_empty()).then(|| credential(&grants.caller, &authentication)) {
+            None | Some(Credential::Watched) => {}
+            Some(Credential::Invalid) => others.append(&mut allowed),
+            Some(Credential::Unwatched) => {
+                confirmed_at = authentication.sent_at;
+                let last = grants.attempted_at.map_or(confirmed_at, |at| at.max(confirmed_at));
+                is_rescheduled = state.schedule_authentication(caller_key, last + self.limits.soonest);
+            }
+        }
+        for key in others {
+            is_rescheduled |= state.return_to_round(key, now);
+        }
+        if is_rescheduled {
+            self.rescheduled.notify_one();
+        }
+        allowed.into_iter().filter_map(|key| state.make_local(key, confirmed_at)).collect()
+    }
+
+    /// The number of requests in one periodic round.
+    pub(in crate::auth) fn round_requests(&self) -> usize {
+        let state = self.state.lock();
+        let reviews = state.reviews.values().filter(|shared| !matches!(shared.due, Due::Local));
+        reviews.count() + state.callers.values().filter(|grants| grants.authentication_due.is_some()).count()
+    }
+}
+
+impl State {
+    /// A review in flight is left to complete.
+    fn make_local(&mut self, key: DecisionKey, confirmed_at: Instant) -> Option<LocalGrant> {
+        self.unschedule(key);
+        let shared = self.reviews.get_mut(&key).filter(|shared| !matches!(shared.due, Due::InFlight(_)))?;
+        shared.due = Due::Local;
+        shared.is_affected_by_change = false;
+        shared.allowed_at = shared.allowed_at.max(confirmed_at);
+        Some(LocalGrant { key, allowed_at: shared.allowed_at })
+    }
+
+    /// Returns whether the grant was local.
+    fn return_to_round(&mut self, key: DecisionKey, now: Instant) -> bool {
+        let shared = self.reviews.get_mut(&key).filter(|shared| matches!(shared.due, Due::Local));
+        let Some(shared) = shared else { return false };
+        shared.due = Due::Round(now);
+        self.queue(key);
+        true
+    }
+}

@@ -1,0 +1,149 @@
+//! The objects that weir watches for authorization, and how current they are. The caller supplies the time.
+
+use std::collections::{HashMap, HashSet};
+use std::time::Duration;
+
+use tokio::time::Instant;
+use weir_core::ObjectKey;
+
+use crate::auth::grants::RbacChange;
+use crate::auth::rbac::{RbacIndex, RbacKey, RbacKind, RbacObject};
+
+/// 200,000 × ~150 bytes = 30 MB. Beyond it none is indexed, and pod-bound tokens count as other tokens.
+const MAX_ACCOUNTS: usize = 200_000;
+/// How long a resource still counts as watched while its watch is renewed.
+const RENEWAL_TIME: Duration = Duration::from_secs(1);
+
+/// A watched resource.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::auth) enum Input {
+    Rbac(RbacKind),
+    ServiceAccounts,
+}
+
+/// The state of an input's watch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::auth) enum InputState {
+    /// Not listed yet, or the watch has broken.
+    #[default]
+    Loading,
+    Watched,
+    /// The watch ended normally at this time, and the next one is being opened.
+    Renewing(Instant),
+    /// weir may not read the resource, or it has too many objects.
+    Unavailable,
+}
+
+/// The indexes of all inputs.
+#[derive(Debug, Default)]
+pub(in crate::auth) struct Inputs {
+    pub(super) rbac: RbacIndex,
+    /// The UID of each service account that is not terminating.
+    accounts: HashMap<ObjectKey, Box<str>>,
+    rbac_states: [InputState; 4],
+    accounts_state: InputState,
+    /// When the last successful consistent list on the watches' connection was sent. `None` after a failure.
+    pub(in crate::auth) contact_at: Option<Instant>,
+}
+
+impl Input {
+    /// The plural resource name.
+    pub(in crate::auth) fn resource(self) -> &'static str {
+        match self {
+            Self::Rbac(kind) => kind.resource(),
+            Self::ServiceAccounts => "serviceaccounts",
+        }
+    }
+}
+
+impl InputState {
+    fn is_watched(self, now: Instant) -> bool {
+        match self {
+            Self::Watched => true,
+            Self::Renewing(since) => now < since + RENEWAL_TIME,
+            Self::Loading | Self::Unavailable => false,
+        }
+    }
+}
+
+impl Inputs {
+    /// Adds or updates an object. Returns the subjects that may have lost permissions.
+    pub(in crate::auth) fn set(&mut self, input: Input, object: RbacObject<'_>) -> Option<RbacChange> {
+        match input {
+            Input::Rbac(kind) => self.rbac.set(kind, object),
+            Input::ServiceAccounts if object.metadata.deletion_timestamp.is_some() => {
+                self.delete(input, &object)
+            }
+            Input::ServiceAccounts => {
+                self.accounts.insert(object.metadata.key(), object.metadata.uid);
+                None
+            }
+        }
+    }
+
+    /// Removes an object. Returns the subjects that may have lost permissions.
+    pub(in crate::auth) fn delete(&mut self, input: Input, object: &RbacObject<'_>) -> Option<RbacChange> {
+        let Input::Rbac(kind) = input else {
+            self.accounts.remove(&object.metadata.key());
+            return None;
+        };
+        self.rbac.delete(&object.key(kind))
+    }
+
+    /// Prepares for a list. Service accounts need no comparison with the previous list.
+    pub(in crate::auth) fn start_list(&mut self, input: Input) {
+        self.set_state(input, InputState::Loading);
+        if input == Input::ServiceAccounts {
+            self.accounts.clear();
+        }
+    }
+
+    /// Removes the RBAC objects that a complete list lacks, and returns the affected subjects.
+    pub(in crate::auth) fn retain(&mut self, kind: RbacKind, listed: &HashSet<RbacKey>) -> Vec<RbacChange> {
+        self.rbac.retain(kind, listed)
+    }
+
+    /// Whether the input's index exceeds its capacity.
+    pub(in crate::auth) fn is_full(&self, input: Input) -> bool {
+        match input {
+            Input::Rbac(_) => self.rbac.is_full(),
+            Input::ServiceAccounts => self.accounts.len() > MAX_ACCOUNTS,
+        }
+    }
+
+    /// Drops the objects of an input that cannot be watched.
+    pub(in crate::auth) fn give_up(&mut self, input: Input) {
+        self.set_state(input, InputState::Unavailable);
+        match input {
+            Input::Rbac(kind) => self.rbac.clear(kind),
+            Input::ServiceAccounts => self.accounts = HashMap::new(),
+        }
+    }
+
+    pub(in crate::auth) fn set_state(&mut self, input: Input, state: InputState) {
+        match input {
+            Input::Rbac(kind) => self.rbac_states[kind as usize] = state,
+            Input::ServiceAccounts => self.accounts_state = state,
+        }
+    }
+
+    /// Whether all RBAC resources are listed and watched.
+    pub(super) fn is_rbac_watched(&self, now: Instant) -> bool {
+        self.rbac_states.iter().all(|state| state.is_watched(now))
+    }
+
+    /// Whether service accounts are watched, or known to be unavailable.
+    pub(super) fn are_accounts_settled(&self) -> bool {
+        self.accounts_state != InputState::Loading
+    }
+
+    /// Whether upstream was in contact with etcd less than `limit` ago.
+    pub(super) fn has_contact(&self, limit: Duration, now: Instant) -> bool {
+        self.contact_at.is_some_and(|at| now < at + limit)
+    }
+
+    /// Whether the service account is known to exist with this UID and is not terminating.
+    pub(super) fn has_account(&self, key: &ObjectKey, uid: &str, now: Instant) -> bool {
+        self.accounts_state.is_watched(now) && self.accounts.get(key).is_some_and(|known| **known == *uid)
+    }
+}

@@ -1,0 +1,139 @@
+//! Puts new requests and open watches to the local authorizer, with the identities that upstream has given.
+
+use std::sync::Arc;
+
+use http::request::Parts;
+use tokio::time::Instant;
+use weir_core::request_info::RequestInfo;
+
+use super::attributes::Attributes;
+use super::caller::Caller;
+use super::chain::UpstreamAuthorizers;
+use super::cross_check::Sample;
+use super::decisions::{CallerKey, DecisionKey};
+use super::grants::{Credential, LocalGrant, RbacChange};
+use super::identity::Authentication;
+use super::{Authorizer, NoPermit, Permit};
+
+impl Authorizer {
+    /// The attributes of a read that may be decided locally. An audit event needs upstream's reason.
+    pub(super) fn local_attributes(&self, info: &RequestInfo) -> Option<Attributes> {
+        let is_audited =
+            || self.audit_policy.as_ref().is_some_and(|policy| policy.covers(&info.group_version_resource()));
+        if self.local.configured() == UpstreamAuthorizers::None || is_audited() {
+            return None;
+        }
+        Attributes::of(info)
+    }
+
+    /// Authorizes a request without an access review. `None` if it needs one.
+    pub(super) async fn authorize_locally(
+        &self,
+        key: DecisionKey,
+        caller: &Caller,
+        parts: &Parts,
+        info: &RequestInfo,
+    ) -> Result<Option<Permit>, NoPermit> {
+        let Some(read) = self.local_attributes(info) else { return Ok(None) };
+        let caller_key = self.decisions.caller_key(caller);
+        let authentication = match self.local.is_current_for_request().await {
+            true => self.authenticate_request(key, caller, parts, &read).await?,
+            false => None,
+        };
+        let Some(authentication) = authentication else {
+            self.local.metrics.unavailable.inc();
+            return Ok(None);
+        };
+        let now = Instant::now();
+        let is_valid = self.is_current(&authentication, now)
+            && !self.decisions.is_revoked_since(caller_key, authentication.sent_at);
+        let user = authentication.identity.clone().filter(|_| is_valid);
+        let allowed = user.and_then(|user| Some((self.local.allows_request(&user, &read, now)?, user)));
+        let Some((basis, user)) = allowed else {
+            self.local.metrics.not_allowed.inc();
+            return Ok(None);
+        };
+        self.local.metrics.allowed.inc();
+        self.decisions.record_local_allow(key, now).await;
+        self.cross_checks.offer(|| Sample {
+            caller: caller.to_stored(),
+            review: caller.review(info),
+            user,
+            read,
+            basis,
+        });
+        let authentication = Some(authentication);
+        Ok(Some(Permit { key, allowed_at: now, caller: caller.clone(), reason: None, authentication }))
+    }
+
+    /// Authenticates a request's caller, unless that would only add a request to the review that follows. The
+    /// result is then outdated or `None`.
+    async fn authenticate_request(
+        &self,
+        key: DecisionKey,
+        caller: &Caller,
+        parts: &Parts,
+        read: &Attributes,
+    ) -> Result<Option<Arc<Authentication>>, NoPermit> {
+        let now = Instant::now();
+        if let Caller::User(user) = caller {
+            return Ok(Some(Authentication::of_certificate(user.identity(), now)));
+        }
+        let caller_key = self.decisions.caller_key(caller);
+        if let Some(known) = self.identities.last(caller_key).await {
+            let may_be_allowed =
+                || known.identity.as_ref().is_some_and(|user| self.local.evaluate(user, read, now).is_some());
+            if self.is_current(&known, now) || !may_be_allowed() {
+                return Ok(Some(known));
+            }
+        }
+        if self.upstream.is_suspect() || self.decisions.has_verdict(key).await {
+            return Ok(None);
+        }
+        let Some(_permit) = Box::pin(self.acquire_review_permit(key, caller, parts)).await? else {
+            return Ok(None);
+        };
+        let authentication = tokio::select! {
+            biased;
+            result = Box::pin(self.authenticate(caller_key, caller, self.decisions.limits().allowed)) => result.ok(),
+            () = self.upstream.unresponsive(), if self.decisions.has(key) => None,
+        };
+        if self.decisions.is_revoked_since(caller_key, now) {
+            return Err(NoPermit::Denied);
+        }
+        Ok(authentication)
+    }
+
+    /// Whether an authentication still counts for a new request.
+    fn is_current(&self, authentication: &Authentication, now: Instant) -> bool {
+        // The binding is checked first, so that the pod index loads while the authentication is young.
+        self.local.is_still_bound(authentication, now)
+            || now < authentication.sent_at + self.decisions.limits().allowed
+    }
+
+    /// Evaluates a caller's open watches, or `only` one of them. Returns those that need no review.
+    pub(super) fn reevaluate(&self, caller_key: CallerKey, only: Option<DecisionKey>) -> Vec<LocalGrant> {
+        let now = Instant::now();
+        let credential = |caller: &Caller, authentication: &Authentication| match caller {
+            Caller::User(user) if user.is_verified() => Credential::Watched,
+            Caller::User(_) => Credential::Invalid,
+            Caller::Token(_) if self.local.is_still_bound(authentication, now) => Credential::Watched,
+            Caller::Token(_) => Credential::Unwatched,
+        };
+        self.grants.reevaluate(
+            caller_key,
+            only,
+            now,
+            |user, read| self.local.allows_watch(user, read, now),
+            credential,
+        )
+    }
+
+    /// Handles an RBAC change that the inputs already hold. Returns the number of reviews that became urgent.
+    pub(super) fn on_rbac_change(&self, change: &RbacChange) -> usize {
+        for caller_key in self.grants.callers(|user| change.affects(user)) {
+            self.reevaluate(caller_key, None);
+        }
+        self.grants.on_rbac_change(change, Instant::now())
+    }
+}

@@ -1,0 +1,152 @@
+//! Fills the local authorizer's pod index from a mirror of pods, which costs upstream nothing.
+//!
+//! It neither starts that mirror nor keeps it running, and reads it only while decisions ask for pods.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::yield_now;
+use tokio::time::{Instant, sleep};
+use tracing::debug;
+use weir_core::interest::Interest;
+use weir_core::message::EventKind;
+use weir_core::mirror::{Extent, Format, Health, MirrorEncoding};
+use weir_core::{GroupVersionResource, Object};
+use weir_daemon::backoff::Backoff;
+
+use super::Authorizer;
+use super::local::LocalAuthorizer;
+use super::pods::{Pod, PodIndex};
+use crate::hub::follow::{HubFollower, Next};
+use crate::mirror::Mirror;
+use crate::mirror::registry::{IDLE_TIMEOUT, MirrorState, Mirrors};
+
+/// The interval for checking the mirror's health, and the shortest delay before another attempt.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// The longest delay before the mirror is read again.
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
+
+/// The task that tells an [`Authorizer`] about pods. Without it, pod-bound tokens are authenticated as often
+/// as other tokens, and kubelets' reads of config maps are reviewed.
+#[derive(Debug)]
+pub struct PodReader {
+    mirrors: Arc<Mirrors>,
+    local: Arc<LocalAuthorizer>,
+}
+
+/// Withdraws the index when dropped, since nothing updates it any more.
+struct IndexGuard<'a>(&'a LocalAuthorizer);
+
+impl PodReader {
+    /// Creates a reader of whichever mirror of whole pods is running in `mirrors`.
+    pub fn new(mirrors: Arc<Mirrors>, authorizer: &Authorizer) -> Self {
+        Self { mirrors, local: authorizer.local.clone() }
+    }
+
+    /// Runs until dropped.
+    pub async fn run(self) {
+        let mut backoff = Backoff::with_jitter(CHECK_INTERVAL, MAX_BACKOFF);
+        loop {
+            self.local.pods_wanted().await;
+            let Some(mirror) = self.live_mirror() else {
+                sleep(CHECK_INTERVAL).await;
+                continue;
+            };
+            let started_at = Instant::now();
+            tokio::select! {
+                _ = Box::pin(self.follow(&mirror)) => {}
+                () = self.until_unhealthy(&mirror) => {}
+                () = self.until_unused() => {}
+            }
+            drop(mirror);
+            debug!("dropped the index of pods");
+            if started_at.elapsed() > MAX_BACKOFF {
+                backoff.reset();
+            }
+            sleep(backoff.next_delay()).await;
+        }
+    }
+
+    fn live_mirror(&self) -> Option<Arc<Mirror>> {
+        [Format::Protobuf, Format::Json].into_iter().find_map(|format| {
+            let encoding = MirrorEncoding { format, extent: Extent::Whole };
+            let id = GroupVersionResource::new("", "v1", "pods").mirrored_as(encoding);
+            let state = self.mirrors.state(&id)?.borrow().clone();
+            let MirrorState::Ready(mirror) = state else { return None };
+            self.is_live(&mirror).then_some(mirror)
+        })
+    }
+
+    fn is_live(&self, mirror: &Mirror) -> bool {
+        self.mirrors.health(&mirror.spec().id) == Health::Live
+            && !self.mirrors.has_unavailable_shard()
+            && !mirror.has_ended()
+            && mirror.window().is_some()
+    }
+
+    async fn until_unhealthy(&self, mirror: &Mirror) {
+        while self.is_live(mirror) {
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    async fn until_unused(&self) {
+        loop {
+            sleep(IDLE_TIMEOUT).await;
+            if !self.local.take_pods_used() {
+                return;
+            }
+        }
+    }
+
+    /// Loads a snapshot and applies the events after it, until the mirror cannot continue.
+    async fn follow(&self, mirror: &Mirror) -> Option<()> {
+        let format = mirror.spec().id.encoding.format;
+        let interest = Arc::new(Interest::everything());
+        let history = mirror.shards().history()?;
+        let at = mirror.window()?.frontier;
+        let mut follower = HubFollower::new(mirror.fanout().follow(&interest), at, Some(history));
+        let mut snapshot = mirror.shards().snapshot(&interest, at, None).await.ok()?;
+        let mut index = PodIndex::default();
+        while let Some(batch) = Some(snapshot.next_batch().await.ok()?).filter(|batch| !batch.is_empty()) {
+            batch.iter().for_each(|object| index.update(object.key(), decode(object, format)));
+            yield_now().await;
+        }
+        let _guard = IndexGuard(&self.local);
+        self.local.pods_mut().index = index;
+        loop {
+            match follower.advance().await {
+                Next::Events(events) => {
+                    if follower.is_lagging() {
+                        self.local.pods_mut().is_current = false;
+                    }
+                    for event in events {
+                        let exists = event.kind != EventKind::Deleted;
+                        let pod = exists.then(|| decode(&event.object, format)).flatten();
+                        self.local.pods_mut().index.update(event.object.key(), pod);
+                    }
+                    yield_now().await;
+                }
+                Next::Nothing(_) => {
+                    self.local.pods_mut().is_current = !follower.is_stale();
+                    follower.changed().await;
+                }
+                Next::Ended(_) => return None,
+            }
+        }
+    }
+}
+
+impl Drop for IndexGuard<'_> {
+    fn drop(&mut self) {
+        // Freed after the lock is released.
+        let _pods = std::mem::take(&mut *self.0.pods_mut());
+    }
+}
+
+fn decode(object: &Object, format: Format) -> Option<Pod> {
+    match format {
+        Format::Json => Pod::from_json(object.bytes()),
+        Format::Protobuf => Pod::from_protobuf(object.bytes()),
+    }
+}

@@ -1,0 +1,357 @@
+//! Lists and watches the four RBAC resources with weir's own credentials, over one connection, and service
+//! accounts too while the local authorizer is on. A relist is compared with the index, which reveals changes
+//! missed in a gap.
+//!
+//! Read access is optional. Without it, every decision is an access review and revocations wait for the
+//! periodic reauthorization, which is slower but equally correct.
+//!
+//! `kube::runtime::watcher` is not used: it has no size limit on a page or event, and adapting the pinned
+//! connection and the delay after 403 to it would take as much code as the list and watch loops here.
+
+mod flagz;
+mod probe;
+
+use std::collections::HashSet;
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::future::select_all;
+use http::{Request, StatusCode};
+use http_body_util::{BodyExt, Limited};
+use hyper::body::Incoming;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use tokio::time::Instant;
+use tracing::{debug, info, warn};
+use weir_core::RequestTarget;
+use weir_daemon::backoff::Backoff;
+use weir_upstream::{BoxError, ConnectError, Connection, Role, SendError, Upstream};
+
+use super::Authorizer;
+use super::chain::{Chain, Reason, UpstreamAuthorizers};
+use super::grants::RbacChange;
+use super::local::{Input, InputState, LocalAuthorizer};
+use super::rbac::{Metadata, RbacKind, RbacObject};
+
+const JSON: &str = "application/json";
+/// Objects per list page.
+const PAGE_SIZE: usize = 500;
+/// The maximum size of a page or event. Upstream limits an object to about 3 MB, and typical ones have 2 KB.
+const MAX_BYTES: usize = 64 << 20;
+/// The minimum watch duration. The maximum is twice that.
+const MIN_WATCH_SECONDS: u64 = 300;
+/// The timeout for one page.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The initial and maximum backoff after a failure.
+const MIN_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
+/// The retry delay after 403, 404 or a full index.
+const UNAVAILABLE_BACKOFF: Duration = Duration::from_secs(300);
+
+/// Watches the inputs of the local authorizer, and reports possible revocations.
+#[derive(Debug)]
+pub struct RbacReader {
+    upstream: Upstream,
+    authorizer: Authorizer,
+    /// Whether weir has had the permissions for local authorization. A refusal is then retried soon, since a
+    /// starting apiserver refuses weir until it has loaded its own RBAC objects.
+    has_been_on: AtomicBool,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum ReadError {
+    #[error("connect to upstream")]
+    Connect(#[from] ConnectError),
+    #[error("send the request")]
+    Send(#[from] SendError),
+    #[error("read the response")]
+    Body(#[source] BoxError),
+    #[error("upstream responded with {0}")]
+    Status(StatusCode),
+    #[error("the list request timed out")]
+    Timeout,
+    #[error("decode the response")]
+    Decode(#[from] serde_json::Error),
+}
+
+#[derive(Deserialize)]
+struct List<'a> {
+    metadata: Metadata,
+    #[serde(borrow)]
+    items: Vec<RbacObject<'a>>,
+}
+
+#[derive(Deserialize)]
+struct Event<'a> {
+    r#type: &'a str,
+    #[serde(borrow)]
+    object: &'a RawValue,
+}
+
+/// The resourceVersion from which a watch can resume. `None` if a relist is required.
+type ResumeVersion = Option<Box<str>>;
+
+/// Counts an input as watched until dropped.
+struct WatchedGuard<'a> {
+    reader: &'a RbacReader,
+    input: Input,
+}
+
+impl RbacReader {
+    /// Creates a reader that reports to `authorizer`.
+    pub fn new(upstream: Upstream, authorizer: Authorizer) -> Self {
+        Self { upstream, authorizer, has_been_on: AtomicBool::new(false) }
+    }
+
+    /// Runs until dropped.
+    pub async fn run(self) {
+        let is_auto = self.local().configured() == UpstreamAuthorizers::Auto;
+        if !is_auto {
+            self.local().log_chain();
+        }
+        let mut backoff = Backoff::with_jitter(MIN_BACKOFF, MAX_BACKOFF);
+        // The shortest delay is only for a connection that has worked for a while.
+        backoff.next_delay();
+        for attempt in 0_usize.. {
+            let started_at = Instant::now();
+            let Err(error) = self.run_connection(attempt).await;
+            debug!(error = &error as &dyn std::error::Error, "RBAC watch failed; reconnecting");
+            self.local().record_contact(None);
+            if is_auto {
+                self.local().set_chain(Chain::none(Reason::Unread));
+            }
+            if started_at.elapsed() > MAX_BACKOFF {
+                backoff.reset();
+            }
+            tokio::time::sleep(backoff.next_delay()).await;
+        }
+    }
+
+    fn local(&self) -> &LocalAuthorizer {
+        &self.authorizer.local
+    }
+
+    fn has_been_on(&self) -> bool {
+        self.has_been_on.load(Ordering::Relaxed)
+    }
+
+    async fn run_connection(&self, attempt: usize) -> Result<Infallible, ReadError> {
+        let instances = self.upstream.instances();
+        let instance = instances.get(attempt % instances.len().max(1)).ok_or(ConnectError::NoInstance)?;
+        let connection = instance.connect(Role::Review).await?;
+        let rbac = RbacKind::ALL.map(|kind| Box::pin(self.reflect(Input::Rbac(kind), &connection)));
+        let accounts = async {
+            self.local().until_on().await;
+            self.reflect(Input::ServiceAccounts, &connection).await
+        };
+        tokio::select! {
+            // The chain is settled first, so that no decision rests on that of the previous connection.
+            biased;
+            result = Box::pin(self.follow_chain(&connection)) => result,
+            (result, ..) = select_all(rbac) => result,
+            result = Box::pin(accounts) => result,
+            result = Box::pin(self.probe_on_request(&connection)) => result,
+        }
+    }
+
+    /// Lists and watches one resource until an error requires a new connection.
+    async fn reflect(&self, input: Input, connection: &Connection) -> Result<Infallible, ReadError> {
+        let resource = input.resource();
+        let mut refusals = Backoff::with_jitter(MIN_BACKOFF, UNAVAILABLE_BACKOFF);
+        let consequence = match input {
+            Input::Rbac(_) => "every read is reviewed, and revocations wait for the periodic re-check",
+            Input::ServiceAccounts => "pod-bound tokens are authenticated as often as other tokens",
+        };
+        loop {
+            let result = self.list_and_watch(input, connection).await;
+            let is_full = self.local().inputs_mut().is_full(input);
+            let delay = match result {
+                Ok(()) if is_full => {
+                    warn!(resource, consequence, "too many objects to index for authorization");
+                    self.local().inputs_mut().give_up(input);
+                    UNAVAILABLE_BACKOFF
+                }
+                Ok(()) => MIN_BACKOFF,
+                Err(ReadError::Status(StatusCode::FORBIDDEN | StatusCode::NOT_FOUND)) => {
+                    info!(resource, consequence, "cannot watch objects for authorization");
+                    self.local().inputs_mut().give_up(input);
+                    if self.has_been_on() { refusals.next_delay() } else { UNAVAILABLE_BACKOFF }
+                }
+                Err(error) => return Err(error),
+            };
+            tokio::time::sleep(delay).await;
+        }
+    }
+
+    /// Lists once, then watches until a relist is required.
+    async fn list_and_watch(&self, input: Input, connection: &Connection) -> Result<(), ReadError> {
+        let mut resume_at = self.list(input, connection).await?;
+        let mut watched = None;
+        while let Some(version) = resume_at {
+            watched.get_or_insert_with(|| WatchedGuard::new(self, input));
+            resume_at = self.watch(input, version, connection).await?;
+        }
+        Ok(())
+    }
+
+    async fn list(&self, input: Input, connection: &Connection) -> Result<ResumeVersion, ReadError> {
+        self.local().inputs_mut().start_list(input);
+        let sent_at = Instant::now();
+        let mut listed = HashSet::new();
+        let mut token = None;
+        loop {
+            let path = collection(input)
+                .with_param("limit", PAGE_SIZE)
+                .with_optional_param("continue", token.as_ref())
+                .to_string();
+            let page = tokio::time::timeout(PAGE_TIMEOUT, fetch(connection, &path, JSON)).await;
+            let page = page.map_err(|_| ReadError::Timeout)??;
+            let List { metadata, items } = serde_json::from_slice(&page)?;
+            for item in items {
+                if let Input::Rbac(kind) = input {
+                    listed.insert(item.key(kind));
+                }
+                self.set(input, item);
+            }
+            if self.local().inputs_mut().is_full(input) {
+                return Ok(None);
+            }
+            token = metadata.continue_token.filter(|continue_token| !continue_token.is_empty());
+            if token.is_some() {
+                continue;
+            }
+            if let Input::Rbac(kind) = input {
+                let deleted = self.local().inputs_mut().retain(kind, &listed);
+                self.report(deleted);
+            }
+            self.local().record_contact(self.local().contact_at().max(Some(sent_at)));
+            return Ok(Some(metadata.resource_version));
+        }
+    }
+
+    /// Runs one watch to its end.
+    async fn watch(
+        &self,
+        input: Input,
+        mut version: Box<str>,
+        connection: &Connection,
+    ) -> Result<ResumeVersion, ReadError> {
+        let seconds = rand::random_range(MIN_WATCH_SECONDS..2 * MIN_WATCH_SECONDS);
+        let path = collection(input)
+            .with_param("watch", 1)
+            .with_param("allowWatchBookmarks", true)
+            .with_param("resourceVersion", &version)
+            .with_param("timeoutSeconds", seconds)
+            .to_string();
+        let mut body = match get(connection, &path, JSON).await {
+            Err(ReadError::Status(StatusCode::GONE)) => return Ok(None),
+            body => body?,
+        };
+        self.local().inputs_mut().set_state(input, InputState::Watched);
+        self.has_been_on.fetch_or(input == Input::ServiceAccounts, Ordering::Relaxed);
+        let mut buffer = BytesMut::new();
+        while let Some(frame) = body.frame().await {
+            let Ok(data) = frame.map_err(|error| ReadError::Body(error.into()))?.into_data() else {
+                continue;
+            };
+            buffer.extend_from_slice(&data);
+            while let Some(length) = line_length(&buffer) {
+                let line = buffer.split_to(length);
+                let Some(resume_at) = self.apply_event(input, &line)? else { return Ok(None) };
+                version = resume_at;
+            }
+            if buffer.len() > MAX_BYTES || self.local().inputs_mut().is_full(input) {
+                return Ok(None);
+            }
+        }
+        self.local().inputs_mut().set_state(input, InputState::Renewing(Instant::now()));
+        Ok(Some(version))
+    }
+
+    /// Applies an event and returns its resourceVersion. `None` for an ERROR event.
+    fn apply_event(&self, input: Input, line: &[u8]) -> Result<ResumeVersion, ReadError> {
+        let Event { r#type, object } = serde_json::from_slice(line)?;
+        if r#type == "ERROR" {
+            return Ok(None);
+        }
+        let object: RbacObject<'_> = serde_json::from_str(object.get())?;
+        let resume_at = object.metadata.resource_version.clone();
+        match r#type {
+            "DELETED" => {
+                let change = self.local().inputs_mut().delete(input, &object);
+                self.report(change);
+            }
+            "ADDED" | "MODIFIED" => self.set(input, object),
+            _ => {}
+        }
+        Ok(Some(resume_at))
+    }
+
+    fn set(&self, input: Input, object: RbacObject<'_>) {
+        let change = self.local().inputs_mut().set(input, object);
+        self.report(change);
+    }
+
+    fn report(&self, changes: impl IntoIterator<Item = RbacChange>) {
+        for change in changes {
+            let reviews = self.authorizer.on_rbac_change(&change);
+            debug!(subjects = change.subjects.len(), reviews, "RBAC change may revoke permissions");
+        }
+    }
+}
+
+impl<'a> WatchedGuard<'a> {
+    fn new(reader: &'a RbacReader, input: Input) -> Self {
+        reader
+            .authorizer
+            .recheck_metrics
+            .watched_resources
+            .inc_by(i64::from(input != Input::ServiceAccounts));
+        Self { reader, input }
+    }
+}
+
+impl Drop for WatchedGuard<'_> {
+    fn drop(&mut self) {
+        let Self { reader, input } = *self;
+        reader
+            .authorizer
+            .recheck_metrics
+            .watched_resources
+            .dec_by(i64::from(input != Input::ServiceAccounts));
+        reader.local().inputs_mut().set_state(input, InputState::Loading);
+    }
+}
+
+fn collection(input: Input) -> RequestTarget {
+    let prefix = match input {
+        Input::Rbac(_) => "/apis/rbac.authorization.k8s.io/v1",
+        Input::ServiceAccounts => "/api/v1",
+    };
+    RequestTarget::from_escaped_path(prefix).with_segment(input.resource())
+}
+
+/// The length of the first line, if it is complete.
+fn line_length(buffer: &[u8]) -> Option<usize> {
+    buffer.iter().position(|byte| *byte == b'\n').map(|end| end + 1)
+}
+
+/// The whole body of a response.
+async fn fetch(connection: &Connection, path: &str, accept: &'static str) -> Result<Bytes, ReadError> {
+    let body = Limited::new(get(connection, path, accept).await?, MAX_BYTES).collect().await;
+    Ok(body.map_err(ReadError::Body)?.to_bytes())
+}
+
+async fn get(connection: &Connection, path: &str, accept: &'static str) -> Result<Incoming, ReadError> {
+    let mut request = Request::new(Bytes::new());
+    *request.uri_mut() =
+        path.parse().map_err(|error: http::uri::InvalidUri| ReadError::Body(error.into()))?;
+    request.headers_mut().insert(http::header::ACCEPT, http::HeaderValue::from_static(accept));
+    let response = connection.send(request).await?;
+    match response.status() {
+        StatusCode::OK => Ok(response.into_body()),
+        status => Err(ReadError::Status(status)),
+    }
+}

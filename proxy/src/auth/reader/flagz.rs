@@ -1,0 +1,82 @@
+//! Learns upstream's authorizer chain from `/flagz`, on each new connection and when an instance returns.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use http::StatusCode;
+use tokio::sync::broadcast::error::RecvError;
+use tokio::time::{sleep, timeout};
+use weir_daemon::backoff::Backoff;
+use weir_upstream::{Connection, Instance, InstanceEvent, Protocol, Role};
+
+use super::{MIN_BACKOFF, RbacReader, ReadError, UNAVAILABLE_BACKOFF, fetch};
+use crate::auth::chain::{Chain, Reason, UpstreamAuthorizers};
+
+const MEDIA_TYPE: &str = "application/json;as=Flagz;g=config.k8s.io;v=v1beta1";
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+impl RbacReader {
+    /// Keeps the chain current while `connection` lasts.
+    pub(super) async fn follow_chain(&self, connection: &Connection) -> Result<Infallible, ReadError> {
+        let configured = self.local().configured();
+        if configured != UpstreamAuthorizers::None && connection.protocol() == Protocol::Http1 {
+            self.local().set_chain(Chain::none(Reason::Http1));
+            return std::future::pending().await;
+        }
+        if configured != UpstreamAuthorizers::Auto {
+            self.local().set_chain(Chain::configured(configured));
+            return std::future::pending().await;
+        }
+        let mut backoff = Backoff::with_jitter(MIN_BACKOFF, UNAVAILABLE_BACKOFF);
+        let mut events = None;
+        loop {
+            let chain = self.read_chain(connection).await;
+            self.local().set_chain(chain);
+            if chain.is_none() {
+                let is_transient = chain.reason == Reason::Unread || self.has_been_on();
+                sleep(if is_transient { backoff.next_delay() } else { UNAVAILABLE_BACKOFF }).await;
+                continue;
+            }
+            backoff.reset();
+            // An instance that is away decides nothing, but it may return with other flags.
+            let events = events.get_or_insert_with(|| self.upstream.instance_events());
+            loop {
+                match events.recv().await {
+                    Ok(InstanceEvent::Unavailable) => {}
+                    Ok(InstanceEvent::Ready(_)) | Err(RecvError::Lagged(_)) => break,
+                    Err(RecvError::Closed) => return std::future::pending().await,
+                }
+            }
+        }
+    }
+
+    /// The chain that all instances agree on.
+    async fn read_chain(&self, connection: &Connection) -> Chain {
+        let own = read(connection).await;
+        if own.is_none() {
+            return own;
+        }
+        let instances = self.upstream.instances();
+        let others = instances.iter().filter(|instance| !Arc::ptr_eq(instance, connection.instance()));
+        join_all(others.map(connect_and_read)).await.into_iter().fold(own, Chain::agree)
+    }
+}
+
+async fn connect_and_read(instance: &Arc<Instance>) -> Chain {
+    match Box::pin(instance.connect(Role::Review)).await {
+        Ok(connection) => read(&connection).await,
+        Err(_) => Chain::none(Reason::Unread),
+    }
+}
+
+async fn read(connection: &Connection) -> Chain {
+    let reason = match timeout(TIMEOUT, Box::pin(fetch(connection, "/flagz", MEDIA_TYPE))).await {
+        Ok(Ok(body)) => return Chain::of_flagz(&body),
+        Ok(Err(ReadError::Status(StatusCode::FORBIDDEN))) => Reason::Forbidden,
+        Ok(Err(ReadError::Status(StatusCode::NOT_FOUND | StatusCode::NOT_ACCEPTABLE))) => Reason::Unsupported,
+        Ok(Err(_)) | Err(_) => Reason::Unread,
+    };
+    Chain::none(reason)
+}
