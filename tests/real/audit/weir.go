@@ -62,6 +62,10 @@ func (e Entry) IsComparison() bool {
 	return e.Source() == Feed && e.Verb == "list" && found && isExact
 }
 
+// IsFlagz reports whether the entry is a request for /flagz. If weir is denied it, every decision is an access
+// review.
+func (e Entry) IsFlagz() bool { return e.URI == "/flagz" }
+
 // IsOptionalRBACList reports whether the entry is one of weir's optional RBAC lists, which let it detect
 // revoked permissions immediately. weir attempts them without checking its access and keeps working if they
 // are denied.

@@ -33,12 +33,12 @@ func runOverhead(ctx context.Context, s settings) error {
 	})
 }
 
-// startPair starts two weirs that mirror config maps. The second gets the extra flags.
-func (b *testbed) startPair(ctx context.Context, flags ...string) (weirs [2]*cluster.Weir, stop func(), err error) {
+// startPair starts two weirs that mirror config maps.
+func (b *testbed) startPair(ctx context.Context) (weirs [2]*cluster.Weir, stop func(), err error) {
 	if weirs[0], err = b.StartMeasured(ctx, "first", []string{"configmaps"}); err != nil {
 		return weirs, nil, err
 	}
-	if weirs[1], err = b.StartMeasured(ctx, "second", []string{"configmaps"}, flags...); err != nil {
+	if weirs[1], err = b.StartMeasured(ctx, "second", []string{"configmaps"}); err != nil {
 		weirs[0].Kill()
 		return weirs, nil, err
 	}

@@ -17,11 +17,16 @@ import (
 // reauthorization measures at a rate high enough to show the cost of one review, and at the default rate.
 // The idle cost is measured before and after, to show its drift.
 func (b *testbed) reauthorization(ctx context.Context, results table) error {
-	weirs, stop, err := b.startPair(ctx, "--recheck-rate", "400")
-	if err != nil {
-		return err
+	var weirs [2]*cluster.Weir
+	for i, flags := range [][]string{nil, {"--recheck-rate", "400"}} {
+		// The local authorizer would allow these watches without a review.
+		weir, err := b.StartMeasured(ctx, fmt.Sprint("reviewing-", i), []string{"configmaps"}, append(flags, "--upstream-authorizers", "none")...)
+		if err != nil {
+			return err
+		}
+		defer weir.Kill()
+		weirs[i] = weir
 	}
-	defer stop()
 	idle, _, err := b.sampleReviews(ctx, weirs[0], 0)
 	if err != nil {
 		return err

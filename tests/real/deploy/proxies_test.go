@@ -251,8 +251,8 @@ func servingPair(t *testing.T, dir, address string) []byte {
 	return certificate
 }
 
-// assertPermissionsUsed asserts that the proxies were never denied, and used each permission that does not depend on
-// client certificates.
+// assertPermissionsUsed asserts that the proxies were denied nothing but the optional /flagz, and used each
+// permission that does not depend on client certificates.
 func (m *proxyManifests) assertPermissionsUsed(t *testing.T, p *plane) {
 	t.Helper()
 	user := fmt.Sprintf("system:serviceaccount:%s:%s", m.account.Namespace, m.account.Name)
@@ -262,7 +262,7 @@ func (m *proxyManifests) assertPermissionsUsed(t *testing.T, p *plane) {
 	}
 	used := map[string]bool{}
 	for _, entry := range entries {
-		if code := entry.ResponseStatus.Code; code == http.StatusForbidden || code == http.StatusUnauthorized {
+		if code := entry.ResponseStatus.Code; code == http.StatusForbidden && !entry.IsFlagz() || code == http.StatusUnauthorized {
 			t.Errorf("upstream rejected %s with %d", entry.URI, code)
 		}
 		used[entry.Verb+" "+entry.ObjectRef.Resource] = true

@@ -127,7 +127,7 @@ func assertTicks(t *testing.T, p *plane, since time.Time) {
 	}
 	times := map[string][]time.Time{}
 	for _, entry := range entries {
-		if entry.ResponseStatus.Code == http.StatusForbidden && !entry.IsOptionalRBACList() {
+		if entry.ResponseStatus.Code == http.StatusForbidden && !entry.IsOptionalRBACList() && !entry.IsFlagz() {
 			t.Errorf("upstream rejected %s", entry.URI)
 		}
 		if slices.Contains([]string{"get", "list", "watch"}, entry.Verb) {

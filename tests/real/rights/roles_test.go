@@ -110,7 +110,7 @@ func assertWorksWithAll(t *testing.T, number int) {
 		}
 	}
 	for _, e := range shardAuditEntries(t, number) {
-		if e.ResponseStatus.Code == http.StatusForbidden && !e.IsOptionalRBACList() {
+		if e.ResponseStatus.Code == http.StatusForbidden && !e.IsOptionalRBACList() && !e.IsFlagz() {
 			t.Errorf("weir sent a forbidden request: %s", e)
 		}
 	}

@@ -188,17 +188,26 @@ func TestAU12_UnauthorizedRequestsGetNoData(t *testing.T) {
 	}
 }
 
-// TestAuthorizedUserIsServedFromMirror checks that an authorized user is served from the mirror, after an access
-// review under that user's own name.
+// TestAuthorizedUserIsServedFromMirror checks that an authorized user is served from the mirror. Without the
+// local authorizer, that takes an access review under the user's own name.
 func TestAuthorizedUserIsServedFromMirror(t *testing.T) {
 	t.Parallel()
-	since := time.Now()
+	const path = "/api/v1/namespaces/lock/configmaps?resourceVersion=0"
 	weir := mirrorClient(t, cluster.ReaderToken)
-	getMirrored(t, weir, "/api/v1/namespaces/lock/configmaps?resourceVersion=0")
-	watchMirrored(t, weir, "/api/v1/namespaces/lock/configmaps?resourceVersion=0&watch=1&timeoutSeconds=1")
+	getMirrored(t, weir, path)
+	watchMirrored(t, weir, path+"&watch=1&timeoutSeconds=1")
 	if plane.Weir.Plain {
 		return
 	}
+	reviewing, err := plane.StartMeasured(t.Context(), "reviewing", []string{"configmaps"}, "--upstream-authorizers", "none")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(reviewing.Kill)
+	reader := client.New(reviewing.Endpoint(0), cluster.ReaderToken, uniqueUserAgent(t, "reviewed"))
+	t.Cleanup(reader.Close)
+	since := time.Now()
+	getMirrored(t, reader, path)
 	reviews := audit.From(auditedRequests(t, audit.Filter{User: "reader", Since: since, Resource: "selfsubjectaccessreviews"}), audit.Review)
 	if len(reviews) == 0 {
 		t.Error("no access review for the reader reached upstream")
