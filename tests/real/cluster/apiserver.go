@@ -195,7 +195,7 @@ var keepHistory = []string{"--request-timeout", "4h", "--etcd-compaction-interva
 // authorization returns the apiserver's authorization flags.
 func (c *Cluster) authorization() []string {
 	if c.options.Authorization == "" {
-		return []string{"--authorization-mode", "Node,RBAC"}
+		return []string{"--authorization-mode", cmp.Or(c.options.AuthorizationMode, "Node,RBAC")}
 	}
 	return []string{"--authorization-config", c.file("authorization.yaml")}
 }

@@ -67,6 +67,8 @@ type Options struct {
 	Users []string
 	// Authorization is an AuthorizationConfiguration that replaces the Node and RBAC authorizers.
 	Authorization string
+	// AuthorizationMode is the apiservers' --authorization-mode, unless Authorization is set. The default is Node,RBAC.
+	AuthorizationMode string
 }
 
 // Cluster is a running control plane with weir in front.

@@ -27,7 +27,8 @@ type pki struct {
 	ca        []byte // CA certificate, PEM
 	clients   authority
 	proxies   authority
-	untrusted authority // an untrusted CA
+	untrusted authority       // an untrusted CA
+	accounts  *rsa.PrivateKey // sa.key
 }
 
 type authority struct {
@@ -183,6 +184,7 @@ func (p *pki) makeServiceAccountKey() error {
 	if err != nil {
 		return err
 	}
+	p.accounts = key
 	return p.writeKey("sa.key", key)
 }
 

@@ -119,6 +119,11 @@ func (c *Cluster) relayEndpoints() []client.Endpoint {
 // StartMeasured starts a single-process weir for benchmarks, with metrics enabled and optional extra flags.
 // It bypasses the relays, which would distort the results.
 func (c *Cluster) StartMeasured(ctx context.Context, name string, mirrors []string, arguments ...string) (*Weir, error) {
+	return c.StartMeasuredAs(ctx, name, WeirToken, mirrors, arguments...)
+}
+
+// StartMeasuredAs is like StartMeasured, with token as weir's own credential.
+func (c *Cluster) StartMeasuredAs(ctx context.Context, name, token string, mirrors []string, arguments ...string) (*Weir, error) {
 	port, err := stablePort()
 	if err != nil {
 		return nil, err
@@ -127,7 +132,13 @@ func (c *Cluster) StartMeasured(ctx context.Context, name string, mirrors []stri
 	if c.B != c.A {
 		direct = append(direct, c.B.Direct())
 	}
-	return c.startServe(ctx, serveConfig{name: name, mirrors: mirrors, upstreams: direct, admin: address(port), arguments: arguments})
+	kubeconfig, err := c.WriteKubeconfig(name+"-upstream", direct[0], token)
+	if err != nil {
+		return nil, err
+	}
+	return c.startServe(ctx, serveConfig{
+		name: name, mirrors: mirrors, upstreams: direct, admin: address(port), kubeconfig: kubeconfig, arguments: arguments,
+	})
 }
 
 // StartOnAllAddresses starts a single-process weir that listens on all addresses with its own serving

@@ -3,18 +3,11 @@
 package rights
 
 import (
-	"crypto"
 	"crypto/rand"
 	"crypto/rsa"
-	"crypto/sha256"
-	"crypto/x509"
-	"encoding/base64"
 	"encoding/json"
-	"encoding/pem"
 	"fmt"
 	"net/http"
-	"os"
-	"path/filepath"
 	"testing"
 	"time"
 
@@ -66,45 +59,18 @@ func accountToken(t testing.TB, variant validity) string {
 		"iss": "https://localhost", "aud": []string{audience}, "sub": "system:serviceaccount:lock:" + signedTokenAccount,
 		"exp": until.Unix(), "iat": from.Unix(), "nbf": from.Unix(), "kubernetes.io": account,
 	}
-	key := accountKey(t)
+	key := plane.ServiceAccountKey()
 	if variant == forged {
 		var err error
 		if key, err = rsa.GenerateKey(rand.Reader, 2048); err != nil {
 			t.Fatal(err)
 		}
 	}
-	return sign(t, key, claims)
-}
-
-func sign(t testing.TB, key *rsa.PrivateKey, claims any) string {
-	t.Helper()
-	body, err := json.Marshal(claims)
+	token, err := cluster.SignToken(key, claims)
 	if err != nil {
 		t.Fatal(err)
 	}
-	encode := base64.RawURLEncoding.EncodeToString
-	signed := encode([]byte(`{"alg":"RS256"}`)) + "." + encode(body)
-	sum := sha256.Sum256([]byte(signed))
-	signature, err := rsa.SignPKCS1v15(rand.Reader, key, crypto.SHA256, sum[:])
-	if err != nil {
-		t.Fatal(err)
-	}
-	return signed + "." + encode(signature)
-}
-
-// accountKey returns the apiserver's service account signing key.
-func accountKey(t testing.TB) *rsa.PrivateKey {
-	t.Helper()
-	text, err := os.ReadFile(filepath.Join(plane.Dir, "pki", "sa.key"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	block, _ := pem.Decode(text)
-	key, err := x509.ParsePKCS8PrivateKey(block.Bytes)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return key.(*rsa.PrivateKey)
+	return token
 }
 
 // accountUID makes a service account if there is none, and returns its uid.
