@@ -37,7 +37,7 @@ func TestUpgradeAndBack(t *testing.T) {
 	for _, program := range []string{cluster.Older, cluster.Newer} {
 		for _, instance := range []*cluster.Instance{plane.A, plane.B} {
 			// Real upgrades take longer than this. A restarted apiserver has no earlier history, and weir
-			// advances an idle mirror within this time.
+			// advances an idle mirror once it is ready again.
 			wait.Sleep(t.Context(), 45*time.Second)
 			if err := instance.RestartAs(t.Context(), program); err != nil {
 				t.Fatal(err)

@@ -22,10 +22,10 @@ const (
 	largeProofTimeout = 3 * time.Second
 )
 
-// leases are written by no other test.
-var leases = resource{"Lease", "coordination.k8s.io/v1", "/apis/coordination.k8s.io/v1", "leases"}
+// largeResource is written by no other test.
+var largeResource = resource{"Endpoints", "v1", "/api/v1", "endpoints"}
 
-// createLargeNamespace creates largeCount leases, mirrors them everywhere, and returns their namespace.
+// createLargeNamespace creates largeCount objects, mirrors them everywhere, and returns their namespace.
 func createLargeNamespace(t *testing.T) string {
 	t.Helper()
 	const writers = 8
@@ -35,7 +35,7 @@ func createLargeNamespace(t *testing.T) string {
 	for writer := range writers {
 		group.Go(func() {
 			for i := writer; i < largeCount-1; i += writers {
-				if _, err := write(t.Context(), upstream, http.MethodPost, leases.collectionPath(ns), leases.object(fmt.Sprint("l-", i), i)); err != nil {
+				if _, err := write(t.Context(), upstream, http.MethodPost, largeResource.collectionPath(ns), largeResource.object(fmt.Sprint("l-", i), i)); err != nil {
 					t.Error(err)
 					return
 				}
@@ -43,7 +43,7 @@ func createLargeNamespace(t *testing.T) string {
 		})
 	}
 	group.Wait()
-	mirrorEverywhere(t, leases, mustWrite(t, http.MethodPost, leases.collectionPath(ns), leases.object("last", 0)))
+	mirrorEverywhere(t, largeResource, mustWrite(t, http.MethodPost, largeResource.collectionPath(ns), largeResource.object("last", 0)))
 	return ns
 }
 
@@ -75,7 +75,7 @@ func TestLargeQuietListsAreServedByMirrors(t *testing.T) {
 			}
 			written := mustWrite(t, http.MethodPatch, "/api/v1/namespaces/"+ns, fmt.Appendf(nil, `{"metadata":{"labels":{"n":"%d"}}}`, nextID.Add(1)))
 			started := time.Now()
-			response := c.Get(t, leases.collectionPath(ns))
+			response := c.Get(t, largeResource.collectionPath(ns))
 			source := response.Header.Get(client.AnsweredByHeader)
 			if waited := time.Since(started); !client.FromMirror(response.Header) && waited < largeProofTimeout {
 				t.Fatalf("%s: %q after only %s", f.name, source, waited)
@@ -87,7 +87,7 @@ func TestLargeQuietListsAreServedByMirrors(t *testing.T) {
 				catchUps++
 			}
 		}
-		if requests := feedRequests(t, leases, since); len(requests) > maxRequestsPerList*lists {
+		if requests := feedRequests(t, largeResource, since); len(requests) > maxRequestsPerList*lists {
 			t.Errorf("%s: %d lists caused %d requests: %v", f.name, lists, len(requests), requests)
 		}
 	}
@@ -102,7 +102,7 @@ func TestAgentsShareProbes(t *testing.T) {
 	}
 	const agents, period = 250, 10 * time.Second
 	createLargeNamespace(t)
-	for pace, written := range map[string]resource{"quiet": configMaps, "busy": leases} {
+	for pace, written := range map[string]resource{"quiet": configMaps, "busy": largeResource} {
 		for _, f := range deployments {
 			t.Run(pace+" "+f.name, func(t *testing.T) {
 				startBackgroundWriter(t, written)
@@ -112,13 +112,13 @@ func TestAgentsShareProbes(t *testing.T) {
 				for agent := range agents {
 					group.Go(func() {
 						wait.Sleep(t.Context(), period*time.Duration(agent)/agents)
-						if _, err := readList(t.Context(), c, fmt.Sprintf("%s?labelSelector=version%%3Dv%d", leases.collectionPath(""), agent)); err != nil {
+						if _, err := readList(t.Context(), c, fmt.Sprintf("%s?labelSelector=version%%3Dv%d", largeResource.collectionPath(""), agent)); err != nil {
 							t.Error(err)
 						}
 					})
 				}
 				group.Wait()
-				own := len(feedRequests(t, leases, since))
+				own := len(feedRequests(t, largeResource, since))
 				passed := len(spans(t, audit.Filter{AgentPrefix: c.Agent}))
 				t.Logf("%d lists caused %d requests of the feed, and %d were passed through", agents, own, passed)
 				if own+passed > agents/3 {
