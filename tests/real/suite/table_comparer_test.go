@@ -50,7 +50,8 @@ func newTableComparer(t *testing.T, at client.Endpoint, path string) *tableCompa
 	starter := client.New(at, cluster.AdminToken, uniqueUserAgent(t, "through"))
 	defer starter.Close()
 	wait.Eventually(t, "the Table mirror loads", time.Minute, func() error {
-		if response := getAs(t, starter, tableAccept, path+"?resourceVersion=0"); !client.FromMirror(response.Header) && !plane.Weir.Plain {
+		response := getAs(t, starter, tableAccept, path+"?resourceVersion=0")
+		if response.Status != http.StatusOK || !client.FromMirror(response.Header) && !plane.Weir.Plain {
 			return fmt.Errorf("%d from %q", response.Status, response.Header.Get(client.AnsweredByHeader))
 		}
 		return nil
