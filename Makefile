@@ -1,5 +1,5 @@
 # What people run. CI calls the same words.
-.PHONY: dev build check test test-fast test-real test-one test-long fuzz bench bench-all bench-fresh bench-rights
+.PHONY: dev build check test test-fast test-real test-one test-long fuzz bench bench-offload bench-all bench-fresh bench-rights
 
 CARGO ?= cargo
 BENCH = WEIR_BIN=$(or $(WEIR_BIN),$(CURDIR)/target/release/weir) tests/real/bench/run.sh
@@ -38,8 +38,12 @@ test-long: ## `make test` with the full counts of seeds, faults and requests, lo
 fuzz: ## each target of fuzz/ for a minute, or for WEIR_FUZZ_SECONDS
 	fuzz/run.sh
 
-bench: build ## CPU time per response, compared with the real kube-apiserver; updates docs/performance.md
+# The variants of the second table have no counterpart in the first.
+bench: build $(if $(VERSUS_MORE)$(VERSUS_TOPOLOGY)$(BENCH_TOPOLOGY),,bench-offload) ## bench-offload, then CPU time per response; updates docs/performance.md
 	$(BENCH) cpu
+
+bench-offload: build ## the real kube-apiserver's CPU time and requests, without and with weir; updates docs/performance.md
+	$(BENCH) offload
 
 bench-all: bench bench-fresh bench-rights ## every benchmark, including separate processes, storms, memory and the Rust benchmarks
 	VERSUS_TOPOLOGY=processes $(BENCH) cpu

@@ -5,12 +5,14 @@
 #   WEIR_BIN                   the weir under test; by default the debug build of `make test`
 #   WEIR_BENCH_BIN             the weir that runs `weir bench`; by default WEIR_BIN
 #   BENCH_PARTS='quiet|noise'  selects measurements by title (also VERSUS_ROWS)
-#   BENCH_TOPOLOGY=processes   4 shard nodes and a proxy (also VERSUS_TOPOLOGY); not for overhead or VERSUS_MORE
-#   BENCH_PERCENT=100          scales the durations and counts of cpu and overhead, for a quick trial
+#   BENCH_TOPOLOGY=processes   4 shard nodes and a proxy (also VERSUS_TOPOLOGY); not for offload, overhead or VERSUS_MORE
+#   BENCH_PERCENT=100          scales the durations and counts of offload, cpu and overhead, for a quick trial
+#   VERSUS_DOCUMENT=FILE       receives the tables of offload or cpu, if all rows run at their default size
+# run.sh offload: the apiserver's CPU time and requests, without and with weir
+#   BENCH_MANAGER=FILE         a kube-controller-manager; by default the one that `WEIR_LONG=1 build.sh` has built, if any
 # run.sh cpu: CPU time per response, in weir and in the apiserver
 #   VERSUS_PODS=10000          pods of about 7 KB
 #   VERSUS_MORE=1              further rows, delivery latency, storms and memory instead, with 5,000 nodes
-#   VERSUS_DOCUMENT=FILE       receives the tables of a run that has all rows at their default size
 # run.sh consistency (the default): consistent lists, and kubelets' WatchLists
 #   BENCH_SECONDS=8            measuring time of each list variant
 #   BENCH_LISTS=40             lists per second; a quarter of that for pages

@@ -20,6 +20,8 @@ type settings struct {
 	parts     *regexp.Regexp
 	percent   int
 
+	controllerManager string // path of a kube-controller-manager, or "" for that of build.sh
+
 	pods     int
 	more     bool
 	document string
@@ -45,19 +47,20 @@ func readSettings() (settings, error) {
 		return value
 	}
 	s := settings{
-		generator:    cmp.Or(os.Getenv("WEIR_BENCH_BIN"), cluster.WeirBinary()),
-		topology:     cmp.Or(os.Getenv("BENCH_TOPOLOGY"), os.Getenv("VERSUS_TOPOLOGY")),
-		percent:      number("BENCH_PERCENT", 100),
-		pods:         number("VERSUS_PODS", 10_000),
-		more:         os.Getenv("VERSUS_MORE") != "",
-		listDuration: time.Duration(number("BENCH_SECONDS", 8)) * time.Second,
-		listRate:     number("BENCH_LISTS", 40),
-		objects:      number("BENCH_OBJECTS", 100_000),
-		watchLists:   number("BENCH_WATCHES", 10_000),
-		watchRate:    number("BENCH_RATE", 1_000),
-		names:        number("BENCH_NAMES", 1_000),
-		mountable:    number("BENCH_MOUNTABLE", 2_000),
-		apiservers:   number("BENCH_SERVERS", 1),
+		generator:         cmp.Or(os.Getenv("WEIR_BENCH_BIN"), cluster.WeirBinary()),
+		topology:          cmp.Or(os.Getenv("BENCH_TOPOLOGY"), os.Getenv("VERSUS_TOPOLOGY")),
+		percent:           number("BENCH_PERCENT", 100),
+		controllerManager: os.Getenv("BENCH_MANAGER"),
+		pods:              number("VERSUS_PODS", 10_000),
+		more:              os.Getenv("VERSUS_MORE") != "",
+		listDuration:      time.Duration(number("BENCH_SECONDS", 8)) * time.Second,
+		listRate:          number("BENCH_LISTS", 40),
+		objects:           number("BENCH_OBJECTS", 100_000),
+		watchLists:        number("BENCH_WATCHES", 10_000),
+		watchRate:         number("BENCH_RATE", 1_000),
+		names:             number("BENCH_NAMES", 1_000),
+		mountable:         number("BENCH_MOUNTABLE", 2_000),
+		apiservers:        number("BENCH_SERVERS", 1),
 	}
 	if s.topology != "" && s.topology != "processes" {
 		errs = append(errs, fmt.Errorf(`the topology is %q, want "" or "processes"`, s.topology))

@@ -45,18 +45,24 @@ func (c *Cluster) startControllers(endpoint client.Endpoint, extraArgs ...string
 
 func (c *Cluster) startManager(endpoint client.Endpoint, token string, controllers []string, extraArgs ...string) (*Process, error) {
 	const name = "kube-controller-manager"
+	args := append([]string{"--controllers", strings.Join(controllers, ",")}, extraArgs...)
+	return c.StartManagerBinary(name, c.Program(name), endpoint, token, args...)
+}
+
+// StartManagerBinary starts the kube-controller-manager at the given path. Managers that run at the same time need
+// different names. The caller stops the process.
+func (c *Cluster) StartManagerBinary(name, binary string, endpoint client.Endpoint, token string, extraArgs ...string) (*Process, error) {
 	kubeconfig, err := c.WriteKubeconfig(name, endpoint, token)
 	if err != nil {
 		return nil, err
 	}
 	args := []string{
 		"--kubeconfig", kubeconfig,
-		"--controllers", strings.Join(controllers, ","),
 		"--leader-elect=false",
 		"--secure-port", "0",
 		"--service-account-private-key-file", c.pki.file("sa.key"), "--root-ca-file", c.pki.file("ca.crt"),
 		// The default client rate limits would slow the tests down.
 		"--kube-api-qps", "300", "--kube-api-burst", "600",
 	}
-	return start(command{name: name, binary: c.Program(name), args: append(args, extraArgs...), dir: c.Dir})
+	return start(command{name: name, binary: binary, args: append(args, extraArgs...), dir: c.Dir})
 }

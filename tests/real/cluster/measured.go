@@ -3,6 +3,7 @@
 package cluster
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"fmt"
@@ -35,6 +36,20 @@ func (c *Cluster) StartWithH2C(ctx context.Context, mirrors []string) (*Weir, cl
 	return weir, client.Endpoint{URL: "http://" + address(port)}, err
 }
 
+// StartMeasuredAt starts a single-process weir for benchmarks that reads from one instance, as the token's user.
+func (c *Cluster) StartMeasuredAt(ctx context.Context, name string, instance *Instance, token string, mirrors []string) (*Weir, error) {
+	port, err := stablePort()
+	if err != nil {
+		return nil, err
+	}
+	kubeconfig, err := c.WriteKubeconfig(name+"-upstream", instance.Direct(), token)
+	if err != nil {
+		return nil, err
+	}
+	upstreams := []client.Endpoint{instance.Direct()}
+	return c.startServe(ctx, serveConfig{name: name, mirrors: mirrors, upstreams: upstreams, admin: address(port), kubeconfig: kubeconfig})
+}
+
 // ServerCertificate returns the apiservers' serving certificate and key.
 func (c *Cluster) ServerCertificate() (tls.Certificate, error) {
 	return tls.LoadX509KeyPair(c.pki.file("server.crt"), c.pki.file("server.key"))
@@ -52,18 +67,48 @@ func (w *Weir) PIDs() []int {
 	return all
 }
 
+// AddInstance starts another apiserver on the same etcd. No weir reads from it.
+func (c *Cluster) AddInstance(ctx context.Context, name string) (*Instance, error) {
+	instance, err := c.newInstance(name)
+	if err != nil {
+		return nil, err
+	}
+	c.Instances = append(c.Instances, instance)
+	return instance, instance.Start(ctx)
+}
+
+// Metrics scrapes the instance.
+func (i *Instance) Metrics(ctx context.Context) (Metrics, error) {
+	body, err := i.getAsAdmin(ctx, "/metrics")
+	if err != nil {
+		return nil, err
+	}
+	return parseMetrics(bytes.NewReader(body))
+}
+
+// CollectGarbage makes the instance run a garbage collection, and waits for its end.
+func (i *Instance) CollectGarbage(ctx context.Context) error {
+	_, err := i.getAsAdmin(ctx, "/debug/pprof/heap?gc=1")
+	return err
+}
+
+func (i *Instance) getAsAdmin(ctx context.Context, path string) ([]byte, error) {
+	admin := client.New(i.Direct(), AdminToken, "weir-suite/metrics")
+	defer admin.Close()
+	response, err := admin.Write(ctx, http.MethodGet, path, nil)
+	return response.Body, err
+}
+
 // RequestCount returns the number of requests that the instance has served, summed over the series of
 // apiserver_request_total whose labels match a regular expression. Unlike the audit log, the metric does not
 // make requests more expensive.
 func (i *Instance) RequestCount(ctx context.Context, labels string) (int, error) {
-	admin := client.New(i.Direct(), AdminToken, "weir-suite/metrics")
-	defer admin.Close()
-	response, err := admin.Write(ctx, http.MethodGet, "/metrics", nil)
+	body, err := i.getAsAdmin(ctx, "/metrics")
 	if err != nil {
 		return 0, err
 	}
 	sum := 0
-	for _, series := range regexp.MustCompile(`(?m)^apiserver_request_total\{.*`+labels+`.*\} (\S+)$`).FindAllSubmatch(response.Body, -1) {
+	for _, series := range regexp.MustCompile(`(?m)^apiserver_request_total\{.*`+labels+`.*\} (\S+)$`).FindAllSubmatch(body, -1) {
 		count, err := strconv.ParseFloat(string(series[1]), 64)
 		if err != nil {
 			return 0, err

@@ -1,0 +1,209 @@
+// The offload workload of a fleet: a kubelet and two agents on each node, which start, renew their watches and restart.
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"weir.dev/tests/real/cluster"
+)
+
+const (
+	fleetNodes   = 1_000
+	steadyWindow = time.Minute
+	// startingClients bounds the clients that start at a time. All at once would time out on a small machine.
+	startingClients = 120
+	startTimeout    = 3 * time.Minute
+	// minStartShare is the share of a start's responses that mirrors must serve. A start takes all cores, so some
+	// proofs can be late. The fallback is then part of weir's cost, and the row gives its share.
+	minStartShare = 0.5
+	// minFirstTimeout leaves a staggered watch the time for its initial events.
+	minFirstTimeout = 10 * time.Second
+)
+
+// fleetSide is the running fleet of one side.
+type fleetSide struct {
+	*side
+	informerCounts
+	// stop ends all informers and closes their connections.
+	stop func()
+}
+
+func newFleetSide(s *side) *fleetSide { return &fleetSide{side: s, stop: func() {}} }
+
+// staggeredTimeout spreads the first timeouts over the mean timeout. Watches are then renewed at the rate of a
+// fleet that has run for long, so a short window needs no shortened timeouts.
+func staggeredTimeout(informer int) time.Duration {
+	const stride = 7 * time.Second // coprime to the mean timeout in seconds
+	return minFirstTimeout + time.Duration(informer)*stride%meanWatchTimeout
+}
+
+func usualTimeout(int) time.Duration { return watchTimeout() }
+
+// restart stops the running clients, starts the given ones on new connections, and waits until they have synced.
+func (f *fleetSide) restart(ctx context.Context, members []fleetMember, firstTimeout func(informer int) time.Duration) error {
+	f.stop()
+	f.answers.Store(newSamples())
+	ctx, cancel := context.WithCancelCause(ctx)
+	limit := time.AfterFunc(startTimeout, func() { cancel(fmt.Errorf("the clients did not sync within %s", startTimeout)) })
+	defer limit.Stop()
+	var running sync.WaitGroup
+	pool := make(clientPool, len(members))
+	f.stop = func() {
+		cancel(nil)
+		running.Wait()
+		pool.close()
+	}
+	return inParallel(len(members), startingClients, func(n int) error {
+		member := members[n]
+		pool[n] = member.connect(f.endpoint())
+		start := func(k int) <-chan struct{} {
+			i := &informer{client: pool[n], path: member.paths[k], counts: &f.informerCounts}
+			return i.start(ctx, firstTimeout(member.firstInformer+k), &running)
+		}
+		// Concurrent first requests would each dial a connection.
+		<-start(0)
+		var others []<-chan struct{}
+		for k := 1; k < len(member.paths); k++ {
+			others = append(others, start(k))
+		}
+		for _, synced := range others {
+			<-synced
+		}
+		return context.Cause(ctx)
+	})
+}
+
+// warmUp restarts the clients of one node until weir serves all their informers from mirrors.
+func (f *fleetSide) warmUp(ctx context.Context, members []fleetMember) (err error) {
+	for range warmUpRounds {
+		if err := errors.Join(f.restart(ctx, members, usualTimeout), sleep(ctx, time.Second)); err != nil {
+			return err
+		}
+		if err = f.answers.Load().check("warm-up", isMirror, 1); err == nil {
+			break
+		}
+	}
+	return err
+}
+
+// fleetRun is the fleet on both sides.
+type fleetRun struct {
+	*offloadTestbed
+	members                   []fleetMember
+	directFleet, proxiedFleet *fleetSide
+}
+
+func (b *offloadTestbed) fleet(ctx context.Context, title string) error {
+	nodes := scale(b.settings, fleetNodes)
+	// The fleet gets a weir of its own, without the mirrors and tokens of other rows.
+	if err := b.replaceWeir(ctx); err != nil {
+		return err
+	}
+	members, err := b.createFleet(ctx, nodeNames(nodes))
+	if err != nil {
+		return err
+	}
+	r := fleetRun{b, members, newFleetSide(b.direct), newFleetSide(b.proxied)}
+	defer func() {
+		r.directFleet.stop()
+		r.proxiedFleet.stop()
+	}()
+	title = fmt.Sprintf("%s of %s nodes, %s watches: ", title, thousands(nodes), thousands(r.watches()))
+	return b.withPace(ctx, busy, func() error {
+		if err := r.proxiedFleet.warmUp(ctx, members[:membersPerNode]); err != nil {
+			return err
+		}
+		if err := r.measureStart(ctx, title+"first start, no token known", staggeredTimeout, cpuNearDirect); err != nil {
+			return err
+		}
+		if err := r.measureSteady(ctx, title); err != nil {
+			return err
+		}
+		if err := r.measureStart(ctx, title+"restart of all clients", usualTimeout, cpuAtMost(10), requestsAtMost(10)); err != nil {
+			return err
+		}
+		return r.addNote()
+	})
+}
+
+func (r fleetRun) watches() int {
+	last := r.members[len(r.members)-1]
+	return last.firstInformer + len(last.paths)
+}
+
+// measureStart starts the clients of one side after those of the other, because a start uses all cores.
+func (r fleetRun) measureStart(ctx context.Context, title string, firstTimeout func(int) time.Duration, goals ...goal) error {
+	var costs []cost
+	for _, f := range []*fleetSide{r.proxiedFleet, r.directFleet} {
+		measured, err := r.measureSides(ctx, []*side{f.side}, func() error {
+			// The pause includes the requests that weir sends after it has responded.
+			return errors.Join(f.restart(ctx, r.members, firstTimeout), sleep(ctx, time.Second))
+		})
+		if err != nil {
+			return err
+		}
+		costs = append(costs, measured...)
+	}
+	row := offloadRow{title: title, direct: costs[1], proxied: costs[0], goals: goals}
+	answers := r.proxiedFleet.answers.Load()
+	row.void = errors.Join(r.directFleet.answers.Load().check("direct", isDirect, 1),
+		answers.check("weir", isMirror, minStartShare), checkCounted(row.direct, r.watches()))
+	if share := answers.mirrorShare(); share < minShare {
+		row.remark = fmt.Sprintf(" (%.0f %% from a mirror)", 100*share)
+	}
+	r.report.addWorkload(row)
+	return nil
+}
+
+func (r fleetRun) measureSteady(ctx context.Context, title string) error {
+	if err := sleep(ctx, minFirstTimeout); err != nil {
+		return err
+	}
+	window := r.window(steadyWindow)
+	var void error
+	costs, err := r.measureSides(ctx, r.sides(), func() error {
+		fleets := []*fleetSide{r.directFleet, r.proxiedFleet}
+		for _, f := range fleets {
+			// An informer that gave up before the window would be missing from it.
+			void = errors.Join(void, f.answers.Swap(newSamples()).check("before the window", isAny, 1))
+			f.renewals.Store(0)
+		}
+		err := sleep(ctx, window)
+		expected := float64(r.watches()) * window.Seconds() / meanWatchTimeout.Seconds()
+		for _, f := range fleets {
+			if renewed := float64(f.renewals.Load()); renewed < expected/2 || renewed > expected*2 {
+				void = errors.Join(void, fmt.Errorf("%.0f renewals instead of about %.0f", renewed, expected))
+			}
+		}
+		void = errors.Join(void, checkSources(r.directFleet.answers.Load(), r.proxiedFleet.answers.Load(), false))
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	r.report.addWorkload(offloadRow{
+		title: fmt.Sprintf("%ssteady for %.0f s", title, window.Seconds()), direct: costs[0], proxied: costs[1], void: void,
+		goals: []goal{cpuAtMost(10), requestsAtMost(10)}, load: loadSize{float64(len(r.members) / membersPerNode), "nodes"},
+	})
+	return nil
+}
+
+func (r fleetRun) addNote() error {
+	var gibibytes []any
+	for _, process := range []*cluster.Process{r.direct.apiserver.Process(), r.proxied.apiserver.Process(), r.proxied.weir.Process()} {
+		bytes, err := cluster.ResidentBytes(process.PID())
+		if err != nil {
+			return err
+		}
+		gibibytes = append(gibibytes, float64(bytes)/(1<<30))
+	}
+	r.report.addNote(fmt.Sprintf("Resident memory after the fleet's restart: the apiserver %.1f GiB direct and %.1f GiB with weir, weir %.1f GiB.", gibibytes...))
+	r.report.addNote(fmt.Sprintf("The fleet repeated %d requests direct and %d through weir, after a 410, 429 or 504 or an early end.",
+		r.directFleet.retries.Load(), r.proxiedFleet.retries.Load()))
+	return nil
+}

@@ -1,0 +1,190 @@
+// Measuring the apiserver of the direct clients and that of weir, under background writes.
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"regexp"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/cluster"
+)
+
+// writePace selects the background writes.
+type writePace int
+
+const (
+	// quiet is 5 writes a second to a config map, which move the revision but change no pod.
+	quiet writePace = iota
+	// busy is 20 writes a second to pods.
+	busy
+)
+
+const writtenConfigMap = "written"
+
+// side is an apiserver that takes no writes, and the weir in front of it, if there is one.
+type side struct {
+	apiserver *cluster.Instance
+	weir      *cluster.Weir
+}
+
+// endpoint returns the server that the side's clients use.
+func (s *side) endpoint() client.Endpoint {
+	if s.weir == nil {
+		return s.apiserver.Direct()
+	}
+	return s.weir.Endpoint(0)
+}
+
+// cost is the work of one side over an interval.
+type cost struct {
+	elapsed time.Duration
+	// cpu is the apiserver's CPU time.
+	cpu     time.Duration
+	weirCPU time.Duration
+	// requests counts the requests that reached the apiserver, except its own.
+	requests int
+	// completed counts the requests that ended, the apiserver's own included, by verb and resource.
+	completed map[string]int
+}
+
+// cpuTimes returns the CPU time of the apiserver and of weir since they started.
+func (s *side) cpuTimes() (apiserver, weir time.Duration, err error) {
+	if apiserver, err = cluster.CPUTime(s.apiserver.Process().PID()); err == nil && s.weir != nil {
+		weir, err = cluster.CPUTime(s.weir.Process().PID())
+	}
+	return apiserver, weir, err
+}
+
+// measureSides runs load and returns the cost of each side, less the CPU time that the reference used meanwhile.
+func (b *offloadTestbed) measureSides(ctx context.Context, sides []*side, load func() error) ([]cost, error) {
+	costs, err := measureGross(ctx, append([]*side{b.reference}, sides...), load)
+	if err != nil {
+		return nil, err
+	}
+	idle := costs[0]
+	b.idleCores = append(b.idleCores, idle.cpu.Seconds()/idle.elapsed.Seconds())
+	costs = costs[1:]
+	for n := range costs {
+		costs[n].cpu = max(0, costs[n].cpu-idle.cpu)
+	}
+	return costs, nil
+}
+
+// measureGross includes the idle cost. The apiservers first collect their garbage: a collection that earlier work
+// made due would cost more than most loads through weir.
+func measureGross(ctx context.Context, sides []*side, load func() error) ([]cost, error) {
+	var collections errgroup.Group
+	for _, s := range sides {
+		collections.Go(func() error { return s.apiserver.CollectGarbage(ctx) })
+	}
+	if err := collections.Wait(); err != nil {
+		return nil, err
+	}
+	before, err := scrape(ctx, sides)
+	if err != nil {
+		return nil, err
+	}
+	costs := make([]cost, len(sides))
+	var errs []error
+	addCPU := func(sign time.Duration) {
+		for n, s := range sides {
+			apiserver, weir, err := s.cpuTimes()
+			costs[n].cpu += sign * apiserver
+			costs[n].weirCPU += sign * weir
+			errs = append(errs, err)
+		}
+	}
+	addCPU(-1)
+	start := time.Now()
+	errs = append(errs, load())
+	elapsed := time.Since(start)
+	addCPU(+1)
+	after, err := scrape(ctx, sides)
+	if err := errors.Join(append(errs, err)...); err != nil {
+		return nil, err
+	}
+	for n := range sides {
+		c := &costs[n]
+		c.elapsed = elapsed
+		c.requests = requestsBetween(before[n], after[n])
+		c.completed = completedBetween(before[n], after[n])
+	}
+	return costs, nil
+}
+
+func scrape(ctx context.Context, sides []*side) ([]cluster.Metrics, error) {
+	scrapes := make([]cluster.Metrics, len(sides))
+	var group errgroup.Group
+	for n, s := range sides {
+		group.Go(func() (err error) {
+			if scrapes[n], err = s.apiserver.Metrics(ctx); err == nil && !scrapes[n].Has(endedMetric) {
+				err = fmt.Errorf("the apiserver has no metric %s", endedMetric)
+			}
+			return err
+		})
+	}
+	return scrapes, group.Wait()
+}
+
+// endedMetric counts every request when it ends, also on the paths that apiserver_request_total leaves out.
+const endedMetric = "authentication_attempts"
+
+// requestsBetween returns the requests that arrived between two scrapes, without the scrapes and the
+// apiserver's requests to itself.
+func requestsBetween(before, after cluster.Metrics) int {
+	increase := func(name string) int { return int(after.Sum(name) - before.Sum(name)) }
+	arrived := increase(endedMetric) + increase("apiserver_longrunning_requests")
+	return max(0, arrived-increase("apiserver_selfrequest_total")-1)
+}
+
+var requestSeries = regexp.MustCompile(`^apiserver_request_total\{.*,resource="([^"]*)".*,subresource="([^"]*)".*,verb="([^"]*)"`)
+
+func completedBetween(before, after cluster.Metrics) map[string]int {
+	counts := map[string]int{}
+	for series, value := range after {
+		if value == before[series] {
+			continue
+		}
+		if labels := requestSeries.FindStringSubmatch(series); labels != nil {
+			counts[labels[3]+" "+labels[1]+labels[2]] += int(value - before[series])
+		}
+	}
+	return counts
+}
+
+// withPace runs load during background writes. A slow write does not delay the next.
+func (b *offloadTestbed) withPace(ctx context.Context, p writePace, load func() error) error {
+	interval := 200 * time.Millisecond
+	path := func(int) string { return "/api/v1/namespaces/default/configmaps/" + writtenConfigMap }
+	if p == busy {
+		interval = 50 * time.Millisecond
+		path = func(n int) string { return b.agents[n%len(b.agents)].podPath() }
+	}
+	admin := newClient(b.upstream.endpoint, cluster.AdminToken)
+	defer admin.Close()
+	writing, stop := context.WithCancel(ctx)
+	writes := newSamples()
+	var writers sync.WaitGroup
+	writers.Go(func() {
+		start := time.Now()
+		for n := 0; sleep(writing, time.Until(start.Add(time.Duration(n)*interval))) == nil; n++ {
+			writers.Go(func() {
+				patch := fmt.Appendf(nil, `{"metadata":{"annotations":{"written":"%d"}}}`, time.Now().UnixNano())
+				_, err := admin.Write(ctx, http.MethodPatch, path(n), patch)
+				writes.record(start, nil, err)
+			})
+		}
+	})
+	err := load()
+	stop()
+	writers.Wait()
+	return errors.Join(err, writes.err("background writes"))
+}
