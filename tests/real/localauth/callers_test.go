@@ -106,9 +106,9 @@ func (o outcome) isServedByMirror() bool {
 	return o.status == http.StatusOK && strings.HasPrefix(o.answeredBy, "mirror")
 }
 
-// wasPermitted reports whether weir let the request reach a mirror.
+// wasPermitted reports whether weir got past authorization, even if it then failed or passed the request.
 func (o outcome) wasPermitted() bool {
-	return o.isServedByMirror() || o.answeredBy == "passed; not found here"
+	return o.answeredBy != "passed; no permit" && o.answeredBy != "passed; not a read of objects"
 }
 
 // send sends a read. A watch is closed as soon as its headers have arrived.

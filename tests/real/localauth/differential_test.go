@@ -5,6 +5,7 @@ package localauth
 import (
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"sync/atomic"
 	"testing"
 
@@ -35,7 +36,7 @@ type family struct {
 // weir permitted. Every other response is the apiserver's own. The test runs alone, because its bindings name
 // groups that other tests' callers are in.
 func TestNoLocalAllowIsDeniedUpstream(t *testing.T) {
-	rounds, batchSize := modes.Pick(6, 100), modes.Pick(100, 200)
+	rounds, batchSize := modes.Pick(6, 50), modes.Pick(100, 400)
 	g := &generator{
 		fixture: newFixture(t, shared, namespaces...), Rand: rand.New(rand.NewPCG(modes.Seed(), 0)),
 		roles: map[string]bool{}, bindings: map[string]rbacv1.RoleRef{},
@@ -75,6 +76,9 @@ func TestNoLocalAllowIsDeniedUpstream(t *testing.T) {
 	for _, f := range append(families, mixed) {
 		summary := fmt.Sprintf("%s: %d requests, %d permitted, %d of them locally", f.name, f.sent, f.permitted, f.local)
 		t.Log(summary)
+		if f.local > f.permitted {
+			t.Errorf("some local allows were not compared: %s", summary)
+		}
 		if f.local < f.sent/20 || f.local < f.permitted/2 || f.permitted > f.sent*9/10 {
 			t.Errorf("too few local allows or too few denials for a comparison: %s", summary)
 		}
@@ -113,6 +117,9 @@ func compare(p proxy, batch []probe) int {
 				return err
 			}
 			permitted.Add(1)
+			if got.status == http.StatusTooManyRequests {
+				return nil // a full review queue says nothing about the decision
+			}
 			upstream, err := send(ctx, probe.caller.direct, probe.path)
 			if upstream.isRefused() {
 				return fmt.Errorf("%s with the %s: weir: %s; apiserver: %d", probe.path, probe.caller.description, got, upstream.status)

@@ -38,7 +38,7 @@ var configured = []goPackage{
 	{name: "fresh", dir: "fresh", seconds: 210, skip: exclusiveFresh},
 	{name: "fresh-exclusive", dir: "fresh", only: exclusiveFresh, exclusive: true},
 	{name: "rights", dir: "rights", seconds: 200},
-	{name: "localauth", dir: "localauth", seconds: 70, needsWeir: true},
+	{name: "localauth", dir: "localauth", seconds: 50, needsWeir: true},
 	{name: "e2e", dir: "e2e", seconds: 100},
 	{name: "clients", dir: "clients", seconds: 50},
 	{name: "controllers", dir: "controllers", seconds: 45},
