@@ -95,8 +95,16 @@ impl Authorizer {
         self.local.request_probe();
         sleep(SETTLE_TIME).await;
         self.upstream_allows(sample).await == Some(false)
+            && self.has_same_identity(sample).await
             && self.local.contact_at().is_some_and(|at| at >= denied_at)
             && self.local.evaluate(&sample.user, &sample.read, Instant::now()) == Some(sample.basis)
+    }
+
+    /// An authenticator may take a group from a token at any time.
+    async fn has_same_identity(&self, sample: &Sample) -> bool {
+        let caller_key = self.decisions.caller_key(&sample.caller);
+        let authentication = self.authenticate(caller_key, &sample.caller, Duration::ZERO).await;
+        authentication.is_ok_and(|authentication| authentication.identity.as_ref() == Some(&sample.user))
     }
 
     /// `None` if upstream gives no decision, which includes a 401.

@@ -48,6 +48,7 @@ pub(super) struct LocalAuthorizer {
     inputs: RwLock<Inputs>,
     pods: RwLock<Pods>,
     pods_wanted: Notify,
+    pod_probe_wanted: Notify,
     are_pods_used: AtomicBool,
     /// Signals the reader, which sends no probe unasked.
     probe_wanted: watch::Sender<()>,
@@ -62,6 +63,8 @@ pub(super) struct LocalAuthorizer {
 pub(super) struct Pods {
     pub(super) index: PodIndex,
     pub(super) is_current: bool,
+    /// When the mirror's apiserver was last seen in contact with etcd. `None` after a failed probe.
+    pub(super) contact_at: Option<Instant>,
 }
 
 /// The ground of an allow. It stays equal while the objects behind it are unchanged.
@@ -83,6 +86,7 @@ impl LocalAuthorizer {
             inputs: RwLock::default(),
             pods: RwLock::default(),
             pods_wanted: Notify::new(),
+            pod_probe_wanted: Notify::new(),
             are_pods_used: AtomicBool::new(false),
             probe_wanted: watch::Sender::new(()),
             probed: Notify::new(),
@@ -144,7 +148,14 @@ impl LocalAuthorizer {
 
     /// Decides a new request.
     pub(super) fn allows_request(&self, user: &Identity, read: &Attributes, now: Instant) -> Option<Basis> {
-        self.evaluate(user, read, now).filter(|_| self.has_contact(REQUEST_CONTACT_LIMIT, now))
+        let basis =
+            self.evaluate(user, read, now).filter(|_| self.has_contact(REQUEST_CONTACT_LIMIT, now))?;
+        (!matches!(basis, Basis::Pods(_)) || self.are_pods_current_for_request(now)).then_some(basis)
+    }
+
+    /// Whether a new request may rest on the pod index. Open watches rely on the mirror's own liveness rule.
+    pub(super) fn are_pods_current_for_request(&self, now: Instant) -> bool {
+        self.pods.read().contact_at.is_some_and(|at| now < at + REQUEST_CONTACT_LIMIT)
     }
 
     /// Decides an open watch, and asks for the probe that keeps it allowed.
@@ -178,25 +189,46 @@ impl LocalAuthorizer {
         is_on && inputs.is_rbac_watched(now) && inputs.are_accounts_settled()
     }
 
-    /// Whether the inputs are current enough for a new request. Asks for a probe if one is due and requests
-    /// are frequent, and waits briefly for it unless the previous one failed.
+    /// Whether the inputs are current enough for a new request. Asks for the probes that are due if requests
+    /// are frequent, and waits briefly for them.
     pub(super) async fn is_current_for_request(&self) -> bool {
         let now = Instant::now();
         if !self.inputs.read().is_rbac_watched(now) {
             return false;
         }
-        let probed = self.probed.notified();
-        if self.has_contact(REQUEST_PROBE_INTERVAL, now) {
-            return true;
-        }
-        let previous = self.last_request_at.lock().replace(now);
-        if previous.is_some_and(|at| now < at + REQUEST_PROBE_INTERVAL) {
-            self.request_probe();
-            if self.contact_at().is_some_and(|at| now >= at + REQUEST_CONTACT_LIMIT) {
-                let _ = tokio::time::timeout(PROBE_WAIT, probed).await;
+        let is_due = !self.has_contact(REQUEST_PROBE_INTERVAL, now);
+        let are_pods_due = {
+            let pods = self.pods.read();
+            pods.is_current && pods.contact_at.is_none_or(|at| now >= at + REQUEST_PROBE_INTERVAL)
+        };
+        let is_frequent =
+            || self.last_request_at.lock().replace(now).is_some_and(|at| now < at + REQUEST_PROBE_INTERVAL);
+        if (is_due || are_pods_due) && is_frequent() {
+            if is_due {
+                self.request_probe();
             }
+            if are_pods_due {
+                self.pod_probe_wanted.notify_waiters();
+            }
+            let _ = tokio::time::timeout(PROBE_WAIT, self.until_probed(now)).await;
         }
         self.has_contact(REQUEST_CONTACT_LIMIT, Instant::now())
+    }
+
+    /// Waits until each contact that had lapsed at `now` is renewed, or its probe has failed.
+    async fn until_probed(&self, now: Instant) {
+        loop {
+            let probed = self.probed.notified();
+            let pods_contact_at = self.pods.read().contact_at;
+            if [self.contact_at(), pods_contact_at]
+                .into_iter()
+                .flatten()
+                .all(|at| now < at + REQUEST_CONTACT_LIMIT)
+            {
+                return;
+            }
+            probed.await;
+        }
     }
 
     fn has_contact(&self, limit: Duration, now: Instant) -> bool {
@@ -221,6 +253,17 @@ impl LocalAuthorizer {
     /// Records when a successful consistent list was sent, or `None` for a failure.
     pub(super) fn record_contact(&self, sent_at: Option<Instant>) {
         self.inputs.write().contact_at = sent_at;
+        self.probed.notify_waiters();
+    }
+
+    /// Waits until a request asks for a probe of the pod mirror's apiserver.
+    pub(super) async fn pod_probe_wanted(&self) {
+        self.pod_probe_wanted.notified().await;
+    }
+
+    /// Like [`Self::record_contact`], for the pod mirror's apiserver.
+    pub(super) fn record_pod_contact(&self, at: Option<Instant>) {
+        self.pods.write().contact_at = at;
         self.probed.notify_waiters();
     }
 

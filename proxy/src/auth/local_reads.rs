@@ -107,7 +107,7 @@ impl Authorizer {
     /// Whether an authentication still counts for a new request.
     fn is_current(&self, authentication: &Authentication, now: Instant) -> bool {
         // The binding is checked first, so that the pod index loads while the authentication is young.
-        self.local.is_still_bound(authentication, now)
+        (self.local.is_still_bound(authentication, now) && self.local.are_pods_current_for_request(now))
             || now < authentication.sent_at + self.decisions.limits().allowed
     }
 

@@ -1,4 +1,4 @@
-//! Fills the local authorizer's pod index from a mirror of pods, which costs upstream nothing.
+//! Fills the local authorizer's pod index from a mirror of pods.
 //!
 //! It neither starts that mirror nor keeps it running, and reads it only while decisions ask for pods.
 
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::yield_now;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 use weir_core::interest::Interest;
 use weir_core::message::EventKind;
@@ -25,6 +25,9 @@ use crate::mirror::registry::{IDLE_TIMEOUT, MirrorState, Mirrors};
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The longest delay before the mirror is read again.
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The delay after a failed probe.
+const PROBE_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The task that tells an [`Authorizer`] about pods. Without it, pod-bound tokens are authenticated as often
 /// as other tokens, and kubelets' reads of config maps are reviewed.
@@ -57,6 +60,7 @@ impl PodReader {
                 _ = Box::pin(self.follow(&mirror)) => {}
                 () = self.until_unhealthy(&mirror) => {}
                 () = self.until_unused() => {}
+                () = Box::pin(self.probe_on_request(&mirror)) => {}
             }
             drop(mirror);
             debug!("dropped the index of pods");
@@ -99,8 +103,27 @@ impl PodReader {
         }
     }
 
+    /// Proves that the feed's apiserver is in contact with etcd. A busy mirror's events do so by themselves.
+    async fn probe_on_request(&self, mirror: &Mirror) {
+        loop {
+            self.local.pod_probe_wanted().await;
+            if !self.probe(mirror).await {
+                sleep(PROBE_RETRY_DELAY).await;
+            }
+        }
+    }
+
+    /// Returns whether the probe succeeded.
+    async fn probe(&self, mirror: &Mirror) -> bool {
+        let sent_at = Instant::now();
+        let newest = timeout(PROBE_TIMEOUT, Box::pin(mirror.feed().newest(false))).await.ok().flatten();
+        self.local.record_pod_contact(newest.map(|_| sent_at));
+        newest.is_some()
+    }
+
     /// Loads a snapshot and applies the events after it, until the mirror cannot continue.
     async fn follow(&self, mirror: &Mirror) -> Option<()> {
+        let _guard = IndexGuard(&self.local);
         let format = mirror.spec().id.encoding.format;
         let interest = Arc::new(Interest::everything());
         let history = mirror.shards().history()?;
@@ -112,13 +135,14 @@ impl PodReader {
             batch.iter().for_each(|object| index.update(object.key(), decode(object, format)));
             yield_now().await;
         }
-        let _guard = IndexGuard(&self.local);
         self.local.pods_mut().index = index;
+        self.probe(mirror).await;
         loop {
             match follower.advance().await {
                 Next::Events(events) => {
-                    if follower.is_lagging() {
-                        self.local.pods_mut().is_current = false;
+                    match follower.is_lagging() {
+                        true => self.local.pods_mut().is_current = false,
+                        false => self.local.record_pod_contact(Some(Instant::now())),
                     }
                     for event in events {
                         let exists = event.kind != EventKind::Deleted;

@@ -46,7 +46,8 @@ impl WatchGrants {
         let mut state = self.state.lock();
         state.unidentified.remove(&caller_key);
         let Some(grants) = state.callers.get_mut(&caller_key) else { return };
-        if grants.authentication.as_ref().is_none_or(|known| known.sent_at <= authentication.sent_at) {
+        if grants.authentication.as_ref().is_none_or(|known| known.sent_at < authentication.sent_at) {
+            grants.attempted_at = None;
             grants.identity = authentication.identity.clone().or(grants.identity.take());
             grants.authentication = Some(authentication);
         }

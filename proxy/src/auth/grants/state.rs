@@ -77,7 +77,7 @@ pub(super) struct CallerGrants {
     pub(super) authentication: Option<Arc<Authentication>>,
     /// The time of its authentication in the periodic round, if one is queued.
     pub(super) authentication_due: Option<Instant>,
-    /// When the last such authentication was started.
+    /// When such an authentication was started, until one succeeds.
     pub(super) attempted_at: Option<Instant>,
     pub(super) keys: HashSet<DecisionKey>,
 }

@@ -28,6 +28,7 @@ impl Fixture {
         }
         fixture.local.record_contact(Some(fixture.now));
         fixture.local.pods_mut().is_current = true;
+        fixture.local.record_pod_contact(Some(fixture.now));
         fixture
     }
 
@@ -283,6 +284,9 @@ fn a_kubelet_reads_a_config_map_while_one_of_its_pods_refers_to_it() {
     fixture.local.pods_mut().is_current = false;
     assert!(!fixture.allows(&kubelet(), SETTINGS));
     fixture.local.pods_mut().is_current = true;
+    fixture.local.record_pod_contact(Some(fixture.now - 15 * SECOND));
+    assert!(!fixture.allows(&kubelet(), SETTINGS), "the mirror's apiserver may have lost etcd");
+    fixture.local.record_pod_contact(Some(fixture.now));
     fixture.pod("b", None);
     assert!(!fixture.allows(&kubelet(), SETTINGS));
 }
@@ -342,7 +346,14 @@ async fn only_frequent_requests_cause_a_probe() {
         probes.changed().await.unwrap();
         local.record_contact(Some(Instant::now()));
     };
-    let (is_current, ()) = tokio::join!(local.is_current_for_request(), probe);
+    let pod_probe = async {
+        local.pod_probe_wanted().await;
+        tokio::time::sleep(PROBE_WAIT / 2).await;
+        local.record_pod_contact(Some(Instant::now()));
+    };
+    let request =
+        async { local.is_current_for_request().await && local.are_pods_current_for_request(Instant::now()) };
+    let ((), (), is_current) = tokio::join!(biased; probe, pod_probe, request);
     assert!(is_current);
 }
 

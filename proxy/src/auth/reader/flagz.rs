@@ -32,16 +32,20 @@ impl RbacReader {
         let mut backoff = Backoff::with_jitter(MIN_BACKOFF, UNAVAILABLE_BACKOFF);
         let mut events = None;
         loop {
-            let chain = self.read_chain(connection).await;
+            let mut chain = read(connection).await;
+            if !chain.is_none() {
+                // Subscribed first, so that no instance returns unnoticed after it has been read.
+                events.get_or_insert_with(|| self.upstream.instance_events());
+                chain = self.agree_with_others(chain, connection).await;
+            }
             self.local().set_chain(chain);
-            if chain.is_none() {
+            let Some(events) = events.as_mut().filter(|_| !chain.is_none()) else {
                 let is_transient = chain.reason == Reason::Unread || self.has_been_on();
                 sleep(if is_transient { backoff.next_delay() } else { UNAVAILABLE_BACKOFF }).await;
                 continue;
-            }
+            };
             backoff.reset();
             // An instance that is away decides nothing, but it may return with other flags.
-            let events = events.get_or_insert_with(|| self.upstream.instance_events());
             loop {
                 match events.recv().await {
                     Ok(InstanceEvent::Unavailable) => {}
@@ -49,15 +53,12 @@ impl RbacReader {
                     Err(RecvError::Closed) => return std::future::pending().await,
                 }
             }
+            self.local().set_chain(Chain::none(Reason::Unread));
         }
     }
 
-    /// The chain that all instances agree on.
-    async fn read_chain(&self, connection: &Connection) -> Chain {
-        let own = read(connection).await;
-        if own.is_none() {
-            return own;
-        }
+    /// The chain that all instances agree on, given that of the instance behind `connection`.
+    async fn agree_with_others(&self, own: Chain, connection: &Connection) -> Chain {
         let instances = self.upstream.instances();
         let others = instances.iter().filter(|instance| !Arc::ptr_eq(instance, connection.instance()));
         join_all(others.map(connect_and_read)).await.into_iter().fold(own, Chain::agree)
