@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"os"
+	"strconv"
 	"sync/atomic"
 	"testing"
 
@@ -16,6 +18,8 @@ import (
 )
 
 const (
+	minRounds       = 6
+	maxBatchSize    = 400
 	callersPerBatch = 8
 	// workers is the number of requests in flight.
 	workers = 6
@@ -36,7 +40,13 @@ type family struct {
 // weir permitted. Every other response is the apiserver's own. The test runs alone, because its bindings name
 // groups that other tests' callers are in.
 func TestNoLocalAllowIsDeniedUpstream(t *testing.T) {
-	rounds, batchSize := modes.Pick(6, 50), modes.Pick(100, 400)
+	requests := modes.Pick(3_000, 100_000)
+	if text := os.Getenv("WEIR_REQUESTS"); text != "" {
+		var err error
+		if requests, err = strconv.Atoi(text); err != nil {
+			t.Fatalf("WEIR_REQUESTS: %v", err)
+		}
+	}
 	g := &generator{
 		fixture: newFixture(t, shared, namespaces...), Rand: rand.New(rand.NewPCG(modes.Seed(), 0)),
 		roles: map[string]bool{}, bindings: map[string]rbacv1.RoleRef{},
@@ -56,7 +66,9 @@ func TestNoLocalAllowIsDeniedUpstream(t *testing.T) {
 		{name: "Node with its graph", credential: g.nodeCredential, request: g.referencedRead, isNode: true},
 	}
 	mixed := &family{name: "Node and RBAC together"}
-	for round := range rounds {
+	// Every third round binds nodes, so a few requests still take several rounds.
+	batchSize := min(max(requests/(minRounds*len(families)), callersPerBatch), maxBatchSize)
+	for round := 0; round*batchSize*len(families) < requests; round++ {
 		g.replaceObjects(round)
 		awaitReady := p.sync(namespaces[0])
 		for _, f := range families {
