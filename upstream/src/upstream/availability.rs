@@ -1,6 +1,6 @@
 //! Detects when one of several apiservers becomes unavailable and when it is ready again, whether or not requests go to it.
 //!
-//! One idle HTTP/2 connection per instance shows a restart by closing, so a healthy instance gets no requests.
+//! One idle HTTP/2 connection per instance shows a restart by closing, so a healthy instance gets one request a minute.
 
 use std::{
     sync::{
@@ -15,7 +15,7 @@ use futures_util::future::join_all;
 use http::{Request, StatusCode};
 use tokio::{
     sync::broadcast,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use super::Upstream;
@@ -28,6 +28,8 @@ use crate::{
 const EVENT_INTERVAL: Duration = Duration::from_secs(1);
 /// How often an instance is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// kube-apiserver closes a connection after 90 s without a request, which would look like a restart.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(60);
 /// How long `/readyz` may take.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A starting apiserver denies `/readyz` until it has loaded its RBAC rules. After this many denials, weir
@@ -96,9 +98,14 @@ impl Monitor<'_> {
 }
 
 async fn until_lost(connection: &Connection) {
+    let mut used_at = Instant::now();
     loop {
         sleep(CHECK_INTERVAL).await;
         let is_lost = match connection.protocol() {
+            Protocol::Http2 if used_at.elapsed() >= KEEP_ALIVE_INTERVAL => {
+                used_at = Instant::now();
+                readiness(connection).await.is_none() && connection.is_closed()
+            }
             Protocol::Http2 => connection.is_closed(),
             // The handle reconnects by itself, so only a request can tell.
             Protocol::Http1 => readiness(connection).await.is_none(),
