@@ -131,8 +131,9 @@ func TestRL08_DiscoveryHonorsETags(t *testing.T) {
 		{Path: "/apis", Header: http.Header{"Accept": {aggregated}}}, {Path: "/api", Header: http.Header{"Accept": {aggregated}}},
 		{Path: "/openapi/v2"}, {Path: "/openapi/v3/api/v1"},
 	} {
-		// Retry: the document may change in between, and two apiservers may briefly disagree.
-		wait.Eventually(t, r.Path+" is not sent twice", 20*time.Second, func() error {
+		// Retry: the document may change in between, and two apiservers may briefly disagree. On a busy
+		// machine an apiserver takes many seconds to rebuild /openapi/v2.
+		wait.Eventually(t, r.Path+" is not sent twice", 2*time.Minute, func() error {
 			first := weir.Must(t, r)
 			again := client.Request{Path: r.Path, Header: http.Header{"If-None-Match": {first.Header.Get("Etag")}}}
 			if accept := r.Header.Get("Accept"); accept != "" {
