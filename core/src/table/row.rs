@@ -18,7 +18,7 @@ mod tests;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::time::SystemTime;
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::Deserialize;
@@ -91,9 +91,9 @@ pub fn stored_event<'a>(spec: &MirrorSpec, object: &'a [u8]) -> Result<Cow<'a, [
     row.stored(spec).map(Cow::from)
 }
 
-/// Writes the start of a stored row to `head`, with its clock cells as of `now`. Returns the rest of the row
-/// but for its closing brace, without copying it.
-pub fn write_row(row: &Object, now: SystemTime, head: &mut Vec<u8>) -> Bytes {
+/// Writes the start of a stored row to `head`, with its clock cells as of `now`, the time since 1970. Returns
+/// the rest of the row but for its closing brace, without copying it.
+pub fn write_row(row: &Object, now: Duration, head: &mut Vec<u8>) -> Bytes {
     let stored = row.bytes();
     let line_end = |start: usize| memchr::memchr(b'\n', &stored[start..]).map(|length| start + length);
     let mut start = line_end(0).map_or(stored.len(), |end| end + 1);
@@ -112,7 +112,7 @@ pub fn write_row(row: &Object, now: SystemTime, head: &mut Vec<u8>) -> Bytes {
 }
 
 /// Writes nothing and returns `None` unless the line is a clock cell.
-fn write_clock_cell(line: &[u8], now: SystemTime, to: &mut Vec<u8>) -> Option<()> {
+fn write_clock_cell(line: &[u8], now: Duration, to: &mut Vec<u8>) -> Option<()> {
     let numbers = std::str::from_utf8(line.strip_prefix(b"[")?.strip_suffix(b"]")?).ok()?;
     let (timestamp, restarts) = numbers.split_once(',').unwrap_or((numbers, ""));
     let timestamp = timestamp.parse().ok()?;

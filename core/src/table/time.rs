@@ -1,6 +1,6 @@
 //! Reads the timestamps of objects, and prints the time since one as kube-apiserver's Tables do.
 
-use std::time::SystemTime;
+use std::time::Duration;
 
 const MINUTE: i64 = 60;
 const HOUR: i64 = 60 * MINUTE;
@@ -30,9 +30,10 @@ fn three_numbers(text: &str, separator: char) -> Option<[i64; 3]> {
     Some([numbers.next()??, second, third])
 }
 
-/// Appends the time from `timestamp` to `now`, such as `3h20m`, as the content of a JSON string.
-pub(super) fn write_age(timestamp: i64, now: SystemTime, to: &mut Vec<u8>) {
-    let now = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos() as i128;
+/// Appends the time from `timestamp` to `now`, such as `3h20m`, as the content of a JSON string. Both count
+/// from 1970.
+pub(super) fn write_age(timestamp: i64, now: Duration, to: &mut Vec<u8>) {
+    let now = now.as_nanos() as i128;
     // A Go duration saturates at 292 years.
     let nanoseconds = (now - i128::from(timestamp) * 1_000_000_000).clamp(i64::MIN.into(), i64::MAX.into());
     let age = nanoseconds as i64 / 1_000_000_000;
@@ -76,8 +77,6 @@ impl Unit {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]
@@ -124,7 +123,7 @@ mod tests {
             (1_000 * YEAR, "292y"),
         ] {
             let mut written = Vec::new();
-            let now = SystemTime::UNIX_EPOCH + Duration::new(NOW.unsigned_abs(), 500_000_000);
+            let now = Duration::new(NOW.unsigned_abs(), 500_000_000);
             write_age(NOW - age, now, &mut written);
             assert_eq!(String::from_utf8(written).unwrap(), text, "{age} s");
         }

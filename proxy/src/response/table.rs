@@ -1,7 +1,7 @@
 //! Encodes the Tables of lists and watch events, with the clock cells as of the time of sending.
 
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use weir_core::mirror::MirrorFacts;
@@ -33,7 +33,7 @@ pub(super) fn list_head(facts: &MirrorFacts, metadata: &str) -> Bytes {
 
 /// Appends rows of a list. The first row of the list opens the array.
 pub(super) fn push_rows(rows: &[Arc<Object>], is_first_batch: bool, to: &mut Segments) {
-    let now = SystemTime::now();
+    let now = unix_time();
     let mut batch = PrefixedBatch::with_capacity(rows.len(), ROW_HEAD_BYTES);
     for (index, row) in rows.iter().enumerate() {
         let head = batch.header();
@@ -55,7 +55,7 @@ impl TableEvents {
         events: impl ExactSizeIterator<Item = (WatchKind, &'a Object)>,
         to: &mut Segments,
     ) {
-        let now = SystemTime::now();
+        let now = unix_time();
         let mut batch = PrefixedBatch::with_capacity(events.len(), 2 * ROW_HEAD_BYTES);
         for (kind, row) in events {
             let head = batch.header();
@@ -89,4 +89,8 @@ fn write_head(metadata: &str, columns: &[u8], to: &mut Vec<u8>) {
     to.extend_from_slice(br#","columnDefinitions":"#);
     to.extend_from_slice(columns);
     to.extend_from_slice(br#","rows":"#);
+}
+
+fn unix_time() -> Duration {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
 }

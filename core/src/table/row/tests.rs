@@ -1,7 +1,6 @@
 //! Tests that a stored row is sent as upstream would print it at that time.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::*;
 use crate::mirror::{JsonForm, MirrorId};
@@ -55,7 +54,7 @@ fn stored(row: &str) -> Object {
 
 fn sent(row: &Object, age: u64) -> String {
     let mut head = Vec::new();
-    let rest = write_row(row, SystemTime::UNIX_EPOCH + Duration::from_secs(CREATED + age), &mut head);
+    let rest = write_row(row, Duration::from_secs(CREATED + age), &mut head);
     String::from_utf8([&head, &rest[..], b"}"].concat()).unwrap()
 }
 
