@@ -253,9 +253,6 @@ async fn prove_by_probe(mirror: &Mirror, scope: &Scope, tick_request: &TickReque
                 if guard.has_concurrent_reads() { SHARED_REVISION_PROBE_DELAY } else { REVISION_PROBE_DELAY };
             let _ = timeout_at(Instant::now() + delay, comparison_ended.notified()).await;
         }
-        if head_start != BUSY_HEAD_START && !mirror.feed().can_tick() && comparable().await.is_none() {
-            return prove_by_catch_up(mirror).await;
-        }
         let revision = mirror.feed().newest(false).await?;
         if let Some(fresh) = reach_unaided(mirror, revision, head_start).await {
             return Some(fresh);
@@ -272,18 +269,6 @@ async fn prove_by_probe(mirror: &Mirror, scope: &Scope, tick_request: &TickReque
     };
     let by_revision = by_revision.inspect(|_| revision_missed.notify_one());
     first_success(by_revision, compared.inspect(|_| comparison_ended.notify_one())).await
-}
-
-/// Proves a quiet scope that has no quicker proof than a catch-up. One probe finds the revision and, if the feed
-/// is behind it, starts the catch-up.
-async fn prove_by_catch_up(mirror: &Mirror) -> Option<Fresh> {
-    let revision = mirror.feed().newest(true).await?;
-    mirror.record_proved(revision);
-    if let Some(fresh) = reach_unaided(mirror, revision, QUIET_HEAD_START).await {
-        return Some(fresh);
-    }
-    mirror.reached(revision).await;
-    Some(newest(mirror).await.ok()?.proved_by(Proof::CatchUp))
 }
 
 /// Returns the first `Some`, or `None` if both fail. Upstream may reject one probe and serve the other.
@@ -310,17 +295,15 @@ async fn catch_up_to(
     revision: ResourceVersion,
     tick_request: &TickRequest<'_>,
 ) -> Option<()> {
-    let triggered = async {
-        tick_request.deferral_ended().await;
-        mirror.feed().newest(true).await
-    };
-    // Another read's catch-up may reach the revision while the feed holds this probe.
     tokio::select! {
         biased;
         () = mirror.reached(revision) => {}
-        newest = triggered => {
+        () = tick_request.deferral_ended() => {
+            // Await the probe even if the mirror reaches the revision meanwhile. After a break in contact the
+            // feed withholds it, and the events that arrive may belong to a restored history.
+            let newest = mirror.feed().newest(true).await?;
+            mirror.record_proved(newest);
             // Wait for the original revision, not this probe's: the catch-up that it triggers covers both.
-            mirror.record_proved(newest?);
             mirror.reached(revision).await;
         }
     }

@@ -64,6 +64,8 @@ func feedRequests(t testing.TB, k resource, since time.Time) []audit.Span {
 func TestLargeQuietListsAreServedByMirrors(t *testing.T) {
 	skipInPlainMode(t)
 	const wantedCatchUps, maxLists, maxRequestsPerList = 2, 10, 3
+	// The feed's own timer may send a probe and a catch-up watch meanwhile.
+	const idleRequests = 2
 	ns := createLargeNamespace(t)
 	for _, f := range deployments {
 		c := weirClient(t, f.weir.Endpoint(0), "large")
@@ -87,7 +89,7 @@ func TestLargeQuietListsAreServedByMirrors(t *testing.T) {
 				catchUps++
 			}
 		}
-		if requests := feedRequests(t, largeResource, since); len(requests) > maxRequestsPerList*lists {
+		if requests := feedRequests(t, largeResource, since); len(requests) > maxRequestsPerList*lists+idleRequests {
 			t.Errorf("%s: %d lists caused %d requests: %v", f.name, lists, len(requests), requests)
 		}
 	}
