@@ -1,20 +1,14 @@
-//! Loads the upstream configuration, and exports a kubeconfig for weir's clients. kube does the parsing;
+//! Loads the upstream configuration. kube does the parsing;
 //! settings that weir cannot honor are rejected, never ignored.
 
 use std::path::PathBuf;
 
 use kube::{
     Config,
-    config::{
-        AuthInfo, Cluster, Context, KubeConfigOptions, Kubeconfig, KubeconfigError, NamedAuthInfo,
-        NamedCluster, NamedContext,
-    },
+    config::{Cluster, KubeConfigOptions, Kubeconfig, KubeconfigError},
 };
 
 use crate::error::LoadError;
-
-/// The name of the cluster, user and context in an exported kubeconfig.
-const NAME: &str = "weir";
 
 /// The source of the server address, CA and credentials.
 #[derive(Clone, Debug)]
@@ -30,20 +24,6 @@ pub enum Origin {
     InCluster,
     /// No credentials, and the system's CAs. The upstream URLs must be given explicitly.
     Nothing,
-}
-
-/// The reason why a kubeconfig cannot be exported.
-#[derive(Debug, thiserror::Error)]
-pub enum ExportError {
-    /// The user has a client certificate, which weir cannot forward because it is not a front proxy.
-    #[error(
-        "the user of the kubeconfig has a client certificate, which weir cannot forward unless it is a front proxy: \
-         use one with a token"
-    )]
-    ClientCertificate,
-    /// Serialization failed.
-    #[error("cannot serialize the kubeconfig")]
-    Encode(#[from] serde_json::Error),
 }
 
 impl Origin {
@@ -101,41 +81,4 @@ fn selected_cluster<'a>(kubeconfig: &'a Kubeconfig, context: Option<&str>) -> Op
     let name = context.or(kubeconfig.current_context.as_deref())?;
     let context = kubeconfig.contexts.iter().find(|entry| entry.name == name)?.context.as_ref()?;
     kubeconfig.clusters.iter().find(|entry| entry.name == context.cluster)?.cluster.as_ref()
-}
-
-/// Builds a kubeconfig for weir's clients, with the given user and server. It is JSON, which is valid YAML.
-pub(crate) fn export(server: &str, ca_pem: Option<&str>, user: AuthInfo) -> Result<String, ExportError> {
-    let cluster = Cluster {
-        server: Some(server.to_owned()),
-        certificate_authority_data: ca_pem.map(|pem| base64(pem.as_bytes())),
-        ..Cluster::default()
-    };
-    let context = Context { cluster: NAME.to_owned(), user: Some(NAME.to_owned()), ..Context::default() };
-    let kubeconfig = Kubeconfig {
-        kind: Some("Config".to_owned()),
-        api_version: Some("v1".to_owned()),
-        current_context: Some(NAME.to_owned()),
-        clusters: vec![NamedCluster {
-            name: NAME.to_owned(),
-            cluster: Some(cluster),
-            ..NamedCluster::default()
-        }],
-        contexts: vec![NamedContext {
-            name: NAME.to_owned(),
-            context: Some(context),
-            ..NamedContext::default()
-        }],
-        auth_infos: vec![NamedAuthInfo {
-            name: NAME.to_owned(),
-            auth_info: Some(user),
-            ..NamedAuthInfo::default()
-        }],
-        ..Kubeconfig::default()
-    };
-    Ok(serde_json::to_string_pretty(&kubeconfig)?)
-}
-
-fn base64(bytes: &[u8]) -> String {
-    use base64::Engine;
-    base64::engine::general_purpose::STANDARD.encode(bytes)
 }

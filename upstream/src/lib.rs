@@ -13,6 +13,7 @@ mod connection;
 mod credentials;
 mod endpoint;
 mod error;
+mod export;
 mod forward;
 mod front_proxy;
 mod identity;
@@ -27,11 +28,12 @@ mod upstream;
 
 pub use connection::{Connection, Protocol, Role};
 pub use error::{BoxError, ConnectError, FailureKind, ForwardError, LoadError, SendError};
+pub use export::ExportError;
 pub use forward::{ForwardedBody, ReviewResponse};
 pub use front_proxy::{FrontProxyFiles, InvalidRemoteUser, RemoteUser, RequestHeaders};
 pub use identity::ClientIdentity;
 pub use instance::Instance;
-pub use kubeconfig::{ExportError, Origin};
+pub use kubeconfig::Origin;
 pub use request::RequestBody;
 
 pub use upstream::{Affinity, InstanceEvent, Upstream, UpstreamOptions};

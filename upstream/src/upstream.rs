@@ -21,10 +21,11 @@ use crate::{
     credentials::CredentialStore,
     endpoint::Endpoint,
     error::{ForwardError, LoadError},
+    export::{self, ExportError},
     front_proxy::{FrontProxy, FrontProxyFiles},
     identity::ClientIdentity,
     instance::Instance,
-    kubeconfig::{self, ExportError, Origin},
+    kubeconfig::Origin,
     pool::{CredentialCache, CredentialState, Pool},
     replay_body::ReplayBudget,
     resolve::Target,
@@ -160,7 +161,7 @@ impl Upstream {
         if self.has_client_certificate() && !self.is_front_proxy() {
             return Err(ExportError::ClientCertificate);
         }
-        kubeconfig::export(server, ca_pem, self.0.credentials.user())
+        export::export(server, ca_pem, self.0.credentials.user())
     }
 
     /// weir's own credentials.
