@@ -3,6 +3,7 @@
 pub(crate) mod audit;
 pub(crate) mod authorization;
 pub(crate) mod common;
+pub(crate) mod heading;
 pub(crate) mod limits;
 pub(crate) mod listen;
 pub(crate) mod parse;

@@ -8,23 +8,27 @@ use weir_core::policy::MirrorPolicy;
 use weir_proxy::audit::file::FileOptions;
 use weir_proxy::audited::AuditPolicy;
 
+use crate::args::heading;
+
 /// The audited resources and the audit sinks.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AuditArguments {
     /// Resources whose reads from a mirror are audited, if a file or webhook is set; * selects all.
     #[arg(long, value_name = "RESOURCE,…", value_delimiter = ',', default_value = "secrets")]
+    #[arg(help_heading = heading::AUDIT)]
     audit: Vec<String>,
     /// File for audit events (audit.k8s.io/v1, level Metadata), one per line.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = heading::AUDIT)]
     audit_log_path: Option<PathBuf>,
     /// Size in megabytes at which the audit log is rotated.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(help_heading = heading::AUDIT)]
     audit_log_maxsize: u32,
     /// Number of rotated audit logs to keep; 0 keeps all.
-    #[arg(long, value_name = "N", default_value_t = 10)]
+    #[arg(long, value_name = "N", default_value_t = 10, help_heading = heading::AUDIT)]
     audit_log_maxbackup: usize,
     /// Kubeconfig of a webhook that receives audit events in batches.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = heading::AUDIT)]
     pub(crate) audit_webhook_config_file: Option<PathBuf>,
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use weir_proxy::auth::UpstreamAuthorizers;
 
-use crate::args::parse;
+use crate::args::{heading, parse};
 
 /// Options for authorizing reads and reauthorizing open watches.
 #[derive(Clone, Debug, Args)]
@@ -14,12 +14,15 @@ pub(crate) struct AuthorizationArguments {
     /// Access reviews per second for reauthorizing open watches. A full round takes the number of distinct
     /// reviews divided by this; subjects of RBAC changes go first.
     #[arg(long, value_name = "N", default_value = "12")]
+    #[arg(help_heading = heading::AUTHORIZATION)]
     pub(crate) recheck_rate: NonZeroU32,
     /// End an open watch after its reauthorization has failed to get a decision for this long.
     #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse::duration)]
+    #[arg(help_heading = heading::AUTHORIZATION)]
     pub(crate) recheck_limit: Duration,
     /// The authorizers that the apiserver's chain begins with, which weir then evaluates itself: auto (read
     /// /flagz), none (review every read), RBAC or Node,RBAC. Name them only if no webhook precedes them.
     #[arg(long, value_name = "AUTHORIZERS", default_value = "auto")]
+    #[arg(help_heading = heading::AUTHORIZATION)]
     pub(crate) upstream_authorizers: UpstreamAuthorizers,
 }

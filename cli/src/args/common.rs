@@ -16,7 +16,7 @@ use weir_daemon::telemetry::{self, LogFormat};
 use weir_shard_node::feed::freshness::tick::TickNamespace;
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
-use crate::args::parse;
+use crate::args::{heading, parse};
 use crate::error::CliError;
 
 /// Options for connecting to upstream.
@@ -30,11 +30,11 @@ pub(crate) struct UpstreamArguments {
     #[arg(long, value_name = "NAME")]
     context: Option<String>,
     /// Use the pod's service account instead of a kubeconfig.
-    #[arg(long)]
+    #[arg(long, help_heading = heading::UPSTREAM)]
     in_cluster: bool,
     /// URL of a kube-apiserver instance; repeat for each. Defaults to the addresses of the kubeconfig's
     /// server.
-    #[arg(long, value_name = "URL")]
+    #[arg(long, value_name = "URL", help_heading = heading::UPSTREAM)]
     pub(crate) upstream: Vec<Uri>,
 }
 
@@ -45,12 +45,15 @@ pub(crate) struct NodesArguments {
     /// Shard and address of a shard node; repeat for each. 0/4=10.0.0.7:7443 is a replica of the first of
     /// four shards.
     #[arg(long, value_name = "I/N=HOST:PORT", conflicts_with = "nodes_dns")]
+    #[arg(help_heading = heading::NODES)]
     node: Vec<StaticNode>,
     /// DNS name of the shard nodes, such as a headless Service. It is resolved every 5 s.
     #[arg(long, value_name = "NAME:PORT", requires = "shards")]
+    #[arg(help_heading = heading::NODES)]
     nodes_dns: Option<NodeAddress>,
     /// Number of shards, required with --nodes-dns.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
+    #[arg(help_heading = heading::NODES)]
     shards: Option<u16>,
 }
 
@@ -59,7 +62,7 @@ pub(crate) struct NodesArguments {
 pub(crate) struct FeedArguments {
     /// Prove quiet mirrors fresh by patching the object weir-tick in this namespace, at most five times a
     /// second. Create one object per resource and allow weir to patch it.
-    #[arg(long, value_name = "NAMESPACE")]
+    #[arg(long, value_name = "NAMESPACE", help_heading = heading::MIRRORS)]
     pub(crate) tick: Option<TickNamespace>,
 }
 
@@ -68,12 +71,15 @@ pub(crate) struct FeedArguments {
 pub(crate) struct PeerArguments {
     /// PEM file with the CA of shard nodes and proxies. Without it, a shard node listens on loopback only.
     #[arg(long, value_name = "FILE", requires_all = ["peer_cert", "peer_key"])]
+    #[arg(help_heading = heading::PEER_TLS)]
     peer_ca: Option<PathBuf>,
     /// PEM file with this process's peer certificate, for example from `weir certs`.
     #[arg(long, value_name = "FILE", requires_all = ["peer_ca", "peer_key"])]
+    #[arg(help_heading = heading::PEER_TLS)]
     peer_cert: Option<PathBuf>,
     /// PEM file with the private key of --peer-cert.
     #[arg(long, value_name = "FILE", requires_all = ["peer_ca", "peer_cert"])]
+    #[arg(help_heading = heading::PEER_TLS)]
     peer_key: Option<PathBuf>,
 }
 
@@ -86,19 +92,21 @@ pub(crate) struct CommonArguments {
     pub(crate) mirror: Vec<String>,
     /// Stop a mirror that has been unused for this long, unless --mirror started it.
     #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = parse::duration)]
+    #[arg(help_heading = heading::MIRRORS)]
     pub(crate) idle: Duration,
     /// Memory limit for mirrors, such as 2Gi. Above it weir trims history and stops unused mirrors. A
     /// mirror that still does not fit is abandoned, and its reads pass through. Defaults to 80 % of the cgroup limit, if there is one.
     #[arg(long, value_name = "BYTES", value_parser = parse::bytes)]
+    #[arg(help_heading = heading::MIRRORS)]
     pub(crate) memory_limit: Option<u64>,
     /// Serve /livez, /readyz and /metrics on this address, over plain HTTP.
     #[arg(long, value_name = "ADDRESS:PORT")]
     pub(crate) admin: Option<SocketAddr>,
     /// Allow core dumps and debuggers. They are disabled by default because memory holds tokens and objects.
-    #[arg(long)]
+    #[arg(long, help_heading = heading::LOGGING)]
     pub(crate) core_dumps: bool,
     /// Write logs as JSON.
-    #[arg(long)]
+    #[arg(long, help_heading = heading::LOGGING)]
     pub(crate) log_json: bool,
     /// Exit when stdin closes, so that the process ends with its parent.
     #[arg(long, hide = true)]

@@ -4,6 +4,8 @@ use clap::{Args, ValueEnum};
 use weir_proxy::flow_control::{ClientLimiter, ClientLimits};
 use weir_proxy::server::accept::ConnectionLimits;
 
+use crate::args::heading;
+
 /// Maximum `--goaway-chance`, as in kube-apiserver. Above it, handshakes would dominate.
 const MAX_GOAWAY_CHANCE: f64 = 0.02;
 
@@ -13,10 +15,12 @@ pub(crate) struct LimitArguments {
     /// Enforce rate and concurrency limits on clients. Turn this off if a proxy in front of weir enforces its
     /// own.
     #[arg(long, value_name = "on|off", default_value = "on", hide_possible_values = true)]
+    #[arg(help_heading = heading::FLOW_CONTROL)]
     client_limits: Switch,
     /// Probability of sending GOAWAY (HTTP/1.1: `Connection: close`) after a request, to rebalance clients
     /// across proxies; from 0 to 0.02.
     #[arg(long, value_name = "CHANCE", default_value = "0.001", value_parser = chance)]
+    #[arg(help_heading = heading::FLOW_CONTROL)]
     pub(crate) goaway_chance: f64,
 }
 

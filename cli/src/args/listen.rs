@@ -9,6 +9,7 @@ use clap::Args;
 use super::audit::AuditArguments;
 use super::authorization::AuthorizationArguments;
 use super::common::CommonArguments;
+use super::heading;
 use super::limits::LimitArguments;
 use super::parse;
 use super::tls::TlsArguments;
@@ -21,7 +22,7 @@ pub(crate) struct ListenArguments {
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:6543")]
     pub(crate) listen: SocketAddr,
     /// Additional loopback address for HTTP/2 without TLS, for benchmarks. It has its own connection limit.
-    #[arg(long, value_name = "ADDRESS:PORT")]
+    #[arg(long, value_name = "ADDRESS:PORT", help_heading = heading::LISTENER)]
     pub(crate) listen_h2c: Option<SocketAddr>,
     /// Write a kubeconfig with weir's address and CA and with weir's own credential, for trials.
     #[arg(long, value_name = "FILE")]
@@ -31,10 +32,12 @@ pub(crate) struct ListenArguments {
     /// Time over which watches are ended on shutdown, while weir reports not ready. A second signal stops it
     /// at once.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse::duration)]
+    #[arg(help_heading = heading::LISTENER)]
     pub(crate) drain: Duration,
     /// Time to wait for a freshness proof before a consistent read is passed through; at most 3s. The
     /// default is 500ms, and 3s for over 1,000 objects, which need 0.3 to 1.3 s if they are quiet.
     #[arg(long, value_name = "DURATION", value_parser = parse::proof_limit)]
+    #[arg(help_heading = heading::MIRRORS)]
     pub(crate) proof_limit: Option<Duration>,
     #[command(flatten)]
     pub(crate) limits: LimitArguments,

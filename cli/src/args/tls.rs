@@ -8,6 +8,8 @@ use weir_daemon::clients::ListenerCertificate;
 use weir_proxy::server::accept::ConnectionLimits;
 use weir_upstream::{FrontProxyFiles, RequestHeaders};
 
+use crate::args::heading;
+
 /// Percentage of the open-file limit available to client connections. The rest is for upstream.
 const CLIENT_FILES_PERCENT: u64 = 75;
 
@@ -17,41 +19,52 @@ pub(crate) struct TlsArguments {
     /// PEM file with the serving certificate and its chain, reloaded when it changes. Without it or
     /// --tls-self-signed, weir listens on loopback only.
     #[arg(long, value_name = "FILE", requires = "tls_private_key_file")]
+    #[arg(help_heading = heading::LISTENER)]
     tls_cert_file: Option<PathBuf>,
     /// PEM file with the private key of --tls-cert-file.
     #[arg(long, value_name = "FILE", requires = "tls_cert_file")]
+    #[arg(help_heading = heading::LISTENER)]
     tls_private_key_file: Option<PathBuf>,
     /// Generate a serving certificate for localhost and these names at each start, and allow any --listen
     /// address. --write-kubeconfig writes its CA.
     #[arg(long, value_name = "NAME,…", num_args = 0..=1, require_equals = true, value_delimiter = ',')]
     #[arg(default_missing_value = "", conflicts_with = "tls_cert_file")]
+    #[arg(help_heading = heading::LISTENER)]
     tls_self_signed: Option<Vec<String>>,
     /// PEM file with the CAs of client certificates, equal to the apiserver's --client-ca-file and reloaded
     /// when it changes. Requires --proxy-client-cert-file.
     #[arg(long, value_name = "FILE", requires_all = ["proxy_client_cert_file", "proxy_client_key_file"])]
+    #[arg(help_heading = heading::CLIENT_CERTIFICATES)]
     pub(crate) client_ca_file: Option<PathBuf>,
     /// PEM file with weir's front-proxy certificate. It must match the apiserver's
     /// --requestheader-client-ca-file and --requestheader-allowed-names.
     #[arg(long, value_name = "FILE", requires_all = ["proxy_client_key_file", "client_ca_file"])]
+    #[arg(help_heading = heading::CLIENT_CERTIFICATES)]
     proxy_client_cert_file: Option<PathBuf>,
     /// PEM file with the private key of --proxy-client-cert-file. Its holder can act as any user.
     #[arg(long, value_name = "FILE", requires_all = ["proxy_client_cert_file", "client_ca_file"])]
+    #[arg(help_heading = heading::CLIENT_CERTIFICATES)]
     proxy_client_key_file: Option<PathBuf>,
     /// Headers from which the apiserver reads the user name of a front-proxy request.
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', default_value = "X-Remote-User")]
+    #[arg(help_heading = heading::CLIENT_CERTIFICATES)]
     requestheader_username_headers: Vec<HeaderName>,
     /// Headers from which the apiserver reads the user's groups.
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', default_value = "X-Remote-Group")]
+    #[arg(help_heading = heading::CLIENT_CERTIFICATES)]
     requestheader_group_headers: Vec<HeaderName>,
     /// Headers from which the apiserver reads the user's uid.
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', default_value = "X-Remote-Uid")]
+    #[arg(help_heading = heading::CLIENT_CERTIFICATES)]
     requestheader_uid_headers: Vec<HeaderName>,
     /// Prefixes of the headers from which the apiserver reads the user's extra attributes.
     #[arg(long, value_name = "PREFIX,…", value_delimiter = ',', default_value = "X-Remote-Extra-")]
+    #[arg(help_heading = heading::CLIENT_CERTIFICATES)]
     requestheader_extra_headers_prefix: Vec<HeaderName>,
     /// Maximum number of client connections; further ones wait. Defaults to 65,536, and is capped at three
     /// quarters of the open-file limit.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(help_heading = heading::FLOW_CONTROL)]
     max_connections: Option<u32>,
 }
 

@@ -17,7 +17,7 @@ use weir_sim::{Churn, ChurnHandle, ChurnShape, ClusterConfig, Sim, SimConfig};
 use self::children::{ChildOptions, Children, ProcessCounts};
 use self::simulated::{SimulatedCluster, TOKEN, define_gauges};
 use crate::args::common::FeedArguments;
-
+use crate::args::heading;
 use crate::args::listen::ListenArguments;
 use crate::assemble;
 use crate::error::CliError;
@@ -34,30 +34,39 @@ const SIMULATED_RESOURCES: [&str; 4] = ["pods", "nodes", "configmaps", "gauges.m
 pub(crate) struct DevArguments {
     /// Random seed of the simulated cluster's contents and changes.
     #[arg(long, value_name = "N", default_value_t = 1)]
+    #[arg(help_heading = heading::SIMULATION)]
     seed: u64,
     /// Number of simulated apiservers, each with its own watch cache.
     #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u8).range(1..=9))]
+    #[arg(help_heading = heading::SIMULATION)]
     instances: u8,
     /// Changes per second in the simulated cluster.
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    #[arg(help_heading = heading::SIMULATION)]
     changes: u32,
     /// Number of simulated pods. Other objects are created in proportion.
     #[arg(long, value_name = "N", default_value_t = 200)]
+    #[arg(help_heading = heading::SIMULATION)]
     pods: usize,
     /// Use the cluster of this kubeconfig instead of a simulated one. Requires --proxies.
     #[arg(long, value_name = "FILE", requires = "proxies")]
+    #[arg(help_heading = heading::PROCESSES)]
     kubeconfig: Option<PathBuf>,
     /// URL of a kube-apiserver instance of that cluster; repeat for each.
     #[arg(long, value_name = "URL", requires = "kubeconfig")]
+    #[arg(help_heading = heading::PROCESSES)]
     upstream: Vec<Uri>,
     /// Number of shards per mirror.
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=256))]
+    #[arg(help_heading = heading::MIRRORS)]
     shards: u16,
     /// Run each shard as this many shard node processes. Requires --proxies.
     #[arg(long, value_name = "N", requires = "proxies", value_parser = clap::value_parser!(u16).range(1..=9))]
+    #[arg(help_heading = heading::PROCESSES)]
     replicas: Option<u16>,
     /// Number of proxy processes. The first uses --listen; each writes a kubeconfig: FILE, FILE.1, …
     #[arg(long, value_name = "N", requires = "replicas", value_parser = clap::value_parser!(u16).range(1..=9))]
+    #[arg(help_heading = heading::PROCESSES)]
     proxies: Option<u16>,
     #[command(flatten)]
     feeds: FeedArguments,

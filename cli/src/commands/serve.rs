@@ -3,6 +3,7 @@
 use clap::Args;
 
 use crate::args::common::{FeedArguments, UpstreamArguments};
+use crate::args::heading;
 use crate::args::listen::ListenArguments;
 use crate::assemble;
 use crate::error::CliError;
@@ -15,6 +16,7 @@ pub(crate) struct ServeArguments {
     upstream: UpstreamArguments,
     /// Number of shards per mirror.
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=256))]
+    #[arg(help_heading = heading::MIRRORS)]
     shards: u16,
     #[command(flatten)]
     feeds: FeedArguments,

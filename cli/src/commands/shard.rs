@@ -16,6 +16,7 @@ use weir_shard_node::rpc::metrics::ShardServiceMetrics;
 use weir_shard_node::rpc::mirrors::ServedMirrors;
 
 use crate::args::common::{CommonArguments, FeedArguments, NodesArguments, PeerArguments, UpstreamArguments};
+use crate::args::heading;
 use crate::assemble;
 use crate::error::CliError;
 use crate::process::memory;
@@ -32,7 +33,7 @@ pub(crate) struct ShardArguments {
     listen: SocketAddr,
     /// This node's address exactly as the others find it in --node or --nodes-dns. Defaults to the --listen
     /// address.
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, value_name = "HOST:PORT", help_heading = heading::NODES)]
     advertise: Option<NodeAddress>,
     #[command(flatten)]
     nodes: NodesArguments,
