@@ -1,7 +1,7 @@
-//! The admin server: `/livez`, `/readyz` and `/metrics` over plain HTTP/1.1.
+//! The admin server: `/livez`, `/readyz`, `/metrics` and the process's [`AdminRoute`]s over plain HTTP/1.1.
 //!
-//! These endpoints expose no secrets, so requests are not authenticated. Kubelet probes do not come from
-//! loopback; use [`AdminPort::bind_anywhere`] to allow them.
+//! Requests are not authenticated, so a route that names users must be [`AdminRoute::loopback_only`]. Kubelet
+//! probes do not come from loopback; use [`AdminPort::bind_anywhere`] to allow them.
 //!
 //! The server outlives the rest of the process, so that it can report a drain and help to diagnose one that
 //! hangs. Its tasks therefore have their own [`Lifecycle`], and [`Admin::shutdown`] is called after
@@ -10,9 +10,10 @@
 
 pub mod metrics;
 mod pages;
+mod route;
 mod serve;
 
-use std::{net::SocketAddr, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use crate::{
     Lifecycle, Listener, Readiness, SocketOptions, StopCause,
@@ -20,6 +21,7 @@ use crate::{
 };
 
 use self::metrics::Metrics;
+pub use self::route::AdminRoute;
 
 /// How long [`Admin::shutdown`] waits for in-flight responses.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -52,6 +54,7 @@ pub struct Admin {
 struct AdminState {
     readiness: Readiness,
     metrics: Metrics,
+    routes: Arc<[AdminRoute]>,
 }
 
 impl AdminPort {
@@ -80,9 +83,20 @@ impl Admin {
     /// Serves on `port` until [`Admin::shutdown`]. Marks `readiness` as draining when the process starts to shut
     /// down.
     pub fn start(port: AdminPort, readiness: Readiness, metrics: Metrics, lifecycle: &Lifecycle) -> Self {
+        Self::start_with_routes(port, readiness, metrics, Vec::new(), lifecycle)
+    }
+
+    /// Like [`Admin::start`], and also serves `routes`.
+    pub fn start_with_routes(
+        port: AdminPort,
+        readiness: Readiness,
+        metrics: Metrics,
+        routes: Vec<AdminRoute>,
+        lifecycle: &Lifecycle,
+    ) -> Self {
         let tasks = Lifecycle::new();
         let address = port.local_address();
-        let state = AdminState { readiness: readiness.clone(), metrics };
+        let state = AdminState { readiness: readiness.clone(), metrics, routes: routes.into() };
         tasks.spawn_critical("admin listener", serve::run(port.0, state, tasks.clone()));
         let stop = lifecycle.token().clone();
         let failed = tasks.token().clone();

@@ -3,13 +3,13 @@
 //! `/livez` shows only that the runtime is responsive. A failed critical task stops the process anyway, and a
 //! process must not be restarted because upstream is unavailable.
 
-use std::fmt::Write;
+use std::{fmt::Write, net::SocketAddr};
 
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
 
-use super::AdminState;
+use super::{AdminRoute, AdminState};
 use crate::{Readiness, readiness::Check};
 
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -17,12 +17,22 @@ const TEXT: &str = "text/plain; charset=utf-8";
 /// The content type of `/metrics`, with the OpenMetrics version that prometheus-client writes.
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
+/// Lets a page load its own script, style, icon and data, and nothing else. Trusted Types make every
+/// assignment of a string to `innerHTML` fail.
+const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
+    connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+    require-trusted-types-for 'script'";
+
+const LOOPBACK_ONLY: &str = "users and selectors are served only to a loopback peer that addresses the port as \
+    localhost or 127.0.0.1; use kubectl port-forward\n";
+
 /// An admin endpoint.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Page {
+#[derive(Clone, Copy, Debug)]
+enum Page<'a> {
     Live,
     Ready { detail: Detail },
     Metrics,
+    Route(&'a AdminRoute),
 }
 
 /// The verbosity of `/readyz`.
@@ -34,8 +44,12 @@ enum Detail {
     Verbose,
 }
 
-pub(super) async fn handle(request: &Request<Incoming>, state: &AdminState) -> Response<Full<Bytes>> {
-    let Some(page) = Page::parse(request.uri()) else {
+pub(super) async fn handle(
+    request: &Request<Incoming>,
+    peer: SocketAddr,
+    state: &AdminState,
+) -> Response<Full<Bytes>> {
+    let Some(page) = Page::parse(request.uri(), &state.routes) else {
         return text(StatusCode::NOT_FOUND, "not found\n".to_owned());
     };
     if request.method() != Method::GET && request.method() != Method::HEAD {
@@ -47,6 +61,8 @@ pub(super) async fn handle(request: &Request<Incoming>, state: &AdminState) -> R
         Page::Live => text(StatusCode::OK, "ok".to_owned()),
         Page::Ready { detail } => ready(&state.readiness, detail),
         Page::Metrics => metrics(state).await,
+        Page::Route(route) if route.admits(peer, request.headers()) => document(route).await,
+        Page::Route(_) => text(StatusCode::FORBIDDEN, LOOPBACK_ONLY.to_owned()),
     }
 }
 
@@ -80,7 +96,24 @@ fn verbose(checks: &[Check], is_ready: bool) -> String {
 async fn metrics(state: &AdminState) -> Response<Full<Bytes>> {
     let metrics = state.metrics.clone();
     // Encoding thousands of lines and listing file descriptors must not block an async worker.
-    let page = match tokio::task::spawn_blocking(move || metrics.encode()).await {
+    render(OPENMETRICS, move || metrics.encode()).await
+}
+
+async fn document(route: &AdminRoute) -> Response<Full<Bytes>> {
+    let body = route.render.clone();
+    let mut response = render(route.content_type, move || body()).await;
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(CONTENT_SECURITY_POLICY));
+    headers.insert("cross-origin-resource-policy", HeaderValue::from_static("same-origin"));
+    response
+}
+
+/// Builds a response body on a blocking thread.
+async fn render(
+    content_type: &'static str,
+    body: impl FnOnce() -> String + Send + 'static,
+) -> Response<Full<Bytes>> {
+    let page = match tokio::task::spawn_blocking(body).await {
         Ok(page) => page,
         Err(error) => match error.try_into_panic() {
             // Propagate the panic, so that it stops the process like a panic in any other task.
@@ -89,7 +122,7 @@ async fn metrics(state: &AdminState) -> Response<Full<Bytes>> {
         },
     };
     let mut response = text(StatusCode::OK, page);
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(OPENMETRICS));
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
 }
 
@@ -103,13 +136,13 @@ fn text(status: StatusCode, text: String) -> Response<Full<Bytes>> {
     response
 }
 
-impl Page {
-    fn parse(uri: &http::Uri) -> Option<Self> {
+impl<'a> Page<'a> {
+    fn parse(uri: &http::Uri, routes: &'a [AdminRoute]) -> Option<Self> {
         match uri.path() {
             "/livez" => Some(Self::Live),
             "/readyz" => Some(Self::Ready { detail: Detail::parse(uri.query().unwrap_or_default()) }),
             "/metrics" => Some(Self::Metrics),
-            _ => None,
+            path => routes.iter().find(|route| route.path == path).map(Self::Route),
         }
     }
 }

@@ -3,7 +3,7 @@
 //! Admin requests are rare, so keep-alive is off and a single timeout bounds the whole connection, however
 //! slowly the client reads or writes.
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 
 use hyper::{Request, body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
@@ -33,30 +33,30 @@ pub(super) async fn run(listener: Listener, state: AdminState, lifecycle: Lifecy
     let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let next = async || {
         let permit = Arc::clone(&permits).acquire_owned().await.expect("the semaphore is never closed");
-        (permit, listener.accept().await.0)
+        (permit, listener.accept().await)
     };
     loop {
-        let (permit, stream) = tokio::select! {
+        let (permit, (stream, peer)) = tokio::select! {
             biased;
             () = lifecycle.token().cancelled() => return,
             next = next() => next,
         };
         let state = state.clone();
         lifecycle.spawn("admin connection", async move {
-            connection(stream, state).await;
+            connection(stream, peer, state).await;
             drop(permit);
         });
     }
 }
 
 /// Serves one request, or times out.
-pub(super) async fn connection<I>(io: I, state: AdminState)
+pub(super) async fn connection<I>(io: I, peer: SocketAddr, state: AdminState)
 where
     I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let service = service_fn(move |request: Request<Incoming>| {
         let state = state.clone();
-        async move { Ok::<_, Infallible>(pages::handle(&request, &state).await) }
+        async move { Ok::<_, Infallible>(pages::handle(&request, peer, &state).await) }
     });
     let mut builder = http1::Builder::new();
     builder

@@ -1,7 +1,7 @@
 //! Tests the admin server over real sockets, and its connection limits over in-memory pipes with paused time.
 
 use std::{
-    net::{Ipv4Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     time::Duration,
 };
 
@@ -11,11 +11,13 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::{Admin, AdminError, AdminPort, AdminState, metrics::Metrics, serve};
+use super::{Admin, AdminError, AdminPort, AdminRoute, AdminState, metrics::Metrics, serve};
 use crate::{Lifecycle, Readiness, StopCause};
 
 /// A generous timeout for operations that should complete immediately.
 const TIMEOUT: Duration = Duration::from_secs(20);
+
+const LOCAL_PEER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 40_000);
 
 struct Running {
     admin: Admin,
@@ -33,7 +35,12 @@ fn start() -> Running {
 }
 
 fn state() -> AdminState {
-    AdminState { readiness: Readiness::new(), metrics: Metrics::new("test", &Lifecycle::new()) }
+    let routes = [
+        AdminRoute::new("/public", "text/html", || "for all".to_owned()),
+        AdminRoute::new("/users", "application/json", || "alice".to_owned()).loopback_only(),
+    ];
+    let metrics = Metrics::new("test", &Lifecycle::new());
+    AdminState { readiness: Readiness::new(), metrics, routes: routes.into() }
 }
 
 /// Sends a request without a body and returns the raw response.
@@ -168,6 +175,11 @@ async fn connections_over_the_limit_wait() {
 
 /// Writes `bytes` to a connection. Returns the response and the time until the connection closed.
 async fn send_raw(bytes: &[u8]) -> (String, Duration) {
+    send_raw_from(LOCAL_PEER, bytes).await
+}
+
+/// Like `send_raw`, on an in-memory connection that the server takes to come from `address`.
+async fn send_raw_from(address: SocketAddr, bytes: &[u8]) -> (String, Duration) {
     let (mut peer, io) = tokio::io::duplex(64 << 10);
     let start = Instant::now();
     let client = async {
@@ -177,8 +189,50 @@ async fn send_raw(bytes: &[u8]) -> (String, Duration) {
         let _ = peer.read_to_string(&mut response).await;
         response
     };
-    let ((), response) = tokio::join!(serve::connection(io, state()), client);
+    let ((), response) = tokio::join!(serve::connection(io, address, state()), client);
     (response, start.elapsed())
+}
+
+#[tokio::test]
+async fn loopback_only_route_needs_a_loopback_peer_and_host() {
+    for (peer, headers, is_served) in [
+        ("127.0.0.1:1", "host: 127.0.0.1:9090\r\n", true),
+        ("127.0.0.1:1", "host: LocalHost\r\n", true),
+        ("[::1]:1", "host: [::1]:9090\r\n", true),
+        ("[::ffff:127.0.0.1]:1", "host: localhost:9090\r\n", true),
+        ("192.0.2.1:1", "host: localhost\r\nx-forwarded-for: 127.0.0.1\r\n", false),
+        ("[::ffff:192.0.2.1]:1", "host: 127.0.0.1\r\n", false),
+        ("127.0.0.1:1", "host: rebound.test:9090\r\n", false),
+        ("127.0.0.1:1", "host: localhost.rebound.test\r\n", false),
+        ("127.0.0.1:1", "host: 127.0.0.1.rebound.test\r\n", false),
+        ("127.0.0.1:1", "host: 0.0.0.0:9090\r\n", false),
+        ("127.0.0.1:1", "host: localhost\r\nhost: rebound.test\r\n", false),
+        ("127.0.0.1:1", "", false),
+    ] {
+        let get = async |path: &str| {
+            let request = format!("GET {path} HTTP/1.1\r\n{headers}\r\n");
+            send_raw_from(peer.parse().unwrap(), request.as_bytes()).await.0
+        };
+        let response = get("/users").await;
+        let status = if is_served { "HTTP/1.1 200 " } else { "HTTP/1.1 403 " };
+        assert!(response.starts_with(status), "{peer} {headers:?}: {response}");
+        assert_eq!(response.contains("alice"), is_served, "{peer} {headers:?}: {response}");
+        assert!(get("/public").await.ends_with("for all"), "{peer} {headers:?}");
+    }
+}
+
+#[tokio::test]
+async fn routes_are_read_only_and_have_a_content_security_policy() {
+    let (response, _) = send_raw(b"GET /public HTTP/1.1\r\n\r\n").await;
+    for header in [
+        "content-type: text/html\r\n",
+        "content-security-policy: default-src 'none'; script-src 'self';",
+        "x-content-type-options: nosniff\r\n",
+    ] {
+        assert!(response.contains(header), "{response}");
+    }
+    let (response, _) = send_raw(b"POST /public HTTP/1.1\r\n\r\n").await;
+    assert!(response.starts_with("HTTP/1.1 405 "), "{response}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -204,7 +258,7 @@ async fn client_that_does_not_read_times_out() {
     // The metrics response is larger than the pipe's buffer.
     let (mut peer, io) = tokio::io::duplex(64);
     let start = Instant::now();
-    let connection = tokio::join!(serve::connection(io, state()), never_reads(&mut peer));
+    let connection = tokio::join!(serve::connection(io, LOCAL_PEER, state()), never_reads(&mut peer));
     assert_eq!((connection.0, start.elapsed()), ((), serve::CONNECTION_TIMEOUT));
 }
 
