@@ -21,7 +21,7 @@ import (
 )
 
 // pki is a directory with one cluster's certificates: ca, server, front-proxy-ca, proxy (front proxy), and
-// sa.key, which signs service account tokens. The CA keys are never written to disk.
+// sa.key, which signs service account tokens. Only WriteKubeadmPKI writes CA keys to disk.
 type pki struct {
 	dir       string
 	ca        []byte // CA certificate, PEM

@@ -3,10 +3,12 @@
 package cluster
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
+	"regexp"
 	"runtime"
 	"strings"
 	"syscall"
@@ -44,24 +46,30 @@ func init() {
 }
 
 func start(c command) (*Process, error) {
-	log := fmt.Sprintf("%s/%s.log", c.dir, c.name)
+	cmd := exec.Command(c.binary, c.args...)
+	cmd.Stdout = c.stdout
+	return StartProcess(c.name, c.dir, cmd)
+}
+
+// StartProcess starts cmd, and appends its stderr to NAME.log in dir. Its stdout goes there too, unless cmd has one.
+func StartProcess(name, dir string, cmd *exec.Cmd) (*Process, error) {
+	log := fmt.Sprintf("%s/%s.log", dir, name)
 	file, err := os.OpenFile(log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return nil, err
 	}
 	defer file.Close()
-	cmd := exec.Command(c.binary, c.args...)
-	cmd.Stderr, cmd.Stdout = file, file
-	if c.stdout != nil {
-		cmd.Stdout = c.stdout
+	cmd.Stderr = file
+	if cmd.Stdout == nil {
+		cmd.Stdout = file
 	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	started := make(chan error)
 	spawner <- func() { started <- cmd.Start() }
 	if err := <-started; err != nil {
-		return nil, fmt.Errorf("start %s: %w", c.name, err)
+		return nil, fmt.Errorf("start %s: %w", name, err)
 	}
-	p := &Process{c.name, log, cmd, make(chan struct{})}
+	p := &Process{name, log, cmd, make(chan struct{})}
 	go func() {
 		_ = cmd.Wait() // the exit status is in ProcessState
 		close(p.done)
@@ -98,6 +106,51 @@ func (p *Process) Shutdown(grace time.Duration) {
 }
 
 func (p *Process) terminate() error { return p.command.Process.Signal(syscall.SIGTERM) }
+
+// Signal sends a signal to the process.
+func (p *Process) Signal(signal os.Signal) error { return p.command.Process.Signal(signal) }
+
+// ExitCode waits for the process to exit and returns its exit code, or -1 if a signal killed it.
+func (p *Process) ExitCode() int {
+	<-p.done
+	return p.command.ProcessState.ExitCode()
+}
+
+// Await retries attempt until it succeeds. It gives up when the process has exited, or after startTimeout.
+func (p *Process) Await(ctx context.Context, attempt func() error) error {
+	err := poll(ctx, startTimeout, func() error {
+		select {
+		case <-p.done:
+			if err := attempt(); err != nil {
+				return permanentError{fmt.Errorf("%v: %w", p.command.ProcessState, err)}
+			}
+			return nil
+		default:
+			return attempt()
+		}
+	})
+	if err != nil {
+		return fmt.Errorf("%s: %w\n%s", p.Name, err, p.Tail())
+	}
+	return nil
+}
+
+// AwaitOutput waits until the log matches the pattern, and returns the match and its groups.
+func (p *Process) AwaitOutput(ctx context.Context, pattern string) ([]string, error) {
+	expression := regexp.MustCompile(pattern)
+	var match []string
+	err := p.Await(ctx, func() error {
+		content, err := os.ReadFile(p.Log)
+		if err != nil {
+			return err
+		}
+		if match = expression.FindStringSubmatch(string(content)); match == nil {
+			return fmt.Errorf("no output matches %s", pattern)
+		}
+		return nil
+	})
+	return match, err
+}
 
 // Tail is the end of the log, for error messages.
 func (p *Process) Tail() string {
