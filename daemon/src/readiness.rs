@@ -125,6 +125,12 @@ impl Condition {
             }
         });
     }
+
+    /// Makes the condition hold, and keeps it among the checks for the life of the process.
+    pub fn complete(self) {
+        self.set(true);
+        std::mem::forget(self);
+    }
 }
 
 impl Drop for Condition {
@@ -207,6 +213,13 @@ mod tests {
         drop(dropped);
         assert!(readiness.is_ready());
         assert_eq!(readiness.checks().len(), 2, "the phase and the remaining condition");
+    }
+
+    #[test]
+    fn completed_condition_holds_and_stays() {
+        let readiness = Readiness::new();
+        readiness.condition("loaded").complete();
+        assert_eq!(readiness.checks()[1..], [Check { name: "loaded".into(), holds: true }]);
     }
 
     #[test]

@@ -10,6 +10,10 @@ use tracing_subscriber::{EnvFilter, filter::ParseError};
 /// The environment variable that holds the log filter, for example `info,weir_proxy=debug`.
 pub const FILTER_VARIABLE: &str = "WEIR_LOG";
 
+/// The target of the access log's lines. A flag of its own turns them on, so the filter lets them through at
+/// any level.
+pub const ACCESS_LOG_TARGET: &str = "weir::access";
+
 const DEFAULT_FILTER: &str = "info";
 
 /// The format of log lines.
@@ -42,8 +46,9 @@ pub enum TelemetryError {
 /// Installs the global subscriber. The filter is `filter`, or else [`FILTER_VARIABLE`], or else `info`.
 pub fn start(format: LogFormat, filter: Option<&str>) -> Result<(), TelemetryError> {
     let filter = parse(&select_filter(filter, from_environment()))?;
+    let access_log = format!("{ACCESS_LOG_TARGET}=info").parse().expect("the directive is constant");
     let logs = tracing_subscriber::fmt()
-        .with_env_filter(filter)
+        .with_env_filter(filter.add_directive(access_log))
         .with_writer(std::io::stderr)
         .with_ansi(std::io::stderr().is_terminal());
     // Install only the subscriber, without the `log` bridge: the dependencies' `log` records are not needed.

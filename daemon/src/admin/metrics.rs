@@ -3,14 +3,20 @@
 //! Each component keeps its metrics in a struct and registers them once with [`Metrics::with_registry`],
 //! which adds the `weir_` prefix. There is no global state, so several instances can run in one test.
 
+mod format;
 mod process;
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use prometheus_client::{encoding::text, metrics::info::Info, registry::Registry};
+use prometheus_client::{
+    encoding::{prometheus_text, text},
+    metrics::info::Info,
+    registry::Registry,
+};
 
 use crate::Lifecycle;
 
+pub(crate) use self::format::Format;
 use self::process::{ProcessMetrics, TaskMetrics};
 
 /// The metrics registry of a process. Clones share it.
@@ -26,11 +32,11 @@ struct Registries {
 }
 
 impl Metrics {
-    /// Creates a registry with the build info, memory, file descriptor, CPU and task metrics. `role` labels
-    /// the build info, for example `proxy`.
+    /// Creates a registry with the build info and the process and task metrics. `role` labels the build info,
+    /// for example `proxy`.
     pub fn new(role: &'static str, lifecycle: &Lifecycle) -> Self {
         let mut process = Registry::default();
-        process.register_collector(Box::new(ProcessMetrics));
+        process.register_collector(Box::new(ProcessMetrics::new()));
         let mut weir = Registry::with_prefix("weir");
         let build = Info::new([("version", env!("CARGO_PKG_VERSION")), ("role", role)]);
         weir.register("build", "Version and role of this process", build);
@@ -45,11 +51,19 @@ impl Metrics {
 
     /// Encodes all metrics in the OpenMetrics text format.
     pub fn encode(&self) -> String {
+        self.encode_as(Format::OpenMetrics)
+    }
+
+    /// Encodes all metrics.
+    pub(crate) fn encode_as(&self, format: Format) -> String {
         let registries = self.registries();
         let mut page = String::new();
-        let encoded = text::encode_registry(&mut page, &registries.process)
-            .and_then(|()| text::encode_registry(&mut page, &registries.weir))
-            .and_then(|()| text::encode_eof(&mut page));
+        let encoded = match format {
+            Format::Text => prometheus_text::encode(&mut page, &registries.process)
+                .and_then(|()| prometheus_text::encode(&mut page, &registries.weir)),
+            Format::OpenMetrics => text::encode_registry(&mut page, &registries.process)
+                .and_then(|()| text::encode(&mut page, &registries.weir)),
+        };
         encoded.expect("neither writing to a String nor a collector can fail");
         page
     }
@@ -87,6 +101,22 @@ mod tests {
         assert_eq!(value(&page, &build), 1.0);
     }
 
+    #[test]
+    fn both_formats_have_the_same_samples() {
+        let metrics = Metrics::new("test", &Lifecycle::new());
+        metrics
+            .with_registry(|registry| registry.register("requests", "Requests", Counter::<u64>::default()));
+        let series = |page: &str| {
+            let samples = page.lines().filter(|line| !line.starts_with('#'));
+            samples.map(|line| line.rsplit_once(' ').unwrap().0.to_owned()).collect::<Vec<_>>()
+        };
+        let page = metrics.encode_as(Format::Text);
+        assert_eq!(series(&page), series(&metrics.encode()));
+        for line in ["# TYPE weir_requests_total counter\n", "# TYPE weir_build_info gauge\n"] {
+            assert!(page.contains(line), "{page}");
+        }
+    }
+
     #[tokio::test]
     async fn tasks_are_counted() {
         let lifecycle = Lifecycle::new();
@@ -108,6 +138,10 @@ mod tests {
             ("process_open_fds", 100.0, 10_000.0),
             ("process_resident_memory_bytes", f64::from(64 << 20), 64.0 * f64::from(1 << 30)),
             ("process_cpu_seconds_total", 1e-6, 3_600.0),
+            ("process_virtual_memory_bytes", value(&page, "process_resident_memory_bytes"), 1e15),
+            ("process_max_fds", value(&page, "process_open_fds"), 1e10),
+            ("process_threads", 1.0, 1_000.0),
+            ("process_start_time_seconds", 1e9, 1e10),
         ] {
             let value = value(&page, name);
             assert!((min..max).contains(&value), "{name} is {value}");

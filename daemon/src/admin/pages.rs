@@ -9,13 +9,10 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
 
-use super::{AdminRoute, AdminState};
+use super::{AdminRoute, AdminState, metrics::Format};
 use crate::{Readiness, readiness::Check};
 
 const TEXT: &str = "text/plain; charset=utf-8";
-
-/// The content type of `/metrics`, with the OpenMetrics version that prometheus-client writes.
-const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// Lets a page load its own script, style, icon and data, and nothing else. Trusted Types make every
 /// assignment of a string to `innerHTML` fail.
@@ -60,7 +57,7 @@ pub(super) async fn handle(
     match page {
         Page::Live => text(StatusCode::OK, "ok".to_owned()),
         Page::Ready { detail } => ready(&state.readiness, detail),
-        Page::Metrics => metrics(state).await,
+        Page::Metrics => metrics(state, Format::negotiate(request.headers())).await,
         Page::Route(route) if route.admits(peer, request.headers()) => document(route).await,
         Page::Route(_) => text(StatusCode::FORBIDDEN, LOOPBACK_ONLY.to_owned()),
     }
@@ -93,10 +90,10 @@ fn verbose(checks: &[Check], is_ready: bool) -> String {
     page + "readyz check " + if is_ready { "passed\n" } else { "failed\n" }
 }
 
-async fn metrics(state: &AdminState) -> Response<Full<Bytes>> {
+async fn metrics(state: &AdminState, format: Format) -> Response<Full<Bytes>> {
     let metrics = state.metrics.clone();
     // Encoding thousands of lines and listing file descriptors must not block an async worker.
-    render(OPENMETRICS, move || metrics.encode()).await
+    render(format.content_type(), move || metrics.encode_as(format)).await
 }
 
 async fn document(route: &AdminRoute) -> Response<Full<Bytes>> {

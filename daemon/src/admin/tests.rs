@@ -90,17 +90,19 @@ async fn starting_process_is_live_but_not_ready() {
 }
 
 #[tokio::test]
-async fn metrics_use_openmetrics_format() {
-    let Running { admin, readiness: _readiness, lifecycle: _lifecycle } = start();
-    let response = send(admin.local_address(), "GET /metrics").await;
-    let (head, page) = response.split_once("\r\n\r\n").unwrap();
-    assert!(head.starts_with("HTTP/1.1 200 "), "{head}");
-    assert!(
-        head.contains("content-type: application/openmetrics-text; version=1.0.0; charset=utf-8"),
-        "{head}"
-    );
-    // The one task is the admin server's stand-in in the process's lifecycle.
-    assert!(page.contains("weir_tasks 1\n") && page.ends_with("# EOF\n"), "{page}");
+async fn metrics_use_the_negotiated_format() {
+    for (accept, content_type, has_eof) in [
+        ("*/*", "text/plain; version=0.0.4", false),
+        ("application/openmetrics-text", "application/openmetrics-text; version=1.0.0", true),
+    ] {
+        let (response, _) =
+            send_raw(format!("GET /metrics HTTP/1.1\r\naccept: {accept}\r\n\r\n").as_bytes()).await;
+        let (head, page) = response.split_once("\r\n\r\n").unwrap();
+        assert!(head.starts_with("HTTP/1.1 200 "), "{head}");
+        assert!(head.contains(&format!("content-type: {content_type}; charset=utf-8")), "{head}");
+        assert!(page.contains("weir_tasks 0\n"), "{page}");
+        assert_eq!(page.ends_with("# EOF\n"), has_eof, "{page}");
+    }
 }
 
 #[tokio::test]

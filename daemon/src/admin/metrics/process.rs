@@ -1,7 +1,7 @@
 //! Process resource metrics, collected at scrape time. An unavailable value, such as one from `/proc` outside
 //! Linux, is omitted because a zero would look like a measurement.
 
-use std::fmt;
+use std::{fmt, time::UNIX_EPOCH};
 
 use prometheus_client::{
     collector::Collector,
@@ -10,19 +10,28 @@ use prometheus_client::{
     registry::Unit,
 };
 use rustix::{
-    param::page_size,
+    process::{Resource, getrlimit},
     time::{ClockId, clock_gettime},
 };
 
 use crate::Lifecycle;
 
-/// Collects memory, file descriptor and CPU usage under the standard Prometheus names.
+/// Collects the standard Prometheus process metrics.
 #[derive(Debug)]
-pub(super) struct ProcessMetrics;
+pub(super) struct ProcessMetrics {
+    /// Seconds since the Unix epoch. The registry is among the first things that a process creates.
+    started: Option<u64>,
+}
 
 /// Collects the number of tasks in a [`Lifecycle`].
 #[derive(Debug)]
 pub(super) struct TaskMetrics(pub(super) Lifecycle);
+
+impl ProcessMetrics {
+    pub(super) fn new() -> Self {
+        Self { started: UNIX_EPOCH.elapsed().ok().map(|since| since.as_secs()) }
+    }
+}
 
 impl Collector for ProcessMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
@@ -34,17 +43,20 @@ impl Collector for ProcessMetrics {
             Some(&Unit::Seconds),
             cpu.metric_type(),
         )?)?;
-        if let Some(bytes) = resident_bytes() {
-            let resident = ConstGauge::new(bytes);
-            let name = "process_resident_memory";
-            let help = "Resident memory size";
-            let metric = encoder.encode_descriptor(name, help, Some(&Unit::Bytes), resident.metric_type())?;
-            resident.encode(metric)?;
-        }
-        if let Some(count) = open_files() {
-            let open = ConstGauge::new(count);
-            let help = "Number of open file descriptors";
-            open.encode(encoder.encode_descriptor("process_open_fds", help, None, open.metric_type())?)?;
+        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+        let bytes = |name| status_field(&status, name)?.checked_mul(1_024);
+        let max_files = getrlimit(Resource::Nofile).current;
+        for (name, help, unit, value) in [
+            ("process_resident_memory", "Resident memory size", Some(Unit::Bytes), bytes("VmRSS:")),
+            ("process_virtual_memory", "Virtual memory size", Some(Unit::Bytes), bytes("VmSize:")),
+            ("process_open_fds", "Number of open file descriptors", None, open_files()),
+            ("process_max_fds", "Limit of open file descriptors", None, max_files),
+            ("process_threads", "Number of threads", None, status_field(&status, "Threads:")),
+            ("process_start_time", "Start time since the Unix epoch", Some(Unit::Seconds), self.started),
+        ] {
+            let Some(value) = value.and_then(|value| i64::try_from(value).ok()) else { continue };
+            let gauge = ConstGauge::new(value);
+            gauge.encode(encoder.encode_descriptor(name, help, unit.as_ref(), gauge.metric_type())?)?;
         }
         Ok(())
     }
@@ -69,15 +81,13 @@ fn cpu_seconds() -> f64 {
     time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
 }
 
-/// The resident set size. The second field of `statm` gives it in pages.
-fn resident_bytes() -> Option<i64> {
-    let statm = std::fs::read_to_string("/proc/self/statm").ok()?;
-    let pages: i64 = statm.split(' ').nth(1)?.parse().ok()?;
-    pages.checked_mul(i64::try_from(page_size()).ok()?)
+/// The number on a line of `/proc/self/status`, where sizes are in KiB.
+fn status_field(status: &str, name: &str) -> Option<u64> {
+    status.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().next()?.parse().ok()
 }
 
 /// The number of open file descriptors, excluding the one used to count them.
-fn open_files() -> Option<i64> {
+fn open_files() -> Option<u64> {
     let open = std::fs::read_dir("/proc/self/fd").ok()?.count();
-    i64::try_from(open.saturating_sub(1)).ok()
+    u64::try_from(open.saturating_sub(1)).ok()
 }
