@@ -1,14 +1,35 @@
 //! The policy for which resources may be mirrored. An allowed resource does not necessarily exist upstream.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use crate::mirror::{MirrorEncoding, MirrorId};
 use crate::resource::{GroupResource, GroupVersionResource};
 
 /// Resources that are mirrored only if configured explicitly, because they have high churn and few watchers,
-/// bypass kube-apiserver's watch cache, or are sensitive.
-const EXCLUDED_BY_DEFAULT: [&str; 4] =
-    ["events", "events.events.k8s.io", "leases.coordination.k8s.io", "secrets"];
+/// or are sensitive.
+const EXCLUDED_BY_DEFAULT: [&str; 2] = ["leases.coordination.k8s.io", "secrets"];
+
+/// A resource whose mirror is loaded at startup.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct NamedResource {
+    /// The resource.
+    pub resource: GroupResource,
+    /// The version to load; `None` for upstream's preferred one.
+    pub version: Option<Arc<str>>,
+}
+
+impl From<GroupResource> for NamedResource {
+    fn from(resource: GroupResource) -> Self {
+        Self { resource, version: None }
+    }
+}
+
+/// Whether the resource is Events, which no policy allows. etcd expires many of them in one revision, whereas
+/// a mirror has one change per revision, and their field `source` is computed.
+pub fn is_never_mirrored(resource: &GroupResource) -> bool {
+    &*resource.resource == "events" && matches!(&*resource.group, "" | "events.k8s.io")
+}
 
 /// Decides which resources may be mirrored.
 #[derive(Clone, Debug, Default)]
@@ -21,6 +42,9 @@ impl MirrorPolicy {
     /// Whether the resource may be mirrored.
     pub fn allows(&self, resource: &GroupVersionResource) -> bool {
         let resource = resource.group_resource();
+        if is_never_mirrored(&resource) {
+            return false;
+        }
         if self.named.is_empty() {
             return !EXCLUDED_BY_DEFAULT.contains(&resource.to_string().as_str());
         }
@@ -61,5 +85,11 @@ mod tests {
         let policy = MirrorPolicy { named: [GroupResource::parse("secrets")].into() };
         assert!(policy.allows(&secrets()), "the allowlist overrides the default exclusions");
         assert!(!policy.allows(&pods()));
+    }
+
+    #[test]
+    fn allowlist_of_only_events_allows_nothing() {
+        let policy = MirrorPolicy { named: [GroupResource::parse("events")].into() };
+        assert!(!policy.allows(&GroupVersionResource::new("", "v1", "events")) && !policy.allows(&pods()));
     }
 }

@@ -4,6 +4,7 @@
 //! A feed reads its content only from upstream, never from another feed, so two nodes that each choose the
 //! other as a mirror's feed cannot deadlock.
 
+pub mod configured;
 mod memory;
 mod metrics;
 pub mod starting;

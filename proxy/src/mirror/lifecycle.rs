@@ -8,6 +8,7 @@
 //! successor has started.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -18,6 +19,7 @@ use weir_core::resource::Family;
 use weir_core::{SlotSet, WindowBounds};
 use weir_shard_node::assembly::Assembly;
 use weir_shard_node::feed::freshness::tick::TickNamespace;
+use weir_shard_node::feed_registry::configured;
 
 use super::Mirror;
 use super::compaction::CompactionEstimate;
@@ -37,19 +39,29 @@ impl Mirrors {
     /// Runs a mirror until it ends, retrying failed starts, and then unregisters it.
     pub(super) async fn run_mirror(self: Arc<Self>, entry: Arc<Entry>) {
         let mut is_first_failure = true;
+        let mut was_forbidden = false;
         while let Err(error) = self.run_once(&entry).await {
             if entry.id.encoding == MirrorEncoding::PROTOBUF && error.is_not_encoded() {
                 // Requests now negotiate another encoding, so none needs a retry.
                 self.families.record(&entry.id.resource, Family::Custom);
                 break;
             }
-            if std::mem::take(&mut is_first_failure) {
-                warn!(resource = %entry.id, error = &error as &dyn std::error::Error, "not mirrored");
+            let is_forbidden = error.is_forbidden();
+            if is_forbidden && !was_forbidden {
+                configured::warn_of_forbidden(&entry.id.group_resource(), &error);
+            } else if is_first_failure {
+                let remedy = (error.refusal() == Refusal::MemoryLimit).then_some(
+                    "see the shard nodes' logs: they may lack a permission, memory, or the name in --mirror",
+                );
+                warn!(resource = %entry.id, error = &error as &dyn std::error::Error, remedy, "not mirrored");
             }
-            entry.refuse(error.refusal());
+            entry.refuse(if is_forbidden && was_forbidden { Refusal::Forbidden } else { error.refusal() });
+            is_first_failure = false;
+            was_forbidden = is_forbidden;
             let refused_at = Instant::now();
             tokio::time::sleep(START_RETRY_INTERVAL).await;
-            if entry.usage.idle_since().is_some_and(|since| since <= refused_at) {
+            let awaits_permission = is_forbidden && entry.is_configured.load(Ordering::Relaxed);
+            if !awaits_permission && entry.usage.idle_since().is_some_and(|since| since <= refused_at) {
                 break;
             }
         }

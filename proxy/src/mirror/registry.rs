@@ -1,5 +1,6 @@
 //! The registry of a process's mirrors: which resources may be mirrored, and the state of each mirror.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -8,10 +9,9 @@ use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use tracing::warn;
 use weir_core::mirror::{Health, MirrorEncoding};
 use weir_core::object::SchemaError;
-use weir_core::policy::MirrorPolicy;
+use weir_core::policy::{MirrorPolicy, NamedResource};
 use weir_core::resource::Family;
 use weir_core::{GroupResource, GroupVersionResource, MirrorId, WindowBounds};
 use weir_daemon::Lifecycle;
@@ -20,6 +20,7 @@ use weir_shard_node::assembly::Assembly;
 use weir_shard_node::feed::discovery::DescribeError;
 use weir_shard_node::feed::freshness::tick::TickNamespace;
 use weir_shard_node::feed::metrics::FeedMetrics;
+use weir_shard_node::feed_registry::configured::{self, StartupRetries};
 use weir_shard_node::feed_registry::starting::{self, DiscoveryError};
 use weir_shard_node::liveness::probe::UpstreamProbe;
 use weir_shard_node::memory::AbandonedMirrors;
@@ -36,8 +37,6 @@ use super::proofs::ProofMetrics;
 use super::usage::{MirrorUsage, UsageGuard};
 use crate::peers::Peers;
 
-/// The retry delay when discovery of a configured resource fails.
-const DISCOVERY_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The idle timeout of a mirror that was started on demand. It exceeds the interval of clients that poll with
 /// lists.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
@@ -129,6 +128,8 @@ pub(super) struct Entry {
     pub(super) assembly: OnceLock<Arc<Assembly>>,
     /// The reason for the latest [`MirrorState::Refused`].
     refusal: Mutex<Option<Refusal>>,
+    /// Whether it was started at startup. It then waits for a missing permission without any request.
+    pub(super) is_configured: AtomicBool,
 }
 
 /// The reason why a mirror is refused.
@@ -138,6 +139,8 @@ pub(super) enum Refusal {
     Unsupported,
     /// Discovery failed because of weir's credentials, permissions or connection.
     Transient,
+    /// Upstream has refused weir's own identity twice in a row.
+    Forbidden,
     /// The mirror exceeds a memory limit, or may: shard nodes report a missing permission in the same way.
     MemoryLimit,
 }
@@ -151,6 +154,7 @@ impl Entry {
             usage: Arc::default(),
             assembly: OnceLock::new(),
             refusal: Mutex::default(),
+            is_configured: AtomicBool::new(false),
         }
     }
 
@@ -194,6 +198,11 @@ impl StartError {
                     ..
                 }
         )
+    }
+
+    /// Whether upstream refused one of this process's requests with 403.
+    pub(super) fn is_forbidden(&self) -> bool {
+        matches!(self, Self::Describe { source, .. } if source.is_forbidden())
     }
 
     pub(super) fn refusal(&self) -> Refusal {
@@ -334,7 +343,7 @@ impl Mirrors {
     /// mirrored.
     pub(crate) fn may_start_later(&self, id: &MirrorId) -> bool {
         let refusal = self.mirrors.get(id).and_then(|entry| *entry.refusal.lock());
-        matches!(refusal, Some(Refusal::Transient | Refusal::MemoryLimit))
+        matches!(refusal, Some(Refusal::Transient | Refusal::Forbidden | Refusal::MemoryLimit))
     }
 
     /// Records a list of a resource without a mirror, and returns whether a mirror is now worthwhile.
@@ -400,21 +409,35 @@ impl Mirrors {
         entry.state.send_replace(MirrorState::Over);
     }
 
-    /// Starts the configured mirrors at upstream's preferred versions. Waits until each is ready or exceeds
-    /// the memory limit.
+    /// Starts the configured mirrors at upstream's preferred versions. Waits until each is ready, exceeds the
+    /// memory limit, or has been forbidden to weir for 5 s.
     pub async fn start_configured(self: &Arc<Self>) -> Result<(), StartError> {
+        let named: Vec<_> = self.policy.named.iter().cloned().map(NamedResource::from).collect();
+        self.start_with(&named).await
+    }
+
+    /// Like [`Self::start_configured`], with the policy's resources at the versions in `named`.
+    pub async fn start_with(self: &Arc<Self>, named: &[NamedResource]) -> Result<(), StartError> {
+        let mut retries = StartupRetries::default();
         let mut starting = Vec::new();
-        for resource in &self.policy.named {
-            let id = self.discover(resource).await?;
-            self.get_or_start(&id);
-            starting.push(id);
+        for named in configured::mirrorable(named) {
+            match retries.run(&named.resource, || self.discover(named)).await {
+                Ok(id) => {
+                    self.get_or_start_configured(&id);
+                    starting.push(id);
+                }
+                Err(error) if error.is_forbidden() => configured::warn_of_forbidden(&named.resource, &error),
+                Err(source) => return Err(StartError::Describe { resource: named.resource.clone(), source }),
+            }
         }
         for id in starting {
             loop {
-                let entry = self.get_or_start(&id);
+                let entry = self.get_or_start_configured(&id);
                 let is_settled = |state: &MirrorState| match state {
                     MirrorState::Loading => false,
-                    MirrorState::Refused => *entry.refusal.lock() == Some(Refusal::MemoryLimit),
+                    MirrorState::Refused => {
+                        matches!(*entry.refusal.lock(), Some(Refusal::MemoryLimit | Refusal::Forbidden))
+                    }
                     MirrorState::Ready(_) | MirrorState::Over => true,
                 };
                 let mut state = entry.state.subscribe();
@@ -429,28 +452,17 @@ impl Mirrors {
         Ok(())
     }
 
-    /// Discovers a configured resource's preferred version. Retries until upstream gives a definitive
-    /// response.
-    async fn discover(&self, resource: &GroupResource) -> Result<MirrorId, StartError> {
-        loop {
-            let discovery = async {
-                let preferred = starting::preferred(&self.upstream, resource).await?;
-                let id = preferred.mirrored_as(MirrorEncoding::JSON);
-                starting::describe(&self.upstream, &id).await?;
-                Ok(id)
-            };
-            match discovery.await {
-                Ok(id) => return Ok(id),
-                Err(source @ DiscoveryError::Describe(_)) if source.is_definitive() => {
-                    return Err(StartError::Describe { resource: resource.clone(), source });
-                }
-                // weir may start before upstream is up or its RBAC roles exist.
-                Err(error) => {
-                    warn!(%resource, error = &error as &dyn std::error::Error, "cannot discover the resource, retrying");
-                    tokio::time::sleep(DISCOVERY_RETRY_INTERVAL).await;
-                }
-            }
-        }
+    fn get_or_start_configured(self: &Arc<Self>, id: &MirrorId) -> Arc<Entry> {
+        let entry = self.get_or_start(id);
+        entry.is_configured.store(true, Ordering::Relaxed);
+        entry
+    }
+
+    /// Finds the JSON mirror of a configured resource, and checks that upstream serves it.
+    async fn discover(&self, named: &NamedResource) -> Result<MirrorId, DiscoveryError> {
+        let id = configured::version_to_load(&self.upstream, named).await?.mirrored_as(MirrorEncoding::JSON);
+        starting::describe(&self.upstream, &id).await?;
+        Ok(id)
     }
 }
 

@@ -52,11 +52,14 @@ pub enum DescribeError {
 #[derive(Deserialize)]
 struct ApiGroup {
     #[serde(rename = "preferredVersion")]
-    preferred: PreferredVersion,
+    preferred: GroupVersion,
+    /// In order of priority.
+    #[serde(default)]
+    versions: Vec<GroupVersion>,
 }
 
 #[derive(Deserialize)]
-struct PreferredVersion {
+struct GroupVersion {
     version: String,
 }
 
@@ -113,7 +116,8 @@ struct VersionInfo {
     git_version: String,
 }
 
-/// The version of a resource that upstream prefers.
+/// The version of a resource that upstream prefers: the group's preferred version, or else the first one that
+/// has the resource.
 pub async fn preferred(
     connection: &Connection,
     resource: &GroupResource,
@@ -124,18 +128,35 @@ pub async fn preferred(
     let path = RequestTarget::group(&resource.group).to_string();
     let group: ApiGroup = request::ignore_not_found(request::get_json(connection, &path).await)?
         .ok_or_else(|| DescribeError::Unknown(resource.clone()))?;
-    Ok(GroupVersionResource::new(&resource.group, &group.preferred.version, &resource.resource))
+    let others = group.versions.iter().filter(|other| other.version != group.preferred.version);
+    let candidates: Vec<_> = std::iter::once(&group.preferred)
+        .chain(others)
+        .map(|served| GroupVersionResource::new(&resource.group, &served.version, &resource.resource))
+        .collect();
+    for candidate in candidates {
+        if find_resource(connection, &candidate).await?.is_some() {
+            return Ok(candidate);
+        }
+    }
+    Err(DescribeError::Unknown(resource.clone()))
+}
+
+/// The resource's entry in the discovery document of its version.
+async fn find_resource(
+    connection: &Connection,
+    resource: &GroupVersionResource,
+) -> Result<Option<ApiResource>, RequestError> {
+    let path = RequestTarget::group_version(resource).to_string();
+    let served: Option<ResourceList> = request::ignore_not_found(request::get_json(connection, &path).await)?;
+    Ok(served.and_then(|served| served.resources.into_iter().find(|found| *found.name == *resource.resource)))
 }
 
 /// Discovers everything that a feed needs to know before it reads a resource.
 pub async fn describe(connection: &Connection, id: &MirrorId) -> Result<MirrorSpec, DescribeError> {
     let resource = &id.resource;
     let group_resource = resource.group_resource();
-    let version_path = RequestTarget::group_version(resource).to_string();
-    let served: Option<ResourceList> =
-        request::ignore_not_found(request::get_json(connection, &version_path).await)?;
-    let api_resource = served
-        .and_then(|served| served.resources.into_iter().find(|found| *found.name == *resource.resource))
+    let api_resource = find_resource(connection, resource)
+        .await?
         .ok_or_else(|| DescribeError::Unknown(group_resource.clone()))?;
     if !["list", "watch"].iter().all(|verb| api_resource.verbs.iter().any(|supported| supported == verb)) {
         return Err(DescribeError::NoWatch(group_resource));

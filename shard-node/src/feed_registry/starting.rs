@@ -101,7 +101,7 @@ impl DiscoveryError {
     }
 
     /// Whether discovery or the read was forbidden. It may be allowed later.
-    fn is_forbidden(&self) -> bool {
+    pub fn is_forbidden(&self) -> bool {
         self.start_error() == FeedStartError::Unmirrored(UnmirroredReason::Forbidden)
     }
 

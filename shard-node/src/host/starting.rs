@@ -1,7 +1,8 @@
 //! Shard node startup: loads the configured mirrors and those that replicas have.
 //!
 //! The node is ready when all of them have content. A replica that cannot be copied, or a replica's mirror
-//! that upstream no longer serves, delays readiness only for a bounded time.
+//! that upstream no longer serves, delays readiness only for a bounded time. So does a configured resource that
+//! weir may not read.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,48 +11,65 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
+use weir_core::GroupVersionResource;
 use weir_core::mirror::MirrorEncoding;
-use weir_core::{GroupResource, GroupVersionResource};
+use weir_core::policy::NamedResource;
+use weir_proto::session::UnmirroredReason;
 
 use super::Host;
-use crate::feed_registry::starting;
+use crate::feed_registry::FeedStartError;
+use crate::feed_registry::configured::{self, StartupRetries};
 
 /// How long startup waits for the replicas' mirrors.
 const WARM_START_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The retry interval for discovering a resource's preferred version.
-const DISCOVERY_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Host {
     /// Starts the initial mirrors and the polling of other nodes, and returns when the node is ready. Must be
     /// called inside a Tokio runtime.
     pub async fn start(self: &Arc<Self>) {
+        let named: Vec<_> = self.policy.named.iter().cloned().map(NamedResource::from).collect();
+        self.start_with(&named).await;
+    }
+
+    /// Like [`Host::start`], with the policy's resources at the versions in `named`.
+    pub async fn start_with(self: &Arc<Self>, named: &[NamedResource]) {
         let nodes = self.nodes.clone();
         let stop = self.lifecycle.token().clone();
         self.lifecycle.spawn_critical("other nodes", async move {
             // The lifecycle notices if this task exits before shutdown.
             let _ = stop.run_until_cancelled(nodes.run()).await;
         });
-        tokio::join!(self.start_configured(), async {
+        let loads = configured::mirrorable(named).into_iter().map(|named| self.load(named));
+        tokio::join!(join_all(loads), async {
             if timeout(WARM_START_TIMEOUT, self.start_warm()).await.is_err() {
                 warn!("timed out copying the mirrors of replicas");
             }
         });
     }
 
-    /// Starts the configured mirrors, and waits until each has content or is abandoned at the memory limit.
-    async fn start_configured(self: &Arc<Self>) {
-        join_all(self.policy.named.iter().map(|resource| async move {
-            let id = self.preferred_version(resource).await.mirrored_as(MirrorEncoding::JSON);
-            loop {
-                let mut has_content = self.get_or_start(&id).follower.has_content.subscribe();
-                // The channel closes when a refusal is evicted; upstream may serve the resource later.
-                if has_content.wait_for(|has_content| *has_content).await.is_ok() || self.is_abandoned(&id) {
-                    break;
-                }
+    /// Starts a configured mirror, and waits until it has content, is abandoned at the memory limit, or is
+    /// forbidden twice in a row.
+    async fn load(self: &Arc<Self>, named: &NamedResource) {
+        let Some(resource) = self.version_to_load(named).await else { return };
+        let id = resource.mirrored_as(MirrorEncoding::JSON);
+        let mut was_forbidden = false;
+        loop {
+            let entry = self.get_or_start(&id);
+            let stopped = entry.assembly.token().clone();
+            let is_settled = stopped.run_until_cancelled(entry.until_settled()).await.is_some();
+            let refusal = entry.hosted().and_then(Result::err);
+            if (is_settled && refusal.is_none()) || self.is_abandoned(&id) || self.lifecycle.is_stopping() {
+                return;
             }
-        }))
-        .await;
+            let is_forbidden = refusal == Some(UnmirroredReason::Forbidden);
+            if is_forbidden && was_forbidden {
+                let error = FeedStartError::Unmirrored(UnmirroredReason::Forbidden);
+                return configured::warn_of_forbidden(&named.resource, &error);
+            }
+            was_forbidden = is_forbidden;
+            // A refusal is evicted after a few seconds, and upstream may serve the resource by then.
+            stopped.cancelled().await;
+        }
     }
 
     /// Starts the mirrors that replicas have, and waits until they are copied.
@@ -70,20 +88,21 @@ impl Host {
         join_all(entries.iter().map(super::Entry::until_settled)).await;
     }
 
-    /// Discovers the preferred version of a resource, retrying until it succeeds.
-    async fn preferred_version(&self, resource: &GroupResource) -> GroupVersionResource {
-        if resource.group.is_empty() {
-            return GroupVersionResource::new("", "v1", &resource.resource);
-        }
+    /// Discovers the version of a configured resource, and waits for one that is not defined yet. `None` if
+    /// weir may not discover it.
+    async fn version_to_load(&self, named: &NamedResource) -> Option<GroupVersionResource> {
+        let mut retries = StartupRetries::default();
+        let attempt = || configured::version_to_load(self.feeds.upstream(), named);
         loop {
-            match starting::preferred(self.feeds.upstream(), resource).await {
-                Ok(preferred) => return preferred,
-                Err(error) => {
-                    let error: &dyn std::error::Error = &error;
-                    warn!(%resource, error, "cannot discover the preferred version, retrying");
+            match retries.run(&named.resource, attempt).await {
+                Ok(resource) => return Some(resource),
+                Err(error) if error.is_forbidden() => {
+                    configured::warn_of_forbidden(&named.resource, &error);
+                    return None;
                 }
+                Err(error) => retries.warn_of_retry(&named.resource, &error),
             }
-            sleep(DISCOVERY_RETRY_INTERVAL).await;
+            sleep(configured::RETRY_INTERVAL).await;
         }
     }
 }
