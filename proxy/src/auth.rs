@@ -23,6 +23,7 @@ mod review;
 mod review_limit;
 #[cfg(test)]
 mod tests;
+mod verdict;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,6 +56,7 @@ pub use self::reader::RbacReader;
 pub use self::recheck::Rechecks;
 use self::review::ResourceAttributes;
 use self::review_limit::{ReviewLimiter, ReviewPermit};
+pub use self::verdict::LocalVerdict;
 
 /// The minimum interval between warnings that weir may not create SubjectAccessReviews. Every request with a
 /// client certificate would trigger one.
@@ -185,6 +187,11 @@ impl Authorizer {
     #[must_use]
     pub fn with_recheck_limits(self, limits: RecheckLimits) -> Self {
         Self { grants: Arc::new(WatchGrants::new(limits)), ..self }
+    }
+
+    /// Whether local authorization is on, and why not. It changes only while an [`RbacReader`] runs.
+    pub fn local_verdict(&self) -> LocalVerdict {
+        LocalVerdict::new(self.local.chain(), self.local.rbac_state(Instant::now()))
     }
 
     /// Registers the metrics.

@@ -182,6 +182,11 @@ impl LocalAuthorizer {
         has_account && self.read_pods(|pods| pods.has(&token.pod, &token.pod_uid)) == Some(true)
     }
 
+    /// The state of the four RBAC resources together.
+    pub(super) fn rbac_state(&self, now: Instant) -> InputState {
+        self.inputs.read().rbac_state(now)
+    }
+
     /// Whether the authorizer is on and has loaded its inputs.
     fn is_ready(&self, now: Instant) -> bool {
         let is_on = !self.chain().is_none();

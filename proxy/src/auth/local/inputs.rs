@@ -132,6 +132,14 @@ impl Inputs {
         self.rbac_states.iter().all(|state| state.is_watched(now))
     }
 
+    /// The state of the RBAC resources together. It is never `Renewing`.
+    pub(super) fn rbac_state(&self, now: Instant) -> InputState {
+        if self.rbac_states.contains(&InputState::Unavailable) {
+            return InputState::Unavailable;
+        }
+        if self.is_rbac_watched(now) { InputState::Watched } else { InputState::Loading }
+    }
+
     /// Whether service accounts are watched, or known to be unavailable.
     pub(super) fn are_accounts_settled(&self) -> bool {
         self.accounts_state != InputState::Loading
