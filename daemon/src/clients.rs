@@ -117,6 +117,14 @@ impl ClientTls {
         self.0.ca_pem.as_deref()
     }
 
+    /// The chain that the listener presents now, leaf first.
+    pub fn serving_chain(&self) -> Vec<CertificateDer<'static>> {
+        match &*self.0.serving {
+            ServingCertificate::Generated(pair) => pair.cert.clone(),
+            ServingCertificate::Reloadable(pair) => pair.current().cert.clone(),
+        }
+    }
+
     /// Whether the listener requests client certificates.
     pub fn requests_client_certificates(&self) -> bool {
         matches!(self.0.client_auth, ClientAuth::Enabled(_))

@@ -1,8 +1,8 @@
 //! The credentials that weir presents to upstream: TLS configurations and headers.
 //!
 //! There are three kinds of TLS configuration: with weir's client certificate, with the front-proxy
-//! certificate, and with none. Clients' requests never use the first, so they cannot be authenticated as
-//! weir.
+//! certificate, and with none. A client's request uses the first only if it has the loopback token, so no
+//! other can be authenticated as weir.
 
 mod generation;
 mod plugin;
@@ -42,6 +42,8 @@ const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) enum TlsIdentity {
     /// weir's own, with its client certificate.
     Own,
+    /// weir's own and HTTP/1.1 only, for upgrades and relayed streams with the loopback token.
+    OwnHttp1,
     /// No client certificate.
     Anonymous,
     /// No client certificate and HTTP/1.1 only, for upgrades and relayed streams.
@@ -73,7 +75,7 @@ impl TlsIdentity {
         match self {
             Self::Anonymous | Self::AnonymousHttp1 => Self::AnonymousHttp1,
             Self::FrontProxy | Self::FrontProxyHttp1 => Self::FrontProxyHttp1,
-            Self::Own => Self::Own,
+            Self::Own | Self::OwnHttp1 => Self::OwnHttp1,
         }
     }
 
@@ -108,6 +110,11 @@ impl CredentialStore {
         };
         match identity {
             TlsIdentity::Own => Arc::clone(&current.own),
+            TlsIdentity::OwnHttp1 => {
+                let mut config = ClientConfig::clone(&current.own);
+                config.alpn_protocols.clone_from(&current.anonymous_http1.alpn_protocols);
+                Arc::new(config)
+            }
             TlsIdentity::Anonymous => Arc::clone(&current.anonymous),
             TlsIdentity::AnonymousHttp1 => Arc::clone(&current.anonymous_http1),
             TlsIdentity::FrontProxy => front_proxy(&current.anonymous),

@@ -5,6 +5,7 @@
 //! be silent indefinitely. Dead peers are detected at the connection level.
 
 mod as_user;
+mod as_weir;
 mod retry;
 mod review;
 
@@ -45,22 +46,25 @@ enum PoolKind {
     Client,
     /// For requests sent as the front proxy.
     FrontProxy,
-    /// For weir's own requests.
+    /// For weir's own requests, and those with the loopback token.
     Own,
 }
 
 impl Upstream {
-    /// Forwards a request on connections that carry none of weir's credentials. Its URI is a path and query.
-    /// `Host` is set here; all other headers are up to the caller.
+    /// Forwards a request on connections that carry none of weir's credentials, unless it has the loopback
+    /// token. Its URI is a path and query. `Host` is set here; all other headers are up to the caller.
     ///
     /// A [`ClientIdentity`] in the request's extensions identifies the client, which may use at most a quarter of
     /// an instance's concurrency limit for each class of traffic.
     pub async fn forward(
         &self,
-        request: Request<RequestBody>,
+        mut request: Request<RequestBody>,
         affinity: Affinity,
     ) -> Result<Response<ForwardedBody>, ForwardError> {
-        self.forward_over(PoolKind::Client, request, affinity).await
+        let sender = self.choose_sender(request.headers_mut()).await?;
+        let response = self.forward_over(sender.pool(), request, affinity).await?;
+        self.reload_if_rejected(sender, response.status());
+        Ok(response)
     }
 
     async fn forward_over(
@@ -87,10 +91,13 @@ impl Upstream {
     /// concurrency permit.
     pub async fn upgrade(
         &self,
-        request: Request<RequestBody>,
+        mut request: Request<RequestBody>,
         affinity: Affinity,
     ) -> Result<Response<ForwardedBody>, ForwardError> {
-        self.upgrade_over(PoolKind::Client, request, affinity).await
+        let sender = self.choose_sender(request.headers_mut()).await?;
+        let response = self.upgrade_over(sender.pool(), request, affinity).await?;
+        self.reload_if_rejected(sender, response.status());
+        Ok(response)
     }
 
     async fn upgrade_over(

@@ -1,6 +1,7 @@
 //! The client for kube-apiserver. It has three kinds of connections, which never mix:
 //!
-//! * weir's own, with weir's credentials ([`Connection`]).
+//! * weir's own, with weir's credentials ([`Connection`]). The only clients' requests on them are those with the
+//!   token of [`Upstream::export_listener_kubeconfig`].
 //! * Those for forwarded requests, which carry only the client's credentials and no client certificate
 //!   ([`Upstream::forward`], [`Upstream::upgrade`], [`Upstream::review`]).
 //! * Those for users that weir has authenticated, which use the front-proxy certificate and always name the
@@ -19,6 +20,7 @@ mod front_proxy;
 mod identity;
 mod instance;
 mod kubeconfig;
+mod loopback_token;
 mod pool;
 mod replay_body;
 mod request;

@@ -26,6 +26,7 @@ use crate::{
     identity::ClientIdentity,
     instance::Instance,
     kubeconfig::Origin,
+    loopback_token::LoopbackToken,
     pool::{CredentialCache, CredentialState, Pool},
     replay_body::ReplayBudget,
     resolve::Target,
@@ -59,6 +60,7 @@ struct Shared {
     instances: ArcSwap<Vec<Arc<Instance>>>,
     credentials: Arc<CredentialStore>,
     credential_cache: CredentialCache,
+    loopback_token: OnceLock<LoopbackToken>,
     instance_events: OnceLock<broadcast::Sender<InstanceEvent>>,
     replay_budget: ReplayBudget,
     lifecycle: Lifecycle,
@@ -82,6 +84,7 @@ impl Upstream {
             instances: ArcSwap::default(),
             credentials,
             credential_cache: CredentialCache::default(),
+            loopback_token: OnceLock::new(),
             instance_events: OnceLock::new(),
             replay_budget: ReplayBudget::default(),
             lifecycle: lifecycle.clone(),
@@ -129,10 +132,11 @@ impl Upstream {
         self.instances().iter().all(|instance| instance.is_suspect())
     }
 
-    /// Whether the cache shows that upstream has accepted this `Authorization` header. This is not
-    /// authorization.
+    /// Whether the cache shows that upstream has accepted this `Authorization` header, or the header has the
+    /// loopback token. This is not authorization.
     pub fn has_accepted(&self, headers: &http::HeaderMap) -> bool {
-        self.credential_cache().state(ClientIdentity::token_key(headers)) == CredentialState::Accepted
+        self.has_loopback_token(headers)
+            || self.credential_cache().state(ClientIdentity::token_key(headers)) == CredentialState::Accepted
     }
 
     /// Whether weir itself presents a client certificate to upstream.
@@ -162,6 +166,15 @@ impl Upstream {
             return Err(ExportError::ClientCertificate);
         }
         export::export(server, ca_pem, self.0.credentials.user())
+    }
+
+    /// The token that stands for weir's own identity. The first call creates it; until then no token does.
+    pub(crate) fn issue_loopback_token(&self) -> &LoopbackToken {
+        self.0.loopback_token.get_or_init(LoopbackToken::random)
+    }
+
+    pub(crate) fn has_loopback_token(&self, headers: &http::HeaderMap) -> bool {
+        self.0.loopback_token.get().is_some_and(|token| token.authenticates(headers))
     }
 
     /// weir's own credentials.

@@ -90,9 +90,12 @@ impl Upstream {
         body: Bytes,
         affinity: Affinity,
     ) -> Result<ReviewResponse, ForwardError> {
-        let headers = HeaderMap::from_iter([(header::AUTHORIZATION, authorization.clone())]);
-        let review = self.send_review(PoolKind::Client, path, headers, body, affinity);
-        timeout(REVIEW_TIMEOUT, review).await.map_err(|_| ForwardError::Timeout)?
+        let mut headers = HeaderMap::from_iter([(header::AUTHORIZATION, authorization.clone())]);
+        let sender = self.choose_sender(&mut headers).await?;
+        let review = self.send_review(sender.pool(), path, headers, body, affinity);
+        let response = timeout(REVIEW_TIMEOUT, review).await.map_err(|_| ForwardError::Timeout)??;
+        self.reload_if_rejected(sender, response.status);
+        Ok(response)
     }
 
     /// Returns the response and the generation of the credentials that were sent.
