@@ -7,6 +7,7 @@ mod discovery;
 mod format;
 mod handler;
 mod openapi;
+mod protobuf;
 mod reads;
 mod request;
 mod response;

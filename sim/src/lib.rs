@@ -4,9 +4,9 @@
 //! a bug in the other. [`Cluster`] is the synchronous state, without tokio; [`Sim`] adds a lock and HTTP.
 //!
 //! Unsupported features are rejected as kube-apiserver rejects unknown ones: protobuf and YAML responses,
-//! Tables other than those of pods, patches other than merge patches, and server-side apply. Shard selectors
-//! are ignored, as with the feature gate off. There is no admission, defaulting or controller: objects are
-//! stored as written, and their namespace must exist.
+//! protobuf requests beyond what `kubectl create` sends, Tables other than those of pods, patches other than
+//! merge patches, and server-side apply. Shard selectors are ignored, as with the feature gate off. There is no
+//! admission, defaulting or controller: objects are stored as written, and their namespace must exist.
 
 mod catalog;
 mod churn;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use weir_core::Status;
 use weir_core::query::Query;
@@ -38,6 +39,12 @@ pub(super) struct ResourceRequest {
 }
 
 impl AuthorizedRequest {
+    /// The media type of the body, without parameters; empty if there is none.
+    pub(super) fn media_type(&self) -> &str {
+        let header = self.parts.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+        header.and_then(|text| text.split(';').next()).unwrap_or_default().trim()
+    }
+
     /// A JSON response, indented if the client prefers that.
     pub(super) fn json_reply(&self, code: u16, tree: &Node) -> Reply {
         Reply::json(code, ResponseFormat::plain(&self.parts.headers, &self.query).text(tree))

@@ -3,6 +3,7 @@
 use http::Method;
 use weir_core::Status;
 
+use super::protobuf;
 use super::request::AuthorizedRequest;
 use super::response::Reply;
 use super::route::Target;
@@ -78,7 +79,10 @@ fn access_review(
     kind: &str,
     subject_of: impl FnOnce(&Node) -> Result<User, Status>,
 ) -> Result<Node, Status> {
-    let body = Node::parse(&request.body).map_err(|error| Status::bad_request(error.to_string()))?;
+    let body = match request.media_type() {
+        protobuf::MEDIA_TYPE => protobuf::decode(&request.body)?,
+        _ => Node::parse(&request.body).map_err(|error| Status::bad_request(error.to_string()))?,
+    };
     let spec = body.get("spec").cloned().unwrap_or_else(Node::object);
     let resource = spec.get("resourceAttributes");
     let path = spec.get("nonResourceAttributes");

@@ -1,13 +1,13 @@
-//! Write handlers. Only JSON bodies and merge patches are supported.
+//! Write handlers. Bodies are JSON or protobuf, and the only patches are merge patches.
 //!
 //! `status` is the only subresource. An update to it changes only the status; a patch may also change
 //! metadata.
 
-use http::header::CONTENT_TYPE;
 use weir_core::status::Details;
 use weir_core::{ResourceVersion, Status};
 
 use super::format::ResponseFormat;
+use super::protobuf;
 use super::reads::ValidatedOptions;
 use super::request::ResourceRequest;
 use super::response::Reply;
@@ -20,7 +20,7 @@ use crate::write::{Op, Preconditions};
 
 /// Creates an object.
 pub(super) fn create(request: &ResourceRequest) -> Result<Reply, Status> {
-    let body = json_body(request)?;
+    let body = object_body(request)?;
     if request.info.is_namespaced() && request.target.namespace.is_none() {
         return Err(errors::method_not_allowed());
     }
@@ -37,7 +37,7 @@ pub(super) fn create(request: &ResourceRequest) -> Result<Reply, Status> {
 
 /// Replaces an object, or its status.
 pub(super) fn update(request: &ResourceRequest) -> Result<Reply, Status> {
-    let mut body = json_body(request)?;
+    let mut body = object_body(request)?;
     check_kind(request, &body)?;
     if is_status(request)? {
         let rv = body.at(&["metadata", "resourceVersion"]).cloned();
@@ -56,7 +56,7 @@ pub(super) fn update(request: &ResourceRequest) -> Result<Reply, Status> {
 /// Applies a merge patch to an object, or to its status.
 pub(super) fn patch(request: &ResourceRequest) -> Result<Reply, Status> {
     const MERGE: &str = "application/merge-patch+json";
-    if media_type(request) != MERGE {
+    if request.inner.media_type() != MERGE {
         return Err(unsupported(MERGE));
     }
     let mut patch = parse(request)?;
@@ -141,11 +141,6 @@ fn is_status(request: &ResourceRequest) -> Result<bool, Status> {
     }
 }
 
-fn media_type(request: &ResourceRequest) -> &str {
-    let header = request.inner.parts.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
-    header.and_then(|text| text.split(';').next()).unwrap_or_default().trim()
-}
-
 fn unsupported(accepted: &'static str) -> Status {
     let message = format!(
         "the body of the request was in an unknown format - accepted media types include: {accepted}"
@@ -153,14 +148,18 @@ fn unsupported(accepted: &'static str) -> Status {
     Status::new(415, "UnsupportedMediaType", message)
 }
 
-fn json_body(request: &ResourceRequest) -> Result<Node, Status> {
-    match media_type(request) {
+fn object_body(request: &ResourceRequest) -> Result<Node, Status> {
+    match request.inner.media_type() {
         "" | "application/json" => parse(request),
+        protobuf::MEDIA_TYPE if !request.info.is_custom() => parse(request),
         _ => Err(unsupported("application/json")),
     }
 }
 
 fn parse(request: &ResourceRequest) -> Result<Node, Status> {
+    if request.inner.media_type() == protobuf::MEDIA_TYPE {
+        return protobuf::decode(&request.inner.body);
+    }
     let parse_error = |reason: String| {
         Status::bad_request(format!("couldn't get version/kind; json parse error: {reason}"))
     };
