@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{error, info, warn};
 use weir_core::{MirrorId, SlotSet};
 use weir_daemon::Lifecycle;
@@ -30,6 +30,8 @@ use self::peer::Peer;
 const REATTACH_STEPS: u32 = 10;
 /// The interval of the liveness check. Each node sends a message at least every 250 ms.
 const LIVENESS_INTERVAL: Duration = Duration::from_millis(300);
+/// How long a new proxy waits for the first node of every shard before it logs an error.
+const STARTUP_GRACE: Duration = Duration::from_secs(60);
 
 /// The known shard nodes.
 #[derive(Debug)]
@@ -37,6 +39,7 @@ pub struct Peers {
     dialer: Dialer,
     lifecycle: Lifecycle,
     shards: usize,
+    started_at: Instant,
     state: Mutex<State>,
     condition: Mutex<Option<Condition>>,
     /// Counts membership changes.
@@ -51,6 +54,8 @@ struct State {
     lost_by_removed: u64,
     /// Whether unavailable shards have been logged.
     has_unavailable: bool,
+    /// Whether all shards have ever been available together.
+    was_complete: bool,
 }
 
 impl Peers {
@@ -60,6 +65,7 @@ impl Peers {
             dialer,
             lifecycle,
             shards,
+            started_at: Instant::now(),
             state: Mutex::default(),
             condition: Mutex::default(),
             changed: watch::Sender::new(0),
@@ -171,8 +177,13 @@ impl Peers {
         if let Some(condition) = self.condition.lock().as_ref().filter(|_| unavailable.is_empty()) {
             condition.set(true);
         }
-        let had_unavailable =
-            std::mem::replace(&mut self.state.lock().has_unavailable, !unavailable.is_empty());
+        let mut state = self.state.lock();
+        state.was_complete |= unavailable.is_empty();
+        if !state.was_complete && self.started_at.elapsed() < STARTUP_GRACE {
+            return;
+        }
+        let had_unavailable = std::mem::replace(&mut state.has_unavailable, !unavailable.is_empty());
+        drop(state);
         if !had_unavailable && !unavailable.is_empty() {
             error!(shards = ?unavailable, "shards are unavailable: no connected node holds them");
         } else if had_unavailable && unavailable.is_empty() {
