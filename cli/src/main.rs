@@ -6,11 +6,13 @@ mod assemble;
 mod commands;
 mod error;
 mod process;
+#[cfg(test)]
+mod tests;
 mod version_check;
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 
 /// jemalloc releases memory after bursts and keeps idle connections small; see docs/decisions.
 #[cfg(not(target_env = "msvc"))]
@@ -23,9 +25,18 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 #[unsafe(export_name = "_rjem_malloc_conf")]
 pub static MALLOC_CONF: &[u8] = b"background_thread:true,dirty_decay_ms:1000,muzzy_decay_ms:0\0";
 
+const EXAMPLES: &str = "\
+Examples:
+  # Try weir without a cluster.
+  weir dev
+
+  # Put weir in front of the current context's cluster.
+  weir serve --mirror pods --write-kubeconfig weir.kubeconfig
+  kubectl --kubeconfig weir.kubeconfig get pods -A";
+
 /// A sharded watch cache and API proxy in front of kube-apiserver.
 #[derive(Debug, Parser)]
-#[command(name = "weir", version, propagate_version = true, max_term_width = 100)]
+#[command(name = "weir", version, propagate_version = true, max_term_width = 100, after_help = EXAMPLES)]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -35,6 +46,8 @@ struct Arguments {
 enum Command {
     /// Serve lists and watches from memory, and pass all other requests through to the apiserver.
     Serve(Box<commands::serve::ServeArguments>),
+    /// Run weir in front of a small simulated cluster that keeps changing.
+    Dev(Box<commands::dev::DevArguments>),
     /// Run a shard node, which holds one shard of every mirror for `weir proxy`.
     Shard(Box<commands::shard::ShardArguments>),
     /// Run a proxy, which serves clients from shard nodes.
@@ -43,10 +56,10 @@ enum Command {
     Certs(commands::certs::CertsArguments),
     /// Print the ClusterRoles that weir's own identity needs.
     Rbac(commands::rbac::RbacArguments),
-    /// Run weir in front of a small simulated cluster that keeps changing.
-    Dev(Box<commands::dev::DevArguments>),
     /// Load any Kubernetes API endpoint, and measure and check its responses.
     Bench(Box<commands::bench::BenchArguments>),
+    /// Print the script that completes commands and flags in a shell.
+    Completion(commands::completion::CompletionArguments),
 }
 
 fn main() -> ExitCode {
@@ -63,6 +76,9 @@ fn main() -> ExitCode {
             }
             Command::Dev(arguments) => commands::dev::dev(*arguments).await,
             Command::Bench(arguments) => commands::bench::bench(*arguments).await,
+            Command::Completion(arguments) => {
+                commands::completion::completion(&arguments, Arguments::command())
+            }
         }
     });
     match result {

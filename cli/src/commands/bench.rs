@@ -26,8 +26,18 @@ use self::progress::Progress;
 use crate::error::CliError;
 use crate::process::{print_line, write_atomically};
 
+const EXAMPLES: &str = "\
+Examples:
+  # Create 1,000 pods in a test cluster, then list them through weir.
+  weir bench fill --kubeconfig test.kubeconfig --kind pods --count 1000
+  weir bench lists --kubeconfig weir.kubeconfig --form json,protobuf
+
+  # Compare weir with the apiserver.
+  weir bench watches --compare weir.kubeconfig test.kubeconfig";
+
 /// Arguments of `weir bench`.
 #[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
 pub(crate) struct BenchArguments {
     #[command(flatten)]
     target: TargetArguments,

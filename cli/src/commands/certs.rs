@@ -8,8 +8,14 @@ use weir_daemon::peer::certs;
 
 use crate::error::CliError;
 
+const EXAMPLES: &str = "\
+Examples:
+  # Write the certificates for the proxies and for two shards into ./certs.
+  weir certs --out certs --shards 2";
+
 /// Arguments of `weir certs`.
 #[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
 pub(crate) struct CertsArguments {
     /// Directory for ca.crt, proxy.crt, shard-0.crt, … and their keys.
     #[arg(long, value_name = "DIRECTORY")]

@@ -29,8 +29,17 @@ const RETAINED_EVENTS: usize = 50_000;
 /// The resources that the simulated cluster changes.
 const SIMULATED_RESOURCES: [&str; 4] = ["pods", "nodes", "configmaps", "gauges.metering.weir.test"];
 
+const EXAMPLES: &str = "\
+Examples:
+  # Start a simulated cluster and weir. It prints kubectl and curl commands to try.
+  weir dev
+
+  # Run two shards with two replicas each, and a proxy, as separate processes.
+  weir dev --shards 2 --replicas 2 --proxies 1";
+
 /// Arguments of `weir dev`.
 #[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
 pub(crate) struct DevArguments {
     /// Random seed of the simulated cluster's contents and changes.
     #[arg(long, value_name = "N", default_value_t = 1)]

@@ -15,8 +15,19 @@ use crate::assemble;
 use crate::error::CliError;
 use crate::process::{Process, print_ready};
 
+const EXAMPLES: &str = "\
+Examples:
+  # Serve clients from two shard nodes on this machine.
+  weir proxy --node 0/2=127.0.0.1:7000 --node 1/2=127.0.0.1:7001 --write-kubeconfig weir.kubeconfig
+
+  # Run in a pod, and find the shard nodes through a headless Service.
+  weir proxy --in-cluster --nodes-dns weir-shards.weir.svc:7443 --shards 2 \\
+    --peer-ca ca.crt --peer-cert proxy.crt --peer-key proxy.key \\
+    --listen 0.0.0.0:6443 --tls-cert-file tls.crt --tls-private-key-file tls.key";
+
 /// Arguments of `weir proxy`.
 #[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
 pub(crate) struct ProxyArguments {
     #[command(flatten)]
     nodes: NodesArguments,

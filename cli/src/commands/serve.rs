@@ -9,8 +9,19 @@ use crate::assemble;
 use crate::error::CliError;
 use crate::process::{Process, print_ready};
 
+const EXAMPLES: &str = "\
+Examples:
+  # Try weir in front of the current context's cluster.
+  weir serve --mirror pods --write-kubeconfig weir.kubeconfig
+  kubectl --kubeconfig weir.kubeconfig get pods -A
+
+  # Serve other machines from a pod, with metrics and health checks.
+  weir serve --in-cluster --listen 0.0.0.0:6443 --admin 0.0.0.0:9090 \\
+    --tls-cert-file tls.crt --tls-private-key-file tls.key";
+
 /// Arguments of `weir serve`.
 #[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
 pub(crate) struct ServeArguments {
     #[command(flatten)]
     upstream: UpstreamArguments,

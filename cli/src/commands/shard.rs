@@ -22,8 +22,19 @@ use crate::error::CliError;
 use crate::process::memory;
 use crate::process::{Process, print_line};
 
+const EXAMPLES: &str = "\
+Examples:
+  # Hold the first of two shards on this machine.
+  weir shard --shard 0/2 --listen 127.0.0.1:7000 --node 0/2=127.0.0.1:7000 --node 1/2=127.0.0.1:7001
+
+  # Run in a pod, and find the other nodes through a headless Service.
+  weir shard --in-cluster --shard 0/2 --listen 0.0.0.0:7443 --advertise 10.0.0.7:7443 \\
+    --nodes-dns weir-shards.weir.svc:7443 --shards 2 \\
+    --peer-ca ca.crt --peer-cert shard-0.crt --peer-key shard-0.key";
+
 /// Arguments of `weir shard`.
 #[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
 pub(crate) struct ShardArguments {
     /// Shard that this node holds: 0/4 is the first of four.
     #[arg(long, value_name = "I/N", value_parser = parse_shard)]

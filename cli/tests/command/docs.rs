@@ -105,11 +105,17 @@ fn the_readme_has_at_most_6_kb() {
     assert!(bytes <= 6_000, "README.md has {bytes} bytes; move details to docs/");
 }
 
-/// A subcommand or a flag in the output of `--help`.
+/// A subcommand, a flag or a positional argument in the output of `--help`.
 #[derive(PartialEq)]
 struct Entry {
     name: String,
     description: String,
+}
+
+impl Entry {
+    fn is_subcommand(&self) -> bool {
+        !self.name.starts_with(['-', '<', '['])
+    }
 }
 
 /// A flag, and the commands that describe it in the same words.
@@ -125,12 +131,12 @@ fn describe_commands(command: &str, page: &mut String, flags: &mut Vec<Flag>) {
     let help = String::from_utf8(weir.assert().success().get_output().stdout.clone()).unwrap();
     let mut entries = parse_help(&help);
     // Flags come first, so that a global flag is attributed to the command that declares it.
-    entries.sort_by_key(|entry| !entry.name.starts_with('-'));
+    entries.sort_by_key(Entry::is_subcommand);
     for entry in entries {
         if entry.name == "help" || entry.name.ends_with("--help") || entry.name.ends_with("--version") {
             continue;
         }
-        if !entry.name.starts_with('-') {
+        if entry.is_subcommand() {
             let subcommand = format!("{command} {}", entry.name).trim().to_owned();
             *page += &format!("| `weir {subcommand}` | {} |\n", cell(&entry.description));
             describe_commands(&subcommand, page, flags);
@@ -148,7 +154,7 @@ fn describe_commands(command: &str, page: &mut String, flags: &mut Vec<Flag>) {
 /// clap indents a name by 2 or 6 columns, and the further lines of its description by more.
 fn parse_help(help: &str) -> Vec<Entry> {
     let mut entries: Vec<Entry> = Vec::new();
-    for line in help.lines().filter(|line| line.starts_with(' ')) {
+    for line in help.lines().take_while(|line| *line != "Examples:").filter(|line| line.starts_with(' ')) {
         let text = line.trim();
         if line.len() - line.trim_start().len() <= 6 {
             let (name, description) = text.split_once("  ").unwrap_or((text, ""));

@@ -101,6 +101,44 @@ fn help_names_every_command_and_option() {
 }
 
 #[test]
+fn help_has_the_common_flags_first_and_examples_last() {
+    for flag in ["-h", "--help"] {
+        let text = String::from_utf8(weir(&["serve", flag]).output().unwrap().stdout).unwrap();
+        let headings: Vec<_> =
+            text.lines().filter(|line| !line.starts_with(' ') && line.ends_with(':')).collect();
+        assert_eq!((headings.first(), headings.last()), (Some(&"Options:"), Some(&"Examples:")), "{text}");
+        for heading in ["Mirrors:", "Listener:", "Client certificates:", "Audit:"] {
+            assert!(headings.contains(&heading), "{heading} in {text}");
+        }
+    }
+}
+
+#[test]
+fn bash_completes_commands_and_flags() {
+    // bash calls the function with the program, the word to complete and the word before it.
+    let script = r#"source <("$0" completion bash)
+        COMP_WORDS=(weir se) COMP_CWORD=1; _weir weir se weir; echo "${COMPREPLY[@]}"
+        COMP_WORDS=(weir serve --wr) COMP_CWORD=2; _weir weir --wr serve; echo "${COMPREPLY[@]}""#;
+    let mut bash = Command::new("bash");
+    bash.args(["-c", script]).arg(assert_cmd::cargo::cargo_bin("weir")).timeout(LIMIT);
+    bash.assert().success().stdout("serve\n--write-kubeconfig\n");
+}
+
+#[test]
+fn completion_has_a_script_for_other_shells_and_lists_them() {
+    for shell in ["zsh", "fish", "powershell", "elvish"] {
+        let output = weir(&["completion", shell]).output().unwrap();
+        let script = String::from_utf8(output.stdout).unwrap();
+        assert!(
+            output.status.success() && script.contains("write-kubeconfig"),
+            "{shell}: {:?}",
+            output.stderr
+        );
+    }
+    assert!(usage_error(&["completion", "csh"]).contains("zsh"));
+}
+
+#[test]
 fn version_flag_prints_the_package_version() {
     let output = weir(&["--version"]).output().unwrap();
     assert_eq!(String::from_utf8(output.stdout).unwrap(), format!("weir {}\n", env!("CARGO_PKG_VERSION")));

@@ -1,0 +1,38 @@
+//! `weir completion`: prints the script that completes commands and flags in a shell.
+
+use std::io::{self, ErrorKind, Write};
+
+use clap::{Args, Command};
+use clap_complete::Shell;
+
+use crate::error::CliError;
+
+const EXAMPLES: &str = "\
+Examples:
+  # Enable completion in the current bash.
+  source <(weir completion bash)
+
+  # Install it for zsh, or for fish.
+  weir completion zsh > \"${fpath[1]}/_weir\"
+  weir completion fish > ~/.config/fish/completions/weir.fish";
+
+/// Arguments of `weir completion`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct CompletionArguments {
+    /// Shell to print the script for.
+    shell: Shell,
+}
+
+/// Prints the script for `weir`, the top-level command.
+pub(crate) fn completion(arguments: &CompletionArguments, mut weir: Command) -> Result<(), CliError> {
+    // The generator panics if its writer fails, so it gets a buffer.
+    let mut script = Vec::new();
+    clap_complete::generate(arguments.shell, &mut weir, "weir", &mut script);
+    match io::stdout().write_all(&script) {
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => {
+            Err(CliError::failed("print the script", error))
+        }
+        _ => Ok(()),
+    }
+}
