@@ -5,21 +5,17 @@ package cluster
 import (
 	"errors"
 	"os"
-	"path/filepath"
 )
 
-// WriteKubeadmPKI writes the cluster's CA and its front-proxy CA with their keys into dir, under the names that they
-// have in /etc/kubernetes/pki.
+// WriteKubeadmPKI writes the cluster's CA and the front-proxy certificate with their keys into dir, under the names
+// that they have in /etc/kubernetes/pki.
 func (c *Cluster) WriteKubeadmPKI(dir string) error {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return err
-	}
 	to := &pki{dir: dir}
-	write := func(name string, ca authority) error {
-		return errors.Join(
-			os.WriteFile(filepath.Join(dir, name+".crt"), encode("CERTIFICATE", ca.certificate.Raw), 0o600),
-			to.writeKey(name+".key", ca.key),
-		)
-	}
-	return errors.Join(write("ca", c.pki.clients), write("front-proxy-ca", c.pki.proxies))
+	return errors.Join(
+		os.MkdirAll(dir, 0o700),
+		os.WriteFile(to.file("ca.crt"), c.pki.ca, 0o600),
+		to.writeKey("ca.key", c.pki.clients.key),
+		os.Symlink(c.pki.file("proxy.crt"), to.file("front-proxy-client.crt")),
+		os.Symlink(c.pki.file("proxy.key"), to.file("front-proxy-client.key")),
+	)
 }
