@@ -15,21 +15,21 @@ use std::{fmt, net::SocketAddr, path::PathBuf, sync::Arc};
 
 use rustls::{
     ServerConfig,
-    server::{ClientHello, NoServerSessionStorage, ResolvesServerCert, danger::ClientCertVerifier},
+    server::{ClientHello, NoServerSessionStorage, ResolvesServerCert},
     sign::CertifiedKey,
 };
 use rustls_pki_types::CertificateDer;
 
 #[doc(hidden)]
 pub use self::presented::{ChainVerification as Holder, PresentedChain as Presented};
-use self::verifier::{CaVerifier, DeferredVerifier};
+use self::verifier::CaVerifier;
 pub use self::{
     presented::{ChainVerification, ClientCertificate, PresentedChain},
     subject::Subject,
 };
 use crate::listener::ListenError;
 use crate::reload::{FileSet, ReloadMetrics, Reloadable};
-use crate::tls::{ALPN, SelfSigned, TlsError, provider};
+use crate::tls::{ALPN, Certificate, SelfSigned, TlsError, provider};
 use crate::{Lifecycle, Listener, SocketOptions};
 
 /// The source of the serving certificate.
@@ -78,7 +78,7 @@ enum ClientAuth {
 /// The TLS configuration and verifier built from one version of the client CA file.
 struct ClientCa {
     config: Arc<ServerConfig>,
-    verifier: CaVerifier,
+    verifier: Arc<CaVerifier>,
 }
 
 /// The bound client-facing socket. It is restricted to loopback unless a serving certificate was configured.
@@ -165,6 +165,7 @@ impl ServingCertificate {
         let names = match certificate {
             ListenerCertificate::Files { certificate, key } => {
                 let pair = Reloadable::key_pair("listener", certificate, key)?;
+                warn_if_nameless(&pair.current());
                 return Ok((Self::Reloadable(pair), None));
             }
             ListenerCertificate::SelfSigned { names } => names,
@@ -213,6 +214,17 @@ impl ClientPort {
     }
 }
 
+/// Such a certificate, as every X.509 version 1 certificate is, suits only clients that skip verification.
+fn warn_if_nameless(pair: &CertifiedKey) {
+    let leaf = pair.cert.first().and_then(|leaf| Certificate::parse(leaf));
+    if leaf.is_some_and(|leaf| !leaf.has_alternative_names()) {
+        tracing::warn!(
+            "the serving certificate has no subjectAltName, so clients that verify it reject it; issue one that \
+             lists weir's names and addresses"
+        );
+    }
+}
+
 fn load_client_ca(
     serving: &Arc<ServingCertificate>,
     ca: PathBuf,
@@ -220,7 +232,7 @@ fn load_client_ca(
     let files = FileSet { name: "client-ca", paths: vec![ca.clone()] };
     let serving = serving.clone();
     Reloadable::read(files, move |contents| {
-        let verifier = verifier::from_pem(&ca, contents.get(&ca))?;
+        let verifier = Arc::new(CaVerifier::from_pem(&ca, contents.get(&ca))?);
         let config = server_config(serving.clone(), Some(verifier.clone()))?;
         Ok(ClientCa { config: Arc::new(config), verifier })
     })
@@ -230,17 +242,14 @@ fn load_client_ca(
 /// handshake.
 fn server_config(
     serving: Arc<ServingCertificate>,
-    verifier: Option<CaVerifier>,
+    verifier: Option<Arc<CaVerifier>>,
 ) -> Result<ServerConfig, TlsError> {
     let builder = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(TlsError::Pair)?;
     let builder = match verifier {
         None => builder.with_no_client_auth(),
-        Some(verifier) => {
-            let deferred: Arc<dyn ClientCertVerifier> = Arc::new(DeferredVerifier(verifier));
-            builder.with_client_cert_verifier(deferred)
-        }
+        Some(verifier) => builder.with_client_cert_verifier(verifier),
     };
     let mut config = builder.with_cert_resolver(serving);
     config.alpn_protocols = ALPN.map(<[u8]>::to_vec).to_vec();

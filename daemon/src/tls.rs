@@ -6,6 +6,12 @@
 //! Session resumption is disabled, because a resumed session keeps its original identity even after the
 //! certificate or client CA is replaced. Watches are long-lived, so full handshakes cost little.
 
+mod certificate;
+pub(crate) mod chain;
+pub(crate) mod der;
+mod key_pair;
+mod server_verifier;
+
 use std::{
     io,
     path::{Path, PathBuf},
@@ -20,12 +26,19 @@ use rustls::{
     RootCertStore, ServerConfig,
     crypto::{CryptoProvider, ring},
     server::{NoServerSessionStorage, VerifierBuilderError},
-    sign::CertifiedKey,
+    sign::{CertifiedKey, SingleCertAndKey},
 };
 use rustls_pki_types::{
     CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer,
     pem::{self, PemObject},
 };
+
+pub(crate) use self::key_pair::private_key;
+pub use self::{certificate::Certificate, key_pair::parse_key_pair, server_verifier::server_verifier};
+
+/// The keys that ring signs with, for messages.
+pub(crate) const SUPPORTED_KEYS: &str =
+    "an RSA key of 2048, 3072 or 4096 bits, an ECDSA key on P-256 or P-384, or an Ed25519 key";
 
 /// The names in every generated serving certificate.
 const LOOPBACK_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -63,14 +76,14 @@ pub enum TlsError {
         source: pem::Error,
     },
     /// A certificate file contains no certificate.
-    #[error("no certificate found in {path:?}")]
+    #[error("no certificate found in {path:?}; expected X.509 in PEM format")]
     NoCertificate {
         /// The file's path.
         path: PathBuf,
     },
     /// The certificate and key do not match, or their type is unsupported.
-    #[error("certificate and key do not match or are unsupported")]
-    Pair(#[source] rustls::Error),
+    #[error("{}", key_pair::explain(.0))]
+    Pair(rustls::Error),
     /// A CA file contains an invalid certificate.
     #[error("invalid CA certificate in {path:?}")]
     Authority {
@@ -106,15 +119,15 @@ impl ServerTls {
     /// Loads a certificate chain and key from PEM files.
     pub fn from_files(certificate: &Path, key: &Path) -> Result<Self, TlsError> {
         let read = |path: &Path| std::fs::read(path).map_err(|source| read_error(path, source));
-        let chain = certificates(certificate, &read(certificate)?)?;
-        let key = private_key(key, &read(key)?)?;
-        Ok(Self { config: server_config(chain, key)?, ca_pem: None })
+        let pair = parse_key_pair(certificate, &read(certificate)?, key, &read(key)?)?;
+        Ok(Self { config: server_config(pair)?, ca_pem: None })
     }
 
     /// Generates a certificate for localhost, signed by a single-use CA whose key is discarded.
     pub fn self_signed() -> Result<Self, TlsError> {
         let SelfSigned { chain, key, ca_pem } = SelfSigned::new(&[])?;
-        Ok(Self { config: server_config(chain, key)?, ca_pem: Some(ca_pem) })
+        let pair = CertifiedKey::from_der(chain, key, &provider()).map_err(TlsError::Pair)?;
+        Ok(Self { config: server_config(pair)?, ca_pem: Some(ca_pem) })
     }
 }
 
@@ -131,18 +144,6 @@ impl SelfSigned {
         let key = PrivatePkcs8KeyDer::from(leaf_key.serialize_der()).into();
         Ok(Self { chain: vec![leaf.der().clone()], key, ca_pem: ca.pem() })
     }
-}
-
-/// Parses a PEM certificate chain and key, and checks that they match. The paths are for error messages.
-pub(crate) fn parse_key_pair(
-    chain_path: &Path,
-    chain_pem: &[u8],
-    key_path: &Path,
-    key_pem: &[u8],
-) -> Result<CertifiedKey, TlsError> {
-    let chain = certificates(chain_path, chain_pem)?;
-    let key = private_key(key_path, key_pem)?;
-    CertifiedKey::from_der(chain, key, &provider()).map_err(TlsError::Pair)
 }
 
 /// Parses the content of a CA file into a root store.
@@ -162,11 +163,6 @@ pub(crate) fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer
         return Err(TlsError::NoCertificate { path: path.to_owned() });
     }
     Ok(found)
-}
-
-/// Parses the first private key in the content of a PEM file.
-pub(crate) fn private_key(path: &Path, pem: &[u8]) -> Result<PrivateKeyDer<'static>, TlsError> {
-    PrivateKeyDer::from_pem_slice(pem).map_err(|source| pem_error(path, source))
 }
 
 /// Wraps an I/O error from reading `path`.
@@ -201,16 +197,12 @@ pub(crate) fn leaf_params(
     Ok(params)
 }
 
-fn server_config(
-    chain: Vec<CertificateDer<'static>>,
-    key: PrivateKeyDer<'static>,
-) -> Result<Arc<ServerConfig>, TlsError> {
+fn server_config(pair: CertifiedKey) -> Result<Arc<ServerConfig>, TlsError> {
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(TlsError::Pair)?
         .with_no_client_auth()
-        .with_single_cert(chain, key)
-        .map_err(TlsError::Pair)?;
+        .with_cert_resolver(Arc::new(SingleCertAndKey::from(pair)));
     config.alpn_protocols = ALPN.map(<[u8]>::to_vec).to_vec();
     config.send_tls13_tickets = 0;
     config.session_storage = Arc::new(NoServerSessionStorage {});

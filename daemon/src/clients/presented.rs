@@ -7,11 +7,11 @@ use std::{
 };
 
 use ring::digest::{SHA256, digest};
-use rustls_pki_types::{CertificateDer, UnixTime};
+use rustls_pki_types::CertificateDer;
 use tokio::time::Instant;
-use webpki::EndEntityCert;
 
 use super::{ClientCa, ClientTls, Subject};
+use crate::tls::chain::Chain;
 
 /// How long a connection caches its verification result, which takes about 0.1 ms to compute. An expired
 /// certificate is accepted for up to this long.
@@ -72,17 +72,12 @@ impl PresentedChain {
 
     fn verify_uncached(&self, client_ca: &ClientCa) -> ChainVerification {
         let Some((leaf, intermediates)) = self.chain.split_first() else { return ChainVerification::Unknown };
-        if let Err(error) = client_ca.verifier.verify_client_cert(leaf, intermediates, UnixTime::now()) {
-            tracing::debug!(%error, "client certificate is not trusted");
-            return ChainVerification::Unknown;
-        }
-        let subject = EndEntityCert::try_from(leaf).ok().and_then(|leaf| Subject::read(leaf.subject()));
-        match subject {
-            Some(subject) => {
+        match client_ca.verifier.verify(Chain { leaf, intermediates }) {
+            Ok(subject) => {
                 ChainVerification::Verified(Arc::new(ClientCertificate { sha256: sha256_hex(leaf), subject }))
             }
-            None => {
-                tracing::debug!("cannot parse the subject of a client certificate");
+            Err(reason) => {
+                client_ca.verifier.log_rejection(leaf, &reason);
                 ChainVerification::Unknown
             }
         }

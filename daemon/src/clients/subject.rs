@@ -1,13 +1,12 @@
 //! Parses the subject of an X.509 certificate: a DER sequence of sets of (object identifier, string) pairs.
-//! webpki parses the rest of the certificate, so a full X.509 crate is not needed.
 //!
 //! The parser accepts only strings that Go accepts and decodes identically, so weir never derives an identity
 //! that kube-apiserver would not. It rejects the string types that have been obsolete since 1999 (T61String,
 //! BMPString).
 
-const SEQUENCE: u8 = 0x30;
+use crate::tls::der::{OBJECT_IDENTIFIER, SEQUENCE, any_element, element};
+
 const SET: u8 = 0x31;
-const OBJECT_IDENTIFIER: u8 = 0x06;
 const UTF8: u8 = 0x0c;
 const NUMERIC: u8 = 0x12;
 const PRINTABLE: u8 = 0x13;
@@ -48,33 +47,6 @@ impl FromIterator<(Vec<u8>, String)> for Subject {
     }
 }
 
-/// Splits off the first element, which must have `tag`. Returns its content and the remaining bytes.
-fn element(bytes: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
-    let (found, content, rest) = any_element(bytes)?;
-    (found == tag).then_some((content, rest))
-}
-
-fn any_element(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
-    let (&tag, bytes) = bytes.split_first()?;
-    let (&first, bytes) = bytes.split_first()?;
-    let (length, bytes) = match first {
-        0..=0x7f => (usize::from(first), bytes),
-        // DER requires the shortest length encoding.
-        0x81 => {
-            let (&length, bytes) = bytes.split_first()?;
-            (usize::from(length).checked_sub(0x80)? + 0x80, bytes)
-        }
-        0x82 => {
-            let (length, bytes) = bytes.split_first_chunk::<2>()?;
-            (usize::from(u16::from_be_bytes(*length)).checked_sub(0x100)? + 0x100, bytes)
-        }
-        // An indefinite length, or one of 64 KiB or more.
-        _ => return None,
-    };
-    let (content, rest) = bytes.split_at_checked(length)?;
-    Some((tag, content, rest))
-}
-
 /// Decodes `bytes` as exactly one string element.
 fn text(bytes: &[u8]) -> Option<String> {
     let (tag, content, rest) = any_element(bytes)?;
@@ -99,18 +71,10 @@ fn is_printable(byte: u8) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tls::der::wrap;
 
     const CN: &[u8] = &[0x55, 4, 3];
     const O: &[u8] = &[0x55, 4, 10];
-
-    fn wrap(tag: u8, content: &[u8]) -> Vec<u8> {
-        let length = match content.len() {
-            short @ 0..0x80 => vec![u8::try_from(short).unwrap()],
-            middle @ 0x80..0x100 => vec![0x81, u8::try_from(middle).unwrap()],
-            long => [&[0x82], &u16::try_from(long).unwrap().to_be_bytes()[..]].concat(),
-        };
-        [&[tag], &length[..], content].concat()
-    }
 
     fn pair(name: &[u8], tag: u8, text: &[u8]) -> Vec<u8> {
         wrap(SEQUENCE, &[wrap(OBJECT_IDENTIFIER, name), wrap(tag, text)].concat())

@@ -6,7 +6,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rcgen::{CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, KeyPair, date_time_ymd};
+use base64::{Engine, engine::general_purpose::STANDARD};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, CustomExtension, DnType, ExtendedKeyUsagePurpose,
+    IsCa, KeyPair, date_time_ymd,
+};
 use rustls::{
     ClientConfig, HandshakeKind, ProtocolVersion, RootCertStore, SupportedProtocolVersion,
     version::{TLS12, TLS13},
@@ -16,7 +20,10 @@ use tokio::io::{AsyncReadExt, DuplexStream};
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
 use super::*;
-use crate::{peer::tests::TempDirectory, tls::ca_params};
+use crate::{
+    peer::tests::TempDirectory,
+    tls::{ca_params, chain::Chain},
+};
 
 const CN: &[u8] = &[0x55, 4, 3];
 const O: &[u8] = &[0x55, 4, 10];
@@ -57,6 +64,25 @@ fn server_pair(ca: &Ca, name: &str) -> PemPair {
     signed(ca, &params(name, ExtendedKeyUsagePurpose::ServerAuth))
 }
 
+fn chain_of(pem: &str) -> Vec<CertificateDer<'static>> {
+    CertificateDer::pem_slice_iter(pem.as_bytes()).map(Result::unwrap).collect()
+}
+
+fn pem_of(der: &[u8]) -> String {
+    format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", STANDARD.encode(der))
+}
+
+/// The first certificate of `pem` as X.509 version 1, signed by `issuer`.
+fn version_1(pem: &str, issuer: &KeyPair) -> String {
+    pem_of(&Certificate::parse(&chain_of(pem)[0]).unwrap().to_version_1(issuer))
+}
+
+/// Issues an X.509 version 1 certificate.
+fn signed_version_1(ca: &Ca, params: &CertificateParams) -> PemPair {
+    let pair = signed(ca, params);
+    PemPair { certificate: version_1(&pair.certificate, ca.key()), ..pair }
+}
+
 /// Writes a certificate and key, replacing any existing files.
 fn write_pair(directory: &Path, pair: &PemPair) -> ListenerCertificate {
     let certificate = directory.join("tls.crt");
@@ -87,10 +113,10 @@ fn connector(
     let mut config = match own {
         None => builder.with_no_client_auth(),
         Some(PemPair { certificate, key }) => {
-            let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()];
+            let chain = chain_of(certificate);
             let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
             // Ignore the server's CA hints, so that the client can present an untrusted certificate.
-            let key = CertifiedKey::from_der(chain, key, &provider()).unwrap();
+            let key = CertifiedKey::new(chain, provider().key_provider.load_private_key(key).unwrap());
             builder.with_client_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(key)))
         }
     };
@@ -275,4 +301,98 @@ async fn self_signed_certificate_covers_the_requested_names() {
         let (_, connected) = tokio::join!(accept, connect);
         assert_eq!(connected.is_ok(), is_valid, "{name}");
     }
+}
+
+#[tokio::test]
+async fn version_1_and_ca_certificates_authenticate_the_holder_of_their_key_only() {
+    let directory = TempDirectory::new();
+    let trusted = ca("clients");
+    let file = write_ca(directory.path(), &version_1(&trusted.pem(), trusted.key()));
+    let tls = ClientTls::new(ListenerCertificate::Loopback, Some(file)).unwrap();
+    let mut bob = params("bob", ExtendedKeyUsagePurpose::ClientAuth);
+    let old = signed_version_1(&trusted, &bob);
+    bob.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    for pair in [old, signed(&trusted, &bob)] {
+        for version in [&TLS12, &TLS13] {
+            let with = |own: &PemPair| connector(tls.ca_pem().unwrap(), Some(own), &[version]);
+            let result = presented(&tls, &with(&pair)).await.unwrap().verify();
+            let ChainVerification::Verified(certificate) = result else { panic!("{result:?}") };
+            assert_eq!(certificate.subject.values(CN).collect::<Vec<_>>(), ["bob"]);
+            assert_eq!(certificate.subject.values(O).collect::<Vec<_>>(), ["devs", "ops"]);
+
+            let key = KeyPair::generate().unwrap().serialize_pem();
+            let without_key = PemPair { certificate: pair.certificate.clone(), key };
+            assert!(handshake(&tls, &with(&without_key)).await.is_err());
+        }
+    }
+}
+
+/// The reason why the chain in `pem` is rejected.
+fn rejection(ca: &Ca, pem: &str) -> Option<String> {
+    let verifier = CaVerifier::from_pem(Path::new("ca"), ca.pem().as_bytes()).unwrap();
+    let chain = chain_of(pem);
+    verifier.verify(Chain { leaf: &chain[0], intermediates: &chain[1..] }).err()
+}
+
+#[test]
+fn an_invalid_version_1_or_ca_certificate_is_rejected_with_the_reason() {
+    let trusted = ca("clients");
+    let bob = params("bob", ExtendedKeyUsagePurpose::ClientAuth);
+    let mut expired = bob.clone();
+    expired.not_after = date_time_ymd(2020, 1, 1);
+    let mut early = bob.clone();
+    early.not_before = date_time_ymd(4000, 1, 1);
+    let mut server_ca = params("bob", ExtendedKeyUsagePurpose::ServerAuth);
+    server_ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let mut renamed = chain_of(&signed_version_1(&trusted, &bob).certificate)[0].to_vec();
+    let name = renamed.windows(5).position(|bytes| bytes == b"\x0c\x03bob").unwrap();
+    renamed[name + 2] = b'r';
+    for (pem, reason) in [
+        (signed_version_1(&ca("strangers"), &bob).certificate, "its issuer is not in --client-ca-file"),
+        (signed_version_1(&ca("clients"), &bob).certificate, "its signature is not that of the CA"),
+        (pem_of(&renamed), "its signature is not that of the CA"),
+        (signed_version_1(&trusted, &expired).certificate, "it expired at 2020-01-01T00:00:00Z"),
+        (signed_version_1(&trusted, &early).certificate, "it is not valid before 4000-01-01T00:00:00Z"),
+        (signed(&trusted, &server_ca).certificate, "lacks clientAuth"),
+    ] {
+        let found = rejection(&trusted, &pem).unwrap_or_default();
+        assert!(found.contains(reason), "{reason} in {found:?}");
+    }
+}
+
+#[test]
+fn a_version_1_certificate_may_have_an_intermediate_but_cannot_be_one() {
+    let root = ca("root");
+    let middle =
+        CertifiedIssuer::signed_by(ca_params("middle"), KeyPair::generate().unwrap(), &root).unwrap();
+    let bob = params("bob", ExtendedKeyUsagePurpose::ClientAuth);
+    for leaf in [signed_version_1(&middle, &bob).certificate, signed(&middle, &bob).certificate] {
+        assert_eq!(rejection(&root, &format!("{leaf}{}", middle.pem())), None);
+        assert!(rejection(&root, &leaf).is_some());
+        assert!(rejection(&root, &format!("{leaf}{}", version_1(&middle.pem(), root.key()))).is_some());
+    }
+}
+
+#[tokio::test]
+async fn a_certificate_that_webpki_cannot_parse_does_not_fail_the_handshake() {
+    let directory = TempDirectory::new();
+    let trusted = ca("clients");
+    let file = write_ca(directory.path(), &trusted.pem());
+    let tls = ClientTls::new(ListenerCertificate::Loopback, Some(file)).unwrap();
+    let mut extension = CustomExtension::from_oid_content(&[1, 2, 3, 4], vec![5, 0]);
+    extension.set_criticality(true);
+    let mut bob = params("bob", ExtendedKeyUsagePurpose::ClientAuth);
+    bob.custom_extensions.push(extension);
+    let connector = connector(tls.ca_pem().unwrap(), Some(&signed(&trusted, &bob)), &[&TLS13]);
+    assert_eq!(presented(&tls, &connector).await.unwrap().verify(), ChainVerification::Unknown);
+}
+
+#[test]
+fn a_version_1_serving_certificate_is_loaded_with_its_own_key_only() {
+    let directory = TempDirectory::new();
+    let pair = signed_version_1(&ca("servers"), &params("weir", ExtendedKeyUsagePurpose::ServerAuth));
+    ClientTls::new(write_pair(directory.path(), &pair), None).unwrap();
+    let other = PemPair { key: KeyPair::generate().unwrap().serialize_pem(), ..pair };
+    let error = ClientTls::new(write_pair(directory.path(), &other), None).unwrap_err();
+    assert!(error.to_string().contains("do not match"), "{error}");
 }

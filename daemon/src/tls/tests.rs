@@ -1,12 +1,13 @@
 //! Tests certificate trust, ALPN and session resumption, with real handshakes over an in-memory pipe.
 
-use std::sync::Arc;
+use std::{path::Path, sync::Arc};
 
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
 use rustls::{ClientConfig, HandshakeKind, RootCertStore};
-use rustls_pki_types::{CertificateDer, ServerName, pem::PemObject};
+use rustls_pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject};
 use tokio_rustls::{TlsAcceptor, TlsConnector, client::TlsStream};
 
-use super::{ServerTls, TlsError, provider};
+use super::{ServerTls, TlsError, ca_params, parse_key_pair, provider, server_verifier};
 
 fn client(ca_pem: &str, alpn: &[&[u8]]) -> Arc<ClientConfig> {
     let mut roots = RootCertStore::empty();
@@ -95,4 +96,75 @@ async fn loads_files_and_names_the_file_in_errors() {
     let missing = ServerTls::from_files(&directory.join("none"), &key).unwrap_err();
     assert!(missing.to_string().ends_with("none\""), "{missing}");
     std::fs::remove_dir_all(&directory).unwrap();
+}
+
+#[test]
+fn a_key_is_found_among_other_blocks_and_under_a_wrong_label() {
+    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    let certificate = made.cert.pem();
+    let key = made.signing_key.serialize_pem();
+    let parameters = "-----BEGIN EC PARAMETERS-----\nBggqhkjOPQMBBw==\n-----END EC PARAMETERS-----\n";
+    for text in [
+        format!("{certificate}{key}"),
+        format!("{key}{certificate}"),
+        format!("Bag Attributes\n{parameters}{}{key}{certificate}", made.signing_key.public_key_pem()),
+        format!("{certificate}{}", key.replace("PRIVATE KEY", "RSA PRIVATE KEY")),
+        format!("{certificate}{}", key.trim_end()).replace('\n', "\r\n"),
+    ] {
+        let pair = parse_key_pair(Path::new("both"), text.as_bytes(), Path::new("both"), text.as_bytes());
+        assert_eq!(pair.unwrap().cert, [made.cert.der().clone()], "{text}");
+    }
+}
+
+#[test]
+fn an_unusable_pair_is_refused_with_the_reason() {
+    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    let certificate = made.cert.pem();
+    let key = made.signing_key.serialize_pem();
+    let block = |label: &str, text: &str| format!("-----BEGIN {label}-----\n{text}\n-----END {label}-----\n");
+    for (certificate, key, reason) in [
+        (&certificate, &KeyPair::generate().unwrap().serialize_pem(), "certificate and key do not match"),
+        (&certificate, &block("ENCRYPTED PRIVATE KEY", "MAA="), r#"the key in "key" is encrypted"#),
+        (&certificate, &block("RSA PRIVATE KEY", "Proc-Type: 4,ENCRYPTED\n\nMAA="), "is encrypted"),
+        (&certificate, &block("PRIVATE KEY", "MAA="), "is not supported; use a certificate with an RSA key"),
+        (&certificate, &key.replace('\n', " "), r#"no private key found in "key""#),
+        (&certificate, &certificate, r#"no private key found in "key""#),
+        (&key, &key, r#"no certificate found in "crt""#),
+        (&block("CERTIFICATE", "MAA="), &key, "is not valid X.509"),
+    ] {
+        let pair = parse_key_pair(Path::new("crt"), certificate.as_bytes(), Path::new("key"), key.as_bytes());
+        let message = pair.unwrap_err().to_string();
+        assert!(message.contains(reason), "{reason} in {message}");
+    }
+}
+
+#[test]
+fn a_server_may_be_its_own_ca_or_be_in_the_bundle_but_needs_its_name_and_validity() {
+    let key = KeyPair::generate().unwrap();
+    let ca = CertifiedIssuer::self_signed(ca_params("servers"), KeyPair::generate().unwrap()).unwrap();
+    let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
+    let issued = params.signed_by(&key, &ca).unwrap();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let own_ca = params.self_signed(&key).unwrap();
+    let issued_ca = params.signed_by(&key, &ca).unwrap();
+    params.not_after = date_time_ymd(2020, 1, 1);
+    let expired = params.self_signed(&key).unwrap();
+    let damaged = format!("-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----\n{}", ca.pem());
+    for (case, bundle, leaf, is_trusted) in [
+        ("issued", ca.pem(), &issued, true),
+        ("damaged bundle", damaged, &issued, true),
+        ("in the bundle", issued.pem(), &issued, true),
+        ("its own CA", own_ca.pem(), &own_ca, true),
+        ("marked as a CA", ca.pem(), &issued_ca, true),
+        ("another CA", ca.pem(), &own_ca, false),
+        ("another leaf in the bundle", issued.pem(), &issued_ca, false),
+        ("expired", expired.pem(), &expired, false),
+    ] {
+        let verifier = server_verifier(Path::new("ca"), bundle.as_bytes()).unwrap();
+        let is_valid_for = |name: &'static str| {
+            let name = ServerName::try_from(name).unwrap();
+            verifier.verify_server_cert(leaf.der(), &[], &name, &[], UnixTime::now()).is_ok()
+        };
+        assert_eq!((is_valid_for("localhost"), is_valid_for("other.example")), (is_trusted, false), "{case}");
+    }
 }
