@@ -23,6 +23,7 @@ mod review;
 mod review_limit;
 #[cfg(test)]
 mod tests;
+pub(crate) mod user_names;
 mod verdict;
 
 use std::sync::Arc;

@@ -17,6 +17,7 @@ mod tests;
 use weir_daemon::memory_pressure::{MemoryPressure, RequestClass};
 
 pub use self::clients::ClientLimiter;
+pub(crate) use self::clients::identity_of;
 pub use self::config::{ClientLimits, InFlightLimits, RateLimit};
 use self::fallback::FallbackLimiter;
 pub(crate) use self::guard::{ByteCharge, RequestGuard};

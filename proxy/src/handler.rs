@@ -1,4 +1,4 @@
-//! The request handler. [`Proxy::handle`] and the three functions after it list the steps of a request.
+//! The request handler. [`Proxy::handle`] and the four functions after it list the steps of a request.
 //!
 //! * `route` decides between mirror and apiserver.
 //! * `read` serves from a mirror, with [`get`], [`list`] and [`watch`].
@@ -27,12 +27,14 @@ use self::read::MirrorRead;
 use self::route::Route;
 use crate::audit::Audit;
 use crate::audit::context::{AUDIT_ID, AuditContext, audit_id};
+use crate::auth::user_names::{Credential, UserNames};
 use crate::auth::{Authorizer, Permit, certificate};
 use crate::drain::Drain;
 use crate::flow_control::cpu::accounting::{Attribution, ResponseSource};
 use crate::flow_control::{ClientLimiter, FlowControl, RequestGuard};
 use crate::freshness::prefetch::{self, PrefetchedProof};
 use crate::mirror::registry::Mirrors;
+use crate::observe::{Observation, Observer};
 use crate::passthrough::{PassReason, Passthrough};
 use crate::request::ReadRequest;
 use crate::response::body::ProxyBody;
@@ -48,6 +50,8 @@ pub struct Proxy {
     drain: Drain,
     audit: Audit,
     body_cache: SharedBodyCache,
+    observer: Observer,
+    user_names: UserNames,
 }
 
 /// A read that has passed the client limits.
@@ -71,6 +75,8 @@ impl Proxy {
             passthrough: passthrough.with_drain(drain.clone()),
             flow_control: FlowControl::default(),
             audit: Audit::none(),
+            observer: Observer::default(),
+            user_names: UserNames::default(),
             mirrors,
             authorizer,
             drain,
@@ -97,6 +103,12 @@ impl Proxy {
         Self { audit, ..self }
     }
 
+    /// Sets the observer that counts the requests.
+    #[must_use]
+    pub fn with_observer(self, observer: Observer) -> Self {
+        Self { observer, ..self }
+    }
+
     /// The handle that drains clients at shutdown.
     pub fn drain(&self) -> &Drain {
         &self.drain
@@ -107,39 +119,62 @@ impl Proxy {
     }
 
     /// Handles a request: identifies its client, tries to serve it, and otherwise passes it through.
+    pub async fn handle(&self, request: Request<Incoming>) -> Response<ProxyBody> {
+        self.handle_observed(request).await.0
+    }
+
+    /// Like [`Self::handle`]. Also returns the request's observation, which the body has to hold.
     ///
     /// This future is moved several times, so rare paths are boxed, here and in the functions it calls.
-    pub async fn handle(&self, request: Request<Incoming>) -> Response<ProxyBody> {
+    pub(crate) async fn handle_observed(
+        &self,
+        request: Request<Incoming>,
+    ) -> (Response<ProxyBody>, Observation) {
         let (mut parts, body) = request.into_parts();
         let authenticated = certificate::identify(&mut parts);
         self.clients().identify(&mut parts);
-        let attribution = Attribution::of(&parts);
+        let read = ReadRequest::parse(&parts);
+        let mut pending = self.observer.start(&parts, read.as_ref().ok().map(|read| &read.info));
+        let credential = pending.client().and_then(|client| Credential::of(&parts, client));
+        let mut attribution = Attribution::of(&parts);
         let (outcome, guard) = match authenticated {
-            Ok(()) => self.admit_and_serve(&parts).await,
+            Ok(()) => self.admit_and_serve(&parts, read).await,
             Err(status) => (Outcome::error(&parts, &status), None),
         };
-        let (response, source) = match outcome {
+        let (response, source, guard) = match outcome {
             Outcome::Respond(mut response) => {
                 response.headers_mut().entry(AUDIT_ID).or_insert_with(|| audit_id(&parts));
-                (*response, ResponseSource::Mirror)
+                (*response, ResponseSource::Mirror, guard)
             }
             Outcome::Delegate(reason, permit) => {
-                (Box::pin(self.delegate(parts, body, reason, permit)).await, ResponseSource::Upstream)
+                (Box::pin(self.delegate(parts, body, reason, permit)).await, ResponseSource::Upstream, guard)
             }
-            Outcome::RelayDenial => return Box::pin(self.relay_denial(parts, body)).await,
+            Outcome::RelayDenial => {
+                attribution = None;
+                (Box::pin(self.relay_denial(parts, body)).await, ResponseSource::Upstream, None)
+            }
         };
         if let Some(attribution) = attribution {
             attribution.confirm(source, response.status());
         }
+        if let Some(credential) = &credential {
+            let has_succeeded = response.status().is_success();
+            pending.set_user(self.user_names.get(&self.authorizer, credential, has_succeeded).await);
+        }
+        let observation = pending.respond(&response);
         match guard {
-            Some(guard) => response.map(|body| body.with_request_guard(guard)),
-            None => response,
+            Some(guard) => (response.map(|body| body.with_request_guard(guard)), observation),
+            None => (response, observation),
         }
     }
 
-    /// Parses a request, applies the client limits and serves it. Also returns the guard of an admitted read.
-    async fn admit_and_serve(&self, parts: &Parts) -> (Outcome, Option<RequestGuard>) {
-        let request = match ReadRequest::parse(parts).and_then(|request| self.route_get(request)) {
+    /// Applies the client limits to a read and serves it. Also returns the guard of an admitted read.
+    async fn admit_and_serve(
+        &self,
+        parts: &Parts,
+        read: Result<ReadRequest, PassReason>,
+    ) -> (Outcome, Option<RequestGuard>) {
+        let request = match read.and_then(|request| self.route_get(request)) {
             Ok(request) => request,
             Err(reason) => return (Outcome::Delegate(reason, None), None),
         };

@@ -2,6 +2,7 @@
 //!
 //! A request passes these layers, each of which imports only later ones: [`server`] (connections), [`handler`]
 //! (the steps of a request), [`response`], [`freshness`], [`flow_control`], [`audit`] and [`request`].
+//! [`observe`] counts it for the metrics and the access log.
 //!
 //! Events flow the other way. [`peers`] tracks remote shard nodes, [`link`] connects to one local or remote
 //! shard, [`shards`] reads from one replica of each, [`merge`] orders their events, and [`hub`] shares them
@@ -20,6 +21,7 @@ pub mod link;
 pub mod merge;
 pub mod metrics;
 pub mod mirror;
+pub mod observe;
 pub mod passthrough;
 pub mod peers;
 pub mod request;

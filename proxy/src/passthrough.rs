@@ -20,7 +20,7 @@ use std::{
     time::Duration,
 };
 
-use http::{HeaderValue, Method, Request, Response, StatusCode, header, request::Parts};
+use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, header, request::Parts};
 use http_body::Body;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -42,6 +42,10 @@ const MAX_HEADERS: usize = 8_192;
 
 /// The header that names the source of a response.
 const ANSWERED_BY: &str = "weir-answered-by";
+
+/// The headers of W3C Trace Context.
+pub(crate) const TRACE_PARENT: HeaderName = HeaderName::from_static("traceparent");
+const TRACE_STATE: HeaderName = HeaderName::from_static("tracestate");
 
 const SHARD_SELECTOR: &str = "shardSelector";
 
@@ -139,7 +143,7 @@ impl Passthrough {
         Err(refusal::unreachable())
     }
 
-    /// Sends a GET for `path` on a client's behalf, with its credentials.
+    /// Sends a GET for `path` on a client's behalf, with its credentials and its trace context.
     pub async fn get_as_client(
         &self,
         client: &Parts,
@@ -157,7 +161,8 @@ impl Passthrough {
         if let Some(peer) = client.extensions.get::<PeerAddress>() {
             parts.extensions.insert(*peer);
         }
-        for name in [header::AUTHORIZATION, header::USER_AGENT, header::VIA, headers::FORWARDED_FOR] {
+        let identity = [header::AUTHORIZATION, header::USER_AGENT, header::VIA, headers::FORWARDED_FOR];
+        for name in identity.into_iter().chain([TRACE_PARENT, TRACE_STATE]) {
             let values = client.headers.get_all(&name).into_iter().cloned();
             for value in values {
                 parts.headers.append(&name, value);
@@ -278,7 +283,7 @@ fn empty_body() -> RequestBody {
     RequestBody::new(http_body_util::Empty::new().map_err(Into::into))
 }
 
-/// Builds the client's response and sets `Weir-Answered-By`.
+/// Builds the client's response and sets `Weir-Answered-By`. Its extensions hold the reason too.
 fn client_response(
     result: Result<Response<PassedBody>, Status>,
     encoding: Encoding,
@@ -288,6 +293,7 @@ fn client_response(
     debug!(reason = reason.reason(), status = response.status().as_u16(), "passed through");
     let answered_by = HeaderValue::from_static(reason.answered_by());
     response.headers_mut().insert(ANSWERED_BY, answered_by);
+    response.extensions_mut().insert(reason);
     response
 }
 

@@ -8,6 +8,7 @@ pub mod accept;
 mod http2;
 mod idle;
 mod linger;
+mod observed;
 mod socket;
 mod write_buffer;
 mod write_timeout;
@@ -41,13 +42,15 @@ use self::accept::{
 use self::http2::{MAX_STREAMS, StreamExecutor};
 use self::idle::{ConnectionActivity, Timeout, Timeouts};
 use self::linger::LingeringClose;
+use self::observed::ObservedBody;
 use self::socket::{ByteStream, Socket, Transport};
 use self::write_buffer::{LargeFrames, WriteBuffer};
-use self::write_timeout::{TimedBody, WriteTimeout};
+use self::write_timeout::WriteTimeout;
 use crate::drain::Drain;
 use crate::flow_control::cpu::accounting::ConnectionClient;
 use crate::flow_control::cpu::coop;
 use crate::handler::Proxy;
+use crate::observe::Observation;
 use crate::passthrough::{ConnectionPermits, PeerAddress};
 use crate::response::body::ProxyBody;
 
@@ -303,16 +306,16 @@ impl ConnectionContext {
         request: Request<Incoming>,
         write_timeout: WriteTimeout,
         adjust: impl FnOnce(&mut Response<ProxyBody>) + Send + 'static,
-    ) -> BoxFuture<'static, Result<Response<TimedBody>, Infallible>> {
+    ) -> BoxFuture<'static, Result<Response<ObservedBody>, Infallible>> {
         let in_flight = write_timeout.activity().begin();
         Box::pin(async move {
-            let mut response = self.handle(request).await;
+            let (mut response, observation) = self.handle(request).await;
             adjust(&mut response);
-            Ok(response.map(|body| write_timeout.track(body, in_flight)))
+            Ok(response.map(|body| ObservedBody { body: write_timeout.track(body, in_flight), observation }))
         })
     }
 
-    async fn handle(self, mut request: Request<Incoming>) -> Response<ProxyBody> {
+    async fn handle(self, mut request: Request<Incoming>) -> (Response<ProxyBody>, Observation) {
         request.extensions_mut().insert(PeerAddress(self.address));
         request.extensions_mut().insert(self.permits);
         request.extensions_mut().insert(self.client.clone());
@@ -320,7 +323,7 @@ impl ConnectionContext {
             request.extensions_mut().insert(chain);
         }
         coop::spend_on_request().await;
-        self.client.run_handler(async move { self.proxy.handle(request).await }.boxed()).await
+        self.client.run_handler(async move { self.proxy.handle_observed(request).await }.boxed()).await
     }
 }
 

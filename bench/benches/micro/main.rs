@@ -7,6 +7,7 @@ mod delivery;
 mod matching;
 mod merge;
 mod objects;
+mod observation;
 mod responses;
 mod store;
 

@@ -8,6 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::HeaderValue;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 use weir_core::ObjectKey;
 
@@ -57,9 +58,7 @@ impl BoundToken {
     /// Reads the token in an `Authorization` header that was sent upstream at `sent_at`, which is `wall_time`
     /// on the system clock. `None` unless it is an unexpired JWT that is bound to a pod.
     pub(super) fn parse(header: &HeaderValue, sent_at: Instant, wall_time: SystemTime) -> Option<Self> {
-        let token = header.to_str().ok()?.split(' ').nth(1)?;
-        let [_, payload, _] = token.split('.').collect::<Vec<_>>()[..] else { return None };
-        let Claims { exp, private } = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(payload).ok()?).ok()?;
+        let Claims { exp, private } = claims(header)?;
         let since_epoch = wall_time.duration_since(SystemTime::UNIX_EPOCH).ok()?;
         let remaining = Duration::from_secs(exp).checked_sub(since_epoch)?;
         let PrivateClaims { namespace, serviceaccount, pod, .. } = private;
@@ -76,6 +75,13 @@ impl BoundToken {
     pub(super) fn username(&self) -> String {
         format!("system:serviceaccount:{}:{}", self.account.namespace(), self.account.name())
     }
+}
+
+/// The claims of the JWT in an `Authorization` header.
+pub(super) fn claims<T: DeserializeOwned>(header: &HeaderValue) -> Option<T> {
+    let token = header.to_str().ok()?.split(' ').nth(1)?;
+    let [_, payload, _] = token.split('.').collect::<Vec<_>>()[..] else { return None };
+    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(payload).ok()?).ok()
 }
 
 /// The header of a token for the account `harbor/agent` and the pod `harbor/crane`, with `more` private claims.

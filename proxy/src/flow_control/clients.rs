@@ -169,7 +169,7 @@ impl InFlightByClient {
 }
 
 /// The identity that [`ClientLimiter::identify`] has stored, or else a new one.
-pub(super) fn identity_of(parts: &Parts) -> ClientIdentity {
+pub(crate) fn identity_of(parts: &Parts) -> ClientIdentity {
     parts.extensions.get().copied().unwrap_or_else(|| {
         let address = parts.extensions.get::<PeerAddress>().map(|PeerAddress(address)| *address);
         ClientIdentity::new(parts.extensions.get::<Arc<CertificateUser>>(), &parts.headers, address)

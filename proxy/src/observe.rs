@@ -1,0 +1,253 @@
+//! Observes each client request once, for the metrics and for any [`RequestSink`], such as the access log.
+//!
+//! [`Observer::start`] takes the request, [`PendingRequest::respond`] its response headers, and the body holds
+//! the resulting [`Observation`] until it ends. A body adds its bytes to a counter of its own, so a watch event
+//! costs one atomic addition. [`Observer::flush`] collects those counters from the responses that are open.
+
+mod access_log;
+mod metrics;
+mod record;
+#[cfg(test)]
+mod tests;
+
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use http::request::Parts;
+use http::{Response, StatusCode};
+use parking_lot::Mutex;
+use prometheus_client::encoding::{EncodeMetric, MetricEncoder};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::registry::Registry;
+use tokio::time::Instant;
+use weir_core::request_info::RequestInfo;
+
+pub use self::access_log::AccessLog;
+pub use self::metrics::RequestTotal;
+use self::metrics::{RequestKind, RequestMetrics, Series};
+pub use self::record::{RequestRecord, RequestSink, Source, Stage};
+
+/// Observes the requests of a proxy. Clones share the state.
+#[derive(Clone, Debug, Default)]
+pub struct Observer(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    metrics: RequestMetrics,
+    sinks: Vec<Arc<dyn RequestSink>>,
+    /// The long-running responses that are open, by address. The connection and stream limits bound them.
+    open: Mutex<HashMap<usize, Arc<Exchange>>>,
+}
+
+/// A request without a response. If it is dropped, the request counts as canceled.
+#[derive(Debug)]
+pub struct PendingRequest<'a> {
+    observer: &'a Observer,
+    started: Instant,
+    /// `None` once the request has been counted.
+    kind: Option<RequestKind>,
+    /// `None` if there is no sink.
+    record: Option<Box<RequestRecord>>,
+}
+
+/// A response that is being sent. Dropping it ends the request.
+#[derive(Debug)]
+pub struct Observation {
+    observer: Observer,
+    exchange: Arc<Exchange>,
+    started: Instant,
+    is_long_running: bool,
+}
+
+/// The part of an [`Observation`] that [`Observer::flush`] reads.
+#[derive(Debug)]
+struct Exchange {
+    series: Arc<Series>,
+    record: Option<Box<RequestRecord>>,
+    sent: AtomicU64,
+    /// The part of `sent` that has been reported; `None` once the request has finished. Sinks are called under
+    /// this lock, so that they see a request's stages in order.
+    reported: Mutex<Option<u64>>,
+}
+
+/// One of the request metrics, as the registry sees it.
+#[derive(Debug)]
+struct Exported {
+    observer: Observer,
+    kind: MetricType,
+    encode: fn(&Observer, MetricEncoder<'_>) -> fmt::Result,
+}
+
+impl Observer {
+    /// Creates an observer that also reports each request to `sinks`.
+    pub fn new(sinks: Vec<Arc<dyn RequestSink>>) -> Self {
+        Self(Arc::new(Shared { sinks, ..Shared::default() }))
+    }
+
+    /// Registers the request metrics.
+    pub fn register(&self, registry: &mut Registry) {
+        registry.register(
+            "requests",
+            "Requests from clients, counted when the response starts",
+            Exported {
+                observer: self.clone(),
+                kind: MetricType::Counter,
+                encode: |observer, encoder| observer.0.metrics.encode_requests(encoder),
+            },
+        );
+        registry.register(
+            "request_duration_seconds",
+            "Time until the end of the response, or until its headers if it is long-running",
+            Exported {
+                observer: self.clone(),
+                kind: MetricType::Histogram,
+                encode: |observer, encoder| observer.0.metrics.encode_durations(encoder),
+            },
+        );
+        registry.register(
+            "response_bytes",
+            "Bytes of response bodies, including those of open watches",
+            Exported {
+                observer: self.clone(),
+                kind: MetricType::Counter,
+                encode: |observer, encoder| {
+                    observer.flush();
+                    observer.0.metrics.encode_bytes(encoder)
+                },
+            },
+        );
+    }
+
+    /// Starts observing a request. `info` saves parsing it again.
+    pub fn start(&self, parts: &Parts, info: Option<&RequestInfo>) -> PendingRequest<'_> {
+        let started = Instant::now();
+        let parsed = if info.is_none() { record::parse(parts) } else { None };
+        let info = info.or(parsed.as_ref());
+        let kind = RequestKind::of(&parts.method, info);
+        let record = (!self.0.sinks.is_empty()).then(|| Box::new(RequestRecord::of(parts, info)));
+        PendingRequest { observer: self, started, kind: Some(kind), record }
+    }
+
+    /// Reports the bytes that open watches and logs have sent since the last call. It takes time in proportion
+    /// to their number, and calls the sinks.
+    pub fn flush(&self) {
+        let open: Vec<_> = self.0.open.lock().values().cloned().collect();
+        for exchange in open {
+            self.report(&exchange, Stage::Running);
+        }
+    }
+
+    /// The totals since the start, with the bytes of open responses as of the last [`Self::flush`].
+    pub fn totals(&self) -> Vec<RequestTotal> {
+        self.0.metrics.totals()
+    }
+
+    fn report(&self, exchange: &Exchange, stage: Stage) {
+        let mut reported = exchange.reported.lock();
+        let Some(before) = *reported else { return };
+        let sent = exchange.sent.load(Ordering::Relaxed);
+        if stage == Stage::Running && sent == before {
+            return;
+        }
+        *reported = (!matches!(stage, Stage::Finished { .. })).then_some(sent);
+        exchange.series.add_bytes(sent - before);
+        let Some(record) = &exchange.record else { return };
+        for sink in &self.0.sinks {
+            sink.record(record, stage, sent - before);
+        }
+    }
+}
+
+impl fmt::Debug for Shared {
+    /// Leaves out the records, which name users.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Observer").finish_non_exhaustive()
+    }
+}
+
+impl PendingRequest<'_> {
+    /// The keyed hash of the client's credential; `None` if there is no sink.
+    pub(crate) fn client(&self) -> Option<u64> {
+        self.record.as_ref().map(|record| record.client)
+    }
+
+    /// Names the request's user.
+    pub(crate) fn set_user(&mut self, user: Option<Arc<str>>) {
+        if let Some(record) = &mut self.record {
+            record.user = user;
+        }
+    }
+
+    /// Counts the request. The result has to live as long as the response's body.
+    pub fn respond<B>(mut self, response: &Response<B>) -> Observation {
+        let kind = self.kind.take().expect("only this function and drop take it");
+        self.open(&kind, Source::of(response), Some(response.status()))
+    }
+
+    /// `status` is `None` for a canceled request.
+    fn open(&mut self, kind: &RequestKind, source: Source, status: Option<StatusCode>) -> Observation {
+        let Self { observer, started, .. } = *self;
+        let series = observer.0.metrics.count(kind, source, status);
+        let is_long_running = kind.is_long_running && status == Some(StatusCode::OK);
+        let mut record = self.record.take();
+        if let Some(record) = &mut record {
+            record.verb = series.verb;
+            record.resource = series.resource.clone();
+            record.source = source;
+            record.code = status.map_or(metrics::CANCELED, |status| status.as_u16());
+            record.is_long_running = is_long_running;
+        }
+        let exchange =
+            Arc::new(Exchange { series, record, sent: AtomicU64::new(0), reported: Mutex::new(Some(0)) });
+        if is_long_running {
+            exchange.series.add_duration(started.elapsed());
+            observer.report(&exchange, Stage::Opened);
+            observer.0.open.lock().insert(Arc::as_ptr(&exchange).addr(), exchange.clone());
+        }
+        Observation { observer: observer.clone(), exchange, started, is_long_running }
+    }
+}
+
+impl Drop for PendingRequest<'_> {
+    fn drop(&mut self) {
+        if let Some(kind) = self.kind.take() {
+            drop(self.open(&kind, Source::Canceled, None));
+        }
+    }
+}
+
+impl Observation {
+    /// Counts bytes of the body.
+    pub fn add_bytes(&self, bytes: usize) {
+        self.exchange.sent.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+}
+
+impl Drop for Observation {
+    fn drop(&mut self) {
+        let duration = self.started.elapsed();
+        if self.is_long_running {
+            self.observer.0.open.lock().remove(&Arc::as_ptr(&self.exchange).addr());
+        } else {
+            self.exchange.series.add_duration(duration);
+        }
+        let bytes = self.exchange.sent.load(Ordering::Relaxed);
+        self.observer.report(&self.exchange, Stage::Finished { duration, bytes });
+    }
+}
+
+impl EncodeMetric for Exported {
+    fn encode(&self, encoder: MetricEncoder<'_>) -> fmt::Result {
+        (self.encode)(&self.observer, encoder)
+    }
+
+    fn metric_type(&self) -> MetricType {
+        self.kind
+    }
+
+    fn is_empty(&self) -> bool {
+        self.observer.0.metrics.is_empty()
+    }
+}

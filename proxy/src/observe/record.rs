@@ -1,0 +1,154 @@
+//! The record of one request, and the interface of its readers.
+
+use std::fmt::Debug;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::header::{AUTHORIZATION, USER_AGENT};
+use http::request::Parts;
+use http::{HeaderValue, Response};
+use weir_core::query::Query;
+use weir_core::request_info::RequestInfo;
+
+use crate::auth::certificate::CertificateUser;
+use crate::flow_control::identity_of;
+use crate::passthrough::{PassReason, PeerAddress, TRACE_PARENT};
+
+/// The length at which each text from a client is cut. An open watch keeps its record.
+pub(super) const MAX_TEXT_BYTES: usize = 256;
+
+/// A reader of every request's record.
+pub trait RequestSink: Debug + Send + Sync + 'static {
+    /// Takes one stage of a request. `new_bytes` are the bytes of its body that no earlier stage has reported.
+    /// It runs on the request's path, and must not call [`Observer::flush`](super::Observer::flush).
+    fn record(&self, request: &RequestRecord, stage: Stage, new_bytes: u64);
+}
+
+/// The progress of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// A long-running response has started.
+    Opened,
+    /// A long-running response has sent more bytes.
+    Running,
+    /// The response has ended. Every request has this stage, once.
+    Finished {
+        /// The time since the request arrived.
+        duration: Duration,
+        /// The size of the whole body.
+        bytes: u64,
+    },
+}
+
+/// The origin of a response.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum Source {
+    /// weir itself: a mirror, or one of its own errors.
+    #[default]
+    Mirror,
+    /// The apiserver.
+    Passed(PassReason),
+    /// None, because the client left first.
+    Canceled,
+}
+
+/// A request and its response. It holds no credential. Text from the client is cut at 256 bytes and is not
+/// escaped. An absent text is empty.
+#[derive(Clone, Debug, Default)]
+pub struct RequestRecord {
+    /// A keyed hash of the client's credential, or else of its address.
+    pub client: u64,
+    /// Whether the request has a token or a verified certificate.
+    pub has_credential: bool,
+    /// The user's name, if weir knows it without asking upstream.
+    pub user: Option<Arc<str>>,
+    /// The address of the client's connection.
+    pub address: Option<IpAddr>,
+    /// The `User-Agent` header.
+    pub user_agent: Box<str>,
+    /// The label `verb`.
+    pub verb: &'static str,
+    /// The label `resource`.
+    pub resource: Arc<str>,
+    /// The path, without the query.
+    pub path: Box<str>,
+    /// The namespace.
+    pub namespace: Box<str>,
+    /// The `labelSelector` of a list, watch or deletecollection.
+    pub label_selector: Box<str>,
+    /// Its `fieldSelector`.
+    pub field_selector: Box<str>,
+    /// Its `shardSelector`.
+    pub shard_selector: Box<str>,
+    /// The trace ID of a well-formed `traceparent` header.
+    pub trace_id: Option<Box<str>>,
+    /// The origin of the response.
+    pub source: Source,
+    /// The status code; 499 if the client left first.
+    pub code: u16,
+    /// Whether [`Stage::Opened`] precedes [`Stage::Finished`].
+    pub is_long_running: bool,
+}
+
+impl Source {
+    /// The value of the label `source`.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Mirror => "mirror",
+            Self::Passed(reason) => reason.reason(),
+            Self::Canceled => "canceled",
+        }
+    }
+
+    /// Whether the request counts in the hit ratio. Writes, discovery and upgrades do not.
+    pub fn is_read(self) -> bool {
+        !matches!(self, Self::Passed(PassReason::NotARead | PassReason::Upgrade))
+    }
+
+    pub(super) fn of<B>(response: &Response<B>) -> Self {
+        response.extensions().get().copied().map_or(Self::Mirror, Self::Passed)
+    }
+}
+
+impl RequestRecord {
+    /// The fields that are known before the response.
+    pub(super) fn of(parts: &Parts, info: Option<&RequestInfo>) -> Self {
+        let header = |name| parts.headers.get(name).map_or(&[][..], HeaderValue::as_bytes);
+        let text = |text: Option<&str>| cut(text.unwrap_or_default().as_bytes());
+        let query = parts.uri.query().filter(|query| query.contains("shardSelector")).map(Query::parse);
+        Self {
+            client: identity_of(parts).credential,
+            has_credential: parts.headers.contains_key(AUTHORIZATION)
+                || parts.extensions.get::<Arc<CertificateUser>>().is_some(),
+            address: parts.extensions.get::<PeerAddress>().map(|peer| peer.0),
+            user_agent: cut(header(USER_AGENT)),
+            path: cut(parts.uri.path().as_bytes()),
+            namespace: text(info.map(|info| info.namespace.as_str())),
+            label_selector: text(info.and_then(|info| info.label_selector.as_deref())),
+            field_selector: text(info.and_then(|info| info.field_selector.as_deref())),
+            shard_selector: text(query.as_ref().and_then(|query| query.get("shardSelector"))),
+            trace_id: trace_id(header(TRACE_PARENT)),
+            ..Self::default()
+        }
+    }
+}
+
+/// Parses a request that is not a read of objects.
+pub(super) fn parse(parts: &Parts) -> Option<RequestInfo> {
+    let query = Query::parse(parts.uri.query().unwrap_or_default());
+    RequestInfo::parse(parts.method.as_str(), parts.uri.path(), &query).ok()
+}
+
+fn cut(bytes: &[u8]) -> Box<str> {
+    let text = String::from_utf8_lossy(&bytes[..bytes.len().min(MAX_TEXT_BYTES)]);
+    // A replacement character is longer than the byte that it replaces.
+    let mut ends = (0..=text.len().min(MAX_TEXT_BYTES)).rev();
+    text[..ends.find(|end| text.is_char_boundary(*end)).unwrap_or(0)].into()
+}
+
+/// The second field of a W3C `traceparent`: 32 hexadecimal digits.
+fn trace_id(header: &[u8]) -> Option<Box<str>> {
+    let id = header.split(|byte| *byte == b'-').nth(1)?;
+    (id.len() == 32 && id.iter().all(u8::is_ascii_hexdigit)).then(|| cut(id))
+}
