@@ -154,7 +154,13 @@ impl Connection {
     /// The response headers have a timeout, but the body does not. Dropping the future or the body cancels
     /// the request upstream.
     pub async fn send(&self, request: Request<Bytes>) -> Result<Response<Incoming>, SendError> {
-        let (response, generation) = self.send_once(&request).await?;
+        let response = self.send_with_reload(&request).await?;
+        self.instance.endpoint.record_own_status(response.status());
+        Ok(response)
+    }
+
+    async fn send_with_reload(&self, request: &Request<Bytes>) -> Result<Response<Incoming>, SendError> {
+        let (response, generation) = self.send_once(request).await?;
         if response.status() != StatusCode::UNAUTHORIZED {
             return Ok(response);
         }
@@ -164,7 +170,7 @@ impl Connection {
         // The apiserver closes an HTTP/2 connection after a 401, and then the 401 is the cause to report. On
         // HTTP/1.1 the response is dropped, because it occupies its connection.
         let unauthorized = (response.version() == http::Version::HTTP_2).then_some(response);
-        match self.send_once(&request).await {
+        match self.send_once(request).await {
             Ok((response, _)) => Ok(response),
             Err(error @ SendError::Broken(_)) => unauthorized.ok_or(error),
             Err(error) => Err(error),

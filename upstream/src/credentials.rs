@@ -10,15 +10,16 @@ mod reload;
 
 use std::{
     sync::{Arc, OnceLock},
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use arc_swap::ArcSwap;
 use http::HeaderMap;
-use kube::{Config, config::AuthInfo};
+use kube::config::AuthInfo;
 use rustls::ClientConfig;
+use rustls_pki_types::CertificateDer;
 use tokio::sync::{mpsc, oneshot};
-use weir_daemon::Lifecycle;
+use weir_daemon::{Lifecycle, tls::Certificate};
 
 pub(crate) use self::reload::ReloadCause;
 use self::{
@@ -28,7 +29,7 @@ use self::{
 use crate::{
     error::{BoxError, LoadError},
     front_proxy::FrontProxy,
-    kubeconfig::Origin,
+    kubeconfig::{Origin, Settings},
 };
 
 /// The most requests that can wait for the reload task. A further one keeps its original failure.
@@ -85,14 +86,14 @@ impl TlsIdentity {
 }
 
 impl CredentialStore {
-    /// Builds the credentials of a configuration read from `origin`, and starts the task that reloads them.
+    /// Builds the credentials of the settings read from `origin`, and starts the task that reloads them.
     pub(crate) async fn new(
         origin: Origin,
-        config: Config,
+        settings: Settings,
         lifecycle: &Lifecycle,
     ) -> Result<Self, LoadError> {
         let is_reloadable = !matches!(origin, Origin::Nothing);
-        let reloader = Reloader::load(origin, config).await?;
+        let reloader = Reloader::load(origin, settings).await?;
         let current = reloader.credentials();
         let (reloads, requests) = mpsc::channel(MAX_QUEUED_RELOADS);
         if is_reloadable {
@@ -137,7 +138,30 @@ impl CredentialStore {
 
     /// Whether weir presents a client certificate.
     pub(crate) fn has_client_certificate(&self) -> bool {
-        self.current.load().own.client_auth_cert_resolver.has_certs()
+        self.current.load().certificate.is_some()
+    }
+
+    pub(crate) fn client_certificate(&self) -> Option<CertificateDer<'static>> {
+        self.current.load().certificate.clone()
+    }
+
+    /// Whether weir sends an `Authorization` header: a token of any source, or a password.
+    pub(crate) fn has_header_credential(&self) -> bool {
+        self.current.load().has_header_credential
+    }
+
+    /// The likely cause of a 401, and its remedy.
+    pub(crate) fn remedy_for_unauthorized(&self) -> &'static str {
+        let certificate = self.client_certificate();
+        let expiry = certificate.as_deref().and_then(Certificate::parse).map(|parsed| parsed.not_after());
+        match (expiry, self.has_header_credential()) {
+            (Some(expiry), _) if expiry < SystemTime::now() => "the client certificate has expired; renew it",
+            (_, true) => "the token has expired or is for another cluster; log in again or replace it",
+            (Some(_), false) => {
+                "use a client certificate that a CA in the apiserver's --client-ca-file has signed"
+            }
+            (None, false) => "the kubeconfig's user has no credentials; add a token or a client certificate",
+        }
     }
 
     /// The number of reloads so far.

@@ -3,7 +3,10 @@
 mod responsiveness;
 
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -27,6 +30,8 @@ pub(crate) struct Endpoint {
     /// `None` unless the last connect failed.
     failures: Mutex<Option<ConnectFailures>>,
     responsiveness: Mutex<Responsiveness>,
+    /// Whether weir's own credentials got 401, and no request with them has succeeded since.
+    is_unauthorized: AtomicBool,
 }
 
 /// Consecutive failures to connect.
@@ -39,7 +44,14 @@ struct ConnectFailures {
 
 impl Endpoint {
     pub(crate) fn new(target: Target, credentials: Arc<CredentialStore>, lifecycle: Lifecycle) -> Self {
-        Self { target, credentials, lifecycle, failures: Mutex::default(), responsiveness: Mutex::default() }
+        Self {
+            target,
+            credentials,
+            lifecycle,
+            failures: Mutex::default(),
+            responsiveness: Mutex::default(),
+            is_unauthorized: AtomicBool::new(false),
+        }
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -65,6 +77,16 @@ impl Endpoint {
         }
     }
 
+    /// Records the final status of one of weir's own requests. Only the first 401 in a row is logged.
+    pub(crate) fn record_own_status(&self, status: StatusCode) {
+        if status.is_success() {
+            self.is_unauthorized.store(false, Ordering::Relaxed);
+        } else if status == StatusCode::UNAUTHORIZED && !self.is_unauthorized.swap(true, Ordering::Relaxed) {
+            let remedy = self.credentials.remedy_for_unauthorized();
+            warn!(instance = self.name(), remedy, "weir's own credentials get 401 Unauthorized");
+        }
+    }
+
     pub(crate) fn record_connected(&self) {
         let Some(failures) = self.failures().take() else { return };
         info!(instance = self.name(), failures = failures.count, "instance can be reached again");
@@ -75,8 +97,10 @@ impl Endpoint {
         let mut failures = self.failures();
         let last = Instant::now();
         let failures = failures.get_or_insert_with(|| {
+            let remedy = error.remedy();
             let error = error as &dyn std::error::Error;
-            warn!(instance = self.name(), error, "instance cannot be reached");
+            let proxy = self.target.proxy.as_ref().map(tracing::field::display);
+            warn!(instance = self.name(), proxy, error, remedy, "instance cannot be reached");
             let backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
             ConnectFailures { count: 0, last, backoff, suspect_for: Duration::ZERO }
         });

@@ -1,57 +1,46 @@
 //! Errors in reaching upstream. Whether a request can be retried depends on whether it was sent, so the
 //! variant records that; it is never inferred from a message.
 
-use std::{io, path::PathBuf};
+use std::{error::Error, fmt, io, path::PathBuf};
 
 use kube::config::{InClusterError, KubeconfigError};
+use rustls::CertificateError;
 
-/// The reason why the configuration cannot be loaded.
-#[derive(Debug, thiserror::Error)]
+/// The reason why the configuration cannot be loaded. With its sources, it names the cause and the remedy.
+#[derive(Debug)]
 pub enum LoadError {
     /// The kubeconfig is unreadable or inconsistent.
-    #[error("cannot use the kubeconfig{}", path.as_ref().map(|path| format!(" {}", path.display())).unwrap_or_default())]
     Kubeconfig {
         /// The file, when one was named.
         path: Option<PathBuf>,
         /// The cause.
-        #[source]
         source: Box<KubeconfigError>,
     },
     /// The process does not run in a pod, or lacks its service account.
-    #[error("cannot use the service account of the pod")]
-    InCluster(#[source] Box<InClusterError>),
-    /// The cluster is behind a proxy.
-    #[error(
-        "the kubeconfig names a proxy-url, which weir does not support: name the apiserver with --upstream"
-    )]
+    InCluster(Box<InClusterError>),
+    /// The URL of the proxy is not valid.
     ProxyUrl,
     /// An address is not an absolute http or https URL.
-    #[error("{url} is not a valid upstream URL; expected https://HOST[:PORT][/PATH]")]
     Url {
         /// The URL as given.
         url: http::Uri,
     },
     /// The host of an address, or `tls-server-name`, is not a valid TLS server name.
-    #[error("{name} is not a valid TLS server name")]
     ServerName {
         /// The name.
         name: String,
     },
     /// The token file cannot be read.
-    #[error("cannot read the token file {}", path.display())]
     TokenFile {
         /// The file.
         path: PathBuf,
         /// The cause.
-        #[source]
         source: io::Error,
     },
     /// The blocking task that read the configuration panicked or was cancelled.
-    #[error("reading the configuration was interrupted")]
-    Interrupted(#[source] tokio::task::JoinError),
+    Interrupted(tokio::task::JoinError),
     /// A credential of the user cannot be used, or its plugin failed.
-    #[error("cannot use the credentials of the kubeconfig")]
-    Credentials(#[source] Box<kube::Error>),
+    Credentials(Box<kube::Error>),
 }
 
 /// The reason why no connection accepted the request. The request was not processed.
@@ -203,9 +192,66 @@ pub enum FailureKind {
 }
 
 /// A boxed error, as used by bodies and services.
-pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
+pub type BoxError = Box<dyn Error + Send + Sync>;
+
+impl LoadError {
+    /// kube's error type is part of weir's API. Its variant for any error carries weir's own causes.
+    pub(crate) fn credentials(cause: impl Into<BoxError>) -> Self {
+        Self::Credentials(Box::new(kube::Error::Service(cause.into())))
+    }
+}
+
+impl fmt::Display for LoadError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Kubeconfig { path: Some(path), .. } => write!(f, "cannot use the kubeconfig {}", path.display()),
+            Self::Kubeconfig { path: None, .. } => f.write_str("cannot use the kubeconfig"),
+            Self::InCluster(cause) => write!(
+                f,
+                "cannot use the service account of the pod: {cause}; mount its token, or use --kubeconfig outside a pod"
+            ),
+            Self::ProxyUrl => f.write_str(
+                "the proxy in the kubeconfig's proxy-url, or else in HTTPS_PROXY or HTTP_PROXY, is not valid; expected \
+                 http://, https:// or socks5:// and [USER:PASSWORD@]HOST[:PORT]",
+            ),
+            Self::Url { url } => write!(f, "{url} is not a valid upstream URL; expected https://HOST[:PORT][/PATH]"),
+            Self::ServerName { name } => {
+                write!(f, "{name} is not a valid TLS server name; set tls-server-name to a DNS name or an IP address")
+            }
+            Self::TokenFile { path, .. } => write!(f, "cannot read the token file {}", path.display()),
+            Self::Interrupted(_) => f.write_str("reading the configuration was interrupted"),
+            Self::Credentials(_) => f.write_str("cannot use the credentials of the kubeconfig"),
+        }
+    }
+}
+
+impl Error for LoadError {
+    /// Skips kube's errors, whose messages repeat those of their sources.
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        match self {
+            Self::Kubeconfig { source, .. } => source.source(),
+            Self::Credentials(source) => source.source(),
+            Self::TokenFile { source, .. } => Some(source),
+            Self::Interrupted(source) => Some(source),
+            Self::InCluster(_) | Self::ProxyUrl | Self::Url { .. } | Self::ServerName { .. } => None,
+        }
+    }
+}
 
 impl ConnectError {
+    /// What an operator can do about this failure, if its cause is usually in the configuration.
+    pub fn remedy(&self) -> Option<&'static str> {
+        match self {
+            Self::Resolve { .. } => Some("check the host in the kubeconfig's server or in --upstream"),
+            Self::Tcp { .. } | Self::Timeout { .. } => Some(
+                "check that the apiserver runs at the kubeconfig's server or --upstream, and proxy-url, HTTPS_PROXY and \
+                 NO_PROXY",
+            ),
+            Self::Tls { source, .. } => tls_remedy(source.get_ref()?.downcast_ref()?),
+            _ => None,
+        }
+    }
+
     /// The class of this failure.
     pub fn kind(&self) -> FailureKind {
         match self {
@@ -269,6 +315,25 @@ impl ForwardError {
             Self::Answer(_) => FailureKind::Closed,
             Self::Timeout => FailureKind::Timeout,
         }
+    }
+}
+
+fn tls_remedy(error: &rustls::Error) -> Option<&'static str> {
+    use CertificateError::{ExpiredContext, NotValidForNameContext, NotValidYetContext};
+    match error {
+        rustls::Error::InvalidCertificate(NotValidForNameContext { .. }) => {
+            Some("set tls-server-name in the kubeconfig to a subjectAltName of the apiserver's certificate")
+        }
+        rustls::Error::InvalidCertificate(ExpiredContext { .. } | NotValidYetContext { .. }) => {
+            Some("check the clock, or renew the apiserver's certificate")
+        }
+        rustls::Error::InvalidCertificate(_) => Some(
+            "set certificate-authority in the kubeconfig to the CA that signed the apiserver's certificate",
+        ),
+        rustls::Error::InvalidMessage(_) => {
+            Some("the server does not speak TLS; check its port, or use http://")
+        }
+        _ => None,
     }
 }
 

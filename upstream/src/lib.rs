@@ -7,11 +7,12 @@
 //! * Those for users that weir has authenticated, which use the front-proxy certificate and always name the
 //!   user ([`Upstream::forward_as`]).
 //!
-//! kube reads the configuration and builds the TLS configurations and headers; no request goes through it.
+//! kube builds the authentication headers; no request goes through it.
 
 mod compat;
 mod connection;
 mod credentials;
+mod egress;
 mod endpoint;
 mod error;
 mod export;
@@ -27,6 +28,7 @@ mod request;
 mod resolve;
 mod transport;
 mod upstream;
+mod url;
 
 pub use connection::{Connection, Protocol, Role};
 pub use error::{BoxError, ConnectError, FailureKind, ForwardError, LoadError, SendError};

@@ -9,7 +9,11 @@ use std::{io, net::SocketAddr};
 use http::{Uri, uri::Authority};
 use rustls_pki_types::ServerName;
 
-use crate::error::LoadError;
+use crate::{
+    egress::{EgressProxy, ProxyProtocol},
+    error::LoadError,
+    url::unbracketed,
+};
 
 /// The address and TLS name of one instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +31,8 @@ pub(crate) struct Target {
     pub(crate) server_name: Option<ServerName<'static>>,
     /// The prefix of every request path, without a trailing slash.
     pub(crate) base_path: String,
+    /// The proxy that leads to the host, and resolves it.
+    pub(crate) proxy: Option<EgressProxy>,
 }
 
 impl Target {
@@ -34,7 +40,7 @@ impl Target {
     pub(crate) fn new(url: &Uri, tls_server_name: Option<&str>) -> Result<Self, LoadError> {
         let malformed = || LoadError::Url { url: url.clone() };
         let authority = url.authority().cloned().ok_or_else(malformed)?;
-        let host = authority.host().trim_start_matches('[').trim_end_matches(']').to_owned();
+        let host = unbracketed(authority.host()).to_owned();
         let (server_name, default_port) = match url.scheme_str() {
             Some("https") => (Some(server_name(tls_server_name.unwrap_or(&host))?), 443),
             Some("http") => (None, 80),
@@ -46,7 +52,14 @@ impl Target {
         let port = url.port_u16().unwrap_or(default_port);
         let name = format!("{}:{port}", authority.host());
         let base_path = url.path().trim_end_matches('/').to_owned();
-        Ok(Self { name, host, port, pinned: None, authority, server_name, base_path })
+        Ok(Self { name, host, port, pinned: None, authority, server_name, base_path, proxy: None })
+    }
+
+    /// The proxy, if it takes the requests themselves instead of a tunnel, as an HTTP proxy does for plain HTTP.
+    pub(crate) fn forward_proxy(&self) -> Option<&EgressProxy> {
+        self.proxy
+            .as_ref()
+            .filter(|proxy| self.server_name.is_none() && proxy.protocol != ProxyProtocol::Socks5)
     }
 
     /// The addresses to connect to.

@@ -3,6 +3,7 @@
 
 mod dial;
 mod keepalive;
+mod tunnel;
 
 use std::{
     error::Error,
@@ -26,9 +27,13 @@ use tracing::debug;
 use weir_daemon::TaskExecutor;
 
 pub(crate) use self::keepalive::PingConfig;
-use self::{dial::Stream, keepalive::ReadDue};
+use self::{
+    dial::{Socket, Stream},
+    keepalive::ReadDue,
+};
 use crate::{
     credentials::{ReloadCause, TlsIdentity},
+    egress::EgressProxy,
     endpoint::Endpoint,
     error::ConnectError,
     request::RequestBody,
@@ -154,19 +159,25 @@ async fn stream_with_reload(endpoint: &Endpoint, identity: TlsIdentity) -> Resul
 }
 
 async fn stream(endpoint: &Endpoint, identity: TlsIdentity) -> Result<Stream, ConnectError> {
+    let socket = socket(endpoint).await?;
+    let Some(server_name) = endpoint.target.server_name.clone() else { return Ok(Stream::Left(socket)) };
+    dial::tls(socket, endpoint.credentials.tls(identity), server_name)
+        .await
+        .map_err(|source| ConnectError::Tls { instance: endpoint.name().to_owned(), source })
+}
+
+async fn socket(endpoint: &Endpoint) -> Result<Socket, ConnectError> {
     let target = &endpoint.target;
-    let name = || target.name.clone();
+    let failed = |source| ConnectError::Tcp { instance: target.name.clone(), source };
+    if let Some(proxy) = &target.proxy {
+        // Boxed, so that the future of every request does not grow by a proxy's handshakes.
+        return Box::pin(tunnel::open(endpoint, proxy)).await.map(Socket::Right).map_err(failed);
+    }
     let addresses = target
         .resolve()
         .await
         .map_err(|source| ConnectError::Resolve { host: target.host.clone(), source })?;
-    let tcp = dial::tcp(&addresses, ADDRESS_TIMEOUT)
-        .await
-        .map_err(|source| ConnectError::Tcp { instance: name(), source })?;
-    let Some(server_name) = target.server_name.clone() else { return Ok(Stream::Left(tcp)) };
-    dial::tls(tcp, endpoint.credentials.tls(identity), server_name)
-        .await
-        .map_err(|source| ConnectError::Tls { instance: name(), source })
+    dial::tcp(&addresses, ADDRESS_TIMEOUT).await.map(Socket::Left).map_err(failed)
 }
 
 async fn http2_handshake(
@@ -263,7 +274,16 @@ impl Transport {
                 request.headers_mut().remove(header::HOST);
             }
             Self::Http1(_) => {
-                *request.uri_mut() = Uri::from(path);
+                let proxy = target.forward_proxy();
+                *request.uri_mut() = match proxy {
+                    Some(_) => {
+                        Uri::builder().scheme("http").authority(authority).path_and_query(path).build()?
+                    }
+                    None => Uri::from(path),
+                };
+                if let Some(value) = proxy.and_then(EgressProxy::authorization) {
+                    request.headers_mut().insert(header::PROXY_AUTHORIZATION, value);
+                }
                 *request.version_mut() = Version::HTTP_11;
                 request.headers_mut().insert(header::HOST, HeaderValue::from_str(authority)?);
                 join_cookies(request.headers_mut())?;

@@ -6,12 +6,14 @@ mod probe;
 
 use std::{
     fmt,
+    path::PathBuf,
     sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
 
 use arc_swap::ArcSwap;
 use http::Uri;
+use rustls_pki_types::CertificateDer;
 use tokio::sync::broadcast;
 use tracing::{info, warn};
 use weir_daemon::{Lifecycle, reload::ReloadMetrics, tls::TlsError};
@@ -19,13 +21,14 @@ use weir_daemon::{Lifecycle, reload::ReloadMetrics, tls::TlsError};
 pub use self::availability::InstanceEvent;
 use crate::{
     credentials::CredentialStore,
+    egress::EgressRules,
     endpoint::Endpoint,
     error::{ForwardError, LoadError},
     export::{self, ExportError},
     front_proxy::{FrontProxy, FrontProxyFiles},
     identity::ClientIdentity,
     instance::Instance,
-    kubeconfig::Origin,
+    kubeconfig::{Origin, Settings},
     loopback_token::LoopbackToken,
     pool::{CredentialCache, CredentialState, Pool},
     replay_body::ReplayBudget,
@@ -59,6 +62,8 @@ pub struct Upstream(Arc<Shared>);
 struct Shared {
     instances: ArcSwap<Vec<Arc<Instance>>>,
     credentials: Arc<CredentialStore>,
+    namespace: Option<String>,
+    source_files: Vec<PathBuf>,
     credential_cache: CredentialCache,
     loopback_token: OnceLock<LoopbackToken>,
     instance_events: OnceLock<broadcast::Sender<InstanceEvent>>,
@@ -71,18 +76,25 @@ impl Upstream {
     /// inside a Tokio runtime; later tasks are spawned through `lifecycle`.
     pub async fn load(options: UpstreamOptions, lifecycle: &Lifecycle) -> Result<Self, LoadError> {
         let UpstreamOptions { origin, urls } = options;
-        let (origin, config) = origin.read_and_pin().await?;
-        if config.accept_invalid_certs {
-            warn!("the kubeconfig disables verification of upstream's certificate");
+        let (mut origin, mut settings) = origin.read_and_pin().await?;
+        settings.warn_of_risks();
+        let (server, named) = targets_of(&settings, &urls)?;
+        let namespace = settings.namespace.take();
+        let source_files = std::mem::take(&mut settings.files);
+        if server.is_some() && settings.lacks_scheme {
+            warn!(
+                "the kubeconfig's server has no scheme, so like kubectl weir uses plain HTTP and no credentials; \
+                 for TLS, start it with https://"
+            );
+            origin = Origin::Nothing;
+            settings = Settings::default();
         }
-        let server_name = config.tls_server_name.clone();
-        let target = |url: &Uri| Target::new(url, server_name.as_deref());
-        let server = if urls.is_empty() { Some(target(&config.cluster_url)?) } else { None };
-        let named = urls.iter().map(target).collect::<Result<Vec<_>, _>>()?;
-        let credentials = Arc::new(Box::pin(CredentialStore::new(origin, config, lifecycle)).await?);
+        let credentials = Arc::new(Box::pin(CredentialStore::new(origin, settings, lifecycle)).await?);
         let upstream = Self(Arc::new(Shared {
             instances: ArcSwap::default(),
             credentials,
+            namespace,
+            source_files,
             credential_cache: CredentialCache::default(),
             loopback_token: OnceLock::new(),
             instance_events: OnceLock::new(),
@@ -90,6 +102,7 @@ impl Upstream {
             lifecycle: lifecycle.clone(),
         }));
         match server {
+            Some(server) if server.proxy.is_some() => upstream.0.replace(vec![server]),
             Some(server) => {
                 upstream.0.replace(resolve_instances(&server).await.unwrap_or_else(|| vec![server.clone()]));
                 upstream.spawn_resolver(server);
@@ -142,6 +155,22 @@ impl Upstream {
     /// Whether weir itself presents a client certificate to upstream.
     pub fn has_client_certificate(&self) -> bool {
         self.0.credentials.has_client_certificate()
+    }
+
+    /// The client certificate that weir presents to upstream, without its intermediates.
+    pub fn client_certificate(&self) -> Option<CertificateDer<'static>> {
+        self.0.credentials.client_certificate()
+    }
+
+    /// The namespace of the kubeconfig's context, if it names one.
+    pub fn namespace(&self) -> Option<&str> {
+        self.0.namespace.as_deref()
+    }
+
+    /// The absolute paths of the kubeconfigs, including listed ones that do not exist, and of the files that the
+    /// context referred to at startup.
+    pub fn source_files(&self) -> &[PathBuf] {
+        &self.0.source_files
     }
 
     /// Configures weir as a front proxy. Call it once, before any request is sent upstream.
@@ -261,6 +290,17 @@ impl Shared {
         };
         self.instances.store(Arc::new(targets.into_iter().map(reuse_or_create).collect()));
     }
+}
+
+/// The origin's server if there are no `urls`, and the instances that they name.
+fn targets_of(settings: &Settings, urls: &[Uri]) -> Result<(Option<Target>, Vec<Target>), LoadError> {
+    let egress = EgressRules::new(settings.proxy_url.clone(), settings.tls_server_name.clone());
+    let target = |url: &Uri| -> Result<Target, LoadError> {
+        let direct = Target::new(url, settings.tls_server_name.as_deref())?;
+        Ok(Target { proxy: egress.proxy_for(url)?, ..direct })
+    };
+    let server = urls.is_empty().then(|| target(&settings.server)).transpose()?;
+    Ok((server, urls.iter().map(target).collect::<Result<_, _>>()?))
 }
 
 async fn resolve_instances(server: &Target) -> Option<Vec<Target>> {

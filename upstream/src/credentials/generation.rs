@@ -1,22 +1,31 @@
-//! One generation of weir's credentials: the TLS configurations and the source of headers that kube builds from a
-//! configuration and the files that it names.
+//! One generation of weir's credentials: the TLS configurations and the source of headers, built from the settings and
+//! the files that they name.
 
-use std::sync::Arc;
+use std::{io, sync::Arc};
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderValue, Request, Response, header};
+use http::{HeaderMap, HeaderValue, Request, Response, Uri, header};
 use http_body_util::Empty;
 use kube::{
     Config,
     client::{AuthError, ConfigExt},
     config::AuthInfo,
 };
-use rustls::{ClientConfig, client::Resumption};
+use rustls::{
+    ClientConfig,
+    client::Resumption,
+    sign::{CertifiedKey, SingleCertAndKey},
+};
+use rustls_pki_types::CertificateDer;
 use secrecy::ExposeSecret;
 use tower::{Layer, ServiceExt, service_fn, util::BoxCloneSyncService};
+use weir_daemon::tls::{parse_key_pair, provider, server_verifier};
 
 use super::plugin::PluginCredential;
-use crate::error::{BoxError, LoadError};
+use crate::{
+    error::{BoxError, LoadError},
+    kubeconfig::{Pem, Settings},
+};
 
 type HeaderSource = BoxCloneSyncService<Request<Empty<Bytes>>, Response<HeaderMap>, BoxError>;
 
@@ -28,42 +37,47 @@ pub(super) struct Credentials {
     pub(super) anonymous_http1: Arc<ClientConfig>,
     /// The user as defined in the kubeconfig.
     pub(super) user: AuthInfo,
+    /// The client certificate of `own`.
+    pub(super) certificate: Option<CertificateDer<'static>>,
+    pub(super) has_header_credential: bool,
     headers: HeaderSource,
 }
 
 impl Credentials {
-    /// Reads the files that `config` names, on a thread that may block.
+    /// Reads the files that `settings` name, on a thread that may block.
     pub(super) async fn build(
-        config: Config,
+        settings: Settings,
         plugin: Option<PluginCredential>,
         previous: Option<Arc<Self>>,
     ) -> Result<Self, LoadError> {
-        let build = move || Self::build_blocking(config, plugin.as_ref(), previous.as_deref());
+        let build = move || Self::build_blocking(&settings, plugin.as_ref(), previous.as_deref());
         tokio::task::spawn_blocking(build).await.map_err(LoadError::Interrupted)?
     }
 
     fn build_blocking(
-        mut config: Config,
+        settings: &Settings,
         plugin: Option<&PluginCredential>,
         previous: Option<&Self>,
     ) -> Result<Self, LoadError> {
         // kube uses the process's default crypto provider, so install ours first.
-        weir_daemon::tls::provider();
-        let user = config.auth_info.clone();
+        provider();
         // kube would run the plugin itself, without a timeout.
-        config.auth_info.exec = None;
+        let mut user = AuthInfo { exec: None, ..settings.user.clone() };
         if let Some(plugin) = plugin {
-            plugin.apply(&mut config.auth_info);
+            plugin.apply(&mut user);
         }
-        read_token_file(&mut config.auth_info)?;
-        let headers = match previous.filter(|previous| previous.has_auth_provider_of(&user)) {
+        read_token_file(&mut user)?;
+        let headers = match previous.filter(|previous| previous.has_auth_provider_of(&settings.user)) {
             Some(previous) => previous.headers.clone(),
-            None => header_source(&config)?,
+            None => header_source(&user)?,
         };
-        config.auth_info.auth_provider = None;
-        let own = tls_config(&config)?;
-        config.auth_info = AuthInfo::default();
-        let anonymous = tls_config(&config)?;
+        let anonymous = tls_config(settings).map_err(LoadError::credentials)?;
+        let pair = key_pair(&user).map_err(LoadError::credentials)?;
+        let certificate = pair.as_ref().and_then(|pair| pair.cert.first().cloned());
+        let mut own = anonymous.clone();
+        if let Some(pair) = pair {
+            own.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(pair));
+        }
         let mut anonymous_http1 = anonymous.clone();
         anonymous_http1.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(Self {
@@ -71,7 +85,11 @@ impl Credentials {
             own: Arc::new(own),
             anonymous: Arc::new(anonymous),
             anonymous_http1: Arc::new(anonymous_http1),
-            user,
+            user: settings.user.clone(),
+            certificate,
+            has_header_credential: user.token.is_some()
+                || user.auth_provider.is_some()
+                || (user.username.is_some() && user.password.is_some()),
             headers,
         })
     }
@@ -99,17 +117,45 @@ impl std::fmt::Debug for Credentials {
 
 /// Reads the token file instead of leaving it to kube, which keeps a trailing newline that is invalid in a
 /// header, and rereads the file at most once a minute even after a 401. As in client-go, the file takes
-/// precedence over an inline token.
+/// precedence over an inline token, unless it is unreadable or empty.
 fn read_token_file(user: &mut AuthInfo) -> Result<(), LoadError> {
     let Some(path) = user.token_file.take() else { return Ok(()) };
-    let text = std::fs::read_to_string(&path)
-        .map_err(|source| LoadError::TokenFile { path: path.into(), source })?;
-    user.token = Some(text.trim().to_owned().into());
+    let token = std::fs::read_to_string(&path).and_then(|text| match text.trim() {
+        "" => Err(io::Error::other("the file is empty")),
+        token => Ok(token.to_owned()),
+    });
+    match token {
+        Ok(token) => user.token = Some(token.into()),
+        Err(_) if user.token.is_some() => {}
+        Err(source) => return Err(LoadError::TokenFile { path: path.into(), source }),
+    }
     Ok(())
 }
 
-fn tls_config(config: &Config) -> Result<ClientConfig, LoadError> {
-    let mut tls = config.rustls_client_config().map_err(credentials_error)?;
+fn key_pair(user: &AuthInfo) -> Result<Option<CertifiedKey>, BoxError> {
+    let chain_data = user.client_certificate_data.as_deref();
+    let Some(chain) = Pem::read("client-certificate", chain_data, user.client_certificate.as_deref())? else {
+        return Ok(None);
+    };
+    let key_data = user.client_key_data.as_ref().map(ExposeSecret::expose_secret);
+    let key = Pem::read("client-key", key_data, user.client_key.as_deref())?;
+    let key = key.ok_or("the client certificate has no key; add client-key or client-key-data")?;
+    Ok(Some(parse_key_pair(&chain.source, &chain.bytes, &key.source, &key.bytes)?))
+}
+
+/// The configuration without a client certificate.
+fn tls_config(settings: &Settings) -> Result<ClientConfig, BoxError> {
+    let mut config = Config::new(Uri::default());
+    config.accept_invalid_certs = settings.is_insecure;
+    // Without a list of CAs kube loads the system's, of which a container may have none.
+    let is_self_contained = settings.is_insecure || settings.ca.is_some();
+    config.root_cert = is_self_contained.then(Vec::new);
+    let mut tls = config.rustls_client_config().map_err(
+        |_| "there is no certificate-authority, and the system has no CA certificates; add either",
+    )?;
+    if let Some(ca) = settings.ca.as_ref().filter(|_| !settings.is_insecure) {
+        tls.dangerous().set_certificate_verifier(server_verifier(&ca.source, &ca.bytes)?);
+    }
     tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     // A resumed session keeps the identity of its first handshake.
     tls.resumption = Resumption::disabled();
@@ -117,12 +163,13 @@ fn tls_config(config: &Config) -> Result<ClientConfig, LoadError> {
 }
 
 /// kube's layers around a service that responds with the headers of its request.
-fn header_source(config: &Config) -> Result<HeaderSource, LoadError> {
-    if let Some(token) = &config.auth_info.token {
-        // kube panics on a token that is not a header value.
-        HeaderValue::from_str(token.expose_secret())
-            .map_err(|error| credentials_error(kube::Error::Auth(AuthError::InvalidBearerToken(error))))?;
+fn header_source(user: &AuthInfo) -> Result<HeaderSource, LoadError> {
+    // kube panics on a token that is not a header value.
+    if user.token.as_ref().is_some_and(|token| HeaderValue::from_str(token.expose_secret()).is_err()) {
+        return Err(LoadError::credentials("the token has a line break or a control character; remove it"));
     }
+    let mut config = Config::new(Uri::default());
+    config.auth_info = user.clone();
     let echo = service_fn(|request: Request<Empty<Bytes>>| async move {
         let mut headers = request.into_parts().0.headers;
         if let Some(value) = headers.get_mut(header::AUTHORIZATION) {

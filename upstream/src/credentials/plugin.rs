@@ -11,10 +11,7 @@ use std::{
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use k8s_openapi::jiff::Timestamp;
-use kube::{
-    client::AuthError,
-    config::{AuthInfo, ExecConfig, ExecInteractiveMode},
-};
+use kube::config::{AuthInfo, ExecConfig, ExecInteractiveMode};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde::Deserialize;
 use serde_json::json;
@@ -55,13 +52,15 @@ struct ExecCredential {
 /// The reason why a plugin returned no credential.
 #[derive(Debug, thiserror::Error)]
 enum PluginError {
+    #[error("is not installed; {0}")]
+    Missing(String),
     #[error("cannot be run: {0}")]
     Run(#[from] io::Error),
-    #[error("failed with {0}")]
+    #[error("failed with {0}; run it by hand, or kubectl with this kubeconfig, to see its message")]
     Exit(ExitStatus),
-    #[error("did not finish within {} s", .0.as_secs())]
+    #[error("did not finish within {} s; if it waits for a login, run it by hand first", .0.as_secs())]
     Timeout(Duration),
-    #[error("printed no ExecCredential with a token or a client certificate")]
+    #[error("printed no ExecCredential with a token or a client certificate; check its args")]
     Output,
 }
 
@@ -71,21 +70,23 @@ struct Process {
     has_own_group: bool,
 }
 
-/// The plugin that authenticates this user. Every other kind of header credential takes precedence.
+/// The plugin that authenticates this user. As in client-go, every other kind of credential takes precedence.
 pub(super) fn configured(user: &AuthInfo) -> Option<&ExecConfig> {
     let has_other = user.auth_provider.is_some()
         || user.token.is_some()
         || user.token_file.is_some()
+        || user.client_certificate.is_some()
+        || user.client_certificate_data.is_some()
         || (user.username.is_some() && user.password.is_some());
     user.exec.as_ref().filter(|_| !has_other)
 }
 
 /// Runs the plugin once.
 pub(super) async fn run(plugin: &ExecConfig) -> Result<PluginCredential, LoadError> {
-    let failed = |error| LoadError::Credentials(Box::new(kube::Error::Auth(error)));
-    let program = plugin.command.as_deref().ok_or_else(|| failed(AuthError::MissingCommand))?;
+    let program = plugin.command.as_deref();
+    let program = program.ok_or_else(|| LoadError::credentials("the user's exec has no command; add it"))?;
     let credential = output(program, plugin).await.and_then(|output| PluginCredential::parse(&output));
-    credential.map_err(|error| failed(AuthError::AuthExec(format!("the plugin {program:?} {error}"))))
+    credential.map_err(|error| LoadError::credentials(format!("the plugin {program:?} {error}")))
 }
 
 async fn output(program: &str, plugin: &ExecConfig) -> Result<Vec<u8>, PluginError> {
@@ -93,10 +94,20 @@ async fn output(program: &str, plugin: &ExecConfig) -> Result<Vec<u8>, PluginErr
     let is_interactive = plugin.interactive_mode != Some(ExecInteractiveMode::Never)
         && io::stdin().is_terminal()
         && io::stderr().is_terminal();
-    let child = command(program, plugin, is_interactive).spawn()?;
+    let child = command(program, plugin, is_interactive).spawn().map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => PluginError::Missing(install_hint(plugin)),
+        _ => PluginError::Run(error),
+    })?;
     let mut process = Process { child, has_own_group: !is_interactive };
     let timeout = if is_interactive { INTERACTIVE_TIMEOUT } else { TIMEOUT };
     tokio::time::timeout(timeout, process.output()).await.map_err(|_| PluginError::Timeout(timeout))?
+}
+
+/// The kubeconfig's `installHint` on one line.
+fn install_hint(plugin: &ExecConfig) -> String {
+    let hint = plugin.install_hint.as_deref().unwrap_or("install it, or correct the command or PATH");
+    let words = hint.split(|c: char| c.is_whitespace() || c.is_control()).filter(|word| !word.is_empty());
+    words.collect::<Vec<_>>().join(" ")
 }
 
 fn command(program: &str, plugin: &ExecConfig, is_interactive: bool) -> Command {
@@ -151,7 +162,11 @@ impl Drop for Process {
 impl PluginCredential {
     /// Accepts JSON and YAML, as client-go does. The parser's error is dropped because it quotes the input.
     fn parse(output: &[u8]) -> Result<Self, PluginError> {
-        let ExecCredential { status } = serde_saphyr::from_slice(output).map_err(|_| PluginError::Output)?;
+        let ExecCredential { mut status } =
+            serde_saphyr::from_slice(output).map_err(|_| PluginError::Output)?;
+        for field in [&mut status.token, &mut status.client_certificate_data, &mut status.client_key_data] {
+            field.take_if(|text| text.is_empty());
+        }
         if status.token.is_none() && status.certificate_and_key().is_none() {
             return Err(PluginError::Output);
         }
@@ -212,10 +227,22 @@ mod tests {
             (r#"echo '{"status": {"token": "canary-output"'"#, "printed no ExecCredential"),
             (r#"echo '{"status": {"token": "t", "expirationTimestamp": "canary"}}'"#, "printed no"),
             (r#"echo '{"status": {}}'"#, "printed no ExecCredential"),
+            (r#"echo '{"status": {"token": ""}}'"#, "printed no ExecCredential"),
         ] {
             let message = failure(&script(text)).await;
             assert!(message.contains(expected) && !message.contains("canary"), "{message}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_missing_plugin_is_reported_with_its_install_hint() {
+        let config =
+            json!({"command": "/nonexistent/login", "installHint": "Run:\n\n  brew install login\n"});
+        let message = failure(&serde_json::from_value(config).unwrap()).await;
+        assert!(
+            message.contains(r#""/nonexistent/login" is not installed; Run: brew install login"#),
+            "{message}"
+        );
     }
 
     #[tokio::test]

@@ -5,7 +5,6 @@ use std::{collections::HashMap, error::Error, sync::Arc, time::Duration};
 
 use arc_swap::ArcSwap;
 use k8s_openapi::jiff::Timestamp;
-use kube::{Config, config::KubeconfigError};
 use tokio::{
     sync::{mpsc, oneshot},
     time::Instant,
@@ -14,7 +13,10 @@ use tracing::{debug, warn};
 
 use super::generation::Credentials;
 use super::plugin::{self, PluginCredential};
-use crate::{error::LoadError, kubeconfig::Origin};
+use crate::{
+    error::LoadError,
+    kubeconfig::{Origin, Settings},
+};
 
 /// How often the kubeconfig and the files that it names are read.
 pub(super) const RELOAD_INTERVAL: Duration = Duration::from_secs(60);
@@ -48,8 +50,8 @@ pub(super) struct ReloadRequest {
 /// The state of the task.
 pub(super) struct Reloader {
     origin: Origin,
-    /// The last configuration that could be read.
-    config: Config,
+    /// The last settings that could be read.
+    settings: Settings,
     is_origin_unreadable: bool,
     plugin: Option<PluginCredential>,
     plugin_due: Option<Instant>,
@@ -58,15 +60,15 @@ pub(super) struct Reloader {
 
 impl Reloader {
     /// Builds the first credentials. Here every failure is an error.
-    pub(super) async fn load(origin: Origin, config: Config) -> Result<Self, LoadError> {
-        let plugin = match plugin::configured(&config.auth_info) {
+    pub(super) async fn load(origin: Origin, settings: Settings) -> Result<Self, LoadError> {
+        let plugin = match plugin::configured(&settings.user) {
             Some(plugin) => Some(plugin::run(plugin).await?),
             None => None,
         };
-        let credentials = Credentials::build(config.clone(), plugin.clone(), None).await?;
+        let credentials = Credentials::build(settings.clone(), plugin.clone(), None).await?;
         let current = Arc::new(ArcSwap::from_pointee(credentials));
         let plugin_due = plugin.as_ref().and_then(refresh_time);
-        Ok(Self { origin, config, is_origin_unreadable: false, plugin, plugin_due, current })
+        Ok(Self { origin, settings, is_origin_unreadable: false, plugin, plugin_due, current })
     }
 
     /// The current generation, which the task replaces.
@@ -101,15 +103,15 @@ impl Reloader {
 
     async fn reload(&mut self, cause: ReloadCause) {
         let plugin_config =
-            |config: &Config| serde_json::to_value(plugin::configured(&config.auth_info)).ok();
-        let before = plugin_config(&self.config);
+            |settings: &Settings| serde_json::to_value(plugin::configured(&settings.user)).ok();
+        let before = plugin_config(&self.settings);
         self.read_origin().await;
         let is_due = self.plugin_due.is_some_and(|due| due <= Instant::now());
-        if is_due || cause == ReloadCause::Unauthorized || plugin_config(&self.config) != before {
+        if is_due || cause == ReloadCause::Unauthorized || plugin_config(&self.settings) != before {
             self.run_plugin().await;
         }
         let previous = Some(self.current.load_full());
-        match Credentials::build(self.config.clone(), self.plugin.clone(), previous).await {
+        match Credentials::build(self.settings.clone(), self.plugin.clone(), previous).await {
             Ok(credentials) => {
                 debug!(?cause, generation = credentials.generation, "reloaded the credentials");
                 self.current.store(Arc::new(credentials));
@@ -130,12 +132,14 @@ impl Reloader {
         let read = self.origin.read_and_pin().await;
         let was_unreadable = std::mem::replace(&mut self.is_origin_unreadable, read.is_err());
         match read {
-            Ok((_, config)) => self.config = config,
-            Err(_) if was_unreadable => {}
-            // The parser's error quotes the file, which may hold a token or a key.
-            Err(LoadError::Kubeconfig { path, source }) if matches!(*source, KubeconfigError::Parse(_)) => {
-                warn!(?path, "cannot parse the kubeconfig; keeping its last content");
+            // One of several files may be missing for a moment, which must not make weir anonymous.
+            Ok((_, settings))
+                if settings.undefined_user.is_some() && self.settings.undefined_user.is_none() =>
+            {
+                warn!("the context's user is no longer defined; keeping the kubeconfig's last content");
             }
+            Ok((_, settings)) => self.settings = settings,
+            Err(_) if was_unreadable => {}
             Err(error) => {
                 warn!(error = &error as &dyn Error, "cannot reload the kubeconfig; keeping its last content");
             }
@@ -143,7 +147,7 @@ impl Reloader {
     }
 
     async fn run_plugin(&mut self) {
-        let Some(plugin) = plugin::configured(&self.config.auth_info) else {
+        let Some(plugin) = plugin::configured(&self.settings.user) else {
             self.plugin = None;
             self.plugin_due = None;
             return;

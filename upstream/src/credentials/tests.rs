@@ -1,6 +1,6 @@
 //! Tests of every kind of kubeconfig user, checked by the credentials that a server receives.
 
-use std::time::Duration;
+use std::{error::Error, time::Duration};
 
 use bytes::Bytes;
 use http::{Request, header};
@@ -63,6 +63,8 @@ async fn every_kind_of_user_is_sent_on_own_requests_and_never_on_forwarded_ones(
         (json!({}), "|||false"),
         (json!({"token": "abc"}), "Bearer abc|||false"),
         (json!({"token": "old", "tokenFile": token_file.path}), "Bearer from-file|||false"),
+        (json!({"token": "inline", "tokenFile": "/nonexistent/token"}), "Bearer inline|||false"),
+        (json!({"username": "bob"}), "Basic Ym9iOg==|||false"),
         (json!({"username": "bob", "password": "secret"}), "Basic Ym9iOnNlY3JldA==|||false"),
         (
             json!({"exec": {
@@ -88,9 +90,11 @@ async fn a_client_certificate_is_presented_on_own_connections_only() {
         let server = echo_server(&lifecycle, protocol).await;
         let certificate = TestFile::new(&server.authority.client_pem);
         let key = TestFile::new(&server.authority.client_key_pem);
-        let user = json!({"client-certificate": certificate.path, "client-key": key.path});
+        let unused = json!({"command": "/nonexistent/plugin"});
+        let user = json!({"client-certificate": certificate.path, "client-key": key.path, "exec": unused});
         let upstream = server.upstream(&lifecycle, &user).await;
-        assert!(upstream.has_client_certificate());
+        assert!(upstream.has_client_certificate() && !upstream.credentials().has_header_credential());
+        assert!(upstream.credentials().remedy_for_unauthorized().contains("--client-ca-file"));
         assert_eq!(own_identity(&upstream).await, "|||true");
         assert_eq!(forwarded_identity(&upstream).await, "|||false");
         let error = upstream.export_kubeconfig("https://127.0.0.1:1", None).unwrap_err();
@@ -147,13 +151,17 @@ async fn the_kubeconfigs_tls_settings_apply_to_own_and_forwarded_requests() {
         (own_identity(&skipped).await.as_str(), forwarded_identity(&skipped).await.as_str()),
         ("|||false", "|||false")
     );
-    for wrong in [
-        json!({"server": url, "certificate-authority": other_ca.path}),
-        json!({"server": url, "certificate-authority": ca.path, "tls-server-name": "other.example"}),
+    for (wrong, remedy) in [
+        (json!({"server": url, "certificate-authority": other_ca.path}), "set certificate-authority"),
+        (
+            json!({"server": url, "certificate-authority": ca.path, "tls-server-name": "other.example"}),
+            "set tls-server-name",
+        ),
     ] {
         let wrong = load(wrong).await;
         let error = wrong.instances()[0].connect(Role::Feed).await.unwrap_err();
         assert_eq!(error.kind(), FailureKind::Tls, "{error}");
+        assert!(error.remedy().unwrap().starts_with(remedy), "{error:?}");
         let request = Request::new(RequestBody::default());
         assert_eq!(wrong.forward(request, Affinity(0)).await.unwrap_err().kind(), FailureKind::Tls);
     }
@@ -164,9 +172,9 @@ async fn unusable_settings_are_rejected_with_a_clear_message() {
     let lifecycle = Lifecycle::new();
     let cases = [
         (
-            json!({"server": "https://127.0.0.1:1", "proxy-url": "http://127.0.0.1:2"}),
+            json!({"server": "https://127.0.0.1:1", "proxy-url": "ftp://127.0.0.1:2"}),
             json!({}),
-            "the kubeconfig names a proxy-url, which weir does not support: name the apiserver with --upstream",
+            "the proxy in the kubeconfig's proxy-url, or else in HTTPS_PROXY or HTTP_PROXY, is not valid; expected",
         ),
         (
             json!({"server": "https://127.0.0.1:1"}),
@@ -176,19 +184,26 @@ async fn unusable_settings_are_rejected_with_a_clear_message() {
         (
             json!({"server": "https://127.0.0.1:1"}),
             json!({"exec": {"apiVersion": "client.authentication.k8s.io/v1", "command": "/nonexistent/plugin"}}),
-            "cannot use the credentials of the kubeconfig",
+            r#"cannot use the credentials of the kubeconfig: the plugin "/nonexistent/plugin" is not installed; install"#,
         ),
         (
-            json!({"server": "127.0.0.1:1"}),
+            json!({"server": "https://127.0.0.1:1"}),
+            json!({"client-certificate-data": "UEVN"}),
+            "cannot use the credentials of the kubeconfig: the client certificate has no key; add client-key",
+        ),
+        (
+            json!({"server": "https://127.0.0.1:1", "certificate-authority-data": "UEVN"}),
             json!({}),
-            "127.0.0.1:1 is not a valid upstream URL; expected https://HOST[:PORT][/PATH]",
+            r#"cannot use the credentials of the kubeconfig: no certificate found in "certificate-authority-data""#,
         ),
     ];
     for (cluster, user, expected) in cases {
         let file = TestFile::new(&kubeconfig(&cluster, &user));
         let origin = Origin::Kubeconfig { path: Some(file.path.clone()), context: None };
         let options = UpstreamOptions { origin, urls: Vec::new() };
-        assert_eq!(Upstream::load(options, &lifecycle).await.unwrap_err().to_string(), expected);
+        let error = Upstream::load(options, &lifecycle).await.unwrap_err();
+        let message = format!("{error}: {}", error.source().map(ToString::to_string).unwrap_or_default());
+        assert!(message.starts_with(expected), "{message}");
     }
     let origin = Origin::Kubeconfig { path: Some("/nonexistent/config".into()), context: None };
     let error = Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, &lifecycle).await.unwrap_err();
@@ -211,6 +226,18 @@ async fn an_exported_kubeconfig_has_the_same_user_and_the_given_server() {
 async fn load(file: &TestFile, lifecycle: &Lifecycle) -> Upstream {
     let origin = Origin::Kubeconfig { path: Some(file.path.clone()), context: None };
     Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, lifecycle).await.unwrap()
+}
+
+#[tokio::test]
+async fn a_server_without_a_scheme_gets_plain_http_and_never_the_token() {
+    let lifecycle = Lifecycle::new();
+    let server = echo_server(&lifecycle, ServerProtocol::Plain).await;
+    let file =
+        TestFile::new(&kubeconfig(&json!({"server": server.address.to_string()}), &json!({"token": "abc"})));
+    let upstream = load(&file, &lifecycle).await;
+    assert_eq!(own_identity(&upstream).await, "|||false");
+    assert!(!upstream.credentials().reload(ReloadCause::Unauthorized, 0).await);
+    assert_eq!(own_identity(&upstream).await, "|||false");
 }
 
 /// Moves the clock forward and waits for the reload that falls due.
@@ -276,7 +303,10 @@ async fn a_reload_keeps_the_context_and_survives_broken_files() {
     let file = TestFile::new(&server.kubeconfig(&json!({"tokenFile": token.path})));
     let upstream = load(&file, &lifecycle).await;
     let other_context = server.kubeconfig(&json!({"token": "foreign"})).replace(r#""one""#, r#""two""#);
-    for (content, expected) in [(other_context.as_str(), "second"), ("{broken", "third")] {
+    let no_user = server.kubeconfig(&json!({})).replace(r#""users""#, r#""others""#);
+    for (content, expected) in
+        [(no_user.as_str(), "kept"), (other_context.as_str(), "second"), ("{broken", "third")]
+    {
         std::fs::write(&file.path, content).unwrap();
         std::fs::write(&token.path, expected).unwrap();
         reload_after(&upstream, RELOAD_INTERVAL).await;

@@ -6,7 +6,10 @@ use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
-use tokio::net::TcpStream;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpStream,
+};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use tokio_util::either::Either;
 
@@ -19,7 +22,17 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A byte stream to an instance, plain or with TLS.
-pub(crate) type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
+pub(crate) type Stream = Either<Socket, Box<TlsStream<Socket>>>;
+
+/// The byte stream below TLS: direct, or through a proxy.
+pub(crate) type Socket = Either<TcpStream, ProxiedStream>;
+
+/// A byte stream through a proxy, whose type depends on the proxy's protocol.
+pub(crate) type ProxiedStream = Box<dyn ByteStream>;
+
+pub(crate) trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 
 /// Tries the addresses in order, all but the last with `timeout`. Returns the last one's error.
 pub(crate) async fn tcp(addresses: &[SocketAddr], timeout: Duration) -> io::Result<TcpStream> {
@@ -47,7 +60,7 @@ pub(crate) fn is_tls_error(error: &io::Error) -> bool {
 
 /// Performs the TLS handshake.
 pub(crate) async fn tls(
-    stream: TcpStream,
+    stream: Socket,
     config: Arc<ClientConfig>,
     name: ServerName<'static>,
 ) -> io::Result<Stream> {
