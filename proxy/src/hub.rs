@@ -5,6 +5,7 @@
 //! replays the shards' logs up to the floor, so that it misses no events.
 
 pub mod activity;
+pub(crate) mod delivery;
 pub mod fanout;
 pub mod follow;
 pub mod lag;

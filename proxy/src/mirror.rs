@@ -17,6 +17,7 @@ pub mod point_reads;
 pub mod proofs;
 pub mod registry;
 pub mod remaining;
+mod status;
 pub mod usage;
 mod watchdog;
 

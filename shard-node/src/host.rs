@@ -11,6 +11,7 @@ mod memory;
 pub mod metrics;
 mod replicas;
 mod starting;
+mod status;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -38,6 +39,7 @@ use crate::feed_registry::FeedRegistry;
 use crate::follower::{FeedFollower, FollowMetrics, FollowTimeouts, FollowerState};
 use crate::interval::delayed_interval;
 use crate::memory::AbandonedMirrors;
+use crate::mirror_status::LastContact;
 use crate::peers::PeerNodes;
 use crate::shard::cell::ShardCell;
 
@@ -110,6 +112,7 @@ struct Entry {
     number: MirrorNumber,
     assembly: Arc<Assembly>,
     follower: Arc<FollowerState>,
+    contact: Arc<LastContact>,
     /// When the mirror was last requested, or last seen to have a session.
     last_used: Instant,
 }
@@ -233,16 +236,20 @@ impl Host {
             number,
             assembly: Arc::new(assembly),
             follower: follower.state(),
+            contact: Arc::default(),
             last_used: Instant::now(),
         };
         mirrors.entries.insert(id.clone(), entry.clone());
         drop(mirrors);
         let host = self.clone();
         let id = id.clone();
+        let cell = entry.cell().clone();
+        let contact = entry.contact.clone();
         entry.assembly.spawn(format!("mirror of {id}"), async move {
             tokio::select! {
                 biased;
                 () = host.until_idle(&id, number) => {}
+                () = host.track_contact(&id, &cell, &contact) => {}
                 () = host.follow(&id, number, follower) => {}
             }
         });

@@ -23,6 +23,7 @@ pub mod host;
 mod interval;
 pub mod liveness;
 pub mod memory;
+pub mod mirror_status;
 pub mod peers;
 mod refusal;
 pub mod rpc;

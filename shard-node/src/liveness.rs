@@ -12,5 +12,6 @@
 pub mod probe;
 mod rule;
 
+pub(crate) use rule::STALE_TIMEOUT;
 pub use rule::{Content, Liveness, Observation};
 pub use weir_proto::liveness::{FeedPhase, FeedReport};

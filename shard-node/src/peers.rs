@@ -174,6 +174,16 @@ impl PeerNodes {
         self.reports.lock().get(address)?.of(mirror)
     }
 
+    /// The other nodes' last reports on their feeds of a mirror.
+    pub(crate) fn feed_reports(&self, mirror: &MirrorId) -> Vec<FeedReport> {
+        self.reports.lock().values().filter_map(|reports| reports.of(mirror)).collect()
+    }
+
+    /// Whether a node of an earlier release, which does not report, may run a feed.
+    pub(crate) fn has_unreported_feeds(&self) -> bool {
+        self.reports.lock().values().any(|reports| matches!(reports, NodeReports::Unsupported))
+    }
+
     /// Polls the other nodes to learn which of them hang, their frontiers, and whether their feeds work.
     /// Runs until dropped.
     pub async fn run(&self) {

@@ -4,14 +4,15 @@
 mod hubs;
 pub mod lease;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
+use prometheus_client::metrics::histogram::Histogram;
 use tokio::sync::{Notify, watch};
 use tokio::time::{MissedTickBehavior, sleep_until};
 use tracing::warn;
@@ -46,6 +47,7 @@ pub struct Fanout {
     activity: ActivityTracker,
     restored: watch::Sender<Restore>,
     is_stale: AtomicBool,
+    delivery_lag: OnceLock<Histogram>,
 }
 
 /// The restores (rollbacks of upstream's history) that this proxy has seen.
@@ -79,7 +81,13 @@ impl Fanout {
             activity: ActivityTracker::default(),
             restored: watch::Sender::new(Restore::default()),
             is_stale: AtomicBool::new(false),
+            delivery_lag: OnceLock::new(),
         }
+    }
+
+    /// Records the delivery lag of watches in `histogram` from now on.
+    pub(crate) fn measure_delivery_lag(&self, histogram: Histogram) {
+        self.delivery_lag.get_or_init(|| histogram);
     }
 
     /// Removes a node permanently and treats its session as lost, ignoring its pending messages.

@@ -155,7 +155,14 @@ impl Mirrors {
     }
 
     fn watchdog<'a>(&'a self, entry: &'a Entry, source: ReportSource, fanout: &'a Fanout) -> Watchdog<'a> {
-        Watchdog { id: &entry.id, health: &entry.health, source, fanout, probe: &self.probe }
+        Watchdog {
+            id: &entry.id,
+            health: &entry.health,
+            contact: &entry.contact,
+            source,
+            fanout,
+            probe: &self.probe,
+        }
     }
 
     /// Publishes the mirror once it is loaded, tracks restores and runs the consistency check. Runs until
@@ -165,6 +172,7 @@ impl Mirrors {
         // Clears `Refused` from an earlier attempt.
         entry.state.send_replace(MirrorState::Loading);
         let resource = entry.id.group_resource();
+        fanout.measure_delivery_lag(self.delivery_metrics.of(&resource));
         let mut proofs = self.proof_metrics.of(&resource);
         if let Some(timeout) = self.proof_timeout {
             proofs = proofs.with_timeout(timeout);

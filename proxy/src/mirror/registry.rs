@@ -24,6 +24,7 @@ use weir_shard_node::feed_registry::configured::{self, StartupRetries};
 use weir_shard_node::feed_registry::starting::{self, DiscoveryError};
 use weir_shard_node::liveness::probe::UpstreamProbe;
 use weir_shard_node::memory::AbandonedMirrors;
+use weir_shard_node::mirror_status::LastContact;
 use weir_upstream::Upstream;
 
 use super::Mirror;
@@ -35,6 +36,7 @@ use super::demand::ListDemand;
 use super::families::KnownFamilies;
 use super::proofs::ProofMetrics;
 use super::usage::{MirrorUsage, UsageGuard};
+use crate::hub::delivery::DeliveryMetrics;
 use crate::peers::Peers;
 
 /// The idle timeout of a mirror that was started on demand. It exceeds the interval of clients that poll with
@@ -108,6 +110,7 @@ pub struct Mirrors {
     pub(super) compaction_interval: Duration,
     pub(super) proof_metrics: ProofMetrics,
     pub(super) check_metrics: CheckMetrics,
+    pub(super) delivery_metrics: DeliveryMetrics,
     /// The metrics of local feeds, if any.
     pub(super) feed_metrics: FeedMetrics,
     body_cache: BodyCache,
@@ -123,6 +126,7 @@ pub(super) struct Entry {
     pub(super) id: MirrorId,
     pub(super) state: watch::Sender<MirrorState>,
     pub(super) health: watch::Sender<Health>,
+    pub(super) contact: LastContact,
     pub(super) usage: Arc<MirrorUsage>,
     /// The mirror's stores if they are local, from before its first list.
     pub(super) assembly: OnceLock<Arc<Assembly>>,
@@ -151,6 +155,7 @@ impl Entry {
             id,
             state: watch::Sender::new(MirrorState::Loading),
             health: watch::Sender::default(),
+            contact: LastContact::default(),
             usage: Arc::default(),
             assembly: OnceLock::new(),
             refusal: Mutex::default(),
@@ -235,6 +240,7 @@ impl Mirrors {
             compaction_interval: COMPACTION_INTERVAL,
             proof_metrics: ProofMetrics::default(),
             check_metrics: CheckMetrics::default(),
+            delivery_metrics: DeliveryMetrics::default(),
             feed_metrics: FeedMetrics::default(),
             body_cache: BodyCache::default(),
             abandoned: AbandonedMirrors::default(),
@@ -269,10 +275,11 @@ impl Mirrors {
         Self { idle_timeout, ..self }
     }
 
-    /// Registers the metrics of proofs, consistency checks and local feeds.
+    /// Registers the metrics of proofs, consistency checks, delivery and local feeds.
     pub fn register(&self, registry: &mut Registry) {
         self.proof_metrics.register(registry);
         self.check_metrics.register(registry);
+        self.delivery_metrics.register(registry);
         if let Backing::Local { .. } = &self.backing {
             self.feed_metrics.register(registry);
         }

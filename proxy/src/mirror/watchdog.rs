@@ -12,6 +12,7 @@ use weir_proto::liveness::FeedReport;
 use weir_shard_node::feed::handle::FeedHandle;
 use weir_shard_node::liveness::probe::UpstreamProbe;
 use weir_shard_node::liveness::{Content, Liveness, Observation};
+use weir_shard_node::mirror_status::LastContact;
 
 use crate::hub::fanout::Fanout;
 use crate::peers::Peers;
@@ -29,6 +30,7 @@ pub(super) struct Watchdog<'a> {
     pub(super) id: &'a MirrorId,
     /// Publishes the result to requests.
     pub(super) health: &'a watch::Sender<Health>,
+    pub(super) contact: &'a LastContact,
     pub(super) source: ReportSource,
     pub(super) fanout: &'a Fanout,
     pub(super) probe: &'a Arc<UpstreamProbe>,
@@ -48,6 +50,7 @@ impl Watchdog<'_> {
                 upstream_responds: liveness.needs_probe().then(|| self.probe.responds()).flatten(),
             };
             let health = liveness.observe(started.elapsed(), &observation);
+            self.contact.record(liveness.age());
             self.publish(health, liveness.cause(&observation));
         }
     }

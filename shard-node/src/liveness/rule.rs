@@ -7,7 +7,7 @@ use weir_core::{History, ResourceVersion};
 use weir_proto::liveness::{FeedPhase, FeedReport};
 
 /// A mirror is stale after this long without a working watch, counted while the apiserver responds.
-const STALE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const STALE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Replaces [`STALE_TIMEOUT`] while the mirror loads or a feed is about to have a working watch. With the
 /// delay of reports, clients' watches end within 15 s.
 const MAX_STALE_TIMEOUT: Duration = Duration::from_secs(13);
@@ -119,6 +119,11 @@ impl Liveness {
             FeedPhase::Connecting | FeedPhase::Opening => STALE_TIMEOUT,
         };
         upstream_responds == Some(true) && self.overdue >= limit
+    }
+
+    /// The time since the mirror was last known to be current, or since observation began.
+    pub fn age(&self) -> Duration {
+        self.age
     }
 
     /// Whether the next observation has to say if the apiserver responds. A healthy mirror causes no probes.

@@ -44,6 +44,8 @@ struct OpenHub {
     listeners: BTreeMap<u64, Arc<Listener>>,
     woken_at: Option<Instant>,
     is_deferred: bool,
+    /// The number of the listener whose delivery lag was sampled last.
+    sampled: u64,
 }
 
 impl Hubs {
@@ -59,7 +61,13 @@ impl Hubs {
     pub(super) fn add_listener(&mut self, cell: &Arc<HubCell>) -> Arc<Listener> {
         let open_hub = self.open.entry(cell.id).or_insert_with(|| {
             self.ids.insert(cell.interest.clone(), cell.id);
-            OpenHub { cell: cell.clone(), listeners: BTreeMap::new(), woken_at: None, is_deferred: false }
+            OpenHub {
+                cell: cell.clone(),
+                listeners: BTreeMap::new(),
+                woken_at: None,
+                is_deferred: false,
+                sampled: 0,
+            }
         });
         self.next_listener += 1;
         let listener = Arc::new(Listener::new(self.next_listener));
@@ -82,6 +90,7 @@ impl Hubs {
             return false;
         }
         let now = Instant::now();
+        open_hub.sample_lag(now);
         if open_hub.woken_at.is_none_or(|woken_at| now >= woken_at + QUIET_AFTER) {
             open_hub.wake(now);
             return false;
@@ -145,6 +154,16 @@ impl Hubs {
 }
 
 impl OpenHub {
+    /// Starts measuring the delivery lag of the next listener in turn.
+    fn sample_lag(&mut self, now: Instant) {
+        let next =
+            self.listeners.range(self.sampled + 1..).next().or_else(|| self.listeners.first_key_value());
+        if let Some((number, listener)) = next {
+            self.sampled = *number;
+            listener.lag.start(now);
+        }
+    }
+
     fn wake(&mut self, now: Instant) {
         self.woken_at = Some(now);
         self.is_deferred = false;

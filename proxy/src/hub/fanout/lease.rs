@@ -10,6 +10,7 @@ use weir_core::ResourceVersion;
 use weir_core::interest::Interest;
 
 use super::Fanout;
+use crate::hub::delivery::LagSample;
 use crate::hub::{Hub, Run};
 use crate::merge::InterestId;
 use crate::shards::Shards;
@@ -26,6 +27,7 @@ pub(super) struct HubCell {
 #[derive(Debug)]
 pub(super) struct Listener {
     pub(super) number: u64,
+    pub(super) lag: LagSample,
     is_notified: AtomicBool,
     waker: AtomicWaker,
 }
@@ -40,7 +42,7 @@ pub struct Lease {
 
 impl Listener {
     pub(super) fn new(number: u64) -> Self {
-        Self { number, is_notified: AtomicBool::new(false), waker: AtomicWaker::new() }
+        Self { number, lag: LagSample::new(), is_notified: AtomicBool::new(false), waker: AtomicWaker::new() }
     }
 
     pub(super) fn wake(&self) {
@@ -71,6 +73,11 @@ impl Lease {
     /// Reads the hub, under its lock.
     pub(in crate::hub) fn read<T>(&mut self, read: impl FnOnce(&Hub) -> T) -> T {
         self.listener.take_notification();
+        if let Some(lag) = self.listener.lag.take()
+            && let Some(histogram) = self.fanout.delivery_lag.get()
+        {
+            histogram.observe(lag.as_secs_f64());
+        }
         read(&self.cell.hub.lock())
     }
 

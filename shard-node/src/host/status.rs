@@ -1,0 +1,75 @@
+//! Reports the state of a shard node's mirrors, and tracks when each was last known to be current.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use weir_core::MirrorId;
+
+use super::{Entry, Host};
+use crate::liveness::{Content, Liveness, Observation, STALE_TIMEOUT};
+use crate::mirror_status::{LastContact, MirrorPhase, MirrorStatus};
+use crate::shard::cell::ShardCell;
+
+/// Other nodes report on their feeds once a second.
+const OBSERVATION_INTERVAL: Duration = Duration::from_millis(500);
+
+impl Host {
+    /// The mirrors, sorted by ID. Clients can invent resources and versions, so a mirror that upstream has not
+    /// described is listed only if it is configured, and only once for its resource.
+    pub fn status(&self) -> Vec<MirrorStatus> {
+        let mut entries: Vec<_> = self.mirrors.lock().entries.clone().into_iter().collect();
+        entries.sort_by(|(a, _), (b, _)| a.cmp(b));
+        let is_described = |entry: &Entry| matches!(*entry.follower.spec.borrow(), Some(Ok(_)));
+        let described = entries.iter().filter(|(_, entry)| is_described(entry));
+        let mut listed: BTreeSet<_> = described.map(|(id, _)| id.group_resource()).collect();
+        entries.retain(|(id, entry)| {
+            is_described(entry) || (self.policy.pins(id) && listed.insert(id.group_resource()))
+        });
+        entries.into_iter().map(|(id, entry)| entry.status(id)).collect()
+    }
+
+    /// Measures a store's age by the rule that proxies apply. Only a proxy acts on it. Runs until dropped.
+    pub(super) async fn track_contact(&self, id: &MirrorId, cell: &ShardCell, contact: &LastContact) {
+        let mut liveness = Liveness::default();
+        loop {
+            let started = Instant::now();
+            sleep(OBSERVATION_INTERVAL).await;
+            let mut feeds = self.nodes.feed_reports(id);
+            feeds.extend(self.feeds.report(id));
+            let content = cell.history_and_window();
+            let observation = Observation {
+                content: content
+                    .map_or(Content::Empty, |(history, window)| Content::At(history, window.frontier)),
+                feeds: &feeds,
+                has_unreported_feed: self.nodes.has_unreported_feeds(),
+                upstream_responds: None,
+            };
+            liveness.observe(started.elapsed(), &observation);
+            contact.record(liveness.age());
+        }
+    }
+}
+
+impl Entry {
+    fn status(&self, id: MirrorId) -> MirrorStatus {
+        if matches!(*self.follower.spec.borrow(), Some(Err(_))) {
+            let phase = MirrorPhase::Refused;
+            return MirrorStatus { id, phase, objects: None, bytes: None, since_contact: None };
+        }
+        let since_contact = self.contact.elapsed();
+        let phase = match self.cell().window() {
+            None => MirrorPhase::Loading,
+            Some(_) if since_contact >= STALE_TIMEOUT => MirrorPhase::Outdated,
+            Some(_) => MirrorPhase::Ready,
+        };
+        let stats = self.cell().stats();
+        MirrorStatus {
+            id,
+            phase,
+            objects: Some(stats.live_objects),
+            bytes: Some(stats.accounted()),
+            since_contact: Some(since_contact),
+        }
+    }
+}
