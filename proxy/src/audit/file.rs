@@ -18,7 +18,7 @@ use super::sink::{Source, Writer};
 /// The log's path and rotation limits.
 #[derive(Clone, Debug)]
 pub struct FileOptions {
-    /// The path of the current file.
+    /// The path of the current file. `-` is standard output, which is never rotated.
     pub path: PathBuf,
     /// The size in bytes at which the file is rotated.
     pub max_bytes: u64,
@@ -60,13 +60,19 @@ impl LogFile {
     /// Opens the file for appending.
     pub fn open(options: FileOptions) -> Result<Self, FileError> {
         let mut file = Self { options, open: None };
-        file.ensure_open()?;
+        if !file.is_stdout() {
+            file.ensure_open()?;
+        }
         Ok(file)
     }
 
     /// Writes events until `stop` is cancelled, then flushes the queue.
     pub async fn run(self, source: Source, stop: CancellationToken) {
         source.write_to(self, stop).await;
+    }
+
+    fn is_stdout(&self) -> bool {
+        self.options.path == Path::new("-") || self.options.path == Path::new("/dev/stdout")
     }
 
     /// Appends lines. Returns the number written, and the error that stopped it, if any.
@@ -83,6 +89,10 @@ impl LogFile {
     }
 
     fn append_one(&mut self, line: &Bytes) -> Result<(), FileError> {
+        if self.is_stdout() {
+            // One write under the lock of stdout, which flushes at the line's end.
+            return io::stdout().write_all(&[line, &b"\n"[..]].concat()).map_err(FileError::Write);
+        }
         let added = line.len() as u64 + 1;
         let length = self.ensure_open()?.length;
         if length > 0 && length + added > self.options.max_bytes {
