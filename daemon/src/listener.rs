@@ -45,13 +45,14 @@ pub struct Listener {
 pub enum ListenError {
     /// The address is not loopback, and no serving certificate is configured.
     #[error(
-        "cannot listen on {0}: without a certificate for serving clients, weir listens only on loopback (127.0.0.1, ::1)"
+        "cannot listen on {0}: without a certificate for serving clients, weir listens only on loopback (127.0.0.1, ::1); \
+         use localhost, or give --listen a certificate with --tls-cert-file or --tls-self-signed"
     )]
     NotLoopback(SocketAddr),
     /// The address is not loopback, and no peer certificates are configured.
     #[error(
         "cannot listen for peers on {0}: without certificates from a peer CA, weir listens only on loopback \
-         (127.0.0.1, ::1)"
+         (127.0.0.1, ::1); use localhost, or set --peer-cert"
     )]
     PeersNotLoopback(SocketAddr),
     /// A system call failed.
@@ -111,6 +112,10 @@ impl Listener {
             let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
             socket.set_nonblocking(true)?;
             socket.set_reuse_address(true)?;
+            if address.is_ipv6() {
+                // As in Go, `[::]` includes IPv4 whatever the system's default is.
+                socket.set_only_v6(false)?;
+            }
             socket.bind(&address.into())?;
             socket.listen(BACKLOG)?;
             let socket = TcpListener::from_std(socket.into())?;

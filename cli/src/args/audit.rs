@@ -8,7 +8,7 @@ use weir_core::policy::MirrorPolicy;
 use weir_proxy::audit::file::FileOptions;
 use weir_proxy::audited::AuditPolicy;
 
-use crate::args::heading;
+use crate::args::{heading, parse};
 
 /// The audited resources and the audit sinks.
 #[derive(Clone, Debug, Args)]
@@ -17,12 +17,11 @@ pub(crate) struct AuditArguments {
     #[arg(long, value_name = "RESOURCE,…", value_delimiter = ',', default_value = "secrets")]
     #[arg(help_heading = heading::AUDIT)]
     audit: Vec<String>,
-    /// File for audit events (audit.k8s.io/v1, level Metadata), one per line.
-    #[arg(long, value_name = "FILE", help_heading = heading::AUDIT)]
+    /// File for audit events (audit.k8s.io/v1, level Metadata), one per line; - is standard output.
+    #[arg(long, value_name = "FILE", value_parser = parse::path_or_empty(), help_heading = heading::AUDIT)]
     audit_log_path: Option<PathBuf>,
-    /// Size in megabytes at which the audit log is rotated.
-    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
-    #[arg(help_heading = heading::AUDIT)]
+    /// Size in megabytes at which the audit log is rotated; 0 never rotates it.
+    #[arg(long, value_name = "N", default_value_t = 100, help_heading = heading::AUDIT)]
     audit_log_maxsize: u32,
     /// Number of rotated audit logs to keep; 0 keeps all.
     #[arg(long, value_name = "N", default_value_t = 10, help_heading = heading::AUDIT)]
@@ -35,7 +34,7 @@ pub(crate) struct AuditArguments {
 impl AuditArguments {
     /// Whether an audit file or webhook is configured.
     pub(crate) fn has_sink(&self) -> bool {
-        self.audit_log_path.is_some() || self.audit_webhook_config_file.is_some()
+        self.file_options().is_some() || self.audit_webhook_config_file.is_some()
     }
 
     /// The audited resources.
@@ -57,8 +56,11 @@ impl AuditArguments {
     /// The settings of the audit log, if there is one.
     pub(crate) fn file_options(&self) -> Option<FileOptions> {
         Some(FileOptions {
-            path: self.audit_log_path.clone()?,
-            max_bytes: u64::from(self.audit_log_maxsize) << 20,
+            path: self.audit_log_path.clone().filter(|path| !path.as_os_str().is_empty())?,
+            max_bytes: match self.audit_log_maxsize {
+                0 => u64::MAX,
+                megabytes => u64::from(megabytes) << 20,
+            },
             max_backups: self.audit_log_maxbackup,
         })
     }

@@ -1,7 +1,7 @@
 //! Command-line options shared by several commands, and the values built from them. Errors are one sentence
 //! long.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -23,8 +23,8 @@ use crate::error::CliError;
 #[derive(Debug, Args)]
 pub(crate) struct UpstreamArguments {
     /// Kubeconfig of weir's own identity, which must be allowed to list and watch the mirrored resources.
-    /// Defaults to $KUBECONFIG or ~/.kube/config.
-    #[arg(long, value_name = "FILE", conflicts_with = "in_cluster")]
+    /// Defaults to the files in $KUBECONFIG, then ~/.kube/config, then the pod's service account.
+    #[arg(long, value_name = "FILE", conflicts_with = "in_cluster", value_parser = parse::path_or_empty())]
     pub(crate) kubeconfig: Option<PathBuf>,
     /// Kubeconfig context to use instead of the current one.
     #[arg(long, value_name = "NAME")]
@@ -44,11 +44,11 @@ pub(crate) struct UpstreamArguments {
 pub(crate) struct NodesArguments {
     /// Shard and address of a shard node; repeat for each. 0/4=10.0.0.7:7443 is a replica of the first of
     /// four shards.
-    #[arg(long, value_name = "I/N=HOST:PORT", conflicts_with = "nodes_dns")]
+    #[arg(long, value_name = "I/N=HOST:PORT", conflicts_with = "nodes_dns", value_parser = parse::static_node)]
     #[arg(help_heading = heading::NODES)]
     node: Vec<StaticNode>,
     /// DNS name of the shard nodes, such as a headless Service. It is resolved every 5 s.
-    #[arg(long, value_name = "NAME:PORT", requires = "shards")]
+    #[arg(long, value_name = "NAME:PORT", requires = "shards", value_parser = parse::node_address)]
     #[arg(help_heading = heading::NODES)]
     nodes_dns: Option<NodeAddress>,
     /// Number of shards, required with --nodes-dns.
@@ -96,11 +96,11 @@ pub(crate) struct CommonArguments {
     pub(crate) idle: Duration,
     /// Memory limit for mirrors, such as 2Gi. Above it weir trims history and stops unused mirrors. A
     /// mirror that still does not fit is abandoned, and its reads pass through. Defaults to 80 % of the cgroup limit, if there is one.
-    #[arg(long, value_name = "BYTES", value_parser = parse::bytes)]
+    #[arg(long, value_name = "BYTES", value_parser = parse::memory_limit)]
     #[arg(help_heading = heading::MIRRORS)]
     pub(crate) memory_limit: Option<u64>,
     /// Serve /livez, /readyz and /metrics on this address, over plain HTTP.
-    #[arg(long, value_name = "ADDRESS:PORT")]
+    #[arg(long, value_name = "ADDRESS:PORT", value_parser = parse::listen_address)]
     pub(crate) admin: Option<SocketAddr>,
     /// Allow core dumps and debuggers. They are disabled by default because memory holds tokens and objects.
     #[arg(long, help_heading = heading::LOGGING)]
@@ -125,14 +125,29 @@ impl UpstreamArguments {
 }
 
 impl NodesArguments {
+    /// The address by which the others know the node that listens on `bound`. `--node` may spell it differently if
+    /// the node is on this machine.
+    pub(crate) fn own_address(&self, bound: SocketAddr) -> NodeAddress {
+        let exact = NodeAddress::from(bound);
+        let listed = || self.node.iter().map(|node| &node.address);
+        let is_local = bound.ip() == Ipv4Addr::LOCALHOST || bound.ip().is_unspecified();
+        if !is_local || listed().any(|address| *address == exact) {
+            return exact;
+        }
+        let aliases = ["localhost", "127.0.0.1"].map(|host| format!("{host}:{}", bound.port()));
+        listed()
+            .find(|address| aliases.iter().any(|alias| alias == address.as_str()))
+            .cloned()
+            .unwrap_or(exact)
+    }
+
     /// The shard node membership, static or from DNS.
-    pub(crate) fn members(self, lifecycle: &Lifecycle) -> Result<Members, CliError> {
-        let Self { node, nodes_dns, shards } = self;
-        match (nodes_dns, shards) {
+    pub(crate) fn members(&self, lifecycle: &Lifecycle) -> Result<Members, CliError> {
+        match (self.nodes_dns.clone(), self.shards) {
             (Some(name), Some(shards)) => {
                 Ok(Members::dns(name, usize::from(shards), SystemResolver, lifecycle))
             }
-            _ => Members::fixed(node).map_err(|error| CliError::usage("--node", error)),
+            _ => Members::fixed(self.node.clone()).map_err(|error| CliError::usage("--node", error)),
         }
     }
 }
@@ -155,5 +170,25 @@ impl CommonArguments {
     pub(crate) fn policy(&self) -> MirrorPolicy {
         let named = self.mirror.iter().filter(|name| !name.is_empty());
         MirrorPolicy { named: named.map(|name| GroupResource::parse(name)).collect() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_finds_itself_under_another_spelling_of_this_machine() {
+        let listed = ["0/3=localhost:1", "1/3=127.0.0.1:2", "2/3=192.0.2.1:3"];
+        let node = listed.map(|text| text.parse::<StaticNode>().unwrap()).to_vec();
+        let nodes = NodesArguments { node, nodes_dns: None, shards: None };
+        for (bound, own) in [
+            ("127.0.0.1:1", "localhost:1"),
+            ("[::]:2", "127.0.0.1:2"),
+            ("127.0.0.2:1", "127.0.0.2:1"),
+            ("0.0.0.0:3", "0.0.0.0:3"),
+        ] {
+            assert_eq!(nodes.own_address(bound.parse().unwrap()).as_str(), own);
+        }
     }
 }

@@ -17,12 +17,14 @@ use super::tls::TlsArguments;
 /// Options of every command that serves clients.
 #[derive(Debug, Args)]
 pub(crate) struct ListenArguments {
-    /// Address for clients. Addresses other than loopback need --tls-cert-file or --tls-self-signed. Port 0
-    /// picks a free port.
+    /// Address for clients; :PORT means all addresses. Addresses other than loopback need --tls-cert-file or
+    /// --tls-self-signed. Port 0 picks a free port.
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:6543")]
+    #[arg(value_parser = parse::listen_address)]
     pub(crate) listen: SocketAddr,
     /// Additional loopback address for HTTP/2 without TLS, for benchmarks. It has its own connection limit.
-    #[arg(long, value_name = "ADDRESS:PORT", help_heading = heading::LISTENER)]
+    #[arg(long, value_name = "ADDRESS:PORT", value_parser = parse::listen_address)]
+    #[arg(help_heading = heading::LISTENER)]
     pub(crate) listen_h2c: Option<SocketAddr>,
     /// Write a kubeconfig with weir's address and CA and with weir's own credential, for trials.
     #[arg(long, value_name = "FILE")]

@@ -1,18 +1,25 @@
-//! Parses the durations and sizes on the command line.
+//! Parses the durations, sizes and addresses on the command line, in the forms that Kubernetes' components accept.
 
+mod quantity;
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
+use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::builder::{OsStringValueParser, TypedValueParser};
 use weir_core::options::parse_nanoseconds;
+use weir_daemon::members::{AddressError, NodeAddress, StaticNode, StaticNodeError};
 
-/// A larger value probably has the wrong unit.
-const MAX_DURATION: Duration = Duration::from_secs(86_400);
+pub(crate) use self::quantity::bytes;
 
 /// Parses a duration as Go does: `500ms`, `30s` or `1m30s`.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    let nanoseconds = parse_nanoseconds(text).ok().and_then(|nanoseconds| u64::try_from(nanoseconds).ok());
-    let duration =
-        Duration::from_nanos(nanoseconds.ok_or("expected a duration such as 500ms, 30s or 1m30s")?);
-    if duration > MAX_DURATION { Err("must be at most 24h".to_owned()) } else { Ok(duration) }
+    match parse_nanoseconds(text).map(u64::try_from) {
+        Ok(Ok(nanoseconds)) => Ok(Duration::from_nanos(nanoseconds)),
+        Ok(Err(_)) => Err("must not be negative".to_owned()),
+        Err(_) if text.parse::<u32>().is_ok() => Err(format!("the unit is missing; try {text}s or {text}m")),
+        Err(_) => Err("expected a duration such as 500ms, 30s or 1h30m; the largest unit is h".to_owned()),
+    }
 }
 
 /// Parses `--proof-limit`. The maximum is 3 s, which is how long kube-apiserver waits for a revision.
@@ -21,26 +28,54 @@ pub(crate) fn proof_limit(text: &str) -> Result<Duration, String> {
     if limit > Duration::from_secs(3) { Err("must be at most 3s".to_owned()) } else { Ok(limit) }
 }
 
-/// Parses `2Gi`, `512Mi`, `1G` or a number of bytes.
-pub(crate) fn bytes(text: &str) -> Result<u64, String> {
-    let end = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(end);
-    let unit: Option<u64> = match unit {
-        "" => Some(1),
-        "Ki" => Some(1 << 10),
-        "Mi" => Some(1 << 20),
-        "Gi" => Some(1 << 30),
-        "Ti" => Some(1 << 40),
-        "k" => Some(1_000),
-        "M" => Some(1_000_000),
-        "G" => Some(1_000_000_000),
-        _ => None,
-    };
-    let bytes =
-        unit.and_then(|unit| number.parse::<u64>().ok()?.checked_mul(unit)).filter(|bytes| *bytes > 0);
-    bytes.ok_or_else(|| {
-        "expected bytes with an optional unit (Ki, Mi, Gi, Ti, k, M, G), such as 2Gi".to_owned()
-    })
+/// Parses `--memory-limit`.
+pub(crate) fn memory_limit(text: &str) -> Result<u64, String> {
+    match bytes(text)? {
+        0 => Err("must be more than 0; omit the flag for the default".to_owned()),
+        bytes => Ok(bytes),
+    }
+}
+
+/// Parses an address to listen on as Go does. `:PORT` means all addresses, and a name its first IPv4 address if it has
+/// one.
+pub(crate) fn listen_address(text: &str) -> Result<SocketAddr, String> {
+    if let Ok(address) = text.parse() {
+        return Ok(address);
+    }
+    let parts = text.rsplit_once(':').filter(|(host, _)| !host.contains([':', '/', '[']));
+    let (host, port) = parts
+        .ok_or("expected HOST:PORT, such as localhost:6543 or [::1]:6543, or :6543 for all addresses")?;
+    let port: u16 = port.parse().map_err(|_| "the port must be a number from 0 to 65535")?;
+    if host.is_empty() {
+        return Ok((all_addresses(), port).into());
+    }
+    // A container may have no /etc/hosts.
+    if host.eq_ignore_ascii_case("localhost") {
+        return Ok((Ipv4Addr::LOCALHOST, port).into());
+    }
+    let found = (host, port).to_socket_addrs().ok().and_then(|found| found.min_by_key(SocketAddr::is_ipv6));
+    found.ok_or_else(|| format!("cannot resolve {host}; use an address of this machine, or :{port} for all"))
+}
+
+/// An IPv6 listener accepts IPv4 too, but not every machine has IPv6.
+fn all_addresses() -> IpAddr {
+    let has_ipv6 = TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok();
+    if has_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() }
+}
+
+/// Parses an address to connect to. As in Go, `:PORT` is on this machine.
+pub(crate) fn node_address(text: &str) -> Result<NodeAddress, AddressError> {
+    if text.starts_with(':') { format!("localhost{text}").parse() } else { text.parse() }
+}
+
+/// Parses `I/N=HOST:PORT`, where the host may be left out as for [`node_address`].
+pub(crate) fn static_node(text: &str) -> Result<StaticNode, StaticNodeError> {
+    text.replacen("=:", "=localhost:", 1).parse()
+}
+
+/// A parser for a path that may be empty, as in `--kubeconfig=$UNSET`. Kubernetes' components take that as no path.
+pub(crate) fn path_or_empty() -> impl TypedValueParser<Value = PathBuf> {
+    OsStringValueParser::new().map(PathBuf::from)
 }
 
 #[cfg(test)]
@@ -48,36 +83,64 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parses_a_number_with_a_unit() {
+    fn durations_are_those_of_go() {
         for (text, seconds) in [
             ("30s", 30.0),
+            ("0", 0.0),
             ("0s", 0.0),
             ("250ms", 0.25),
-            ("5m", 300.0),
-            ("24h", 86_400.0),
-            ("1m30s", 90.0),
+            ("500000µs", 0.5),
+            ("15m0s", 900.0),
+            ("1h30m", 5_400.0),
+            ("+.5h", 1_800.0),
             ("1.5s", 1.5),
+            ("8760h", 31_536_000.0),
         ] {
             assert_eq!(duration(text), Ok(Duration::from_secs_f64(seconds)), "{text}");
         }
     }
 
     #[test]
-    fn parses_bytes_with_an_optional_unit() {
-        for (text, expected) in
-            [("1", 1), ("2Gi", 2 << 30), ("512Mi", 512 << 20), ("3G", 3_000_000_000), ("4k", 4_000)]
-        {
-            assert_eq!(bytes(text), Ok(expected), "{text}");
-        }
-        for text in ["", "0", "0Gi", "Gi", "1.5Gi", "-1", "1 Gi", "1gi", "99999999999Ti"] {
-            assert!(bytes(text).is_err(), "{text:?}");
+    fn an_invalid_duration_gets_its_remedy() {
+        assert_eq!(duration("30").unwrap_err(), "the unit is missing; try 30s or 30m");
+        assert_eq!(duration("-1s").unwrap_err(), "must not be negative");
+        for text in ["", "s", " 1s", "1s ", "1d", "5min", "99999999999999999999s"] {
+            assert!(duration(text).unwrap_err().contains("the largest unit is h"), "{text:?}");
         }
     }
 
     #[test]
-    fn rejects_invalid_durations() {
-        for text in ["", "30", "s", "-1s", " 1s", "1s ", "1d", "25h", "99999999999999999999s"] {
-            assert!(duration(text).is_err(), "{text:?}");
+    fn a_memory_limit_is_not_zero() {
+        assert_eq!(memory_limit("1"), Ok(1));
+        assert!(memory_limit("0Gi").unwrap_err().contains("omit the flag"));
+    }
+
+    #[test]
+    fn a_listen_address_may_have_a_name_or_no_host() {
+        for (text, expected) in [
+            ("127.0.0.2:0", "127.0.0.2:0"),
+            ("0.0.0.0:443", "0.0.0.0:443"),
+            ("[::1]:443", "[::1]:443"),
+            ("localhost:6543", "127.0.0.1:6543"),
+            ("LocalHost:0", "127.0.0.1:0"),
+        ] {
+            assert_eq!(listen_address(text).unwrap().to_string(), expected);
         }
+        let all = listen_address(":9090").unwrap();
+        assert!(all.ip().is_unspecified() && all.port() == 9090, "{all}");
+        for text in ["", "6543", "localhost", "::1:6543", "https://localhost:6543"] {
+            assert!(listen_address(text).unwrap_err().starts_with("expected HOST:PORT"), "{text:?}");
+        }
+        for text in [":", ":65536", "localhost:https"] {
+            assert!(listen_address(text).unwrap_err().starts_with("the port must be"), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn a_node_without_a_host_is_on_this_machine() {
+        assert_eq!(node_address(":7443").unwrap().as_str(), "localhost:7443");
+        assert_eq!(static_node("0/1=:7443").unwrap().address.as_str(), "localhost:7443");
+        assert_eq!(static_node("0/1=[::1]:7443").unwrap().address.as_str(), "[::1]:7443");
+        assert_eq!(node_address("::1:7443"), Err(AddressError::Host));
     }
 }

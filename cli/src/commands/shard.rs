@@ -17,6 +17,7 @@ use weir_shard_node::rpc::mirrors::ServedMirrors;
 
 use crate::args::common::{CommonArguments, FeedArguments, NodesArguments, PeerArguments, UpstreamArguments};
 use crate::args::heading;
+use crate::args::parse;
 use crate::assemble;
 use crate::error::CliError;
 use crate::process::memory;
@@ -40,11 +41,11 @@ pub(crate) struct ShardArguments {
     #[arg(long, value_name = "I/N", value_parser = parse_shard)]
     shard: ShardPosition,
     /// Address for proxies and other nodes. Addresses other than loopback need --peer-cert.
-    #[arg(long, value_name = "ADDRESS:PORT")]
+    #[arg(long, value_name = "ADDRESS:PORT", value_parser = parse::listen_address)]
     listen: SocketAddr,
     /// This node's address exactly as the others find it in --node or --nodes-dns. Defaults to the --listen
     /// address.
-    #[arg(long, value_name = "HOST:PORT", help_heading = heading::NODES)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse::node_address, help_heading = heading::NODES)]
     advertise: Option<NodeAddress>,
     #[command(flatten)]
     nodes: NodesArguments,
@@ -93,7 +94,7 @@ pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), CliError> {
         lifecycle: lifecycle.clone(),
         members,
         dialer: Dialer::new(tls, lifecycle.clone()),
-        own: advertise.unwrap_or_else(|| address.into()),
+        own: advertise.unwrap_or_else(|| nodes.own_address(address)),
         slots: SlotSet::of_shard(index, count),
         bounds: WindowBounds::per_shard(count),
         policy: common.policy(),

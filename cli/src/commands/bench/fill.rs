@@ -6,6 +6,7 @@ use weir_bench::load::fill::{FillSettings, FillSummary, fill};
 use weir_bench::load::run::Endpoint;
 
 use super::classify_error;
+use crate::args::parse;
 use crate::error::CliError;
 use crate::process::print_line;
 
@@ -18,8 +19,8 @@ pub(super) struct FillArguments {
     /// Number of objects of each resource.
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     count: u32,
-    /// Approximate JSON size of each object, in bytes.
-    #[arg(long, value_name = "BYTES", default_value_t = 7_000, value_parser = clap::value_parser!(u32).range(0..=1_000_000))]
+    /// Approximate JSON size of each object, such as 7000 or 7Ki.
+    #[arg(long, value_name = "BYTES", default_value_t = 7_000, value_parser = parse_size)]
     size: u32,
     /// Number of namespaces to spread the objects over.
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=10_000))]
@@ -53,4 +54,9 @@ impl FillArguments {
         }
         Ok(())
     }
+}
+
+fn parse_size(text: &str) -> Result<u32, String> {
+    let size = u32::try_from(parse::bytes(text)?).ok().filter(|size| *size <= 1_000_000);
+    size.ok_or_else(|| "must be at most 1M".to_owned())
 }
