@@ -18,6 +18,14 @@ if command -v cargo > /dev/null; then
   cargo fmt --version &> /dev/null || rustup component add rustfmt || missing+=("rustfmt (a Rust component)")
   cargo clippy --version &> /dev/null || rustup component add clippy || missing+=("clippy (a Rust component)")
 fi
+# A single job names a missing program itself.
+if [[ " $* " != *" -job "* || " $* " == *" -job real "* ]]; then
+  need helm "renders the chart"
+  need promtool "part of Prometheus; checks the metrics and alerts"
+  need chromium "opens the admin page"
+  need curl "the guides use it"
+  need openssl "the guides use it"
+fi
 if [[ -n ${WEIR_LONG:-} || " $* " == *" suite-oldest "* ]]; then
   need "${WEIR_CONDA:-micromamba}" "installs the oldest supported kube-apiserver; WEIR_CONDA=conda also works"
 fi
