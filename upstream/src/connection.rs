@@ -20,6 +20,7 @@ use crate::{
     credentials::{ReloadCause, TlsIdentity},
     error::{ConnectError, SendError},
     instance::Instance,
+    metrics::Purpose,
     request::{RequestBody, full, path_of},
     transport::{self, ConnectOptions, Http2Connection, PingConfig, Transport, WindowSizes},
 };
@@ -82,6 +83,15 @@ impl Role {
     fn options(self) -> ConnectOptions {
         let pings = if self == Self::Feed { PingConfig::FEED } else { PingConfig::DEFAULT };
         ConnectOptions { identity: TlsIdentity::Own, windows: WINDOW_SIZES, pings }
+    }
+
+    /// The purpose of a request that names none. The counts of an audit webhook are not reported.
+    fn purpose(self) -> Purpose {
+        match self {
+            Self::Feed | Self::Audit => Purpose::Discovery,
+            Self::Review => Purpose::Authorization,
+            Self::Proof => Purpose::Proof,
+        }
     }
 
     /// The value of the header `User-Agent`.
@@ -179,13 +189,15 @@ impl Connection {
 
     async fn send_once(&self, request: &Request<Bytes>) -> Result<(Response<Incoming>, u64), SendError> {
         let auth = self.instance.endpoint.credentials.headers().await.map_err(SendError::Credentials)?;
+        let purpose = request.extensions().get().copied().unwrap_or_else(|| self.role.purpose());
+        let counted = self.instance.endpoint.requests.start(purpose);
         let request = self.with_credentials(request, auth.headers);
         let result = tokio::time::timeout(RESPONSE_TIMEOUT, self.dispatch(request)).await;
         if matches!(result, Ok(Err(SendError::Broken(_)))) {
             // In TLS 1.3 a server rejects a client certificate after the handshake, which looks like any broken connection.
             self.instance.endpoint.credentials.request_reload(ReloadCause::ConnectionFailed, auth.generation);
         }
-        Ok((result.map_err(|_| SendError::Timeout)??, auth.generation))
+        Ok((counted.finish(result.unwrap_or(Err(SendError::Timeout)))?, auth.generation))
     }
 
     fn with_credentials(&self, request: &Request<Bytes>, auth: HeaderMap) -> Request<RequestBody> {

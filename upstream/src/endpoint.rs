@@ -17,7 +17,7 @@ use weir_daemon::{Lifecycle, backoff::Backoff};
 
 pub(crate) use self::responsiveness::PROBE_DELAY;
 use self::responsiveness::Responsiveness;
-use crate::{credentials::CredentialStore, error::ConnectError, resolve::Target};
+use crate::{credentials::CredentialStore, error::ConnectError, metrics::RequestCounts, resolve::Target};
 
 /// After a failed connect, an instance is tried last for this long, doubling with each further failure.
 const MIN_BACKOFF: Duration = Duration::from_secs(1);
@@ -26,6 +26,8 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30);
 pub(crate) struct Endpoint {
     pub(crate) target: Target,
     pub(crate) credentials: Arc<CredentialStore>,
+    /// The counts of all instances.
+    pub(crate) requests: Arc<RequestCounts>,
     pub(crate) lifecycle: Lifecycle,
     /// `None` unless the last connect failed.
     failures: Mutex<Option<ConnectFailures>>,
@@ -43,10 +45,16 @@ struct ConnectFailures {
 }
 
 impl Endpoint {
-    pub(crate) fn new(target: Target, credentials: Arc<CredentialStore>, lifecycle: Lifecycle) -> Self {
+    pub(crate) fn new(
+        target: Target,
+        credentials: Arc<CredentialStore>,
+        requests: Arc<RequestCounts>,
+        lifecycle: Lifecycle,
+    ) -> Self {
         Self {
             target,
             credentials,
+            requests,
             lifecycle,
             failures: Mutex::default(),
             responsiveness: Mutex::default(),

@@ -27,6 +27,7 @@ use crate::{
     front_proxy::{FrontProxy, RequestHeaders},
     identity::ClientIdentity,
     instance::Instance,
+    metrics::Purpose,
     pool::{Checkout, CredentialCache, CredentialState, PoolKey, PooledConnection, TrafficClass},
     request::{RequestBody, path_of},
     upstream::{Affinity, Upstream},
@@ -81,9 +82,9 @@ impl Upstream {
             RetryPolicy::Never
         };
         let class = TrafficClass::classify(request.method(), &path_of(&request));
-        RetryingRequest::new(self, request, pool, class, policy)
-            .send(&self.instances_by_preference(affinity))
-            .await
+        let counted = self.requests().start(request.extensions().get().copied().unwrap_or(Purpose::Passed));
+        let request = RetryingRequest::new(self, request, pool, class, policy);
+        counted.finish(request.send(&self.instances_by_preference(affinity)).await)
     }
 
     /// Forwards an upgrade request on a dedicated HTTP/1.1 connection, without retries. On a 101, take the
@@ -110,6 +111,7 @@ impl Upstream {
         let state =
             pool.credential_state(self.credential_cache(), ClientIdentity::token_key(request.headers()));
         let key = PoolKey { state, class: TrafficClass::Relayed, client: request.extensions_mut().remove() };
+        let counted = self.requests().start(Purpose::Passed);
         let mut last_error = ConnectError::NoInstance;
         for instance in self.instances_by_preference(affinity) {
             let mut connection = match pool.check_out(&instance, key, Checkout::Dedicated).await {
@@ -121,12 +123,12 @@ impl Upstream {
             };
             connection.transport.set_uri(&instance.endpoint, &path, &mut request)?;
             pool.assert_user(request.headers(), self.credentials().front_proxy().map(FrontProxy::headers));
-            return match connection.transport.send(request).await {
+            return match counted.finish(connection.transport.send(request).await) {
                 Ok(response) => Ok(ForwardedBody::wrap(response, connection)),
                 Err(failure) => Err(failure.into_error().map_or(ForwardError::Timeout, ForwardError::Broken)),
             };
         }
-        Err(ForwardError::Unreachable(last_error))
+        counted.finish(Err(ForwardError::Unreachable(last_error)))
     }
 }
 

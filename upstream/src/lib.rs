@@ -22,6 +22,7 @@ mod identity;
 mod instance;
 mod kubeconfig;
 mod loopback_token;
+mod metrics;
 mod pool;
 mod replay_body;
 mod request;
@@ -38,6 +39,7 @@ pub use front_proxy::{FrontProxyFiles, InvalidRemoteUser, RemoteUser, RequestHea
 pub use identity::ClientIdentity;
 pub use instance::Instance;
 pub use kubeconfig::Origin;
+pub use metrics::Purpose;
 pub use request::RequestBody;
 
 pub use upstream::{Affinity, InstanceEvent, Upstream, UpstreamOptions};

@@ -13,6 +13,7 @@ use std::{
 
 use arc_swap::ArcSwap;
 use http::Uri;
+use prometheus_client::registry::Registry;
 use rustls_pki_types::CertificateDer;
 use tokio::sync::broadcast;
 use tracing::{info, warn};
@@ -30,6 +31,7 @@ use crate::{
     instance::Instance,
     kubeconfig::{Origin, Settings},
     loopback_token::LoopbackToken,
+    metrics::{Purpose, RequestCounts},
     pool::{CredentialCache, CredentialState, Pool},
     replay_body::ReplayBudget,
     resolve::Target,
@@ -68,6 +70,7 @@ struct Shared {
     loopback_token: OnceLock<LoopbackToken>,
     instance_events: OnceLock<broadcast::Sender<InstanceEvent>>,
     replay_budget: ReplayBudget,
+    requests: Arc<RequestCounts>,
     lifecycle: Lifecycle,
 }
 
@@ -99,6 +102,7 @@ impl Upstream {
             loopback_token: OnceLock::new(),
             instance_events: OnceLock::new(),
             replay_budget: ReplayBudget::default(),
+            requests: Arc::default(),
             lifecycle: lifecycle.clone(),
         }));
         match server {
@@ -116,6 +120,16 @@ impl Upstream {
     /// The instances known now, in a stable order. Never empty.
     pub fn instances(&self) -> Arc<Vec<Arc<Instance>>> {
         self.0.instances.load_full()
+    }
+
+    /// Registers the counter of requests.
+    pub fn register(&self, registry: &mut Registry) {
+        registry.register_collector(Box::new(Arc::clone(&self.0.requests)));
+    }
+
+    /// The number of requests so far, for every purpose.
+    pub fn requests_sent(&self) -> Vec<(Purpose, u64)> {
+        self.0.requests.by_purpose()
     }
 
     /// Whether an error shows that upstream is unreachable, as opposed to the failure of a single request,
@@ -216,6 +230,10 @@ impl Upstream {
         &self.0.credential_cache
     }
 
+    pub(crate) fn requests(&self) -> &RequestCounts {
+        &self.0.requests
+    }
+
     pub(crate) fn replay_budget(&self) -> &ReplayBudget {
         &self.0.replay_budget
     }
@@ -284,7 +302,12 @@ impl Shared {
         let reuse_or_create = |target: Target| {
             let existing = current.iter().find(|instance| instance.endpoint.target == target);
             existing.cloned().unwrap_or_else(|| {
-                let endpoint = Endpoint::new(target, Arc::clone(&self.credentials), self.lifecycle.clone());
+                let endpoint = Endpoint::new(
+                    target,
+                    Arc::clone(&self.credentials),
+                    Arc::clone(&self.requests),
+                    self.lifecycle.clone(),
+                );
                 Arc::new(Instance::new(endpoint))
             })
         };

@@ -17,7 +17,7 @@ use weir_core::mirror::{Format, MirrorSpec};
 use weir_core::object::ObjectError;
 use weir_core::object::list_reader::{ListEnvelope, ListError, ListReader};
 use weir_core::{Object, RequestTarget, ResourceVersion, table};
-use weir_upstream::Connection;
+use weir_upstream::{Connection, Purpose};
 
 use self::memory::PageBytes;
 use super::request::{self, RequestError};
@@ -172,7 +172,7 @@ impl<'a> ListPager<'a> {
         }
         .to_string();
         let accept = self.spec.id.accept_list();
-        let response = request::get_as(connection, &path, &accept).await?;
+        let response = request::get_for(Purpose::List, connection, &path, &accept).await?;
         let warnings = request::warnings(response.headers());
         let parse = |item: &[u8]| {
             let stored = table::stored_item(self.spec, item)?;

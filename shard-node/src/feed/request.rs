@@ -9,7 +9,7 @@ use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use serde::Deserialize;
 use weir_proto::limits::MAX_OBJECT_BYTES;
-use weir_upstream::{Connection, SendError};
+use weir_upstream::{Connection, Purpose, SendError};
 
 /// The size limit of responses that are read whole: discovery, single objects and errors. After a reconnect a
 /// feed reads its newest object in a list, so this is the largest object and 1 MiB for the list around it.
@@ -82,7 +82,18 @@ pub async fn get_as(
     path: &str,
     accept: &str,
 ) -> Result<Response<Incoming>, RequestError> {
-    send(connection, path, Request::get(path).header(header::ACCEPT, accept).body(Bytes::new())).await
+    get_for(Purpose::Discovery, connection, path, accept).await
+}
+
+/// Like [`get_as`], for a request that does not count as discovery.
+pub(super) async fn get_for(
+    purpose: Purpose,
+    connection: &Connection,
+    path: &str,
+    accept: &str,
+) -> Result<Response<Incoming>, RequestError> {
+    let request = Request::get(path).header(header::ACCEPT, accept).extension(purpose);
+    send(connection, path, request.body(Bytes::new())).await
 }
 
 /// Applies a JSON merge patch to an object, and decodes the metadata in the response.
@@ -94,6 +105,7 @@ pub async fn patch_metadata<T: for<'a> Deserialize<'a>>(
     let request = Request::patch(path)
         .header(header::CONTENT_TYPE, "application/merge-patch+json")
         .header(header::ACCEPT, ACCEPT_METADATA)
+        .extension(Purpose::Tick)
         .body(patch.into());
     decode_json(path, send(connection, path, request).await?).await
 }
@@ -104,6 +116,15 @@ pub async fn get_json<T: for<'a> Deserialize<'a>>(
     path: &str,
 ) -> Result<T, RequestError> {
     decode_json(path, get(connection, path).await?).await
+}
+
+/// Like [`get_json`], for a request that does not count as discovery.
+pub(super) async fn get_json_for<T: for<'a> Deserialize<'a>>(
+    purpose: Purpose,
+    connection: &Connection,
+    path: &str,
+) -> Result<T, RequestError> {
+    decode_json(path, get_for(purpose, connection, path, "application/json").await?).await
 }
 
 /// Maps a 404 to `None`.

@@ -13,7 +13,7 @@ use weir_core::message::{Change, ChangeKind};
 use weir_core::mirror::MirrorSpec;
 use weir_core::statement::Event;
 use weir_core::{Object, ObjectKey, RequestTarget, ResourceVersion};
-use weir_upstream::Connection;
+use weir_upstream::{Connection, Purpose};
 
 use super::request::{self, RequestError};
 
@@ -156,7 +156,7 @@ impl HistoryEvidence {
             .with_name_selector(newest.key.name())
             .with_exact_revision(frontier)
             .to_string();
-        let response: ListResponse = match request::get_json(connection, &path).await {
+        let response: ListResponse = match request::get_json_for(Purpose::Check, connection, &path).await {
             Ok(response) => response,
             Err(error) if matches!(error.code(), Some(410 | 504)) => return Ok(false),
             Err(error) => return Err(error),
@@ -173,7 +173,9 @@ impl HistoryEvidence {
 
 /// The uid of the kube-system namespace, which identifies the cluster; `None` if it is forbidden or missing.
 async fn cluster_identity(connection: &Connection) -> Result<Option<String>, RequestError> {
-    match request::get_json::<ListItem>(connection, "/api/v1/namespaces/kube-system").await {
+    match request::get_json_for::<ListItem>(Purpose::Check, connection, "/api/v1/namespaces/kube-system")
+        .await
+    {
         Ok(namespace) => Ok(Some(namespace.metadata.uid).filter(|uid| !uid.is_empty())),
         Err(error) if matches!(error.code(), Some(403 | 404)) => Ok(None),
         Err(error) => Err(error),
@@ -186,7 +188,8 @@ pub async fn newest_revision(
     connection: &Connection,
     spec: &MirrorSpec,
 ) -> Result<ResourceVersion, RequestError> {
-    let response: ListResponse = request::get_json(connection, &empty_list(spec).to_string()).await?;
+    let response: ListResponse =
+        request::get_json_for(Purpose::Proof, connection, &empty_list(spec).to_string()).await?;
     Ok(response.metadata.resource_version.parse().unwrap_or_default())
 }
 

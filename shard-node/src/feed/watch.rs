@@ -16,7 +16,7 @@ use weir_core::object::watch_line::{WatchKind, WatchLineError};
 use weir_core::statement::{MalformedStatement, SourceId, Statement};
 use weir_core::{Object, RequestTarget, ResourceVersion, table};
 use weir_proto::limits::MAX_OBJECT_BYTES;
-use weir_upstream::Connection;
+use weir_upstream::{Connection, Purpose};
 
 use self::decode::{EventBuffer, UnreadableEvent};
 use super::request::{self, RequestError};
@@ -90,7 +90,7 @@ impl FeedWatch {
             .with_param("resourceVersion", after)
             .with_param("timeoutSeconds", timeout_seconds)
             .to_string();
-        let response = request::get_as(connection, &path, &spec.id.accept_watch()).await?;
+        let response = request::get_for(Purpose::Watch, connection, &path, &spec.id.accept_watch()).await?;
         // Over HTTP/1.1 each request may use a different connection, and the source identifies the
         // connection.
         let source = response.extensions().get::<SourceId>().copied().unwrap_or_else(|| connection.id());

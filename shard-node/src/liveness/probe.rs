@@ -15,7 +15,7 @@ use http::{Request, Uri};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 use weir_daemon::Lifecycle;
-use weir_upstream::{Affinity, RequestBody, Role, Upstream};
+use weir_upstream::{Affinity, Purpose, RequestBody, Role, Upstream};
 
 /// The time from the end of one probe to the next.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -77,6 +77,7 @@ impl UpstreamProbe {
         let mut request = Request::new(RequestBody::default());
         *request.uri_mut() = Uri::from_static("/livez");
         request.headers_mut().insert(USER_AGENT, Role::Proof.user_agent());
+        request.extensions_mut().insert(Purpose::Health);
         let response = self.upstream.forward(request, instance).await;
         response.is_ok_and(|response| !response.status().is_server_error())
     }

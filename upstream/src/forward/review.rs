@@ -15,6 +15,7 @@ use crate::{
     connection::Role,
     credentials::ReloadCause,
     error::{ConnectError, ForwardError},
+    metrics::Purpose,
     pool::TrafficClass,
     request::{SELF_SUBJECT_REVIEWS, json_post},
     upstream::{Affinity, Upstream},
@@ -122,7 +123,8 @@ impl Upstream {
         let mut request = json_post(path, headers, body);
         request.headers_mut().insert(header::USER_AGENT, Role::Review.user_agent());
         let request = RetryingRequest::new(self, request, pool, TrafficClass::Reviews, RETRY_POLICY);
-        let response = request.send(&self.instances_by_preference(affinity)).await?;
+        let counted = self.requests().start(Purpose::Review);
+        let response = counted.finish(request.send(&self.instances_by_preference(affinity)).await)?;
         let status = response.status();
         let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await;
         Ok(ReviewResponse { status, body: body.map_err(ForwardError::Answer)?.to_bytes() })

@@ -15,6 +15,7 @@ use crate::{
     endpoint::Endpoint,
     error::ConnectError,
     front_proxy::RemoteUser,
+    metrics::Purpose,
     request::{SELF_SUBJECT_REVIEWS, json_post},
     transport::Transport,
 };
@@ -83,9 +84,9 @@ async fn review_random_user(endpoint: &Endpoint, transport: &mut Transport) -> R
     user.apply(front_proxy.headers(), request.headers_mut());
     transport.set_uri(endpoint, &SELF_SUBJECT_REVIEWS, &mut request).map_err(|_| not_trusted())?;
     let timed_out = || ConnectError::Timeout { instance: endpoint.name().to_owned() };
-    let response = transport
-        .send(request)
-        .await
+    let counted = endpoint.requests.start(Purpose::Review);
+    let response = counted
+        .finish(transport.send(request).await)
         .map_err(|failure| failure.into_error().map_or_else(timed_out, failed))?;
     let status = response.status();
     let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await;

@@ -22,6 +22,7 @@ use super::Upstream;
 use crate::{
     connection::{Connection, Protocol, Role},
     instance::Instance,
+    metrics::Purpose,
 };
 
 /// The interval of [`InstanceEvent::Unavailable`].
@@ -135,7 +136,7 @@ async fn until_ready(instance: &Arc<Instance>) -> Connection {
 
 /// The status of `/readyz`; `None` without a response.
 async fn readiness(connection: &Connection) -> Option<StatusCode> {
-    let request = Request::get("/readyz").body(Bytes::new()).ok()?;
+    let request = Request::get("/readyz").extension(Purpose::Health).body(Bytes::new()).ok()?;
     let response = timeout(PROBE_TIMEOUT, Box::pin(connection.send(request))).await.ok()?.ok()?;
     Some(response.status())
 }

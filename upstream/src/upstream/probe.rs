@@ -12,6 +12,7 @@ use crate::{
     credentials::TlsIdentity,
     endpoint::{Endpoint, PROBE_DELAY},
     instance::Instance,
+    metrics::Purpose,
     request::RequestBody,
     transport::{self, ConnectOptions},
 };
@@ -51,6 +52,7 @@ async fn probe(endpoint: &Endpoint) -> Option<()> {
     let mut request = Request::new(RequestBody::default());
     request.headers_mut().insert(header::USER_AGENT, Role::Review.user_agent());
     transport.set_uri(endpoint, &PROBE_PATH, &mut request).ok()?;
-    endpoint.record_response(transport.send(request).await.ok()?.status());
+    let counted = endpoint.requests.start(Purpose::Health);
+    endpoint.record_response(counted.finish(transport.send(request).await).ok()?.status());
     Some(())
 }

@@ -7,7 +7,7 @@ use weir_core::interest::MAX_COMPARED_SCOPE;
 use weir_core::mirror::MirrorSpec;
 use weir_core::object::ObjectSchema;
 use weir_core::{Checksum, RequestTarget, ResourceVersion, Slot, SlotSet};
-use weir_upstream::{Connection, Instance, Role};
+use weir_upstream::{Connection, Instance, Purpose, Role};
 
 use crate::feed::error::{ReadError, with_timeout};
 use crate::feed::freshness::scope::{self, Detail, Entry};
@@ -54,7 +54,7 @@ async fn read_page(
     path: &str,
     expected: ResourceVersion,
 ) -> Result<MetadataPage, ListingError> {
-    let response = request::get_as(connection, path, scope::ACCEPT_METADATA_LIST).await?;
+    let response = request::get_for(Purpose::Check, connection, path, scope::ACCEPT_METADATA_LIST).await?;
     let format = scope::format_of(response.headers());
     let schema = ObjectSchema::bare();
     let parse = |item: &[u8]| {

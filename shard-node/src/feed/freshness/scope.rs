@@ -18,7 +18,7 @@ use weir_core::interest::{MAX_COMPARED_COLLECTION, MAX_COMPARED_SCOPE, Scope};
 use weir_core::mirror::{Format, MirrorSpec};
 use weir_core::object::ObjectSchema;
 use weir_core::{Object, ObjectKey, RequestTarget, fnv1a64};
-use weir_upstream::Connection;
+use weir_upstream::{Connection, Purpose};
 
 use crate::feed::list::read_items;
 use crate::feed::request::{self, RequestError};
@@ -114,7 +114,7 @@ async fn fetch_page(
     }
     let path = target.to_string();
     let body_error = |source| RequestError::Body { path: path.clone(), source };
-    let response = request::get_as(connection, &path, detail.accept()).await?;
+    let response = request::get_for(Purpose::Proof, connection, &path, detail.accept()).await?;
     // The scope cannot be probed again until this read ends.
     let read = tokio::time::timeout(BODY_TIMEOUT, decode_list(response, detail)).await;
     read.unwrap_or_else(|_| Err("timed out".into())).map_err(body_error)
