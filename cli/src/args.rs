@@ -6,5 +6,6 @@ pub(crate) mod common;
 pub(crate) mod heading;
 pub(crate) mod limits;
 pub(crate) mod listen;
+pub(crate) mod logging;
 pub(crate) mod parse;
 pub(crate) mod tls;

@@ -16,6 +16,7 @@ use weir_proxy::drain::Drain;
 use weir_proxy::handler::Proxy;
 use weir_proxy::metrics::MirrorMetrics;
 use weir_proxy::mirror::registry::{Backing, Mirrors};
+use weir_proxy::observe::{AccessLog, Observer, RequestSink};
 use weir_proxy::passthrough::Passthrough;
 use weir_proxy::server::Server;
 use weir_shard_node::feed::freshness::tick::TickNamespace;
@@ -41,7 +42,7 @@ pub(crate) async fn serve_clients(
     let address = port.local_address();
     let policy = listen.common.policy();
     listen.audit.warn_of_unaudited(&policy);
-    let mirrors = Mirrors::with_backing(upstream.clone(), lifecycle.clone(), policy, backing);
+    let mirrors = Mirrors::with_backing(upstream.clone(), lifecycle.clone(), policy.clone(), backing);
     let mut mirrors = mirrors.with_idle_timeout(listen.common.idle);
     if let Some(timeout) = listen.proof_limit {
         mirrors = mirrors.with_proof_timeout(timeout);
@@ -53,6 +54,7 @@ pub(crate) async fn serve_clients(
         registry.register_collector(metrics);
         mirrors.register(registry);
         limiter.register(registry);
+        upstream.register(registry);
     });
     let memory_pressure = MemoryPressure::default();
     memory::enforce_limit(
@@ -62,7 +64,8 @@ pub(crate) async fn serve_clients(
         listen.common.memory_limit,
         &memory_pressure,
     );
-    let started = mirrors.start_configured().await;
+    let reported = mirrors.clone();
+    let started = process.load_mirrors(&policy, move || reported.status(), mirrors.start_configured()).await;
     started.map_err(|error| CliError::usage("start the mirrors", error))?;
     let passthrough = Passthrough::new(upstream.clone(), lifecycle.clone());
     let ClientDrain { drain, .. } =
@@ -71,7 +74,8 @@ pub(crate) async fn serve_clients(
     // After the last usage error, so that no connection warning precedes its message.
     crate::version_check::spawn(&upstream, lifecycle);
     let authorizer = start_authorizer(process, listen, &upstream, &mirrors);
-    let proxy = Proxy::new(mirrors, authorizer, passthrough, drain.clone());
+    let observer = observer(process, listen);
+    let proxy = Proxy::new(mirrors, authorizer, passthrough, drain.clone()).with_observer(observer);
     let proxy =
         Arc::new(proxy.with_memory_pressure(memory_pressure).with_client_limits(limiter).with_audit(audit));
     let server = Server::new(proxy, lifecycle.clone())
@@ -150,6 +154,17 @@ fn client_tls(
     }
     tls.spawn_reloader(lifecycle, reloads);
     Ok(tls)
+}
+
+/// Builds the observer of requests, with the sinks that the options ask for.
+fn observer(process: &Process, listen: &ListenArguments) -> Observer {
+    let mut sinks: Vec<Arc<dyn RequestSink>> = Vec::new();
+    if listen.access_log {
+        sinks.push(Arc::new(AccessLog));
+    }
+    let observer = Observer::new(sinks);
+    process.metrics.with_registry(|registry| observer.register(registry));
+    observer
 }
 
 /// Opens the audit log, loads the webhook's kubeconfig and spawns their writer tasks.

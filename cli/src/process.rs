@@ -2,6 +2,7 @@
 
 mod heap;
 pub(crate) mod memory;
+mod mirrors;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -58,7 +59,7 @@ pub(crate) fn block_on(command: impl Future<Output = Result<(), CliError>>) -> R
 impl Process {
     /// Initializes the process: logging, resource limits, signal handlers, metrics and the admin server.
     pub(crate) fn init(role: &'static str, common: &CommonArguments) -> Result<Self, CliError> {
-        common.start_logging()?;
+        common.logging.start()?;
         if let Err(error) = weir_daemon::limits::raise_open_files() {
             tracing::warn!(%error, "cannot raise the open-file limit");
         }

@@ -12,10 +12,10 @@ use weir_core::policy::MirrorPolicy;
 use weir_daemon::Lifecycle;
 use weir_daemon::members::{Members, NodeAddress, StaticNode, SystemResolver};
 use weir_daemon::peer::PeerFiles;
-use weir_daemon::telemetry::{self, LogFormat};
 use weir_shard_node::feed::freshness::tick::TickNamespace;
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
+use crate::args::logging::LoggingArguments;
 use crate::args::{heading, parse};
 use crate::error::CliError;
 
@@ -102,12 +102,11 @@ pub(crate) struct CommonArguments {
     /// Serve /livez, /readyz and /metrics on this address, over plain HTTP.
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = parse::listen_address)]
     pub(crate) admin: Option<SocketAddr>,
+    #[command(flatten)]
+    pub(crate) logging: LoggingArguments,
     /// Allow core dumps and debuggers. They are disabled by default because memory holds tokens and objects.
     #[arg(long, help_heading = heading::LOGGING)]
     pub(crate) core_dumps: bool,
-    /// Write logs as JSON.
-    #[arg(long, help_heading = heading::LOGGING)]
-    pub(crate) log_json: bool,
     /// Exit when stdin closes, so that the process ends with its parent.
     #[arg(long, hide = true)]
     pub(crate) until_stdin_ends: bool,
@@ -160,12 +159,6 @@ impl PeerArguments {
 }
 
 impl CommonArguments {
-    /// Starts logging.
-    pub(crate) fn start_logging(&self) -> Result<(), CliError> {
-        let format = if self.log_json { LogFormat::Json } else { LogFormat::Text };
-        telemetry::start(format, None).map_err(|error| CliError::usage("logging", error))
-    }
-
     /// The mirror policy from `--mirror`.
     pub(crate) fn policy(&self) -> MirrorPolicy {
         let named = self.mirror.iter().filter(|name| !name.is_empty());

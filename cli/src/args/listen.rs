@@ -49,4 +49,7 @@ pub(crate) struct ListenArguments {
     pub(crate) audit: AuditArguments,
     #[command(flatten)]
     pub(crate) common: CommonArguments,
+    /// Log one line for each finished request, whatever the --log-level.
+    #[arg(long, help_heading = heading::LOGGING)]
+    pub(crate) access_log: bool,
 }

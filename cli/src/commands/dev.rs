@@ -222,8 +222,8 @@ impl DevArguments {
         if let Some(bytes) = shared.memory_limit {
             common.extend(["--memory-limit".to_owned(), bytes.to_string()]);
         }
-        let flags = [("--log-json", shared.log_json), ("--core-dumps", shared.core_dumps)];
-        common.extend(flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| (*flag).to_owned()));
+        common.extend(shared.logging.child_arguments());
+        common.extend(shared.core_dumps.then(|| "--core-dumps".to_owned()));
         let proxy_flags = [
             duration_flag("--drain", *drain),
             duration_flag("--recheck-limit", authorization.recheck_limit),
@@ -243,6 +243,7 @@ impl DevArguments {
                 .child_arguments()
                 .into_iter()
                 .chain(proxy_flags.into_iter().chain(proof_flag).chain(limits.child_arguments()).flatten())
+                .chain(self.listen.access_log.then(|| "--access-log".to_owned()))
                 .collect(),
         }
     }

@@ -88,6 +88,7 @@ pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), CliError> {
     process.metrics.with_registry(|registry| {
         host_metrics.register(registry);
         rpc_metrics.register(registry);
+        upstream.register(registry);
     });
     let host = Host::new(HostParts {
         upstream,
@@ -115,8 +116,9 @@ pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), CliError> {
     let server = PeerServer::new(feed, service, lifecycle.clone())
         .with_liveness(LivenessService(host.feeds().clone()));
     lifecycle.spawn_critical("peers", server.run(port));
+    let reported = host.clone();
     let start = async {
-        host.start().await;
+        process.load_mirrors(&common.policy(), move || reported.status(), host.start()).await;
         Ok(())
     };
     if process.start(start).await?.is_some() {
