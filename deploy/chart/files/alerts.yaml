@@ -1,0 +1,136 @@
+# Prometheus alert rules. They expect the target labels job, namespace and pod, as the chart's ServiceMonitor sets them.
+# docs/guides/runbook.md has a section for each alert.
+groups:
+  - name: weir
+    rules:
+      - alert: WeirDown
+        expr: absent(weir_build_info{job="weir", role=~"serve|proxy"})
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: No weir process that serves clients can be scraped.
+          description: Every pod of weir serve or weir proxy is down, or Prometheus cannot reach their admin port.
+      - alert: WeirPodDown
+        expr: up{job="weir"} == 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: A weir pod cannot be scraped.
+          description: The admin port of {{ $labels.pod }} does not respond.
+      - alert: WeirShardMissing
+        expr: weir_holes{job="weir"} > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: A shard has no replica.
+          description: "{{ $labels.pod }} reaches no node for {{ $value }} of its shards. Reads are passed through or get 429."
+      - alert: WeirMirrorStale
+        expr: weir_mirrors_stale{job="weir"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A mirror has no working watch.
+          description: "{{ $labels.pod }} passes the reads of {{ $value }} of its mirrors through."
+      - alert: WeirMirrorDiverged
+        expr: increase(weir_self_check_failures_total{job="weir"}[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: A mirror differed from the apiserver.
+          description: "{{ $labels.pod }} rebuilt its mirror of {{ $labels.resource }} within the last hour."
+      - alert: WeirHighErrorRate
+        expr: |
+          sum by (namespace, pod) (rate(weir_requests_total{job="weir", code=~"5.."}[5m]))
+            / sum by (namespace, pod) (rate(weir_requests_total{job="weir"}[5m]))
+            > 0.05
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Many requests through weir fail.
+          description: "{{ $value | humanizePercentage }} of the responses of {{ $labels.pod }} have a 5xx status."
+      # Gets are left out: one without a resourceVersion is always passed through for freshness.
+      - alert: WeirReadsFallingBack
+        expr: |
+          sum by (namespace, pod) (rate(weir_requests_total{job="weir", verb=~"list|watch", source=~"freshness|mirror is loading"}[5m]))
+            / sum by (namespace, pod) (rate(weir_requests_total{job="weir", verb=~"list|watch", source=~"mirror|freshness|mirror is loading"}[5m]))
+            > 0.1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Reads of mirrored resources go to the apiserver.
+          description: >-
+            {{ $labels.pod }} passes {{ $value | humanizePercentage }} of these lists and watches through, because a mirror
+            is loading or is not proved fresh in time.
+      - alert: WeirDeliveryLagHigh
+        expr: histogram_quantile(0.99, sum by (namespace, pod, le) (rate(weir_delivery_lag_seconds_bucket{job="weir"}[5m]))) > 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Watch events are delivered late.
+          description: The 99th percentile of the delivery lag of {{ $labels.pod }} is {{ $value | humanizeDuration }}.
+      - alert: WeirMemoryLimitReached
+        expr: |
+          increase(weir_memory_mirrors_abandoned_total{job="weir"}[15m]) > 0
+            or increase(weir_memory_lists_refused_total{job="weir"}[15m]) > 0
+            or increase(weir_memory_watches_refused_total{job="weir"}[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: weir has too little memory for the mirrors in use.
+          description: "{{ $labels.pod }} abandoned a mirror or rejected reads within the last 15 minutes."
+      - alert: WeirAuditFailing
+        expr: weir_audit_up{job="weir"} == 0 or rate(weir_audit_lost_total{job="weir"}[5m]) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: An audit sink is failing.
+          description: The sink {{ $labels.sink }} of {{ $labels.pod }} is down or is losing events.
+      - alert: WeirCertificateReloadFailed
+        expr: weir_certificate_files_stale{job="weir"} == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: New certificate files are unusable.
+          description: "{{ $labels.pod }} keeps using the previous contents of its files ({{ $labels.files }})."
+      - alert: WeirLocalAuthorizationWrong
+        expr: weir_local_cross_checks_total{job="weir", result="denied"} > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: weir served a read that the apiserver denies.
+          description: "{{ $labels.pod }} now reviews every read. Correct --upstream-authorizers before you restart it."
+      - alert: WeirLocalAuthorizationNotReady
+        expr: |
+          weir_local_authorizer_ready{job="weir"} == 0
+            and on (namespace, pod) weir_local_authorizer_info{job="weir", authorizers!="none"}
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Local authorization is configured but does not work.
+          description: "{{ $labels.pod }} cannot watch the RBAC objects, so each read costs an access review."
+      - alert: WeirReauthorizationSlow
+        expr: weir_recheck_period_seconds{job="weir"} > 600
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: Open watches are reauthorized slowly.
+          description: A revocation outside RBAC takes up to {{ $value | humanizeDuration }} to end a watch at {{ $labels.pod }}.
+      - alert: WeirClientThrottled
+        expr: sum by (namespace, client, limit) (rate(weir_client_limited_total{job="weir"}[5m])) > 0
+        for: 15m
+        labels:
+          severity: info
+        annotations:
+          summary: A client keeps getting 429 from weir.
+          description: The client with the User-Agent {{ $labels.client }} exceeds its limit on {{ $labels.limit }}.

@@ -1,0 +1,203 @@
+{{/* The parts that all workloads share. */}}
+
+{{/* The address at which a process listens on every interface. */}}
+{{- define "weir.anyAddress" -}}
+{{ eq .Values.pods.ipFamily "IPv6" | ternary "[::]" "0.0.0.0" }}
+{{- end }}
+
+{{/* The flags with which shard nodes and proxies find and trust each other, as a YAML list. */}}
+{{- define "weir.peerArguments" -}}
+- --nodes-dns=weir-shards.{{ .Release.Namespace }}.svc:7443
+- --shards={{ .Values.shard.count }}
+- --peer-ca=/etc/weir/peer/ca.crt
+- --peer-cert=/etc/weir/peer/tls.crt
+- --peer-key=/etc/weir/peer/tls.key
+{{- end }}
+
+{{/*
+A pod template. Takes a dict:
+  root       $
+  component  serve, proxy or shard
+  selector   the labels that select the workload's pods, as YAML
+  args       the subcommand and the flags that are particular to it
+  secrets    the Secrets to mount, by their directory under /etc/weir
+*/}}
+{{- define "weir.pod" -}}
+{{- $values := .root.Values }}
+{{- $own := get $values .component }}
+{{- $isShard := eq .component "shard" }}
+{{- $args := concat .args (list (printf "--admin=%s:9090" (include "weir.anyAddress" .root)) "--in-cluster") }}
+{{- with $values.mirror }}
+{{- $args = append $args (print "--mirror=" (join "," .)) }}
+{{- end }}
+{{- if and $values.ticks.enabled (ne .component "proxy") }}
+{{- $args = append $args (print "--tick=" .root.Release.Namespace) }}
+{{- end }}
+{{- include "weir.validateExtraArgs" (dict "component" .component "args" $args "extra" $own.extraArgs) -}}
+metadata:
+  labels:
+    {{- .selector | nindent 4 }}
+    {{- with $values.pods.labels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+  {{- with $values.pods.annotations }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  serviceAccountName: {{ include "weir.name" .component }}
+  automountServiceAccountToken: true
+  enableServiceLinks: false
+  priorityClassName: {{ $values.priorityClass.name | default (include "weir.clusterName" (list .root "weir")) }}
+  {{- if $isShard }}
+  # Connections get 10 s to end. The rest is for a busy node.
+  terminationGracePeriodSeconds: 30
+  {{- else }}
+  # The preStop hook, --drain, and time for the last connections to end.
+  terminationGracePeriodSeconds: {{ add $own.drainSeconds 30 }}
+  {{- end }}
+  topologySpreadConstraints:
+    {{- range $key := list "kubernetes.io/hostname" "topology.kubernetes.io/zone" }}
+    - topologyKey: {{ $key }}
+      maxSkew: 1
+      {{- if and $isShard (eq $key "kubernetes.io/hostname") }}
+      # Replicas share a node only if there are fewer usable nodes than replicas.
+      whenUnsatisfiable: DoNotSchedule
+      {{- else }}
+      whenUnsatisfiable: ScheduleAnyway
+      {{- end }}
+      nodeTaintsPolicy: Honor
+      labelSelector:
+        matchLabels:
+          {{- $.selector | nindent 10 }}
+      {{- if not $isShard }}
+      # The pods that a rollout is about to remove do not count.
+      matchLabelKeys: ["pod-template-hash"]
+      {{- end }}
+    {{- end }}
+  {{- range $key := list "nodeSelector" "tolerations" "affinity" }}
+  {{- with get $values.pods $key }}
+  {{ $key }}:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+  {{- end }}
+  {{- with $values.image.pullSecrets }}
+  imagePullSecrets:
+    {{- range . }}
+    - name: {{ quote . }}
+    {{- end }}
+  {{- end }}
+  securityContext:
+    runAsNonRoot: true
+    runAsUser: 65532
+    runAsGroup: 65532
+    # Makes the mounted keys readable.
+    fsGroup: 65532
+    seccompProfile:
+      type: RuntimeDefault
+  containers:
+    - name: weir
+      image: {{ printf "%s:%s" $values.image.repository ($values.image.tag | default .root.Chart.AppVersion) | quote }}
+      imagePullPolicy: {{ $values.image.pullPolicy }}
+      args:
+        {{- concat $args $own.extraArgs | toYaml | nindent 8 }}
+      {{- if or $isShard $values.pods.extraEnv }}
+      env:
+        {{- if $isShard }}
+        - name: POD_IP
+          valueFrom:
+            fieldRef:
+              fieldPath: status.podIP
+        {{- end }}
+        {{- with $values.pods.extraEnv }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+      {{- end }}
+      ports:
+        - name: {{ $isShard | ternary "peer" "https" }}
+          containerPort: {{ $isShard | ternary 7443 6443 }}
+        - name: admin
+          containerPort: 9090
+      startupProbe:
+        httpGet:
+          path: /livez
+          port: admin
+        periodSeconds: 1
+        failureThreshold: 60
+      # /livez does not depend on the apiserver, since a restart would only lose the mirrors.
+      livenessProbe:
+        httpGet:
+          path: /livez
+          port: admin
+        periodSeconds: 10
+        timeoutSeconds: 5
+        failureThreshold: 3
+      readinessProbe:
+        httpGet:
+          path: /readyz
+          port: admin
+        periodSeconds: 2
+        timeoutSeconds: 2
+        failureThreshold: 2
+      {{- if not $isShard }}
+      # Keeps serving until the nodes have removed the pod from the Service.
+      lifecycle:
+        preStop:
+          sleep:
+            seconds: 5
+      {{- end }}
+      # weir fills memory up to its limit, so all of it is reserved. A CPU limit would delay events and heartbeats.
+      resources:
+        requests:
+          cpu: {{ $own.cpu }}
+          memory: {{ $own.memory }}
+        limits:
+          memory: {{ $own.memory }}
+      securityContext:
+        allowPrivilegeEscalation: false
+        readOnlyRootFilesystem: true
+        capabilities:
+          drop: ["ALL"]
+      # Without subPath, so that renewed certificates reach the pod, where weir reloads them.
+      volumeMounts:
+        {{- range $directory, $_ := .secrets }}
+        - name: {{ $directory }}
+          mountPath: /etc/weir/{{ $directory }}
+          readOnly: true
+        {{- end }}
+        {{- with $values.pods.extraVolumeMounts }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+  volumes:
+    {{- range $directory, $name := .secrets }}
+    - name: {{ $directory }}
+      secret:
+        secretName: {{ quote $name }}
+        defaultMode: 0440
+    {{- end }}
+    {{- with $values.pods.extraVolumes }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+{{- end }}
+
+{{/* The spec of a PodDisruptionBudget. Takes the selector's labels, as YAML. */}}
+{{- define "weir.budget" -}}
+spec:
+  maxUnavailable: 1
+  # No client depends on a pod that is not ready, so it must not block the drain of a node.
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels:
+      {{- . | nindent 6 }}
+{{- end }}
+
+{{/* The NetworkPolicy's rule for the admin port. Kubelets reach their own pods regardless, so probes need none. */}}
+{{- define "weir.adminIngress" -}}
+{{- with .Values.networkPolicy.metricsFrom -}}
+- from:
+    {{- toYaml . | nindent 4 }}
+  ports:
+    - port: admin
+      protocol: TCP
+{{- end }}
+{{- end }}

@@ -1,0 +1,45 @@
+{{/* The parts that the roles share. */}}
+
+{{/* The service account of a component. Takes (list $ COMPONENT). */}}
+{{- define "weir.serviceAccount" -}}
+apiVersion: v1
+kind: ServiceAccount
+{{ include "weir.metadata" (list (first .) (include "weir.name" (last .)) (last .)) }}
+# weir's pods ask for the token themselves, so no other pod gets it by accident.
+automountServiceAccountToken: false
+{{- end }}
+
+{{/* The roleRef and subjects that give a ClusterRole to a component. Takes (list $ ROLE COMPONENT). */}}
+{{- define "weir.grant" -}}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: {{ include "weir.clusterName" (initial .) }}
+subjects:
+  - kind: ServiceAccount
+    name: {{ include "weir.name" (last .) }}
+    namespace: {{ (first .).Release.Namespace | quote }}
+{{- end }}
+
+{{/* Takes (list $ ROLE COMPONENT). */}}
+{{- define "weir.clusterRoleBinding" -}}
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+{{ include "weir.clusterMetadata" . }}
+{{ include "weir.grant" . }}
+{{- end }}
+
+{{/* What every process reads before it mirrors a resource. */}}
+{{- define "weir.discoveryRules" -}}
+# Discovery: the versions of a group, the kind of a resource, and whether it can be watched.
+- nonResourceURLs: ["/api/v1", "/apis/*"]
+  verbs: ["get"]
+# Detects the groups of aggregated API servers, which are not mirrored.
+- apiGroups: ["apiregistration.k8s.io"]
+  resources: ["apiservices"]
+  verbs: ["get"]
+# The selectable fields of custom resources.
+- apiGroups: ["apiextensions.k8s.io"]
+  resources: ["customresourcedefinitions"]
+  verbs: ["get"]
+{{- end }}

@@ -1,0 +1,37 @@
+{{/* Checks that values.schema.json cannot express, or cannot explain. */}}
+
+{{/*
+Fails unless a role can grant the resource under this name. RBAC accepts any name and grants nothing for a wrong one, and Helm
+cannot resolve short names as weir does. The resources of a group with a dot are unknown here. Takes a dict with key, name
+and known, the names to suggest.
+*/}}
+{{- define "weir.validateResource" -}}
+{{- $builtIn := list
+  "configmaps" "endpoints" "events" "limitranges" "namespaces" "nodes" "persistentvolumeclaims" "persistentvolumes" "pods"
+  "podtemplates" "replicationcontrollers" "resourcequotas" "secrets" "serviceaccounts" "services"
+  "controllerrevisions.apps" "daemonsets.apps" "deployments.apps" "replicasets.apps" "statefulsets.apps"
+  "horizontalpodautoscalers.autoscaling" "cronjobs.batch" "jobs.batch" "poddisruptionbudgets.policy" }}
+{{- $hasDottedGroup := regexMatch "^[a-z][-a-z0-9]*(\\.[-a-z0-9]+){2,}$" .name }}
+{{- $hasVersion := regexMatch "^[^.]+\\.v[0-9]+((alpha|beta)[0-9]+)?\\." .name }}
+{{- if not (or (has .name $builtIn) (and $hasDottedGroup (not $hasVersion))) }}
+{{- $example := "pods, deployments.apps or ingresses.networking.k8s.io" }}
+{{- range concat $builtIn .known }}
+{{- if and (hasPrefix (splitList "." $.name | first | lower) .) (lt (len .) (len $example)) }}
+{{- $example = . }}
+{{- end }}
+{{- end }}
+{{- fail (printf "%s: %q is not the full name of a resource. Write the plural in lower case, with its group and without a version, such as %s." .key .name $example) }}
+{{- end }}
+{{- end }}
+
+{{/* Fails if extraArgs repeats a flag of the chart, which weir would refuse. Takes a dict with component, args and extra. */}}
+{{- define "weir.validateExtraArgs" -}}
+{{- range $extra := .extra }}
+{{- $flag := splitList "=" $extra | first }}
+{{- range rest $.args }}
+{{- if eq $flag (splitList "=" . | first) }}
+{{- fail (printf "%s.extraArgs: the chart already sets %s. Remove %s here, and change it in the values instead." $.component . $flag) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}

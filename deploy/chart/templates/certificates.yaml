@@ -1,0 +1,19 @@
+{{- /* The kubeconfigs are in this file because a new self-signed CA is known only in the file that creates it. */}}
+{{- $ca := "" }}
+{{- range $name, $certificates := include "weir.certificates" . | fromYaml }}
+{{- $authority := dict "root" $ "name" $name "certificates" $certificates }}
+{{- include (print "weir." $.Values.certificates.source) $authority }}
+{{- if eq $name "weir-serving-ca" }}
+{{- $ca = $authority.pem }}
+{{- end }}
+{{- end }}
+
+{{- $ca = .Values.kubeconfig.caBundle | default $ca | default (include "weir.knownCA" .) }}
+{{- if $ca }}
+{{- range prepend .Values.kubeconfig.namespaces .Release.Namespace | uniq }}
+---
+{{ include "weir.kubeconfig" (dict "root" $ "namespace" . "ca" $ca) }}
+{{- end }}
+{{- else if .Values.kubeconfig.namespaces }}
+{{- fail (printf "kubeconfig.namespaces needs weir's CA, and there is no Secret %s with the key ca.crt yet. Give the CA with --set-file kubeconfig.caBundle=FILE, or add the namespaces with `helm upgrade` once that Secret exists." (include "weir.servingSecret" .)) }}
+{{- end }}

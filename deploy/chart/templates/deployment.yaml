@@ -1,0 +1,48 @@
+{{- $component := include "weir.server" . }}
+{{- $own := get .Values $component }}
+{{- $selector := include "weir.labels" $component }}
+{{- $metadata := include "weir.metadata" (list . (include "weir.name" $component) $component) }}
+
+{{- $secrets := dict "serving" (include "weir.servingSecret" .) }}
+{{- $args := list $component
+  (printf "--listen=%s:6443" (include "weir.anyAddress" .))
+  "--tls-cert-file=/etc/weir/serving/tls.crt"
+  "--tls-private-key-file=/etc/weir/serving/tls.key"
+  (printf "--drain=%ds" (int $own.drainSeconds)) }}
+{{- if eq $component "proxy" }}
+{{- $_ := set $secrets "peer" "weir-proxy-tls" }}
+{{- $args = concat $args (include "weir.peerArguments" . | fromYamlArray) }}
+{{- end }}
+{{- with .Values.clientCertificates.secretName }}
+{{- $_ := set $secrets "front-proxy" . }}
+{{- $args = concat $args (list
+  "--client-ca-file=/etc/weir/front-proxy/client-ca.crt"
+  "--proxy-client-cert-file=/etc/weir/front-proxy/tls.crt"
+  "--proxy-client-key-file=/etc/weir/front-proxy/tls.key") }}
+{{- end }}
+{{- $authorizers := .Values.localAuthorization.enabled | ternary .Values.localAuthorization.authorizers "none" }}
+{{- if ne $authorizers "auto" }}
+{{- $args = append $args (print "--upstream-authorizers=" $authorizers) }}
+{{- end -}}
+
+apiVersion: apps/v1
+kind: Deployment
+{{ $metadata }}
+spec:
+  replicas: {{ $own.replicas }}
+  # A new pod is ready before an old one stops. It may share a node with an old one, so the update needs no spare node.
+  strategy:
+    type: RollingUpdate
+    rollingUpdate:
+      maxUnavailable: 0
+      maxSurge: 1
+  selector:
+    matchLabels:
+      {{- $selector | nindent 6 }}
+  template:
+    {{- include "weir.pod" (dict "root" . "component" $component "selector" $selector "args" $args "secrets" $secrets) | nindent 4 }}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+{{ $metadata }}
+{{ include "weir.budget" $selector }}

@@ -1,0 +1,40 @@
+{{- $component := include "weir.reader" . -}}
+{{ include "weir.serviceAccount" (list . $component) }}
+---
+# What weir needs in order to mirror any resource.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+{{ include "weir.clusterMetadata" (list . "weir-shard" $component) }}
+rules:
+  {{- include "weir.discoveryRules" . | nindent 2 }}
+  # Detects an aggregated API server that takes over a group of custom resources.
+  - apiGroups: ["apiregistration.k8s.io"]
+    resources: ["apiservices"]
+    verbs: ["watch"]
+  # The uid of kube-system identifies the cluster. Mirrors are discarded if it changes.
+  - apiGroups: [""]
+    resources: ["namespaces"]
+    resourceNames: ["kube-system"]
+    verbs: ["get"]
+---
+{{ include "weir.clusterRoleBinding" (list . "weir-shard" $component) }}
+---
+{{- $groups := dict }}
+{{- range .Values.mirror | default (concat .Values.onDemand.resources .Values.onDemand.extraResources) }}
+{{- $parts := splitList "." . }}
+{{- $group := rest $parts | join "." }}
+{{- $_ := set $groups $group (append (get $groups $group | default list) (first $parts)) }}
+{{- end }}
+# The resources that may be mirrored. All others are passed through.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+{{ include "weir.clusterMetadata" (list . "weir-mirrored" $component) }}
+rules:
+  {{- range $group, $resources := $groups }}
+  - apiGroups: [{{ quote $group }}]
+    resources:
+      {{- $resources | uniq | sortAlpha | toYaml | nindent 6 }}
+    verbs: ["list", "watch"]
+  {{- end }}
+---
+{{ include "weir.clusterRoleBinding" (list . "weir-mirrored" $component) }}

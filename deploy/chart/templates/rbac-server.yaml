@@ -1,0 +1,21 @@
+{{- $component := include "weir.server" . -}}
+{{- if eq $component "proxy" }}
+{{ include "weir.serviceAccount" (list . $component) }}
+---
+{{- end }}
+# What weir needs in order to serve clients. Callers with tokens are reviewed with their own tokens.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+{{ include "weir.clusterMetadata" (list . "weir-proxy" $component) }}
+rules:
+  {{- include "weir.discoveryRules" . | nindent 2 }}
+  # Authorizes users with client certificates.
+  - apiGroups: ["authorization.k8s.io"]
+    resources: ["subjectaccessreviews"]
+    verbs: ["create"]
+  # Reauthorizes open watches as soon as RBAC changes, and is the input of local authorization.
+  - apiGroups: ["rbac.authorization.k8s.io"]
+    resources: ["roles", "rolebindings", "clusterroles", "clusterrolebindings"]
+    verbs: ["list", "watch"]
+---
+{{ include "weir.clusterRoleBinding" (list . "weir-proxy" $component) }}

@@ -1,0 +1,181 @@
+# single: one Deployment of `weir serve`. sharded: StatefulSets of `weir shard` behind a Deployment of `weir proxy`.
+topology: single
+
+image:
+  # Build the image from deploy/Dockerfile, and put your registry in front of this name.
+  repository: weir
+  # The default is the chart's appVersion. TAG@sha256:DIGEST pins the image.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets.
+  pullSecrets: []
+
+# Resources to load at the start (--mirror). weir may then read only these, and passes all others through. Write the
+# plural, with the group if it has one: pods, deployments.apps.
+mirror: []
+
+# While `mirror` is empty, weir may read these resources, and mirrors each when clients begin to use it.
+onDemand:
+  resources:
+    - configmaps
+    - endpoints
+    - limitranges
+    - namespaces
+    - nodes
+    - persistentvolumeclaims
+    - persistentvolumes
+    - pods
+    - replicationcontrollers
+    - resourcequotas
+    - serviceaccounts
+    - services
+    - controllerrevisions.apps
+    - daemonsets.apps
+    - deployments.apps
+    - replicasets.apps
+    - statefulsets.apps
+    - horizontalpodautoscalers.autoscaling
+    - cronjobs.batch
+    - jobs.batch
+    - endpointslices.discovery.k8s.io
+    - ingressclasses.networking.k8s.io
+    - ingresses.networking.k8s.io
+    - networkpolicies.networking.k8s.io
+    - servicecidrs.networking.k8s.io
+    - runtimeclasses.node.k8s.io
+    - poddisruptionbudgets.policy
+    - priorityclasses.scheduling.k8s.io
+    - csidrivers.storage.k8s.io
+    - csinodes.storage.k8s.io
+    - csistoragecapacities.storage.k8s.io
+    - storageclasses.storage.k8s.io
+    - volumeattachments.storage.k8s.io
+  # Added to the list above: your custom resources.
+  extraResources: []
+
+localAuthorization:
+  # Lets weir decide most reads without an access review. It may then read /flagz and all service accounts.
+  enabled: true
+  # --upstream-authorizers: auto, none, RBAC or Node,RBAC. Name them only if no webhook precedes them in the apiserver.
+  authorizers: auto
+
+ticks:
+  # Lets weir prove quiet config maps, services and endpoint slices fresh by patching an object of its own.
+  enabled: false
+
+# The pods of the topology single.
+serve:
+  replicas: 2
+  # The request. There is no CPU limit, since a throttled process delays every client's events.
+  cpu: 250m
+  # The request and the limit. weir keeps its mirrors within 80 % of it.
+  memory: 2Gi
+  # The time over which a stopping pod ends its watches (--drain).
+  drainSeconds: 30
+  extraArgs: []
+
+# The proxies of the topology sharded. The keys are those of `serve`.
+proxy:
+  replicas: 2
+  cpu: 250m
+  memory: 2Gi
+  drainSeconds: 30
+  extraArgs: []
+
+# The shard nodes of the topology sharded.
+shard:
+  count: 4
+  # Pods per shard.
+  replicas: 2
+  cpu: 250m
+  memory: 2Gi
+  extraArgs: []
+
+# Settings of all pods.
+pods:
+  # The family of the pods' addresses: IPv4 or IPv6.
+  ipFamily: IPv4
+  labels: {}
+  annotations: {}
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
+
+# The Service `weir`, to which clients connect.
+service:
+  type: ClusterIP
+  port: 443
+  # A fixed address, which is also put into the serving certificate.
+  clusterIP: ""
+  # A fixed port for the types NodePort and LoadBalancer.
+  nodePort: 0
+  annotations: {}
+
+certificates:
+  # selfSigned: Helm creates them and keeps them over upgrades. certManager: cert-manager issues and renews them.
+  # existing: you create the Secrets.
+  source: selfSigned
+  # Your own kubernetes.io/tls Secret with the serving certificate. `source` then applies to peer certificates only.
+  servingSecret: ""
+  # Further names and addresses for the serving certificate, such as those of a load balancer.
+  extraDNSNames: []
+  extraIPs: []
+  # With certManager: the issuer of the serving certificate (name, kind, group). The default is a CA of weir's own.
+  issuerRef: {}
+
+clientCertificates:
+  # A Secret that lets clients use certificates: client-ca.crt is the apiserver's client CA, and tls.crt and tls.key are
+  # a front-proxy certificate and its key. That key can act as any user.
+  secretName: ""
+
+# The ConfigMap weir-kubeconfig, with which a pod reaches weir under its own service account.
+kubeconfig:
+  # Existing namespaces that get a copy, beside weir's own.
+  namespaces: []
+  # The PEM certificates with which clients verify weir. The default is ca.crt of the serving Secret.
+  caBundle: ""
+
+networkPolicy:
+  enabled: true
+  # The peers that may connect as clients. Empty means all.
+  clientsFrom: []
+  # The peers that may reach the admin port. Empty means none.
+  metricsFrom:
+    - namespaceSelector:
+        matchLabels:
+          weir.dev/reads-metrics: "true"
+
+flowSchema:
+  # Puts weir's own requests into the apiserver's priority level `system`.
+  enabled: true
+
+priorityClass:
+  # An existing PriorityClass. By default the chart creates one with the value below, the highest that is allowed.
+  name: ""
+  value: 1000000000
+
+monitoring:
+  # A ServiceMonitor of the Prometheus operator.
+  serviceMonitor:
+    enabled: false
+    interval: 30s
+    labels: {}
+  # A PrometheusRule with files/alerts.yaml.
+  alerts:
+    enabled: false
+    labels: {}
+    # Where you publish docs/guides/runbook.md. Each alert then links to its section.
+    runbookURL: ""
+  # A ConfigMap with files/dashboard.json, for Grafana's sidecar.
+  dashboard:
+    enabled: false
+    labels:
+      grafana_dashboard: "1"
+
+namespace:
+  # Adds the Namespace, with the restricted Pod Security profile, to the output of `helm template`. `helm install` needs
+  # its namespace beforehand.
+  create: false
