@@ -1,3 +1,4 @@
+# Rendered by deploy/render.sh from deploy/chart/templates/flowschema.yaml. Do not edit.
 # Puts weir's own requests into the priority level of the kubelets, whose reads and heartbeats depend on them. Requests that
 # weir forwards, and reviews made with a caller's token, keep the caller's level.
 apiVersion: flowcontrol.apiserver.k8s.io/v1
@@ -19,11 +20,11 @@ spec:
         - kind: ServiceAccount
           serviceAccount:
             name: weir-shard
-            namespace: weir
+            namespace: "weir"
         - kind: ServiceAccount
           serviceAccount:
             name: weir-proxy
-            namespace: weir
+            namespace: "weir"
       resourceRules:
         - verbs: ["*"]
           apiGroups: ["*"]

@@ -1,9 +1,9 @@
-# Everything of weir lives in this namespace. It takes pods of the restricted profile only, and says so of a manifest
-# that would make others.
+# Rendered by deploy/render.sh from deploy/chart/templates/namespace.yaml. Do not edit.
+# Admits only pods of the restricted Pod Security profile.
 apiVersion: v1
 kind: Namespace
 metadata:
-  name: weir
+  name: "weir"
   labels:
     app.kubernetes.io/name: weir
     pod-security.kubernetes.io/enforce: restricted

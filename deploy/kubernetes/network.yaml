@@ -1,10 +1,10 @@
-# Who may connect to a shard. The certificates decide who is answered; this keeps everybody else from knocking. It needs a
-# network plugin that knows policies. Kubelets reach the pods of their own node whatever it says, so probes need no rule.
+# Rendered by deploy/render.sh from deploy/chart/templates/shards-network.yaml. Do not edit.
+# Only weir's own pods reach the peer port, where they also need a peer certificate.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: weir-shards
-  namespace: weir
+  namespace: "weir"
   labels:
     app.kubernetes.io/name: weir
     app.kubernetes.io/component: shard
@@ -15,7 +15,6 @@ spec:
       app.kubernetes.io/component: shard
   policyTypes: ["Ingress"]
   ingress:
-    # The other shards, and the proxies: the pods of weir in this namespace.
     - from:
         - podSelector:
             matchLabels:
@@ -23,7 +22,6 @@ spec:
       ports:
         - port: peer
           protocol: TCP
-    # Metrics, for whoever lives in a namespace with this label.
     - from:
         - namespaceSelector:
             matchLabels:

@@ -1,10 +1,29 @@
-# Shard 2 of 4. The files of the shards differ in this number alone. Each pod is a replica of the shard: it holds the
-# shard's part of every mirror, and may answer in the place of any other replica.
+# Rendered by deploy/render.sh from deploy/chart/templates/shards.yaml. Do not edit.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: weir-shard-2
+  namespace: "weir"
+  labels:
+    app.kubernetes.io/name: weir
+    app.kubernetes.io/component: shard
+    weir.dev/shard: "2"
+spec:
+  maxUnavailable: 1
+  # No client depends on a pod that is not ready, so it must not block the drain of a node.
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: weir
+      app.kubernetes.io/component: shard
+      weir.dev/shard: "2"
+---
+# Each pod is a replica of the shard. It holds the shard's part of every mirror.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: weir-shard-2
-  namespace: weir
+  namespace: "weir"
   labels:
     app.kubernetes.io/name: weir
     app.kubernetes.io/component: shard
@@ -12,12 +31,12 @@ metadata:
 spec:
   replicas: 2
   serviceName: weir-shards
-  # Replicas need not wait for each other: one that finds a copy takes it, and one that finds none reads upstream.
+  # Replicas need not wait for each other: a new one copies a replica, or else reads from the apiserver.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
-  # A restarted pod has another address. Before the next replica is restarted, everybody has to have found this one: the
-  # cluster's DNS may keep an old answer for 30 s, and weir resolves the name every 5 s.
+  # A restarted pod has a new address, which all peers must find before the next replica restarts. The cluster's DNS may
+  # cache a response for 30 s, and weir resolves the name every 5 s.
   minReadySeconds: 45
   selector:
     matchLabels:
@@ -34,36 +53,41 @@ spec:
       serviceAccountName: weir-shard
       automountServiceAccountToken: true
       enableServiceLinks: false
-      # Connections get 10 s to end; the rest is for a busy node.
+      priorityClassName: weir
+      # Connections get 10 s to end. The rest is for a busy node.
       terminationGracePeriodSeconds: 30
-      affinity:
-        podAntiAffinity:
-          # Two replicas on one node of the cluster would be one.
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels:
-                  app.kubernetes.io/name: weir
-                  weir.dev/shard: "2"
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: topology.kubernetes.io/zone
-                labelSelector:
-                  matchLabels:
-                    app.kubernetes.io/name: weir
-                    weir.dev/shard: "2"
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          # Replicas share a node only if there are fewer usable nodes than replicas.
+          whenUnsatisfiable: DoNotSchedule
+          nodeTaintsPolicy: Honor
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: weir
+              app.kubernetes.io/component: shard
+              weir.dev/shard: "2"
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          nodeTaintsPolicy: Honor
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: weir
+              app.kubernetes.io/component: shard
+              weir.dev/shard: "2"
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
         runAsGroup: 65532
-        # The certificates become readable by this group.
+        # Makes the mounted keys readable.
         fsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
       containers:
         - name: weir
-          image: weir:0.1.0
+          image: "weir:0.1.0"
+          imagePullPolicy: IfNotPresent
           args:
             - shard
             - --shard=2/4
@@ -92,7 +116,7 @@ spec:
               port: admin
             periodSeconds: 1
             failureThreshold: 60
-          # Alive means that the process goes on, whatever upstream does: a restart would only lose the copy.
+          # /livez does not depend on the apiserver, since a restart would only lose the mirrors.
           livenessProbe:
             httpGet:
               path: /livez
@@ -100,7 +124,6 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 3
-          # Ready means that the node can answer. Updates and evictions wait for it; the others don't ask.
           readinessProbe:
             httpGet:
               path: /readyz
@@ -108,12 +131,11 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2
-          # A node keeps its share of what is mirrored, and up to ten minutes of changes. There is no limit of CPU: a node
-          # that is throttled falls silent, and is left as if it hung.
+          # weir fills memory up to its limit, so all of it is reserved. A CPU limit would delay events and heartbeats.
           resources:
             requests:
               cpu: 250m
-              memory: 512Mi
+              memory: 2Gi
             limits:
               memory: 2Gi
           securityContext:
@@ -121,32 +143,13 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: ["ALL"]
+          # Without subPath, so that renewed certificates reach the pod, where weir reloads them.
           volumeMounts:
             - name: peer
               mountPath: /etc/weir/peer
               readOnly: true
       volumes:
-        # Mounted whole, not by subPath: so that renewed certificates come into the pod, where weir reads them again.
         - name: peer
           secret:
-            secretName: weir-shard-2-tls
+            secretName: "weir-shard-2-tls"
             defaultMode: 0440
----
-# A drain takes one replica of the shard at a time. One that is not ready may always go: nobody relies on it.
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: weir-shard-2
-  namespace: weir
-  labels:
-    app.kubernetes.io/name: weir
-    app.kubernetes.io/component: shard
-    weir.dev/shard: "2"
-spec:
-  maxUnavailable: 1
-  unhealthyPodEvictionPolicy: AlwaysAllow
-  selector:
-    matchLabels:
-      app.kubernetes.io/name: weir
-      app.kubernetes.io/component: shard
-      weir.dev/shard: "2"

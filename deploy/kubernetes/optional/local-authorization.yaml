@@ -1,5 +1,5 @@
-# Lets the proxies decide most reads without an access review. They also use the RBAC objects that the role
-# weir-proxy may read. `weir rbac --local-authorization` prints the same role, and a test compares them.
+# Rendered by deploy/render.sh from deploy/chart/templates/local-authorization.yaml. Do not edit.
+# Lets weir decide most reads without an access review, from the RBAC objects that the role weir-proxy may read.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -30,4 +30,4 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: weir-proxy
-    namespace: weir
+    namespace: "weir"

@@ -1,8 +1,15 @@
-# Ticks (--tick=weir): one object of each kind whose quiet mirrors are to be proved fresh by writing to it, and the right to
-# write these objects and no others. weir creates none of them; what is not here has no ticks. A kind is added with an object
-# named weir-tick that does nothing, and its resource in the ClusterRole, which is bound in one namespace only.
-# Every client that watches the kind, in this namespace or in
-# all, is sent the writes: at most five a second for each mirror, and only while a request waits for one.
+# Rendered by deploy/render.sh from deploy/chart/templates/ticks.yaml. Do not edit.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: weir-tick
+  namespace: "weir"
+  labels:
+    app.kubernetes.io/name: weir
+    app.kubernetes.io/component: shard
+---
+# Lets weir patch the objects named weir-tick in its own namespace, and nothing else. For ticks of another resource, add
+# such an object, and the resource to this role.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -24,7 +31,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: weir-tick
-  namespace: weir
+  namespace: "weir"
   labels:
     app.kubernetes.io/name: weir
     app.kubernetes.io/component: shard
@@ -35,35 +42,26 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: weir-shard
-    namespace: weir
+    namespace: "weir"
 ---
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: weir-tick
-  namespace: weir
-  labels:
-    app.kubernetes.io/name: weir
-    app.kubernetes.io/component: shard
----
-# Without a selector and an address nothing is led to it.
+# It has no selector and no address, so it carries no traffic.
 apiVersion: v1
 kind: Service
 metadata:
   name: weir-tick
-  namespace: weir
+  namespace: "weir"
   labels:
     app.kubernetes.io/name: weir
     app.kubernetes.io/component: shard
 spec:
   clusterIP: None
 ---
-# Of no Service, and without endpoints.
+# It belongs to no Service.
 apiVersion: discovery.k8s.io/v1
 kind: EndpointSlice
 metadata:
   name: weir-tick
-  namespace: weir
+  namespace: "weir"
   labels:
     app.kubernetes.io/name: weir
     app.kubernetes.io/component: shard

@@ -1,18 +1,35 @@
-# The proxies. All are alike and none has anything that another lacks, so any number will do.
+# Rendered by deploy/render.sh from deploy/chart/templates/deployment.yaml. Do not edit.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: weir-proxy
+  namespace: "weir"
+  labels:
+    app.kubernetes.io/name: weir
+    app.kubernetes.io/component: proxy
+spec:
+  maxUnavailable: 1
+  # No client depends on a pod that is not ready, so it must not block the drain of a node.
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: weir
+      app.kubernetes.io/component: proxy
+---
 apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: weir-proxy
-  namespace: weir
+  namespace: "weir"
   labels:
     app.kubernetes.io/name: weir
     app.kubernetes.io/component: proxy
 spec:
   replicas: 2
+  # A new pod is ready before an old one stops. It may share a node with an old one, so the update needs no spare node.
   strategy:
     type: RollingUpdate
     rollingUpdate:
-      # A new proxy is there before an old one goes.
       maxUnavailable: 0
       maxSurge: 1
   selector:
@@ -28,48 +45,54 @@ spec:
       serviceAccountName: weir-proxy
       automountServiceAccountToken: true
       enableServiceLinks: false
-      # Clients get --drain to leave, one after the other; the rest is for connections that end then, and for a busy node.
+      priorityClassName: weir
+      # The preStop hook, --drain, and time for the last connections to end.
       terminationGracePeriodSeconds: 60
-      affinity:
-        podAntiAffinity:
-          # Two on one node of the cluster would go together.
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels:
-                  app.kubernetes.io/name: weir
-                  app.kubernetes.io/component: proxy
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: topology.kubernetes.io/zone
-                labelSelector:
-                  matchLabels:
-                    app.kubernetes.io/name: weir
-                    app.kubernetes.io/component: proxy
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          nodeTaintsPolicy: Honor
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: weir
+              app.kubernetes.io/component: proxy
+          # The pods that a rollout is about to remove do not count.
+          matchLabelKeys: ["pod-template-hash"]
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          nodeTaintsPolicy: Honor
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: weir
+              app.kubernetes.io/component: proxy
+          # The pods that a rollout is about to remove do not count.
+          matchLabelKeys: ["pod-template-hash"]
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
         runAsGroup: 65532
-        # The certificates become readable by this group.
+        # Makes the mounted keys readable.
         fsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
       containers:
         - name: weir
-          image: weir:0.1.0
+          image: "weir:0.1.0"
+          imagePullPolicy: IfNotPresent
           args:
             - proxy
             - --listen=0.0.0.0:6443
             - --tls-cert-file=/etc/weir/serving/tls.crt
             - --tls-private-key-file=/etc/weir/serving/tls.key
+            - --drain=30s
             - --nodes-dns=weir-shards.weir.svc:7443
             - --shards=4
             - --peer-ca=/etc/weir/peer/ca.crt
             - --peer-cert=/etc/weir/peer/tls.crt
             - --peer-key=/etc/weir/peer/tls.key
             - --admin=0.0.0.0:9090
-            - --drain=30s
             - --in-cluster
           ports:
             - name: https
@@ -82,7 +105,7 @@ spec:
               port: admin
             periodSeconds: 1
             failureThreshold: 60
-          # Alive means that the process goes on, whatever upstream does.
+          # /livez does not depend on the apiserver, since a restart would only lose the mirrors.
           livenessProbe:
             httpGet:
               path: /livez
@@ -90,7 +113,6 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 3
-          # Ready means that it takes clients: one that drains says no, and the Service leads nobody there any more.
           readinessProbe:
             httpGet:
               path: /readyz
@@ -98,12 +120,16 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2
-          # Connections, some 40 KiB each, and what open watches have yet to be sent. There is no limit of CPU: a proxy that is
-          # throttled delays every client's events.
+          # Keeps serving until the nodes have removed the pod from the Service.
+          lifecycle:
+            preStop:
+              sleep:
+                seconds: 5
+          # weir fills memory up to its limit, so all of it is reserved. A CPU limit would delay events and heartbeats.
           resources:
             requests:
               cpu: 250m
-              memory: 256Mi
+              memory: 2Gi
             limits:
               memory: 2Gi
           securityContext:
@@ -111,6 +137,7 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: ["ALL"]
+          # Without subPath, so that renewed certificates reach the pod, where weir reloads them.
           volumeMounts:
             - name: peer
               mountPath: /etc/weir/peer
@@ -119,29 +146,11 @@ spec:
               mountPath: /etc/weir/serving
               readOnly: true
       volumes:
-        # Mounted whole, not by subPath: so that renewed certificates come into the pod, where weir reads them again.
         - name: peer
           secret:
-            secretName: weir-proxy-tls
+            secretName: "weir-proxy-tls"
             defaultMode: 0440
         - name: serving
           secret:
-            secretName: weir-serving-tls
+            secretName: "weir-serving-tls"
             defaultMode: 0440
----
-# A drain takes one proxy at a time. One that is not ready may always go: nobody is led there.
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: weir-proxy
-  namespace: weir
-  labels:
-    app.kubernetes.io/name: weir
-    app.kubernetes.io/component: proxy
-spec:
-  maxUnavailable: 1
-  unhealthyPodEvictionPolicy: AlwaysAllow
-  selector:
-    matchLabels:
-      app.kubernetes.io/name: weir
-      app.kubernetes.io/component: proxy

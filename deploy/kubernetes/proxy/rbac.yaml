@@ -1,16 +1,16 @@
-# The proxies' own identity. They ask about callers with the callers' own tokens, and have collections from the shards: nothing
-# here reads an object but those that tell of resources and those that give rights. `weir rbac` prints the same role, and a test compares them.
+# Rendered by deploy/render.sh from deploy/chart/templates/rbac-server.yaml. Do not edit.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: weir-proxy
-  namespace: weir
+  namespace: "weir"
   labels:
     app.kubernetes.io/name: weir
     app.kubernetes.io/component: proxy
-# The pods ask for the token themselves.
+# weir's pods ask for the token themselves, so no other pod gets it by accident.
 automountServiceAccountToken: false
 ---
+# What weir needs in order to serve clients. Callers with tokens are reviewed with their own tokens.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -19,23 +19,22 @@ metadata:
     app.kubernetes.io/name: weir
     app.kubernetes.io/component: proxy
 rules:
-  # Discovery: the preferred version of a group, the kind of a resource, whether it can be watched.
+  # Discovery: the versions of a group, the kind of a resource, and whether it can be watched.
   - nonResourceURLs: ["/api/v1", "/apis/*"]
     verbs: ["get"]
-  # Whether a group is served by an aggregated API server, whose revisions are not the cluster's own: it is not mirrored.
+  # Detects the groups of aggregated API servers, which are not mirrored.
   - apiGroups: ["apiregistration.k8s.io"]
     resources: ["apiservices"]
     verbs: ["get"]
-  # By which fields a custom resource can be selected.
+  # The selectable fields of custom resources.
   - apiGroups: ["apiextensions.k8s.io"]
     resources: ["customresourcedefinitions"]
     verbs: ["get"]
-  # Whether users with certificates may read what they ask for. Take it out where all clients have tokens, or where the
-  # proxies have no front-proxy certificate.
+  # Authorizes users with client certificates.
   - apiGroups: ["authorization.k8s.io"]
     resources: ["subjectaccessreviews"]
     verbs: ["create"]
-  # Whose rights have changed: their open watches are asked about at once. Without it, in their turn.
+  # Reauthorizes open watches as soon as RBAC changes, and is the input of local authorization.
   - apiGroups: ["rbac.authorization.k8s.io"]
     resources: ["roles", "rolebindings", "clusterroles", "clusterrolebindings"]
     verbs: ["list", "watch"]
@@ -54,4 +53,4 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: weir-proxy
-    namespace: weir
+    namespace: "weir"

@@ -1,27 +1,9 @@
-# Where clients connect: https://weir.weir.svc. A connection stays with one proxy, as it would with one kube-apiserver.
-apiVersion: v1
-kind: Service
-metadata:
-  name: weir
-  namespace: weir
-  labels:
-    app.kubernetes.io/name: weir
-    app.kubernetes.io/component: proxy
-spec:
-  selector:
-    app.kubernetes.io/name: weir
-    app.kubernetes.io/component: proxy
-  ports:
-    - name: https
-      port: 443
-      targetPort: https
----
-# Clients may be anywhere, as those of kube-apiserver; what they may do, upstream decides.
+# Rendered by deploy/render.sh from deploy/chart/templates/service.yaml. Do not edit.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: weir-proxies
-  namespace: weir
+  namespace: "weir"
   labels:
     app.kubernetes.io/name: weir
     app.kubernetes.io/component: proxy
@@ -35,7 +17,6 @@ spec:
     - ports:
         - port: https
           protocol: TCP
-    # Metrics, for whoever lives in a namespace with this label.
     - from:
         - namespaceSelector:
             matchLabels:
@@ -43,3 +24,22 @@ spec:
       ports:
         - port: admin
           protocol: TCP
+---
+# Clients connect to https://weir.weir.svc.
+apiVersion: v1
+kind: Service
+metadata:
+  name: weir
+  namespace: "weir"
+  labels:
+    app.kubernetes.io/name: weir
+    app.kubernetes.io/component: proxy
+spec:
+  type: ClusterIP
+  selector:
+    app.kubernetes.io/name: weir
+    app.kubernetes.io/component: proxy
+  ports:
+    - name: https
+      port: 443
+      targetPort: https

@@ -1,36 +1,47 @@
-// Package deploy tests the deploy/ directory. It inspects the manifests, dry-runs them on a real
-// kube-apiserver, follows the README, and runs weir with the manifests' arguments. The tests stand in for the
-// kubelet, so container settings (user, file system) are only checked statically.
+// Package deploy tests the deploy/ directory: the chart, and the plain manifests that are rendered from it. It inspects
+// their objects, installs them on a real kube-apiserver, and runs weir with their arguments, Secrets and roles. The
+// package pods stands in for the kubelet, so container settings (user, file system) are only checked statically.
+// helm and promtool must be on PATH.
 package deploy
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/manual"
 )
 
-// plane is the run's control plane, and a directory that looks like a checkout with kubectl and weir
-// installed.
+// namespace is the namespace of the plain manifests. Tests install the chart into others.
+const namespace = "weir"
+
+// patience bounds every wait, on a machine that may be very busy.
+const patience = 90 * time.Second
+
+// plane is the run's control plane, and an administrator's shell in a checkout.
 type plane struct {
 	*cluster.Cluster
-	root string // the working directory of the README's commands
+	shell *manual.Shell
 }
 
-// Each installation step runs once, after the preceding steps, in the first test that needs it.
+// Each step of the plain manifests' READMEs runs once, after the preceding ones, in the first test that needs it.
 var (
 	started             = sync.OnceValues(startPlane)
-	namespaceCreated    = after(started, 0)          // the namespace exists
-	certificatesCreated = after(namespaceCreated, 1) // the certificates exist
-	installed           = after(certificatesCreated, 2)
+	namespaceCreated    = after(started, shardsPage, 0)
+	certificatesCreated = after(namespaceCreated, shardsPage, 1)
+	shardsInstalled     = after(certificatesCreated, shardsPage, 2)
+	installed           = after(shardsInstalled, proxiesPage, 0)
+)
+
+const (
+	shardsPage  = "deploy/kubernetes/README.md"
+	proxiesPage = "deploy/kubernetes/proxy/README.md"
 )
 
 // running is the control plane for TestMain to stop.
@@ -44,105 +55,78 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// startPlane starts the apiservers without weir and creates the files that the README's commands expect.
+// startPlane starts an apiserver without weir, and creates the files that the READMEs' commands expect.
 func startPlane() (*plane, error) {
-	ctx := context.Background()
-	c, err := cluster.Start(ctx, cluster.Options{Plain: true})
+	c, err := cluster.Start(context.Background(), cluster.Options{NoWeir: true, SingleAPIServer: true})
 	if err != nil {
 		return nil, err
 	}
 	running = c
-	p := &plane{c, filepath.Join(c.Dir, "root")}
-	root, err := checkout()
-	if err != nil {
-		return nil, err
-	}
 	kubeconfig, err := c.WriteKubeconfig("admin", c.B.Direct(), cluster.AdminToken)
 	if err != nil {
 		return nil, err
 	}
-	bin := filepath.Join(p.root, "bin")
-	if err := os.MkdirAll(bin, 0o700); err != nil {
+	shell, err := manual.NewShell(c, filepath.Join(c.Dir, "home"), kubeconfig)
+	if err != nil {
 		return nil, err
 	}
-	return p, errors.Join(
-		os.Symlink(c.Kubectl(ctx, kubeconfig).Path, filepath.Join(bin, "kubectl")),
-		os.Symlink(cluster.WeirBinary(), filepath.Join(bin, "weir")),
-		os.Symlink(filepath.Join(root, "deploy"), filepath.Join(p.root, "deploy")),
-		os.Symlink(kubeconfig, filepath.Join(p.root, "config")),
-	)
+	// The apiserver's own certificate is for 127.0.0.1, so it can serve as weir's.
+	out, err := shell.Run("ln -s ../pki/server.crt serving.crt; ln -s ../pki/server.key serving.key; ln -s .kube/config config")
+	if err != nil {
+		return nil, fmt.Errorf("%w\n%s", err, out)
+	}
+	return &plane{c, shell}, nil
 }
 
-// after returns a function that runs one README step, once, after the preceding ones.
-func after(before func() (*plane, error), step int) func() (*plane, error) {
+// after returns a function that runs one shell block of a page, once, after the preceding steps.
+func after(before func() (*plane, error), page string, block int) func() (*plane, error) {
 	return sync.OnceValues(func() (*plane, error) {
 		p, err := before()
 		if err != nil {
 			return nil, err
 		}
-		steps, err := readSteps()
-		if err != nil {
-			return nil, err
+		blocks, err := manual.Blocks(page)
+		if err != nil || block >= len(blocks) {
+			return nil, fmt.Errorf("%s has no block %d: %v", page, block, err)
 		}
-		if out, err := p.command("sh", "-euc", steps[step]).CombinedOutput(); err != nil {
-			return nil, fmt.Errorf("%w\n%s\n%s", err, steps[step], out)
+		if out, err := p.shell.Run(blocks[block].Script); err != nil {
+			return nil, fmt.Errorf("%s: %w\n%s", blocks[block], err, out)
 		}
 		return p, nil
 	})
 }
 
-// readSteps are the commands of the README that install everything, in order.
-func readSteps() ([]string, error) {
-	root, err := checkout()
-	if err != nil {
-		return nil, err
-	}
-	text, err := os.ReadFile(filepath.Join(root, "deploy/kubernetes/README.md"))
-	if err != nil {
-		return nil, err
-	}
-	var steps []string
-	for _, block := range regexp.MustCompile("(?ms)^```sh\n(.*?)^```$").FindAllSubmatch(text, -1) {
-		steps = append(steps, string(block[1]))
-	}
-	if len(steps) != 3 {
-		return nil, fmt.Errorf("the README has %d steps, not 3", len(steps))
-	}
-	return steps, nil
-}
-
-// command returns a command with the working directory and environment of a user who follows the README.
-func (p *plane) command(name string, args ...string) *exec.Cmd {
-	command := exec.Command(filepath.Join(p.root, "bin", name), args...)
-	if name == "sh" {
-		command = exec.Command(name, args...)
-	}
-	command.Dir = p.root
-	command.Env = []string{
-		"PATH=" + filepath.Join(p.root, "bin") + ":/usr/bin:/bin",
-		"HOME=" + p.Dir,
-		"KUBECONFIG=" + filepath.Join(p.root, "config"),
-	}
-	return command
-}
-
-// certs is where the README's commands write the certificates.
-func (p *plane) certs() string { return filepath.Join(p.root, "certs") }
-
-// kubectl runs the real kubectl with input on stdin and returns its combined output.
-func (p *plane) kubectl(input string, args ...string) (string, error) {
-	command := p.command("kubectl", args...)
+// run runs a program in the shell with input on stdin, and returns its combined output.
+func (p *plane) run(input, program string, args ...string) (string, error) {
+	command := p.shell.Command(program, args...)
 	command.Stdin = strings.NewReader(input)
 	out, err := command.CombinedOutput()
 	return string(out), err
 }
 
-// requireStep returns the control plane once the installation step has run.
-func requireStep(t *testing.T, step func() (*plane, error)) *plane {
+// mustRun is like run, but fails the test if the program does.
+func (p *plane) mustRun(t *testing.T, input, program string, args ...string) string {
 	t.Helper()
-	p, err := step()
+	out, err := p.run(input, program, args...)
 	if err != nil {
-		t.Fatal(err)
+		t.Fatalf("%s %q: %v\n%s", program, args, err, out)
 	}
-	return p
+	return out
+}
+
+// must returns a function that yields value, or fails the test if err is set.
+func must[T any](value T, err error) func(*testing.T) T {
+	return func(t *testing.T) T {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return value
+	}
+}
+
+// inCheckout returns the absolute path of a file of the repository.
+func inCheckout(t *testing.T, path string) string {
+	t.Helper()
+	return filepath.Join(must(manual.Checkout())(t), path)
 }

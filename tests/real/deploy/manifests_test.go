@@ -1,137 +1,176 @@
-// Parsing the manifests.
+// Rendering and parsing manifests.
 
 package deploy
 
 import (
-	"bytes"
+	"bufio"
+	"errors"
 	"fmt"
+	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync"
+	"testing"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
-	flowcontrolv1 "k8s.io/api/flowcontrol/v1"
-	networkingv1 "k8s.io/api/networking/v1"
-	policyv1 "k8s.io/api/policy/v1"
-	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/serializer"
+	utilyaml "k8s.io/apimachinery/pkg/util/yaml"
+	"k8s.io/client-go/kubernetes/scheme"
 	"sigs.k8s.io/yaml"
-
-	"weir.dev/tests/real/cluster"
 )
 
-// manifests is all of deploy/kubernetes, by kind.
+const chartDir = "deploy/chart"
+
+// manifests is a YAML stream and its objects. Those of custom resources are unstructured.
 type manifests struct {
-	namespaces []corev1.Namespace
-	accounts   []corev1.ServiceAccount
-	services   []corev1.Service
-	roles      []rbacv1.ClusterRole
-	bindings   []rbacv1.ClusterRoleBinding
-	networks   []networkingv1.NetworkPolicy
-	sets       []appsv1.StatefulSet
-	budgets    []policyv1.PodDisruptionBudget
-	schemas    []flowcontrolv1.FlowSchema
-
-	files map[string]string // raw text, by file name
+	text    string
+	objects []metav1.Object
 }
 
-// manifestsOnce caches the manifests. Callers must not modify the result.
-var manifestsOnce = sync.OnceValues(readManifests)
+var strictDecoder = serializer.NewCodecFactory(scheme.Scheme, serializer.EnableStrict).UniversalDeserializer()
 
-// checkout returns the repository root.
-func checkout() (string, error) {
-	root, err := cluster.Root()
-	return filepath.Join(root, "../.."), err
-}
-
-func readManifests() (*manifests, error) {
-	root, err := checkout()
-	if err != nil {
-		return nil, err
-	}
-	paths, err := filepath.Glob(filepath.Join(root, "deploy/kubernetes/*.yaml"))
-	if err != nil {
-		return nil, err
-	}
-	m := &manifests{files: map[string]string{}}
-	for _, path := range paths {
-		content, err := os.ReadFile(path)
+// parse decodes a YAML stream. Unknown and repeated fields are errors.
+func parse(t *testing.T, text string) manifests {
+	t.Helper()
+	m := manifests{text: text}
+	documents := utilyaml.NewYAMLReader(bufio.NewReader(strings.NewReader(text)))
+	for {
+		document, err := documents.Read()
+		if errors.Is(err, io.EOF) {
+			return m
+		}
+		var fields map[string]any
+		if err := errors.Join(err, yaml.UnmarshalStrict(document, &fields)); err != nil {
+			t.Fatalf("%v\n%s", err, document)
+		}
+		if len(fields) == 0 {
+			continue
+		}
+		object, _, err := strictDecoder.Decode(document, nil, nil)
+		if runtime.IsNotRegisteredError(err) {
+			object, err = &unstructured.Unstructured{Object: fields}, nil
+		}
 		if err != nil {
-			return nil, err
+			t.Fatalf("%v\n%s", err, document)
 		}
-		name := filepath.Base(path)
-		m.files[name] = string(content)
-		for number, document := range bytes.Split(content, []byte("\n---\n")) {
-			if err := m.add(document); err != nil {
-				return nil, fmt.Errorf("%s, object %d: %w", name, number, err)
-			}
-		}
+		m.objects = append(m.objects, object.(metav1.Object))
 	}
-	return m, nil
 }
 
-// add decodes one object. Unknown fields and unexpected kinds are errors.
-func (m *manifests) add(document []byte) error {
-	var is metav1.TypeMeta
-	if err := yaml.Unmarshal(document, &is); err != nil {
-		return err
+// plain returns the plain manifests, with the optional ones.
+func plain(t *testing.T) manifests {
+	t.Helper()
+	var texts []string
+	for _, pattern := range []string{"*.yaml", "*/*.yaml"} {
+		for _, path := range must(filepath.Glob(inCheckout(t, "deploy/kubernetes/"+pattern)))(t) {
+			texts = append(texts, string(must(os.ReadFile(path))(t)))
+		}
 	}
-	switch is.APIVersion + " " + is.Kind {
-	case "v1 Namespace":
-		return decodeAppend(&m.namespaces, document)
-	case "v1 ServiceAccount":
-		return decodeAppend(&m.accounts, document)
-	case "v1 Service":
-		return decodeAppend(&m.services, document)
-	case "rbac.authorization.k8s.io/v1 ClusterRole":
-		return decodeAppend(&m.roles, document)
-	case "rbac.authorization.k8s.io/v1 ClusterRoleBinding":
-		return decodeAppend(&m.bindings, document)
-	case "networking.k8s.io/v1 NetworkPolicy":
-		return decodeAppend(&m.networks, document)
-	case "apps/v1 StatefulSet":
-		return decodeAppend(&m.sets, document)
-	case "policy/v1 PodDisruptionBudget":
-		return decodeAppend(&m.budgets, document)
-	case "flowcontrol.apiserver.k8s.io/v1 FlowSchema":
-		return decodeAppend(&m.schemas, document)
-	}
-	return fmt.Errorf("unexpected %s %s", is.APIVersion, is.Kind)
+	return parse(t, strings.Join(texts, "---\n"))
 }
 
-func decodeAppend[T any](list *[]T, document []byte) error {
-	var object T
-	if err := yaml.UnmarshalStrict(document, &object); err != nil {
-		return err
+// template runs `helm template` for a release in the namespace, and returns its stdout, or its stderr as the error.
+func template(t *testing.T, namespace string, args ...string) (string, error) {
+	t.Helper()
+	args = append([]string{"template", "weir", inCheckout(t, chartDir), "--namespace", namespace, "--kube-version", "1.31.0"}, args...)
+	out, err := exec.Command("helm", args...).Output()
+	if exit, is := errors.AsType[*exec.ExitError](err); is {
+		err = errors.New(string(exit.Stderr))
 	}
-	*list = append(*list, object)
+	return string(out), err
+}
+
+// render returns the objects of a release in the namespace.
+func render(t *testing.T, namespace string, args ...string) manifests {
+	t.Helper()
+	return parse(t, must(template(t, namespace, args...))(t))
+}
+
+// all returns the objects of one type.
+func all[T any](m manifests) []*T {
+	var found []*T
+	for _, object := range m.objects {
+		if typed, is := any(object).(*T); is {
+			found = append(found, typed)
+		}
+	}
+	return found
+}
+
+// named returns the first object of a type with the name, which must exist.
+func named[T any](t *testing.T, m manifests, name string) *T {
+	t.Helper()
+	for _, object := range m.objects {
+		if typed, is := any(object).(*T); is && object.GetName() == name {
+			return typed
+		}
+	}
+	t.Fatalf("there is no %T %s", new(T), name)
 	return nil
 }
 
-// flag returns the value of a container's `--name=value` argument, which must occur exactly once.
-func flag(container corev1.Container, name string) (string, error) {
-	var values []string
-	for _, argument := range container.Args {
-		if value, is := strings.CutPrefix(argument, "--"+name+"="); is {
-			values = append(values, value)
+// custom returns the objects of a custom resource, by name.
+func custom(m manifests, kind string) map[string]*unstructured.Unstructured {
+	found := map[string]*unstructured.Unstructured{}
+	for _, object := range all[unstructured.Unstructured](m) {
+		if object.GetKind() == kind {
+			found[object.GetName()] = object
 		}
 	}
-	if len(values) != 1 {
-		return "", fmt.Errorf("%s: --%s occurs %d times", container.Name, name, len(values))
-	}
-	return values[0], nil
+	return found
 }
 
-// shardAssignment parses the shard index and count from a StatefulSet's --shard argument.
-func shardAssignment(set *appsv1.StatefulSet) (index, count int, err error) {
-	text, err := flag(set.Spec.Template.Spec.Containers[0], "shard")
-	if err != nil {
-		return 0, 0, err
+// workload is a Deployment or a StatefulSet.
+type workload struct {
+	metav1.ObjectMeta
+	replicas int32
+	selector *metav1.LabelSelector
+	template corev1.PodTemplateSpec
+}
+
+// workloads returns the StatefulSets, and then the Deployment.
+func (m manifests) workloads(t *testing.T) []workload {
+	t.Helper()
+	var found []workload
+	for _, set := range all[appsv1.StatefulSet](m) {
+		found = append(found, workload{set.ObjectMeta, *set.Spec.Replicas, set.Spec.Selector, set.Spec.Template})
 	}
-	_, err = fmt.Sscanf(text, "%d/%d", &index, &count)
-	return index, count, err
+	server := m.server(t)
+	return append(found, workload{server.ObjectMeta, *server.Spec.Replicas, server.Spec.Selector, server.Spec.Template})
+}
+
+// server returns the Deployment that serves clients.
+func (m manifests) server(t *testing.T) *appsv1.Deployment {
+	t.Helper()
+	deployments := all[appsv1.Deployment](m)
+	if len(deployments) != 1 {
+		t.Fatalf("there are %d Deployments", len(deployments))
+	}
+	return deployments[0]
+}
+
+func (w workload) container() corev1.Container { return w.template.Spec.Containers[0] }
+
+func (w workload) isShard() bool { return w.container().Args[0] == "shard" }
+
+// userName returns the user name of a service account.
+func userName(namespace, account string) string {
+	return fmt.Sprintf("system:serviceaccount:%s:%s", namespace, account)
+}
+
+// flag returns the value of the argument `--name=value`, or "".
+func flag(args []string, name string) string {
+	for _, argument := range args {
+		if value, is := strings.CutPrefix(argument, "--"+name+"="); is {
+			return value
+		}
+	}
+	return ""
 }
 
 // resolvePort resolves a container port by name or number. It returns 0 if there is none.

@@ -1,372 +1,261 @@
-// Static checks of the manifests.
+// Static checks of how the objects of an installation fit together.
 
 package deploy
 
 import (
 	"fmt"
+	"maps"
 	"net"
-	"path"
-	"regexp"
 	"slices"
 	"testing"
+	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	policyv1 "k8s.io/api/policy/v1"
+	schedulingv1 "k8s.io/api/scheduling/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-const namespace = "weir"
+// TestInstallationsAreCoherent runs each check on the plain manifests, which are sharded, and on the chart's default.
+func TestInstallationsAreCoherent(t *testing.T) {
+	checks := map[string]func(*testing.T, manifests){
+		"selectors": checkSelectors, "budgets": checkBudgets, "rollout": checkRollout, "probes": checkProbes,
+		"resources": checkResources, "confinement": checkConfinement, "network": checkNetworkPolicies,
+		"service": checkService, "image": checkImage,
+	}
+	for installation, m := range map[string]manifests{"plain": plain(t), "default": render(t, namespace)} {
+		for name, check := range checks {
+			t.Run(installation+"/"+name, func(t *testing.T) { check(t, m) })
+		}
+	}
+}
 
-func loadManifests(t *testing.T) *manifests {
+// selected returns the names of the workloads whose pods match the selector.
+func selected(t *testing.T, m manifests, selector *metav1.LabelSelector) []string {
 	t.Helper()
-	m, err := manifestsOnce()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, set := range m.sets {
-		if len(set.Spec.Template.Spec.Containers) != 1 {
-			t.Fatalf("%s has %d containers", set.Name, len(set.Spec.Template.Spec.Containers))
-		}
-	}
-	return m
-}
-
-// must returns a function that yields value, or fails the test if err is set.
-func must[T any](value T, err error) func(*testing.T) T {
-	return func(t *testing.T) T {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return value
-	}
-}
-
-func TestEveryShardHasOneStatefulSet(t *testing.T) {
-	m := loadManifests(t)
-	var found []int
-	for _, set := range m.sets {
-		index, count, err := shardAssignment(&set)
-		if err != nil {
-			t.Fatal(err)
-		}
-		found = append(found, index)
-		if count != len(m.sets) {
-			t.Errorf("%s is one of %d shards, and there are %d sets", set.Name, count, len(m.sets))
-		}
-		if shards := must(flag(set.Spec.Template.Spec.Containers[0], "shards"))(t); shards != fmt.Sprint(count) {
-			t.Errorf("%s: --shards=%s and --shard of %d", set.Name, shards, count)
-		}
-		if set.Name != fmt.Sprintf("weir-shard-%d", index) {
-			t.Errorf("%s has shard %d", set.Name, index)
-		}
-		if set.Spec.Replicas == nil || *set.Spec.Replicas != 2 {
-			t.Errorf("%s must have two replicas", set.Name)
-		}
-		if set.Spec.PodManagementPolicy != appsv1.ParallelPodManagement {
-			t.Errorf("%s must use the Parallel pod management policy", set.Name)
-		}
-	}
-	slices.Sort(found)
-	if !slices.Equal(found, []int{0, 1, 2, 3}) {
-		t.Errorf("StatefulSets exist for shards %v", found)
-	}
-}
-
-// TestShardManifestsDifferOnlyInIndex catches a change made to only some of the shard manifests.
-func TestShardManifestsDifferOnlyInIndex(t *testing.T) {
-	m := loadManifests(t)
-	number := regexp.MustCompile(`(Shard |shard-|"|--shard=)(\d+)`)
-	var first string
-	for index := range m.sets {
-		text, is := m.files[fmt.Sprintf("shard-%d.yaml", index)]
-		if !is {
-			t.Fatalf("no file for shard %d", index)
-		}
-		for _, hit := range number.FindAllStringSubmatch(text, -1) {
-			if hit[2] != fmt.Sprint(index) {
-				t.Errorf("shard-%d.yaml contains %q", index, hit[0])
-			}
-		}
-		text = number.ReplaceAllString(text, "${1}N")
-		if index == 0 {
-			first = text
-		} else if text != first {
-			t.Errorf("shard-%d.yaml differs from shard-0.yaml", index)
-		}
-	}
-}
-
-// selectedSets returns the names of the StatefulSets whose pods match the selector.
-func selectedSets(t *testing.T, m *manifests, selector *metav1.LabelSelector) []string {
-	t.Helper()
-	parsed, err := metav1.LabelSelectorAsSelector(selector)
-	if err != nil {
-		t.Fatal(err)
-	}
+	parsed := must(metav1.LabelSelectorAsSelector(selector))(t)
 	if parsed.Empty() {
 		t.Fatal("a selector matches everything")
 	}
-	names := []string{}
-	for _, set := range m.sets {
-		if parsed.Matches(labels.Set(set.Spec.Template.Labels)) {
-			names = append(names, set.Name)
+	var names []string
+	for _, w := range m.workloads(t) {
+		if parsed.Matches(labels.Set(w.template.Labels)) {
+			names = append(names, w.Name)
 		}
 	}
 	return names
 }
 
-func TestSelectorsMatchTheIntendedPods(t *testing.T) {
-	m := loadManifests(t)
-	var all, budgeted []string
-	for _, set := range m.sets {
-		all = append(all, set.Name)
-		if got := selectedSets(t, m, set.Spec.Selector); !slices.Equal(got, []string{set.Name}) {
-			t.Errorf("the selector of %s matches the pods of %v", set.Name, got)
+func checkSelectors(t *testing.T, m manifests) {
+	for _, w := range m.workloads(t) {
+		selectors := map[string]*metav1.LabelSelector{"the selector": w.selector}
+		for _, spread := range w.template.Spec.TopologySpreadConstraints {
+			selectors[spread.TopologyKey] = spread.LabelSelector
 		}
-		affinity := set.Spec.Template.Spec.Affinity.PodAntiAffinity
-		apart := affinity.RequiredDuringSchedulingIgnoredDuringExecution
-		if len(apart) != 1 || apart[0].TopologyKey != corev1.LabelHostname {
-			t.Fatalf("%s: replicas may share a node", set.Name)
-		}
-		terms := []corev1.PodAffinityTerm{apart[0]}
-		for _, term := range affinity.PreferredDuringSchedulingIgnoredDuringExecution {
-			terms = append(terms, term.PodAffinityTerm)
-		}
-		for _, term := range terms {
-			if got := selectedSets(t, m, term.LabelSelector); !slices.Equal(got, []string{set.Name}) {
-				t.Errorf("%s has anti-affinity to the pods of %v", set.Name, got)
+		for _, name := range []string{"the selector", corev1.LabelHostname, corev1.LabelTopologyZone} {
+			if got := selected(t, m, selectors[name]); !slices.Equal(got, []string{w.Name}) {
+				t.Errorf("%s: %s matches the pods of %v", w.Name, name, got)
 			}
 		}
 	}
-	for _, budget := range m.budgets {
-		got := selectedSets(t, m, budget.Spec.Selector)
-		if !slices.Equal(got, []string{budget.Name}) {
-			t.Errorf("PodDisruptionBudget %s selects the pods of %v", budget.Name, got)
+}
+
+func checkBudgets(t *testing.T, m manifests) {
+	for _, w := range m.workloads(t) {
+		budget := named[policyv1.PodDisruptionBudget](t, m, w.Name).Spec
+		if got := selected(t, m, budget.Selector); !slices.Equal(got, []string{w.Name}) {
+			t.Errorf("the budget of %s selects the pods of %v", w.Name, got)
 		}
-		budgeted = append(budgeted, got...)
-		if maximum := budget.Spec.MaxUnavailable; maximum == nil || maximum.IntValue() != 1 || budget.Spec.MinAvailable != nil {
-			t.Errorf("PodDisruptionBudget %s must allow one unavailable pod", budget.Name)
+		if budget.MaxUnavailable.IntValue() != 1 || budget.MinAvailable != nil || w.replicas != 2 {
+			t.Errorf("%s must have two replicas, of which one may be evicted", w.Name)
 		}
-	}
-	if slices.Sort(budgeted); !slices.Equal(budgeted, all) {
-		t.Errorf("there are budgets for %v", budgeted)
-	}
-	if got := selectedSets(t, m, &metav1.LabelSelector{MatchLabels: m.services[0].Spec.Selector}); !slices.Equal(got, all) {
-		t.Errorf("the Service selects %v", got)
-	}
-	if got := selectedSets(t, m, &m.networks[0].Spec.PodSelector); !slices.Equal(got, all) {
-		t.Errorf("the NetworkPolicy protects %v", got)
 	}
 }
 
-func TestPortsAndNamesAgree(t *testing.T) {
-	m := loadManifests(t)
-	if len(m.services) != 1 || len(m.services[0].Spec.Ports) != 1 {
-		t.Fatal("want exactly one Service with one port")
+// checkRollout checks that an update can finish when every node has a pod already: the Deployment starts a new pod
+// before it stops an old one, so no rule may keep the two apart.
+func checkRollout(t *testing.T, m manifests) {
+	server := m.server(t).Spec
+	if update := server.Strategy.RollingUpdate; update.MaxUnavailable.IntValue() != 0 || update.MaxSurge.IntValue() != 1 {
+		t.Errorf("an update does not start a new pod first: %v", update)
 	}
-	service := m.services[0]
+	for _, w := range m.workloads(t) {
+		if w.template.Spec.Affinity != nil {
+			t.Errorf("%s has the affinity %v", w.Name, w.template.Spec.Affinity)
+		}
+		for _, spread := range w.template.Spec.TopologySpreadConstraints {
+			// A StatefulSet frees a pod's node before it replaces the pod.
+			isRequired := w.isShard() && spread.TopologyKey == corev1.LabelHostname
+			if isRequired != (spread.WhenUnsatisfiable == corev1.DoNotSchedule) {
+				t.Errorf("%s: %s has %s", w.Name, spread.TopologyKey, spread.WhenUnsatisfiable)
+			}
+		}
+	}
+}
+
+func checkProbes(t *testing.T, m manifests) {
+	for _, w := range m.workloads(t) {
+		c := w.container()
+		for probe, path := range map[*corev1.Probe]string{c.StartupProbe: "/livez", c.LivenessProbe: "/livez", c.ReadinessProbe: "/readyz"} {
+			if probe == nil || probe.HTTPGet.Path != path || probe.HTTPGet.Port.String() != "admin" {
+				t.Errorf("%s probes %v, not %s of the admin port", w.Name, probe, path)
+			}
+		}
+		if got := flag(c.Args, "admin"); got != fmt.Sprintf("0.0.0.0:%d", resolvePort(c, "admin")) {
+			t.Errorf("%s: --admin=%s", w.Name, got)
+		}
+	}
+}
+
+func checkResources(t *testing.T, m manifests) {
+	for _, w := range m.workloads(t) {
+		spec, resources := w.template.Spec, w.container().Resources
+		if limit := resources.Limits.Memory(); limit.IsZero() || !limit.Equal(*resources.Requests.Memory()) {
+			t.Errorf("%s does not request its memory limit: %v", w.Name, resources)
+		}
+		if !resources.Limits.Cpu().IsZero() {
+			t.Errorf("%s has a CPU limit, which can make it miss heartbeats", w.Name)
+		}
+		if class := named[schedulingv1.PriorityClass](t, m, spec.PriorityClassName); class.Value <= 0 || class.GlobalDefault {
+			t.Errorf("%s has the priority class %v", w.Name, class)
+		}
+		// Connections get 10 s to end, after a server's drain.
+		needed := 20 * time.Second
+		if !w.isShard() {
+			needed += must(time.ParseDuration(flag(w.container().Args, "drain")))(t)
+			needed += time.Duration(w.container().Lifecycle.PreStop.Sleep.Seconds) * time.Second
+		}
+		if grace := time.Duration(*spec.TerminationGracePeriodSeconds) * time.Second; grace < needed {
+			t.Errorf("%s is killed after %s, and needs %s", w.Name, grace, needed)
+		}
+	}
+}
+
+// checkConfinement covers what kube-apiserver's restricted Pod Security profile does not enforce.
+func checkConfinement(t *testing.T, m manifests) {
+	for _, w := range m.workloads(t) {
+		spec := w.template.Spec
+		if len(spec.Containers) != 1 || !*w.container().SecurityContext.ReadOnlyRootFilesystem {
+			t.Errorf("%s must have one container with a read-only root", w.Name)
+		}
+		if *named[corev1.ServiceAccount](t, m, spec.ServiceAccountName).AutomountServiceAccountToken || !*spec.AutomountServiceAccountToken {
+			t.Errorf("the token of %s must be mounted by weir's pods only", spec.ServiceAccountName)
+		}
+		for _, volume := range spec.Volumes {
+			if mode := *volume.Secret.DefaultMode; mode != 0o440 || *spec.SecurityContext.FSGroup != *spec.SecurityContext.RunAsGroup {
+				t.Errorf("%s: the key in %s has the mode %o", w.Name, volume.Name, mode)
+			}
+		}
+		for _, mount := range w.container().VolumeMounts {
+			if !mount.ReadOnly || mount.SubPath != "" {
+				t.Errorf("%s mounts %v", w.Name, mount)
+			}
+		}
+	}
+	for _, object := range m.objects {
+		if got := object.GetNamespace(); got != "" && got != namespace {
+			t.Errorf("%s is in the namespace %s", object.GetName(), got)
+		}
+	}
+}
+
+// checkNetworkPolicies checks that each pod has one policy, and who may reach each of its ports.
+func checkNetworkPolicies(t *testing.T, m manifests) {
+	peers := map[string][]networkingv1.NetworkPolicyPeer{
+		"https": nil,
+		"peer":  {{PodSelector: &metav1.LabelSelector{MatchLabels: map[string]string{"app.kubernetes.io/name": "weir"}}}},
+		"admin": {{NamespaceSelector: &metav1.LabelSelector{MatchLabels: map[string]string{"weir.dev/reads-metrics": "true"}}}},
+	}
+	if got := selected(t, m, peers["peer"][0].PodSelector); len(got) != len(m.workloads(t)) {
+		t.Errorf("only %v reach the peer port", got)
+	}
+	for _, w := range m.workloads(t) {
+		got, wanted := map[string]string{}, map[string]string{}
+		for _, port := range w.container().Ports {
+			wanted[port.Name] = fmt.Sprint(peers[port.Name])
+		}
+		for _, policy := range all[networkingv1.NetworkPolicy](m) {
+			if !slices.Contains(selected(t, m, &policy.Spec.PodSelector), w.Name) {
+				continue
+			}
+			for _, rule := range policy.Spec.Ingress {
+				if len(rule.Ports) != 1 {
+					t.Fatalf("%s: a rule must have one port: %v", policy.Name, rule)
+				}
+				got[rule.Ports[0].Port.String()] += fmt.Sprint(rule.From)
+			}
+		}
+		if !maps.Equal(got, wanted) {
+			t.Errorf("%s admits %v, not %v", w.Name, got, wanted)
+		}
+	}
+}
+
+func checkService(t *testing.T, m manifests) {
+	service, server := named[corev1.Service](t, m, "weir").Spec, m.server(t)
+	if got := selected(t, m, &metav1.LabelSelector{MatchLabels: service.Selector}); !slices.Equal(got, []string{server.Name}) {
+		t.Errorf("the Service selects %v", got)
+	}
+	container := server.Spec.Template.Spec.Containers[0]
+	target := fmt.Sprintf("0.0.0.0:%d", resolvePort(container, service.Ports[0].TargetPort.String()))
+	if len(service.Ports) != 1 || flag(container.Args, "listen") != target {
+		t.Errorf("the Service has the ports %v, and weir the arguments %q", service.Ports, container.Args)
+	}
+}
+
+func TestShardsFindEachOther(t *testing.T) {
+	m := plain(t)
+	service := named[corev1.Service](t, m, "weir-shards")
 	if service.Spec.ClusterIP != corev1.ClusterIPNone || !service.Spec.PublishNotReadyAddresses {
 		t.Error("the Service must be headless and publish not-ready addresses")
 	}
-	port := service.Spec.Ports[0]
-	for _, set := range m.sets {
-		container := set.Spec.Template.Spec.Containers[0]
-		peer := fmt.Sprint(resolvePort(container, "peer"))
-		if fmt.Sprint(port.Port) != peer || resolvePort(container, port.TargetPort.String()) != port.Port {
-			t.Errorf("%s: the Service has port %d to %s, the container %s", set.Name, port.Port, port.TargetPort.String(), peer)
-		}
-		wanted := map[string]string{
-			"listen":    "0.0.0.0:" + peer,
-			"advertise": "$(POD_IP):" + peer,
-			"nodes-dns": net.JoinHostPort(service.Name+"."+service.Namespace+".svc", peer),
-			"admin":     fmt.Sprintf("0.0.0.0:%d", resolvePort(container, "admin")),
+	sets, port := all[appsv1.StatefulSet](m), service.Spec.Ports[0]
+	if got := selected(t, m, &metav1.LabelSelector{MatchLabels: service.Spec.Selector}); len(got) != 4 || slices.Contains(got, "weir-proxy") {
+		t.Errorf("the Service selects %v", got)
+	}
+	for index, w := range m.workloads(t) {
+		number := fmt.Sprint(port.Port)
+		wanted := map[string]string{"shards": fmt.Sprint(len(sets)), "nodes-dns": net.JoinHostPort("weir-shards.weir.svc", number)}
+		if w.isShard() {
+			wanted["shard"] = fmt.Sprintf("%d/%d", index, len(sets))
+			wanted["listen"], wanted["advertise"] = "0.0.0.0:"+number, "$(POD_IP):"+number
+			if resolvePort(w.container(), port.TargetPort.String()) != port.Port {
+				t.Errorf("%s does not have the Service's port %v", w.Name, port)
+			}
+			if spec := sets[index].Spec; spec.ServiceName != service.Name || spec.PodManagementPolicy != appsv1.ParallelPodManagement {
+				t.Errorf("%s has the Service %s and the policy %s", w.Name, spec.ServiceName, spec.PodManagementPolicy)
+			}
 		}
 		for name, value := range wanted {
-			if got := must(flag(container, name))(t); got != value {
-				t.Errorf("%s: --%s=%s, not %s", set.Name, name, got, value)
-			}
-		}
-		if set.Spec.ServiceName != service.Name {
-			t.Errorf("%s belongs to the Service %q", set.Name, set.Spec.ServiceName)
-		}
-		env := container.Env
-		if len(env) != 1 || env[0].Name != "POD_IP" || env[0].ValueFrom.FieldRef.FieldPath != "status.podIP" {
-			t.Errorf("%s: POD_IP is not the pod's address", set.Name)
-		}
-	}
-}
-
-func TestProbesUseTheAdminPort(t *testing.T) {
-	for _, set := range loadManifests(t).sets {
-		container := set.Spec.Template.Spec.Containers[0]
-		probes := []struct {
-			path  string
-			probe *corev1.Probe
-		}{
-			{"/livez", container.StartupProbe},
-			{"/livez", container.LivenessProbe},
-			{"/readyz", container.ReadinessProbe},
-		}
-		for number, p := range probes {
-			switch {
-			case p.probe == nil || p.probe.HTTPGet == nil:
-				t.Errorf("%s has no probe %d", set.Name, number)
-			case p.probe.HTTPGet.Path != p.path:
-				t.Errorf("%s: probe %d has path %s, want %s", set.Name, number, p.probe.HTTPGet.Path, p.path)
-			case resolvePort(container, p.probe.HTTPGet.Port.String()) != resolvePort(container, "admin"):
-				t.Errorf("%s: probe %d uses port %s", set.Name, number, p.probe.HTTPGet.Port.String())
+			if got := flag(w.container().Args, name); got != value {
+				t.Errorf("%s: --%s=%s, not %s", w.Name, name, got, value)
 			}
 		}
 	}
 }
 
-func TestEachShardHasItsOwnCertificate(t *testing.T) {
-	for _, set := range loadManifests(t).sets {
-		spec := set.Spec.Template.Spec
-		container := spec.Containers[0]
-		if len(spec.Volumes) != 1 || len(container.VolumeMounts) != 1 {
-			t.Fatalf("%s must mount exactly one volume", set.Name)
-		}
-		volume, mount := spec.Volumes[0], container.VolumeMounts[0]
-		if volume.Secret == nil || volume.Secret.SecretName != set.Name+"-tls" || len(volume.Secret.Items) != 0 {
-			t.Errorf("%s has the volume %v", set.Name, volume)
-			continue
-		}
-		if mount.Name != volume.Name || !mount.ReadOnly || mount.SubPath != "" {
-			t.Errorf("%s mounts %v", set.Name, mount)
-		}
-		if mode := *volume.Secret.DefaultMode; mode != 0o440 || *spec.SecurityContext.FSGroup != *spec.SecurityContext.RunAsGroup {
-			t.Errorf("%s: the key has mode %o", set.Name, mode)
-		}
-		for name, file := range map[string]string{"peer-ca": "ca.crt", "peer-cert": "tls.crt", "peer-key": "tls.key"} {
-			if got := must(flag(container, name))(t); got != path.Join(mount.MountPath, file) {
-				t.Errorf("%s: --%s=%s", set.Name, name, got)
-			}
-		}
+// TestReleasedSelectorsAreKept checks what `kubectl apply` cannot change in an existing installation.
+func TestReleasedSelectorsAreKept(t *testing.T) {
+	released := map[string]string{"weir-proxy": "app.kubernetes.io/component=proxy,app.kubernetes.io/name=weir"}
+	for index := range 4 {
+		released[fmt.Sprint("weir-shard-", index)] = fmt.Sprint("app.kubernetes.io/component=shard,app.kubernetes.io/name=weir,weir.dev/shard=", index)
+	}
+	got := map[string]string{}
+	for _, w := range plain(t).workloads(t) {
+		got[w.Name] = metav1.FormatLabelSelector(w.selector)
+	}
+	if !maps.Equal(got, released) {
+		t.Errorf("the selectors are %v", got)
 	}
 }
 
-// TestPodsAreConfined covers what kube-apiserver's restricted Pod Security profile does not enforce.
-func TestPodsAreConfined(t *testing.T) {
-	m := loadManifests(t)
-	for _, set := range m.sets {
-		spec := set.Spec.Template.Spec
-		container := spec.Containers[0]
-		if read := container.SecurityContext.ReadOnlyRootFilesystem; read == nil || !*read {
-			t.Errorf("%s has a writable root filesystem", set.Name)
-		}
-		if container.Resources.Limits.Memory().IsZero() || container.Resources.Requests.Memory().IsZero() {
-			t.Errorf("%s has no memory limit", set.Name)
-		}
-		if !container.Resources.Limits.Cpu().IsZero() {
-			t.Errorf("%s has a CPU limit, which can make it miss heartbeats", set.Name)
-		}
-		// weir drains its connections for up to 10 s.
-		if grace := spec.TerminationGracePeriodSeconds; grace == nil || *grace < 20 {
-			t.Errorf("%s has too short a termination grace period", set.Name)
-		}
-		if spec.ServiceAccountName != m.accounts[0].Name || !*spec.AutomountServiceAccountToken {
-			t.Errorf("%s: unexpected service account", set.Name)
-		}
-	}
+func TestNamespaceIsRestricted(t *testing.T) {
 	for _, level := range []string{"enforce", "warn", "audit"} {
-		if got := m.namespaces[0].Labels["pod-security.kubernetes.io/"+level]; got != "restricted" {
-			t.Errorf("the namespace %ss %q", level, got)
+		if got := named[corev1.Namespace](t, plain(t), namespace).Labels["pod-security.kubernetes.io/"+level]; got != "restricted" {
+			t.Errorf("the namespace's level for %s is %q", level, got)
 		}
-	}
-}
-
-func TestOnlyWeirPodsReachThePeerPort(t *testing.T) {
-	m := loadManifests(t)
-	policy := m.networks[0]
-	if len(m.networks) != 1 || len(policy.Spec.Ingress) != 2 {
-		t.Fatal("want exactly two ingress rules")
-	}
-	ports := map[string]bool{}
-	for _, rule := range policy.Spec.Ingress {
-		if len(rule.From) != 1 || len(rule.Ports) != 1 {
-			t.Fatalf("a rule must have one peer and one port: %v", rule)
-		}
-		from, port := rule.From[0], rule.Ports[0].Port.String()
-		ports[port] = true
-		if resolvePort(m.sets[0].Spec.Template.Spec.Containers[0], port) == 0 {
-			t.Errorf("a rule is for port %s, which no pod has", port)
-		}
-		if port == "admin" {
-			continue
-		}
-		if from.NamespaceSelector != nil || from.IPBlock != nil {
-			t.Errorf("the peer port is open beyond the namespace: %v", from)
-		}
-		if got := selectedSets(t, m, from.PodSelector); len(got) != len(m.sets) {
-			t.Errorf("of the shards only %v reach the peer port", got)
-		}
-		wanted := map[string]string{"app.kubernetes.io/name": "weir"}
-		if got := from.PodSelector.MatchLabels; fmt.Sprint(got) != fmt.Sprint(wanted) {
-			t.Errorf("the peer port is open to %v", got)
-		}
-	}
-	if !ports["peer"] || !ports["admin"] {
-		t.Errorf("there are rules for %v", ports)
-	}
-}
-
-func TestRolesAreReadOnly(t *testing.T) {
-	m := loadManifests(t)
-	account := m.accounts[0]
-	allowed := map[string][]string{"weir-shard": {"get", "watch"}, "weir-mirrored": {"list", "watch"}}
-	for _, role := range m.roles {
-		for _, rule := range role.Rules {
-			isMore := func(verb string) bool { return !slices.Contains(allowed[role.Name], verb) }
-			if len(rule.Verbs) == 0 || slices.ContainsFunc(rule.Verbs, isMore) {
-				t.Errorf("%s: verbs %v", role.Name, rule.Verbs)
-			}
-			named := slices.Concat(rule.APIGroups, rule.Resources)
-			if slices.Contains(named, "*") || slices.Contains(named, "secrets") {
-				t.Errorf("%s: %v", role.Name, named)
-			}
-		}
-	}
-	if len(m.bindings) != len(m.roles) || len(m.roles) != len(allowed) {
-		t.Fatalf("%d roles, %d bindings", len(m.roles), len(m.bindings))
-	}
-	for _, binding := range m.bindings {
-		if binding.RoleRef.Name != binding.Name || allowed[binding.Name] == nil {
-			t.Errorf("%s binds %s", binding.Name, binding.RoleRef.Name)
-		}
-		subject := binding.Subjects[0]
-		if len(binding.Subjects) != 1 || subject.Kind != "ServiceAccount" || subject.Name != account.Name || subject.Namespace != account.Namespace {
-			t.Errorf("%s is for %v", binding.Name, binding.Subjects)
-		}
-	}
-}
-
-func TestEverythingIsInOneNamespace(t *testing.T) {
-	m := loadManifests(t)
-	objects := []metav1.Object{}
-	for i := range m.accounts {
-		objects = append(objects, &m.accounts[i])
-	}
-	for i := range m.services {
-		objects = append(objects, &m.services[i])
-	}
-	for i := range m.networks {
-		objects = append(objects, &m.networks[i])
-	}
-	for i := range m.sets {
-		objects = append(objects, &m.sets[i])
-	}
-	for i := range m.budgets {
-		objects = append(objects, &m.budgets[i])
-	}
-	for _, object := range objects {
-		if object.GetNamespace() != namespace {
-			t.Errorf("%s is in the namespace %q", object.GetName(), object.GetNamespace())
-		}
-	}
-	if m.namespaces[0].Name != namespace || len(m.namespaces) != 1 {
-		t.Errorf("the namespace is %q", m.namespaces[0].Name)
 	}
 }

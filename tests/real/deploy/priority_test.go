@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"net/http"
 	"testing"
-	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/pods"
 	"weir.dev/tests/real/wait"
 )
 
@@ -24,19 +24,18 @@ const (
 // TestOwnRequestsAreInTheSystemPriorityLevel sends requests with each of weir's identities.
 func TestOwnRequestsAreInTheSystemPriorityLevel(t *testing.T) {
 	const agent, flowControl = "weir-deploy/priority", "/apis/flowcontrol.apiserver.k8s.io/v1/"
-	m, p := loadManifests(t), requireStep(t, installed)
-	admin, shard := p.Upstream(cluster.AdminToken, agent), p.Upstream(accountToken(t, p), agent)
+	p := must(installed())(t)
+	admin, shard := p.Upstream(cluster.AdminToken, agent), p.Upstream(p.shardToken(t), agent)
 	defer admin.Close()
 	defer shard.Close()
 	certificate := must(p.Certificate(cluster.ClientCertificate{Name: "proxy", Issuer: cluster.FrontProxyCA}))(t)
 	frontProxy := client.NewWithCertificate(admin.Endpoint, certificate, "", agent)
 	defer frontProxy.Close()
 	var schema, level metav1.PartialObjectMetadata
-	decode(t, admin.Get(t, flowControl+"flowschemas/"+m.schemas[0].Name), &schema)
-	decode(t, admin.Get(t, flowControl+"prioritylevelconfigurations/system"), &level)
+	pods.Get(t, p.Cluster, flowControl+"flowschemas/weir", &schema)
+	pods.Get(t, p.Cluster, flowControl+"prioritylevelconfigurations/system", &level)
 
-	account := readProxies(t).account
-	asProxy := http.Header{"Impersonate-User": {fmt.Sprintf("system:serviceaccount:%s:%s", account.Namespace, account.Name)}}
+	asProxy := http.Header{"Impersonate-User": {userName(namespace, "weir-proxy")}}
 	group := find(t, "upstream/src/pool/front_proxy_check.rs", `^const GROUP: &str = "(.*)";$`)
 	for _, c := range []struct {
 		name    string
@@ -50,7 +49,7 @@ func TestOwnRequestsAreInTheSystemPriorityLevel(t *testing.T) {
 		{"the check of a front-proxy connection", frontProxy, selfReview(group)},
 	} {
 		// The apiserver learns of the FlowSchema through an informer.
-		wait.Eventually(t, c.name+" is in the level system", 10*time.Second, func() error {
+		wait.Eventually(t, c.name+" is in the level system", patience, func() error {
 			response := c.sender.Must(t, c.request)
 			gotSchema, gotLevel := response.Header.Get(flowSchemaHeader), response.Header.Get(priorityLevelHeader)
 			if gotSchema != string(schema.UID) || gotLevel != string(level.UID) {

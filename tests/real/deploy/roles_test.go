@@ -1,53 +1,166 @@
-// Checks of the manifests' roles.
+// Checks of the roles against `weir rbac` and the apiserver.
 
 package deploy
 
 import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 
+	authorizationv1 "k8s.io/api/authorization/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 
 	"weir.dev/tests/real/cluster"
 	"weir.dev/tests/real/roles"
+	"weir.dev/tests/real/wait"
 )
 
-// TestRolesMatchGeneratedRoles compares the base role and the mirrored-resources role with `weir rbac`.
-func TestRolesMatchGeneratedRoles(t *testing.T) {
-	m := loadManifests(t)
-	written := map[string]rbacv1.ClusterRole{}
-	for _, role := range m.roles {
-		written[role.Name] = role
-	}
-	var mirrored []string
-	for _, permission := range roles.Split(written["weir-mirrored"].Rules) {
-		mirrored = append(mirrored, strings.TrimSuffix(permission.Resource+"."+permission.Group, "."))
-	}
-	general := must(roles.FromCommand(exec.Command(cluster.WeirBinary(), "rbac")))(t)
-	special := must(roles.FromCommand(exec.Command(cluster.WeirBinary(), "rbac", "--mirror", strings.Join(mirrored, ","))))(t)
-	assertSameRules(t, written["weir-shard"], general["weir-shard"])
-	assertSameRules(t, written["weir-mirrored"], special["weir-mirrored"])
+// weirRBAC returns what `weir rbac` prints without a cluster.
+func weirRBAC(t *testing.T, args ...string) manifests {
+	t.Helper()
+	command := exec.Command(cluster.WeirBinary(), append([]string{"rbac"}, args...)...)
+	command.Env = []string{"HOME=" + t.TempDir()}
+	return parse(t, string(must(command.Output())(t)))
 }
 
-func assertSameRules(t *testing.T, written, printed rbacv1.ClusterRole) {
+// grants returns every permission that the ClusterRoleBindings give, as "ACCOUNT, by ROLE: PERMISSION".
+func grants(t *testing.T, m manifests) map[string]bool {
 	t.Helper()
-	count := map[roles.Permission]int{}
-	for _, permission := range roles.Split(written.Rules) {
-		count[permission] |= 1
+	found := map[string]bool{}
+	for _, binding := range all[rbacv1.ClusterRoleBinding](m) {
+		for _, permission := range roles.Split(named[rbacv1.ClusterRole](t, m, binding.RoleRef.Name).Rules) {
+			for _, subject := range binding.Subjects {
+				found[fmt.Sprintf("%s %s:%s, by %s: %s", subject.Kind, subject.Namespace, subject.Name, binding.RoleRef.Name, permission)] = true
+			}
+		}
 	}
-	for _, permission := range roles.Split(printed.Rules) {
-		count[permission] |= 2
+	return found
+}
+
+// mirrorable returns the resources of the role weir-mirrored, as --mirror names them.
+func mirrorable(t *testing.T, m manifests) []string {
+	t.Helper()
+	names := map[string]bool{}
+	for _, permission := range roles.Split(named[rbacv1.ClusterRole](t, m, "weir-mirrored").Rules) {
+		names[strings.TrimSuffix(permission.Resource+"."+permission.Group, ".")] = true
 	}
-	if len(count) == 0 {
-		t.Errorf("%s has no permissions", written.Name)
+	return slices.Sorted(maps.Keys(names))
+}
+
+// TestRolesAreThoseOfWeirRBAC compares every permission and its subject. The chart keeps the discovery rules that suit
+// any resource, which `weir rbac --mirror` would narrow.
+func TestRolesAreThoseOfWeirRBAC(t *testing.T) {
+	listed := []string{"deployments.apps", "gauges.metering.weir.test", "pods", "secrets"}
+	for name, c := range map[string]struct {
+		m             manifests
+		reader, proxy string
+		mirror        []string
+	}{
+		"plain":   {plain(t), "weir:weir-shard", "weir:weir-proxy", mirrorable(t, plain(t))},
+		"default": {render(t, namespace), "weir:weir", "weir:weir", mirrorable(t, plain(t))},
+		"mirror":  {render(t, namespace, "--set=mirror={"+strings.Join(listed, ",")+"}"), "weir:weir", "weir:weir", listed},
+	} {
+		wanted := grants(t, weirRBAC(t, "--local-authorization", "--service-account", c.reader, "--proxy-service-account", c.proxy))
+		for grant := range grants(t, weirRBAC(t, "--mirror", strings.Join(c.mirror, ","), "--service-account", c.reader)) {
+			if strings.Contains(grant, "by weir-mirrored:") {
+				wanted[grant] = true
+			}
+		}
+		got := grants(t, c.m)
+		for grant := range got {
+			if !wanted[grant] {
+				t.Errorf("%s: weir rbac does not print %s", name, grant)
+			}
+		}
+		for grant := range wanted {
+			if !got[grant] {
+				t.Errorf("%s lacks %s", name, grant)
+			}
+		}
 	}
-	for permission, where := range count {
-		switch where {
-		case 1:
-			t.Errorf("%s has %s, which weir does not print", written.Name, permission)
-		case 2:
-			t.Errorf("%s lacks %s, which weir prints", written.Name, permission)
+}
+
+// TestDefaultResourcesAreBuiltIn catches a typo, which RBAC would accept, and a resource that is never mirrored on demand.
+func TestDefaultResourcesAreBuiltIn(t *testing.T) {
+	builtIn, granted := mirrorable(t, weirRBAC(t, "--built-in")), mirrorable(t, plain(t))
+	for _, name := range granted {
+		if !slices.Contains(builtIn, name) {
+			t.Errorf("weir rbac --built-in lacks %s", name)
+		}
+	}
+	for _, name := range []string{"services", "nodes", "endpointslices.discovery.k8s.io", "servicecidrs.networking.k8s.io"} {
+		if !slices.Contains(granted, name) {
+			t.Errorf("kube-proxy watches %s, which is not mirrored", name)
+		}
+	}
+	// The chart has its own list of the names without a dotted group.
+	must(template(t, namespace, "--set=mirror={"+strings.Join(builtIn, ",")+"}"))(t)
+}
+
+func TestShardsCanReadMirroredResourcesButNotSecrets(t *testing.T) {
+	p := must(installed())(t)
+	p.awaitRoles(t, plain(t), "weir-mirrored")
+	for description, wanted := range map[string]bool{
+		"list /pods": true, "watch /pods": true, "get /pods": false, "delete /pods": false,
+		"list apps/deployments": true, "watch networking.k8s.io/servicecidrs": true,
+		"list /secrets": false, "watch /secrets": false, "get /secrets": false,
+		"list rbac.authorization.k8s.io/clusterroles": false, "create /pods": false, "impersonate /users": false,
+	} {
+		verb, resource, _ := strings.Cut(description, " ")
+		group, resource, _ := strings.Cut(resource, "/")
+		if p.allows(t, userName(namespace, "weir-shard"), "", roles.Permission{Verb: verb, Group: group, Resource: resource}) != wanted {
+			t.Errorf("shards allowed to %s: %v", description, !wanted)
+		}
+	}
+}
+
+// allows asks the apiserver whether a user has a permission in a namespace, or in all.
+func (p *plane) allows(t *testing.T, user, namespace string, permission roles.Permission) bool {
+	t.Helper()
+	review := authorizationv1.SubjectAccessReview{Spec: authorizationv1.SubjectAccessReviewSpec{User: user}}
+	if permission.Path != "" {
+		review.Spec.NonResourceAttributes = &authorizationv1.NonResourceAttributes{Verb: permission.Verb, Path: permission.Path}
+	} else {
+		review.Spec.ResourceAttributes = &authorizationv1.ResourceAttributes{
+			Namespace: namespace, Verb: permission.Verb, Group: permission.Group, Resource: permission.Resource, Name: permission.Name,
+		}
+	}
+	admin := p.Upstream(cluster.AdminToken, "weir-deploy/rights")
+	defer admin.Close()
+	const path = "/apis/authorization.k8s.io/v1/subjectaccessreviews"
+	response := must(admin.Write(t.Context(), http.MethodPost, path, must(json.Marshal(review))(t)))(t)
+	if err := json.Unmarshal(response.Body, &review); err != nil {
+		t.Fatal(err)
+	}
+	return review.Status.Allowed
+}
+
+func (p *plane) awaitAllowed(t *testing.T, user, namespace string, permission roles.Permission) {
+	t.Helper()
+	wait.Eventually(t, fmt.Sprintf("%s may %s", user, permission), patience, func() error {
+		if !p.allows(t, user, namespace, permission) {
+			return errors.New("denied")
+		}
+		return nil
+	})
+}
+
+// awaitRoles waits until the apiserver's authorizer has seen the named ClusterRoleBindings and their roles, or all.
+func (p *plane) awaitRoles(t *testing.T, m manifests, names ...string) {
+	t.Helper()
+	for _, binding := range all[rbacv1.ClusterRoleBinding](m) {
+		if len(names) > 0 && !slices.Contains(names, binding.Name) {
+			continue
+		}
+		permissions, subject := roles.Split(named[rbacv1.ClusterRole](t, m, binding.RoleRef.Name).Rules), binding.Subjects[0]
+		for _, permission := range []roles.Permission{permissions[0], permissions[len(permissions)-1]} {
+			p.awaitAllowed(t, userName(subject.Namespace, subject.Name), "", permission)
 		}
 	}
 }

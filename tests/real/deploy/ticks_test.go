@@ -3,10 +3,8 @@
 package deploy
 
 import (
-	"errors"
-	"fmt"
+	"maps"
 	"net/http"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -15,7 +13,7 @@ import (
 	"weir.dev/tests/real/audit"
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/wait"
+	"weir.dev/tests/real/roles"
 )
 
 // ticksFile contains the tick objects and the permission to patch them.
@@ -31,16 +29,13 @@ var tickResources = map[string]string{
 // TestTickManifestGrantsSufficientPermissions runs weir with the shards' identity and has it prove the
 // freshness of idle resources.
 func TestTickManifestGrantsSufficientPermissions(t *testing.T) {
-	p := requireStep(t, installed)
-	if out, err := p.kubectl("", "apply", "--server-side", "--validate=strict", "--warnings-as-errors", "--filename", ticksFile); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
+	p := must(installed())(t)
+	p.mustRun(t, "", "kubectl", "apply", "--server-side", "--validate=strict", "--warnings-as-errors", "--filename", ticksFile)
 	for kind := range tickResources {
 		awaitTickPermission(t, p, kind)
 	}
 	startTime := time.Now()
 	weir := startTicking(t, p)
-	defer weir.Close()
 	admin := p.Upstream(cluster.AdminToken, "weir-deploy/elsewhere")
 	defer admin.Close()
 	for kind, path := range tickResources {
@@ -64,56 +59,46 @@ func TestTickManifestGrantsSufficientPermissions(t *testing.T) {
 	assertTicks(t, p, startTime)
 }
 
-// account returns the shards' user name.
-func account(t *testing.T) string {
-	found := loadManifests(t).accounts[0]
-	return fmt.Sprintf("system:serviceaccount:%s:%s", found.Namespace, found.Name)
-}
+// shardUser is the user of the shard nodes.
+var shardUser = userName(namespace, "weir-shard")
 
 // awaitTickPermission waits until the permission to tick takes effect, because weir caches a denial for a minute. It
 // also asserts that no other write is allowed.
 func awaitTickPermission(t *testing.T, p *plane, kind string) {
 	t.Helper()
-	permissions := func(verb, description string) bool {
-		// A non-zero exit code means denied.
-		out, _ := p.kubectl("", "auth", "can-i", verb, description, "--namespace", namespace, "--as", account(t))
-		return strings.TrimSpace(out) == "yes"
+	resource, group, _ := strings.Cut(kind, ".")
+	permission := func(verb, name string) roles.Permission {
+		return roles.Permission{Verb: verb, Group: group, Resource: resource, Name: name}
 	}
-	wait.Eventually(t, "the shards' permission to patch "+kind+"/weir-tick", 20*time.Second, func() error {
-		if !permissions("patch", kind+"/weir-tick") {
-			return errors.New("not yet")
-		}
-		return nil
-	})
-	for _, verb := range []string{"get", "update", "delete", "create"} {
-		if permissions(verb, kind+"/weir-tick") {
-			t.Errorf("the shards may %s %s/weir-tick", verb, kind)
+	p.awaitAllowed(t, shardUser, namespace, permission("patch", "weir-tick"))
+	for _, other := range []roles.Permission{
+		permission("get", "weir-tick"), permission("update", "weir-tick"), permission("delete", "weir-tick"),
+		permission("create", "weir-tick"), permission("patch", "other"), permission("patch", ""),
+	} {
+		if p.allows(t, shardUser, namespace, other) {
+			t.Errorf("the shards may %s", other)
 		}
 	}
-	if permissions("patch", kind+"/other") || permissions("patch", kind) {
-		t.Errorf("the shards may patch other %s", kind)
+	if p.allows(t, shardUser, "default", permission("patch", "weir-tick")) {
+		t.Errorf("the shards may patch %s in other namespaces", kind)
 	}
+}
+
+// shardToken requests a token for the shards' service account.
+func (p *plane) shardToken(t *testing.T) string {
+	t.Helper()
+	token := p.shell.Command("kubectl", "--namespace", namespace, "create", "token", "weir-shard")
+	return strings.TrimSpace(string(must(token.Output())(t)))
 }
 
 // startTicking starts weir as one process with the shards' identity.
 func startTicking(t *testing.T, p *plane) *client.Client {
 	t.Helper()
-	kubeconfig, err := p.WriteKubeconfig("ticking", p.B.Direct(), accountToken(t, p))
-	if err != nil {
-		t.Fatal(err)
-	}
-	written := filepath.Join(t.TempDir(), "weir.kubeconfig")
-	process := &pod{name: "serve", dir: t.TempDir()}
-	var kinds []string
-	for kind := range tickResources {
-		kinds = append(kinds, kind)
-	}
-	process.start(t, []string{
-		"serve", "--kubeconfig=" + kubeconfig, "--listen=127.0.0.1:0", "--write-kubeconfig=" + written,
-		"--mirror=" + strings.Join(kinds, ","), "--tick=" + namespace,
+	return p.startWeir(t, []string{
+		"weir", "serve", "--kubeconfig=" + must(p.WriteKubeconfig("ticking", p.B.Direct(), p.shardToken(t)))(t),
+		"--listen=127.0.0.1:0", "--write-kubeconfig=ticks.kubeconfig", "--tick=" + namespace,
+		"--mirror=" + strings.Join(slices.Sorted(maps.Keys(tickResources)), ","),
 	})
-	process.line(t, "ready: ")
-	return clientOf(t, written)
 }
 
 // assertTicks asserts that the shards' identity wrote only the tick objects, at most five times per second
@@ -121,7 +106,7 @@ func startTicking(t *testing.T, p *plane) *client.Client {
 func assertTicks(t *testing.T, p *plane, since time.Time) {
 	t.Helper()
 	log := audit.NewLog(p.B)
-	entries, err := log.Select(audit.Filter{User: account(t), Since: since})
+	entries, err := log.Select(audit.Filter{User: shardUser, Since: since})
 	if err != nil {
 		t.Fatal(err)
 	}

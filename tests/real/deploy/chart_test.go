@@ -1,0 +1,154 @@
+// Checks of the chart's values, and of the plain manifests against the chart.
+
+package deploy
+
+import (
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	flowcontrolv1 "k8s.io/api/flowcontrol/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
+	"sigs.k8s.io/yaml"
+
+	"weir.dev/tests/real/manual"
+)
+
+// Arguments of helm.
+const (
+	sharded     = "--set=topology=sharded"
+	everything  = "--values=testdata/everything.yaml"
+	certManager = "--set=certificates.source=certManager"
+)
+
+func TestChartPassesLint(t *testing.T) {
+	for _, args := range [][]string{nil, {sharded, everything}} {
+		args = append([]string{"lint", "--strict", "--kube-version=1.31.0", inCheckout(t, chartDir)}, args...)
+		if out, err := exec.Command("helm", args...).CombinedOutput(); err != nil {
+			t.Errorf("%q: %v\n%s", args, err, out)
+		}
+	}
+}
+
+func TestPlainManifestsAreRenderedFromTheChart(t *testing.T) {
+	rendered := t.TempDir()
+	if out, err := exec.Command(inCheckout(t, "deploy/render.sh"), rendered).CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	diff := exec.Command("diff", "-ru", "-x", "README.md", inCheckout(t, "deploy/kubernetes"), rendered)
+	if out, err := diff.CombinedOutput(); err != nil {
+		t.Errorf("change deploy/chart only, and run deploy/render.sh: %v\n%s", err, out)
+	}
+	// A template that the script does not know would be missing from both directories.
+	release := render(t, namespace, sharded, "--set=certificates.source=existing,namespace.create=true,ticks.enabled=true")
+	if got, wanted := len(plain(t).objects), len(release.objects); got != wanted {
+		t.Errorf("the plain manifests have %d of the chart's %d objects", got, wanted)
+	}
+}
+
+func TestMistakesInValuesAreExplained(t *testing.T) {
+	for set, message := range map[string]string{
+		"topology=shards":                        "'single', 'sharded'",
+		"replicas=3":                             "'replicas' not allowed",
+		"serve.replica=3":                        "'replica' not allowed",
+		"serve.memory=512m":                      "/serve/memory",
+		"shard.count=257":                        "/shard/count",
+		"image.repository=weir:0.1.0":            "/image/repository",
+		"localAuthorization.authorizers=Webhook": "'auto', 'RBAC', 'Node,RBAC'",
+		"mirror={deployments}":                   "such as deployments.apps.",
+		"mirror={deployments.v1.apps}":           "such as deployments.apps.",
+		"mirror={Pod}":                           "such as pods.",
+		"mirror={ingress}":                       "such as ingresses.networking.k8s.io.",
+		"mirror={*}":                             "is not the full name of a resource",
+		"mirror={events}":                        "weir never mirrors events",
+		"onDemand.extraResources={secrets}":      "Name it in `mirror`",
+		"mirror={pods},onDemand.extraResources={podtemplates}":     "Move its resources to `mirror`",
+		"serve.extraArgs={--drain=1s}":                             "the chart already sets --drain=30s",
+		"certificates.issuerRef.name=ours":                         "Set certificates.source=certManager",
+		"certificates.extraIPs={weir.test}":                        "/certificates/extraIPs",
+		"certificates.servingSecret=a,certificates.extraIPs={::1}": "a serving certificate that you provide",
+		"certificates.source=existing,kubeconfig.namespaces={a}":   "--set-file kubeconfig.caBundle=FILE",
+		"kubeconfig.caBundle=ca.crt":                               "must hold PEM certificates",
+		"service.nodePort=30443":                                   "needs service.type NodePort",
+		`pods.labels.weir\.dev/shard=a`:                            "Use another label",
+	} {
+		t.Run(set, func(t *testing.T) {
+			t.Parallel()
+			if _, err := template(t, namespace, "--set", set); err == nil || !strings.Contains(err.Error(), message) {
+				t.Errorf("the error lacks %q: %v", message, err)
+			}
+		})
+	}
+}
+
+func TestDefaultIsOneDeploymentOfServe(t *testing.T) {
+	workloads := render(t, namespace).workloads(t)
+	if len(workloads) != 1 || workloads[0].container().Args[0] != "serve" {
+		t.Errorf("the default workloads are %v", workloads)
+	}
+}
+
+func TestValuesReachThePods(t *testing.T) {
+	m := render(t, namespace, sharded, everything)
+	for _, w := range m.workloads(t) {
+		wanted := []string{"--admin=[::]:9090", "--idle=1h", "--listen=[::]:6443", "--drain=90s", "--upstream-authorizers=Node,RBAC"}
+		if w.isShard() {
+			wanted = append(wanted[:2], "--listen=[::]:7443", "--advertise=[$(POD_IP)]:7443", "--tick=weir", "--shards=2")
+		}
+		container, spec := w.container(), w.template.Spec
+		for _, argument := range wanted {
+			if !slices.Contains(container.Args, argument) {
+				t.Errorf("%s lacks %s in %q", w.Name, argument, container.Args)
+			}
+		}
+		if w.replicas != 3 || container.Image != "team/weir:nightly" || spec.PriorityClassName != "system-cluster-critical" ||
+			len(spec.NodeSelector) != 1 || len(spec.Tolerations) != 1 || len(spec.ImagePullSecrets) != 1 || spec.Affinity == nil {
+			t.Errorf("%s has %d replicas of %v", w.Name, w.replicas, spec)
+		}
+	}
+	if grace := *m.server(t).Spec.Template.Spec.TerminationGracePeriodSeconds; grace != 120 {
+		t.Errorf("a proxy that drains for 90 s is killed after %d s", grace)
+	}
+}
+
+func TestPartsCanBeTurnedOff(t *testing.T) {
+	m := render(t, namespace, sharded, "--set=certificates.source=existing,flowSchema.enabled=false",
+		"--set=networkPolicy.enabled=false,localAuthorization.enabled=false")
+	left := len(all[corev1.Secret](m)) + len(all[flowcontrolv1.FlowSchema](m)) + len(all[networkingv1.NetworkPolicy](m))
+	isLocal := func(role *rbacv1.ClusterRole) bool { return role.Name == "weir-local-authorization" }
+	if left > 0 || slices.ContainsFunc(all[rbacv1.ClusterRole](m), isLocal) {
+		t.Errorf("a part is left:\n%s", m.text)
+	}
+	if got := flag(m.server(t).Spec.Template.Spec.Containers[0].Args, "upstream-authorizers"); got != "none" {
+		t.Errorf("--upstream-authorizers=%s", got)
+	}
+}
+
+// TestReleasesInTwoNamespacesShareNoObject matters for changing the number of shards, which needs a second release.
+func TestReleasesInTwoNamespacesShareNoObject(t *testing.T) {
+	taken := map[string]bool{}
+	for _, object := range render(t, namespace, sharded, "--set=ticks.enabled=true").objects {
+		taken[object.GetNamespace()+"/"+object.GetName()] = true
+	}
+	for _, object := range render(t, "other", sharded, "--set=ticks.enabled=true").objects {
+		if key := object.GetNamespace() + "/" + object.GetName(); taken[key] {
+			t.Errorf("both releases have the %T %s", object, key)
+		}
+	}
+}
+
+func TestReadmeNamesEveryValue(t *testing.T) {
+	var values map[string]any
+	if err := yaml.UnmarshalStrict([]byte(must(manual.Read(chartDir+"/values.yaml"))(t)), &values); err != nil {
+		t.Fatal(err)
+	}
+	readme := must(manual.Read(chartDir + "/README.md"))(t)
+	for key := range values {
+		if !strings.Contains(readme, "`"+key+"`") && !strings.Contains(readme, "`"+key+".") {
+			t.Errorf("the chart's README lacks the value %s", key)
+		}
+	}
+}

@@ -1,0 +1,326 @@
+# Unit tests for `promtool test rules`. monitoring_test.go puts the rules of a release in the namespace weir beside this file.
+# Each test is named after its alert and looks at all firing alerts: before it is due, while it fires, and after recovery.
+rule_files: [rules.yaml]
+evaluation_interval: 1m
+tests:
+  - name: healthy
+    interval: 1m
+    input_series:
+      - &serving
+        series: 'weir_build_info{job="weir", namespace="weir", pod="a", role="serve"}'
+        values: 1x80
+      - series: 'up{job="weir", namespace="weir", pod="a"}'
+        values: 1x80
+      - series: 'weir_requests_total{job="weir", namespace="weir", pod="a", verb="list", source="mirror", code="200"}'
+        values: 0x80
+    promql_expr_test:
+      - expr: &firing count by (alertname, pod, client) (ALERTS{alertstate="firing"})
+        eval_time: 60m
+        exp_samples: []
+
+  # A shard node, or a proxy of another release, does not count as serving.
+  - name: WeirDown
+    interval: 1m
+    input_series:
+      - series: 'weir_build_info{job="weir", namespace="weir", pod="a", role="proxy"}'
+        values: 1x9 stale _x9 1x9
+      - series: 'weir_build_info{job="weir", namespace="weir", pod="b", role="shard"}'
+        values: 1x30
+      - series: 'weir_build_info{job="weir", namespace="other", pod="c", role="proxy"}'
+        values: 1x30
+    promql_expr_test:
+      - {expr: *firing, eval_time: 14m, exp_samples: []}
+      - expr: *firing
+        eval_time: 16m
+        exp_samples:
+          - {labels: '{alertname="WeirDown"}', value: 1}
+      - {expr: *firing, eval_time: 21m, exp_samples: []}
+
+  # Pod b is down for a restart only.
+  - name: WeirPodDown
+    interval: 1m
+    input_series:
+      - *serving
+      - series: 'up{job="weir", namespace="weir", pod="a"}'
+        values: 0x14 1x9
+      - series: 'up{job="weir", namespace="weir", pod="b"}'
+        values: 1x7 0x4 1x9
+      - series: 'up{job="weir", namespace="other", pod="c"}'
+        values: 0x30
+    promql_expr_test:
+      - {expr: *firing, eval_time: 9m, exp_samples: []}
+      - expr: *firing
+        eval_time: 11m
+        exp_samples:
+          - {labels: '{alertname="WeirPodDown", pod="a"}', value: 1}
+      - {expr: *firing, eval_time: 16m, exp_samples: []}
+
+  # Pod b lacks a shard for one scrape.
+  - name: WeirShardMissing
+    interval: 1m
+    input_series:
+      - *serving
+      - series: 'weir_holes{job="weir", namespace="weir", pod="a"}'
+        values: 1x4 0x9
+      - series: 'weir_holes{job="weir", namespace="weir", pod="b"}'
+        values: 0 0 0 1 0x9
+    promql_expr_test:
+      - {expr: *firing, eval_time: 1m, exp_samples: []}
+      - expr: *firing
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="WeirShardMissing", pod="a"}', value: 1}
+      - {expr: *firing, eval_time: 6m, exp_samples: []}
+
+  # Pod b recovers in time.
+  - name: WeirMirrorStale
+    interval: 1m
+    input_series:
+      - *serving
+      - series: 'weir_mirrors_stale{job="weir", namespace="weir", pod="a"}'
+        values: 2x9 0x9
+      - series: 'weir_mirrors_stale{job="weir", namespace="weir", pod="b"}'
+        values: 0x4 1 1 0x9
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="WeirMirrorStale", pod="a"}', value: 1}
+      - {expr: *firing, eval_time: 11m, exp_samples: []}
+
+  # The failure of pod b is old.
+  - name: WeirMirrorDiverged
+    interval: 1m
+    input_series:
+      - *serving
+      - series: 'weir_self_check_failures_total{job="weir", namespace="weir", pod="a", resource="pods"}'
+        values: 0x4 1x70
+      - series: 'weir_self_check_failures_total{job="weir", namespace="weir", pod="b", resource="pods"}'
+        values: 1x75
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="WeirMirrorDiverged", pod="a"}', value: 1}
+      - {expr: *firing, eval_time: 70m, exp_samples: []}
+
+  # Pod a fails 6 % of its requests. Pod b fails 4 %, and denies many.
+  - name: WeirHighErrorRate
+    interval: 1m
+    input_series:
+      - *serving
+      - series: 'weir_requests_total{job="weir", namespace="weir", pod="a", code="200"}'
+        values: 0+94x30
+      - series: 'weir_requests_total{job="weir", namespace="weir", pod="a", code="503"}'
+        values: 0+6x15 90x15
+      - series: 'weir_requests_total{job="weir", namespace="weir", pod="b", code="200"}'
+        values: 0+50x30
+      - series: 'weir_requests_total{job="weir", namespace="weir", pod="b", code="403"}'
+        values: 0+46x30
+      - series: 'weir_requests_total{job="weir", namespace="weir", pod="b", code="503"}'
+        values: 0+4x30
+    promql_expr_test:
+      - {expr: *firing, eval_time: 9m, exp_samples: []}
+      - expr: *firing
+        eval_time: 14m
+        exp_samples:
+          - {labels: '{alertname="WeirHighErrorRate", pod="a"}', value: 1}
+      - {expr: *firing, eval_time: 25m, exp_samples: []}
+
+  # Pod a passes 12 %. Pod b passes 8 %, and reads that no mirror would serve.
+  - name: WeirReadsFallingBack
+    interval: 1m
+    input_series:
+      - *serving
+      - series: 'weir_requests_total{job="weir", namespace="weir", pod="a", verb="list", source="mirror"}'
+        values: 0+88x40
+      - series: 'weir_requests_total{job="weir", namespace="weir", pod="a", verb="list", source="freshness"}'
+        values: 0+6x20 120x20
+      - series: 'weir_requests_total{job="weir", namespace="weir", pod="a", verb="watch", source="mirror is loading"}'
+        values: 0+6x20 120x20
+      - series: 'weir_requests_total{job="weir", namespace="weir", pod="a", verb="list", source="not mirrored"}'
+        values: 0+900x40
+      - series: 'weir_requests_total{job="weir", namespace="weir", pod="b", verb="list", source="mirror"}'
+        values: 0+92x40
+      - series: 'weir_requests_total{job="weir", namespace="weir", pod="b", verb="list", source="freshness"}'
+        values: 0+8x40
+      - series: 'weir_requests_total{job="weir", namespace="weir", pod="b", verb="get", source="freshness"}'
+        values: 0+900x40
+      - series: 'weir_requests_total{job="weir", namespace="weir", pod="b", verb="list", source="not mirrored"}'
+        values: 0+900x40
+    promql_expr_test:
+      - {expr: *firing, eval_time: 14m, exp_samples: []}
+      - expr: *firing
+        eval_time: 19m
+        exp_samples:
+          - {labels: '{alertname="WeirReadsFallingBack", pod="a"}', value: 1}
+      - {expr: *firing, eval_time: 30m, exp_samples: []}
+
+  # 2 % of the events of pod a take over a second, and 0.5 % of those of pod b.
+  - name: WeirDeliveryLagHigh
+    interval: 1m
+    input_series:
+      - *serving
+      - series: 'weir_delivery_lag_seconds_bucket{job="weir", namespace="weir", pod="a", le="1.0"}'
+        values: 0+980x15 15700+1000x15
+      - series: 'weir_delivery_lag_seconds_bucket{job="weir", namespace="weir", pod="a", le="2.5"}'
+        values: 0+1000x31
+      - series: 'weir_delivery_lag_seconds_bucket{job="weir", namespace="weir", pod="a", le="+Inf"}'
+        values: 0+1000x31
+      - series: 'weir_delivery_lag_seconds_bucket{job="weir", namespace="weir", pod="b", le="1.0"}'
+        values: 0+995x31
+      - series: 'weir_delivery_lag_seconds_bucket{job="weir", namespace="weir", pod="b", le="2.5"}'
+        values: 0+1000x31
+      - series: 'weir_delivery_lag_seconds_bucket{job="weir", namespace="weir", pod="b", le="+Inf"}'
+        values: 0+1000x31
+    promql_expr_test:
+      - {expr: *firing, eval_time: 9m, exp_samples: []}
+      - expr: *firing
+        eval_time: 14m
+        exp_samples:
+          - {labels: '{alertname="WeirDeliveryLagHigh", pod="a"}', value: 1}
+      - {expr: *firing, eval_time: 25m, exp_samples: []}
+
+  # Each counter suffices. That of pod d rose long ago.
+  - name: WeirMemoryLimitReached
+    interval: 1m
+    input_series:
+      - *serving
+      - series: 'weir_memory_mirrors_abandoned_total{job="weir", namespace="weir", pod="a"}'
+        values: 0x4 1x30
+      - series: 'weir_memory_lists_refused_total{job="weir", namespace="weir", pod="b"}'
+        values: 0x4 1x30
+      - series: 'weir_memory_watches_refused_total{job="weir", namespace="weir", pod="c"}'
+        values: 0x4 1x30
+      - series: 'weir_memory_lists_refused_total{job="weir", namespace="weir", pod="d"}'
+        values: 3x35
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="WeirMemoryLimitReached", pod="a"}', value: 1}
+          - {labels: '{alertname="WeirMemoryLimitReached", pod="b"}', value: 1}
+          - {labels: '{alertname="WeirMemoryLimitReached", pod="c"}', value: 1}
+      - {expr: *firing, eval_time: 25m, exp_samples: []}
+
+  # The sink of pod a is down, that of pod b loses events, and that of pod c works.
+  - name: WeirAuditFailing
+    interval: 1m
+    input_series:
+      - *serving
+      - series: 'weir_audit_up{job="weir", namespace="weir", pod="a", sink="webhook"}'
+        values: 0x9 1x20
+      - series: 'weir_audit_up{job="weir", namespace="weir", pod="b", sink="webhook"}'
+        values: 1x30
+      - series: 'weir_audit_lost_total{job="weir", namespace="weir", pod="b", sink="webhook"}'
+        values: 0+5x9 45x20
+      - series: 'weir_audit_up{job="weir", namespace="weir", pod="c", sink="webhook"}'
+        values: 1x30
+      - series: 'weir_audit_lost_total{job="weir", namespace="weir", pod="c", sink="webhook"}'
+        values: 7x30
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - expr: *firing
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="WeirAuditFailing", pod="a"}', value: 1}
+          - {labels: '{alertname="WeirAuditFailing", pod="b"}', value: 1}
+      - {expr: *firing, eval_time: 20m, exp_samples: []}
+
+  # The files of pod b are repaired in time.
+  - name: WeirCertificateReloadFailed
+    interval: 1m
+    input_series:
+      - *serving
+      - series: 'weir_certificate_files_stale{job="weir", namespace="weir", pod="a"}'
+        values: 1x14 0x9
+      - series: 'weir_certificate_files_stale{job="weir", namespace="weir", pod="b"}'
+        values: 0x7 1x4 0x9
+    promql_expr_test:
+      - {expr: *firing, eval_time: 9m, exp_samples: []}
+      - expr: *firing
+        eval_time: 11m
+        exp_samples:
+          - {labels: '{alertname="WeirCertificateReloadFailed", pod="a"}', value: 1}
+      - {expr: *firing, eval_time: 16m, exp_samples: []}
+
+  # It fires until the pod is restarted.
+  - name: WeirLocalAuthorizationWrong
+    interval: 1m
+    input_series:
+      - *serving
+      - series: 'weir_local_cross_checks_total{job="weir", namespace="weir", pod="a", result="denied"}'
+        values: 0x4 1x9 0x9
+      - series: 'weir_local_cross_checks_total{job="weir", namespace="weir", pod="b", result="denied"}'
+        values: 0x25
+      - series: 'weir_local_cross_checks_total{job="weir", namespace="weir", pod="b", result="agreed"}'
+        values: 0+9x25
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - expr: *firing
+        eval_time: 14m
+        exp_samples:
+          - {labels: '{alertname="WeirLocalAuthorizationWrong", pod="a"}', value: 1}
+      - {expr: *firing, eval_time: 16m, exp_samples: []}
+
+  # Local authorization is off in pod b, and works in pod c.
+  - name: WeirLocalAuthorizationNotReady
+    interval: 1m
+    input_series:
+      - *serving
+      - series: 'weir_local_authorizer_ready{job="weir", namespace="weir", pod="a"}'
+        values: 0x19 1x9
+      - series: 'weir_local_authorizer_info{job="weir", namespace="weir", pod="a", authorizers="Node,RBAC"}'
+        values: 1x30
+      - series: 'weir_local_authorizer_ready{job="weir", namespace="weir", pod="b"}'
+        values: 0x30
+      - series: 'weir_local_authorizer_info{job="weir", namespace="weir", pod="b", authorizers="none"}'
+        values: 1x30
+      - series: 'weir_local_authorizer_ready{job="weir", namespace="weir", pod="c"}'
+        values: 1x30
+      - series: 'weir_local_authorizer_info{job="weir", namespace="weir", pod="c", authorizers="RBAC"}'
+        values: 1x30
+    promql_expr_test:
+      - {expr: *firing, eval_time: 14m, exp_samples: []}
+      - expr: *firing
+        eval_time: 16m
+        exp_samples:
+          - {labels: '{alertname="WeirLocalAuthorizationNotReady", pod="a"}', value: 1}
+      - {expr: *firing, eval_time: 21m, exp_samples: []}
+
+  # Pod b is at the threshold.
+  - name: WeirReauthorizationSlow
+    interval: 1m
+    input_series:
+      - *serving
+      - series: 'weir_recheck_period_seconds{job="weir", namespace="weir", pod="a"}'
+        values: 601x34 80x9
+      - series: 'weir_recheck_period_seconds{job="weir", namespace="weir", pod="b"}'
+        values: 600x45
+    promql_expr_test:
+      - {expr: *firing, eval_time: 29m, exp_samples: []}
+      - expr: *firing
+        eval_time: 31m
+        exp_samples:
+          - {labels: '{alertname="WeirReauthorizationSlow", pod="a"}', value: 1}
+      - {expr: *firing, eval_time: 36m, exp_samples: []}
+
+  # kubectl is throttled for one burst.
+  - name: WeirClientThrottled
+    interval: 1m
+    input_series:
+      - *serving
+      - series: 'weir_client_limited_total{job="weir", namespace="weir", pod="a", client="operator", limit="lists"}'
+        values: 0+3x20 60x20
+      - series: 'weir_client_limited_total{job="weir", namespace="weir", pod="a", client="kubectl", limit="lists"}'
+        values: 0x15 50x25
+    promql_expr_test:
+      - {expr: *firing, eval_time: 14m, exp_samples: []}
+      - expr: *firing
+        eval_time: 19m
+        exp_samples:
+          - {labels: '{alertname="WeirClientThrottled", client="operator"}', value: 1}
+      - {expr: *firing, eval_time: 30m, exp_samples: []}
