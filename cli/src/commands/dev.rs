@@ -15,7 +15,7 @@ use http::Uri;
 use weir_sim::{Churn, ChurnHandle, ChurnShape, ClusterConfig, Sim, SimConfig};
 
 use self::children::{ChildOptions, Children, ProcessCounts};
-use self::simulated::{SimulatedCluster, TOKEN, define_gauges};
+use self::simulated::{SimulatedCluster, TOKEN, define_bindings, define_gauges};
 use crate::args::common::FeedArguments;
 use crate::args::heading;
 use crate::args::listen::ListenArguments;
@@ -91,15 +91,27 @@ enum Backend {
     Real,
 }
 
+/// The directory for the run's kubeconfigs and certificates. Dropping it removes them, also after an error.
+struct Scratch(PathBuf);
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        if let Err(error) = std::fs::remove_dir_all(&self.0) {
+            tracing::debug!(%error, "cannot remove temporary files");
+        }
+    }
+}
+
 /// Serves until shutdown.
 pub(crate) async fn dev(mut arguments: DevArguments) -> Result<(), CliError> {
     arguments.default_mirrors();
     let process = Process::init("dev", &arguments.listen.common)?;
+    let scratch = Scratch(std::env::temp_dir().join(format!("weir-dev-{}", std::process::id())));
+    let directory = scratch.0.as_path();
     let backend = match &arguments.kubeconfig {
         Some(_) => Backend::Real,
-        None => arguments.simulate().await?,
+        None => arguments.simulate(directory).await?,
     };
-    let directory = std::env::temp_dir().join(format!("weir-dev-{}", std::process::id()));
     let client_kubeconfig = match &arguments.listen.write_kubeconfig {
         Some(path) => path.clone(),
         None => directory.join("weir.kubeconfig"),
@@ -112,15 +124,11 @@ pub(crate) async fn dev(mut arguments: DevArguments) -> Result<(), CliError> {
             return Err(CliError::Usage("--audit-…: cannot be used with --proxies".to_owned()));
         }
         (_, Some(counts)) => {
-            let options = arguments.child_options(&directory, &client_kubeconfig, &backend);
+            let options = arguments.child_options(directory, &client_kubeconfig, &backend);
             let children = Children::start(counts, &options, &process.lifecycle);
             let children = children.map_err(|error| CliError::failed("start the processes", error))?;
-            let ready = async {
-                children.ready().await;
-                Ok(())
-            };
             // A shutdown during startup also stops the children.
-            if process.start(ready).await?.is_some() {
+            if process.start(children.ready()).await?.is_some() {
                 process.readiness.started();
             }
             children.address
@@ -146,9 +154,6 @@ pub(crate) async fn dev(mut arguments: DevArguments) -> Result<(), CliError> {
         changes.stop().await;
         cluster.stop().await;
     }
-    if let Err(error) = std::fs::remove_dir_all(&directory) {
-        tracing::debug!(%error, "cannot remove temporary files");
-    }
     result
 }
 
@@ -162,13 +167,14 @@ impl DevArguments {
         }
     }
 
-    /// Starts a simulated cluster.
-    async fn simulate(&self) -> Result<Backend, CliError> {
+    /// Starts a simulated cluster, with its kubeconfig in `directory`.
+    async fn simulate(&self, directory: &Path) -> Result<Backend, CliError> {
         let sim = self.simulation();
         sim.with(define_gauges)
             .map_err(|status| CliError::failed("define the custom resource", anyhow!(status.message)))?;
+        sim.with(define_bindings);
         let churn = sim.with(|cluster| Churn::fill(cluster, self.seed, self.churn_shape()));
-        let cluster = SimulatedCluster::start(&sim, self.instances).await?;
+        let cluster = SimulatedCluster::start(&sim, self.instances, directory).await?;
         let changes = sim.run_churn(churn, Duration::from_secs(1) / self.changes);
         Ok(Backend::Simulated(cluster, changes))
     }
@@ -256,6 +262,7 @@ fn print_examples(address: SocketAddr, kubeconfig: &Path, backend: &Backend) {
     println!("\nin another terminal:\n");
     println!("  kubectl --kubeconfig {} get pods -A --watch", kubeconfig.display());
     let Backend::Simulated(..) = backend else { return };
+    println!("  kubectl --kubeconfig {} create configmap hello --from-literal=a=b", kubeconfig.display());
     println!("  {curl} -i 'https://{address}/api/v1/pods?resourceVersion=0&limit=1' | head -c 600");
     println!(
         "  {curl} \"https://{address}/apis/metering.weir.test/v1/gauges?resourceVersion=0&\

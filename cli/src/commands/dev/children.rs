@@ -1,6 +1,6 @@
 //! Supervises the child processes of `weir dev`: shard nodes and proxies on loopback, with certificates from
-//! a per-run CA. A child that exits is restarted on the same address. Each reads a pipe that `weir dev`
-//! holds, so all exit when it does, however it ends.
+//! a per-run CA. A child that exits is restarted on the same address, but a usage error fails the start.
+//! Each reads a pipe that `weir dev` holds, so all exit when it does, however it ends.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -16,6 +16,7 @@ use tracing::{info, warn};
 use weir_daemon::Lifecycle;
 use weir_daemon::peer::certs;
 
+use crate::error::CliError;
 use crate::process::print_line;
 
 /// Below the ephemeral port range, so that a restarted child finds its port free.
@@ -24,6 +25,8 @@ const PORTS: std::ops::Range<u16> = 20_000..32_000;
 const RESTART_BACKOFF: Duration = Duration::from_millis(200);
 /// Timeout for a child to exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(45);
+/// The exit code of a usage error.
+const USAGE_EXIT_CODE: i32 = 2;
 
 /// Process counts.
 #[derive(Clone, Copy, Debug)]
@@ -64,10 +67,16 @@ struct ChildSpec {
     ready: watch::Sender<bool>,
 }
 
+/// Holds the chosen ports until all are chosen, so that no two children get the same.
+#[derive(Default)]
+struct Ports(Vec<TcpListener>);
+
 /// The children.
 #[derive(Debug)]
 pub(crate) struct Children {
     specs: Vec<Arc<ChildSpec>>,
+    /// Set when any child has exited with a usage error.
+    rejected: watch::Sender<bool>,
     /// Where the first proxy listens.
     pub(crate) address: SocketAddr,
 }
@@ -81,9 +90,10 @@ impl Children {
     ) -> anyhow::Result<Self> {
         let certificates = options.directory.join("certs");
         certs::write_trial(&certificates, usize::from(counts.shards)).context("generate certificates")?;
+        let mut ports = Ports::default();
         let nodes = (0..counts.replicas).flat_map(|_| 0..counts.shards);
         let nodes: Vec<(u16, SocketAddr)> =
-            nodes.map(|shard| Ok((shard, free_address()?))).collect::<anyhow::Result<_>>()?;
+            nodes.map(|shard| Ok((shard, ports.choose()?))).collect::<anyhow::Result<_>>()?;
         let mut node_flags = Vec::new();
         for (shard, address) in &nodes {
             node_flags.extend(["--node".to_owned(), format!("{shard}/{}={address}", counts.shards)]);
@@ -96,13 +106,18 @@ impl Children {
             let peer_flags = peer_flags(&certificates, &certificate);
             let arguments =
                 [first.to_vec(), node_flags.clone(), peer_flags, options.shard_arguments.clone()].concat();
-            specs.push(options.spec(format!("shard {position}"), address.to_string(), arguments)?);
+            specs.push(options.spec(
+                format!("shard {position}"),
+                address.to_string(),
+                ports.choose()?,
+                arguments,
+            ));
         }
         let mut first = None;
         for proxy in 0..counts.proxies {
             let address = match (proxy, options.listen.port()) {
                 (0, port) if port != 0 => options.listen,
-                _ => free_address()?,
+                _ => ports.choose()?,
             };
             first = first.or(Some(address));
             let client_kubeconfig = options.kubeconfig(proxy).display().to_string();
@@ -112,31 +127,48 @@ impl Children {
             let peer_flags = peer_flags(&certificates, "proxy");
             let arguments =
                 [arguments, node_flags.clone(), peer_flags, options.proxy_arguments.clone()].concat();
-            specs.push(options.spec("proxy".to_owned(), format!("https://{address}"), arguments)?);
+            specs.push(options.spec(
+                "proxy".to_owned(),
+                format!("https://{address}"),
+                ports.choose()?,
+                arguments,
+            ));
         }
         let specs: Vec<Arc<ChildSpec>> = specs.into_iter().map(Arc::new).collect();
+        drop(ports);
+        let rejected = watch::Sender::new(false);
         for spec in &specs {
-            let (spec, stop) = (spec.clone(), lifecycle.clone());
-            lifecycle.spawn(format!("child {}", spec.name), async move { spec.supervise(&stop).await });
+            let (spec, stop, rejected) = (spec.clone(), lifecycle.clone(), rejected.clone());
+            lifecycle
+                .spawn(format!("child {}", spec.name), async move { spec.supervise(&stop, &rejected).await });
         }
-        Ok(Self { specs, address: first.context("there is no proxy")? })
+        Ok(Self { specs, rejected, address: first.context("there is no proxy")? })
     }
 
-    /// Waits until every child has reported ready.
-    pub(crate) async fn ready(&self) {
-        for spec in &self.specs {
-            // Cannot fail: the spec owns the sender.
-            let _ = spec.ready.subscribe().wait_for(|ready| *ready).await;
+    /// Waits until every child has reported ready, or one has exited with a usage error.
+    pub(crate) async fn ready(&self) -> Result<(), CliError> {
+        let all_ready = async {
+            for spec in &self.specs {
+                // Cannot fail: the spec owns the sender.
+                let _ = spec.ready.subscribe().wait_for(|ready| *ready).await;
+            }
+        };
+        let mut rejected = self.rejected.subscribe();
+        tokio::select! {
+            biased;
+            _ = rejected.wait_for(|rejected| *rejected) => {
+                Err(CliError::Usage("a child process cannot start; its message is above".to_owned()))
+            }
+            () = all_ready => Ok(()),
         }
     }
 }
 
 impl ChildOptions {
-    fn spec(&self, name: String, listen: String, mut arguments: Vec<String>) -> anyhow::Result<ChildSpec> {
-        let admin = free_address()?;
+    fn spec(&self, name: String, listen: String, admin: SocketAddr, mut arguments: Vec<String>) -> ChildSpec {
         arguments.extend(["--admin".to_owned(), admin.to_string(), "--until-stdin-ends".to_owned()]);
         arguments.extend(self.common.clone());
-        Ok(ChildSpec { name, listen, admin, arguments, ready: watch::Sender::new(false) })
+        ChildSpec { name, listen, admin, arguments, ready: watch::Sender::new(false) }
     }
 
     fn kubeconfig(&self, proxy: u16) -> PathBuf {
@@ -150,11 +182,11 @@ impl ChildOptions {
 
 impl ChildSpec {
     /// Restarts the child until shutdown, then waits for it to exit.
-    async fn supervise(&self, lifecycle: &Lifecycle) {
+    async fn supervise(&self, lifecycle: &Lifecycle, rejected: &watch::Sender<bool>) {
         let stop = lifecycle.token();
         while !stop.is_cancelled() {
             match self.spawn() {
-                Ok(child) => self.monitor(child, lifecycle).await,
+                Ok(child) => self.monitor(child, lifecycle, rejected).await,
                 Err(error) => warn!(child = %self.name, %error, "cannot start a child process"),
             }
             // The loop condition checks for cancellation.
@@ -170,7 +202,7 @@ impl ChildSpec {
     }
 
     /// Monitors one run of the child, until it exits or shutdown stops it.
-    async fn monitor(&self, mut child: Child, lifecycle: &Lifecycle) {
+    async fn monitor(&self, mut child: Child, lifecycle: &Lifecycle, rejected: &watch::Sender<bool>) {
         let Self { name, listen, admin, .. } = self;
         print_line(&format!(
             "child: {name} pid {} listen {listen} admin {admin}",
@@ -189,7 +221,11 @@ impl ChildSpec {
         };
         let result = async { tokio::join!(child.wait(), read_output).0 };
         if let Some(result) = lifecycle.token().run_until_cancelled(result).await {
-            warn!(child = %name, ?result, "child process exited; restarting it");
+            if result.as_ref().is_ok_and(|status| status.code() == Some(USAGE_EXIT_CODE)) {
+                rejected.send_replace(true);
+            } else {
+                warn!(child = %name, ?result, "child process exited; restarting it");
+            }
             self.ready.send_replace(false);
             return;
         }
@@ -212,13 +248,16 @@ fn peer_flags(certificates: &Path, name: &str) -> Vec<String> {
     .concat()
 }
 
-/// A currently unused loopback address.
-fn free_address() -> anyhow::Result<SocketAddr> {
-    for _ in 0..1_000 {
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, rand::random_range(PORTS)));
-        if TcpListener::bind(address).is_ok() {
-            return Ok(address);
+impl Ports {
+    /// A currently unused loopback address.
+    fn choose(&mut self) -> anyhow::Result<SocketAddr> {
+        for _ in 0..1_000 {
+            let address = SocketAddr::from((Ipv4Addr::LOCALHOST, rand::random_range(PORTS)));
+            if let Ok(listener) = TcpListener::bind(address) {
+                self.0.push(listener);
+                return Ok(address);
+            }
         }
+        anyhow::bail!("no free port between {} and {}", PORTS.start, PORTS.end)
     }
-    anyhow::bail!("no free port between {} and {}", PORTS.start, PORTS.end)
 }

@@ -19,12 +19,12 @@ pub(super) const TOKEN: &str = "admin";
 /// The running simulator instances and the directory with their kubeconfig.
 pub(super) struct SimulatedCluster {
     handles: Vec<Handle>,
-    pub(super) directory: PathBuf,
+    directory: PathBuf,
 }
 
 impl SimulatedCluster {
     /// Starts the instances and writes their kubeconfig and CA.
-    pub(super) async fn start(sim: &Sim, instances: u8) -> Result<Self, CliError> {
+    pub(super) async fn start(sim: &Sim, instances: u8, directory: &Path) -> Result<Self, CliError> {
         let tls =
             ServerTls::self_signed().map_err(|error| CliError::failed("generate a certificate", error))?;
         let mut handles = Vec::new();
@@ -33,11 +33,10 @@ impl SimulatedCluster {
             let handle = sim.serve(index, listen).await;
             handles.push(handle.map_err(|error| CliError::failed("start the simulated apiserver", error))?);
         }
-        let directory = std::env::temp_dir().join(format!("weir-dev-{}", std::process::id()));
         let address = handles[0].addr();
-        let files = write_files(&directory, address, tls.ca_pem.as_deref().unwrap_or_default());
+        let files = write_files(directory, address, tls.ca_pem.as_deref().unwrap_or_default());
         files.map_err(|error| CliError::failed("write the kubeconfig of the simulated cluster", error))?;
-        Ok(Self { handles, directory })
+        Ok(Self { handles, directory: directory.to_owned() })
     }
 
     pub(super) async fn upstream(&self, lifecycle: &Lifecycle) -> Result<Upstream, CliError> {
@@ -63,9 +62,6 @@ impl SimulatedCluster {
     pub(super) async fn stop(self) {
         for handle in self.handles {
             handle.shutdown().await;
-        }
-        if let Err(error) = std::fs::remove_dir_all(&self.directory) {
-            tracing::debug!(%error, "cannot remove the files of the simulated cluster");
         }
     }
 }
@@ -98,6 +94,17 @@ pub(super) fn define_gauges(cluster: &mut weir_sim::Cluster) -> Result<(), Statu
     let metadata = object([("name", Node::from(gauges.gvr.group_resource().to_string()))]);
     let body = object([("metadata", metadata), ("spec", spec)]);
     cluster.apply(Op::Create { resource, namespace: None, body }).map(drop)
+}
+
+/// Serves the two RBAC resources that the simulator lacks, so that weir can watch all four as in a real cluster.
+pub(super) fn define_bindings(cluster: &mut weir_sim::Cluster) {
+    for (resource, kind, scope) in [
+        ("rolebindings", "RoleBinding", Scope::Namespaced),
+        ("clusterrolebindings", "ClusterRoleBinding", Scope::Cluster),
+    ] {
+        let gvr = GroupVersionResource::new("rbac.authorization.k8s.io", "v1", resource);
+        cluster.register(ResourceInfo::built_in(gvr, kind, scope));
+    }
 }
 
 fn write_files(directory: &Path, address: SocketAddr, ca_pem: &str) -> std::io::Result<()> {
