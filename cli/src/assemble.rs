@@ -22,12 +22,12 @@ use weir_proxy::server::Server;
 use weir_shard_node::feed::freshness::tick::TickNamespace;
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
-use crate::args::audit::AuditArguments;
 use crate::args::common::PeerArguments;
 use crate::args::listen::ListenArguments;
 use crate::args::tls::TlsArguments;
+use crate::client_kubeconfig;
 use crate::error::CliError;
-use crate::process::{ClientDrain, Process, memory, write_atomically};
+use crate::process::{ClientDrain, Process, memory};
 
 /// Assembles the server, waits until the `--mirror` resources are ready and starts serving. Returns the listen address.
 pub(crate) async fn serve_clients(
@@ -37,6 +37,7 @@ pub(crate) async fn serve_clients(
     backing: Backing,
 ) -> Result<SocketAddr, CliError> {
     let lifecycle = &process.lifecycle;
+    let audit_sinks = open_audit_sinks(process, listen).await?;
     let port = bind(process, listen, &upstream)?;
     let h2c = listen.listen_h2c.map(bind_h2c).transpose()?;
     let address = port.local_address();
@@ -70,7 +71,8 @@ pub(crate) async fn serve_clients(
     let passthrough = Passthrough::new(upstream.clone(), lifecycle.clone());
     let ClientDrain { drain, .. } =
         process.clients.get_or_init(|| ClientDrain { drain: Drain::new(), duration: listen.drain });
-    let audit = start_audit(process, &listen.audit).await?;
+    let audit = Audit::new(listen.audit.audited(), audit_sinks);
+    process.metrics.with_registry(|registry| audit.register(registry));
     // After the last usage error, so that no connection warning precedes its message.
     crate::version_check::spawn(&upstream, lifecycle);
     let authorizer = start_authorizer(process, listen, &upstream, &mirrors);
@@ -119,12 +121,7 @@ fn bind(process: &Process, listen: &ListenArguments, upstream: &Upstream) -> Res
     let tls = client_tls(process, &listen.tls, upstream)?;
     let port = ClientPort::bind(listen.listen, tls.clone());
     let port = port.map_err(|error| CliError::usage("--listen", error))?;
-    if let Some(path) = &listen.write_kubeconfig {
-        let server = format!("https://{}", port.local_address());
-        let text = upstream.export_kubeconfig(&server, tls.ca_pem());
-        let text = text.map_err(|error| CliError::usage("--write-kubeconfig", error))?;
-        write_atomically(path, &text).map_err(|error| CliError::usage("--write-kubeconfig", error))?;
-    }
+    client_kubeconfig::write(listen, upstream, port.local_address(), &tls)?;
     Ok(port)
 }
 
@@ -168,10 +165,12 @@ fn observer(process: &Process, listen: &ListenArguments) -> Observer {
 }
 
 /// Opens the audit log, loads the webhook's kubeconfig and spawns their writer tasks.
-async fn start_audit(process: &Process, arguments: &AuditArguments) -> Result<Audit, CliError> {
+async fn open_audit_sinks(process: &Process, listen: &ListenArguments) -> Result<Vec<Sink>, CliError> {
+    let arguments = &listen.audit;
     let lifecycle = &process.lifecycle;
     let mut sinks = Vec::new();
     if let Some(options) = arguments.file_options() {
+        client_kubeconfig::protect(listen, [&options.path])?;
         let file = LogFile::open(options).map_err(|error| CliError::usage("--audit-log-path", error))?;
         let (sink, source) = Sink::new("file");
         sinks.push(sink);
@@ -181,13 +180,12 @@ async fn start_audit(process: &Process, arguments: &AuditArguments) -> Result<Au
         let origin = Origin::Kubeconfig { path: Some(path.clone()), context: None };
         let server = Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, lifecycle).await;
         let server = server.map_err(|error| CliError::usage("--audit-webhook-config-file", error))?;
+        client_kubeconfig::protect(listen, server.source_files())?;
         let (sink, source) = Sink::new("webhook");
         sinks.push(sink);
         lifecycle.spawn("audit webhook", Webhook::new(server).run(source, lifecycle.token().clone()));
     }
-    let audit = Audit::new(arguments.audited(), sinks);
-    process.metrics.with_registry(|registry| audit.register(registry));
-    Ok(audit)
+    Ok(sinks)
 }
 
 /// Builds the authorizer and spawns the task that reads its inputs and reauthorizes open watches.

@@ -3,6 +3,7 @@
 
 mod args;
 mod assemble;
+mod client_kubeconfig;
 mod commands;
 mod error;
 mod process;

@@ -25,7 +25,6 @@ use crate::{
     egress::EgressRules,
     endpoint::Endpoint,
     error::{ForwardError, LoadError},
-    export::{self, ExportError},
     front_proxy::{FrontProxy, FrontProxyFiles},
     identity::ClientIdentity,
     instance::Instance,
@@ -201,14 +200,6 @@ impl Upstream {
     /// Whether requests can be forwarded as users that weir has authenticated.
     pub fn is_front_proxy(&self) -> bool {
         self.credentials().front_proxy().is_some()
-    }
-
-    /// Builds a kubeconfig for clients of weir at `server`, with weir's own user and `ca_pem` as the CA.
-    pub fn export_kubeconfig(&self, server: &str, ca_pem: Option<&str>) -> Result<String, ExportError> {
-        if self.has_client_certificate() && !self.is_front_proxy() {
-            return Err(ExportError::ClientCertificate);
-        }
-        export::export(server, ca_pem, self.0.credentials.user())
     }
 
     /// The token that stands for weir's own identity. The first call creates it; until then no token does.

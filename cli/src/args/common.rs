@@ -152,6 +152,11 @@ impl NodesArguments {
 }
 
 impl PeerArguments {
+    /// The certificates and the key that weir reads.
+    pub(crate) fn paths(&self) -> impl Iterator<Item = &PathBuf> {
+        [&self.peer_ca, &self.peer_cert, &self.peer_key].into_iter().flatten()
+    }
+
     /// The peer TLS files, if they are configured.
     pub(crate) fn files(self) -> Option<PeerFiles> {
         Some(PeerFiles { ca: self.peer_ca?, certificate: self.peer_cert?, key: self.peer_key? })

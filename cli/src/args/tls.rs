@@ -81,6 +81,12 @@ impl TlsArguments {
         Some(FrontProxyFiles { certificate, key, headers })
     }
 
+    /// The certificates and keys that weir reads.
+    pub(crate) fn files(&self) -> impl Iterator<Item = &PathBuf> {
+        let listener = [&self.tls_cert_file, &self.tls_private_key_file, &self.client_ca_file];
+        listener.into_iter().chain([&self.proxy_client_cert_file, &self.proxy_client_key_file]).flatten()
+    }
+
     /// Connection limits.
     pub(crate) fn connection_limits(&self) -> ConnectionLimits {
         let limits = ConnectionLimits::default();

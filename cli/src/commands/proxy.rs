@@ -12,6 +12,7 @@ use weir_proxy::peers::Peers;
 use crate::args::common::{NodesArguments, PeerArguments, UpstreamArguments};
 use crate::args::listen::ListenArguments;
 use crate::assemble;
+use crate::client_kubeconfig;
 use crate::error::CliError;
 use crate::process::{Process, print_ready};
 
@@ -43,6 +44,7 @@ pub(crate) struct ProxyArguments {
 pub(crate) async fn proxy(arguments: ProxyArguments) -> Result<(), CliError> {
     let ProxyArguments { nodes, peers, upstream, listen } = arguments;
     let process = Process::init("proxy", &listen.common)?;
+    client_kubeconfig::protect(&listen, peers.paths())?;
     let tls = assemble::peer_tls(&process, peers, Caller::Proxy)?;
     let members = nodes.members(&process.lifecycle)?;
     let upstream = upstream.load(&process.lifecycle).await?;

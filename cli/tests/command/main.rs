@@ -21,3 +21,5 @@ mod released_api;
 mod usage;
 #[cfg(test)]
 mod version_check;
+#[cfg(test)]
+mod written_kubeconfig;

@@ -11,22 +11,22 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::dev::LIMIT;
 
 /// A temporary directory, removed on drop.
-struct Directory(PathBuf);
+pub(crate) struct Directory(PathBuf);
 
 impl Directory {
-    fn new(name: &str) -> Self {
+    pub(crate) fn new(name: &str) -> Self {
         let path = std::env::temp_dir().join(format!("weir-usage-{}-{name}", std::process::id()));
         std::fs::create_dir_all(&path).unwrap();
         Self(path)
     }
 
-    fn write(&self, name: &str, text: &str) -> String {
+    pub(crate) fn write(&self, name: &str, text: &str) -> String {
         let path = self.0.join(name);
         std::fs::write(&path, text).unwrap();
         path.to_str().unwrap().to_owned()
     }
 
-    fn path(&self, name: &str) -> String {
+    pub(crate) fn path(&self, name: &str) -> String {
         self.0.join(name).to_str().unwrap().to_owned()
     }
 }
@@ -37,7 +37,7 @@ impl Drop for Directory {
     }
 }
 
-fn weir(arguments: &[&str]) -> Command {
+pub(crate) fn weir(arguments: &[&str]) -> Command {
     let mut command = Command::cargo_bin("weir").unwrap();
     command.args(arguments).env_remove("KUBECONFIG").env("HOME", "/nonexistent").timeout(LIMIT);
     command
@@ -66,7 +66,7 @@ fn assert_usage_error(arguments: &[&str], words: &[&str]) {
     }
 }
 
-fn kubeconfig(user: &str) -> String {
+pub(crate) fn kubeconfig(user: &str) -> String {
     format!(
         "apiVersion: v1\nkind: Config\ncurrent-context: c\n\
          clusters: [{{name: c, cluster: {{server: \"https://127.0.0.1:9\"}}}}]\n\
@@ -192,22 +192,6 @@ fn a_kubeconfig_that_cannot_be_used_is_named_in_one_sentence() {
     let token = directory.write("token", &kubeconfig("{token: t}"));
     assert_usage_error(&["serve", "--kubeconfig", &token, "--context", "absent"], &["absent"]);
     assert_usage_error(&["serve", "--in-cluster"], &[]);
-}
-
-#[test]
-fn a_kubeconfig_for_clients_with_a_certificate_is_refused_and_not_written() {
-    let directory = Directory::new("certificate");
-    let key = rcgen::KeyPair::generate().unwrap();
-    let certificate = rcgen::CertificateParams::new(Vec::<String>::new()).unwrap().self_signed(&key).unwrap();
-    let (certificate, key) =
-        (directory.write("u.crt", &certificate.pem()), directory.write("u.key", &key.serialize_pem()));
-    let user = format!("{{client-certificate: {certificate:?}, client-key: {key:?}}}");
-    let from = directory.write("kubeconfig", &kubeconfig(&user));
-    let to = directory.path("written");
-    let listen = ["--listen", "127.0.0.1:0"];
-    let arguments = [&["serve", "--kubeconfig", &from, "--write-kubeconfig", &to][..], &listen].concat();
-    assert_usage_error(&arguments, &["--write-kubeconfig", "client certificate"]);
-    assert!(!std::path::Path::new(&to).exists());
 }
 
 #[test]

@@ -1,0 +1,89 @@
+//! Tells a client how to verify the listener's certificate: which certificates to trust, and which name to expect.
+
+use std::net::IpAddr;
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use rustls_pki_types::{CertificateDer, ServerName};
+use webpki::EndEntityCert;
+
+/// The bytes that make up one line of 64 characters in PEM.
+const BYTES_PER_LINE: usize = 48;
+
+/// The DER tag of an IP address among a certificate's alternative names.
+const IP_ADDRESS_TAG: u8 = 0x87;
+
+/// Encodes a chain. The certificate file is not copied instead, because it may hold the key too.
+pub(super) fn to_pem(chain: &[CertificateDer<'_>]) -> String {
+    let mut pem = String::new();
+    for certificate in chain {
+        pem.push_str("-----BEGIN CERTIFICATE-----\n");
+        for line in certificate.chunks(BYTES_PER_LINE) {
+            STANDARD.encode_string(line, &mut pem);
+            pem.push('\n');
+        }
+        pem.push_str("-----END CERTIFICATE-----\n");
+    }
+    pem
+}
+
+/// The `tls-server-name` with which a client that dials `host` accepts `leaf`. `None` if it needs none, or if
+/// no name would do.
+pub(super) fn server_name(leaf: &CertificateDer<'_>, host: IpAddr) -> Option<String> {
+    let certificate = EndEntityCert::try_from(leaf).ok();
+    let is_valid = |address: &IpAddr| {
+        let name = ServerName::from(*address);
+        certificate.as_ref().is_some_and(|parsed| parsed.verify_is_valid_for_subject_name(&name).is_ok())
+    };
+    if is_valid(&host) {
+        return None;
+    }
+    let dns_name = certificate.as_ref().and_then(|parsed| parsed.valid_dns_names().next());
+    let dns_name = dns_name.map(|name| name.replacen('*', "weir", 1));
+    dns_name.or_else(|| address_candidates(leaf).find(is_valid).map(|address| address.to_string()))
+}
+
+/// Every byte sequence that is encoded like an IP address name. webpki verifies such names but cannot list them.
+fn address_candidates(der: &[u8]) -> impl Iterator<Item = IpAddr> {
+    (0..der.len()).filter_map(move |start| match &der[start..] {
+        [IP_ADDRESS_TAG, 4, rest @ ..] => rest.first_chunk::<4>().copied().map(IpAddr::from),
+        [IP_ADDRESS_TAG, 16, rest @ ..] => rest.first_chunk::<16>().copied().map(IpAddr::from),
+        _ => None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertificateParams, KeyPair};
+    use rustls_pki_types::pem::PemObject;
+
+    use super::*;
+
+    fn certificate(names: &[&str]) -> CertificateDer<'static> {
+        let names: Vec<String> = names.iter().copied().map(str::to_owned).collect();
+        let key = KeyPair::generate().unwrap();
+        CertificateParams::new(names).unwrap().self_signed(&key).unwrap().der().clone()
+    }
+
+    #[test]
+    fn a_name_is_chosen_only_if_the_certificate_lacks_the_address() {
+        for (names, expected) in [
+            (&["weir.example", "127.0.0.1"][..], None),
+            (&["192.0.2.7", "weir.example"], Some("weir.example")),
+            (&["*.proxies.example"], Some("weir.proxies.example")),
+            (&["192.0.2.7"], Some("192.0.2.7")),
+            (&["2001:db8::7"], Some("2001:db8::7")),
+            (&[], None),
+        ] {
+            let name = server_name(&certificate(names), IpAddr::from([127, 0, 0, 1]));
+            assert_eq!(name.as_deref(), expected, "{names:?}");
+        }
+    }
+
+    #[test]
+    fn a_chain_is_encoded_in_order() {
+        let chain = [certificate(&["a"]), certificate(&["b"])];
+        let pem = to_pem(&chain);
+        let parsed: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes()).map(Result::unwrap).collect();
+        assert_eq!(parsed, chain);
+    }
+}
