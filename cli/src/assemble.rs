@@ -5,12 +5,14 @@ use std::sync::Arc;
 
 use tracing::{info, warn};
 use weir_core::WindowBounds;
+use weir_core::policy::MirrorPolicy;
 use weir_daemon::clients::{ClientPort, ClientTls};
 use weir_daemon::memory_pressure::MemoryPressure;
 use weir_daemon::peer::{Caller, PeerTls};
 use weir_proxy::audit::file::LogFile;
 use weir_proxy::audit::webhook::Webhook;
 use weir_proxy::audit::{Audit, Sink};
+use weir_proxy::audited::AuditPolicy;
 use weir_proxy::auth::{Authorizer, PodReader, RbacReader, RecheckLimits, Rechecks};
 use weir_proxy::drain::Drain;
 use weir_proxy::handler::Proxy;
@@ -27,6 +29,7 @@ use crate::args::listen::ListenArguments;
 use crate::args::tls::TlsArguments;
 use crate::client_kubeconfig;
 use crate::error::CliError;
+use crate::names::Resolver;
 use crate::process::{ClientDrain, Process, memory};
 
 /// Assembles the server, waits until the `--mirror` resources are ready and starts serving. Returns the listen address.
@@ -41,19 +44,12 @@ pub(crate) async fn serve_clients(
     let port = bind(process, listen, &upstream)?;
     let h2c = listen.listen_h2c.map(bind_h2c).transpose()?;
     let address = port.local_address();
-    let policy = listen.common.policy();
-    listen.audit.warn_of_unaudited(&policy);
-    let mirrors = Mirrors::with_backing(upstream.clone(), lifecycle.clone(), policy.clone(), backing);
-    let mut mirrors = mirrors.with_idle_timeout(listen.common.idle);
-    if let Some(timeout) = listen.proof_limit {
-        mirrors = mirrors.with_proof_timeout(timeout);
-    }
-    let mirrors = Arc::new(mirrors);
-    let metrics = Box::new(MirrorMetrics(mirrors.clone()));
+    let mut resolver = Resolver::new(&upstream);
+    let mirrored = resolver.mirrored(&listen.common.mirror).await?;
+    let policy = mirrored.policy();
+    let mirrors = new_mirrors(process, listen, &upstream, policy.clone(), backing);
     let limiter = listen.limits.client_limiter(memory::effective_limit(listen.common.memory_limit));
     process.metrics.with_registry(|registry| {
-        registry.register_collector(metrics);
-        mirrors.register(registry);
         limiter.register(registry);
         upstream.register(registry);
     });
@@ -66,16 +62,19 @@ pub(crate) async fn serve_clients(
         &memory_pressure,
     );
     let reported = mirrors.clone();
-    let started = process.load_mirrors(&policy, move || reported.status(), mirrors.start_configured()).await;
-    started.map_err(|error| CliError::usage("start the mirrors", error))?;
+    let load = process.load_mirrors(&policy, move || reported.status(), mirrors.start_with(&mirrored.named));
+    Box::pin(load).await.map_err(|error| mirrored.explain(error))?;
+    // After the mirrors, which have waited for the apiserver.
+    let audited = resolver.audited(&listen.audit.audit).await?;
+    listen.audit.warn_of_unaudited(&policy, &audited);
     let passthrough = Passthrough::new(upstream.clone(), lifecycle.clone());
     let ClientDrain { drain, .. } =
         process.clients.get_or_init(|| ClientDrain { drain: Drain::new(), duration: listen.drain });
-    let audit = Audit::new(listen.audit.audited(), audit_sinks);
+    let audit = Audit::new(audited.clone(), audit_sinks);
     process.metrics.with_registry(|registry| audit.register(registry));
     // After the last usage error, so that no connection warning precedes its message.
     crate::version_check::spawn(&upstream, lifecycle);
-    let authorizer = start_authorizer(process, listen, &upstream, &mirrors);
+    let authorizer = start_authorizer(process, listen, &upstream, &mirrors, audited);
     let observer = observer(process, listen);
     let proxy = Proxy::new(mirrors, authorizer, passthrough, drain.clone()).with_observer(observer);
     let proxy =
@@ -89,6 +88,27 @@ pub(crate) async fn serve_clients(
     }
     process.readiness.started();
     Ok(address)
+}
+
+/// Creates the registry of mirrors, and registers its metrics.
+fn new_mirrors(
+    process: &Process,
+    listen: &ListenArguments,
+    upstream: &Upstream,
+    policy: MirrorPolicy,
+    backing: Backing,
+) -> Arc<Mirrors> {
+    let mirrors = Mirrors::with_backing(upstream.clone(), process.lifecycle.clone(), policy, backing);
+    let mut mirrors = mirrors.with_idle_timeout(listen.common.idle);
+    if let Some(timeout) = listen.proof_limit {
+        mirrors = mirrors.with_proof_timeout(timeout);
+    }
+    let mirrors = Arc::new(mirrors);
+    process.metrics.with_registry(|registry| {
+        registry.register_collector(Box::new(MirrorMetrics(mirrors.clone())));
+        mirrors.register(registry);
+    });
+    mirrors
 }
 
 /// The backing for in-process shards.
@@ -194,12 +214,13 @@ fn start_authorizer(
     listen: &ListenArguments,
     upstream: &Upstream,
     mirrors: &Arc<Mirrors>,
+    audited: AuditPolicy,
 ) -> Authorizer {
     let limits = RecheckLimits { unanswered: listen.authorization.recheck_limit, ..RecheckLimits::default() };
     let authorizer = Authorizer::new(upstream.clone())
         .with_recheck_limits(limits)
         .with_upstream_authorizers(listen.authorization.upstream_authorizers)
-        .with_audit_policy(listen.audit.audited());
+        .with_audit_policy(audited);
     process.metrics.with_registry(|registry| authorizer.register(registry));
     let rechecks = Rechecks::new(authorizer.clone(), listen.authorization.recheck_rate).run();
     let rbac = RbacReader::new(upstream.clone(), authorizer.clone()).run();

@@ -6,6 +6,8 @@ mod assemble;
 mod client_kubeconfig;
 mod commands;
 mod error;
+mod names;
+mod permissions;
 mod process;
 #[cfg(test)]
 mod tests;
@@ -71,10 +73,7 @@ fn main() -> ExitCode {
             Command::Shard(arguments) => commands::shard::shard(*arguments).await,
             Command::Proxy(arguments) => commands::proxy::proxy(*arguments).await,
             Command::Certs(arguments) => commands::certs::certs(&arguments),
-            Command::Rbac(arguments) => {
-                commands::rbac::rbac(&arguments);
-                Ok(())
-            }
+            Command::Rbac(arguments) => commands::rbac::rbac(arguments).await,
             Command::Dev(arguments) => commands::dev::dev(*arguments).await,
             Command::Bench(arguments) => commands::bench::bench(*arguments).await,
             Command::Completion(arguments) => {

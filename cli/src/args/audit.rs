@@ -13,10 +13,11 @@ use crate::args::{heading, parse};
 /// The audited resources and the audit sinks.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AuditArguments {
-    /// Resources whose reads from a mirror are audited, if a file or webhook is set; * selects all.
+    /// Resources whose reads from a mirror are audited, if a file or webhook is set. Name them as for
+    /// kubectl; * selects all.
     #[arg(long, value_name = "RESOURCE,…", value_delimiter = ',', default_value = "secrets")]
     #[arg(help_heading = heading::AUDIT)]
-    audit: Vec<String>,
+    pub(crate) audit: Vec<String>,
     /// File for audit events (audit.k8s.io/v1, level Metadata), one per line; - is standard output.
     #[arg(long, value_name = "FILE", value_parser = parse::path_or_empty(), help_heading = heading::AUDIT)]
     audit_log_path: Option<PathBuf>,
@@ -37,15 +38,9 @@ impl AuditArguments {
         self.file_options().is_some() || self.audit_webhook_config_file.is_some()
     }
 
-    /// The audited resources.
-    pub(crate) fn audited(&self) -> AuditPolicy {
-        AuditPolicy::of(&self.audit)
-    }
-
     /// Warns about audited resources that are mirrored without a sink. Upstream never sees reads served from
     /// a mirror, so they would be in no audit log.
-    pub(crate) fn warn_of_unaudited(&self, policy: &MirrorPolicy) {
-        let audited = self.audited();
+    pub(crate) fn warn_of_unaudited(&self, policy: &MirrorPolicy, audited: &AuditPolicy) {
         for resource in
             policy.named.iter().filter(|resource| !self.has_sink() && audited.covers_group_resource(resource))
         {

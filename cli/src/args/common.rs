@@ -7,8 +7,6 @@ use std::time::Duration;
 
 use clap::Args;
 use http::Uri;
-use weir_core::GroupResource;
-use weir_core::policy::MirrorPolicy;
 use weir_daemon::Lifecycle;
 use weir_daemon::members::{Members, NodeAddress, StaticNode, SystemResolver};
 use weir_daemon::peer::PeerFiles;
@@ -86,8 +84,8 @@ pub(crate) struct PeerArguments {
 /// Options of every long-running command.
 #[derive(Debug, Args)]
 pub(crate) struct CommonArguments {
-    /// Mirror only these resources, and load them before reporting ready: pods,deployments.apps. By default
-    /// all resources but events, leases and secrets are mirrored on demand.
+    /// Mirror only these resources, named as for kubectl, and load them before reporting ready: pods,deploy.
+    /// By default all resources but events, leases and secrets are mirrored on demand.
     #[arg(long, value_name = "RESOURCE,…", value_delimiter = ',')]
     pub(crate) mirror: Vec<String>,
     /// Stop a mirror that has been unused for this long, unless --mirror started it.
@@ -160,14 +158,6 @@ impl PeerArguments {
     /// The peer TLS files, if they are configured.
     pub(crate) fn files(self) -> Option<PeerFiles> {
         Some(PeerFiles { ca: self.peer_ca?, certificate: self.peer_cert?, key: self.peer_key? })
-    }
-}
-
-impl CommonArguments {
-    /// The mirror policy from `--mirror`.
-    pub(crate) fn policy(&self) -> MirrorPolicy {
-        let named = self.mirror.iter().filter(|name| !name.is_empty());
-        MirrorPolicy { named: named.map(|name| GroupResource::parse(name)).collect() }
     }
 }
 

@@ -2,9 +2,11 @@
 //! whose feed it runs.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use clap::Args;
 use weir_core::{SlotSet, WindowBounds};
+use weir_daemon::Lifecycle;
 use weir_daemon::members::NodeAddress;
 use weir_daemon::peer::{Caller, Dialer, PeerPort, PeerServer};
 use weir_shard_node::follower::FollowTimeouts;
@@ -20,6 +22,7 @@ use crate::args::heading;
 use crate::args::parse;
 use crate::assemble;
 use crate::error::CliError;
+use crate::names::Resolver;
 use crate::process::memory;
 use crate::process::{Process, print_line};
 
@@ -82,6 +85,9 @@ pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), CliError> {
     let port = PeerPort::bind(listen, tls.clone()).map_err(|error| CliError::usage("--listen", error))?;
     let address = port.local_address();
     let upstream = upstream.load(&lifecycle).await?;
+    let mirrored = process.start(Resolver::new(&upstream).mirrored(&common.mirror)).await?;
+    let Some(mirrored) = mirrored else { return process.run().await };
+    mirrored.warn_of_unconfirmed();
     crate::version_check::spawn(&upstream, &lifecycle);
     let host_metrics = HostMetrics::default();
     let rpc_metrics = ShardServiceMetrics::default();
@@ -98,7 +104,7 @@ pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), CliError> {
         own: advertise.unwrap_or_else(|| nodes.own_address(address)),
         slots: SlotSet::of_shard(index, count),
         bounds: WindowBounds::per_shard(count),
-        policy: common.policy(),
+        policy: mirrored.policy(),
         idle: common.idle,
         limits: FollowTimeouts::default(),
         metrics: host_metrics,
@@ -111,14 +117,11 @@ pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), CliError> {
         common.memory_limit,
         host.memory_pressure(),
     );
-    let feed = FeedService::new(host.feeds().clone(), lifecycle.clone());
-    let service = ShardService::new(ServedMirrors::of(host.clone()), lifecycle.clone(), rpc_metrics);
-    let server = PeerServer::new(feed, service, lifecycle.clone())
-        .with_liveness(LivenessService(host.feeds().clone()));
-    lifecycle.spawn_critical("peers", server.run(port));
+    spawn_peer_server(&host, port, rpc_metrics, &lifecycle);
     let reported = host.clone();
     let start = async {
-        process.load_mirrors(&common.policy(), move || reported.status(), host.start()).await;
+        let load = Box::pin(host.start_with(&mirrored.named));
+        process.load_mirrors(&mirrored.policy(), move || reported.status(), load).await;
         Ok(())
     };
     if process.start(start).await?.is_some() {
@@ -126,6 +129,14 @@ pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), CliError> {
         print_line(&format!("ready: {address}"));
     }
     process.run().await
+}
+
+fn spawn_peer_server(host: &Arc<Host>, port: PeerPort, metrics: ShardServiceMetrics, lifecycle: &Lifecycle) {
+    let feed = FeedService::new(host.feeds().clone(), lifecycle.clone());
+    let service = ShardService::new(ServedMirrors::of(host.clone()), lifecycle.clone(), metrics);
+    let server = PeerServer::new(feed, service, lifecycle.clone())
+        .with_liveness(LivenessService(host.feeds().clone()));
+    lifecycle.spawn_critical("peers", server.run(port));
 }
 
 fn parse_shard(text: &str) -> Result<ShardPosition, String> {
