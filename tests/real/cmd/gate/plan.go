@@ -44,6 +44,7 @@ var configured = []goPackage{
 	{name: "controllers", dir: "controllers", seconds: 45},
 	{name: "groups", dir: "groups", seconds: 65},
 	{name: "kubelet", dir: "kubelet", seconds: 55},
+	{name: "quickstart", dir: "quickstart", seconds: 25, needsWeir: true},
 	{name: "deploy", dir: "deploy", seconds: 40},
 }
 
