@@ -29,6 +29,7 @@ use crate::args::listen::ListenArguments;
 use crate::args::tls::TlsArguments;
 use crate::client_kubeconfig;
 use crate::error::CliError;
+use crate::monitor::MirrorOwner;
 use crate::names::Resolver;
 use crate::process::{ClientDrain, Process, memory};
 
@@ -75,7 +76,7 @@ pub(crate) async fn serve_clients(
     // After the last usage error, so that no connection warning precedes its message.
     crate::version_check::spawn(&upstream, lifecycle);
     let authorizer = start_authorizer(process, listen, &upstream, &mirrors, audited);
-    let observer = observer(process, listen);
+    let observer = observer(process, listen, &authorizer);
     let proxy = Proxy::new(mirrors, authorizer, passthrough, drain.clone()).with_observer(observer);
     let proxy =
         Arc::new(proxy.with_memory_pressure(memory_pressure).with_client_limits(limiter).with_audit(audit));
@@ -98,12 +99,15 @@ fn new_mirrors(
     policy: MirrorPolicy,
     backing: Backing,
 ) -> Arc<Mirrors> {
-    let mirrors = Mirrors::with_backing(upstream.clone(), process.lifecycle.clone(), policy, backing);
+    let mirrors = Mirrors::with_backing(upstream.clone(), process.lifecycle.clone(), policy, backing.clone());
     let mut mirrors = mirrors.with_idle_timeout(listen.common.idle);
     if let Some(timeout) = listen.proof_limit {
         mirrors = mirrors.with_proof_timeout(timeout);
     }
     let mirrors = Arc::new(mirrors);
+    if let Some(monitor) = &process.monitor {
+        monitor.attach_mirrors(MirrorOwner::Proxy(mirrors.clone(), backing), upstream.clone());
+    }
     process.metrics.with_registry(|registry| {
         registry.register_collector(Box::new(MirrorMetrics(mirrors.clone())));
         mirrors.register(registry);
@@ -174,12 +178,16 @@ fn client_tls(
 }
 
 /// Builds the observer of requests, with the sinks that the options ask for.
-fn observer(process: &Process, listen: &ListenArguments) -> Observer {
+fn observer(process: &Process, listen: &ListenArguments, authorizer: &Authorizer) -> Observer {
     let mut sinks: Vec<Arc<dyn RequestSink>> = Vec::new();
     if listen.access_log {
         sinks.push(Arc::new(AccessLog));
     }
+    sinks.extend(process.monitor.iter().map(|monitor| monitor.request_sink()));
     let observer = Observer::new(sinks);
+    if let Some(monitor) = &process.monitor {
+        monitor.attach_handler(observer.clone(), authorizer.clone());
+    }
     process.metrics.with_registry(|registry| observer.register(registry));
     observer
 }

@@ -6,9 +6,11 @@ mod assemble;
 mod client_kubeconfig;
 mod commands;
 mod error;
+mod monitor;
 mod names;
 mod permissions;
 mod process;
+mod report;
 #[cfg(test)]
 mod tests;
 mod version_check;

@@ -6,7 +6,7 @@ mod mirrors;
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -20,6 +20,7 @@ use weir_proxy::drain::Drain;
 use self::heap::HeapMetric;
 use crate::args::common::CommonArguments;
 use crate::error::CliError;
+use crate::monitor::Monitor;
 
 /// Grace period for tasks to exit at shutdown.
 const GRACE_PERIOD: Duration = Duration::from_secs(10);
@@ -36,6 +37,8 @@ pub(crate) struct Process {
     /// Results of certificate reloads.
     pub(crate) reloads: ReloadMetrics,
     admin: Option<Admin>,
+    /// The source of the admin server's reports, if there is an admin server.
+    pub(crate) monitor: Option<Arc<Monitor>>,
     /// Set once the process serves clients.
     pub(crate) clients: OnceLock<ClientDrain>,
 }
@@ -75,15 +78,22 @@ impl Process {
             lifecycle.spawn("standard input", until_stdin_ends(lifecycle.clone()));
         }
         let (readiness, metrics) = (Readiness::new(), Metrics::new(role, &lifecycle));
-        let admin = match common.admin {
+        let (admin, monitor) = match common.admin {
             Some(address) => {
                 let port = AdminPort::bind_anywhere(address);
                 let port = port.map_err(|error| CliError::usage("--admin", error))?;
-                let admin = Admin::start(port, readiness.clone(), metrics.clone(), &lifecycle);
+                let monitor = Monitor::start(role, readiness.clone(), &lifecycle);
+                let admin = Admin::start_with_routes(
+                    port,
+                    readiness.clone(),
+                    metrics.clone(),
+                    monitor.routes(),
+                    &lifecycle,
+                );
                 print_line(&format!("admin: http://{}", admin.local_address()));
-                Some(admin)
+                (Some(admin), Some(monitor))
             }
-            None => None,
+            None => (None, None),
         };
         let (signals, clients) = (Mutex::new(Some(signals)), OnceLock::new());
         let reloads = ReloadMetrics::default();
@@ -91,7 +101,7 @@ impl Process {
             registry.register_collector(Box::new(HeapMetric));
             reloads.register(registry);
         });
-        Ok(Self { lifecycle, signals, readiness, metrics, reloads, admin, clients })
+        Ok(Self { lifecycle, signals, readiness, metrics, reloads, admin, monitor, clients })
     }
 
     /// Runs the startup future. Returns `None` if shutdown begins first.
@@ -124,8 +134,9 @@ impl Process {
 
     /// Runs until a signal arrives and clients are drained, or until a critical task exits.
     pub(crate) async fn run(self) -> Result<(), CliError> {
-        let Self { lifecycle, signals, readiness, metrics: _metrics, reloads: _reloads, admin, clients } =
-            self;
+        let Self {
+            lifecycle, signals, readiness, metrics: _metrics, reloads: _reloads, admin, clients, ..
+        } = self;
         let Some(signals) = signals.into_inner() else { return Ok(()) };
         let grace = if clients.get().is_some() { GRACE_PERIOD_AFTER_DRAIN } else { GRACE_PERIOD };
         let drain_clients = async {

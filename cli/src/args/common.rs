@@ -97,7 +97,8 @@ pub(crate) struct CommonArguments {
     #[arg(long, value_name = "BYTES", value_parser = parse::memory_limit)]
     #[arg(help_heading = heading::MIRRORS)]
     pub(crate) memory_limit: Option<u64>,
-    /// Serve /livez, /readyz and /metrics on this address, over plain HTTP.
+    /// Serve /livez, /readyz, /metrics, a web page, and the data for weir status and weir top on this address, over
+    /// plain HTTP.
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = parse::listen_address)]
     pub(crate) admin: Option<SocketAddr>,
     #[command(flatten)]

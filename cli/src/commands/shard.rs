@@ -22,6 +22,7 @@ use crate::args::heading;
 use crate::args::parse;
 use crate::assemble;
 use crate::error::CliError;
+use crate::monitor::MirrorOwner;
 use crate::names::Resolver;
 use crate::process::memory;
 use crate::process::{Process, print_line};
@@ -97,7 +98,7 @@ pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), CliError> {
         upstream.register(registry);
     });
     let host = Host::new(HostParts {
-        upstream,
+        upstream: upstream.clone(),
         lifecycle: lifecycle.clone(),
         members,
         dialer: Dialer::new(tls, lifecycle.clone()),
@@ -110,13 +111,11 @@ pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), CliError> {
         metrics: host_metrics,
         tick: feeds.tick,
     });
-    memory::enforce_limit(
-        &process,
-        host.clone(),
-        host.started(),
-        common.memory_limit,
-        host.memory_pressure(),
-    );
+    if let Some(monitor) = &process.monitor {
+        monitor.attach_mirrors(MirrorOwner::Node { host: host.clone(), index, count }, upstream);
+    }
+    let limit = common.memory_limit;
+    memory::enforce_limit(&process, host.clone(), host.started(), limit, host.memory_pressure());
     spawn_peer_server(&host, port, rpc_metrics, &lifecycle);
     let reported = host.clone();
     let start = async {

@@ -1,0 +1,194 @@
+//! Serves a process's reports and their page on the admin port.
+//!
+//! The page in `monitor/page` is plain HTML, CSS and JavaScript. It polls `/status`, `/history` and `/top`.
+
+mod clients;
+mod history;
+mod mirrors;
+mod requests;
+mod sketch;
+
+use std::cmp::Reverse;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use serde::Serialize;
+use tokio::time::MissedTickBehavior;
+use weir_daemon::admin::AdminRoute;
+use weir_daemon::{Lifecycle, Readiness};
+use weir_proxy::auth::Authorizer;
+use weir_proxy::observe::{Observer, RequestSink};
+use weir_upstream::{Purpose, Upstream};
+
+use self::clients::TopClients;
+use self::history::{History, Sample};
+pub(crate) use self::mirrors::MirrorOwner;
+use crate::report::status::{LocalAuthorization, OwnRequests, Requests, StatusReport};
+use crate::report::top::TopReport;
+
+/// How often the bytes of open watches are collected without a reader, so that they count in the period in
+/// which they were sent.
+const FLUSH_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The path, content type and text of the page's files.
+const FILES: [(&str, &str, &str); 5] = [
+    ("/", "text/html; charset=utf-8", include_str!("monitor/page/index.html")),
+    ("/page.css", "text/css; charset=utf-8", include_str!("monitor/page/page.css")),
+    ("/page.js", "text/javascript; charset=utf-8", include_str!("monitor/page/page.js")),
+    ("/chart.js", "text/javascript; charset=utf-8", include_str!("monitor/page/chart.js")),
+    ("/icon.svg", "image/svg+xml", include_str!("monitor/page/icon.svg")),
+];
+
+/// The source of a process's reports. The admin server starts first, so that it can show a slow start, and the
+/// other components are attached as they come into being.
+pub(crate) struct Monitor {
+    role: &'static str,
+    readiness: Readiness,
+    started: Instant,
+    clients: Arc<TopClients>,
+    history: Mutex<History>,
+    mirrors: OnceLock<(MirrorOwner, Upstream)>,
+    handler: OnceLock<(Observer, Authorizer)>,
+}
+
+impl Monitor {
+    /// Creates a monitor and spawns the tasks that sample it.
+    pub(crate) fn start(role: &'static str, readiness: Readiness, lifecycle: &Lifecycle) -> Arc<Self> {
+        let started = Instant::now();
+        let monitor = Arc::new(Self {
+            role,
+            readiness,
+            started,
+            clients: Arc::new(TopClients::new(started)),
+            history: Mutex::new(History::new()),
+            mirrors: OnceLock::new(),
+            handler: OnceLock::new(),
+        });
+        let record = |monitor: &Self| {
+            let sample = monitor.sample();
+            monitor.history.lock().push(sample);
+        };
+        lifecycle.spawn_until_shutdown("request history", monitor.clone().repeat(history::INTERVAL, record));
+        lifecycle.spawn_until_shutdown("top clients", monitor.clone().repeat(FLUSH_INTERVAL, Self::flush));
+        monitor
+    }
+
+    /// The documents for the admin server.
+    pub(crate) fn routes(self: &Arc<Self>) -> Vec<AdminRoute> {
+        let files = FILES
+            .map(|(path, content_type, text)| AdminRoute::new(path, content_type, move || text.to_owned()));
+        let reports = [
+            self.json_route("/status", Self::status),
+            self.json_route("/history", Self::history),
+            self.json_route("/top", Self::top).loopback_only(),
+        ];
+        files.into_iter().chain(reports).collect()
+    }
+
+    /// The sink that the observer must have for `/top`.
+    pub(crate) fn request_sink(&self) -> Arc<dyn RequestSink> {
+        self.clients.clone()
+    }
+
+    /// Attaches the process's mirrors and their upstream.
+    pub(crate) fn attach_mirrors(&self, owner: MirrorOwner, upstream: Upstream) {
+        self.mirrors.get_or_init(|| (owner, upstream));
+    }
+
+    /// Attaches the parts of the request handler, in a process that serves clients.
+    pub(crate) fn attach_handler(&self, observer: Observer, authorizer: Authorizer) {
+        self.handler.get_or_init(|| (observer, authorizer));
+    }
+
+    fn json_route<T: Serialize + 'static>(
+        self: &Arc<Self>,
+        path: &'static str,
+        report: fn(&Self) -> T,
+    ) -> AdminRoute {
+        let monitor = self.clone();
+        AdminRoute::new(path, "application/json", move || {
+            serde_json::to_string(&report(&monitor)).expect("a report consists of structs and lists") + "\n"
+        })
+    }
+
+    /// Runs `step` at an interval, on a blocking thread: a flush visits every open watch.
+    async fn repeat(self: Arc<Self>, interval: Duration, step: fn(&Self)) {
+        let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + interval, interval);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            let monitor = self.clone();
+            if let Err(error) = tokio::task::spawn_blocking(move || step(&monitor)).await
+                && let Ok(panic) = error.try_into_panic()
+            {
+                std::panic::resume_unwind(panic);
+            }
+        }
+    }
+
+    fn status(&self) -> StatusReport {
+        let failing_checks = self.readiness.failing_checks();
+        let mut report = StatusReport {
+            version: env!("CARGO_PKG_VERSION").into(),
+            role: self.role.into(),
+            ready: failing_checks.is_empty(),
+            failing_checks: failing_checks.into_iter().map(Into::into).collect(),
+            uptime_seconds: self.started.elapsed().as_secs(),
+            own_requests: self.own_requests(),
+            ..StatusReport::default()
+        };
+        if let Some((owner, _)) = self.mirrors.get() {
+            report.mirrors = owner.mirrors();
+            report.shards = owner.shards();
+            report.unreachable_nodes = owner.unreachable_nodes();
+        }
+        if let Some((observer, authorizer)) = self.handler.get() {
+            let totals = observer.totals();
+            let own = report.own_requests.iter().map(|own| own.requests).sum();
+            report.requests = Some(requests::sum(&totals, own));
+            report.resources = requests::by_resource(&totals);
+            report.passed = requests::by_reason(&totals);
+            let local = authorizer.local_verdict();
+            report.local_authorization = Some(LocalAuthorization {
+                enabled: local.is_on(),
+                authorizers: local.authorizers().into(),
+                reason: local.cause().into(),
+                remedy: local.remedy().map(Into::into),
+            });
+        }
+        report
+    }
+
+    fn history(&self) -> Vec<Sample> {
+        let current = self.sample();
+        self.history.lock().until(current)
+    }
+
+    fn top(&self) -> TopReport {
+        self.flush();
+        self.clients.report(Instant::now())
+    }
+
+    fn flush(&self) {
+        if let Some((observer, _)) = self.handler.get() {
+            observer.flush();
+        }
+    }
+
+    fn sample(&self) -> Sample {
+        let own = self.own_requests().iter().map(|own| own.requests).sum();
+        let totals = self.handler.get().map(|(observer, _)| observer.totals()).unwrap_or_default();
+        let Requests { reads, hits, passed, .. } = requests::sum(&totals, own);
+        Sample { uptime_seconds: self.started.elapsed().as_millis() as f64 / 1e3, reads, hits, passed, own }
+    }
+
+    fn own_requests(&self) -> Vec<OwnRequests> {
+        let mut sent = self.mirrors.get().map(|(_, upstream)| upstream.requests_sent()).unwrap_or_default();
+        sent.retain(|(purpose, requests)| *purpose != Purpose::Passed && *requests > 0);
+        sent.sort_by_key(|(_, requests)| Reverse(*requests));
+        sent.into_iter()
+            .map(|(purpose, requests)| OwnRequests { purpose: purpose.label().into(), requests })
+            .collect()
+    }
+}

@@ -1,0 +1,91 @@
+//! Describes the mirrors and shards of each kind of process.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use weir_core::SlotSet;
+use weir_proxy::mirror::registry::{Backing, Mirrors};
+use weir_proxy::peers::Peers;
+use weir_shard_node::host::Host;
+use weir_shard_node::memory::MemoryHolder;
+
+use crate::report::status::{Mirror, Shard};
+use crate::report::text::Text;
+
+/// The owner of a process's mirrors.
+pub(crate) enum MirrorOwner {
+    /// `weir serve` or `weir proxy`.
+    Proxy(Arc<Mirrors>, Backing),
+    /// `weir shard`, which holds shard `index` of `count`.
+    Node { host: Arc<Host>, index: usize, count: usize },
+}
+
+impl MirrorOwner {
+    pub(super) fn mirrors(&self) -> Vec<Mirror> {
+        let mirrors = match self {
+            Self::Proxy(mirrors, _) => mirrors.status(),
+            Self::Node { host, .. } => host.status(),
+        };
+        let mirrors = mirrors.iter().map(|mirror| Mirror {
+            resource: mirror.resource().into(),
+            version: mirror.version().into(),
+            encoding: mirror.encoding().into(),
+            state: mirror.phase.label().into(),
+            objects: mirror.objects.map(|objects| objects as u64),
+            bytes: mirror.bytes.map(|bytes| bytes as u64),
+            seconds_since_contact: mirror.since_contact.map(|time| time.as_millis() as f64 / 1e3),
+        });
+        mirrors.collect()
+    }
+
+    pub(super) fn shards(&self) -> Vec<Shard> {
+        match self {
+            Self::Proxy(mirrors, Backing::Local { shards, .. }) => {
+                local_shards(&**mirrors, 0..*shards, *shards)
+            }
+            Self::Proxy(_, Backing::Nodes(peers)) => remote_shards(peers),
+            Self::Node { host, index, count } => local_shards(&**host, [*index], *count),
+        }
+    }
+
+    pub(super) fn unreachable_nodes(&self) -> Vec<Text> {
+        let Self::Proxy(_, Backing::Nodes(peers)) = self else { return Vec::new() };
+        peers.all().iter().filter(|peer| !peer.is_up()).map(|peer| peer.address().as_str().into()).collect()
+    }
+}
+
+fn local_shards(
+    holder: &dyn MemoryHolder,
+    indexes: impl IntoIterator<Item = usize>,
+    count: usize,
+) -> Vec<Shard> {
+    let mut stats: HashMap<SlotSet, Vec<_>> = HashMap::new();
+    for cell in holder.cells() {
+        stats.entry(cell.slots()).or_default().push(cell.stats());
+    }
+    let shards = indexes.into_iter().map(|index| {
+        let stores = stats.remove(&SlotSet::of_shard(index, count)).unwrap_or_default();
+        Shard {
+            index,
+            count,
+            state: "local".into(),
+            nodes: Vec::new(),
+            objects: Some(stores.iter().map(|store| store.live_objects as u64).sum()),
+            bytes: Some(stores.iter().map(|store| store.accounted() as u64).sum()),
+        }
+    });
+    shards.collect()
+}
+
+fn remote_shards(peers: &Peers) -> Vec<Shard> {
+    let count = peers.shards();
+    let nodes = peers.all();
+    let shards = (0..count).map(|index| {
+        let slots = SlotSet::of_shard(index, count);
+        let holders = nodes.iter().filter(|node| node.slots().is_some_and(|held| held.covers(&slots)));
+        let holders: Vec<Text> = holders.map(|node| node.address().as_str().into()).collect();
+        let state = if holders.is_empty() { "unavailable" } else { "available" };
+        Shard { index, count, state: state.into(), nodes: holders, objects: None, bytes: None }
+    });
+    shards.collect()
+}

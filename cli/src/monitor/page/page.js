@@ -1,0 +1,289 @@
+// Polls the reports on the admin port and shows them. Their strings enter the document only as text nodes.
+
+import { drawChart } from "./chart.js";
+
+/**
+ * The reports, as cli/src/report and cli/src/monitor/history.rs define them.
+ * @typedef {{objects: number | null, bytes: number | null}} Size
+ * @typedef {object} Status
+ * @property {string} version
+ * @property {string} role
+ * @property {boolean} ready
+ * @property {string[]} failingChecks
+ * @property {number} uptimeSeconds
+ * @property {{total: number, reads: number, hits: number, passed: number, saved: number} | null} requests
+ * @property {{purpose: string, requests: number}[]} ownRequests
+ * @property {(Size & {resource: string, version: string, encoding: string, state: string, secondsSinceContact: number | null})[]} mirrors
+ * @property {(Size & {index: number, count: number, state: string, nodes: string[]})[]} shards
+ * @property {string[]} unreachableNodes
+ * @property {{resource: string, reads: number, hits: number, passed: number, passedBecause: {reason: string}[]}[]} resources
+ * @property {{reason: string, requests: number, explanation: string}[]} passed
+ * @property {{enabled: boolean, authorizers: string, reason: string, remedy: string | null} | null} localAuthorization
+ *
+ * @typedef {{uptimeSeconds: number, reads: number, hits: number, passed: number, own: number}} Sample
+ * @typedef {{cost: number, requests: number, passed: number, failed: number, bytes: number, maxUncountedCost: number}} Usage
+ * @typedef {Usage & Record<"verb" | "resource" | "namespace" | "labelSelector" | "fieldSelector" | "shardSelector", string>} Operation
+ * @typedef {{windowSeconds: number, total: {cost: number}, clients: (Usage & {user: string, userAgent: string, operations: Operation[]})[]}} Top
+ * @typedef {Node | string} Content
+ */
+
+const POLL_MILLISECONDS = 2500;
+const TIMEOUT_MILLISECONDS = 10000;
+const SHOWN_CLIENTS = 10;
+const SHOWN_OPERATIONS = 3;
+
+/** @type {Record<string, string>} */
+const STATE_COLORS = { ready: "good", local: "good", available: "good", loading: "warning", outdated: "warning" };
+
+/** Fetches and shows all reports. While weir does not respond, the last ones stay, dimmed. */
+async function refresh() {
+  try {
+    /** @type {[Status, Sample[], Top | null]} */
+    const [status, history, top] = await Promise.all([get("status"), get("history"), get("top")]);
+    showStatus(status);
+    if (status.requests) {
+      showHistory(history);
+      showTop(top);
+    }
+    find("#error").hidden = true;
+  } catch (error) {
+    show("#error", `No current data from weir (${error}). Retrying.`);
+    find("#error").hidden = false;
+  }
+  setTimeout(refresh, POLL_MILLISECONDS);
+}
+
+/**
+ * @param {string} path
+ * @returns {Promise<any>} The report, or `null` if this browser may not read it.
+ */
+async function get(path) {
+  const response = await fetch(path, { signal: AbortSignal.timeout(TIMEOUT_MILLISECONDS) });
+  if (path === "top" && response.status === 403) return null;
+  if (!response.ok) throw new Error(`/${path} responded with ${response.status}`);
+  return response.json();
+}
+
+/** @param {Status} status */
+function showStatus(status) {
+  find("main").hidden = false;
+  for (const section of document.querySelectorAll(".clients-only")) section.toggleAttribute("hidden", !status.requests);
+  show("#process", `${status.role} · version ${status.version} · up ${duration(status.uptimeSeconds)}`);
+  show("#readiness", state(status.ready ? "ready" : `not ready (failing: ${status.failingChecks.join(", ")})`));
+  show("#tiles", ...tiles(status));
+
+  const mirrors = status.mirrors.map((mirror) => [
+    element("span", "", mirror.resource, " ", element("small", "", `${mirror.version} ${mirror.encoding}`)),
+    state(mirror.state),
+    ...size(mirror),
+    mirror.secondsSinceContact === null ? "–" : `${mirror.secondsSinceContact.toFixed(1)} s ago`,
+  ]);
+  const noMirrors = "None. A watch, a repeated list or --mirror starts one.";
+  show("#mirrors", table(["Resource", "State", "#Objects", "#Size", "#Contact"], mirrors, noMirrors));
+
+  const isRemote = status.shards.some((shard) => shard.objects === null);
+  const shards = status.shards.map((shard) => [
+    `${shard.index}/${shard.count}`,
+    state(shard.state),
+    ...(isRemote ? [shard.nodes.join(", ") || "–"] : size(shard)),
+  ]);
+  const unreachable = status.unreachableNodes.map((node) => element("p", "bad", `${node} is unreachable.`));
+  const shardColumns = ["Shard", "State", ...(isRemote ? ["Nodes"] : ["#Objects", "#Size"])];
+  show("#shards", table(shardColumns, shards, "This process has no shards."), ...unreachable);
+
+  const reads = status.resources.map((row) => [
+    row.resource,
+    count(row.reads),
+    share(row.hits, row.reads),
+    element("span", "muted", row.passedBecause.map(({ reason }) => reason).join(", ")),
+  ]);
+  show("#reads", table(["Resource", "#Reads", "#Hit ratio", "Passed because"], reads, "No reads yet."));
+
+  const passed = status.passed.map((row) => [row.reason, count(row.requests), element("small", "", row.explanation)]);
+  show("#passed", table(["Reason", "#Requests", "Explanation"], passed, "Nothing has been passed through."));
+}
+
+/**
+ * @param {Status} status
+ * @returns {HTMLElement[]}
+ */
+function tiles({ requests, ownRequests, mirrors, localAuthorization: local }) {
+  const own = count(ownRequests.reduce((sum, own) => sum + own.requests, 0));
+  const ready = mirrors.filter((mirror) => mirror.state === "ready");
+  const stored = mirrors.reduce((sum, mirror) => sum + (mirror.bytes ?? 0), 0);
+  const mirrorTile = tile("Mirrors ready", `${ready.length} of ${mirrors.length}`, stored ? `${bytes(stored)} in memory` : "");
+  if (!requests || !local) {
+    const purposes = ownRequests.map((own) => `${own.purpose} ${count(own.requests)}`);
+    return [mirrorTile, tile("Requests to the apiserver", own, purposes.join(", "))];
+  }
+  const remedy = local.remedy ? `; ${local.remedy}` : "";
+  return [
+    tile("Hit ratio", percent(requests.hits, requests.reads), `of ${count(requests.reads)} reads since the start`),
+    tile("Saved requests", count(requests.saved), `${count(requests.hits)} served, less ${own} of weir's own`),
+    mirrorTile,
+    tile("Local authorization", local.enabled ? "On" : "Off", local.enabled ? `for ${local.authorizers}` : local.reason + remedy),
+  ];
+}
+
+/** @param {Sample[]} samples */
+function showHistory(samples) {
+  const now = samples[samples.length - 1].uptimeSeconds;
+  /** @param {(rate: (counter: keyof Sample) => number) => number | null} value */
+  const points = (value) =>
+    samples.slice(1).map((end, index) => {
+      const start = samples[index];
+      const seconds = Math.max(end.uptimeSeconds - start.uptimeSeconds, 0.001);
+      const rate = (/** @type {keyof Sample} */ counter) => (end[counter] - start[counter]) / seconds;
+      return { from: now - start.uptimeSeconds, to: now - end.uptimeSeconds, value: value(rate) };
+    });
+  const hitRatio = points((rate) => (rate("reads") > 0 ? Math.min(100, (100 * rate("hits")) / rate("reads")) : null));
+  showChart("#hit-ratio", { unit: "% of reads", max: 100, series: [{ name: "hit ratio", points: hitRatio }] });
+  const series = [
+    { name: "saved", points: points((rate) => rate("hits") - rate("own")) },
+    { name: "passed through", points: points((rate) => rate("passed")) },
+    { name: "weir's own", points: points((rate) => rate("own")) },
+  ];
+  showChart("#saved", { unit: "requests per second", series });
+}
+
+/**
+ * @param {string} selector
+ * @param {Omit<import("./chart.js").Chart, "width">} chart
+ */
+function showChart(selector, chart) {
+  const legend = chart.series.map(({ name }, index) => element("span", `state series-${index}`, name));
+  const width = Math.max(find(selector).clientWidth, 240);
+  show(selector, drawChart({ ...chart, width }), element("div", "legend", ...legend));
+}
+
+/** @param {Top | null} top */
+function showTop(top) {
+  if (!top) {
+    const hint = "Users and selectors are shown only to loopback peers. Use kubectl port-forward, and open localhost.";
+    show("#top", element("p", "muted", hint));
+    return;
+  }
+  /** @type {(name: Content, usage: Usage) => Content[]} */
+  const row = (name, usage) => [
+    name,
+    share(usage.cost, top.total.cost, usage.maxUncountedCost > 0 ? "≥ " : ""),
+    ...[usage.requests, usage.passed, usage.failed].map(count),
+    bytes(usage.bytes),
+  ];
+  const rows = top.clients.slice(0, SHOWN_CLIENTS).flatMap((client) => {
+    // Each bdi keeps right-to-left text from moving its neighbors.
+    const name = element("span", "", element("bdi", "", element("strong", "", client.user)), element("bdi", "", client.userAgent));
+    const operations = client.operations.slice(0, SHOWN_OPERATIONS);
+    return [row(name, client), ...operations.map((operation) => row(element("code", "", describe(operation)), operation))];
+  });
+  const columns = ["User, user agent and operations", "#Cost", "#Requests", "#Passed", "#Failed", "#Bytes"];
+  show("#top-window", `last ${duration(top.windowSeconds)}; cost is response bytes plus 64 KiB for each request`);
+  show("#top", table(columns, rows, "No client has sent a request."));
+}
+
+/**
+ * An operation in the manner of a kubectl command line.
+ * @param {Operation} operation
+ * @returns {string}
+ */
+function describe({ verb, resource, namespace, labelSelector, fieldSelector, shardSelector }) {
+  const options = { "-n": namespace, "-l": labelSelector, "--field-selector": fieldSelector, shardSelector };
+  const given = Object.entries(options).filter(([, value]) => value);
+  return [verb, resource, ...given.flat()].join(" ");
+}
+
+/**
+ * @param {string[]} columns A leading `#` marks a column of numbers.
+ * @param {Content[][]} rows
+ * @param {string} ifEmpty
+ * @returns {HTMLElement}
+ */
+function table(columns, rows, ifEmpty) {
+  if (rows.length === 0) return element("p", "muted", ifEmpty);
+  /** @type {(tag: string, cells: Content[]) => HTMLElement} */
+  const row = (tag, cells) =>
+    element("tr", "", ...cells.map((cell, index) => element(tag, columns[index].startsWith("#") ? "number" : "", cell)));
+  const header = row("th", columns.map((name) => name.replace("#", "")));
+  return element("table", "", header, ...rows.map((cells) => row("td", cells)));
+}
+
+/** @type {(name: string, value: string, detail: string) => HTMLElement} */
+const tile = (name, value, detail) =>
+  element("div", "tile", element("span", "muted", name), element("strong", "", value), element("small", "", detail));
+
+/** @type {(name: string) => HTMLElement} */
+const state = (name) => element("span", `state ${STATE_COLORS[name] ?? "bad"}`, name);
+
+/** @type {(size: Size) => string[]} */
+const size = (size) => (size.objects === null || size.bytes === null ? ["–", "–"] : [count(size.objects), bytes(size.bytes)]);
+
+/**
+ * A percentage with a bar.
+ * @param {number} part
+ * @param {number} whole
+ * @param {string} [prefix]
+ * @returns {HTMLElement}
+ */
+function share(part, whole, prefix = "") {
+  const fill = element("span", "");
+  fill.style.width = `${(100 * part) / Math.max(whole, 1)}%`;
+  return element("span", "share", element("span", "bar", fill), element("span", "", prefix + percent(part, whole)));
+}
+
+/**
+ * Rounds down, so that 100% means all.
+ * @type {(part: number, whole: number) => string}
+ */
+const percent = (part, whole) => (whole > 0 ? `${(Math.floor((1000 * part) / whole) / 10).toFixed(1)}%` : "–");
+
+/** @type {(number: number) => string} */
+const count = (number) => number.toLocaleString("en");
+
+/**
+ * @param {number} bytes
+ * @returns {string}
+ */
+function bytes(bytes) {
+  const power = Math.min(4, Math.floor(Math.log2(Math.max(bytes, 1)) / 10));
+  return `${(bytes / 1024 ** power).toFixed(power > 0 ? 1 : 0)} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
+}
+
+/**
+ * @param {number} seconds
+ * @returns {string}
+ */
+function duration(seconds) {
+  const [minutes, hours, days] = [60, 3600, 86400].map((unit) => Math.floor(seconds / unit));
+  if (days > 0) return `${days} d ${hours % 24} h`;
+  if (hours > 0) return `${hours} h ${minutes % 60} min`;
+  return minutes > 0 ? `${minutes} min ${seconds % 60} s` : `${seconds} s`;
+}
+
+/**
+ * @param {string} tag
+ * @param {string} className
+ * @param {...Content} children
+ * @returns {HTMLElement}
+ */
+function element(tag, className, ...children) {
+  const node = document.createElement(tag);
+  if (className) node.className = className;
+  node.append(...children);
+  return node;
+}
+
+/** @type {(selector: string) => HTMLElement} */
+const find = (selector) => /** @type {HTMLElement} */ (document.querySelector(selector));
+
+/**
+ * Replaces an element's content, unless the reader has selected text in it to copy.
+ * @param {string} selector
+ * @param {...Content} children
+ */
+function show(selector, ...children) {
+  const selection = getSelection();
+  const isSelected = selection && !selection.isCollapsed && find(selector).contains(selection.anchorNode);
+  if (!isSelected) find(selector).replaceChildren(...children);
+}
+
+refresh();

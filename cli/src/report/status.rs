@@ -1,0 +1,118 @@
+//! The document at `/status`. Every peer may read it, so it has no users and no selectors.
+
+use serde::{Deserialize, Serialize};
+
+use super::text::Text;
+
+/// The state of one process. Counts begin at its start.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct StatusReport {
+    pub(crate) version: Text,
+    /// The subcommand, such as `serve`.
+    pub(crate) role: Text,
+    pub(crate) ready: bool,
+    pub(crate) failing_checks: Vec<Text>,
+    pub(crate) uptime_seconds: u64,
+    /// `None` if the process does not serve clients.
+    pub(crate) requests: Option<Requests>,
+    /// The requests that weir has sent to the apiserver for itself, most frequent first.
+    pub(crate) own_requests: Vec<OwnRequests>,
+    pub(crate) mirrors: Vec<Mirror>,
+    pub(crate) shards: Vec<Shard>,
+    /// The shard nodes with which a proxy has no session, and whose shard it therefore does not know.
+    pub(crate) unreachable_nodes: Vec<Text>,
+    /// Most often read first.
+    pub(crate) resources: Vec<Resource>,
+    /// Most frequent first.
+    pub(crate) passed: Vec<Passed>,
+    /// `None` if the process does not serve clients.
+    pub(crate) local_authorization: Option<LocalAuthorization>,
+}
+
+/// The requests of all clients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Requests {
+    pub(crate) total: u64,
+    /// Gets, lists and watches of objects.
+    pub(crate) reads: u64,
+    /// Reads that a mirror served with a 2xx status.
+    pub(crate) hits: u64,
+    /// Requests of any kind that were passed through.
+    pub(crate) passed: u64,
+    /// The hits, less weir's own requests to the apiserver. Negative if weir has added load.
+    pub(crate) saved: i64,
+}
+
+/// weir's own requests with one purpose.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct OwnRequests {
+    pub(crate) purpose: Text,
+    pub(crate) requests: u64,
+}
+
+/// A mirror. A proxy knows neither its objects nor its bytes.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Mirror {
+    pub(crate) resource: Text,
+    pub(crate) version: Text,
+    pub(crate) encoding: Text,
+    pub(crate) state: Text,
+    pub(crate) objects: Option<u64>,
+    pub(crate) bytes: Option<u64>,
+    pub(crate) seconds_since_contact: Option<f64>,
+}
+
+/// Shard `index` of `count`, with its part of all mirrors if it is in this process.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Shard {
+    pub(crate) index: usize,
+    pub(crate) count: usize,
+    /// `local`, `available` or `unavailable`.
+    pub(crate) state: Text,
+    /// The connected shard nodes that hold it.
+    pub(crate) nodes: Vec<Text>,
+    pub(crate) objects: Option<u64>,
+    pub(crate) bytes: Option<u64>,
+}
+
+/// The reads of one resource.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Resource {
+    pub(crate) resource: Text,
+    pub(crate) reads: u64,
+    pub(crate) hits: u64,
+    pub(crate) passed: u64,
+    /// Most frequent first.
+    pub(crate) passed_because: Vec<ReasonCount>,
+}
+
+/// The reads of one resource that were passed through for one reason.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ReasonCount {
+    pub(crate) reason: Text,
+    pub(crate) requests: u64,
+}
+
+/// The requests that were passed through for one reason.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Passed {
+    /// As in `Weir-Answered-By`.
+    pub(crate) reason: Text,
+    pub(crate) requests: u64,
+    pub(crate) explanation: Text,
+}
+
+/// Whether weir decides reads without an access review.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct LocalAuthorization {
+    pub(crate) enabled: bool,
+    /// Those that weir may evaluate, such as `Node,RBAC` or `none`.
+    pub(crate) authorizers: Text,
+    /// Why it is on or off.
+    pub(crate) reason: Text,
+    pub(crate) remedy: Option<Text>,
+}
