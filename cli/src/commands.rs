@@ -8,3 +8,5 @@ pub(crate) mod proxy;
 pub(crate) mod rbac;
 pub(crate) mod serve;
 pub(crate) mod shard;
+pub(crate) mod status;
+pub(crate) mod top;

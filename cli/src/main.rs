@@ -1,6 +1,7 @@
 //! Entry point of the `weir` binary. Usage errors print one sentence and exit with code 2; runtime failures
 //! exit with code 1.
 
+mod admin_client;
 mod args;
 mod assemble;
 mod client_kubeconfig;
@@ -8,6 +9,7 @@ mod commands;
 mod error;
 mod monitor;
 mod names;
+mod output;
 mod permissions;
 mod process;
 mod report;
@@ -53,6 +55,10 @@ enum Command {
     Serve(Box<commands::serve::ServeArguments>),
     /// Run weir in front of a small simulated cluster that keeps changing.
     Dev(Box<commands::dev::DevArguments>),
+    /// Show a running weir's mirrors and shards, and what it serves and passes through.
+    Status(commands::status::StatusArguments),
+    /// Show a running weir's most expensive clients and their selectors.
+    Top(commands::top::TopArguments),
     /// Run a shard node, which holds one shard of every mirror for `weir proxy`.
     Shard(Box<commands::shard::ShardArguments>),
     /// Run a proxy, which serves clients from shard nodes.
@@ -72,6 +78,8 @@ fn main() -> ExitCode {
     let result = process::block_on(async move {
         match command {
             Command::Serve(arguments) => commands::serve::serve(*arguments).await,
+            Command::Status(arguments) => commands::status::status(&arguments).await,
+            Command::Top(arguments) => commands::top::top(&arguments).await,
             Command::Shard(arguments) => commands::shard::shard(*arguments).await,
             Command::Proxy(arguments) => commands::proxy::proxy(*arguments).await,
             Command::Certs(arguments) => commands::certs::certs(&arguments),

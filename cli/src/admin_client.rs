@@ -1,0 +1,128 @@
+//! Fetches a report from the admin port of a running weir.
+
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
+
+use clap::Args;
+use http::{Request, Response, StatusCode, header};
+use http_body_util::{BodyExt, Empty, Limited};
+use hyper::body::Bytes;
+use hyper_util::rt::TokioIo;
+use serde::de::DeserializeOwned;
+use tokio::net::TcpStream;
+use weir_daemon::members::NodeAddress;
+use weir_upstream::BoxError;
+
+use crate::error::CliError;
+use crate::output::OutputFormat;
+
+/// The admin server closes a connection after the same time.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// The largest report has 100 clients × 8 operations × 4 texts of 256 bytes × 7 for escapes = 6 MB.
+const MAX_BODY_BYTES: usize = 16 << 20;
+
+/// Options of the commands that read the admin port.
+#[derive(Debug, Args)]
+pub(crate) struct ReportArguments {
+    /// Admin address of the weir process, or of a kubectl port-forward to it.
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9090", value_parser = parse_address)]
+    #[arg(env = "WEIR_ADMIN", hide_env_values = true)]
+    admin: NodeAddress,
+    /// Output format.
+    #[arg(short, long, value_name = "FORMAT", value_enum, default_value_t = OutputFormat::Text)]
+    pub(crate) output: OutputFormat,
+}
+
+/// The reason why there is no report. A response's text is never quoted, since it may come from any server.
+#[derive(Debug, thiserror::Error)]
+enum FetchError {
+    #[error(
+        "cannot connect to {0}: {1}. Start weir with --admin and give the same address here; in a cluster, run \
+         kubectl port-forward first"
+    )]
+    Connect(NodeAddress, std::io::Error),
+    #[error("{0} did not respond within {seconds} s", seconds = TIMEOUT.as_secs())]
+    Timeout(NodeAddress),
+    #[error("no valid HTTP response from {0}: {1}. Give weir's --admin address, not its --listen address")]
+    Http(NodeAddress, BoxError),
+    #[error(
+        "{0} responded with 403. weir shows users and selectors only to loopback peers: use kubectl port-forward, \
+         and address the port as localhost or 127.0.0.1"
+    )]
+    Forbidden(NodeAddress),
+    #[error(
+        "{0} responded with {1}, but not with a report. Give the --admin address of a weir of this release"
+    )]
+    NotAReport(NodeAddress, u16),
+}
+
+impl ReportArguments {
+    /// Gets the report at `path`.
+    pub(crate) async fn fetch<T: DeserializeOwned>(&self, path: &str) -> Result<T, CliError> {
+        fetch(&self.admin, path).await.map_err(|error| CliError::failed("read the admin port", error))
+    }
+}
+
+async fn fetch<T: DeserializeOwned>(address: &NodeAddress, path: &str) -> Result<T, FetchError> {
+    let exchange = async {
+        let stream = TcpStream::connect(address.as_str()).await;
+        let stream = stream.map_err(|error| FetchError::Connect(address.clone(), error))?;
+        get(stream, address, path).await.map_err(|error| FetchError::Http(address.clone(), error))
+    };
+    let response = tokio::time::timeout(TIMEOUT, exchange).await;
+    let response = response.map_err(|_| FetchError::Timeout(address.clone()))??;
+    let not_a_report = || FetchError::NotAReport(address.clone(), response.status().as_u16());
+    match response.status() {
+        StatusCode::OK => serde_json::from_slice(response.body()).map_err(|_| not_a_report()),
+        StatusCode::FORBIDDEN => Err(FetchError::Forbidden(address.clone())),
+        _ => Err(not_a_report()),
+    }
+}
+
+async fn get(stream: TcpStream, address: &NodeAddress, path: &str) -> Result<Response<Bytes>, BoxError> {
+    let request = Request::get(path).header(header::HOST, address.as_str()).body(Empty::<Bytes>::new())?;
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    // Dropping the sender at the end of this block lets the connection finish.
+    let exchange = async move {
+        let (parts, body) = sender.send_request(request).await?.into_parts();
+        let body = Limited::new(body, MAX_BODY_BYTES).collect().await?.to_bytes();
+        Ok::<_, BoxError>(Response::from_parts(parts, body))
+    };
+    // An error of the connection also fails the exchange.
+    tokio::join!(exchange, connection).0
+}
+
+/// Accepts the value of a server's `--admin`, and the URL that it prints. A wildcard address stands for loopback.
+fn parse_address(text: &str) -> Result<NodeAddress, String> {
+    let text = text.strip_prefix("http://").unwrap_or(text).trim_end_matches('/');
+    let address = match text.parse::<SocketAddr>() {
+        Ok(address) if address.ip() == Ipv4Addr::UNSPECIFIED => format!("127.0.0.1:{}", address.port()),
+        Ok(address) if address.ip() == Ipv6Addr::UNSPECIFIED => format!("localhost:{}", address.port()),
+        _ if text.starts_with(':') => format!("127.0.0.1{text}"),
+        _ => text.to_owned(),
+    };
+    address
+        .parse()
+        .map_err(|_| "expected HOST:PORT, :PORT or http://HOST:PORT, such as 127.0.0.1:9090".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_may_be_written_as_for_the_server_or_as_a_url() {
+        for (text, expected) in [
+            ("LocalHost:9090", "localhost:9090"),
+            (":9090", "127.0.0.1:9090"),
+            ("0.0.0.0:9090", "127.0.0.1:9090"),
+            ("http://[::]:9090", "localhost:9090"),
+            ("http://[::1]:9090/", "[::1]:9090"),
+        ] {
+            assert_eq!(parse_address(text).unwrap().as_str(), expected);
+        }
+        for text in ["", "9090", "localhost", ":0", ":x", "https://localhost:9090", "localhost:9090/status"] {
+            assert!(parse_address(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! `weir status`: prints the mirrors, shards and requests of a running weir.
+
+use clap::Args;
+
+use crate::admin_client::ReportArguments;
+use crate::error::CliError;
+use crate::output::{self, OutputFormat, bytes, percent};
+use crate::report::status::StatusReport;
+use crate::report::text::Text;
+
+const EXAMPLES: &str = "\
+Examples:
+  # Show the weir that was started with --admin 127.0.0.1:9090, or a port-forward to it.
+  weir status
+
+  # Print the mirrors that are not ready.
+  weir status --admin localhost:9091 -o json | jq '.mirrors[] | select(.state != \"ready\")'
+";
+
+/// Arguments of `weir status`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct StatusArguments {
+    #[command(flatten)]
+    report: ReportArguments,
+}
+
+/// Prints the report once.
+pub(crate) async fn status(arguments: &StatusArguments) -> Result<(), CliError> {
+    let report: StatusReport = arguments.report.fetch("/status").await?;
+    let text = match arguments.report.output {
+        OutputFormat::Text => render(&report),
+        OutputFormat::Json => output::json(&report),
+    };
+    output::print(&text).map(drop)
+}
+
+fn render(report: &StatusReport) -> String {
+    let StatusReport { version, role, .. } = report;
+    let readiness = match report.ready {
+        true => "ready".to_owned(),
+        false => format!("not ready (failing: {})", join(&report.failing_checks)),
+    };
+    let uptime = output::duration(report.uptime_seconds);
+    let mut lines = vec![format!("weir {version} ({role}), {readiness}, up {uptime}")];
+    let sections = [
+        ("Requests", requests(report)),
+        ("Mirrors", mirrors(report)),
+        ("Shards", shards(report)),
+        ("Reads", reads(report)),
+        ("Passed through", passed(report)),
+        ("Local authorization", local_authorization(report)),
+    ];
+    for (heading, rows) in sections.into_iter().filter(|(_, rows)| !rows.is_empty()) {
+        lines.extend([String::new(), heading.to_owned()]);
+        lines.extend(rows.iter().map(|row| format!("  {row}")));
+    }
+    output::align(&lines)
+}
+
+fn requests(report: &StatusReport) -> Vec<String> {
+    let own = report.own_requests.iter().fold(0_u64, |sum, own| sum.saturating_add(own.requests));
+    let purposes: Vec<_> =
+        report.own_requests.iter().map(|own| format!("{} {}", own.purpose, own.requests)).collect();
+    let own = format!("weir's own\t{own}\t{}", purposes.join(", "));
+    let Some(requests) = report.requests else { return vec![own] };
+    let hit_ratio = percent(requests.hits, requests.reads);
+    vec![
+        format!("from clients\t{}\t{} of them reads", requests.total, requests.reads),
+        format!("served by mirrors\t{}\thit ratio {hit_ratio}", requests.hits),
+        format!("passed through\t{}\tto the apiserver, writes included", requests.passed),
+        own,
+        format!("saved\t{}\tserved by mirrors, less weir's own", requests.saved),
+    ]
+}
+
+fn mirrors(report: &StatusReport) -> Vec<String> {
+    if report.mirrors.is_empty() {
+        return vec!["None. A watch, a repeated list or --mirror starts one.".to_owned()];
+    }
+    let rows = report.mirrors.iter().map(|mirror| {
+        let contact = or_dash(mirror.seconds_since_contact.map(|seconds| format!("{seconds:.1}s ago")));
+        let size = size(mirror.objects, mirror.bytes);
+        format!(
+            "{}\t{}\t{}\t{}\t{size}\t{contact}",
+            mirror.resource, mirror.version, mirror.encoding, mirror.state
+        )
+    });
+    table("RESOURCE\tVERSION\tENCODING\tSTATE\tOBJECTS\tSIZE\tCONTACT", rows)
+}
+
+fn shards(report: &StatusReport) -> Vec<String> {
+    let rows = report.shards.iter().map(|shard| {
+        let nodes = or_dash((!shard.nodes.is_empty()).then(|| join(&shard.nodes)));
+        format!(
+            "{}/{}\t{}\t{}\t{nodes}",
+            shard.index,
+            shard.count,
+            shard.state,
+            size(shard.objects, shard.bytes)
+        )
+    });
+    let mut lines = table("SHARD\tSTATE\tOBJECTS\tSIZE\tNODES", rows);
+    if !report.unreachable_nodes.is_empty() {
+        lines.push(format!("Unreachable nodes: {}", join(&report.unreachable_nodes)));
+    }
+    lines
+}
+
+fn reads(report: &StatusReport) -> Vec<String> {
+    let rows = report.resources.iter().map(|row| {
+        let reasons: Vec<_> =
+            row.passed_because.iter().map(|count| format!("{} {}", count.reason, count.requests)).collect();
+        let reasons = or_dash((!reasons.is_empty()).then(|| reasons.join(", ")));
+        format!(
+            "{}\t{}\t{}\t{}\t{reasons}",
+            row.resource,
+            row.reads,
+            percent(row.hits, row.reads),
+            row.passed
+        )
+    });
+    table("RESOURCE\tREADS\tHIT RATIO\tPASSED\tREASONS", rows)
+}
+
+fn passed(report: &StatusReport) -> Vec<String> {
+    let rows =
+        report.passed.iter().map(|row| format!("{}\t{}\t{}", row.reason, row.requests, row.explanation));
+    table("REASON\tREQUESTS\tEXPLANATION", rows)
+}
+
+fn local_authorization(report: &StatusReport) -> Vec<String> {
+    let Some(local) = &report.local_authorization else { return Vec::new() };
+    let state = match local.enabled {
+        true => format!("On for {}: {}.", local.authorizers, local.reason),
+        false => format!("Off, so each read costs an access review: {}.", local.reason),
+    };
+    [state].into_iter().chain(local.remedy.iter().map(|remedy| format!("Remedy: {remedy}."))).collect()
+}
+
+/// The rows under their header, or nothing if there are none.
+fn table(header: &str, rows: impl ExactSizeIterator<Item = String>) -> Vec<String> {
+    let header = (rows.len() > 0).then(|| header.to_owned());
+    header.into_iter().chain(rows).collect()
+}
+
+/// The columns OBJECTS and SIZE.
+fn size(objects: Option<u64>, size: Option<u64>) -> String {
+    format!("{}\t{}", or_dash(objects.map(|objects| objects.to_string())), or_dash(size.map(bytes)))
+}
+
+fn or_dash(text: Option<String>) -> String {
+    text.unwrap_or_else(|| "-".to_owned())
+}
+
+fn join(texts: &[Text]) -> String {
+    texts.iter().map(Text::as_str).collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_proxy_that_lacks_a_shard_is_rendered_in_aligned_sections() {
+        let report = json!({
+            "version": "1.2.3", "role": "proxy", "ready": false, "failingChecks": ["not draining"],
+            "uptimeSeconds": 125,
+            "requests": {"total": 12, "reads": 8, "hits": 6, "passed": 6, "saved": -1},
+            "ownRequests": [{"purpose": "review", "requests": 5}, {"purpose": "health", "requests": 2}],
+            "mirrors": [
+                {"resource": "pods", "version": "v1", "encoding": "json", "state": "stale", "secondsSinceContact": 14.0},
+            ],
+            "shards": [
+                {"index": 0, "count": 2, "state": "available", "nodes": ["a:1", "b:1"]},
+                {"index": 1, "count": 2, "state": "unavailable", "nodes": []},
+            ],
+            "unreachableNodes": ["c:1"],
+            "resources": [{
+                "resource": "pods", "reads": 8, "hits": 6, "passed": 2,
+                "passedBecause": [{"reason": "freshness", "requests": 2}],
+            }],
+            "passed": [{"reason": "freshness", "requests": 2, "explanation": "Late.\u{1b}[2J\t"}],
+            "localAuthorization": {"enabled": false, "authorizers": "none", "reason": "no", "remedy": "ask"},
+        });
+        let expected = r"weir 1.2.3 (proxy), not ready (failing: not draining), up 2m5s
+
+Requests
+  from clients       12  8 of them reads
+  served by mirrors  6   hit ratio 75.0%
+  passed through     6   to the apiserver, writes included
+  weir's own         7   review 5, health 2
+  saved              -1  served by mirrors, less weir's own
+
+Mirrors
+  RESOURCE  VERSION  ENCODING  STATE  OBJECTS  SIZE  CONTACT
+  pods      v1       json      stale  -        -     14.0s ago
+
+Shards
+  SHARD  STATE        OBJECTS  SIZE  NODES
+  0/2    available    -        -     a:1, b:1
+  1/2    unavailable  -        -     -
+  Unreachable nodes: c:1
+
+Reads
+  RESOURCE  READS  HIT RATIO  PASSED  REASONS
+  pods      8      75.0%      2       freshness 2
+
+Passed through
+  REASON     REQUESTS  EXPLANATION
+  freshness  2         Late.\u{1b}[2J\t
+
+Local authorization
+  Off, so each read costs an access review: no.
+  Remedy: ask.
+";
+        assert_eq!(render(&serde_json::from_value(report).unwrap()), expected);
+    }
+}

@@ -1,0 +1,213 @@
+//! `weir top`: prints the most expensive clients of a running weir, with their selectors.
+
+use std::cmp::Reverse;
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use terminal_size::{Height, Width, terminal_size};
+
+use crate::admin_client::ReportArguments;
+use crate::error::CliError;
+use crate::output::{self, OutputFormat};
+use crate::report::top::{MAX_CLIENTS, Operation, TopReport, Usage};
+
+const EXAMPLES: &str = "\
+Examples:
+  # Show the most expensive clients of the weir whose admin port is 127.0.0.1:9090.
+  weir top
+
+  # Follow the five clients that reach the apiserver most often.
+  weir top --sort-by passed --limit 5 --watch
+";
+
+const WATCH_INTERVAL: Duration = Duration::from_secs(2);
+/// The operations that the text shows for each client. JSON has all that the server reports.
+const SHOWN_OPERATIONS: usize = 3;
+/// Moves a terminal's cursor to the top and clears the screen.
+const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
+
+/// Arguments of `weir top`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct TopArguments {
+    #[command(flatten)]
+    report: ReportArguments,
+    /// Number of clients to show.
+    #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u8).range(1..=i64::from(MAX_CLIENTS)))]
+    limit: u8,
+    /// Column by which the 100 most expensive clients are sorted. Cost is response bytes plus 64 KiB for each
+    /// request.
+    #[arg(long, value_name = "COLUMN", value_enum, default_value_t = Column::Cost)]
+    sort_by: Column,
+    /// Print again every 2 s, until interrupted.
+    #[arg(short, long)]
+    watch: bool,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Column {
+    Cost,
+    Requests,
+    Passed,
+    Failed,
+    Bytes,
+}
+
+/// Prints the report, once or repeatedly.
+pub(crate) async fn top(arguments: &TopArguments) -> Result<(), CliError> {
+    loop {
+        let mut report: TopReport = arguments.report.fetch("/top").await?;
+        sort(&mut report, arguments.sort_by);
+        report.clients.truncate(arguments.limit.into());
+        let text = match arguments.report.output {
+            OutputFormat::Text if arguments.watch => redraw(&render(&report)),
+            OutputFormat::Text => render(&report),
+            OutputFormat::Json => output::json(&report),
+        };
+        if !output::print(&text)? || !arguments.watch {
+            return Ok(());
+        }
+        tokio::time::sleep(WATCH_INTERVAL).await;
+    }
+}
+
+fn sort(report: &mut TopReport, column: Column) {
+    let key = |usage: Usage| {
+        Reverse(match column {
+            Column::Cost => usage.cost,
+            Column::Requests => usage.requests,
+            Column::Passed => usage.passed,
+            Column::Failed => usage.failed,
+            Column::Bytes => usage.bytes,
+        })
+    };
+    report.clients.sort_by_key(|client| key(client.usage));
+    for client in &mut report.clients {
+        client.operations.sort_by_key(|operation| key(operation.usage));
+    }
+}
+
+fn render(report: &TopReport) -> String {
+    let TopReport { window_seconds, total, clients } = report;
+    let window = output::duration(*window_seconds);
+    if clients.is_empty() {
+        return format!("No client has sent a request to this process in the last {window}.\n");
+    }
+    let mut is_approximate = false;
+    let mut columns = |usage: Usage, max_uncounted_cost: u64| {
+        is_approximate |= max_uncounted_cost > 0;
+        let share = output::percent(usage.cost, total.cost) + if max_uncounted_cost > 0 { "+" } else { "" };
+        let Usage { requests, passed, failed, bytes, .. } = usage;
+        format!("{share}\t{requests}\t{passed}\t{failed}\t{}", output::bytes(bytes))
+    };
+    let mut lines = vec![
+        format!("{} requests and {} in the last {window}", total.requests, output::bytes(total.bytes)),
+        String::new(),
+        "COST\tREQUESTS\tPASSED\tFAILED\tBYTES\tUSER, USER AGENT AND OPERATIONS".to_owned(),
+    ];
+    for client in clients {
+        let usage = columns(client.usage, client.max_uncounted_cost);
+        lines.push(format!("{usage}\t{}  {}", client.user, client.user_agent));
+        for operation in client.operations.iter().take(SHOWN_OPERATIONS) {
+            let usage = columns(operation.usage, operation.max_uncounted_cost);
+            lines.push(format!("  {usage}\t  {}", describe(operation)));
+        }
+    }
+    if is_approximate {
+        lines.extend([
+            String::new(),
+            "+ at least this much: weir counts only the most expensive rows".to_owned(),
+        ]);
+    }
+    output::align(&lines)
+}
+
+/// An operation in the manner of a kubectl command line.
+fn describe(operation: &Operation) -> String {
+    let Operation { verb, resource, namespace, label_selector, field_selector, shard_selector, .. } =
+        operation;
+    let mut text = format!("{verb} {resource}");
+    let options = [
+        ("-n", namespace),
+        ("-l", label_selector),
+        ("--field-selector", field_selector),
+        ("shardSelector", shard_selector),
+    ];
+    for (name, value) in options.into_iter().filter(|(_, value)| !value.is_empty()) {
+        text += &format!(" {name} {value}");
+    }
+    text
+}
+
+/// In a terminal, replaces the screen with as much of `text` as fits. Elsewhere, appends it.
+fn redraw(text: &str) -> String {
+    let Some((Width(width), Height(height))) = terminal_size().filter(|_| std::io::stdout().is_terminal())
+    else {
+        return format!("{text}\n");
+    };
+    let lines = text.lines().take(usize::from(height).saturating_sub(1));
+    let lines = lines.flat_map(|line| line.chars().take(width.into()).chain(['\n']));
+    CLEAR_SCREEN.chars().chain(lines).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::report::top::Client;
+
+    fn report() -> TopReport {
+        let lists = Usage { cost: 750, requests: 2, passed: 0, failed: 0, bytes: 3 << 20 };
+        let gets = Usage { cost: 200, requests: 40, passed: 40, failed: 1, bytes: 900 };
+        let list = Operation {
+            verb: "list".into(),
+            resource: "pods".into(),
+            namespace: "shop".into(),
+            label_selector: "app=web".into(),
+            usage: lists,
+            ..Operation::default()
+        };
+        let client = |user: &str, usage, max_uncounted_cost, operations| Client {
+            user: user.into(),
+            user_agent: "agent/1".into(),
+            usage,
+            max_uncounted_cost,
+            operations,
+        };
+        TopReport {
+            window_seconds: 400,
+            total: Usage { cost: 1_000, requests: 50, passed: 45, failed: 1, bytes: 4 << 20 },
+            clients: vec![client("alice", lists, 0, vec![list]), client("bob", gets, 7, Vec::new())],
+        }
+    }
+
+    #[test]
+    fn clients_are_rendered_with_their_operations_and_inexact_rows_are_marked() {
+        let expected = "\
+50 requests and 4.0 MiB in the last 6m40s
+
+COST     REQUESTS  PASSED  FAILED  BYTES    USER, USER AGENT AND OPERATIONS
+75.0%    2         0       0       3.0 MiB  alice  agent/1
+  75.0%  2         0       0       3.0 MiB    list pods -n shop -l app=web
+20.0%+   40        40      1       900 B    bob  agent/1
+
++ at least this much: weir counts only the most expensive rows
+";
+        assert_eq!(render(&report()), expected);
+    }
+
+    #[test]
+    fn each_column_sorts_in_descending_order() {
+        let mut report = report();
+        for (column, first) in [
+            (Column::Requests, "bob"),
+            (Column::Cost, "alice"),
+            (Column::Passed, "bob"),
+            (Column::Bytes, "alice"),
+            (Column::Failed, "bob"),
+        ] {
+            sort(&mut report, column);
+            assert_eq!(report.clients[0].user.as_str(), first, "{column:?}");
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! The output of commands that print a report: the `-o` flag, aligned columns and units.
+
+use std::io::{ErrorKind, Write};
+
+use clap::ValueEnum;
+use serde::Serialize;
+use tabwriter::TabWriter;
+
+use crate::error::CliError;
+
+/// The value of `-o`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum OutputFormat {
+    Text,
+    Json,
+}
+
+/// Writes to stdout. Returns false if its reader has gone, as `head` does.
+pub(crate) fn print(text: &str) -> Result<bool, CliError> {
+    let mut stdout = std::io::stdout().lock();
+    match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(false),
+        Err(error) => Err(CliError::failed("write to standard output", error)),
+    }
+}
+
+/// Indented JSON with a final newline.
+pub(crate) fn json(report: &impl Serialize) -> String {
+    serde_json::to_string_pretty(report).expect("a report consists of structs and lists") + "\n"
+}
+
+/// Joins lines and aligns their tab-separated columns.
+pub(crate) fn align(lines: &[String]) -> String {
+    let mut writer = TabWriter::new(Vec::new());
+    for line in lines {
+        writeln!(writer, "{}", line.trim_end()).expect("writing to a Vec cannot fail");
+    }
+    String::from_utf8_lossy(&writer.into_inner().expect("writing to a Vec cannot fail")).into_owned()
+}
+
+/// A size such as `12.5 MiB`.
+pub(crate) fn bytes(bytes: u64) -> String {
+    let power = bytes.max(1).ilog(1024);
+    match ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"][power as usize] {
+        "B" => format!("{bytes} B"),
+        unit => format!("{:.1} {unit}", bytes as f64 / 1024_u64.pow(power) as f64),
+    }
+}
+
+/// A duration in its two largest units, such as `3h5m`.
+pub(crate) fn duration(seconds: u64) -> String {
+    match seconds {
+        0..60 => format!("{seconds}s"),
+        60..3_600 => format!("{}m{}s", seconds / 60, seconds % 60),
+        3_600..86_400 => format!("{}h{}m", seconds / 3_600, seconds / 60 % 60),
+        _ => format!("{}d{}h", seconds / 86_400, seconds / 3_600 % 24),
+    }
+}
+
+/// A share such as `99.9%`, or `-` of nothing. It is rounded down, so that 100% means all.
+pub(crate) fn percent(part: u64, whole: u64) -> String {
+    match (u128::from(part) * 1_000).checked_div(whole.into()) {
+        Some(tenths) => format!("{}.{}%", tenths / 10, tenths % 10),
+        None => "-".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn units_change_at_their_bounds() {
+        let sizes = [0, 1_023, 1_024, 5 << 29, u64::MAX].map(bytes);
+        assert_eq!(sizes, ["0 B", "1023 B", "1.0 KiB", "2.5 GiB", "16.0 EiB"]);
+        assert_eq!([59, 60, 3_599, 3_900, 90_000].map(duration), ["59s", "1m0s", "59m59s", "1h5m", "1d1h"]);
+        assert_eq!(
+            [percent(0, 0), percent(99_999, 100_000), percent(u64::MAX, u64::MAX)],
+            ["-", "99.9%", "100.0%"]
+        );
+    }
+}
