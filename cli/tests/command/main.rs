@@ -14,6 +14,8 @@ mod drain;
 #[cfg(test)]
 mod memory;
 #[cfg(test)]
+mod monitoring;
+#[cfg(test)]
 mod readiness;
 #[cfg(test)]
 mod released_api;
