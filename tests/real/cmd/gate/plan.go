@@ -45,6 +45,8 @@ var configured = []goPackage{
 	{name: "groups", dir: "groups", seconds: 65},
 	{name: "kubelet", dir: "kubelet", seconds: 55},
 	{name: "quickstart", dir: "quickstart", seconds: 25, needsWeir: true},
+	{name: "guides", dir: "guides", seconds: 30, needsWeir: true},
+	{name: "inputs", dir: "inputs", seconds: 20, needsWeir: true},
 	{name: "deploy", dir: "deploy", seconds: 40},
 }
 
