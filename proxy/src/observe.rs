@@ -22,6 +22,7 @@ use prometheus_client::encoding::{EncodeMetric, MetricEncoder};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 use tokio::time::Instant;
+use weir_core::GroupResource;
 use weir_core::request_info::RequestInfo;
 
 pub use self::access_log::AccessLog;
@@ -118,6 +119,13 @@ impl Observer {
                 },
             },
         );
+    }
+
+    /// Makes `resources` labels from the start, so that their errors do not count as `other`.
+    pub fn add_resources(&self, resources: impl IntoIterator<Item = GroupResource>) {
+        for resource in resources {
+            self.0.metrics.add_resource(&resource.to_string());
+        }
     }
 
     /// Starts observing a request. `info` saves parsing it again.

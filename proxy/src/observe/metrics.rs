@@ -1,7 +1,7 @@
 //! The request metrics, and the bounds of their labels.
 //!
 //! A client chooses the method and the path, so neither becomes a label as it is. A verb is one of ten. A
-//! resource is `other` until a request for it has succeeded, which shows that upstream serves it.
+//! resource is `other` unless it is built in, or a request for it has succeeded and so shown that it exists.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -128,6 +128,10 @@ impl RequestMetrics {
             None => Some(CANCELED),
         });
         series
+    }
+
+    pub(super) fn add_resource(&self, resource: &str) {
+        self.0.write().by_resource.entry(resource.into()).or_default();
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -117,8 +117,10 @@ fn a_request_without_a_response_is_canceled() {
 }
 
 #[test]
-fn a_resource_is_named_only_after_a_request_for_it_has_succeeded() {
+fn a_resource_is_named_only_if_it_is_known_or_a_request_for_it_has_succeeded() {
     let observer = Observer::default();
+    observer.add_resources(["jobs.batch", "unused"].map(GroupResource::parse));
+    pass(&observer, "POST", "/apis/batch/v1/namespaces/a/jobs", 403);
     for number in 0..50 {
         pass(&observer, "GET", &format!("/apis/group{number}/v1/things{number}"), 404);
         pass(&observer, "GET", &format!("/api/v1/namespaces/a/pods/b/part{number}"), 403);
@@ -129,8 +131,15 @@ fn a_resource_is_named_only_after_a_request_for_it_has_succeeded() {
     pass(&observer, "PUT", "/api/v1/namespaces/a/pods/b/log", 405);
     pass(&observer, "GET", &format!("/apis/{}/v1/things", "g".repeat(1_000)), 200);
 
-    let expected =
-        ["get other", "get pods/log", "list other", "other none", "other other", "update pods/log"];
+    let expected = [
+        "create jobs.batch",
+        "get other",
+        "get pods/log",
+        "list other",
+        "other none",
+        "other other",
+        "update pods/log",
+    ];
     assert_eq!(kinds(&observer), expected.map(str::to_owned).into());
     let series =
         r#"requests_total{verb="other",resource="none",source="not a read of objects",code="other"}"#;
