@@ -67,16 +67,31 @@ func parseMetrics(text io.Reader) (Metrics, error) {
 	return m, lines.Err()
 }
 
-// readMetrics scrapes an admin endpoint.
-func readMetrics(ctx context.Context, admin string) (Metrics, error) {
-	status, body, err := adminGet(ctx, admin, "/metrics")
+// Admin is the address of a process's admin port.
+type Admin string
+
+// MetricsPage returns /metrics as curl gets it.
+func (a Admin) MetricsPage(ctx context.Context) ([]byte, error) {
+	status, body, err := adminGet(ctx, string(a), "/metrics")
 	if err != nil {
 		return nil, err
 	}
 	if status != http.StatusOK {
 		return nil, fmt.Errorf("/metrics: %d", status)
 	}
-	return parseMetrics(bytes.NewReader(body))
+	return body, nil
+}
+
+// Metrics scrapes the process.
+func (a Admin) Metrics(ctx context.Context) (Metrics, error) { return readMetrics(ctx, string(a)) }
+
+// readMetrics scrapes an admin endpoint.
+func readMetrics(ctx context.Context, admin string) (Metrics, error) {
+	page, err := Admin(admin).MetricsPage(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return parseMetrics(bytes.NewReader(page))
 }
 
 // adminTimeout is the timeout for one request to an admin endpoint.

@@ -89,7 +89,11 @@ func (c *Cluster) StartTopology(ctx context.Context, name string, topology Topol
 		return c.substitute()
 	}
 	if topology.Shards == 0 {
-		return c.startServe(ctx, serveConfig{name: name, mirrors: mirrors, upstreams: c.relayEndpoints()})
+		port, err := stablePort()
+		if err != nil {
+			return nil, err
+		}
+		return c.startServe(ctx, serveConfig{name: name, mirrors: mirrors, upstreams: c.relayEndpoints(), admin: address(port)})
 	}
 	fleet, err := c.StartFleet(ctx, name, topology, mirrors)
 	if err != nil {
@@ -225,12 +229,24 @@ func (i *Instance) Relayed() client.Endpoint {
 // Process returns the `weir serve` process, or nil for a fleet or a substitute apiserver.
 func (w *Weir) Process() *Process { return w.process }
 
-// Metrics scrapes a fleet's first proxy, or a weir started by StartMeasured.
+// Metrics scrapes a fleet's first proxy, or a single process that has an admin port.
 func (w *Weir) Metrics(ctx context.Context) (Metrics, error) {
 	if w.Fleet != nil {
 		return w.Fleet.Proxies[0].Metrics(ctx)
 	}
 	return readMetrics(ctx, w.admin)
+}
+
+// Admins returns the admin port of each process.
+func (w *Weir) Admins() []Admin {
+	if w.Fleet == nil {
+		return []Admin{Admin(w.admin)}
+	}
+	var admins []Admin
+	for _, member := range w.Fleet.Members() {
+		admins = append(admins, Admin(member.admin))
+	}
+	return admins
 }
 
 // Endpoint selects an endpoint round-robin.

@@ -6,21 +6,16 @@
 package suite
 
 import (
+	"errors"
 	"fmt"
-	"net/http"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
-	"weir.dev/tests/real/audit"
-	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
 	"weir.dev/tests/real/wait"
 )
-
-// stableWatchAge is the 5 s after which a quiet watch works, plus the time for its report to reach a proxy.
-const stableWatchAge = 7 * time.Second
 
 // upstreamFaults records whether the shared weir may still be affected by a test's faults.
 var upstreamFaults struct {
@@ -51,31 +46,37 @@ func awaitRecovery(t testing.TB) {
 	if upstreamFaults.active || upstreamFaults.ended.IsZero() || plane.Weir.Plain {
 		return
 	}
-	wait.Sleep(t.Context(), time.Until(upstreamFaults.ended.Add(stableWatchAge)))
-	wait.Eventually(t, "feeds keep their watches", time.Minute, func() error {
-		recent := auditedRequests(t, audit.Filter{Since: time.Now().Add(-stableWatchAge), Verb: "watch"})
-		for _, entry := range audit.From(recent, audit.Feed) {
-			if !isCatchUp(entry) {
-				return fmt.Errorf("just opened: %s", entry)
+	for _, admin := range plane.Weir.Admins() {
+		wait.Eventually(t, "every mirror has been current since the faults", time.Minute, func() error {
+			// Read before the scrape, so that a slow scrape cannot make an old contact look recent.
+			sinceFaults := time.Since(upstreamFaults.ended).Seconds()
+			metrics, err := admin.Metrics(t.Context())
+			if err != nil {
+				return err
 			}
-		}
-		return nil
-	})
-	for _, proxy := range plane.Weir.Endpoints {
-		weir := client.New(proxy, cluster.AdminToken, uniqueUserAgent(t, "recovery"))
-		wait.Eventually(t, "a quiet mirror serves", time.Minute, func() error {
-			response := weir.Get(t, "/api/v1/namespaces/lock/pods?resourceVersion=0")
-			if response.Status != http.StatusOK || !client.FromMirror(response.Header) {
-				return fmt.Errorf("status %d from %q", response.Status, response.Header.Get(client.AnsweredByHeader))
-			}
-			return nil
+			return checkRecovered(metrics, sinceFaults)
 		})
-		weir.Close()
 	}
 	upstreamFaults.ended = time.Time{}
 }
 
-// isCatchUp reports whether a feed's watch is a short one beside its main watch.
-func isCatchUp(watch audit.Entry) bool {
-	return strings.Contains(watch.URI+"&", "timeoutSeconds=3&")
+// checkRecovered fails unless each mirror of a process serves, and was current within the last sinceFaults seconds.
+func checkRecovered(metrics cluster.Metrics, sinceFaults float64) error {
+	const sinceContact = "weir_mirror_seconds_since_contact"
+	if !metrics.Has(sinceContact) {
+		return errors.New("no mirror reports its last contact")
+	}
+	for series, seconds := range metrics {
+		labels, found := strings.CutPrefix(strings.TrimSuffix(series, "}"), sinceContact)
+		if !found {
+			continue
+		}
+		if seconds >= sinceFaults {
+			return fmt.Errorf("%s is %.1f, and the faults ended %.1f s ago", series, seconds, sinceFaults)
+		}
+		if metrics["weir_mirror_state"+labels+`,state="ready"}`] != 1 {
+			return fmt.Errorf("the mirror %s} is not ready", labels)
+		}
+	}
+	return nil
 }
