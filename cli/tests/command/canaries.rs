@@ -20,7 +20,7 @@ use crate::dev::{LIMIT, Running};
 
 /// Canaries: weir's own token, client tokens and object contents.
 const OWN: &str = "canary-own-token";
-const READER: &str = "canary-reader-token";
+pub(crate) const READER: &str = "canary-reader-token";
 const UNKNOWN: &str = "canary-unknown-token";
 const KEPT: &str = "canary-kept-body";
 const WRITTEN: &str = "canary-written-body";
@@ -29,6 +29,9 @@ const WRITTEN: &str = "canary-written-body";
 const NO_CLIENT_CERTIFICATES: &str = "client certificate authentication is disabled";
 /// Startup log message when secrets are mirrored without an audit sink.
 const UNAUDITED: &str = "are not audited";
+
+/// The start of a line of the access log.
+const ACCESS_LOG: &str = "weir::access: request";
 
 /// An in-process apiserver, weir's kubeconfig for it, and TLS keys for weir.
 pub(crate) struct Cluster {
@@ -194,6 +197,7 @@ async fn serve_leaks_no_secrets() {
         "1s",
         "--admin",
         "127.0.0.1:0",
+        "--access-log",
         "--audit",
         "*",
         "--audit-log-path",
@@ -213,6 +217,10 @@ async fn serve_leaks_no_secrets() {
     running.wait();
     let log = log(&running);
     assert!(log.contains("TRACE"), "trace logging is enabled");
+    assert!(
+        log.contains(ACCESS_LOG) && log.contains(" user=\""),
+        "the access log names a certificate's user"
+    );
     assert!(!log.contains(NO_CLIENT_CERTIFICATES) && !log.contains(UNAUDITED));
     let canaries = [canaries(&running), cluster.keys.canaries.clone()].concat();
     assert_no_leak(&running, &canaries);
@@ -242,6 +250,7 @@ async fn shards_and_proxies_leak_no_secrets() {
         "1",
         "--proxies",
         "1",
+        "--access-log",
     ];
     let mut running = Running::run("dev", "canaries-processes", &flags);
     while !running.line().starts_with("ready: ") {}
@@ -253,5 +262,6 @@ async fn shards_and_proxies_leak_no_secrets() {
     running.wait();
     let log = log(&running);
     assert!(log.contains("TRACE") && log.contains(NO_CLIENT_CERTIFICATES) && log.contains(UNAUDITED));
+    assert!(log.contains(ACCESS_LOG), "the proxy has an access log");
     assert_no_leak(&running, &canaries);
 }

@@ -12,6 +12,8 @@ mod docs;
 #[cfg(test)]
 mod drain;
 #[cfg(test)]
+mod logging;
+#[cfg(test)]
 mod memory;
 #[cfg(test)]
 mod monitoring;

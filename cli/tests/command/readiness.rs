@@ -23,4 +23,21 @@ async fn process_is_live_but_not_ready_while_a_mirror_loads() {
     instance.cut_streams();
     running.ready();
     assert_eq!(admin(admin_address, "/readyz").0, 200);
+    let (_, checks) = admin(admin_address, "/readyz?verbose");
+    assert!(checks.ends_with("[+]mirror secrets loaded ok\nreadyz check passed\n"), "{checks}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn verbose_readiness_names_the_mirror_that_has_not_loaded() {
+    let cluster = Cluster::start("verbose").await;
+    let lists = RequestFilter::both("list", cluster.sim.resource("secrets").unwrap());
+    cluster.sim.instance(0).refuse(lists, u32::MAX, 500);
+    let flags =
+        ["--kubeconfig", &cluster.kubeconfig(), "--mirror", "configmaps,secrets", "--admin", "127.0.0.1:0"];
+    let mut running = Running::run("serve", "verbose", &flags);
+    let line = running.line();
+    let checks = || admin(line.strip_prefix("admin: http://").unwrap().trim_end(), "/readyz?verbose");
+    until("config maps are loaded", async || checks().1.contains("[+]mirror configmaps loaded ok\n")).await;
+    let (code, checks) = checks();
+    assert!(code == 503 && checks.contains("[-]mirror secrets loaded failed\n"), "{code} {checks}");
 }

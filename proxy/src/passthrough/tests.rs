@@ -68,6 +68,29 @@ async fn the_request_is_forwarded_verbatim_without_hop_by_hop_and_front_proxy_he
 }
 
 #[tokio::test]
+async fn the_trace_context_is_passed_on_also_by_a_read_on_the_clients_behalf() {
+    const PARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
+    let lifecycle = Lifecycle::new();
+    let response = "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
+    let (upstream, mut heads) = ScriptedUpstream::raw(&lifecycle, response).await;
+    let urls = vec![upstream.url.clone()];
+    let request =
+        || Request::get("http://weir/api").header("traceparent", PARENT).header("tracestate", "a=1");
+
+    let mut client = http2_client(&lifecycle, start_proxy(&lifecycle, urls.clone()).await).await;
+    within(client.send_request(request().body(text("")).unwrap())).await.unwrap();
+    let forwarded = within(heads.recv()).await.unwrap();
+    let passthrough = Passthrough::new(scripted::upstream(&lifecycle, urls).await, lifecycle.clone());
+    let (parts, ()) = request().body(()).unwrap().into_parts();
+    within(passthrough.get_as_client(&parts, "/api/v1/configmaps", "application/json")).await.unwrap();
+
+    for head in [forwarded, within(heads.recv()).await.unwrap()] {
+        assert!(head.contains(&format!("traceparent: {PARENT}\r\n")), "{head}");
+        assert!(head.contains("tracestate: a=1\r\n"), "{head}");
+    }
+}
+
+#[tokio::test]
 async fn the_response_is_relayed_verbatim_with_weir_answered_by() {
     let lifecycle = Lifecycle::new();
     let response = concat!(

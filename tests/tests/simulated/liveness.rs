@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use weir_shard_node::mirror_status::MirrorPhase;
 use weir_sim::{InstanceHandle, RequestFilter, Sim, User};
 
 use crate::client::header;
@@ -27,6 +28,17 @@ async fn start(seed: u64) -> World {
     world
 }
 
+/// Checks the state that the only mirror reports, and its whole seconds since contact.
+#[track_caller]
+fn assert_status(world: &World, phase: MirrorPhase, seconds: std::ops::Range<u64>) {
+    let mirrors = world.mirrors.status();
+    let [status] = &mirrors[..] else { panic!("{mirrors:?}") };
+    assert!(
+        status.phase == phase && seconds.contains(&status.since_contact.unwrap().as_secs()),
+        "{status:?}"
+    );
+}
+
 /// Breaks the feed with `fault`, and checks that an open watch ends cleanly in time and that reads pass through.
 async fn assert_becomes_stale(world: &World, fault: impl Fn(&InstanceHandle)) {
     let path = format!("/api/v1/configmaps?watch=1&resourceVersion={}", world.head());
@@ -40,6 +52,7 @@ async fn assert_becomes_stale(world: &World, fault: impl Fn(&InstanceHandle)) {
     assert_eq!(watch.read_to_end().await, [Event::End]);
     assert!((10..15).contains(&broken.elapsed().as_secs()), "ended after {:?}", broken.elapsed());
     assert_eq!(world.mirrors.stale(), 1);
+    assert_status(world, MirrorPhase::Stale, 10..15);
     let list = world.client.get(MAPS).await;
     assert_eq!(list.answered_by(), "passed; freshness");
     assert!(list.text().contains("\"missed\""));
@@ -61,6 +74,7 @@ async fn a_mirror_whose_credentials_are_rejected_passes_through_and_returns_by_i
     let list = world.client.get(MAPS).await.assert_mirrored();
     assert!(list.text().contains("\"missed\"") && !list.headers.contains_key("warning"));
     assert_eq!(world.mirrors.stale(), 0);
+    assert_status(&world, MirrorPhase::Ready, 0..1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -109,6 +123,7 @@ async fn assert_warns_with_the_age(remove_instance: fn(&World, usize)) {
     let age =
         warning.strip_prefix("299 - ").and_then(|text| text.split(' ').find_map(|word| word.parse().ok()));
     assert!(age.is_some_and(|age: u32| (37..42).contains(&age)), "{warning}");
+    assert_status(&world, MirrorPhase::Outdated, 37..42);
     assert_eq!(world.mirrors.stale(), 0);
 }
 
@@ -123,6 +138,15 @@ async fn watches_that_wait_for_a_first_list_that_fails_pass_through() {
     assert_eq!(watch.answered_by(), "passed; mirror is loading");
     watch.change().await;
     world.client.get(&format!("{MAPS}&watch=1&{HALF}")).await.assert_status(429, "TooManyRequests");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_resource_that_a_client_invents_has_no_status() {
+    let world = World::with(458, |settings| settings.mirrors = Vec::new()).await;
+    world.client.get("/apis/invented.test/v1/things?watch=1").await;
+    assert!(world.mirrors.state(&weir_core::MirrorId::json("invented.test", "v1", "things")).is_some());
+    let _watch = world.client.watch(&format!("{MAPS}&watch=1")).await.assert_mirrored();
+    assert_status(&world, MirrorPhase::Ready, 0..7);
 }
 
 #[tokio::test(start_paused = true)]

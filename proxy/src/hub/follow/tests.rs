@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use prometheus_client::encoding::prometheus_text;
+use prometheus_client::registry::Registry;
 use tokio::task::JoinSet;
 use weir_core::interest::Interest;
 use weir_core::message::{Change, ChangeKind, FeedMessage, ListChunk, ListId};
@@ -11,6 +13,7 @@ use weir_core::{GroupVersionResource, SourceId, Statement, WindowBounds};
 use weir_shard_node::shard::cell::ShardCell;
 
 use super::*;
+use crate::hub::delivery::DeliveryMetrics;
 use crate::hub::fanout::Fanout;
 use crate::shards::Shards;
 
@@ -101,4 +104,29 @@ async fn a_restore_ends_every_watch() {
     mirror.feed(FeedMessage::Restored(History::new(2)));
     mirror.list(2, 50);
     assert_eq!(next(&mut client).await, Err(End::Restored));
+}
+
+#[tokio::test(start_paused = true)]
+async fn delivery_lag_is_sampled_from_each_watch_in_turn() {
+    let metrics = DeliveryMetrics::default();
+    let mirror = TestMirror::listed(100).await;
+    mirror.fanout.measure_delivery_lag(metrics.of(&weir_core::GroupResource::parse("configmaps")));
+    let mut fast = mirror.follower(100);
+    let mut slow = mirror.follower(100);
+    for at in [101, 102] {
+        mirror.change(1, at - 1, at);
+        assert_eq!(next(&mut fast).await, Ok(vec![at]));
+        tokio::time::advance(Duration::from_secs(3)).await;
+        assert_eq!(next(&mut slow).await, Ok(vec![at]));
+    }
+
+    let mut registry = Registry::default();
+    metrics.register(&mut registry);
+    let mut page = String::new();
+    prometheus_text::encode(&mut page, &registry).unwrap();
+    for (bound, count) in [("0.005", 1), ("2.5", 1), ("5", 2), ("+Inf", 2)] {
+        let bucket =
+            format!("delivery_lag_seconds_bucket{{resource=\"configmaps\",le=\"{bound}\"}} {count}\n");
+        assert!(page.contains(&bucket), "{bucket}in\n{page}");
+    }
 }
