@@ -4,6 +4,7 @@ pub(crate) mod bench;
 pub(crate) mod certs;
 pub(crate) mod completion;
 pub(crate) mod dev;
+pub(crate) mod doctor;
 pub(crate) mod proxy;
 pub(crate) mod rbac;
 pub(crate) mod serve;

@@ -20,6 +20,9 @@ pub(crate) enum CliError {
     /// A critical task exited.
     #[error("stopped: {0}")]
     Stopped(String),
+    /// A failure that the command has described in its output.
+    #[error("the command failed")]
+    Reported,
 }
 
 impl CliError {
@@ -38,7 +41,7 @@ impl CliError {
     pub(crate) fn exit_code(&self) -> ExitCode {
         match self {
             Self::Usage(_) => ExitCode::from(2),
-            Self::Failed { .. } | Self::Stopped(_) => ExitCode::FAILURE,
+            Self::Failed { .. } | Self::Stopped(_) | Self::Reported => ExitCode::FAILURE,
         }
     }
 }
@@ -49,5 +52,6 @@ pub(crate) fn report(error: &CliError) {
     match error {
         CliError::Usage(_) | CliError::Stopped(_) => eprintln!("weir: {error}"),
         CliError::Failed { operation, source } => eprintln!("weir: {operation}: {source:#}"),
+        CliError::Reported => {}
     }
 }

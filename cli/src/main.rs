@@ -59,6 +59,8 @@ enum Command {
     Status(commands::status::StatusArguments),
     /// Show a running weir's most expensive clients and their selectors.
     Top(commands::top::TopArguments),
+    /// Check the apiserver, permissions and certificates for a command line of `weir serve`.
+    Doctor(Box<commands::doctor::DoctorArguments>),
     /// Run a shard node, which holds one shard of every mirror for `weir proxy`.
     Shard(Box<commands::shard::ShardArguments>),
     /// Run a proxy, which serves clients from shard nodes.
@@ -80,6 +82,7 @@ fn main() -> ExitCode {
             Command::Serve(arguments) => commands::serve::serve(*arguments).await,
             Command::Status(arguments) => commands::status::status(&arguments).await,
             Command::Top(arguments) => commands::top::top(&arguments).await,
+            Command::Doctor(arguments) => Box::pin(commands::doctor::doctor(*arguments)).await,
             Command::Shard(arguments) => commands::shard::shard(*arguments).await,
             Command::Proxy(arguments) => commands::proxy::proxy(*arguments).await,
             Command::Certs(arguments) => commands::certs::certs(&arguments),

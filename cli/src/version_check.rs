@@ -9,7 +9,7 @@ use weir_shard_node::feed::request::get_json;
 use weir_upstream::{Instance, Role, Upstream};
 
 /// Major and minor version. Older apiservers cannot serve consistent reads from their watch cache.
-const OLDEST_SUPPORTED: [u32; 2] = [1, 31];
+pub(crate) const OLDEST_SUPPORTED: [u32; 2] = [1, 31];
 /// An apiserver that starts together with weir gets five minutes to respond.
 const MAX_ATTEMPTS: u32 = 30;
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -54,7 +54,7 @@ async fn read_version(instance: &Arc<Instance>) -> Option<String> {
 }
 
 /// A version that cannot be parsed counts as supported.
-fn is_unsupported(git_version: &str) -> bool {
+pub(crate) fn is_unsupported(git_version: &str) -> bool {
     let mut numbers = git_version.trim_start_matches('v').split(['.', '-', '+']).map(str::parse::<u32>);
     match (numbers.next(), numbers.next()) {
         (Some(Ok(major)), Some(Ok(minor))) => [major, minor] < OLDEST_SUPPORTED,

@@ -24,15 +24,15 @@ Examples:
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ServeArguments {
     #[command(flatten)]
-    upstream: UpstreamArguments,
+    pub(crate) upstream: UpstreamArguments,
     /// Number of shards per mirror.
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=256))]
     #[arg(help_heading = heading::MIRRORS)]
     shards: u16,
     #[command(flatten)]
-    feeds: FeedArguments,
+    pub(crate) feeds: FeedArguments,
     #[command(flatten)]
-    listen: ListenArguments,
+    pub(crate) listen: ListenArguments,
 }
 
 /// Serves until shutdown.

@@ -1,0 +1,162 @@
+//! `weir doctor`: checks whether weir would work with the given flags. It binds no port and changes nothing.
+
+mod apiserver;
+mod certificates;
+mod front_proxy;
+mod local_authorization;
+mod permissions;
+mod report;
+mod requests;
+mod resources;
+
+use clap::{Arg, Args, ValueEnum};
+use rustls_pki_types::ServerName;
+use weir_daemon::Lifecycle;
+use weir_daemon::reload::ReloadMetrics;
+use weir_upstream::Upstream;
+
+use self::certificates::Files;
+use self::permissions::Needs;
+use self::report::{Check, Report};
+use super::serve::ServeArguments;
+use crate::args::common::PeerArguments;
+use crate::args::tls::TlsArguments;
+use crate::error::CliError;
+use crate::output::{self, OutputFormat};
+
+const EXAMPLES: &str = "\
+Examples:
+  # Check a command line of weir serve. The doctor accepts all of its flags.
+  weir doctor --kubeconfig weir-identity.kubeconfig --mirror pods,deployments
+
+  # In a pod, check the service account and the serving certificate.
+  weir doctor --in-cluster --tls-cert-file tls.crt --tls-private-key-file tls.key \\
+    --server-name weir.weir.svc -o json";
+
+/// The flags of `weir serve` that no check depends on. They are accepted, but left out of the help.
+const UNCHECKED: [&str; 23] = [
+    "access_log",
+    "admin",
+    "audit_log_maxbackup",
+    "audit_log_maxsize",
+    "client_limits",
+    "core_dumps",
+    "drain",
+    "goaway_chance",
+    "idle",
+    "listen_h2c",
+    "log_format",
+    "log_json",
+    "log_level",
+    "max_connections",
+    "memory_limit",
+    "proof_limit",
+    "recheck_limit",
+    "recheck_rate",
+    "requestheader_extra_headers_prefix",
+    "requestheader_uid_headers",
+    "shards",
+    "until_stdin_ends",
+    "write_kubeconfig",
+];
+
+/// Arguments of `weir doctor`.
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES, mut_args = hide_if_unchecked)]
+pub(crate) struct DoctorArguments {
+    #[command(flatten)]
+    serve: ServeArguments,
+    /// Command whose permissions are checked: serve, proxy or shard.
+    #[arg(long, value_name = "COMMAND", default_value = "serve", hide_possible_values = true)]
+    role: ProcessRole,
+    /// Names and IP addresses by which clients reach weir. --tls-cert-file must be valid for each.
+    #[arg(long, value_name = "NAME,…", value_delimiter = ',', requires = "tls_cert_file")]
+    #[arg(value_parser = server_name)]
+    server_name: Vec<ServerName<'static>>,
+    /// Output format: text or json.
+    #[arg(long, short, value_name = "FORMAT", default_value = "text", hide_possible_values = true)]
+    output: OutputFormat,
+    #[command(flatten)]
+    peers: PeerArguments,
+}
+
+/// The command that would run with the checked identity.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum ProcessRole {
+    Serve,
+    Proxy,
+    Shard,
+}
+
+/// Runs the checks and prints them. Those that need the apiserver are left out if it cannot be used.
+pub(crate) async fn doctor(arguments: DoctorArguments) -> Result<(), CliError> {
+    let DoctorArguments { serve, role, server_name, output: format, peers } = arguments;
+    let ServeArguments { upstream, feeds, listen, .. } = serve;
+    let lifecycle = Lifecycle::new();
+    let serves_clients = role != ProcessRole::Shard;
+    let mut report = Report::default();
+
+    let loaded = Box::pin(upstream.load(&lifecycle)).await;
+    let mut configuration = vec![Check::of_result("weir's own credentials can be loaded", &loaded)];
+    let upstream = loaded.ok();
+    configuration.extend(upstream.as_ref().and_then(|own| enable_front_proxy(own, &listen.tls, &lifecycle)));
+    configuration.extend(serves_clients.then(|| certificates::check_listener(&listen)));
+    let peers = peers.files();
+    configuration.extend(peers.clone().map(|files| certificates::check_peer_role(files, role)));
+    report.add("configuration", configuration);
+
+    let own = upstream.as_ref().and_then(Upstream::client_certificate);
+    let mut certificate_checks = Files { own, tls: &listen.tls, peers, server_names: &server_name }.check();
+    let mut local_checks = Vec::new();
+    if let Some(upstream) = &upstream
+        && let Some(session) = Box::pin(apiserver::check(upstream, &mut report)).await
+    {
+        let scope = Box::pin(resources::check(upstream, &listen, serves_clients, &mut report)).await;
+        let authorizers = listen.authorization.upstream_authorizers;
+        let has_client_ca = listen.tls.client_ca_file.is_some();
+        let needs = Needs { scope, role, authorizers, has_client_ca, tick: feeds.tick };
+        report.add("permissions", Box::pin(needs.check(&session)).await);
+        if serves_clients {
+            certificate_checks.extend(Box::pin(front_proxy::check(upstream, &session, &listen.tls)).await);
+            local_checks.push(Box::pin(local_authorization::check(upstream, authorizers)).await);
+        }
+    }
+    report.add("certificates", certificate_checks);
+    report.add("local-authorization", local_checks);
+
+    output::print(&match format {
+        OutputFormat::Text => report.to_string(),
+        OutputFormat::Json => output::json(&report),
+    })?;
+    if report.is_success() { Ok(()) } else { Err(CliError::Reported) }
+}
+
+/// Comes before any request to upstream. `None` without the front-proxy flags.
+fn enable_front_proxy(upstream: &Upstream, tls: &TlsArguments, lifecycle: &Lifecycle) -> Option<Check> {
+    let enabled = upstream.enable_front_proxy(tls.front_proxy()?, lifecycle, &ReloadMetrics::default());
+    let flags = "--proxy-client-cert-file, --proxy-client-key-file";
+    let enabled = enabled.map_err(|error| CliError::usage(flags, error));
+    Some(Check::of_result("the front-proxy certificate and key can be loaded", &enabled))
+}
+
+fn hide_if_unchecked(flag: Arg) -> Arg {
+    if UNCHECKED.contains(&flag.get_id().as_str()) { flag.hide(true) } else { flag }
+}
+
+fn server_name(text: &str) -> Result<ServerName<'static>, &'static str> {
+    ServerName::try_from(text.to_owned()).map_err(|_| "expected a DNS name or an IP address, without a port")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_help_lacks_exactly_the_unchecked_flags() {
+        let command = DoctorArguments::augment_args(clap::Command::new("doctor"));
+        let hidden = command.get_arguments().filter(|flag| flag.is_hide_set());
+        let mut hidden: Vec<_> = hidden.map(|flag| flag.get_id().as_str()).collect();
+        hidden.sort_unstable();
+        assert_eq!(hidden, UNCHECKED);
+    }
+}

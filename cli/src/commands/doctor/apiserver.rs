@@ -1,0 +1,81 @@
+//! Checks each apiserver: whether it is reachable, accepts weir's credentials, and runs a supported release.
+
+use futures_util::future::join_all;
+use http::StatusCode;
+use weir_upstream::{Connection, Role, Upstream};
+
+use super::report::{Check, Outcome, Report, causes};
+use super::requests::{self, RequestError, Session};
+use crate::version_check::{OLDEST_SUPPORTED, is_unsupported};
+
+const RENEW: &str = "renew the token or client certificate in the kubeconfig; `kubectl auth whoami` tests it";
+
+/// Returns a session with the first apiserver that accepts weir. Since weir then works, an apiserver that is
+/// unreachable is only a warning.
+pub(super) async fn check(upstream: &Upstream, report: &mut Report) -> Option<Session> {
+    let instances = upstream.instances();
+    let connections =
+        join_all(instances.iter().map(|instance| Box::pin(instance.connect(Role::Review)))).await;
+    let unreachable = if connections.iter().any(Result::is_ok) { Outcome::Warning } else { Outcome::Error };
+    let mut checks = Vec::new();
+    let mut first = None;
+    for (instance, connection) in instances.iter().zip(connections) {
+        let reachable = Check::new(format!("{} is reachable", instance.name()));
+        match connection {
+            Ok(connection) => {
+                checks.push(reachable);
+                let session = check_connection(connection, &mut checks).await;
+                first = first.or(session);
+            }
+            Err(error) => {
+                let remedy = error.remedy().unwrap_or("check the kubeconfig's server and --upstream");
+                checks.push(reachable.found(unreachable, causes(&error)).with_remedy(remedy));
+            }
+        }
+    }
+    report.add("apiserver", checks);
+    first
+}
+
+async fn check_connection(connection: Connection, checks: &mut Vec<Check>) -> Option<Session> {
+    let accepts = Check::new(format!("{} accepts weir's credentials", connection.instance().name()));
+    let user = match requests::own_user(&connection).await {
+        Ok(user) => user["username"].as_str().unwrap_or_default().to_owned(),
+        Err(error) => {
+            checks.push(accepts.found(Outcome::Error, causes(&error)).with_remedy(remedy(&error)));
+            return None;
+        }
+    };
+    checks.push(accepts.found(Outcome::Success, format!("weir is the user {user:?}")));
+    checks.push(check_release(&connection).await);
+    Some(Session { connection, user })
+}
+
+fn remedy(error: &RequestError) -> &'static str {
+    match error {
+        RequestError::Status { status: StatusCode::FORBIDDEN, .. } => {
+            "give the kubeconfig's user a token or client certificate, and keep the role system:basic-user bound"
+        }
+        RequestError::Status { status: StatusCode::NOT_FOUND, .. } | RequestError::NotJson => {
+            "check that the server is a kube-apiserver of a supported release"
+        }
+        RequestError::Status { status: StatusCode::UNAUTHORIZED, .. } | RequestError::Send(_) => RENEW,
+        _ => "check the apiserver's /readyz, and try again",
+    }
+}
+
+async fn check_release(connection: &Connection) -> Check {
+    let check = Check::new(format!("{} runs a supported release", connection.instance().name()));
+    let version = match requests::get(connection, "/version").await {
+        Ok(version) => version["gitVersion"].as_str().unwrap_or_default().to_owned(),
+        Err(error) => {
+            return check.found(Outcome::Warning, format!("cannot get /version: {}", causes(&error)));
+        }
+    };
+    if !is_unsupported(&version) {
+        return check.found(Outcome::Success, version);
+    }
+    let [major, minor] = OLDEST_SUPPORTED;
+    let detail = format!("it runs {version}, where consistent reads of quiet resources may time out");
+    check.found(Outcome::Error, detail).with_remedy(format!("upgrade to Kubernetes {major}.{minor} or later"))
+}

@@ -1,0 +1,232 @@
+//! Checks the certificates that need no apiserver: whether they load, their validity periods and their names.
+
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use jiff::Timestamp;
+use rustls_pki_types::pem::PemObject;
+use rustls_pki_types::{CertificateDer, ServerName};
+use webpki::EndEntityCert;
+use weir_daemon::clients::{ClientTls, ListenerCertificate};
+use weir_daemon::listener::ListenError;
+use weir_daemon::peer::{Caller, PeerFiles, PeerTls};
+use weir_daemon::tls::Certificate;
+
+use super::ProcessRole;
+use super::report::{Check, Outcome};
+use crate::args::listen::ListenArguments;
+use crate::args::tls::TlsArguments;
+use crate::error::CliError;
+
+/// A certificate gets a warning in the last fifth of its validity, but for no longer than this. Issuers of
+/// short-lived certificates renew them before that fifth.
+const MAX_WARNING_PERIOD: Duration = Duration::from_secs(30 * 86_400);
+
+/// The certificates of a process.
+pub(super) struct Files<'a> {
+    /// weir's client certificate for upstream.
+    pub(super) own: Option<CertificateDer<'static>>,
+    pub(super) tls: &'a TlsArguments,
+    pub(super) peers: Option<PeerFiles>,
+    pub(super) server_names: &'a [ServerName<'static>],
+}
+
+#[derive(Clone, Copy)]
+struct Validity {
+    not_before: SystemTime,
+    not_after: SystemTime,
+}
+
+impl Files<'_> {
+    /// A file that cannot be read has no check here, since loading it has failed already.
+    pub(super) fn check(&self) -> Vec<Check> {
+        let now = SystemTime::now();
+        let serving = match self.tls.certificate() {
+            ListenerCertificate::Files { certificate, .. } => read(&certificate),
+            ListenerCertificate::SelfSigned { .. } | ListenerCertificate::Loopback => Vec::new(),
+        };
+        let front_proxy = self.tls.front_proxy().map(|files| read(&files.certificate)).unwrap_or_default();
+        let client_cas = self.tls.client_ca_file.as_deref().map(read).unwrap_or_default();
+        let peer = self.peers.as_ref().map(|files| read(&files.certificate)).unwrap_or_default();
+        let peer_cas = self.peers.as_ref().map(|files| read(&files.ca)).unwrap_or_default();
+        let periods = [
+            ("weir's client certificate", Validity::of_chain(self.own.as_slice())),
+            ("--tls-cert-file", Validity::of_chain(&serving)),
+            ("--client-ca-file", Validity::of_bundle(&client_cas, now)),
+            ("--proxy-client-cert-file", Validity::of_chain(&front_proxy)),
+            ("--peer-cert", Validity::of_chain(&peer)),
+            ("--peer-ca", Validity::of_bundle(&peer_cas, now)),
+        ];
+        let checks = periods.into_iter().filter_map(|(subject, period)| Some(period?.check(subject, now)));
+        checks.chain(serving.first().map(|leaf| check_names(leaf, self.server_names))).collect()
+    }
+}
+
+/// Loads the listener's TLS configuration as `weir serve` does.
+pub(super) fn check_listener(listen: &ListenArguments) -> Check {
+    let certificate = listen.tls.certificate();
+    let is_loopback = listen.listen.ip().to_canonical().is_loopback();
+    let result = match certificate {
+        ListenerCertificate::Loopback if !is_loopback => {
+            Err(CliError::usage("--listen", ListenError::NotLoopback(listen.listen)))
+        }
+        certificate => ClientTls::new(certificate, listen.tls.client_ca_file.clone()).map_err(|error| {
+            CliError::usage("--tls-cert-file, --tls-private-key-file, --client-ca-file", error)
+        }),
+    };
+    Check::of_result("the listener has a usable certificate", &result)
+}
+
+/// Loads the peer files, whose certificate must be for `role`.
+pub(super) fn check_peer_role(files: PeerFiles, role: ProcessRole) -> Check {
+    let description = "the peer certificate fits the role";
+    let caller = match PeerTls::from_files(files) {
+        Ok(tls) => tls.role(),
+        Err(error) => {
+            let error = CliError::usage("--peer-ca, --peer-cert, --peer-key", error);
+            return Check::new(description).found(Outcome::Error, error);
+        }
+    };
+    let check = Check::new(description);
+    let detail = format!("it is for {caller}");
+    match (role, caller) {
+        (ProcessRole::Proxy, Caller::Proxy) | (ProcessRole::Shard, Caller::Shard { .. }) => {
+            check.found(Outcome::Success, detail)
+        }
+        _ => check.found(Outcome::Error, detail).with_remedy("correct --peer-cert or --role"),
+    }
+}
+
+/// The certificates in a PEM file; none if it cannot be read.
+pub(super) fn read(path: &Path) -> Vec<CertificateDer<'static>> {
+    parse(&std::fs::read(path).unwrap_or_default())
+}
+
+pub(super) fn parse(pem: &[u8]) -> Vec<CertificateDer<'static>> {
+    CertificateDer::pem_slice_iter(pem).map_while(Result::ok).collect()
+}
+
+fn check_names(leaf: &CertificateDer<'_>, wanted: &[ServerName<'static>]) -> Check {
+    let check = Check::new("--tls-cert-file has the names that clients use");
+    let has_names = Certificate::parse(leaf).is_some_and(|certificate| certificate.has_alternative_names());
+    let Some(certificate) = EndEntityCert::try_from(leaf).ok().filter(|_| has_names) else {
+        let detail = "it has no subject alternative name, and clients ignore the common name";
+        return check
+            .found(Outcome::Error, detail)
+            .with_remedy("issue it with weir's DNS names and addresses");
+    };
+    let dns_names: Vec<_> = certificate.valid_dns_names().collect();
+    let found = match dns_names.is_empty() {
+        true => "it has no DNS names".to_owned(),
+        false => format!("its DNS names are {}", dns_names.join(", ")),
+    };
+    let missing = wanted.iter().filter(|name| certificate.verify_is_valid_for_subject_name(name).is_err());
+    let missing: Vec<_> = missing.map(ServerName::to_str).collect();
+    if missing.is_empty() {
+        return check.found(Outcome::Success, found);
+    }
+    let detail = format!("it is not valid for {}; {found}", missing.join(", "));
+    check.found(Outcome::Error, detail).with_remedy("issue it with those as subject alternative names")
+}
+
+impl Validity {
+    fn of(der: &CertificateDer<'_>) -> Option<Self> {
+        let certificate = Certificate::parse(der)?;
+        Some(Self { not_before: certificate.not_before(), not_after: certificate.not_after() })
+    }
+
+    /// A chain is valid while all of its certificates are.
+    fn of_chain(chain: &[CertificateDer<'_>]) -> Option<Self> {
+        chain.iter().filter_map(Self::of).reduce(|one, other| Self {
+            not_before: one.not_before.max(other.not_before),
+            not_after: one.not_after.min(other.not_after),
+        })
+    }
+
+    /// During a rotation a bundle also holds an old or a future CA, so the best one counts.
+    fn of_bundle(bundle: &[CertificateDer<'_>], now: SystemTime) -> Option<Self> {
+        let rank = |ca: &Self| ((ca.not_before..=ca.not_after).contains(&now), ca.not_after);
+        bundle.iter().filter_map(Self::of).max_by_key(rank)
+    }
+
+    fn check(self, subject: &str, now: SystemTime) -> Check {
+        let Self { not_before, not_after } = self;
+        let check = Check::new(format!("{subject} is within its validity period"));
+        if now < not_before {
+            let detail = format!("it is not valid before {}", date(not_before));
+            return check
+                .found(Outcome::Error, detail)
+                .with_remedy("check the clocks of this host and the issuer");
+        }
+        let Ok(left) = not_after.duration_since(now) else {
+            return check
+                .found(Outcome::Error, format!("it expired at {}", date(not_after)))
+                .with_remedy("renew it");
+        };
+        let lifetime = not_after.duration_since(not_before).unwrap_or_default();
+        let detail = format!("it expires at {}", date(not_after));
+        match left < MAX_WARNING_PERIOD.min(lifetime / 5) {
+            true => check.found(Outcome::Warning, detail).with_remedy("renew it"),
+            false => check.found(Outcome::Success, detail),
+        }
+    }
+}
+
+/// A certificate without an end has the last second of 9999, which is beyond a [`Timestamp`].
+fn date(time: SystemTime) -> String {
+    Timestamp::try_from(time).map_or_else(|_| "the end of 9999".to_owned(), |time| time.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertificateParams, KeyPair, date_time_ymd};
+
+    use super::*;
+
+    fn certificate(names: &[&str], [from, until]: [i32; 2]) -> CertificateDer<'static> {
+        let names: Vec<String> = names.iter().copied().map(str::to_owned).collect();
+        let mut params = CertificateParams::new(names).unwrap();
+        params.not_before = date_time_ymd(from, 1, 1);
+        params.not_after = date_time_ymd(until, 1, 1);
+        params.self_signed(&KeyPair::generate().unwrap()).unwrap().der().clone()
+    }
+
+    fn at(day: &str) -> SystemTime {
+        format!("{day}T00:00:00Z").parse::<Timestamp>().unwrap().into()
+    }
+
+    #[test]
+    fn a_certificate_gets_a_warning_shortly_before_its_end() {
+        let year = Validity::of(&certificate(&[], [2030, 2031])).unwrap();
+        let days = ["2029-12-31", "2030-11-30", "2030-12-03", "2031-01-02"];
+        let expected = [Outcome::Error, Outcome::Success, Outcome::Warning, Outcome::Error];
+        assert_eq!(days.map(|day| year.check("it", at(day)).result), expected);
+        assert!(year.check("it", at("2031-01-02")).to_string().contains("expired at 2031-01-01T00:00:00Z"));
+        let ten_days = Validity { not_before: at("2030-01-01"), not_after: at("2030-01-11") };
+        let outcomes = ["2030-01-08", "2030-01-10"].map(|day| ten_days.check("it", at(day)).result);
+        assert_eq!(outcomes, [Outcome::Success, Outcome::Warning]);
+    }
+
+    #[test]
+    fn one_expired_certificate_ends_a_chain_but_not_a_bundle() {
+        let both = [certificate(&[], [2020, 2040]), certificate(&[], [2020, 2025])];
+        let now = at("2030-01-01");
+        assert_eq!(Validity::of_chain(&both).unwrap().check("it", now).result, Outcome::Error);
+        assert_eq!(Validity::of_bundle(&both, now).unwrap().check("it", now).result, Outcome::Success);
+    }
+
+    #[test]
+    fn the_serving_certificate_needs_every_server_name() {
+        let check = |names: &[&str], wanted: &[&'static str]| {
+            let wanted: Vec<_> = wanted.iter().map(|name| ServerName::try_from(*name).unwrap()).collect();
+            check_names(&certificate(names, [2020, 2040]), &wanted)
+        };
+        let names = ["*.weir.svc", "10.0.0.1"];
+        assert_eq!(check(&names, &["weir.weir.svc", "10.0.0.1"]).result, Outcome::Success);
+        let missing = check(&names, &["weir.weir.svc", "weir", "10.0.0.2"]);
+        assert!(
+            missing.result == Outcome::Error && missing.to_string().contains("not valid for weir, 10.0.0.2;")
+        );
+        assert_eq!(check(&[], &[]).result, Outcome::Error);
+    }
+}

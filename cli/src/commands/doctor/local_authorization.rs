@@ -1,0 +1,45 @@
+//! Checks local authorization by running the proxy's own reader until it has a verdict.
+
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use weir_proxy::auth::{Authorizer, RbacReader, UpstreamAuthorizers};
+use weir_upstream::Upstream;
+
+use super::report::{Check, Outcome};
+
+/// How long the reader gets for `/flagz` and the RBAC objects. It takes this long if an apiserver is down.
+const TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+pub(super) async fn check(upstream: &Upstream, authorizers: UpstreamAuthorizers) -> Check {
+    let authorizer = Authorizer::new(upstream.clone()).with_upstream_authorizers(authorizers);
+    let reader = RbacReader::new(upstream.clone(), authorizer.clone());
+    let settled = async {
+        loop {
+            let verdict = authorizer.local_verdict();
+            if verdict.is_settled() {
+                return verdict;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    let verdict = tokio::select! {
+        biased;
+        verdict = timeout(TIMEOUT, settled) => verdict.unwrap_or_else(|_| authorizer.local_verdict()),
+        () = Box::pin(reader.run()) => authorizer.local_verdict(),
+    };
+    if verdict.is_disabled() {
+        return Check::new("local authorization is off").found(Outcome::Success, verdict.cause());
+    }
+    let check = Check::new("local authorization is on");
+    if verdict.is_on() {
+        return check.found(Outcome::Success, format!("{} ({})", verdict.cause(), verdict.authorizers()));
+    }
+    let check =
+        check.found(Outcome::Warning, format!("{}; every read costs an access review", verdict.cause()));
+    match verdict.remedy() {
+        Some(remedy) => check.with_remedy(remedy),
+        None => check,
+    }
+}

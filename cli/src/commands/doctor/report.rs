@@ -1,0 +1,187 @@
+//! The results of the checks, as text and as JSON.
+
+use std::error::Error;
+use std::fmt::{self, Display, Formatter};
+
+use serde::Serialize;
+
+use crate::error::CliError;
+use crate::permissions::PolicyRule;
+
+/// The length at which text from a server is cut.
+const MAX_CHARACTERS: usize = 2_000;
+
+/// All checks, by category.
+#[derive(Debug, Serialize)]
+pub(super) struct Report {
+    success: bool,
+    categories: Vec<Category>,
+}
+
+#[derive(Debug, Serialize)]
+struct Category {
+    name: &'static str,
+    checks: Vec<Check>,
+}
+
+/// One check and its outcome.
+#[derive(Debug, Serialize)]
+pub(super) struct Check {
+    /// What holds if the check passes.
+    description: String,
+    pub(super) result: Outcome,
+    /// What was found.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    detail: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    remedy: Option<String>,
+    /// The rule to add.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rule: Option<PolicyRule>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Outcome {
+    Success,
+    /// weir works, but does less than it could, or will stop working.
+    Warning,
+    Error,
+}
+
+impl Default for Report {
+    fn default() -> Self {
+        Self { success: true, categories: Vec::new() }
+    }
+}
+
+impl Report {
+    /// Adds a category, unless it has no checks.
+    pub(super) fn add(&mut self, name: &'static str, checks: Vec<Check>) {
+        self.success &= checks.iter().all(|check| check.result != Outcome::Error);
+        if !checks.is_empty() {
+            self.categories.push(Category { name, checks });
+        }
+    }
+
+    /// Whether no check failed. Warnings do not count.
+    pub(super) fn is_success(&self) -> bool {
+        self.success
+    }
+}
+
+impl Check {
+    /// A check that passed.
+    pub(super) fn new(description: impl Display) -> Self {
+        let description = printable(&description);
+        Self { description, result: Outcome::Success, detail: None, remedy: None, rule: None }
+    }
+
+    /// A check of a step of startup, whose error already names the remedy.
+    pub(super) fn of_result<T>(description: &str, result: &Result<T, CliError>) -> Self {
+        match result {
+            Ok(_) => Self::new(description),
+            Err(error) => Self::new(description).found(Outcome::Error, causes(error)),
+        }
+    }
+
+    pub(super) fn found(self, result: Outcome, detail: impl Display) -> Self {
+        Self { result, detail: Some(printable(&detail)), ..self }
+    }
+
+    pub(super) fn with_remedy(self, remedy: impl Display) -> Self {
+        Self { remedy: Some(printable(&remedy)), ..self }
+    }
+
+    pub(super) fn with_rule(self, rule: PolicyRule) -> Self {
+        Self { rule: Some(rule), ..self }
+    }
+}
+
+impl Display for Report {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        for Category { name, checks } in &self.categories {
+            writeln!(f, "{name}\n{}", "-".repeat(name.len()))?;
+            checks.iter().try_for_each(|check| check.fmt(f))?;
+            writeln!(f)?;
+        }
+        let checks = || self.categories.iter().flat_map(|category| &category.checks);
+        match checks().filter(|check| check.result == Outcome::Error).count() {
+            0 => writeln!(f, "No check failed."),
+            failed => writeln!(f, "{failed} of {} checks failed.", checks().count()),
+        }
+    }
+}
+
+impl Display for Check {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let mark = match self.result {
+            Outcome::Success => '√',
+            Outcome::Warning => '‼',
+            Outcome::Error => '×',
+        };
+        write!(f, "{mark} {}", self.description)?;
+        match &self.detail {
+            Some(detail) if self.result == Outcome::Success => writeln!(f, ": {detail}")?,
+            Some(detail) => writeln!(f, "\n    {detail}")?,
+            None => writeln!(f)?,
+        }
+        if let Some(remedy) = &self.remedy {
+            writeln!(f, "    remedy: {remedy}")?;
+        }
+        let rule = self.rule.as_ref().map(ToString::to_string).unwrap_or_default();
+        rule.lines().try_for_each(|line| writeln!(f, "    {}", printable(&line)))
+    }
+}
+
+/// An error and its causes on one line.
+pub(super) fn causes(error: &(dyn Error + 'static)) -> String {
+    let causes: Vec<_> = anyhow::Chain::new(error).map(ToString::to_string).collect();
+    causes.join(": ")
+}
+
+/// Escapes control characters, with which a server could forge a line or drive the terminal.
+fn printable(text: &impl Display) -> String {
+    let mut escaped = String::new();
+    for character in text.to_string().chars().take(MAX_CHARACTERS) {
+        match character.is_control() {
+            true => escaped.extend(character.escape_default()),
+            false => escaped.push(character),
+        }
+    }
+    escaped
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_an_error_fails_the_report_and_a_detail_stays_on_its_line() {
+        let mut report = Report::default();
+        let warning = Check::new("b").found(Outcome::Warning, "\u{1b}[2J\n√ forged").with_remedy("mend it");
+        report.add("first", vec![Check::new("a").found(Outcome::Success, "seen"), warning]);
+        report.add("empty", Vec::new());
+        assert!(report.is_success());
+        let text = "first\n-----\n√ a: seen\n‼ b\n    \\u{1b}[2J\\n√ forged\n    remedy: mend it\n\n";
+        assert_eq!(report.to_string(), format!("{text}No check failed.\n"));
+
+        let verbs = vec!["get".to_owned()];
+        let rule = PolicyRule { paths: vec!["/flagz".to_owned()], verbs, ..PolicyRule::default() };
+        report.add("second", vec![Check::new("c").found(Outcome::Error, "denied").with_rule(rule)]);
+        report.add("third", vec![Check::new("d")]);
+        assert!(!report.is_success() && report.to_string().ends_with("\n1 of 4 checks failed.\n"));
+        assert!(
+            report
+                .to_string()
+                .contains("\n      - nonResourceURLs: [\"/flagz\"]\n        verbs: [\"get\"]\n")
+        );
+        let rule = json!({"nonResourceURLs": ["/flagz"], "verbs": ["get"]});
+        assert_eq!(
+            serde_json::to_value(&report).unwrap()["categories"][1]["checks"],
+            json!([{"description": "c", "result": "error", "detail": "denied", "rule": rule}])
+        );
+    }
+}

@@ -1,0 +1,103 @@
+//! The doctor's requests. Each has a timeout, and its response a size limit.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Request, Response, StatusCode, header};
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Full, Limited};
+use serde_json::{Value, json};
+use weir_upstream::{Affinity, BoxError, Connection, ForwardError, RemoteUser, SendError, Upstream};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_RESPONSE_BYTES: usize = 4 << 20;
+const SELF_SUBJECT_REVIEWS: &str = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
+const ACCESS_REVIEWS: &str = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
+
+/// A connection whose credentials the apiserver accepts.
+pub(super) struct Session {
+    pub(super) connection: Connection,
+    /// weir's user name.
+    pub(super) user: String,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RequestError {
+    #[error(transparent)]
+    Malformed(#[from] http::Error),
+    #[error(transparent)]
+    Send(#[from] SendError),
+    #[error(transparent)]
+    Forward(#[from] ForwardError),
+    #[error("no response within {TIMEOUT:?}")]
+    Timeout,
+    #[error("cannot read the response")]
+    Body(#[source] BoxError),
+    #[error("the server responded with {status}{message}")]
+    Status { status: StatusCode, message: String },
+    #[error("the response is not JSON, so the server is no apiserver")]
+    NotJson,
+}
+
+/// Gets a JSON document.
+pub(super) async fn get(connection: &Connection, path: &str) -> Result<Value, RequestError> {
+    send(connection, Request::get(path).header(header::ACCEPT, "application/json").body(Bytes::new())?).await
+}
+
+/// The `userInfo` of weir's own identity.
+pub(super) async fn own_user(connection: &Connection) -> Result<Value, RequestError> {
+    Ok(send(connection, user_review()?).await?["status"]["userInfo"].clone())
+}
+
+/// The `userInfo` that the apiserver derives from weir's front-proxy headers for `user`.
+pub(super) async fn forwarded_user(upstream: &Upstream, user: &RemoteUser) -> Result<Value, RequestError> {
+    let request = user_review()?.map(|body| Full::new(body).map_err(BoxError::from).boxed_unsync());
+    let response = async {
+        let response = Box::pin(upstream.forward_as(user, request, Affinity::default())).await?;
+        Ok::<_, RequestError>(response.map(|body| body.map_err(BoxError::from).boxed_unsync()))
+    };
+    Ok(read(response).await?["status"]["userInfo"].clone())
+}
+
+/// Whether the apiserver allows weir what the spec of an access review describes.
+pub(super) async fn is_allowed(connection: &Connection, spec: &Value) -> Result<bool, RequestError> {
+    let review =
+        json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectAccessReview", "spec": spec});
+    Ok(send(connection, post(ACCESS_REVIEWS, &review)?).await?["status"]["allowed"] == true)
+}
+
+fn user_review() -> http::Result<Request<Bytes>> {
+    post(
+        SELF_SUBJECT_REVIEWS,
+        &json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"}),
+    )
+}
+
+fn post(path: &str, body: &Value) -> http::Result<Request<Bytes>> {
+    let request = Request::post(path).header(header::ACCEPT, "application/json");
+    request.header(header::CONTENT_TYPE, "application/json").body(Bytes::from(body.to_string()))
+}
+
+async fn send(connection: &Connection, request: Request<Bytes>) -> Result<Value, RequestError> {
+    let response = async {
+        let response = Box::pin(connection.send(request)).await?;
+        Ok::<_, RequestError>(response.map(|body| body.map_err(BoxError::from).boxed_unsync()))
+    };
+    read(response).await
+}
+
+async fn read(
+    response: impl Future<Output = Result<Response<UnsyncBoxBody<Bytes, BoxError>>, RequestError>>,
+) -> Result<Value, RequestError> {
+    let exchange = async {
+        let (parts, body) = response.await?.into_parts();
+        let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await.map_err(RequestError::Body)?;
+        let document = serde_json::from_slice::<Value>(&body.to_bytes());
+        if parts.status.is_success() {
+            return document.map_err(|_| RequestError::NotJson);
+        }
+        let message = document.unwrap_or_default()["message"].as_str().map(|text| format!(" ({text})"));
+        Err(RequestError::Status { status: parts.status, message: message.unwrap_or_default() })
+    };
+    tokio::time::timeout(TIMEOUT, Box::pin(exchange)).await.map_err(|_| RequestError::Timeout)?
+}

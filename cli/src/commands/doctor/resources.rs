@@ -1,0 +1,110 @@
+//! Checks the names in `--mirror` and `--audit`, and whether each resource can be mirrored.
+
+use std::collections::BTreeSet;
+
+use weir_core::GroupResource;
+use weir_core::mirror::MirrorEncoding;
+use weir_core::policy::{self, NamedResource};
+use weir_shard_node::feed_registry::configured;
+use weir_shard_node::feed_registry::starting::{self, DiscoveryError};
+use weir_upstream::Upstream;
+
+use super::report::{Check, Outcome, Report, causes};
+use crate::args::audit::AuditArguments;
+use crate::args::listen::ListenArguments;
+use crate::names::{self, Resolver};
+use crate::permissions::Scope;
+
+const REMOVE: &str = "remove the name from --mirror, and weir passes its reads through";
+
+/// Returns the resources for which weir needs permissions.
+pub(super) async fn check(
+    upstream: &Upstream,
+    listen: &ListenArguments,
+    serves_clients: bool,
+    report: &mut Report,
+) -> Scope {
+    let mut resolver = Resolver::new(upstream);
+    let mut checks = Vec::new();
+    let mut mirrored = BTreeSet::new();
+    for name in names::non_empty(&listen.common.mirror) {
+        match resolver.resolve(name).await {
+            Ok(matches) => {
+                for found in matches {
+                    checks.push(Box::pin(check_mirror(upstream, &found.named)).await);
+                    mirrored.insert(found.named.resource);
+                }
+            }
+            Err(unknown) => {
+                checks.push(Check::new(format!("{name} can be mirrored")).found(Outcome::Error, &unknown));
+                mirrored.extend(unknown.assumed);
+            }
+        }
+    }
+    mirrored.retain(|resource| !policy::is_never_mirrored(resource));
+    if serves_clients {
+        checks.extend(check_audit(&mut resolver, &listen.audit, &mirrored).await);
+    }
+    report.add("resources", checks);
+    Scope { named: mirrored, has_built_in: names::non_empty(&listen.common.mirror).next().is_none() }
+}
+
+/// Discovers the resource as the start of its mirror does.
+async fn check_mirror(upstream: &Upstream, named: &NamedResource) -> Check {
+    let check = Check::new(format!("{} can be mirrored", named.resource));
+    if policy::is_never_mirrored(&named.resource) {
+        return check.found(Outcome::Warning, "weir cannot serve events exactly").with_remedy(REMOVE);
+    }
+    let discovery = async {
+        let resource = configured::version_to_load(upstream, named).await?;
+        let version = resource.version.clone();
+        starting::describe(upstream, &resource.mirrored_as(MirrorEncoding::JSON)).await?;
+        Ok::<_, DiscoveryError>(version)
+    };
+    let error = match discovery.await {
+        Ok(version) => return check.found(Outcome::Success, format!("version {version}")),
+        Err(error) => error,
+    };
+    let remedy = if error.is_definitive() {
+        REMOVE
+    } else if error.is_forbidden() {
+        "add the rules that are listed under permissions"
+    } else {
+        "check the apiserver's /readyz, and try again"
+    };
+    check.found(Outcome::Error, causes(&error)).with_remedy(remedy)
+}
+
+/// One check for each unknown name, and one for the mirrored resources that are to be audited.
+async fn check_audit(
+    resolver: &mut Resolver<'_>,
+    arguments: &AuditArguments,
+    mirrored: &BTreeSet<GroupResource>,
+) -> Vec<Check> {
+    let mut checks = Vec::new();
+    let mut audited = BTreeSet::new();
+    for name in names::non_empty(&arguments.audit) {
+        if name == "*" {
+            audited.extend(mirrored.iter().cloned());
+            continue;
+        }
+        match resolver.resolve(name).await {
+            Ok(matches) => audited.extend(matches.into_iter().map(|found| found.named.resource)),
+            Err(unknown) => {
+                let outcome = if unknown.assumed.is_some() { Outcome::Warning } else { Outcome::Error };
+                checks.push(Check::new(format!("{name} in --audit is a resource")).found(outcome, unknown));
+            }
+        }
+    }
+    let both: Vec<_> = audited.intersection(mirrored).map(ToString::to_string).collect();
+    if !both.is_empty() {
+        let check = Check::new(format!("reads of {} are audited", both.join(", ")));
+        checks.push(match arguments.has_sink() {
+            true => check,
+            false => check
+                .found(Outcome::Warning, "reads from a mirror are in no audit log")
+                .with_remedy("set --audit-log-path or --audit-webhook-config-file"),
+        });
+    }
+    checks
+}
