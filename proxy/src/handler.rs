@@ -34,7 +34,7 @@ use crate::flow_control::cpu::accounting::{Attribution, ResponseSource};
 use crate::flow_control::{ClientLimiter, FlowControl, RequestGuard};
 use crate::freshness::prefetch::{self, PrefetchedProof};
 use crate::mirror::registry::Mirrors;
-use crate::observe::{Observation, Observer};
+use crate::observe::{Observation, Observer, PendingRequest};
 use crate::passthrough::{PassReason, Passthrough};
 use crate::request::ReadRequest;
 use crate::response::body::ProxyBody;
@@ -136,6 +136,8 @@ impl Proxy {
         let read = ReadRequest::parse(&parts);
         let mut pending = self.observer.start(&parts, read.as_ref().ok().map(|read| &read.info));
         let credential = pending.client().and_then(|client| Credential::of(&parts, client));
+        // Named now if possible, because the client may leave before the response.
+        let unnamed = self.name_user(&mut pending, credential, false).await;
         let mut attribution = Attribution::of(&parts);
         let (outcome, guard) = match authenticated {
             Ok(()) => self.admit_and_serve(&parts, read).await,
@@ -157,10 +159,8 @@ impl Proxy {
         if let Some(attribution) = attribution {
             attribution.confirm(source, response.status());
         }
-        if let Some(credential) = &credential {
-            let has_succeeded = response.status().is_success();
-            pending.set_user(self.user_names.get(&self.authorizer, credential, has_succeeded).await);
-        }
+        let has_succeeded = response.status().is_success();
+        self.name_user(&mut pending, unnamed, has_succeeded).await;
         let observation = pending.respond(&response);
         match guard {
             Some(guard) => (response.map(|body| body.with_request_guard(guard)), observation),
@@ -224,6 +224,20 @@ impl Proxy {
             }
             Route::Upstream(outcome) => Ok(outcome),
         }
+    }
+
+    /// Names the user of an observed request. Returns the credential if its user is not known yet.
+    async fn name_user(
+        &self,
+        pending: &mut PendingRequest<'_>,
+        credential: Option<Credential>,
+        has_succeeded: bool,
+    ) -> Option<Credential> {
+        let credential = credential?;
+        let user = self.user_names.get(&self.authorizer, &credential, has_succeeded).await;
+        let Some(user) = user else { return Some(credential) };
+        pending.set_user(user);
+        None
     }
 
     /// `None` if the audit backend is down or the user is unknown.

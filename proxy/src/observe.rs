@@ -182,9 +182,9 @@ impl PendingRequest<'_> {
     }
 
     /// Names the request's user.
-    pub(crate) fn set_user(&mut self, user: Option<Arc<str>>) {
+    pub(crate) fn set_user(&mut self, user: Arc<str>) {
         if let Some(record) = &mut self.record {
-            record.user = user;
+            record.user = Some(user);
         }
     }
 

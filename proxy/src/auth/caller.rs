@@ -31,14 +31,18 @@ pub(super) enum Caller {
 impl Caller {
     /// The caller of a request. Fails for impersonation and for requests without a token or certificate.
     pub(super) fn of(parts: &Parts) -> Result<Self, NoPermit> {
-        let headers = &parts.headers;
-        if headers.keys().any(|name| name.as_str().starts_with("impersonate-")) {
+        if parts.headers.keys().any(|name| name.as_str().starts_with("impersonate-")) {
             return Err(NoPermit::Impersonation);
         }
+        Self::of_credential(parts)
+    }
+
+    /// The owner of a request's token or certificate, whoever the request impersonates.
+    pub(super) fn of_credential(parts: &Parts) -> Result<Self, NoPermit> {
         if let Some(user) = parts.extensions.get::<Arc<CertificateUser>>() {
             return Ok(Self::User(user.clone()));
         }
-        let header = headers.get(AUTHORIZATION).ok_or(NoPermit::NoToken)?;
+        let header = parts.headers.get(AUTHORIZATION).ok_or(NoPermit::NoToken)?;
         if is_bearer_token(header) { Ok(Self::Token(header.clone())) } else { Err(NoPermit::NoToken) }
     }
 

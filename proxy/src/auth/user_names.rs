@@ -34,9 +34,9 @@ struct Subject {
 }
 
 impl Credential {
-    /// `None` for an anonymous or impersonated request. `client` is the keyed hash of the credential.
+    /// `None` for an anonymous request. `client` is the keyed hash of the credential.
     pub(crate) fn of(parts: &Parts, client: u64) -> Option<Self> {
-        Some(Self { client, caller: Caller::of(parts).ok()? })
+        Some(Self { client, caller: Caller::of_credential(parts).ok()? })
     }
 }
 
