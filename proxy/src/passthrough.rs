@@ -28,7 +28,7 @@ use tracing::debug;
 use weir_core::{Status, accept::Encoding, query::Query};
 use weir_daemon::Lifecycle;
 use weir_upstream::{
-    Affinity, ClientIdentity, ConnectError, ForwardError, RemoteUser, RequestBody, Upstream,
+    Affinity, ClientIdentity, ConnectError, ForwardError, Purpose, RemoteUser, RequestBody, Upstream,
 };
 
 use self::headers::Via;
@@ -152,6 +152,8 @@ impl Passthrough {
     ) -> Result<Response<PassedBody>, Status> {
         let mut parts = Request::new(()).into_parts().0;
         parts.uri = path.parse().map_err(|_| Status::bad_request("the request has no path"))?;
+        // The client's request counts as served by the mirror, so this one counts as weir's own.
+        parts.extensions.insert(Purpose::Proof);
         if let Some(user) = client.extensions.get::<Arc<RemoteUser>>() {
             parts.extensions.insert(user.clone());
         }
@@ -259,7 +261,11 @@ impl Passthrough {
         }
         let user = request.extensions_mut().remove();
         let client = request.extensions_mut().remove::<ClientIdentity>();
+        let purpose = request.extensions_mut().remove::<Purpose>();
         request.extensions_mut().clear();
+        if let Some(purpose) = purpose {
+            request.extensions_mut().insert(purpose);
+        }
         if let Some(client) = client {
             request.extensions_mut().insert(client);
         }

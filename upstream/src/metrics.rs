@@ -18,13 +18,13 @@ use prometheus_client::{
 /// request is [`Purpose::Passed`], and one of weir's own has the purpose of its connection's role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Purpose {
-    /// A client's request, or a read with its credentials on its behalf.
+    /// A client's request.
     Passed,
     /// A page of a feed's list.
     List,
     /// A feed's watch.
     Watch,
-    /// A probe for upstream's newest revision or content.
+    /// A probe for upstream's newest revision or content, also with a client's credentials.
     Proof,
     /// A tick.
     Tick,

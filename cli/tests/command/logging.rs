@@ -19,7 +19,7 @@ const TRACE_ID: &str = "0af7651916cd43dd8448eb211c80319c";
 /// get a secret logged.
 const LIST: &str =
     "/api/v1/configmaps?resourceVersion=0&fieldSelector=metadata.name%3Da%0A%1B%22b&token=canary";
-const AGENT: &str = "agent\u{9b}31m \"x\"";
+const AGENT: &str = "agent\u{9b}31m\u{202e} \"x\"";
 
 /// Runs `weir serve` with `flags` for one list. Returns the response's body and the log.
 async fn log_of_one_list(name: &str, flags: &[&str]) -> (Bytes, String) {
@@ -70,7 +70,7 @@ async fn the_access_log_has_one_line_for_a_request_at_any_level() {
         ("source", json!("encoding")),
         ("bytes", json!(body.len())),
         ("address", json!("127.0.0.1")),
-        ("user_agent", json!(r#"agent\u{9b}31m "x""#)),
+        ("user_agent", json!(r#"agent\u{9b}31m\u{202e} "x""#)),
         ("trace_id", json!(TRACE_ID)),
     ] {
         assert_eq!(line[field], expected, "{field} in {log}");
@@ -82,7 +82,7 @@ async fn the_text_format_quotes_client_text() {
     let (_, log) = log_of_one_list("access-text", &["--access-log", "--log-level", "off"]).await;
     assert_is_plain(&log);
     assert_eq!(log.lines().count(), 1, "{log}");
-    assert!(log.contains(r#" user_agent="agent\\u{9b}31m \"x\"" "#), "{log}");
+    assert!(log.contains(r#" user_agent="agent\\u{9b}31m\\u{202e} \"x\"" "#), "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

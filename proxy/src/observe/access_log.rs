@@ -39,15 +39,17 @@ impl RequestSink for AccessLog {
 }
 
 /// A text from the client, or `None` if it is empty. Both log formats quote it, but JSON leaves some control
-/// characters as they are, and a terminal would obey them.
+/// characters and all changes of writing direction as they are, and a terminal would obey them.
 fn field(text: &str) -> Option<Cow<'_, str>> {
-    if !text.contains(char::is_control) {
+    let is_invisible =
+        |character: char| !matches!(character, ' '..='~') && character.escape_debug().len() > 1;
+    if !text.contains(is_invisible) {
         return (!text.is_empty()).then_some(Cow::Borrowed(text));
     }
     let mut escaped = String::new();
     for character in text.chars() {
-        match character.is_control() {
-            true => escaped.extend(character.escape_default()),
+        match is_invisible(character) {
+            true => escaped.extend(character.escape_debug()),
             false => escaped.push(character),
         }
     }

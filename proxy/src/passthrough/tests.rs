@@ -80,9 +80,14 @@ async fn the_trace_context_is_passed_on_also_by_a_read_on_the_clients_behalf() {
     let mut client = http2_client(&lifecycle, start_proxy(&lifecycle, urls.clone()).await).await;
     within(client.send_request(request().body(text("")).unwrap())).await.unwrap();
     let forwarded = within(heads.recv()).await.unwrap();
-    let passthrough = Passthrough::new(scripted::upstream(&lifecycle, urls).await, lifecycle.clone());
+    let apiserver = scripted::upstream(&lifecycle, urls).await;
+    let passthrough = Passthrough::new(apiserver.clone(), lifecycle.clone());
     let (parts, ()) = request().body(()).unwrap().into_parts();
     within(passthrough.get_as_client(&parts, "/api/v1/configmaps", "application/json")).await.unwrap();
+    assert!(
+        apiserver.requests_sent().contains(&(weir_upstream::Purpose::Proof, 1)),
+        "it is weir's own request"
+    );
 
     for head in [forwarded, within(heads.recv()).await.unwrap()] {
         assert!(head.contains(&format!("traceparent: {PARENT}\r\n")), "{head}");
