@@ -30,7 +30,7 @@ use crate::args::tls::TlsArguments;
 use crate::client_kubeconfig;
 use crate::error::CliError;
 use crate::monitor::MirrorOwner;
-use crate::names::Resolver;
+use crate::names::{self, Resolver};
 use crate::process::{ClientDrain, Process, memory};
 
 /// Assembles the server, waits until the `--mirror` resources are ready and starts serving. Returns the listen address.
@@ -185,6 +185,7 @@ fn observer(process: &Process, listen: &ListenArguments, authorizer: &Authorizer
     }
     sinks.extend(process.monitor.iter().map(|monitor| monitor.request_sink()));
     let observer = Observer::new(sinks);
+    observer.add_resources(names::built_in_resources());
     if let Some(monitor) = &process.monitor {
         monitor.attach_handler(observer.clone(), authorizer.clone());
     }

@@ -22,7 +22,7 @@ use weir_shard_node::feed_registry::configured::StartupRetries;
 use weir_shard_node::feed_registry::starting::{self, DiscoveryError};
 use weir_upstream::Upstream;
 
-pub(crate) use self::built_in::mirrored_on_demand;
+pub(crate) use self::built_in::{built_in_resources, mirrored_on_demand};
 use self::catalog::Catalog;
 pub(crate) use self::catalog::Match;
 use crate::error::CliError;

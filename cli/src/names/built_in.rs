@@ -19,6 +19,11 @@ pub(super) fn catalog() -> Catalog {
     Catalog { resources: rows().map(|row| row.entry).collect(), missing: Vec::new() }
 }
 
+/// The names of all built-in resources.
+pub(crate) fn built_in_resources() -> impl Iterator<Item = GroupResource> {
+    rows().map(|row| row.entry.resource)
+}
+
 /// Whether every supported release serves the resource. Where one does not, a custom resource may have its name.
 pub(super) fn is_always_served(resource: &GroupResource) -> bool {
     rows().any(|row| row.entry.resource == *resource && row.served == "always")
