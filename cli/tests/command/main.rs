@@ -26,4 +26,6 @@ mod usage;
 #[cfg(test)]
 mod version_check;
 #[cfg(test)]
+mod without_cluster;
+#[cfg(test)]
 mod written_kubeconfig;

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/http"
 	"path"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -26,12 +27,18 @@ import (
 // mirroredByRole are resources for which weir needs different discovery requests.
 var mirroredByRole = []string{"configmaps", "nodes", "deployments.apps", "gauges.metering.weir.test"}
 
+// listsByRole has a list of each of those resources.
+var listsByRole = []string{
+	"/api/v1/configmaps?resourceVersion=0", "/api/v1/nodes?resourceVersion=0", "/apis/apps/v1/deployments?resourceVersion=0",
+	"/apis/metering.weir.test/v1/namespaces/lock/gauges?resourceVersion=0&fieldSelector=spec.color%3Dred",
+}
+
 // clusterIdentityPermission is the only optional permission. Without it weir works but cannot detect a replaced cluster.
 var clusterIdentityPermission = roles.Permission{Verb: "get", Resource: "namespaces", Name: "kube-system"}
 
 // TestGeneratedRolesAreSufficientAndMinimal starts weir with exactly the permissions that `weir rbac`
-// prints, and then without each one in turn. weir must then be denied a request, and fail to become or stay
-// ready. The test runs serially, because it removes all users' default access to discovery.
+// prints, and then without each one in turn. weir must then be denied a request, and pass a resource
+// through. The test runs serially, because it removes all users' default access to discovery.
 func TestGeneratedRolesAreSufficientAndMinimal(t *testing.T) {
 	if plane.Weir.Plain {
 		t.Skip("an apiserver needs no roles")
@@ -51,18 +58,15 @@ func TestGeneratedRolesAreSufficientAndMinimal(t *testing.T) {
 	}
 	withoutDiscovery(t)
 	applyGrants(t, grants...)
-	t.Run("weir", func(t *testing.T) {
-		t.Run("with all of them", func(t *testing.T) {
-			t.Parallel()
-			assertWorksWithAll(t, len(all))
+	// Each start waits 5 s for its missing permission, so they run all at once, whatever the limit of t.Parallel.
+	var running sync.WaitGroup
+	running.Go(func() { t.Run("with all of them", func(t *testing.T) { assertWorksWithAll(t, len(all)) }) })
+	for number, permission := range all {
+		running.Go(func() {
+			t.Run("without "+permission.String(), func(t *testing.T) { assertFailsWithout(t, number, permission) })
 		})
-		for number, permission := range all {
-			t.Run("without "+permission.String(), func(t *testing.T) {
-				t.Parallel()
-				assertFailsWithout(t, number, permission)
-			})
-		}
-	})
+	}
+	running.Wait()
 }
 
 func shardAccount(number int) string { return fmt.Sprint("shard-", number) }
@@ -99,10 +103,7 @@ func assertWorksWithAll(t *testing.T, number int) {
 	t.Cleanup(weir.Kill)
 	admin := client.New(weir.Endpoint(0), cluster.AdminToken, "rights-shard")
 	t.Cleanup(admin.Close)
-	for _, path := range []string{
-		"/api/v1/configmaps?resourceVersion=0", "/api/v1/nodes?resourceVersion=0", "/apis/apps/v1/deployments?resourceVersion=0",
-		"/apis/metering.weir.test/v1/namespaces/lock/gauges?resourceVersion=0&fieldSelector=spec.color%3Dred",
-	} {
+	for _, path := range listsByRole {
 		for _, variant := range []string{"", "&watch=1&timeoutSeconds=1"} {
 			if response := admin.Get(t, path+variant); !client.FromMirror(response.Header) {
 				t.Errorf("%s%s: %s is %q", path, variant, client.AnsweredByHeader, response.Header.Get(client.AnsweredByHeader))
@@ -117,12 +118,11 @@ func assertWorksWithAll(t *testing.T, number int) {
 }
 
 func assertFailsWithout(t *testing.T, number int, permission roles.Permission) {
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	var weir *cluster.Weir
-	var starting sync.WaitGroup
-	var failed error
-	starting.Go(func() { weir, failed = startShard(ctx, t, number) })
+	weir, err := startShard(t.Context(), t, number)
+	if err != nil {
+		t.Fatalf("starting weir without the permission: %v", err)
+	}
+	defer weir.Kill()
 	// weir survives losing the watch that tracks which server serves a resource. It must retry any denied
 	// watch.
 	wanted := map[bool]int{true: 2, false: 1}[permission.Verb == "watch"]
@@ -139,15 +139,12 @@ func assertFailsWithout(t *testing.T, number int, permission roles.Permission) {
 		}
 		return nil
 	})
-	if permission != clusterIdentityPermission {
-		cancel()
-	}
-	starting.Wait()
-	if weir != nil {
-		weir.Kill()
-	}
-	if (failed == nil) != (permission == clusterIdentityPermission) && permission.Verb != "watch" {
-		t.Errorf("starting weir without the permission: %v", failed)
+	admin := client.New(weir.Endpoint(0), cluster.AdminToken, "rights-shard")
+	defer admin.Close()
+	isPassed := slices.ContainsFunc(listsByRole, func(list string) bool { return !client.FromMirror(admin.Get(t, list).Header) })
+	isOptional := permission == clusterIdentityPermission || permission.Verb == "watch" && permission.Resource == "apiservices"
+	if isPassed == isOptional {
+		t.Errorf("a resource is passed through: %v, want %v", isPassed, !isOptional)
 	}
 }
 

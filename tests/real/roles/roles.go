@@ -16,8 +16,12 @@ type Permission struct {
 	Verb, Path, Group, Resource, Name string
 }
 
-// FromCommand runs a `weir rbac` command and returns the ClusterRoles it prints, by name.
+// FromCommand runs a `weir rbac` command and returns the ClusterRoles it prints, by name. The command gets
+// an empty environment unless it has one, so that it looks up no name in the developer's own cluster.
 func FromCommand(command *exec.Cmd) (map[string]rbacv1.ClusterRole, error) {
+	if command.Env == nil {
+		command.Env = []string{"HOME=/nonexistent"}
+	}
 	out, err := command.Output()
 	if err != nil {
 		return nil, fmt.Errorf("%v: %w", command.Args, err)

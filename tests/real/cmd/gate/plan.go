@@ -42,6 +42,7 @@ var configured = []goPackage{
 	{name: "e2e", dir: "e2e", seconds: 100},
 	{name: "clients", dir: "clients", seconds: 50},
 	{name: "controllers", dir: "controllers", seconds: 45},
+	{name: "names", dir: "names", seconds: 40, needsWeir: true},
 	{name: "groups", dir: "groups", seconds: 65},
 	{name: "kubelet", dir: "kubelet", seconds: 55},
 	{name: "quickstart", dir: "quickstart", seconds: 25, needsWeir: true},
