@@ -1,11 +1,10 @@
 //! `weir completion`: prints the script that completes commands and flags in a shell.
 
-use std::io::{self, ErrorKind, Write};
-
 use clap::{Args, Command};
 use clap_complete::Shell;
 
 use crate::error::CliError;
+use crate::output;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -29,10 +28,5 @@ pub(crate) fn completion(arguments: &CompletionArguments, mut weir: Command) -> 
     // The generator panics if its writer fails, so it gets a buffer.
     let mut script = Vec::new();
     clap_complete::generate(arguments.shell, &mut weir, "weir", &mut script);
-    match io::stdout().write_all(&script) {
-        Err(error) if error.kind() != ErrorKind::BrokenPipe => {
-            Err(CliError::failed("print the script", error))
-        }
-        _ => Ok(()),
-    }
+    output::print(&String::from_utf8_lossy(&script)).map(drop)
 }
