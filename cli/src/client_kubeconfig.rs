@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use weir_daemon::clients::ClientTls;
+use weir_daemon::tls::Certificate;
 use weir_upstream::Upstream;
 
 use crate::args::listen::ListenArguments;
@@ -31,6 +32,17 @@ pub(crate) fn write(
     if is_special(target) {
         return Err(CliError::Usage(format!(
             "{FLAG}: {shown} is not a regular file; give the name of a file"
+        )));
+    }
+    let chain = tls.serving_chain();
+    if chain
+        .first()
+        .and_then(|leaf| Certificate::parse(leaf))
+        .is_some_and(|leaf| !leaf.has_alternative_names())
+    {
+        return Err(CliError::Usage(format!(
+            "{FLAG}: kubectl would reject --tls-cert-file, which has no subjectAltName; issue it with one, or use \
+             --tls-self-signed"
         )));
     }
     let text = upstream.export_listener_kubeconfig(address, tls);

@@ -40,6 +40,8 @@ impl Drop for Directory {
 pub(crate) fn weir(arguments: &[&str]) -> Command {
     let mut command = Command::cargo_bin("weir").unwrap();
     command.args(arguments).env_remove("KUBECONFIG").env("HOME", "/nonexistent").timeout(LIMIT);
+    // In a pod, weir would otherwise find the cluster that runs the tests.
+    command.env_remove("KUBERNETES_SERVICE_HOST");
     command
 }
 

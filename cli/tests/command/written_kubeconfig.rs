@@ -125,6 +125,19 @@ fn a_certificate_user_is_refused_off_loopback_with_the_remedies() {
 }
 
 #[test]
+fn a_serving_certificate_that_kubectl_would_reject_is_refused() {
+    let directory = Directory::new("nameless");
+    let key = KeyPair::generate().unwrap();
+    let certificate = CertificateParams::default().self_signed(&key).unwrap();
+    directory.write("tls.pem", &format!("{}{}", certificate.pem(), key.serialize_pem()));
+    directory.write("own", &kubeconfig("{token: t}"));
+    let text =
+        refusal(&directory, "own", "serve --tls-cert-file tls.pem --tls-private-key-file tls.pem", "written");
+    assert!(text.contains("--write-kubeconfig: kubectl would reject --tls-cert-file"), "{text}");
+    assert!(!Path::new(&directory.path("written")).exists());
+}
+
+#[test]
 fn a_serving_certificate_is_written_with_its_name_and_without_its_key() {
     let directory = Directory::new("combined");
     let (certificate, key) = key_pair("weir.example");
