@@ -40,7 +40,6 @@ func followTheTrial(t *testing.T, r *reader) {
 	assertContains(t, r.sh("kubectl --kubeconfig weir.kubeconfig auth whoami"), "kubernetes-admin")
 
 	assertContains(t, r.runAll(monitoring), "Mirrors", "pods", "kubectl/")
-	assertContains(t, r.runAll(doctor), "No check failed.")
 
 	var all, upper corev1.PodList
 	pods.Get(t, plane, "/api/v1/pods", &all)
@@ -86,6 +85,8 @@ func followRunningForOthers(t *testing.T, r *reader) {
 		--client-certificate tls.crt --client-key tls.key get --raw /api`); err == nil || !strings.Contains(out, "logged in") {
 		t.Errorf("the apiserver must refuse the serving certificate from a client: %v\n%s", err, out)
 	}
+
+	assertContains(t, r.runAll(doctor), "No check failed.")
 
 	began := time.Now()
 	r.run(inFront, "weir serve --kubeconfig identity.kubeconfig")
