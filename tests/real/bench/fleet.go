@@ -17,7 +17,8 @@ const (
 	steadyWindow = time.Minute
 	// startingClients bounds the clients that start at a time. All at once would time out on a small machine.
 	startingClients = 120
-	startTimeout    = 3 * time.Minute
+	// startTimeout bounds the start of all clients of one side, which is limited by the CPU.
+	startTimeout = 15 * time.Minute
 	// minStartShare is the share of a start's responses that mirrors must serve. A start takes all cores, so some
 	// proofs can be late. The fallback is then part of weir's cost, and the row gives its share.
 	minStartShare = 0.5
