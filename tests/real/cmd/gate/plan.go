@@ -9,12 +9,13 @@ import (
 	"strings"
 )
 
-// defaultLanes suits two cores: most tests wait for timers and streams. The long mode has tests that measure time.
+// defaultLanes is one job for each of two cores. With more, tests time out for lack of CPU. The long mode has tests that
+// measure time.
 func defaultLanes(long bool) int {
 	if long {
 		return 1
 	}
-	return 3
+	return 2
 }
 
 const (
@@ -46,9 +47,9 @@ var configured = []goPackage{
 	{name: "groups", dir: "groups", seconds: 65},
 	{name: "kubelet", dir: "kubelet", seconds: 55},
 	{name: "quickstart", dir: "quickstart", seconds: 25, needsWeir: true},
-	{name: "guides", dir: "guides", seconds: 30, needsWeir: true},
+	{name: "guides", dir: "guides", seconds: 50, needsWeir: true},
 	{name: "inputs", dir: "inputs", seconds: 20, needsWeir: true},
-	{name: "deploy", dir: "deploy", seconds: 40},
+	{name: "deploy", dir: "deploy", seconds: 90},
 }
 
 // rustSeconds are the rough wall times of the Rust test binaries that take more than a few seconds.
