@@ -117,6 +117,9 @@ func prepare(ctx context.Context) error {
 	if err := warmMirrors(ctx); err != nil {
 		return err
 	}
+	if err := deleteRepairEvents(ctx); err != nil {
+		return err
+	}
 	if fullHistoryRV, err = revision(ctx); err != nil {
 		return err
 	}
@@ -169,6 +172,20 @@ func warmMirrors(ctx context.Context) error {
 		}
 	}
 	return group.Wait()
+}
+
+// deleteRepairEvents deletes the warnings that a slow apiserver writes when its repair controller sees a new Service
+// before the Service's IPAddress. The recorded requests count the events.
+func deleteRepairEvents(ctx context.Context) error {
+	admin := plane.Upstream(cluster.AdminToken, defaultUserAgent)
+	defer admin.Close()
+	const selector = "?fieldSelector=reportingComponent%3Dipallocator-repair-controller"
+	for _, namespace := range []string{"default", "orchard", "harbor"} {
+		if _, err := admin.Write(ctx, http.MethodDelete, "/api/v1/namespaces/"+namespace+"/events"+selector, nil); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // loadTimeout is the timeout for a resource to become available.
