@@ -80,6 +80,8 @@ impl TopicLoad {
         if self.is_idle(now) {
             self.rapid_probes = 0;
             self.tolerance = 0;
+            // The next callers need not be those for which holding was useless.
+            self.suspended_until = now;
         } else if !self.is_sharing(now) {
             let is_rapid = now < self.last_sent_at + SHARING_INTERVAL;
             self.rapid_probes = self.rapid_probes.saturating_add(u32::from(is_rapid));
@@ -153,6 +155,16 @@ mod tests {
         let mut topic = ScriptedTopic::loaded();
         assert_eq!(topic.probe(IDLE_TIMEOUT, false), Duration::ZERO);
         assert_eq!(topic.probe(Duration::from_millis(5), false), Duration::ZERO, "nor is its second probe");
+    }
+
+    #[test]
+    fn a_suspension_ends_when_the_topic_becomes_idle() {
+        let mut topic = ScriptedTopic::loaded();
+        assert!(!topic.probe(Duration::from_millis(5), false).is_zero(), "a useless hold");
+        assert_eq!(topic.probe(Duration::from_millis(5), false), Duration::ZERO, "sharing is suspended");
+        topic.probe(IDLE_TIMEOUT, false);
+        let holds = (0..2 * LOAD_THRESHOLD).map(|_| topic.probe(Duration::from_millis(40), true));
+        assert_eq!(holds.map(|hold| u32::from(hold.is_zero())).sum::<u32>(), LOAD_THRESHOLD);
     }
 
     #[test]
