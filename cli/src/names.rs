@@ -37,7 +37,7 @@ pub(crate) struct Resolver<'a> {
     retries: StartupRetries,
 }
 
-/// What to do while the apiserver is down.
+/// A lookup's behavior while the apiserver is down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outage {
     Wait,

@@ -239,7 +239,7 @@ impl Error for LoadError {
 }
 
 impl ConnectError {
-    /// What an operator can do about this failure, if its cause is usually in the configuration.
+    /// The remedy for this failure, if its cause is usually in the configuration.
     pub fn remedy(&self) -> Option<&'static str> {
         match self {
             Self::Resolve { .. } => Some("check the host in the kubeconfig's server or in --upstream"),

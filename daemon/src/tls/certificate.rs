@@ -107,7 +107,7 @@ impl<'a> Certificate<'a> {
         self.subject
     }
 
-    /// The same public key in a certificate that webpki reads, for checking a handshake's signature only.
+    /// A version 3 certificate with this one's public key, only for checking a handshake's signature.
     pub(crate) fn for_handshake(&self) -> CertificateDer<'static> {
         self.rewrite(&[]).der
     }

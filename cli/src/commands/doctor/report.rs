@@ -27,10 +27,10 @@ struct Category {
 /// One check and its outcome.
 #[derive(Debug, Serialize)]
 pub(super) struct Check {
-    /// What holds if the check passes.
+    /// The condition that the check tests.
     description: String,
     pub(super) result: Outcome,
-    /// What was found.
+    /// The check's finding, such as the cause of a failure.
     #[serde(skip_serializing_if = "Option::is_none")]
     detail: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
