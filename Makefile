@@ -49,6 +49,7 @@ bench-all: bench bench-fresh bench-rights ## every benchmark, including separate
 	VERSUS_TOPOLOGY=processes $(BENCH) cpu
 	VERSUS_MORE=1 $(BENCH) cpu
 	$(CARGO) bench --quiet -p weir-bench
+	$(CARGO) test --quiet --profile bench -p weir-proxy --lib decision_time -- --ignored --nocapture
 
 bench-fresh: build ## consistent lists and WatchLists, compared with the real kube-apiserver; about 10 minutes
 	$(BENCH) consistency

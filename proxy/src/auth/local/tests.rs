@@ -396,7 +396,7 @@ fn a_token_stays_bound_until_its_account_or_pod_changes_or_it_expires() {
     }
 }
 
-/// `cargo test --release -p weir-proxy --lib decision_time -- --ignored --nocapture`
+/// A benchmark, which `make bench-all` runs. It is a test because the authorizer is private.
 #[test]
 #[ignore = "measures time"]
 fn decision_time_by_number_of_bindings() {
