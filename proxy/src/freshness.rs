@@ -24,7 +24,7 @@ use weir_core::interest::Scope;
 use weir_core::options::Freshness;
 use weir_core::{ResourceVersion, Slot, Status};
 
-use self::comparison::{comparable, is_comparable, is_too_large, probe_scope, prove_by_comparison};
+use self::comparison::{comparable, is_comparable, probe_scope, prove_by_comparison};
 use self::tick::TickRequest;
 use crate::hub::activity::Activity;
 use crate::mirror::Mirror;
@@ -54,8 +54,7 @@ const REVISION_TIMEOUT: Duration = Duration::from_secs(3);
 /// The fallback if the mirror cannot prove freshness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProofFallback {
-    /// Fall back to upstream after a short timeout. Unless that timeout is configured, a scope that is too
-    /// large to compare waits the full timeout: a catch-up costs upstream far less than the list.
+    /// Fall back to upstream after the proof timeout.
     Upstream,
     /// Like `Upstream`, for a watch's initial events, but always wait the full timeout if the scope is too
     /// large to compare. One catch-up then serves all waiters, whereas thousands of informers would each make
@@ -168,14 +167,7 @@ async fn wait_until_consistent(
 async fn proof_timeout(mirror: &Mirror, scope: &Scope, fallback: ProofFallback) {
     let latest = Instant::now() + REVISION_TIMEOUT;
     match fallback {
-        ProofFallback::Upstream => {
-            sleep(mirror.proofs().timeout()).await;
-            if !mirror.proofs().has_configured_timeout()
-                && timeout_at(latest, is_too_large(mirror, scope)).await == Ok(true)
-            {
-                sleep_until(latest).await;
-            }
-        }
+        ProofFallback::Upstream => sleep(mirror.proofs().timeout()).await,
         ProofFallback::UpstreamIfSmall => {
             sleep(mirror.proofs().timeout()).await;
             if timeout_at(latest, is_comparable(mirror, scope)).await == Ok(false) {

@@ -37,8 +37,8 @@ pub(crate) struct ListenArguments {
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse::duration)]
     #[arg(help_heading = heading::LISTENER)]
     pub(crate) drain: Duration,
-    /// Time to wait for a freshness proof before a consistent read is passed through; at most 3s. The
-    /// default is 500ms, and 3s for over 1,000 objects, which need 0.3 to 1.3 s if they are quiet.
+    /// Time to wait for a freshness proof before a consistent read is passed through; at most 3s, which is
+    /// the default. A shorter time helps clients of a lagging mirror, and costs the apiserver more under load.
     #[arg(long, value_name = "DURATION", value_parser = parse::proof_limit)]
     #[arg(help_heading = heading::MIRRORS)]
     pub(crate) proof_limit: Option<Duration>,

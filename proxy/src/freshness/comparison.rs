@@ -122,22 +122,9 @@ pub(super) async fn is_comparable(mirror: &Mirror, scope: &Scope) -> bool {
     comparable(mirror, scope, &Scope { name: None, ..scope.clone() }).await.is_some()
 }
 
-/// Whether a scope is known to be too large to compare. A count fails if a shard is unreachable, and then no
-/// proof is worth waiting for.
-pub(super) async fn is_too_large(mirror: &Mirror, scope: &Scope) -> bool {
-    let namespace = Scope { name: None, ..scope.clone() };
-    !scope.is_one_object(mirror.spec().is_namespaced)
-        && count_up_to(mirror, &namespace, MAX_COMPARED_SCOPE + 1).await > Some(MAX_COMPARED_SCOPE)
-}
-
 /// Counts the objects in a scope. `None` if there are more than `max` or the count fails.
 async fn count(mirror: &Mirror, scope: &Scope, max: usize) -> Option<usize> {
-    count_up_to(mirror, scope, max + 1).await.filter(|objects| *objects <= max)
-}
-
-/// Counts the objects in a scope, and may stop at `limit`. `None` if the count fails.
-async fn count_up_to(mirror: &Mirror, scope: &Scope, limit: usize) -> Option<usize> {
     let everything = Arc::new(Interest::all_of(scope.clone()));
-    let counted = mirror.shards().count_from(&everything, mirror.newest()?, None, limit).await.ok()?;
-    Some(counted.objects)
+    let counted = mirror.shards().count_from(&everything, mirror.newest()?, None, max + 1).await.ok()?;
+    (counted.objects <= max).then_some(counted.objects)
 }

@@ -14,8 +14,9 @@ use crate::hub::activity::Activity;
 /// Latency histogram buckets in seconds. The last is upstream's own timeout for reaching a revision.
 const LATENCY_BUCKETS: [f64; 12] = [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 3.0];
 
-/// The default proof timeout for a scope that is small enough to compare.
-pub const PROOF_TIMEOUT: Duration = Duration::from_millis(500);
+/// The default proof timeout, which is how long kube-apiserver waits for its own cache. Proofs are slowest under
+/// load, when a fallback would add most to that load.
+pub const PROOF_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The `resource`, `proof` and `pace` labels: at most 14 series per resource.
 type Label = [(&'static str, String); 3];
@@ -59,8 +60,7 @@ pub struct ProofMetrics {
 pub struct Proofs {
     metrics: ProofMetrics,
     resource: String,
-    /// The configured timeout, if any.
-    timeout: Option<Duration>,
+    timeout: Duration,
     /// Each read that is being proved holds a reference.
     in_progress: Arc<()>,
 }
@@ -122,27 +122,22 @@ impl ProofMetrics {
         Proofs {
             metrics: self.clone(),
             resource: resource.to_string(),
-            timeout: None,
+            timeout: PROOF_TIMEOUT,
             in_progress: Arc::default(),
         }
     }
 }
 
 impl Proofs {
-    /// Sets the proof timeout, which then applies to lists of any size.
+    /// Sets the proof timeout.
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Self {
-        Self { timeout: Some(timeout), ..self }
+        Self { timeout, ..self }
     }
 
     /// The proof timeout, after which the request is passed through.
     pub fn timeout(&self) -> Duration {
-        self.timeout.unwrap_or(PROOF_TIMEOUT)
-    }
-
-    /// Whether the timeout was set with [`Proofs::with_timeout`].
-    pub(crate) fn has_configured_timeout(&self) -> bool {
-        self.timeout.is_some()
+        self.timeout
     }
 
     /// Registers a read that is being proved.

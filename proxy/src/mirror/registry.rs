@@ -256,8 +256,7 @@ impl Mirrors {
         Self { check_interval, ..self }
     }
 
-    /// Sets the proof timeout, after which a request is passed through. The default is 500 ms, and 3 s for a
-    /// scope that is too large to compare.
+    /// Sets the proof timeout, after which a request is passed through. The default is 3 s.
     #[must_use]
     pub fn with_proof_timeout(self, proof_timeout: Duration) -> Self {
         Self { proof_timeout: Some(proof_timeout), ..self }

@@ -41,8 +41,6 @@ func start(ctx context.Context) (*cluster.Cluster, error) {
 		Plain:           modes.IsPlain(),
 		Fault:           os.Getenv("WEIR_FAULT"),
 		Users:           callers,
-		// A generous proof timeout keeps the response source independent of machine load.
-		Arguments: []string{"--proof-limit", "3s"},
 	})
 	return plane, err
 }

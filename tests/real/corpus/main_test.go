@@ -66,8 +66,8 @@ func run(m *testing.M) int {
 	plane, err = cluster.Start(ctx, cluster.Options{
 		SingleAPIServer: true, Gated: true, NoWeir: true, Unseeded: true, Plain: modes.IsPlain(),
 		Flags: behind.Flags,
-		// Tests send many unauthenticated requests, and proofs are slow on a busy machine.
-		Arguments: []string{"--client-limits", "off", "--proof-limit", "3s"},
+		// Tests send many unauthenticated requests.
+		Arguments: []string{"--client-limits", "off"},
 	})
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "start of the control plane:", err)

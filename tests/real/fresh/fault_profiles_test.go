@@ -17,7 +17,7 @@ import (
 type faultProfile func(ctx context.Context, t testing.TB, random *rand.Rand)
 
 // The ranges of the one-way etcd delay and of a freeze. A probe of a quiet resource takes four one-way trips
-// plus upstream's own 100 ms, and two probes must finish before weir falls back to forwarding.
+// plus upstream's own 100 ms, and a read may need two probes.
 const (
 	minLag, maxLag       = 2 * time.Millisecond, 20 * time.Millisecond
 	minFreeze, maxFreeze = 50 * time.Millisecond, 300 * time.Millisecond

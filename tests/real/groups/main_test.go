@@ -22,7 +22,7 @@ func TestMain(m *testing.M) { os.Exit(cluster.Run(m, start)) }
 func start(ctx context.Context) (*cluster.Cluster, error) {
 	var err error
 	shared, err = cluster.Start(ctx, cluster.Options{
-		SeparateEtcd: "/configmaps", Unseeded: true, Plain: modes.IsPlain(), Arguments: []string{"--proof-limit", "3s"},
+		SeparateEtcd: "/configmaps", Unseeded: true, Plain: modes.IsPlain(),
 		Flags: []string{"--runtime-config", "lifecycle.k8s.io/v1alpha1=true", "--feature-gates", "EvictionRequestAPI=true"},
 	})
 	return shared, err

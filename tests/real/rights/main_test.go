@@ -67,7 +67,6 @@ func start(ctx context.Context, dir string) (*cluster.Cluster, error) {
 	var err error
 	plane, err = cluster.Start(ctx, cluster.Options{
 		Mirrors: mirroredResources, Plain: modes.IsPlain(), Users: tokens(),
-		Arguments:     []string{"--proof-limit", "3s"},
 		Authorization: fmt.Sprintf(authorization, kubeconfig),
 	})
 	return plane, err

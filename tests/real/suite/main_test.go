@@ -37,8 +37,6 @@ func startPlane(ctx context.Context) (*cluster.Cluster, error) {
 	var err error
 	plane, err = cluster.Start(ctx, cluster.Options{
 		Mirrors: mirroredResources, Topology: cluster.TopologyFromEnv(), Gated: true, Plain: modes.IsPlain(), Fault: os.Getenv("WEIR_FAULT"),
-		// A generous proof timeout keeps the response source independent of machine load.
-		Arguments: []string{"--proof-limit", "3s"},
 	})
 	return plane, err
 }

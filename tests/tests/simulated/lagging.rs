@@ -82,7 +82,7 @@ async fn ov04_large_lists_without_a_proof_pass_through_one_at_a_time() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn by_default_only_a_large_list_waits_three_seconds_before_it_is_passed_through() {
+async fn by_default_a_list_waits_three_seconds_before_it_is_passed_through() {
     let world = World::with(124, |settings| {
         settings.shape.config_maps = 1_500;
         settings.proof_timeout = None;
@@ -103,7 +103,7 @@ async fn by_default_only_a_large_list_waits_three_seconds_before_it_is_passed_th
         time_to_pass(Selection::all(&maps).in_namespace("team-0")),
         time_to_pass(Selection::all(&maps))
     );
-    assert!(small < Duration::from_secs(3) && large >= Duration::from_secs(3), "{small:?}, {large:?}");
+    assert!(small.min(large) >= Duration::from_secs(3), "{small:?}, {large:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -30,7 +30,6 @@ use weir_proxy::handler::Proxy;
 use weir_proxy::mirror::Mirror;
 use weir_proxy::mirror::compaction::COMPACTION_INTERVAL;
 use weir_proxy::mirror::consistency::CHECK_INTERVAL;
-use weir_proxy::mirror::proofs::PROOF_TIMEOUT;
 use weir_proxy::mirror::registry::{IDLE_TIMEOUT, MirrorState, Mirrors};
 use weir_proxy::passthrough::Passthrough;
 use weir_proxy::server::accept::ConnectionLimits;
@@ -149,7 +148,7 @@ impl Settings {
             fleet: Default::default(),
             mirrors: vec!["pods", "configmaps", "nodes", "gauges.metering.weir.test"],
             idle: IDLE_TIMEOUT,
-            proof_timeout: Some(PROOF_TIMEOUT),
+            proof_timeout: Some(Duration::from_millis(500)),
             compaction_interval: COMPACTION_INTERVAL,
             tick_namespace: None,
             limits: ClientLimits::default(),

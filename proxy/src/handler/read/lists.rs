@@ -1,6 +1,7 @@
 //! Serves lists: the fallback to upstream, the compaction check and shared bodies.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use http::StatusCode;
 use tokio::time::timeout;
@@ -24,10 +25,11 @@ use crate::response::{gzip, list};
 
 /// The number of objects at which a list is large for the fallback limiter.
 const LARGE_LIST_OBJECTS: usize = 1_000;
+/// The wait for upstream to say whether it has compacted a revision. The mirror then serves the list.
+const COMPACTION_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl MirrorRead<'_> {
-    /// Serves a list. If the proof times out and the fallback limiter is full, retries the mirror with a
-    /// longer timeout.
+    /// Serves a list. If the proof times out and the fallback limiter is full, retries the mirror for 3 s.
     pub(super) async fn list(&self, scope: &ReadScope, options: &ListOptions) -> Result<Outcome, Status> {
         let intent = options.list_intent(scope.reach)?;
         let is_sharded = scope.interest.shard.is_some();
@@ -61,7 +63,7 @@ impl MirrorRead<'_> {
         let accept = MirrorEncoding { extent: Extent::Metadata, ..self.mirror.spec().id.encoding };
         let accept = accept.accept_list();
         let probe = Box::pin(self.proxy.passthrough.get_as_client(self.context.parts, &path, &accept));
-        let response = timeout(self.mirror.proofs().timeout(), probe).await.ok()?.ok()?;
+        let response = timeout(COMPACTION_PROBE_TIMEOUT, probe).await.ok()?.ok()?;
         (response.status() == StatusCode::GONE).then_some(permit)
     }
 
