@@ -87,7 +87,7 @@ async fn two_endpoints_alternate_each_round() {
     assert_eq!(json["rows"][5]["latency"]["count"], 10);
     assert_eq!(table(&report.rows).lines().filter(|line| line.starts_with("| sim")).count(), 6);
     assert!(comparisons(&report.comparisons).contains("A / B"));
-    assert!(html(&report).matches("<section>").count() == 6);
+    assert_eq!(html(&report).matches("<section>").count(), 1, "all rounds share their plots");
 }
 
 #[tokio::test]

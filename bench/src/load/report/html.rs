@@ -1,115 +1,175 @@
-//! HTML report: one self-contained file with inline SVG plots.
+//! HTML report: one self-contained file with the tables, and plots that show all endpoints of a scenario.
+
+mod plot;
 
 use std::fmt::Write as _;
 
-use super::{Report, Row, comparisons, table};
+use jiff::Timestamp;
 
-/// Document head and styles.
-const HEAD: &str = "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>weir bench</title><style>\
-    body{font:14px/1.5 system-ui,sans-serif;margin:2rem auto;max-width:75rem;padding:0 1rem;color:#222}\
-    pre{overflow-x:auto;background:#f6f6f6;padding:1rem}section{border-top:1px solid #ccc;margin-top:2rem}\
-    figure{display:inline-block;margin:0 1rem 1rem 0}figcaption{color:#555}.void{color:#b00020}\
-    svg{background:#fafafa;border:1px solid #ddd}text{font-size:11px;fill:#555}\
-    polyline{fill:none;stroke-width:1.5}.one{stroke:#0b62a4}.two{stroke:#d1610d}</style>";
+use self::plot::{Axis, Line, Tick};
+use super::table::{comparison_cells, notes, row_cells};
+use super::{Report, Row, TimelinePoint};
+use crate::load::servers::Sample;
 
-/// Plot size and margin, in pixels.
-const WIDTH: f64 = 340.0;
-const HEIGHT: f64 = 180.0;
-const MARGIN: f64 = 40.0;
+const HEAD: &str = concat!(
+    r#"<!doctype html><html lang="en"><meta charset="utf-8">"#,
+    r#"<meta name="viewport" content="width=device-width"><title>weir bench</title><style>"#,
+    include_str!("html/style.css"),
+    "</style><h1>weir bench</h1>",
+);
 
-/// One line of a plot.
-struct Line<'a> {
-    class: &'static str,
-    points: &'a [(f64, f64)],
+/// The rows of one scenario: one for each endpoint and round.
+struct Section<'a> {
+    rows: Vec<&'a Row>,
+    /// The name of the report's first endpoint, which has the first color.
+    first_endpoint: &'a str,
 }
 
 /// Renders the report as an HTML page.
 pub fn html(report: &Report) -> String {
-    let Report { version, began, processors, command, rows, comparisons: compared } = report;
+    let Report { version, began, processors, command, rows, comparisons } = report;
     let mut page = HEAD.to_owned();
-    let _ = write!(
-        page,
-        "<h1>weir bench</h1><p>weir {version}, {processors} CPUs, started at Unix time {began}.</p>\
-         <pre>{}</pre><pre>{}</pre>",
-        escape(&command.join(" ")),
-        escape(&table(rows))
-    );
-    if !compared.is_empty() {
-        let _ = write!(page, "<h2>A to B</h2><pre>{}</pre>", escape(&comparisons(compared)));
+    let _ = write!(page, "<p>{}; weir {version}; {processors} CPUs.</p>", date(*began));
+    let _ = write!(page, "<pre>{}</pre>", escape(&command.join(" ")));
+    if let Some(first) = comparisons.first() {
+        let _ = write!(page, "<h2>{} compared with {}</h2>", escape(&first.a), escape(&first.b));
+        page += &table(&comparison_cells(comparisons), |_| false);
     }
-    for row in rows {
-        section(&mut page, row);
+    page += "<h2>Measurements</h2>";
+    page += &table(&row_cells(rows), |index| is_invalid(&rows[index]));
+    for section in sections(rows) {
+        page += &section.render();
     }
-    page.push_str("</html>\n");
-    page
+    page + "</html>\n"
 }
 
-fn section(page: &mut String, row: &Row) {
-    let void =
-        if row.void { " <span class=\"void\">VOID: the planned rate was not achieved</span>" } else { "" };
-    let _ = write!(page, "<section><h2>{}: {}{void}</h2>", escape(&row.endpoint), escape(&row.what));
-    let curve: Vec<_> =
-        row.curve.iter().enumerate().map(|(index, (_, value))| (index as f64, *value)).collect();
-    plot(
-        page,
-        "latency in ms by percentile, 0 to 100, with the tail expanded",
-        &[Line { class: "one", points: &curve }],
-    );
-    let by_second = |value: fn(&super::TimelinePoint) -> f64| -> Vec<(f64, f64)> {
-        row.timeline.iter().map(|second| (second.second as f64, value(second))).collect()
+fn date(seconds: u64) -> String {
+    let time = i64::try_from(seconds).ok().and_then(|seconds| Timestamp::from_second(seconds).ok());
+    time.map_or_else(|| "Unknown date".to_owned(), |time| time.strftime("%Y-%m-%d %H:%M:%S UTC").to_string())
+}
+
+fn is_invalid(row: &Row) -> bool {
+    row.void || row.failed() > 0
+}
+
+/// Renders a table whose first line is the header. `is_marked` gets the index of each further line.
+fn table(lines: &[Vec<String>], is_marked: impl Fn(usize) -> bool) -> String {
+    let Some((header, body)) = lines.split_first() else { return String::new() };
+    let cells = |tag: &str, line: &[String]| {
+        line.iter().map(|cell| format!("<{tag}>{}</{tag}>", escape(cell))).collect::<Vec<_>>().concat()
     };
-    let p50 = by_second(|second| second.p50);
-    let p99 = by_second(|second| second.p99);
-    let count = by_second(|second| second.count as f64);
-    let lines = [Line { class: "one", points: &p50 }, Line { class: "two", points: &p99 }];
-    plot(page, "latency in ms by second: p50 blue, p99 orange", &lines);
-    plot(page, &format!("{} per second", row.unit), &[Line { class: "one", points: &count }]);
-    servers(page, row);
-    page.push_str("</section>");
+    let mut text = format!(r#"<div class="table"><table><thead><tr>{}</tr></thead>"#, cells("th", header));
+    for (index, line) in body.iter().enumerate() {
+        let _ = write!(text, "<tr{}>{}</tr>", mark(is_marked(index)), cells("td", line));
+    }
+    text + "</table></div>"
 }
 
-fn servers(page: &mut String, row: &Row) {
-    let cores: Vec<_> = row.samples.iter().map(|sample| (sample.second, sample.cores)).collect();
-    let rss: Vec<_> =
-        row.samples.iter().map(|sample| (sample.second, sample.rss_bytes as f64 / 1e6)).collect();
-    for (label, points) in [("cores used", &cores), ("MB resident", &rss)] {
-        if !points.is_empty() {
-            plot(page, &format!("{label} by second, including setup"), &[Line { class: "one", points }]);
-        }
-    }
-    page.push_str("<ul>");
-    for usage in &row.servers {
-        let cpu = usage.cpu_seconds;
-        let rss = usage.rss_bytes as f64 / 1e6;
-        let name = escape(&usage.name);
-        let _ =
-            write!(page, "<li>{name} ({}): {cpu:.2} s of CPU time, {rss:.0} MB resident</li>", usage.pid.0);
-    }
-    let _ = write!(page, "<li>load generator: {:.2} s</li></ul>", row.own_cpu_seconds);
+fn mark(is_marked: bool) -> &'static str {
+    if is_marked { r#" class="invalid""# } else { "" }
 }
 
-fn plot(page: &mut String, caption: &str, lines: &[Line<'_>]) {
-    let all = || lines.iter().flat_map(|line| line.points);
-    let right = all().map(|point| point.0).fold(1.0, f64::max);
-    let top = all().map(|point| point.1).fold(f64::MIN_POSITIVE, f64::max);
-    let _ = write!(page, "<figure><svg width=\"{}\" height=\"{}\">", WIDTH + MARGIN, HEIGHT + MARGIN);
-    for Line { class, points } in lines {
-        let _ = write!(page, "<polyline class=\"{class}\" points=\"");
-        for (x, y) in *points {
-            let x = MARGIN + x / right * (WIDTH - 10.0);
-            let y = 10.0 + (1.0 - y / top) * HEIGHT;
-            let _ = write!(page, "{x:.1},{y:.1} ");
+/// Groups the rows by scenario, in the order of their first rows.
+fn sections(rows: &[Row]) -> Vec<Section<'_>> {
+    let mut sections: Vec<Section<'_>> = Vec::new();
+    for row in rows {
+        match sections.iter_mut().find(|section| section.rows[0].what == row.what) {
+            Some(section) => section.rows.push(row),
+            None => sections.push(Section { rows: vec![row], first_endpoint: &rows[0].endpoint }),
         }
-        page.push_str("\"/>");
     }
-    let left = MARGIN - 4.0;
-    let bottom = HEIGHT + 14.0;
-    let _ = write!(
-        page,
-        "<text x=\"{left}\" y=\"18\" text-anchor=\"end\">{top:.3}</text>\
-         <text x=\"{left}\" y=\"{bottom}\" text-anchor=\"end\">0</text></svg><figcaption>{}</figcaption></figure>",
-        escape(caption)
-    );
+    sections
+}
+
+impl Section<'_> {
+    fn render(&self) -> String {
+        let Row { what: name, unit, .. } = self.rows[0];
+        let plots = [
+            self.percentiles(),
+            self.timeline("Median latency", "ms", |point| point.p50),
+            self.timeline("99th percentile of latency", "ms", |point| point.p99),
+            self.timeline("Throughput", &format!("{unit} per second"), |point| point.count as f64),
+            self.usage("CPU of the server", "cores", |sample| sample.cores),
+            self.usage("Resident memory of the server", "MB", |sample| sample.rss_bytes as f64 / 1e6),
+        ];
+        let mut text = format!("<section><h2>{}</h2>{}", escape(name), self.legend());
+        let _ = write!(text, r#"<div class="plots">{}</div><ul class="notes">"#, plots.concat());
+        for row in &self.rows {
+            for note in notes(row).into_iter().chain(processes(row)) {
+                let _ = write!(text, "<li{}>{}</li>", mark(is_invalid(row)), escape(&note));
+            }
+        }
+        text + "</ul></section>"
+    }
+
+    fn legend(&self) -> String {
+        let mut text = r#"<p class="legend">"#.to_owned();
+        let mut named = Vec::new();
+        for row in &self.rows {
+            if !named.contains(&&row.endpoint) {
+                named.push(&row.endpoint);
+                let _ =
+                    write!(text, r#"<span class="{}">● {}</span>"#, self.class(row), escape(&row.endpoint));
+            }
+        }
+        text + if self.rows.len() > named.len() { "Each line is one round.</p>" } else { "</p>" }
+    }
+
+    fn class(&self, row: &Row) -> &'static str {
+        if row.endpoint == self.first_endpoint { "a" } else { "b" }
+    }
+
+    /// The recorded percentiles are evenly spaced, which expands the tail.
+    fn percentiles(&self) -> String {
+        let lines = self.lines(|row| {
+            let curve = row.curve.iter().enumerate().filter(|_| row.count > 0);
+            curve.map(|(index, (_, latency))| (index as f64, *latency)).collect()
+        });
+        let curve = &self.rows[0].curve;
+        let labelled =
+            curve.iter().enumerate().filter(|(_, (at, _))| [0.0, 50.0, 90.0, 99.0, 99.9, 100.0].contains(at));
+        let ticks = labelled.map(|(index, (at, _))| Tick { value: index as f64, label: at.to_string() });
+        let end = curve.len().saturating_sub(1).max(1) as f64;
+        let x = Axis { title: "percentile".to_owned(), end, ticks: ticks.collect() };
+        figure("Latency by percentile", &lines, &x, "ms")
+    }
+
+    fn timeline(&self, caption: &str, unit: &str, value: fn(&TimelinePoint) -> f64) -> String {
+        let lines =
+            self.lines(|row| row.timeline.iter().map(|point| (point.second as f64, value(point))).collect());
+        figure(caption, &lines, &time_axis("seconds", &lines), unit)
+    }
+
+    fn usage(&self, caption: &str, unit: &str, value: fn(&Sample) -> f64) -> String {
+        let lines =
+            self.lines(|row| row.samples.iter().map(|sample| (sample.second, value(sample))).collect());
+        figure(caption, &lines, &time_axis("seconds, including setup", &lines), unit)
+    }
+
+    fn lines(&self, points: impl Fn(&Row) -> Vec<(f64, f64)>) -> Vec<Line> {
+        self.rows.iter().map(|row| Line { class: self.class(row), points: points(row) }).collect()
+    }
+}
+
+fn processes(row: &Row) -> impl Iterator<Item = String> {
+    row.servers.iter().map(move |usage| {
+        let process = format!("{}, process {} ({})", row.endpoint, usage.pid.0, usage.name);
+        let resident = usage.rss_bytes as f64 / 1e6;
+        format!("{process}: {:.2} s of CPU time, {resident:.0} MB resident", usage.cpu_seconds)
+    })
+}
+
+fn time_axis(title: &str, lines: &[Line]) -> Axis {
+    Axis::linear(title, lines.iter().flat_map(|line| &line.points).map(|point| point.0))
+}
+
+/// A plot with its caption; nothing if it has no points.
+fn figure(caption: &str, lines: &[Line], x: &Axis, unit: &str) -> String {
+    if lines.iter().all(|line| line.points.is_empty()) {
+        return String::new();
+    }
+    let y = Axis::linear(&escape(unit), lines.iter().flat_map(|line| &line.points).map(|point| point.1));
+    format!("<figure><figcaption>{caption}</figcaption>{}</figure>", plot::svg(lines, x, &y))
 }
 
 fn escape(text: &str) -> String {
@@ -119,21 +179,48 @@ fn escape(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::load::report::compare::Comparison;
     use crate::load::schedule::AchievedFraction;
+
+    fn row(endpoint: &str, scenario: &str, achieved: f64) -> Row {
+        Row {
+            what: scenario.to_owned(),
+            count: 3,
+            curve: vec![(0.0, 1.0), (50.0, 2.0), (100.0, 8.0)],
+            ..Row::empty(endpoint, AchievedFraction(achieved))
+        }
+    }
 
     #[test]
     fn page_is_self_contained_and_escapes_markup() {
         let mut report = Report::begin(vec!["weir".to_owned(), "--x=<script>".to_owned()]);
-        let mut row = Row::empty("a<b>", AchievedFraction(0.5));
-        row.curve = vec![(0.0, 1.0), (50.0, 2.0), (100.0, 8.0)];
-        report.rows.push(row);
+        report.began = 1_798_284_600;
+        report.rows.push(row("a<b>", "<script>", 0.5));
         let page = html(&report);
         for loading in ["http:", "https:", "src=", "href=", "<script"] {
             assert!(!page.contains(loading), "{loading}");
         }
-        assert!(
-            page.contains("a&lt;b&gt;") && page.contains("VOID") && page.contains("40.0,167.5"),
-            "{page}"
-        );
+        for part in [r#"<tr class="invalid"><td>a&lt;b&gt;</td>"#, "VOID", "2026-12-26 11:30:00 UTC"] {
+            assert!(page.contains(part), "{part}: {page}");
+        }
+    }
+
+    #[test]
+    fn all_endpoints_and_rounds_of_a_scenario_share_a_plot() {
+        let mut report = Report::begin(Vec::new());
+        for scenario in ["sync", "deliveries", "sync", "deliveries"] {
+            report.rows.extend([row("A", scenario, 1.0), row("B", scenario, 1.0)]);
+        }
+        report.comparisons.extend(Comparison::of(&[(row("A", "sync", 1.0), row("B", "sync", 1.0))]));
+        let page = html(&report);
+        assert_eq!(page.matches("<table>").count(), 2);
+        let plots: Vec<_> = page.split("<svg").skip(1).collect();
+        assert_eq!(plots.len(), 2, "{page}");
+        for plot in plots {
+            assert_eq!(
+                [r#"<g class="a">"#, r#"<g class="b">"#].map(|line| plot.matches(line).count()),
+                [2, 2]
+            );
+        }
     }
 }

@@ -25,15 +25,27 @@ const COMPARISON_HEADERS: [&str; 7] = ["scenario", "metric", "A", "B", "A / B", 
 
 /// Renders the rows, followed by notes on void rows, extra metrics and failures.
 pub fn table(rows: &[Row]) -> String {
-    let mut lines = vec![ROW_HEADERS.map(str::to_owned).to_vec()];
-    lines.extend(rows.iter().map(cells));
-    let mut text = aligned(&lines);
-    notes(&mut text, rows);
+    let mut text = aligned(&row_cells(rows));
+    for note in rows.iter().flat_map(notes) {
+        let _ = writeln!(text, "{note}");
+    }
     text
 }
 
 /// Renders A/B comparisons: the median and range of the per-round ratios.
 pub fn comparisons(all: &[Comparison]) -> String {
+    aligned(&comparison_cells(all))
+}
+
+/// The header and one line for each row.
+pub(super) fn row_cells(rows: &[Row]) -> Vec<Vec<String>> {
+    let mut lines = vec![ROW_HEADERS.map(str::to_owned).to_vec()];
+    lines.extend(rows.iter().map(cells));
+    lines
+}
+
+/// The header and one line for each ratio.
+pub(super) fn comparison_cells(all: &[Comparison]) -> Vec<Vec<String>> {
     let mut lines = vec![COMPARISON_HEADERS.map(str::to_owned).to_vec()];
     for Comparison { what: name, ratios, void, .. } in all {
         let name = if *void { format!("{name} VOID") } else { name.clone() };
@@ -43,7 +55,7 @@ pub fn comparisons(all: &[Comparison]) -> String {
             [vec![name.clone(), (*figure).to_owned()], numbers.to_vec()].concat()
         }));
     }
-    aligned(&lines)
+    lines
 }
 
 /// Aligns the cells of a table whose first line is the header.
@@ -93,23 +105,22 @@ fn line(text: &mut String, cells: &[String], widths: &[usize]) {
     text.push_str("|\n");
 }
 
-fn notes(text: &mut String, rows: &[Row]) {
-    for row in rows {
-        let Row { endpoint, what: name, .. } = row;
-        if row.void {
-            let _ = writeln!(
-                text,
-                "VOID: {endpoint}, {name}: the planned rate was not achieved, so the results do not apply to it"
-            );
-        }
-        let figures =
-            row.figures.iter().map(|figure| format!("{} {}", figure.what, milliseconds(figure.value)));
-        let figures: Vec<_> = figures.collect();
-        if !figures.is_empty() {
-            let _ = writeln!(text, "{endpoint}, {name}: {}", figures.join("; "));
-        }
-        for failure in &row.failures {
-            let _ = writeln!(text, "{endpoint}, {name}: failed {} times: {}", failure.count, failure.what);
-        }
+/// The sentences on a row's void result, extra metrics and failures.
+pub(super) fn notes(row: &Row) -> Vec<String> {
+    let name = format!("{}, {}", row.endpoint, row.what);
+    let mut notes = Vec::new();
+    if row.void {
+        notes.push(format!(
+            "VOID: {name}: the planned rate was not achieved, so the results do not apply to it"
+        ));
     }
+    let figures = row.figures.iter().map(|figure| format!("{} {}", figure.what, milliseconds(figure.value)));
+    let figures: Vec<_> = figures.collect();
+    if !figures.is_empty() {
+        notes.push(format!("{name}: {}", figures.join("; ")));
+    }
+    for failure in &row.failures {
+        notes.push(format!("{name}: failed {} times: {}", failure.count, failure.what));
+    }
+    notes
 }
