@@ -20,6 +20,9 @@ pub(crate) enum CliError {
     /// A critical task exited.
     #[error("stopped: {0}")]
     Stopped(String),
+    /// A benchmark ran to its end, but requests failed or the planned rate was missed.
+    #[error("the results are not valid: {0}")]
+    InvalidResults(String),
     /// A failure that the command has described in its output.
     #[error("the command failed")]
     Reported,
@@ -41,6 +44,7 @@ impl CliError {
     pub(crate) fn exit_code(&self) -> ExitCode {
         match self {
             Self::Usage(_) => ExitCode::from(2),
+            Self::InvalidResults(_) => ExitCode::from(3),
             Self::Failed { .. } | Self::Stopped(_) | Self::Reported => ExitCode::FAILURE,
         }
     }
@@ -50,7 +54,7 @@ impl CliError {
 #[expect(clippy::print_stderr, reason = "fatal errors are for the user, not for the log")]
 pub(crate) fn report(error: &CliError) {
     match error {
-        CliError::Usage(_) | CliError::Stopped(_) => eprintln!("weir: {error}"),
+        CliError::Usage(_) | CliError::Stopped(_) | CliError::InvalidResults(_) => eprintln!("weir: {error}"),
         CliError::Failed { operation, source } => eprintln!("weir: {operation}: {source:#}"),
         CliError::Reported => {}
     }

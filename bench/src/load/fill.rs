@@ -1,8 +1,9 @@
 //! Populates a cluster with realistic objects. Existing objects are left unchanged, so rerunning resumes an
-//! interrupted fill.
+//! interrupted fill. [`clean()`] removes them.
 //!
 //! A fill is not a measurement: it is closed-loop, with a fixed number of requests in flight.
 
+mod clean;
 mod objects;
 mod sizing;
 
@@ -10,11 +11,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use http::StatusCode;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use weir_core::ObjectKey;
 
+pub use self::clean::{clean, clean_namespaces};
 use self::objects::ObjectBodies;
 use super::client::{ApiRequest, LoadClient, RequestError};
 use super::collection::{PREFIX, ResourceKind};
@@ -58,18 +61,50 @@ enum CreateOutcome {
 const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_ATTEMPTS: usize = 30;
 
-/// Creates the missing objects.
+/// Typical size of a node with its images and conditions.
+pub(super) const NODE_BYTES: usize = 6_000;
+
+/// The label on everything that a fill creates: its key and its value.
+const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
+const MANAGER: &str = "weir-bench";
+
+/// Creates the missing objects and their namespaces. Pods also get their nodes, which the summary leaves out:
+/// the pod garbage collector deletes a pod whose node does not exist.
 pub async fn fill(endpoint: &Endpoint, settings: FillSettings) -> Result<FillSummary, RunError> {
     let client = endpoint.writing_client();
     let started = Instant::now();
     if settings.kind.is_namespaced() {
         for number in 0..settings.namespaces.min(settings.count) {
-            let name = namespace(number);
-            let request = ApiRequest::create("/api/v1/namespaces", objects::namespace(&name));
-            create(&client, &request).await.map_err(|source| request_error("create a namespace", source))?;
+            create_namespace(&client, settings.kind, &namespace(number)).await?;
         }
     }
+    if settings.kind == ResourceKind::Pods {
+        let count = settings.nodes.max(1).min(settings.count);
+        let nodes = FillSettings { kind: ResourceKind::Nodes, count, size: NODE_BYTES, ..settings };
+        create_objects(endpoint, &client, nodes).await?;
+    }
     let settings = FillSettings { size: sizing::size_to_send(&client, settings).await?, ..settings };
+    let summary = create_objects(endpoint, &client, settings).await?;
+    Ok(FillSummary { took: started.elapsed(), ..summary })
+}
+
+async fn create_namespace(client: &LoadClient, kind: ResourceKind, name: &str) -> Result<(), RunError> {
+    let request = ApiRequest::create("/api/v1/namespaces", objects::namespace(name));
+    create(client, &request).await.map_err(|source| request_error("create a namespace", source))?;
+    if kind == ResourceKind::Pods {
+        // Admission rejects pods until their service account exists, and its controller may be late.
+        let path = format!("/api/v1/namespaces/{name}/serviceaccounts");
+        let request = ApiRequest::create(path, objects::service_account());
+        create(client, &request).await.map_err(|source| request_error("create a service account", source))?;
+    }
+    Ok(())
+}
+
+async fn create_objects(
+    endpoint: &Endpoint,
+    client: &LoadClient,
+    settings: FillSettings,
+) -> Result<FillSummary, RunError> {
     let (outcomes, mut results) = mpsc::channel(settings.under_way.max(1));
     let next = Arc::new(AtomicUsize::new(0));
     for _ in 0..settings.under_way.max(1) {
@@ -96,7 +131,6 @@ pub async fn fill(endpoint: &Endpoint, settings: FillSettings) -> Result<FillSum
             CreateOutcome::Existed => summary.existed += 1,
         }
     }
-    summary.took = started.elapsed();
     if endpoint.lifecycle.is_stopping() { Err(RunError::Stopped) } else { Ok(summary) }
 }
 
@@ -124,11 +158,11 @@ async fn create_object(
 async fn create(client: &LoadClient, request: &ApiRequest) -> Result<CreateOutcome, RequestError> {
     match send_with_retries(client, request).await {
         Err(RequestError::Refused { status: StatusCode::CONFLICT, .. }) => Ok(CreateOutcome::Existed),
-        result => result.map(|()| CreateOutcome::Created),
+        result => result.map(|_| CreateOutcome::Created),
     }
 }
 
-async fn send_with_retries(client: &LoadClient, request: &ApiRequest) -> Result<(), RequestError> {
+async fn send_with_retries(client: &LoadClient, request: &ApiRequest) -> Result<Bytes, RequestError> {
     let mut attempts = 1;
     loop {
         match client.fetch(request).await {
@@ -138,7 +172,7 @@ async fn send_with_retries(client: &LoadClient, request: &ApiRequest) -> Result<
                 attempts += 1;
                 tokio::time::sleep(RETRY_BACKOFF).await;
             }
-            result => return result.map(drop),
+            result => return result,
         }
     }
 }

@@ -13,7 +13,7 @@ use weir_core::ObjectKey;
 use super::check::ExpectedState;
 use super::client::{LoadClient, RequestError};
 use super::collection::{ResourceKind, Scope};
-use super::fill::{FillSettings, fill};
+use super::fill::{FillSettings, NODE_BYTES, fill};
 use super::report::Row;
 use super::run::{Endpoint, RunError};
 use super::schedule::{Plan, Rate};
@@ -49,9 +49,6 @@ struct KubeletResources {
     /// Collections that are watched and never written.
     read_only: Vec<Writer>,
 }
-
-/// Typical size of a node with its images and conditions. Leases are not padded.
-const NODE_BYTES: usize = 6_000;
 
 /// Number of nodes or leases created concurrently.
 const CREATE_CONCURRENCY: usize = 32;

@@ -1,7 +1,9 @@
-//! `weir bench`: the load generator for any Kubernetes API endpoint. An incorrect response or a failed
-//! measurement exits with code 1, and a usage error with code 2. Rows measured until then are still printed.
+//! `weir bench`: the load generator for any Kubernetes API endpoint. An incorrect response or an aborted run
+//! exits with code 1, a usage error with code 2, and a run with failed requests or a void row with code 3. The
+//! rows measured until then are always printed.
 
 mod arguments;
+mod clean;
 mod controllers;
 mod fill;
 mod kubelets;
@@ -15,7 +17,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use weir_bench::load::measure::{Endpoints, Scenario};
-use weir_bench::load::report::{Report, comparisons, html, table};
+use weir_bench::load::report::{Report, Row, comparisons, html, table};
 use weir_bench::load::run::RunError;
 use weir_bench::load::schedule::Plan;
 use weir_daemon::telemetry::{self, LogFormat};
@@ -30,10 +32,13 @@ const EXAMPLES: &str = "\
 Examples:
   # Create 1,000 pods in a test cluster, then list them through weir.
   weir bench fill --kubeconfig test.kubeconfig --kind pods --count 1000
-  weir bench lists --kubeconfig weir.kubeconfig --form json,protobuf
+  weir bench lists --kubeconfig weir.kubeconfig --form json,protobuf --rate 2
 
   # Compare weir with the apiserver.
-  weir bench watches --compare weir.kubeconfig test.kubeconfig";
+  weir bench watches --compare weir.kubeconfig test.kubeconfig
+
+  # Delete everything that was created.
+  weir bench clean --kubeconfig test.kubeconfig";
 
 /// Arguments of `weir bench`.
 #[derive(Debug, Args)]
@@ -55,6 +60,8 @@ pub(crate) struct BenchArguments {
 enum BenchCommand {
     /// Create realistic objects in weir-bench-* namespaces. Existing objects are left unchanged.
     Fill(fill::FillArguments),
+    /// Delete the objects, nodes and namespaces that weir bench has created.
+    Clean(clean::CleanArguments),
     /// Send lists at a fixed rate and verify that each matches the collection at its resourceVersion.
     Lists(lists::ListArguments),
     /// Open watches, write at a fixed rate, and verify that each write is delivered once and in order.
@@ -69,7 +76,7 @@ enum BenchCommand {
     Soak(soak::SoakArguments),
 }
 
-/// Runs the benchmark and prints its results. Fails on an incorrect response.
+/// Runs the benchmark and prints its results. Fails on an incorrect response, a failed request or a void row.
 pub(crate) async fn bench(arguments: BenchArguments) -> Result<(), CliError> {
     telemetry::start(LogFormat::Text, None).map_err(|error| CliError::usage("logging", error))?;
     if let Err(error) = weir_daemon::limits::raise_open_files() {
@@ -94,7 +101,7 @@ pub(crate) async fn bench(arguments: BenchArguments) -> Result<(), CliError> {
 async fn measure(arguments: BenchArguments, lifecycle: &Lifecycle) -> Result<(), CliError> {
     let BenchArguments { target, json, html: page, command } = arguments;
     let endpoints = target.endpoints(lifecycle).await?;
-    let mut report = Report::begin(std::env::args().collect());
+    let mut report = Report::begin(without_token(std::env::args()));
     let measured = command.run(&endpoints, &mut report).await;
     if !report.rows.is_empty() {
         print_line(&table(&report.rows));
@@ -110,7 +117,34 @@ async fn measure(arguments: BenchArguments, lifecycle: &Lifecycle) -> Result<(),
     if let Some(path) = page {
         write("--html", &path, &html(&report))?;
     }
-    measured
+    measured.and_then(|()| check_validity(&report.rows))
+}
+
+/// The command line for a report, which people pass on, without the value of `--token`.
+fn without_token(arguments: impl Iterator<Item = String>) -> Vec<String> {
+    let mut shown: Vec<String> = Vec::new();
+    for argument in arguments {
+        if shown.last().is_some_and(|last| last == "--token") {
+            shown.push("REDACTED".to_owned());
+        } else if argument.starts_with("--token=") {
+            shown.push("--token=REDACTED".to_owned());
+        } else {
+            shown.push(argument);
+        }
+    }
+    shown
+}
+
+/// Fails if a request failed or a row is void.
+fn check_validity(rows: &[Row]) -> Result<(), CliError> {
+    let failed: u64 = rows.iter().map(Row::failed).sum();
+    let void = rows.iter().filter(|row| row.void).count();
+    let reason = match (failed, void) {
+        (0, 0) => return Ok(()),
+        (0, _) => format!("the planned rate was missed in {void} of {} rows", rows.len()),
+        _ => format!("{failed} of the requests failed, with the errors below the table"),
+    };
+    Err(CliError::InvalidResults(format!("{reason}; lower --rate or use fewer objects")))
 }
 
 fn write(option: &str, path: &Path, text: &str) -> Result<(), CliError> {
@@ -119,12 +153,11 @@ fn write(option: &str, path: &Path, text: &str) -> Result<(), CliError> {
 
 impl BenchCommand {
     async fn run(self, endpoints: &Endpoints, report: &mut Report) -> Result<(), CliError> {
+        // Compared endpoints serve the same objects, so filling or cleaning one is enough.
+        let (Endpoints::One(first) | Endpoints::Two { a: first, .. }) = endpoints;
         let (scenarios, plan) = match self {
-            Self::Fill(arguments) => {
-                // Compared endpoints serve the same objects, so filling one is enough.
-                let (Endpoints::One(endpoint) | Endpoints::Two { a: endpoint, .. }) = endpoints;
-                return arguments.run(endpoint).await;
-            }
+            Self::Fill(arguments) => return arguments.run(first).await,
+            Self::Clean(arguments) => return arguments.run(first).await,
             Self::Lists(arguments) => arguments.scenarios(),
             Self::Watches(arguments) => arguments.scenarios(),
             Self::Storm(arguments) => arguments.scenarios()?,
@@ -157,5 +190,33 @@ fn classify_error(error: RunError) -> CliError {
             CliError::usage("weir bench", error)
         }
         _ => CliError::failed("bench", error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use weir_bench::load::report::Failure;
+    use weir_bench::load::schedule::AchievedFraction;
+
+    use super::*;
+
+    #[test]
+    fn one_failed_request_or_void_row_invalidates_the_run() {
+        let row = |achieved| Row::empty("e", AchievedFraction(achieved));
+        let failures = vec![Failure { what: "429".to_owned(), count: 1 }];
+        assert!(check_validity(&[row(1.0), row(0.96)]).is_ok());
+        for (invalid, reason) in
+            [(row(0.9), "missed in 1 of 2 rows"), (Row { failures, ..row(1.0) }, "1 of the requests failed")]
+        {
+            let error = check_validity(&[row(1.0), invalid]).unwrap_err();
+            assert!(error.to_string().contains(reason), "{error}");
+        }
+    }
+
+    #[test]
+    fn reports_do_not_contain_the_token() {
+        let arguments = ["weir", "--token", "secret", "--token=secret", "--tokens", "file"];
+        let shown = without_token(arguments.into_iter().map(str::to_owned));
+        assert_eq!(shown.join(" "), "weir --token REDACTED --token=REDACTED --tokens file");
     }
 }

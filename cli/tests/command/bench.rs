@@ -1,6 +1,7 @@
 //! End-to-end tests of `weir bench` against `weir dev`: tables, report files and exit codes.
 
 use std::path::Path;
+use std::process::Output;
 
 use assert_cmd::Command;
 use rustix::process::Signal;
@@ -15,6 +16,15 @@ fn bench(arguments: &[&str]) -> Command {
 
 fn text(bytes: &[u8]) -> String {
     String::from_utf8(bytes.to_vec()).unwrap()
+}
+
+/// Asserts that no request failed. A loaded machine may miss the rate, and the exit code must then say so.
+#[track_caller]
+fn assert_completed(output: &Output) {
+    let stdout = text(&output.stdout);
+    let expected = if stdout.contains("VOID") { 3 } else { 0 };
+    assert_eq!(output.status.code(), Some(expected), "{stdout}{}", text(&output.stderr));
+    assert!(!stdout.contains(": failed "), "{stdout}");
 }
 
 #[test]
@@ -39,7 +49,7 @@ fn rows_are_printed_and_written() {
         ["lists", "--kind", "configmaps", "--shape", "full,paged:7", "--write-between", "--pid", &pid];
     let listed =
         bench(&target).args(lists).args(count).args(["--json", &json, "--html", &page]).output().unwrap();
-    assert!(listed.status.success(), "{}", text(&listed.stderr));
+    assert_completed(&listed);
     let rows = text(&listed.stdout);
     assert_eq!(rows.lines().filter(|line| line.contains("| configmaps ")).count(), 2, "{rows}");
     let report: serde_json::Value = serde_json::from_slice(&std::fs::read(&json).unwrap()).unwrap();
@@ -51,19 +61,40 @@ fn rows_are_printed_and_written() {
 
     let watches = ["watches", "--kind", "configmaps", "--watchers", "3", "--of", "whole,shard:2"];
     let watched = bench(&target).args(watches).args(count).output().unwrap();
-    assert!(watched.status.success(), "{}", text(&watched.stderr));
+    assert_completed(&watched);
     let stormed = bench(&target).args(["storm", "--clients", "5", "--by-node"]).output().unwrap();
-    assert!(stormed.status.success(), "{}", text(&stormed.stderr));
+    assert_completed(&stormed);
     for command in [
         "controllers --kind pods,services",
         "kubelets --nodes 3 --mounts 0",
         "soak --kind pods --list-rate 50 --lap 30m",
     ] {
-        let output = bench(&target).args(command.split(' ')).args(count).output().unwrap();
-        assert!(output.status.success(), "{command}: {}", text(&output.stderr));
+        assert_completed(&bench(&target).args(command.split(' ')).args(count).output().unwrap());
     }
     weir.signal(Signal::TERM);
     weir.wait();
+}
+
+#[test]
+fn a_void_run_exits_with_code_3_and_clean_deletes_the_objects() {
+    let mut weir = Running::start("bench-void", &["--pods", "10", "--changes", "1"]);
+    weir.ready();
+    let kubeconfig = weir.directory.join("kubeconfig");
+    let run = |command: &str| {
+        bench(&["--kubeconfig", kubeconfig.to_str().unwrap()]).args(command.split(' ')).output().unwrap()
+    };
+    assert_completed(&run("fill --count 3 --nodes 2"));
+    // No machine answers 100 lists within a millisecond.
+    let void = run("lists --shape node --rate 1000000 --count 100");
+    assert_eq!(void.status.code(), Some(3), "{}", text(&void.stderr));
+    assert!(text(&void.stderr).contains("the results are not valid"), "{}", text(&void.stderr));
+    assert!(text(&void.stdout).contains("VOID"), "{}", text(&void.stdout));
+
+    let kept = text(&run("clean --keep-namespaces").stdout);
+    assert!(kept.contains("pods: 3 deleted") && kept.contains("nodes: 2 deleted"), "{kept}");
+    let cleaned = run("clean");
+    assert_completed(&cleaned);
+    assert!(text(&cleaned.stdout).contains("namespaces: 3 deleted"), "{}", text(&cleaned.stdout));
 }
 
 #[test]
@@ -73,14 +104,18 @@ fn h2c_listener_serves_authenticated_clients_on_loopback_only() {
     let log = std::fs::read_to_string(weir.directory.join("log")).unwrap();
     let line = log.lines().find(|line| line.contains("listening without TLS")).unwrap();
     let server = format!("http://{}", &line[line.find("127.0.0.1").unwrap()..]);
-    for (token, command, code) in [
-        ("admin", "fill --count 20", 0),
-        ("admin", "watches --watchers 20 --rate 50 --count 10", 0),
-        ("admin", "lists --form json,metadata-protobuf --rate 50 --count 5", 0),
-        ("nobody", "lists --count 1", 1),
+    for command in [
+        "fill --count 20",
+        "watches --watchers 20 --rate 50 --count 10",
+        "lists --form json,metadata --rate 50 --count 5",
     ] {
-        bench(&["--server", &server, "--token", token]).args(command.split(' ')).assert().code(code);
+        let mut admin = bench(&["--server", &server, "--token", "admin"]);
+        assert_completed(&admin.args(command.split(' ')).output().unwrap());
     }
+    bench(&["--server", &server, "--token", "nobody", "lists", "--count", "1"]).assert().code(1);
+    let refused = bench(&["--server", &server, "--token", "nobody", "clean"]).output().unwrap();
+    assert_eq!(refused.status.code(), Some(1));
+    assert!(text(&refused.stdout).contains("nodes: failed"), "{}", text(&refused.stdout));
     let mut anywhere = Running::start("h2c-anywhere", &["--tls-self-signed", "--listen-h2c", "0.0.0.0:0"]);
     assert_eq!(anywhere.wait().0.code(), Some(2));
 }

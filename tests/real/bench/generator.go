@@ -20,6 +20,10 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
+// invalidResults is the exit code of `weir bench` after a complete run with a void row or failed requests. The
+// report then says which rows are void.
+const invalidResults = 3
+
 // server is a target of `weir bench`.
 type server struct {
 	name     string
@@ -64,7 +68,7 @@ func (b *testbed) generate(ctx context.Context, scenario string, arguments ...an
 		args = append(args, fmt.Sprint(argument))
 	}
 	command := exec.CommandContext(ctx, b.generator, append([]string{"bench"}, args...)...)
-	if output, err := command.CombinedOutput(); err != nil {
+	if output, err := command.CombinedOutput(); err != nil && command.ProcessState.ExitCode() != invalidResults {
 		return fmt.Errorf("weir bench %s: %w\n%s", strings.Join(args, " "), err, bytes.TrimSpace(output))
 	}
 	return nil

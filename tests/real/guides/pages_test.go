@@ -17,6 +17,7 @@ import (
 const (
 	readme         = "README.md"
 	authentication = "docs/guides/authentication.md"
+	benchmarking   = "docs/guides/benchmarking.md"
 	deploying      = "docs/guides/deploy.md"
 	directClients  = "docs/guides/direct-clients.md"
 	doctor         = "docs/guides/doctor.md"
@@ -33,6 +34,7 @@ const (
 var (
 	readmePages = []string{readme}
 	hostPages   = []string{inFront, monitoring, doctor, shardedWatches, authentication, deploying, kubelets}
+	benchPages  = []string{benchmarking}
 	chartPages  = []string{install, pointingPods, directClients}
 )
 
@@ -45,7 +47,7 @@ func TestEveryGuideWithCommandsHasATest(t *testing.T) {
 	if err != nil || len(paths) == 0 {
 		t.Fatalf("no guides: %v", err)
 	}
-	followed := slices.Concat(hostPages, chartPages)
+	followed := slices.Concat(hostPages, benchPages, chartPages)
 	for _, path := range paths {
 		page := "docs/guides/" + filepath.Base(path)
 		if blocks := runnable(t, page); len(blocks) > 0 && !slices.Contains(followed, page) {

@@ -1,12 +1,14 @@
 //! Object bodies for a fill, derived from their index. Pods look as they do after a controller, the scheduler
-//! and a kubelet have handled them, because server cost depends on many small fields (labels, owners, managed
-//! fields, conditions) rather than on one long string.
+//! and a kubelet have handled them, because server cost depends on many small fields (labels, managed fields,
+//! conditions) rather than on one long string.
+//!
+//! The objects must survive a controller manager, and must not disturb the cluster's own workloads.
 
 use bytes::Bytes;
 use serde_json::{Value, json};
 use weir_core::ObjectKey;
 
-use super::{FillSettings, node};
+use super::{FillSettings, MANAGED_BY, MANAGER, node};
 use crate::load::collection::{DUE_ANNOTATION, NUMBER_ANNOTATION, ResourceKind, TIERS};
 
 /// An object's create body, and its status patch if it needs one.
@@ -18,7 +20,7 @@ pub(super) struct ObjectBodies {
 /// The timestamp used in all objects.
 const TIME: &str = "2026-01-01T00:00:00Z";
 
-/// Pods per owner.
+/// Pods per application.
 const REPLICAS: usize = 10;
 
 /// Approximate size of one environment variable of a pod.
@@ -31,7 +33,7 @@ impl ObjectBodies {
             ResourceKind::ConfigMaps => (json!({"kind": "ConfigMap"}), None),
             ResourceKind::Secrets => (json!({"kind": "Secret", "type": "Opaque"}), None),
             ResourceKind::Services => (service(number), None),
-            ResourceKind::Nodes => (json!({"kind": "Node", "spec": {"podCIDR": "10.0.0.0/24"}}), None),
+            ResourceKind::Nodes => (inert_node(), None),
             ResourceKind::Leases => (lease(number), None),
             ResourceKind::CsiDrivers => (json!({"kind": "CSIDriver", "spec": {}}), None),
             ResourceKind::RuntimeClasses => (json!({"kind": "RuntimeClass", "handler": "runc"}), None),
@@ -42,7 +44,7 @@ impl ObjectBodies {
         if !key.namespace().is_empty() {
             metadata["namespace"] = key.namespace().into();
         }
-        metadata["labels"]["app.kubernetes.io/managed-by"] = "weir-bench".into();
+        metadata["labels"][MANAGED_BY] = MANAGER.into();
         metadata["labels"]["tier"] = format!("tier-{:03}", number % TIERS).into();
         // Placeholders for the annotations that writes set, so that writes barely change the size.
         metadata["annotations"][DUE_ANNOTATION] = "0".repeat(19).into();
@@ -56,7 +58,17 @@ impl ObjectBodies {
 
 /// A namespace.
 pub(super) fn namespace(name: &str) -> Bytes {
-    json!({"kind": "Namespace", "apiVersion": "v1", "metadata": {"name": name}}).to_string().into()
+    bare("Namespace", name)
+}
+
+/// The service account of the pods.
+pub(super) fn service_account() -> Bytes {
+    bare("ServiceAccount", "default")
+}
+
+fn bare(kind: &str, name: &str) -> Bytes {
+    let metadata = json!({"name": name, "labels": {MANAGED_BY: MANAGER}});
+    json!({"kind": kind, "apiVersion": "v1", "metadata": metadata}).to_string().into()
 }
 
 fn length(value: &Value) -> usize {
@@ -88,6 +100,21 @@ fn pad(object: &mut Value, kind: ResourceKind, missing: usize) {
     }
 }
 
+/// A node that no pod is scheduled on. Without a capacity it does not even fit a pod that tolerates every
+/// taint. It has no address and no pod range, so it gets no traffic.
+fn inert_node() -> Value {
+    let labels = json!({
+        // These nodes never become ready. Counted as a disruption, they would stop evictions from real nodes.
+        "node.kubernetes.io/exclude-disruption": "true",
+        // The node controller taints one node of a zone in 10 s, so these need a queue of their own. It reads
+        // this deprecated label, which unlike its successor is no domain of the usual spread constraints.
+        "failure-domain.beta.kubernetes.io/region": MANAGER,
+        "node.kubernetes.io/exclude-from-external-load-balancers": "true",
+    });
+    let taints = json!([{"key": "bench.weir.dev/fake", "effect": "NoSchedule"}]);
+    json!({"kind": "Node", "metadata": {"labels": labels}, "spec": {"unschedulable": true, "taints": taints}})
+}
+
 fn lease(number: usize) -> Value {
     json!({"kind": "Lease", "spec": {"holderIdentity": node(number), "leaseDurationSeconds": 40}})
 }
@@ -99,18 +126,15 @@ fn service(number: usize) -> Value {
     json!({"kind": "Service", "spec": {"clusterIP": "None", "ports": ports, "selector": selector}})
 }
 
+/// A pod without an owner: the garbage collector would delete it for a missing one, and an existing one would
+/// manage it. It tolerates every taint for ever, because its node never becomes ready.
 fn pod(settings: FillSettings, number: usize) -> Value {
-    let owner = number / REPLICAS;
-    let hash = format!("{:09x}", owner * 2_654_435_761 % 0xf_ffff_ffff);
-    let owners = json!([{
-        "apiVersion": "apps/v1", "kind": "ReplicaSet", "name": format!("web-{owner:05}-{hash}"),
-        "uid": format!("00000000-0000-4000-8000-{owner:012x}"), "controller": true, "blockOwnerDeletion": true,
-    }]);
+    let app = number / REPLICAS;
+    let hash = format!("{:09x}", app * 2_654_435_761 % 0xf_ffff_ffff);
     let metadata = json!({
-        "generateName": format!("web-{owner:05}-{hash}-"),
-        "labels": {"app": format!("web-{owner:05}"), "pod-template-hash": hash},
+        "generateName": format!("web-{app:05}-{hash}-"),
+        "labels": {"app": format!("web-{app:05}"), "pod-template-hash": hash},
         "annotations": {"kubernetes.io/config.seen": TIME},
-        "ownerReferences": owners,
         "managedFields": managed_fields(),
     });
     json!({"kind": "Pod", "metadata": metadata, "spec": {
@@ -120,10 +144,7 @@ fn pod(settings: FillSettings, number: usize) -> Value {
         "restartPolicy": "Always", "dnsPolicy": "ClusterFirst", "schedulerName": "default-scheduler",
         "serviceAccountName": "default", "automountServiceAccountToken": false,
         "terminationGracePeriodSeconds": 30, "enableServiceLinks": false, "securityContext": {},
-        "tolerations": [
-            {"key": "node.kubernetes.io/not-ready", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 300},
-            {"key": "node.kubernetes.io/unreachable", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 300},
-        ],
+        "tolerations": [{"operator": "Exists"}],
     }})
 }
 
@@ -142,8 +163,7 @@ fn container() -> Value {
 /// A controller's `managedFields` entry. The server adds another for the client that creates the object.
 fn managed_fields() -> Value {
     let fields = json!({
-        "f:metadata": {"f:generateName": {}, "f:labels": {".": {}, "f:app": {}, "f:pod-template-hash": {}},
-            "f:ownerReferences": {".": {}}},
+        "f:metadata": {"f:generateName": {}, "f:labels": {".": {}, "f:app": {}, "f:pod-template-hash": {}}},
         "f:spec": {"f:containers": {"k:{\"name\":\"web\"}": {".": {}, "f:env": {}, "f:image": {}, "f:imagePullPolicy": {},
             "f:name": {}, "f:ports": {".": {}}, "f:readinessProbe": {".": {}, "f:failureThreshold": {}, "f:httpGet": {}},
             "f:resources": {".": {}, "f:limits": {}, "f:requests": {}}, "f:terminationMessagePath": {}}},
@@ -155,7 +175,8 @@ fn managed_fields() -> Value {
 
 fn pod_status(number: usize) -> Value {
     let condition = |kind: &str| json!({"type": kind, "status": "True", "lastProbeTime": null, "lastTransitionTime": TIME});
-    let ip = format!("10.{}.{}.{}", number >> 16 & 255, number >> 8 & 255, number & 255);
+    // 198.18.0.0/15 is reserved for benchmarks. Network policies would confuse a real pod's address with this pod.
+    let ip = format!("198.{}.{}.{}", 18 + (number >> 16 & 1), number >> 8 & 255, number & 255);
     json!({"status": {
         "phase": "Running", "hostIP": "192.0.2.1", "podIP": ip, "podIPs": [{"ip": ip}], "startTime": TIME,
         "qosClass": "Burstable",

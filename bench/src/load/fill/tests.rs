@@ -30,7 +30,5 @@ fn objects_are_deterministic_and_spread_by_index() {
     let pod: serde_json::Value = serde_json::from_slice(&bodies(9)).unwrap();
     assert_eq!(pod["spec"]["nodeName"], "weir-bench-node-00004");
     assert_eq!(pod["metadata"]["labels"]["tier"], "tier-009");
-    for part in ["managedFields", "ownerReferences"] {
-        assert!(pod["metadata"][part][0].is_object(), "{part}");
-    }
+    assert!(pod["metadata"]["managedFields"][0].is_object());
 }

@@ -25,7 +25,7 @@ pub(super) struct FillArguments {
     /// Number of namespaces to spread the objects over.
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     namespaces: u32,
-    /// Number of nodes to spread pods over. To create the Node objects, use --kind nodes.
+    /// Number of nodes to spread pods over. They are created too, as unschedulable Node objects.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     nodes: u32,
     /// Number of concurrent requests.

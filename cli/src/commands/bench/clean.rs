@@ -1,0 +1,39 @@
+//! `weir bench clean`: deletes the objects that `weir bench` has created.
+
+use clap::Args;
+use weir_bench::load::collection::ResourceKind;
+use weir_bench::load::fill::{clean, clean_namespaces};
+use weir_bench::load::run::{Endpoint, RunError};
+
+use crate::error::CliError;
+use crate::process::print_line;
+
+/// Arguments of `weir bench clean`.
+#[derive(Debug, Args)]
+pub(super) struct CleanArguments {
+    /// Keep the weir-bench-* namespaces. Without a controller manager, a deleted namespace never goes away.
+    #[arg(long)]
+    keep_namespaces: bool,
+}
+
+impl CleanArguments {
+    /// Deletes the objects and prints the counts. It goes on after an error, so that one forbidden resource does
+    /// not leave the nodes behind, and then returns the first.
+    pub(super) async fn run(self, endpoint: &Endpoint) -> Result<(), CliError> {
+        let mut first_error = None;
+        let mut record = |resource: &str, result: Result<usize, RunError>| match result {
+            Ok(deleted) => print_line(&format!("{resource}: {deleted} deleted")),
+            Err(error) => {
+                print_line(&format!("{resource}: failed"));
+                first_error.get_or_insert(error);
+            }
+        };
+        for kind in ResourceKind::ALL {
+            record(kind.plural(), clean(endpoint, kind).await);
+        }
+        if !self.keep_namespaces {
+            record("namespaces", clean_namespaces(endpoint).await);
+        }
+        first_error.map_or(Ok(()), |error| Err(CliError::failed("bench clean", error)))
+    }
+}

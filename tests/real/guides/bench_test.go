@@ -1,0 +1,39 @@
+// The benchmarking guide.
+
+package guides
+
+import (
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// allowVoid lets `weir bench` exit with code 3, since a loaded machine may miss any rate.
+const allowVoid = `weir() { command weir "$@" || [ $? = 3 ]; }` + "\n"
+
+func TestTheBenchmarkingGuide(t *testing.T) {
+	r := newReader(t, benchPages)
+	controllers, err := plane.StartGarbageCollector(plane.A.Direct(), false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer controllers.Kill()
+
+	var out strings.Builder
+	for _, block := range runnable(t, benchmarking) {
+		if strings.HasPrefix(block.Script, "weir serve ") {
+			r.runBlock(block)
+			r.export("WEIR_PID", strconv.Itoa(r.server.PID()))
+			r.export("APISERVER_PID", strconv.Itoa(plane.A.Process().PID()))
+			continue
+		}
+		r.ran[block] = true
+		out.WriteString(r.sh(allowVoid + block.Script))
+	}
+	if strings.Contains(out.String(), ": failed ") {
+		t.Errorf("requests failed:\n%s", &out)
+	}
+	assertContains(t, out.String(), "pods: 60 created", "lap 2", "requests that a mirror answered", "A / B",
+		"pods: 60 deleted", "nodes: 10 deleted", "namespaces: 2 deleted")
+	assertContains(t, readFile(t, r.path("report.html")), "<table>", `<g class="a">`, `<g class="b">`)
+}
