@@ -204,7 +204,7 @@ func (r fleetRun) addNote() error {
 		gibibytes = append(gibibytes, float64(bytes)/(1<<30))
 	}
 	r.report.addNote(fmt.Sprintf("Resident memory after the fleet's restart: the apiserver %.1f GiB direct and %.1f GiB with weir, weir %.1f GiB.", gibibytes...))
-	r.report.addNote(fmt.Sprintf("The fleet repeated %d requests direct and %d through weir, after a 410, 429 or 504 or an early end.",
+	r.report.addNote(fmt.Sprintf("The fleet repeated %d requests direct and %d through weir, after a 410, 429 or 504 or a lost connection or stream.",
 		r.directFleet.retries.Load(), r.proxiedFleet.retries.Load()))
 	return nil
 }

@@ -48,7 +48,7 @@ type informer struct {
 	resourceVersion string
 }
 
-// retriableError is a response after which client-go tries again.
+// retriableError is a failure after which client-go tries again.
 type retriableError struct{ error }
 
 // start runs the informer until ctx is done. The channel is closed when it has synced or given up.
@@ -87,7 +87,8 @@ func (i *informer) run(ctx context.Context, timeout time.Duration, onSync func()
 func (i *informer) watch(ctx context.Context, timeout time.Duration, onSync func()) error {
 	response, err := i.client.Open(ctx, client.Request{Path: i.url(timeout), Header: http.Header{"Accept": {client.Protobuf}}})
 	if err != nil {
-		return err
+		// An overloaded server drops connections whose handshake takes too long.
+		return retriableError{err}
 	}
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK {
