@@ -2,8 +2,8 @@
 //! measurement's name after `--`.
 //!
 //! Each measurement runs in its own process so that its memory does not count toward the next; clients run in
-//! further processes. Exceeding a machine-independent bound exits with code 1. `curves`, `large-cluster` and
-//! `throughput` accept `small` after their name, for a trial in a debug build.
+//! further processes. Exceeding a machine-independent bound exits with code 1. `curves`, `large-cluster`,
+//! `million` and `throughput` accept `small` after their name, for a trial in a debug build.
 
 mod curves;
 mod decisions;
@@ -12,6 +12,7 @@ mod frontiers;
 mod large_cluster;
 mod matching;
 mod memory;
+mod million;
 mod node_memory;
 mod overload;
 mod readers;
@@ -43,7 +44,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 pub static MALLOC_CONF: &[u8] = b"background_thread:true,dirty_decay_ms:1000,muzzy_decay_ms:0\0";
 
 /// The measurements, in the order in which they run.
-const ALL: [&str; 15] = [
+const ALL: [&str; 16] = [
     "decisions",
     "memory",
     "fan-in",
@@ -59,6 +60,7 @@ const ALL: [&str; 15] = [
     "large-cluster",
     "throughput",
     "overload",
+    "million",
 ];
 
 fn main() -> ExitCode {
@@ -110,6 +112,7 @@ fn run_one(name: &str, rest: &[String]) -> Result<bool> {
             "large-cluster" => large_cluster::measure(Scale::read(rest)?).await,
             "throughput" => throughput::measure(Scale::read(rest)?).await,
             "overload" => overload::measure(rest).await,
+            "million" => Box::pin(million::measure(Scale::read(rest)?)).await,
             "weir" => rig::serve(rest).await,
             "watchers" => fan_in::watchers(rest).await,
             "readers" => readers::readers(rest).await,

@@ -2,6 +2,7 @@
 //! which costs more than weir's own work; this server only copies bytes. It serves a feed's lists and watches
 //! and forwards everything else (discovery, reviews) to an empty simulator.
 
+mod exact;
 mod script;
 
 use std::net::Ipv4Addr;
@@ -28,6 +29,7 @@ use weir_daemon::tls::ServerTls;
 use weir_sim::{ClusterConfig, Handle, Listen, ResourceInfo, Scope, Sim, SimConfig};
 use weir_upstream::TaskExecutor;
 
+pub use self::exact::ExactStream;
 pub use self::script::{CollectionShape, LISTED_AT, Resource, Script, StreamVerifier};
 use crate::harness::simulated::{TempDir, UpstreamAccess};
 use crate::load::collection::query_parameter;

@@ -3,6 +3,7 @@
 
 use std::fmt::Write as _;
 use std::ops::Range;
+use std::sync::Arc;
 
 use anyhow::{Result, ensure};
 use tokio::sync::watch;
@@ -108,6 +109,20 @@ impl Script {
         self.resource
     }
 
+    /// The collection's dimensions.
+    pub fn shape(&self) -> CollectionShape {
+        self.shape
+    }
+
+    /// The revision of each object after the first `updates` updates.
+    pub fn revisions(&self, updates: u64) -> Arc<[u64]> {
+        let mut revisions = vec![LISTED_AT.get(); self.shape.objects as usize];
+        for update in 0..updates {
+            revisions[self.updated_by(update) as usize] = revision(update);
+        }
+        revisions.into()
+    }
+
     /// Releases updates up to a total of `updates`.
     pub fn release(&self, updates: u64) {
         self.released.send_if_modified(|released| std::mem::replace(released, updates) != updates);
@@ -175,14 +190,19 @@ impl Script {
         format!(r#"{{"kind":"{kind}List","apiVersion":"{version}","metadata":{metadata},"items":[{items}]}}"#)
     }
 
-    fn push_line(&self, text: &mut String, update: u64) {
+    /// The number of the object that an update changes.
+    fn updated_by(&self, update: u64) -> u64 {
+        update * STRIDE % self.shape.objects
+    }
+
+    pub(super) fn push_line(&self, text: &mut String, update: u64) {
         text.push_str(r#"{"type":"MODIFIED","object":{"#);
         text.push_str(&self.type_fields);
-        self.push_fields(text, update * STRIDE % self.shape.objects, revision(update));
+        self.push_fields(text, self.updated_by(update), revision(update));
         text.push_str("}}\n");
     }
 
-    fn push_fields(&self, text: &mut String, number: u64, rv: u64) {
+    pub(super) fn push_fields(&self, text: &mut String, number: u64, rv: u64) {
         // Writing to a String cannot fail.
         let _ = write!(
             text,
