@@ -1,4 +1,4 @@
-//! Options of `Count` and `Prove` that travel as gRPC metadata.
+//! Options of `Count`, `Prove` and `Subscribe` that travel as gRPC metadata.
 //!
 //! A node of an older release ignores the request's entry and sends none back, so a caller can tell that the
 //! option is unsupported.
@@ -17,6 +17,8 @@ const COMPARE: &str = "weir-compare";
 const HISTORY: &str = "weir-history";
 /// On a `Prove` for entries: the number of objects that the caller expects in the scope.
 const EXPECTED_OBJECTS: &str = "weir-expected-objects";
+/// On `Subscribe`: the caller reads only the statements that the feed has fetched for its other subscribers.
+const PASSIVE: &str = "weir-passive";
 
 /// The part of a comparison's result that `Proof` has no fields for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +85,16 @@ pub fn prove_request(prove: wire::Prove, expected_objects: Option<usize>) -> Req
 /// The number of objects that the caller of a `Prove` expects in its scope.
 pub fn expected_objects(request: &Request<wire::Prove>) -> Option<usize> {
     number(request.metadata(), EXPECTED_OBJECTS)
+}
+
+/// A `Subscribe` that must cause no request to upstream.
+pub fn passive_request(subscribe: wire::Subscribe) -> Request<wire::Subscribe> {
+    request_with_flag(subscribe, PASSIVE)
+}
+
+/// Whether a `Subscribe` must cause no request to upstream.
+pub fn is_passive(request: &Request<wire::Subscribe>) -> bool {
+    request.metadata().contains_key(PASSIVE)
 }
 
 fn request_with_flag<T>(message: T, key: &'static str) -> Request<T> {

@@ -7,6 +7,7 @@
 mod backoff;
 pub mod local;
 mod metrics;
+pub mod passive;
 mod stream;
 mod task;
 

@@ -7,6 +7,7 @@
 mod liveness;
 
 use std::collections::HashMap;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -78,6 +79,11 @@ impl PeerNodes {
             liveness: Mutex::default(),
             reports: Mutex::default(),
         }
+    }
+
+    /// Creates the view of a process that is no node, so that every member is another node.
+    pub fn of_proxy(members: Members, dialer: Dialer) -> Self {
+        Self::new(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)).into(), members, dialer)
     }
 
     /// The address of this node.

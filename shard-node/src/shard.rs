@@ -139,6 +139,12 @@ impl MirrorShard {
         }
     }
 
+    /// Drops all content without telling the sessions.
+    pub(crate) fn discard(&mut self) {
+        self.store.clear(self.store.history());
+        self.registry.clear();
+    }
+
     /// Drops the events that have aged out of the window.
     pub fn trim(&mut self, now: StoreTime) {
         self.store.trim(now);

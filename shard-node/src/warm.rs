@@ -17,6 +17,7 @@ use weir_core::release::ContentRelease;
 use weir_core::window::Window;
 use weir_core::{History, MirrorId, SlotSet};
 use weir_daemon::members::NodeAddress;
+use weir_proto::read::Windows;
 
 use self::copy::DonorClient;
 use crate::peers::PeerNodes;
@@ -39,12 +40,19 @@ pub struct Donor {
 /// Finds the replicas of these slots that have content for a mirror, ordered by newest history and then
 /// highest frontier.
 pub async fn donors(nodes: &PeerNodes, mirror: &MirrorId, slots: &SlotSet) -> Vec<Donor> {
+    donors_among(&nodes.all_windows(std::slice::from_ref(mirror)).await, mirror, slots)
+}
+
+/// Like [`donors`], with the windows that the nodes have reported.
+pub(crate) fn donors_among(
+    nodes: &[(NodeAddress, Windows)],
+    mirror: &MirrorId,
+    slots: &SlotSet,
+) -> Vec<Donor> {
     let mut donors = Vec::new();
-    for (address, windows) in nodes.all_windows(std::slice::from_ref(mirror)).await {
-        if !windows.slots.covers(slots) {
-            continue;
-        }
-        let entry = windows.mirrors.into_iter().find(|entry| entry.mirror == *mirror);
+    for (address, windows) in nodes.iter().filter(|(_, windows)| windows.slots.covers(slots)) {
+        let address = address.clone();
+        let entry = windows.mirrors.iter().find(|entry| entry.mirror == *mirror);
         let content = entry.and_then(|entry| Some((entry.history, entry.window?, entry.writer)));
         donors.extend(content.map(|(history, window, writer)| Donor { address, history, window, writer }));
     }
@@ -79,6 +87,21 @@ pub async fn copy_replica(
         }
     }
     false
+}
+
+/// Copies a donor's newest state without its older log, for a store that leaves old revisions to the donor.
+pub(crate) async fn copy_newest(
+    nodes: &PeerNodes,
+    donor: &Donor,
+    spec: &MirrorSpec,
+    cell: &ShardCell,
+    started: Instant,
+) -> Result<(), CopyError> {
+    let client = DonorClient { nodes, donor, spec, slots: cell.slots() };
+    let copy = client.copy_from(donor.window.frontier).await?;
+    copy.install(cell, started.elapsed());
+    cell.set_writer(donor.writer);
+    Ok(())
 }
 
 /// Catches a node up from the first replica whose log covers the node's frontier. Returns false if none does.

@@ -174,6 +174,26 @@ impl FeedHandle {
         }
     }
 
+    /// Whether a passive reader can start at `position`; see [`Ring::next_passive`].
+    pub(crate) fn accepts_passive(&self, mut position: ResumePosition) -> bool {
+        let ring = self.ring.lock();
+        ring.subscribers() > 0 && !matches!(ring.next_passive(&mut position), RingPoll::Behind)
+    }
+
+    /// Waits for the next statement of a passive reader, and advances its position. Cancel safe.
+    pub(crate) async fn next_passive(&self, position: &mut ResumePosition) -> RingPoll {
+        let mut changed = self.changed.subscribe();
+        loop {
+            changed.mark_unchanged();
+            let next = self.with_ring(|ring| ring.next_passive(position));
+            if !matches!(next, RingPoll::Nothing) {
+                return next;
+            }
+            // The sender lives in self, so the channel cannot close.
+            let _ = changed.changed().await;
+        }
+    }
+
     // --- proofs of freshness, which wait for a pending comparison with upstream
 
     /// Probes the feed's own instance for its newest revision, after this call starts; see

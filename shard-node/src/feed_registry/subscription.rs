@@ -7,6 +7,7 @@ use weir_core::message::FeedMessage;
 use weir_core::mirror::MirrorFacts;
 
 use super::RunningFeed;
+use crate::feed::handle::FeedHandle;
 use crate::feed::ring::{ResumePosition, RingPoll};
 use crate::feed::subscription::Subscription;
 
@@ -28,16 +29,45 @@ pub struct SubscriberLagged;
 #[derive(Debug)]
 pub struct LocalSubscription {
     feed: Arc<RunningFeed>,
-    subscription: Subscription,
+    reader: Reader,
     facts: watch::Receiver<Option<Arc<MirrorFacts>>>,
+}
+
+/// The way in which a subscription reads the ring.
+#[derive(Debug)]
+enum Reader {
+    /// The feed fetches whatever this subscriber lacks.
+    Subscriber(Subscription),
+    /// The feed does not know of this reader.
+    Passive(ResumePosition),
+}
+
+impl Reader {
+    async fn next(&mut self, feed: &FeedHandle) -> RingPoll {
+        match self {
+            Self::Subscriber(subscription) => subscription.next().await,
+            Self::Passive(position) => feed.next_passive(position).await,
+        }
+    }
 }
 
 impl LocalSubscription {
     pub(super) fn new(feed: Arc<RunningFeed>, position: ResumePosition) -> Self {
+        let reader = Reader::Subscriber(feed.handle.open(position));
+        Self::with_reader(feed, reader)
+    }
+
+    /// A subscription that causes no request to upstream and does not keep the feed running. `None` unless
+    /// the feed's ring continues from `position`.
+    pub(crate) fn passive(feed: Arc<RunningFeed>, position: ResumePosition) -> Option<Self> {
+        feed.handle.accepts_passive(position).then(|| Self::with_reader(feed, Reader::Passive(position)))
+    }
+
+    fn with_reader(feed: Arc<RunningFeed>, reader: Reader) -> Self {
         let mut facts = feed.handle.facts();
         // Deliver the current facts as the first update.
         facts.mark_changed();
-        Self { subscription: feed.handle.open(position), facts, feed }
+        Self { feed, reader, facts }
     }
 
     /// The feed.
@@ -55,7 +85,7 @@ impl LocalSubscription {
                         return Ok(FeedUpdate::Facts(facts));
                     }
                 }
-                next = self.subscription.next() => match next {
+                next = self.reader.next(&self.feed.handle) => match next {
                     RingPoll::Message(message) => return Ok(FeedUpdate::Message(message)),
                     RingPoll::Nothing => {}
                     RingPoll::Behind => return Err(SubscriberLagged),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use tonic::transport::Channel;
-use tonic::{Status, Streaming};
+use tonic::{Request, Status, Streaming};
 use weir_core::message::FeedMessage;
 use weir_core::mirror::{MirrorFacts, MirrorSpec};
 use weir_core::object::ObjectSchema;
@@ -15,7 +15,7 @@ use weir_daemon::members::NodeAddress;
 use weir_daemon::peer::DialError;
 use weir_proto::feed::{FeedResponse, Subscribe, Subscribed};
 use weir_proto::session::UnmirroredReason;
-use weir_proto::{Encoded, MirrorRange, ProtocolError, ProtocolRange, wire};
+use weir_proto::{Encoded, MirrorRange, ProtocolError, ProtocolRange, extensions, wire};
 
 use crate::feed::ring::ResumePosition;
 use crate::feed_registry::{FeedRegistry, FeedStartError, FeedUpdate, LocalSubscription, SubscriberLagged};
@@ -60,6 +60,8 @@ pub(super) struct SubscribeParams {
     pub(super) mirror: MirrorId,
     pub(super) slots: SlotSet,
     pub(super) resume: ResumePosition,
+    /// Whether a remote feed is asked to fetch nothing for this subscriber.
+    pub(super) is_passive: bool,
 }
 
 /// A message from a feed.
@@ -113,7 +115,7 @@ impl FeedStream {
         address: &NodeAddress,
         params: &SubscribeParams,
     ) -> Result<Self, FollowError> {
-        let SubscribeParams { mirror, slots, resume } = params.clone();
+        let SubscribeParams { mirror, slots, resume, is_passive: _ } = params.clone();
         let subscription = feeds.subscribe(&mirror, resume).await.map_err(|error| match error {
             FeedStartError::Unmirrored(reason) => FollowError::Unmirrored(reason),
             FeedStartError::Unreachable | FeedStartError::Stopping => FollowError::Local(error),
@@ -146,13 +148,14 @@ impl FeedStream {
         address: &NodeAddress,
         params: &SubscribeParams,
     ) -> Result<Self, FollowError> {
-        let SubscribeParams { mirror, slots, resume: ResumePosition { history, after, writer } } =
+        let SubscribeParams { mirror, slots, resume: ResumePosition { history, after, writer }, is_passive } =
             params.clone();
         let range = MirrorRange { mirror, slots };
         let spoken = ProtocolRange::OURS;
         let writer = Some(writer);
         let subscribe = Subscribe { spoken, range: range.clone(), after, history, writer };
-        let request = wire::Subscribe::from(&subscribe);
+        let message = wire::Subscribe::from(&subscribe);
+        let request = if is_passive { extensions::passive_request(message) } else { Request::new(message) };
         let mut responses =
             peers::feed_client(channel).subscribe(request).await.map_err(rpc_error)?.into_inner();
         let first = responses.message().await.map_err(rpc_error)?.ok_or(FollowError::Ended)?;

@@ -200,7 +200,12 @@ impl FeedFollower {
         preferred: Option<NodeAddress>,
         resume: ResumePosition,
     ) -> Result<FeedStream, UnmirroredReason> {
-        let params = SubscribeParams { mirror: self.mirror.clone(), slots: self.cell.slots(), resume };
+        let params = SubscribeParams {
+            mirror: self.mirror.clone(),
+            slots: self.cell.slots(),
+            resume,
+            is_passive: false,
+        };
         let mut changed = self.nodes.changed();
         loop {
             changed.mark_unchanged();

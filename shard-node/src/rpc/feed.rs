@@ -1,7 +1,8 @@
-//! The gRPC feed service: subscriptions for shard nodes, and freshness proofs.
+//! The gRPC feed service: subscriptions for shard nodes and proxies, and freshness proofs.
 //!
-//! A subscription may start a feed in this process. A proof request never does, because a new feed has
-//! nothing to prove and another node may already run one.
+//! A node's subscription may start a feed in this process. A proof request never does, because a new feed has
+//! nothing to prove and another node may already run one. A proxy's subscription is passive: it reads only
+//! the statements that a running feed has fetched for the nodes.
 //!
 //! A subscriber that stops reading blocks no other: it falls behind the ring, and its stream ends with an
 //! error.
@@ -28,7 +29,7 @@ use crate::feed::consistency::Comparison;
 use crate::feed::freshness::scope::{self, Detail};
 use crate::feed::handle::FeedHandle;
 use crate::feed::ring::ResumePosition;
-use crate::feed_registry::{FeedRegistry, FeedStartError};
+use crate::feed_registry::{FeedRegistry, FeedStartError, LocalSubscription};
 use crate::refusal;
 
 /// Serves the feeds of this process. Clones share the same state.
@@ -59,12 +60,20 @@ impl wire::feed_server::Feed for FeedService {
     ) -> Result<Response<Self::SubscribeStream>, Status> {
         let FeedServiceState { feeds, lifecycle, encodings } = &*self.0;
         let caller = authenticate(request.extensions())?;
+        // Without certificates the role is unknown, so a proxy also says it in the request.
+        let is_passive = caller == Caller::Proxy || extensions::is_passive(&request);
         let Subscribe { spoken, range, after, history, writer } = request.into_inner().try_into()?;
         let protocol = ProtocolRange::OURS.agree(spoken)?;
         authorize_subscription(caller, &range.slots)?;
         let resume = ResumePosition { history, after, writer: writer.unwrap_or_default() };
-        let subscribed = feeds.subscribe(&range.mirror, resume).await;
-        let subscription = subscribed.map_err(|error| start_error_status(error, &range))?;
+        let subscription = if is_passive {
+            let passive =
+                feeds.running(&range.mirror).and_then(|feed| LocalSubscription::passive(feed, resume));
+            passive.ok_or_else(|| Status::failed_precondition("no feed here continues from this position"))?
+        } else {
+            let subscribed = feeds.subscribe(&range.mirror, resume).await;
+            subscribed.map_err(|error| start_error_status(error, &range))?
+        };
         let (sender, responses) = sender::channel(lifecycle);
         let supports_written = writer.is_some();
         let subscriber = SubscriberInfo { range, protocol, supports_written };
@@ -127,16 +136,14 @@ async fn prove_at(feed: &FeedHandle, prove: &Prove, expected_objects: Option<usi
     content.is_whole().then(|| proof(content.revision(), Some(entries)))
 }
 
-/// Authorizes a subscription: a shard node only for its own slots, and a proxy, which holds no objects,
-/// never.
+/// Authorizes a subscription: a shard node only for its own slots. A proxy can list all slots anyway.
 fn authorize_subscription(caller: Caller, slots: &SlotSet) -> Result<(), Status> {
     match caller {
-        Caller::Trusted => Ok(()),
+        Caller::Trusted | Caller::Proxy => Ok(()),
         Caller::Shard { index, count } if SlotSet::of_shard(index, count).covers(slots) => Ok(()),
         Caller::Shard { .. } => {
             Err(Status::permission_denied("a shard node may subscribe only to its own slots"))
         }
-        Caller::Proxy => Err(Status::permission_denied("only shard nodes may subscribe")),
     }
 }
 
@@ -154,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shard_subscribes_to_its_own_slots_and_a_proxy_to_none() {
+    fn a_shard_subscribes_to_its_own_slots_and_a_proxy_to_any() {
         let own = SlotSet::of_shard(1, 4);
         let all = SlotSet::ALL;
         let shard = Caller::Shard { index: 1, count: 4 };
@@ -166,8 +173,8 @@ mod tests {
             (shard, SlotSet::of_shard(2, 4), false),
             (shard, all, false),
             (half, own, true),
-            (Caller::Proxy, own, false),
-            (Caller::Proxy, SlotSet::EMPTY, false),
+            (Caller::Proxy, own, true),
+            (Caller::Proxy, all, true),
         ] {
             let code = authorize_subscription(caller, &slots).err().map(|status| status.code());
             let expected = (!is_allowed).then_some(Code::PermissionDenied);

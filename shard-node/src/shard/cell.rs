@@ -119,6 +119,12 @@ impl ShardCell {
         Ok(())
     }
 
+    /// Frees the content of a shard that no session reads any more. A list that still refers to it then fails
+    /// over.
+    pub fn discard(&self) {
+        self.shard.write().discard();
+    }
+
     /// Drops the events that have aged out of the window.
     pub fn trim(&self, now: StoreTime) {
         self.shard.write().trim(now);

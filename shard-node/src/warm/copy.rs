@@ -116,7 +116,8 @@ impl DonorClient<'_> {
         entry.and_then(|entry| entry.window).ok_or(CopyError::Changed)
     }
 
-    async fn copy_from(&self, at: ResourceVersion) -> Result<ReplicaCopy, CopyError> {
+    /// Copies the snapshot at `at`, and the log after it.
+    pub(super) async fn copy_from(&self, at: ResourceVersion) -> Result<ReplicaCopy, CopyError> {
         let pages = self.snapshot(at).await?;
         self.catch_up(ReplicaCopy { history: self.donor.history, at, pages, log: Vec::new() }).await
     }

@@ -54,6 +54,24 @@ impl Ring {
         next
     }
 
+    /// The next statement for a passive reader at `position`, which is then advanced.
+    ///
+    /// The ring keeps no state for such a reader, so it creates no demand. It is `Behind` wherever a subscriber
+    /// would be sent a backfill, a list, a new history or another release, and once no subscriber is left.
+    pub fn next_passive(&self, position: &mut ResumePosition) -> RingPoll {
+        let has_release = |release| position.writer == ContentRelease::Release(release);
+        let is_same_content = position.history == self.history && self.release().is_none_or(has_release);
+        let Some(after) = position.after.filter(|_| is_same_content) else { return RingPoll::Behind };
+        match self.log.next_after(after) {
+            Some(entry) => {
+                position.after = Some(entry.to);
+                RingPoll::Message(entry.message.clone())
+            }
+            None if self.is_caught_up(after) && !self.subscribers.is_empty() => RingPoll::Nothing,
+            None => RingPoll::Behind,
+        }
+    }
+
     fn advance(&self, subscriber: &mut Subscriber) -> RingPoll {
         if subscriber.history > self.history {
             return RingPoll::Nothing;

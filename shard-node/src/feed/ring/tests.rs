@@ -2,6 +2,7 @@
 
 mod lists;
 mod model;
+mod passive;
 mod releases;
 
 use weir_core::SourceId;

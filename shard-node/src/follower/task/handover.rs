@@ -319,7 +319,12 @@ fn subscribe_after(follower: &FeedFollower, address: NodeAddress, delay: Duratio
             let channel =
                 if address == *nodes.own_address() { None } else { Some(nodes.dial(&address).await?) };
             tokio::time::sleep(delay).await;
-            let params = SubscribeParams { mirror, slots: cell.slots(), resume: resume_position(&cell) };
+            let params = SubscribeParams {
+                mirror,
+                slots: cell.slots(),
+                resume: resume_position(&cell),
+                is_passive: false,
+            };
             match channel {
                 None => FeedStream::open_local(&feeds, &address, &params).await,
                 Some(channel) => FeedStream::open_remote(channel, &address, &params).await,
