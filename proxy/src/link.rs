@@ -43,6 +43,11 @@ impl Link {
         Self::Local(LocalLink { cell, outbox: Arc::default() })
     }
 
+    /// Whether the node is in this process.
+    pub(crate) fn is_local(&self) -> bool {
+        matches!(self, Self::Local(_))
+    }
+
     /// The slots and revisions that the node can serve. `None` while it is empty or disconnected.
     pub fn status(&self) -> Option<ReplicaStatus> {
         match self {

@@ -1,12 +1,13 @@
 //! Reads windows, snapshots and logs from a mirror's shards.
 //!
-//! Each shard is read from one replica, with failover to the others. Reads are all or nothing: if any shard
-//! is unavailable the read fails, so a result is never silently incomplete.
+//! Each shard is read from one replica, a local one if possible, with failover to the others. Reads are all or
+//! nothing: if any shard is unavailable the read fails, so a result is never silently incomplete.
 
 pub mod snapshot;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use futures_util::future::try_join_all;
@@ -32,12 +33,26 @@ pub struct Shards(Arc<Inner>);
 struct Inner {
     slots: Vec<SlotSet>,
     links: ArcSwap<BTreeMap<NodeIndex, Link>>,
+    read_locally: AtomicU64,
+    read_from_nodes: AtomicU64,
+}
+
+/// The bytes of the objects that have been read from a mirror's replicas.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReadBytes {
+    pub(crate) local: u64,
+    pub(crate) remote: u64,
 }
 
 impl Shards {
     /// Creates the shards, without any nodes yet.
     pub fn new(slots: Vec<SlotSet>) -> Self {
-        Self(Arc::new(Inner { slots, links: ArcSwap::default() }))
+        Self(Arc::new(Inner {
+            slots,
+            links: ArcSwap::default(),
+            read_locally: AtomicU64::new(0),
+            read_from_nodes: AtomicU64::new(0),
+        }))
     }
 
     /// Creates one shard per local node.
@@ -82,6 +97,20 @@ impl Shards {
         &self.0.slots
     }
 
+    /// Counts the bytes of objects that were read from `link`.
+    pub(crate) fn record_read(&self, link: &Link, bytes: usize) {
+        let counter = if link.is_local() { &self.0.read_locally } else { &self.0.read_from_nodes };
+        counter.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// The bytes read so far.
+    pub(crate) fn read_bytes(&self) -> ReadBytes {
+        ReadBytes {
+            local: self.0.read_locally.load(Ordering::Relaxed),
+            remote: self.0.read_from_nodes.load(Ordering::Relaxed),
+        }
+    }
+
     /// The latest history that any node holds. `None` if a shard has no content in it.
     pub fn history(&self) -> Option<History> {
         self.latest_replicas().map(|(history, _)| history)
@@ -100,7 +129,10 @@ impl Shards {
         let frontier = shards.iter().map(furthest).min().flatten()?;
         let lowest = |replicas: &Vec<ReplicaStatus>| {
             let current = replicas.iter().filter(|status| status.window.frontier >= frontier);
-            current.map(|status| status.window.floor).min()
+            let floor = current.map(|status| status.window.floor).min()?;
+            // A replica that is slightly behind may have the longer log, as a node has beside a local replica.
+            let adjoining = replicas.iter().filter(|status| status.window.frontier >= floor);
+            adjoining.map(|status| status.window.floor).min()
         };
         let floor = shards.iter().map(lowest).collect::<Option<Vec<_>>>()?.into_iter().max()?;
         (floor <= frontier).then_some(Window { floor, frontier })
@@ -118,7 +150,8 @@ impl Shards {
         shards.iter().all(|replicas| !replicas.is_empty()).then_some((history, shards))
     }
 
-    /// A shard's replicas, starting with those whose window contains `at`. Rotated randomly to spread load.
+    /// A shard's replicas, starting with those whose window contains `at`, and among them with a local one.
+    /// Rotated randomly to spread load.
     fn replicas(&self, slots: &SlotSet, at: ResourceVersion) -> Vec<Link> {
         let links = self.0.links.load();
         let serves = |link: &&Link| link.status().is_some_and(|status| status.slots.covers(slots));
@@ -126,11 +159,15 @@ impl Shards {
         if replicas.len() > 1 {
             let offset = rand::random_range(0..replicas.len());
             replicas.rotate_left(offset);
+            // A local replica's window is short, so its `TooOld` must not hide a node's passing failure.
+            replicas.retain(|link| {
+                !link.is_local() || link.status().is_some_and(|status| status.window.floor <= at)
+            });
             let has_revision = |link: &Link| {
                 link.status()
                     .is_some_and(|ReplicaStatus { window, .. }| window.floor <= at && at <= window.frontier)
             };
-            replicas.sort_by_key(|link| !has_revision(link));
+            replicas.sort_by_cached_key(|link| (!has_revision(link), !link.is_local()));
         }
         replicas
     }
@@ -184,7 +221,11 @@ impl Shards {
         at: ResourceVersion,
     ) -> Result<Option<Arc<Object>>, ShardReadError> {
         let history = self.history().ok_or(ShardReadError::Empty)?;
-        let get = |link: Link, slots| async move { link.get_object(history, slots, key, at).await };
+        let get = |link: Link, slots| async move {
+            let found = link.get_object(history, slots, key, at).await?;
+            self.record_read(&link, found.as_ref().map_or(0, |object| object.bytes().len()));
+            Ok::<_, ShardReadError>(found)
+        };
         let read_shard = |slots| self.read_any(slots, at, move |link| get(link, slots));
         let found = try_join_all(self.0.slots.iter().map(read_shard)).await?;
         Ok(found.into_iter().flatten().next())
@@ -215,6 +256,11 @@ impl Shards {
         request: &LogRequest,
     ) -> Result<Statement<InterestEvent>, ShardReadError> {
         let slots = &self.0.slots[shard.0];
-        self.read_any(slots, request.after, |link| async move { link.log(request).await }).await
+        let read = |link: Link| async move {
+            let log = link.log(request).await?;
+            self.record_read(&link, log.events().iter().map(|event| event.object.bytes().len()).sum());
+            Ok::<_, ShardReadError>(log)
+        };
+        self.read_any(slots, request.after, read).await
     }
 }

@@ -3,6 +3,7 @@
 
 mod hubs;
 pub mod lease;
+mod local_replica;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -18,11 +19,12 @@ use tokio::time::{MissedTickBehavior, sleep_until};
 use tracing::warn;
 use weir_core::ResourceVersion;
 use weir_core::interest::Interest;
-use weir_core::message::{InterestEvent, LogRequest, ShardReadError};
+use weir_core::message::{FromNode, InterestEvent, LogRequest, ShardReadError};
 use weir_core::statement::Statement;
 
 use self::hubs::Hubs;
 use self::lease::{HubCell, Lease, Listener};
+use self::local_replica::LocalNodes;
 use super::activity::{Activity, ActivityTracker};
 use super::lag::LagDetector;
 use super::{End, Hub, HubBounds};
@@ -63,6 +65,7 @@ pub struct Restore {
 struct State {
     merges: Merges,
     hubs: Hubs,
+    local_replica: LocalNodes,
     /// Whether the mirror has ended, so that new interests end immediately.
     has_ended: bool,
 }
@@ -71,7 +74,8 @@ impl Fanout {
     /// Creates the fan-out for a mirror's shards. It makes no progress until [`Fanout::run`] is polled.
     pub fn new(shards: Shards) -> Self {
         let merges = Merges::new(shards.slots().to_vec(), CREDIT);
-        let state = State { merges, hubs: Hubs::default(), has_ended: false };
+        let state =
+            State { merges, hubs: Hubs::default(), local_replica: LocalNodes::default(), has_ended: false };
         Self {
             shards,
             state: Mutex::new(state),
@@ -137,10 +141,11 @@ impl Fanout {
             if events.is_empty() {
                 continue;
             }
+            self.shards.record_read(link, events.iter().map(event_bytes).sum());
             let mut state = self.state.lock();
             for event in events {
                 let outputs = match event {
-                    SessionEvent::Up(slots) => state.merges.on_session(*node, slots),
+                    SessionEvent::Up(slots) => self.on_session(&mut state, *node, slots),
                     SessionEvent::Node(message) => state.merges.on_node(*node, message),
                     SessionEvent::Down => state.merges.on_session_lost(*node),
                 };
@@ -173,7 +178,7 @@ impl Fanout {
         (request_id, response)
     }
 
-    /// Sweeps hubs, fails over from nodes that lag behind a replica, and retries failed log requests.
+    /// Sweeps hubs, fails over from nodes that lag and to a local replica, and retries failed log requests.
     fn tick(&self, lag: &mut LagDetector) {
         let mut state = self.state.lock();
         state.hubs.sweep();
@@ -183,6 +188,8 @@ impl Fanout {
             let outputs = state.merges.avoid(node);
             self.execute(&mut state, outputs);
         }
+        let outputs = state.merges.move_to_preferred();
+        self.execute(&mut state, outputs);
         let outputs = state.merges.retry_logs();
         self.execute(&mut state, outputs);
     }
@@ -321,6 +328,8 @@ impl Fanout {
                 }
                 Output::Ended(id, end) => state.hubs.end(id, end),
                 Output::Restored(highest) => {
+                    // Reads would otherwise get the old history from it while the nodes are empty.
+                    queue.extend(self.detach_local_replica(state));
                     self.restored.send_modify(|restore| {
                         *restore = Restore { times: restore.times + 1, up_to: highest };
                     });
@@ -338,4 +347,12 @@ impl Fanout {
             self.execute(&mut state, outputs);
         }
     }
+}
+
+/// The bytes of the objects in a node's message.
+fn event_bytes(event: &SessionEvent) -> usize {
+    let SessionEvent::Node(FromNode::Said(statement)) = event else { return 0 };
+    let objects =
+        statement.events().iter().flat_map(|delivery| delivery.present.iter().chain(&delivery.gone));
+    objects.map(|object| object.bytes().len()).sum()
 }

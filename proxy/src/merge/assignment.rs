@@ -1,5 +1,5 @@
 //! Replica assignment: chooses the node that each range follows, and fails over when a node disconnects,
-//! hangs, rejects the range or changes history.
+//! hangs, rejects the range or changes history, and when a preferred node can take over.
 //!
 //! A range keeps its position and buffer across failovers. Late messages from its old node are ignored.
 //! The queries here report on the assignment: unavailable shards, lagging nodes and awaited revisions.
@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use weir_core::message::{OpenId, ToNode};
 use weir_core::{History, ResourceVersion, SlotSet};
 
+use super::nodes::Nodes;
 use super::range::Range;
 use super::{End, InterestId, Merges, NodeIndex, Output, ShardIndex};
 
@@ -43,6 +44,32 @@ impl Merges {
         let Some(state) = self.nodes.get_mut(node) else { return Vec::new() };
         state.is_lagging = true;
         self.fail_over(node)
+    }
+
+    /// Prefers a node to the other replicas for the rest of its session, whenever it does not lag. Open
+    /// interests move to it with [`Merges::move_to_preferred`].
+    pub fn prefer(&mut self, node: NodeIndex) {
+        if let Some(state) = self.nodes.get_mut(node) {
+            state.is_preferred = true;
+        }
+    }
+
+    /// Moves ranges to a preferred node. A range that is still reading a log stays, since the preferred
+    /// node's log may be shorter. Call it periodically: it costs nothing once all ranges have moved.
+    pub fn move_to_preferred(&mut self) -> Vec<Output> {
+        let mut outputs = Vec::new();
+        if !self.nodes.iter().any(|(_, state)| state.is_preferred) {
+            return outputs;
+        }
+        let others =
+            self.nodes.iter().filter(|(_, state)| !state.is_preferred && !state.registrations.is_empty());
+        let others: Vec<NodeIndex> = others.map(|(node, _)| node).collect();
+        for node in others {
+            outputs.extend(
+                self.move_ranges(node, |nodes, range, best| range.is_live() && nodes.is_preferred(best)),
+            );
+        }
+        outputs
     }
 
     /// The number of times that a shard failed over to another node.
@@ -179,11 +206,21 @@ impl Merges {
 
     /// Moves the ranges that follow `node` to other replicas, unless it is still their best one.
     fn fail_over(&mut self, node: NodeIndex) -> Vec<Output> {
+        self.move_ranges(node, |_, _, best| best != Some(node))
+    }
+
+    /// Reassigns the ranges that follow `node` if `should_move` accepts them with their best replica.
+    fn move_ranges(
+        &mut self,
+        node: NodeIndex,
+        should_move: impl Fn(&Nodes, &Range, Option<NodeIndex>) -> bool,
+    ) -> Vec<Output> {
         let frontier = self.nodes.frontier_of(Some(node));
         let mut closed = Vec::new();
         for (id, merge) in &mut self.merges {
             for (shard, range) in merge.ranges.iter_mut().filter(|(_, range)| range.node() == Some(node)) {
-                if self.nodes.best(*shard, |other| range.is_eligible(other)) != Some(node) {
+                let best = self.nodes.best(*shard, |other| range.is_eligible(other));
+                if should_move(&self.nodes, range, best) {
                     closed.extend(range.registration());
                     range.on_lost(frontier);
                     self.unassigned.insert(*id);

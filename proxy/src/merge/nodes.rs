@@ -1,7 +1,8 @@
 //! The merges' view of the nodes: their shards and frontiers, and the chosen replica of each shard.
 //!
 //! Only live sessions count, not the membership view of other processes. Any replica is valid for revisions
-//! that it has reached; the furthest is preferred because it delivers new events soonest.
+//! that it has reached; the furthest is chosen because it delivers new events soonest, unless another is
+//! preferred.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -24,6 +25,8 @@ pub(super) struct NodeState {
     pub(super) failed_logs: BTreeSet<(InterestId, ShardIndex)>,
     /// Whether the node lags. Until it catches up, it is chosen only as a last resort.
     pub(super) is_lagging: bool,
+    /// Whether the node is chosen before all others while it does not lag.
+    pub(super) is_preferred: bool,
 }
 
 /// The shards and the nodes that serve them.
@@ -76,6 +79,11 @@ impl Nodes {
         node.and_then(|node| self.connected.get(&node)).map_or(ResourceVersion::ZERO, |node| node.frontier)
     }
 
+    /// Whether a node has a session and is preferred.
+    pub(super) fn is_preferred(&self, node: Option<NodeIndex>) -> bool {
+        node.and_then(|node| self.connected.get(&node)).is_some_and(|node| node.is_preferred)
+    }
+
     /// The minimum over all shards of their furthest replica's frontier. `None` if a shard has no replica.
     pub(super) fn frontier(&self) -> Option<ResourceVersion> {
         let furthest = |(shard, _)| self.serving(shard).map(|(_, node)| node.frontier).max();
@@ -90,14 +98,16 @@ impl Nodes {
         })
     }
 
-    /// Chooses a shard's node. Keeps the current choice while it serves and does not lag.
+    /// Chooses a shard's node. Keeps the current choice while it serves and does not lag, unless a preferred
+    /// node can replace it.
     pub(super) fn choose(&mut self, shard: ShardIndex) -> Option<NodeIndex> {
         let current = self.chosen[shard.0];
+        let best = self.best(shard, |_| true);
         let kept = current.filter(|node| {
             let mut serving = self.serving(shard);
-            serving.any(|(index, state)| index == *node && !state.is_lagging)
+            !self.is_preferred(best) && serving.any(|(index, state)| index == *node && !state.is_lagging)
         });
-        let best = kept.or_else(|| self.best(shard, |_| true));
+        let best = kept.or(best);
         if best.is_some() && best != current {
             self.failovers += u64::from(current.is_some());
             self.chosen[shard.0] = best;
@@ -112,7 +122,9 @@ impl Nodes {
         is_eligible: impl Fn(NodeIndex) -> bool,
     ) -> Option<NodeIndex> {
         let serving = self.serving(shard).filter(|(index, _)| is_eligible(*index));
-        serving.max_by_key(|(index, node)| (!node.is_lagging, node.frontier, *index)).map(|(index, _)| index)
+        serving
+            .max_by_key(|(index, node)| (!node.is_lagging, node.is_preferred, node.frontier, *index))
+            .map(|(index, _)| index)
     }
 }
 
@@ -125,6 +137,7 @@ impl NodeState {
             registrations: HashMap::new(),
             failed_logs: BTreeSet::new(),
             is_lagging: false,
+            is_preferred: false,
         }
     }
 }

@@ -102,6 +102,11 @@ impl Range {
         }
     }
 
+    /// Whether the range is registered and has all earlier events.
+    pub(super) fn is_live(&self) -> bool {
+        matches!(self.phase, Phase::Live(_))
+    }
+
     /// The revision up to which the range is complete, given its node's mirror-wide frontier `node_frontier`.
     pub(super) fn position(&self, node_frontier: ResourceVersion) -> ResourceVersion {
         let position = self.progress.position();

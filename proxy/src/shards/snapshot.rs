@@ -175,6 +175,9 @@ impl ShardReader {
             request.from.clone_from(from);
             let chunk = self.read(shards, &mut request).await?;
             let bytes: usize = chunk.objects.iter().map(|object| object.bytes().len()).sum();
+            if let Some(link) = &self.link {
+                shards.record_read(link, bytes);
+            }
             let fitting = (REMOTE_CHUNK_BYTES * chunk.objects.len()).checked_div(bytes);
             self.max_objects =
                 fitting.map_or(self.max_objects, |fitting| fitting.clamp(1, LOCAL_CHUNK_OBJECTS));

@@ -63,3 +63,29 @@ fn a_restore_reports_the_highest_revision_of_any_shard() {
         );
     }
 }
+
+#[test]
+fn a_range_moves_to_a_preferred_node_and_leaves_it_only_while_it_lags() {
+    const LOCAL: NodeIndex = NodeIndex(9);
+    let mut merges = merges(1, 9);
+    let (id, registrations) = live(&mut merges, 1);
+    assert_eq!(released(&merges.on_node(NodeIndex(0), statement(1, 5, &[(5, registrations[0])]))), [5]);
+    merges.on_session(LOCAL, SlotSet::ALL);
+    merges.prefer(LOCAL);
+    assert!(merges.move_to_preferred().is_empty(), "it has no content yet");
+    merges.on_node(LOCAL, statement(0, 4, &[]));
+    let (node, open) = opens(&merges.move_to_preferred()).remove(0);
+    assert_eq!(node, LOCAL, "it is preferred although it is not the furthest");
+    merges.on_node(LOCAL, FromNode::Live { id: open.id, at: rv(4) });
+    assert_eq!(released(&merges.on_node(LOCAL, statement(4, 6, &[(5, open.id), (6, open.id)]))), [6]);
+
+    merges.on_node(NodeIndex(0), statement(5, 9, &[]));
+    let (node, open) = opens(&merges.avoid(LOCAL)).remove(0);
+    merges.on_node(node, FromNode::Live { id: open.id, at: rv(9) });
+    merges.on_node(LOCAL, statement(6, 9, &[]));
+    assert!(merges.move_to_preferred().is_empty(), "the range is reading a log");
+    merges.on_log(request_id(0, id, 0), Ok(Statement::nothing(SourceId(1), rv(6), rv(9))));
+    assert_eq!((node, opens(&merges.move_to_preferred())[0].0), (NodeIndex(0), LOCAL));
+    assert_eq!(merges.frontier_of(id), Some(rv(9)));
+    merges.check(0);
+}
