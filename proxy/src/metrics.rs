@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
 use crate::mirror::registry::Mirrors;
+use crate::mirror::status::ReplicaReport;
 use crate::peers::Peers;
 
 /// Collects the metrics of shard node sessions.
@@ -18,6 +20,10 @@ pub struct PeerMetrics(pub Arc<Peers>);
 /// Collects the metrics of mirrors.
 #[derive(Debug)]
 pub struct MirrorMetrics(pub Arc<Mirrors>);
+
+/// Collects the metrics of a proxy's local replicas.
+#[derive(Debug)]
+pub struct ReplicaMetrics(pub Arc<Mirrors>);
 
 impl Collector for PeerMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
@@ -41,6 +47,50 @@ impl Collector for MirrorMetrics {
         let failovers = ready.iter().map(|mirror| mirror.fanout().failovers()).sum();
         counter(&mut encoder, "failovers", "Failovers of a mirror's shard to another replica", failovers)
     }
+}
+
+impl Collector for ReplicaMetrics {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let reports = self.0.replica_status();
+        if reports.is_empty() {
+            return Ok(());
+        }
+        let help = "1 while a local replica of the mirror serves in this proxy, and otherwise 0";
+        mirror_gauges(&mut encoder, "local_replica", help, &reports, |report| {
+            report.local_bytes.map_or(0, |_| 1)
+        })?;
+        let help = "Bytes of a mirror's local replica, which count against --local-replica-memory";
+        mirror_gauges(&mut encoder, "local_replica_bytes", help, &reports, |report| {
+            report.local_bytes.unwrap_or(0)
+        })?;
+        let help =
+            "Bytes of objects that lists, gets and watches read from the local replica or from a shard node";
+        let mut family = encoder.encode_descriptor("replica_read_bytes", help, None, MetricType::Counter)?;
+        for report in &reports {
+            for (replica, bytes) in [("local", report.read_locally), ("node", report.read_from_nodes)] {
+                let mut labels = report.mirror.labels();
+                labels.push(("replica", replica.to_owned()));
+                ConstCounter::new(bytes).encode(family.encode_family(&labels)?)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn mirror_gauges(
+    encoder: &mut DescriptorEncoder<'_>,
+    name: &str,
+    help: &str,
+    reports: &[ReplicaReport],
+    value: fn(&ReplicaReport) -> usize,
+) -> fmt::Result {
+    let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+    for report in reports {
+        let labels = report.mirror.labels();
+        let metric = ConstGauge::new(i64::try_from(value(report)).unwrap_or(i64::MAX));
+        metric.encode(family.encode_family(&labels)?)?;
+    }
+    Ok(())
 }
 
 fn gauge(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: usize) -> fmt::Result {

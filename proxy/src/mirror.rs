@@ -11,13 +11,14 @@ mod demand;
 mod families;
 pub mod feed;
 mod lifecycle;
+pub mod local_replicas;
 mod memory;
 mod nodes;
 pub mod point_reads;
 pub mod proofs;
 pub mod registry;
 pub mod remaining;
-mod status;
+pub mod status;
 pub mod usage;
 mod watchdog;
 

@@ -70,7 +70,8 @@ impl MirrorStatus {
         }
     }
 
-    fn labels(&self) -> Vec<(&'static str, String)> {
+    /// The labels that identify the mirror in metrics.
+    pub fn labels(&self) -> Vec<(&'static str, String)> {
         vec![
             ("resource", self.resource()),
             ("version", self.version().to_owned()),

@@ -1,7 +1,7 @@
 //! Exposes a proxy's mirrors to the memory limiter.
 //!
-//! With local shards the stores count, and hubs share their objects. With shard nodes the hubs count. Cached
-//! list bodies count in both cases.
+//! With local shards the stores count, and hubs share their objects. With shard nodes the hubs and the local
+//! replicas count, and the replicas are dropped in place of unused mirrors. Cached list bodies count in both cases.
 
 use std::sync::Arc;
 
@@ -22,7 +22,8 @@ impl MemoryHolder for Mirrors {
             Backing::Local { .. } => 0,
             Backing::Nodes(_) => self.ready().iter().map(|mirror| mirror.fanout().bytes()).sum(),
         };
-        hubs + self.body_cache().bytes()
+        let replicas = self.local_replicas.as_ref().map_or(0, |replicas| replicas.bytes());
+        hubs + replicas + self.body_cache().bytes()
     }
 
     fn drop_answers(&self) -> usize {
@@ -30,6 +31,9 @@ impl MemoryHolder for Mirrors {
     }
 
     fn end_idle(&self, wanted: usize) -> usize {
+        if let Some(replicas) = &self.local_replicas {
+            return replicas.free(wanted);
+        }
         let mut idle = self.entries();
         idle.retain(|entry| !self.is_pinned(&entry.id) && entry.usage.idle_since().is_some());
         idle.retain(|entry| entry.ready().is_some());

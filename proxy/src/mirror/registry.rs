@@ -34,6 +34,7 @@ use super::consistency::CHECK_INTERVAL;
 use super::consistency::counts::CheckMetrics;
 use super::demand::ListDemand;
 use super::families::KnownFamilies;
+use super::local_replicas::{LocalReplicaOptions, LocalReplicas};
 use super::proofs::ProofMetrics;
 use super::usage::{MirrorUsage, UsageGuard};
 use crate::hub::delivery::DeliveryMetrics;
@@ -118,6 +119,7 @@ pub struct Mirrors {
     mirrors: DashMap<MirrorId, Arc<Entry>>,
     demand: ListDemand,
     pub(super) families: KnownFamilies,
+    pub(super) local_replicas: Option<Arc<LocalReplicas>>,
 }
 
 /// The registry entry of a started mirror.
@@ -247,6 +249,7 @@ impl Mirrors {
             mirrors: DashMap::new(),
             demand: ListDemand::default(),
             families: KnownFamilies::default(),
+            local_replicas: None,
         }
     }
 
@@ -272,6 +275,23 @@ impl Mirrors {
     #[must_use]
     pub fn with_idle_timeout(self, idle_timeout: Duration) -> Self {
         Self { idle_timeout, ..self }
+    }
+
+    /// Lets a proxy of shard nodes keep local replicas, while [`Self::run_local_replicas`] runs.
+    #[must_use]
+    pub fn with_local_replicas(self, options: LocalReplicaOptions) -> Self {
+        let local_replicas = match &self.backing {
+            Backing::Local { .. } => None,
+            Backing::Nodes(_) => LocalReplicas::new(options, self.lifecycle.clone()).map(Arc::new),
+        };
+        Self { local_replicas, ..self }
+    }
+
+    /// Starts and stops local replicas until dropped. Returns at once if there can be none.
+    pub async fn run_local_replicas(self: Arc<Self>) {
+        if let Some(replicas) = self.local_replicas.clone() {
+            replicas.run(|| self.ready()).await;
+        }
     }
 
     /// Registers the metrics of proofs, consistency checks, delivery and local feeds.

@@ -1,5 +1,6 @@
 //! Reports the state of a proxy's mirrors.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use weir_core::mirror::Health;
@@ -7,7 +8,37 @@ use weir_shard_node::mirror_status::{MirrorPhase, MirrorStatus};
 
 use super::registry::{Entry, MirrorState, Mirrors};
 
+/// The local replica and the reads of one mirror.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ReplicaReport {
+    /// The mirror.
+    pub mirror: MirrorStatus,
+    /// The bytes of its local replica; `None` unless one serves.
+    pub local_bytes: Option<usize>,
+    /// The bytes of the objects read from stores in this process.
+    pub read_locally: u64,
+    /// The bytes of the objects read from shard nodes, without the copies for local replicas.
+    pub read_from_nodes: u64,
+}
+
 impl Mirrors {
+    /// The mirrors that have loaded, sorted by ID, each with its local replica.
+    pub fn replica_status(&self) -> Vec<ReplicaReport> {
+        let report = |entry: &Arc<Entry>| {
+            let read = entry.ready()?.shards().read_bytes();
+            Some(ReplicaReport {
+                mirror: status(entry)?,
+                local_bytes: self.local_replicas.as_ref().and_then(|replicas| replicas.bytes_of(&entry.id)),
+                read_locally: read.local,
+                read_from_nodes: read.remote,
+            })
+        };
+        let mut reports: Vec<_> = self.entries().iter().filter_map(report).collect();
+        reports.sort_by(|a, b| a.mirror.id.cmp(&b.mirror.id));
+        reports
+    }
+
     /// The mirrors, sorted by ID. Clients can invent resources, so a mirror is listed only if it is configured
     /// or upstream has described its resource.
     pub fn status(&self) -> Vec<MirrorStatus> {
