@@ -16,7 +16,7 @@ import (
 
 // rustBinary is a test executable that cargo built.
 type rustBinary struct {
-	name string // of the job: the crate's directory, and the target's name for an integration test
+	name string // of the job: the crate's directory, and the target's name for an integration test or a further binary
 	path string
 	dir  string // of the crate
 }
@@ -37,7 +37,7 @@ func parseArtifact(line []byte) (binary rustBinary, isTest bool) {
 	}
 	dir := filepath.Dir(message.ManifestPath)
 	name := "rust/" + filepath.Base(dir)
-	if slices.Contains(message.Target.Kind, "test") {
+	if slices.Contains(message.Target.Kind, "test") || slices.Contains(message.Target.Kind, "bin") && message.Target.Name != "weir" {
 		name += "/" + message.Target.Name
 	}
 	return rustBinary{name: name, path: message.Executable, dir: dir}, true
