@@ -1,4 +1,4 @@
-// CPU time and resident memory from /proc.
+// CPU time and resident memory of a process.
 
 package cluster
 
@@ -7,43 +7,21 @@ import (
 	"fmt"
 	"os"
 	"strconv"
+	"syscall"
 	"time"
+	"unsafe"
 )
 
-// tick is the unit of CPU time in /proc (USER_HZ), independent of the kernel's timer frequency.
-const tick = 10 * time.Millisecond
-
-// Indexes of utime (field 14) and stime (field 15) in /proc/PID/stat, counted from after the command name,
-// which may contain spaces.
-const (
-	afterName  = 2
-	userTime   = 14 - afterName - 1
-	systemTime = 15 - afterName - 1
-)
-
-// CPUTime returns a process's user and system CPU time, summed over all threads.
+// CPUTime returns a process's user and system CPU time, summed over all threads. It reads the process's CPU clock,
+// because /proc counts in steps of 10 ms. The time of a thread that is running can lag by one scheduler tick.
 func CPUTime(pid int) (time.Duration, error) {
-	raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
-		return 0, err
+	// Linux's clock_getcpuclockid: the complement of the pid, and three bits that select the scheduler's clock.
+	clock := ^pid<<3 | 2
+	var used syscall.Timespec
+	if _, _, errno := syscall.Syscall(syscall.SYS_CLOCK_GETTIME, uintptr(clock), uintptr(unsafe.Pointer(&used)), 0); errno != 0 {
+		return 0, fmt.Errorf("cannot read the CPU clock of process %d, which may have exited: %w", pid, errno)
 	}
-	return parseCPUTime(raw)
-}
-
-func parseCPUTime(stat []byte) (time.Duration, error) {
-	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
-	if len(fields) <= systemTime {
-		return 0, fmt.Errorf("malformed stat %q", stat)
-	}
-	var used time.Duration
-	for _, field := range fields[userTime : systemTime+1] {
-		ticks, err := strconv.ParseInt(string(field), 10, 64)
-		if err != nil {
-			return 0, err
-		}
-		used += time.Duration(ticks) * tick
-	}
-	return used, nil
+	return time.Duration(used.Nano()), nil
 }
 
 // ResidentBytes returns a process's resident set size in bytes.

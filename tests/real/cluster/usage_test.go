@@ -1,19 +1,36 @@
-// Tests of the /proc/PID/stat parser.
+// Tests of the CPU clock.
 
 package cluster
 
 import (
+	"os"
+	"os/exec"
+	"syscall"
 	"testing"
 	"time"
 )
 
-func TestParseCPUTimeSkipsCommandName(t *testing.T) {
-	const stat = "4242 (a ) b) S 1 4242 4242 0 -1 4194560 900 0 3 0 250 31 7 9 20 0 12 0 1000 1 2 3\n"
-	used, err := parseCPUTime([]byte(stat))
-	if want := 2810 * time.Millisecond; err != nil || used != want {
-		t.Errorf("%s, %v, want %s", used, err, want)
+func TestCPUTimeAgreesWithGetrusage(t *testing.T) {
+	var usage syscall.Rusage
+	before, errBefore := CPUTime(os.Getpid())
+	errUsage := syscall.Getrusage(syscall.RUSAGE_SELF, &usage)
+	after, errAfter := CPUTime(os.Getpid())
+	if errBefore != nil || errUsage != nil || errAfter != nil {
+		t.Fatal(errBefore, errUsage, errAfter)
 	}
-	if _, err := parseCPUTime([]byte("4242 (short) S 1\n")); err == nil {
-		t.Error("a line without CPU times was accepted")
+	// getrusage rounds both of its times down to microseconds.
+	used := time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
+	if used < before-2*time.Microsecond || used > after {
+		t.Errorf("getrusage reports %s, between %s and %s", used, before, after)
+	}
+}
+
+func TestCPUTimeOfAnExitedProcessIsAnError(t *testing.T) {
+	child := exec.Command("true")
+	if err := child.Run(); err != nil {
+		t.Fatal(err)
+	}
+	if used, err := CPUTime(child.Process.Pid); err == nil {
+		t.Errorf("got %s", used)
 	}
 }
