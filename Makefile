@@ -13,7 +13,7 @@ dev: ## weir in front of a simulated cluster
 	$(CARGO) run --bin weir -- dev
 
 build:
-	$(CARGO) build --release --bin weir
+	$(CARGO) build --release --bin weir --bin weir-floor
 
 check: ## formatting, lints and licences
 	$(CARGO) fmt --all --check
@@ -38,15 +38,13 @@ test-long: ## `make test` with the full counts of seeds, faults and requests, lo
 fuzz: ## each target of fuzz/ for a minute, or for WEIR_FUZZ_SECONDS
 	fuzz/run.sh
 
-# The variants of the second table have no counterpart in the first.
-bench: build $(if $(VERSUS_MORE)$(VERSUS_TOPOLOGY)$(BENCH_TOPOLOGY),,bench-offload) ## bench-offload, then CPU time per response; updates docs/performance.md
+bench: build $(if $(VERSUS_MORE),,bench-offload) ## bench-offload, then CPU time per response; updates docs/performance.md
 	$(BENCH) cpu
 
 bench-offload: build ## the real kube-apiserver's CPU time and requests, without and with weir; updates docs/performance.md
 	$(BENCH) offload
 
-bench-all: bench bench-fresh bench-rights ## every benchmark, including separate processes, storms, memory and the Rust benchmarks
-	VERSUS_TOPOLOGY=processes $(BENCH) cpu
+bench-all: bench bench-fresh bench-rights ## every benchmark, including storms, memory and the Rust benchmarks
 	VERSUS_MORE=1 $(BENCH) cpu
 	$(CARGO) bench --quiet -p weir-bench
 	$(CARGO) test --quiet --profile bench -p weir-proxy --lib decision_time -- --ignored --nocapture

@@ -34,22 +34,10 @@ type server struct {
 // report is the part of the output of `weir bench --json` that the driver reads.
 type report struct {
 	Rows []struct {
-		Count, Bytes float64
-		Void         bool
-		Endpoint     string
-		Figures      []struct {
+		Void    bool
+		Figures []struct {
 			Name  string `json:"what"`
 			Value float64
-		}
-		Servers []struct {
-			CPU float64 `json:"cpu_seconds"`
-		}
-	}
-	Comparisons []struct {
-		Void   bool
-		Ratios []struct {
-			Figure                        string
-			A, B, Median, Lowest, Highest float64
 		}
 	}
 }

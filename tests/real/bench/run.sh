@@ -5,14 +5,18 @@
 #   WEIR_BIN                   the weir under test; by default the debug build of `make test`
 #   WEIR_BENCH_BIN             the weir that runs `weir bench`; by default WEIR_BIN
 #   BENCH_PARTS='quiet|noise'  selects measurements by title (also VERSUS_ROWS)
-#   BENCH_TOPOLOGY=processes   4 shard nodes and a proxy (also VERSUS_TOPOLOGY); not for offload, overhead or VERSUS_MORE
+#   BENCH_TOPOLOGY=processes   4 shard nodes and a proxy (also VERSUS_TOPOLOGY); only for consistency
 #   BENCH_PERCENT=100          scales the durations and counts of offload, cpu and overhead, for a quick trial
 #   VERSUS_DOCUMENT=FILE       receives the tables of offload or cpu, if all rows run at their default size
 # run.sh offload: the apiserver's CPU time and requests, without and with weir
 #   BENCH_MANAGER=FILE         a kube-controller-manager; by default the one that `WEIR_LONG=1 build.sh` has built, if any
-# run.sh cpu: CPU time per response, in weir and in the apiserver
-#   VERSUS_PODS=10000          pods of about 7 KB
-#   VERSUS_MORE=1              further rows, delivery latency, storms and memory instead, with 5,000 nodes
+# run.sh cpu: CPU time per response in the apiserver, the floor, the relay and each topology of weir
+#   VERSUS_PODS=5000           pods of about 7 KB, and as many config maps; at least 200
+#   VERSUS_SIDES='floor|one'   selects sides by name; the apiserver is the reference and always runs
+#   VERSUS_BEFORE=FILE         an earlier weir, measured as one process and over shards; printed but not published
+#   VERSUS_PROFILES=DIR        receives each side's top entries from perf, for each row that has bounds
+#   WEIR_FLOOR_BIN=FILE        by default the weir-floor beside WEIR_BIN
+#   VERSUS_MORE=1              delivery latency, storms and memory instead, with 10,000 pods on 5,000 nodes
 # run.sh consistency (the default): consistent lists, and kubelets' WatchLists
 #   BENCH_SECONDS=8            measuring time of each list variant
 #   BENCH_LISTS=40             lists per second; a quarter of that for pages

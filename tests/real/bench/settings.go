@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"regexp"
 	"strconv"
 	"time"
@@ -24,6 +25,10 @@ type settings struct {
 
 	pods     int
 	more     bool
+	sides    *regexp.Regexp
+	floor    string // path of weir-floor
+	before   string // path of a further weir to compare, or ""
+	profiles string // directory, or ""
 	document string
 
 	listDuration time.Duration
@@ -46,13 +51,20 @@ func readSettings() (settings, error) {
 		}
 		return value
 	}
+	more, pods := os.Getenv("VERSUS_MORE") != "", 5_000
+	if more {
+		pods = 10_000
+	}
 	s := settings{
 		generator:         cmp.Or(os.Getenv("WEIR_BENCH_BIN"), cluster.WeirBinary()),
 		topology:          cmp.Or(os.Getenv("BENCH_TOPOLOGY"), os.Getenv("VERSUS_TOPOLOGY")),
 		percent:           number("BENCH_PERCENT", 100),
 		controllerManager: os.Getenv("BENCH_MANAGER"),
-		pods:              number("VERSUS_PODS", 10_000),
-		more:              os.Getenv("VERSUS_MORE") != "",
+		pods:              number("VERSUS_PODS", pods),
+		more:              more,
+		floor:             cmp.Or(os.Getenv("WEIR_FLOOR_BIN"), filepath.Join(filepath.Dir(cluster.WeirBinary()), "weir-floor")),
+		before:            os.Getenv("VERSUS_BEFORE"),
+		profiles:          os.Getenv("VERSUS_PROFILES"),
 		listDuration:      time.Duration(number("BENCH_SECONDS", 8)) * time.Second,
 		listRate:          number("BENCH_LISTS", 40),
 		objects:           number("BENCH_OBJECTS", 100_000),
@@ -66,12 +78,16 @@ func readSettings() (settings, error) {
 		errs = append(errs, fmt.Errorf(`the topology is %q, want "" or "processes"`, s.topology))
 	}
 	parts := cmp.Or(os.Getenv("BENCH_PARTS"), os.Getenv("VERSUS_ROWS"))
-	if parts == "" && os.Getenv("VERSUS_PODS") == "" && s.percent == 100 {
+	sides := os.Getenv("VERSUS_SIDES")
+	if parts == "" && sides == "" && os.Getenv("VERSUS_PODS") == "" && s.percent == 100 {
 		s.document = os.Getenv("VERSUS_DOCUMENT")
 	}
 	var err error
 	if s.parts, err = regexp.Compile(parts); err != nil {
 		errs = append(errs, fmt.Errorf("BENCH_PARTS or VERSUS_ROWS: %w", err))
+	}
+	if s.sides, err = regexp.Compile(sides); err != nil {
+		errs = append(errs, fmt.Errorf("VERSUS_SIDES: %w", err))
 	}
 	return s, errors.Join(errs...)
 }

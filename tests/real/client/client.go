@@ -65,6 +65,13 @@ func New(endpoint Endpoint, token, agent string) *Client {
 	return newClient(endpoint, token, agent, &tls.Config{})
 }
 
+// NewHTTP1 is like New, but the client does not offer HTTP/2.
+func NewHTTP1(endpoint Endpoint, token, agent string) *Client {
+	c := New(endpoint, token, agent)
+	c.http.Transport.(*http.Transport).ForceAttemptHTTP2 = false
+	return c
+}
+
 // NewWithCertificate returns a client that presents the certificate regardless of the CAs that the server advertises.
 // The token may be empty.
 func NewWithCertificate(endpoint Endpoint, certificate tls.Certificate, token, agent string) *Client {

@@ -23,6 +23,9 @@ type Topology struct {
 	Relays bool
 	// KnowsNode reports whether observer is configured with node's address. If nil, every process gets all nodes.
 	KnowsNode func(observer, node *Member) bool
+
+	binary         string // "" for WeirBinary
+	proxyArguments []string
 }
 
 // Processes returns the total number of shard nodes and proxies.
@@ -160,6 +163,7 @@ func (f *Fleet) arguments(m *Member) []string {
 			"--drain", fleetDrain.String())
 		args = append(args, f.cluster.pki.certificateArguments()...)
 		args = append(args, f.cluster.options.Arguments...)
+		args = append(args, f.topology.proxyArguments...)
 	} else {
 		args = append(args, "--shard", f.shardFlag(m), "--advertise", m.advertised())
 	}

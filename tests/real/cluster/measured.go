@@ -26,14 +26,30 @@ func (c *Cluster) StartMeasuredTopology(ctx context.Context, topology string, mi
 	return nil, fmt.Errorf("the topology %q is neither empty nor processes", topology)
 }
 
-// StartWithH2C starts a single-process weir with an additional h2c listener, and returns that endpoint too.
-func (c *Cluster) StartWithH2C(ctx context.Context, mirrors []string) (*Weir, client.Endpoint, error) {
+// Variant is one of several weirs that a benchmark compares.
+type Variant struct {
+	// Binary is "" for the binary under test.
+	Binary string
+	// Shards is the number of shard nodes behind one proxy, or 0 for one `weir serve`.
+	Shards int
+	// Arguments are extra flags for `weir serve` or the proxy.
+	Arguments []string
+}
+
+// StartVariant starts a weir that reads through the apiservers' relays, has an admin port, and writes no audit log.
+func (c *Cluster) StartVariant(ctx context.Context, name string, v Variant, mirrors []string) (*Weir, error) {
+	if v.Shards > 0 {
+		topology := Topology{Shards: v.Shards, Replicas: 1, Proxies: 1, binary: v.Binary, proxyArguments: v.Arguments}
+		return c.StartTopology(ctx, name, topology, mirrors)
+	}
 	port, err := stablePort()
 	if err != nil {
-		return nil, client.Endpoint{}, err
+		return nil, err
 	}
-	weir, err := c.StartMeasured(ctx, "weir", mirrors, "--listen-h2c", address(port))
-	return weir, client.Endpoint{URL: "http://" + address(port)}, err
+	return c.startServe(ctx, serveConfig{
+		name: name, mirrors: mirrors, upstreams: c.relayEndpoints(), admin: address(port),
+		arguments: v.Arguments, binary: v.Binary, unaudited: true,
+	})
 }
 
 // StartMeasuredAt starts a single-process weir for benchmarks that reads from one instance, as the token's user.

@@ -4,6 +4,7 @@ package cluster
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,7 +37,8 @@ const drainTimeout = 20 * time.Second
 
 // Start starts the member's process without waiting for readiness.
 func (m *Member) Start() error {
-	process, err := start(command{name: m.fleet.name + "-" + m.Name, binary: WeirBinary(), args: m.args, dir: m.fleet.cluster.Dir})
+	binary := cmp.Or(m.fleet.topology.binary, WeirBinary())
+	process, err := start(command{name: m.fleet.name + "-" + m.Name, binary: binary, args: m.args, dir: m.fleet.cluster.Dir})
 	if err != nil {
 		return err
 	}

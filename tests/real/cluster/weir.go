@@ -49,6 +49,8 @@ type serveConfig struct {
 	certificate string
 	// arguments are extra flags.
 	arguments []string
+	binary    string // "" for WeirBinary
+	unaudited bool
 }
 
 // minimalTopology is the topology of an additional weir: the fewest processes with both roles and more than one
@@ -164,10 +166,11 @@ func (c *Cluster) startServe(ctx context.Context, s serveConfig) (*Weir, error) 
 		}
 	}
 	written := c.file(s.name + "-clients.kubeconfig")
-	args := []string{
-		"serve", "--kubeconfig", kubeconfig,
-		"--write-kubeconfig", written,
-		"--audit-log-path", c.file(s.name + "-weir.audit"),
+	args := []string{"serve", "--kubeconfig", kubeconfig, "--write-kubeconfig", written}
+	var audit string
+	if !s.unaudited {
+		audit = c.file(s.name + "-weir.audit")
+		args = append(args, "--audit-log-path", audit)
 	}
 	if s.certificate == "" {
 		args = append(args, "--listen", "127.0.0.1:0")
@@ -188,11 +191,11 @@ func (c *Cluster) startServe(ctx context.Context, s serveConfig) (*Weir, error) 
 	args = append(args, c.options.Arguments...)
 	args = append(args, s.arguments...)
 	reader, writer := io.Pipe()
-	process, err := start(command{name: s.name, binary: WeirBinary(), dir: c.Dir, stdout: writer, args: args})
+	process, err := start(command{name: s.name, binary: cmp.Or(s.binary, WeirBinary()), dir: c.Dir, stdout: writer, args: args})
 	if err != nil {
 		return nil, err
 	}
-	w := &Weir{process: process, admin: s.admin, Audit: c.file(s.name + "-weir.audit")}
+	w := &Weir{process: process, admin: s.admin, Audit: audit}
 	if err := awaitLine(ctx, process, reader); err != nil {
 		process.Kill()
 		return nil, fmt.Errorf("%s: %w\n%s", s.name, err, process.Tail())

@@ -1,0 +1,264 @@
+// The list rows of the cpu subcommand.
+
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/cluster"
+)
+
+// ingestPause lets a write reach every process, so that its cost falls outside the lists. A shard node reports
+// its frontier after at most 25 ms.
+const ingestPause = 35 * time.Millisecond
+
+// listing is a row of lists. A round is one write, so that no response can be reused, and one list on each side.
+type listing struct {
+	resource string
+	query    string
+	accept   string // "" for JSON
+	paged    bool
+	gzip     bool
+	rounds   int
+	// apiserverEvery is the number of rounds for each list at the apiserver, whose lists take most of the time.
+	apiserverEvery int
+}
+
+// listRun holds the connections and buffers of a row of lists.
+type listRun struct {
+	listing
+	*rowRun
+	clients map[*tally]*client.Client
+	sockets map[*tally]net.Conn
+	// body is the last response as it was sent, with all its pages.
+	body     bytes.Buffer
+	pageEnds []int
+	scratch  bytes.Buffer
+	// loadedBytes and loadedChecksum describe the response that the floors hold.
+	loadedBytes    int
+	loadedChecksum uint32
+}
+
+func (l listing) measure(ctx context.Context, r *rowRun) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	l.accept = cmp.Or(l.accept, "application/json")
+	r.awaitMirrors(ctx, l.resource, l.accept)
+	run := &listRun{listing: l, rowRun: r, clients: map[*tally]*client.Client{}, sockets: map[*tally]net.Conn{}}
+	for _, t := range r.live() {
+		if t.floor == nil {
+			c := newClient(t.endpoint, cluster.AdminToken).WithAccept(l.accept)
+			defer c.Close()
+			run.clients[t] = c
+			_, err := get(ctx, c, "/api/v1/"+l.resource+"?resourceVersion=1&resourceVersionMatch=NotOlderThan&limit=1", nil)
+			t.fail(err)
+		} else if sockets, err := t.floor.connect(ctx, 1); err != nil {
+			t.fail(err)
+		} else {
+			run.sockets[t] = sockets[0]
+		}
+	}
+	if err := run.round(ctx, 0, false); err != nil {
+		return err
+	}
+	return r.afterWarmUp(ctx, l.rounds, func(rounds int) error {
+		for n := range rounds {
+			if err := run.round(ctx, n, n%l.apiserverEvery == 0); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// round lists at the apiserver, then at the weirs in a rotating order, and then at the floors. The items of
+// every server's list must equal those of the first.
+func (l *listRun) round(ctx context.Context, number int, withAPIServer bool) error {
+	version, err := l.write(ctx, l.resource, 0)
+	if err = cmp.Or(err, sleep(ctx, ingestPause)); err != nil {
+		return err
+	}
+	servers := slices.DeleteFunc(l.live(), func(t *tally) bool { return t.weir == nil })
+	if len(servers) > 0 {
+		servers = slices.Concat(servers[number%len(servers):], servers[:number%len(servers)])
+	}
+	if apiserver := l.tally(apiserverSide); withAPIServer && apiserver.void == nil {
+		servers = slices.Insert(servers, 0, apiserver)
+	}
+	var first *tally
+	var want uint32
+	var hasBody bool
+	for _, t := range servers {
+		got, err := l.meterList(ctx, t, version)
+		if err == nil && first == nil {
+			first, want = t, got
+		} else if err == nil && got != want {
+			err = fmt.Errorf("the items differ from those of the side %q", first.name)
+		}
+		t.fail(err)
+		hasBody = err == nil
+	}
+	if hasBody {
+		l.floorTurns()
+	}
+	return ctx.Err()
+}
+
+// meterList lists at a server, and returns a checksum of the items.
+func (l *listRun) meterList(ctx context.Context, t *tally, version string) (uint32, error) {
+	settle([]*tally{t}, settleLimit)
+	if err := meterSides([]*tally{t}, whileServing, func() error { return l.fetch(ctx, t, version) }); err != nil {
+		return 0, err
+	}
+	t.responses++
+	l.bytesEach = l.body.Len()
+	return l.checksum()
+}
+
+// floorTurns has the floors send the previous round's response, and then gives them this round's. Their bytes are
+// thus no more likely to be in a CPU cache than a server's.
+func (l *listRun) floorTurns() {
+	floors := slices.DeleteFunc(l.live(), func(t *tally) bool { return t.floor == nil })
+	load := func() {
+		l.loadedBytes, l.loadedChecksum = l.body.Len(), crc32.ChecksumIEEE(l.body.Bytes())
+		for _, t := range floors {
+			t.fail(t.floor.load(l.body.Bytes()))
+		}
+	}
+	if l.loadedBytes == 0 {
+		load()
+	}
+	for _, t := range floors {
+		t.fail(l.meterFloor(t))
+	}
+	load()
+}
+
+func (l *listRun) meterFloor(t *tally) error {
+	l.scratch.Reset()
+	l.scratch.Grow(l.loadedBytes)
+	received := l.scratch.AvailableBuffer()[:l.loadedBytes]
+	settle([]*tally{t}, settleLimit)
+	err := meterSides([]*tally{t}, whileServing, func() error {
+		if err := t.floor.send(0, 1); err != nil {
+			return err
+		}
+		_, err := io.ReadFull(l.sockets[t], received)
+		return err
+	})
+	if err == nil && crc32.ChecksumIEEE(received) != l.loadedChecksum {
+		err = errors.New("the received bytes differ from the sent ones")
+	}
+	t.responses++
+	return err
+}
+
+var continueField = regexp.MustCompile(`"continue":"([^"]+)"`)
+
+// fetch reads a list that is not older than version into body.
+func (l *listRun) fetch(ctx context.Context, t *tally, version string) error {
+	l.body.Reset()
+	l.pageEnds = l.pageEnds[:0]
+	for position := "resourceVersionMatch=NotOlderThan&resourceVersion=" + version; ; {
+		start := l.body.Len()
+		if err := l.fetchPage(ctx, t, position); err != nil || !l.paged {
+			return err
+		}
+		head, _, _ := bytes.Cut(l.body.Bytes()[start:], itemsField)
+		token := continueField.FindSubmatch(head)
+		if token == nil {
+			return nil
+		}
+		position = "continue=" + url.QueryEscape(string(token[1]))
+	}
+}
+
+func (l *listRun) fetchPage(ctx context.Context, t *tally, position string) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	path, header := "/api/v1/"+l.resource+"?"+position, http.Header{}
+	if l.query != "" {
+		path += "&" + l.query
+	}
+	if l.paged {
+		path += fmt.Sprint("&limit=", pageSize)
+	}
+	if l.gzip {
+		header.Set("Accept-Encoding", "gzip")
+	}
+	response, err := open(ctx, l.clients[t], path, header)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	_, err = l.body.ReadFrom(response.Body)
+	l.pageEnds = append(l.pageEnds, l.body.Len())
+	return cmp.Or(err, t.checkSource(response.Header))
+}
+
+// checksum covers the items of all pages of body. The lists' own metadata may differ between servers.
+func (l *listRun) checksum() (total uint32, err error) {
+	start := 0
+	for _, end := range l.pageEnds {
+		page := l.body.Bytes()[start:end]
+		if l.gzip {
+			if page, err = gunzip(&l.scratch, page); err != nil {
+				return 0, err
+			}
+		}
+		items, err := listItems(page, l.accept)
+		if err != nil {
+			return 0, err
+		}
+		total, start = crc32.Update(total, crc32.IEEETable, items), end
+	}
+	return total, nil
+}
+
+func gunzip(into *bytes.Buffer, compressed []byte) ([]byte, error) {
+	reader, err := gzip.NewReader(bytes.NewReader(compressed))
+	if err != nil {
+		return nil, err
+	}
+	into.Reset()
+	_, err = into.ReadFrom(reader)
+	return into.Bytes(), err
+}
+
+var itemsField = []byte(`"items":[{`)
+
+// listItems returns the bytes of a list of a built-in resource that follow its metadata. An empty list is an error.
+func listItems(page []byte, accept string) (items []byte, err error) {
+	if strings.HasPrefix(accept, client.Protobuf) {
+		envelope, err := client.OpenEnvelope(page)
+		if err != nil {
+			return nil, err
+		}
+		if _, _, metadata := protowire.ConsumeField(envelope.Raw); metadata > 0 {
+			items = envelope.Raw[metadata:]
+		}
+	} else {
+		_, items, _ = bytes.Cut(page, itemsField)
+	}
+	if len(items) == 0 {
+		return nil, fmt.Errorf("the list has no items: %q", client.Excerpt(page))
+	}
+	return items, nil
+}

@@ -1,0 +1,116 @@
+// Flat CPU profiles of the sides of a row, from perf.
+
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"weir.dev/tests/real/cluster"
+)
+
+const profileEntries = 30
+
+func prepareProfiles(dir string) error {
+	if _, err := exec.LookPath("perf"); err != nil {
+		return fmt.Errorf("VERSUS_PROFILES needs perf: %w", err)
+	}
+	return os.MkdirAll(dir, 0o755)
+}
+
+// profile runs load under perf without the apiserver's side, and leaves the row's figures as they were.
+func (r *rowRun) profile(ctx context.Context, load func() error) error {
+	var pids []string
+	for _, t := range r.live() {
+		measured := *t
+		defer func() { *t = measured }()
+		t.served = nil
+		if t.name == apiserverSide {
+			t.void = errors.New("not profiled")
+			continue
+		}
+		for _, pid := range t.pids {
+			pids = append(pids, strconv.Itoa(pid))
+		}
+	}
+	data := filepath.Join(r.bed.Dir, "perf.data")
+	defer os.Remove(data)
+	// perf starts the shell once it has attached to all threads.
+	record := exec.Command("perf", "record", "--event", "cpu-clock", "--freq", "3999", "--clockid", "CLOCK_REALTIME",
+		"--no-buildid", "--no-buildid-cache", "--no-bpf-event", "--pid", strings.Join(pids, ","), "--output", data,
+		"--", "sh", "-c", fmt.Sprint("echo attached; exec sleep ", rowTimeout.Seconds()))
+	perf, err := cluster.StartProcess("perf-"+fileName(r.title), r.bed.Dir, record)
+	if err != nil {
+		return err
+	}
+	if _, err = perf.AwaitOutput(ctx, `(?m)^attached$`); err == nil {
+		err = load()
+	}
+	perf.Shutdown(10 * time.Second)
+	if err != nil {
+		return err
+	}
+	script, err := exec.Command("perf", "script", "--input", data, "--fields", "pid,time,ip,sym").Output()
+	if err != nil {
+		return fmt.Errorf("perf script: %w\n%s", err, perf.Tail())
+	}
+	return os.WriteFile(filepath.Join(r.bed.profiles, fileName(r.title)+".txt"), []byte(r.topEntries(string(script))), 0o644)
+}
+
+// topEntries formats each side's most frequent symbols.
+func (r *rowRun) topEntries(script string) string {
+	var text strings.Builder
+	for _, t := range r.live() {
+		counts := t.countSamples(script)
+		symbols := slices.SortedFunc(maps.Keys(counts), func(a, b string) int { return cmp.Or(counts[b]-counts[a], cmp.Compare(a, b)) })
+		fmt.Fprintf(&text, "%s, %s: %d samples\n", r.title, t.name, sum(counts))
+		for _, symbol := range symbols[:min(len(symbols), profileEntries)] {
+			fmt.Fprintf(&text, "%6.1f %%  %s\n", 100*float64(counts[symbol])/float64(sum(counts)), symbol)
+		}
+		fmt.Fprintln(&text)
+	}
+	return text.String()
+}
+
+// countSamples counts, by symbol, the side's samples from the intervals in which it served. A line of script has
+// a process, a time, an address and a symbol.
+func (t *tally) countSamples(script string) map[string]int {
+	counts := map[string]int{}
+	for line := range strings.Lines(script) {
+		fields := strings.Fields(line)
+		if len(fields) < 4 {
+			continue
+		}
+		pid, errPID := strconv.Atoi(fields[0])
+		unix, errTime := strconv.ParseFloat(strings.TrimSuffix(fields[1], ":"), 64)
+		at := time.UnixMicro(int64(unix * 1e6))
+		contains := func(i cpuInterval) bool { return at.After(i.start) && at.Before(i.end) }
+		if errPID != nil || errTime != nil || !slices.Contains(t.pids, pid) || !slices.ContainsFunc(t.served, contains) {
+			continue
+		}
+		symbol := strings.Join(fields[3:], " ")
+		if len(fields[2]) == 16 && strings.HasPrefix(fields[2], "ffff") {
+			symbol = "[kernel] " + symbol
+		}
+		counts[symbol]++
+	}
+	return counts
+}
+
+var notAlphanumeric = regexp.MustCompile(`[^a-z0-9]+`)
+
+// fileName turns a title into a name for a file.
+func fileName(title string) string {
+	return notAlphanumeric.ReplaceAllString(strings.ToLower(title), "-")
+}
