@@ -21,7 +21,6 @@ mod rig;
 mod roles;
 mod shards;
 mod throughput;
-mod wire;
 mod workers;
 
 use std::ffi::OsString;
@@ -44,12 +43,11 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 pub static MALLOC_CONF: &[u8] = b"background_thread:true,dirty_decay_ms:1000,muzzy_decay_ms:0\0";
 
 /// The measurements, in the order in which they run.
-const ALL: [&str; 16] = [
+const ALL: [&str; 15] = [
     "decisions",
     "memory",
     "fan-in",
     "fan-in-http1",
-    "wire",
     "matching",
     "slow-readers",
     "shards",
@@ -101,7 +99,6 @@ fn run_one(name: &str, rest: &[String]) -> Result<bool> {
             "memory-fresh" => memory::fresh().await,
             "fan-in" => fan_in::measure(Protocol::Http2).await,
             "fan-in-http1" => fan_in::measure(Protocol::Http1).await,
-            "wire" => wire::measure(),
             "matching" => matching::measure().await,
             "slow-readers" => readers::measure().await,
             "shards" => shards::measure().await,
