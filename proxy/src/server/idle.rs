@@ -6,10 +6,11 @@
 //! hyper's header timeout is not used because it includes the time between requests, and clients keep idle
 //! connections for longer than headers may take.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::AsyncRead;
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::io::InspectReader;
 
@@ -36,9 +37,9 @@ pub(super) enum Timeout {
 
 /// Tracks a connection's in-flight requests and pending headers. Clones share the state.
 #[derive(Clone, Debug)]
-pub(super) struct ConnectionActivity(watch::Sender<ActivityState>);
+pub(super) struct ConnectionActivity(Arc<Mutex<ActivityState>>);
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct ActivityState {
     requests: usize,
     /// When the last request ended.
@@ -55,39 +56,38 @@ impl ConnectionActivity {
     /// Creates the state of a new connection, which starts the header timeout.
     pub(super) fn new() -> Self {
         let now = Instant::now();
-        Self(watch::Sender::new(ActivityState { requests: 0, idle_since: now, header: Some(now) }))
+        Self(Arc::new(Mutex::new(ActivityState { requests: 0, idle_since: now, header: Some(now) })))
     }
 
     /// Records the start of a request.
     pub(super) fn begin(&self) -> InFlightGuard {
-        self.0.send_if_modified(|state| {
-            (state.requests, state.header) = (state.requests + 1, None);
-            state.requests == 1
-        });
+        let mut state = self.0.lock();
+        state.requests += 1;
+        state.header = None;
         InFlightGuard(self.clone())
     }
 
     /// Waits until the header or idle timeout expires.
+    ///
+    /// Requests do not wake this future, because a task that wakes itself makes tokio wake another thread. No
+    /// sleep is longer than the shorter timeout, so one that starts meanwhile is still found in time.
     pub(super) async fn expired(&self, timeouts: Timeouts) -> Timeout {
-        let mut updates = self.0.subscribe();
         loop {
-            let state = *updates.borrow_and_update();
-            let (at, expired) = match state.header {
-                Some(header) => (header + timeouts.header, Timeout::Header),
-                None => (state.idle_since + timeouts.idle, Timeout::Idle),
+            let now = Instant::now();
+            let next_check = now + timeouts.header.min(timeouts.idle);
+            let running = self.0.lock().running_timeout(timeouts);
+            let wake = match running {
+                Some((deadline, timeout)) if deadline <= now => return timeout,
+                Some((deadline, _)) => deadline.min(next_check),
+                None => next_check,
             };
-            tokio::select! {
-                biased;
-                // Cannot fail: `self` owns the sender.
-                _ = updates.changed() => {}
-                () = async { sleep_until(at).await }, if state.requests == 0 => return expired,
-            }
+            sleep_until(wake).await;
         }
     }
 
     /// The number of requests in flight.
     pub(super) fn requests(&self) -> usize {
-        self.0.borrow().requests
+        self.0.lock().requests
     }
 
     /// Wraps a stream so that the first byte of a request starts the header timeout.
@@ -104,29 +104,39 @@ impl ConnectionActivity {
     }
 
     fn start_header_timeout(&self) {
-        self.0.send_if_modified(|state| {
-            let is_first_byte = state.requests == 0 && state.header.is_none();
-            if is_first_byte {
-                state.header = Some(Instant::now());
-            }
-            is_first_byte
-        });
+        let mut state = self.0.lock();
+        if state.requests == 0 && state.header.is_none() {
+            state.header = Some(Instant::now());
+        }
+    }
+}
+
+impl ActivityState {
+    /// The timeout that is running, with its deadline. `None` while a request is in flight.
+    fn running_timeout(&self, timeouts: Timeouts) -> Option<(Instant, Timeout)> {
+        (self.requests == 0).then(|| match self.header {
+            Some(started) => (started + timeouts.header, Timeout::Header),
+            None => (self.idle_since + timeouts.idle, Timeout::Idle),
+        })
     }
 }
 
 impl Drop for InFlightGuard {
     fn drop(&mut self) {
-        self.0.0.send_if_modified(|state| {
-            (state.requests, state.idle_since) = (state.requests - 1, Instant::now());
-            state.requests == 0
-        });
+        let mut state = self.0.0.lock();
+        state.requests -= 1;
+        state.idle_since = Instant::now();
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::future::poll_fn;
+    use std::pin::pin;
+
     use tokio::io::AsyncReadExt;
-    use tokio::time::{advance, timeout};
+    use tokio::task::JoinSet;
+    use tokio::time::{advance, sleep, timeout};
 
     use super::*;
 
@@ -150,6 +160,56 @@ mod tests {
         let started = Instant::now();
         assert_eq!(activity.expired(TIMEOUTS).await, Timeout::Idle);
         assert_eq!(started.elapsed(), TIMEOUTS.idle, "measured from the end of the last request");
+    }
+
+    /// Waits for a timeout while `client` runs in another task. Returns it with the time and the number of polls.
+    async fn expire_during(
+        activity: &ConnectionActivity,
+        client: impl Future<Output = ()> + Send + 'static,
+    ) -> (Timeout, Duration, usize) {
+        let started = Instant::now();
+        let mut tasks = JoinSet::new();
+        tasks.spawn(client);
+        let mut expiry = pin!(activity.expired(TIMEOUTS));
+        let mut polls = 0;
+        let timeout = poll_fn(|context| {
+            polls += 1;
+            expiry.as_mut().poll(context)
+        })
+        .await;
+        (timeout, started.elapsed(), polls)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_do_not_wake_the_connection_and_it_still_becomes_idle_on_time() {
+        let activity = ConnectionActivity::new();
+        let requests = activity.clone();
+        let pause = Duration::from_millis(7);
+        let client = async move {
+            for _ in 0..500 {
+                sleep(pause).await;
+                let _request = requests.begin();
+                sleep(pause).await;
+            }
+        };
+        let (timeout, elapsed, polls) = expire_during(&activity, client).await;
+        assert_eq!((timeout, elapsed), (Timeout::Idle, 1_000 * pause + TIMEOUTS.idle));
+        assert!(polls < 20, "{polls}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_header_timeout_that_starts_during_the_idle_wait_expires_on_time() {
+        for first_byte in [1, 9_999, 10_001, 99_000].map(Duration::from_millis) {
+            let activity = ConnectionActivity::new();
+            drop(activity.begin());
+            let reader = activity.clone();
+            let client = async move {
+                sleep(first_byte).await;
+                reader.start_header_timeout();
+            };
+            let (timeout, elapsed, _) = expire_during(&activity, client).await;
+            assert_eq!((timeout, elapsed), (Timeout::Header, first_byte + TIMEOUTS.header));
+        }
     }
 
     #[tokio::test(start_paused = true)]
