@@ -98,6 +98,8 @@ impl<C: Future<Output = hyper::Result<()>> + Unpin, S> Http2Connection<C, S> {
                 idle_parts = 0;
             }
             if idle_parts == PARTS {
+                // An event starts in a stream. Polling the connection first would poll it twice.
+                self.next = Part::Streams;
                 return Poll::Pending;
             }
             ready!(coop::poll_proceed(context)).made_progress();

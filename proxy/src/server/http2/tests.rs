@@ -14,6 +14,7 @@ use hyper::client::conn::http2::{SendRequest, handshake};
 use hyper::server::conn::http2::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, ReadBuf};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
@@ -35,6 +36,22 @@ struct Fixture {
     /// Each change sends an event on every `/watch` stream.
     events: watch::Sender<()>,
     writes: Arc<AtomicUsize>,
+    /// The number of times that the server has polled its socket for input.
+    reads: Arc<AtomicUsize>,
+}
+
+/// A reader that counts its polls.
+struct CountedReads<R>(R, Arc<AtomicUsize>);
+
+impl<R: AsyncRead + Unpin> AsyncRead for CountedReads<R> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<std::io::Result<()>> {
+        self.1.fetch_add(1, Ordering::Relaxed);
+        Pin::new(&mut self.0).poll_read(context, buffer)
+    }
 }
 
 impl Fixture {
@@ -43,6 +60,9 @@ impl Fixture {
         let (events, writes) = (watch::Sender::new(()), Arc::new(AtomicUsize::new(0)));
         let (source, counted) = (events.clone(), writes.clone());
         let count = move |_: &[u8]| _ = counted.fetch_add(1, Ordering::Relaxed);
+        let reads = Arc::new(AtomicUsize::new(0));
+        let (input, output) = tokio::io::split(server);
+        let server = tokio::io::join(CountedReads(input, reads.clone()), output);
         let buffer = WriteBuffer::new(InspectWriter::new(server, count), LargeFrames::InStream);
         let service = service_fn(move |request: Request<Incoming>| {
             let frames =
@@ -57,7 +77,7 @@ impl Fixture {
         let executor = TaskExecutor::new(lifecycle.clone(), "client");
         let (sender, connection) = handshake(executor, TokioIo::new(client)).await.unwrap();
         lifecycle.spawn("client", connection.map(drop));
-        Self { sender, server, events, writes }
+        Self { sender, server, events, writes, reads }
     }
 
     async fn open(&self, path: &str) -> Incoming {
@@ -113,6 +133,19 @@ async fn an_event_for_many_watches_is_one_write_without_delay() {
     let (before, started) = (fixture.writes.load(Ordering::Relaxed), tokio::time::Instant::now());
     fixture.deliver(&mut watches).await;
     assert_eq!((fixture.writes.load(Ordering::Relaxed) - before, started.elapsed()), (1, Duration::ZERO));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_event_polls_the_connection_once() {
+    let fixture = Fixture::new().await;
+    let mut watches = [fixture.open("/watch").await];
+    // The paused clock advances only once the exchange of settings is over.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let before = fixture.reads.load(Ordering::Relaxed);
+    for _ in 0..10 {
+        fixture.deliver(&mut watches).await;
+    }
+    assert_eq!(fixture.reads.load(Ordering::Relaxed) - before, 10);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
