@@ -14,10 +14,12 @@ mod write_buffer;
 mod write_timeout;
 
 use std::convert::Infallible;
-use std::future::pending;
+use std::future::poll_fn;
 use std::net::IpAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -30,7 +32,6 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use prometheus_client::registry::Registry;
 use tokio::net::TcpStream;
-use tokio_util::sync::CancellationToken;
 use tracing::debug;
 use weir_daemon::Lifecycle;
 use weir_daemon::clients::{ClientPort, ClientTls, PresentedChain};
@@ -222,9 +223,7 @@ impl Server {
         builder.max_headers(MAX_HEADERS).keep_alive(!self.drain().has_begun());
         let connection = builder.serve_connection(TokioIo::new(stream), service).with_upgrades();
         let connection = pin!(connection);
-        Ok(self
-            .drive(connection, &write_timeout, pending(), UpgradeableConnection::graceful_shutdown)
-            .await?)
+        Ok(self.drive(connection, &write_timeout, None, UpgradeableConnection::graceful_shutdown).await?)
     }
 
     async fn http2(
@@ -233,11 +232,11 @@ impl Server {
         context: ConnectionContext,
     ) -> Result<(), BoxError> {
         let write_timeout = WriteTimeout::new(ConnectionActivity::new(), self.metrics.write_timeouts.clone());
-        let goaway = CancellationToken::new();
+        let goaway = Arc::new(AtomicBool::new(false));
         let (responses, send_goaway) = (write_timeout.clone(), goaway.clone());
         let service = service_fn(move |request: Request<Incoming>| {
             if should_send_goaway(self.goaway_chance) {
-                send_goaway.cancel();
+                send_goaway.store(true, Ordering::Relaxed);
             }
             // hyper omits the body of a HEAD response only in HTTP/1.1.
             let is_head = request.method() == Method::HEAD;
@@ -258,7 +257,7 @@ impl Server {
             .keep_alive_timeout(PING_TIMEOUT);
         let connection = builder.serve_connection(TokioIo::new(buffer.clone()), service);
         let connection = pin!(streams.drive(connection, buffer));
-        self.drive(connection, &write_timeout, goaway.cancelled(), |both| {
+        self.drive(connection, &write_timeout, Some(&*goaway), |both| {
             both.get_mut().connection().graceful_shutdown();
         })
         .await
@@ -266,14 +265,21 @@ impl Server {
 
     /// Drives a connection to its end. The idle timeout, `goaway` and a drain call `shut_down`, after which
     /// in-flight responses continue as long as the client reads them.
+    ///
+    /// Every event of a watch polls all branches, so none of them takes a lock while it waits.
     async fn drive<C: Future<Output = Result<(), E>>, E>(
         &self,
         mut connection: Pin<&mut C>,
         write_timeout: &WriteTimeout,
-        goaway: impl Future<Output = ()>,
+        goaway: Option<&AtomicBool>,
         shut_down: fn(Pin<&mut C>),
     ) -> Result<(), E> {
         let activity = write_timeout.activity();
+        // The flag needs no waker: it is set while the connection is polled, and read directly afterwards.
+        let goaway = poll_fn(|_| match goaway {
+            Some(flag) if flag.load(Ordering::Relaxed) => Poll::Ready(()),
+            Some(_) | None => Poll::Pending,
+        });
         tokio::select! {
             // A request that has arrived wins over the idle and header timeouts. The write timeout goes first
             // because a busy connection leaves no budget for timers polled after it.
@@ -350,9 +356,29 @@ fn should_send_goaway(chance: f64) -> bool {
 
 /// Resolves when a connection that is accepted now must close for a drain.
 async fn drain_signal(drain: &Drain) {
-    if drain.has_begun() {
+    let mut deadline = drain.deadline();
+    if deadline.instant().is_some() {
         drain.closed().await;
     } else {
-        drain.begun().await;
+        // A busy connection leaves no budget, and must still get its GOAWAY.
+        tokio::task::coop::unconstrained(poll_fn(|context| deadline.poll_changed(context))).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_drain_reaches_a_busy_connection_at_once_and_a_new_one_later() {
+        let drain = Drain::new();
+        let mut open = pin!(drain_signal(&drain));
+        assert_eq!(open.as_mut().now_or_never(), None);
+        drain.begin(Duration::from_secs(30));
+        let mut new = pin!(drain_signal(&drain));
+        assert_eq!(new.as_mut().now_or_never(), None);
+        while tokio::task::coop::consume_budget().now_or_never().is_some() {}
+        assert_eq!(open.now_or_never(), Some(()));
+        tokio::time::timeout(Duration::from_secs(4), new).await.expect("the listener has closed");
     }
 }
