@@ -2,6 +2,7 @@
 
 pub(crate) mod accounting;
 pub(crate) mod background;
+mod clock;
 pub(crate) mod coop;
 pub(crate) mod scheduler;
 pub(crate) mod spawned;

@@ -8,7 +8,6 @@ use std::future::poll_fn;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -17,13 +16,12 @@ use http::request::Parts;
 use lru::LruCache;
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
-use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::Handle;
 use weir_upstream::ClientIdentity;
 
 use super::background::{self, Background};
 use super::scheduler::{ActiveClients, ClientScheduler, Ticket};
-use super::spawned;
+use super::{clock, spawned};
 use crate::flow_control::config::{ClientLimits, MAX_CLIENTS};
 
 /// The schedulers of all recently active clients, and the threads for the heavy ones.
@@ -217,9 +215,7 @@ impl<T> ChargedFuture<'_, T> {
             return Poll::Ready(None);
         }
         let _slice = if self.needs_slices { ready!(scheduler.poll_slice(ticket, context)) } else { None };
-        let before = thread_cpu_time();
-        let polled = self.future.poll_unpin(context);
-        let cpu_time = thread_cpu_time().saturating_sub(before);
+        let (polled, cpu_time) = clock::measure(|| self.future.poll_unpin(context));
         scheduler.spend(cpu_time);
         if weight == ClientWeight::Heavy {
             // Yield while holding the time slice, or the core would go to the same client's next connection.
@@ -227,11 +223,6 @@ impl<T> ChargedFuture<'_, T> {
         }
         polled.map(Some)
     }
-}
-
-/// This thread's CPU time. By wall-clock time, every client of a busy machine would be heavy.
-fn thread_cpu_time() -> Duration {
-    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 
 #[cfg(test)]

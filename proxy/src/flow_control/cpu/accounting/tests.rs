@@ -1,6 +1,7 @@
 //! Tests of how the connections of several clients are scheduled.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use http::header::AUTHORIZATION;
