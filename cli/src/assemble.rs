@@ -16,7 +16,8 @@ use weir_proxy::audited::AuditPolicy;
 use weir_proxy::auth::{Authorizer, PodReader, RbacReader, RecheckLimits, Rechecks};
 use weir_proxy::drain::Drain;
 use weir_proxy::handler::Proxy;
-use weir_proxy::metrics::MirrorMetrics;
+use weir_proxy::metrics::{MirrorMetrics, ReplicaMetrics};
+use weir_proxy::mirror::local_replicas::LocalReplicaOptions;
 use weir_proxy::mirror::registry::{Backing, Mirrors};
 use weir_proxy::observe::{AccessLog, Observer, RequestSink};
 use weir_proxy::passthrough::Passthrough;
@@ -39,6 +40,7 @@ pub(crate) async fn serve_clients(
     listen: &ListenArguments,
     upstream: Upstream,
     backing: Backing,
+    replicas: Option<LocalReplicaOptions>,
 ) -> Result<SocketAddr, CliError> {
     let lifecycle = &process.lifecycle;
     let audit_sinks = open_audit_sinks(process, listen).await?;
@@ -48,7 +50,7 @@ pub(crate) async fn serve_clients(
     let mut resolver = Resolver::new(&upstream);
     let mirrored = resolver.mirrored(&listen.common.mirror).await?;
     let policy = mirrored.policy();
-    let mirrors = new_mirrors(process, listen, &upstream, policy.clone(), backing);
+    let mirrors = new_mirrors(process, listen, &upstream, policy.clone(), backing, replicas);
     let limiter = listen.limits.client_limiter(memory::effective_limit(listen.common.memory_limit));
     process.metrics.with_registry(|registry| {
         limiter.register(registry);
@@ -91,20 +93,29 @@ pub(crate) async fn serve_clients(
     Ok(address)
 }
 
-/// Creates the registry of mirrors, and registers its metrics.
+/// Creates the registry of mirrors, registers its metrics, and spawns the task that chooses local replicas.
 fn new_mirrors(
     process: &Process,
     listen: &ListenArguments,
     upstream: &Upstream,
     policy: MirrorPolicy,
     backing: Backing,
+    replicas: Option<LocalReplicaOptions>,
 ) -> Arc<Mirrors> {
     let mirrors = Mirrors::with_backing(upstream.clone(), process.lifecycle.clone(), policy, backing.clone());
     let mut mirrors = mirrors.with_idle_timeout(listen.common.idle);
     if let Some(timeout) = listen.proof_limit {
         mirrors = mirrors.with_proof_timeout(timeout);
     }
+    if let Some(replicas) = replicas {
+        mirrors = mirrors.with_local_replicas(replicas);
+    }
     let mirrors = Arc::new(mirrors);
+    if let Backing::Nodes(_) = backing {
+        let metrics = Box::new(ReplicaMetrics(mirrors.clone()));
+        process.metrics.with_registry(|registry| registry.register_collector(metrics));
+        process.lifecycle.spawn_until_shutdown("local replicas", mirrors.clone().run_local_replicas());
+    }
     if let Some(monitor) = &process.monitor {
         monitor.attach_mirrors(MirrorOwner::Proxy(mirrors.clone(), backing), upstream.clone());
     }

@@ -140,6 +140,7 @@ impl Monitor {
         };
         if let Some((owner, _)) = self.mirrors.get() {
             report.mirrors = owner.mirrors();
+            report.local_replicas = owner.local_replicas();
             report.shards = owner.shards();
             report.unreachable_nodes = owner.unreachable_nodes();
         }

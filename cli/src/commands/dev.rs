@@ -138,7 +138,7 @@ pub(crate) async fn dev(mut arguments: DevArguments) -> Result<(), CliError> {
             let listen =
                 ListenArguments { write_kubeconfig: Some(client_kubeconfig.clone()), ..arguments.listen };
             let backing = assemble::local_backing(arguments.shards, arguments.feeds.tick);
-            let serve = assemble::serve_clients(&process, &listen, upstream, backing);
+            let serve = assemble::serve_clients(&process, &listen, upstream, backing, None);
             process.start(serve).await?.unwrap_or(listen.listen)
         }
         (Backend::Real, None) => {

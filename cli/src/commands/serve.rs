@@ -42,7 +42,7 @@ pub(crate) async fn serve(arguments: ServeArguments) -> Result<(), CliError> {
     let upstream = upstream.load(&process.lifecycle).await?;
     let backing = assemble::local_backing(shards, feeds.tick);
     if let Some(address) =
-        process.start(assemble::serve_clients(&process, &listen, upstream, backing)).await?
+        process.start(assemble::serve_clients(&process, &listen, upstream, backing, None)).await?
     {
         print_ready(address);
     }

@@ -86,7 +86,15 @@ fn mirrors(report: &StatusReport) -> Vec<String> {
             mirror.resource, mirror.version, mirror.encoding, mirror.state
         )
     });
-    table("RESOURCE\tVERSION\tENCODING\tSTATE\tOBJECTS\tSIZE\tCONTACT", rows)
+    let mut lines = table("RESOURCE\tVERSION\tENCODING\tSTATE\tOBJECTS\tSIZE\tCONTACT", rows);
+    let replicas = report.local_replicas.iter().map(|replica| {
+        format!("{} {} {} ({})", replica.resource, replica.version, replica.encoding, bytes(replica.bytes))
+    });
+    let replicas: Vec<_> = replicas.collect();
+    if !replicas.is_empty() {
+        lines.push(format!("Local replicas: {}", replicas.join(", ")));
+    }
+    lines
 }
 
 fn shards(report: &StatusReport) -> Vec<String> {
@@ -173,6 +181,7 @@ mod tests {
             "mirrors": [
                 {"resource": "pods", "version": "v1", "encoding": "json", "state": "stale", "secondsSinceContact": 14.0},
             ],
+            "localReplicas": [{"resource": "pods", "version": "v1", "encoding": "json", "bytes": 900}],
             "shards": [
                 {"index": 0, "count": 2, "state": "available", "nodes": ["a:1", "b:1"]},
                 {"index": 1, "count": 2, "state": "unavailable", "nodes": []},
@@ -197,6 +206,7 @@ Requests
 Mirrors
   RESOURCE  VERSION  ENCODING  STATE  OBJECTS  SIZE  CONTACT
   pods      v1       json      stale  -        -     14.0s ago
+  Local replicas: pods v1 json (900 B)
 
 Shards
   SHARD  STATE        OBJECTS  SIZE  NODES

@@ -9,7 +9,7 @@ use weir_proxy::peers::Peers;
 use weir_shard_node::host::Host;
 use weir_shard_node::memory::MemoryHolder;
 
-use crate::report::status::{Mirror, Shard};
+use crate::report::status::{LocalReplica, Mirror, Shard};
 use crate::report::text::Text;
 
 /// The owner of a process's mirrors.
@@ -36,6 +36,19 @@ impl MirrorOwner {
             seconds_since_contact: mirror.since_contact.map(|time| time.as_millis() as f64 / 1e3),
         });
         mirrors.collect()
+    }
+
+    pub(super) fn local_replicas(&self) -> Vec<LocalReplica> {
+        let Self::Proxy(mirrors, _) = self else { return Vec::new() };
+        let replicas = mirrors.replica_status().into_iter().filter_map(|report| {
+            Some(LocalReplica {
+                resource: report.mirror.resource().into(),
+                version: report.mirror.version().into(),
+                encoding: report.mirror.encoding().into(),
+                bytes: report.local_bytes? as u64,
+            })
+        });
+        replicas.collect()
     }
 
     pub(super) fn shards(&self) -> Vec<Shard> {

@@ -19,6 +19,9 @@ pub(crate) struct StatusReport {
     /// The requests that weir has sent to the apiserver for itself, most frequent first.
     pub(crate) own_requests: Vec<OwnRequests>,
     pub(crate) mirrors: Vec<Mirror>,
+    /// The mirrors of which a proxy holds a replica.
+    #[serde(default)]
+    pub(crate) local_replicas: Vec<LocalReplica>,
     pub(crate) shards: Vec<Shard>,
     /// The shard nodes with which a proxy has no session, and whose shard it therefore does not know.
     pub(crate) unreachable_nodes: Vec<Text>,
@@ -63,6 +66,15 @@ pub(crate) struct Mirror {
     pub(crate) objects: Option<u64>,
     pub(crate) bytes: Option<u64>,
     pub(crate) seconds_since_contact: Option<f64>,
+}
+
+/// A proxy's replica of one mirror.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct LocalReplica {
+    pub(crate) resource: Text,
+    pub(crate) version: Text,
+    pub(crate) encoding: Text,
+    pub(crate) bytes: u64,
 }
 
 /// Shard `index` of `count`, with its part of all mirrors if it is in this process.
