@@ -82,7 +82,7 @@ impl Interest {
     /// The slots that can contain matching objects.
     pub fn slots(&self) -> SlotSet {
         match &self.shard {
-            Some(shard) if shard.field() == ShardField::Uid => {
+            Some(shard) if shard.is_by_own_uid() => {
                 shard.ranges().iter().fold(SlotSet::EMPTY, |slots, range| slots.union(&range.slots()))
             }
             Some(_) | None => SlotSet::ALL,
@@ -173,6 +173,7 @@ impl FieldTerm {
 
 fn shard_contains(shard: &ShardSelector, object: &Object) -> bool {
     shard.matches(match shard.field() {
+        ShardField::Uid if shard.is_by_controller() => object.controller_hash(),
         ShardField::Uid => object.uid_hash(),
         ShardField::Namespace => object.namespace_hash(),
     })

@@ -4,6 +4,7 @@
 //! with them for custom resources. Objects are immutable. Changes for a particular client are applied when
 //! the response is written.
 
+mod controller;
 pub mod list_reader;
 pub(crate) mod message;
 mod schema;
@@ -12,7 +13,7 @@ pub mod watch_line;
 
 use std::borrow::Borrow;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
@@ -36,6 +37,8 @@ pub struct Object {
     rv: ResourceVersion,
     uid_hash: u64,
     namespace_hash: u64,
+    /// Computed on first use, because few mirrors are ever read by controller.
+    controller_hash: OnceLock<u64>,
     uid: Span,
     rv_digits: Span,
     labels: Box<[(Span, Span)]>,
@@ -144,6 +147,7 @@ impl Object {
             rv,
             uid_hash: fnv1a64(scanned.uid.value.as_bytes()),
             namespace_hash: fnv1a64(key.namespace().as_bytes()),
+            controller_hash: OnceLock::new(),
             uid: shift.apply(scanned.uid.span),
             rv_digits: shift.apply(digits.span),
             labels: scanned.labels.iter().map(|(k, v)| (shift.apply(k.span), shift.apply(v.span))).collect(),
@@ -186,6 +190,17 @@ impl Object {
         self.namespace_hash
     }
 
+    /// The hash of the controlling owner's UID, or of the object's own if it has no controller.
+    pub(crate) fn controller_hash(&self) -> u64 {
+        *self.controller_hash.get_or_init(|| {
+            let hash = match self.is_json() {
+                true => controller::in_json(&self.bytes).map(|uid| fnv1a64(uid.as_bytes())),
+                false => controller::in_protobuf(&self.bytes).map(fnv1a64),
+            };
+            hash.unwrap_or(self.uid_hash)
+        })
+    }
+
     /// The slot that the object belongs to.
     pub fn slot(&self) -> Slot {
         Slot::of(self.uid_hash)
@@ -224,6 +239,7 @@ impl Object {
             rv,
             uid_hash: self.uid_hash,
             namespace_hash: self.namespace_hash,
+            controller_hash: self.controller_hash.clone(),
             uid: shifted(&self.uid),
             rv_digits: digits,
             labels: self.labels.iter().map(|(k, v)| (shifted(k), shifted(v))).collect(),

@@ -2,7 +2,8 @@
 //!
 //! The selector is a CEL expression that is parsed but never evaluated, so parentheses and even receivers
 //! around the `shardRange` calls are accepted and ignored. Unlike kube-apiserver, weir accepts bounds with
-//! fewer than 16 digits, which is how the API reference writes them.
+//! fewer than 16 digits, which is how the API reference writes them, and the field
+//! `object.metadata.controllerUID`.
 
 mod cel;
 mod lexer;
@@ -17,11 +18,20 @@ use crate::status::Status;
 
 pub use cel::CelError;
 
+const CONTROLLER_UID: &str = "object.metadata.controllerUID";
+
 /// Hash ranges over one field. An object matches if the field's hash is in any of them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ShardSelector {
-    field: ShardField,
+    key: Key,
     ranges: Vec<HashRange>,
+}
+
+/// A field that a selector can name. [`ShardField`] has only those of kube-apiserver.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Key {
+    Own(ShardField),
+    ControllerUid,
 }
 
 /// The field that is hashed.
@@ -95,8 +105,8 @@ pub enum ShardSelectorError {
     /// A range's start is not less than its end.
     #[error("shard range start {} must be less than end {}", Hex(*.0), Hex(*.1))]
     EmptyRange(u128, u128),
-    /// The ranges use different fields.
-    #[error("all shard ranges must use the same field, got {} and {}", quote(.0.path()), quote(.1.path()))]
+    /// The ranges use different fields. Two equal values mean that field and `object.metadata.controllerUID`.
+    #[error("all shard ranges must use the same field, got {} and {}", quote(.0.path()), quote(other_path(*.0, *.1)))]
     MixedFields(ShardField, ShardField),
 }
 
@@ -113,9 +123,23 @@ impl ShardSelector {
         walk::walk(&parser::parse(text)?)
     }
 
-    /// The field that is hashed.
+    /// The field that is hashed. It is the controlling owner's if [`Self::is_by_controller`].
     pub fn field(&self) -> ShardField {
-        self.field
+        match self.key {
+            Key::Own(field) => field,
+            Key::ControllerUid => ShardField::Uid,
+        }
+    }
+
+    /// Whether the field is `object.metadata.controllerUID`: the UID in the owner reference with
+    /// `controller: true`, or else the object's own. kube-apiserver rejects that field.
+    pub fn is_by_controller(&self) -> bool {
+        self.key == Key::ControllerUid
+    }
+
+    /// Whether the field is `object.metadata.uid`, so that the ranges determine the slots of all matches.
+    pub fn is_by_own_uid(&self) -> bool {
+        self.key == Key::Own(ShardField::Uid)
     }
 
     /// The ranges, in input order. There is at least one, and they may overlap.
@@ -138,7 +162,7 @@ impl fmt::Display for ShardSelector {
             }
             let start = Hex(range.start().into());
             let end = Hex(range.end());
-            write!(f, "shardRange({}, '{start}', '{end}')", self.field.path())?;
+            write!(f, "shardRange({}, '{start}', '{end}')", self.key.path())?;
         }
         Ok(())
     }
@@ -152,6 +176,20 @@ impl ShardField {
             Self::Namespace => "object.metadata.namespace",
         }
     }
+}
+
+impl Key {
+    fn path(self) -> &'static str {
+        match self {
+            Self::Own(field) => field.path(),
+            Self::ControllerUid => CONTROLLER_UID,
+        }
+    }
+}
+
+/// The second path in the message of [`ShardSelectorError::MixedFields`].
+fn other_path(first: ShardField, second: ShardField) -> &'static str {
+    if first == second { CONTROLLER_UID } else { second.path() }
 }
 
 impl fmt::Display for Bound {

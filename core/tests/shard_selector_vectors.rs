@@ -119,3 +119,18 @@ fn invalid_selector_is_bad_request() {
     assert_eq!((status.code, status.reason.as_ref()), (400, "BadRequest"));
     assert!(status.message.starts_with("invalid shard selector: empty shard selector"));
 }
+
+#[test]
+fn controller_uid_is_a_field_of_its_own() {
+    let range = |field| call(field, "0x0000000000000000", "0x8000000000000000");
+    let parsed = ShardSelector::parse(&range("controllerUID")).unwrap();
+    assert!(parsed.is_by_controller() && !parsed.is_by_own_uid());
+    assert_eq!(parsed.to_string(), range("controllerUID"));
+    assert_ne!(parsed, ShardSelector::parse(&range("uid")).unwrap());
+    for (first, second, own) in [("uid", "controllerUID", "uid"), ("controllerUID", "namespace", "namespace")]
+    {
+        let error = ShardSelector::parse(&format!("{} || {}", range(first), range(second))).unwrap_err();
+        let fields = format!(r#"got "object.metadata.{own}" and "object.metadata.controllerUID""#);
+        assert!(error.to_string().ends_with(&fields), "{error}");
+    }
+}

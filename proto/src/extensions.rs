@@ -1,4 +1,4 @@
-//! Options of `Count`, `Prove` and `Subscribe` that travel as gRPC metadata.
+//! Options of `Count`, `Prove`, `Subscribe` and `Session` that travel as gRPC metadata.
 //!
 //! A node of an older release ignores the request's entry and sends none back, so a caller can tell that the
 //! option is unsupported.
@@ -19,6 +19,8 @@ const HISTORY: &str = "weir-history";
 const EXPECTED_OBJECTS: &str = "weir-expected-objects";
 /// On `Subscribe`: the caller reads only the statements that the feed has fetched for its other subscribers.
 const PASSIVE: &str = "weir-passive";
+/// On the response to `Session`: the node parses shard selectors with `object.metadata.controllerUID`.
+const CONTROLLER_UID: &str = "weir-controller-uid";
 
 /// The part of a comparison's result that `Proof` has no fields for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,6 +99,19 @@ pub fn is_passive(request: &Request<wire::Subscribe>) -> bool {
     request.metadata().contains_key(PASSIVE)
 }
 
+/// The response to `Session`, with the entries that announce this release's abilities.
+pub fn session_response<T>(messages: T) -> Response<T> {
+    let mut response = Response::new(messages);
+    response.metadata_mut().insert(CONTROLLER_UID, MetadataValue::from_static("1"));
+    response
+}
+
+/// Whether the node of a session accepts `object.metadata.controllerUID`. Any other node ends a session that
+/// sends that field.
+pub fn accepts_controller_uid<T>(response: &Response<T>) -> bool {
+    response.metadata().contains_key(CONTROLLER_UID)
+}
+
 fn request_with_flag<T>(message: T, key: &'static str) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert(key, MetadataValue::from_static("1"));
@@ -123,6 +138,11 @@ mod tests {
         let report = ComparisonReport { history: History::new(3), differing_replicas: 2 };
         set_comparison(&mut proof, report);
         assert_eq!(comparison_of(&proof), Some(report));
+    }
+
+    #[test]
+    fn an_older_node_does_not_announce_controller_uid() {
+        assert!(accepts_controller_uid(&session_response(())) && !accepts_controller_uid(&Response::new(())));
     }
 
     #[test]

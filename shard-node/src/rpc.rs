@@ -86,7 +86,7 @@ impl Shard for ShardService {
         let (sender, responses) = sender::channel(&self.0.lifecycle);
         let session = session::run(self.0.clone(), request.into_inner(), sender);
         self.0.lifecycle.spawn("session", session);
-        Ok(Response::new(responses))
+        Ok(extensions::session_response(responses))
     }
 
     async fn list(&self, request: Request<wire::List>) -> Result<Response<Self::ListStream>, Status> {

@@ -4,7 +4,7 @@
 //! order determines which error is reported.
 
 use super::cel::{Expr, Literal};
-use super::{Bound, ShardField, ShardSelector, ShardSelectorError};
+use super::{Bound, Key, ShardField, ShardSelector, ShardSelectorError};
 use crate::hash::HashRange;
 
 const MAX_DIGITS: usize = 17;
@@ -12,15 +12,18 @@ const MAX_DIGITS: usize = 17;
 pub(super) fn walk(expr: &Expr) -> Result<ShardSelector, ShardSelectorError> {
     let mut found = Vec::new();
     collect(expr, &mut found)?;
-    let mut fields = found.iter().map(|(field, _)| *field);
-    let first = fields.next().ok_or(ShardSelectorError::Empty)?;
-    if let Some(other) = fields.find(|field| *field != first) {
-        return Err(ShardSelectorError::MixedFields(first, other));
+    let mut keys = found.iter().map(|(key, _)| *key);
+    let key = keys.next().ok_or(ShardSelectorError::Empty)?;
+    match (key, keys.find(|other| *other != key)) {
+        (Key::Own(first), Some(Key::Own(other))) => Err(ShardSelectorError::MixedFields(first, other)),
+        (Key::Own(field), Some(Key::ControllerUid)) | (Key::ControllerUid, Some(Key::Own(field))) => {
+            Err(ShardSelectorError::MixedFields(field, field))
+        }
+        _ => Ok(ShardSelector { key, ranges: found.into_iter().map(|(_, range)| range).collect() }),
     }
-    Ok(ShardSelector { field: first, ranges: found.into_iter().map(|(_, range)| range).collect() })
 }
 
-fn collect(expr: &Expr, found: &mut Vec<(ShardField, HashRange)>) -> Result<(), ShardSelectorError> {
+fn collect(expr: &Expr, found: &mut Vec<(Key, HashRange)>) -> Result<(), ShardSelectorError> {
     match expr {
         Expr::Or(terms) => terms.iter().try_for_each(|term| collect(term, found)),
         Expr::Call { function, arguments } if function == "shardRange" => {
@@ -34,12 +37,12 @@ fn collect(expr: &Expr, found: &mut Vec<(ShardField, HashRange)>) -> Result<(), 
     }
 }
 
-fn shard_range(arguments: &[Expr]) -> Result<(ShardField, HashRange), ShardSelectorError> {
+fn shard_range(arguments: &[Expr]) -> Result<(Key, HashRange), ShardSelectorError> {
     let [field, start, end] = arguments else {
         return Err(ShardSelectorError::Arguments(arguments.len()));
     };
     let path = field.path().map_err(|expr| ShardSelectorError::NoPath(expr.kind()))?;
-    let field = [ShardField::Uid, ShardField::Namespace]
+    let field = [Key::Own(ShardField::Uid), Key::Own(ShardField::Namespace), Key::ControllerUid]
         .into_iter()
         .find(|field| field.path() == path)
         .ok_or(ShardSelectorError::Path(path))?;

@@ -38,6 +38,8 @@ pub struct Peer {
     address: NodeAddress,
     dialer: Dialer,
     is_member: AtomicBool,
+    /// Whether the node of the latest session accepts `object.metadata.controllerUID`.
+    accepts_controller_uid: AtomicBool,
     /// The number of messages received.
     received: AtomicU64,
     /// The number of lost sessions.
@@ -69,6 +71,7 @@ impl Peer {
             address,
             dialer,
             is_member: AtomicBool::new(true),
+            accepts_controller_uid: AtomicBool::new(false),
             received: AtomicU64::new(0),
             lost: AtomicU64::new(0),
             up: watch::Sender::new(None),
@@ -108,6 +111,10 @@ impl Peer {
     /// Whether the node has a live session.
     pub fn is_up(&self) -> bool {
         self.up.borrow().is_some()
+    }
+
+    pub(super) fn accepts_controller_uid(&self) -> bool {
+        self.accepts_controller_uid.load(Ordering::Relaxed)
     }
 
     pub(super) fn set_member(&self, is_member: bool) {

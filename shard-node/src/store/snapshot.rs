@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use weir_core::interest::Interest;
 use weir_core::message::{ShardReadError, SnapshotChunk, SnapshotRequest, SnapshotStart};
-use weir_core::shard_selector::ShardField;
 use weir_core::{HashRange, History, Object, ObjectKey, ResourceVersion, Slot};
 
 use super::chain::VersionChain;
@@ -30,7 +29,7 @@ impl Store {
             return Ok(read_chunk(versions, request));
         }
         match &interest.shard {
-            Some(shard) if shard.field() == ShardField::Uid && self.is_narrow(content, shard.ranges()) => {
+            Some(shard) if shard.is_by_own_uid() && self.is_narrow(content, shard.ranges()) => {
                 Ok(content.read_ranges(request, shard.ranges()))
             }
             Some(_) | None => Ok(read_chunk(content.scan_scope(interest, request.from.as_ref()), request)),

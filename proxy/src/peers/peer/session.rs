@@ -19,7 +19,7 @@ use weir_daemon::peer::reports::{NodeReports, REPORT_INTERVAL};
 use weir_proto::limits::MAX_RESPONSE_BYTES;
 use weir_proto::session::{FromNode, ToNode};
 use weir_proto::wire::shard_client::ShardClient;
-use weir_proto::{Encoded, ProtocolError, ProtocolRange, wire};
+use weir_proto::{Encoded, ProtocolError, ProtocolRange, extensions, wire};
 
 use super::Peer;
 use super::outgoing::Outgoing;
@@ -132,7 +132,9 @@ impl Peer {
         let (guard, closed) = oneshot::channel();
         let requests =
             stream::unfold(outgoing.clone(), |queue| async move { Some((queue.next().await, queue)) });
-        let mut incoming = client.session(requests.take_until(closed)).await?.into_inner();
+        let response = client.session(requests.take_until(closed)).await?;
+        self.accepts_controller_uid.store(extensions::accepts_controller_uid(&response), Ordering::Relaxed);
+        let mut incoming = response.into_inner();
         let first = incoming.message().await?.ok_or(SessionError::Ended)?;
         let FromNode::Welcome { slots, .. } = FromNode::read(first.open()?, &ObjectSchema::bare())? else {
             return Err(ProtocolError::Missing("welcome").into());
