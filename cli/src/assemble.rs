@@ -31,7 +31,7 @@ use crate::args::tls::TlsArguments;
 use crate::client_kubeconfig;
 use crate::error::CliError;
 use crate::monitor::MirrorOwner;
-use crate::names::{self, Resolver};
+use crate::names::{self, PrefixNames, Resolver};
 use crate::process::{ClientDrain, Process, memory};
 
 /// Assembles the server, waits until the `--mirror` resources are ready and starts serving. Returns the listen address.
@@ -80,6 +80,7 @@ pub(crate) async fn serve_clients(
     let authorizer = start_authorizer(process, listen, &upstream, &mirrors, audited);
     let observer = observer(process, listen, &authorizer);
     let proxy = Proxy::new(mirrors, authorizer, passthrough, drain.clone()).with_observer(observer);
+    let proxy = proxy.with_resource_names(Arc::new(PrefixNames::new(upstream.clone(), policy.named.clone())));
     let proxy =
         Arc::new(proxy.with_memory_pressure(memory_pressure).with_client_limits(limiter).with_audit(audit));
     let server = Server::new(proxy, lifecycle.clone())

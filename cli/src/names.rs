@@ -6,6 +6,7 @@
 mod built_in;
 mod catalog;
 mod discovery;
+mod prefix;
 #[cfg(test)]
 mod tests;
 
@@ -25,6 +26,7 @@ use weir_upstream::Upstream;
 pub(crate) use self::built_in::{built_in_resources, mirrored_on_demand};
 use self::catalog::Catalog;
 pub(crate) use self::catalog::Match;
+pub(crate) use self::prefix::PrefixNames;
 use crate::error::CliError;
 
 /// Resolves names against one cluster, whose discovery it reads at most once.

@@ -3,6 +3,7 @@
 //! * `route` decides between mirror and apiserver.
 //! * `read` serves from a mirror, with [`get`], [`list`] and [`watch`].
 //! * `delegate` passes a request through, with `upstream_watch`.
+//! * `sharded` applies a shard prefix, and decides whether a shard selector may be passed through.
 
 mod delegate;
 pub mod get;
@@ -10,6 +11,7 @@ pub mod list;
 pub(crate) mod outcome;
 mod read;
 mod route;
+mod sharded;
 mod upstream_watch;
 pub mod watch;
 
@@ -35,10 +37,11 @@ use crate::flow_control::{ClientLimiter, FlowControl, RequestGuard};
 use crate::freshness::prefetch::{self, PrefetchedProof};
 use crate::mirror::registry::Mirrors;
 use crate::observe::{Observation, Observer, PendingRequest};
-use crate::passthrough::{PassReason, Passthrough};
+use crate::passthrough::{CheckedSelector, PassReason, Passthrough};
 use crate::request::ReadRequest;
 use crate::response::body::ProxyBody;
 use crate::response::cache::SharedBodyCache;
+use crate::shard_prefix::{ResourceNames, ShardPrefix};
 
 /// The request handler.
 #[derive(Debug)]
@@ -52,6 +55,7 @@ pub struct Proxy {
     body_cache: SharedBodyCache,
     observer: Observer,
     user_names: UserNames,
+    resource_names: Option<Arc<dyn ResourceNames>>,
 }
 
 /// A read that has passed the client limits.
@@ -77,6 +81,7 @@ impl Proxy {
             audit: Audit::none(),
             observer: Observer::default(),
             user_names: UserNames::default(),
+            resource_names: None,
             mirrors,
             authorizer,
             drain,
@@ -109,6 +114,12 @@ impl Proxy {
         Self { observer, ..self }
     }
 
+    /// Sets the resolver of the names in shard prefixes. Without one, each is taken as `plural.group`.
+    #[must_use]
+    pub fn with_resource_names(self, names: Arc<dyn ResourceNames>) -> Self {
+        Self { resource_names: Some(names), ..self }
+    }
+
     /// The handle that drains clients at shutdown.
     pub fn drain(&self) -> &Drain {
         &self.drain
@@ -133,17 +144,19 @@ impl Proxy {
         let (mut parts, body) = request.into_parts();
         let authenticated = certificate::identify(&mut parts);
         self.clients().identify(&mut parts);
+        let prefix = ShardPrefix::strip(&mut parts);
         let read = ReadRequest::parse(&parts);
         let mut pending = self.observer.start(&parts, read.as_ref().ok().map(|read| &read.info));
         let credential = pending.client().and_then(|client| Credential::of(&parts, client));
         // Named now if possible, because the client may leave before the response.
         let unnamed = self.name_user(&mut pending, credential, false).await;
         let mut attribution = Attribution::of(&parts);
-        let (outcome, guard) = match authenticated {
-            Ok(()) => self.admit_and_serve(&parts, read).await,
-            Err(status) => (Outcome::error(&parts, &status), None),
+        let (outcome, guard) = match (&authenticated, &prefix) {
+            (Ok(()), Ok(None)) => self.admit_and_serve(&parts, read).await,
+            (Ok(()), Ok(Some(prefix))) => Box::pin(self.serve_under_prefix(&mut parts, read, prefix)).await,
+            (Err(status), _) | (_, Err(status)) => (Outcome::error(&parts, status), None),
         };
-        let (response, source, guard) = match outcome {
+        let (mut response, source, guard) = match outcome {
             Outcome::Respond(mut response) => {
                 response.headers_mut().entry(AUDIT_ID).or_insert_with(|| audit_id(&parts));
                 (*response, ResponseSource::Mirror, guard)
@@ -151,11 +164,18 @@ impl Proxy {
             Outcome::Delegate(reason, permit) => {
                 (Box::pin(self.delegate(parts, body, reason, permit)).await, ResponseSource::Upstream, guard)
             }
-            Outcome::RelayDenial => {
+            Outcome::ForwardSelector(reason) => {
+                parts.extensions.insert(CheckedSelector);
+                (Box::pin(self.delegate(parts, body, reason, None)).await, ResponseSource::Upstream, guard)
+            }
+            Outcome::RelayDenial(otherwise) => {
                 attribution = None;
-                (Box::pin(self.relay_denial(parts, body)).await, ResponseSource::Upstream, None)
+                (Box::pin(self.relay_denial(parts, body, &otherwise)).await, ResponseSource::Upstream, None)
             }
         };
+        if let Ok(Some(prefix)) = &prefix {
+            prefix.restore_in_location(response.headers_mut());
+        }
         if let Some(attribution) = attribution {
             attribution.confirm(source, response.status());
         }
@@ -176,15 +196,19 @@ impl Proxy {
     ) -> (Outcome, Option<RequestGuard>) {
         let request = match read.and_then(|request| self.route_get(request)) {
             Ok(request) => request,
-            Err(reason) => return (Outcome::Delegate(reason, None), None),
+            Err(reason) => return (self.route_unserved(parts, reason).await, None),
         };
         let guard = match self.clients().admit(parts, &request) {
             Ok(guard) => guard,
             Err(rejection) => return (Outcome::error(parts, &rejection.into()), None),
         };
         let context = RequestContext { parts, request: &request, guard: &guard };
-        let outcome = self.authorize_and_serve(context).await;
-        let outcome = outcome.and_then(|outcome| route::withhold_shard_selector(&request, outcome));
+        let outcome = match self.authorize_and_serve(context).await {
+            Ok(Outcome::Delegate(reason, _)) if request.has_shard_selector() => {
+                Box::pin(self.route_sharded_read(context, reason)).await
+            }
+            outcome => outcome,
+        };
         let outcome = outcome.unwrap_or_else(|status| Outcome::error(parts, &status));
         outcome.charge(&request, &guard);
         (outcome, Some(guard))

@@ -27,6 +27,7 @@ pub mod peers;
 pub mod request;
 pub mod response;
 pub mod server;
+pub mod shard_prefix;
 pub mod shards;
 
 #[doc(hidden)]

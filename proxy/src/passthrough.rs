@@ -4,8 +4,8 @@
 //! without a timeout. Requests carry the client's token, or the identity from its certificate, and never
 //! weir's own permissions.
 //!
-//! Three things are never forwarded: a shard selector (an upstream that ignores it would return or delete
-//! everything), a client's front proxy identity headers, and a request that has looped.
+//! Three things are never forwarded: an unchecked shard selector (an upstream that ignores it would return or
+//! delete everything), a client's front proxy identity headers, and a request that has looped.
 
 mod body;
 mod headers;
@@ -28,7 +28,8 @@ use tracing::debug;
 use weir_core::{Status, accept::Encoding, query::Query};
 use weir_daemon::Lifecycle;
 use weir_upstream::{
-    Affinity, ClientIdentity, ConnectError, ForwardError, Purpose, RemoteUser, RequestBody, Upstream,
+    Affinity, ClientIdentity, ConnectError, ForwardError, Purpose, RemoteUser, RequestBody, ShardSupport,
+    Upstream,
 };
 
 use self::headers::Via;
@@ -65,6 +66,10 @@ const MAX_ATTEMPTS: usize = 3;
 #[derive(Clone, Copy, Debug)]
 pub struct PeerAddress(pub IpAddr);
 
+/// The extension of a request whose shard selector every instance has been seen to honour.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CheckedSelector;
+
 /// Passes requests on to upstream.
 #[derive(Clone, Debug)]
 pub struct Passthrough {
@@ -92,6 +97,10 @@ impl Passthrough {
     #[must_use]
     pub fn with_drain(self, drain: Drain) -> Self {
         Self { drain, ..self }
+    }
+
+    pub(crate) async fn shard_support(&self) -> ShardSupport {
+        self.upstream.shard_support().await
     }
 
     /// Forwards a request and returns upstream's response, or an error Status. The error has Retry-After only
@@ -183,9 +192,10 @@ impl Passthrough {
         if request.headers().len() > MAX_HEADERS {
             return Some(Status::new(431, "RequestHeaderFieldsTooLarge", "the request has too many headers"));
         }
-        if has_shard_selector(request.uri().query().unwrap_or_default()) {
+        let is_checked = request.extensions().get::<CheckedSelector>().is_some();
+        if !is_checked && has_shard_selector(request.uri().query().unwrap_or_default()) {
             return Some(Status::bad_request(
-                "shardSelector is honoured on lists and watches of mirrored resources only; this request was not sent",
+                "shardSelector is honoured on lists, watches and deletions of collections only; this request was not sent",
             ));
         }
         self.via.is_loop(request.headers()).then(refusal::looped)
@@ -194,8 +204,14 @@ impl Passthrough {
     async fn send(&self, request: Request<RequestBody>) -> Result<Response<PassedBody>, Status> {
         let is_read = request.method() == Method::GET || request.method() == Method::HEAD;
         let affinity = self.affinity(&request);
+        let deletes_shard =
+            request.method() == Method::DELETE && request.extensions().get::<CheckedSelector>().is_some();
         let (request, user) = self.prepare(request);
         let result = match user {
+            user if deletes_shard => {
+                let result = Box::pin(self.upstream.delete_shard(user.as_deref(), request, affinity)).await;
+                result.transpose().ok_or_else(refusal::selector_ignored)?
+            }
             Some(user) => self.upstream.forward_as(&user, request, affinity).await,
             None => self.upstream.forward(request, affinity).await,
         };

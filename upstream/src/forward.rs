@@ -8,9 +8,11 @@ mod as_user;
 mod as_weir;
 mod retry;
 mod review;
+mod sharded;
 
 use std::{
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll, ready},
 };
 
@@ -23,6 +25,7 @@ use tracing::debug;
 use self::retry::{RetryPolicy, RetryingRequest};
 pub use self::review::ReviewResponse;
 use crate::{
+    endpoint::Endpoint,
     error::{ConnectError, ForwardError},
     front_proxy::{FrontProxy, RequestHeaders},
     identity::ClientIdentity,
@@ -107,28 +110,48 @@ impl Upstream {
         mut request: Request<RequestBody>,
         affinity: Affinity,
     ) -> Result<Response<ForwardedBody>, ForwardError> {
-        let path = path_of(&request);
+        let counted = self.requests().start(Purpose::Passed);
+        let (instance, mut connection) = match self.dedicated(pool, &mut request, affinity).await {
+            Ok(found) => found,
+            Err(error) => return counted.finish(Err(error)),
+        };
+        pool.assert_user(request.headers(), self.credentials().front_proxy().map(FrontProxy::headers));
+        let response = counted.finish(connection.send_once(&instance.endpoint, request).await)?;
+        Ok(ForwardedBody::wrap(response, connection))
+    }
+
+    /// Opens an HTTP/1.1 connection for this request alone, to the first instance that accepts one.
+    async fn dedicated(
+        &self,
+        pool: PoolKind,
+        request: &mut Request<RequestBody>,
+        affinity: Affinity,
+    ) -> Result<(Arc<Instance>, PooledConnection), ForwardError> {
         let state =
             pool.credential_state(self.credential_cache(), ClientIdentity::token_key(request.headers()));
         let key = PoolKey { state, class: TrafficClass::Relayed, client: request.extensions_mut().remove() };
-        let counted = self.requests().start(Purpose::Passed);
         let mut last_error = ConnectError::NoInstance;
         for instance in self.instances_by_preference(affinity) {
-            let mut connection = match pool.check_out(&instance, key, Checkout::Dedicated).await {
-                Ok(connection) => connection,
-                Err(error) => {
-                    last_error = error;
-                    continue;
-                }
-            };
-            connection.transport.set_uri(&instance.endpoint, &path, &mut request)?;
-            pool.assert_user(request.headers(), self.credentials().front_proxy().map(FrontProxy::headers));
-            return match counted.finish(connection.transport.send(request).await) {
-                Ok(response) => Ok(ForwardedBody::wrap(response, connection)),
-                Err(failure) => Err(failure.into_error().map_or(ForwardError::Timeout, ForwardError::Broken)),
-            };
+            let result = pool.check_out(&instance, key, Checkout::Dedicated).await;
+            match result {
+                Ok(connection) => return Ok((instance, connection)),
+                Err(error) => last_error = error,
+            }
         }
-        counted.finish(Err(ForwardError::Unreachable(last_error)))
+        Err(ForwardError::Unreachable(last_error))
+    }
+}
+
+impl PooledConnection {
+    /// Sends a request on this connection, without retries.
+    async fn send_once(
+        &mut self,
+        endpoint: &Endpoint,
+        mut request: Request<RequestBody>,
+    ) -> Result<Response<Incoming>, ForwardError> {
+        self.transport.set_uri(endpoint, &path_of(&request), &mut request)?;
+        let response = self.transport.send(request).await;
+        response.map_err(|failure| failure.into_error().map_or(ForwardError::Timeout, ForwardError::Broken))
     }
 }
 

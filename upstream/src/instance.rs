@@ -3,6 +3,9 @@
 
 use std::fmt;
 
+use arc_swap::ArcSwap;
+use tokio::{sync::Semaphore, time::Instant};
+
 use crate::{credentials::TlsIdentity, endpoint::Endpoint, pool::Pool};
 
 /// One of the apiservers that weir reads from.
@@ -14,6 +17,30 @@ pub struct Instance {
     pub(crate) front_proxy_pool: Pool,
     /// Connections for weir's own requests.
     pub(crate) own_pool: Pool,
+    pub(crate) shard_check: ArcSwap<ShardCheck>,
+    /// One permit: a burst of requests shares the check that the first of them makes.
+    pub(crate) shard_check_turn: Semaphore,
+}
+
+/// The support of an apiserver for `shardSelector`, from best to worst.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ShardSupport {
+    /// It has returned `shardInfo` to a sharded list.
+    Honoured,
+    /// It has not responded to such a list yet.
+    #[default]
+    Unknown,
+    /// weir may not make such a list.
+    Forbidden,
+    /// It has ignored the selector.
+    Ignored,
+}
+
+/// The last result for an instance, and the time of the last attempt.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ShardCheck {
+    pub(crate) support: ShardSupport,
+    pub(crate) at: Option<Instant>,
 }
 
 impl Instance {
@@ -23,6 +50,8 @@ impl Instance {
             client_pool: Pool::new(TlsIdentity::Anonymous),
             front_proxy_pool: Pool::new(TlsIdentity::FrontProxy),
             own_pool: Pool::new(TlsIdentity::Own),
+            shard_check: ArcSwap::default(),
+            shard_check_turn: Semaphore::new(1),
         }
     }
 

@@ -37,7 +37,7 @@ pub use export::ExportError;
 pub use forward::{ForwardedBody, ReviewResponse};
 pub use front_proxy::{FrontProxyFiles, InvalidRemoteUser, RemoteUser, RequestHeaders};
 pub use identity::ClientIdentity;
-pub use instance::Instance;
+pub use instance::{Instance, ShardSupport};
 pub use kubeconfig::Origin;
 pub use metrics::Purpose;
 pub use request::RequestBody;

@@ -34,10 +34,12 @@ pub(crate) enum Rejection {
     ShardedMirrorNotReady,
     #[error("shardSelector needs an access review, which the apiserver cannot complete now")]
     ShardedReviewFailed,
-    #[error(
-        "shardSelector needs a bearer token or client certificate that the apiserver allows, without impersonation"
-    )]
+    #[error("shardSelector needs an access review that allows the caller")]
     ShardedWithoutPermit,
+    #[error("shardSelector needs weir's audit log, which cannot record this request now")]
+    ShardedWithoutAudit,
+    #[error("shardSelector needs every apiserver to show that it has the feature, and one has not responded")]
+    ShardedSupportUnknown,
 }
 
 impl From<Rejection> for Status {
@@ -53,6 +55,8 @@ impl From<Rejection> for Status {
             | Rejection::NoInitialEvents
             | Rejection::ShardedMirrorNotReady
             | Rejection::ShardedReviewFailed
+            | Rejection::ShardedWithoutAudit
+            | Rejection::ShardedSupportUnknown
             | Rejection::ShardedWithoutPermit => 1,
         };
         Self::too_many_requests(rejection.to_string(), retry_after)

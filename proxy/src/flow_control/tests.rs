@@ -182,8 +182,10 @@ async fn all_watches_of_a_client_may_expire_once_before_they_count_as_refusals()
 
 #[tokio::test(start_paused = true)]
 async fn a_rejected_watch_counts_immediately() {
-    let outcome: [fn(&TestRequest) -> Outcome; 2] =
-        [|_| Outcome::RelayDenial, |request| request.error(&Status::bad_request("what?"))];
+    let outcome: [fn(&TestRequest) -> Outcome; 2] = [
+        |_| Outcome::RelayDenial(Box::new(Status::unauthorized())),
+        |request| request.error(&Status::bad_request("what?")),
+    ];
     for (index, outcome) in outcome.into_iter().enumerate() {
         let clients = ClientLimiter::new(LIMITS);
         assert_eq!(
@@ -205,7 +207,10 @@ async fn a_rejected_watch_counts_immediately() {
 async fn an_unauthenticated_client_is_keyed_by_address() {
     let clients = ClientLimiter::new(LIMITS);
     let (broken, other) = (TestRequest::from([10, 0, 0, 1], WATCH), TestRequest::from([10, 0, 0, 2], WATCH));
-    assert_eq!(broken.accepted_until_limited(&clients, |_| Outcome::RelayDenial), Some(50));
+    assert_eq!(
+        broken.accepted_until_limited(&clients, |_| Outcome::RelayDenial(Box::new(Status::unauthorized()))),
+        Some(50)
+    );
     assert_eq!(other.refused(&clients), None);
     let mut credible = TestRequest::by("credible", WATCH);
     credible.0.extensions.insert(PeerAddress(Ipv4Addr::new(10, 0, 0, 1).into()));

@@ -8,7 +8,6 @@ use weir_core::Status;
 
 use super::Proxy;
 use super::upstream_watch::{self, Framing};
-use crate::flow_control::Rejection;
 use crate::flow_control::fallback::FallbackPermit;
 use crate::passthrough::PassReason;
 use crate::request::{ReadRequest, remove_shard_selector};
@@ -50,9 +49,14 @@ impl Proxy {
     }
 
     /// Forwards an unauthorized request without its shard selector to get upstream's own 4xx response. Any
-    /// other response is replaced by 429.
-    pub(super) async fn relay_denial(&self, mut parts: Parts, body: Incoming) -> Response<ProxyBody> {
-        let rejection = status::error_response(&parts, &Rejection::ShardedWithoutPermit.into());
+    /// other response is replaced by `otherwise`.
+    pub(super) async fn relay_denial(
+        &self,
+        mut parts: Parts,
+        body: Incoming,
+        otherwise: &Status,
+    ) -> Response<ProxyBody> {
+        let rejection = status::error_response(&parts, otherwise);
         if !remove_shard_selector(&mut parts) {
             return rejection;
         }

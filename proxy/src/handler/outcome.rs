@@ -18,8 +18,10 @@ pub(crate) enum Outcome {
     Respond(Box<Response<ProxyBody>>),
     /// Pass the request through, with a fallback limiter permit if one is required.
     Delegate(PassReason, Option<FallbackPermit>),
-    /// Forward the request without its shard selector, and relay only a 4xx response.
-    RelayDenial,
+    /// Pass the request through with its shard selector, which upstream honours.
+    ForwardSelector(PassReason),
+    /// Forward the request without its shard selector, and replace any response but a 4xx with this error.
+    RelayDenial(Box<Status>),
 }
 
 impl Outcome {
@@ -48,8 +50,8 @@ impl Outcome {
                 guard.charge_rejection();
             }
             Self::Delegate(PassReason::TooOld, _) if request.is_watch() => guard.charge_expired_watch(),
-            Self::RelayDenial => guard.charge_rejection(),
-            Self::Respond(_) | Self::Delegate(..) => {}
+            Self::RelayDenial(_) => guard.charge_rejection(),
+            Self::Respond(_) | Self::Delegate(..) | Self::ForwardSelector(_) => {}
         }
     }
 }

@@ -10,6 +10,7 @@ use http::{HeaderValue, Response};
 use weir_core::mirror::Extent;
 use weir_core::mirror::Health;
 use weir_core::options::{GetIntent, ListOptions, PathForm, WatchListGate, request_timeout};
+use weir_core::shard_selector::ShardSelector;
 use weir_core::{ObjectKey, Status};
 
 use super::outcome::Outcome;
@@ -23,7 +24,7 @@ use crate::mirror::Mirror;
 use crate::mirror::proofs::Proof;
 use crate::mirror::usage::UsageGuard;
 use crate::passthrough::PassReason;
-use crate::request::{ResponseFormat, Target};
+use crate::request::{ResponseFormat, Target, shard_selector_not_acceptable};
 use crate::response::body::{BodyGuards, ProxyBody};
 use crate::response::{gzip, list, status};
 
@@ -90,6 +91,13 @@ impl MirrorRead<'_> {
         let mut options = ListOptions::decode(&self.context.request.query)?;
         options.validate(WatchListGate::On)?;
         let scope = resolve_scope(&self.mirror, &options, namespace, name)?;
+        if scope.interest.shard.as_ref().is_some_and(ShardSelector::is_by_controller)
+            && !self.proxy.mirrors.accept_controller_uid()
+        {
+            return Err(shard_selector_not_acceptable(
+                "a shard node is too old for controllerUID; upgrade all nodes, or select by object.metadata.uid",
+            ));
+        }
         let has_no_fields =
             self.format.encoding.extent == Extent::Metadata && !self.mirror.spec().id.is_table();
         if has_no_fields && scope.interest.uses_selectable_fields() {

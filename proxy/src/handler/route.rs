@@ -8,15 +8,14 @@
 //! | with a permit | [`Proxy::route`] | no mirror has its encoding, is worth starting, or is ready |
 //! | in the mirror | [`Proxy::fall_back`] | the mirror cannot serve its revision exactly |
 //!
-//! [`withhold_shard_selector`] has the last word: a shard selector never reaches upstream, which might ignore
-//! it.
+//! [`Proxy::route_sharded_read`] has the last word on a shard selector, which upstream might ignore.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
+use weir_core::MirrorId;
 use weir_core::mirror::Health;
-use weir_core::{MirrorId, Status};
 
 use super::outcome::Outcome;
 use super::{Proxy, RequestContext};
@@ -27,7 +26,7 @@ use crate::mirror::Mirror;
 use crate::mirror::registry::MirrorState;
 use crate::mirror::usage::UsageGuard;
 use crate::passthrough::PassReason;
-use crate::request::{self, MirrorChoice, ReadKind, ReadRequest, ResponseFormat};
+use crate::request::{MirrorChoice, ReadKind, ReadRequest, ResponseFormat};
 
 /// How long a read waits for its mirror to load.
 pub(super) const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -72,6 +71,9 @@ impl Proxy {
             // Passing it through would request all shards just to see whether upstream denies it.
             NoPermit::Undecided if context.request.has_shard_selector() => {
                 return Err(Rejection::ShardedReviewFailed);
+            }
+            NoPermit::Denied | NoPermit::Unasked if context.request.has_shard_selector() => {
+                return Ok(Outcome::RelayDenial(Box::new(Rejection::ShardedWithoutPermit.into())));
             }
             NoPermit::Undecided => Some(acquire(&self.flow_control.unreviewed, context, None)?),
             NoPermit::NoToken | NoPermit::Impersonation | NoPermit::Denied | NoPermit::Unasked => None,
@@ -204,21 +206,6 @@ impl Proxy {
         }
         let permit = self.flow_control.fallback.spare_watch(context.guard.client())?;
         Some(Outcome::Delegate(PassReason::TooOld, Some(permit)))
-    }
-}
-
-/// Replaces the delegation of a read that has a shard selector with an error.
-pub(super) fn withhold_shard_selector(request: &ReadRequest, outcome: Outcome) -> Result<Outcome, Status> {
-    match outcome {
-        Outcome::Delegate(reason, _) if request.has_shard_selector() => match reason {
-            PassReason::NoPermit => Ok(Outcome::RelayDenial),
-            PassReason::TooOld => Err(request.too_old()),
-            PassReason::Loading | PassReason::Freshness | PassReason::NotReached => {
-                Err(Rejection::ShardedMirrorNotReady.into())
-            }
-            reason => Err(request::shard_selector_not_acceptable(reason.reason())),
-        },
-        outcome => Ok(outcome),
     }
 }
 

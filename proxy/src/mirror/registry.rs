@@ -342,6 +342,14 @@ impl Mirrors {
         }
     }
 
+    /// Whether every shard can select by `object.metadata.controllerUID`.
+    pub(crate) fn accept_controller_uid(&self) -> bool {
+        match &self.backing {
+            Backing::Local { .. } => true,
+            Backing::Nodes(peers) => peers.accept_controller_uid(),
+        }
+    }
+
     /// Whether the resource may be mirrored.
     pub fn allows(&self, resource: &GroupVersionResource) -> bool {
         self.policy.allows(resource)

@@ -32,6 +32,14 @@ pub(super) fn unknown_outcome() -> Status {
     )
 }
 
+/// 400: a sharded deletecollection was not sent, because its server would have deleted everything.
+pub(super) fn selector_ignored() -> Status {
+    Status::bad_request(
+        "shardSelector cannot be honoured here: the server of this resource ignores it and would delete everything; \
+         enable its feature gate ShardedListAndWatch, or delete the objects by name",
+    )
+}
+
 /// 508: the request looped back to this process.
 pub(super) fn looped() -> Status {
     Status::new(508, "LoopDetected", "request loop detected: weir is its own upstream")

@@ -51,7 +51,7 @@ impl Upstream {
         self.credentials().front_proxy().map_or(&*DEFAULT, FrontProxy::headers).remove_claims(headers);
     }
 
-    fn set_user(&self, user: &RemoteUser, headers: &mut HeaderMap) -> Result<(), ForwardError> {
+    pub(super) fn set_user(&self, user: &RemoteUser, headers: &mut HeaderMap) -> Result<(), ForwardError> {
         let front_proxy = self.credentials().front_proxy().ok_or_else(ForwardError::no_front_proxy)?;
         user.apply(front_proxy.headers(), headers);
         Ok(())

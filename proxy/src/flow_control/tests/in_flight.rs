@@ -159,7 +159,10 @@ async fn initial_events_are_charged_like_lists() {
 async fn without_limits_nothing_is_refused() {
     let clients = ClientLimiter::unlimited();
     let request = TestRequest::by("anybody", WATCH);
-    assert_eq!(request.accepted_until_limited(&clients, |_| Outcome::RelayDenial), None);
+    assert_eq!(
+        request.accepted_until_limited(&clients, |_| Outcome::RelayDenial(Box::new(Status::unauthorized()))),
+        None
+    );
     let guards: Vec<_> = (0..1_000).map(|_| open(&clients, &request)).collect();
     assert_eq!((guards.len(), clients.0.total.watches.in_flight()), (1_000, 0));
 }

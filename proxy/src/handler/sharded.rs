@@ -1,0 +1,178 @@
+//! Routes the requests with a shard selector or a shard prefix that no mirror has served.
+//!
+//! A selector is forwarded only where weir never serves the request and every instance honours it. So a read
+//! that a mirror filters once is filtered by a mirror every time. A read that the prefix filters is never
+//! forwarded.
+
+use http::request::Parts;
+use http::{HeaderValue, Method, header};
+use weir_core::Status;
+use weir_core::options::ListOptions;
+use weir_core::query::Query;
+use weir_core::request_info::{RequestInfo, Shape};
+use weir_core::shard_selector::ShardSelector;
+use weir_upstream::ShardSupport;
+
+use super::outcome::Outcome;
+use super::{Proxy, RequestContext};
+use crate::flow_control::{Rejection, RequestGuard};
+use crate::passthrough::PassReason;
+use crate::request::{ReadRequest, shard_selector_not_acceptable};
+use crate::shard_prefix::ShardPrefix;
+
+/// The extension of a read that its prefix filters.
+#[derive(Clone, Copy, Debug)]
+struct FilteredByPrefix;
+
+impl Proxy {
+    /// Like [`Self::admit_and_serve`], for a request whose prefix has been removed.
+    pub(super) async fn serve_under_prefix(
+        &self,
+        parts: &mut Parts,
+        read: Result<ReadRequest, PassReason>,
+        prefix: &ShardPrefix,
+    ) -> (Outcome, Option<RequestGuard>) {
+        let resources = prefix.resources(self.resource_names.as_deref()).await;
+        let filter = resources.and_then(|resources| prefix.filter(parts, &resources));
+        let read = match (filter, read) {
+            (Err(status), _) => return (Outcome::error(parts, &status), None),
+            (Ok(None), read) => read,
+            (Ok(Some(_)), Err(reason)) => return (Outcome::error(parts, &unserved_prefix(reason)), None),
+            (Ok(Some(query)), Ok(request)) => {
+                parts.extensions.insert(FilteredByPrefix);
+                Ok(ReadRequest { query, ..request })
+            }
+        };
+        self.admit_and_serve(parts, read).await
+    }
+
+    /// Decides on a list or watch with a shard selector that would otherwise be passed through for `reason`.
+    pub(super) async fn route_sharded_read(
+        &self,
+        context: RequestContext<'_>,
+        mut reason: PassReason,
+    ) -> Result<Outcome, Status> {
+        let is_prefixed = context.parts.extensions.get::<FilteredByPrefix>().is_some();
+        if is_prefixed
+            && reason == PassReason::Encoding
+            && let Some(parts) = without_tables(context.parts)
+        {
+            match self.authorize_and_serve(RequestContext { parts: &parts, ..context }).await? {
+                Outcome::Delegate(next, _) => reason = next,
+                outcome => return Ok(outcome),
+            }
+        }
+        let forwarded = match reason {
+            PassReason::TooOld => return Err(context.request.too_old()),
+            PassReason::Loading | PassReason::Freshness | PassReason::NotReached => {
+                return Err(Rejection::ShardedMirrorNotReady.into());
+            }
+            PassReason::Audit => return Err(Rejection::ShardedWithoutAudit.into()),
+            _ if is_prefixed => Err(unserved_prefix(reason)),
+            _ => self.check_forwarding(&context.request.query, reason).await,
+        };
+        let is_impersonated = context.parts.headers.contains_key("impersonate-user");
+        match forwarded {
+            Ok(()) => Ok(Outcome::ForwardSelector(reason)),
+            Err(status) if reason == PassReason::NoPermit && !(is_prefixed && is_impersonated) => {
+                Ok(Outcome::RelayDenial(Box::new(status)))
+            }
+            Err(status) => Err(status),
+        }
+    }
+
+    /// Passes through a request that is not a read of a mirror. Only a deletecollection and a WebSocket watch may
+    /// keep a shard selector; [`Passthrough`](crate::passthrough::Passthrough) rejects all others that have one.
+    pub(super) async fn route_unserved(&self, parts: &Parts, reason: PassReason) -> Outcome {
+        let is_deletion = parts.method == Method::DELETE && reason != PassReason::Upgrade;
+        let may_select = is_deletion || (parts.method == Method::GET && reason == PassReason::Upgrade);
+        let query = parts.uri.query().filter(|_| may_select).map(Query::parse).unwrap_or_default();
+        if query.get("shardSelector").is_none_or(str::is_empty) {
+            return Outcome::Delegate(reason, None);
+        }
+        let is_collection =
+            RequestInfo::parse("GET", parts.uri.path(), &query).is_ok_and(|info| match info.shape {
+                Shape::Collection { .. } => true,
+                Shape::LegacyWatch { .. } => !is_deletion,
+                Shape::Object { .. } | Shape::Other(_) => false,
+            });
+        if !is_collection {
+            return Outcome::Delegate(reason, None);
+        }
+        match Box::pin(self.check_forwarding(&query, reason)).await {
+            Ok(()) => Outcome::ForwardSelector(reason),
+            // No other `Accept` header would help, and nothing was deleted.
+            Err(status) if status.code == 406 => Outcome::error(parts, &Status::bad_request(status.message)),
+            Err(status) => Outcome::error(parts, &status),
+        }
+    }
+
+    /// Fails unless upstream will apply the selector in `query`.
+    async fn check_forwarding(&self, query: &Query, reason: PassReason) -> Result<(), Status> {
+        let refusal = |cause: &str| {
+            let Unserved { request, remedy } = Unserved::of(reason);
+            shard_selector_not_acceptable(&format!("weir does not filter {request}, and {cause}{remedy}"))
+        };
+        let selector = query.get("shardSelector").and_then(|text| ShardSelector::parse(text).ok());
+        if selector.is_some_and(|selector| selector.is_by_controller()) {
+            return Err(refusal("the apiserver does not know controllerUID; select by object.metadata.uid"));
+        }
+        match self.passthrough.shard_support().await {
+            // Upstream would silently drop a parameter that it cannot decode.
+            ShardSupport::Honoured => ListOptions::decode(query)?.shard_selector().map(drop),
+            ShardSupport::Unknown => Err(Rejection::ShardedSupportUnknown.into()),
+            ShardSupport::Forbidden => Err(refusal(
+                "it may not check that the apiserver does; allow weir to list clusterroles, as `weir rbac` does",
+            )),
+            ShardSupport::Ignored => Err(refusal(
+                "an apiserver ignores the selector; enable the feature gate ShardedListAndWatch on every apiserver \
+                 (Kubernetes 1.36 or later)",
+            )),
+        }
+    }
+}
+
+/// The words for a request that no mirror ever serves.
+struct Unserved {
+    request: &'static str,
+    /// Empty, or begins with `, or`.
+    remedy: &'static str,
+}
+
+impl Unserved {
+    fn of(reason: PassReason) -> Self {
+        let (request, remedy) = match reason {
+            PassReason::NotMirrored => {
+                ("a resource that is not mirrored", ", or name the resource in --mirror")
+            }
+            PassReason::Encoding => ("this encoding", ", or ask for whole objects in JSON or protobuf"),
+            PassReason::NoPermit => {
+                ("for an anonymous or impersonated caller", ", or use the caller's own token or certificate")
+            }
+            PassReason::Upgrade => ("a WebSocket watch", ", or watch over plain HTTP"),
+            _ => ("this request", ""),
+        };
+        Self { request, remedy }
+    }
+}
+
+fn unserved_prefix(reason: PassReason) -> Status {
+    let Unserved { request, remedy } = Unserved::of(reason);
+    Status::not_acceptable(format!(
+        "a shard prefix is served from mirrors only, and weir does not filter {request}; remove the resource from \
+         the prefix{remedy}"
+    ))
+}
+
+/// The request with the alternatives to a Table in its `Accept` header. `None` unless it has both.
+fn without_tables(parts: &Parts) -> Option<Parts> {
+    let accept = parts.headers.get(header::ACCEPT)?.to_str().ok()?;
+    let is_table = |clause: &&str| clause.split(';').any(|parameter| parameter.trim() == "as=Table");
+    let (tables, others): (Vec<&str>, Vec<&str>) = accept.split(',').partition(is_table);
+    if tables.is_empty() || others.is_empty() {
+        return None;
+    }
+    let mut parts = parts.clone();
+    parts.headers.insert(header::ACCEPT, HeaderValue::try_from(others.join(",")).ok()?);
+    Some(parts)
+}

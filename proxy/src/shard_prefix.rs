@@ -1,0 +1,195 @@
+//! The shard prefix, `/shards/RESOURCES/I-of-N`, which shards a program through its server URL alone.
+//!
+//! The prefix only narrows a request: it adds a shard selector or forbids a write. Authorization, audit and
+//! upstream see the remaining path.
+
+#[cfg(test)]
+mod tests;
+
+use std::fmt::Debug;
+
+use futures_util::future::BoxFuture;
+use http::request::Parts;
+use http::{HeaderMap, HeaderValue, Method, Uri, header};
+use weir_core::options::ListOptions;
+use weir_core::query::{self, Query};
+use weir_core::request_info::{RequestInfo, Verb};
+use weir_core::{GroupResource, HashRange, Status};
+
+use crate::passthrough::asks_for_upgrade;
+
+const ROOT: &str = "/shards";
+const MAX_PARTS: u16 = 256;
+/// The most names in a prefix. Each is resolved for every request.
+const MAX_NAMES: usize = 64;
+const REVIEW_GROUPS: [&str; 2] = ["authentication.k8s.io", "authorization.k8s.io"];
+
+/// Resolves the resource names in a shard prefix.
+pub trait ResourceNames: Debug + Send + Sync + 'static {
+    /// The resources that a lower-case name stands for; none if it is unknown. An error is sent to the client.
+    fn resolve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Vec<GroupResource>, Status>>;
+}
+
+/// A well-formed prefix.
+#[derive(Debug)]
+pub(crate) struct ShardPrefix {
+    /// The prefix as the client wrote it.
+    text: String,
+    /// The resource names, in lower case.
+    names: Vec<String>,
+    index: u16,
+    count: u16,
+}
+
+impl ShardPrefix {
+    /// Removes the prefix from a request, once. A malformed one is left in place and gives 400.
+    pub(crate) fn strip(parts: &mut Parts) -> Result<Option<Self>, Status> {
+        let path = parts.uri.path();
+        let Some(rest) = path.strip_prefix(ROOT).filter(|rest| rest.is_empty() || rest.starts_with('/'))
+        else {
+            return Ok(None);
+        };
+        let mut segments = rest.splitn(4, '/').skip(1);
+        let names = parse_names(segments.next().unwrap_or_default())?;
+        let (index, count) = parse_part(segments.next().unwrap_or_default())?;
+        let remaining = segments.next();
+        let text = path[..path.len() - remaining.map_or(0, |remaining| remaining.len() + 1)].to_owned();
+        let query = parts.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+        let uri = format!("/{}{query}", remaining.unwrap_or_default()).parse::<Uri>();
+        parts.uri = uri.map_err(|_| malformed("the rest is not a valid path"))?;
+        Ok(Some(Self { text, names, index, count }))
+    }
+
+    /// The named resources, or 400 if one is unknown. Without `names`, each is taken as `plural.group`.
+    pub(crate) async fn resources(
+        &self,
+        names: Option<&dyn ResourceNames>,
+    ) -> Result<Vec<GroupResource>, Status> {
+        let mut resources = Vec::new();
+        for name in &self.names {
+            let found = match names {
+                Some(names) => names.resolve(name).await?,
+                None => vec![GroupResource::parse(name)],
+            };
+            if found.is_empty() {
+                return Err(Status::bad_request(format!(
+                    "invalid shard prefix: the apiserver serves no resource {name:?}; `kubectl api-resources` lists \
+                     the names"
+                )));
+            }
+            resources.extend(found);
+        }
+        Ok(resources)
+    }
+
+    /// The query with which a mirror must serve a request, or `None` if the prefix does not filter it.
+    pub(crate) fn filter(&self, parts: &Parts, resources: &[GroupResource]) -> Result<Option<Query>, Status> {
+        let raw_query = parts.uri.query().unwrap_or_default();
+        let query = Query::parse(raw_query);
+        let info = RequestInfo::parse(parts.method.as_str(), parts.uri.path(), &query)
+            .map_err(|error| Status::bad_request(error.to_string()))?;
+        if is_write(parts, &info) {
+            return Err(Status::new(
+                403,
+                "Forbidden",
+                "a shard prefix is read-only, because a controller that sees a part of its objects creates the rest \
+                 again; shard a controller with weir's library (controllers/go or controllers/rust), or remove \
+                 /shards/... from the server URL",
+            ));
+        }
+        if is_ambiguous(&info) {
+            return Err(Status::bad_request(
+                "under a shard prefix, the path must have no empty or dot segment; remove any slash from the end of \
+                 the server URL",
+            ));
+        }
+        let is_collection = matches!(info.verb, Verb::List | Verb::Watch) && info.subresource.is_empty();
+        if !is_collection || !resources.contains(&info.group_version_resource().group_resource()) {
+            return Ok(None);
+        }
+        if query.drops("shardSelector") || query.get("shardSelector").is_some_and(|own| !own.is_empty()) {
+            return Err(Status::bad_request(
+                "the shard prefix already selects a part of this resource; remove shardSelector or the prefix",
+            ));
+        }
+        // Filtering one name would make `kubectl wait --for=delete` report a live object as deleted.
+        let selects_name = |options: ListOptions| options.field_selector.exact("metadata.name").is_some();
+        if !info.name.is_empty() || ListOptions::decode(&query).is_ok_and(selects_name) {
+            return Ok(None);
+        }
+        Ok(Some(Query::parse(&format!("shardSelector={}&{raw_query}", query::escape(&self.selector())))))
+    }
+
+    /// Keeps a client under the prefix when upstream redirects it to another path.
+    pub(crate) fn restore_in_location(&self, headers: &mut HeaderMap) {
+        let location = headers.get(header::LOCATION).and_then(|location| location.to_str().ok());
+        let path = location.filter(|location| location.starts_with('/') && !location.starts_with("//"));
+        if let Some(value) = path.and_then(|path| HeaderValue::try_from(format!("{}{path}", self.text)).ok())
+        {
+            headers.insert(header::LOCATION, value);
+        }
+    }
+
+    fn selector(&self) -> String {
+        let bound = |index: u16| u128::from(index) * HashRange::END / u128::from(self.count);
+        format!(
+            "shardRange(object.metadata.uid, '{:#018x}', '{:#018x}')",
+            bound(self.index),
+            bound(self.index + 1)
+        )
+    }
+}
+
+fn parse_names(segment: &str) -> Result<Vec<String>, Status> {
+    // Some clients escape the commas.
+    let segment = segment.to_ascii_lowercase().replace("%2c", ",");
+    let names: Vec<_> = segment.splitn(MAX_NAMES + 1, ',').map(str::to_owned).collect();
+    let is_name_byte = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-');
+    if names.len() > MAX_NAMES {
+        return Err(malformed(&format!("it names more than {MAX_NAMES} resources")));
+    }
+    if let Some(name) = names.iter().find(|name| name.is_empty() || !name.bytes().all(is_name_byte)) {
+        return Err(malformed(&format!("{name:?} is not a resource name")));
+    }
+    Ok(names)
+}
+
+/// Parses `I-of-N` into the index and the count.
+fn parse_part(segment: &str) -> Result<(u16, u16), Status> {
+    // `parse` would accept a sign.
+    let number = |text: &str| text.parse::<u16>().ok().filter(|_| !text.starts_with('+'));
+    match segment.split_once("-of-").and_then(|(index, count)| number(index).zip(number(count))) {
+        None => Err(malformed(&format!("{segment:?} is not a part"))),
+        Some((_, count)) if count == 0 || count > MAX_PARTS => {
+            Err(malformed(&format!("the number of parts is {count}, but must be 1 to {MAX_PARTS}")))
+        }
+        Some((index, count)) if index >= count => Err(malformed(&format!(
+            "the index {index} is out of range: {count} parts are 0 to {}",
+            count - 1
+        ))),
+        Some(part) => Ok(part),
+    }
+}
+
+fn malformed(fault: &str) -> Status {
+    Status::bad_request(format!(
+        "invalid shard prefix: {fault}; expected /shards/RESOURCES/I-of-N, as in /shards/pods,deployments.apps/2-of-4"
+    ))
+}
+
+/// A GET can run a command too, over WebSocket, so an upgrade counts unless it reads a watch or a log.
+fn is_write(parts: &Parts, info: &RequestInfo) -> bool {
+    let subresource = info.subresource.as_str();
+    let is_review = info.verb == Verb::Create && REVIEW_GROUPS.contains(&info.group.as_str());
+    let is_read = matches!(parts.method, Method::GET | Method::HEAD | Method::OPTIONS);
+    let is_tunnel = matches!(subresource, "exec" | "attach" | "portforward")
+        || (asks_for_upgrade(parts) && (info.verb == Verb::Proxy || !matches!(subresource, "" | "log")));
+    is_tunnel || !(is_read || is_review)
+}
+
+/// Whether a gateway that normalizes paths could turn the request into another one. The path behind a `proxy`
+/// subresource belongs to a workload, and may have empty segments.
+fn is_ambiguous(info: &RequestInfo) -> bool {
+    info.path.split('/').any(|segment| matches!(segment, "." | ".."))
+        || (info.path.contains("//") && info.subresource != "proxy")
+}

@@ -1,0 +1,191 @@
+//! Checks that upstream honours `shardSelector`. An apiserver without the feature ignores the parameter, and
+//! then sends or deletes everything. One with the feature adds `shardInfo` to a list of built-in objects.
+
+#[cfg(test)]
+mod tests;
+
+use std::{slice, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header, uri::PathAndQuery};
+use http_body::Body;
+use http_body_util::{BodyExt, Limited};
+use hyper::body::Incoming;
+use serde_json::Value;
+use tokio::time::{Instant, timeout};
+use tracing::debug;
+use weir_core::RequestTarget;
+
+use super::{
+    ForwardedBody, PoolKind,
+    as_weir::Sender,
+    retry::{RetryPolicy, RetryingRequest},
+};
+use crate::{
+    connection::Role,
+    error::{BoxError, ConnectError, ForwardError},
+    front_proxy::{FrontProxy, RemoteUser},
+    instance::{Instance, ShardCheck, ShardSupport},
+    metrics::Purpose,
+    pool::{PooledConnection, TrafficClass},
+    request::{RequestBody, path_of},
+    upstream::{Affinity, Upstream},
+};
+
+/// weir lists the first of these that it may. Its own roles allow the first.
+const OWN_LISTS: [&str; 3] = [
+    "/apis/rbac.authorization.k8s.io/v1/clusterroles",
+    "/api/v1/namespaces/default/pods",
+    "/api/v1/namespaces/default/configmaps",
+];
+/// A check selects this name, which no object has, so that its list is empty and cheap.
+const NAME: &str = "weir-shard-check";
+const SELECTOR: &str = "shardRange(object.metadata.uid, '0x0000000000000000', '0x8000000000000000')";
+/// The time for which a result is reused. No apiserver restarts with other feature gates that quickly.
+const MAX_AGE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_RESPONSE_BYTES: usize = 4 << 20;
+
+/// The result of the check before a sharded deletecollection.
+enum Checked {
+    Honoured,
+    Ignored,
+    /// Upstream's error for the list, such as 401 or 403.
+    Failed(Response<Incoming>),
+}
+
+impl Upstream {
+    /// The support for `shardSelector` of the instance that has the least. An instance that does not respond
+    /// keeps its last result. Each is asked at most once a second.
+    pub async fn shard_support(&self) -> ShardSupport {
+        let instances = self.instances();
+        let results = join_all(instances.iter().map(|instance| self.support_of(instance))).await;
+        results.into_iter().max().unwrap_or_default()
+    }
+
+    async fn support_of(&self, instance: &Arc<Instance>) -> ShardSupport {
+        // The semaphore is never closed.
+        let _turn = instance.shard_check_turn.acquire().await;
+        let last = *instance.shard_check.load_full();
+        // Requests avoid a suspect instance while there is another, so waiting for it would only delay them.
+        let is_avoided = instance.is_suspect() && !self.is_suspect();
+        if is_avoided || last.at.is_some_and(|at| at.elapsed() < MAX_AGE) {
+            return last.support;
+        }
+        let checked = timeout(TIMEOUT, Box::pin(self.check_as_weir(instance))).await.ok().flatten();
+        let support = checked.unwrap_or(last.support);
+        instance.shard_check.store(Arc::new(ShardCheck { support, at: Some(Instant::now()) }));
+        support
+    }
+
+    /// `None` if the instance gives no conclusive response.
+    async fn check_as_weir(&self, instance: &Arc<Instance>) -> Option<ShardSupport> {
+        let mut auth = self.credentials().headers().await.ok()?;
+        auth.headers.insert(header::USER_AGENT, Role::Proof.user_agent());
+        for path in OWN_LISTS {
+            let list = check_request(path, SELECTOR, &auth.headers).ok()?;
+            let policy = RetryPolicy::Once { first_attempt_timeout: None };
+            let list = RetryingRequest::new(self, list, PoolKind::Own, TrafficClass::Reads, policy);
+            let counted = self.requests().start(Purpose::Discovery);
+            let response = counted.finish(list.send(slice::from_ref(instance)).await).ok()?;
+            self.reload_if_rejected(Sender::Weir { generation: auth.generation }, response.status());
+            match response.status() {
+                StatusCode::FORBIDDEN | StatusCode::NOT_FOUND => {}
+                StatusCode::OK => {
+                    let is_honoured = has_shard_info(&read_json(response.into_body()).await.ok()?);
+                    return Some(if is_honoured { ShardSupport::Honoured } else { ShardSupport::Ignored });
+                }
+                _ => return None,
+            }
+        }
+        Some(ShardSupport::Forbidden)
+    }
+
+    /// Forwards a deletecollection that has a shard selector, as `user` or else with its own credentials.
+    /// Returns `None`, without sending it, if the server ignores the selector.
+    ///
+    /// The request gets a connection of its own, on which its caller first lists the collection: behind a load
+    /// balancer another connection may reach another apiserver, and an aggregated server may lack the feature. If
+    /// that list fails, its response is returned.
+    pub async fn delete_shard(
+        &self,
+        user: Option<&RemoteUser>,
+        mut request: Request<RequestBody>,
+        affinity: Affinity,
+    ) -> Result<Option<Response<ForwardedBody>>, ForwardError> {
+        let pool = match user {
+            Some(user) => self.set_user(user, request.headers_mut()).map(|()| PoolKind::FrontProxy)?,
+            None => self.choose_sender(request.headers_mut()).await?.pool(),
+        };
+        let counted = self.requests().start(Purpose::Passed);
+        let (instance, mut connection) = match self.dedicated(pool, &mut request, affinity).await {
+            Ok(found) => found,
+            Err(error) => return counted.finish(Err(error)).map(Some),
+        };
+        let path = path_of(&request);
+        pool.assert_user(request.headers(), self.credentials().front_proxy().map(FrontProxy::headers));
+        let check = self.check_as_caller(&instance, &mut connection, path.path(), request.headers());
+        let checked = timeout(TIMEOUT, Box::pin(check)).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        let checked = checked.inspect_err(|error| debug!(%error, "cannot check a sharded deletion")).ok();
+        // The deletion was not sent, so the client may repeat it.
+        let unchecked = || ConnectError::Timeout { instance: instance.name().to_owned() };
+        let response = match checked {
+            Some(Checked::Honoured) => connection.send_once(&instance.endpoint, request).await,
+            Some(Checked::Failed(response)) => Ok(response),
+            Some(Checked::Ignored) => return Ok(None),
+            None => Err(ForwardError::Unreachable(unchecked())),
+        };
+        Ok(Some(ForwardedBody::wrap(counted.finish(response)?, connection)))
+    }
+
+    /// A list of custom resources never has `shardInfo`. Their server shows the feature by rejecting a malformed
+    /// selector.
+    async fn check_as_caller(
+        &self,
+        instance: &Instance,
+        connection: &mut PooledConnection,
+        path: &str,
+        headers: &HeaderMap,
+    ) -> Result<Checked, BoxError> {
+        for selector in [SELECTOR, "malformed"] {
+            let list = check_request(path, selector, headers)?;
+            let counted = self.requests().start(Purpose::Discovery);
+            let response = counted.finish(connection.send_once(&instance.endpoint, list).await)?;
+            let is_list = response.status().is_success();
+            let is_about_selector = selector != SELECTOR && matches!(response.status().as_u16(), 400 | 500);
+            if !is_list && !is_about_selector {
+                return Ok(Checked::Failed(response));
+            }
+            let body = read_json(response.into_body()).await?;
+            connection.transport.ready().await?;
+            let message = body["message"].as_str().unwrap_or_default();
+            if has_shard_info(&body) || message.starts_with("invalid shard selector") {
+                return Ok(Checked::Honoured);
+            }
+        }
+        Ok(Checked::Ignored)
+    }
+}
+
+/// An empty list of the collection at `path`, with the credentials in `headers`.
+fn check_request(path: &str, selector: &str, headers: &HeaderMap) -> Result<Request<RequestBody>, BoxError> {
+    let target = RequestTarget::from_escaped_path(path).with_name_selector(NAME);
+    let target = target.with_param("resourceVersion", 0).with_param("shardSelector", selector);
+    let mut request = Request::new(RequestBody::default());
+    *request.uri_mut() = target.to_string().parse::<PathAndQuery>()?.into();
+    *request.headers_mut() = headers.clone();
+    for name in ["content-length", "content-type", "accept-encoding", "audit-id"] {
+        request.headers_mut().remove(name);
+    }
+    request.headers_mut().insert(header::ACCEPT, HeaderValue::from_static("application/json"));
+    Ok(request)
+}
+
+async fn read_json(body: impl Body<Error = hyper::Error>) -> Result<Value, BoxError> {
+    let bytes = Limited::new(body, MAX_RESPONSE_BYTES).collect().await?.to_bytes();
+    Ok(serde_json::from_slice(&bytes).unwrap_or_default())
+}
+
+fn has_shard_info(list: &Value) -> bool {
+    list["metadata"]["shardInfo"]["selector"].is_string()
+}

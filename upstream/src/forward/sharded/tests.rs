@@ -1,0 +1,96 @@
+//! Tests of the checks for `shardSelector`, against servers with and without the feature.
+
+use std::sync::{Arc, Mutex};
+
+use http::{Method, Request, StatusCode};
+use hyper::body::Incoming;
+use weir_daemon::Lifecycle;
+
+use crate::{
+    Affinity, BoxError, RequestBody, ShardSupport, Upstream,
+    testing::{Peer, ServerProtocol, TestServer, anonymous_upstream, text},
+};
+
+/// The status and body for a connection's number and a URI.
+type Script = fn(usize, &str) -> (u16, &'static str);
+/// The method and connection of each request.
+type Log = Arc<Mutex<Vec<(Method, usize)>>>;
+
+const SHARDED: (u16, &str) = (200, r#"{"metadata":{"shardInfo":{"selector":"s"}},"items":[]}"#);
+const PLAIN: (u16, &str) = (200, r#"{"metadata":{},"items":[]}"#);
+const FORBIDDEN: (u16, &str) = (403, "{}");
+
+async fn start(lifecycle: &Lifecycle, scripts: &[Script]) -> (Upstream, Log) {
+    let log = Log::default();
+    let mut urls = Vec::new();
+    for &script in scripts {
+        let log = log.clone();
+        let handler = move |request: Request<Incoming>| {
+            let connection = request.extensions().get::<Peer>().unwrap().connection;
+            log.lock().unwrap().push((request.method().clone(), connection));
+            let (status, body) = script(connection, &request.uri().to_string());
+            let mut response = text(body);
+            *response.status_mut() = StatusCode::from_u16(status).unwrap();
+            std::future::ready(Ok::<_, BoxError>(response))
+        };
+        urls.push(TestServer::start(lifecycle, ServerProtocol::Plain, handler).await.url());
+    }
+    (anonymous_upstream(lifecycle, urls).await, log)
+}
+
+async fn delete(upstream: &Upstream) -> Option<u16> {
+    let request = Request::delete("/api/v1/namespaces/a/pods?shardSelector=s").body(RequestBody::default());
+    let response = Box::pin(upstream.delete_shard(None, request.unwrap(), Affinity(0))).await.unwrap();
+    response.map(|response| response.status().as_u16())
+}
+
+#[tokio::test]
+async fn every_instance_must_return_shard_info() {
+    let lifecycle = Lifecycle::new();
+    let new: Script = |_, _| SHARDED;
+    let old: Script = |_, _| PLAIN;
+    let failing: Script = |_, _| (503, "{}");
+    let forbidding: Script = |_, _| FORBIDDEN;
+    let only_pods: Script = |_, uri| if uri.contains("/pods?") { SHARDED } else { FORBIDDEN };
+    for (scripts, expected) in [
+        ([new, only_pods], ShardSupport::Honoured),
+        ([new, old], ShardSupport::Ignored),
+        ([failing, old], ShardSupport::Ignored),
+        ([new, failing], ShardSupport::Unknown),
+        ([new, forbidding], ShardSupport::Forbidden),
+    ] {
+        let (upstream, _) = start(&lifecycle, &scripts).await;
+        assert_eq!(upstream.shard_support().await, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_deletion_is_sent_only_on_a_connection_that_has_shown_the_feature() {
+    // A load balancer, whose first connection reaches a new apiserver and whose second reaches an old one.
+    let balanced: Script = |connection, _| if connection == 0 { SHARDED } else { PLAIN };
+    let lifecycle = Lifecycle::new();
+    let (upstream, log) = start(&lifecycle, &[balanced]).await;
+    assert_eq!(delete(&upstream).await, Some(200));
+    assert_eq!(delete(&upstream).await, None);
+    let expected = [(Method::GET, 0), (Method::DELETE, 0), (Method::GET, 1), (Method::GET, 1)];
+    assert_eq!(*log.lock().unwrap(), expected);
+}
+
+#[tokio::test]
+async fn custom_resources_show_the_feature_by_rejecting_a_malformed_selector() {
+    let lifecycle = Lifecycle::new();
+    let custom: Script = |_, uri| match uri.ends_with("malformed") {
+        true => (500, r#"{"message":"invalid shard selector: no"}"#),
+        false => PLAIN,
+    };
+    let failing: Script =
+        |_, uri| if uri.ends_with("malformed") { (500, r#"{"message":"etcd is down"}"#) } else { PLAIN };
+    let forbidding: Script = |_, _| FORBIDDEN;
+    for (script, status, is_sent) in
+        [(custom, Some(200), true), (failing, None, false), (forbidding, Some(403), false)]
+    {
+        let (upstream, log) = start(&lifecycle, &[script]).await;
+        assert_eq!(delete(&upstream).await, status);
+        assert_eq!(log.lock().unwrap().contains(&(Method::DELETE, 0)), is_sent);
+    }
+}
