@@ -79,7 +79,7 @@ enum FieldContent {
 impl ObjectKey {
     /// Builds a key. An empty namespace means cluster-scoped.
     pub fn new(namespace: &str, name: &str) -> Self {
-        if namespace.is_empty() { Self(name.into()) } else { Self(format!("{namespace}/{name}").into()) }
+        if namespace.is_empty() { Self(name.into()) } else { Self([namespace, "/", name].concat().into()) }
     }
 
     /// Parses the output of [`Self::as_str`]. Returns `None` for an empty segment or more than two segments.
@@ -125,6 +125,23 @@ impl fmt::Display for ObjectKey {
 impl Object {
     /// Parses and copies an object from an upstream list or watch event.
     pub fn parse(raw: &[u8], schema: &ObjectSchema) -> Result<Self, ObjectError> {
+        Self::parse_with(raw, schema, |type_meta| without(raw, type_meta))
+    }
+
+    /// Like [`Self::parse`], but shares bytes that are already in their stored form. The object then keeps
+    /// their whole buffer alive, which [`Self::size`] does not count, so it suits only forwarding.
+    pub fn parse_shared(raw: &Bytes, schema: &ObjectSchema) -> Result<Self, ObjectError> {
+        let stored =
+            |type_meta: Span| if type_meta.is_empty() { raw.clone() } else { without(raw, type_meta) };
+        Self::parse_with(raw, schema, stored)
+    }
+
+    /// Parses `raw`. `stored` returns it without the given span, which holds `kind` and `apiVersion`.
+    fn parse_with(
+        raw: &[u8],
+        schema: &ObjectSchema,
+        stored: impl FnOnce(Span) -> Bytes,
+    ) -> Result<Self, ObjectError> {
         let scanned = schema.scan(raw)?;
         if scanned.name.is_empty() {
             return Err(ObjectError::NoName);
@@ -136,14 +153,10 @@ impl Object {
             text: digits.value.to_string(),
             source,
         })?;
-        // The scan located `kind` and `apiVersion`, so stripping them takes a single allocation.
         let cut = scanned.type_meta;
-        let mut bytes = Vec::with_capacity(raw.len() - cut.len());
-        bytes.extend_from_slice(&raw[..cut.start as usize]);
-        bytes.extend_from_slice(&raw[cut.end as usize..]);
         let shift = Shift { from: cut.end, by: -(cut.len() as i64) };
         Ok(Self {
-            bytes: bytes.into(),
+            bytes: stored(cut),
             rv,
             uid_hash: fnv1a64(scanned.uid.value.as_bytes()),
             namespace_hash: fnv1a64(key.namespace().as_bytes()),
@@ -277,6 +290,11 @@ impl Object {
     fn text(&self, span: Span) -> &str {
         std::str::from_utf8(span.of(&self.bytes)).unwrap_or_default()
     }
+}
+
+/// A copy of `raw` without a span, in a single allocation.
+fn without(raw: &[u8], cut: Span) -> Bytes {
+    [&raw[..cut.start as usize], &raw[cut.end as usize..]].concat().into()
 }
 
 impl FieldContent {

@@ -24,9 +24,16 @@ const METADATA: u32 = 1;
 /// Scans one object. `bytes` is the bare message, without an envelope.
 pub(crate) fn scan<'a>(bytes: &'a [u8], paths: &NumberPaths) -> Result<ScannedObject<'a>, ScanError> {
     let found = ScannedObject { fields: vec![None; paths.len()], ..ScannedObject::default() };
-    let mut scanner = ProtobufScanner { bytes, found };
+    let mut scanner = ProtobufScanner { bytes, found, reads_labels: true };
     scanner.object(Fields::new(bytes)?, paths.root())?;
     scanner.found.sort_labels();
+    Ok(scanner.found)
+}
+
+/// Like [`scan`], but extracts only the name, namespace, UID and resourceVersion.
+pub(crate) fn identify(bytes: &[u8]) -> Result<ScannedObject<'_>, ScanError> {
+    let mut scanner = ProtobufScanner { bytes, found: ScannedObject::default(), reads_labels: false };
+    scanner.object(Fields::new(bytes)?, NumberPaths::default().root())?;
     Ok(scanner.found)
 }
 
@@ -34,6 +41,7 @@ pub(crate) fn scan<'a>(bytes: &'a [u8], paths: &NumberPaths) -> Result<ScannedOb
 struct ProtobufScanner<'a> {
     bytes: &'a [u8],
     found: ScannedObject<'a>,
+    reads_labels: bool,
 }
 
 impl<'a> ProtobufScanner<'a> {
@@ -65,7 +73,7 @@ impl<'a> ProtobufScanner<'a> {
                 3 => Part::Namespace,
                 5 => Part::Uid,
                 6 => Part::ResourceVersion,
-                11 => Part::Labels,
+                11 if self.reads_labels => Part::Labels,
                 _ => continue,
             };
             let Value::Bytes(span) = field.value else { return Err(ScanError::WrongType(part)) };

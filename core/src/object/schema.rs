@@ -31,7 +31,7 @@ enum Paths {
     Protobuf(NumberPaths),
     /// No selectable fields. Objects may be in either format.
     None,
-    /// Like `None`, but a JSON scan stops once the object is identified.
+    /// Like `None`, but without labels. A JSON scan stops once the object is identified.
     Identity,
 }
 
@@ -80,7 +80,8 @@ impl ObjectSchema {
             // No protobuf object starts with `{`, which would be a group tag.
             Paths::None if raw.first() == Some(&b'{') => scan::scan(raw, &FieldPaths::default()),
             Paths::Identity if raw.first() == Some(&b'{') => scan::identify(raw),
-            Paths::None | Paths::Identity => message::scan(raw, &NumberPaths::default()),
+            Paths::None => message::scan(raw, &NumberPaths::default()),
+            Paths::Identity => message::identify(raw),
         }
     }
 }

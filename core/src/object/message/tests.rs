@@ -141,3 +141,11 @@ fn labels_are_sorted_and_last_duplicate_wins() {
     let labels: Vec<_> = found.labels.iter().map(|(k, v)| (&*k.value, &*v.value)).collect();
     assert_eq!(labels, [("a", "2"), ("b", "3")]);
 }
+
+#[test]
+fn a_forwarded_object_is_identified_without_its_labels_and_shares_its_bytes() {
+    let raw = bytes::Bytes::from(pod("41"));
+    let object = Object::parse_shared(&raw, &ObjectSchema::identity()).unwrap();
+    assert_eq!((object.key().as_str(), object.uid(), object.rv().get()), ("team/web-0", "uid-1", 41));
+    assert_eq!((object.label("app"), object.bytes().as_ptr()), (None, raw.as_ptr()));
+}
