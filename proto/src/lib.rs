@@ -8,10 +8,12 @@
 //! converted with `read(message, schema)`, and interests arrive as [`NamedInterest`] and are resolved against
 //! their mirror. Everything else uses `TryFrom`.
 
+mod buf_list;
 pub mod encoded;
 mod error;
 pub mod extensions;
 pub mod feed;
+pub mod framing;
 mod hello;
 mod interest;
 pub mod limits;
@@ -22,6 +24,7 @@ pub mod read;
 pub mod session;
 pub mod wire;
 
+pub use buf_list::BufList;
 pub use encoded::Encoded;
 pub use error::ProtocolError;
 pub use hello::{Protocol, ProtocolRange};

@@ -1,7 +1,7 @@
 //! Size limits that both ends of a connection must set. Each receiver's setting limits only its peer's
 //! sending.
 
-/// HTTP/2 `max_frame_size` of every connection between weir's processes, set by both listener and dialer. At
+/// HTTP/2 `max_frame_size` of sessions, feeds and bulk calls, set by both listener and dialer. At
 /// four times the HTTP/2 default, a batch of 60 KB fits in one frame.
 pub const MAX_FRAME_BYTES: u32 = 64 << 10;
 
@@ -15,6 +15,24 @@ pub const CONNECTION_WINDOW_BYTES: u32 = 5 << 20;
 /// A sender starts a new message once the objects in one reach this many bytes. A single object may be
 /// larger.
 pub const BATCH_BYTES: usize = 256 << 10;
+
+/// [`BATCH_BYTES`] of the `Snapshots` service. With a last object of up to 15 KiB, a message is one frame and one
+/// write.
+pub const SNAPSHOT_BATCH_BYTES: usize = 112 << 10;
+
+/// HTTP/2 `max_frame_size` of a `Snapshots` client. An object is copied only if it spans two frames.
+pub const SNAPSHOT_FRAME_BYTES: u32 = 128 << 10;
+
+/// The flow-control window of a `Snapshots` stream, and so the most unread bytes of a stalled list.
+pub const SNAPSHOT_WINDOW_BYTES: u32 = 512 << 10;
+
+/// The most `Snapshots` streams from a proxy to a node. Further lists use `Shard.List`. If all are stalled, they
+/// hold 64 × 512 KiB = 32 MiB.
+pub const MAX_SNAPSHOT_STREAMS: usize = 64;
+
+/// The flow-control window of a `Snapshots` connection. It exceeds the sum of its streams' windows, so that
+/// stalled lists cannot block another.
+pub const SNAPSHOT_CONNECTION_WINDOW_BYTES: u32 = 2 * MAX_SNAPSHOT_STREAMS as u32 * SNAPSHOT_WINDOW_BYTES;
 
 /// `max_decoding_message_size` of every server. Requests carry no objects.
 pub const MAX_MESSAGE_BYTES: usize = 8 << 20;

@@ -3,10 +3,11 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use weir_core::interest::Scope;
 use weir_core::message::{EventKind, ShardReadError, SnapshotStart};
 use weir_core::mirror::{Extent, Format, MirrorEncoding};
-use weir_core::object::ObjectSchema;
+use weir_core::object::{ObjectError, ObjectSchema};
 use weir_core::statement::{Event, SourceId, Statement};
 use weir_core::window::Window;
 use weir_core::{GroupVersionResource, MirrorId, Object, ObjectKey, ResourceVersion, SlotSet};
@@ -173,11 +174,26 @@ pub(crate) fn object(
     object: Option<wire::Object>,
     schema: &ObjectSchema,
 ) -> Result<Arc<Object>, ProtocolError> {
-    let wire::Object { key, rv, content } = required(object, "object")?;
+    checked_object(required(object, "object")?, |content| Object::parse(content, schema))
+}
+
+/// Like [`objects`], but the objects share the message's buffer.
+pub(crate) fn shared_objects(
+    objects: Vec<wire::Object>,
+    schema: &ObjectSchema,
+) -> Result<Vec<Arc<Object>>, ProtocolError> {
+    convert_all(objects, |encoded| checked_object(encoded, |content| Object::parse_shared(content, schema)))
+}
+
+fn checked_object(
+    object: wire::Object,
+    parse: impl FnOnce(&Bytes) -> Result<Object, ObjectError>,
+) -> Result<Arc<Object>, ProtocolError> {
+    let wire::Object { key, rv, content } = object;
     if content.is_empty() {
         return Err(ProtocolError::Missing("object.content"));
     }
-    let object = Object::parse(&content, schema).map_err(|_| ProtocolError::Invalid("object.content"))?;
+    let object = parse(&content).map_err(|_| ProtocolError::Invalid("object.content"))?;
     if object.key().as_str() != key {
         return Err(ProtocolError::Invalid("object.key"));
     }

@@ -1,6 +1,7 @@
 //! Reads of a node's content: snapshots, logs, counts and windows. A read that the node cannot serve gets an
 //! explicit message that ends the stream. A stream that simply ends is incomplete.
 
+mod chunk;
 mod count;
 mod list;
 mod log;

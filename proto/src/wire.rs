@@ -5,7 +5,10 @@
 
 include!(concat!(env!("OUT_DIR"), "/messages/weir.v1.rs"));
 
-pub use services::{feed_client, feed_server, liveness_client, liveness_server, shard_client, shard_server};
+pub use services::{
+    feed_client, feed_server, liveness_client, liveness_server, shard_client, shard_server, snapshots_client,
+    snapshots_server,
+};
 
 #[expect(
     unused_qualifications,

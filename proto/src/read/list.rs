@@ -6,13 +6,14 @@ use std::sync::Arc;
 use weir_core::message::{ShardReadError, SnapshotChunk, SnapshotRequest, SnapshotStart};
 use weir_core::object::ObjectSchema;
 use weir_core::selector::FieldTable;
-use weir_core::{History, MirrorId, ResourceVersion};
+use weir_core::{History, MirrorId, Object, ResourceVersion};
 
+use crate::buf_list::BufList;
 use crate::error::ProtocolError;
 use crate::hello::{ProtocolRange, check_hello};
 use crate::interest::{NamedInterest, interest};
-use crate::parts::{MirrorRange, key, mirror, objects, required, slots, wire_objects};
-use crate::wire;
+use crate::parts::{MirrorRange, key, mirror, objects, required, shared_objects, slots, wire_objects};
+use crate::{framing, wire};
 
 /// A request for the objects that match an interest at exactly one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -106,6 +107,26 @@ impl TryFrom<wire::List> for List {
 impl ListResponse {
     /// Validates a message against the mirror's schema.
     pub fn read(response: wire::ListAnswer, schema: &ObjectSchema) -> Result<Self, ProtocolError> {
+        Self::read_with(response, |chunk| objects(chunk, schema))
+    }
+
+    /// Like [`Self::read`], but each object keeps the message's buffer alive instead of copying from it.
+    pub fn read_shared(response: wire::ListAnswer, schema: &ObjectSchema) -> Result<Self, ProtocolError> {
+        Self::read_with(response, |chunk| shared_objects(chunk, schema))
+    }
+
+    /// Encodes the message with its gRPC prefix, around references to the objects' bytes.
+    pub fn encode_shared(&self) -> BufList {
+        match self {
+            Self::Chunk(chunk) => super::chunk::encode(chunk),
+            Self::Unanswered(_) => framing::encode(&wire::ListAnswer::from(self)).into(),
+        }
+    }
+
+    fn read_with(
+        response: wire::ListAnswer,
+        read_objects: impl FnOnce(Vec<wire::Object>) -> Result<Vec<Arc<Object>>, ProtocolError>,
+    ) -> Result<Self, ProtocolError> {
         use wire::list_answer::Message;
         use wire::snapshot_chunk::Rest;
         Ok(match required(response.message, "list_answer.message")? {
@@ -114,7 +135,7 @@ impl ListResponse {
                     Rest::Next(next) => Some(key(&next, "chunk.next")?),
                     Rest::End(wire::Nothing {}) => None,
                 };
-                Self::Chunk(SnapshotChunk { objects: objects(chunk, schema)?, next })
+                Self::Chunk(SnapshotChunk { objects: read_objects(chunk)?, next })
             }
             Message::Unanswered(error) => Self::Unanswered(error.try_into()?),
         })

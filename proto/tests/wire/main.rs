@@ -1,6 +1,8 @@
 //! Tests of the wire protocol: round trips, golden bytes and malformed input.
 
 #[cfg(test)]
+mod framing;
+#[cfg(test)]
 mod golden;
 #[cfg(test)]
 mod hostile;
