@@ -7,10 +7,13 @@
 
 mod caller;
 pub mod certs;
+mod corked;
 mod dialer;
 mod preface;
 pub mod reports;
 mod server;
+mod snapshot_client;
+mod snapshot_service;
 mod tls;
 
 use std::time::Duration;
@@ -18,6 +21,8 @@ use std::time::Duration;
 pub use caller::{Caller, CallerError};
 pub use dialer::{DialError, Dialer};
 pub use server::{PeerPort, PeerServer};
+pub use snapshot_client::{ListStream, SnapshotClient, SnapshotError};
+pub use snapshot_service::{EncodedMessages, SnapshotService};
 pub use tls::{PeerFiles, PeerTls, PeerTlsError};
 
 /// The interval and timeout of the HTTP/2 keepalive pings that both ends send. They detect a hung process on

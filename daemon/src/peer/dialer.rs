@@ -8,13 +8,17 @@
 
 use std::{future::ready, io, time::Duration};
 
+use bytes::Bytes;
+use h2::{Ping, PingPong, client::SendRequest};
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use tokio::{
-    io::{AsyncBufReadExt, AsyncRead, AsyncWrite},
+    io::{AsyncBufReadExt, BufReader},
     net::TcpStream,
 };
+use tokio_rustls::client::TlsStream;
 use tokio_util::{
+    either::Either,
     io::InspectReader,
     sync::{CancellationToken, DropGuard},
 };
@@ -22,7 +26,10 @@ use tonic::{
     Status,
     transport::{Channel, Endpoint},
 };
-use weir_proto::limits::{CONNECTION_WINDOW_BYTES, MAX_FRAME_BYTES, STREAM_WINDOW_BYTES};
+use weir_proto::limits::{
+    CONNECTION_WINDOW_BYTES, MAX_FRAME_BYTES, SNAPSHOT_CONNECTION_WINDOW_BYTES, SNAPSHOT_FRAME_BYTES,
+    SNAPSHOT_WINDOW_BYTES, STREAM_WINDOW_BYTES,
+};
 
 use super::{PING_INTERVAL, PING_TIMEOUT, PeerTls};
 use crate::{Lifecycle, SocketOptions, TaskExecutor};
@@ -31,7 +38,10 @@ use crate::{Lifecycle, SocketOptions, TaskExecutor};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The authority of every request. It is never resolved, because tonic is given an established connection.
-const ORIGIN: &str = "http://shard.weir.internal";
+pub(super) const ORIGIN: &str = "http://shard.weir.internal";
+
+/// A connection to a node, in plaintext or with TLS.
+type PeerStream = Either<TcpStream, Box<TlsStream<BufReader<TcpStream>>>>;
 
 /// Dials shard nodes with this process's peer certificate.
 #[derive(Clone)]
@@ -113,13 +123,45 @@ impl Dialer {
         address: &str,
         lost: CancellationToken,
     ) -> Result<Channel, DialError> {
-        let timed_out = |_| Err(DialError::Late { address: address.to_owned() });
+        let lost = lost.drop_guard();
+        let dial = async move { self.channel(self.open(address).await?, lost, address).await };
         // Box the 20 KB handshake future so that it does not inflate the caller's future.
-        let dial = Box::pin(self.dial(address, lost.drop_guard()));
-        tokio::time::timeout(CONNECT_TIMEOUT, dial).await.unwrap_or_else(timed_out)
+        with_timeout(address, Box::pin(dial)).await
     }
 
-    async fn dial(&self, address: &str, lost: DropGuard) -> Result<Channel, DialError> {
+    /// Opens a connection for the `Snapshots` service. Cancelling `closed` closes it, and its end cancels
+    /// `closed`.
+    pub(super) async fn connect_for_snapshots(
+        &self,
+        address: &str,
+        closed: CancellationToken,
+    ) -> Result<SendRequest<Bytes>, DialError> {
+        let mut builder = h2::client::Builder::new();
+        builder
+            .max_frame_size(SNAPSHOT_FRAME_BYTES)
+            .initial_window_size(SNAPSHOT_WINDOW_BYTES)
+            .initial_connection_window_size(SNAPSHOT_CONNECTION_WINDOW_BYTES)
+            .max_local_error_reset_streams(None)
+            .enable_push(false);
+        let refused =
+            |error| DialError::Refused { address: address.to_owned(), source: io::Error::other(error) };
+        let dial = async { builder.handshake::<_, Bytes>(self.open(address).await?).await.map_err(refused) };
+        let (requests, mut connection) = with_timeout(address, Box::pin(dial)).await?;
+        let pings = connection.ping_pong().expect("taken only here");
+        self.lifecycle.spawn_until_shutdown("snapshot connection", async move {
+            let _guard = closed.clone().drop_guard();
+            tokio::select! {
+                biased;
+                () = closed.cancelled() => {}
+                _ = connection => {}
+                () = keep_alive(pings) => {}
+            }
+        });
+        Ok(requests)
+    }
+
+    /// Connects and waits for the node's first byte.
+    async fn open(&self, address: &str) -> Result<PeerStream, DialError> {
         let connect_failed = |source| DialError::Connect { address: address.to_owned(), source };
         let refused = |source| DialError::Refused { address: address.to_owned(), source };
         let stream = TcpStream::connect(address).await.map_err(connect_failed)?;
@@ -128,20 +170,17 @@ impl Dialer {
             if stream.peek(&mut [0]).await.map_err(refused)? == 0 {
                 return Err(refused(io::ErrorKind::UnexpectedEof.into()));
             }
-            return self.channel(stream, lost, address).await;
+            return Ok(Either::Left(stream));
         };
         let failed = |source| DialError::Handshake { address: address.to_owned(), source };
         let mut stream = tls.connect(stream).await.map_err(failed)?;
         if stream.fill_buf().await.map_err(refused)?.is_empty() {
             return Err(refused(io::ErrorKind::UnexpectedEof.into()));
         }
-        self.channel(stream, lost, address).await
+        Ok(Either::Right(Box::new(stream)))
     }
 
-    async fn channel<I>(&self, io: I, lost: DropGuard, address: &str) -> Result<Channel, DialError>
-    where
-        I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
+    async fn channel(&self, io: PeerStream, lost: DropGuard, address: &str) -> Result<Channel, DialError> {
         // The stream owns the guard, and the connection's task drops the stream when the connection is lost.
         let io = InspectReader::new(io, move |_| {
             let _guard = &lost;
@@ -165,5 +204,21 @@ impl Dialer {
             .connect_with_connector(connector)
             .await
             .map_err(|source| DialError::Begin { address: address.to_owned(), source })
+    }
+}
+
+async fn with_timeout<T>(
+    address: &str,
+    dial: impl Future<Output = Result<T, DialError>>,
+) -> Result<T, DialError> {
+    let timed_out = |_| Err(DialError::Late { address: address.to_owned() });
+    tokio::time::timeout(CONNECT_TIMEOUT, dial).await.unwrap_or_else(timed_out)
+}
+
+/// Returns once the peer has failed to respond to a ping.
+async fn keep_alive(mut pings: PingPong) {
+    loop {
+        tokio::time::sleep(PING_INTERVAL).await;
+        let Ok(Ok(_)) = tokio::time::timeout(PING_TIMEOUT, pings.ping(Ping::opaque())).await else { return };
     }
 }

@@ -6,6 +6,7 @@
 use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 
 use http::{Request, Response};
+use http_body_util::BodyExt;
 use hyper::{body::Incoming, server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::{
@@ -21,6 +22,7 @@ use tonic::{
 };
 use tracing::{Instrument, debug, debug_span};
 use weir_proto::{
+    BufList,
     limits::{BATCH_BYTES, CONNECTION_WINDOW_BYTES, MAX_FRAME_BYTES, MAX_MESSAGE_BYTES, STREAM_WINDOW_BYTES},
     wire::{
         feed_server::{Feed, FeedServer},
@@ -29,7 +31,12 @@ use weir_proto::{
     },
 };
 
-use super::{Caller, PING_INTERVAL, PING_TIMEOUT, PeerTls, preface};
+use super::{
+    Caller, PING_INTERVAL, PING_TIMEOUT, PeerTls,
+    corked::Corked,
+    preface,
+    snapshot_service::{self, ResponseBody, SnapshotService},
+};
 use crate::{
     Lifecycle, Listener, SocketOptions, TaskExecutor,
     listener::{ListenError, is_loopback},
@@ -55,11 +62,12 @@ pub struct PeerPort {
     tls: Option<PeerTls>,
 }
 
-/// Serves the `Feed` and `Shard` gRPC services, and optionally `Liveness`.
+/// Serves the `Feed` and `Shard` gRPC services, and optionally `Liveness` and `Snapshots`.
 pub struct PeerServer<F, S> {
     feed: FeedServer<F>,
     shard: ShardServer<S>,
     liveness: Option<Box<BoxedService>>,
+    snapshots: Option<Box<dyn SnapshotService>>,
     lifecycle: Lifecycle,
 }
 
@@ -89,6 +97,7 @@ impl<F: Feed, S: Shard> PeerServer<F, S> {
             feed: FeedServer::new(feed).max_decoding_message_size(MAX_MESSAGE_BYTES),
             shard: ShardServer::new(shard).max_decoding_message_size(MAX_MESSAGE_BYTES),
             liveness: None,
+            snapshots: None,
             lifecycle,
         }
     }
@@ -98,6 +107,12 @@ impl<F: Feed, S: Shard> PeerServer<F, S> {
     pub fn with_liveness(self, service: impl Liveness) -> Self {
         let server = LivenessServer::new(service);
         Self { liveness: Some(Box::new(move |request| server.clone().call(request))), ..self }
+    }
+
+    /// Also serves lists on reusable streams. Without this service, proxies make a call for each piece.
+    #[must_use]
+    pub fn with_snapshots(self, service: impl SnapshotService) -> Self {
+        Self { snapshots: Some(Box::new(service)), ..self }
     }
 
     /// Accepts connections until shutdown. Each connection runs in its own task, which may outlive this call.
@@ -134,7 +149,7 @@ impl<F: Feed, S: Shard> PeerServer<F, S> {
             accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)) => accepted,
         };
         match accepted {
-            Ok(Ok((stream, caller))) => self.serve(stream, caller, permit).await,
+            Ok(Ok((stream, caller))) => self.serve(Corked(stream), caller, permit).await,
             Ok(Err(error)) => {
                 let error: &dyn std::error::Error = &error;
                 debug!(error, "rejected a peer connection");
@@ -175,7 +190,22 @@ impl<F: Feed, S: Shard> PeerServer<F, S> {
         log_closed(connection.await);
     }
 
-    async fn route(self: Arc<Self>, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
+    async fn route(
+        self: Arc<Self>,
+        request: Request<Incoming>,
+    ) -> Result<Response<ResponseBody>, Infallible> {
+        if let Some(snapshots) = self.snapshots.as_deref()
+            && request.uri().path() == snapshot_service::PATH
+        {
+            return Ok(snapshot_service::respond(snapshots, request));
+        }
+        Ok(self.route_to_tonic(request).await?.map(response_body))
+    }
+
+    async fn route_to_tonic(
+        self: Arc<Self>,
+        request: Request<Incoming>,
+    ) -> Result<Response<Body>, Infallible> {
         let service = request.uri().path().split('/').nth(1).unwrap_or_default();
         if service == <ShardServer<S> as NamedService>::NAME {
             self.shard.clone().call(request).await
@@ -189,6 +219,10 @@ impl<F: Feed, S: Shard> PeerServer<F, S> {
             Ok(Status::unimplemented("no such service").into_http())
         }
     }
+}
+
+fn response_body(body: Body) -> ResponseBody {
+    body.map_frame(|frame| frame.map_data(BufList::from)).boxed_unsync()
 }
 
 fn builder(lifecycle: &Lifecycle) -> http2::Builder<TaskExecutor> {

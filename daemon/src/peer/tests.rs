@@ -5,6 +5,7 @@ mod admission;
 mod dialing;
 mod hostile;
 mod reload;
+mod snapshots;
 
 use std::{
     fs,

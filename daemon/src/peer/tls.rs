@@ -16,7 +16,7 @@ use rustls::{
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio::{io::BufReader, net::TcpStream};
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
-use weir_proto::limits::MAX_FRAME_BYTES;
+use weir_proto::limits::{MAX_FRAME_BYTES, SNAPSHOT_FRAME_BYTES};
 
 use super::caller::{Caller, CallerError, SHARD_DNS_NAME};
 use crate::Lifecycle;
@@ -113,9 +113,8 @@ impl PeerTls {
     ) -> Result<(server::TlsStream<TcpStream>, Caller), AcceptError> {
         let acceptor = self.current().acceptor.clone();
         let mut stream = acceptor.accept(stream).await.map_err(AcceptError::Handshake)?;
-        // rustls buffers 64 KiB by default, which would split a full HTTP/2 frame and its header into two
-        // writes.
-        stream.get_mut().1.set_buffer_limit(Some(2 * MAX_FRAME_BYTES as usize));
+        // rustls buffers 64 KiB by default, which would split the largest HTTP/2 frame into several writes.
+        stream.get_mut().1.set_buffer_limit(Some(2 * SNAPSHOT_FRAME_BYTES as usize));
         let session = stream.get_ref().1;
         if session.alpn_protocol() != Some(ALPN) {
             return Err(AcceptError::NoHttp2);

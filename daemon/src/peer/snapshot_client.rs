@@ -1,0 +1,212 @@
+//! The client of `Snapshots.Read`: a pool of streams on a connection of its own.
+//!
+//! A stream serves one list at a time and is then reused, so a small list costs one DATA frame each way. A long
+//! list is paced by its stream's flow-control window. The reading task uses h2 directly, which saves the three
+//! task switches of a tonic channel.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use h2::client::SendRequest;
+use h2::{RecvStream, SendStream};
+use http::header::{CONTENT_TYPE, TE};
+use http::{HeaderValue, Request};
+use parking_lot::Mutex;
+use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
+use tokio_util::sync::CancellationToken;
+use tonic::Code;
+use tonic::metadata::GRPC_CONTENT_TYPE;
+use weir_core::object::ObjectSchema;
+use weir_proto::framing::{self, MessageBuffer};
+use weir_proto::limits::{MAX_RESPONSE_BYTES, MAX_SNAPSHOT_STREAMS, SNAPSHOT_WINDOW_BYTES};
+use weir_proto::read::{List, ListResponse};
+use weir_proto::{ProtocolError, wire};
+
+use super::dialer::{DialError, Dialer, ORIGIN};
+use super::snapshot_service::PATH;
+
+/// The window is reopened in steps of this size, because each update wakes the node.
+const WINDOW_STEP_BYTES: usize = SNAPSHOT_WINDOW_BYTES as usize / 2;
+
+/// Reads lists from one node. It dials on first use and never reconnects. Clones share the connection.
+#[derive(Clone, Debug)]
+pub struct SnapshotClient(Arc<Pool>);
+
+#[derive(Debug)]
+struct Pool {
+    dialer: Dialer,
+    address: String,
+    connection: OnceCell<SendRequest<Bytes>>,
+    closed: CancellationToken,
+    /// Whether the node has responded `UNIMPLEMENTED`.
+    is_unsupported: AtomicBool,
+    /// One permit for each stream, idle or not.
+    permits: Arc<Semaphore>,
+    idle: Mutex<Vec<Stream>>,
+    /// The schema with which objects are checked.
+    schema: ObjectSchema,
+}
+
+/// An open call. Dropping it resets the HTTP/2 stream.
+#[derive(Debug)]
+struct Stream {
+    requests: SendStream<Bytes>,
+    responses: RecvStream,
+    buffer: MessageBuffer,
+    /// The bytes received since the window was last reopened.
+    unreleased: usize,
+    _permit: OwnedSemaphorePermit,
+}
+
+/// The response to one list. Dropping it before its end cancels the list.
+#[derive(Debug)]
+pub struct ListStream {
+    pool: Arc<Pool>,
+    /// `None` once the response is complete.
+    stream: Option<Stream>,
+    /// The number of objects that the request still allows.
+    remaining: usize,
+}
+
+/// An error reading a list. The objects received before it are valid.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum SnapshotError {
+    /// The node cannot be reached.
+    #[error(transparent)]
+    Dial(#[from] DialError),
+    /// The connection or the stream failed.
+    #[error("the stream to the node failed")]
+    Transport(#[from] h2::Error),
+    /// The node sent an invalid message.
+    #[error("invalid message from the node")]
+    Protocol(#[from] ProtocolError),
+    /// The node ended the call before the list was complete.
+    #[error("the node ended the stream: {0}")]
+    Ended(Code),
+}
+
+impl SnapshotClient {
+    /// Creates a client for the node at `HOST:PORT`.
+    pub fn new(dialer: Dialer, address: &str) -> Self {
+        Self(Arc::new(Pool {
+            dialer,
+            address: address.to_owned(),
+            connection: OnceCell::new(),
+            closed: CancellationToken::new(),
+            is_unsupported: AtomicBool::new(false),
+            permits: Arc::new(Semaphore::new(MAX_SNAPSHOT_STREAMS)),
+            idle: Mutex::default(),
+            schema: ObjectSchema::identity(),
+        }))
+    }
+
+    /// Closes the connection, even if lists are still being read.
+    pub fn close(&self) {
+        self.0.closed.cancel();
+    }
+
+    /// Whether the connection was closed or lost. Only a new client can read from the node then.
+    pub fn is_closed(&self) -> bool {
+        self.0.closed.is_cancelled()
+    }
+
+    /// Requests a list. `None` if the node lacks the service or all streams are in use; the caller then uses
+    /// `Shard.List`.
+    pub async fn list(&self, list: &List) -> Result<Option<ListStream>, SnapshotError> {
+        let request = framing::encode(&wire::List::from(list));
+        let idle = self.0.idle.lock().pop();
+        let stream = match idle {
+            Some(mut stream) => {
+                stream.requests.send_data(request, false)?;
+                Some(stream)
+            }
+            None => Box::pin(self.0.open(request)).await?,
+        };
+        Ok(stream.map(|stream| ListStream {
+            pool: self.0.clone(),
+            stream: Some(stream),
+            remaining: list.max_objects,
+        }))
+    }
+}
+
+impl Pool {
+    /// Opens a stream and sends its first request.
+    async fn open(&self, request: Bytes) -> Result<Option<Stream>, SnapshotError> {
+        if self.is_unsupported.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+        let Ok(permit) = self.permits.clone().try_acquire_owned() else { return Ok(None) };
+        let dial = || self.dialer.connect_for_snapshots(&self.address, self.closed.clone());
+        let connection = self.connection.get_or_try_init(dial).await?.clone();
+        let sent = connection.ready().await.and_then(|mut connection| connection.send_request(head(), false));
+        // A connection that cannot open streams never will again.
+        let (response, mut requests) = sent.inspect_err(|_| self.closed.cancel())?;
+        // This fails if the node has already ended the call, and the response tells why.
+        let _ = requests.send_data(request, false);
+        let response = response.await?;
+        match response.headers().get("grpc-status").map(|code| Code::from_bytes(code.as_bytes())) {
+            None => Ok(Some(Stream {
+                requests,
+                responses: response.into_body(),
+                buffer: MessageBuffer::new(MAX_RESPONSE_BYTES),
+                unreleased: 0,
+                _permit: permit,
+            })),
+            Some(Code::Unimplemented) => {
+                self.is_unsupported.store(true, Ordering::Relaxed);
+                Ok(None)
+            }
+            Some(code) => Err(SnapshotError::Ended(code)),
+        }
+    }
+}
+
+fn head() -> Request<()> {
+    let head = Request::post(format!("{ORIGIN}{PATH}")).header(CONTENT_TYPE, GRPC_CONTENT_TYPE);
+    head.header(TE, HeaderValue::from_static("trailers")).body(()).expect("all parts are constant")
+}
+
+impl ListStream {
+    /// The next message, or `None` after the last one of a complete response. Objects have the
+    /// [identity](ObjectSchema::identity) schema and share the receive buffer, so they must not be kept for
+    /// long. Cancel safe.
+    pub async fn message(&mut self) -> Result<Option<ListResponse>, SnapshotError> {
+        let Some(stream) = &mut self.stream else { return Ok(None) };
+        let response = ListResponse::read_shared(stream.message().await?, &self.pool.schema)?;
+        let is_last = match &response {
+            ListResponse::Unanswered(_) => true,
+            ListResponse::Chunk(chunk) => {
+                let remaining = self.remaining.checked_sub(chunk.objects.len());
+                self.remaining = remaining.ok_or(ProtocolError::Invalid("chunk.objects"))?;
+                chunk.next.is_none() || self.remaining == 0
+            }
+        };
+        if let Some(stream) = self.stream.take_if(|_| is_last).filter(|stream| stream.buffer.is_empty()) {
+            self.pool.idle.lock().push(stream);
+        }
+        Ok(Some(response))
+    }
+}
+
+impl Stream {
+    async fn message(&mut self) -> Result<wire::ListAnswer, SnapshotError> {
+        loop {
+            if let Some(message) = self.buffer.pop()? {
+                return Ok(message);
+            }
+            let Some(data) = self.responses.data().await.transpose()? else {
+                let trailers = self.responses.trailers().await?.unwrap_or_default();
+                let code = trailers.get("grpc-status").map(|code| Code::from_bytes(code.as_bytes()));
+                return Err(SnapshotError::Ended(code.unwrap_or(Code::Unknown)));
+            };
+            self.unreleased += data.len();
+            self.buffer.push(data);
+            if self.unreleased >= WINDOW_STEP_BYTES {
+                self.responses.flow_control().release_capacity(std::mem::take(&mut self.unreleased))?;
+            }
+        }
+    }
+}
