@@ -16,6 +16,7 @@ pub mod metrics;
 pub mod mirrors;
 mod sender;
 mod session;
+mod snapshots;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
@@ -30,6 +31,7 @@ use weir_core::statement::SourceId;
 use weir_core::{MirrorId, SlotSet};
 use weir_daemon::Lifecycle;
 use weir_daemon::peer::Caller;
+use weir_proto::limits::BATCH_BYTES;
 use weir_proto::read::{
     Count, CountResponse, List, ListResponse, Log, LogResponse, MirrorWindow, WindowRequest, Windows,
 };
@@ -38,6 +40,7 @@ use weir_proto::{Encoded, extensions, wire};
 
 use self::access::Method;
 use self::bulk::BulkReadLimiter;
+use self::list::ListReader;
 use self::metrics::ShardServiceMetrics;
 use self::mirrors::ServedMirrors;
 use self::sender::{ResponseSender, ResponseStream, SendError};
@@ -98,7 +101,8 @@ impl Shard for ShardService {
             Err(reason) => sender.send_only((&ListResponse::Unanswered(reason)).into()),
             Ok(hosted) => {
                 let request = list.resolve(hosted.spec.schema.table())?;
-                let read = async move |sender: &_| list::stream(&hosted.cell, request, sender).await;
+                let reader = ListReader::new(&hosted.cell, request, BATCH_BYTES);
+                let read = async move |sender: &_| list::stream(reader, sender).await;
                 self.0.lifecycle.spawn("list", self.0.clone().stream_read(caller, sender, read));
             }
         }

@@ -159,7 +159,8 @@ impl ShardNode {
         });
         let feed = FeedService::new(host.feeds().clone(), lifecycle.clone());
         let service = ShardService::new(ServedMirrors::of(host.clone()), lifecycle.clone(), metrics);
-        let server = PeerServer::new(feed, service, lifecycle.clone())
+        let server = PeerServer::new(feed, service.clone(), lifecycle.clone())
+            .with_snapshots(service)
             .with_liveness(LivenessService(host.feeds().clone()));
         lifecycle.spawn_critical(format!("peers of {address}"), server.run(port));
         host.start().await;

@@ -11,9 +11,14 @@ pub(super) fn encoded_size(object: &Object) -> usize {
 
 /// The number of leading objects that fill one message. The last of them may cross the limit.
 pub(super) fn batch_len<'a>(objects: impl Iterator<Item = &'a Object>) -> usize {
+    batch_len_of(BATCH_BYTES, objects)
+}
+
+/// Like [`batch_len`], for messages of `limit` bytes.
+pub(super) fn batch_len_of<'a>(limit: usize, objects: impl Iterator<Item = &'a Object>) -> usize {
     let mut bytes = 0;
     let fits = |object: &&Object| {
-        let fits = bytes < BATCH_BYTES;
+        let fits = bytes < limit;
         bytes += encoded_size(object);
         fits
     };

@@ -1,62 +1,100 @@
-//! Streams a snapshot in chunks. Only the last chunk is marked as final, so a truncated response is
-//! detectable.
+//! Reads a snapshot as a sequence of messages. Only the last chunk is marked as final, so a truncated response
+//! is detectable.
 
-use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
-use weir_core::message::{SnapshotChunk, SnapshotRequest, SnapshotStart};
+use weir_core::message::{ShardReadError, SnapshotChunk, SnapshotRequest, SnapshotStart};
 use weir_proto::read::ListResponse;
 use weir_proto::wire;
 
-use super::batch::batch_len;
+use super::batch::batch_len_of;
 use super::sender::{ResponseSender, SendError};
 use crate::shard::cell::ShardCell;
 
-/// Streams chunks until the snapshot ends, the requested limit is reached, or a chunk cannot be served.
+/// The most objects taken from the store at once, and so the most that a stalled reader keeps alive.
+const CHUNK_OBJECTS: usize = 512;
+
+/// The response to one `List`.
+pub(super) struct ListReader {
+    /// Weak, so that a stalled reader does not keep a stopped mirror in memory.
+    cell: Weak<ShardCell>,
+    /// The request for the store's next chunk.
+    request: SnapshotRequest,
+    /// The number of objects that may still be taken from the store; 0 once the response needs no more.
+    remaining: usize,
+    /// The part of the last chunk that has not been returned.
+    unsent: Option<SnapshotChunk>,
+    message_bytes: usize,
+    is_first_chunk: bool,
+}
+
+/// Sends all messages of a response.
 pub(super) async fn stream(
-    cell: &ShardCell,
-    mut request: SnapshotRequest,
+    mut reader: ListReader,
     sender: &ResponseSender<wire::ListAnswer>,
 ) -> Result<(), SendError> {
     loop {
-        let chunk = match cell.snapshot(&request) {
-            Ok(chunk) => chunk,
-            Err(reason) => return sender.send((&ListResponse::Unanswered(reason)).into()).await,
+        let response = tokio::select! {
+            biased;
+            () = sender.closed() => return Err(SendError::Closed),
+            response = reader.message() => response,
         };
-        let next = chunk.next.clone();
-        let should_send = !chunk.objects.is_empty() || next.is_none();
-        request.max_objects -= chunk.objects.len().min(request.max_objects);
-        if should_send {
-            for message in split_chunk(chunk) {
-                sender.send((&ListResponse::Chunk(message)).into()).await?;
-            }
-        }
-        match next {
-            Some(key) if request.max_objects > 0 => {
-                request.from = Some(SnapshotStart::Behind(key));
-            }
-            Some(_) | None => return Ok(()),
-        }
-        tokio::task::yield_now().await;
-        if sender.is_closed() {
-            return Err(SendError::Closed);
-        }
+        let Some(response) = response else { return Ok(()) };
+        sender.send((&response).into()).await?;
     }
 }
 
-/// Splits a chunk into messages of bounded size. All but the last continue after their last object.
-fn split_chunk(chunk: SnapshotChunk) -> impl Iterator<Item = SnapshotChunk> {
-    let SnapshotChunk { objects, next } = chunk;
-    let mut remaining = Some((VecDeque::from(objects), next));
-    std::iter::from_fn(move || {
-        let (mut objects, next) = remaining.take()?;
-        let count = batch_len(objects.iter().map(Arc::as_ref));
-        let part: Vec<_> = objects.drain(..count).collect();
-        if objects.is_empty() {
-            return Some(SnapshotChunk { objects: part, next });
+impl ListReader {
+    /// Creates a reader that starts a new message once one has `message_bytes` of objects.
+    pub(super) fn new(cell: &Arc<ShardCell>, request: SnapshotRequest, message_bytes: usize) -> Self {
+        let cell = Arc::downgrade(cell);
+        Self {
+            cell,
+            remaining: request.max_objects,
+            request,
+            unsent: None,
+            message_bytes,
+            is_first_chunk: true,
         }
-        let last_key = part.last().map(|object| object.key().clone());
-        remaining = Some((objects, next));
-        Some(SnapshotChunk { objects: part, next: last_key })
-    })
+    }
+
+    /// The next message. `None` once the snapshot has ended, the requested limit is reached, or a chunk could
+    /// not be served. Yields between the store's chunks.
+    pub(super) async fn message(&mut self) -> Option<ListResponse> {
+        loop {
+            if let Some(chunk) = self.unsent.take() {
+                return Some(ListResponse::Chunk(self.first_message_of(chunk)));
+            }
+            if self.remaining == 0 {
+                return None;
+            }
+            if !std::mem::take(&mut self.is_first_chunk) {
+                tokio::task::yield_now().await;
+            }
+            if let Err(reason) = self.read_chunk() {
+                self.remaining = 0;
+                return Some(ListResponse::Unanswered(reason));
+            }
+        }
+    }
+
+    /// Reads the store's next chunk. An empty one is sent only if it ends the snapshot.
+    fn read_chunk(&mut self) -> Result<(), ShardReadError> {
+        self.request.max_objects = self.remaining.min(CHUNK_OBJECTS);
+        let chunk = self.cell.upgrade().ok_or(ShardReadError::Empty)?.snapshot(&self.request)?;
+        self.request.from = chunk.next.clone().map(SnapshotStart::Behind);
+        self.remaining = if chunk.next.is_some() { self.remaining - chunk.objects.len() } else { 0 };
+        self.unsent = Some(chunk).filter(|chunk| !chunk.objects.is_empty() || chunk.next.is_none());
+        Ok(())
+    }
+
+    /// Splits one message off a chunk and keeps the rest. The message then continues after its last object.
+    fn first_message_of(&mut self, mut chunk: SnapshotChunk) -> SnapshotChunk {
+        let count = batch_len_of(self.message_bytes, chunk.objects.iter().map(Arc::as_ref));
+        if count < chunk.objects.len() {
+            self.unsent = Some(SnapshotChunk { objects: chunk.objects.split_off(count), next: chunk.next });
+            chunk.next = chunk.objects.last().map(|object| object.key().clone());
+        }
+        chunk
+    }
 }

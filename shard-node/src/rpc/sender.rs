@@ -82,11 +82,6 @@ impl<T> ResponseSender<T> {
         self.sender.closed().await;
     }
 
-    /// Whether the peer has closed the stream, for a task that works for a long time between messages.
-    pub(super) fn is_closed(&self) -> bool {
-        self.sender.is_closed()
-    }
-
     /// Waits until shutdown starts.
     pub(super) async fn stopping(&self) {
         self.lifecycle.token().cancelled().await;

@@ -3,6 +3,7 @@
 mod list;
 mod log;
 mod server;
+mod snapshots;
 
 use std::sync::Arc;
 

@@ -311,7 +311,8 @@ impl FleetConfig {
             lifecycle.clone(),
             ShardServiceMetrics::default(),
         );
-        let server = PeerServer::new(feed, service, lifecycle.clone())
+        let server = PeerServer::new(feed, service.clone(), lifecycle.clone())
+            .with_snapshots(service)
             .with_liveness(LivenessService(host.feeds().clone()));
         lifecycle.spawn_critical("peers", server.run(port));
         host

@@ -45,10 +45,11 @@ impl Feed for UnusedFeed {
 }
 
 /// Starts the server and returns its address.
-fn serve(node: &TestNode) -> String {
+pub(super) fn serve(node: &TestNode) -> String {
     let port = PeerPort::bind("127.0.0.1:0".parse().unwrap(), None).unwrap();
     let address = port.local_address().to_string();
-    let server = PeerServer::new(UnusedFeed, node.service.clone(), node.lifecycle.clone());
+    let server = PeerServer::new(UnusedFeed, node.service.clone(), node.lifecycle.clone())
+        .with_snapshots(node.service.clone());
     node.lifecycle.spawn("peer server", server.run(port));
     address
 }
