@@ -144,8 +144,9 @@ impl ListRequest<'_> {
         if self.mirror.spec().id.encoding.format == Format::Json {
             return Ok((meta, ListItems::Rest(snapshot)));
         }
-        let first = snapshot.next(MIN_COUNTED_ITEMS).await?;
-        if first.len() < MIN_COUNTED_ITEMS {
+        let is_buffered = snapshot.is_buffered();
+        let first = snapshot.next(if is_buffered { usize::MAX } else { MIN_COUNTED_ITEMS }).await?;
+        if is_buffered || first.len() < MIN_COUNTED_ITEMS {
             return Ok((meta, ListItems::Page(first)));
         }
         // A protobuf message is prefixed with its length.

@@ -1,5 +1,5 @@
-//! The client of one remote shard node: a session for live events, and a second connection for bulk requests,
-//! so that a long list does not delay events.
+//! The client of one remote shard node: a session for live events, a connection for bulk calls and one for
+//! lists, so that a long list delays neither events nor proofs.
 //!
 //! Losing the session means losing the node: all its mirrors and in-flight requests fail over to other
 //! replicas.
@@ -20,7 +20,7 @@ use weir_core::object::ObjectSchema;
 use weir_core::{MirrorId, SlotSet};
 use weir_daemon::members::NodeAddress;
 use weir_daemon::peer::reports::NodeReports;
-use weir_daemon::peer::{DialError, Dialer};
+use weir_daemon::peer::{DialError, Dialer, SnapshotClient};
 use weir_proto::limits::MAX_RESPONSE_BYTES;
 use weir_proto::session::{FromNode, MirrorNumber, ToNode};
 use weir_proto::wire::feed_client::FeedClient;
@@ -53,6 +53,8 @@ pub struct Peer {
     bulk: Mutex<Option<(Channel, CancellationToken)>>,
     /// Serializes dialing the bulk connection.
     dialing: Semaphore,
+    /// The client for lists. Each session has its own, because a node may come back with another release.
+    snapshots: Mutex<Option<SnapshotClient>>,
     /// The node's latest feed reports, while it has a session.
     pub(super) reports: Mutex<NodeReports>,
 }
@@ -79,6 +81,7 @@ impl Peer {
             state: Mutex::default(),
             bulk: Mutex::default(),
             dialing: Semaphore::new(1),
+            snapshots: Mutex::default(),
             reports: Mutex::default(),
         }
     }
@@ -175,7 +178,14 @@ impl Peer {
         make().iter().for_each(|message| state.send(message));
     }
 
-    /// The client for snapshots and logs, on the bulk connection.
+    /// The client for lists. It is replaced once its connection is lost.
+    pub(super) fn snapshots(&self) -> SnapshotClient {
+        let mut client = self.snapshots.lock();
+        client.take_if(|client| client.is_closed());
+        client.get_or_insert_with(|| SnapshotClient::new(self.dialer.clone(), self.address.as_str())).clone()
+    }
+
+    /// The client for logs, counts, and lists that get no stream, on the bulk connection.
     pub(super) async fn bulk(&self) -> Result<ShardClient<Channel>, DialError> {
         let client = ShardClient::new(self.bulk_channel().await?);
         Ok(client.max_decoding_message_size(MAX_RESPONSE_BYTES))
@@ -258,6 +268,10 @@ impl Peer {
     fn on_session_lost(&self) {
         self.up.send_replace(None);
         *self.bulk.lock() = None;
+        // A list whose client does not read would otherwise delay the node's shutdown.
+        if let Some(snapshots) = self.snapshots.lock().take() {
+            snapshots.close();
+        }
         *self.reports.lock() = NodeReports::Unknown;
         let mut state = self.state.lock();
         state.outgoing = None;

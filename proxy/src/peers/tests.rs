@@ -2,6 +2,7 @@
 //! messages.
 
 mod hostile;
+mod lists;
 mod scripted;
 
 use tonic::Status;

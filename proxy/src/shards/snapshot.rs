@@ -1,7 +1,8 @@
 //! A snapshot across shards, which merges their key-ordered chunks.
 //!
-//! It holds one chunk per shard, regardless of the collection's size and the reader's speed. If a replica is
-//! lost, another continues from the last key, since all replicas hold the same objects at a revision.
+//! It holds one chunk per shard, and for a remote node one stream's window, regardless of the collection's size
+//! and the reader's speed. If a replica is lost, another continues from the last key, since all replicas hold
+//! the same objects at a revision.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,14 +11,19 @@ use futures_util::future::try_join_all;
 use weir_core::interest::Interest;
 use weir_core::message::{ShardReadError, SnapshotChunk, SnapshotRequest, SnapshotStart};
 use weir_core::{History, Object, ResourceVersion, SlotSet};
+use weir_daemon::peer::ListStream;
 
 use super::Shards;
 use crate::link::Link;
+use crate::peers::peer::remote::RemoteMirror;
 
 /// Objects per chunk from a local node, as 8-byte references.
 const LOCAL_CHUNK_OBJECTS: usize = 512;
-/// The target size in bytes of a chunk from a remote node, and the object count of the first chunk.
+/// The target size in bytes of a chunk from a remote node that gives no stream.
 const REMOTE_CHUNK_BYTES: usize = 256 << 10;
+/// Limits a request for a page to about 4 MiB, since it has one timeout.
+const MAX_CHUNKS_PER_REQUEST: usize = 16;
+/// The most objects in the first chunk from a remote node. A list that fits takes one round trip.
 const FIRST_REMOTE_CHUNK_OBJECTS: usize = 64;
 
 /// The size limits of a response batch: 128 KiB, which is two large writes, or 256 objects. A slow client
@@ -44,6 +50,9 @@ struct ShardReader {
     slots: SlotSet,
     /// The current replica, kept until it fails.
     link: Option<Link>,
+    /// The rest of the snapshot, while `link` streams it.
+    stream: Option<Box<ListStream>>,
+    /// The number of objects that make about `REMOTE_CHUNK_BYTES`.
     max_objects: usize,
     buffered: VecDeque<Arc<Object>>,
     next: Cursor,
@@ -54,6 +63,13 @@ struct ShardReader {
 enum Cursor {
     From(Option<SnapshotStart>),
     End,
+}
+
+/// The part of a shard's remaining objects that the caller is expected to take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Demand {
+    Objects(usize),
+    All,
 }
 
 /// The number of leading objects that form one batch.
@@ -81,13 +97,14 @@ impl Snapshot {
             shard,
             slots,
             link: None,
+            stream: None,
             max_objects: FIRST_REMOTE_CHUNK_OBJECTS,
             buffered: VecDeque::new(),
             next: Cursor::From(from.clone()),
         });
         let mut snapshot = Self { shards: shards.clone(), interest, at, history, readers: readers.collect() };
         // Read each shard's first chunk now, so that a failure comes before the response's first byte.
-        snapshot.fill().await?;
+        snapshot.fill(Demand::Objects(FIRST_REMOTE_CHUNK_OBJECTS)).await?;
         Ok(snapshot)
     }
 
@@ -96,11 +113,19 @@ impl Snapshot {
         self.at
     }
 
+    /// Whether all remaining objects have been read from the shards.
+    pub(crate) fn is_buffered(&self) -> bool {
+        self.readers.iter().all(|reader| matches!(reader.next, Cursor::End))
+    }
+
     /// The next objects in key order, at most `max`; empty at the end.
     pub async fn next(&mut self, max: usize) -> Result<Vec<Arc<Object>>, ShardReadError> {
         let mut objects = Vec::new();
         while objects.len() < max {
-            let batch = self.take(max - objects.len(), usize::MAX).await?;
+            let wanted = max - objects.len();
+            // Objects are spread by hash, so a margin usually saves a further round trip.
+            let share = (wanted / self.readers.len().max(1)).min(LOCAL_CHUNK_OBJECTS);
+            let batch = self.take(wanted, usize::MAX, Demand::Objects(share + share / 8 + 8)).await?;
             if batch.is_empty() {
                 break;
             }
@@ -111,7 +136,7 @@ impl Snapshot {
 
     /// The next batch of objects in key order. Empty at the end.
     pub async fn next_batch(&mut self) -> Result<Vec<Arc<Object>>, ShardReadError> {
-        self.take(MAX_BATCH_OBJECTS, MAX_BATCH_BYTES).await
+        self.take(MAX_BATCH_OBJECTS, MAX_BATCH_BYTES, Demand::All).await
     }
 
     /// Takes buffered objects up to the limits. Waits for shards only if none can be returned.
@@ -119,6 +144,7 @@ impl Snapshot {
         &mut self,
         max_objects: usize,
         max_bytes: usize,
+        demand: Demand,
     ) -> Result<Vec<Arc<Object>>, ShardReadError> {
         let mut objects = Vec::new();
         let mut bytes = 0;
@@ -127,7 +153,7 @@ impl Snapshot {
                 if !objects.is_empty() {
                     break;
                 }
-                self.fill().await?;
+                self.fill(demand).await?;
             }
             let first = self
                 .readers
@@ -142,7 +168,7 @@ impl Snapshot {
     }
 
     /// Concurrently reads the next chunk of each shard whose buffer is empty.
-    async fn fill(&mut self) -> Result<(), ShardReadError> {
+    async fn fill(&mut self, demand: Demand) -> Result<(), ShardReadError> {
         let Self { shards, interest, at, history, readers } = self;
         let request = SnapshotRequest {
             history: *history,
@@ -153,7 +179,7 @@ impl Snapshot {
             max_objects: LOCAL_CHUNK_OBJECTS,
         };
         let drained = readers.iter_mut().filter(|reader| reader.needs_chunk());
-        try_join_all(drained.map(|reader| reader.fill(shards, request.clone()))).await?;
+        try_join_all(drained.map(|reader| reader.fill(shards, request.clone(), demand))).await?;
         Ok(())
     }
 }
@@ -168,12 +194,17 @@ impl ShardReader {
     }
 
     /// Reads chunks until one contains an object or the shard is exhausted.
-    async fn fill(&mut self, shards: &Shards, mut request: SnapshotRequest) -> Result<(), ShardReadError> {
+    async fn fill(
+        &mut self,
+        shards: &Shards,
+        mut request: SnapshotRequest,
+        demand: Demand,
+    ) -> Result<(), ShardReadError> {
         request.slots = self.slots;
         while self.buffered.is_empty() {
             let Cursor::From(from) = &self.next else { return Ok(()) };
             request.from.clone_from(from);
-            let chunk = self.read(shards, &mut request).await?;
+            let chunk = self.read(shards, &mut request, demand).await?;
             let bytes: usize = chunk.objects.iter().map(|object| object.bytes().len()).sum();
             if let Some(link) = &self.link {
                 shards.record_read(link, bytes);
@@ -196,16 +227,18 @@ impl ShardReader {
         &mut self,
         shards: &Shards,
         request: &mut SnapshotRequest,
+        demand: Demand,
     ) -> Result<SnapshotChunk, ShardReadError> {
-        if let Some(link) = &self.link {
-            request.max_objects = self.chunk_objects(link);
-            match link.snapshot(request).await {
-                Ok(chunk) => return Ok(chunk),
-                Err(_) => self.link = None,
+        if let Some(link) = self.link.clone() {
+            if let Ok(chunk) = self.read_from(&link, request, demand).await {
+                return Ok(chunk);
             }
+            self.link = None;
+            self.stream = None;
         }
         let response = shards.read_any(&self.shard, request.at, |link| {
-            let request = SnapshotRequest { max_objects: self.chunk_objects(&link), ..request.clone() };
+            let request =
+                SnapshotRequest { max_objects: self.chunk_objects(&link, demand), ..request.clone() };
             async move { Ok((link.snapshot(&request).await?, link)) }
         });
         let (chunk, link) = response.await?;
@@ -213,10 +246,44 @@ impl ShardReader {
         Ok(chunk)
     }
 
-    fn chunk_objects(&self, link: &Link) -> usize {
-        match link {
-            Link::Local(_) => LOCAL_CHUNK_OBJECTS,
-            Link::Remote(_) => self.max_objects,
+    /// Continues at the current replica. A remote one streams the rest if the caller wants all of it.
+    async fn read_from(
+        &mut self,
+        link: &Link,
+        request: &mut SnapshotRequest,
+        demand: Demand,
+    ) -> Result<SnapshotChunk, ShardReadError> {
+        if let Link::Remote(mirror) = link
+            && (demand == Demand::All || self.stream.is_some())
+            && let Some(chunk) = Box::pin(self.read_stream(mirror, request)).await?
+        {
+            return Ok(chunk);
+        }
+        request.max_objects = self.chunk_objects(link, demand);
+        link.snapshot(request).await
+    }
+
+    /// Reads a chunk from the stream, which it opens if necessary. `None` if no stream is available.
+    async fn read_stream(
+        &mut self,
+        mirror: &RemoteMirror,
+        request: &SnapshotRequest,
+    ) -> Result<Option<SnapshotChunk>, ShardReadError> {
+        if self.stream.is_none() {
+            let rest = SnapshotRequest { max_objects: usize::MAX, ..request.clone() };
+            self.stream = mirror.stream_snapshot(&rest).await?.map(Box::new);
+        }
+        let Some(stream) = &mut self.stream else { return Ok(None) };
+        mirror.next_chunk(stream).await.map(Some)
+    }
+
+    fn chunk_objects(&self, link: &Link, demand: Demand) -> usize {
+        match (link, demand) {
+            (Link::Local(_), _) => LOCAL_CHUNK_OBJECTS,
+            (Link::Remote(_), Demand::Objects(objects)) => {
+                objects.min(MAX_CHUNKS_PER_REQUEST * self.max_objects)
+            }
+            (Link::Remote(_), Demand::All) => self.max_objects,
         }
     }
 }

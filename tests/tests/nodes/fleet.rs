@@ -220,9 +220,9 @@ impl Fleet {
         }
     }
 
-    /// The number of bulk connections that the proxy opens lazily and keeps: one per node, each with a task.
+    /// The number of connections that the proxy opens lazily and keeps: two per node, each with a task.
     pub(crate) fn kept_connections(&self) -> usize {
-        self.nodes.len()
+        2 * self.nodes.len()
     }
 
     /// Asserts that no task of a running node has panicked or exited unexpectedly.

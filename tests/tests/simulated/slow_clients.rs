@@ -183,7 +183,7 @@ async fn ov08_disconnected_clients_leak_no_interest_or_task() {
     let world = World::start(54).await;
     let collections = ["pods", "configmaps", "nodes"].map(|name| world.collection(name));
     let interests = || collections.iter().map(|collection| world.interests(collection)).sum::<usize>();
-    // Allow for pooled upstream connections and one bulk connection per node. Leaking a task for every fourth
+    // Allow for pooled upstream connections and those to the shard nodes. Leaking a task for every fourth
     // client would exceed this.
     let max = world.lifecycle.len() + 24 + world.fleet.kept_connections();
     for count in [12, 96] {

@@ -34,7 +34,7 @@ fn rv(number: u64) -> ResourceVersion {
     ResourceVersion::new(number)
 }
 
-fn pods() -> MirrorId {
+pub(super) fn pods() -> MirrorId {
     MirrorId::json("", "v1", "pods")
 }
 
@@ -46,7 +46,7 @@ fn number() -> MirrorNumber {
     MirrorNumber::new(NUMBER).unwrap()
 }
 
-fn attached(id: MirrorId) -> FromNode {
+pub(super) fn attached(id: MirrorId) -> FromNode {
     let spec = MirrorSpec {
         id,
         kind: "Pod".into(),
@@ -68,7 +68,7 @@ fn flush(message: NodeMessage) -> FromNode {
     FromNode::Flush(vec![(number(), FlushEntry::Node(message))])
 }
 
-fn nothing(after: u64, to: u64) -> FromNode {
+pub(super) fn nothing(after: u64, to: u64) -> FromNode {
     flush(NodeMessage::Said(Statement::nothing(SourceId(1), rv(after), rv(to))))
 }
 

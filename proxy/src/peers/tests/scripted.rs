@@ -1,6 +1,7 @@
 //! A scripted shard node on a real connection. Each session that the proxy opens is handed to the test.
 
-use std::net::SocketAddr;
+pub(super) mod content;
+
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +19,8 @@ use weir_proto::session::{FromNode, ToNode};
 use weir_proto::wire::feed_server::Feed;
 use weir_proto::wire::shard_server::Shard;
 use weir_proto::{Encoded, ProtocolRange, wire};
+
+use self::content::{Content, Received};
 
 /// A timeout that only a hung test reaches.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
@@ -41,20 +44,22 @@ pub(super) struct Session {
 #[derive(Clone, Debug)]
 struct Service {
     sessions: mpsc::Sender<Session>,
+    content: Content,
 }
 
 impl Node {
     pub(super) fn start() -> Self {
-        Self::at("127.0.0.1:0".parse().unwrap())
+        Self::holding(Content::default())
     }
 
-    fn at(address: SocketAddr) -> Self {
+    pub(super) fn holding(content: Content) -> Self {
         let lifecycle = Lifecycle::new();
-        let port = PeerPort::bind(address, None).unwrap();
+        let port = PeerPort::bind("127.0.0.1:0".parse().unwrap(), None).unwrap();
         let address = port.local_address().into();
         let (sender, sessions) = mpsc::channel(16);
-        let service = Service { sessions: sender };
+        let service = Service { sessions: sender, content: content.clone() };
         let server = PeerServer::new(service.clone(), service, lifecycle.clone());
+        let server = if content.has_snapshots { server.with_snapshots(content) } else { server };
         lifecycle.spawn("scripted node", server.run(port));
         Self { address, lifecycle, sessions: Mutex::new(Some(sessions)) }
     }
@@ -144,8 +149,10 @@ impl Shard for Service {
         Ok(Response::new(messages.boxed()))
     }
 
-    async fn list(&self, _: Request<wire::List>) -> Result<Response<Self::ListStream>, Status> {
-        Err(Status::unimplemented("nothing is held"))
+    async fn list(&self, request: Request<wire::List>) -> Result<Response<Self::ListStream>, Status> {
+        let responses = stream::iter(self.content.respond(request.into_inner(), Received::List));
+        let encoded = responses.map(|response| response.map(|response| wire::ListAnswer::from(&response)));
+        Ok(Response::new(encoded.boxed()))
     }
 
     async fn log(&self, _: Request<wire::Log>) -> Result<Response<Self::LogStream>, Status> {

@@ -1,7 +1,7 @@
-//! Snapshot, log and count RPCs to a node, over the bulk connection.
+//! Snapshot, log and count RPCs to a node.
 //!
-//! Each RPC has a bounded size and is read to its end immediately, so a slow client holds no stream open and
-//! none of the connection's flow-control window.
+//! A call on the bulk connection has a bounded size and is read immediately, so a slow client holds none of that
+//! connection's flow-control window. Only a streamed snapshot waits for its client, on the connection for lists.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use weir_core::message::{
 use weir_core::mirror::MirrorSpec;
 use weir_core::object::ObjectSchema;
 use weir_core::statement::Statement;
+use weir_daemon::peer::ListStream;
 use weir_proto::read::{Count, CountResponse, List, ListResponse, Log, LogResponse};
 use weir_proto::{ProtocolError, wire};
 use weir_upstream::BoxError;
@@ -27,25 +28,45 @@ const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 type RpcResult<T> = Result<Result<T, ShardReadError>, BoxError>;
 
 impl RemoteMirror {
+    /// Reads up to `request.max_objects` objects in one round trip.
     pub(crate) async fn snapshot(&self, request: &SnapshotRequest) -> Result<SnapshotChunk, ShardReadError> {
         self.call(|peer, spec| async move {
             let list = List::of(&self.id, request, spec.schema.table())?;
-            let mut chunks = peer.bulk().await?.list(wire::List::from(&list)).await?.into_inner();
+            let Some(mut stream) = peer.snapshots().list(&list).await? else {
+                return Box::pin(list_by_call(&peer, &list)).await;
+            };
             let mut snapshot = SnapshotChunk { objects: Vec::new(), next: None };
-            while let Some(chunk) = chunks.message().await? {
-                match ListResponse::read(chunk, &ObjectSchema::identity())? {
-                    ListResponse::Unanswered(error) => return Ok(Err(error)),
-                    ListResponse::Chunk(SnapshotChunk { objects, next }) => {
-                        snapshot.objects.extend(objects);
-                        snapshot.next = next;
-                    }
-                }
-                if snapshot.next.is_none() || snapshot.objects.len() >= request.max_objects {
-                    return Ok(Ok(snapshot));
+            while let Some(response) = stream.message().await? {
+                if let Err(error) = append(&mut snapshot, response) {
+                    return Ok(Err(error));
                 }
             }
-            // The stream ended early. The objects are usable only if a chunk gave the key to continue from.
-            Ok(if snapshot.next.is_some() { Ok(snapshot) } else { Err(ShardReadError::Empty) })
+            Ok(Ok(snapshot))
+        })
+        .await
+    }
+
+    /// Requests a snapshot that is read with [`Self::next_chunk`]. `None` if no stream is available.
+    pub(crate) async fn stream_snapshot(
+        &self,
+        request: &SnapshotRequest,
+    ) -> Result<Option<ListStream>, ShardReadError> {
+        self.call(|peer, spec| async move {
+            let list = List::of(&self.id, request, spec.schema.table())?;
+            let stream = peer.snapshots().list(&list).await?;
+            Ok(Ok(stream))
+        })
+        .await
+    }
+
+    /// Reads the next chunk of a streamed snapshot.
+    pub(crate) async fn next_chunk(&self, stream: &mut ListStream) -> Result<SnapshotChunk, ShardReadError> {
+        self.call(|_, _| async move {
+            Ok(match stream.message().await? {
+                Some(ListResponse::Chunk(chunk)) => Ok(chunk),
+                Some(ListResponse::Unanswered(error)) => Err(error),
+                None => Err(ShardReadError::Empty),
+            })
         })
         .await
     }
@@ -95,5 +116,34 @@ impl RemoteMirror {
             debug!(error = &*error as &dyn std::error::Error, resource = %self.id, "shard node request failed");
             Err(ShardReadError::Empty)
         })
+    }
+}
+
+/// Reads a bounded list with `Shard.List`.
+async fn list_by_call(peer: &Peer, list: &List) -> RpcResult<SnapshotChunk> {
+    let mut messages = peer.bulk().await?.list(wire::List::from(list)).await?.into_inner();
+    let mut snapshot = SnapshotChunk { objects: Vec::new(), next: None };
+    while let Some(message) = messages.message().await? {
+        let response = ListResponse::read_shared(message, &ObjectSchema::identity())?;
+        if let Err(error) = append(&mut snapshot, response) {
+            return Ok(Err(error));
+        }
+        if snapshot.next.is_none() || snapshot.objects.len() >= list.max_objects {
+            return Ok(Ok(snapshot));
+        }
+    }
+    // The stream ended early. The objects are usable only if a chunk gave the key to continue from.
+    Ok(if snapshot.next.is_some() { Ok(snapshot) } else { Err(ShardReadError::Empty) })
+}
+
+/// Adds a message to the part of a snapshot that has been read.
+fn append(snapshot: &mut SnapshotChunk, response: ListResponse) -> Result<(), ShardReadError> {
+    match response {
+        ListResponse::Unanswered(error) => Err(error),
+        ListResponse::Chunk(SnapshotChunk { objects, next }) => {
+            snapshot.objects.extend(objects);
+            snapshot.next = next;
+            Ok(())
+        }
     }
 }

@@ -1,0 +1,127 @@
+//! Tests of lists over scripted nodes: the requests that they take, nodes without the `Snapshots` service, and
+//! nodes that fail in the middle.
+
+use std::sync::Arc;
+
+use tokio::sync::Notify;
+use weir_core::interest::Interest;
+use weir_core::message::ShardReadError;
+use weir_core::{Object, ResourceVersion};
+
+use super::hostile::{attached, nothing, pods};
+use super::scripted::content::{Content, Received};
+use super::*;
+use crate::link::Link;
+use crate::merge::NodeIndex;
+use crate::shards::Shards;
+use crate::shards::snapshot::Snapshot;
+
+/// One shard, whose replicas are at revision 10.
+struct Fixture {
+    shards: Shards,
+    _peers: Arc<Peers>,
+    _nodes: Vec<Node>,
+    _sessions: Vec<Session>,
+}
+
+impl Fixture {
+    async fn new(replicas: &[Content]) -> Self {
+        let (peers, _) = peers(1);
+        let nodes: Vec<_> = replicas.iter().cloned().map(Node::holding).collect();
+        peers.set_members(&nodes.iter().map(|node| node.address.clone()).collect::<Vec<_>>());
+        let shards = Shards::new(vec![SlotSet::ALL]);
+        for peer in peers.all() {
+            let mirror = peer.mirror(&pods(), &Arc::new(Notify::new()));
+            shards.add(NodeIndex(peer.index()), &Link::Remote(mirror));
+        }
+        let mut sessions = Vec::new();
+        for node in &nodes {
+            let session = node.welcome(SlotSet::ALL).await;
+            session.send(&attached(pods())).await;
+            session.send(&nothing(0, 10)).await;
+            sessions.push(session);
+        }
+        until("all replicas serve", || shards.links().values().all(|link| link.status().is_some())).await;
+        Self { shards, _peers: peers, _nodes: nodes, _sessions: sessions }
+    }
+
+    async fn open(&self) -> Result<Snapshot, ShardReadError> {
+        self.shards.snapshot(&Arc::new(Interest::everything()), ResourceVersion::new(10), None).await
+    }
+
+    /// Reads a whole list, as a response body does.
+    async fn list(&self) -> Result<Vec<Arc<Object>>, ShardReadError> {
+        let mut snapshot = self.open().await?;
+        let mut objects = Vec::new();
+        loop {
+            let batch = snapshot.next_batch().await?;
+            if batch.is_empty() {
+                return Ok(objects);
+            }
+            objects.extend(batch);
+        }
+    }
+}
+
+#[tokio::test]
+async fn small_lists_take_one_request_each_on_one_stream() {
+    let node = Content::new(20);
+    let fixture = Fixture::new(std::slice::from_ref(&node)).await;
+    node.assert_is_all(&fixture.list().await.unwrap());
+    assert!(fixture.open().await.unwrap().is_buffered());
+    assert_eq!(node.received(), [Received::Stream, Received::Read(64), Received::Read(64)]);
+}
+
+#[tokio::test]
+async fn a_long_list_is_streamed_after_its_first_chunk() {
+    let node = Content::new(1_000);
+    let fixture = Fixture::new(std::slice::from_ref(&node)).await;
+    node.assert_is_all(&fixture.list().await.unwrap());
+    assert_eq!(node.received(), [Received::Stream, Received::Read(64), Received::Read(usize::MAX)]);
+}
+
+#[tokio::test]
+async fn a_page_requests_little_more_than_it_needs() {
+    let node = Content::new(1_000);
+    let fixture = Fixture::new(std::slice::from_ref(&node)).await;
+    let mut snapshot = fixture.open().await.unwrap();
+    assert!(!snapshot.is_buffered());
+    assert_eq!(snapshot.next(264).await.unwrap().len(), 264);
+    assert_eq!(node.received(), [Received::Stream, Received::Read(64), Received::Read(233)]);
+}
+
+#[tokio::test]
+async fn a_page_of_large_objects_is_requested_in_parts() {
+    let node = Content::of_size(90, 128 << 10);
+    let fixture = Fixture::new(std::slice::from_ref(&node)).await;
+    node.assert_is_all(&fixture.open().await.unwrap().next(500).await.unwrap());
+    assert_eq!(node.received()[1..], [64, 16, 16].map(Received::Read));
+}
+
+#[tokio::test]
+async fn a_node_without_the_service_gets_bounded_calls() {
+    let node = Content::new(1_000).without_snapshots();
+    let fixture = Fixture::new(std::slice::from_ref(&node)).await;
+    node.assert_is_all(&fixture.list().await.unwrap());
+    let received = node.received();
+    assert!(received.len() > 5, "{received:?}");
+    assert!(received.iter().all(|request| matches!(request, Received::List(..=128))), "{received:?}");
+}
+
+#[tokio::test]
+async fn another_replica_of_either_release_continues_a_broken_stream() {
+    for survivor in [Content::new(1_000), Content::new(1_000).without_snapshots()] {
+        let failing = Content::new(1_000).failing_in_a_stream();
+        let fixture = Fixture::new(&[failing.clone(), survivor.clone()]).await;
+        // Replicas are chosen at random, so make the list start at the failing one.
+        survivor.refuse_first_chunks();
+        survivor.assert_is_all(&fixture.list().await.unwrap());
+        assert!(failing.received().contains(&Received::Read(usize::MAX)));
+    }
+}
+
+#[tokio::test]
+async fn ds05_a_broken_stream_without_another_replica_is_an_error() {
+    let fixture = Fixture::new(&[Content::new(1_000).failing_in_a_stream()]).await;
+    assert_eq!(fixture.list().await.err(), Some(ShardReadError::Empty));
+}
