@@ -37,7 +37,7 @@ pub(super) struct Nodes {
     connected: BTreeMap<NodeIndex, NodeState>,
     /// The current history: the highest that any node reported.
     pub(super) history: History,
-    /// The number of shard failovers.
+    /// The number of shard failovers, without the moves caused by gaining or losing a preferred node.
     pub(super) failovers: u64,
 }
 
@@ -71,6 +71,9 @@ impl Nodes {
 
     /// Removes a node whose session was lost, and returns its state.
     pub(super) fn remove(&mut self, node: NodeIndex) -> Option<NodeState> {
+        if self.is_preferred(Some(node)) {
+            self.chosen.iter_mut().filter(|chosen| **chosen == Some(node)).for_each(|chosen| *chosen = None);
+        }
         self.connected.remove(&node)
     }
 
@@ -109,7 +112,7 @@ impl Nodes {
         });
         let best = kept.or(best);
         if best.is_some() && best != current {
-            self.failovers += u64::from(current.is_some());
+            self.failovers += u64::from(current.is_some() && !self.is_preferred(best));
             self.chosen[shard.0] = best;
         }
         best

@@ -86,6 +86,7 @@ fn a_range_moves_to_a_preferred_node_and_leaves_it_only_while_it_lags() {
     assert!(merges.move_to_preferred().is_empty(), "the range is reading a log");
     merges.on_log(request_id(0, id, 0), Ok(Statement::nothing(SourceId(1), rv(6), rv(9))));
     assert_eq!((node, opens(&merges.move_to_preferred())[0].0), (NodeIndex(0), LOCAL));
-    assert_eq!(merges.frontier_of(id), Some(rv(9)));
+    assert_eq!(opens(&merges.on_session_lost(LOCAL))[0].0, NodeIndex(0));
+    assert_eq!((merges.frontier_of(id), merges.failovers()), (Some(rv(9)), 1), "only the lag was a fault");
     merges.check(0);
 }
