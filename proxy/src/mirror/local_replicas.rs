@@ -136,6 +136,11 @@ impl LocalReplicas {
         replica.mirror().fanout().has_local_replica().then(|| replica.bytes())
     }
 
+    /// Whether a mirror waits for the backoff after a lack of memory or a refusal.
+    pub(super) fn is_postponed(&self, id: &MirrorId) -> bool {
+        self.postponed.retry_at(id).is_some()
+    }
+
     /// The bytes that count against the memory limit. A replica that is stopping is left out, so that nothing
     /// else is given up for the memory that it is about to free.
     pub(super) fn bytes(&self) -> usize {
@@ -203,7 +208,7 @@ impl LocalReplicas {
         tracked.replica.is_none()
             && tracked.served >= 1.0
             && tracked.not_before <= Instant::now()
-            && self.postponed.retry_at(&tracked.mirror.spec().id).is_none()
+            && !self.is_postponed(&tracked.mirror.spec().id)
     }
 
     fn candidate(&self, tracked: &Tracked) -> Option<Candidate> {

@@ -16,6 +16,8 @@ pub struct ReplicaReport {
     pub mirror: MirrorStatus,
     /// The bytes of its local replica; `None` unless one serves.
     pub local_bytes: Option<usize>,
+    /// Whether it gets no local replica for a while, because it lost one for lack of memory or the nodes refused.
+    pub is_postponed: bool,
     /// The bytes of the objects read from stores in this process.
     pub read_locally: u64,
     /// The bytes of the objects read from shard nodes, without the copies for local replicas.
@@ -30,6 +32,10 @@ impl Mirrors {
             Some(ReplicaReport {
                 mirror: status(entry)?,
                 local_bytes: self.local_replicas.as_ref().and_then(|replicas| replicas.bytes_of(&entry.id)),
+                is_postponed: self
+                    .local_replicas
+                    .as_ref()
+                    .is_some_and(|replicas| replicas.is_postponed(&entry.id)),
                 read_locally: read.local,
                 read_from_nodes: read.remote,
             })

@@ -3,6 +3,11 @@
 //! its only thread, so only the kernel responds.
 //!
 //! Each fleet has its own loopback address, so no other test can take the port of a stopped node.
+//!
+//! The proxy has no local replicas unless the test asks for them. With `WEIR_LOCAL_REPLICAS=all`, every test that
+//! does not say otherwise starts with a replica of each configured mirror.
+
+mod certificates;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, Weak};
@@ -11,13 +16,15 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
+use tokio::time::{interval, timeout};
+use weir_core::interest::Interest;
 use weir_core::policy::MirrorPolicy;
 use weir_core::{SlotSet, WindowBounds};
 use weir_daemon::members::{Members, NodeAddress, Resolve};
-use weir_daemon::peer::{Dialer, PeerPort, PeerServer};
+use weir_daemon::peer::{Dialer, PeerPort, PeerServer, PeerTls};
 use weir_daemon::{Lifecycle, StopCause};
-use weir_proxy::mirror::registry::Backing;
+use weir_proxy::mirror::local_replicas::LocalReplicaOptions;
+use weir_proxy::mirror::registry::{Backing, Mirrors};
 use weir_proxy::peers::Peers;
 use weir_shard_node::feed::freshness::tick::TickNamespace;
 use weir_shard_node::follower::FollowTimeouts;
@@ -29,6 +36,8 @@ use weir_shard_node::rpc::metrics::ShardServiceMetrics;
 use weir_shard_node::rpc::mirrors::ServedMirrors;
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
+use self::certificates::Certificates;
+pub(crate) use self::certificates::ReplicaRole;
 use crate::client::TIMEOUT;
 use crate::relay::Relays;
 use crate::world::{Settings, WEIR};
@@ -48,6 +57,10 @@ pub(crate) struct FleetOptions {
     pub(crate) limits: FollowTimeouts,
     /// Whether each node authenticates with its own token; see [`token_of`].
     pub(crate) has_own_tokens: bool,
+    /// The proxy's memory for local replicas, if the test depends on it.
+    pub(crate) replica_bytes: Option<usize>,
+    /// Enables mutual TLS, with this role in the certificate that local replicas present.
+    pub(crate) replica_role: Option<ReplicaRole>,
 }
 
 /// The nodes of a world and the proxy's sessions with them.
@@ -69,6 +82,8 @@ struct FleetConfig {
     has_own_tokens: bool,
     limits: FollowTimeouts,
     tick: Option<TickNamespace>,
+    replica_bytes: Option<usize>,
+    certificates: Certificates,
     /// The peer addresses that each node discovers.
     views: Vec<Vec<SocketAddr>>,
 }
@@ -120,7 +135,9 @@ impl Fleet {
     ) -> (Self, Backing) {
         let shards = settings.shards.min(MAX_SHARDS);
         let own = IpAddr::V4(Ipv4Addr::from_bits(rand::random_range(0x7f01_0001..0x7fff_fffe)));
-        let bound: Vec<_> = (0..shards * REPLICAS).map(|_| bind(SocketAddr::new(own, 0))).collect();
+        let certificates = Certificates::new(shards, settings.fleet.replica_role);
+        let bind_node = |index: usize| bind(SocketAddr::new(own, 0), certificates.of_shard(index % shards));
+        let bound: Vec<_> = (0..shards * REPLICAS).map(bind_node).collect();
         let addresses: Vec<_> = bound.iter().map(|(_, port)| port.local_address()).collect();
         let relays = Relays::new(lifecycle.clone());
         let config = FleetConfig {
@@ -132,6 +149,8 @@ impl Fleet {
             has_own_tokens: settings.fleet.has_own_tokens,
             limits: settings.fleet.limits,
             tick: settings.tick(),
+            replica_bytes: settings.fleet.replica_bytes,
+            certificates,
             views: settings.fleet.views(&addresses, &relays),
             addresses,
         };
@@ -145,7 +164,7 @@ impl Fleet {
             running: Mutex::new(Some(running)),
         });
         let nodes = nodes.collect();
-        let dialer = Dialer::new(None, lifecycle.clone());
+        let dialer = Dialer::new(config.certificates.of_proxy(), lifecycle.clone());
         let peers = Arc::new(Peers::new(dialer, lifecycle.clone(), shards));
         let (run, stop) =
             (peers.clone().run(config.members(&config.addresses, lifecycle)), lifecycle.token().clone());
@@ -156,6 +175,27 @@ impl Fleet {
         let fleet = Self { peers: peers.clone(), relays, config, nodes };
         fleet.ready().await;
         (fleet, Backing::Nodes(peers))
+    }
+
+    /// Starts the proxy's configured mirrors and its local replicas, and waits until the mirrors are ready.
+    pub(crate) async fn start_mirrors(&self, mirrors: Mirrors, lifecycle: &Lifecycle) -> Arc<Mirrors> {
+        let config = &self.config;
+        let replicates_all = config.replica_bytes.is_none() && are_all_replicated();
+        let budget = if replicates_all { Some(usize::MAX) } else { config.replica_bytes };
+        let mut mirrors = mirrors;
+        if let Some(budget) = budget {
+            let dialer = Dialer::new(config.certificates.of_replicas(), lifecycle.clone());
+            let options =
+                LocalReplicaOptions::new(budget, config.members(&config.addresses, lifecycle), dialer);
+            mirrors = mirrors.with_local_replicas(options.with_window_bounds(config.bounds));
+        }
+        let mirrors = Arc::new(mirrors);
+        lifecycle.spawn_until_shutdown("local replicas", mirrors.clone().run_local_replicas());
+        mirrors.start_configured().await.unwrap();
+        if replicates_all {
+            replicate_all(&mirrors).await;
+        }
+        mirrors
     }
 
     /// The number of nodes.
@@ -201,7 +241,7 @@ impl Fleet {
     /// Restarts a stopped node, empty, at the same address.
     pub(crate) async fn revive(&self, index: usize) {
         let node = &self.nodes[index];
-        let (runtime, port) = bind(node.address);
+        let (runtime, port) = bind(node.address, self.config.certificates.of_shard(node.shard));
         let running = self.config.run(index, runtime, port).await;
         let before = node.running.lock().unwrap().replace(running);
         assert!(before.is_none(), "the node was already running");
@@ -295,7 +335,7 @@ impl FleetConfig {
             upstream: Upstream::load(self.upstream_of(index), &lifecycle).await.unwrap(),
             lifecycle: lifecycle.clone(),
             members: self.members(&self.views[index], &lifecycle),
-            dialer: Dialer::new(None, lifecycle.clone()),
+            dialer: Dialer::new(self.certificates.of_shard(self.shard_of(index)), lifecycle.clone()),
             own: port.local_address().into(),
             slots: SlotSet::of_shard(self.shard_of(index), self.shards),
             bounds: self.bounds,
@@ -332,17 +372,44 @@ impl RunningNode {
     }
 }
 
+#[expect(clippy::disallowed_methods, reason = "a test switch, not a setting of weir")]
+fn are_all_replicated() -> bool {
+    std::env::var("WEIR_LOCAL_REPLICAS").is_ok_and(|mode| mode == "all")
+}
+
+/// Reads the ready mirrors until each one that has objects has served some from a local replica.
+async fn replicate_all(mirrors: &Mirrors) {
+    let everything = Arc::new(Interest::everything());
+    let mut polls = interval(Duration::from_millis(100));
+    loop {
+        for mirror in mirrors.ready() {
+            let Some(at) = mirror.newest() else { continue };
+            let Ok(mut snapshot) = mirror.shards().snapshot(&everything, at, None).await else { continue };
+            // The next round repeats a read that failed.
+            let _ = snapshot.next(usize::MAX).await;
+        }
+        if mirrors
+            .replica_status()
+            .iter()
+            .all(|mirror| mirror.read_locally > 0 || mirror.read_from_nodes == 0)
+        {
+            return;
+        }
+        polls.tick().await;
+    }
+}
+
 /// The token of a node, if nodes have their own.
 pub(crate) fn token_of(index: usize) -> String {
     format!("node-token-{index}")
 }
 
 /// Creates a single-threaded runtime and binds a port in it.
-fn bind(address: SocketAddr) -> (Runtime, PeerPort) {
+fn bind(address: SocketAddr, tls: Option<PeerTls>) -> (Runtime, PeerPort) {
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let port = {
         let _guard = runtime.enter();
-        PeerPort::bind(address, None).unwrap()
+        PeerPort::bind(address, tls).unwrap()
     };
     (runtime, port)
 }

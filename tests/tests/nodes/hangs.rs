@@ -81,6 +81,8 @@ async fn reads_pass_through_while_both_replicas_hang_and_watches_survive() {
 /// Routes node 0's peer connections through relays, and keeps it from leaving a silent or lagging feed.
 fn relayed(settings: &mut Settings) {
     settings.fleet.relayed = Some(0);
+    // A local replica would hide the lag.
+    settings.fleet.replica_bytes = Some(0);
     let long = Duration::from_secs(600);
     settings.fleet.limits = FollowTimeouts { silent: long, behind: long, ..FollowTimeouts::default() };
 }

@@ -16,6 +16,8 @@ mod hangs;
 #[cfg(test)]
 mod liveness;
 #[cfg(test)]
+mod local_replicas;
+#[cfg(test)]
 mod membership;
 #[cfg(test)]
 mod restarts;

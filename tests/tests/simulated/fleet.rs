@@ -1,8 +1,10 @@
 //! The in-process fleet: the shards run inside the proxy. The `nodes` target replaces this module to run the
 //! same scenarios over shard nodes.
 
+use std::sync::Arc;
+
 use weir_daemon::Lifecycle;
-use weir_proxy::mirror::registry::Backing;
+use weir_proxy::mirror::registry::{Backing, Mirrors};
 use weir_upstream::UpstreamOptions;
 
 use crate::world::Settings;
@@ -19,6 +21,13 @@ impl Fleet {
     pub(crate) async fn start(settings: &Settings, _: &UpstreamOptions, _: &Lifecycle) -> (Self, Backing) {
         let FleetOptions = settings.fleet;
         (Self, Backing::Local { shards: settings.shards, bounds: settings.bounds, tick: settings.tick() })
+    }
+
+    /// Starts the configured mirrors, and waits until they are ready.
+    pub(crate) async fn start_mirrors(&self, mirrors: Mirrors, _: &Lifecycle) -> Arc<Mirrors> {
+        let mirrors = Arc::new(mirrors);
+        mirrors.start_configured().await.unwrap();
+        mirrors
     }
 
     /// Local shards need no connections.

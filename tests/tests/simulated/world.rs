@@ -171,6 +171,15 @@ impl Settings {
         MirrorPolicy { named: self.mirrors.iter().map(|name| GroupResource::parse(name)).collect() }
     }
 
+    /// Applies the timeouts and intervals to the proxy's mirrors.
+    fn configure(&self, mirrors: Mirrors) -> Mirrors {
+        let mut mirrors = mirrors.with_idle_timeout(self.idle).with_check_interval(self.check_interval);
+        if let Some(proof_timeout) = self.proof_timeout {
+            mirrors = mirrors.with_proof_timeout(proof_timeout);
+        }
+        mirrors.with_compaction_interval(self.compaction_interval)
+    }
+
     /// The tick namespace, parsed.
     pub(crate) fn tick(&self) -> Option<TickNamespace> {
         self.tick_namespace.map(|namespace| namespace.parse().unwrap())
@@ -270,14 +279,10 @@ impl World {
             upstream.enable_front_proxy(pki.front_proxy(), &lifecycle, &ReloadMetrics::default()).unwrap();
         }
         let (fleet, backing) = Fleet::start(&settings, &options, &lifecycle).await;
-        let mirrors = Mirrors::with_backing(upstream.clone(), lifecycle.clone(), settings.policy(), backing)
-            .with_idle_timeout(settings.idle);
-        let mut mirrors = mirrors.with_check_interval(settings.check_interval);
-        if let Some(proof_timeout) = settings.proof_timeout {
-            mirrors = mirrors.with_proof_timeout(proof_timeout);
-        }
-        let mirrors = Arc::new(mirrors.with_compaction_interval(settings.compaction_interval));
-        timeout(TIMEOUT, mirrors.start_configured()).await.expect("mirrors ready in time").unwrap();
+        let mirrors = Mirrors::with_backing(upstream.clone(), lifecycle.clone(), settings.policy(), backing);
+        let mirrors = settings.configure(mirrors);
+        let mirrors = timeout(TIMEOUT, Box::pin(fleet.start_mirrors(mirrors, &lifecycle))).await;
+        let mirrors = mirrors.expect("mirrors ready in time");
         let (memory_pressure, clients) = (MemoryPressure::default(), ClientLimiter::new(settings.limits));
         let parts =
             ProxyParts { mirrors: &mirrors, memory_pressure: &memory_pressure, clients: &clients, upstream };
