@@ -73,12 +73,20 @@ pub(crate) struct Coverage {
     pub(crate) copied: usize,
     /// Copies that restarted because the donor's window had moved.
     pub(crate) copies_restarted: usize,
+    /// Statements that a local replica read passively.
+    pub(crate) local_statements: usize,
+    /// Ranges that moved to a local replica from a working node.
+    pub(crate) moved_to_local: usize,
+    /// Stores of a local replica that were dropped while ranges followed them.
+    pub(crate) local_dropped: usize,
+    /// Stores of a local replica that their feed could not continue.
+    pub(crate) local_behind: usize,
 }
 
 type Count = (&'static str, fn(&mut Coverage) -> &mut usize);
 
 /// All counters, by name.
-const COUNTS: [Count; 35] = [
+const COUNTS: [Count; 39] = [
     ("released", |coverage| &mut coverage.released),
     ("lists", |coverage| &mut coverage.lists),
     ("lists_broken", |coverage| &mut coverage.lists_broken),
@@ -114,6 +122,10 @@ const COUNTS: [Count; 35] = [
     ("log_requests_lost", |coverage| &mut coverage.log_requests_lost),
     ("copied", |coverage| &mut coverage.copied),
     ("copies_restarted", |coverage| &mut coverage.copies_restarted),
+    ("local_statements", |coverage| &mut coverage.local_statements),
+    ("moved_to_local", |coverage| &mut coverage.moved_to_local),
+    ("local_dropped", |coverage| &mut coverage.local_dropped),
+    ("local_behind", |coverage| &mut coverage.local_behind),
 ];
 
 impl Coverage {

@@ -25,6 +25,7 @@ impl World {
             2 => self.compacted = self.histories.last().map(Upstream::revision).unwrap_or_default(),
             3..6 => self.shards[ordinal].switch_feed(feed, &mut self.feeds, &mut self.coverage),
             6 | 7 if self.settings.is_restored => self.restore(),
+            8..11 | 20..24 if self.shards[ordinal].is_local => self.drop_local_store(ordinal),
             8..11 => self.crash(ordinal),
             11..15 => self.break_session(proxy, ordinal),
             15..18 => {
@@ -85,7 +86,7 @@ impl World {
         proxies[proxy].connect(ordinal, session, &mut proxy_context);
     }
 
-    fn detect_loss(&mut self, proxy: usize, ordinal: usize) {
+    pub(crate) fn detect_loss(&mut self, proxy: usize, ordinal: usize) {
         let (proxies, mut proxy_context) = self.proxies();
         proxies[proxy].detect_loss(ordinal, &mut proxy_context);
     }

@@ -10,6 +10,7 @@ mod faults;
 mod feed;
 mod invariants;
 mod liveness;
+mod local;
 mod proxy;
 mod quiescence;
 mod session;

@@ -166,6 +166,9 @@ impl Proxy {
         let slots = proxy_context.nodes[ordinal].slots;
         self.sessions[ordinal] = session;
         self.apply(proxy_context, |merges| merges.on_session(node, slots));
+        if proxy_context.nodes[ordinal].is_local {
+            self.merges.prefer(node);
+        }
     }
 
     /// Makes the merges leave a node, as if it lagged behind its replicas.

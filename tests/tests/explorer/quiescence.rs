@@ -46,6 +46,7 @@ impl World {
             }
         }
         self.retry_log_requests();
+        self.move_to_local_replica();
         for proxy in (0..self.proxies.len()).flat_map(|proxy| [proxy; LOG_STEPS_PER_ROUND]) {
             has_progressed |= self.step_log_request_of(proxy);
         }
@@ -58,7 +59,7 @@ impl World {
     /// Checks that all shards and open clients are complete, and disconnects the clients.
     pub(crate) fn check_open_clients(&mut self) {
         let revision = self.histories.last().map(Upstream::revision).unwrap_or_default();
-        for shard in &self.shards {
+        for shard in self.shards.iter().filter(|shard| !shard.is_unloaded_local()) {
             let window = shard.node.window().expect("every shard has content at the end");
             assert_eq!(window.frontier, revision, "every shard is complete at the end");
         }
@@ -103,7 +104,7 @@ impl World {
         }
         self.now += self.settings.window.max_age + self.settings.window.min_age + Duration::from_secs(1);
         let Some(upstream) = self.histories.last() else { return };
-        for shard in &mut self.shards {
+        for shard in self.shards.iter_mut().filter(|shard| !shard.is_unloaded_local()) {
             shard.node.trim(self.now);
             shard.node.store().check();
             assert_eq!(shard.node.interests(), 0, "registrations end with their clients");

@@ -21,6 +21,8 @@ pub(crate) struct Settings {
     pub(crate) replicas: usize,
     /// Whether one node holds the last replica of every shard.
     has_full_node: bool,
+    /// Whether the last node of each shard is a store of a local replica.
+    has_local_replica: bool,
     /// Whether a restarted node gets a new index, as if it had a new address.
     is_renumbered: bool,
     pub(crate) feeds: usize,
@@ -40,7 +42,7 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    pub(crate) fn draw(rng: &mut StdRng) -> Self {
+    pub(crate) fn draw(rng: &mut StdRng, has_local_replica: bool) -> Self {
         let feeds = rng.random_range(1..=2);
         let is_restored = rng.random_bool(0.25);
         let shards = rng.random_range(1..=3);
@@ -49,6 +51,7 @@ impl Settings {
             shards,
             replicas,
             has_full_node: replicas > 1 && rng.random_bool(0.2),
+            has_local_replica,
             is_renumbered: rng.random_bool(0.5),
             feeds,
             proxies: rng.random_range(1..=2),
@@ -63,7 +66,8 @@ impl Settings {
                 max_events: rng.random_range(1..=6),
                 max_bytes: pick(rng, &[200, 1_000, 1 << 20]),
             },
-            steps: rng.random_range(100..300) * (1 + shards * replicas / 2),
+            steps: rng.random_range(100..300)
+                * (1 + shards * (replicas + usize::from(has_local_replica)) / 2),
             fault_percent: pick(rng, &[1, 2, 5]),
             is_restored,
         }
@@ -74,12 +78,21 @@ impl Settings {
         (0..self.shards).map(|shard| SlotSet::of_shard(shard, self.shards)).collect()
     }
 
-    /// The slots of each node: the first replica of every shard, then the second, and so on.
+    /// The slots of each node: the first replica of every shard, then the second, and so on. The stores of a
+    /// local replica come last.
     pub(crate) fn node_slots(&self) -> Vec<SlotSet> {
         let alone = self.replicas - usize::from(self.has_full_node);
         let mut slots = self.slots().repeat(alone);
         slots.extend(self.has_full_node.then_some(SlotSet::ALL));
+        if self.has_local_replica {
+            slots.extend(self.slots());
+        }
         slots
+    }
+
+    /// Whether a node is a store of the local replica.
+    pub(crate) fn is_local(&self, ordinal: usize) -> bool {
+        self.has_local_replica && ordinal + self.shards >= self.node_slots().len()
     }
 
     /// The proxies' index for one incarnation of a node.

@@ -21,6 +21,8 @@ pub(crate) struct Shard {
     pub(crate) incarnation: usize,
     /// The proxies' index for it.
     pub(crate) number: NodeIndex,
+    /// Whether it is a store of the local replica, and so no subscriber.
+    pub(crate) is_local: bool,
     id: SubscriberId,
     /// Which feed it subscribes to; `None` if to all.
     pub(crate) feed: Option<usize>,
@@ -36,6 +38,7 @@ impl Shard {
             slots,
             incarnation,
             number: settings.number(ordinal, incarnation),
+            is_local: settings.is_local(ordinal),
             id: SubscriberId(ordinal as u64),
             feed: (!settings.follows_all_feeds).then_some(0),
             subscribed: vec![false; settings.feeds],
@@ -107,6 +110,8 @@ impl Shard {
     /// Switches to a feed, or resubscribes to it.
     pub(crate) fn switch_feed(&mut self, index: usize, feeds: &mut [Feed], coverage: &mut Coverage) {
         match &mut self.feed {
+            // A local replica stays with one feed.
+            _ if self.is_local => {}
             None => self.subscribed[index] = false,
             Some(own) => {
                 coverage.changed_feed += usize::from(*own != index);

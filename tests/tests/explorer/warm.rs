@@ -55,7 +55,9 @@ impl World {
 
     fn choose_donor(&mut self, ordinal: usize) -> Option<CopyPhase> {
         let slots = self.shards[ordinal].slots;
-        let is_donor = |(other, shard): &(usize, &Shard)| *other != ordinal && shard.slots.covers(&slots);
+        let is_donor = |(other, shard): &(usize, &Shard)| {
+            *other != ordinal && !shard.is_local && shard.slots.covers(&slots)
+        };
         let donors = self.shards.iter().enumerate().filter(is_donor);
         let full: Vec<_> = donors.filter_map(|(donor, shard)| Some((donor, shard.node.window()?))).collect();
         if full.is_empty() {
@@ -66,6 +68,8 @@ impl World {
         self.inject_message(ordinal, &FeedMessage::Restored(self.shards[donor].node.store().history()));
         let highest = window.frontier.get().min(window.floor.get() + 2);
         let at = ResourceVersion::new(self.rng.random_range(window.floor.get()..=highest));
+        // A local replica leaves the older log to its donor.
+        let at = if self.shards[ordinal].is_local { window.frontier } else { at };
         Some(CopyPhase::Reading { donor, at, from: None, objects: Vec::new() })
     }
 

@@ -49,7 +49,7 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn new(seed: u64) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
-        let settings = Settings::draw(&mut rng);
+        let settings = Settings::draw(&mut rng, seed % 3 == 2);
         let node_slots = settings.node_slots().into_iter().enumerate();
         let shards: Vec<Shard> =
             node_slots.map(|(ordinal, slots)| Shard::new(ordinal, ordinal, slots, &settings)).collect();
@@ -109,6 +109,7 @@ impl World {
             98..99 => self.retry_log_requests(),
             _ => self.pass_time(),
         }
+        self.step_local_replica();
         if self.rng.random_range(0..8) == 0 {
             self.check();
         }
@@ -194,6 +195,9 @@ impl World {
     pub(crate) fn pull_from(&mut self, ordinal: usize, feed: usize) -> bool {
         if self.copies.contains_key(&ordinal) {
             return false;
+        }
+        if self.shards[ordinal].is_local {
+            return self.pull_passively(ordinal, feed);
         }
         let outgoing = self.shards[ordinal].pull(feed, &mut self.feeds[feed], self.now, &mut self.coverage);
         let history = self.shards[ordinal].node.store().history();
