@@ -26,6 +26,8 @@ type Topology struct {
 
 	binary         string // "" for WeirBinary
 	proxyArguments []string
+	// isMeasured leaves --local-replica-memory to proxyArguments or weir's default, whatever the test mode.
+	isMeasured bool
 }
 
 // Processes returns the total number of shard nodes and proxies.
@@ -164,6 +166,7 @@ func (f *Fleet) arguments(m *Member) []string {
 		args = append(args, f.cluster.pki.certificateArguments()...)
 		args = append(args, f.cluster.options.Arguments...)
 		args = append(args, f.topology.proxyArguments...)
+		args = append(args, f.replicaArguments(m)...)
 	} else {
 		args = append(args, "--shard", f.shardFlag(m), "--advertise", m.advertised())
 	}

@@ -21,7 +21,7 @@ func (c *Cluster) StartMeasuredTopology(ctx context.Context, topology string, mi
 	case "":
 		return c.StartMeasured(ctx, "weir", mirrors)
 	case "processes":
-		return c.StartTopology(ctx, "weir", Topology{Shards: 4, Replicas: 1, Proxies: 1}, mirrors)
+		return c.StartTopology(ctx, "weir", Topology{Shards: 4, Replicas: 1, Proxies: 1, isMeasured: true}, mirrors)
 	}
 	return nil, fmt.Errorf("the topology %q is neither empty nor processes", topology)
 }
@@ -39,7 +39,7 @@ type Variant struct {
 // StartVariant starts a weir that reads through the apiservers' relays, has an admin port, and writes no audit log.
 func (c *Cluster) StartVariant(ctx context.Context, name string, v Variant, mirrors []string) (*Weir, error) {
 	if v.Shards > 0 {
-		topology := Topology{Shards: v.Shards, Replicas: 1, Proxies: 1, binary: v.Binary, proxyArguments: v.Arguments}
+		topology := Topology{Shards: v.Shards, Replicas: 1, Proxies: 1, binary: v.Binary, proxyArguments: v.Arguments, isMeasured: true}
 		return c.StartTopology(ctx, name, topology, mirrors)
 	}
 	port, err := stablePort()

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"testing"
 
+	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
 	"weir.dev/tests/real/wait"
 )
@@ -111,6 +112,18 @@ func checkHealthy(ctx context.Context, f *cluster.Fleet) error {
 		}
 	}
 	return nil
+}
+
+// awaitReadPaths waits until every proxy reads pods from a local replica or from the nodes, as it is configured to.
+func awaitReadPaths(t *testing.T) {
+	t.Helper()
+	for _, proxy := range fleet.Proxies {
+		c := client.New(proxy.Endpoint(), cluster.AdminToken, "faults-paths/"+t.Name())
+		defer c.Close()
+		wait.Eventually(t, "a list takes the configured path", waitTimeout, func() error {
+			return proxy.CheckReadPath(t.Context(), pods.plural, func() { servedByMirror(t, c, pods) })
+		})
+	}
 }
 
 // awaitHealthy waits until the fleet has fully recovered.

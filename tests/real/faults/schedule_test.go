@@ -68,6 +68,7 @@ func TestRF03_RandomFaultsDoNotAffectClients(t *testing.T) {
 	random := rand.New(rand.NewPCG(seed, 0))
 	awaitHealthy(t, fleet)
 	l := startLoad(t, plane.Weir.Endpoints, seed, p)
+	awaitReadPaths(t)
 	missed := 0
 	for i, one := range schedule(random, n) {
 		relists := l.relists()

@@ -27,6 +27,19 @@ func Pick[T any](short, long T) T {
 	return short
 }
 
+// HasLocalReplicas reports whether a fleet's proxy keeps local replicas. WEIR_LOCAL_REPLICAS selects all or none. By
+// default every second proxy does, so that one run covers both paths.
+func HasLocalReplicas(proxy int) bool {
+	switch mode := os.Getenv("WEIR_LOCAL_REPLICAS"); mode {
+	case "":
+		return proxy%2 == 1
+	case "all", "none":
+		return mode == "all"
+	default:
+		panic(fmt.Sprintf(`WEIR_LOCAL_REPLICAS is %q, want "", "all" or "none"`, mode))
+	}
+}
+
 // IsOldest reports whether weir runs against the oldest supported Kubernetes release.
 func IsOldest() bool { return os.Getenv("WEIR_RELEASE") == "oldest" }
 

@@ -21,6 +21,7 @@ type goPackage struct {
 	seconds   int
 	exclusive bool
 	longOnly  bool
+	sharded   bool // the long mode runs it with and without local replicas
 	needsWeir bool // left out when an apiserver stands in weir's place
 }
 

@@ -21,6 +21,12 @@ func defaultLanes(long bool) int {
 const (
 	oldestJob = "suite-oldest"
 	processes = "WEIR_TOPOLOGY=processes"
+	// The long mode runs a sharded job once with each of these. The second run's name has replicasSuffix.
+	noReplicas     = "WEIR_LOCAL_REPLICAS=none"
+	allReplicas    = "WEIR_LOCAL_REPLICAS=all"
+	replicasSuffix = "-replicas"
+	// shardedRust is the Rust job that runs a proxy over shard nodes.
+	shardedRust = "rust/tests/nodes"
 	// exclusiveFaults measure a gap, or load every core on purpose.
 	exclusiveFaults = "^(TestKilledShardGap|TestLoadAloneCausesNoFailOver)$"
 	// exclusiveFresh counts the proofs that arrive within the default time limit.
@@ -30,18 +36,19 @@ const (
 // configured are the Go packages that need more than the defaults. Every other package with tests is a job as well.
 var configured = []goPackage{
 	{name: "suite", dir: "suite", seconds: 250},
-	{name: "suite-processes", dir: "suite", seconds: 260, env: []string{processes}, needsWeir: true},
+	{name: "suite-processes", dir: "suite", seconds: 260, env: []string{processes}, needsWeir: true, sharded: true},
 	{name: oldestJob, dir: "suite", seconds: 200, env: []string{"WEIR_RELEASE=oldest"}, longOnly: true},
 	{name: "corpus", dir: "corpus", seconds: 220},
-	{name: "corpus-processes", dir: "corpus", seconds: 40, env: []string{processes}, only: "^TestCorpus$", needsWeir: true},
-	{name: "faults", dir: "faults", seconds: 170, skip: exclusiveFaults, needsWeir: true},
-	{name: "faults-exclusive", dir: "faults", only: exclusiveFaults, exclusive: true, needsWeir: true},
+	{name: "corpus-processes", dir: "corpus", seconds: 40, env: []string{processes}, only: "^TestCorpus$", needsWeir: true, sharded: true},
+	{name: "faults", dir: "faults", seconds: 170, skip: exclusiveFaults, needsWeir: true, sharded: true},
+	{name: "faults-exclusive", dir: "faults", only: exclusiveFaults, exclusive: true, needsWeir: true, sharded: true},
+	{name: "faults/outages", dir: "faults/outages", needsWeir: true, sharded: true},
 	{name: "fresh", dir: "fresh", seconds: 210, skip: exclusiveFresh},
 	{name: "fresh-exclusive", dir: "fresh", only: exclusiveFresh, exclusive: true},
 	{name: "rights", dir: "rights", seconds: 200},
 	{name: "localauth", dir: "localauth", seconds: 50, needsWeir: true},
 	{name: "e2e", dir: "e2e", seconds: 100},
-	{name: "clients", dir: "clients", seconds: 50},
+	{name: "clients", dir: "clients", seconds: 50, sharded: true},
 	{name: "controllers", dir: "controllers", seconds: 45},
 	{name: "names", dir: "names", seconds: 40, needsWeir: true},
 	{name: "groups", dir: "groups", seconds: 65},
@@ -81,17 +88,36 @@ func realJobs(ctx context.Context, s settings) ([]job, error) {
 		dir := strings.TrimPrefix(strings.TrimSpace(string(line)), "weir.dev/tests/real/")
 		// The package cases runs last, on the results of all others.
 		if dir != "cases" && !slices.ContainsFunc(configured, func(p goPackage) bool { return p.dir == dir }) {
-			packages = append(packages, goPackage{name: dir, dir: dir, needsWeir: strings.HasPrefix(dir, "faults/")})
+			packages = append(packages, goPackage{name: dir, dir: dir})
 		}
 	})
 	if outcome.err != nil {
 		return nil, fmt.Errorf("go list: %s", outcome.text())
 	}
 	var jobs []job
+	if s.long {
+		packages = inBothReplicaModes(packages)
+	}
 	for _, p := range packages {
 		if p.name == s.job || (s.long || !p.longOnly) && !(s.plain && p.needsWeir) {
 			jobs = append(jobs, goJob(s, p))
 		}
 	}
 	return jobs, nil
+}
+
+// inBothReplicaModes replaces each sharded package by one without local replicas and one with them in every proxy.
+func inBothReplicaModes(packages []goPackage) []goPackage {
+	var both []goPackage
+	for _, p := range packages {
+		if p.sharded {
+			replicated := p
+			replicated.name += replicasSuffix
+			replicated.env = append(slices.Clone(p.env), allReplicas)
+			both = append(both, replicated)
+			p.env = append(slices.Clone(p.env), noReplicas)
+		}
+		both = append(both, p)
+	}
+	return both
 }

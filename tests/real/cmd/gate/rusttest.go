@@ -65,6 +65,11 @@ func rustJobs(s settings, binaries []rustBinary) []job {
 		j := rustJob(s, binary.name, command{dir: binary.dir, args: args, env: env})
 		j.exclusive = binary.name == saturatingRust
 		jobs = append(jobs, j)
+		if s.long && binary.name == shardedRust {
+			j = rustJob(s, binary.name+replicasSuffix, command{dir: binary.dir, args: args, env: append(slices.Clone(env), allReplicas)})
+			j.exclusive = true
+			jobs = append(jobs, j)
+		}
 	}
 	return jobs
 }
