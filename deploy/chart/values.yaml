@@ -82,6 +82,11 @@ proxy:
   drainSeconds: 30
   extraArgs: []
 
+# The proxies' replicas of the mirrors that they serve most.
+localReplicas:
+  # The part of proxy.memory for them, such as 1Gi, and at most 80 % of it. Empty means 40 %, and 0 turns them off.
+  memory: ""
+
 # The shard nodes of the topology sharded.
 shard:
   count: 4

@@ -12,6 +12,9 @@
 {{- if eq $component "proxy" }}
 {{- $_ := set $secrets "peer" "weir-proxy-tls" }}
 {{- $args = concat $args (include "weir.peerArguments" . | fromYamlArray) }}
+{{- with toString .Values.localReplicas.memory }}
+{{- $args = append $args (print "--local-replica-memory=" .) }}
+{{- end }}
 {{- end }}
 {{- with .Values.clientCertificates.secretName }}
 {{- $_ := set $secrets "front-proxy" . }}

@@ -91,6 +91,16 @@ func TestDefaultIsOneDeploymentOfServe(t *testing.T) {
 	}
 }
 
+func TestOnlyProxiesGetTheMemoryForLocalReplicas(t *testing.T) {
+	for _, memory := range []string{"0", "1Gi"} {
+		for _, w := range render(t, namespace, sharded, "--set=localReplicas.memory="+memory).workloads(t) {
+			if args := w.container().Args; slices.Contains(args, "--local-replica-memory="+memory) == w.isShard() {
+				t.Errorf("with localReplicas.memory=%s, %s has the arguments %q", memory, w.Name, args)
+			}
+		}
+	}
+}
+
 func TestValuesReachThePods(t *testing.T) {
 	m := render(t, namespace, sharded, everything)
 	for _, w := range m.workloads(t) {
