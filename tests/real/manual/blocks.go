@@ -27,7 +27,7 @@ var notRunComment = regexp.MustCompile(`^<!-- not run: (\S.*) -->$`)
 
 // dataLanguages are the languages of blocks that hold no commands. Any other but sh is an error, so that commands
 // cannot escape the tests under another name.
-var dataLanguages = []string{"text", "yaml", "json", "promql"}
+var dataLanguages = []string{"text", "yaml", "json", "promql", "go", "rust", "toml"}
 
 // Checkout returns the root of the repository.
 func Checkout() (string, error) {
