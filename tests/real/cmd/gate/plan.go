@@ -50,6 +50,7 @@ var configured = []goPackage{
 	{name: "e2e", dir: "e2e", seconds: 100},
 	{name: "clients", dir: "clients", seconds: 50, sharded: true},
 	{name: "controllers", dir: "controllers", seconds: 45},
+	{name: "sharding", dir: "sharding", seconds: 110, needsWeir: true},
 	{name: "names", dir: "names", seconds: 40, needsWeir: true},
 	{name: "groups", dir: "groups", seconds: 65},
 	{name: "kubelet", dir: "kubelet", seconds: 55},

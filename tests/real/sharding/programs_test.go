@@ -1,0 +1,70 @@
+// Finds and builds the members' executables.
+
+package sharding
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"sync"
+	"testing"
+
+	"weir.dev/tests/real/manual"
+)
+
+// target is cargo's target directory. The Go programs are kept there too, which saves linking them again.
+var target = cmp.Or(os.Getenv("CARGO_TARGET_DIR"), filepath.Join(os.Getenv("HOME"), ".cache/weir-target"))
+
+// inCheckout returns the absolute path of a file of the repository.
+func inCheckout(path string) string {
+	root, err := manual.Checkout()
+	if err != nil {
+		panic(err)
+	}
+	return filepath.Join(root, path)
+}
+
+func built(name string) string { return filepath.Join(target, "sharding", name) }
+
+func runIn(dir string, args ...string) error {
+	command := exec.Command(args[0], args[1:]...)
+	command.Dir = dir
+	if out, err := command.CombinedOutput(); err != nil {
+		return fmt.Errorf("%v: %w\n%s", args, err, out)
+	}
+	return nil
+}
+
+func writeFile(path, text string) error {
+	return errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(text), 0o644))
+}
+
+// goBuild builds a program within a module. The arguments end with its package.
+func goBuild(module, name string, args ...string) (program, error) {
+	command := append([]string{"go", "build", "-buildvcs=false", "-ldflags=-s -w", "-o", built(name)}, args...)
+	return program{language: "go", path: built(name)}, runIn(module, command...)
+}
+
+var buildGoMember = sync.OnceValues(func() (program, error) {
+	return goBuild(inCheckout("controllers/go"), "member", "./internal/member")
+})
+
+func goMember(t testing.TB) program {
+	p, err := buildGoMember()
+	must(t, err)
+	return p
+}
+
+func rustMember(t testing.TB) program { return rustExample(t, "sharded_member") }
+
+// rustExample finds a program that the gate's cargo build has made.
+func rustExample(t testing.TB, name string) program {
+	path := filepath.Join(target, "debug/examples", name)
+	if _, err := os.Stat(path); err != nil {
+		t.Fatalf("%v; build it with `tests/with-build-cache.sh cargo build --workspace --example %s`", err, name)
+	}
+	return program{language: "rust", path: path}
+}

@@ -1,0 +1,234 @@
+// The scenarios. Each starts from a settled group, and leaves it to its caller to settle again.
+
+package sharding
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"strings"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"weir.dev/tests/real/modes"
+	"weir.dev/tests/real/sharding/history"
+	"weir.dev/tests/real/wait"
+)
+
+// firstStart starts the first member. Its children arrive late, so the events of its objects come while their slots are
+// syncing, and are dropped. Only the enqueue on opening is left to reconcile them.
+func firstStart(g *group) {
+	childLists := make(chan struct{})
+	m := g.start(faults{childLists: childLists})
+	g.awaitStatus(m, "the first claim", func(s status) bool { return s.Syncing == history.Slots })
+	g.await("the primary cache", func() error {
+		used, err := m.measure()
+		must(g.t, err)
+		return unless(used.Objects == len(g.objects.permanent), "%v has %d objects", m, used.Objects)
+	})
+	g.awaitPolls(m, 2)
+	if s := m.current(); s.Open > 0 {
+		g.t.Errorf("%v opened slots without a list of children", m)
+	}
+	close(childLists)
+	g.awaitBalance()
+}
+
+// bothWays runs a scenario that replaces the only member twice: from one language to the other, and back.
+func bothWays(replace func(g *group, old *member)) func(*group) {
+	return func(g *group) {
+		replace(g, g.live()[0])
+		g.settle()
+		replace(g, g.live()[0])
+	}
+}
+
+// stuckReconcile blocks a reconcile while its member first gives up half of its slots, and then leaves.
+func stuckReconcile(g *group, old *member) {
+	unblock := g.block(old)
+	newcomer := g.start(faults{})
+	g.awaitStatus(newcomer, "half of the slots but the stuck one", func(s status) bool { return s.Open >= history.Slots/2-1 })
+	g.awaitReconciles(newcomer)
+	g.terminate(old)
+	g.awaitStatus(newcomer, "all slots but the stuck one", func(s status) bool { return s.Open >= history.Slots-1 })
+	g.awaitReconciles(newcomer)
+	unblock()
+	g.awaitLeft(old)
+}
+
+// delayedRelease applies a release after its sender has given up on it. An object of a released slot keeps changing meanwhile.
+func delayedRelease(g *group, old *member) {
+	name := g.highest(old)
+	old.proxy.delaysChange.Store(true)
+	g.start(faults{})
+	g.await("the delayed release", func() error {
+		if old.proxy.hasDelayed() {
+			must(g.t, g.objects.change(name))
+		}
+		return unless(old.proxy.recorded().delayedStatus != 0, "%v has not sent its release twice", old)
+	})
+	if status := old.proxy.recorded().delayedStatus; status != http.StatusOK {
+		g.t.Errorf("the delayed release was not applied: status %d", status)
+	}
+	g.settle()
+	g.leave(old)
+}
+
+// laggingServer gives the newcomer a server whose watch cache lacks the old owner's last writes.
+func laggingServer(g *group, old *member) {
+	lagging := faults{lagsAt: g.objects.list().revision, caughtUp: make(chan struct{})}
+	must(g.t, g.objects.change(g.highest(old)))
+	g.settle()
+	newcomer := g.start(lagging)
+	g.awaitBalance()
+	g.awaitReconciles(newcomer)
+	close(lagging.caughtUp)
+	g.leave(old)
+}
+
+// scaling goes from one member to six and back, and checks the bounds of a group at rest.
+func scaling(g *group) {
+	g.grow(6)
+	g.settle(g.checkCaches)
+	g.checkWatches()
+	if modes.IsLong() {
+		g.checkLeaseTraffic()
+	}
+	g.leave(g.live()[:5]...)
+}
+
+// rollingUpdate replaces four members as a Deployment with a surge of one does.
+func rollingUpdate(g *group) {
+	g.grow(4)
+	start := time.Now()
+	for _, old := range g.live() {
+		newcomer := g.start(faults{})
+		g.awaitStatus(newcomer, "a newcomer to be ready", func(s status) bool { return s.Joined })
+		g.leave(old)
+	}
+	g.settle()
+	g.checkTimed("moves per slot in a rolling update", g.history().MovesSince(start), 2)
+}
+
+// crash injects a fault into one member of each language, in the middle of a reconcile, and starts replacements. It returns
+// when the victims have been evicted.
+func (g *group) crash(fault func(*member)) (victims []*member) {
+	g.grow(4)
+	// The writer is paused so that no other reconcile is caught between its admission and its record.
+	g.settle(func(snapshot) {
+		for _, p := range g.programs {
+			victim := g.liveIn(p.language)[0]
+			g.block(victim)
+			victims = append(victims, victim)
+		}
+		for _, victim := range victims {
+			victim.isRetired = true
+			g.crashes[victim.current().Name] = time.Now()
+			fault(victim)
+		}
+	})
+	g.grow(4)
+	return victims
+}
+
+func killed(g *group) { g.crash((*member).Kill) }
+
+// frozen stops members past the expiry. When they continue, their watches deliver changes that they must not reconcile.
+func frozen(g *group) {
+	victims := g.crash(func(m *member) {
+		must(g.t, m.Stop())
+		m.markStopped()
+	})
+	for _, m := range victims {
+		must(g.t, m.Continue())
+		g.awaitFenced(m)
+	}
+}
+
+func cutOff(g *group) {
+	for _, m := range g.crash(func(m *member) { m.proxy.isCut.Store(true) }) {
+		g.awaitFenced(m)
+	}
+}
+
+// deletedLease deletes the Lease. One member cannot see that, and keeps a reconcile running until its deadline.
+func deletedLease(g *group) {
+	g.grow(4)
+	old := g.live()
+	g.block(old[0])
+	for _, m := range old {
+		m.isRetired = true
+	}
+	old[0].proxy.isCut.Store(true)
+	must(g.t, admin.CoordinationV1().Leases(g.namespace).Delete(g.t.Context(), groupName, metav1.DeleteOptions{}))
+	g.grow(2)
+	for _, m := range old {
+		g.awaitFenced(m)
+	}
+}
+
+// awaitFenced waits until the library has ended a member that lost its place in the group.
+func (g *group) awaitFenced(m *member) {
+	g.t.Helper()
+	g.awaitExit(m, 1)
+	if log, _ := os.ReadFile(m.Log); !strings.Contains(string(log), "sharding: exiting at once:") {
+		g.t.Errorf("%v exited without saying why:\n%s", m, m.Tail())
+	}
+}
+
+// tenMembers spreads 10,000 uids over ten members: those of the objects and of the children.
+func tenMembers(g *group) {
+	g.grow(10)
+	g.settle(g.checkCaches, func(s snapshot) {
+		var uids []string
+		for i, object := range s.objects[:len(g.objects.permanent)] {
+			uids = append(uids, object.UID, string(s.children[i].UID))
+		}
+		g.checkBound("uids of the fullest of 10 members, over the mean", g.table().Imbalance(uids), 1.15)
+	})
+}
+
+// checkCaches checks that each member caches its share and no more, and that the alert's metric counts its slots.
+func (g *group) checkCaches(state snapshot) {
+	for _, m := range g.live() {
+		objects, children := state.share(g.table(), m.current().Name)
+		g.await("caches with the member's share", func() error {
+			used, err := m.measure()
+			must(g.t, err)
+			if m.language == "go" && used.OpenMetric != m.current().Open {
+				return fmt.Errorf("%v exports %d open slots", m, used.OpenMetric)
+			}
+			return unless(used.Objects == objects && used.Children == children,
+				"%v has %+v, want %d objects and %d children", m, used, objects, children)
+		})
+	}
+}
+
+func (g *group) checkWatches() {
+	for _, m := range g.live() {
+		g.await("one watch per member and kind", func() error {
+			open := m.proxy.recorded().watches
+			return unless(open[primaries] == 1 && open[children] == 1, "%v has the watches %v", m, open)
+		})
+	}
+}
+
+// checkLeaseTraffic counts the requests of a group at rest. A window can hold one more than its length allows.
+func (g *group) checkLeaseTraffic() {
+	start := time.Now()
+	var before []traffic
+	for _, m := range g.live() {
+		before = append(before, m.proxy.recorded())
+	}
+	wait.Sleep(g.t.Context(), 20*time.Second)
+	gets, patches := 0, 0
+	for i, m := range g.live() {
+		after := m.proxy.recorded()
+		gets = max(gets, after.leaseGets-before[i].leaseGets)
+		patches = max(patches, after.leasePatches-before[i].leasePatches)
+	}
+	seconds := time.Since(start).Seconds()
+	g.checkBound("gets of the Lease by one member in 20 s", float64(gets), seconds+1)
+	g.checkBound("patches of the Lease by one member in 20 s", float64(patches), seconds/5+1)
+}
