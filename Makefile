@@ -1,5 +1,5 @@
 # What people run. CI calls the same words.
-.PHONY: dev build check test test-fast test-real test-one test-long fuzz bench bench-offload bench-all bench-fresh bench-rights
+.PHONY: dev build check test test-fast test-real test-one test-long fuzz bench bench-offload bench-all bench-fresh bench-rights bench-controllers
 
 CARGO ?= cargo
 BENCH = WEIR_BIN=$(or $(WEIR_BIN),$(CURDIR)/target/release/weir) tests/real/bench/run.sh
@@ -44,7 +44,7 @@ bench: build $(if $(VERSUS_MORE),,bench-offload) ## bench-offload, then CPU time
 bench-offload: build ## the real kube-apiserver's CPU time and requests, without and with weir; updates docs/performance.md
 	$(BENCH) offload
 
-bench-all: bench bench-fresh bench-rights ## every benchmark, including storms, memory and the Rust benchmarks
+bench-all: bench bench-fresh bench-rights bench-controllers ## every benchmark, including storms, memory and the Rust benchmarks
 	VERSUS_MORE=1 $(BENCH) cpu
 	$(CARGO) bench --quiet -p weir-bench
 	$(CARGO) test --quiet --profile bench -p weir-proxy --lib decision_time -- --ignored --nocapture
@@ -54,3 +54,8 @@ bench-fresh: build ## consistent lists and WatchLists, compared with the real ku
 
 bench-rights: build ## the overhead of noisy clients, passthrough and reauthorization
 	$(BENCH) overhead
+
+bench-controllers: build ## heap and received bytes of a sharded controller's replica at 1, 4 and 16 replicas
+	tests/with-build-cache.sh $(CARGO) build --quiet --workspace --example sharded_member
+	WEIR_BIN=$(or $(WEIR_BIN),$(CURDIR)/target/release/weir) tests/with-build-cache.sh \
+		go -C tests/real test ./sharding -run '^$$' -bench MemberCost -benchtime 1x
