@@ -125,7 +125,7 @@ func (n *responseCounts) verify(c caller, q readRequest, got, want client.Respon
 		return compareResponses(got, want)
 	}
 	if q.isSharded && !isDenied(want.Status) {
-		return compareSharded(got, isAllowed && c.isRBACOnly)
+		return compareSharded(got, c, isAllowed)
 	}
 	if err := compareResponses(got, want); err != nil {
 		return err
@@ -146,11 +146,13 @@ func isDenied(status int) bool {
 	return status >= http.StatusBadRequest && status < http.StatusInternalServerError
 }
 
-// compareSharded checks the response to a shard selector, which this upstream does not support. weir never
-// forwards one: it serves the callers it can authorize and returns 429 to the others.
-func compareSharded(got client.Response, mayRead bool) error {
+// compareSharded checks the response to a shard selector, which this upstream does not support. weir does not
+// forward it: it returns 406 to the callers that it can never authorize, and 429 if a review fails.
+func compareSharded(got client.Response, c caller, isAllowed bool) error {
 	wanted := http.StatusTooManyRequests
-	if mayRead {
+	if !c.isRBACOnly {
+		wanted = http.StatusNotAcceptable
+	} else if isAllowed {
 		wanted = http.StatusOK
 	}
 	if got.Status != wanted {

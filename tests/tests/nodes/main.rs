@@ -55,6 +55,7 @@ mod scenarios {
     pub(crate) mod restores;
     pub(crate) mod scale;
     pub(crate) mod self_checks;
+    pub(crate) mod shard_prefix;
     pub(crate) mod shards;
     pub(crate) mod slow_clients;
     pub(crate) mod stream;

@@ -110,10 +110,12 @@ async fn unauthorized_shard_selectors_are_rejected_and_never_reach_upstream() {
     // Upstream would allow this request, but weir does not authorize impersonation.
     let impersonated = world.client.with_header("impersonate-user", "admin");
     let response = impersonated.get(&format!("/api/v1/pods?resourceVersion=0&{SHARD}")).await;
-    response.assert_status(429, "TooManyRequests");
-    let observed = world.requests();
-    let named: Vec<_> =
-        observed.iter().filter(|line| line.uri.to_lowercase().contains("hardselector")).collect();
+    response.assert_status(406, "NotAcceptable");
+    assert!(response.text().contains("ShardedListAndWatch"), "{}", response.text());
+    let mut named = world.requests();
+    named.retain(|line| {
+        line.uri.to_lowercase().contains("hardselector") && !line.uri.contains("weir-shard-check")
+    });
     assert!(named.is_empty(), "{named:#?}");
 }
 

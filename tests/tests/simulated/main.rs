@@ -69,6 +69,8 @@ mod scale;
 #[cfg(test)]
 mod self_checks;
 #[cfg(test)]
+mod shard_prefix;
+#[cfg(test)]
 mod shards;
 #[cfg(test)]
 mod slow_clients;

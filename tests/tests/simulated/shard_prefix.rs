@@ -59,7 +59,10 @@ async fn named_collections_are_filtered_and_nothing_else_is() {
         assert_eq!(world.client.get(&format!("{prefix}{MAPS}/one")).await.code, 200);
         assert_eq!(world.client.get(&format!("{prefix}/api/v1")).await.code, 200);
     }
-    assert!(!world.requests().iter().any(|line| line.uri.contains("shard")), "upstream saw a prefix or a selector");
+    assert!(
+        !world.requests().iter().any(|line| line.uri.contains("shard")),
+        "upstream saw a prefix or a selector"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -67,7 +70,8 @@ async fn the_prefix_grants_nothing_and_forbids_writes() {
     let world = World::start(232).await;
     let (before, mark) = (world.head(), world.mark());
     for method in ["POST", "PUT", "PATCH", "DELETE"] {
-        let response = world.client.send(method, &format!("{LOWER}{MAPS}"), Bytes::new()).await.buffer().await;
+        let response =
+            world.client.send(method, &format!("{LOWER}{MAPS}"), Bytes::new()).await.buffer().await;
         response.assert_status(403, "Forbidden");
         assert!(response.text().contains("controllers/go"), "{}", response.text());
     }

@@ -1,8 +1,10 @@
 //! Shard selectors partition a collection in every format that weir serves. Other formats are rejected,
-//! because upstream might ignore the selector and return everything.
+//! because this upstream ignores the selector and would return everything.
 
 use std::collections::BTreeSet;
 
+use weir_core::fnv1a64;
+use weir_core::message::EventKind;
 use weir_tests::checker::ObservedList;
 
 use crate::client::header;
@@ -212,7 +214,7 @@ async fn sh09_delete_collection_with_a_selector_is_rejected() {
     assert_eq!(world.head(), before, "nothing was written");
     assert_eq!(maps.oracle(&world.sim).count(&Selection::all(&maps)), 12);
     let observed = world.requests();
-    assert!(!observed.iter().any(|line| line.uri.contains("shardSelector")));
+    assert!(!observed.iter().any(|line| line.verb.starts_with("delete")));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -237,4 +239,53 @@ async fn sh05_events_reach_only_their_range() {
         }
     }
     assert_eq!(sum, oracle.events(&Selection::all(&pods).tier("front"), after).len());
+}
+
+/// The second round of watches starts after the changes, and so replays them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn adoption_and_release_move_an_object_between_ranges_of_controller_uid() {
+    let world = World::start(80).await;
+    let owner = "6f1d2c3b-0000-4000-8000-000000000000";
+    let hash = u128::from(fnv1a64(owner.as_bytes()));
+    let range = |from: u128, to: u128| {
+        format!("shardRange(object.metadata.controllerUID,%27{from:#x}%27,%27{to:#x}%27)")
+    };
+    let owned = format!("/api/v1/configmaps?shardSelector={}", range(hash, hash + 1));
+    let others =
+        format!("/api/v1/configmaps?shardSelector={}%7C%7C{}", range(0, hash), range(hash + 1, 1 << 64));
+    let after = world.head();
+    let open = async |path: &str| {
+        world.client.watch(&format!("{path}&watch=1&resourceVersion={after}")).await.assert_mirrored()
+    };
+    let live = [open(&owned).await, open(&others).await];
+
+    let adopt = format!(r#"{{"metadata":{{"ownerReferences":[{{"uid":"{owner}","controller":true}}]}}}}"#);
+    // Twelve children, so that some are in other slots and shards than their owner.
+    let mut expected = [Vec::new(), Vec::new()];
+    for number in 0..12 {
+        let name = format!("child-{number}");
+        let created = world.create("team-0", &name);
+        let adopted = world.patch("team-0", &name, &adopt);
+        expected[0].push((EventKind::Added, adopted));
+        expected[1].extend([(EventKind::Added, created), (EventKind::Deleted, adopted)]);
+    }
+    let released = world.patch("team-0", "child-0", r#"{"metadata":{"ownerReferences":null}}"#);
+    expected[0].push((EventKind::Deleted, released));
+    expected[1].push((EventKind::Added, released));
+    world.wait_for_sync(&world.collection("configmaps")).await;
+
+    let list =
+        world.client.get(&format!("{owned}&resourceVersion={released}")).await.assert_mirrored().json();
+    assert_eq!(list["items"].as_array().unwrap().len(), 11);
+    // Another label selector makes another interest, which reads the shards' logs.
+    let replay = |path: &str| format!("{path}&labelSelector=tier");
+    let replayed = [open(&replay(&owned)).await, open(&replay(&others)).await];
+    for streams in [live, replayed] {
+        for (mut stream, expected) in streams.into_iter().zip(&expected) {
+            for event in expected {
+                let seen = stream.change().await;
+                assert_eq!((seen.kind, seen.version.rv), *event);
+            }
+        }
+    }
 }
