@@ -21,6 +21,7 @@ fi
 # A single job names a missing program itself.
 if [[ " $* " != *" -job "* || " $* " == *" -job real "* ]]; then
   need helm "renders the chart"
+  need prometheus "a client of the shard prefix; Debian's build lacks the Kubernetes discovery that it needs"
   need promtool "part of Prometheus; checks the metrics and alerts"
   need chromium "opens the admin page"
   need curl "the guides use it"
