@@ -139,10 +139,10 @@ impl MirrorShard {
         }
     }
 
-    /// Drops all content without telling the sessions.
-    pub(crate) fn discard(&mut self) {
-        self.store.clear(self.store.history());
+    /// Removes and returns all content without telling the sessions.
+    pub(crate) fn take_store(&mut self) -> Store {
         self.registry.clear();
+        self.store.take()
     }
 
     /// Drops the events that have aged out of the window.

@@ -213,6 +213,12 @@ impl Store {
         self.staging = Staging::default();
     }
 
+    /// Empties the store and returns its former self, which the caller can free outside any lock.
+    pub(crate) fn take(&mut self) -> Self {
+        let empty = Self { history: self.history, ..Self::new(self.slots, self.bounds) };
+        std::mem::replace(self, empty)
+    }
+
     /// Drops the events that have aged out of the window, for periods in which no event does so.
     pub fn trim(&mut self, now: StoreTime) {
         if let Some(content) = &mut self.content {

@@ -10,6 +10,8 @@
 mod compat;
 mod copy;
 
+use std::sync::Arc;
+
 use tokio::time::Instant;
 use tracing::{info, warn};
 use weir_core::mirror::MirrorSpec;
@@ -94,14 +96,18 @@ pub(crate) async fn copy_newest(
     nodes: &PeerNodes,
     donor: &Donor,
     spec: &MirrorSpec,
-    cell: &ShardCell,
+    cell: Arc<ShardCell>,
     started: Instant,
 ) -> Result<(), CopyError> {
     let client = DonorClient { nodes, donor, spec, slots: cell.slots() };
     let copy = client.copy_from(donor.window.frontier).await?;
-    copy.install(cell, started.elapsed());
-    cell.set_writer(donor.writer);
-    Ok(())
+    let writer = donor.writer;
+    // Building a large store would stall the clients of a worker thread.
+    let installed = tokio::task::spawn_blocking(move || {
+        copy.install(&cell, started.elapsed());
+        cell.set_writer(writer);
+    });
+    installed.await.map_err(|_| CopyError::Short)
 }
 
 /// Catches a node up from the first replica whose log covers the node's frontier. Returns false if none does.

@@ -90,7 +90,7 @@ impl PassiveFollower {
         drop(subscribe(nodes, spec, resume).await?);
         let mut copies = Vec::new();
         for (donor, cell) in donors.iter().zip(cells) {
-            copies.push(warm::copy_newest(nodes, donor, spec, cell, started));
+            copies.push(warm::copy_newest(nodes, donor, spec, cell.clone(), started));
         }
         try_join_all(copies).await?;
         let resume = common_position(cells.iter().map(|cell| resume_position(cell)))?;

@@ -122,7 +122,9 @@ impl ShardCell {
     /// Frees the content of a shard that no session reads any more. A list that still refers to it then fails
     /// over.
     pub fn discard(&self) {
-        self.shard.write().discard();
+        let store = self.shard.write().take_store();
+        // Freeing takes long, so it happens after the lock is released.
+        drop(store);
     }
 
     /// Drops the events that have aged out of the window.

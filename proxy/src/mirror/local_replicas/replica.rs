@@ -58,7 +58,9 @@ impl Replica {
         let result = self.stop.run_until_cancelled(Box::pin(self.serve(nodes))).await;
         self.wait_for_nodes().await;
         self.mirror.fanout().remove_local_replica();
-        self.cells.iter().for_each(|cell| cell.discard());
+        let cells = self.cells.clone();
+        // Freeing a large store would stall the clients of a worker thread. This fails only at shutdown.
+        let _ = tokio::task::spawn_blocking(move || cells.iter().for_each(|cell| cell.discard())).await;
         result.unwrap_or(Ok(()))
     }
 
