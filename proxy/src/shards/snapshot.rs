@@ -55,6 +55,8 @@ struct ShardReader {
     /// The number of objects that make about `REMOTE_CHUNK_BYTES`.
     max_objects: usize,
     buffered: VecDeque<Arc<Object>>,
+    /// The bytes that the current batch has taken from `buffered`.
+    taken_bytes: usize,
     next: Cursor,
 }
 
@@ -100,6 +102,7 @@ impl Snapshot {
             stream: None,
             max_objects: FIRST_REMOTE_CHUNK_OBJECTS,
             buffered: VecDeque::new(),
+            taken_bytes: 0,
             next: Cursor::From(from.clone()),
         });
         let mut snapshot = Self { shards: shards.clone(), interest, at, history, readers: readers.collect() };
@@ -160,9 +163,15 @@ impl Snapshot {
                 .iter_mut()
                 .filter(|reader| !reader.buffered.is_empty())
                 .min_by(|a, b| a.first_key().cmp(&b.first_key()));
-            let Some(object) = first.and_then(|reader| reader.buffered.pop_front()) else { break };
+            let Some(object) = first.and_then(ShardReader::pop) else { break };
             bytes += object.bytes().len();
             objects.push(object);
+        }
+        for reader in self.readers.iter_mut().filter(|reader| reader.taken_bytes > 0) {
+            let taken = std::mem::take(&mut reader.taken_bytes);
+            if let Some(link) = &reader.link {
+                self.shards.record_read(link, taken);
+            }
         }
         Ok(objects)
     }
@@ -189,6 +198,12 @@ impl ShardReader {
         self.buffered.front().map(|object| object.key().as_str())
     }
 
+    fn pop(&mut self) -> Option<Arc<Object>> {
+        let object = self.buffered.pop_front()?;
+        self.taken_bytes += object.bytes().len();
+        Some(object)
+    }
+
     fn needs_chunk(&self) -> bool {
         self.buffered.is_empty() && matches!(self.next, Cursor::From(_))
     }
@@ -206,9 +221,6 @@ impl ShardReader {
             request.from.clone_from(from);
             let chunk = self.read(shards, &mut request, demand).await?;
             let bytes: usize = chunk.objects.iter().map(|object| object.bytes().len()).sum();
-            if let Some(link) = &self.link {
-                shards.record_read(link, bytes);
-            }
             let fitting = (REMOTE_CHUNK_BYTES * chunk.objects.len()).checked_div(bytes);
             self.max_objects =
                 fitting.map_or(self.max_objects, |fitting| fitting.clamp(1, LOCAL_CHUNK_OBJECTS));
