@@ -11,9 +11,10 @@ import (
 	"strings"
 )
 
-// goPackage is a package of tests/real in one configuration.
+// goPackage is a Go package in one configuration.
 type goPackage struct {
 	name      string
+	module    string // the default is tests/real
 	dir       string
 	env       []string
 	only      string // -run
@@ -32,7 +33,7 @@ func goJob(s settings, p goPackage) job {
 	}
 	args := []string{"go", "test", "./" + p.dir, "-json", "-count=1", "-vet=off", "-timeout", timeout,
 		"-run", cmp.Or(s.test, p.only), "-skip", p.skip}
-	c := command{dir: filepath.Join(s.root, "tests/real"), args: args, env: append([]string{"WEIR_BIN=" + weirBinary(s)}, p.env...)}
+	c := command{dir: filepath.Join(s.root, cmp.Or(p.module, "tests/real")), args: args, env: append([]string{"WEIR_BIN=" + weirBinary(s)}, p.env...)}
 	return job{name: p.name, seconds: p.seconds, exclusive: p.exclusive, run: func(ctx context.Context, r *report) {
 		events := newGoEvents(r.begin(p.name))
 		events.end(c.run(ctx, events.read))

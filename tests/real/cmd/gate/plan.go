@@ -51,6 +51,7 @@ var configured = []goPackage{
 	{name: "clients", dir: "clients", seconds: 50, sharded: true},
 	{name: "controllers", dir: "controllers", seconds: 45},
 	{name: "sharding", dir: "sharding", seconds: 110, needsWeir: true},
+	{name: "controllers/go", module: "controllers/go", dir: "...", seconds: 20, needsWeir: true},
 	{name: "names", dir: "names", seconds: 40, needsWeir: true},
 	{name: "groups", dir: "groups", seconds: 65},
 	{name: "kubelet", dir: "kubelet", seconds: 55},

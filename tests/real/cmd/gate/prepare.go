@@ -33,7 +33,7 @@ func prepare(ctx context.Context, s settings, r *report, n needs) (binaries []ru
 			{name: "licences", args: []string{"tests/deny.sh"}},
 			{name: "clippy", args: []string{"cargo", "clippy", "--workspace", "--all-targets", "--quiet", "--", "-D", "warnings"}},
 		}
-		golang = []step{{name: "gofmt", args: []string{"sh", "-c", "! gofmt -l tests/real | grep ."}}}
+		golang = []step{{name: "gofmt", args: []string{"sh", "-c", "! gofmt -l tests/real controllers/go | grep ."}}}
 	}
 	if s.isWhole() && s.long {
 		// The targets include sources by path, and libFuzzer needs a C++ compiler.
@@ -62,7 +62,10 @@ func prepare(ctx context.Context, s settings, r *report, n needs) (binaries []ru
 		golang = append(golang, step{name: "install the oldest Kubernetes", args: []string{"tests/real/install-oldest.sh"}})
 	}
 	if s.isWhole() {
-		golang = append(golang, step{name: "go vet", args: []string{"go", "-C", "tests/real", "vet", "./..."}})
+		golang = append(golang,
+			step{name: "go vet", args: []string{"go", "-C", "tests/real", "vet", "./..."}},
+			step{name: "go vet of controllers/go", args: []string{"go", "-C", "controllers/go", "vet", "./..."}},
+		)
 	}
 
 	ctx, stop := context.WithCancel(ctx)

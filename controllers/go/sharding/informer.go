@@ -1,0 +1,194 @@
+// The stock informer over a ListerWatcher that follows the member's slots.
+
+package sharding
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"reflect"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/meta"
+	"k8s.io/apimachinery/pkg/apis/meta/internalversion"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/wait"
+	"k8s.io/client-go/tools/cache"
+)
+
+// Key says which uid gives an object its slot.
+type Key int
+
+const (
+	// Primary objects are the ones that the controller reconciles. Their own uid counts.
+	Primary Key = iota
+	// Owned objects follow their controlling owner. Without one, their own uid counts.
+	Owned
+)
+
+func (k Key) slot(o metav1.Object) uint8 {
+	if owner := metav1.GetControllerOfNoCopy(o); k == Owned && owner != nil {
+		return SlotOf(owner.UID)
+	}
+	return SlotOf(o.GetUID())
+}
+
+func (k Key) field() string {
+	if k == Owned {
+		return "object.metadata.controllerUID"
+	}
+	return "object.metadata.uid"
+}
+
+// NewInformer is [cache.NewSharedIndexInformer] for a sharded kind. The informer holds the objects of the member's slots,
+// and its handlers see a slot that moves as additions or deletions. Without slots it is empty and synced.
+//
+// No slot opens until the informer runs and holds it. A transform must keep each object's uid and resourceVersion.
+func (m *Member) NewInformer(key Key, lw cache.ListerWatcher, example runtime.Object, resync time.Duration, indexers cache.Indexers) cache.SharedIndexInformer {
+	blank := reflect.New(reflect.TypeOf(example).Elem()).Interface().(runtime.Object)
+	kind := example.GetObjectKind().GroupVersionKind()
+	blank.GetObjectKind().SetGroupVersionKind(kind)
+	s := &source{
+		member: m, key: key, server: cache.ToListerWatcherWithContext(lw), blank: blank,
+		progress: &progress{kind: kind.Kind}, turn: make(chan struct{}, 1),
+	}
+	if kind.Kind == "" {
+		s.progress.kind = fmt.Sprintf("%T", example)
+	}
+	wrapper := &cache.ListWatch{ListWithContextFunc: s.initialList, WatchFuncWithContext: s.watch}
+	stock := cache.NewSharedIndexInformer(cache.ToListWatcherWithWatchListSemantics(wrapper, s), example, resync, indexers)
+	s.store = stock.GetStore()
+	m.changeCaches(func() { m.caches[s.progress] = true })
+	return &informer{SharedIndexInformer: stock, source: s}
+}
+
+// informer stops holding slots back when it stops.
+type informer struct {
+	cache.SharedIndexInformer
+	source *source
+}
+
+func (i *informer) Run(stop <-chan struct{}) { i.RunWithContext(wait.ContextForChannel(stop)) }
+
+func (i *informer) RunWithContext(ctx context.Context) {
+	i.SharedIndexInformer.RunWithContext(ctx)
+	// The stock informer returns at once from a second call, and keeps running.
+	if m := i.source.member; i.IsStopped() {
+		m.changeCaches(func() { delete(m.caches, i.source.progress) })
+	}
+}
+
+// object is an API object with metadata.
+type object interface {
+	runtime.Object
+	metav1.Object
+}
+
+// source stands between a reflector and the server. It handles changes of slots and broken watches itself, because the
+// reflector's back-off would leave slots unserved for up to a minute.
+type source struct {
+	member   *Member
+	key      Key
+	server   cache.ListerWatcherWithContext
+	blank    runtime.Object
+	store    cache.Store
+	progress *progress
+
+	// turn guards the fields below, which the reflector's list and watch use in turn.
+	turn      chan struct{}
+	listed    target
+	selector  string // empty once the server has refused it
+	revision  string // to watch from; empty if a list is needed
+	delivered map[string]version
+}
+
+// IsWatchListSemanticsUnSupported makes the reflector begin with a list.
+func (s *source) IsWatchListSemanticsUnSupported() bool { return true }
+
+// initialList ignores the reflector's options, which would allow a stale list.
+func (s *source) initialList(ctx context.Context, _ metav1.ListOptions) (runtime.Object, error) {
+	s.turn <- struct{}{}
+	defer func() { <-s.turn }()
+	objects, err := s.list(ctx, s.member.currentTarget())
+	if err != nil {
+		s.report(err)
+		return nil, err
+	}
+	list := &internalversion.List{ListMeta: metav1.ListMeta{ResourceVersion: s.revision}}
+	s.delivered = make(map[string]version, len(objects))
+	for _, o := range objects {
+		s.delivered[keyOf(o)] = versionOf(o)
+		list.Items = append(list.Items, o)
+	}
+	return list, nil
+}
+
+func (s *source) report(err error) { s.member.changeCaches(func() { s.progress.failure = err }) }
+
+// list returns the objects of the target's slots from a consistent list.
+func (s *source) list(ctx context.Context, t target) (objects []object, err error) {
+	s.listed = t
+	s.revision = ""
+	s.selector = t.slots.selector(s.key.field())
+	if t.slots.Len() == 0 {
+		return nil, nil
+	}
+	if objects, err = s.listPages(ctx); s.dropSelector(err) {
+		return s.listPages(ctx)
+	}
+	return objects, err
+}
+
+const pageSize = 500
+
+// listPages filters page by page, so that a server that ignores the selector costs one page of memory.
+func (s *source) listPages(ctx context.Context) (objects []object, err error) {
+	options := metav1.ListOptions{Limit: pageSize, ShardSelector: s.selector}
+	// Any other value lets the server answer from a cache that lacks the last owner's writes.
+	options.ResourceVersion = ""
+	for {
+		page, err := s.server.ListWithContext(ctx, options)
+		if err != nil {
+			return nil, err
+		}
+		err = meta.EachListItemWithAlloc(page, func(item runtime.Object) error {
+			o, hasMetadata := item.(object)
+			if !hasMetadata {
+				return fmt.Errorf("the list has an item of type %T, which has no metadata", item)
+			} else if s.holds(o) {
+				objects = append(objects, o)
+			} else {
+				s.member.dropped.Add(1)
+			}
+			return nil
+		})
+		listMeta, metaErr := meta.ListAccessor(page)
+		if err = errors.Join(err, metaErr); err != nil {
+			return nil, err
+		}
+		if listMeta.GetContinue() == "" {
+			s.revision = listMeta.GetResourceVersion()
+			return objects, nil
+		}
+		options = metav1.ListOptions{Limit: pageSize, ShardSelector: s.selector, Continue: listMeta.GetContinue()}
+	}
+}
+
+func (s *source) holds(o object) bool { return s.listed.slots.Has(s.key.slot(o)) }
+
+// dropSelector goes without the selector until the next list if the error may be the server's refusal of it.
+func (s *source) dropSelector(err error) bool {
+	var status apierrors.APIStatus
+	// client-go reports a broken connection of a watch as a 500 of its own.
+	if s.selector == "" || !errors.As(err, &status) || apierrors.HasStatusCause(err, "ClientWatchDecoding") {
+		return false
+	}
+	switch status.Status().Code {
+	case http.StatusBadRequest, http.StatusNotAcceptable, http.StatusInternalServerError:
+		s.selector = ""
+	}
+	return s.selector == ""
+}

@@ -1,0 +1,212 @@
+// A member's slots: syncing, open or draining, and the reconciles that run in them.
+
+package sharding
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+)
+
+// Member is one replica's part in a group. [Join] creates it. Its methods may be called concurrently.
+type Member struct {
+	leases    leaseClient
+	namespace string
+	group     string
+	created   time.Time
+	exit      func(reason string)
+	hasRun    atomic.Bool
+	dropped   atomic.Uint64
+
+	mu      sync.Mutex
+	state   state
+	open    Slots
+	running [slotCount]int
+	claims  [slotCount]claim
+	target  target
+	caches  map[*progress]bool
+	onOpen  []func(Slots)
+	table   members // as last read
+	// lifetime is the context of Run.
+	lifetime context.Context
+}
+
+// claim is the moment at which the member learned that it owns a slot.
+type claim struct {
+	epoch uint64
+	at    time.Duration
+}
+
+// target is the set of slots that the caches must hold. Each change of the owned slots starts a new epoch.
+type target struct {
+	slots Slots
+	epoch uint64
+	// current is cancelled when the next epoch starts.
+	current context.Context
+	end     context.CancelFunc
+}
+
+func newTarget(slots Slots, epoch uint64) target {
+	current, end := context.WithCancel(context.Background())
+	return target{slots: slots, epoch: epoch, current: current, end: end}
+}
+
+// progress is the state of one sharded cache.
+type progress struct {
+	kind    string
+	epoch   uint64 // of the last list that the store has shown
+	failure error  // since that list
+}
+
+func newMember(leases leaseClient, name string, options Options) *Member {
+	return &Member{
+		leases: leases, namespace: options.Namespace, group: options.Group, created: time.Now(), exit: exitProcess,
+		state:  state{name: name, times: scaledTimes(cmp.Or(options.TimeScale, 1))},
+		target: newTarget(Slots{}, 0), caches: map[*progress]bool{}, lifetime: context.Background(),
+	}
+}
+
+func (m *Member) now() time.Duration { return time.Since(m.created) }
+
+// Name returns the member's name in the table: the host name and a random suffix.
+func (m *Member) Name() string { return m.state.name }
+
+// Status describes a member and its group.
+type Status struct {
+	// Joined is true while the member is in the table. Use it for readiness.
+	Joined bool
+	// Free counts the slots that no member of the group holds.
+	Free int
+	// Syncing, Open and Draining count this member's slots.
+	Syncing, Open, Draining int
+	// Members counts the members of the group.
+	Members int
+	// Dropped counts the objects of other members that the server sent. It stays 0 if the server filters.
+	Dropped uint64
+}
+
+// Status returns the member's state, and the group's as it was last read.
+func (m *Member) Status() Status {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	status := Status{
+		Joined: m.state.joined, Free: m.table.free().Len(), Members: len(m.table), Dropped: m.dropped.Load(),
+		Syncing: m.syncing().Len(), Open: m.open.Len(), Draining: m.state.draining.intersect(m.state.owned).Len(),
+	}
+	if _, found := m.table[placeholder]; found {
+		status.Members--
+	}
+	return status
+}
+
+func (m *Member) syncing() Slots { return m.state.owned.minus(m.open).minus(m.state.draining) }
+
+// Admit asks to reconcile the object with this uid. If ok, read the object from the cache again, reconcile it, and then
+// call done; the slot does not move until then. If not, drop the request: the object is enqueued when its slot opens.
+func (m *Member) Admit(uid types.UID) (done func(), ok bool) {
+	slot := SlotOf(uid)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !m.open.Has(slot) || m.state.isPastDeadline(m.now()) {
+		return nil, false
+	}
+	m.running[slot]++
+	m.state.busy = m.state.busy.with(slot)
+	return sync.OnceFunc(func() {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		if m.running[slot]--; m.running[slot] == 0 {
+			m.state.busy = m.state.busy.minus(Slots{}.with(slot))
+		}
+	}), true
+}
+
+// OnOpen calls enqueue with the slots that are open now, and then whenever more open. The function must enqueue every
+// cached primary object of those slots. It may be called concurrently and must not block.
+func (m *Member) OnOpen(enqueue func(Slots)) {
+	m.mu.Lock()
+	m.onOpen = append(m.onOpen, enqueue)
+	open := m.open
+	m.mu.Unlock()
+	if open.Len() > 0 {
+		enqueue(open)
+	}
+}
+
+// learn takes the ownership from the response to a successful patch. The caller holds the lock.
+func (m *Member) learn(l *lease, sent time.Duration) {
+	s := &m.state
+	own, listed := l.Members[s.name]
+	if own.Slots != s.owned {
+		m.target.end()
+		m.target = newTarget(own.Slots, m.target.epoch+1)
+		for slot := range own.Slots.minus(s.owned).all() {
+			m.claims[slot] = claim{epoch: m.target.epoch, at: m.now()}
+		}
+	}
+	s.joined = listed
+	s.joinedUID = l.uid
+	s.renewedAt = sent
+	s.owned = own.Slots
+	s.draining = s.draining.intersect(own.Slots)
+	m.open = m.open.intersect(own.Slots)
+	m.table = l.Members
+}
+
+// openSynced opens the slots that every cache has listed since their claim, and then has their objects enqueued.
+func (m *Member) openSynced() {
+	m.mu.Lock()
+	listed := m.target.epoch
+	for cache := range m.caches {
+		listed = min(listed, cache.epoch)
+	}
+	var opened Slots
+	for slot := range m.syncing().all() {
+		// Informers that end with the context of Run no longer count, but their stores lack the slot.
+		if m.claims[slot].epoch <= listed && m.lifetime.Err() == nil {
+			opened = opened.with(slot)
+		}
+	}
+	m.open = m.open.union(opened)
+	callbacks := slices.Clone(m.onOpen)
+	m.mu.Unlock()
+	if opened.Len() > 0 {
+		for _, notify := range callbacks {
+			notify(opened)
+		}
+	}
+}
+
+// syncError names a cache that has kept a slot syncing for too long. The caller holds the lock.
+func (m *Member) syncError() error {
+	limit := m.state.times.syncLimit
+	for slot := range m.syncing().all() {
+		for cache := range m.caches {
+			if c := m.claims[slot]; cache.epoch < c.epoch && m.now()-c.at >= limit {
+				return fmt.Errorf("sharding: the cache of %s did not sync within %v (last error: %v); check that its informer runs, "+
+					"may list and watch, and keeps uid and resourceVersion in its transform", cache.kind, limit, cache.failure)
+			}
+		}
+	}
+	return nil
+}
+
+func (m *Member) currentTarget() target {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.target
+}
+
+// changeCaches runs a change of the caches or their progress under the lock, and opens what then can be.
+func (m *Member) changeCaches(change func()) {
+	m.mu.Lock()
+	change()
+	m.mu.Unlock()
+	m.openSynced()
+}

@@ -1,0 +1,184 @@
+// The member's loop: get the Lease, decide, and send at most one patch.
+
+package sharding
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/klog/v2"
+)
+
+// loop is the state of one call of Run.
+type loop struct {
+	*Member
+	heartbeat uint64
+	deadline  *time.Timer
+	finished  bool
+	result    error
+}
+
+// Run takes part in the group until ctx is cancelled. Then it waits for the admitted reconciles, frees its slots, leaves
+// the table and returns nil. It also leaves, and returns an error, if a cache does not sync within two minutes of a claim.
+//
+// Run exits the process with code 1 if the member cannot renew for 15 seconds, is evicted, or finds the Lease deleted:
+// other members are about to take its slots, and a reconcile cannot be stopped in any other way.
+func (m *Member) Run(ctx context.Context) error {
+	if m.hasRun.Swap(true) {
+		return errors.New("sharding: Run was called twice; call Join for a new member")
+	}
+	m.mu.Lock()
+	m.lifetime = ctx
+	m.mu.Unlock()
+	l := &loop{Member: m, deadline: time.AfterFunc(time.Hour, m.exitIfPastDeadline)}
+	defer l.deadline.Stop()
+	logger := klog.FromContext(ctx).WithValues("group", m.group, "member", m.Name())
+	// Leaving needs requests too.
+	requests := klog.NewContext(context.WithoutCancel(ctx), logger)
+	shutdown := ctx.Done()
+	for {
+		err := l.step(requests, ctx.Err() != nil)
+		if l.finished {
+			return l.result
+		}
+		poll := m.state.times.poll
+		pause := poll + rand.N(poll/5)
+		if apierrors.IsInvalid(err) || apierrors.IsAlreadyExists(err) {
+			// Another member wrote first.
+			pause = poll/10 + rand.N(poll/5)
+			logger.V(2).Info("the Lease changed; reading it again", "err", err)
+		} else if err != nil {
+			logger.Info("cannot read or write the Lease; retrying", "err", err)
+		}
+		select {
+		case <-time.After(pause):
+		case <-shutdown:
+			shutdown = nil
+		}
+	}
+}
+
+func (l *loop) step(ctx context.Context, isShuttingDown bool) error {
+	read, err := l.get(ctx)
+	if err != nil {
+		l.finished = l.finished || isShuttingDown && !l.Status().Joined
+		return err
+	}
+	switch d := l.decide(read, isShuttingDown); d.action {
+	case actionExit:
+		l.abort(errors.New(d.reason))
+	case actionFinish:
+		l.finished = true
+	case actionCreate:
+		ctx, cancel := context.WithTimeout(ctx, l.state.times.timeout)
+		defer cancel()
+		_, err = l.leases.Create(ctx, l.newLease(), metav1.CreateOptions{})
+	case actionPatch:
+		err = l.patch(ctx, read, d)
+	}
+	return err
+}
+
+// get returns nil if the Lease does not exist.
+func (l *loop) get(ctx context.Context) (*lease, error) {
+	ctx, cancel := context.WithTimeout(ctx, l.state.times.timeout)
+	defer cancel()
+	found, err := l.leases.Get(ctx, l.group, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	read, err := parseLease(found.ObjectMeta)
+	if err != nil {
+		l.abort(l.unusable(err))
+	}
+	return read, err
+}
+
+// decide closes the draining slots under the lock of Admit, so that no reconcile starts in a slot that it releases.
+func (l *loop) decide(read *lease, isShuttingDown bool) decision {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	s := &l.state
+	if l.result == nil {
+		l.result = l.syncError()
+	}
+	s.leaving = isShuttingDown || l.result != nil
+	if read != nil {
+		s.seen.observe(read, l.now())
+		l.table = read.Members
+	}
+	d := decide(s, read, l.now())
+	s.draining = s.draining.union(d.draining)
+	s.departing = s.departing || d.removes(s.name)
+	l.open = l.open.minus(s.draining)
+	if d.action == actionFinish {
+		l.learn(&lease{table: table{Members: l.table}}, s.renewedAt)
+	}
+	return d
+}
+
+func (l *loop) patch(ctx context.Context, read *lease, d decision) error {
+	ctx, cancel := context.WithTimeout(ctx, l.state.times.timeout)
+	defer cancel()
+	l.heartbeat++
+	sent := l.now()
+	response, err := l.leases.Patch(ctx, l.group, types.JSONPatchType, read.patch(l.Name(), l.heartbeat, d), metav1.PatchOptions{})
+	if err != nil {
+		return err
+	}
+	written, err := parseLease(response.ObjectMeta)
+	if err != nil {
+		return err
+	}
+	l.mu.Lock()
+	isLate := l.state.isPastDeadline(l.now())
+	if !isLate {
+		l.learn(written, sent)
+	}
+	l.mu.Unlock()
+	if isLate {
+		l.abort(errors.New(reasonDeadline))
+		return nil
+	}
+	l.deadline.Reset(sent + l.state.times.deadline - l.now())
+	l.finished = d.removes(l.Name())
+	if d.members != nil {
+		klog.FromContext(ctx).Info("changed the table", "slots", written.Members[l.Name()].Slots.String(), "evicted", d.evicted)
+	}
+	l.openSynced()
+	return nil
+}
+
+// abort ends a member that cannot leave in order. One that has joined may have running reconciles.
+func (l *loop) abort(err error) {
+	if l.Status().Joined {
+		l.exit(err.Error())
+	}
+	l.finished = true
+	l.result = err
+}
+
+func (m *Member) exitIfPastDeadline() {
+	m.mu.Lock()
+	isPast := m.state.isPastDeadline(m.now())
+	m.mu.Unlock()
+	if isPast {
+		m.exit(reasonDeadline)
+	}
+}
+
+func exitProcess(reason string) {
+	// A full pipe on standard error must not keep the process alive.
+	time.AfterFunc(100*time.Millisecond, func() { os.Exit(1) })
+	fmt.Fprintln(os.Stderr, "sharding: exiting at once:", reason)
+	os.Exit(1)
+}

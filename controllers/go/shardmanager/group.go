@@ -1,0 +1,241 @@
+// Package shardmanager shards the controllers of a controller-runtime manager among its replicas. Package
+// weir.dev/controllers/sharding states the promises.
+//
+// A program declares its sharded kinds in [New], passes [Group.Options] to the manager, adds the group to it, and gives
+// each sharded controller [Group.Opened] and [Group.Gate]. If it leaves a step out, the manager fails at start with an
+// error that names the step.
+package shardmanager
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"reflect"
+	"slices"
+	"sync"
+	"time"
+
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/client-go/rest"
+	toolscache "k8s.io/client-go/tools/cache"
+	"sigs.k8s.io/controller-runtime/pkg/cache"
+	"sigs.k8s.io/controller-runtime/pkg/client"
+	"sigs.k8s.io/controller-runtime/pkg/client/apiutil"
+	"sigs.k8s.io/controller-runtime/pkg/manager"
+	"sigs.k8s.io/controller-runtime/pkg/metrics"
+
+	"weir.dev/controllers/sharding"
+)
+
+// Group is a manager's membership in a group of replicas.
+type Group struct {
+	options  sharding.Options
+	declared []declaration
+	member   *sharding.Member
+	// startLimit bounds the wait of the group and its controllers for each other. The manager starts them together.
+	startLimit time.Duration
+	started    chan struct{}
+
+	mu      sync.RWMutex
+	scheme  *runtime.Scheme
+	kinds   map[schema.GroupKind]*kind
+	sources []*opened
+	mistake error
+}
+
+type declaration struct {
+	object client.Object
+	key    sharding.Key
+}
+
+// kind is a declared kind. It has an informer for each namespace and form (typed, unstructured, metadata) in use.
+type kind struct {
+	key       sharding.Key
+	informers []toolscache.SharedIndexInformer
+	isGated   bool
+}
+
+// Option configures [New].
+type Option func(*Group)
+
+// Primary declares a kind that a sharded controller reconciles. The cache holds the objects of this member's slots.
+func Primary(object client.Object) Option {
+	return func(g *Group) { g.declared = append(g.declared, declaration{object, sharding.Primary}) }
+}
+
+// Owned declares a kind whose objects are cached with their controlling owner. Leave a kind undeclared, and so cached
+// whole, if the controller needs its orphans or reaches it as a grandchild.
+func Owned(object client.Object) Option {
+	return func(g *Group) { g.declared = append(g.declared, declaration{object, sharding.Owned}) }
+}
+
+// Namespace sets [sharding.Options.Namespace].
+func Namespace(namespace string) Option { return func(g *Group) { g.options.Namespace = namespace } }
+
+// TimeScale sets [sharding.Options.TimeScale], which is for tests only.
+func TimeScale(scale float64) Option { return func(g *Group) { g.options.TimeScale = scale } }
+
+// New prepares a member of the group whose Lease has this name. It fails without the rights to that Lease.
+func New(config *rest.Config, name string, options ...Option) (*Group, error) {
+	g := &Group{options: sharding.Options{Group: name}, startLimit: 10 * time.Second, started: make(chan struct{})}
+	for _, option := range options {
+		option(g)
+	}
+	if !slices.ContainsFunc(g.declared, func(d declaration) bool { return d.key == sharding.Primary }) {
+		return nil, errors.New("sharding: no kind is primary; pass shardmanager.Primary(&Kind{}) to New")
+	}
+	for _, d := range g.declared {
+		if slices.ContainsFunc(g.declared, d.contradicts) {
+			return nil, declaredBothWays(fmt.Sprintf("%T", d.object))
+		}
+	}
+	var err error
+	if g.member, err = sharding.Join(context.Background(), config, g.options); err != nil {
+		return nil, err
+	}
+	return g, nil
+}
+
+// contradicts needs no scheme. Two forms of one kind are found when the manager is created.
+func (d declaration) contradicts(other declaration) bool {
+	return d.key != other.key && reflect.TypeOf(d.object) == reflect.TypeOf(other.object) &&
+		d.object.GetObjectKind().GroupVersionKind() == other.object.GetObjectKind().GroupVersionKind()
+}
+
+func declaredBothWays(kind string) error {
+	return fmt.Errorf("sharding: %s is declared both Primary and Owned, but an object has one slot; "+
+		"declare it once, or run its controller in another process and group", kind)
+}
+
+// Member returns the group's member, for its name and status.
+func (g *Group) Member() *sharding.Member { return g.member }
+
+// Ready is a check for the manager's AddReadyzCheck. It passes once the member has joined.
+func (g *Group) Ready(*http.Request) error {
+	if !g.member.Status().Joined {
+		return errors.New("not a member of the group")
+	}
+	return nil
+}
+
+// Options returns the manager's options with a cache that shards the declared kinds. Cache.NewInformer, if set, still
+// builds the informers of all other kinds. Leader election stays as it is, for work that must run once in the cluster.
+func (g *Group) Options(options manager.Options) manager.Options {
+	newCache := options.NewCache
+	if newCache == nil {
+		newCache = cache.New
+	}
+	reads := options.Client.Cache
+	options.NewCache = func(config *rest.Config, cacheOptions cache.Options) (cache.Cache, error) {
+		if reads != nil && reads.EnableReadYourWritesConsistency != nil && *reads.EnableReadYourWritesConsistency {
+			return nil, errors.New("sharding: EnableReadYourWritesConsistency needs events in the order of their revisions, " +
+				"and a slot that moves breaks that order; turn it off")
+		}
+		if err := g.resolveKinds(cacheOptions.Scheme); err != nil {
+			return nil, err
+		}
+		cacheOptions.NewInformer = g.newInformer(cacheOptions.NewInformer)
+		return newCache(config, cacheOptions)
+	}
+	return options
+}
+
+func (g *Group) resolveKinds(scheme *runtime.Scheme) error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.scheme != nil {
+		return errors.New("sharding: the group already has a manager; call shardmanager.New for each manager")
+	}
+	kinds := map[schema.GroupKind]*kind{}
+	for _, d := range g.declared {
+		gvk, err := apiutil.GVKForObject(d.object, scheme)
+		if err != nil {
+			return fmt.Errorf("sharding: unknown kind (%w); add it to the manager's Scheme", err)
+		}
+		if known := kinds[gvk.GroupKind()]; known != nil && known.key != d.key {
+			return declaredBothWays(gvk.GroupKind().String())
+		}
+		kinds[gvk.GroupKind()] = &kind{key: d.key}
+	}
+	g.scheme = scheme
+	g.kinds = kinds
+	return nil
+}
+
+// kindOf returns nil for a kind that is not declared. The caller holds the lock.
+func (g *Group) kindOf(object runtime.Object) *kind {
+	gvk, err := apiutil.GVKForObject(object, g.scheme)
+	if err != nil {
+		return nil
+	}
+	return g.kinds[gvk.GroupKind()]
+}
+
+type newInformerFunc = func(toolscache.ListerWatcher, runtime.Object, time.Duration, toolscache.Indexers) toolscache.SharedIndexInformer
+
+func (g *Group) newInformer(whole newInformerFunc) newInformerFunc {
+	if whole == nil {
+		whole = toolscache.NewSharedIndexInformer
+	}
+	return func(lw toolscache.ListerWatcher, example runtime.Object, resync time.Duration, indexers toolscache.Indexers) toolscache.SharedIndexInformer {
+		g.mu.RLock()
+		k := g.kindOf(example)
+		g.mu.RUnlock()
+		if k == nil {
+			return whole(lw, example, resync, indexers)
+		}
+		informer := g.member.NewInformer(k.key, lw, example, resync, indexers)
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		k.informers = append(g.running(k), informer)
+		return informer
+	}
+}
+
+// running returns a new slice of the kind's informers that were not removed from the cache. The caller holds the lock.
+func (g *Group) running(k *kind) []toolscache.SharedIndexInformer {
+	return slices.DeleteFunc(slices.Clone(k.informers), toolscache.SharedIndexInformer.IsStopped)
+}
+
+// NeedLeaderElection tells the manager to start the group in every replica.
+func (g *Group) NeedLeaderElection() bool { return false }
+
+// Start is called by the manager. It checks the set-up and then runs the member; see [sharding.Member.Run].
+func (g *Group) Start(ctx context.Context) error {
+	select {
+	case <-g.started:
+		return errors.New("sharding: the group was started twice; add it to one manager, once")
+	default:
+		close(g.started)
+	}
+	sources, err := g.checkControllers()
+	if err != nil {
+		return err
+	}
+	// A member must not claim slots that no controller of this replica would serve.
+	for _, source := range sources {
+		if !g.await(ctx, source.started) {
+			return fmt.Errorf("sharding: the controller of %s has not started; if the manager uses leader election, "+
+				"give that controller the option NeedLeaderElection: false", source.name)
+		}
+	}
+	exported := newCollector(g.options.Group, g.member.Status)
+	// A test may run several members of a group in one process. The first exports its metrics.
+	if metrics.Registry.Register(exported) == nil {
+		defer metrics.Registry.Unregister(exported)
+	}
+	return g.member.Run(ctx)
+}
+
+// await returns false if the channel is still open after the start limit.
+func (g *Group) await(ctx context.Context, started <-chan struct{}) bool {
+	select {
+	case <-started:
+	case <-ctx.Done():
+	case <-time.After(g.startLimit):
+		return false
+	}
+	return true
+}
