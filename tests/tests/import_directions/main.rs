@@ -8,8 +8,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The workspace crates that each crate may depend on.
-const CRATES: [(&str, &[&str]); 10] = [
+const CRATES: [(&str, &[&str]); 11] = [
     ("core", &[]),
+    ("controllers/rust", &[]),
     ("proto", &["weir-core"]),
     ("daemon", &["weir-core", "weir-proto"]),
     ("upstream", &["weir-core", "weir-proto", "weir-daemon"]),
@@ -42,7 +43,18 @@ const CRATES: [(&str, &[&str]); 10] = [
             "weir-bench",
         ],
     ),
-    ("tests", &["weir-core", "weir-daemon", "weir-upstream", "weir-shard-node", "weir-proxy", "weir-sim"]),
+    (
+        "tests",
+        &[
+            "weir-core",
+            "weir-daemon",
+            "weir-upstream",
+            "weir-shard-node",
+            "weir-proxy",
+            "weir-sim",
+            "weir-sharding",
+        ],
+    ),
 ];
 
 /// The synchronous types: messages and a time in, messages out.

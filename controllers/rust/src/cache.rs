@@ -1,0 +1,233 @@
+//! The cache of a sharded kind: the stock watcher, restarted when the member's slots change.
+
+use std::collections::HashMap;
+use std::fmt::Debug;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures_util::{Stream, StreamExt, stream};
+use kube::{Api, Resource};
+use kube_runtime::reflector::store::Writer;
+use kube_runtime::reflector::{ObjectRef, Store};
+use kube_runtime::watcher::{self, Event, InitialListStrategy, ListSemantic};
+use serde::de::DeserializeOwned;
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+
+use crate::ownership::{CacheId, Ownership, Target};
+use crate::selector::{Selecting, is_refusal};
+use crate::slots::{Slots, slot_of};
+
+/// Triggers that the controller has not taken yet. They share their objects with the store. With more, the cache waits.
+const TRIGGER_BUFFER: usize = 1024;
+
+/// Says which uid gives an object its slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Key {
+    Primary,
+    Owned,
+}
+
+impl Key {
+    fn uid<K: Resource>(self, object: &K) -> &str {
+        let metadata = object.meta();
+        let mut owners = metadata.owner_references.iter().flatten();
+        match owners.find(|owner| self == Self::Owned && owner.controller == Some(true)) {
+            Some(owner) => &owner.uid,
+            None => metadata.uid.as_deref().unwrap_or_default(),
+        }
+    }
+
+    pub(crate) fn slot<K: Resource>(self, object: &K) -> u8 {
+        slot_of(self.uid(object))
+    }
+
+    fn field(self) -> &'static str {
+        match self {
+            Self::Primary => "object.metadata.uid",
+            Self::Owned => "object.metadata.controllerUID",
+        }
+    }
+}
+
+/// The objects that call for a reconcile, for `Controller::for_stream` or `Controller::owns_stream`.
+///
+/// Poll it or drop it: while it is full, its cache stands still. It yields no errors, because the cache logs them and
+/// retries. It ends when [`Member::run`](crate::Member::run) returns.
+///
+/// Do not pass the triggers of a primary kind through `predicate_filter`. That would drop the unchanged objects of a
+/// slot that returns to this member, and with them changes of their children.
+#[derive(Debug)]
+pub struct Triggers<K>(mpsc::Receiver<Arc<K>>);
+
+impl<K: Clone> Stream for Triggers<K> {
+    type Item = Result<K, watcher::Error>;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.get_mut().0.poll_recv(context).map(|next| next.map(|object| Ok(Arc::unwrap_or_clone(object))))
+    }
+}
+
+pub(crate) struct Cache<K: Resource<DynamicType = ()> + Clone + 'static> {
+    ownership: Arc<Ownership>,
+    id: CacheId,
+    key: Key,
+    api: Api<K>,
+    config: watcher::Config,
+    writer: Writer<K>,
+    pub(crate) store: Store<K>,
+    triggers: mpsc::Sender<Arc<K>>,
+    changed: watch::Receiver<()>,
+}
+
+impl<K> Cache<K>
+where
+    K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
+{
+    pub(crate) fn new(
+        ownership: Arc<Ownership>,
+        key: Key,
+        api: Api<K>,
+        mut config: watcher::Config,
+    ) -> (Self, Triggers<K>) {
+        // Any other list may come from a cache that lacks the last owner's writes.
+        config.list_semantic = ListSemantic::MostRecent;
+        config.initial_list_strategy = InitialListStrategy::ListWatch;
+        let id = ownership.add_cache(K::kind(&()).into_owned());
+        let changed = ownership.subscribe();
+        let writer = Writer::<K>::new(());
+        let store = writer.as_reader();
+        let (triggers, receiver) = mpsc::channel(TRIGGER_BUFFER);
+        (Self { ownership, id, key, api, config, writer, store, triggers, changed }, Triggers(receiver))
+    }
+
+    pub(crate) async fn run(mut self) {
+        loop {
+            let target = self.ownership.target();
+            self.follow(target).await;
+        }
+    }
+
+    /// Lists and watches the target's slots. Returns when they change, or when a new list is needed.
+    async fn follow(&mut self, target: Target) {
+        let selector = target.slots.selector(self.key.field());
+        let path = self.api.resource_url().to_owned();
+        let selecting = Selecting::new(self.api.clone().into_client(), path, &selector);
+        let mut events = if target.slots.is_empty() {
+            stream::iter([Ok(Event::Init), Ok(Event::InitDone)]).chain(stream::pending()).boxed()
+        } else {
+            watcher::watcher(Api::<K>::all(Arc::clone(&selecting).client()), self.config.clone()).boxed()
+        };
+        let poll = self.ownership.times.poll;
+        let mut backoff = poll / 4;
+        let mut retry = pin!(tokio::time::sleep_until(Instant::now()));
+        let mut is_paused = false;
+        let mut must_list = false;
+        // Only the waits are cancelled. An event that is in the store but has caused no trigger would be lost.
+        while self.ownership.target() == target && (is_paused || !must_list) {
+            let event = tokio::select! {
+                _ = self.changed.changed() => None,
+                () = &mut retry, if is_paused => {
+                    is_paused = false;
+                    None
+                }
+                event = events.next(), if !is_paused => event,
+            };
+            match event {
+                None => {
+                    let opened = self.ownership.take_opened(self.id);
+                    self.enqueue(opened).await;
+                }
+                Some(Ok(event)) => {
+                    if !matches!(event, Event::Init | Event::InitApply(_)) {
+                        backoff = poll / 4;
+                    }
+                    self.apply(event, target).await;
+                }
+                Some(Err(error)) => {
+                    must_list = self.handle_error(&error, &selecting);
+                    is_paused = true;
+                    retry.as_mut().reset(Instant::now() + backoff.mul_f64(1.0 + rand::random::<f64>()));
+                    backoff = (backoff * 2).min(poll * 4);
+                }
+            }
+        }
+    }
+
+    /// Returns true if the watcher must start again.
+    fn handle_error(&self, error: &watcher::Error, selecting: &Selecting) -> bool {
+        let kind = K::kind(&());
+        tracing::warn!(%error, %kind, "cannot list or watch a sharded kind; retrying");
+        self.ownership.report(self.id, error.to_string());
+        if matches!(error, watcher::Error::WatchError(status) if is_refusal(status.code)) {
+            selecting.refuse();
+        }
+        // The watcher lists again after a 410 inside a watch, but not after a 410 in place of one.
+        matches!(error, watcher::Error::WatchStartFailed(kube::Error::Api(status)) if status.code == 410)
+    }
+
+    async fn apply(&mut self, event: Event<K>, target: Target) {
+        let is_held = |object: &K| target.slots.has(self.key.slot(object));
+        let (object, exists) = match event {
+            Event::InitApply(object) if !is_held(&object) => return self.ownership.count_dropped(),
+            Event::InitApply(_) | Event::Init => return self.writer.apply_watcher_event(&event),
+            Event::InitDone => return self.replace(target).await,
+            Event::Apply(object) => {
+                let exists = is_held(&object);
+                (object, exists)
+            }
+            Event::Delete(object) => (object, false),
+        };
+        let reference = ObjectRef::from_obj(&object);
+        let old = self.store.get(&reference);
+        if !exists && old.is_none() {
+            return self.ownership.count_dropped();
+        }
+        self.writer.apply_watcher_event(&if exists { Event::Apply(object) } else { Event::Delete(object) });
+        let new = self.store.get(&reference);
+        self.trigger(old, new, self.ownership.open_slots()).await;
+    }
+
+    /// Puts the list into the store, and only then triggers the objects that it changed.
+    async fn replace(&mut self, target: Target) {
+        let entry = |object: Arc<K>| (ObjectRef::from_obj(&*object), object);
+        let mut before: HashMap<_, _> = self.store.state().into_iter().map(entry).collect();
+        self.writer.apply_watcher_event(&Event::InitDone);
+        let open = self.ownership.open_slots();
+        self.ownership.confirm(self.id, target);
+        for new in self.store.state() {
+            let old = before.remove(&ObjectRef::from_obj(&*new));
+            let is_unchanged = old.as_ref().is_some_and(|old| {
+                old.meta().uid == new.meta().uid && old.meta().resource_version == new.meta().resource_version
+            });
+            if !is_unchanged {
+                self.trigger(old, Some(new), open).await;
+            }
+        }
+        for old in before.into_values() {
+            self.trigger(Some(old), None, open).await;
+        }
+    }
+
+    /// Reports a change of the store. A slot that was not open after the change has all its objects enqueued later.
+    async fn trigger(&self, old: Option<Arc<K>>, new: Option<Arc<K>>, open: Slots) {
+        let new_uid = new.as_deref().map(|new| self.key.uid(new));
+        // An owner must hear of a child that it has lost.
+        let lost = old.filter(|old| self.key == Key::Owned && new_uid != Some(self.key.uid(&**old)));
+        for object in [lost, new].into_iter().flatten() {
+            if open.has(self.key.slot(&*object)) {
+                // The program may have dropped the triggers.
+                let _ = self.triggers.send(object).await;
+            }
+        }
+    }
+
+    async fn enqueue(&self, opened: Slots) {
+        if self.key == Key::Primary && !opened.is_empty() {
+            for object in self.store.state() {
+                self.trigger(None, Some(object), opened).await;
+            }
+        }
+    }
+}

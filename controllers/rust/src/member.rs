@@ -1,0 +1,295 @@
+//! The public face of a member: joining, declaring kinds, the gate, and running.
+
+use std::any::Any;
+use std::collections::HashMap;
+use std::fmt::{self, Debug};
+use std::pin::pin;
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use kube::{Api, Client, Config, Resource};
+use kube_runtime::controller::Action;
+use kube_runtime::reflector::{ObjectRef, Store};
+use kube_runtime::watcher;
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+
+use crate::cache::{Cache, Key, Triggers};
+use crate::decide::Times;
+use crate::error::Error;
+use crate::lease::{Exit, LeaseApi, LeaseLoop, enforce_deadline, exit_process};
+use crate::ownership::{Ownership, Status};
+
+/// Settings for tests. Members with different times can own one slot together.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Options {
+    time_scale: Option<f64>,
+}
+
+impl Options {
+    /// Multiplies every time of the protocol, by 0.001 to 1000.
+    #[must_use]
+    pub fn time_scale(mut self, scale: f64) -> Self {
+        self.time_scale = Some(scale);
+        self
+    }
+
+    fn resolve(self) -> Result<Times, Error> {
+        let scale = self.time_scale.unwrap_or(1.0);
+        if !(0.001..=1000.0).contains(&scale) {
+            return Err(Error::SetUp(format!(
+                "the time scale {scale} is not between 0.001 and 1000; outside tests, leave it unset"
+            )));
+        }
+        Ok(Times::scaled(scale))
+    }
+}
+
+/// Returns a new member of the group whose Lease has this name and lies in `config.default_namespace`.
+///
+/// It checks that the member may get, create and patch the Lease, and changes nothing: the member enters the table in
+/// [`Member::run`], so a slow start holds no slots back. Leader election must use another Lease.
+pub async fn join(config: Config, group: &str) -> Result<Member, Error> {
+    join_with(config, group, Options::default()).await
+}
+
+/// Like [`join`], with settings for tests.
+pub async fn join_with(mut config: Config, group: &str, options: Options) -> Result<Member, Error> {
+    // The loop reads the Lease again before it retries.
+    config.default_retry = false;
+    // With a client of its own, no renewal waits behind the controller's requests.
+    let client = Client::try_from(config).map_err(|error| Error::Client(Box::new(error)))?;
+    Member::new(client, group, options, Arc::new(exit_process)).await
+}
+
+/// Fits the 63 characters that an annotation's name may have after its prefix.
+pub(crate) fn member_name(host: &str) -> String {
+    let host: String =
+        host.chars().take(54).map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).collect();
+    let host = Some(host.trim_matches('-')).filter(|host| !host.is_empty()).unwrap_or("member");
+    format!("{host}-{:08x}", rand::random::<u32>())
+}
+
+fn check_name(role: &str, name: &str) -> Result<(), Error> {
+    let is_label = |label: &str| {
+        let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
+        !label.is_empty() && label.chars().all(is_allowed) && label.trim_matches('-') == label
+    };
+    if name.len() <= 253 && name.split('.').all(is_label) {
+        return Ok(());
+    }
+    Err(Error::SetUp(format!(
+        "{name:?} is not the name of a {role}; use lower-case letters, digits, '-' and '.'"
+    )))
+}
+
+/// The declarations that come before `run`.
+#[derive(Default)]
+struct SetUp {
+    keys: HashMap<String, Key>,
+    /// A `Store<K>` for each call of `primary`.
+    primaries: Vec<Box<dyn Any + Send>>,
+    caches: Vec<BoxFuture<'static, ()>>,
+    is_gated: bool,
+    mistake: Option<String>,
+    has_run: bool,
+}
+
+/// One replica's part in a group. Clones share it.
+///
+/// Call [`primary`](Self::primary) and [`owned`](Self::owned), then [`gate`](Self::gate), then [`run`](Self::run). The
+/// crate's documentation has an example.
+#[derive(Clone)]
+pub struct Member {
+    api: LeaseApi,
+    ownership: Arc<Ownership>,
+    exit: Exit,
+    set_up: Arc<Mutex<SetUp>>,
+}
+
+impl Debug for Member {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Member").field("name", &self.name()).field("status", &self.status()).finish()
+    }
+}
+
+impl Member {
+    pub(crate) async fn new(
+        client: Client,
+        group: &str,
+        options: Options,
+        exit: Exit,
+    ) -> Result<Self, Error> {
+        let times = options.resolve()?;
+        check_name("Lease", group)?;
+        check_name("namespace", client.default_namespace())?;
+        let api = LeaseApi { client, group: group.to_owned(), timeout: times.timeout };
+        api.check().await?;
+        // The random suffix alone makes the name unique.
+        let name = member_name(&hostname::get().unwrap_or_default().to_string_lossy());
+        Ok(Self { api, ownership: Arc::new(Ownership::new(name, times)), exit, set_up: Arc::default() })
+    }
+
+    /// The member's name in the table: the host name and a random suffix.
+    pub fn name(&self) -> &str {
+        &self.ownership.name
+    }
+
+    /// The member's state, and the group's as it was last read.
+    pub fn status(&self) -> Status {
+        self.ownership.status()
+    }
+
+    /// Declares a kind that the controller reconciles. The store holds the objects of this member's slots.
+    ///
+    /// The triggers are the objects that change, and all objects of a slot that opens. Lists are always consistent,
+    /// whatever `config` says. Fails if the kind is also declared as owned.
+    pub fn primary<K>(&self, api: Api<K>, config: watcher::Config) -> Result<(Store<K>, Triggers<K>), Error>
+    where
+        K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
+    {
+        self.declare(Key::Primary, api, config)
+    }
+
+    /// Declares a kind whose objects are cached with their controlling owner, or by their own uid without one.
+    ///
+    /// Use an ordinary watcher for a kind whose orphans or grandchildren the controller needs. Fails if the kind is
+    /// also declared as primary.
+    pub fn owned<K>(&self, api: Api<K>, config: watcher::Config) -> Result<(Store<K>, Triggers<K>), Error>
+    where
+        K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
+    {
+        self.declare(Key::Owned, api, config)
+    }
+
+    fn declare<K>(
+        &self,
+        key: Key,
+        api: Api<K>,
+        config: watcher::Config,
+    ) -> Result<(Store<K>, Triggers<K>), Error>
+    where
+        K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
+    {
+        let kind = K::kind(&());
+        let mut set_up = self.set_up.lock();
+        if set_up.has_run {
+            return Err(Error::SetUp(format!(
+                "{kind} is declared too late; declare every kind before `run`"
+            )));
+        }
+        if *set_up.keys.entry(format!("{kind}.{}", K::group(&()))).or_insert(key) != key {
+            return Err(Error::SetUp(format!(
+                "{kind} is declared both primary and owned, but an object has one slot; declare it once, or run its \
+                 controller in another group"
+            )));
+        }
+        let (cache, triggers) = Cache::new(Arc::clone(&self.ownership), key, api, config);
+        let store = cache.store.clone();
+        if key == Key::Primary {
+            set_up.primaries.push(Box::new(store.clone()));
+        }
+        set_up.caches.push(cache.run().boxed());
+        Ok((store, triggers))
+    }
+
+    /// Wraps a reconcile function for `Controller::run`. It is called only for objects in this member's open slots, and
+    /// a slot does not move until its futures have ended. Other requests are dropped.
+    pub fn gate<K, Ctx, F, Fut, E>(
+        &self,
+        mut reconcile: F,
+    ) -> impl FnMut(Arc<K>, Arc<Ctx>) -> BoxFuture<'static, Result<Action, E>> + use<K, Ctx, F, Fut, E>
+    where
+        K: Resource<DynamicType = ()> + Clone + 'static,
+        F: FnMut(Arc<K>, Arc<Ctx>) -> Fut,
+        Fut: Future<Output = Result<Action, E>> + Send + 'static,
+        E: Send + 'static,
+    {
+        let stores = self.gated_stores::<K>();
+        let ownership = Arc::clone(&self.ownership);
+        move |object: Arc<K>, context: Arc<Ctx>| {
+            // Admission must not wait for the first poll: the slot could move away and back in between.
+            let admitted = ownership.admit(Key::Primary.slot(&*object));
+            // The controller read the object before the admission, perhaps from the list before the claim.
+            let reference = ObjectRef::from_obj(&*object);
+            let mut cached = stores.iter().filter_map(|store| store.get(&reference));
+            let current = cached.find(|current| current.meta().uid == object.meta().uid);
+            let (Some(admitted), Some(current)) = (admitted, current) else {
+                return std::future::ready(Ok(Action::await_change())).boxed();
+            };
+            let running = reconcile(current, context);
+            async move {
+                let _admitted = admitted;
+                running.await
+            }
+            .boxed()
+        }
+    }
+
+    fn gated_stores<K: Resource<DynamicType = ()> + Clone + 'static>(&self) -> Vec<Store<K>> {
+        let mut set_up = self.set_up.lock();
+        let stores = set_up.primaries.iter().filter_map(|store| store.downcast_ref::<Store<K>>());
+        let stores: Vec<_> = stores.cloned().collect();
+        if stores.is_empty() {
+            let kind = K::kind(&());
+            let mistake = format!("the gate needs a primary kind; call `primary` for {kind} before `gate`");
+            // After the start, `run` can no longer return it.
+            tracing::error!(mistake, "the gate will drop every request");
+            set_up.mistake = Some(mistake);
+        }
+        set_up.is_gated = true;
+        stores
+    }
+
+    /// Takes part in the group and fills the caches until `shutdown` completes. Then it waits for the admitted
+    /// reconciles, frees its slots and leaves the table. It also leaves, and returns an error, if a cache does not sync
+    /// within two minutes of a claim.
+    ///
+    /// It exits the process with code 1 if the member cannot renew for 15 seconds, is evicted, or finds the Lease
+    /// deleted: other members are about to take its slots. Dropping the future stops the renewals, so end it through
+    /// `shutdown`.
+    pub async fn run(&self, shutdown: impl Future<Output = ()>) -> Result<(), Error> {
+        let declared = self.take_caches()?;
+        enforce_deadline(Arc::downgrade(&self.ownership), Arc::clone(&self.exit))?;
+        let mut caches: JoinSet<()> = declared.into_iter().collect();
+        let wake = Arc::new(Notify::new());
+        let lease_loop = LeaseLoop {
+            api: self.api.clone(),
+            ownership: Arc::clone(&self.ownership),
+            exit: Arc::clone(&self.exit),
+            wake: Arc::clone(&wake),
+            heartbeat: 0,
+        };
+        let mut lease = JoinSet::new();
+        lease.spawn(lease_loop.run());
+        let mut shutdown = pin!(shutdown.fuse());
+        loop {
+            let failure = tokio::select! {
+                () = &mut shutdown => None,
+                Some(Err(panic)) = caches.join_next() => Some(Error::Task(panic)),
+                Some(left) = lease.join_next() => return left.map_err(Error::Task)?,
+            };
+            self.ownership.leave(failure);
+            wake.notify_one();
+        }
+    }
+
+    /// Takes the caches in every case, so that their triggers end and a controller does not outlive a failed start.
+    fn take_caches(&self) -> Result<Vec<BoxFuture<'static, ()>>, Error> {
+        let mut set_up = self.set_up.lock();
+        let caches = std::mem::take(&mut set_up.caches);
+        let mistake = if std::mem::replace(&mut set_up.has_run, true) {
+            "`run` was called twice; call `join` for a new member"
+        } else if let Some(mistake) = &set_up.mistake {
+            mistake.as_str()
+        } else if !set_up.is_gated {
+            "two replicas could reconcile one object; wrap the reconcile function in `gate` before `run`"
+        } else {
+            return Ok(caches);
+        };
+        Err(Error::SetUp(mistake.to_owned()))
+    }
+}

@@ -1,0 +1,287 @@
+//! A member's slots: syncing, open or draining, and the reconciles that run in them.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::decide::{Action, State, Times};
+use crate::error::Error;
+use crate::slots::{SLOT_COUNT, Slots};
+use crate::table::{Lease, Members, PLACEHOLDER, free_slots};
+
+/// Describes a member and its group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Status {
+    /// True while the member is in the table. Use it for readiness.
+    pub joined: bool,
+    /// The slots that no member of the group holds.
+    pub free: usize,
+    /// This member's slots that wait for its caches.
+    pub syncing: usize,
+    /// This member's slots whose objects are reconciled.
+    pub open: usize,
+    /// This member's slots that it is giving up.
+    pub draining: usize,
+    /// The members of the group.
+    pub members: usize,
+    /// The objects of other members that the server sent. It stays 0 if the server filters.
+    pub dropped: u64,
+}
+
+/// The slots that the caches must hold. Each change of the owned slots starts a new epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Target {
+    pub(crate) slots: Slots,
+    epoch: u64,
+}
+
+/// The moment at which the member learned that it owns a slot.
+#[derive(Clone, Copy, Default)]
+struct Claim {
+    epoch: u64,
+    at: Duration,
+}
+
+/// The state of one sharded cache.
+#[derive(Default)]
+struct Progress {
+    kind: String,
+    /// Of the last list that the store has shown.
+    epoch: u64,
+    /// Since that list.
+    failure: Option<String>,
+    /// Open slots whose objects the cache has yet to enqueue.
+    opened: Slots,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct CacheId(usize);
+
+struct Inner {
+    state: State,
+    open: Slots,
+    epoch: u64,
+    running: Vec<usize>,
+    claims: Vec<Claim>,
+    caches: Vec<Progress>,
+    /// As last read.
+    table: Members,
+    /// The reason for leaving, unless that is a shutdown.
+    failure: Option<Error>,
+}
+
+impl Inner {
+    fn syncing(&self) -> Slots {
+        self.state.owned.minus(self.open).minus(self.state.draining)
+    }
+
+    /// Opens the slots that every cache has listed since their claim.
+    fn open_synced(&mut self) {
+        let listed = self.caches.iter().map(|cache| cache.epoch).min().unwrap_or(self.epoch);
+        let is_listed = |slot: &u8| self.claims[usize::from(*slot)].epoch <= listed;
+        let opened: Slots = self.syncing().iter().filter(is_listed).collect();
+        self.open = self.open.union(opened);
+        for cache in &mut self.caches {
+            cache.opened = cache.opened.union(opened);
+        }
+    }
+
+    /// Names a cache that has kept a slot syncing for too long.
+    fn sync_error(&self, limit: Duration, now: Duration) -> Option<Error> {
+        let claims = self.syncing().iter().map(|slot| self.claims[usize::from(slot)]);
+        let overdue = claims.filter(|claim| now >= claim.at + limit).map(|claim| claim.epoch).max()?;
+        let cache = self.caches.iter().find(|cache| cache.epoch < overdue)?;
+        let cause = cache.failure.as_deref().unwrap_or("none").to_owned();
+        Some(Error::Sync { kind: cache.kind.clone(), limit, cause })
+    }
+}
+
+/// The state that the Lease's loop, the caches and the gate share.
+pub(crate) struct Ownership {
+    pub(crate) name: String,
+    pub(crate) times: Times,
+    created: Instant,
+    dropped: AtomicU64,
+    inner: Mutex<Inner>,
+    /// Wakes the caches.
+    changed: watch::Sender<()>,
+}
+
+/// Keeps a slot from moving.
+pub(crate) struct Admitted {
+    ownership: Arc<Ownership>,
+    slot: u8,
+}
+
+impl Drop for Admitted {
+    fn drop(&mut self) {
+        let mut inner = self.ownership.inner.lock();
+        inner.running[usize::from(self.slot)] -= 1;
+        if inner.running[usize::from(self.slot)] == 0 {
+            inner.state.busy = inner.state.busy.minus(Slots::default().with(self.slot));
+        }
+    }
+}
+
+impl Ownership {
+    pub(crate) fn new(name: String, times: Times) -> Self {
+        let inner = Mutex::new(Inner {
+            state: State { name: name.clone(), ..State::default() },
+            open: Slots::default(),
+            epoch: 0,
+            running: vec![0; SLOT_COUNT],
+            claims: vec![Claim::default(); SLOT_COUNT],
+            caches: Vec::new(),
+            table: Members::new(),
+            failure: None,
+        });
+        let changed = watch::Sender::new(());
+        Self { name, times, created: Instant::now(), dropped: AtomicU64::new(0), inner, changed }
+    }
+
+    pub(crate) fn now(&self) -> Duration {
+        self.created.elapsed()
+    }
+
+    pub(crate) fn status(&self) -> Status {
+        let inner = self.inner.lock();
+        Status {
+            joined: inner.state.joined.is_some(),
+            free: free_slots(&inner.table).len(),
+            syncing: inner.syncing().len(),
+            open: inner.open.len(),
+            draining: inner.state.draining.intersect(inner.state.owned).len(),
+            members: inner.table.keys().filter(|name| *name != PLACEHOLDER).count(),
+            dropped: self.dropped.load(Ordering::Relaxed),
+        }
+    }
+
+    pub(crate) fn admit(self: &Arc<Self>, slot: u8) -> Option<Admitted> {
+        let mut inner = self.inner.lock();
+        if !inner.open.has(slot) || inner.state.is_past_deadline(&self.times, self.now()) {
+            return None;
+        }
+        inner.running[usize::from(slot)] += 1;
+        inner.state.busy = inner.state.busy.with(slot);
+        Some(Admitted { ownership: Arc::clone(self), slot })
+    }
+
+    /// The time until the deadline, for a member that has joined.
+    pub(crate) fn time_left(&self) -> Option<Duration> {
+        let inner = self.inner.lock();
+        let deadline = inner.state.renewed_at + self.times.deadline;
+        inner.state.joined.is_some().then(|| deadline.saturating_sub(self.now()))
+    }
+
+    pub(crate) fn leave(&self, failure: Option<Error>) {
+        let mut inner = self.inner.lock();
+        inner.state.leaving = true;
+        inner.failure = inner.failure.take().or(failure);
+    }
+
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.inner.lock().state.leaving
+    }
+
+    /// Ends the membership. Returns the failure that made the member leave.
+    pub(crate) fn finish(&self) -> Result<(), Error> {
+        let mut inner = self.inner.lock();
+        inner.state = State::default();
+        inner.open = Slots::default();
+        inner.failure.take().map_or(Ok(()), Err)
+    }
+
+    /// Closes the draining slots under the lock of `admit`, so that no reconcile starts in a slot that is released.
+    pub(crate) fn decide(&self, lease: Option<&Lease>) -> Action {
+        let mut inner = self.inner.lock();
+        let now = self.now();
+        if inner.failure.is_none() {
+            inner.failure = inner.sync_error(self.times.sync_limit, now);
+        }
+        if inner.failure.is_some() {
+            inner.state.leaving = true;
+        }
+        if let Some(lease) = lease {
+            inner.state.seen.observe(lease, now);
+            inner.table.clone_from(&lease.members);
+        }
+        let decision = inner.state.decide(lease, &self.times, now);
+        inner.state.draining = decision.draining;
+        inner.open = inner.open.minus(decision.draining);
+        if let Action::Patch(change) = &decision.action {
+            inner.state.departing |= change.removes(&self.name);
+        }
+        decision.action
+    }
+
+    /// Takes the ownership from the response to a successful patch. Returns false if that came after the deadline.
+    pub(crate) fn learn(&self, lease: Lease, sent: Duration) -> bool {
+        let mut inner = self.inner.lock();
+        let now = self.now();
+        if inner.state.is_past_deadline(&self.times, now) {
+            return false;
+        }
+        let owned = lease.members.get(&self.name).map(|own| own.slots).unwrap_or_default();
+        if owned != inner.state.owned {
+            inner.epoch += 1;
+            let claim = Claim { epoch: inner.epoch, at: now };
+            for slot in owned.minus(inner.state.owned).iter() {
+                inner.claims[usize::from(slot)] = claim;
+            }
+            self.changed.send_replace(());
+        }
+        inner.state.joined = Some(lease.metadata.uid);
+        inner.state.renewed_at = sent;
+        inner.state.owned = owned;
+        inner.state.draining = inner.state.draining.intersect(owned);
+        inner.open = inner.open.intersect(owned);
+        inner.table = lease.members;
+        true
+    }
+
+    /// No slot opens until this cache has listed it.
+    pub(crate) fn add_cache(&self, kind: String) -> CacheId {
+        let mut inner = self.inner.lock();
+        inner.caches.push(Progress { kind, ..Progress::default() });
+        CacheId(inner.caches.len() - 1)
+    }
+
+    pub(crate) fn subscribe(&self) -> watch::Receiver<()> {
+        self.changed.subscribe()
+    }
+
+    pub(crate) fn target(&self) -> Target {
+        let inner = self.inner.lock();
+        Target { slots: inner.state.owned, epoch: inner.epoch }
+    }
+
+    pub(crate) fn open_slots(&self) -> Slots {
+        self.inner.lock().open
+    }
+
+    pub(crate) fn take_opened(&self, cache: CacheId) -> Slots {
+        std::mem::take(&mut self.inner.lock().caches[cache.0].opened)
+    }
+
+    /// Records that the store shows a list that began after `target` was read.
+    pub(crate) fn confirm(&self, cache: CacheId, target: Target) {
+        let mut inner = self.inner.lock();
+        inner.caches[cache.0].epoch = target.epoch;
+        inner.caches[cache.0].failure = None;
+        inner.open_synced();
+        self.changed.send_replace(());
+    }
+
+    pub(crate) fn report(&self, cache: CacheId, failure: String) {
+        self.inner.lock().caches[cache.0].failure = Some(failure);
+    }
+
+    pub(crate) fn count_dropped(&self) {
+        self.dropped.fetch_add(1, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,5 @@
+//! Tests of the whole crate: the shared vectors, and members against an apiserver in memory.
+
+mod group;
+mod server;
+mod vectors;

@@ -1,0 +1,118 @@
+//! An apiserver in memory, with one Lease and two collections. It ignores selectors and sends no watch events.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use http::{Method, Request, Response};
+use http_body_util::BodyExt;
+use kube::Client;
+use kube::client::Body;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+
+use crate::slots::slot_of;
+
+#[derive(Default)]
+pub(super) struct Server {
+    pub(super) lease: Option<Value>,
+    /// The items by resource.
+    pub(super) objects: BTreeMap<&'static str, Vec<Value>>,
+    /// Events for the next watch, which then ends, by resource.
+    pub(super) events: BTreeMap<&'static str, Vec<Value>>,
+    /// The URIs of the lists and watches.
+    pub(super) reads: Vec<String>,
+    /// Requests whose method and URI contain the text get the code.
+    pub(super) refusal: Option<(&'static str, u16)>,
+    /// Changes of the table are applied, and answered with 504.
+    pub(super) loses_changes: bool,
+}
+
+pub(super) type Shared = Arc<Mutex<Server>>;
+
+pub(super) fn uid_in(slot: u8) -> String {
+    (0..100_000).map(|n| format!("{n}-uid-of-an-object")).find(|uid| slot_of(uid) == slot).unwrap()
+}
+
+pub(super) fn object(name: &str, slot: u8, revision: u32) -> Value {
+    json!({ "metadata": { "name": name, "uid": uid_in(slot), "resourceVersion": revision.to_string() } })
+}
+
+fn respond(code: u16, body: String) -> Response<Body> {
+    Response::builder().status(code).body(Body::from(body.into_bytes())).unwrap()
+}
+
+fn failure(code: u16) -> Response<Body> {
+    respond(
+        code,
+        json!({ "kind": "Status", "status": "Failure", "message": "refused", "code": code }).to_string(),
+    )
+}
+
+impl Server {
+    /// `None` is a watch without events, which never answers.
+    fn answer(&mut self, method: &Method, uri: &str, body: &[u8]) -> Option<Response<Body>> {
+        if !uri.contains("/leases") {
+            self.reads.push(uri.to_owned());
+        }
+        if let Some((text, code)) = self.refusal
+            && format!("{method} {uri}").contains(text)
+        {
+            return Some(failure(code));
+        }
+        if uri.contains("/leases") {
+            return Some(self.answer_lease(method, uri.contains("dryRun=All"), body));
+        }
+        let resource = if uri.contains("/secrets") { "secrets" } else { "configmaps" };
+        if uri.contains("watch=true") {
+            let lines: Vec<_> = self.events.remove(resource)?.iter().map(Value::to_string).collect();
+            return Some(respond(200, lines.join("\n") + "\n"));
+        }
+        let items = self.objects.get(resource).cloned().unwrap_or_default();
+        Some(respond(200, json!({ "metadata": { "resourceVersion": "50" }, "items": items }).to_string()))
+    }
+
+    fn answer_lease(&mut self, method: &Method, is_dry_run: bool, body: &[u8]) -> Response<Body> {
+        let lease = match (method.as_str(), self.lease.clone()) {
+            ("POST", Some(_)) => return failure(409),
+            ("POST", None) => {
+                let mut lease: Value = serde_json::from_slice(body).unwrap();
+                lease["metadata"]["uid"] = json!(rand::random::<u64>().to_string());
+                lease
+            }
+            (_, None) => return failure(404),
+            ("PATCH", Some(mut lease)) => {
+                let patch: json_patch::Patch = serde_json::from_slice(body).unwrap();
+                if json_patch::patch(&mut lease, &patch).is_err() {
+                    return failure(422);
+                }
+                lease
+            }
+            (_, Some(lease)) => lease,
+        };
+        let response = respond(200, lease.to_string());
+        if !is_dry_run {
+            self.lease = Some(lease);
+        }
+        if self.loses_changes && String::from_utf8_lossy(body).contains("replace") {
+            failure(504)
+        } else {
+            response
+        }
+    }
+}
+
+async fn handle(server: Shared, request: Request<Body>) -> Result<Response<Body>, Infallible> {
+    let (head, body) = request.into_parts();
+    let body = body.collect().await.unwrap().to_bytes();
+    let response = server.lock().answer(&head.method, &head.uri.to_string(), &body);
+    match response {
+        Some(response) => Ok(response),
+        None => std::future::pending().await,
+    }
+}
+
+pub(super) fn client(server: &Shared) -> Client {
+    let server = Arc::clone(server);
+    Client::new(tower::service_fn(move |request: Request<Body>| handle(Arc::clone(&server), request)), "ops")
+}
