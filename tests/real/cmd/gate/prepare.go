@@ -48,9 +48,10 @@ func prepare(ctx context.Context, s settings, r *report, n needs) (binaries []ru
 			}
 		}})
 	} else if os.Getenv("WEIR_BIN") == "" {
-		// The test "command" makes cargo build the binary.
-		args := append(build, "--test", "command", "--example", "follow")
-		rust = append(rust, step{name: "build weir", args: args, onLine: func([]byte) {}})
+		// The test "command" makes cargo build the binary. `cargo test` would build a named example as a test.
+		args := append(build, "--test", "command")
+		clients := []string{"cargo", "build", "--workspace", "--quiet", "--examples"}
+		rust = append(rust, step{name: "build weir", args: args, onLine: func([]byte) {}}, step{name: "build Rust clients", args: clients})
 	}
 	if n.cluster {
 		golang = append(golang,
