@@ -1,9 +1,6 @@
 //! Adds and removes a mirror's local replica: one store for each shard, each a node that the merges prefer.
 
-use std::sync::Arc;
-
 use weir_core::{History, SlotSet};
-use weir_shard_node::shard::cell::ShardCell;
 
 use super::{Fanout, State};
 use crate::link::Link;
@@ -19,16 +16,16 @@ pub(super) struct LocalNodes {
 
 impl Fanout {
     /// Adds the loaded stores of a local replica. Returns false if their history is not the current one.
-    pub(crate) fn add_local_replica(&self, cells: &[Arc<ShardCell>], history: History) -> bool {
+    pub(crate) fn add_local_replica(&self, stores: &[Link], history: History) -> bool {
         let mut state = self.state.lock();
         if state.merges.history() != history {
             return false;
         }
-        for cell in cells {
+        for store in stores {
             let node = NodeIndex(usize::MAX - state.local_replica.added);
             state.local_replica.added += 1;
             state.local_replica.nodes.push(node);
-            self.shards.add(node, &Link::local(cell.clone()));
+            self.shards.add(node, store);
         }
         self.wake.notify_one();
         true

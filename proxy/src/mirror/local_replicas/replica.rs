@@ -68,7 +68,8 @@ impl Replica {
     async fn serve(&self, nodes: &PeerNodes) -> Result<(), PassiveError> {
         let follower = PassiveFollower::start(nodes, self.mirror.spec(), &self.cells).await?;
         let mut restored = self.mirror.fanout().restored();
-        if !self.mirror.fanout().add_local_replica(&self.cells, follower.history()) {
+        let stores: Vec<Link> = self.cells.iter().cloned().map(Link::local).collect();
+        if !self.mirror.fanout().add_local_replica(&stores, follower.history()) {
             return Ok(());
         }
         let bytes = self.bytes();
