@@ -27,7 +27,7 @@ pub(crate) struct Clients {
 /// The events that a watch received, and when it ended.
 struct Watched {
     path: &'static str,
-    lines: Vec<Value>,
+    text: Vec<u8>,
     ended: Instant,
 }
 
@@ -70,9 +70,7 @@ async fn watch(mut body: Incoming, path: &'static str, first: mpsc::Sender<()>) 
         let _ = first.try_send(());
     }
     assert_eq!(text.last(), Some(&b'\n'), "{path}: the last event is truncated");
-    let lines = text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
-    let lines = lines.map(|line| serde_json::from_slice(line).unwrap()).collect();
-    Watched { path, lines, ended: Instant::now() }
+    Watched { path, text, ended: Instant::now() }
 }
 
 /// Sends a GET to the admin port and returns the status code and body.
@@ -124,7 +122,11 @@ async fn drain_ends_watches_gradually_at_resumable_points() {
     }
     running.signal(Signal::TERM);
     let watched = tokio::time::timeout(LIMIT, watches.join_all()).await.unwrap();
-    for Watched { path, lines, .. } in &watched {
+    // Decoding takes seconds on a busy machine. The server must not wait that long for its client to close.
+    drop((connection, clients));
+    for Watched { path, text, .. } in &watched {
+        let lines = text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
+        let lines: Vec<Value> = lines.map(|line| serde_json::from_slice(line).unwrap()).collect();
         assert!(lines.is_sorted_by_key(revision), "{path}");
         let bookmarks = lines.iter().filter(|event| event["type"] == "BOOKMARK").count();
         let is_last = lines.last().unwrap()["type"] == "BOOKMARK";
@@ -136,7 +138,6 @@ async fn drain_ends_watches_gradually_at_resumable_points() {
     let ends = || watched.iter().filter(|watched| watched.path == PODS).map(|watched| watched.ended);
     let spread = ends().max().unwrap() - ends().min().unwrap();
     assert!(spread > Duration::from_secs(1), "all ended within {spread:?}");
-    drop((connection, clients));
     let (status, _) = running.wait();
     let log = std::fs::read_to_string(running.directory.join("log")).unwrap();
     assert_eq!(status.code(), Some(0), "{log}");
