@@ -5,7 +5,7 @@
 //! and split it identically, so their numbers agree.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::Mutex;
 use weir_core::message::{FeedMessage, ListChunk};
@@ -39,12 +39,12 @@ struct CacheEntries {
     bytes: usize,
 }
 
-/// A cache entry. It keeps the message alive so that its address is not reused.
+/// A cache entry. Its weak reference keeps the message's address from being reused, but not its objects alive.
 #[derive(Debug)]
 struct CacheEntry {
     key: CacheKey,
     bytes: usize,
-    _message: Arc<FeedMessage>,
+    _message: Weak<FeedMessage>,
 }
 
 impl EncodingCache {
@@ -72,7 +72,7 @@ impl CacheEntries {
         let parts = EncodedParts::default();
         let bytes = size_in_slots(message, &slots);
         self.parts.insert(key, parts.clone());
-        self.order.push_back(CacheEntry { key, bytes, _message: message.clone() });
+        self.order.push_back(CacheEntry { key, bytes, _message: Arc::downgrade(message) });
         self.bytes += bytes;
         while self.order.len() > MAX_CACHED_MESSAGES
             || (self.bytes > MAX_CACHED_BYTES && self.order.len() > 1)

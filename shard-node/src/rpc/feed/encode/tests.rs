@@ -115,3 +115,13 @@ fn the_cache_is_bounded() {
     let cache = encodings.0.lock();
     assert_eq!((cache.parts.len(), cache.order.len()), (MAX_CACHED_MESSAGES, MAX_CACHED_MESSAGES));
 }
+
+#[test]
+fn the_cache_keeps_no_objects_of_other_shards_alive() {
+    let encodings = EncodingCache::default();
+    let object = Pod::in_slots(shard(1), "other").object(5);
+    let chunk =
+        ListChunk { list: ListId(1), at: rv(9), seq: 0, is_last: true, objects: vec![object.clone()] };
+    encodings.get_or_encode(&Arc::new(FeedMessage::List(chunk)), &range(shard(0)), SourceId(0), 0);
+    assert_eq!(Arc::strong_count(&object), 1);
+}
