@@ -16,6 +16,7 @@ use weir_upstream::Upstream;
 use crate::feed::freshness::tick::TickNamespace;
 use crate::feed::handle::FeedHandle;
 use crate::feed::metrics::FeedMetrics;
+use crate::feed::ring::SubscriberId;
 use crate::feed_registry::starting::DiscoveryError;
 use crate::feed_registry::{FeedRegistry, RunningFeed};
 use crate::follower::{FeedFollower, FollowMetrics, FollowTimeouts, FollowerParts, local};
@@ -49,7 +50,7 @@ impl Assembly {
         Self { id, cells, epoch, own_feed: None, lifecycle, stop }
     }
 
-    /// Discovers the resource, then spawns a feed and a task that fills the stores. The stores share the feed's
+    /// Discovers the resource, then spawns a feed and one subscriber per store. The stores share the feed's
     /// objects. The mirror stops when upstream no longer serves the resource.
     pub async fn start_feed(
         &mut self,
@@ -60,8 +61,10 @@ impl Assembly {
     ) -> Result<RunningFeed, DiscoveryError> {
         let id = &self.id;
         let (feed, reflector) = RunningFeed::discover(upstream, id, first_instance, metrics, tick).await?;
-        let subscribers = local::run_all(feed.handle.clone(), self.cells.clone(), self.epoch);
-        self.spawn(format!("shards of {id}"), subscribers);
+        for (index, cell) in (0..).zip(&self.cells) {
+            let subscriber = local::run(feed.handle.clone(), cell.clone(), SubscriberId(index), self.epoch);
+            self.spawn(format!("shard {index} of {id}"), subscriber);
+        }
         self.spawn(format!("feed of {id}"), reflector.run());
         self.own_feed = Some(feed.handle.clone());
         Ok(feed)

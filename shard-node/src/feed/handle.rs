@@ -271,7 +271,7 @@ impl FeedHandle {
     // --- the reflector
 
     /// Modifies the ring and wakes the subscribers, and the reflector if there is new demand.
-    pub(crate) fn update_ring<T>(&self, update: impl FnOnce(&mut Ring) -> T) -> T {
+    pub(super) fn update_ring<T>(&self, update: impl FnOnce(&mut Ring) -> T) -> T {
         let mut ring = self.ring.lock();
         let result = update(&mut ring);
         let has_new_demand = ring.take_new_demand();

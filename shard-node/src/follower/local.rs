@@ -1,4 +1,4 @@
-//! The task that delivers a feed's messages to the shards in the same process. Dropping it unsubscribes.
+//! The task that delivers a feed's messages to one shard in the same process. Dropping it unsubscribes.
 //!
 //! The subscription's position comes only from the store's content, because another feed or a copy of a
 //! replica may have advanced it.
@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use tracing::warn;
 use weir_core::message::{FeedMessage, ShardReadError};
@@ -21,30 +21,17 @@ use crate::shard::cell::{ShardCell, StoreStatus};
 
 /// The interval at which a quiet window is trimmed; its shortest age bound is 75 s.
 pub(super) const TRIM_INTERVAL: Duration = Duration::from_secs(5);
-/// The messages after which a shard yields, so that a backlog does not hold up the other shards of its task.
-const MESSAGES_PER_TURN: u64 = 64;
 
 /// A shard in this process, as a feed compares it with upstream.
 #[derive(Debug)]
 pub(crate) struct LocalReplica(pub(crate) Arc<ShardCell>);
-
-/// Runs [`run`] for each of `cells`, in one task. Every statement advances every shard. With a task for each,
-/// a write would wake other threads for a few microseconds of work, and wake the merge several times. In
-/// exchange, the shards of a mirror apply and match changes on one core.
-pub(crate) async fn run_all(feed: Arc<FeedHandle>, cells: Vec<Arc<ShardCell>>, started: Instant) {
-    let shards = (0..).zip(cells).map(|(index, cell)| run(feed.clone(), cell, SubscriberId(index), started));
-    join_all(shards).await;
-}
 
 /// Delivers messages until dropped. `started` is the epoch of the store's clock.
 pub async fn run(feed: Arc<FeedHandle>, cell: Arc<ShardCell>, id: SubscriberId, started: Instant) {
     feed.consistency().add_replicas(Arc::new(LocalReplica(cell.clone())));
     let subscription = Subscription::new(feed, id, resume_position(&cell));
     let mut trim = delayed_interval(TRIM_INTERVAL);
-    for step in 1_u64.. {
-        if step.is_multiple_of(MESSAGES_PER_TURN) {
-            tokio::task::yield_now().await;
-        }
+    loop {
         tokio::select! {
             biased;
             _ = trim.tick() => cell.trim(started.elapsed()),
@@ -111,39 +98,3 @@ impl Replicas for LocalReplica {
 
 #[doc(hidden)]
 pub use self::resume_position as standing;
-
-#[cfg(test)]
-mod tests {
-    use std::pin::pin;
-
-    use futures_util::FutureExt;
-    use weir_core::message::{ListChunk, ListId};
-    use weir_core::{SlotSet, SourceId, Statement, WindowBounds};
-
-    use super::*;
-    use crate::feed::freshness::probe_channel;
-    use crate::testing::rv;
-
-    #[tokio::test(start_paused = true)]
-    async fn shards_work_through_a_backlog_in_turns() {
-        const LAST: u64 = 10 * MESSAGES_PER_TURN;
-        let feed = Arc::new(FeedHandle::new(probe_channel(None).0));
-        for at in 2..=LAST {
-            feed.update_ring(|ring| ring.push(Statement::nothing(SourceId(1), rv(at - 1), rv(at))));
-        }
-        let cells = [0, 1, 2].map(|shard| {
-            let cell = ShardCell::new(SlotSet::of_shard(shard, 3), WindowBounds::default());
-            let list = ListChunk { list: ListId(1), at: rv(1), seq: 0, is_last: true, objects: Vec::new() };
-            cell.on_feed(FeedMessage::List(list), Duration::ZERO).unwrap();
-            Arc::new(cell)
-        });
-        let frontiers = || cells.each_ref().map(|cell| cell.window().unwrap().frontier);
-        let mut task = pin!(run_all(feed, cells.to_vec(), Instant::now()));
-        assert_eq!(task.as_mut().now_or_never(), None);
-        assert!(frontiers().iter().all(|at| rv(1) < *at && *at < rv(LAST)), "{:?}", frontiers());
-        for _ in 0..20 {
-            assert_eq!(task.as_mut().now_or_never(), None);
-        }
-        assert_eq!(frontiers(), [rv(LAST); 3]);
-    }
-}
