@@ -40,7 +40,7 @@ pub(super) enum Transport {
 
 impl Socket {
     pub(super) fn new(mut transport: Transport) -> Self {
-        if let Transport::Tls(tls) | Transport::CorkedTls(tls) = &mut transport {
+        if let Transport::CorkedTls(tls) = &mut transport {
             tls.get_mut().1.set_buffer_limit(Some(MAX_BUFFERED));
         }
         Self { transport, is_in_background: false }
