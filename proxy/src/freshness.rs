@@ -43,11 +43,11 @@ const CATCH_UP_DELAY: Duration = Duration::from_millis(150);
 /// How long the revision probe is deferred when the comparison goes first: until the scope's next probe, plus
 /// upstream's wait for storage.
 const REVISION_PROBE_DELAY: Duration = Duration::from_millis(250);
-/// Replaces that delay for concurrent reads, whose scope the feed may probe only every 200 ms.
-const SHARED_REVISION_PROBE_DELAY: Duration = Duration::from_millis(350);
-/// How long concurrent reads of a busy mirror defer their comparisons for the revision probe. The feed holds
-/// that probe for up to 200 ms so that they share it, which saves nothing if each then lists its scope.
-const SHARED_PROBE_DELAY: Duration = Duration::from_millis(250);
+/// How long concurrent reads defer their second kind of probe, at least and at most. Their first one may wait
+/// for a probe in flight and a pause of 200 ms, and sharing it saves nothing if each then sends the other
+/// kind. The longest delay leaves time within the second that a kubelet waits for a config map.
+const MIN_SHARED_PROBE_DELAY: Duration = Duration::from_millis(350);
+const MAX_SHARED_PROBE_DELAY: Duration = Duration::from_millis(750);
 /// The timeout for reaching a revision, equal to kube-apiserver's.
 const REVISION_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -209,6 +209,7 @@ async fn prove(mirror: &Mirror, scope: &Scope) -> Option<Fresh> {
 /// storage, and after any write in between, a second probe waits 100 ms for the next request.
 async fn prove_by_probe(mirror: &Mirror, scope: &Scope, tick_request: &TickRequest<'_>) -> Option<Fresh> {
     let guard = mirror.proofs().start();
+    let shared_delay = shared_probe_delay(mirror.proofs().timeout());
     let probed = probe_scope(mirror, scope).await;
     let head_start = match mirror.fanout().activity() {
         // The response for a single object includes upstream's revision.
@@ -229,7 +230,7 @@ async fn prove_by_probe(mirror: &Mirror, scope: &Scope, tick_request: &TickReque
             sleep(head_start).await;
         }
         if head_start == BUSY_HEAD_START && guard.has_concurrent_reads() {
-            let _ = timeout_at(Instant::now() + SHARED_PROBE_DELAY, revision_missed.notified()).await;
+            let _ = timeout_at(Instant::now() + shared_delay, revision_missed.notified()).await;
         }
         let compared = comparable().await?;
         if compared.scope.name.is_none() {
@@ -241,8 +242,7 @@ async fn prove_by_probe(mirror: &Mirror, scope: &Scope, tick_request: &TickReque
     let by_revision = async {
         let is_compared_first = head_start.is_zero() && comparable().await.is_some();
         if is_compared_first {
-            let delay =
-                if guard.has_concurrent_reads() { SHARED_REVISION_PROBE_DELAY } else { REVISION_PROBE_DELAY };
+            let delay = if guard.has_concurrent_reads() { shared_delay } else { REVISION_PROBE_DELAY };
             let _ = timeout_at(Instant::now() + delay, comparison_ended.notified()).await;
         }
         let revision = mirror.feed().newest(false).await?;
@@ -261,6 +261,11 @@ async fn prove_by_probe(mirror: &Mirror, scope: &Scope, tick_request: &TickReque
     };
     let by_revision = by_revision.inspect(|_| revision_missed.notify_one());
     first_success(by_revision, compared.inspect(|_| comparison_ended.notify_one())).await
+}
+
+/// Leaves most of the proof timeout to the second kind of proof.
+fn shared_probe_delay(proof_timeout: Duration) -> Duration {
+    (proof_timeout / 4).clamp(MIN_SHARED_PROBE_DELAY, MAX_SHARED_PROBE_DELAY)
 }
 
 /// Returns the first `Some`, or `None` if both fail. Upstream may reject one probe and serve the other.
@@ -344,4 +349,17 @@ async fn reach_revision(mirror: &Mirror, wanted: ResourceVersion) -> Result<Proo
     }
     let current = mirror.newest().unwrap_or_default();
     Err(NotFresh::Refuse(Box::new(Status::too_large_resource_version(wanted, current))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_proof_timeout_still_gets_the_second_proof() {
+        for millis in [500, 1_000, 3_000, 60_000] {
+            let timeout = Duration::from_millis(millis);
+            assert!(shared_probe_delay(timeout) < timeout.min(Duration::from_secs(1)), "{millis}");
+        }
+    }
 }

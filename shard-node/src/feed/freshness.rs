@@ -168,6 +168,7 @@ impl Prober {
                     if let Some(sent_at) = self.sent_at.remove(&response.topic) {
                         self.update_pacing(&response, sent_at);
                     }
+                    self.sharing.on_response(&response.topic, Instant::now());
                     self.update_cache(&response);
                     self.check_failures(&response)?;
                     return Ok(response);

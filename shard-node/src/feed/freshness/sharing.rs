@@ -1,4 +1,7 @@
-//! Limits a topic under load to five probes a second, so that callers that arrive close together share one.
+//! Pauses between the probes of a topic under load, so that callers that arrive close together share one.
+//!
+//! The pause starts with the response. A topic thus gets at most five probes a second, and fewer the slower
+//! upstream responds, while no caller waits more than 200 ms longer than for the probe in flight.
 //!
 //! Holding a probe back pays only if further callers arrive meanwhile. Clients that wait for one response
 //! before they send the next request would merely be slowed down. The rate of probes does not tell the two
@@ -11,11 +14,11 @@ use tokio::time::Instant;
 
 use super::waiters::ProbeTopic;
 
-/// The interval between the probes of a loaded topic, and so the longest that a caller is held.
+/// The pause between the probes of a loaded topic, and so the longest that a caller is held.
 const SHARING_INTERVAL: Duration = Duration::from_millis(200);
 /// A topic without a probe for this long is no longer loaded.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(400);
-/// The number of probes, each less than `SHARING_INTERVAL` after the last, that make a topic loaded.
+/// The number of probes, each after a pause of less than `SHARING_INTERVAL`, that make a topic loaded.
 const LOAD_THRESHOLD: u32 = 10;
 /// Holding a probe was useful if its callers arrived at least this far apart.
 const MIN_ARRIVAL_SPREAD: Duration = Duration::from_millis(50);
@@ -33,7 +36,8 @@ pub(crate) struct ProbeSharing(HashMap<ProbeTopic, TopicLoad>);
 /// The recent probes of one topic.
 #[derive(Debug)]
 struct TopicLoad {
-    last_sent_at: Instant,
+    /// When the last probe was answered, or sent if it has no response.
+    paused_since: Instant,
     /// The probes that counted towards `LOAD_THRESHOLD` since the topic was last idle.
     rapid_probes: u32,
     /// The useless holds that are still tolerated.
@@ -44,7 +48,7 @@ struct TopicLoad {
 impl ProbeSharing {
     /// The time until which a topic's next probe is held, which may be in the past. `None` if it is not held.
     pub(crate) fn held_until(&self, topic: &ProbeTopic, now: Instant) -> Option<Instant> {
-        self.0.get(topic).filter(|load| load.is_sharing(now)).map(|load| load.last_sent_at + SHARING_INTERVAL)
+        self.0.get(topic).filter(|load| load.is_sharing(now)).map(|load| load.paused_since + SHARING_INTERVAL)
     }
 
     /// Records a probe whose first and last callers arrived `arrival_spread` apart. Ticks and single objects
@@ -61,15 +65,22 @@ impl ProbeSharing {
             self.0.retain(|_, load| !load.is_idle(now));
         }
         if self.0.len() < MAX_TRACKED_TOPICS {
-            let load = TopicLoad { last_sent_at: now, rapid_probes: 0, tolerance: 0, suspended_until: now };
+            let load = TopicLoad { paused_since: now, rapid_probes: 0, tolerance: 0, suspended_until: now };
             self.0.insert(topic.clone(), load);
+        }
+    }
+
+    /// Records that a topic's probe was answered or rejected.
+    pub(crate) fn on_response(&mut self, topic: &ProbeTopic, now: Instant) {
+        if let Some(load) = self.0.get_mut(topic) {
+            load.paused_since = now;
         }
     }
 }
 
 impl TopicLoad {
     fn is_idle(&self, now: Instant) -> bool {
-        now >= self.last_sent_at + IDLE_TIMEOUT
+        now >= self.paused_since + IDLE_TIMEOUT
     }
 
     fn is_sharing(&self, now: Instant) -> bool {
@@ -83,7 +94,7 @@ impl TopicLoad {
             // The next callers need not be those for which holding was useless.
             self.suspended_until = now;
         } else if !self.is_sharing(now) {
-            let is_rapid = now < self.last_sent_at + SHARING_INTERVAL;
+            let is_rapid = now < self.paused_since + SHARING_INTERVAL;
             self.rapid_probes = self.rapid_probes.saturating_add(u32::from(is_rapid));
         } else if arrival_spread >= MIN_ARRIVAL_SPREAD {
             self.tolerance = MAX_USELESS_HOLDS;
@@ -92,7 +103,7 @@ impl TopicLoad {
         } else {
             self.suspended_until = now + SUSPENSION_PERIOD;
         }
-        self.last_sent_at = now;
+        self.paused_since = now;
     }
 }
 
@@ -141,6 +152,19 @@ mod tests {
             assert!(topic.probe(Duration::from_millis(40), true) <= Duration::from_millis(200));
         }
         assert_eq!(topic.now - started, Duration::from_secs(10));
+    }
+
+    #[test]
+    fn a_slow_upstream_gets_the_whole_pause_after_each_response() {
+        let mut topic = ScriptedTopic::new();
+        let mut slow_probe = || {
+            let hold = topic.probe(Duration::ZERO, true);
+            topic.now += 2 * IDLE_TIMEOUT;
+            topic.sharing.on_response(&TOPIC, topic.now);
+            hold
+        };
+        assert!((0..=LOAD_THRESHOLD).all(|_| slow_probe().is_zero()));
+        assert!((0..10).all(|_| slow_probe() == SHARING_INTERVAL));
     }
 
     #[test]
