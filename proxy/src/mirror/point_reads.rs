@@ -3,7 +3,7 @@
 //! A probe by name is the cheapest. But a namespace with many readers is better listed once for all of them,
 //! and with readers in many namespaces one list of the whole resource is cheaper still.
 
-use std::collections::HashMap;
+use std::collections::VecDeque;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,21 +25,31 @@ const PROBE_BURST: u64 = 2;
 const TOKEN_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum number of tracked namespaces.
 const MAX_NAMESPACES: NonZeroUsize = NonZeroUsize::new(1_024).expect("not zero");
-/// The number of objects whose metadata costs upstream about as much as one extra request.
-const OBJECTS_PER_REQUEST: usize = 100;
-/// How long a namespace counts as active after a read, which equals the interval between lists. With `MIN_ACTIVE_NAMESPACES`
-/// active namespaces, a list of the whole resource is considered.
-const ACTIVITY_WINDOW: Duration = Duration::from_millis(100);
-const MIN_ACTIVE_NAMESPACES: usize = 8;
+/// The number of small objects whose metadata costs upstream about as much as one extra request.
+const OBJECTS_PER_REQUEST: usize = 200;
+/// The time over which reads are counted. It spans several bursts of the clients that shared probes release.
+const RATE_WINDOW: Duration = Duration::from_secs(2);
+/// The most lists of one scope in that time, since concurrent reads share them.
+const LISTS_PER_WINDOW: usize = 10;
+/// The number of counted reads that justifies the longest list.
+const MAX_COUNTED_READS: usize = LISTS_PER_WINDOW * (1 + MAX_COMPARED_COLLECTION / OBJECTS_PER_REQUEST);
+/// How long a count of the mirror's objects is reused.
+const COUNT_TTL: Duration = Duration::from_millis(100);
 
 /// Recent single-object reads, by namespace.
 #[derive(Debug)]
 pub struct PointReads {
     buckets: Mutex<LruCache<Option<Arc<str>>, TokenBucket>>,
-    /// When each namespace stops being active. Capped at the size beyond which the result no longer changes.
-    active: Mutex<HashMap<Option<Arc<str>>, Instant>>,
+    /// The reads within `RATE_WINDOW` and within each namespace's `LISTS_PER_WINDOW`, oldest first.
+    counted: Mutex<VecDeque<CountedRead>>,
     /// The in-flight or latest count of the mirror's objects.
     size: Mutex<Arc<OnceCell<CachedCount>>>,
+}
+
+#[derive(Debug)]
+struct CountedRead {
+    namespace: Option<Arc<str>>,
+    at: Instant,
 }
 
 #[derive(Debug)]
@@ -63,16 +73,24 @@ impl PointReads {
         delay.is_none()
     }
 
-    /// Records a read. If many namespaces are active, returns the object count up to which one list of the
-    /// resource is cheaper than one probe per namespace.
+    /// Records a read. Returns the object count, if any, up to which lists of the whole resource cost no more
+    /// than a request for each counted read. Simultaneous reads would need fewer probes than that, so the
+    /// rule favors few requests over little CPU time.
     pub fn record_read(&self, namespace: Option<&Arc<str>>) -> Option<usize> {
         let now = Instant::now();
-        let mut active = self.active.lock();
-        active.retain(|other, until| *until > now && other.as_ref() != namespace);
-        if active.len() < MAX_COMPARED_COLLECTION / OBJECTS_PER_REQUEST {
-            active.insert(namespace.cloned(), now + ACTIVITY_WINDOW);
+        let mut counted = self.counted.lock();
+        counted.retain(|read| now < read.at + RATE_WINDOW);
+        let is_same = |read: &CountedRead| read.namespace.as_ref() == namespace;
+        if counted.iter().filter(|read| is_same(read)).count() == LISTS_PER_WINDOW
+            && let Some(oldest) = counted.iter().position(is_same)
+        {
+            counted.remove(oldest);
+        } else if counted.len() == MAX_COUNTED_READS {
+            counted.pop_front();
         }
-        (active.len() >= MIN_ACTIVE_NAMESPACES).then(|| active.len() * OBJECTS_PER_REQUEST)
+        counted.push_back(CountedRead { namespace: namespace.cloned(), at: now });
+        let surplus = counted.len().saturating_sub(LISTS_PER_WINDOW);
+        (surplus > 0).then_some(surplus * OBJECTS_PER_REQUEST / LISTS_PER_WINDOW)
     }
 
     /// Counts the mirror's objects with `count`. That queries every shard, so reads that share a list share
@@ -80,7 +98,7 @@ impl PointReads {
     pub async fn object_count(&self, count: impl Future<Output = Option<usize>>) -> Option<usize> {
         let shared = {
             let mut size = self.size.lock();
-            if size.get().is_some_and(|cached| cached.at.elapsed() >= ACTIVITY_WINDOW) {
+            if size.get().is_some_and(|cached| cached.at.elapsed() >= COUNT_TTL) {
                 *size = Arc::default();
             }
             size.clone()
@@ -96,7 +114,7 @@ impl Default for PointReads {
     fn default() -> Self {
         Self {
             buckets: Mutex::new(LruCache::sparse(MAX_NAMESPACES)),
-            active: Mutex::default(),
+            counted: Mutex::default(),
             size: Mutex::default(),
         }
     }
@@ -114,12 +132,27 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn more_active_namespaces_justify_a_longer_list() {
         let points = PointReads::default();
-        for (namespaces, max_objects) in
-            [(500, Some(MAX_COMPARED_COLLECTION)), (30, Some(3_000)), (MIN_ACTIVE_NAMESPACES - 1, None)]
+        for (namespaces, max_objects) in [(500, Some(MAX_COMPARED_COLLECTION)), (16, Some(3_000)), (1, None)]
         {
             let read = |caller: usize| points.record_read(Some(&(caller % namespaces).to_string().into()));
             assert_eq!((0..1_000).filter_map(read).max(), max_objects, "{namespaces}");
-            advance(ACTIVITY_WINDOW).await;
+            advance(RATE_WINDOW).await;
+        }
+    }
+
+    /// Each kubelet reads ten config maps of one of 20 namespaces at once.
+    #[tokio::test(start_paused = true)]
+    async fn the_rate_of_starting_kubelets_decides_whether_they_share_a_list() {
+        for (kubelets_per_second, is_shared) in [(10, true), (4, false)] {
+            let points = PointReads::default();
+            for kubelet in 0..100 {
+                let namespace = Arc::from((kubelet % 20).to_string());
+                for _ in 0..10 {
+                    let max_objects = points.record_read(Some(&namespace));
+                    assert!(kubelet < 20 || (max_objects >= Some(2_000)) == is_shared, "{max_objects:?}");
+                }
+                advance(Duration::from_secs(1) / kubelets_per_second).await;
+            }
         }
     }
 
@@ -128,13 +161,13 @@ mod tests {
         let points = PointReads::default();
         let size = |objects| {
             points.object_count(async move {
-                tokio::time::sleep(ACTIVITY_WINDOW).await;
+                tokio::time::sleep(COUNT_TTL).await;
                 Some(objects)
             })
         };
-        tokio::time::timeout(ACTIVITY_WINDOW / 2, size(0)).await.expect_err("the first caller leaves");
+        tokio::time::timeout(COUNT_TTL / 2, size(0)).await.expect_err("the first caller leaves");
         assert_eq!(tokio::join!(biased; size(1), size(2)), (Some(1), Some(1)));
-        advance(ACTIVITY_WINDOW).await;
+        advance(COUNT_TTL).await;
         assert_eq!(size(3).await, Some(3));
     }
 
