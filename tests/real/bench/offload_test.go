@@ -49,6 +49,18 @@ func answeredBy(sources ...string) *samples {
 	return answers
 }
 
+func TestAScrapeIsRepeatedWhileTheAPIServersOwnRequestsEnd(t *testing.T) {
+	own := []float64{3, 4, 4, 7, 7, 7}
+	got, err := scrapeUntilSettled(func() (cluster.Metrics, error) {
+		next := own[0]
+		own = own[1:]
+		return cluster.Metrics{endedMetric: 1, selfMetric: next}, nil
+	})
+	if err != nil || got.Sum(selfMetric) != 7 || got.preceding != 4 {
+		t.Errorf("got %+v, %v", got, err)
+	}
+}
+
 func TestARowIsVoidUnlessTheExpectedServerAnswered(t *testing.T) {
 	failed := answeredBy("mirror")
 	failed.record(time.Now(), nil, errors.New("status 500"))

@@ -114,25 +114,54 @@ func measureGross(ctx context.Context, sides []*side, load func() error) ([]cost
 	for n := range sides {
 		c := &costs[n]
 		c.elapsed = elapsed
-		c.requests = requestsBetween(before[n], after[n])
-		c.completed = completedBetween(before[n], after[n])
+		c.requests = max(0, requestsBetween(before[n].Metrics, after[n].Metrics)-1-after[n].preceding)
+		c.completed = completedBetween(before[n].Metrics, after[n].Metrics)
 	}
 	return costs, nil
 }
 
-func scrape(ctx context.Context, sides []*side) ([]cluster.Metrics, error) {
-	scrapes := make([]cluster.Metrics, len(sides))
+// settledScrape is a scrape during which none of the apiserver's requests to itself ended. The apiserver reads its
+// counters one after the other, so such a request could appear in only one of them.
+type settledScrape struct {
+	cluster.Metrics
+	// preceding is the number of scrapes just before it. One more follows it.
+	preceding int
+}
+
+func scrape(ctx context.Context, sides []*side) ([]settledScrape, error) {
+	scrapes := make([]settledScrape, len(sides))
 	var group errgroup.Group
 	for n, s := range sides {
 		group.Go(func() (err error) {
-			if scrapes[n], err = s.apiserver.Metrics(ctx); err == nil && !scrapes[n].Has(endedMetric) {
-				err = fmt.Errorf("the apiserver has no metric %s", endedMetric)
-			}
+			scrapes[n], err = scrapeUntilSettled(func() (cluster.Metrics, error) { return s.apiserver.Metrics(ctx) })
 			return err
 		})
 	}
 	return scrapes, group.Wait()
 }
+
+// scrapeUntilSettled returns the middle one of three scrapes with the same count of the apiserver's own requests.
+func scrapeUntilSettled(read func() (cluster.Metrics, error)) (settledScrape, error) {
+	const maxScrapes = 30
+	var all []cluster.Metrics
+	for n := range maxScrapes {
+		current, err := read()
+		if err != nil {
+			return settledScrape{}, err
+		}
+		if !current.Has(endedMetric) {
+			return settledScrape{}, fmt.Errorf("the apiserver has no metric %s", endedMetric)
+		}
+		if n >= 2 && current.Sum(selfMetric) == all[n-2].Sum(selfMetric) {
+			return settledScrape{all[n-1], n - 1}, nil
+		}
+		all = append(all, current)
+	}
+	return settledScrape{}, fmt.Errorf("%s kept changing during %d scrapes", selfMetric, maxScrapes)
+}
+
+// selfMetric counts the apiserver's requests to itself when they end.
+const selfMetric = "apiserver_selfrequest_total"
 
 // endedMetric counts every request when it ends, also on the paths that apiserver_request_total leaves out.
 const endedMetric = "authentication_attempts"
@@ -142,7 +171,7 @@ const endedMetric = "authentication_attempts"
 func requestsBetween(before, after cluster.Metrics) int {
 	increase := func(name string) int { return int(after.Sum(name) - before.Sum(name)) }
 	arrived := increase(endedMetric) + increase("apiserver_longrunning_requests")
-	return max(0, arrived-increase("apiserver_selfrequest_total")-1)
+	return max(0, arrived-increase(selfMetric)-1)
 }
 
 var requestSeries = regexp.MustCompile(`^apiserver_request_total\{.*,resource="([^"]*)".*,subresource="([^"]*)".*,verb="([^"]*)"`)
