@@ -62,7 +62,7 @@ func agentClients(s *side, agents []agent) clientPool {
 	return pool
 }
 
-// measure sends the same requests to both sides at the same time.
+// measure sends the same requests to both sides in turn, over the same time.
 func (p polling) measure(b *offloadTestbed, ctx context.Context, title string) error {
 	agents := b.agents
 	if p.single {
@@ -82,6 +82,10 @@ func (p polling) measure(b *offloadTestbed, ctx context.Context, title string) e
 		group.Go(func() error { return sleep(ctx, window) })
 		for side, pool := range pools {
 			group.Go(func() error {
+				// Two large responses at the same moment would compete for the cores and their caches.
+				if err := sleep(ctx, time.Duration(side)*p.period/time.Duration(2*len(agents))); err != nil {
+					return err
+				}
 				return sendOpenLoop(ctx, schedule, func(n int, due time.Time) {
 					header, err := get(ctx, pool[n%len(agents)], p.path(agents[n%len(agents)]), p.header)
 					answers[side].record(due, header, err)
