@@ -56,6 +56,7 @@ func cpuRows() []cpuRow {
 		{"all pods, protobuf", listing{resource: "pods", accept: client.Protobuf, rounds: 9, apiserverEvery: 3}, podListBounds},
 		{"all config maps, JSON", listing{resource: "configmaps", rounds: 9, apiserverEvery: 3}, wholeListBounds},
 		{"all config maps, protobuf", listing{resource: "configmaps", accept: client.Protobuf, rounds: 9, apiserverEvery: 3}, wholeListBounds},
+		{"Table of all pods", listing{resource: "pods", accept: tableMediaType, rounds: 9, apiserverEvery: 3}, tableBounds},
 		{"pods in pages of 500", listing{resource: "pods", paged: true, rounds: 2, apiserverEvery: 2}, nil},
 		{"pods with gzip", listing{resource: "pods", gzip: true, rounds: 2, apiserverEvery: 2}, nil},
 		{"pods of one of 16 ranges", listing{resource: "pods", query: firstRange, rounds: 10, apiserverEvery: 2}, nil},

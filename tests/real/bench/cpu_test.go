@@ -98,6 +98,13 @@ func TestListItemsLeaveOutTheListsMetadata(t *testing.T) {
 	}
 }
 
+func TestTablesAreComparedWithoutTheirCells(t *testing.T) {
+	items, err := listItems([]byte(`{"rows":[{"cells":["5s"],"object":{a}},{"cells":["6s"],"object":{b}}]}`), tableMediaType)
+	if err != nil || string(items) != "a}},b}}]}" {
+		t.Errorf("got %q, %v", items, err)
+	}
+}
+
 func TestWatchersMustGetTheReferenceEventsInOrder(t *testing.T) {
 	const first, second = `{"resourceVersion":"1","node":"a"}` + "\n", `{"resourceVersion":"2","node":"a"}` + "\n"
 	check := func(stream, required string, end bool) error {

@@ -24,6 +24,7 @@ var (
 	nodeListBounds  = []bound{
 		{serveSide, apiserverSide, 10}, {replicaSide, apiserverSide, 8}, {shardsSide, apiserverSide, 3}, {manyShardsSide, apiserverSide, 0},
 	}
+	tableBounds       = []bound{{serveSide, apiserverSide, 20}, {serveSide, floorSide, 0}}
 	fanOutBounds      = []bound{{serveSide, floorSide, 1.4}, {replicaSide, serveSide, 1.25}, {shardsSide, serveSide, 1.25}}
 	burstBounds       = []bound{{serveSide, floorSide, 1.2}, {replicaSide, floorSide, 1.2}, {shardsSide, floorSide, 1.2}}
 	nodeWatcherBounds = []bound{{serveSide, apiserverSide, 8}, {replicaSide, apiserverSide, 2}, {shardsSide, apiserverSide, 2}}

@@ -254,6 +254,8 @@ func listItems(page []byte, accept string) (items []byte, err error) {
 		if _, _, metadata := protowire.ConsumeField(envelope.Raw); metadata > 0 {
 			items = envelope.Raw[metadata:]
 		}
+	} else if accept == tableMediaType {
+		items = rowObjects(page)
 	} else {
 		_, items, _ = bytes.Cut(page, itemsField)
 	}
@@ -261,4 +263,13 @@ func listItems(page []byte, accept string) (items []byte, err error) {
 		return nil, fmt.Errorf("the list has no items: %q", client.Excerpt(page))
 	}
 	return items, nil
+}
+
+// rowObjects returns the objects of a Table's rows. The cells are left out, because some follow the clock.
+func rowObjects(table []byte) (objects []byte) {
+	for row := range bytes.SplitSeq(table, []byte(`{"cells":[`)) {
+		_, object, _ := bytes.Cut(row, []byte(`"object":{`))
+		objects = append(objects, object...)
+	}
+	return objects
 }
