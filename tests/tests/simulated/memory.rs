@@ -25,7 +25,10 @@ async fn windows_shrink_at_the_limit_without_losing_events_of_open_watches() {
         .await;
     let below = world.create("team-0", "first");
     world.churn(400);
-    world.wait_for_sync(&maps).await;
+    // The limit applies to all mirrors, so none may still be growing.
+    for resource in ["configmaps", "pods", "nodes", "gauges.metering.weir.test"] {
+        world.wait_for_sync(&world.collection(resource)).await;
+    }
     let before = used_bytes(&world);
     world.check_memory(before - 1, 400);
     let after = used_bytes(&world);
