@@ -7,6 +7,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"os/exec"
 	"strings"
 	"time"
 
@@ -80,6 +81,9 @@ func (b *testbed) startWeirTarget(ctx context.Context, name string, mirrors []st
 		serveBeforeSide:  {Binary: b.before},
 		shardsBeforeSide: {Binary: b.before, Shards: 4},
 	}[name]
+	if name == shardsBeforeSide && hasProxyFlag(ctx, b.before, memory) {
+		v.Arguments = []string{memory, "0"}
+	}
 	// A GOAWAY would add a handshake to a measured list.
 	v.Arguments = append(v.Arguments, "--goaway-chance", "0")
 	weir, err := b.StartVariant(ctx, fileName(name), v, mirrors)
@@ -87,6 +91,11 @@ func (b *testbed) startWeirTarget(ctx context.Context, name string, mirrors []st
 		return &target{server: server{name: name}, startErr: err}
 	}
 	return &target{server: server{name, weir.Endpoint(0), weir.PIDs()}, weir: weir}
+}
+
+func hasProxyFlag(ctx context.Context, binary, flag string) bool {
+	help, _ := exec.CommandContext(ctx, binary, "proxy", "--help").Output() // a broken binary fails when it is started
+	return strings.Contains(string(help), flag)
 }
 
 func stopTargets(targets []*target) {
