@@ -211,16 +211,8 @@ async fn prove_by_probe(mirror: &Mirror, scope: &Scope, tick_request: &TickReque
     let guard = mirror.proofs().start();
     let shared_delay = shared_probe_delay(mirror.proofs().timeout());
     let probed = probe_scope(mirror, scope).await;
-    let head_start = match mirror.fanout().activity() {
-        // The response for a single object includes upstream's revision.
-        _ if probed.name.is_some() => Duration::ZERO,
-        Activity::Busy => BUSY_HEAD_START,
-        Activity::Quiet if mirror.newest().is_some_and(|newest| newest < mirror.highest_proved()) => {
-            Duration::ZERO
-        }
-        Activity::Quiet if scope.name.is_some() => Duration::ZERO,
-        Activity::Quiet => QUIET_HEAD_START,
-    };
+    let activity = mirror.fanout().activity();
+    let head_start = head_start(mirror, activity, scope, &probed);
     let (comparable_cell, comparison_ended) = (OnceCell::new(), Notify::new());
     let revision_missed = Notify::new();
     let comparable =
@@ -245,7 +237,10 @@ async fn prove_by_probe(mirror: &Mirror, scope: &Scope, tick_request: &TickReque
             let delay = if guard.has_concurrent_reads() { shared_delay } else { REVISION_PROBE_DELAY };
             let _ = timeout_at(Instant::now() + delay, comparison_ended.notified()).await;
         }
-        let revision = mirror.feed().newest(false).await?;
+        // If only a catch-up can advance the mirror, the first probe starts it.
+        let catches_up =
+            activity == Activity::Quiet && !mirror.feed().can_tick() && comparable().await.is_none();
+        let revision = mirror.feed().newest(catches_up).await?;
         if let Some(fresh) = reach_unaided(mirror, revision, head_start).await {
             return Some(fresh);
         }
@@ -256,11 +251,30 @@ async fn prove_by_probe(mirror: &Mirror, scope: &Scope, tick_request: &TickReque
         {
             return Some(fresh);
         }
-        catch_up_to(mirror, revision, tick_request).await?;
+        if catches_up {
+            mirror.record_proved(revision);
+            mirror.reached(revision).await;
+        } else {
+            catch_up_to(mirror, revision, tick_request).await?;
+        }
         Some(newest(mirror).await.ok()?.proved_by(Proof::CatchUp))
     };
     let by_revision = by_revision.inspect(|_| revision_missed.notify_one());
     first_success(by_revision, compared.inspect(|_| comparison_ended.notify_one())).await
+}
+
+/// How long the revision probe runs alone before the comparison of `probed` starts.
+fn head_start(mirror: &Mirror, activity: Activity, scope: &Scope, probed: &Scope) -> Duration {
+    match activity {
+        // The response for a single object includes upstream's revision.
+        _ if probed.name.is_some() => Duration::ZERO,
+        Activity::Busy => BUSY_HEAD_START,
+        Activity::Quiet if mirror.newest().is_some_and(|newest| newest < mirror.highest_proved()) => {
+            Duration::ZERO
+        }
+        Activity::Quiet if scope.name.is_some() => Duration::ZERO,
+        Activity::Quiet => QUIET_HEAD_START,
+    }
 }
 
 /// Leaves most of the proof timeout to the second kind of proof.

@@ -130,9 +130,13 @@ async fn by_default_a_list_of_a_large_quiet_collection_waits_for_the_catch_up() 
     let maps = world.collection("configmaps");
     world.wait_for_sync(&maps).await;
     let head = world.touch_node();
+    let mark = world.mark();
     let list = world.client.get(&Selection::all(&maps).path("limit=1")).await;
     assert_eq!((list.code, list.answered_by()), (200, "mirror; catch-up"));
     assert!(maps.items(&list).0.at() >= head);
+    let requests = world.since(mark);
+    let probes = requests.iter().filter(|line| line.verb == "list" && line.uri.contains("/configmaps"));
+    assert_eq!(probes.count(), 1, "the first probe starts the catch-up: {requests:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -119,7 +119,7 @@ async fn ov04_a_list_waiting_for_a_permit_is_served_when_the_mirror_catches_up()
     let client = reader(&world);
     let resume_feed = async {
         // By then the first proof has timed out and the request has tried to get a permit.
-        world.until("the proof is retried", || proofs() >= 3).await;
+        world.until("the proof is retried", || proofs() >= 2).await;
         unmute(&world, &maps);
     };
     let (list, ()) = tokio::join!(client.get(&path), resume_feed);
