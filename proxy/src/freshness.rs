@@ -237,7 +237,7 @@ async fn prove_by_probe(mirror: &Mirror, scope: &Scope, tick_request: &TickReque
             let delay = if guard.has_concurrent_reads() { shared_delay } else { REVISION_PROBE_DELAY };
             let _ = timeout_at(Instant::now() + delay, comparison_ended.notified()).await;
         }
-        // If only a catch-up can advance the mirror, the first probe starts it.
+        // A quiet scope that is too large to compare usually needs a catch-up, so this probe starts it.
         let catches_up =
             activity == Activity::Quiet && !mirror.feed().can_tick() && comparable().await.is_none();
         let revision = mirror.feed().newest(catches_up).await?;
@@ -277,7 +277,7 @@ fn head_start(mirror: &Mirror, activity: Activity, scope: &Scope, probed: &Scope
     }
 }
 
-/// Leaves most of the proof timeout to the second kind of proof.
+/// How long concurrent reads wait for their first kind of probe before they also send the other.
 fn shared_probe_delay(proof_timeout: Duration) -> Duration {
     (proof_timeout / 4).clamp(MIN_SHARED_PROBE_DELAY, MAX_SHARED_PROBE_DELAY)
 }

@@ -40,7 +40,7 @@ const COUNT_TTL: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub struct PointReads {
     buckets: Mutex<LruCache<Option<Arc<str>>, TokenBucket>>,
-    /// The reads within `RATE_WINDOW` and within each namespace's `LISTS_PER_WINDOW`, oldest first.
+    /// The reads of the last `RATE_WINDOW`, oldest first; at most `LISTS_PER_WINDOW` for a namespace.
     counted: Mutex<VecDeque<CountedRead>>,
     /// The in-flight or latest count of the mirror's objects.
     size: Mutex<Arc<OnceCell<CachedCount>>>,
