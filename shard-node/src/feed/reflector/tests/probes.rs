@@ -10,13 +10,20 @@ use weir_sim::RequestFilter;
 use super::fixture::{FeedFixture, TIMEOUT};
 use super::{FIRST, ResumePosition};
 use crate::feed::freshness::scope::Detail;
+use crate::feed::subscription::Subscription;
+
+/// Starts a feed and waits for its connection, which lasts as long as the subscription.
+async fn connected_feed(seed: u64) -> (FeedFixture, Subscription) {
+    let fixture = FeedFixture::start(seed).await;
+    let subscription = fixture.feed.open(ResumePosition::at(FIRST, fixture.last_write()));
+    fixture.wait_until_connected().await;
+    (fixture, subscription)
+}
 
 #[tokio::test]
 async fn a_rejected_probe_affects_only_its_callers() {
     for code in [400, 429, 500] {
-        let fixture = FeedFixture::start(40).await;
-        let _subscriber = fixture.feed.open(ResumePosition::at(FIRST, fixture.last_write()));
-        fixture.wait_until_connected().await;
+        let (fixture, _subscriber) = connected_feed(40).await;
         fixture.sim.instance(0).refuse(RequestFilter::verb("list"), 1, code);
         let scope = Scope { namespace: Some("team-0".into()), name: None };
         let (newest, content) =
@@ -37,9 +44,7 @@ async fn a_rejected_probe_affects_only_its_callers() {
 
 #[tokio::test]
 async fn a_rejected_probe_is_not_retried_immediately() {
-    let fixture = FeedFixture::start(41).await;
-    let _subscriber = fixture.feed.open(ResumePosition::at(FIRST, fixture.last_write()));
-    fixture.wait_until_connected().await;
+    let (fixture, _subscriber) = connected_feed(41).await;
     fixture.sim.instance(0).refuse(RequestFilter::verb("list"), u32::MAX, 429);
     let started = Instant::now();
     for _ in 0..4 {
@@ -51,9 +56,7 @@ async fn a_rejected_probe_is_not_retried_immediately() {
 /// Such an instance has lost etcd: its watches stay open but silent.
 #[tokio::test]
 async fn an_instance_that_fails_every_probe_is_left() {
-    let fixture = FeedFixture::start(42).await;
-    let _subscriber = fixture.feed.open(ResumePosition::at(FIRST, fixture.last_write()));
-    fixture.wait_until_connected().await;
+    let (fixture, _subscriber) = connected_feed(42).await;
     fixture.sim.instance(0).refuse(RequestFilter::verb("list"), u32::MAX, 500);
     tokio::time::pause();
     let started = Instant::now();
@@ -66,9 +69,7 @@ async fn an_instance_that_fails_every_probe_is_left() {
 
 #[tokio::test]
 async fn cs01_a_cached_scope_is_reused_only_while_nothing_is_written() {
-    let fixture = FeedFixture::start(43).await;
-    let _subscriber = fixture.feed.open(ResumePosition::at(FIRST, fixture.last_write()));
-    fixture.wait_until_connected().await;
+    let (fixture, _subscriber) = connected_feed(43).await;
     let probe =
         async || fixture.feed.scope(Scope::default(), Detail::Metadata).await.expect("a small collection");
     let confirmed = async { while !Arc::ptr_eq(&probe().await, &probe().await) {} };
@@ -83,9 +84,7 @@ async fn cs01_a_cached_scope_is_reused_only_while_nothing_is_written() {
 
 #[tokio::test]
 async fn a_scope_that_is_larger_than_expected_is_listed_again_with_the_full_limit() {
-    let fixture = FeedFixture::start(44).await;
-    let _subscriber = fixture.feed.open(ResumePosition::at(FIRST, fixture.last_write()));
-    fixture.wait_until_connected().await;
+    let (fixture, _subscriber) = connected_feed(44).await;
     let scope = Scope { namespace: Some("team-0".into()), name: None };
     fixture.fill(20);
     for (expected_objects, expected_limits) in [
@@ -111,9 +110,7 @@ async fn a_scope_that_is_larger_than_expected_is_listed_again_with_the_full_limi
 async fn cs01_callers_under_load_share_probes_that_are_sent_after_they_arrived() {
     let mut attempts = Vec::new();
     for seed in 45..50 {
-        let fixture = FeedFixture::start(seed).await;
-        let _subscriber = fixture.feed.open(ResumePosition::at(FIRST, fixture.last_write()));
-        fixture.wait_until_connected().await;
+        let (fixture, _subscriber) = connected_feed(seed).await;
         fixture.sim.take_requests();
         let started = Instant::now();
         let callers = (0..60).map(async |number| {
@@ -139,9 +136,7 @@ async fn cs01_callers_under_load_share_probes_that_are_sent_after_they_arrived()
 async fn the_pause_between_shared_probes_follows_a_slow_response() {
     let mut pauses = Vec::new();
     for seed in 50..55 {
-        let fixture = FeedFixture::start(seed).await;
-        let _subscriber = fixture.feed.open(ResumePosition::at(FIRST, fixture.last_write()));
-        fixture.wait_until_connected().await;
+        let (fixture, _subscriber) = connected_feed(seed).await;
         let started = Instant::now();
         let callers = (0..50).map(async |number| {
             tokio::time::sleep_until(started + Duration::from_millis(30) * number).await;
