@@ -165,16 +165,11 @@ impl Prober {
                 biased;
                 Some(response) = self.in_flight.next() => {
                     let response = response?;
-                    if let Some(sent_at) = self.sent_at.remove(&response.topic) {
-                        self.update_pacing(&response, sent_at);
-                    }
-                    self.sharing.on_response(&response.topic, Instant::now());
-                    self.update_cache(&response);
-                    self.check_failures(&response)?;
+                    self.on_response(&response)?;
                     return Ok(response);
                 }
                 request = self.requests.recv() => match request {
-                    Some(request) => self.waiters.push(request),
+                    Some(request) => self.accept(request),
                     None => std::future::pending().await,
                 },
                 Some(()) = OptionFuture::from(next_due.map(sleep_until)) => {}
@@ -199,10 +194,25 @@ impl Prober {
         std::future::pending::<()>().await;
     }
 
+    fn accept(&mut self, request: ProbeRequest) {
+        if let Some(topic) = self.waiters.push(request) {
+            self.sharing.on_first_caller(topic, Instant::now());
+        }
+    }
+
+    fn on_response(&mut self, response: &ProbeResponse) -> Result<(), WatchError> {
+        if let Some(sent_at) = self.sent_at.remove(&response.topic) {
+            self.update_pacing(response, sent_at);
+        }
+        self.sharing.on_response(&response.topic, Instant::now());
+        self.update_cache(response);
+        self.check_failures(response)
+    }
+
     /// Takes a topic that is due and has no probe in flight, with its callers.
     fn take_due(&mut self) -> Option<(ProbeTopic, Vec<ProbeRequest>)> {
         while let Ok(request) = self.requests.try_recv() {
-            self.waiters.push(request);
+            self.accept(request);
         }
         if !self.tick.as_ref().is_some_and(|tick| tick.is_available()) {
             self.waiters.take(&ProbeTopic::Tick);
@@ -346,3 +356,6 @@ impl std::fmt::Debug for Prober {
 pub use self::{
     ProbeClient as Questions, ProbeResponse as Answered, Prober as Asking, probe_channel as questions,
 };
+
+#[cfg(test)]
+mod tests;

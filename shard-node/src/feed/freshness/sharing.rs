@@ -1,7 +1,8 @@
 //! Pauses between the probes of a topic under load, so that callers that arrive close together share one.
 //!
-//! The pause starts with the response. A topic thus gets at most five probes a second, and fewer the slower
-//! upstream responds, while no caller waits more than 200 ms longer than for the probe in flight.
+//! The pause starts with the response, and again with the first caller if that arrives during it. A topic thus
+//! gets at most five probes a second, and fewer if upstream is slow or callers are sparse, while no caller
+//! waits more than 200 ms longer than for the probe in flight.
 //!
 //! Holding a probe back pays only if further callers arrive meanwhile. Clients that wait for one response
 //! before they send the next request would merely be slowed down. The rate of probes does not tell the two
@@ -36,7 +37,7 @@ pub(crate) struct ProbeSharing(HashMap<ProbeTopic, TopicLoad>);
 /// The recent probes of one topic.
 #[derive(Debug)]
 struct TopicLoad {
-    /// When the last probe was answered, or sent if it has no response.
+    /// The start of the pause. While a probe is in flight, it is provisional.
     paused_since: Instant,
     /// The probes that counted towards `LOAD_THRESHOLD` since the topic was last idle.
     rapid_probes: u32,
@@ -70,8 +71,19 @@ impl ProbeSharing {
         }
     }
 
+    /// Records the arrival of a caller when no other waits for the topic's next probe.
+    pub(crate) fn on_first_caller(&mut self, topic: &ProbeTopic, now: Instant) {
+        if self.held_until(topic, now).is_some_and(|until| now < until) {
+            self.restart_pause(topic, now);
+        }
+    }
+
     /// Records that a topic's probe was answered or rejected.
     pub(crate) fn on_response(&mut self, topic: &ProbeTopic, now: Instant) {
+        self.restart_pause(topic, now);
+    }
+
+    fn restart_pause(&mut self, topic: &ProbeTopic, now: Instant) {
         if let Some(load) = self.0.get_mut(topic) {
             load.paused_since = now;
         }
@@ -128,6 +140,7 @@ mod tests {
         /// `is_joined`, further callers arrive during the hold, each after the same gap.
         fn probe(&mut self, gap: Duration, is_joined: bool) -> Duration {
             let arrived_at = self.now + gap;
+            self.sharing.on_first_caller(&TOPIC, arrived_at);
             self.now = self.sharing.held_until(&TOPIC, arrived_at).unwrap_or(arrived_at).max(arrived_at);
             let hold = self.now - arrived_at;
             let spread = if is_joined { hold.saturating_sub(gap) } else { Duration::ZERO };
@@ -145,13 +158,11 @@ mod tests {
     }
 
     #[test]
-    fn independent_callers_share_five_probes_a_second() {
-        let mut topic = ScriptedTopic::loaded();
-        let started = topic.now;
-        for _ in 0..50 {
-            assert!(topic.probe(Duration::from_millis(40), true) <= Duration::from_millis(200));
+    fn the_first_caller_is_held_for_the_whole_pause_unless_that_has_ended() {
+        for (gap, expected_hold) in [(0, 200), (40, 200), (199, 200), (200, 0), (300, 0)] {
+            let hold = ScriptedTopic::loaded().probe(Duration::from_millis(gap), true);
+            assert_eq!(hold, Duration::from_millis(expected_hold), "{gap} ms after the last probe");
         }
-        assert_eq!(topic.now - started, Duration::from_secs(10));
     }
 
     #[test]

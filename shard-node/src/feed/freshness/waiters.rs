@@ -113,8 +113,8 @@ impl ProbeRequest {
 
 impl Waiters {
     /// Adds a caller. At the limit, evicts the callers that have gone, and rejects this one if there are
-    /// none.
-    pub(crate) fn push(&mut self, request: ProbeRequest) {
+    /// none. Returns the caller's topic if no other caller was waiting for it.
+    pub(crate) fn push(&mut self, request: ProbeRequest) -> Option<&ProbeTopic> {
         if self.len() >= MAX_WAITERS {
             for TopicWaiters { marked, unmarked, .. } in &mut self.0 {
                 marked.retain(|waiter| !waiter.request.is_cancelled());
@@ -122,18 +122,17 @@ impl Waiters {
             }
             self.0.retain(|group| group.len() > 0);
             if self.len() >= MAX_WAITERS {
-                return;
+                return None;
             }
         }
         let waiter = Waiter { request, arrived_at: Instant::now() };
-        match self.0.iter_mut().find(|group| waiter.request.has_topic(&group.topic)) {
-            Some(group) => group.unmarked.push(waiter),
-            None => self.0.push(TopicWaiters {
-                topic: waiter.request.topic(),
-                marked: Vec::new(),
-                unmarked: vec![waiter],
-            }),
+        if let Some(group) = self.0.iter_mut().find(|group| waiter.request.has_topic(&group.topic)) {
+            group.unmarked.push(waiter);
+            return None;
         }
+        let topic = waiter.request.topic();
+        self.0.push(TopicWaiters { topic, marked: Vec::new(), unmarked: vec![waiter] });
+        self.0.last().map(|group| &group.topic)
     }
 
     fn len(&self) -> usize {
@@ -210,7 +209,9 @@ mod tests {
         let (second, _b) = newest();
         let (third, _c) = scope("b");
         let (fourth, _d) = scope("a");
-        [first, second, third, fourth].into_iter().for_each(|request| waiters.push(request));
+        for request in [first, second, third, fourth] {
+            waiters.push(request);
+        }
         let topics: Vec<ProbeTopic> = waiters.topics().cloned().collect();
         assert_eq!(topics.len(), 3);
         assert!(topics[0].is_named() && topics[1] == ProbeTopic::Newest);

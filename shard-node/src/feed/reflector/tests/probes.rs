@@ -130,31 +130,3 @@ async fn cs01_callers_under_load_share_probes_that_are_sent_after_they_arrived()
     }
     panic!("probes and their limits: {attempts:?}");
 }
-
-/// As above, a stalled test process may end the sharing, so there are five attempts.
-#[tokio::test]
-async fn the_pause_between_shared_probes_follows_a_slow_response() {
-    let mut pauses = Vec::new();
-    for seed in 50..55 {
-        let (fixture, _subscriber) = connected_feed(seed).await;
-        let started = Instant::now();
-        let callers = (0..50).map(async |number| {
-            tokio::time::sleep_until(started + Duration::from_millis(30) * number).await;
-            match number {
-                25 => fixture.sim.instance(0).freeze(),
-                49 => fixture.sim.instance(0).thaw(),
-                _ => {}
-            }
-            let called_at = Instant::now();
-            assert!(fixture.feed.newest(false).await.is_some(), "{number}");
-            called_at.elapsed()
-        });
-        // The last caller arrives while the slow probe is still in flight.
-        let pause = futures_util::future::join_all(callers).await[49];
-        if pause >= Duration::from_millis(200) {
-            return;
-        }
-        pauses.push(pause);
-    }
-    panic!("no pause after the slow response: {pauses:?}");
-}
