@@ -19,6 +19,8 @@ async fn cs01_a_consistent_list_includes_acknowledged_writes() {
     let world = World::with(81, |settings| settings.shape.pods = 10).await;
     let maps = world.collection("configmaps");
     let selection = Selection::all(&maps).in_namespace("team-0");
+    // The churn deletes its own objects at times, so the writes go to another one.
+    world.create("team-0", "written");
     let churn = world.start_churn(Duration::from_millis(2));
     let feed = world.feed_instance(&maps).await;
     world.sim.instance(feed).delay(3);
@@ -29,12 +31,9 @@ async fn cs01_a_consistent_list_includes_acknowledged_writes() {
     for round in 0..rounds {
         let body = format!(r#"{{"data":{{"round":"{round}"}}}}"#);
         let writer = writer.with_header("content-type", "application/merge-patch+json");
-        let path = "/api/v1/namespaces/team-0/configmaps/settings-0";
+        let path = "/api/v1/namespaces/team-0/configmaps/written";
         let written = writer.send("PATCH", path, Bytes::from(body)).await.buffer().await;
-        if written.code == 404 {
-            // The churn has deleted the object for now.
-            continue;
-        }
+        assert_eq!(written.code, 200, "{}", written.text());
         let acknowledged: ResourceVersion =
             written.json()["metadata"]["resourceVersion"].as_str().unwrap().parse().unwrap();
         let list = world.client.get(&selection.path("")).await;
@@ -53,8 +52,7 @@ async fn cs01_a_consistent_list_includes_acknowledged_writes() {
     for listing in &lists {
         oracle.check_list(&selection, listing);
     }
-    println!("{mirrored} of {} from the mirror", lists.len());
-    assert!(lists.len() > 20 && mirrored > lists.len() / 4, "{mirrored} of {}", lists.len());
+    assert!(mirrored > rounds / 4, "only {mirrored} of {rounds} lists came from the mirror");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
