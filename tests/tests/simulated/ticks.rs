@@ -127,22 +127,29 @@ async fn cs01_a_list_proved_by_a_tick_includes_acknowledged_writes() {
     world.sim.instance(feed).delay(2);
     let churn = world.start_churn(Duration::from_millis(20));
     let selection = Selection::all(&maps).in_namespace("team-0");
+    let deadline = Instant::now() + TIMEOUT;
     let mut lists = Vec::new();
-    for round in 0..30 {
-        let acknowledged = world.create("team-0", &format!("fresh-{round}"));
+    let mut by_tick = 0;
+    // The churn's events prove some of the lists sooner than a tick.
+    while by_tick < 5 {
+        assert!(Instant::now() < deadline, "ticks proved only {by_tick} of {} lists", lists.len());
+        let acknowledged = world.create("team-0", &format!("fresh-{}", lists.len()));
+        world.touch_node();
         let list = world.client.get(&selection.path("")).await.assert_consistent();
-        let by_tick = list.answered_by() == TICK;
+        by_tick += usize::from(list.answered_by() == TICK);
         let (meta, items) = maps.items(&list);
-        let listing =
-            ObservedList { at: meta.at(), items, not_older_than: acknowledged, ..ObservedList::default() };
-        lists.push((listing, by_tick));
+        lists.push(ObservedList {
+            at: meta.at(),
+            items,
+            not_older_than: acknowledged,
+            ..ObservedList::default()
+        });
     }
     churn.stop(&world).await;
     let oracle = maps.oracle(&world.sim);
-    for (listing, _) in &lists {
+    for listing in &lists {
         oracle.check_list(&selection, listing);
     }
-    println!("{} of 30 by ticks", lists.iter().filter(|(_, by_tick)| *by_tick).count());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
