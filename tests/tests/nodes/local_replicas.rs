@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use weir_core::ResourceVersion;
 use weir_core::interest::Interest;
 use weir_proxy::mirror::status::ReplicaReport;
@@ -152,6 +153,25 @@ async fn a_replica_that_loses_its_feed_is_copied_again() {
     churn.stop(&world).await;
     wait_for_local_events(&world, &pods).await;
     assert_no_disruption(&world, &pods, &finish(&world, &pods, watchers).await, mark);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_neither_feeds_nor_donates_after_all_nodes_crash() {
+    let world = World::with(239, with_replicas).await;
+    let pods = world.collection("pods");
+    gain_replica(&world, &pods).await;
+    let mark = world.mark();
+    join_all((0..world.fleet.len()).map(|index| world.fleet.kill(index))).await;
+    world.churn(30);
+    let holds_replica = || world.mirrors.replica_status().iter().any(|report| report.local_bytes.is_some());
+    world.until("the replica is dropped", || !holds_replica()).await;
+    for index in 0..world.fleet.len() {
+        world.fleet.revive(index).await;
+    }
+    world.fleet.ready().await;
+    world.wait_for_sync(&pods).await;
+    check_list(&world, &pods).await;
+    assert_eq!(world.feed_lists(&pods, mark).len(), 1, "the nodes must get their objects from upstream");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
