@@ -56,9 +56,6 @@ pub struct Reflector {
     failed_list_duration: Duration,
     next_warning: Instant,
     prober: Prober,
-    /// Whether discovery has just run, so that the next watch can skip it. A later one may find another
-    /// resource.
-    is_discovery_fresh: bool,
     /// The end of the `Retry-After` delay of each instance.
     retry_after: BTreeMap<InstanceIndex, Instant>,
     started: Instant,
@@ -97,7 +94,6 @@ impl Reflector {
             failed_list_duration: Duration::ZERO,
             next_warning: Instant::now(),
             prober,
-            is_discovery_fresh: true,
             retry_after: BTreeMap::new(),
             started: Instant::now(),
             release: None,
@@ -202,20 +198,6 @@ impl Reflector {
         should_stop
     }
 
-    /// Fails if the resource no longer matches its spec. Only CRDs can change, and upstream then ends all
-    /// watches.
-    async fn check_spec(&mut self, connection: &Connection) -> Result<(), ReadError> {
-        if std::mem::take(&mut self.is_discovery_fresh) || self.spec.form == JsonForm::BuiltIn {
-            return Ok(());
-        }
-        match with_timeout(self.timeouts.answer, discovery::describe(connection, &self.spec.id)).await? {
-            Ok(spec) if spec.is_same(&self.spec) => Ok(()),
-            Err(DescribeError::Request(error)) => Err(error.into()),
-            Err(DescribeError::Unknown(_)) => Err(ReadError::NotServed),
-            Ok(_) | Err(_) => Err(ReadError::ResourceChanged),
-        }
-    }
-
     /// Reads over one connection until it fails, the plan chooses another instance, or the history changes.
     async fn read_instance(&mut self, instance: InstanceIndex) -> Result<(), ReadError> {
         let instances = self.upstream.instances();
@@ -269,7 +251,7 @@ impl Reflector {
                 }
                 FeedStep::Watch { instance: other, .. } if other != instance => return Ok(()),
                 FeedStep::Watch { after, .. } => {
-                    self.check_spec(connection).await?;
+                    with_timeout(self.timeouts.answer, check_spec(connection, &self.spec)).await??;
                     let learned = facts::learn(&self.feed, connection, &self.spec);
                     with_timeout(self.timeouts.answer, learned).await??;
                     if !self.prepare_release(connection, instance, after).await? {
@@ -426,6 +408,20 @@ impl Reflector {
         info!(%resource, instance = instance.0, %after, error, "cannot resume the watch at this instance");
         self.plan.on_expired(instance, after);
         Ok(AfterWatch::Continue)
+    }
+}
+
+/// Fails if the resource no longer matches its spec. Only CRDs can change, and upstream then ends all open
+/// watches. A change during a list ends none, so the first watch needs this check too.
+async fn check_spec(connection: &Connection, spec: &MirrorSpec) -> Result<(), ReadError> {
+    if spec.form == JsonForm::BuiltIn {
+        return Ok(());
+    }
+    match discovery::describe(connection, &spec.id).await {
+        Ok(current) if current.is_same(spec) => Ok(()),
+        Err(DescribeError::Request(error)) => Err(error.into()),
+        Err(DescribeError::Unknown(_)) => Err(ReadError::NotServed),
+        Ok(_) | Err(_) => Err(ReadError::ResourceChanged),
     }
 }
 

@@ -4,20 +4,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use weir_proxy::mirror::registry::MirrorState;
-use weir_sim::{Node, Op, StoreKey};
+use weir_sim::{Node, Op, RequestFilter, StoreKey};
 
 use crate::oracle::{Collection, Selection};
-use crate::stream::Event;
+use crate::stream::{Event, WatchStream};
 use crate::world::World;
 
 /// The idle timeout of these tests.
 const IDLE: Duration = Duration::from_millis(400);
 
-/// Starts a mirror and leaves it idle.
-async fn list(world: &World, collection: &Collection) {
-    let path = Selection::all(collection).path("watch=1&resourceVersion=0&timeoutSeconds=1");
-    world.client.watch(&path).await.assert_mirrored();
-    world.get_when_mirrored(&Selection::all(collection).path("resourceVersion=0")).await;
+/// Starts a mirror and lists from it. The mirror is idle once the returned watch is dropped.
+async fn start_mirror(world: &World, collection: &Collection) -> WatchStream {
+    let all = Selection::all(collection);
+    let watch = world.client.watch(&all.path("watch=1&resourceVersion=0")).await.assert_mirrored();
+    world.get_when_mirrored(&all.path("resourceVersion=0")).await;
+    watch
 }
 
 fn has_mirror(world: &World, collection: &Collection) -> bool {
@@ -30,6 +31,19 @@ fn serve_gauges(world: &World, is_served: bool) {
     world.sim.with(|cluster| cluster.set_served(gauges, is_served));
 }
 
+/// Changes the CRD of gauges. Like upstream, it ends the open watches.
+fn remove_selectable_fields(world: &World) {
+    world.sim.with(|cluster| {
+        let resource = cluster.resource("customresourcedefinitions.apiextensions.k8s.io").unwrap();
+        let patch = r#"{"spec":{"versions":[{"name":"v1","served":true,"selectableFields":[]}]}}"#;
+        let key = StoreKey::new(None, "gauges.metering.weir.test");
+        cluster.apply(Op::Patch { resource, key, patch: Node::parse(patch.as_bytes()).unwrap() }).unwrap();
+    });
+    for instance in [0, 1] {
+        world.sim.instance(instance).end_streams();
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_mirror_stops_and_frees_its_memory() {
     let world = World::with(131, |settings| (settings.mirrors, settings.idle) = (Vec::new(), IDLE)).await;
@@ -38,15 +52,16 @@ async fn an_idle_mirror_stops_and_frees_its_memory() {
         world.client.watch(&Selection::all(&pods).path("watch=1&resourceVersion=0")).await.assert_mirrored();
     assert!(matches!(watch.next().await, Event::Change(_)));
     let kept = Arc::downgrade(&world.mirror(&pods));
-    list(&world, &maps).await;
+    let maps_watch = start_mirror(&world, &maps).await;
     let unused = Arc::downgrade(&world.mirror(&maps));
+    drop(maps_watch);
     world.until("the mirror of config maps ends", || !has_mirror(&world, &maps)).await;
     world.until("the mirror is dropped", || unused.upgrade().is_none()).await;
     assert!(has_mirror(&world, &pods) && kept.upgrade().is_some(), "a watched mirror must keep running");
     drop(watch);
     world.until("the mirror of pods ends", || !has_mirror(&world, &pods)).await;
     world.until("the mirror is dropped", || kept.upgrade().is_none()).await;
-    list(&world, &maps).await;
+    let _watch = start_mirror(&world, &maps).await;
     assert!(has_mirror(&world, &maps), "a later request must restart the mirror");
 }
 
@@ -98,15 +113,8 @@ async fn rl02_changing_selectable_fields_rebuilds_the_mirror() {
     world.wait_for_sync(&gauges).await;
     let from_now = Selection::all(&gauges).path(&format!("watch=1&resourceVersion={}", world.head()));
     let mut watch = world.client.watch(&from_now).await.assert_mirrored();
-    world.sim.with(|cluster| {
-        let resource = cluster.resource("customresourcedefinitions.apiextensions.k8s.io").unwrap();
-        let patch = r#"{"spec":{"versions":[{"name":"v1","served":true,"selectableFields":[]}]}}"#;
-        let key = StoreKey::new(None, "gauges.metering.weir.test");
-        cluster.apply(Op::Patch { resource, key, patch: Node::parse(patch.as_bytes()).unwrap() }).unwrap();
-    });
-    for instance in [0, 1] {
-        world.sim.instance(instance).end_streams();
-    }
+    world.feed_instance(&gauges).await;
+    remove_selectable_fields(&world);
     assert!(
         matches!(watch.next().await, Event::Error { code: 410, .. }),
         "expected 410 after the CRD changed"
@@ -119,4 +127,30 @@ async fn rl02_changing_selectable_fields_rebuilds_the_mirror() {
     let is_rebuilt =
         matches!(&*world.mirrors.state(&gauges.mirror_id()).unwrap().borrow(), MirrorState::Ready(_));
     assert!(is_rebuilt);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rl02_a_change_of_selectable_fields_during_the_first_list_is_noticed() {
+    let world = World::with(135, |settings| settings.mirrors = Vec::new()).await;
+    let gauges = world.collection("gauges.metering.weir.test");
+    let all = Selection::all(&gauges);
+    let throttle_lists = |rate| {
+        for instance in [0, 1] {
+            world.sim.instance(instance).throttle_only(RequestFilter::both("list", gauges.id), rate);
+        }
+    };
+    throttle_lists(Some(2_000));
+    let change = async {
+        world.until("the feed lists", || !world.feed_lists(&gauges, 0).is_empty()).await;
+        remove_selectable_fields(&world);
+        throttle_lists(None);
+    };
+    let watched = all.path("watch=1&resourceVersion=0");
+    tokio::join!(world.client.watch(&watched), change);
+    // The waiting watch may have started the next mirror already.
+    let has_stopped = || !has_mirror(&world, &gauges) || world.feed_lists(&gauges, 0).len() > 1;
+    world.until("the outdated mirror stops", has_stopped).await;
+    world.get_when_mirrored(&all.path("resourceVersion=0")).await;
+    let response = world.client.get(&all.path("resourceVersion=0&fieldSelector=spec.unit%3Dms")).await;
+    assert_eq!(response.code, 400, "the field is not selectable any more: {}", response.text());
 }
