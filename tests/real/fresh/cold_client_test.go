@@ -4,6 +4,7 @@ package fresh
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -105,6 +106,8 @@ func (n *coldClient) list(ctx context.Context) error {
 	}
 	list, err := client.ParseList(body)
 	n.rv = list.RV()
+	// A client that relists late gets no event for the awaited object.
+	n.found = bytes.Contains(body, []byte(`"name":"`+n.await+`"`))
 	return err
 }
 

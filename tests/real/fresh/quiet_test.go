@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"sync"
 	"testing"
 	"time"
 
@@ -25,6 +26,9 @@ const (
 	bookmarkInterval = 60 * time.Second
 	slack            = 15 * time.Second
 )
+
+// undisturbed keeps the cut of all upstream connections out of a test that runs in parallel.
+var undisturbed sync.Mutex
 
 // idleWatch is a watch of a resource that gets no writes.
 type idleWatch struct {
@@ -106,6 +110,8 @@ func checkIdleWatchesAdvance(t *testing.T, w faultProfile) {
 			i.awaitBookmark(t, written)
 		}
 	})
+	undisturbed.Lock()
+	defer undisturbed.Unlock()
 	compactEtcd(t, ns)
 	for _, instance := range plane.Instances {
 		instance.Relay.Cut()

@@ -170,9 +170,11 @@ func newSeed() uint64 { return uint64(time.Now().UnixNano()) }
 // TestCS01_BW03_ReadsIncludeAcknowledgedWrites writes to one busy and two quiet resources while the feeds'
 // apiserver lags.
 func TestCS01_BW03_ReadsIncludeAcknowledgedWrites(t *testing.T) {
-	if !modes.IsLong() { // in long mode it would still be running when the quiet test cuts connections
+	if !modes.IsLong() { // in long mode it would outlast the quiet test's watches
 		t.Parallel()
 	}
+	undisturbed.Lock()
+	defer undisturbed.Unlock()
 	quietRounds, busyRounds := 50, 100 // quietRounds is per resource
 	if modes.IsLong() {
 		quietRounds, busyRounds = 200, 200

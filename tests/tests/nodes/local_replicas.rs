@@ -66,6 +66,19 @@ async fn check_list(world: &World, collection: &Collection) -> ResourceVersion {
     meta.at()
 }
 
+/// Checks lists until one comes from the replica alone. The nodes may be ahead of it for a moment.
+async fn check_local_list(world: &World, collection: &Collection) {
+    for _ in 0..100 {
+        let before = report(world, collection);
+        check_list(world, collection).await;
+        let after = report(world, collection);
+        if after.read_locally > before.read_locally && after.read_from_nodes == before.read_from_nodes {
+            return;
+        }
+    }
+    panic!("no list came from the replica");
+}
+
 /// Lists a collection, which earns it a replica, and waits for that.
 async fn gain_replica(world: &World, collection: &Collection) {
     check_list(world, collection).await;
@@ -107,19 +120,7 @@ async fn over_mutual_tls_a_replica_takes_over_reads_without_a_request_to_upstrea
     pager.finish(&world).await;
     assert_no_disruption(&world, &pods, &finish(&world, &pods, watchers).await, mark);
 
-    // The nodes may be ahead for a moment, after a bookmark.
-    let mut is_local = false;
-    for _ in 0..100 {
-        let before = report(&world, &pods);
-        check_list(&world, &pods).await;
-        let after = report(&world, &pods);
-        is_local =
-            after.read_locally > before.read_locally && after.read_from_nodes == before.read_from_nodes;
-        if is_local {
-            break;
-        }
-    }
-    assert!(is_local, "no list came from the replica");
+    check_local_list(&world, &pods).await;
     let head = world.head();
     let list = world.client.get(&Selection::all(&pods).path("")).await.assert_consistent();
     let (meta, items) = pods.items(&list);
@@ -261,13 +262,9 @@ async fn cs05_a_restore_ends_a_replica_and_the_next_one_has_the_new_history() {
     assert!(rest[rest.len() - 2].is_expired(), "{rest:?}");
     assert!(check_list(&world, &pods).await < old);
     gain_replica(&world, &pods).await;
-    let read_locally = report(&world, &pods).read_locally;
     world.churn(10);
     world.wait_for_sync(&pods).await;
-    for _ in 0..3 {
-        check_list(&world, &pods).await;
-    }
-    assert!(report(&world, &pods).read_locally > read_locally);
+    check_local_list(&world, &pods).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -48,11 +48,11 @@ async fn wr_14_a_feed_retries_after_an_error_event_and_honors_retry_after() {
     let world = World::start(152).await;
     let (maps, mut stream) = watch_config_maps(&world).await;
     for (code, retry_after) in [(500, 0), (504, 0), (429, 2)] {
+        let started_at = Instant::now();
         for instance in [0, 1].map(|number| world.sim.instance(number)) {
             instance.fail_watches(maps.id, 1, code, retry_after);
             instance.cut_streams();
         }
-        let started_at = Instant::now();
         let written = world.create("team-0", &format!("after-{code}"));
         assert_eq!(stream.change().await.version.rv, written, "after {code}");
         assert!(

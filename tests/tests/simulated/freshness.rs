@@ -155,7 +155,8 @@ async fn a_comparison_asks_for_little_more_than_the_mirror_holds() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn successive_clients_of_one_namespace_share_probes() {
-    let world = World::start(89).await;
+    // A caller whose proof times out sends a list of its own.
+    let world = World::with(89, |settings| settings.proof_timeout = Some(Duration::from_secs(3))).await;
     let maps = world.collection("configmaps");
     world.wait_for_sync(&maps).await;
     let named = Selection::all(&maps).in_namespace("team-0").named("settings-0");

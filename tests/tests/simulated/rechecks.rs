@@ -54,6 +54,13 @@ async fn watch(world: &World, client: &Client) -> WatchStream {
     watch
 }
 
+/// A revocation is counted after its watch has been told to end.
+async fn assert_one_revocation(world: &World, cause: &str) {
+    let revocations = || world.metric(&format!(r#"weir_rights_lost_total{{why="{cause}"}}"#));
+    world.until("the revocation is counted", || revocations() > 0.0).await;
+    assert_eq!(revocations(), 1.0);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn au07_a_watch_ends_cleanly_when_its_permission_is_revoked() {
     let world = world(71, Duration::from_millis(200)).await;
@@ -64,7 +71,7 @@ async fn au07_a_watch_ends_cleanly_when_its_permission_is_revoked() {
     assert_eq!(bob.get(OWN).await.code, 403, "a new request must be denied");
     let last = world.patch("team-0", "settings-0", r#"{"data":{"n":"last"}}"#);
     while kept.change().await.version.rv != last {}
-    assert_eq!(world.metric(r#"weir_rights_lost_total{why="denied"}"#), 1.0);
+    assert_one_revocation(&world, "denied").await;
     assert_eq!(world.metric("weir_recheck_period_seconds"), 0.2);
 }
 
@@ -157,7 +164,7 @@ async fn au07_a_watch_ends_after_the_grace_period_when_rechecks_fail() {
     assert_ends(&mut watch).await;
     let lasted = started_at.elapsed();
     assert!(lasted > unanswered - Duration::from_secs(1), "{lasted:?}");
-    assert_eq!(world.metric(r#"weir_rights_lost_total{why="unanswered"}"#), 1.0);
+    assert_one_revocation(&world, "unanswered").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

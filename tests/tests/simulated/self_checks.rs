@@ -124,8 +124,8 @@ async fn the_periodic_check_detects_a_default_added_without_an_event() {
     let mark = world.mark();
     world.sim.add_default(gauges.id, &["spec", "colour"], Node::from("green"));
     world.until("the default is found", || failures(&world, "gauges.metering.weir.test") == 1).await;
-    assert_eq!(world.feed_lists(&gauges, mark), [], "the feed must not have relisted yet");
     let list = assert_rebuilt(&world, &gauges, watch).await;
+    assert_eq!(world.feed_lists(&gauges, mark).len(), 1, "only the rebuild may list");
     assert!(list.text().matches(r#""colour":"green""#).count() >= items.len());
 }
 
