@@ -150,6 +150,7 @@ async fn correct_mirrors_pass_their_checks_under_churn_and_restarts() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_cluster_scoped_mirror_is_checked_as_a_whole() {
+    let started_at = Instant::now();
     let world = World::with(99, |settings| {
         settings.check_interval = Duration::from_millis(100);
         settings.mirrors = vec!["nodes"];
@@ -160,9 +161,11 @@ async fn a_large_cluster_scoped_mirror_is_checked_as_a_whole() {
     let path = Selection::all(&nodes).path(&format!("watch=1&resourceVersion={}", world.head()));
     let watch = world.client.watch(&path).await.assert_mirrored();
     world.until("a check", || count(&world, "self_checks", "nodes") > 0).await;
+    // The feed reuses that check's result for 100 times its duration.
+    let timeout = TIMEOUT + 100 * started_at.elapsed();
     assert_eq!(failures(&world, "nodes"), 0);
     world.sim.instance(world.feed_instance(&nodes).await).lose_next(nodes.id);
     world.sim.with(|cluster| create_nodes(cluster, "lost", 2));
-    world.until("the loss is found", || failures(&world, "nodes") > 0).await;
+    world.until_within(timeout, "the loss is found", || failures(&world, "nodes") > 0).await;
     assert!(assert_rebuilt(&world, &nodes, watch).await.text().contains(r#""name":"lost-0""#));
 }

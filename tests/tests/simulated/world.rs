@@ -397,8 +397,18 @@ impl World {
     }
 
     /// Polls until the condition holds. Panics with `description` on timeout.
-    pub(crate) async fn until(&self, description: &str, mut condition: impl FnMut() -> bool) {
-        let deadline = Instant::now() + TIMEOUT;
+    pub(crate) async fn until(&self, description: &str, condition: impl FnMut() -> bool) {
+        self.until_within(TIMEOUT, description, condition).await;
+    }
+
+    /// Like [`World::until`], with another timeout.
+    pub(crate) async fn until_within(
+        &self,
+        timeout: Duration,
+        description: &str,
+        mut condition: impl FnMut() -> bool,
+    ) {
+        let deadline = Instant::now() + timeout;
         let mut tick = interval(Duration::from_millis(2));
         while !condition() {
             assert!(Instant::now() < deadline, "timed out waiting until {description}");
