@@ -17,6 +17,8 @@ const COMPARE: &str = "weir-compare";
 const HISTORY: &str = "weir-history";
 /// On a `Prove` for entries: the number of objects that the caller expects in the scope.
 const EXPECTED_OBJECTS: &str = "weir-expected-objects";
+/// On a `Prove` for a revision: the caller wants only the response's `source`, so no probe is needed.
+const SOURCE_ONLY: &str = "weir-source-only";
 /// On `Subscribe`: the caller reads only the statements that the feed has fetched for its other subscribers.
 const PASSIVE: &str = "weir-passive";
 /// On the response to `Session`: the node parses shard selectors with `object.metadata.controllerUID`.
@@ -87,6 +89,16 @@ pub fn prove_request(prove: wire::Prove, expected_objects: Option<usize>) -> Req
 /// The number of objects that the caller of a `Prove` expects in its scope.
 pub fn expected_objects(request: &Request<wire::Prove>) -> Option<usize> {
     number(request.metadata(), EXPECTED_OBJECTS)
+}
+
+/// A `Prove` that only asks which upstream connection the feed reads from.
+pub fn source_request(prove: wire::Prove) -> Request<wire::Prove> {
+    request_with_flag(prove, SOURCE_ONLY)
+}
+
+/// Whether a `Prove` only asks for the feed's upstream connection.
+pub fn wants_source_only(request: &Request<wire::Prove>) -> bool {
+    request.metadata().contains_key(SOURCE_ONLY)
 }
 
 /// A `Subscribe` that must cause no request to upstream.

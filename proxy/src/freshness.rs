@@ -237,10 +237,11 @@ async fn prove_by_probe(mirror: &Mirror, scope: &Scope, tick_request: &TickReque
             let delay = if guard.has_concurrent_reads() { shared_delay } else { REVISION_PROBE_DELAY };
             let _ = timeout_at(Instant::now() + delay, comparison_ended.notified()).await;
         }
-        // A quiet scope that is too large to compare usually needs a catch-up, so this probe starts it.
-        let catches_up =
-            activity == Activity::Quiet && !mirror.feed().can_tick() && comparable().await.is_none();
-        let revision = mirror.feed().newest(catches_up).await?;
+        // A quiet scope that is too large to compare usually needs a catch-up, so its first probe starts one.
+        if activity == Activity::Quiet && !mirror.feed().can_tick() && comparable().await.is_none() {
+            return catch_up(mirror, None).await;
+        }
+        let revision = mirror.feed().newest(false).await?;
         if let Some(fresh) = reach_unaided(mirror, revision, head_start).await {
             return Some(fresh);
         }
@@ -251,13 +252,7 @@ async fn prove_by_probe(mirror: &Mirror, scope: &Scope, tick_request: &TickReque
         {
             return Some(fresh);
         }
-        if catches_up {
-            mirror.record_proved(revision);
-            mirror.reached(revision).await;
-        } else {
-            catch_up_to(mirror, revision, tick_request).await?;
-        }
-        Some(newest(mirror).await.ok()?.proved_by(Proof::CatchUp))
+        Some(catch_up_to(mirror, revision, tick_request).await?.proved_by(Proof::CatchUp))
     };
     let by_revision = by_revision.inspect(|_| revision_missed.notify_one());
     first_success(by_revision, compared.inspect(|_| comparison_ended.notify_one())).await
@@ -305,20 +300,33 @@ async fn catch_up_to(
     mirror: &Mirror,
     revision: ResourceVersion,
     tick_request: &TickRequest<'_>,
-) -> Option<()> {
+) -> Option<Fresh> {
     tokio::select! {
         biased;
         () = mirror.reached(revision) => {}
-        () = tick_request.deferral_ended() => {
-            // Await the probe even if the mirror reaches the revision meanwhile. After a break in contact the
-            // feed withholds it, and the events that arrive may belong to a restored history.
-            let newest = mirror.feed().newest(true).await?;
-            mirror.record_proved(newest);
-            // Wait for the original revision, not this probe's: the catch-up that it triggers covers both.
-            mirror.reached(revision).await;
-        }
+        () = tick_request.deferral_ended() => return catch_up(mirror, Some(revision)).await,
     }
-    Some(())
+    newest(mirror).await.ok()
+}
+
+/// Sends a probe that triggers a catch-up, and waits for `wanted`, or else for the probe's revision. `None` if
+/// the feed cannot probe.
+async fn catch_up(mirror: &Mirror, wanted: Option<ResourceVersion>) -> Option<Fresh> {
+    let before = mirror.newest();
+    let probe = mirror.feed().probe(true).await?;
+    mirror.record_proved(probe.revision);
+    let wanted = wanted.unwrap_or(probe.revision);
+    mirror.reached(wanted).await;
+    let fresh = newest(mirror).await.ok()?;
+    if before >= Some(wanted) {
+        return Some(fresh.proved_by(Proof::Revision));
+    }
+    if mirror.feed().is_connected_since(probe).await {
+        return Some(fresh.proved_by(Proof::CatchUp));
+    }
+    // Events from a new connection may belong to a restored history. The feed withholds probes until it knows.
+    mirror.feed().newest(false).await?;
+    Some(newest(mirror).await.ok()?.proved_by(Proof::CatchUp))
 }
 
 async fn newest(mirror: &Mirror) -> Result<Fresh, NotFresh> {

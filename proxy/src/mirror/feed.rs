@@ -10,10 +10,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::sync::watch;
+use tonic::Request;
 use tracing::debug;
 use weir_core::interest::Scope;
 use weir_core::mirror::MirrorFacts;
-use weir_core::{History, MirrorId, ResourceVersion, rendezvous};
+use weir_core::{History, MirrorId, ResourceVersion, SourceId, rendezvous};
 use weir_proto::feed::{Entry, Proof, Prove};
 use weir_proto::{extensions, wire};
 use weir_shard_node::feed::consistency::Comparison;
@@ -48,17 +49,46 @@ pub struct RemoteFeed {
     can_tick: AtomicBool,
 }
 
+/// The response to a revision probe.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ProbedRevision {
+    pub(crate) revision: ResourceVersion,
+    /// The feed's upstream connection before the probe was sent, if it had one.
+    source: Option<SourceId>,
+}
+
 impl Feed {
     /// Upstream's newest revision, probed on the feed's apiserver instance after this call started. `None` if
     /// the probe fails. With `catch_up`, the feed also works to reach that revision.
     pub async fn newest(&self, catch_up: bool) -> Option<ResourceVersion> {
+        Some(self.probe(catch_up).await?.revision)
+    }
+
+    /// Like [`Feed::newest`], with the evidence for [`Feed::is_connected_since`].
+    pub(crate) async fn probe(&self, catch_up: bool) -> Option<ProbedRevision> {
         match self {
-            Self::Local(feed) => feed.newest(catch_up).await,
+            Self::Local(feed) => {
+                let source = feed.source();
+                Some(ProbedRevision { revision: feed.newest(catch_up).await?, source })
+            }
             Self::Remote(feed) => {
                 let prove = Prove { wants_catch_up: catch_up, ..feed.base_request() };
-                Some(feed.prove(prove, None).await?.revision)
+                let proof = feed.prove(prove, Request::new).await?;
+                Some(ProbedRevision { revision: proof.revision, source: source_of(&proof) })
             }
         }
+    }
+
+    /// Whether the feed has read from one upstream connection since before `probe`. It costs upstream nothing,
+    /// except that a node of an older release sends a probe.
+    pub(crate) async fn is_connected_since(&self, probe: ProbedRevision) -> bool {
+        let source = match self {
+            Self::Local(feed) => feed.source(),
+            Self::Remote(feed) => {
+                feed.prove(feed.base_request(), extensions::source_request).await.as_ref().and_then(source_of)
+            }
+        };
+        source.is_some() && source == probe.source
     }
 
     /// Upstream's current content of a scope. `None` if the probe fails or the scope is too large to compare.
@@ -100,7 +130,7 @@ impl Feed {
         match self {
             Self::Local(feed) => feed.tick().await,
             Self::Remote(feed) => {
-                let proof = feed.prove(Prove { wants_tick: true, ..feed.base_request() }, None).await;
+                let proof = feed.prove(Prove { wants_tick: true, ..feed.base_request() }, Request::new).await;
                 if proof.is_none() {
                     feed.can_tick.store(false, Ordering::Relaxed);
                 }
@@ -160,7 +190,8 @@ impl RemoteFeed {
     }
 
     async fn content(&self, prove: Prove, expected_objects: Option<usize>) -> Option<Arc<ScopeContent>> {
-        let proof = self.prove(Prove { wants_entries: true, ..prove }, expected_objects).await?;
+        let to_request = |prove| extensions::prove_request(prove, expected_objects);
+        let proof = self.prove(Prove { wants_entries: true, ..prove }, to_request).await?;
         let entries = proof.entries?.into_iter();
         let entries = entries.map(|Entry { key, uid, rv, digest }| scope::Entry { key, uid, rv, digest });
         Some(Arc::new(ScopeContent::whole(proof.revision, entries.collect())))
@@ -193,10 +224,14 @@ impl RemoteFeed {
         None
     }
 
-    /// Tries the nodes in rendezvous order until one returns a proof.
-    async fn prove(&self, prove: Prove, expected_objects: Option<usize>) -> Option<Proof> {
+    /// Tries the nodes in rendezvous order until one returns a proof. `to_request` adds the gRPC metadata.
+    async fn prove(
+        &self,
+        prove: Prove,
+        to_request: impl Fn(wire::Prove) -> Request<wire::Prove>,
+    ) -> Option<Proof> {
         for peer in self.by_preference() {
-            let Some(response) = Box::pin(send_prove(&peer, &prove, expected_objects)).await else {
+            let Some(response) = Box::pin(send_prove(&peer, to_request((&prove).into()))).await else {
                 continue;
             };
             match Proof::try_from(response) {
@@ -215,15 +250,20 @@ impl RemoteFeed {
     /// it.
     async fn invalidate(&self, history: History) {
         let prove = Prove { doubted: Some(history), ..self.base_request() };
-        join_all(self.reachable().iter().map(|peer| send_prove(peer, &prove, None))).await;
+        join_all(self.reachable().iter().map(|peer| send_prove(peer, Request::new((&prove).into())))).await;
     }
 }
 
 /// Sends a proof request to one node.
-async fn send_prove(peer: &Peer, prove: &Prove, expected_objects: Option<usize>) -> Option<wire::Proof> {
+/// A feed without a connection reports the source 0.
+fn source_of(proof: &Proof) -> Option<SourceId> {
+    Some(proof.source).filter(|source| *source != SourceId(0))
+}
+
+async fn send_prove(peer: &Peer, prove: Request<wire::Prove>) -> Option<wire::Proof> {
     let request = async {
         let mut client = peer.feed().await.ok()?;
-        let response = client.prove(extensions::prove_request(prove.into(), expected_objects)).await;
+        let response = client.prove(prove).await;
         response
             .map_err(|status| debug!(address = %peer.address(), %status, "proof request to a node failed"))
             .ok()

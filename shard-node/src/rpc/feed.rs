@@ -13,8 +13,8 @@ mod subscribe;
 use std::sync::Arc;
 
 use tonic::{Request, Response, Status};
-use weir_core::SlotSet;
 use weir_core::statement::SourceId;
+use weir_core::{ResourceVersion, SlotSet};
 use weir_daemon::Lifecycle;
 use weir_daemon::peer::Caller;
 use weir_proto::extensions::ComparisonReport;
@@ -87,6 +87,7 @@ impl wire::feed_server::Feed for FeedService {
         // invalidate a history, which is dropped only once however many callers request that.
         authenticate(request.extensions())?;
         let wants_comparison = extensions::wants_comparison(&request);
+        let wants_source_only = extensions::wants_source_only(&request);
         let expected_objects = extensions::expected_objects(&request);
         let prove = Prove::try_from(request.into_inner())?;
         let running = self.0.feeds.running(&prove.mirror);
@@ -95,22 +96,30 @@ impl wire::feed_server::Feed for FeedService {
         if wants_comparison {
             return compare(&running.handle).await;
         }
+        if wants_source_only {
+            return Ok(without_proof(&running.handle, running.handle.position().unwrap_or_default()));
+        }
         let proof = prove_at(&running.handle, &prove, expected_objects).await;
         let proof = proof.ok_or_else(|| Status::unavailable("the feed cannot prove freshness now"))?;
         Ok(Response::new((&proof).into()))
     }
 }
 
-/// Compares the whole mirror with upstream. The response's revision is no proof of freshness.
+/// Compares the whole mirror with upstream.
 async fn compare(feed: &FeedHandle) -> Result<Response<wire::Proof>, Status> {
     let comparison = feed.compare().await;
     let Comparison { history, revision, differing_replicas } =
         comparison.ok_or_else(|| Status::unavailable("the feed cannot compare the mirror now"))?;
-    let source = feed.source().unwrap_or(SourceId(0));
-    let proof = Proof { source, revision, asked_at: revision, entries: None, can_tick: feed.can_tick() };
-    let mut response = Response::new(wire::Proof::from(&proof));
+    let mut response = without_proof(feed, revision);
     extensions::set_comparison(&mut response, ComparisonReport { history, differing_replicas });
     Ok(response)
+}
+
+/// A response to `Prove` whose revision is no proof of freshness.
+fn without_proof(feed: &FeedHandle, revision: ResourceVersion) -> Response<wire::Proof> {
+    let source = feed.source().unwrap_or(SourceId(0));
+    let proof = Proof { source, revision, asked_at: revision, entries: None, can_tick: feed.can_tick() };
+    Response::new(wire::Proof::from(&proof))
 }
 
 /// Builds a proof. The position is read first, so it is no higher than the feed's when the probe is sent.

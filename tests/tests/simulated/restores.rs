@@ -1,6 +1,8 @@
 //! Restores from backup: revisions go back and are reused. Every watch ends with 410, and no client sees the
 //! old history afterwards.
 
+use std::time::Duration;
+
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use weir_core::ResourceVersion;
@@ -216,28 +218,58 @@ async fn a_name_that_needs_escaping_is_not_mistaken_for_a_restore() {
     assert_eq!(world.feed_lists(&maps, mark), []);
 }
 
-/// The old history ends with a deletion, so the newest object looks the same in both. The mirror is
-/// cluster-scoped and too large for a proof by comparison.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_consistent_list_is_wrong_after_a_restore_that_passes_the_cheap_checks() {
-    let world = World::with(47, |settings| {
+/// Starts a world whose restore will pass the cheap checks: the history that it loses ends with a deletion, so
+/// the newest object looks the same afterwards. The mirror of nodes is too large for a proof by comparison.
+async fn with_lost_nodes(seed: u64) -> World {
+    let world = World::with(seed, |settings| {
         settings.mirrors = vec!["nodes"];
         settings.before = |sim| sim.with(|cluster| create_nodes(cluster, "filler", 1_010));
+        settings.proof_timeout = Some(Duration::from_secs(3));
     })
     .await;
     let nodes = world.collection("nodes");
-    let all = Selection::all(&nodes);
     world.sim.back_up();
     world.sim.with(|cluster| create_nodes(cluster, "lost", 2));
     let key = StoreKey::new(None, "lost-1");
     world.sim.apply(Op::Delete { resource: nodes.id, key, only_if: Preconditions::default() }).unwrap();
     world.wait_for_sync(&nodes).await;
-    let path = all.path(&format!("watch=1&resourceVersion={}", world.head()));
-    let stream = world.client.watch(&path).await.assert_mirrored();
+    world
+}
+
+/// Restores the backup, and overtakes the lost history with new nodes.
+fn restore_and_overtake(world: &World) {
     world.sim.with(|cluster| {
         cluster.inject(Fault::Restore);
         create_nodes(cluster, "new", 5);
     });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_list_that_waits_for_a_catch_up_does_not_mix_histories() {
+    let world = with_lost_nodes(48).await;
+    let path = Selection::all(&world.collection("nodes")).path("");
+    // Only a catch-up reaches the revision of a write to another resource.
+    world.create("team-0", "elsewhere");
+    let mark = world.mark();
+    let restore = async {
+        let is_catching_up = || world.since(mark).iter().any(|line| line.uri.ends_with("timeoutSeconds=3"));
+        world.until("the catch-up starts", is_catching_up).await;
+        restore_and_overtake(&world);
+    };
+    let (list, ()) = tokio::join!(world.client.get(&path), restore);
+    assert_eq!(list.code, 200, "{}", list.text());
+    let has = |name| list.text().contains(&format!(r#""name":"{name}""#));
+    // The probe's revision was reused for `new-3`.
+    assert_ne!(has("lost-0"), has("new-3"), "a mixed list by {}", list.answered_by());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_consistent_list_is_wrong_after_a_restore_that_passes_the_cheap_checks() {
+    let world = with_lost_nodes(47).await;
+    let all = Selection::all(&world.collection("nodes"));
+    let path = all.path(&format!("watch=1&resourceVersion={}", world.head()));
+    let stream = world.client.watch(&path).await.assert_mirrored();
+    restore_and_overtake(&world);
     let is_right = |text: &str| text.contains(r#""name":"new-0""#) && !text.contains(r#""name":"lost-0""#);
     let consistent_lists = async {
         let deadline = tokio::time::Instant::now() + crate::client::TIMEOUT;
