@@ -113,7 +113,6 @@ async fn rl02_changing_selectable_fields_rebuilds_the_mirror() {
     world.wait_for_sync(&gauges).await;
     let from_now = Selection::all(&gauges).path(&format!("watch=1&resourceVersion={}", world.head()));
     let mut watch = world.client.watch(&from_now).await.assert_mirrored();
-    world.feed_instance(&gauges).await;
     remove_selectable_fields(&world);
     assert!(
         matches!(watch.next().await, Event::Error { code: 410, .. }),

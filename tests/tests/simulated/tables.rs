@@ -83,7 +83,9 @@ async fn tables_with_an_unknown_column_are_passed_through() {
 async fn a_column_of_a_newer_release_stops_a_running_mirror_from_serving() {
     let world = upgrades::start(129).await;
     let client = as_table(&world.client);
+    let mark = world.mark();
     client.get("/api/v1/pods?resourceVersion=0").await.assert_mirrored();
+    world.feed_instance_since(&world.collection("pods"), mark).await;
     add_column(&world);
     for instance in [0, 1] {
         world.sim.instance(instance).become_release(Release::V1_37);

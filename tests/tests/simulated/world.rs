@@ -289,7 +289,7 @@ impl World {
         let (server, metrics) = settings.serve(parts, &directory, &pki, &lifecycle);
         let client = Client::new(server, ADMIN, tasks.clone());
         let (churn, requests) = (Arc::new(Mutex::new(churn)), Mutex::default());
-        Self {
+        let world = Self {
             sim,
             client,
             lifecycle,
@@ -306,7 +306,12 @@ impl World {
             instances,
             relays,
             directory,
+        };
+        // A fault before a feed's first watch would miss it, and the simulator keeps the feed's connection.
+        for name in &settings.mirrors {
+            world.feed_instance(&world.collection(name)).await;
         }
+        world
     }
 
     /// The world's CAs.

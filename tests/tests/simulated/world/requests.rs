@@ -54,15 +54,20 @@ impl World {
     /// The instance that a collection's feed watches. May wait, because a mirror is ready before its feed
     /// watches.
     pub(crate) async fn feed_instance(&self, collection: &Collection) -> usize {
+        self.feed_instance_since(collection, 0).await
+    }
+
+    /// Like [`World::feed_instance`], for a watch that was opened since `mark`.
+    pub(crate) async fn feed_instance_since(&self, collection: &Collection, mark: usize) -> usize {
         let path = format!("{}?", collection.path(None));
         let is_watch = |line: &&RequestLine| {
-            let is_short = line.uri.ends_with("timeoutSeconds=3");
+            let is_short = line.uri.ends_with("timeoutSeconds=3") || line.uri.contains("fieldSelector");
             line.user_agent.contains("(feed)")
                 && (line.verb.as_str(), line.code) == ("watch", 200)
                 && line.uri.contains(&path)
                 && !is_short
         };
-        let newest = || self.requests().iter().rev().find(is_watch).map(|line| line.instance.0);
+        let newest = || self.since(mark).iter().rev().find(is_watch).map(|line| line.instance.0);
         self.until("the feed watches", || newest().is_some()).await;
         newest().expect("the request log only grows")
     }
