@@ -17,8 +17,8 @@ const COMPARE: &str = "weir-compare";
 const HISTORY: &str = "weir-history";
 /// On a `Prove` for entries: the number of objects that the caller expects in the scope.
 const EXPECTED_OBJECTS: &str = "weir-expected-objects";
-/// On a `Prove` for a revision: the caller wants only the response's `source`, so no probe is needed.
-const SOURCE_ONLY: &str = "weir-source-only";
+/// On a `Prove` for a revision: the feed sends no probe, and fails unless its history is verified.
+const VERIFIED: &str = "weir-verified";
 /// On `Subscribe`: the caller reads only the statements that the feed has fetched for its other subscribers.
 const PASSIVE: &str = "weir-passive";
 /// On the response to `Session`: the node parses shard selectors with `object.metadata.controllerUID`.
@@ -91,14 +91,14 @@ pub fn expected_objects(request: &Request<wire::Prove>) -> Option<usize> {
     number(request.metadata(), EXPECTED_OBJECTS)
 }
 
-/// A `Prove` that only asks which upstream connection the feed reads from.
-pub fn source_request(prove: wire::Prove) -> Request<wire::Prove> {
-    request_with_flag(prove, SOURCE_ONLY)
+/// A `Prove` that only asks whether the feed's history is verified.
+pub fn verified_request(prove: wire::Prove) -> Request<wire::Prove> {
+    request_with_flag(prove, VERIFIED)
 }
 
-/// Whether a `Prove` only asks for the feed's upstream connection.
-pub fn wants_source_only(request: &Request<wire::Prove>) -> bool {
-    request.metadata().contains_key(SOURCE_ONLY)
+/// Whether a `Prove` only asks whether the feed's history is verified.
+pub fn asks_if_verified(request: &Request<wire::Prove>) -> bool {
+    request.metadata().contains_key(VERIFIED)
 }
 
 /// A `Subscribe` that must cause no request to upstream.

@@ -198,10 +198,13 @@ async fn prove(mirror: &Mirror, scope: &Scope) -> Option<Fresh> {
         () = &mut tick_reached => newest(mirror).await.ok()?.proved_by(Proof::Tick),
         fresh = prove_by_probe(mirror, scope, &tick_request) => fresh?,
     };
-    match fresh.proof {
-        Some(proof) => Some(fresh.proved_by(tick_request.credit(proof, tick_reached).await)),
-        None => Some(fresh),
+    let Some(proof) = fresh.proof else { return Some(fresh) };
+    let proof = tick_request.credit(proof, tick_reached).await;
+    // During a longer wait the feed may have reconnected, and read events of a restored etcd.
+    if matches!(proof, Proof::CatchUp | Proof::Tick) && !mirror.feed().is_verified().await {
+        return None;
     }
+    Some(fresh.proved_by(proof))
 }
 
 /// Proves freshness by revision and, for a small scope, concurrently by comparison. A mirror that is expected
@@ -239,7 +242,7 @@ async fn prove_by_probe(mirror: &Mirror, scope: &Scope, tick_request: &TickReque
         }
         // A quiet scope that is too large to compare usually needs a catch-up, so its first probe starts one.
         if activity == Activity::Quiet && !mirror.feed().can_tick() && comparable().await.is_none() {
-            return catch_up(mirror, None).await;
+            return prove_by_catch_up(mirror).await;
         }
         let revision = mirror.feed().newest(false).await?;
         if let Some(fresh) = reach_unaided(mirror, revision, head_start).await {
@@ -252,10 +255,21 @@ async fn prove_by_probe(mirror: &Mirror, scope: &Scope, tick_request: &TickReque
         {
             return Some(fresh);
         }
-        Some(catch_up_to(mirror, revision, tick_request).await?.proved_by(Proof::CatchUp))
+        catch_up_to(mirror, revision, tick_request).await?;
+        Some(newest(mirror).await.ok()?.proved_by(Proof::CatchUp))
     };
     let by_revision = by_revision.inspect(|_| revision_missed.notify_one());
     first_success(by_revision, compared.inspect(|_| comparison_ended.notify_one())).await
+}
+
+/// Sends one probe that also triggers a catch-up, and waits for its revision.
+async fn prove_by_catch_up(mirror: &Mirror) -> Option<Fresh> {
+    let before = mirror.newest();
+    let revision = mirror.feed().newest(true).await?;
+    mirror.record_proved(revision);
+    mirror.reached(revision).await;
+    let proof = if before >= Some(revision) { Proof::Revision } else { Proof::CatchUp };
+    Some(newest(mirror).await.ok()?.proved_by(proof))
 }
 
 /// How long the revision probe runs alone before the comparison of `probed` starts.
@@ -300,33 +314,20 @@ async fn catch_up_to(
     mirror: &Mirror,
     revision: ResourceVersion,
     tick_request: &TickRequest<'_>,
-) -> Option<Fresh> {
+) -> Option<()> {
     tokio::select! {
         biased;
         () = mirror.reached(revision) => {}
-        () = tick_request.deferral_ended() => return catch_up(mirror, Some(revision)).await,
+        () = tick_request.deferral_ended() => {
+            // Await the probe even if the mirror reaches the revision meanwhile. After a break in contact the
+            // feed withholds it, and the events that arrive may belong to a restored history.
+            let newest = mirror.feed().newest(true).await?;
+            mirror.record_proved(newest);
+            // Wait for the original revision, not this probe's: the catch-up that it triggers covers both.
+            mirror.reached(revision).await;
+        }
     }
-    newest(mirror).await.ok()
-}
-
-/// Sends a probe that triggers a catch-up, and waits for `wanted`, or else for the probe's revision. `None` if
-/// the feed cannot probe.
-async fn catch_up(mirror: &Mirror, wanted: Option<ResourceVersion>) -> Option<Fresh> {
-    let before = mirror.newest();
-    let probe = mirror.feed().probe(true).await?;
-    mirror.record_proved(probe.revision);
-    let wanted = wanted.unwrap_or(probe.revision);
-    mirror.reached(wanted).await;
-    let fresh = newest(mirror).await.ok()?;
-    if before >= Some(wanted) {
-        return Some(fresh.proved_by(Proof::Revision));
-    }
-    if mirror.feed().is_connected_since(probe).await {
-        return Some(fresh.proved_by(Proof::CatchUp));
-    }
-    // Events from a new connection may belong to a restored history. The feed withholds probes until it knows.
-    mirror.feed().newest(false).await?;
-    Some(newest(mirror).await.ok()?.proved_by(Proof::CatchUp))
+    Some(())
 }
 
 async fn newest(mirror: &Mirror) -> Result<Fresh, NotFresh> {

@@ -14,7 +14,7 @@ use tonic::Request;
 use tracing::debug;
 use weir_core::interest::Scope;
 use weir_core::mirror::MirrorFacts;
-use weir_core::{History, MirrorId, ResourceVersion, SourceId, rendezvous};
+use weir_core::{History, MirrorId, ResourceVersion, rendezvous};
 use weir_proto::feed::{Entry, Proof, Prove};
 use weir_proto::{extensions, wire};
 use weir_shard_node::feed::consistency::Comparison;
@@ -49,46 +49,27 @@ pub struct RemoteFeed {
     can_tick: AtomicBool,
 }
 
-/// The response to a revision probe.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ProbedRevision {
-    pub(crate) revision: ResourceVersion,
-    /// The feed's upstream connection before the probe was sent, if it had one.
-    source: Option<SourceId>,
-}
-
 impl Feed {
     /// Upstream's newest revision, probed on the feed's apiserver instance after this call started. `None` if
     /// the probe fails. With `catch_up`, the feed also works to reach that revision.
     pub async fn newest(&self, catch_up: bool) -> Option<ResourceVersion> {
-        Some(self.probe(catch_up).await?.revision)
-    }
-
-    /// Like [`Feed::newest`], with the evidence for [`Feed::is_connected_since`].
-    pub(crate) async fn probe(&self, catch_up: bool) -> Option<ProbedRevision> {
         match self {
-            Self::Local(feed) => {
-                let source = feed.source();
-                Some(ProbedRevision { revision: feed.newest(catch_up).await?, source })
-            }
+            Self::Local(feed) => feed.newest(catch_up).await,
             Self::Remote(feed) => {
                 let prove = Prove { wants_catch_up: catch_up, ..feed.base_request() };
-                let proof = feed.prove(prove, Request::new).await?;
-                Some(ProbedRevision { revision: proof.revision, source: source_of(&proof) })
+                Some(feed.prove(prove, Request::new).await?.revision)
             }
         }
     }
 
-    /// Whether the feed has read from one upstream connection since before `probe`. It costs upstream nothing,
-    /// except that a node of an older release sends a probe.
-    pub(crate) async fn is_connected_since(&self, probe: ProbedRevision) -> bool {
-        let source = match self {
-            Self::Local(feed) => feed.source(),
+    /// See [`FeedHandle::is_verified`]. It costs upstream nothing, except that an older node sends a probe.
+    pub(crate) async fn is_verified(&self) -> bool {
+        match self {
+            Self::Local(feed) => feed.is_verified(),
             Self::Remote(feed) => {
-                feed.prove(feed.base_request(), extensions::source_request).await.as_ref().and_then(source_of)
+                feed.prove(feed.base_request(), extensions::verified_request).await.is_some()
             }
-        };
-        source.is_some() && source == probe.source
+        }
     }
 
     /// Upstream's current content of a scope. `None` if the probe fails or the scope is too large to compare.
@@ -255,11 +236,6 @@ impl RemoteFeed {
 }
 
 /// Sends a proof request to one node.
-/// A feed without a connection reports the source 0.
-fn source_of(proof: &Proof) -> Option<SourceId> {
-    Some(proof.source).filter(|source| *source != SourceId(0))
-}
-
 async fn send_prove(peer: &Peer, prove: Request<wire::Prove>) -> Option<wire::Proof> {
     let request = async {
         let mut client = peer.feed().await.ok()?;

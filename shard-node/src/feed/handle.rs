@@ -229,6 +229,12 @@ impl FeedHandle {
         self.probes.can_tick()
     }
 
+    /// Whether the feed has a watch, and no comparison is pending. Otherwise its latest events may come from a
+    /// restored etcd.
+    pub fn is_verified(&self) -> bool {
+        self.source().is_some() && self.consistency.pending.borrow().is_none()
+    }
+
     /// The comparisons of the shards with upstream.
     pub(crate) fn consistency(&self) -> &Consistency {
         &self.consistency

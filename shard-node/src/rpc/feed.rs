@@ -87,7 +87,7 @@ impl wire::feed_server::Feed for FeedService {
         // invalidate a history, which is dropped only once however many callers request that.
         authenticate(request.extensions())?;
         let wants_comparison = extensions::wants_comparison(&request);
-        let wants_source_only = extensions::wants_source_only(&request);
+        let asks_if_verified = extensions::asks_if_verified(&request);
         let expected_objects = extensions::expected_objects(&request);
         let prove = Prove::try_from(request.into_inner())?;
         let running = self.0.feeds.running(&prove.mirror);
@@ -96,8 +96,8 @@ impl wire::feed_server::Feed for FeedService {
         if wants_comparison {
             return compare(&running.handle).await;
         }
-        if wants_source_only {
-            return Ok(without_proof(&running.handle, running.handle.position().unwrap_or_default()));
+        if asks_if_verified {
+            return confirm_verified(&running.handle);
         }
         let proof = prove_at(&running.handle, &prove, expected_objects).await;
         let proof = proof.ok_or_else(|| Status::unavailable("the feed cannot prove freshness now"))?;
@@ -113,6 +113,14 @@ async fn compare(feed: &FeedHandle) -> Result<Response<wire::Proof>, Status> {
     let mut response = without_proof(feed, revision);
     extensions::set_comparison(&mut response, ComparisonReport { history, differing_replicas });
     Ok(response)
+}
+
+/// Fails unless the feed's history is verified.
+fn confirm_verified(feed: &FeedHandle) -> Result<Response<wire::Proof>, Status> {
+    if !feed.is_verified() {
+        return Err(Status::unavailable("the feed has not verified its history since a break in contact"));
+    }
+    Ok(without_proof(feed, feed.position().unwrap_or_default()))
 }
 
 /// A response to `Prove` whose revision is no proof of freshness.

@@ -8,7 +8,8 @@ use weir_daemon::Lifecycle;
 use weir_daemon::peer::Dialer;
 use weir_proto::feed::{FeedResponse, Proof, Prove, Subscribe};
 use weir_proto::wire::feed_client::FeedClient;
-use weir_proto::{MirrorRange, ProtocolRange, wire};
+use weir_proto::{MirrorRange, ProtocolRange, extensions, wire};
+use weir_sim::{InstanceHandle, RequestFilter};
 
 use crate::world::{TestNode, World, pods, until};
 
@@ -46,6 +47,29 @@ async fn a_proof_needs_a_running_feed_and_starts_none() {
     let proved: Vec<_> = entries.iter().map(|entry| (entry.key.to_string(), entry.rv.get())).collect();
     assert_eq!(proved, expected.into_iter().collect::<Vec<_>>());
     assert_eq!(proof.revision, head);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_feed_confirms_its_history_without_a_probe_and_only_while_it_watches() {
+    let world = World::start(27).await;
+    let node = world.node(World::ports(1).remove(0), World::config(SlotSet::ALL, &[])).await;
+    node.pods().await;
+    let feed = node.host.feeds().running(&pods()).unwrap();
+    until("the feed watches", || feed.handle.source().is_some()).await;
+    let ask = async || {
+        let request = extensions::verified_request(wire::Prove::from(&Prove::revision(pods())));
+        client(&node).await.prove(request).await.map(drop).map_err(|status| status.code())
+    };
+    let instances = [0, 1].map(|index| world.sim.instance(index));
+    // Neither a probe nor another watch can succeed.
+    let refused = RequestFilter::resource(world.sim.resource("pods").unwrap());
+    for instance in &instances {
+        instance.refuse(refused.clone(), u32::MAX, 500);
+    }
+    assert_eq!(ask().await, Ok(()));
+    instances.iter().for_each(InstanceHandle::cut_streams);
+    until("the watch ends", || feed.handle.source().is_none()).await;
+    assert_eq!(ask().await, Err(Code::Unavailable));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

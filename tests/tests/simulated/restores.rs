@@ -257,7 +257,8 @@ async fn a_list_that_waits_for_a_catch_up_does_not_mix_histories() {
         restore_and_overtake(&world);
     };
     let (list, ()) = tokio::join!(world.client.get(&path), restore);
-    assert_eq!(list.code, 200, "{}", list.text());
+    // The list is usually passed through. The mirror may serve it before the restore or after the relist.
+    let list = list.assert_consistent();
     let has = |name| list.text().contains(&format!(r#""name":"{name}""#));
     // The probe's revision was reused for `new-3`.
     assert_ne!(has("lost-0"), has("new-3"), "a mixed list by {}", list.answered_by());
