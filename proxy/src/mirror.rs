@@ -10,6 +10,7 @@ pub mod consistency;
 mod demand;
 mod families;
 pub mod feed;
+mod highest_served;
 mod lifecycle;
 pub mod local_replicas;
 mod memory;
@@ -36,6 +37,7 @@ use weir_core::window::Window;
 use self::compaction::CompactionEstimate;
 use self::consistency::UpstreamSample;
 use self::feed::Feed;
+use self::highest_served::HighestServed;
 use self::point_reads::PointReads;
 use self::proofs::Proofs;
 use self::remaining::RemainingCounts;
@@ -57,8 +59,7 @@ pub struct Mirror {
     feed: Feed,
     fanout: Arc<Fanout>,
     proofs: Proofs,
-    /// The highest revision that has been served.
-    highest_served: AtomicU64,
+    highest_served: Mutex<HighestServed>,
     /// The highest revision that upstream is known to have reached.
     highest_proved: AtomicU64,
     restore_fence: Mutex<Option<RestoreFence>>,
@@ -89,7 +90,7 @@ impl Mirror {
             feed,
             fanout,
             proofs,
-            highest_served: AtomicU64::new(0),
+            highest_served: Mutex::default(),
             highest_proved: AtomicU64::new(0),
             restore_fence: Mutex::default(),
             remaining_counts: RemainingCounts::default(),
@@ -157,9 +158,8 @@ impl Mirror {
     /// The newest revision that all shards can serve. `None` if there is none or it is below one already
     /// served.
     pub fn newest(&self) -> Option<ResourceVersion> {
-        let newest = self.window()?.frontier;
-        let served = self.highest_served.fetch_max(newest.get(), Ordering::AcqRel);
-        (served <= newest.get()).then_some(newest)
+        let (history, window) = self.shards().history_and_window()?;
+        self.highest_served.lock().try_advance(history, window.frontier).then_some(window.frontier)
     }
 
     /// Like [`Mirror::newest`], but waits up to 1 s if the remaining replicas are behind a revision already
@@ -224,7 +224,7 @@ impl Mirror {
             let up_to = restore.up_to;
             if restore.times != times {
                 times = restore.times;
-                self.highest_served.store(0, Ordering::Release);
+                *self.highest_served.lock() = HighestServed::default();
                 self.highest_proved.store(0, Ordering::Release);
                 self.remaining_counts.clear();
                 self.compaction.clear();

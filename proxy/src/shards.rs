@@ -123,7 +123,12 @@ impl Shards {
 
     /// The revisions that all shards can serve in the latest history, if any.
     pub fn window(&self) -> Option<Window> {
-        let (_, shards) = self.latest_replicas()?;
+        self.history_and_window().map(|(_, window)| window)
+    }
+
+    /// Like [`Shards::window`], with the history that it belongs to.
+    pub(crate) fn history_and_window(&self) -> Option<(History, Window)> {
+        let (history, shards) = self.latest_replicas()?;
         let furthest =
             |replicas: &Vec<ReplicaStatus>| replicas.iter().map(|status| status.window.frontier).max();
         let frontier = shards.iter().map(furthest).min().flatten()?;
@@ -135,7 +140,7 @@ impl Shards {
             adjoining.map(|status| status.window.floor).min()
         };
         let floor = shards.iter().map(lowest).collect::<Option<Vec<_>>>()?.into_iter().max()?;
-        (floor <= frontier).then_some(Window { floor, frontier })
+        (floor <= frontier).then_some((history, Window { floor, frontier }))
     }
 
     /// The latest history, and the windows of each shard's replicas in it.
