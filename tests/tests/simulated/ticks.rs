@@ -131,8 +131,12 @@ async fn cs01_a_list_proved_by_a_tick_includes_acknowledged_writes() {
     let mut lists = Vec::new();
     let mut by_tick = 0;
     // The churn's events prove some of the lists sooner than a tick.
-    while by_tick < 5 {
-        assert!(Instant::now() < deadline, "ticks proved only {by_tick} of {} lists", lists.len());
+    while lists.len() < 30 || by_tick < 5 {
+        assert!(
+            by_tick >= 5 || Instant::now() < deadline,
+            "ticks proved only {by_tick} of {} lists",
+            lists.len()
+        );
         let acknowledged = world.create("team-0", &format!("fresh-{}", lists.len()));
         world.touch_node();
         let list = world.client.get(&selection.path("")).await.assert_consistent();
