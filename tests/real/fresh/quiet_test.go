@@ -27,8 +27,8 @@ const (
 	slack            = 15 * time.Second
 )
 
-// undisturbed keeps the cut of all upstream connections out of a test that runs in parallel.
-var undisturbed sync.Mutex
+// upstreamCutMu is held while all upstream connections are cut, and by a parallel test that a cut would fail.
+var upstreamCutMu sync.Mutex
 
 // idleWatch is a watch of a resource that gets no writes.
 type idleWatch struct {
@@ -110,8 +110,8 @@ func checkIdleWatchesAdvance(t *testing.T, w faultProfile) {
 			i.awaitBookmark(t, written)
 		}
 	})
-	undisturbed.Lock()
-	defer undisturbed.Unlock()
+	upstreamCutMu.Lock()
+	defer upstreamCutMu.Unlock()
 	compactEtcd(t, ns)
 	for _, instance := range plane.Instances {
 		instance.Relay.Cut()

@@ -170,11 +170,11 @@ func newSeed() uint64 { return uint64(time.Now().UnixNano()) }
 // TestCS01_BW03_ReadsIncludeAcknowledgedWrites writes to one busy and two quiet resources while the feeds'
 // apiserver lags.
 func TestCS01_BW03_ReadsIncludeAcknowledgedWrites(t *testing.T) {
-	if !modes.IsLong() { // in long mode it would outlast the quiet test's watches
+	if !modes.IsLong() { // in long mode it would delay the quiet test's cut for too long
 		t.Parallel()
 	}
-	undisturbed.Lock()
-	defer undisturbed.Unlock()
+	upstreamCutMu.Lock()
+	defer upstreamCutMu.Unlock()
 	quietRounds, busyRounds := 50, 100 // quietRounds is per resource
 	if modes.IsLong() {
 		quietRounds, busyRounds = 200, 200
