@@ -86,7 +86,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: weir
-          image: "weir:0.1.0"
+          image: "weir:0.2.0"
           imagePullPolicy: IfNotPresent
           args:
             - shard
