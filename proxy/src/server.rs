@@ -42,7 +42,7 @@ use self::accept::{
 };
 use self::http2::{MAX_STREAMS, StreamExecutor};
 use self::idle::{ConnectionActivity, Timeout, Timeouts};
-use self::linger::LingeringClose;
+use self::linger::{HTTP1_LINGER, LingeringClose};
 use self::observed::ObservedBody;
 use self::socket::{ByteStream, Socket, Transport};
 use self::write_buffer::{LargeFrames, WriteBuffer};
@@ -190,7 +190,10 @@ impl Server {
         let client = self.proxy.clients().cpu().connect(address);
         let context =
             ConnectionContext { proxy: self.proxy.clone(), address, chain, permits, client: client.clone() };
-        let stream = |transport| LingeringClose::new(coop::count_writes(Socket::new(transport)));
+        // An HTTP/2 client sends window updates until it has read the last response, of which the sockets may hold
+        // megabytes. So it gets as long for those bytes as for any others.
+        let linger = if matches!(transport, Transport::Tls(_)) { HTTP1_LINGER } else { self.timeouts.write };
+        let stream = |transport| LingeringClose::new(coop::count_writes(Socket::new(transport)), linger);
         let serving = match transport {
             Transport::Tls(_) => self.http1(stream(transport), context).boxed(),
             Transport::CorkedTls(_) => {

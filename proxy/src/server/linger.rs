@@ -12,20 +12,23 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
-/// How long to keep reading after shutting down the write side.
-const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to linger for an HTTP/1.1 client. It sends nothing while it reads a response, and its pool may not
+/// notice the shutdown for a long time.
+pub(super) const HTTP1_LINGER: Duration = Duration::from_secs(2);
 
 /// A byte stream whose shutdown waits for the peer to close.
 #[derive(Debug)]
 pub(super) struct LingeringClose<S> {
     stream: S,
+    /// How long to keep reading after shutting down the write side.
+    timeout: Duration,
     /// The linger timer, set once the write side is shut down.
     timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl<S> LingeringClose<S> {
-    pub(super) fn new(stream: S) -> Self {
-        Self { stream, timer: None }
+    pub(super) fn new(stream: S, timeout: Duration) -> Self {
+        Self { stream, timeout, timer: None }
     }
 }
 
@@ -65,11 +68,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for LingeringClose<S> {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Self { stream, timer } = self.get_mut();
+        let Self { stream, timeout, timer } = self.get_mut();
         if timer.is_none() {
             ready!(Pin::new(&mut *stream).poll_shutdown(context))?;
         }
-        let timer = timer.get_or_insert_with(|| Box::pin(sleep(LINGER_TIMEOUT)));
+        let timer = timer.get_or_insert_with(|| Box::pin(sleep(*timeout)));
         let mut discarded = [0; 1_024];
         while timer.as_mut().poll(context).is_pending() {
             let mut buffer = ReadBuf::new(&mut discarded);
@@ -96,7 +99,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (client, accepted) =
             tokio::join!(TcpStream::connect(listener.local_addr().unwrap()), listener.accept());
-        let (mut client, mut server) = (client.unwrap(), LingeringClose::new(accepted.unwrap().0));
+        let (mut client, mut server) =
+            (client.unwrap(), LingeringClose::new(accepted.unwrap().0, HTTP1_LINGER));
         client.write_all(b"never read").await.unwrap();
         let response = vec![b'x'; 100_000];
         let serving = async {
@@ -118,11 +122,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn lingering_times_out_if_the_client_never_closes() {
         let (mut client, server) = duplex(64);
-        let mut server = LingeringClose::new(server);
+        let mut server = LingeringClose::new(server, HTTP1_LINGER);
         let started = Instant::now();
         let writing = async {
             while client.write_all(b"more").await.is_ok() {
-                sleep(LINGER_TIMEOUT / 10).await;
+                sleep(HTTP1_LINGER / 10).await;
             }
         };
         tokio::select! {
@@ -131,16 +135,16 @@ mod tests {
             () = writing => {}
         }
         assert!(
-            started.elapsed() >= LINGER_TIMEOUT && started.elapsed() < 2 * LINGER_TIMEOUT,
+            started.elapsed() >= HTTP1_LINGER && started.elapsed() < 2 * HTTP1_LINGER,
             "{:?}",
             started.elapsed()
         );
         let (_silent, server) = duplex(64);
-        let mut server = LingeringClose::new(server);
+        let mut server = LingeringClose::new(server, HTTP1_LINGER);
         let started = Instant::now();
         server.shutdown().await.unwrap();
         assert!(
-            started.elapsed() >= LINGER_TIMEOUT && started.elapsed() < 2 * LINGER_TIMEOUT,
+            started.elapsed() >= HTTP1_LINGER && started.elapsed() < 2 * HTTP1_LINGER,
             "{:?}",
             started.elapsed()
         );

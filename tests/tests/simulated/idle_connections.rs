@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout};
+use weir_proxy::server::WRITE_TIMEOUT;
 
 use crate::client::{Client, Protocol};
 use crate::oracle::Selection;
@@ -64,6 +66,28 @@ async fn cl06_idle_watches_stay_open() {
         lasting.partition(|line| line.uri.contains("/apiservices?"));
     assert!(feed_watches.len() <= 4 * 4, "watches of feeds in 20 minutes: {feed_watches:#?}");
     assert!(api_service_watches.len() <= 4, "{api_service_watches:#?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn bw09_the_bookmarks_of_an_idle_resource_pass_the_writes_to_others() {
+    let world = World::start(409).await;
+    let selection = Selection::all(&world.collection("configmaps"));
+    let from = |at| selection.path(&format!("watch=1&allowWatchBookmarks=true&resourceVersion={at}"));
+    let (mark, mut position) = (world.mark(), world.head());
+    let mut stream = world.client.watch(&from(position)).await.assert_mirrored();
+    create_passed(&world, "elsewhere").await;
+    let written = world.head();
+    assert!(written > position);
+    while position < written {
+        match next_within(&mut stream, Duration::from_secs(220)).await {
+            Event::Bookmark { at, .. } => position = at,
+            other => panic!("{other:?} on an idle watch"),
+        }
+    }
+    let mut resumed = world.client.watch(&from(position)).await.assert_mirrored();
+    let next = world.create("team-0", "next");
+    assert_eq!(resumed.change().await.version.rv, next);
+    assert_eq!(world.feed_lists(&world.collection("configmaps"), mark), [], "the feed listed again");
 }
 
 #[tokio::test(start_paused = true)]
@@ -135,6 +159,24 @@ async fn cl01_the_resources_of_a_vanished_client_are_released() {
     for stream in &mut streams {
         assert_eq!(next_within(stream, DETECTION_TIMEOUT).await, Event::Break, "the stream must be aborted");
     }
+}
+
+/// A closed socket would answer a window update with a reset, and discard the end of the last response.
+#[tokio::test(start_paused = true)]
+async fn an_http2_client_that_is_still_reading_after_the_shutdown_gets_no_reset() {
+    const SETTINGS: &[u8] = &[0, 0, 0, 4, 0, 0, 0, 0, 0];
+    const GOAWAY: &[u8] = &[0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+    const WINDOW_UPDATE: &[u8] = &[0, 0, 4, 8, 0, 0, 0, 0, 0, 0, 0, 0, 1];
+    let world = World::start(410).await;
+    let mut socket = world.client.connect(Protocol::Http2).await;
+    socket.write_all(&[b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", SETTINGS, GOAWAY].concat()).await.unwrap();
+    socket.read_to_end(&mut Vec::new()).await.unwrap();
+    let shut_down_at = Instant::now();
+    while socket.write_all(WINDOW_UPDATE).await.is_ok() && socket.flush().await.is_ok() {
+        assert!(shut_down_at.elapsed() < 2 * WRITE_TIMEOUT, "the connection is never closed");
+        sleep(Duration::from_millis(500)).await;
+    }
+    assert!(shut_down_at.elapsed() > Duration::from_secs(5), "reset after {:?}", shut_down_at.elapsed());
 }
 
 /// Asserts that a client whose every request triggers a GOAWAY reconnects, and that its open watch survives.
