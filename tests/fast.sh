@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the Rust test binaries three at a time, with a line for each. `make test` also runs what is skipped here: the doc tests,
-# the simulated scenarios a second time over shard nodes, and the tests that need an idle machine.
+# the simulated scenarios over shard nodes, and the tests that need a browser.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 logs=$(mktemp -d)
@@ -13,7 +13,7 @@ run() {
   name=$(basename "$1")/$(basename "${2%-*}")
   log=$logs/$(basename "$2")
   SECONDS=0
-  local skipped=(--skip scenarios:: --skip overload::ov02_ --skip self_checks::a_large_cluster_scoped_ --skip drain::)
+  local skipped=(--skip scenarios:: --skip monitoring::the_page_ --skip monitoring::a_proxy_and_a_shard_node_)
   if ! (cd "$1" && "$2" "${skipped[@]}") > "$log" 2>&1; then
     verdict=FAIL
     grep -av '^test .* ok$' "$log"

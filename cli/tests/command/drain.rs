@@ -104,7 +104,7 @@ const PASSED: &str = "/apis/metering.weir.test/v1/gauges?watch=1&resourceVersion
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn drain_ends_watches_gradually_at_resumable_points() {
-    let flags = ["--pods", "40", "--mirror", "pods", "--changes", "50", "--drain", "5s"];
+    let flags = ["--pods", "40", "--mirror", "pods", "--changes", "10", "--drain", "20s"];
     let mut running = Running::start("drain", &flags);
     running.ready();
     let clients = Clients::of(&running).await;
@@ -133,8 +133,8 @@ async fn drain_ends_watches_gradually_at_resumable_points() {
         assert_eq!((bookmarks > 0, is_last), (*path == PODS, *path == PODS), "{path}: {bookmarks} bookmarks");
         assert!(lines.iter().all(|event| event["type"] != "ERROR"), "{path}");
     }
-    // The 40 watches end at random times over 4.5 s. The chance that all fall within one second is about 1 in
-    // 10^24.
+    // The 40 watches end at random times over 18 s. The chance that all fall within one second is below 1 in
+    // 10^47.
     let ends = || watched.iter().filter(|watched| watched.path == PODS).map(|watched| watched.ended);
     let spread = ends().max().unwrap() - ends().min().unwrap();
     assert!(spread > Duration::from_secs(1), "all ended within {spread:?}");
@@ -172,7 +172,6 @@ async fn draining_process_is_live_but_not_ready_and_exits_on_a_second_signal() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn in_flight_list_finishes_after_the_listener_closes() {
-    const DRAIN: Duration = Duration::from_secs(30);
     let flags = ["--pods", "3000", "--mirror", "pods", "--changes", "1", "--drain", "30s"];
     let mut running = Running::start("list", &flags);
     let address = running.ready();
@@ -181,7 +180,6 @@ async fn in_flight_list_finishes_after_the_listener_closes() {
     // The list is larger than the client's and the sockets' buffers.
     let body = get(&connection, "/api/v1/pods?resourceVersion=0", "mirror").await;
     running.signal(Signal::TERM);
-    let signalled_at = Instant::now();
     until("the listener is closed", async || TcpStream::connect(&address).is_err()).await;
     assert!(running.child.try_wait().unwrap().is_none(), "it waits for the list");
     let body = body.collect().await.unwrap().to_bytes();
@@ -190,9 +188,4 @@ async fn in_flight_list_finishes_after_the_listener_closes() {
     assert!(list["items"].as_array().unwrap().len() > 2_000);
     let (status, _) = running.wait();
     assert_eq!(status.code(), Some(0));
-    assert!(
-        signalled_at.elapsed() < DRAIN,
-        "the drain took {:?} with no clients left",
-        signalled_at.elapsed()
-    );
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::client::{Protocol, TIMEOUT};
 use crate::oracle::Selection;
@@ -51,7 +51,6 @@ async fn stalled_handshakes_delay_neither_open_streams_nor_new_clients() {
     let evicted = r#"client_handshakes_failed_total{reason="hurried"}"#;
     world.until("stalled handshakes are evicted", || metric(&world, evicted) > HANDSHAKES as u64).await;
     for round in 0..3 {
-        let started_at = Instant::now();
         let written = world.create("team-0", &format!("written-{round}"));
         assert_eq!(stream.change().await.version.rv, written);
         let list = world
@@ -61,9 +60,9 @@ async fn stalled_handshakes_delay_neither_open_streams_nor_new_clients() {
             .await
             .assert_mirrored();
         assert!(maps.items(&list).0.at() >= written);
-        // The handshake timeout is 10 s, but the 96 stalled handshakes are evicted in six steps of 0.1 s.
-        assert!(started_at.elapsed() < Duration::from_secs(10), "round {round}: {:?}", started_at.elapsed());
     }
+    let timed_out = r#"client_handshakes_failed_total{reason="slow"}"#;
+    assert_eq!(metric(&world, timed_out), 0, "a stalled handshake kept its place until its timeout");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

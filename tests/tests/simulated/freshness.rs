@@ -122,7 +122,6 @@ async fn the_proof_for_an_idle_collection_depends_on_its_size_and_the_timeout() 
 async fn by_default_a_list_of_a_large_quiet_collection_waits_for_the_catch_up() {
     let world = World::with(99, |settings| {
         settings.shape.config_maps = 1_001;
-        settings.proof_timeout = None;
     })
     .await;
     let maps = world.collection("configmaps");
@@ -139,7 +138,7 @@ async fn by_default_a_list_of_a_large_quiet_collection_waits_for_the_catch_up() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_comparison_asks_for_little_more_than_the_mirror_holds() {
-    let world = World::with(100, |settings| settings.proof_timeout = Some(Duration::from_secs(3))).await;
+    let world = World::start(100).await;
     let maps = world.collection("configmaps");
     world.wait_for_sync(&maps).await;
     let mark = world.mark();
@@ -155,8 +154,7 @@ async fn a_comparison_asks_for_little_more_than_the_mirror_holds() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn successive_clients_of_one_namespace_share_probes() {
-    // A caller whose proof times out sends a list of its own.
-    let world = World::with(89, |settings| settings.proof_timeout = Some(Duration::from_secs(3))).await;
+    let world = World::start(89).await;
     let maps = world.collection("configmaps");
     world.wait_for_sync(&maps).await;
     let named = Selection::all(&maps).in_namespace("team-0").named("settings-0");
@@ -181,7 +179,7 @@ async fn successive_clients_of_one_namespace_share_probes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rejected_probe_falls_back_to_other_proofs() {
-    let world = World::with(92, |settings| settings.proof_timeout = Some(Duration::from_secs(3))).await;
+    let world = World::start(92).await;
     let maps = world.collection("configmaps");
     world.wait_for_sync(&maps).await;
     let (resource, mark) = (world.sim.resource("configmaps").unwrap(), world.mark());
@@ -240,7 +238,6 @@ async fn the_proof_is_prefetched_during_authorization_only_for_known_clients() {
 async fn named_reads_in_a_large_namespace_are_probed_by_name() {
     let world = World::with(93, |settings| {
         settings.shape.config_maps = 3_300;
-        settings.proof_timeout = Some(Duration::from_secs(3));
     })
     .await;
     let maps = world.collection("configmaps");
@@ -262,7 +259,6 @@ async fn named_reads_in_a_large_namespace_are_probed_by_name() {
 async fn clients_that_arrive_during_a_catch_up_watch_share_it() {
     let world = World::with(90, |settings| {
         settings.shape.config_maps = 1_100;
-        settings.proof_timeout = Some(Duration::from_secs(3));
     })
     .await;
     let maps = world.collection("configmaps");

@@ -1,8 +1,6 @@
 //! Restores from backup: revisions go back and are reused. Every watch ends with 410, and no client sees the
 //! old history afterwards.
 
-use std::time::Duration;
-
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use weir_core::ResourceVersion;
@@ -224,7 +222,6 @@ async fn with_lost_nodes(seed: u64) -> World {
     let world = World::with(seed, |settings| {
         settings.mirrors = vec!["nodes"];
         settings.before = |sim| sim.with(|cluster| create_nodes(cluster, "filler", 1_010));
-        settings.proof_timeout = Some(Duration::from_secs(3));
     })
     .await;
     let nodes = world.collection("nodes");

@@ -97,12 +97,7 @@ async fn cs03_a_large_quiet_collection_is_proved_fresh_by_ticks() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_hundred_concurrent_reads_cause_few_ticks() {
-    // Give a busy machine time to serve them all.
-    let patient = |settings: &mut Settings| {
-        large(settings);
-        settings.proof_timeout = Some(Duration::from_secs(3));
-    };
-    let world = World::with(92, patient).await;
+    let world = World::with(92, large).await;
     let maps = world.collection("configmaps");
     wait_for_ticks(&world, &maps).await;
     let (mark, started_at) = (world.mark(), Instant::now());

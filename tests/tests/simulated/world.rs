@@ -148,7 +148,7 @@ impl Settings {
             fleet: Default::default(),
             mirrors: vec!["pods", "configmaps", "nodes", "gauges.metering.weir.test"],
             idle: IDLE_TIMEOUT,
-            proof_timeout: Some(Duration::from_millis(500)),
+            proof_timeout: None,
             compaction_interval: COMPACTION_INTERVAL,
             tick_namespace: None,
             limits: ClientLimits::default(),
