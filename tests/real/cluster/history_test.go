@@ -15,9 +15,7 @@ import (
 
 // TestAPIServerKeepsWatchHistory resumes a watch after the default history window has passed and the ring has filled.
 func TestAPIServerKeepsWatchHistory(t *testing.T) {
-	if !modes.IsLong() {
-		t.Skip("long mode only")
-	}
+	modes.SkipUnlessLong(t)
 	const (
 		path          = "/api/v1/namespaces/default/configmaps"
 		defaultWindow = 75 * time.Second

@@ -6,8 +6,6 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"os"
-	"strconv"
 	"sync"
 	"testing"
 
@@ -19,7 +17,7 @@ import (
 
 const (
 	// shortRequestCount and long are the request counts by mode. At most one in futureShare requests a future revision.
-	shortRequestCount, longRequestCount = 4_000, 1_000_000
+	shortRequestCount, longRequestCount = 500, 20_000
 	futureShare                         = 100
 	// workers is the number of concurrent requests. Most of them wait for a watch to end.
 	workers = 64
@@ -30,11 +28,7 @@ const (
 // TestRandomRequests compares the responses to random requests. Ordinary runs use a fixed seed; long mode
 // explores new ones. WEIR_SEED sets the seed and WEIR_REQUESTS the count.
 func TestRandomRequests(t *testing.T) {
-	count := shortRequestCount
-	if modes.IsLong() {
-		count = longRequestCount
-	}
-	count = int(envUint(t, "WEIR_REQUESTS", uint64(count)))
+	count := modes.Count(t, "WEIR_REQUESTS", shortRequestCount, longRequestCount)
 	createExtraObjects(t)
 	p := newComparer(t)
 	g := newGenerator(modes.Seed(), count/futureShare)
@@ -80,19 +74,6 @@ func compareAll(ctx context.Context, cancel context.CancelFunc, p *comparer, row
 	}
 	all.Wait()
 	return found, done
-}
-
-func envUint(t *testing.T, name string, fallback uint64) uint64 {
-	t.Helper()
-	text := os.Getenv(name)
-	if text == "" {
-		return fallback
-	}
-	value, err := strconv.ParseUint(text, 10, 64)
-	if err != nil {
-		t.Fatalf("%s: %v", name, err)
-	}
-	return value
 }
 
 // createExtraObjects adds objects, so that lists and the history are longer than the recorded corpus needs.

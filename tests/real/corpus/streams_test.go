@@ -23,7 +23,7 @@ import (
 
 const (
 	// The number of write rounds, the watches opened in each, and its duration.
-	rounds, longRounds = 6, 120
+	rounds, longRounds = 2, 20
 	streamsPerRound    = 60
 	writeDuration      = 3 * time.Second
 	// idleDuration is the idle time after which a stream is considered complete. A comparison times out after

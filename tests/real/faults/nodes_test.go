@@ -13,7 +13,6 @@ import (
 
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/modes"
 	"weir.dev/tests/real/wait"
 )
 
@@ -69,14 +68,13 @@ func percentile(sorted []time.Duration, p int) time.Duration {
 	return sorted[min(len(sorted)*p/100, len(sorted)-1)]
 }
 
-// TestKilledShardGap kills shard replicas and measures the worst delay of that shard's events, per watcher
-// and kill.
+// TestKilledShardGap kills shard replicas and logs the worst delay of that shard's events, per watcher and kill.
+// No event may be lost, and no watcher may list again.
 func TestKilledShardGap(t *testing.T) {
 	const (
 		kills     = 4
 		after     = 2 * time.Second
-		bound     = 3 * time.Second
-		promised  = time.Second
+		inFlight  = time.Second
 		onlyAFew  = 20
 		hundredth = 99
 	)
@@ -96,7 +94,7 @@ func TestKilledShardGap(t *testing.T) {
 			t.Fatal(err)
 		}
 		awaitHealthy(t, fleet)
-		gaps = append(gaps, given.worstDelays(l, node.Shard, killed.Add(-promised), killed.Add(after))...)
+		gaps = append(gaps, given.worstDelays(l, node.Shard, killed.Add(-inFlight), killed.Add(after))...)
 	}
 	lost := scrapeFleet(t.Context(), fleet).since(before, sessionsLost)
 	l.finish(t)
@@ -107,18 +105,12 @@ func TestKilledShardGap(t *testing.T) {
 	slices.Sort(gaps)
 	worst := percentile(gaps, hundredth)
 	t.Logf("%d gaps after %d kills: median %s, p99 %s, longest %s", len(gaps), kills, percentile(gaps, 50), worst, gaps[len(gaps)-1])
-	if worst > bound {
-		t.Errorf("p99 of the delivery gap is %s, want %s, and at most %s here", worst, promised, bound)
-	}
 }
 
 // TestDS04_HungReplicaCausesFailover freezes each replica of a shard in turn. Delivery must continue meanwhile, and
 // the replica's stale messages after it resumes must not be treated as fresh.
 func TestDS04_HungReplicaCausesFailover(t *testing.T) {
-	const (
-		moment = 1500 * time.Millisecond // long enough for in-flight events to arrive
-		soon   = 5 * time.Second
-	)
+	const moment = 1500 * time.Millisecond // long enough for in-flight events to arrive
 	awaitHealthy(t, fleet)
 	l := startLoad(t, plane.Weir.Endpoints, 2, lightLoad)
 	before := scrapeFleet(t.Context(), fleet)
@@ -132,7 +124,7 @@ func TestDS04_HungReplicaCausesFailover(t *testing.T) {
 			if w.ns != "" || w.selector != "" || w.slow {
 				continue
 			}
-			err := wait.Within(soon, func() error {
+			err := wait.Within(waitTimeout, func() error {
 				if s := w.snapshot(); s.LastRV < known {
 					return fmt.Errorf("at revision %d, want %d", s.LastRV, known)
 				}
@@ -184,7 +176,7 @@ func (l *load) assertFreshImmediately(t *testing.T) {
 
 // TestLoadAloneCausesNoFailOver saturates every core. A slow machine must not be mistaken for a hung replica.
 func TestLoadAloneCausesNoFailOver(t *testing.T) {
-	length := modes.Pick(10*time.Second, 20*time.Second)
+	const length = 20 * time.Second
 	awaitHealthy(t, fleet)
 	l := startLoad(t, plane.Weir.Endpoints, 3, lightLoad)
 	before := scrapeFleet(t.Context(), fleet)

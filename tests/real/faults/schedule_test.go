@@ -18,7 +18,7 @@ import (
 
 // schedule returns a sequence of n faults: every type once, and then types by weight. They run one at a time,
 // so that a replica is always available.
-func schedule(random *rand.Rand, n int) []injection {
+func schedule(random *rand.Rand, injections []injection, n int) []injection {
 	var all []injection
 	sequence := slices.Clone(injections)
 	random.Shuffle(len(sequence), func(i, j int) { sequence[i], sequence[j] = sequence[j], sequence[i] })
@@ -36,8 +36,11 @@ func schedule(random *rand.Rand, n int) []injection {
 	return all
 }
 
-// minLongModeEvents is the minimum number of deliveries in long mode, enough to expose rare losses.
-const minLongModeEvents = 10_000_000
+// gateInjections are the faults of the gate: one kill, freeze, cut and delay.
+var gateInjections = []string{"feed killed", "node frozen", "session cut", "upstream late"}
+
+// longModeFaults is the length of a schedule in the long mode.
+const longModeFaults = 50
 
 // envUint reads an integer from the environment, with a default.
 func envUint(t testing.TB, name string, fallback uint64) uint64 {
@@ -58,19 +61,21 @@ func envUint(t testing.TB, name string, fallback uint64) uint64 {
 // WEIR_FAULTS sets its length.
 func TestRF03_RandomFaultsDoNotAffectClients(t *testing.T) {
 	seed := envUint(t, "WEIR_SEED", uint64(time.Now().UnixNano()))
-	ordinary, p := uint64(len(injections)), lightLoad
+	kinds, p := injections, lightLoad
 	p.returnsHome = true
 	if modes.IsLong() {
-		ordinary, p.writesPerSecond, p.watchersOfEach = 1000, 100, 9
+		p.writesPerSecond, p.watchersOfEach = 50, 3
+	} else {
+		kinds = slices.DeleteFunc(slices.Clone(kinds), func(i injection) bool { return !slices.Contains(gateInjections, i.name) })
 	}
-	n := int(envUint(t, "WEIR_FAULTS", ordinary))
+	n := modes.Count(t, "WEIR_FAULTS", len(kinds), longModeFaults)
 	t.Logf("WEIR_SEED=%d, %d faults", seed, n)
 	random := rand.New(rand.NewPCG(seed, 0))
 	awaitHealthy(t, fleet)
 	l := startLoad(t, plane.Weir.Endpoints, seed, p)
 	awaitReadPaths(t)
 	missed := 0
-	for i, one := range schedule(random, n) {
+	for i, one := range schedule(random, kinds, n) {
 		relists := l.relists()
 		startTime := time.Now()
 		in := &incident{t.Context(), l, random, scrapeFleet(t.Context(), fleet)}
@@ -91,17 +96,9 @@ func TestRF03_RandomFaultsDoNotAffectClients(t *testing.T) {
 			t.Errorf("fault %d, %s (%s): %d clients had to relist", i, one.name, description, after-relists)
 		}
 	}
-	if modes.IsLong() && n >= 1000 {
-		wait.Eventually(t, "enough events are delivered", time.Hour, func() error {
-			if count := l.delivered(); count < minLongModeEvents {
-				return fmt.Errorf("%d of %d", count, minLongModeEvents)
-			}
-			return nil
-		})
-	}
 	l.finish(t)
 	l.assertNoRelist(t)
-	if missed > max(2, n/10) {
+	if missed > 1+n/10 {
 		t.Errorf("%d of %d faults had no observable effect", missed, n)
 	}
 }

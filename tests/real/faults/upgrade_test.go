@@ -28,9 +28,7 @@ var (
 // TestUpgradeAndBack rolls weir's apiservers to the previous release and back, with both busy and idle
 // resources. No client may lose an event or have to relist while the releases are mixed.
 func TestUpgradeAndBack(t *testing.T) {
-	if !modes.IsLong() {
-		t.Skip("needs the previous Kubernetes release; WEIR_LONG=1 builds it")
-	}
+	modes.SkipUnlessLong(t)
 	awaitHealthy(t, fleet)
 	l := startLoad(t, plane.Weir.Endpoints, 11, lightLoad)
 	quiet := l.watchIdle(t)

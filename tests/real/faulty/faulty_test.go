@@ -26,9 +26,7 @@ var detectedBy = map[string]string{
 
 // TestEachFaultIsDetected starts a control plane per fault, so it runs only in long mode.
 func TestEachFaultIsDetected(t *testing.T) {
-	if !modes.IsLong() {
-		t.Skip("takes minutes; WEIR_LONG=1 runs it")
-	}
+	modes.SkipUnlessLong(t)
 	for fault := range cluster.Faults {
 		t.Run(fault, func(t *testing.T) {
 			scenario, known := detectedBy[fault]
@@ -42,9 +40,7 @@ func TestEachFaultIsDetected(t *testing.T) {
 
 // TestClientsDetectDroppedEvents checks that package clients detects dropped events.
 func TestClientsDetectDroppedEvents(t *testing.T) {
-	if !modes.IsLong() {
-		t.Skip("takes minutes; WEIR_LONG=1 runs it")
-	}
+	modes.SkipUnlessLong(t)
 	expectDetected(t, "drop", "../clients", "TestRF03_KubeRsLists")
 }
 

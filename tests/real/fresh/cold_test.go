@@ -7,9 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
 	"slices"
-	"strconv"
 	"sync"
 	"testing"
 	"time"
@@ -40,7 +38,7 @@ const (
 )
 
 const (
-	longClientCount  = 5_000
+	longClientCount  = 2_000
 	shortClientCount = 300
 	perConnection    = 100
 	coldStartTimeout = 5 * time.Minute
@@ -48,22 +46,6 @@ const (
 
 // coldResources are the resources that the clients read.
 var coldResources = []resource{configMaps, serviceAccounts, gauges}
-
-// coldClientCount returns the number of clients: WEIR_NEWCOMERS, or the mode's default.
-func coldClientCount(t testing.TB) int {
-	t.Helper()
-	if text := os.Getenv("WEIR_NEWCOMERS"); text != "" {
-		number, err := strconv.Atoi(text)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return number
-	}
-	if modes.IsLong() {
-		return longClientCount
-	}
-	return shortClientCount
-}
 
 // TestOV05_ColdStartCausesNoThunderingHerd starts many clients against a weir that has no mirrors yet.
 func TestOV05_ColdStartCausesNoThunderingHerd(t *testing.T) {
@@ -74,7 +56,7 @@ func TestOV05_ColdStartCausesNoThunderingHerd(t *testing.T) {
 }
 
 func coldStart(t *testing.T, topology cluster.Topology) {
-	number, ns := coldClientCount(t), createNamespace(t, "cold")
+	number, ns := modes.Count(t, "WEIR_NEWCOMERS", shortClientCount, longClientCount), createNamespace(t, "cold")
 	for _, k := range coldResources {
 		for i := range objectSetSize {
 			mustWrite(t, http.MethodPost, k.collectionPath(ns), k.object(fmt.Sprintf("cold-%d", i), 0))

@@ -58,11 +58,10 @@ func freezeBriefly(ctx context.Context, t testing.TB, random *rand.Rand) {
 }
 
 // balanced simulates a load balancer: it periodically cuts connections and routes new ones to the other
-// instance. One of the instances lags. After each cut weir compares its mirrors before it proves anything, so
-// the short run, which shares the machine with other jobs, cuts less often.
+// instance. One of the instances lags. After each cut weir compares its mirrors before it proves anything, which
+// takes seconds on a busy machine.
 func balanced(ctx context.Context, t testing.TB, random *rand.Rand) {
-	minimum, maximum := modes.Pick(3*time.Second, 300*time.Millisecond), modes.Pick(5*time.Second, time.Second)
-	balance(ctx, t, func() time.Duration { return randomDuration(random, minimum, maximum) })
+	balance(ctx, t, func() time.Duration { return randomDuration(random, 3*time.Second, 5*time.Second) })
 }
 
 // slowlyBalanced keeps each connection long enough for an upstream bookmark, which takes up to 1.3 s plus the

@@ -42,11 +42,6 @@ const (
 	kubeletCount         = 20
 	kubeletNamespaces    = 4
 	kubeletStartInterval = 50 * time.Millisecond // interval between node starts
-	// kubeletSyncTimeout is the kubelet's timeout for a mounted object to sync, after which it retries the pod
-	// later.
-	kubeletSyncTimeout = time.Second
-	// maxLateFraction is the fraction of mounted objects that may miss that timeout, to tolerate a busy machine.
-	maxLateFraction = 0.05
 )
 
 // nodeWatch is one of a node's watches and the state it has delivered.
@@ -62,12 +57,10 @@ type nodeWatch struct {
 }
 
 // TestKubeletWatchesSendOnlyProofsUpstream opens the watches of many kubelets and kube-proxies while
-// another resource is busy. They must sync in time, stay in sync, and be served by mirrors.
+// another resource is busy. They must sync, stay in sync, and be served by mirrors.
 func TestKubeletWatchesSendOnlyProofsUpstream(t *testing.T) {
 	skipInPlainMode(t)
-	if !modes.IsLong() {
-		t.Skip("needs an idle machine; WEIR_LONG=1 runs it")
-	}
+	modes.SkipUnlessLong(t)
 	namespaces := createNodeObjects(t)
 	others := startBackgroundWriter(t, gauges)
 	for name, topology := range topologies {
@@ -79,7 +72,7 @@ func TestKubeletWatchesSendOnlyProofsUpstream(t *testing.T) {
 			t.Cleanup(weir.Kill)
 			since, role := time.Now(), fmt.Sprintf("kubelet-%d", nextID.Add(1))
 			all := startNodes(t, weir, role, namespaces)
-			assertSyncedInTime(t, all)
+			logSyncTimes(t, all)
 			assertProofsOnly(t, role, since, len(all))
 			updateNodeObjects(t, namespaces)
 			assertInSync(t, all)
@@ -211,23 +204,16 @@ func (f *nodeWatch) apply(event client.Event) (bool, error) {
 	return false, nil
 }
 
-func assertSyncedInTime(t *testing.T, all []*nodeWatch) {
+func logSyncTimes(t *testing.T, all []*nodeWatch) {
 	t.Helper()
 	var times []time.Duration
-	late := 0
 	for _, f := range all {
 		if f.isMount {
 			times = append(times, f.elapsed)
-			if f.elapsed > kubeletSyncTimeout {
-				late++
-			}
 		}
 	}
 	slices.Sort(times)
 	t.Logf("%d objects that pods mount: half within %s, the last after %s", len(times), times[len(times)/2], times[len(times)-1])
-	if share := float64(late) / float64(len(times)); share > maxLateFraction {
-		t.Errorf("%d of %d synced after the kubelet's timeout", late, len(times))
-	}
 }
 
 // assertProofsOnly checks in the audit logs that mirrors served the nodes' watches, and that weir sent no

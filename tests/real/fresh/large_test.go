@@ -99,9 +99,7 @@ func TestLargeQuietListsAreServedByMirrors(t *testing.T) {
 // request to upstream.
 func TestAgentsShareProbes(t *testing.T) {
 	skipInPlainMode(t)
-	if !modes.IsLong() {
-		t.Skip("long mode only")
-	}
+	modes.SkipUnlessLong(t)
 	const agents, period = 250, 10 * time.Second
 	createLargeNamespace(t)
 	for pace, written := range map[string]resource{"quiet": configMaps, "busy": largeResource} {

@@ -6,13 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"sync"
 	"testing"
 	"time"
 
 	"weir.dev/tests/real/audit"
 	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
 	"weir.dev/tests/real/modes"
 	"weir.dev/tests/real/wait"
 )
@@ -27,9 +25,6 @@ const (
 	slack            = 15 * time.Second
 )
 
-// upstreamCutMu is held while all upstream connections are cut, and by a parallel test that a cut would fail.
-var upstreamCutMu sync.Mutex
-
 // idleWatch is a watch of a resource that gets no writes.
 type idleWatch struct {
 	deployment *deployment
@@ -43,7 +38,6 @@ type idleWatch struct {
 // reaching upstream.
 func TestBW09_IdleResourceBookmarksAdvance(t *testing.T) {
 	skipInPlainMode(t)
-	t.Parallel()
 	checkIdleWatchesAdvance(t, nil)
 }
 
@@ -51,9 +45,7 @@ func TestBW09_IdleResourceBookmarksAdvance(t *testing.T) {
 // minutes.
 func TestIdleResourceBookmarksAdvanceUnderFaults(t *testing.T) {
 	skipInPlainMode(t)
-	if !modes.IsLong() {
-		t.Skip("long mode only")
-	}
+	modes.SkipUnlessLong(t)
 	for name, w := range map[string]faultProfile{"lagging": lagging, "balanced": slowlyBalanced, "frozen": frozen} {
 		t.Run(name, func(t *testing.T) {
 			newSequentialWriters(t, newSeed(), limitRanges)
@@ -65,9 +57,7 @@ func TestIdleResourceBookmarksAdvanceUnderFaults(t *testing.T) {
 // TestIdleMirrorsSendOneRequestAMinute gives each deployment a resource of its own that nobody writes.
 func TestIdleMirrorsSendOneRequestAMinute(t *testing.T) {
 	skipInPlainMode(t)
-	if !modes.IsLong() {
-		t.Skip("long mode only")
-	}
+	modes.SkipUnlessLong(t)
 	const minutes = 3
 	kinds := []resource{
 		{"PodTemplate", "v1", "/api/v1", "podtemplates"},
@@ -102,16 +92,11 @@ func checkIdleWatchesAdvance(t *testing.T, w faultProfile) {
 	t.Logf("seed %d", seed)
 	runWithFaults(t, w, seed, func() {
 		written := writeElsewhere(t, time.Now())
-		if !modes.IsLong() {
-			advanceWatchCaches(t, k)
-		}
 		writeElsewhere(t, since.Add(idleDuration))
 		for _, i := range watches {
 			i.awaitBookmark(t, written)
 		}
 	})
-	upstreamCutMu.Lock()
-	defer upstreamCutMu.Unlock()
 	compactEtcd(t, ns)
 	for _, instance := range plane.Instances {
 		instance.Relay.Cut()
@@ -149,16 +134,6 @@ func writeElsewhere(t testing.TB, until time.Time) uint64 {
 		wait.Sleep(t.Context(), time.Second)
 	}
 	return created
-}
-
-// advanceWatchCaches sends each apiserver a consistent list, which saves the wait for the feeds' own probes.
-func advanceWatchCaches(t testing.TB, k resource) {
-	t.Helper()
-	for _, instance := range plane.Instances {
-		c := client.New(instance.Direct(), cluster.AdminToken, uniqueUserAgent("direct"))
-		t.Cleanup(c.Close)
-		c.Get(t, k.collectionPath(""))
-	}
 }
 
 // awaitBookmark reads bookmarks until one reaches rv. Any other event fails the test.

@@ -113,14 +113,6 @@ func (r *freshnessTest) assertProved(t testing.TB) {
 	}
 }
 
-// scaled returns n, or ten times n in long mode.
-func scaled(n int) int {
-	if modes.IsLong() {
-		return 10 * n
-	}
-	return n
-}
-
 // newSequentialWriters makes a writer for each resource, mirrored and fed from instance A.
 func newSequentialWriters(t testing.TB, seed uint64, kinds ...resource) []*sequentialWriter {
 	t.Helper()
@@ -170,24 +162,16 @@ func newSeed() uint64 { return uint64(time.Now().UnixNano()) }
 // TestCS01_BW03_ReadsIncludeAcknowledgedWrites writes to one busy and two quiet resources while the feeds'
 // apiserver lags.
 func TestCS01_BW03_ReadsIncludeAcknowledgedWrites(t *testing.T) {
-	if !modes.IsLong() { // in long mode it would delay the quiet test's cut for too long
-		t.Parallel()
-	}
-	upstreamCutMu.Lock()
-	defer upstreamCutMu.Unlock()
-	quietRounds, busyRounds := 50, 100 // quietRounds is per resource
-	if modes.IsLong() {
-		quietRounds, busyRounds = 200, 200
-	}
+	quietRounds, busyRounds := modes.Pick(30, 300), modes.Pick(60, 600) // quietRounds is per resource
 	seed := newSeed()
 	all := newSequentialWriters(t, seed, configMaps, serviceAccounts, gauges)
 	since := time.Now()
 	others := startBackgroundWriter(t, gauges)
 	runWithFaults(t, lagging, seed, func() {
 		created := []*freshnessTest{
-			newFreshnessTest(t, all[0], scaled(quietRounds), consistentReads),
-			newFreshnessTest(t, all[1], scaled(quietRounds), slices.Concat(consistentReads, protobufReads)),
-			newFreshnessTest(t, all[2], scaled(busyRounds), consistentReads),
+			newFreshnessTest(t, all[0], quietRounds, consistentReads),
+			newFreshnessTest(t, all[1], quietRounds, slices.Concat(consistentReads, protobufReads)),
+			newFreshnessTest(t, all[2], busyRounds, consistentReads),
 		}
 		runAll(t, created)
 		for _, r := range created {
@@ -205,12 +189,12 @@ func TestCS01_BW03_ReadsIncludeAcknowledgedWrites(t *testing.T) {
 func TestCS01_ReadsAreFreshBehindLoadBalancer(t *testing.T) {
 	for name, w := range map[string]faultProfile{"balanced": balanced, "frozen": frozen} {
 		t.Run(name, func(t *testing.T) {
-			few := modes.Pick(20, 40)
+			const few = 100
 			seed := newSeed()
 			all := newSequentialWriters(t, seed, configMaps, gauges)
 			startBackgroundWriter(t, gauges)
 			runWithFaults(t, w, seed, func() {
-				created := []*freshnessTest{newFreshnessTest(t, all[0], scaled(few), consistentReads), newFreshnessTest(t, all[1], scaled(few), consistentReads)}
+				created := []*freshnessTest{newFreshnessTest(t, all[0], few, consistentReads), newFreshnessTest(t, all[1], few, consistentReads)}
 				for _, r := range created {
 					r.isCut = name == "balanced"
 				}

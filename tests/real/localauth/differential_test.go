@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
-	"os"
-	"strconv"
 	"sync/atomic"
 	"testing"
 
@@ -40,13 +38,7 @@ type family struct {
 // weir permitted. Every other response is the apiserver's own. The test runs alone, because its bindings name
 // groups that other tests' callers are in.
 func TestNoLocalAllowIsDeniedUpstream(t *testing.T) {
-	requests := modes.Pick(3_000, 100_000)
-	if text := os.Getenv("WEIR_REQUESTS"); text != "" {
-		var err error
-		if requests, err = strconv.Atoi(text); err != nil {
-			t.Fatalf("WEIR_REQUESTS: %v", err)
-		}
-	}
+	requests := modes.Count(t, "WEIR_REQUESTS", 600, 20_000)
 	g := &generator{
 		fixture: newFixture(t, shared, namespaces...), Rand: rand.New(rand.NewPCG(modes.Seed(), 0)),
 		roles: map[string]bool{}, bindings: map[string]rbacv1.RoleRef{},

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"sync"
 	"syscall"
+	"testing"
 	"time"
 )
 
@@ -19,12 +20,34 @@ func IsPlain() bool { return os.Getenv("WEIR_PLAIN") != "" }
 // IsLong reports whether long mode is enabled.
 func IsLong() bool { return os.Getenv("WEIR_LONG") != "" }
 
+// SkipUnlessLong leaves a test to the long mode. tests/skips.txt must list it.
+func SkipUnlessLong(t testing.TB) {
+	t.Helper()
+	if !IsLong() {
+		t.Skip("`make test-long` runs it")
+	}
+}
+
 // Pick returns the value for the ordinary run or the one for the long mode.
 func Pick[T any](short, long T) T {
 	if IsLong() {
 		return long
 	}
 	return short
+}
+
+// Count is like Pick, unless the environment variable has a number.
+func Count(t testing.TB, variable string, short, long int) int {
+	t.Helper()
+	text := os.Getenv(variable)
+	if text == "" {
+		return Pick(short, long)
+	}
+	count, err := strconv.Atoi(text)
+	if err != nil {
+		t.Fatalf("%s: %v", variable, err)
+	}
+	return count
 }
 
 // HasLocalReplicas reports whether a fleet's proxy keeps local replicas. WEIR_LOCAL_REPLICAS selects all or none. By

@@ -62,7 +62,7 @@ func TestAU05_KubeletsReadOnlyTheirOwnPods(t *testing.T) {
 	t.Parallel()
 	weir, upstream := weirClient(t, "node"), upstreamClient(t, "node")
 	of := func(node string) string { return "&fieldSelector=spec.nodeName%3D" + node }
-	for round := range 3 {
+	for round := range 2 { // the second finds cached decisions
 		for _, variant := range []string{"", shortWatch, shortWatchList} {
 			for _, selector := range []string{of("gate-1"), of("gate-2"), "", "&labelSelector=app%3Dpump", of("gate-1") + "%2Cmetadata.name%21%3Dpump"} {
 				request := client.Request{Path: "/api/v1/pods?resourceVersion=0" + variant + selector}

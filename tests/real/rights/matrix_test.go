@@ -7,7 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"net/http"
+	"reflect"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -16,10 +19,12 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/modes"
 )
 
 // TestAU12_ResponsesMatchUpstreamForEveryCaller sends every request as every caller to weir and upstream. The
-// responses must match, and allowed reads of mirrored resources must come from a mirror.
+// responses must match, and allowed reads of mirrored resources must come from a mirror. In the gate, five callers
+// divide the requests among them.
 func TestAU12_ResponsesMatchUpstreamForEveryCaller(t *testing.T) {
 	t.Parallel()
 	all := callers(t)
@@ -35,9 +40,13 @@ func TestAU12_ResponsesMatchUpstreamForEveryCaller(t *testing.T) {
 	for _, c := range collections {
 		requests = append(requests, c.requests()...)
 	}
-	for _, c := range all {
+	parts := modes.Pick(5, 1)
+	for number, c := range all {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
+			requests := slices.Clone(requests)
+			rand.New(rand.NewPCG(modes.Seed(), uint64(number/parts))).Shuffle(len(requests), reflect.Swapper(requests))
+			requests = requests[number%parts*len(requests)/parts : (number%parts+1)*len(requests)/parts]
 			counts := sendAll(t, c, requests)
 			t.Logf("%s: %d requests, %d succeeded, %d served by a mirror", c.name, len(requests), counts.succeeded.Load(), counts.mirrored.Load())
 		})

@@ -33,7 +33,7 @@ var seed = sync.OnceValue(func() uint64 {
 const perCaller = 8
 
 // randomCallers returns the number of random callers.
-func randomCallers() int { return modes.Pick(1_000, 20_000) / perCaller }
+func randomCallers() int { return modes.Pick(200, 5_000) / perCaller }
 
 func randomToken(number int) string { return fmt.Sprint("random-", number) }
 

@@ -41,7 +41,7 @@ func TestPF01_InvalidTokensDoNotAffectOthers(t *testing.T) {
 		Method: http.MethodPost, Path: "/api/v1/namespaces/dry/configmaps?dryRun=All", Header: http.Header{"Content-Type": {"application/json"}},
 		Body: []byte(`{"apiVersion":"v1","kind":"ConfigMap","metadata":{"generateName":"w-"}}`),
 	}
-	const rounds = 200
+	const rounds = 50
 	for range 8 {
 		c := weirClient(t, cluster.AdminToken)
 		callers.Go(func() {

@@ -165,9 +165,7 @@ func TestTheGuideShowsTheTenLinesOfTheExamples(t *testing.T) {
 
 // TestTheCrateIsAGitDependency compiles the Rust example against the checkout's last commit.
 func TestTheCrateIsAGitDependency(t *testing.T) {
-	if !modes.IsLong() {
-		t.Skip("compiles kube once more; set WEIR_LONG=1")
-	}
+	modes.SkipUnlessLong(t)
 	page, err := manual.Read(guide)
 	must(t, err)
 	dependencies := regexp.MustCompile("(?s)```toml\n(.*?)```").FindStringSubmatch(page)

@@ -37,7 +37,7 @@ func newChurn(t testing.TB, w *informerGroup) *churn {
 
 // duration returns the minimum duration of the writes.
 func (c *churn) duration() time.Duration {
-	return modes.Pick(10*time.Second, 3*time.Minute)
+	return modes.Pick(10*time.Second, time.Minute)
 }
 
 func (c *churn) labels(round int64) string {

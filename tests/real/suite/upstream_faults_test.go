@@ -185,9 +185,7 @@ func TestCS07_RequestWaitsForFutureRevision(t *testing.T) {
 // TestCT04_FeedsFailOverFromHungAPIServer freezes the instance that all feeds read from, so connections stay open but
 // idle. The bound allows for a client that pings after 30 s of silence and waits 15 s for the reply.
 func TestCT04_FeedsFailOverFromHungAPIServer(t *testing.T) {
-	if !modes.IsLong() {
-		t.Skip("takes a minute; WEIR_LONG=1 runs it")
-	}
+	modes.SkipUnlessLong(t)
 	all := startTrackedWatches(t)
 	feedFromA(t, all)
 	if err := plane.A.Process().Stop(); err != nil {

@@ -94,9 +94,7 @@ func newFixture(t *testing.T, options cluster.Options) *fixture {
 
 func requireLong(t *testing.T) {
 	t.Helper()
-	if !modes.IsLong() {
-		t.Skip("long mode only")
-	}
+	modes.SkipUnlessLong(t)
 }
 
 // connect points the upstream client at the apiserver's address, which changes with each restart.
