@@ -1,5 +1,5 @@
 # What people run. CI calls the same words.
-.PHONY: dev build check test test-fast test-real test-one test-long fuzz bench bench-offload bench-all bench-fresh bench-rights bench-controllers
+.PHONY: dev build dist check test test-fast test-real test-one test-long fuzz bench bench-offload bench-all bench-fresh bench-rights bench-controllers
 
 CARGO ?= cargo
 BENCH = WEIR_BIN=$(or $(WEIR_BIN),$(CURDIR)/target/release/weir) tests/real/bench/run.sh
@@ -15,12 +15,15 @@ dev: ## weir in front of a simulated cluster
 build:
 	$(CARGO) build --release --bin weir --bin weir-floor
 
+dist: ## the last commit as a release, in target/dist: the archive, the chart and their checksums
+	deploy/dist.sh
+
 check: ## formatting, lints and licences
 	$(CARGO) fmt --all --check
 	tests/with-build-cache.sh $(CARGO) clippy --workspace --all-targets --quiet -- -D warnings
 	tests/deny.sh
 
-test: ## everything that CI runs; LANES sets how many jobs run at a time
+test: ## the gate, which installs what it needs; LANES sets how many jobs run at a time
 	@tests/run.sh $(if $(LANES),-lanes $(LANES))
 
 test-fast: ## most Rust tests: no Go, no real apiserver
@@ -32,8 +35,8 @@ test-real: ## the tests against the real etcd, kube-apiserver, kubectl and clien
 test-one: ## one job of `make test`, or some of its tests: make test-one JOB=suite TEST=TestWR02
 	@tests/run.sh -job '$(or $(JOB),suite)' -test '$(value TEST)'
 
-test-long: ## `make test` with the full counts of seeds, faults and requests, long outages, and older Kubernetes releases
-	@WEIR_LONG=1 tests/run.sh
+test-long: ## what the gate leaves out; or one job, or some of its tests: make test-long JOB=outages TEST=Shard
+	@WEIR_LONG=1 tests/run.sh -job '$(JOB)' -test '$(value TEST)' $(if $(LANES),-lanes $(LANES))
 
 fuzz: ## each target of fuzz/ for a minute, or for WEIR_FUZZ_SECONDS
 	fuzz/run.sh

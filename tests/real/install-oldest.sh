@@ -2,7 +2,7 @@
 # Installs the oldest supported kube-apiserver from conda-forge, beside the programs that build.sh makes.
 # WEIR_CONDA names another installer than micromamba.
 set -euo pipefail
-release=1.31
+release=1.31.4
 out=$("$(dirname "$0")/build.sh")
 prefix=$out/kubernetes-$release
 if [ ! -x "$prefix/bin/kube-apiserver" ]; then

@@ -70,38 +70,28 @@ func idsIn(name string) []string {
 	return ids
 }
 
-// results maps case IDs to the tests that name them.
-type results struct {
-	passed  map[string]string
-	skipped map[string]string
-}
-
-// parseResults reads the gate's lines "passed NAME" and "skipped NAME". Subtests and Rust's module paths name no case.
-func parseResults(text string) results {
-	r := results{passed: map[string]string{}, skipped: map[string]string{}}
-	for line := range strings.Lines(text) {
-		outcome, test, _ := strings.Cut(strings.TrimSpace(line), " ")
+// parseResults maps case IDs to the tests that name them, given the names of the tests that passed. Subtests and Rust's
+// module paths name no case.
+func parseResults(text string) map[string]string {
+	passed := map[string]string{}
+	for test := range strings.SplitSeq(text, "\n") {
 		if strings.Contains(test, "/") {
 			continue
 		}
 		for _, id := range idsIn(test[strings.LastIndex(test, ":")+1:]) {
-			if outcome == "passed" {
-				r.passed[id] = test
-			} else {
-				r.skipped[id] = test
-			}
+			passed[id] = test
 		}
 	}
-	return r
+	return passed
 }
 
-// check returns the list's discrepancies with the test results.
-func (l list) check(r results) (problems []string) {
+// check returns the list's discrepancies with the results of the gate, or of the long mode.
+func (l list) check(results map[string]string, isLong bool) (problems []string) {
 	problem := func(format string, args ...any) { problems = append(problems, fmt.Sprintf(format, args...)) }
 	open := 0
 	ids := map[string]bool{}
 	for _, e := range l.entries {
-		passed, skipped := r.passed[e.id], r.skipped[e.id]
+		passed := results[e.id]
 		switch e.state {
 		case "open":
 			open++
@@ -109,12 +99,12 @@ func (l list) check(r results) (problems []string) {
 				problem("%s is called open, but %s passed: call it covered and lower the number", e.id, passed)
 			}
 		case "covered":
-			if passed == "" {
+			if passed == "" && !isLong {
 				problem("%s is called covered, but no test that names it passed", e.id)
 			}
 		case "long":
-			if passed == "" && (modes.IsLong() || skipped == "") {
-				problem("%s is called covered in the long mode, but no such test names it", e.id)
+			if passed == "" && isLong {
+				problem("%s is called covered in the long mode, but no test that names it passed", e.id)
 			}
 		default:
 			problem("%s has the state %q, want open, covered or long", e.id, e.state)
@@ -127,7 +117,7 @@ func (l list) check(r results) (problems []string) {
 	if open != l.open {
 		problem("%d cases are open, the file says %d", open, l.open)
 	}
-	for id, test := range r.passed {
+	for id, test := range results {
 		if !ids[id] && hasKnownPrefix(l, id) {
 			problem("%s names %s, which is no case", test, id)
 		}
@@ -145,7 +135,7 @@ func TestCaseListMatchesResults(t *testing.T) {
 		t.Fatal(err)
 	}
 	l := readList(t)
-	for _, problem := range l.check(parseResults(string(text))) {
+	for _, problem := range l.check(parseResults(string(text)), modes.IsLong()) {
 		t.Error(problem)
 	}
 	if len(l.entries) != knownCaseCount {
@@ -156,13 +146,12 @@ func TestCaseListMatchesResults(t *testing.T) {
 func TestOnlyAPassedTestCoversACase(t *testing.T) {
 	l := list{entries: []entry{{id: "WR-02", state: "covered"}}}
 	for results, isCovered := range map[string]bool{
-		"passed TestWR02_Resume":        true,
-		"passed watches::wr_02_resume":  true,
-		"skipped TestWR02_Resume":       false,
-		"passed TestWR02_Resume/a":      false,
-		"passed wr_02_helpers::resumes": false,
+		"TestWR02_Resume":        true,
+		"watches::wr_02_resume":  true,
+		"TestWR02_Resume/a":      false,
+		"wr_02_helpers::resumes": false,
 	} {
-		if problems := l.check(parseResults(results)); (len(problems) == 0) != isCovered {
+		if problems := l.check(parseResults(results), false); (len(problems) == 0) != isCovered {
 			t.Errorf("%s: %v", results, problems)
 		}
 	}

@@ -4,7 +4,6 @@ package quickstart
 
 import (
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -13,8 +12,6 @@ import (
 	"testing"
 
 	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/manual"
-	"weir.dev/tests/real/modes"
 	"weir.dev/tests/real/wait"
 )
 
@@ -98,27 +95,4 @@ func TestDevStoresWhatKubectlCreates(t *testing.T) {
 	if got := h.kubectl(kubeconfig, "auth", "can-i", "list", "pods"); got != "yes" {
 		t.Errorf("kubectl auth can-i printed %q", got)
 	}
-}
-
-// TestCargoInstallsTheLastCommit compiles weir and all its dependencies in the release profile.
-func TestCargoInstallsTheLastCommit(t *testing.T) {
-	if !modes.IsLong() {
-		t.Skip("builds a release binary from nothing; set WEIR_LONG=1")
-	}
-	checkout, err := manual.Checkout()
-	if err != nil {
-		t.Fatal(err)
-	}
-	h := newHome(t)
-	install := exec.CommandContext(t.Context(), "cargo", "install", "--locked", "--git", "file://"+checkout, "weir-cli", "--root", h.dir)
-	install.Dir = h.dir
-	install.Env = append(os.Environ(), "CARGO_TARGET_DIR="+filepath.Join(h.dir, "target"), "RUSTC_WORKSPACE_WRAPPER=")
-	if out, err := install.CombinedOutput(); err != nil {
-		t.Fatalf("cargo install: %v\n%s", err, out)
-	}
-	if err := os.RemoveAll(filepath.Join(h.dir, "target")); err != nil {
-		t.Fatal(err)
-	}
-	h.weir = filepath.Join(h.dir, "bin/weir")
-	h.assertDevWorks(complaint)
 }

@@ -1,12 +1,10 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 )
 
@@ -28,7 +26,7 @@ func event(action, test, output string) []byte {
 func assertVerdict(t *testing.T, r *report, out *strings.Builder, lastLine string) {
 	t.Helper()
 	passed := r.finish()
-	if passed != strings.HasSuffix(lastLine, " 0 failed") || !strings.HasSuffix(out.String(), "\n"+lastLine+"\n") {
+	if passed != strings.Contains(lastLine, " 0 failed") || !strings.HasSuffix(out.String(), "\n"+lastLine+"\n") {
 		t.Errorf("passed=%v, want the last line %q:\n%s", passed, lastLine, out)
 	}
 }
@@ -111,18 +109,56 @@ func TestRunWithoutATestFails(t *testing.T) {
 	assertVerdict(t, r, out, "1 passed, 1 failed")
 }
 
-func TestLongJobsStartFirstAndExclusiveJobsLast(t *testing.T) {
-	var mu sync.Mutex
+func TestLongerJobsStartFirst(t *testing.T) {
 	var order []string
-	recorded := func(name string, seconds int, exclusive bool) job {
-		return job{name: name, seconds: seconds, exclusive: exclusive, run: func(context.Context, *report) {
-			mu.Lock()
-			defer mu.Unlock()
-			order = append(order, name)
-		}}
-	}
-	schedule(t.Context(), []job{recorded("alone", 9, true), recorded("short", 1, false), recorded("long", 5, false)}, 1, nil)
-	if want := []string{"long", "short", "alone"}; !slices.Equal(order, want) {
+	schedule(t.Context(), []plan{{name: "short", seconds: 1}, {name: "long", seconds: 5}}, 1, func(p plan) { order = append(order, p.name) })
+	if want := []string{"long", "short"}; !slices.Equal(order, want) {
 		t.Errorf("order %v, want %v", order, want)
+	}
+}
+
+func TestAJobWithoutItsToolIsSkippedByNameAndFailsInCI(t *testing.T) {
+	absent := &tool{name: "a browser", probe: "false", debian: "browser"}
+	present := &tool{name: "a shell", probe: "true", pinned: []string{"true"}}
+	t.Setenv("WEIR_BIN", "needs no build")
+	for isCI, want := range map[bool]string{false: "2 passed, 0 failed, 1 skipped", true: "2 passed, 1 failed"} {
+		s := settings{job: "page", ci: isCI}
+		r, out := testReport(t, s)
+		plans := []plan{
+			{name: "page", command: []string{"false"}, needs: []*tool{present, absent}},
+			{name: "rest", command: []string{"true"}, needs: []*tool{present}},
+		}
+		built, ok := prepare(t.Context(), s, r, plans)
+		if !ok {
+			t.Fatal(out)
+		}
+		for _, p := range plans {
+			p.run(t.Context(), s, r, built)
+		}
+		assertVerdict(t, r, out, want)
+		if !strings.Contains(out.String(), "page needs a browser. To enable it: sudo apt-get install browser") {
+			t.Errorf("the job and the remedy are not named:\n%s", out)
+		}
+	}
+}
+
+func TestAJobWhoseFilterMatchesNothingFails(t *testing.T) {
+	r, out := testReport(t, settings{})
+	lines := rustLines{progress: r.begin("browser")}
+	lines.progress.isFiltered = true
+	lines.read([]byte("test result: ok. 0 passed\n"))
+	lines.end(outcome{})
+	assertVerdict(t, r, out, "0 passed, 1 failed")
+}
+
+func TestCommitsSelectEveryLongJobOfAtMostTenMinutes(t *testing.T) {
+	isSelected := map[string]bool{}
+	for number := range longPlans {
+		isSelected[jobByCommit(uint64(number))] = true
+	}
+	for _, p := range longPlans {
+		if isSelected[p.name] != (p.seconds <= 600) {
+			t.Errorf("%s takes %d s; selected: %v", p.name, p.seconds, isSelected[p.name])
+		}
 	}
 }

@@ -11,33 +11,12 @@ import (
 	"strings"
 )
 
-// goPackage is a Go package in one configuration.
-type goPackage struct {
-	name      string
-	module    string // the default is tests/real
-	dir       string
-	env       []string
-	only      string // -run
-	skip      string // -skip
-	seconds   int
-	exclusive bool
-	longOnly  bool
-	sharded   bool // the long mode runs it with and without local replicas
-	needsWeir bool // left out when an apiserver stands in weir's place
-}
-
-func goJob(s settings, p goPackage) job {
-	timeout := "20m"
-	if s.long {
-		timeout = "180m"
-	}
-	args := []string{"go", "test", "./" + p.dir, "-json", "-count=1", "-vet=off", "-timeout", timeout,
-		"-run", cmp.Or(s.test, p.only), "-skip", p.skip}
+func runGo(ctx context.Context, s settings, r *report, p plan) {
+	args := []string{"go", "test", "./" + p.dir, "-json", "-count=1", "-vet=off", "-timeout", s.timeout().String(), "-run", p.only, "-skip", p.skip}
 	c := command{dir: filepath.Join(s.root, cmp.Or(p.module, "tests/real")), args: args, env: append([]string{"WEIR_BIN=" + weirBinary(s)}, p.env...)}
-	return job{name: p.name, seconds: p.seconds, exclusive: p.exclusive, run: func(ctx context.Context, r *report) {
-		events := newGoEvents(r.begin(p.name))
-		events.end(c.run(ctx, events.read))
-	}}
+	events := newGoEvents(r.begin(p.name))
+	events.progress.isFiltered = p.only != "" && s.test == ""
+	events.end(c.run(ctx, events.read))
 }
 
 // goEvents passes results on as they arrive. It keeps a test's output until the test ends.

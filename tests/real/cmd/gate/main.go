@@ -1,17 +1,17 @@
 // Command gate runs weir's static checks and tests, several jobs at a time, and reports each job as it ends. The last
-// line is "N passed, N failed". Start it through tests/run.sh, which checks the tools and chooses the target directory.
+// line is "N passed, N failed". Start it through tests/run.sh, which chooses the target directory.
 package main
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
 	"os"
 	"os/signal"
 	"path/filepath"
-	"slices"
-	"strings"
 	"syscall"
+	"time"
 
 	"weir.dev/tests/real/modes"
 )
@@ -20,22 +20,34 @@ import (
 type settings struct {
 	root   string // the checkout
 	target string // cargo's target directory
-	job    string // run only this job; "real" selects all that use the real apiserver
+	job    string // run only this job, or those of realJobs or byCommit
 	test   string // run only the matching tests
 	lanes  int    // jobs that run at a time
 	long   bool
 	plain  bool
+	ci     bool // a job that lacks a tool fails
+	hasAPT bool
 }
 
-// isWhole reports whether the run covers everything, static checks included.
+// isWhole reports whether the run covers every job of its mode.
 func (s settings) isWhole() bool { return s.job == "" && s.test == "" && !s.plain }
 
+// timeout ends a job that hangs.
+func (s settings) timeout() time.Duration {
+	if s.long {
+		return 3 * time.Hour
+	}
+	return 20 * time.Minute
+}
+
 func main() {
-	s := settings{target: os.Getenv("CARGO_TARGET_DIR"), long: modes.IsLong(), plain: modes.IsPlain()}
+	s := settings{
+		target: os.Getenv("CARGO_TARGET_DIR"), long: modes.IsLong(), plain: modes.IsPlain(), ci: os.Getenv("CI") != "", hasAPT: hasAPT(),
+	}
 	flag.StringVar(&s.root, "root", ".", "the checkout")
-	flag.StringVar(&s.job, "job", "", "run only this job; \"real\" selects all jobs with the real apiserver")
+	flag.StringVar(&s.job, "job", "", `run only this job; "real" selects all with the real apiserver, "by-commit" one long job`)
 	flag.StringVar(&s.test, "test", "", "run only matching tests: a regular expression for Go, a substring for Rust")
-	flag.IntVar(&s.lanes, "lanes", defaultLanes(s.long), "jobs that run at a time")
+	flag.IntVar(&s.lanes, "lanes", 2, "jobs that run at a time")
 	flag.Parse()
 
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -56,45 +68,64 @@ func run(ctx context.Context, s settings, r *report) error {
 	if r.expected, err = readSkips(filepath.Join(s.root, "tests/skips.txt")); err != nil {
 		return err
 	}
-	jobs, err := realJobs(ctx, s)
+	if s.long && s.job == byCommit {
+		number, err := commitNumber(ctx, s.root)
+		if err != nil {
+			return err
+		}
+		// The seed too, so that the commit's author can repeat the run.
+		os.Setenv("WEIR_SEED", cmp.Or(os.Getenv("WEIR_SEED"), fmt.Sprint(number)))
+		s.job = jobByCommit(number)
+		r.notef("this commit selects the job %s", s.job)
+	}
+	all, err := allPlans(ctx, s)
 	if err != nil {
 		return err
 	}
-	isReal := s.job == "real" || s.plain || slices.ContainsFunc(jobs, func(j job) bool { return j.name == s.job })
-	binaries, ok := prepare(ctx, s, r, needs{rustTests: !isReal, cluster: isReal || s.job == ""})
+	built, ok := prepare(ctx, s, r, selected(all, s))
 	if !ok {
 		return nil
 	}
-	if !isReal {
-		jobs = append(jobs, rustJobs(s, binaries)...)
+	if !s.long {
+		all = withDefaultRustPlans(all, built.binaries)
 	}
-	if jobs, err = selectJobs(jobs, s.job); err != nil {
-		return err
+	plans := selected(all, s)
+	if len(plans) == 0 {
+		return unknownJob(all, s.job)
 	}
-	schedule(ctx, jobs, s.lanes, r)
+	schedule(ctx, plans, s.lanes, func(p plan) { p.run(ctx, s, r, built) })
 	if s.isWhole() && ctx.Err() == nil {
 		return checkCases(ctx, s, r)
 	}
 	return ctx.Err()
 }
 
-func selectJobs(jobs []job, name string) ([]job, error) {
-	if name == "" || name == "real" {
-		return jobs, nil
-	}
-	var names []string
-	for _, j := range jobs {
-		if j.name == name {
-			return []job{j}, nil
+func (p plan) run(ctx context.Context, s settings, r *report, built prepared) {
+	for _, t := range p.needs {
+		if built.unavailable[t] {
+			r.skipJob(p.name, t)
+			return
 		}
-		names = append(names, j.name)
 	}
-	slices.Sort(names)
-	return nil, fmt.Errorf("no job is named %q; the jobs are: %s", name, strings.Join(names, ", "))
+	if s.test != "" {
+		p.only, p.skip = s.test, ""
+	}
+	switch {
+	case p.dir != "":
+		runGo(ctx, s, r, p)
+	case p.command != nil:
+		step{name: p.name, args: p.command, isTest: true}.run(ctx, s, r)
+	default:
+		runRust(ctx, s, r, p, built.binaries)
+	}
 }
 
-// checkCases gives the package cases the names of the tests that passed or were skipped in this run.
+// checkCases gives the package cases the names of the tests that passed in this run.
 func checkCases(ctx context.Context, s settings, r *report) error {
+	if r.hasSkippedJobs() {
+		r.notef("SKIP  cases: it needs the results of all jobs")
+		return nil
+	}
 	file, err := os.CreateTemp("", "weir-results-")
 	if err != nil {
 		return err
@@ -104,6 +135,6 @@ func checkCases(ctx context.Context, s settings, r *report) error {
 	if _, err := file.WriteString(r.results()); err != nil {
 		return err
 	}
-	goJob(s, goPackage{name: "cases", dir: "cases", env: []string{"WEIR_RESULTS=" + file.Name()}}).run(ctx, r)
+	runGo(ctx, s, r, plan{name: "cases", dir: "cases", env: []string{"WEIR_RESULTS=" + file.Name()}})
 	return nil
 }

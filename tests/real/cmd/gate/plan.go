@@ -1,125 +1,112 @@
-// The jobs of a run: which packages run in which configuration, and which tests need the machine to themselves.
+// The jobs of `make test` and of `make test-long`.
 
 package main
 
-import (
-	"context"
-	"fmt"
-	"slices"
-	"strings"
-)
+// plan is a Go package, a Rust test binary or a command, in one configuration.
+type plan struct {
+	name string
+	// dir is the Go package, in module or else in tests/real.
+	dir    string
+	module string
+	// rust is the Rust test binary, by the name that it has as a job of its own.
+	rust    string
+	command []string
 
-// defaultLanes is one job for each of two cores. With more, tests time out for lack of CPU. The long mode has tests that
-// measure time.
-func defaultLanes(long bool) int {
-	if long {
-		return 1
-	}
-	return 2
+	env []string
+	// only and skip select tests: by a regular expression for Go, by substrings with spaces between them for Rust.
+	only string
+	skip string
+	// seconds is the rough wall time on two cores. Longer jobs start first.
+	seconds   int
+	needs     []*tool
+	needsWeir bool // left out when an apiserver stands in weir's place
 }
 
 const (
-	oldestJob = "suite-oldest"
 	processes = "WEIR_TOPOLOGY=processes"
-	// The long mode runs a sharded job once with each of these. The second run's name has replicasSuffix.
-	noReplicas     = "WEIR_LOCAL_REPLICAS=none"
-	allReplicas    = "WEIR_LOCAL_REPLICAS=all"
-	replicasSuffix = "-replicas"
-	// shardedRust is the Rust job that runs a proxy over shard nodes.
-	shardedRust = "rust/tests/nodes"
-	// exclusiveFaults measure a gap, or load every core on purpose.
-	exclusiveFaults = "^(TestKilledShardGap|TestLoadAloneCausesNoFailOver)$"
-	// exclusiveFresh counts the proofs that arrive within the default time limit.
-	exclusiveFresh = "^TestCS03_MirrorsServeMostRequests$"
+	// In the gate, every second proxy keeps local replicas.
+	noReplicas  = "WEIR_LOCAL_REPLICAS=none"
+	allReplicas = "WEIR_LOCAL_REPLICAS=all"
+
+	// serveTests are the tests of the suite for what `weir serve` does otherwise than a proxy, and one of each kind of read.
+	serveTests = "^Test(MirrorAuditEvents|MetricsAccount|CS03_|CS05_|EN01_|PG07_|BW01_|WR02_|WR08_|AU13_Mirrors|SH05_ShardedWatches)"
+	// dataPath are the simulated scenarios in which it matters that the stores are on other nodes.
+	dataPath = "scenarios::lists:: scenarios::watches:: scenarios::shards:: scenarios::restores:: scenarios::windows:: " +
+		"scenarios::metadata:: scenarios::fault_plans::"
+	nodeTests    = "failed_mirrors:: hangs:: liveness:: local_replicas:: membership:: restarts::"
+	browserTests = "monitoring::the_page_ monitoring::a_proxy_and_a_shard_node_"
+	releaseTest  = "^TestRelease"
+	upgradeTest  = "^TestUpgradeAndBack$"
+	// replicaOutages are the outages that reach a local replica otherwise than a shard.
+	replicaOutages = "^TestOutage(Shard|ProxyMoves|Restore|FeedFailsForever|ResourceExceeds)"
+	idleTests      = "^Test(BW09_|Idle|Agents)"
 )
 
-// configured are the Go packages that need more than the defaults. Every other package with tests is a job as well.
-var configured = []goPackage{
-	{name: "suite", dir: "suite", seconds: 250},
-	{name: "suite-processes", dir: "suite", seconds: 260, env: []string{processes}, needsWeir: true, sharded: true},
-	{name: oldestJob, dir: "suite", seconds: 200, env: []string{"WEIR_RELEASE=oldest"}, longOnly: true},
-	{name: "corpus", dir: "corpus", seconds: 220},
-	{name: "corpus-processes", dir: "corpus", seconds: 40, env: []string{processes}, only: "^TestCorpus$", needsWeir: true, sharded: true},
-	{name: "faults", dir: "faults", seconds: 170, skip: exclusiveFaults, needsWeir: true, sharded: true},
-	{name: "faults-exclusive", dir: "faults", only: exclusiveFaults, exclusive: true, needsWeir: true, sharded: true},
-	{name: "faults/outages", dir: "faults/outages", needsWeir: true, sharded: true},
-	{name: "fresh", dir: "fresh", seconds: 210, skip: exclusiveFresh},
-	{name: "fresh-exclusive", dir: "fresh", only: exclusiveFresh, exclusive: true},
-	{name: "rights", dir: "rights", seconds: 200},
+// gatePlans are the jobs of `make test` that need more than the defaults. Every other Go package with tests, and every
+// other Rust test binary, is a job as well.
+var gatePlans = []plan{
+	{name: "suite-processes", dir: "suite", seconds: 150, env: []string{processes}, needs: []*tool{prometheus}, needsWeir: true},
+	{name: "suite", dir: "suite", seconds: 60, only: serveTests, needs: []*tool{prometheus}},
+	{name: "corpus", dir: "corpus", seconds: 50, skip: "^TestSurface$"},
+	{name: "faults", dir: "faults", seconds: 40, only: "^TestRF03_RandomFaults", needsWeir: true},
+	{name: "fresh", dir: "fresh", seconds: 70, only: "^Test(CS01_BW03_|StaleReads|DS04_|LargeQuiet)"},
+	{name: "rights", dir: "rights", seconds: 60},
 	{name: "localauth", dir: "localauth", seconds: 50, needsWeir: true},
-	{name: "e2e", dir: "e2e", seconds: 100},
-	{name: "clients", dir: "clients", seconds: 50, sharded: true},
+	{name: "e2e", dir: "e2e", seconds: 50},
+	{name: "clients", dir: "clients", seconds: 50, needs: []*tool{python}},
 	{name: "controllers", dir: "controllers", seconds: 45},
-	{name: "sharding", dir: "sharding", seconds: 110, needsWeir: true},
+	{name: "sharding", dir: "sharding", seconds: 70, needsWeir: true},
 	{name: "controllers/go", module: "controllers/go", dir: "...", seconds: 20, needsWeir: true},
-	{name: "names", dir: "names", seconds: 40, needsWeir: true},
-	{name: "groups", dir: "groups", seconds: 65},
-	{name: "kubelet", dir: "kubelet", seconds: 55},
-	{name: "quickstart", dir: "quickstart", seconds: 25, needsWeir: true},
-	{name: "guides", dir: "guides", seconds: 50, needsWeir: true},
-	{name: "inputs", dir: "inputs", seconds: 20, needsWeir: true},
-	{name: "deploy", dir: "deploy", seconds: 90},
+	{name: "names", dir: "names", seconds: 20, needsWeir: true},
+	{name: "groups", dir: "groups", seconds: 40},
+	{name: "kubelet", dir: "kubelet", seconds: 30},
+	{name: "quickstart", dir: "quickstart", seconds: 15, skip: releaseTest, needsWeir: true},
+	{name: "guides", dir: "guides", seconds: 30, needs: []*tool{helm, curl, openssl}, needsWeir: true},
+	{name: "inputs", dir: "inputs", seconds: 15, needsWeir: true},
+	{name: "deploy", dir: "deploy", seconds: 50, needs: []*tool{helm, prometheus}},
+
+	{name: docTests, rust: docTests, seconds: 15},
+	{name: "rust/tests/simulated", rust: "rust/tests/simulated", seconds: 80},
+	{name: "rust/tests/nodes", rust: "rust/tests/nodes", seconds: 60, only: nodeTests + " " + dataPath},
+	{name: "rust/shard-node", rust: "rust/shard-node", seconds: 30},
+	{name: "rust/shard-node/nodes", rust: "rust/shard-node/nodes", seconds: 25},
+	{name: "rust/cli/command", rust: "rust/cli/command", seconds: 25, skip: browserTests},
+	{name: "browser", rust: "rust/cli/command", seconds: 10, only: browserTests, needs: []*tool{browser}},
 }
 
-// rustSeconds are the rough wall times of the Rust test binaries that take more than a few seconds.
-var rustSeconds = map[string]int{
-	"rust/tests/nodes": 160, "rust/tests/simulated": 90, "rust/shard-node": 40, "rust/shard-node/nodes": 25,
-	"rust/cli/command": 20, "rust/tests/explorer": 15, "rust/proxy": 15, "rust/upstream": 10,
-}
+// longPlans are the jobs of `make test-long`. They run with WEIR_LONG=1, which gives larger counts, new seeds, and the
+// tests that tests/skips.txt lets the gate skip.
+var longPlans = []plan{
+	{name: "suite", dir: "suite", seconds: 300, needs: []*tool{prometheus}},
+	{name: "suite-processes", dir: "suite", seconds: 300, env: []string{processes, noReplicas}, needs: []*tool{prometheus}, needsWeir: true},
+	{name: "suite-processes-replicas", dir: "suite", seconds: 300, env: []string{processes, allReplicas}, needs: []*tool{prometheus}, needsWeir: true},
+	{name: "suite-oldest", dir: "suite", seconds: 300, env: []string{"WEIR_RELEASE=oldest"}, needs: []*tool{prometheus, oldestAPIServer}},
+	{name: "corpus", dir: "corpus", seconds: 300},
+	{name: "corpus-processes", dir: "corpus", seconds: 40, env: []string{processes, noReplicas}, only: "^TestCorpus$", needsWeir: true},
+	{name: "corpus-processes-replicas", dir: "corpus", seconds: 40, env: []string{processes, allReplicas}, only: "^TestCorpus$", needsWeir: true},
+	{name: "faults", dir: "faults", seconds: 300, env: []string{noReplicas}, skip: upgradeTest, needsWeir: true},
+	{name: "faults-replicas", dir: "faults", seconds: 300, env: []string{allReplicas}, skip: upgradeTest, needsWeir: true},
+	{name: "upgrade", dir: "faults", seconds: 100, only: upgradeTest, needsWeir: true},
+	{name: "outages", dir: "faults/outages", seconds: 900, env: []string{noReplicas}, needsWeir: true},
+	{name: "outages-replicas", dir: "faults/outages", seconds: 500, env: []string{allReplicas}, only: replicaOutages, needsWeir: true},
+	{name: "fresh", dir: "fresh", seconds: 300, skip: idleTests},
+	{name: "fresh-idle", dir: "fresh", seconds: 900, only: idleTests},
+	{name: "rights", dir: "rights", seconds: 200},
+	{name: "localauth", dir: "localauth", seconds: 200, needsWeir: true},
+	{name: "e2e", dir: "e2e", seconds: 300},
+	{name: "clients", dir: "clients", seconds: 50, env: []string{noReplicas}, needs: []*tool{python}},
+	{name: "clients-replicas", dir: "clients", seconds: 50, env: []string{allReplicas}, needs: []*tool{python}},
+	{name: "controllers", dir: "controllers", seconds: 200},
+	{name: "sharding", dir: "sharding", seconds: 900, needs: []*tool{git}, needsWeir: true},
+	{name: "kubelet", dir: "kubelet", seconds: 100},
+	{name: "cluster", dir: "cluster", seconds: 100},
+	{name: "faulty", dir: "faulty", seconds: 300, needs: []*tool{python}},
+	{name: "release", dir: "quickstart", seconds: 900, only: releaseTest, needs: []*tool{git, helm}, needsWeir: true},
 
-// exclusiveRust names, by job, the tests that depend on an idle machine. tests/fast.sh skips them.
-var exclusiveRust = map[string][]string{
-	"rust/tests/simulated": {"overload::ov02_", checksumScenario},
-	"rust/tests/nodes":     {checksumScenario},
-	"rust/cli/command":     {"drain::"},
-}
-
-// saturatingRust fills both cores by itself. Beside it, other jobs' timeouts expire, and so do its own.
-const saturatingRust = "rust/tests/nodes"
-
-// checksumScenario waits for a second comparison, and weir reuses the first for 100 times as long as it took.
-const checksumScenario = "self_checks::a_large_cluster_scoped_"
-
-// realJobs has a job for every Go package with tests, so that a new package cannot be forgotten.
-func realJobs(ctx context.Context, s settings) ([]job, error) {
-	packages := slices.Clone(configured)
-	list := command{dir: s.root + "/tests/real", args: []string{
-		"go", "list", "-e", "-find", "-f", "{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}", "./...",
-	}}
-	outcome := list.run(ctx, func(line []byte) {
-		dir := strings.TrimPrefix(strings.TrimSpace(string(line)), "weir.dev/tests/real/")
-		// The package cases runs last, on the results of all others.
-		if dir != "cases" && !slices.ContainsFunc(configured, func(p goPackage) bool { return p.dir == dir }) {
-			packages = append(packages, goPackage{name: dir, dir: dir})
-		}
-	})
-	if outcome.err != nil {
-		return nil, fmt.Errorf("go list: %s", outcome.text())
-	}
-	var jobs []job
-	if s.long {
-		packages = inBothReplicaModes(packages)
-	}
-	for _, p := range packages {
-		if p.name == s.job || (s.long || !p.longOnly) && !(s.plain && p.needsWeir) {
-			jobs = append(jobs, goJob(s, p))
-		}
-	}
-	return jobs, nil
-}
-
-// inBothReplicaModes replaces each sharded package by one without local replicas and one with them in every proxy.
-func inBothReplicaModes(packages []goPackage) []goPackage {
-	var both []goPackage
-	for _, p := range packages {
-		if p.sharded {
-			replicated := p
-			replicated.name += replicasSuffix
-			replicated.env = append(slices.Clone(p.env), allReplicas)
-			both = append(both, replicated)
-			p.env = append(slices.Clone(p.env), noReplicas)
-		}
-		both = append(both, p)
-	}
-	return both
+	{name: "rust/tests/simulated", rust: "rust/tests/simulated", seconds: 150, env: []string{"WEIR_SEEDS=60"}},
+	{name: "rust/tests/nodes", rust: "rust/tests/nodes", seconds: 200, env: []string{noReplicas}},
+	{name: "rust/tests/nodes-replicas", rust: "rust/tests/nodes", seconds: 200, env: []string{allReplicas}},
+	{name: "rust/tests/explorer", rust: "rust/tests/explorer", seconds: 200, env: []string{"WEIR_SEEDS=20000"}},
+	// The targets include sources by path, so a change elsewhere can break them.
+	{name: "fuzz-targets", command: []string{"cargo", "check", "--quiet", "--manifest-path", "fuzz/Cargo.toml"}, seconds: 100, needs: []*tool{cxx}},
 }

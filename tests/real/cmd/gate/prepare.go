@@ -1,4 +1,4 @@
-// The static checks and builds that come before any test.
+// The static checks, builds and installations that come before any test.
 
 package main
 
@@ -7,83 +7,100 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 )
 
-// needs says which builds the selected jobs need.
-type needs struct {
-	rustTests bool
-	cluster   bool
-}
-
-// step is a static check or a build. It counts as one test.
+// step is a static check, a build or an installation. It counts as one test.
 type step struct {
 	name string
 	args []string
 	// onLine, if set, takes the standard output in place of the failure report.
 	onLine func([]byte)
+	// isTest is set if a run of this step alone has tested something.
+	isTest bool
 }
 
-// prepare runs the Rust steps beside the Go steps and stops both at the first failure. It returns the Rust test binaries.
-func prepare(ctx context.Context, s settings, r *report, n needs) (binaries []rustBinary, ok bool) {
-	var rust, golang []step
-	if s.isWhole() {
-		rust = []step{
+// prepared is what the jobs find.
+type prepared struct {
+	binaries    map[string]rustBinary
+	unavailable map[*tool]bool
+}
+
+// prepare runs the Rust steps beside the Go steps and the installation of the plans' tools, and stops both at the first
+// failure. No plans stand for a Rust test binary that is not known yet.
+func prepare(ctx context.Context, s settings, r *report, plans []plan) (built prepared, ok bool) {
+	built = prepared{binaries: map[string]rustBinary{}, unavailable: map[*tool]bool{}}
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	runSteps := func(steps []step) {
+		for _, one := range steps {
+			if ctx.Err() == nil && !one.run(ctx, s, r) {
+				stop()
+			}
+		}
+	}
+	var lanes sync.WaitGroup
+	lanes.Go(func() { runSteps(rustSteps(s, plans, built.binaries)) })
+	lanes.Go(func() {
+		runSteps(goSteps(s, plans))
+		for _, p := range plans {
+			for _, t := range p.needs {
+				if _, isDone := built.unavailable[t]; isDone || ctx.Err() != nil {
+					continue
+				}
+				isAvailable, ok := t.install(ctx, s, r)
+				if built.unavailable[t] = !isAvailable; !ok {
+					stop()
+				}
+			}
+		}
+	})
+	lanes.Wait()
+	return built, ctx.Err() == nil
+}
+
+func rustSteps(s settings, plans []plan, binaries map[string]rustBinary) (steps []step) {
+	if s.isWhole() && !s.long {
+		const components = "cargo fmt --version && cargo clippy --version || rustup component add rustfmt clippy"
+		steps = []step{
+			{name: "install rustfmt and clippy", args: []string{"sh", "-c", components}},
 			{name: "rustfmt", args: []string{"cargo", "fmt", "--all", "--check"}},
 			{name: "licences", args: []string{"tests/deny.sh"}},
 			{name: "clippy", args: []string{"cargo", "clippy", "--workspace", "--all-targets", "--quiet", "--", "-D", "warnings"}},
 		}
-		golang = []step{{name: "gofmt", args: []string{"sh", "-c", "! gofmt -l tests/real controllers/go | grep ."}}}
-	}
-	if s.isWhole() && s.long {
-		// The targets include sources by path, and libFuzzer needs a C++ compiler.
-		rust = append(rust, step{name: "fuzz targets", args: []string{"cargo", "check", "--quiet", "--manifest-path", "fuzz/Cargo.toml"}})
 	}
 	// Always `cargo test --workspace`: any other selection changes the features of tokio and rebuilds all that uses it.
 	build := []string{"cargo", "test", "--workspace", "--no-run", "--quiet", "--message-format", "json-render-diagnostics"}
-	if n.rustTests {
-		rust = append(rust, step{name: "build Rust tests", args: build, onLine: func(line []byte) {
+	if len(plans) == 0 || slices.ContainsFunc(plans, func(p plan) bool { return p.rust != "" }) {
+		return append(steps, step{name: "build Rust tests", args: build, onLine: func(line []byte) {
 			if binary, isTest := parseArtifact(line); isTest {
-				binaries = append(binaries, binary)
+				binaries[binary.name] = binary
 			}
 		}})
-	} else if os.Getenv("WEIR_BIN") == "" {
-		// The test "command" makes cargo build the binary. `cargo test` would build a named example as a test.
-		args := append(build, "--test", "command")
-		clients := []string{"cargo", "build", "--workspace", "--quiet", "--examples"}
-		rust = append(rust, step{name: "build weir", args: args, onLine: func([]byte) {}}, step{name: "build Rust clients", args: clients})
 	}
-	if n.cluster {
-		golang = append(golang,
-			step{name: "build etcd and Kubernetes", args: []string{"tests/real/build.sh"}},
-			step{name: "install the Python client", args: []string{"tests/real/clients/python/install.sh"}},
-		)
+	if os.Getenv("WEIR_BIN") != "" {
+		return steps
 	}
-	if n.cluster && (s.job == oldestJob || s.long && (s.job == "" || s.job == "real")) {
-		golang = append(golang, step{name: "install the oldest Kubernetes", args: []string{"tests/real/install-oldest.sh"}})
+	// The test "command" makes cargo build the binary. `cargo test` would build a named example as a test.
+	return append(steps,
+		step{name: "build weir", args: append(build, "--test", "command"), onLine: func([]byte) {}},
+		step{name: "build Rust clients", args: []string{"cargo", "build", "--workspace", "--quiet", "--examples"}},
+	)
+}
+
+func goSteps(s settings, plans []plan) (steps []step) {
+	if slices.ContainsFunc(plans, func(p plan) bool { return p.dir != "" }) {
+		steps = []step{{name: "build etcd and Kubernetes", args: []string{"tests/real/build.sh"}}}
 	}
-	if s.isWhole() {
-		golang = append(golang,
+	if s.isWhole() && !s.long {
+		steps = append(steps,
+			step{name: "gofmt", args: []string{"sh", "-c", `unformatted=$("$(go env GOROOT)/bin/gofmt" -l tests/real controllers/go) && ! echo "$unformatted" | grep .`}},
 			step{name: "go vet", args: []string{"go", "-C", "tests/real", "vet", "./..."}},
 			step{name: "go vet of controllers/go", args: []string{"go", "-C", "controllers/go", "vet", "./..."}},
 		)
 	}
-
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
-	var lanes sync.WaitGroup
-	for _, steps := range [][]step{rust, golang} {
-		lanes.Go(func() {
-			for _, one := range steps {
-				if !one.run(ctx, s, r) {
-					stop()
-					return
-				}
-			}
-		})
-	}
-	lanes.Wait()
-	return binaries, ctx.Err() == nil
+	return steps
 }
 
 func (one step) run(ctx context.Context, s settings, r *report) bool {
@@ -96,6 +113,7 @@ func (one step) run(ctx context.Context, s settings, r *report) bool {
 	outcome := command{dir: s.root, args: one.args}.run(ctx, onLine)
 	switch {
 	case outcome.err == nil:
+		p.isTest = one.isTest
 		p.pass(one.name)
 	case ctx.Err() != nil:
 		p.cancel()

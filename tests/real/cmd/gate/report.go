@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -25,7 +26,7 @@ type report struct {
 	lastPrint time.Time
 	running   map[string]bool
 	passed    []string
-	skipped   []string
+	skipped   []string // jobs, each with the way to enable it
 	failed    int
 	repeats   []string // the commands that repeat the failures
 	// ranTest is false while only builds and static checks have passed.
@@ -63,18 +64,37 @@ func (r *report) abort(err error) {
 	r.printf("FAIL  %v", err)
 }
 
-// results has a line for each test: "passed NAME" or "skipped NAME".
+// notef tells what the run is doing.
+func (r *report) notef(format string, args ...any) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.printf(format, args...)
+}
+
+// skipJob records a job that cannot run without a tool. In CI that is a failure.
+func (r *report) skipJob(job string, missing *tool) {
+	text := fmt.Sprintf("%s needs %s. To enable it: %s", job, missing.name, missing.remedy())
+	if r.settings.ci {
+		r.abort(errors.New(text))
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.skipped = append(r.skipped, text)
+	r.printf("SKIP  %s", text)
+}
+
+func (r *report) hasSkippedJobs() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.skipped) > 0
+}
+
+// results has a line for each test that passed.
 func (r *report) results() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	var text strings.Builder
-	for _, test := range r.passed {
-		fmt.Fprintln(&text, "passed", test)
-	}
-	for _, test := range r.skipped {
-		fmt.Fprintln(&text, "skipped", test)
-	}
-	return text.String()
+	return strings.Join(r.passed, "\n")
 }
 
 // finish prints the last lines and reports whether the run passed. A run without a test fails.
@@ -88,7 +108,12 @@ func (r *report) finish() bool {
 	if len(r.repeats) > 0 {
 		fmt.Fprintf(r.out, "To repeat the failures:\n  %s\n", strings.Join(r.repeats, "\n  "))
 	}
-	fmt.Fprintf(r.out, "%d passed, %d failed\n", len(r.passed), r.failed)
+	counts := fmt.Sprintf("%d passed, %d failed", len(r.passed), r.failed)
+	if len(r.skipped) > 0 {
+		fmt.Fprintf(r.out, "Skipped jobs:\n  %s\n", strings.Join(r.skipped, "\n  "))
+		counts += fmt.Sprintf(", %d skipped", len(r.skipped))
+	}
+	fmt.Fprintln(r.out, counts)
 	return r.failed == 0
 }
 
@@ -98,6 +123,9 @@ type progress struct {
 	job    string
 	began  time.Time
 	seed   string // the last WEIR_SEED that the job printed
+	isTest bool   // false for a build or a static check
+	// isFiltered is set if the plan names tests. Renaming them must not leave the job empty.
+	isFiltered bool
 
 	passed  int
 	failed  int
@@ -108,7 +136,7 @@ func (r *report) begin(job string) *progress {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.running[job] = true
-	return &progress{report: r, job: job, began: time.Now()}
+	return &progress{report: r, job: job, began: time.Now(), isTest: true}
 }
 
 func (p *progress) pass(test string) {
@@ -117,7 +145,7 @@ func (p *progress) pass(test string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.passed = append(r.passed, test)
-	r.ranTest = r.ranTest || test != p.job
+	r.ranTest = r.ranTest || p.isTest
 }
 
 // skip fails the test unless tests/skips.txt expects it.
@@ -129,9 +157,6 @@ func (p *progress) skip(test string) {
 		return
 	}
 	p.skipped = append(p.skipped, test)
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.skipped = append(r.skipped, test)
 }
 
 // fail prints a failure at once.
@@ -156,14 +181,14 @@ func (p *progress) print(output string) {
 // repeat is the command that runs one test of this job again, or the whole job if test is empty.
 func (p *progress) repeat(test string) string {
 	words := []string{"make", "test-one", "JOB=" + p.job}
+	if p.report.settings.long {
+		words[1] = "test-long"
+	}
 	if test != "" {
 		words = append(words, "TEST="+test)
 	}
 	if p.seed != "" {
 		words = append(words, "WEIR_SEED="+p.seed)
-	}
-	if p.report.settings.long {
-		words = append(words, "WEIR_LONG=1")
 	}
 	if p.report.settings.plain {
 		words = append(words, "WEIR_PLAIN=1")
@@ -178,8 +203,11 @@ func (p *progress) cancel() {
 	delete(p.report.running, p.job)
 }
 
-// end prints the job's line, and its skipped tests by name.
+// end prints the job's line, and the tests that tests/skips.txt let it leave out.
 func (p *progress) end(cpu time.Duration) {
+	if p.isFiltered && p.passed+p.failed == 0 {
+		p.fail("the selection", "no test matches\n", p.repeat(""))
+	}
 	p.cancel()
 	verdict := "ok"
 	details := fmt.Sprintf("%d passed", p.passed)
@@ -191,7 +219,7 @@ func (p *progress) end(cpu time.Duration) {
 		details += ", WEIR_SEED=" + p.seed
 	}
 	for _, test := range p.skipped {
-		details += "\n                skipped " + test
+		details += "\n                left out: " + test
 	}
 	p.report.mu.Lock()
 	defer p.report.mu.Unlock()

@@ -6,12 +6,12 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 )
 
 // rustBinary is a test executable that cargo built.
@@ -43,48 +43,38 @@ func parseArtifact(line []byte) (binary rustBinary, isTest bool) {
 	return rustBinary{name: name, path: message.Executable, dir: dir}, true
 }
 
-func rustJobs(s settings, binaries []rustBinary) []job {
-	doc := command{dir: s.root, args: []string{"cargo", "test", "--workspace", "--doc", "--no-fail-fast", "--", s.test}}
-	jobs := []job{rustJob(s, "rust/doc", doc)}
-	for _, binary := range binaries {
-		// The environment that cargo gives a test.
-		env := []string{"CARGO_MANIFEST_DIR=" + binary.dir, "CARGO_BIN_EXE_weir=" + filepath.Join(s.target, "debug/weir")}
-		if s.long {
-			env = append(env, "WEIR_SEEDS="+cmp.Or(os.Getenv("WEIR_SEEDS"), "20000"))
-		}
-		args := []string{binary.path, "--test-threads", cmp.Or(os.Getenv("RUST_TEST_THREADS"), "8"), s.test}
-		if exclusive := exclusiveRust[binary.name]; len(exclusive) > 0 && s.test == "" {
-			alone := append([]string{binary.path, "--test-threads", "1"}, exclusive...)
-			j := rustJob(s, binary.name+"-exclusive", command{dir: binary.dir, args: alone, env: env})
-			j.exclusive = true
-			jobs = append(jobs, j)
-			for _, test := range exclusive {
-				args = append(args, "--skip", test)
-			}
-		}
-		j := rustJob(s, binary.name, command{dir: binary.dir, args: args, env: env})
-		j.exclusive = binary.name == saturatingRust
-		jobs = append(jobs, j)
-		if s.long && binary.name == shardedRust {
-			j = rustJob(s, binary.name+replicasSuffix, command{dir: binary.dir, args: args, env: append(slices.Clone(env), allReplicas)})
-			j.exclusive = true
-			jobs = append(jobs, j)
-		}
-	}
-	return jobs
-}
+// docTests stands for the doc tests, which only cargo can run.
+const docTests = "rust/doc"
 
-func rustJob(s settings, name string, c command) job {
-	timeout := 20 * time.Minute
-	if s.long {
-		timeout = 12 * time.Hour
+func runRust(ctx context.Context, s settings, r *report, p plan, binaries map[string]rustBinary) {
+	binary, isBuilt := binaries[p.rust]
+	c := command{
+		dir:  binary.dir,
+		args: []string{binary.path, "--test-threads", cmp.Or(os.Getenv("RUST_TEST_THREADS"), "8")},
+		// The environment that cargo gives a test.
+		env: []string{"CARGO_MANIFEST_DIR=" + binary.dir, "CARGO_BIN_EXE_weir=" + filepath.Join(s.target, "debug/weir")},
 	}
-	return job{name: name, seconds: rustSeconds[name], run: func(ctx context.Context, r *report) {
-		ctx, cancel := context.WithTimeout(ctx, timeout)
-		defer cancel()
-		lines := rustLines{progress: r.begin(name)}
-		lines.end(c.run(ctx, lines.read))
-	}}
+	if p.rust == docTests {
+		c = command{dir: s.root, args: []string{"cargo", "test", "--workspace", "--doc", "--no-fail-fast", "--"}}
+	} else if !isBuilt {
+		r.abort(fmt.Errorf("%s: cargo built no test binary %s", p.name, p.rust))
+		return
+	}
+	c.args = append(c.args, strings.Fields(p.only)...)
+	for _, test := range strings.Fields(p.skip) {
+		c.args = append(c.args, "--skip", test)
+	}
+	for _, variable := range p.env {
+		// The caller's value, of WEIR_SEEDS for example, replaces the plan's.
+		if name, _, _ := strings.Cut(variable, "="); os.Getenv(name) == "" {
+			c.env = append(c.env, variable)
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.timeout())
+	defer cancel()
+	lines := rustLines{progress: r.begin(p.name)}
+	lines.progress.isFiltered = p.only != "" && s.test == ""
+	lines.end(c.run(ctx, lines.read))
 }
 
 // rustLines passes results on as they arrive. libtest prints the output of failed tests only when the binary ends.
@@ -109,7 +99,7 @@ func (l *rustLines) read(line []byte) {
 		l.progress.skip(result[1])
 	default:
 		name, _, _ := strings.Cut(result[1], " ") // the name of a doc test begins with its file
-		l.progress.fail(result[1], "", strings.Replace(l.progress.repeat(name), "-exclusive", "", 1))
+		l.progress.fail(result[1], "", l.progress.repeat(name))
 	}
 }
 

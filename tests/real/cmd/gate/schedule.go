@@ -9,39 +9,23 @@ import (
 	"sync"
 )
 
-// job is one Go package in one configuration, or one Rust test binary.
-type job struct {
-	name string
-	// seconds is a rough wall time. Longer jobs start first, so that no long one is left to run alone at the end.
-	seconds int
-	// exclusive jobs depend on an idle machine. They run one by one after all others.
-	exclusive bool
-	run       func(context.Context, *report)
-}
-
-func schedule(ctx context.Context, jobs []job, lanes int, r *report) {
-	slices.SortStableFunc(jobs, func(a, b job) int { return cmp.Compare(b.seconds, a.seconds) })
-	queue := make(chan job, len(jobs))
-	for _, j := range jobs {
-		if !j.exclusive {
-			queue <- j
-		}
+// schedule runs the plans, so many at a time. Longer ones start first, so that none is left to run alone at the end.
+func schedule(ctx context.Context, plans []plan, lanes int, run func(plan)) {
+	slices.SortStableFunc(plans, func(a, b plan) int { return cmp.Compare(b.seconds, a.seconds) })
+	queue := make(chan plan, len(plans))
+	for _, p := range plans {
+		queue <- p
 	}
 	close(queue)
 	var running sync.WaitGroup
 	for range max(lanes, 1) {
 		running.Go(func() {
-			for j := range queue {
+			for p := range queue {
 				if ctx.Err() == nil {
-					j.run(ctx, r)
+					run(p)
 				}
 			}
 		})
 	}
 	running.Wait()
-	for _, j := range jobs {
-		if j.exclusive && ctx.Err() == nil {
-			j.run(ctx, r)
-		}
-	}
 }

@@ -1,0 +1,45 @@
+#!/usr/bin/env bash
+# Builds a release from the last commit: deploy/dist.sh [DIRECTORY]. The default is target/dist. It writes the
+# archive with the binary, the packaged chart, and SHA256SUMS.
+set -euo pipefail
+root=$(cd "$(dirname "$0")/.." && pwd)
+out=$(realpath -m "${1:-$root/target/dist}")
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+
+[ -z "$(git -C "$root" status --porcelain)" ] || echo "dist.sh: uncommitted changes are left out" >&2
+commit=$(git -C "$root" rev-parse HEAD)
+mkdir "$work/source"
+git -C "$root" archive "$commit" | tar -x -C "$work/source"
+cd "$work/source"
+
+# The README's way to install from a repository. The target directory keeps the compiled dependencies.
+CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$root/target} env -u RUSTC_WORKSPACE_WRAPPER \
+  cargo install --locked --git "file://$root" --rev "$commit" weir-cli --root "$work"
+version=$("$work/bin/weir" --version | cut -d' ' -f2)
+name=weir-$version-$(rustc -vV | sed -n 's/^host: //p')
+package=$work/$name
+
+mkdir -p "$package/completions"
+strip -o "$package/weir" "$work/bin/weir"
+"$package/weir" completion bash > "$package/completions/weir.bash"
+"$package/weir" completion zsh > "$package/completions/_weir"
+"$package/weir" completion fish > "$package/completions/weir.fish"
+cp LICENSE README.md "$package"
+
+# The crates in the binary with their licences, and the licence files that each ships, those of bundled C code included.
+mkdir "$package/licenses"
+cargo tree --locked --package weir-cli --edges normal,no-proc-macro --prefix none --format '{p} {l}' |
+  grep -v '^weir-' | sed 's/ (\*)$//' | sort -u > "$package/licenses/INDEX"
+while read -r crate crate_version _; do
+  sources=("${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/"$crate-${crate_version#v}")
+  (cd "${sources[0]}/.." && find "${sources[0]##*/}" -type f -iregex '.*/\(licen[cs]e\|copying\|copyright\|notice\)[^/]*' \
+    ! -name '*.rs' -exec cp --parents --target-directory "$package/licenses" {} +)
+done < "$package/licenses/INDEX"
+
+mkdir -p "$out"
+tar -c -z -f "$out/$name.tar.gz" -C "$work" --owner 0 --group 0 --sort name "$name"
+"$(tests/tools/build.sh helm)/helm" package deploy/chart --destination "$out" > /dev/null
+cd "$out"
+sha256sum "$name.tar.gz" "weir-$version.tgz" | tee SHA256SUMS
+echo "The release is in $out."

@@ -1,0 +1,87 @@
+// Chooses the jobs of a run.
+
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+const (
+	// realJobs selects every job that uses the real apiserver.
+	realJobs = "real"
+	// byCommit selects one long job of at most byCommitSeconds, so that CI runs each of them now and then.
+	byCommit        = "by-commit"
+	byCommitSeconds = 600
+)
+
+// allPlans returns the run's plans, except the defaults for Rust test binaries, which only a build can name.
+func allPlans(ctx context.Context, s settings) ([]plan, error) {
+	if s.long {
+		return slices.Clone(longPlans), nil
+	}
+	plans := slices.Clone(gatePlans)
+	list := command{dir: s.root + "/tests/real", args: []string{
+		"go", "list", "-e", "-find", "-f", "{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}", "./...",
+	}}
+	outcome := list.run(ctx, func(line []byte) {
+		dir := strings.TrimPrefix(strings.TrimSpace(string(line)), "weir.dev/tests/real/")
+		// The package cases runs last, on the results of all others. The tests of the next two all skip themselves.
+		isLeftOut := dir == "cases" || dir == "faulty" || dir == "faults/outages"
+		if !isLeftOut && !slices.ContainsFunc(gatePlans, func(p plan) bool { return p.dir == dir }) {
+			plans = append(plans, plan{name: dir, dir: dir})
+		}
+	})
+	if outcome.err != nil {
+		return nil, fmt.Errorf("go list: %s", outcome.text())
+	}
+	return plans, nil
+}
+
+// withDefaultRustPlans adds a plan for each test binary that has none, so that a new one cannot be forgotten.
+func withDefaultRustPlans(plans []plan, binaries map[string]rustBinary) []plan {
+	for name := range binaries {
+		if !slices.ContainsFunc(plans, func(p plan) bool { return p.rust == name }) {
+			plans = append(plans, plan{name: name, rust: name})
+		}
+	}
+	return plans
+}
+
+// selected returns the plans that the settings ask for.
+func selected(plans []plan, s settings) []plan {
+	return slices.DeleteFunc(slices.Clone(plans), func(p plan) bool {
+		if s.job != "" && s.job != realJobs {
+			return p.name != s.job
+		}
+		return (s.job == realJobs || s.plain) && p.dir == "" || s.plain && p.needsWeir
+	})
+}
+
+func unknownJob(plans []plan, name string) error {
+	var names []string
+	for _, p := range plans {
+		names = append(names, p.name)
+	}
+	slices.Sort(names)
+	return fmt.Errorf("no job is named %q; the jobs are: %s", name, strings.Join(names, ", "))
+}
+
+// commitNumber is the start of the hash of the checkout's commit.
+func commitNumber(ctx context.Context, root string) (uint64, error) {
+	var hash string
+	outcome := command{dir: root, args: []string{"git", "rev-parse", "HEAD"}}.run(ctx, func(line []byte) { hash = string(line) })
+	if outcome.err != nil {
+		return 0, fmt.Errorf("git rev-parse: %s", outcome.text())
+	}
+	return strconv.ParseUint(hash[:8], 16, 64)
+}
+
+// jobByCommit names the long job for a commit's number.
+func jobByCommit(number uint64) string {
+	short := slices.DeleteFunc(slices.Clone(longPlans), func(p plan) bool { return p.seconds > byCommitSeconds })
+	return short[number%uint64(len(short))].name
+}

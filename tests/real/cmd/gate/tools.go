@@ -1,0 +1,88 @@
+// The programs that only some jobs need, and how to get them.
+
+package main
+
+import (
+	"cmp"
+	"context"
+	"os"
+	"os/exec"
+	"strings"
+)
+
+// tool is a program that a job needs besides Rust, Go, a C compiler and make.
+type tool struct {
+	name string
+	// probe is a shell command that succeeds if this machine has the program. Pinned programs have none.
+	probe string
+	// debian names the package that root can install. Without it, hint tells a person what to do.
+	debian string
+	hint   string
+	// pinned installs a pinned version into the cache, once the probe has passed. It does nothing the second time.
+	pinned []string
+	// isOnPath is set if pinned prints a directory for the jobs' PATH.
+	isOnPath bool
+}
+
+var (
+	helm       = &tool{name: "Helm", pinned: []string{"tests/tools/build.sh", "helm"}, isOnPath: true}
+	prometheus = &tool{name: "Prometheus", pinned: []string{"tests/tools/build.sh", "prometheus", "promtool"}, isOnPath: true}
+	curl       = &tool{name: "curl", probe: "command -v curl", debian: "curl"}
+	openssl    = &tool{name: "OpenSSL", probe: "command -v openssl", debian: "openssl"}
+	git        = &tool{name: "git", probe: "command -v git", debian: "git"}
+	cxx        = &tool{name: "a C++ compiler", probe: "command -v c++", debian: "g++"}
+	browser    = &tool{
+		name: "Chromium", probe: "command -v chromium || command -v chromium-browser || command -v google-chrome", debian: "chromium",
+	}
+	python = &tool{
+		name: "the Python client", probe: "python3 -c 'import ensurepip, sys; assert sys.version_info >= (3, 10)'", debian: "python3-venv",
+		pinned: []string{"tests/real/clients/python/install.sh"},
+	}
+	oldestAPIServer = &tool{
+		name: "the oldest kube-apiserver", probe: `command -v "${WEIR_CONDA:-micromamba}"`,
+		hint:   "install micromamba, or export WEIR_CONDA=conda",
+		pinned: []string{"tests/real/install-oldest.sh"},
+	}
+)
+
+// remedy is what a person must do if the gate cannot install the tool.
+func (t *tool) remedy() string { return cmp.Or(t.hint, "sudo apt-get install "+t.debian) }
+
+func (t *tool) isPresent(ctx context.Context) bool {
+	return t.probe == "" || exec.CommandContext(ctx, "sh", "-c", t.probe).Run() == nil
+}
+
+// install provides the tool. isAvailable is false if that is impossible on this machine, and ok if a step failed.
+func (t *tool) install(ctx context.Context, s settings, r *report) (isAvailable, ok bool) {
+	if !t.isPresent(ctx) {
+		if t.debian == "" || !s.hasAPT {
+			return false, true
+		}
+		r.notef("installing Debian's package %s", t.debian)
+		script := "apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends " + t.debian
+		if outcome := (command{args: []string{"sh", "-c", script}}).run(ctx, func([]byte) {}); outcome.err != nil {
+			r.notef("cannot install %s:\n%s", t.debian, outcome.text())
+		}
+		if !t.isPresent(ctx) {
+			return false, true
+		}
+	}
+	if t.pinned == nil {
+		return true, true
+	}
+	var directory string
+	keep := func(line []byte) { directory = strings.TrimSpace(string(line)) }
+	if !(step{name: "install " + t.name, args: t.pinned, onLine: keep}).run(ctx, s, r) {
+		return false, false
+	}
+	if t.isOnPath {
+		os.Setenv("PATH", directory+string(os.PathListSeparator)+os.Getenv("PATH"))
+	}
+	return true, true
+}
+
+// hasAPT reports whether this process may install Debian's packages.
+func hasAPT() bool {
+	_, err := exec.LookPath("apt-get")
+	return err == nil && os.Geteuid() == 0
+}
