@@ -67,9 +67,9 @@ func cpuRows() []cpuRow {
 }
 
 func runCPU(ctx context.Context, s settings) error {
-	command, measure := "make bench", (*testbed).compareSides
+	command, measure, document := "make bench", (*testbed).compareSides, s.document
 	if s.more {
-		command, measure = command+" VERSUS_MORE=1", (*testbed).measureMore
+		command, measure, document = command+" VERSUS_MORE=1", (*testbed).measureMore, ""
 	} else if err := s.checkComparison(); err != nil {
 		return err
 	}
@@ -85,14 +85,15 @@ func runCPU(ctx context.Context, s settings) error {
 	var output strings.Builder
 	var isComplete bool
 	err := withTestbed(ctx, s, options, func(b *testbed, ctx context.Context) error {
+		// The document gets what is written to b.out, so verdicts and notes go to os.Stdout.
 		b.out = io.MultiWriter(b.out, &output)
 		err := measure(b, ctx, heading)
-		fmt.Fprintf(b.out, "\nAll of it took %s.\n", time.Since(start).Round(time.Second))
+		fmt.Printf("\nAll of it took %s.\n", time.Since(start).Round(time.Second))
 		isComplete = err == nil || errors.Is(err, errVoid)
 		return err
 	})
-	if isComplete && s.document != "" {
-		err = errors.Join(err, publish(s.document, command, output.String()))
+	if isComplete && document != "" {
+		err = errors.Join(err, publish(document, command, output.String()))
 	}
 	return err
 }
@@ -151,7 +152,7 @@ func (b *testbed) compareSides(ctx context.Context, heading string) error {
 		r.addFigures(figures)
 		runs, voids = append(runs, r), append(voids, r.err())
 	}
-	printBounds(b.out, runs)
+	printBounds(os.Stdout, runs)
 	if b.before != "" {
 		printBefore(os.Stdout, runs)
 	}

@@ -155,7 +155,7 @@ func (r fleetRun) measureStart(ctx context.Context, title string, firstTimeout f
 	row.void = errors.Join(r.directFleet.answers.Load().check("direct", isDirect, 1),
 		answers.check("weir", isMirror, minStartShare), checkCounted(row.direct, r.watches()))
 	if share := answers.mirrorShare(); share < minShare {
-		row.remark = fmt.Sprintf(" (%.0f %% from a mirror)", 100*share)
+		row.remark = fmt.Sprintf("%.0f %% from a mirror", 100*share)
 	}
 	r.report.addWorkload(row)
 	return nil
@@ -203,7 +203,7 @@ func (r fleetRun) addNote() error {
 		}
 		gibibytes = append(gibibytes, float64(bytes)/(1<<30))
 	}
-	r.report.addNote(fmt.Sprintf("Resident memory after the fleet's restart: the apiserver %.1f GiB direct and %.1f GiB with weir, weir %.1f GiB.", gibibytes...))
+	r.report.addFigure(fmt.Sprintf("Resident memory after the fleet's restart: the apiserver %.1f GiB direct and %.1f GiB with weir, weir %.1f GiB.", gibibytes...))
 	r.report.addNote(fmt.Sprintf("The fleet repeated %d requests direct and %d through weir, after a 410, 429 or 504 or a lost connection or stream.",
 		r.directFleet.retries.Load(), r.proxiedFleet.retries.Load()))
 	return nil

@@ -15,7 +15,7 @@ type offloadRow struct {
 	goals           []goal
 	// load is zero for a row without a break-even point.
 	load loadSize
-	// remark follows the verdict.
+	// remark qualifies the figures, or is "".
 	remark string
 	// void is the reason why the figures do not count, or nil.
 	void error

@@ -4,7 +4,6 @@ package main
 
 import (
 	"errors"
-	"io"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -129,26 +128,49 @@ func TestFinishedRowsArePublishedDespiteAFailure(t *testing.T) {
 	if err := os.WriteFile(file, []byte("<!-- "+offloadCommand+" -->\n"+endMarker), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	report := newOffloadReport(io.Discard, file, "heading\n")
+	var printed strings.Builder
+	report := newOffloadReport(&printed, file, "heading\n")
 	report.addWorkload(offloadRow{
 		title: "lists", direct: cost{cpu: 4 * time.Second, requests: 10}, proxied: cost{cpu: time.Second / 4, requests: 20},
 		goals: []goal{cpuAtMost(10), requestsAtMost(3)}, load: loadSize{160, "reads a minute"},
 	})
+	report.addFigure("A figure.")
+	report.addNote("A note.")
 	report.addFailure(workloadRows, "fleet", errors.New("no memory"))
 	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
+	const rows = "---|\n| lists | 4.00 | 0.25 | 10 | 20 | 0.00 |\n| fleet (void: no memory) | - | - | - | - | - |\n"
+	if want := rows + "\nA figure.\n" + endMarker; !strings.HasSuffix(string(text), want) {
+		t.Errorf("%s\ndoes not end with\n%s", text, want)
+	}
+	if report.finish(0) == nil {
+		t.Error("a void row did not fail the run")
+	}
 	for _, want := range []string{
 		"| lists | 4.00 | 0.25 | 0.06 | 10 | 20 | 2.00 | 0.00 | CPU ≤ 1/10; requests ≤ 1/3 | missed: requests ≤ 1/3 |",
 		"| lists | reads a minute | 160 | 10 | not reached |",
 		"| void: no memory |",
+		"A figure.\nA note.\n",
 	} {
-		if !strings.Contains(string(text), want) {
-			t.Errorf("no %q in\n%s", want, text)
+		if !strings.Contains(printed.String(), want) {
+			t.Errorf("no %q in\n%s", want, &printed)
 		}
 	}
-	if report.finish(0) == nil {
-		t.Error("a void row did not fail the run")
+}
+
+func TestThePerformancePageHasTheGeneratedSections(t *testing.T) {
+	page, err := os.ReadFile("../../../docs/performance.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var offload, cpu strings.Builder
+	newTable(&offload, "", publishedHeader...)
+	newFigureTable(&cpu)
+	for _, want := range []string{"<!-- " + offloadCommand + " -->\n", offload.String(), "<!-- make bench -->\n", cpu.String()} {
+		if !strings.Contains(string(page), want) {
+			t.Errorf("the page lacks %q", want)
+		}
 	}
 }

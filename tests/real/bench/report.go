@@ -1,4 +1,5 @@
 // The tables of the offload subcommand. Each row is printed and published at once, so that a later failure loses none.
+// The document gets only the figures; ratios, goals, verdicts and break-even points are only printed.
 
 package main
 
@@ -26,6 +27,44 @@ var offloadHeader = []any{
 	"workload", "apiserver CPU s: direct", "with weir", "ratio", "its requests: direct", "with weir", "ratio", "weir's own CPU s", "goal", "",
 }
 
+var publishedHeader = []any{"workload", "apiserver CPU s: direct", "with weir", "its requests: direct", "with weir", "weir's own CPU s"}
+
+// reportRow is the cells of a row.
+type reportRow struct {
+	title                                         string
+	directCPU, proxiedCPU, cpuRatio               string
+	directRequests, proxiedRequests, requestRatio string
+	weirCPU                                       string
+	goal, verdict                                 string
+	// remark qualifies the figures, or is "".
+	remark string
+}
+
+// cells returns the columns of offloadHeader.
+func (r reportRow) cells() []any {
+	return dashIfEmpty(r.title, r.directCPU, r.proxiedCPU, r.cpuRatio, r.directRequests, r.proxiedRequests, r.requestRatio,
+		r.weirCPU, r.goal, withRemark(r.verdict, r.remark))
+}
+
+// publishedCells returns the columns of publishedHeader.
+func (r reportRow) publishedCells() []any {
+	return dashIfEmpty(withRemark(r.title, r.remark), r.directCPU, r.proxiedCPU, r.directRequests, r.proxiedRequests, r.weirCPU)
+}
+
+func withRemark(text, remark string) string {
+	if text == "" || remark == "" {
+		return text + remark
+	}
+	return text + " (" + remark + ")"
+}
+
+func dashIfEmpty(texts ...string) (cells []any) {
+	for _, text := range texts {
+		cells = append(cells, cmp.Or(text, "-"))
+	}
+	return cells
+}
+
 // idleFigures are the cells of a row that only counts requests.
 type idleFigures struct {
 	direct, proxied, ratio string
@@ -42,15 +81,17 @@ type offloadReport struct {
 
 	mu        sync.Mutex
 	printed   table
-	rows      map[int][][]any // by position
+	rows      map[int][]reportRow // by position
 	breakEven [][]any
 	notes     []string
-	errs      []error
+	// figures are sentences that follow the table, in the document too.
+	figures []string
+	errs    []error
 }
 
 func newOffloadReport(out io.Writer, document, heading string) *offloadReport {
 	fmt.Fprint(out, heading)
-	return &offloadReport{document: document, heading: heading, printed: newTable(out, "", offloadHeader...), rows: map[int][][]any{}}
+	return &offloadReport{document: document, heading: heading, printed: newTable(out, "", offloadHeader...), rows: map[int][]reportRow{}}
 }
 
 func (r *offloadReport) addWorkload(row offloadRow) {
@@ -73,17 +114,22 @@ func (r *offloadReport) addWorkload(row offloadRow) {
 			row.load.breakEven(proxiedCPU, directCPU), row.load.breakEven(proxiedRequests, directRequests)})
 		r.mu.Unlock()
 	}
-	r.add(workloadRows, row.void, outcome+row.remark, row.title,
-		seconds(row.direct.cpu), seconds(row.proxied.cpu), ratio(proxiedCPU, directCPU),
-		row.direct.requests, row.proxied.requests, ratio(proxiedRequests, directRequests),
-		seconds(row.proxied.weirCPU), strings.Join(goals, "; "))
+	r.add(workloadRows, row.void, reportRow{
+		title:     row.title,
+		directCPU: seconds(row.direct.cpu), proxiedCPU: seconds(row.proxied.cpu), cpuRatio: ratio(proxiedCPU, directCPU),
+		directRequests: thousands(row.direct.requests), proxiedRequests: thousands(row.proxied.requests),
+		requestRatio: ratio(proxiedRequests, directRequests), weirCPU: seconds(row.proxied.weirCPU),
+		goal: strings.Join(goals, "; "), verdict: outcome, remark: row.remark,
+	})
 	if len(missed) > 0 {
 		explain(row.title, row.proxied.completed)
 	}
 }
 
 func (r *offloadReport) addIdle(c idleCase, f idleFigures, requests []audit.Entry) {
-	r.add(c.position(), f.void, verdict(f.met), c.title, "-", "-", "-", f.direct, f.proxied, cmp.Or(f.ratio, "-"), "-", f.goal)
+	r.add(c.position(), f.void, reportRow{
+		title: c.title, directRequests: f.direct, proxiedRequests: f.proxied, requestRatio: f.ratio, goal: f.goal, verdict: verdict(f.met),
+	})
 	if f.met {
 		return
 	}
@@ -96,24 +142,31 @@ func (r *offloadReport) addIdle(c idleCase, f idleFigures, requests []audit.Entr
 
 // addFailure adds a row for a measurement that gave no figures.
 func (r *offloadReport) addFailure(position int, title string, err error) {
-	r.add(position, err, "", title, "-", "-", "-", "-", "-", "-", "-", "-")
+	r.add(position, err, reportRow{title: title})
 }
 
-// add adds a row that starts with its title. A void row fails the run.
-func (r *offloadReport) add(position int, void error, outcome string, cells ...any) {
+// add prints and publishes a row. A void row fails the run.
+func (r *offloadReport) add(position int, void error, row reportRow) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if void != nil {
 		reason, _, _ := strings.Cut(void.Error(), "\n")
-		outcome = "void: " + reason
-		r.errs = append(r.errs, fmt.Errorf("%s: %w", cells[0], void))
+		row.verdict, row.remark = "", "void: "+reason
+		r.errs = append(r.errs, fmt.Errorf("%s: %w", row.title, void))
 	}
-	cells = append(cells, outcome)
-	r.printed.add(cells...)
-	r.rows[position] = append(r.rows[position], cells)
+	r.printed.add(row.cells()...)
+	r.rows[position] = append(r.rows[position], row)
 	r.publish()
 }
 
+// addFigure adds a sentence with a result that fits no row.
+func (r *offloadReport) addFigure(sentence string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.figures = append(r.figures, sentence)
+}
+
+// addNote adds a sentence about the run. It is printed, but not published.
 func (r *offloadReport) addNote(note string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -125,7 +178,7 @@ func (r *offloadReport) finish(took time.Duration) error {
 	r.addNote(fmt.Sprintf("All of it took %s.", took.Round(time.Second)))
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.writeFooter(r.printed.out)
+	r.printFooter()
 	r.publish()
 	return errors.Join(r.errs...)
 }
@@ -136,27 +189,30 @@ func (r *offloadReport) publish() {
 	}
 	var text strings.Builder
 	text.WriteString(r.heading)
-	results := newTable(&text, "", offloadHeader...)
+	results := newTable(&text, "", publishedHeader...)
 	for _, position := range slices.Sorted(maps.Keys(r.rows)) {
-		for _, cells := range r.rows[position] {
-			results.add(cells...)
+		for _, row := range r.rows[position] {
+			results.add(row.publishedCells()...)
 		}
 	}
-	r.writeFooter(&text)
+	for _, sentence := range r.figures {
+		fmt.Fprintf(&text, "\n%s\n", sentence)
+	}
 	if err := publish(r.document, offloadCommand, text.String()); err != nil {
 		r.errs = append(r.errs, err)
 		r.document = ""
 	}
 }
 
-func (r *offloadReport) writeFooter(out io.Writer) {
+func (r *offloadReport) printFooter() {
+	out := r.printed.out
 	if len(r.breakEven) > 0 {
 		t := newTable(out, "", "workload", "unit", "measured at", "break-even: CPU", "requests")
 		for _, cells := range r.breakEven {
 			t.add(cells...)
 		}
 	}
-	fmt.Fprintf(out, "\n%s\n", strings.Join(r.notes, "\n"))
+	fmt.Fprintf(out, "\n%s\n", strings.Join(slices.Concat(r.figures, r.notes), "\n"))
 }
 
 func seconds(d time.Duration) string { return fmt.Sprintf("%.2f", d.Seconds()) }

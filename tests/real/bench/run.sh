@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds what is missing, runs a subcommand of the benchmark driver, and prints Markdown.
+# Builds what is missing, runs a subcommand of the benchmark driver, and prints Markdown. README.md has the methods.
 #
 # For all subcommands:
 #   WEIR_BIN                   the weir under test; by default the debug build of `make test`
@@ -7,7 +7,7 @@
 #   BENCH_PARTS='quiet|noise'  selects measurements by title (also VERSUS_ROWS)
 #   BENCH_TOPOLOGY=processes   4 shard nodes and a proxy (also VERSUS_TOPOLOGY); only for consistency
 #   BENCH_PERCENT=100          scales the durations and counts of offload, cpu and overhead, for a quick trial
-#   VERSUS_DOCUMENT=FILE       receives the tables of offload or cpu, if all rows run at their default size
+#   VERSUS_DOCUMENT=FILE       receives the figures of offload or cpu, without verdicts, if all rows run at their default size
 # run.sh offload: the apiserver's CPU time and requests, without and with weir
 #   BENCH_MANAGER=FILE         a kube-controller-manager; by default the one that `WEIR_LONG=1 build.sh` has built, if any
 # run.sh cpu: CPU time per response in the apiserver, the floor, the relay and each topology of weir
@@ -16,7 +16,7 @@
 #   VERSUS_BEFORE=FILE         an earlier weir, measured as one process and over shards; printed but not published
 #   VERSUS_PROFILES=DIR        receives each side's top entries from perf, for each row that has bounds
 #   WEIR_FLOOR_BIN=FILE        by default the weir-floor beside WEIR_BIN
-#   VERSUS_MORE=1              delivery latency, storms and memory instead, with 10,000 pods on 5,000 nodes
+#   VERSUS_MORE=1              delivery latency, storms and memory instead, with 10,000 pods on 5,000 nodes; printed but not published
 # run.sh consistency (the default): consistent lists, and kubelets' WatchLists
 #   BENCH_SECONDS=8            measuring time of each list variant
 #   BENCH_LISTS=40             lists per second; a quarter of that for pages
