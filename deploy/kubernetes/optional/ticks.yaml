@@ -67,3 +67,56 @@ metadata:
     app.kubernetes.io/component: shard
 addressType: IPv4
 endpoints: []
+---
+# RBAC cannot limit a patch to one field. Without this policy, weir's account could add the EndpointSlice to any Service
+# of the namespace, or claim any address with the Service's externalIPs.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: weir-tick
+  labels:
+    app.kubernetes.io/name: weir
+    app.kubernetes.io/component: shard
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    namespaceSelector:
+      matchLabels:
+        kubernetes.io/metadata.name: "weir"
+    resourceRules:
+      - apiGroups: ["*"]
+        apiVersions: ["*"]
+        resources: ["*"]
+        resourceNames: ["weir-tick"]
+        scope: Namespaced
+        operations: ["UPDATE"]
+  matchConditions:
+    - name: by-weir
+      expression: request.userInfo.username == "system:serviceaccount:weir:weir-shard"
+  variables:
+    # Each comparison is made in both directions, so that it also finds a field that was removed.
+    - name: both
+      expression: "[[object, oldObject], [oldObject, object]]"
+  validations:
+    - message: weir may change only the annotation weir.dev/tick, to at most 64 characters
+      reason: Forbidden
+      # The apiserver itself updates managedFields and generation.
+      expression: >-
+        variables.both.all(pair,
+          pair[0].all(key, key == "metadata" || key in pair[1] && pair[0][key] == pair[1][key]) &&
+          pair[0].metadata.all(key, key in ["annotations", "managedFields", "generation"] ||
+            key in pair[1].metadata && pair[0].metadata[key] == pair[1].metadata[key]) &&
+          pair[0].metadata.?annotations.orValue({}).all(key, key == "weir.dev/tick" ||
+            pair[0].metadata.annotations[?key] == pair[1].metadata.?annotations[?key])) &&
+        size(object.metadata.?annotations[?"weir.dev/tick"].orValue("")) <= 64
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: weir-tick
+  labels:
+    app.kubernetes.io/name: weir
+    app.kubernetes.io/component: shard
+spec:
+  policyName: weir-tick
+  validationActions: ["Deny"]
