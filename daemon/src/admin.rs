@@ -15,6 +15,8 @@ mod serve;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
+use tokio::sync::Semaphore;
+
 use crate::{
     Lifecycle, Listener, Readiness, SocketOptions, StopCause,
     listener::{ListenError, is_loopback},
@@ -25,6 +27,9 @@ pub use self::route::AdminRoute;
 
 /// How long [`Admin::shutdown`] waits for in-flight responses.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The maximum number of pages, such as `/metrics`, in memory at once. Further requests wait. Probes need none.
+const MAX_PAGES: usize = 32;
 
 /// The admin server's bound socket.
 #[derive(Debug)]
@@ -55,6 +60,14 @@ struct AdminState {
     readiness: Readiness,
     metrics: Metrics,
     routes: Arc<[AdminRoute]>,
+    /// One permit for each page that is being rendered or sent.
+    pages: Arc<Semaphore>,
+}
+
+impl AdminState {
+    fn new(readiness: Readiness, metrics: Metrics, routes: Arc<[AdminRoute]>) -> Self {
+        Self { readiness, metrics, routes, pages: Arc::new(Semaphore::new(MAX_PAGES)) }
+    }
 }
 
 impl AdminPort {
@@ -96,7 +109,7 @@ impl Admin {
     ) -> Self {
         let tasks = Lifecycle::new();
         let address = port.local_address();
-        let state = AdminState { readiness: readiness.clone(), metrics, routes: routes.into() };
+        let state = AdminState::new(readiness.clone(), metrics, routes.into());
         tasks.spawn_critical("admin listener", serve::run(port.0, state, tasks.clone()));
         let stop = lifecycle.token().clone();
         let failed = tasks.token().clone();

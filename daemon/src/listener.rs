@@ -6,11 +6,15 @@
 //! The send buffer is deliberately small. With the kernel's default, a client that stops reading pins 2 MB of
 //! kernel memory, and 10,000 such clients exhaust the machine.
 
+mod slots;
+
 use std::{io, net::SocketAddr, time::Duration};
 
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::net::{TcpListener, TcpStream};
 use tracing::{debug, warn};
+
+pub(crate) use self::slots::{Slot, Slots};
 
 /// The listen backlog. The kernel turns away further connections, and clients retry.
 const BACKLOG: i32 = 1024;

@@ -3,11 +3,12 @@
 //! `/livez` shows only that the runtime is responsive. A failed critical task stops the process anyway, and a
 //! process must not be restarted because upstream is unavailable.
 
-use std::{fmt::Write, net::SocketAddr};
+use std::{fmt::Write, net::SocketAddr, sync::Arc};
 
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::{AdminRoute, AdminState, metrics::Format};
 use crate::{Readiness, readiness::Check};
@@ -41,6 +42,18 @@ enum Detail {
     Verbose,
 }
 
+/// A page, which counts against the limit until it is sent.
+struct Rendered {
+    text: String,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for Rendered {
+    fn as_ref(&self) -> &[u8] {
+        self.text.as_bytes()
+    }
+}
+
 pub(super) async fn handle(
     request: &Request<Incoming>,
     peer: SocketAddr,
@@ -58,7 +71,7 @@ pub(super) async fn handle(
         Page::Live => text(StatusCode::OK, "ok".to_owned()),
         Page::Ready { detail } => ready(&state.readiness, detail),
         Page::Metrics => metrics(state, Format::negotiate(request.headers())).await,
-        Page::Route(route) if route.admits(peer, request.headers()) => document(route).await,
+        Page::Route(route) if route.admits(peer, request.headers()) => document(state, route).await,
         Page::Route(_) => text(StatusCode::FORBIDDEN, LOOPBACK_ONLY.to_owned()),
     }
 }
@@ -93,12 +106,12 @@ fn verbose(checks: &[Check], is_ready: bool) -> String {
 async fn metrics(state: &AdminState, format: Format) -> Response<Full<Bytes>> {
     let metrics = state.metrics.clone();
     // Encoding thousands of lines and listing file descriptors must not block an async worker.
-    render(format.content_type(), move || metrics.encode_as(format)).await
+    render(state, format.content_type(), move || metrics.encode_as(format)).await
 }
 
-async fn document(route: &AdminRoute) -> Response<Full<Bytes>> {
+async fn document(state: &AdminState, route: &AdminRoute) -> Response<Full<Bytes>> {
     let body = route.render.clone();
-    let mut response = render(route.content_type, move || body()).await;
+    let mut response = render(state, route.content_type, move || body()).await;
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(CONTENT_SECURITY_POLICY));
     headers.insert("cross-origin-resource-policy", HeaderValue::from_static("same-origin"));
@@ -107,10 +120,14 @@ async fn document(route: &AdminRoute) -> Response<Full<Bytes>> {
 
 /// Builds a response body on a blocking thread.
 async fn render(
+    state: &AdminState,
     content_type: &'static str,
     body: impl FnOnce() -> String + Send + 'static,
 ) -> Response<Full<Bytes>> {
-    let page = match tokio::task::spawn_blocking(body).await {
+    let permit = Arc::clone(&state.pages).acquire_owned().await.expect("the semaphore is never closed");
+    // The permit goes with the work, which continues if the connection is closed.
+    let work = move || Bytes::from_owner(Rendered { text: body(), _permit: permit });
+    let page = match tokio::task::spawn_blocking(work).await {
         Ok(page) => page,
         Err(error) => match error.try_into_panic() {
             // Propagate the panic, so that it stops the process like a panic in any other task.
@@ -123,7 +140,7 @@ async fn render(
     response
 }
 
-fn text(status: StatusCode, text: String) -> Response<Full<Bytes>> {
+fn text(status: StatusCode, text: impl Into<Bytes>) -> Response<Full<Bytes>> {
     let mut response = Response::new(Full::new(text.into()));
     *response.status_mut() = status;
     let headers = response.headers_mut();

@@ -3,23 +3,22 @@
 //! Admin requests are rare, so keep-alive is off and a single timeout bounds the whole connection, however
 //! slowly the client reads or writes.
 
-use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
+use std::{convert::Infallible, net::SocketAddr, time::Duration};
 
 use hyper::{Request, body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    sync::Semaphore,
     time::timeout,
 };
 use tracing::debug;
 
 use super::{AdminState, pages};
-use crate::{Lifecycle, Listener};
+use crate::{Lifecycle, Listener, listener::Slots};
 
-/// The maximum number of concurrent connections. More wait in the listen backlog; one frees up within the
-/// connection timeout. Each uses about 16 KiB, plus the body of a metrics response.
-pub(super) const MAX_CONNECTIONS: usize = 32;
+/// The maximum number of concurrent connections. A further one evicts another, so that a probe never waits behind
+/// strangers. At about 16 KiB each, they use 2 MiB.
+pub(super) const MAX_CONNECTIONS: usize = 128;
 
 /// The timeout from accept to close. It covers the defaults of a kubelet probe (1 s) and a Prometheus scrape (10 s).
 pub(super) const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -30,21 +29,21 @@ pub(super) const MAX_HEADERS: usize = 64;
 
 /// Accepts connections until shutdown.
 pub(super) async fn run(listener: Listener, state: AdminState, lifecycle: Lifecycle) {
-    let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-    let next = async || {
-        let permit = Arc::clone(&permits).acquire_owned().await.expect("the semaphore is never closed");
-        (permit, listener.accept().await)
-    };
+    let mut slots = Slots::new(MAX_CONNECTIONS);
     loop {
-        let (permit, (stream, peer)) = tokio::select! {
+        let (stream, peer) = tokio::select! {
             biased;
             () = lifecycle.token().cancelled() => return,
-            next = next() => next,
+            accepted = listener.accept() => accepted,
         };
+        let slot = slots.take(peer.ip()).await;
         let state = state.clone();
         lifecycle.spawn("admin connection", async move {
-            connection(stream, peer, state).await;
-            drop(permit);
+            tokio::select! {
+                biased;
+                () = connection(stream, peer, state) => {}
+                () = slot.evicted() => debug!(%peer, "evicted an admin connection"),
+            }
         });
     }
 }

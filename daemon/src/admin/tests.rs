@@ -40,7 +40,7 @@ fn state() -> AdminState {
         AdminRoute::new("/users", "application/json", || "alice".to_owned()).loopback_only(),
     ];
     let metrics = Metrics::new("test", &Lifecycle::new());
-    AdminState { readiness: Readiness::new(), metrics, routes: routes.into() }
+    AdminState::new(Readiness::new(), metrics, routes.into())
 }
 
 /// Sends a request without a body and returns the raw response.
@@ -151,28 +151,43 @@ async fn admin_panic_stops_the_process() {
 }
 
 #[tokio::test]
-async fn connections_over_the_limit_wait() {
+async fn a_probe_evicts_the_oldest_idle_connection_and_no_other() {
     let Running { admin, readiness: _readiness, lifecycle: _lifecycle } = start();
     let address = admin.local_address();
     let mut silent = Vec::new();
     for _ in 0..serve::MAX_CONNECTIONS {
         silent.push(TcpStream::connect(address).await.unwrap());
     }
-    let mut waiting = Box::pin(get(address, "/livez"));
-    // One task per connection plus the listener means that the limit is reached, so the next one must wait.
-    let full = async {
-        while admin.tasks.len() < serve::MAX_CONNECTIONS + 1 {
-            tokio::task::yield_now().await;
-        }
+    assert_eq!(get(address, "/livez").await, (200, "ok".into()));
+    for (stream, is_open) in silent.iter_mut().zip([false, true]) {
+        let _ = stream.write_all(b"GET /livez HTTP/1.1\r\n\r\n").await;
+        let mut response = String::new();
+        let _ = stream.read_to_string(&mut response).await;
+        assert_eq!(response.ends_with("ok"), is_open, "{response}");
+    }
+}
+
+#[tokio::test]
+async fn an_unread_page_holds_a_permit_and_a_probe_needs_none() {
+    let state = state();
+    let (mut peer, io) = tokio::io::duplex(64);
+    let unread = async {
+        never_reads(&mut peer).await;
+        peer.read_u8().await.unwrap();
+        assert_eq!(state.pages.available_permits(), super::MAX_PAGES - 1);
     };
     tokio::select! {
         biased;
-        response = &mut waiting => panic!("served beyond the connection limit: {response:?}"),
-        full = timeout(TIMEOUT, full) => full.unwrap(),
+        () = unread => {}
+        () = serve::connection(io, LOCAL_PEER, state.clone()) => panic!("the page fits into the pipe"),
     }
-    assert_eq!(admin.tasks.len(), serve::MAX_CONNECTIONS + 1);
-    silent.pop();
-    assert_eq!(waiting.await, (200, "ok".into()));
+    let _all = state.pages.try_acquire_many(super::MAX_PAGES.try_into().unwrap()).unwrap();
+    let (mut peer, io) = tokio::io::duplex(1024);
+    peer.write_all(b"GET /livez HTTP/1.1\r\n\r\n").await.unwrap();
+    serve::connection(io, LOCAL_PEER, state.clone()).await;
+    let mut response = String::new();
+    peer.read_to_string(&mut response).await.unwrap();
+    assert!(response.ends_with("ok"), "{response}");
 }
 
 /// Writes `bytes` to a connection. Returns the response and the time until the connection closed.

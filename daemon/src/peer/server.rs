@@ -12,7 +12,6 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
-    sync::{OwnedSemaphorePermit, Semaphore},
 };
 use tonic::{
     Status,
@@ -39,14 +38,14 @@ use super::{
 };
 use crate::{
     Lifecycle, Listener, SocketOptions, TaskExecutor,
-    listener::{ListenError, is_loopback},
+    listener::{ListenError, Slot, Slots, is_loopback},
 };
 
 /// The timeout of the TLS handshake, and separately of the HTTP/2 preface.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The maximum number of connections that have not yet sent the HTTP/2 preface. At the limit, accepting
-/// pauses. At about 20 KiB each, they use 5 MiB.
+/// The maximum number of connections that have not yet sent the HTTP/2 preface. A further one evicts
+/// another. At about 20 KiB each, they use 5 MiB.
 pub(super) const MAX_PENDING_HANDSHAKES: usize = 256;
 
 /// The maximum number of concurrent streams per connection. Each session, subscription and in-flight list
@@ -118,38 +117,30 @@ impl<F: Feed, S: Shard> PeerServer<F, S> {
     /// Accepts connections until shutdown. Each connection runs in its own task, which may outlive this call.
     pub async fn run(self, port: PeerPort) {
         let server = Arc::new(self);
-        let handshakes = Arc::new(Semaphore::new(MAX_PENDING_HANDSHAKES));
-        let next = async || {
-            let permit =
-                Arc::clone(&handshakes).acquire_owned().await.expect("the semaphore is never closed");
-            (permit, port.listener.accept().await)
-        };
+        let mut handshakes = Slots::new(MAX_PENDING_HANDSHAKES);
         loop {
-            let (permit, (stream, peer)) = tokio::select! {
+            let (stream, peer) = tokio::select! {
                 biased;
                 () = server.lifecycle.token().cancelled() => return,
-                next = next() => next,
+                accepted = port.listener.accept() => accepted,
             };
-            let connection = Arc::clone(&server).connection(stream, port.tls.clone(), permit);
+            let slot = handshakes.take(peer.ip()).await;
+            let connection = Arc::clone(&server).connection(stream, port.tls.clone(), slot);
             let span = debug_span!("peer", %peer);
             server.lifecycle.spawn("peer connection", connection.instrument(span));
         }
     }
 
-    async fn connection(
-        self: Arc<Self>,
-        stream: TcpStream,
-        tls: Option<PeerTls>,
-        permit: OwnedSemaphorePermit,
-    ) {
-        let Some(tls) = tls else { return self.serve(stream, Caller::Trusted, permit).await };
+    async fn connection(self: Arc<Self>, stream: TcpStream, tls: Option<PeerTls>, slot: Slot) {
+        let Some(tls) = tls else { return self.serve(stream, Caller::Trusted, slot).await };
         let accepted = tokio::select! {
             biased;
             () = self.lifecycle.token().cancelled() => return,
             accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)) => accepted,
+            () = slot.evicted() => return debug!("evicted a peer connection"),
         };
         match accepted {
-            Ok(Ok((stream, caller))) => self.serve(Corked(stream), caller, permit).await,
+            Ok(Ok((stream, caller))) => self.serve(Corked(stream), caller, slot).await,
             Ok(Err(error)) => {
                 let error: &dyn std::error::Error = &error;
                 debug!(error, "rejected a peer connection");
@@ -160,7 +151,7 @@ impl<F: Feed, S: Shard> PeerServer<F, S> {
 
     /// Serves one connection until the peer disconnects, or until in-flight requests finish after shutdown
     /// starts.
-    async fn serve<I>(self: Arc<Self>, io: I, caller: Caller, permit: OwnedSemaphorePermit)
+    async fn serve<I>(self: Arc<Self>, io: I, caller: Caller, slot: Slot)
     where
         I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
@@ -179,9 +170,10 @@ impl<F: Feed, S: Shard> PeerServer<F, S> {
             result = connection.as_mut() => return log_closed(result),
             preface = tokio::time::timeout(HANDSHAKE_TIMEOUT, preface) => if preface.is_err() {
                 return debug!("timed out waiting for the HTTP/2 preface of a peer");
-            }
+            },
+            () = slot.evicted() => return debug!("evicted a peer connection"),
         }
-        drop(permit);
+        drop(slot);
         tokio::select! {
             biased;
             result = connection.as_mut() => return log_closed(result),

@@ -12,10 +12,7 @@ use tokio::{
 use weir_proto::{limits::MAX_MESSAGE_BYTES, wire::Mirror};
 
 use super::*;
-use crate::peer::{
-    DialError,
-    server::{HANDSHAKE_TIMEOUT, MAX_PENDING_HANDSHAKES},
-};
+use crate::peer::server::{HANDSHAKE_TIMEOUT, MAX_PENDING_HANDSHAKES};
 
 fn node_with_tls(ca: &PeerCa) -> Node {
     Node::start(Some(tls(ca, &ca.shard(0, 1).unwrap())))
@@ -91,8 +88,8 @@ async fn silent_connection_does_not_block_shutdown() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn pending_handshakes_are_limited() {
+#[tokio::test]
+async fn a_peer_evicts_the_oldest_pending_handshake() {
     let ca = PeerCa::generate().unwrap();
     let node = node_with_tls(&ca);
     let mut silent = Vec::new();
@@ -101,13 +98,8 @@ async fn pending_handshakes_are_limited() {
     }
     wait_until("all connections are accepted", || node.lifecycle().len() > MAX_PENDING_HANDSHAKES).await;
     let dialer = dialer(tls(&ca, &ca.proxy().unwrap()));
-    let result = dialer.connect(&node.address()).await;
-    assert!(matches!(result, Err(DialError::Late { .. })), "{:?}", result.err());
-    // Retry until the silent connections time out.
-    let start = Instant::now();
-    while let Err(error) = dialer.connect(&node.address()).await {
-        assert!(start.elapsed() < 3 * HANDSHAKE_TIMEOUT, "{error}");
-    }
+    dialer.connect(&node.address()).await.unwrap();
+    assert_eq!(with_timeout(silent[0].read(&mut [0])).await.unwrap(), 0);
 }
 
 #[tokio::test]
