@@ -6,7 +6,6 @@
 //! and CAs rotate while connections stay open.
 
 mod presented;
-mod subject;
 #[cfg(test)]
 mod tests;
 mod verifier;
@@ -20,15 +19,13 @@ use rustls::{
 };
 use rustls_pki_types::CertificateDer;
 
+pub use self::presented::{ChainVerification, ClientCertificate, PresentedChain};
 #[doc(hidden)]
 pub use self::presented::{ChainVerification as Holder, PresentedChain as Presented};
 use self::verifier::CaVerifier;
-pub use self::{
-    presented::{ChainVerification, ClientCertificate, PresentedChain},
-    subject::Subject,
-};
 use crate::listener::ListenError;
 use crate::reload::{FileSet, ReloadMetrics, Reloadable};
+pub use crate::tls::subject::Subject;
 use crate::tls::{ALPN, Certificate, SelfSigned, TlsError, provider};
 use crate::{Lifecycle, Listener, SocketOptions};
 

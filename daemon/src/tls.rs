@@ -8,9 +8,14 @@
 
 mod certificate;
 pub(crate) mod chain;
-pub(crate) mod der;
+mod der;
+mod extensions;
 mod key_pair;
-mod server_verifier;
+mod names;
+mod policies;
+pub(crate) mod signature;
+pub(crate) mod subject;
+pub(crate) mod verifier;
 
 use std::{
     io,
@@ -23,7 +28,7 @@ use rcgen::{
     KeyUsagePurpose,
 };
 use rustls::{
-    RootCertStore, ServerConfig,
+    CertificateError, ServerConfig,
     crypto::{CryptoProvider, ring},
     server::{NoServerSessionStorage, VerifierBuilderError},
     sign::{CertifiedKey, SingleCertAndKey},
@@ -33,12 +38,15 @@ use rustls_pki_types::{
     pem::{self, PemObject},
 };
 
-pub(crate) use self::key_pair::private_key;
-pub use self::{certificate::Certificate, key_pair::parse_key_pair, server_verifier::server_verifier};
+use self::chain::Roots;
+pub use self::{certificate::Certificate, key_pair::parse_key_pair, verifier::server_verifier};
+pub(crate) use self::{key_pair::private_key, signature::SUPPORTED_KEYS};
 
-/// The keys that ring signs with, for messages.
-pub(crate) const SUPPORTED_KEYS: &str =
-    "an RSA key of 2048, 3072 or 4096 bits, an ECDSA key on P-256 or P-384, or an Ed25519 key";
+/// Items for weir's other crates. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use super::verifier::{host_names, is_valid_for, system_verifier};
+}
 
 /// The names in every generated serving certificate.
 const LOOPBACK_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -146,11 +154,12 @@ impl SelfSigned {
     }
 }
 
-/// Parses the content of a CA file into a root store.
-pub(crate) fn root_store(path: &Path, pem: &[u8]) -> Result<RootCertStore, TlsError> {
-    let mut roots = RootCertStore::empty();
+/// Parses the content of a CA file. Like kube-apiserver, it fails if one certificate is malformed.
+pub(crate) fn roots(path: &Path, pem: &[u8]) -> Result<Roots, TlsError> {
+    let mut roots = Roots::default();
     for ca in certificates(path, pem)? {
-        roots.add(ca).map_err(|source| TlsError::Authority { path: path.to_owned(), source })?;
+        let source = CertificateError::BadEncoding.into();
+        roots.add(ca).map_err(|_| TlsError::Authority { path: path.to_owned(), source })?;
     }
     Ok(roots)
 }

@@ -77,7 +77,7 @@ impl PresentedChain {
                 ChainVerification::Verified(Arc::new(ClientCertificate { sha256: sha256_hex(leaf), subject }))
             }
             Err(reason) => {
-                client_ca.verifier.log_rejection(leaf, &reason);
+                client_ca.verifier.log_rejection(leaf, &reason.to_string());
                 ChainVerification::Unknown
             }
         }

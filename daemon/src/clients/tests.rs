@@ -331,7 +331,10 @@ async fn version_1_and_ca_certificates_authenticate_the_holder_of_their_key_only
 fn rejection(ca: &Ca, pem: &str) -> Option<String> {
     let verifier = CaVerifier::from_pem(Path::new("ca"), ca.pem().as_bytes()).unwrap();
     let chain = chain_of(pem);
-    verifier.verify(Chain { leaf: &chain[0], intermediates: &chain[1..] }).err()
+    verifier
+        .verify(Chain { leaf: &chain[0], intermediates: &chain[1..] })
+        .err()
+        .map(|error| error.to_string())
 }
 
 #[test]
@@ -374,7 +377,7 @@ fn a_version_1_certificate_may_have_an_intermediate_but_cannot_be_one() {
 }
 
 #[tokio::test]
-async fn a_certificate_that_webpki_cannot_parse_does_not_fail_the_handshake() {
+async fn an_unknown_critical_extension_does_not_fail_the_handshake() {
     let directory = TempDirectory::new();
     let trusted = ca("clients");
     let file = write_ca(directory.path(), &trusted.pem());

@@ -1,28 +1,24 @@
 //! Verifies client certificates in two steps. The handshake only proves that the client has the private key; the
 //! chain is verified when a request is authenticated.
 
-use std::{path::Path, sync::Arc};
+use std::path::Path;
 
 use parking_lot::Mutex;
 use rustls::{
-    DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
+    DigitallySignedStruct, DistinguishedName, Error, SignatureScheme,
     client::danger::HandshakeSignatureValid,
-    server::{
-        WebPkiClientVerifier,
-        danger::{ClientCertVerified, ClientCertVerifier},
-    },
+    server::danger::{ClientCertVerified, ClientCertVerifier},
 };
 use rustls_pki_types::{CertificateDer, UnixTime};
 use tokio::time::Instant;
 use tracing::{debug, warn};
-use webpki::KeyUsage;
 
 use super::Subject;
 use crate::limiter::TokenBucket;
 use crate::tls::{
     Certificate, SUPPORTED_KEYS, TlsError,
-    chain::{self, Chain},
-    provider, root_store,
+    chain::{Chain, ChainError, Purpose, Roots},
+    roots, signature,
 };
 
 /// Anyone can present a certificate, so after a burst of warnings there is one in this many seconds.
@@ -36,26 +32,24 @@ const MAX_LOGGED_NAME: usize = 128;
 /// The verifier for one version of the client CA file. In a handshake it accepts any certificate, or none.
 #[derive(Debug)]
 pub(super) struct CaVerifier {
-    roots: Arc<RootCertStore>,
-    standard: Arc<dyn ClientCertVerifier>,
+    roots: Roots,
+    hints: Vec<DistinguishedName>,
     warnings: Mutex<TokenBucket>,
 }
 
 impl CaVerifier {
     /// Builds a verifier from the content of a CA file.
     pub(super) fn from_pem(path: &Path, pem: &[u8]) -> Result<Self, TlsError> {
-        let roots = Arc::new(root_store(path, pem)?);
-        let standard = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider()).build()?;
+        let roots = roots(path, pem)?;
+        let hints = roots.subjects().map(DistinguishedName::in_sequence).collect();
         let warnings = TokenBucket::new(1, WARNING_BURST * SECONDS_PER_WARNING, Instant::now());
-        Ok(Self { roots, standard, warnings: Mutex::new(warnings) })
+        Ok(Self { roots, hints, warnings: Mutex::new(warnings) })
     }
 
     /// Returns the subject of a valid chain, or the reason why it is not valid.
-    pub(super) fn verify(&self, chain: Chain<'_>) -> Result<Subject, String> {
-        let verified = chain.verify(&self.roots, KeyUsage::client_auth(), UnixTime::now());
-        verified.map_err(|error| chain::explain(&error))?;
-        let reason = "its subject is malformed or has a T61String or BMPString; issue it with UTF8String";
-        subject_of(chain.leaf).ok_or_else(|| reason.to_owned())
+    pub(super) fn verify(&self, chain: Chain<'_>) -> Result<Subject, ChainError> {
+        chain.verify(&self.roots, Purpose::Client, UnixTime::now())?;
+        subject_of(chain.leaf).ok_or(ChainError::Malformed)
     }
 
     /// Logs why a certificate is rejected. The client learns only 401, as from kube-apiserver.
@@ -80,17 +74,12 @@ impl CaVerifier {
         is_due
     }
 
-    /// Checks the proof of possession with the certificate's key alone, so that nothing else in the certificate
-    /// fails the handshake.
-    fn verify_possession(
+    /// Logs a failed proof of possession, and returns the result unchanged.
+    fn logged(
         &self,
         leaf: &CertificateDer<'_>,
-        verify: impl FnOnce(&CertificateDer<'_>) -> Result<HandshakeSignatureValid, Error>,
+        verified: Result<HandshakeSignatureValid, Error>,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let verified = match Certificate::parse(leaf) {
-            Some(certificate) => verify(&certificate.for_handshake()),
-            None => verify(leaf),
-        };
         if verified.is_err() {
             let reason =
                 format!("the handshake's signature cannot be verified; the client needs {SUPPORTED_KEYS}");
@@ -111,7 +100,7 @@ impl ClientCertVerifier for CaVerifier {
 
     /// A client with several certificates uses these hints to pick one.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.standard.root_hint_subjects()
+        &self.hints
     }
 
     fn verify_client_cert(
@@ -129,7 +118,7 @@ impl ClientCertVerifier for CaVerifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.verify_possession(certificate, |key| self.standard.verify_tls12_signature(message, key, signed))
+        self.logged(certificate, signature::verify_tls12(message, certificate, signed))
     }
 
     fn verify_tls13_signature(
@@ -138,10 +127,10 @@ impl ClientCertVerifier for CaVerifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.verify_possession(certificate, |key| self.standard.verify_tls13_signature(message, key, signed))
+        self.logged(certificate, signature::verify_tls13(message, certificate, signed))
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.standard.supported_verify_schemes()
+        signature::schemes()
     }
 }

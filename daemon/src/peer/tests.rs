@@ -2,6 +2,7 @@
 //! that records its callers, so an empty record means that nothing was served.
 
 mod admission;
+mod chains;
 mod dialing;
 mod hostile;
 mod reload;

@@ -8,9 +8,9 @@
 use std::{io, path::PathBuf, sync::Arc};
 
 use rustls::{
-    ClientConfig, RootCertStore, ServerConfig,
+    ClientConfig, ServerConfig,
     client::Resumption,
-    server::{NoServerSessionStorage, VerifierBuilderError, WebPkiClientVerifier},
+    server::{NoServerSessionStorage, VerifierBuilderError},
     version::TLS13,
 };
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -23,7 +23,7 @@ use crate::Lifecycle;
 #[cfg(test)]
 use crate::reload::Reloader;
 use crate::reload::{FileContents, FileSet, ReloadMetrics, Reloadable};
-use crate::tls::{TlsError, certificates, private_key, provider, root_store};
+use crate::tls::{TlsError, certificates, private_key, provider, roots, verifier::Verifier};
 
 const ALPN: &[u8] = b"h2";
 
@@ -148,23 +148,22 @@ impl PeerTls {
 
 impl PeerConfig {
     fn build(files: &PeerFiles, contents: &FileContents) -> Result<Self, PeerTlsError> {
-        let roots = Arc::new(root_store(&files.ca, contents.get(&files.ca))?);
+        let verifier = Arc::new(Verifier(roots(&files.ca, contents.get(&files.ca))?));
         let chain = certificates(&files.certificate, contents.get(&files.certificate))?;
         let role = Caller::from_chain(&chain)
             .map_err(|source| PeerTlsError::Role { path: files.certificate.clone(), source })?;
         let key = private_key(&files.key, contents.get(&files.key))?;
-        let server = server_config(Arc::clone(&roots), chain.clone(), key.clone_key())?;
-        let client = client_config(roots, chain, key)?;
+        let server = server_config(Arc::clone(&verifier), chain.clone(), key.clone_key())?;
+        let client = client_config(verifier, chain, key)?;
         Ok(Self { role, acceptor: Arc::new(server).into(), connector: Arc::new(client).into() })
     }
 }
 
 fn server_config(
-    roots: Arc<RootCertStore>,
+    verifier: Arc<Verifier>,
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
 ) -> Result<ServerConfig, PeerTlsError> {
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider()).build()?;
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .map_err(PeerTlsError::Pair)?
@@ -178,14 +177,15 @@ fn server_config(
 }
 
 fn client_config(
-    roots: Arc<RootCertStore>,
+    verifier: Arc<Verifier>,
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
 ) -> Result<ClientConfig, PeerTlsError> {
     let mut config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .map_err(PeerTlsError::Pair)?
-        .with_root_certificates(roots)
+        .dangerous()
+        .with_custom_certificate_verifier(verifier)
         .with_client_auth_cert(chain, key)
         .map_err(PeerTlsError::Pair)?;
     config.alpn_protocols = vec![ALPN.to_vec()];

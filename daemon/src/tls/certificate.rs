@@ -1,85 +1,109 @@
-//! Splits an X.509 certificate of any version into its fields. webpki reads version 3 only, but MicroK8s and
-//! `openssl x509 -req` issue version 1, and Kubernetes accepts it.
+//! Reads an X.509 certificate of any version, in two steps. [`Certificate::parse`] splits it into its fields, which
+//! is enough for a handshake. [`Certificate::decode`] then refuses what Go's parser refuses.
 
 use std::time::{Duration, SystemTime};
 
+use jiff::SignedDuration;
 use jiff::civil::{DateTime, date};
-use rustls_pki_types::{CertificateDer, UnixTime};
 
-use super::der::{OBJECT_IDENTIFIER, SEQUENCE, any_element, element, wrap};
+use super::der::{self, INTEGER, OBJECT_IDENTIFIER, SEQUENCE, any_element, content, element, optional};
+use super::extensions::{ALTERNATIVE_NAMES, Extension, Extensions};
+use super::subject::Subject;
 
-const INTEGER: u8 = 0x02;
 const UTC_TIME: u8 = 0x17;
 const GENERALIZED_TIME: u8 = 0x18;
 const VERSION: u8 = 0xa0;
+const ISSUER_ID: u8 = 0x81;
+const SUBJECT_ID: u8 = 0x82;
 const EXTENSIONS: u8 = 0xa3;
 
-/// The field `version` of a version 3 certificate.
-const VERSION_3: &[u8] = &[VERSION, 3, INTEGER, 1, 2];
-
-/// The DER-encoded object identifiers of extensions.
-const SUBJECT_ALTERNATIVE_NAME: &[u8] = &[0x55, 0x1d, 17];
-const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 19];
+/// DER-encoded object identifiers of kinds of keys, and of curves.
+const RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 1];
+const ECDSA: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 2, 1];
+const ED25519: &[u8] = &[0x2b, 0x65, 0x70];
+const P224: &[u8] = &[0x2b, 0x81, 4, 0, 33];
+const P256: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 3, 1, 7];
+const P384: &[u8] = &[0x2b, 0x81, 4, 0, 34];
+const P521: &[u8] = &[0x2b, 0x81, 4, 0, 35];
 
 /// A parsed certificate. Parsing does not verify it.
 #[derive(Clone, Debug)]
 pub struct Certificate<'a> {
     /// The `TBSCertificate`, which the issuer has signed.
-    signed: &'a [u8],
-    /// The signature's algorithm and value.
-    signature: &'a [u8],
-    is_version_1: bool,
-    /// The fields that all versions have, from the serial number to the public key.
-    common_fields: &'a [u8],
+    pub(super) signed: &'a [u8],
+    /// The signature's algorithm, as named within `signed`.
+    pub(super) algorithm: &'a [u8],
+    outer_algorithm: &'a [u8],
+    pub(super) signature: &'a [u8],
+    /// From 1 to 3.
+    pub(super) version: u8,
+    serial_number: &'a [u8],
+    pub(super) issuer: &'a [u8],
     not_before: SystemTime,
     not_after: SystemTime,
     subject: &'a [u8],
+    /// The `SubjectPublicKeyInfo`, which consists of the next two.
     public_key: &'a [u8],
+    pub(super) key_algorithm: &'a [u8],
+    pub(super) key: &'a [u8],
     extensions: Vec<Extension<'a>>,
 }
 
-#[derive(Clone, Debug)]
-struct Extension<'a> {
-    id: &'a [u8],
-    encoded: &'a [u8],
-}
-
-/// A certificate that was encoded again, so that webpki reads it. Its signature is that of the original.
-pub(super) struct Rewritten {
-    /// Its `TBSCertificate`, which nobody has signed.
-    pub(super) body: Vec<u8>,
-    pub(super) der: CertificateDer<'static>,
+/// A certificate whose fields are all well formed.
+#[derive(Debug)]
+pub(super) struct Decoded<'a> {
+    pub(super) certificate: Certificate<'a>,
+    pub(super) extensions: Extensions<'a>,
 }
 
 impl<'a> Certificate<'a> {
     /// Parses a DER-encoded certificate. Returns `None` if it is malformed.
     pub fn parse(der: &'a [u8]) -> Option<Self> {
-        let (content, _) = element(der, SEQUENCE).filter(|(_, rest)| rest.is_empty())?;
-        let (body, signature) = element(content, SEQUENCE)?;
-        let after_version = element(body, VERSION).map(|(_, rest)| rest);
-        let fields = after_version.unwrap_or(body);
-        let (_serial_number, rest) = element(fields, INTEGER)?;
-        let (_algorithm, rest) = element(rest, SEQUENCE)?;
-        let (_issuer, rest) = element(rest, SEQUENCE)?;
+        let (whole, _) = element(der, SEQUENCE).filter(|(_, rest)| rest.is_empty())?;
+        let (body, after_body) = element(whole, SEQUENCE)?;
+        let (outer_algorithm, signature) = element(after_body, SEQUENCE)?;
+        let (version, rest) = optional(body, VERSION)?;
+        let version = match version.map_or(Some(&[0][..]), |field| content(field, INTEGER))? {
+            [number @ 0..=2] => number + 1,
+            _ => return None,
+        };
+        let (serial_number, rest) = element(rest, INTEGER)?;
+        let (algorithm, rest) = element(rest, SEQUENCE)?;
+        let (issuer, rest) = element(rest, SEQUENCE)?;
         let (validity, rest) = element(rest, SEQUENCE)?;
         let (subject, from_key) = element(rest, SEQUENCE)?;
-        let (_, optional_fields) = element(from_key, SEQUENCE)?;
+        let (key_fields, optional_fields) = element(from_key, SEQUENCE)?;
+        let (key_algorithm, key) = element(key_fields, SEQUENCE)?;
         let (not_before, validity) = time(validity)?;
         let (not_after, _) = time(validity)?;
-        if after_version.is_none() && !optional_fields.is_empty() {
-            return None;
-        }
         Some(Self {
-            signed: before(content, signature),
-            signature,
-            is_version_1: after_version.is_none(),
-            common_fields: before(fields, optional_fields),
+            signed: before(whole, after_body),
+            algorithm,
+            outer_algorithm,
+            signature: whole_bytes(signature)?,
+            version,
+            serial_number,
+            issuer,
             not_before,
             not_after,
             subject,
             public_key: before(from_key, optional_fields),
-            extensions: extensions(optional_fields)?,
+            key_algorithm,
+            key: whole_bytes(key)?,
+            extensions: extensions(optional_fields, version)?,
         })
+    }
+
+    /// Checks the content of every field, and decodes the extensions.
+    pub(super) fn decode(self) -> Option<Decoded<'a>> {
+        Subject::read(self.subject)?;
+        Subject::read(self.issuer)?;
+        split_algorithm(self.algorithm)?;
+        let is_valid = self.algorithm == self.outer_algorithm
+            && der::is_unsigned(self.serial_number)
+            && is_key(self.key_algorithm, self.key)?;
+        let extensions = Extensions::decode(&self.extensions)?;
+        is_valid.then_some(Decoded { certificate: self, extensions })
     }
 
     /// The start of the validity period.
@@ -94,12 +118,12 @@ impl<'a> Certificate<'a> {
 
     /// Whether it is an X.509 version 1 certificate, which has no extensions.
     pub fn is_version_1(&self) -> bool {
-        self.is_version_1
+        self.version == 1
     }
 
     /// Whether it has subject alternative names. Clients ignore the common name of a serving certificate.
     pub fn has_alternative_names(&self) -> bool {
-        self.extensions.iter().any(|extension| extension.id == SUBJECT_ALTERNATIVE_NAME)
+        self.extension(ALTERNATIVE_NAMES).is_some()
     }
 
     /// The content of the subject's outer sequence.
@@ -107,51 +131,25 @@ impl<'a> Certificate<'a> {
         self.subject
     }
 
-    /// A version 3 certificate with this one's public key, only for checking a handshake's signature.
-    pub(crate) fn for_handshake(&self) -> CertificateDer<'static> {
-        self.rewrite(&[]).der
-    }
-
-    pub(super) fn is_valid_at(&self, now: UnixTime) -> bool {
-        let now = SystemTime::UNIX_EPOCH + Duration::from_secs(now.as_secs());
-        (self.not_before..=self.not_after).contains(&now)
-    }
-
     /// The `SubjectPublicKeyInfo`.
     pub(super) fn public_key(&self) -> &'a [u8] {
         self.public_key
     }
 
-    /// The bytes that the issuer has signed.
-    pub(super) fn signed(&self) -> &'a [u8] {
-        self.signed
+    /// The encoded value of an extension.
+    pub(super) fn extension(&self, id: &[u8]) -> Option<&'a [u8]> {
+        self.extensions.iter().find(|extension| extension.id == id).map(|extension| extension.value)
     }
 
-    /// The certificate as version 3, without the basic constraints that could make it a CA.
-    pub(super) fn as_leaf(&self) -> Rewritten {
-        let kept = self.extensions.iter().filter(|extension| extension.id != BASIC_CONSTRAINTS);
-        let extensions: Vec<u8> = kept.flat_map(|extension| extension.encoded).copied().collect();
-        self.rewrite(&extensions)
-    }
-
-    fn rewrite(&self, extensions: &[u8]) -> Rewritten {
-        let mut fields = [VERSION_3, self.common_fields].concat();
-        if !extensions.is_empty() {
-            fields.extend(wrap(EXTENSIONS, &wrap(SEQUENCE, extensions)));
-        }
-        let body = wrap(SEQUENCE, &fields);
-        let der = wrap(SEQUENCE, &[body.as_slice(), self.signature].concat()).into();
-        Rewritten { body, der }
-    }
-
-    /// The certificate as version 1, signed by `issuer`.
+    /// The version 3 certificate as version 1, signed by `issuer`.
     #[cfg(test)]
-    pub(crate) fn to_version_1(&self, issuer: &rcgen::KeyPair) -> CertificateDer<'static> {
-        const BIT_STRING: u8 = 0x03;
-        let body = wrap(SEQUENCE, self.common_fields);
-        let (algorithm, _) = element(self.signature, SEQUENCE).unwrap();
+    pub(crate) fn to_version_1(&self, issuer: &rcgen::KeyPair) -> rustls_pki_types::CertificateDer<'static> {
+        use der::{BIT_STRING, wrap};
+        let (_, fields) = element(content(self.signed, SEQUENCE).unwrap(), VERSION).unwrap();
+        let optional_fields = (0..6).fold(fields, |rest, _| any_element(rest).unwrap().2);
+        let body = wrap(SEQUENCE, before(fields, optional_fields));
         let signature = [vec![0], rcgen::SigningKey::sign(issuer, &body).unwrap()].concat();
-        wrap(SEQUENCE, &[body, wrap(SEQUENCE, algorithm), wrap(BIT_STRING, &signature)].concat()).into()
+        wrap(SEQUENCE, &[body, wrap(SEQUENCE, self.algorithm), wrap(BIT_STRING, &signature)].concat()).into()
     }
 }
 
@@ -160,41 +158,85 @@ fn before<'a>(bytes: &'a [u8], rest: &[u8]) -> &'a [u8] {
     &bytes[..bytes.len() - rest.len()]
 }
 
-/// Finds the extensions among the fields after the public key.
-fn extensions(mut fields: &[u8]) -> Option<Vec<Extension<'_>>> {
-    let mut found = Vec::new();
-    while !fields.is_empty() {
-        let (tag, content, rest) = any_element(fields)?;
-        fields = rest;
-        if tag != EXTENSIONS {
-            continue;
-        }
-        let (mut list, _) = element(content, SEQUENCE)?;
-        while !list.is_empty() {
-            let (extension, rest) = element(list, SEQUENCE)?;
-            let (id, _) = element(extension, OBJECT_IDENTIFIER)?;
-            found.push(Extension { id, encoded: before(list, rest) });
-            list = rest;
-        }
-    }
-    Some(found)
+/// The content of a bit string without unused bits.
+fn whole_bytes(bytes: &[u8]) -> Option<&[u8]> {
+    der::bit_string(bytes).filter(|(_, unused)| *unused == 0).map(|(bits, _)| bits)
 }
 
-/// Splits off a time in one of the two forms of RFC 5280, 4.1.2.5. A time before 1970 becomes 1970.
+/// Finds the extensions among the fields after the public key. Go ignores those that the version does not have.
+fn extensions(mut fields: &[u8], version: u8) -> Option<Vec<Extension<'_>>> {
+    if version >= 2 {
+        (_, fields) = optional(fields, ISSUER_ID)?;
+        (_, fields) = optional(fields, SUBJECT_ID)?;
+    }
+    if version < 3 || fields.first() != Some(&EXTENSIONS) {
+        return Some(Vec::new());
+    }
+    der::each(content(content(fields, EXTENSIONS)?, SEQUENCE)?, SEQUENCE, Extension::parse)
+}
+
+/// Splits an algorithm into its object identifier and its encoded parameters, which may be empty.
+fn split_algorithm(fields: &[u8]) -> Option<(&[u8], &[u8])> {
+    der::object_identifier(fields)
+        .filter(|(_, parameters)| parameters.is_empty() || any_element(parameters).is_some())
+}
+
+/// Whether a key has the form of its kind. ring checks its value when it is used.
+fn is_key(algorithm: &[u8], key: &[u8]) -> Option<bool> {
+    let (kind, parameters) = split_algorithm(algorithm)?;
+    Some(match kind {
+        RSA => {
+            let (modulus, rest) = element(content(key, SEQUENCE)?, INTEGER)?;
+            let exponent = der::small_integer(content(rest, INTEGER)?)?;
+            parameters.starts_with(&[5, 0]) && der::is_unsigned(modulus) && modulus != [0] && exponent > 0
+        }
+        ECDSA => matches!(
+            (content(parameters, OBJECT_IDENTIFIER)?, key.first()?, key.len()),
+            (P224, 4, 57) | (P256, 4, 65) | (P384, 4, 97) | (P521, 4, 133)
+        ),
+        ED25519 => parameters.is_empty() && key.len() == 32,
+        _ => true,
+    })
+}
+
+/// Splits off a time. Beyond RFC 5280, Go accepts an offset from UTC, and a UTCTime without seconds. A time before
+/// 1970 becomes 1970.
 fn time(bytes: &[u8]) -> Option<(SystemTime, &[u8])> {
     let (tag, text, rest) = any_element(bytes)?;
-    let pair = |digits: &[u8]| std::str::from_utf8(digits).ok()?.parse::<i8>().ok();
-    let pairs: Vec<i8> = text.strip_suffix(b"Z")?.chunks(2).map(pair).collect::<Option<_>>()?;
-    let (century, fields) = match (tag, pairs.as_slice()) {
-        (UTC_TIME, [50..=99, ..]) => (19, pairs.as_slice()),
+    let (digits, zone) = text.split_at(text.iter().position(|byte| !byte.is_ascii_digit())?);
+    let numbers = two_digit_numbers(digits)?;
+    let (century, fields) = match (tag, numbers.as_slice()) {
+        (UTC_TIME, fields @ [50..=99, ..]) => (19, fields),
         (UTC_TIME, fields) => (20, fields),
-        (GENERALIZED_TIME, [century, fields @ ..]) => (i16::from(*century), fields),
+        (GENERALIZED_TIME, [century, fields @ ..]) if fields.len() == 6 => (i16::from(*century), fields),
         _ => return None,
     };
-    let &[year, month, day, hour, minute, second] = fields else { return None };
+    let [year, month, day, hour, minute, ref second @ ..] = *fields else { return None };
+    let second = (second.len() <= 1).then(|| second.first().copied().unwrap_or_default())?;
     let time = DateTime::new(century * 100 + i16::from(year), month, day, hour, minute, second, 0).ok()?;
-    let elapsed = Duration::try_from(time.duration_since(date(1970, 1, 1).at(0, 0, 0, 0)));
+    let elapsed = Duration::try_from(time.duration_since(date(1970, 1, 1).at(0, 0, 0, 0)) - offset(zone)?);
     Some((SystemTime::UNIX_EPOCH + elapsed.unwrap_or_default(), rest))
+}
+
+/// Parses `Z`, or an offset other than zero such as `+0130`.
+fn offset(zone: &[u8]) -> Option<SignedDuration> {
+    let (sign, digits) = match zone {
+        b"Z" => return Some(SignedDuration::ZERO),
+        [b'+', digits @ ..] => (1, digits),
+        [b'-', digits @ ..] => (-1, digits),
+        _ => return None,
+    };
+    let [hours @ 0..=24, minutes @ 0..=59] = two_digit_numbers(digits)?[..] else { return None };
+    let minutes = i64::from(hours) * 60 + i64::from(minutes);
+    (minutes != 0).then(|| SignedDuration::from_mins(sign * minutes))
+}
+
+fn two_digit_numbers(digits: &[u8]) -> Option<Vec<i8>> {
+    let number = |pair: &[u8]| match *pair {
+        [tens @ b'0'..=b'9', ones @ b'0'..=b'9'] => Some(((tens - b'0') * 10 + (ones - b'0')).cast_signed()),
+        _ => None,
+    };
+    digits.chunks(2).map(number).collect()
 }
 
 #[cfg(test)]
@@ -226,15 +268,5 @@ mod tests {
                 assert!(Certificate::parse(&der[..end]).is_none(), "truncated at {end}");
             }
         }
-    }
-
-    #[test]
-    fn a_version_1_certificate_with_extensions_is_malformed() {
-        let der = rcgen::generate_simple_self_signed(["weir.example".to_owned()]).unwrap().cert.der().clone();
-        let certificate = Certificate::parse(&der).unwrap();
-        let (fields, _) = element(certificate.signed, SEQUENCE).unwrap();
-        let body = wrap(SEQUENCE, fields.strip_prefix(VERSION_3).unwrap());
-        let changed = wrap(SEQUENCE, &[body.as_slice(), certificate.signature].concat());
-        assert!(Certificate::parse(&changed).is_none());
     }
 }

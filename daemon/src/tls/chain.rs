@@ -1,17 +1,26 @@
-//! Verifies a certificate chain as Go does. webpki does the work, but refuses two kinds of leaves that Go accepts:
-//! X.509 version 1, and one that is marked as a CA, which is the default of `openssl req -x509`.
+//! Verifies a certificate chain by the rules of Go's `crypto/x509`, which kube-apiserver and client-go use.
 //!
-//! Such a leaf is given to webpki as an ordinary version 3 leaf with the same fields, and the issuer's signature is
-//! checked over the original bytes. The rewritten certificate is no CA, so it cannot vouch for another one.
+//! webpki has other rules. It takes only a name and a key from a trust anchor and ignores key usage, so it accepts
+//! chains that Go refuses. It also refuses some that Go accepts, such as a leaf of version 1 or one marked as a CA.
+//! `tests/real/inputs` compares this module with Go on generated chains.
+
+use std::time::{Duration, SystemTime};
 
 use jiff::Timestamp;
-use rustls::RootCertStore;
-use rustls_pki_types::{
-    AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm, UnixTime,
-};
-use webpki::{EndEntityCert, Error, KeyUsage};
+use rustls_pki_types::{CertificateDer, UnixTime};
 
-use super::{Certificate, SUPPORTED_KEYS, provider};
+use super::certificate::{Certificate, Decoded};
+use super::extensions::ALTERNATIVE_NAMES;
+use super::policies::PolicyCheck;
+use super::signature::{self, SUPPORTED_KEYS};
+
+/// The most issuers that are tried for one leaf, as in Go. Each costs a signature check.
+const MAX_ISSUERS_TRIED: usize = 100;
+
+/// DER-encoded extended key usages.
+const ANY_PURPOSE: &[u8] = &[0x55, 0x1d, 37, 0];
+const SERVER_AUTH: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 1];
+const CLIENT_AUTH: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 2];
 
 /// The certificates that a peer has presented.
 #[derive(Clone, Copy)]
@@ -20,82 +29,211 @@ pub(crate) struct Chain<'a> {
     pub(crate) intermediates: &'a [CertificateDer<'a>],
 }
 
-/// A signature algorithm that verifies `original` when it is asked for `rewritten`.
+/// The side of a connection that presents a chain.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Purpose {
+    Client,
+    Server,
+}
+
+/// Trusted certificates. They are kept whole, because their validity and extensions count too.
+#[derive(Debug, Default)]
+pub(crate) struct Roots(Vec<Root>);
+
 #[derive(Debug)]
-struct OverOriginal<'a> {
-    algorithm: &'a dyn SignatureVerificationAlgorithm,
-    rewritten: &'a [u8],
-    original: &'a [u8],
+struct Root {
+    subject: Vec<u8>,
+    der: CertificateDer<'static>,
+}
+
+/// The reason why a chain is not valid. The messages are for the log of rejected clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ChainError {
+    #[error("it or a certificate sent with it is malformed; issue it again")]
+    Malformed,
+    #[error("it expired at {0}; renew it")]
+    Expired(Timestamp),
+    #[error("it is not valid before {0}; check the clocks")]
+    NotYetValid(Timestamp),
+    #[error("a CA in its chain is valid only from {from} until {until}; renew that CA")]
+    CaOutsideValidity { from: Timestamp, until: Timestamp },
+    #[error("it or a CA in its chain has an unknown critical extension; issue that one again")]
+    UnknownCriticalExtension,
+    #[error(
+        "its issuer is not in --client-ca-file; add that CA, or have the client send its intermediate certificates"
+    )]
+    UnknownIssuer,
+    #[error(
+        "its signature is not that of the CA of the same name in --client-ca-file, or that CA's RSA key has fewer \
+         than 2048 bits; issue it again"
+    )]
+    BadSignature,
+    #[error(
+        "its signature algorithm is not supported; sign it with SHA-256 or SHA-384, by a CA with {SUPPORTED_KEYS}"
+    )]
+    UnsupportedAlgorithm,
+    #[error("an issuer in its chain is not marked as a CA or lacks keyCertSign; have a CA issue it")]
+    IssuerIsNoCa,
+    #[error("its chain is longer than a CA's path length allows; have a higher CA issue it")]
+    PathTooLong,
+    #[error(
+        "the extended key usage of it or of a CA in its chain lacks clientAuth; issue that one with the usage"
+    )]
+    WrongPurpose,
+    #[error("its chain has an alternative name outside a CA's name constraints; issue it without that name")]
+    NameNotPermitted,
+    #[error("its chain lacks a certificate policy that it requires; issue it with that policy")]
+    PolicyMissing,
+    #[error(
+        "its chain has over {MAX_ISSUERS_TRIED} possible issuers; have the client send fewer certificates"
+    )]
+    TooManyIssuers,
+}
+
+/// A depth-first search for a valid path from a leaf to a root.
+struct Search<'a> {
+    roots: &'a Roots,
+    intermediates: &'a [Decoded<'a>],
+    purpose: Purpose,
+    now: SystemTime,
+    issuers_tried: usize,
+}
+
+impl Roots {
+    /// Trusts a certificate, unless it is malformed.
+    pub(crate) fn add(&mut self, der: CertificateDer<'static>) -> Result<(), ChainError> {
+        let subject = decode(&der)?.certificate.subject().to_vec();
+        self.0.push(Root { subject, der });
+        Ok(())
+    }
+
+    /// The content of each subject's outer sequence.
+    pub(crate) fn subjects(&self) -> impl Iterator<Item = &[u8]> {
+        self.0.iter().map(|root| root.subject.as_slice())
+    }
 }
 
 impl Chain<'_> {
-    /// Checks the signatures up to one of `roots`, and the validity, usage and constraints of each certificate.
-    pub(crate) fn verify(self, roots: &RootCertStore, usage: KeyUsage, now: UnixTime) -> Result<(), Error> {
-        let verify = |leaf: &CertificateDer<'_>, algorithms: &[&dyn SignatureVerificationAlgorithm]| {
-            let leaf = EndEntityCert::try_from(leaf)?;
-            leaf.verify_for_usage(algorithms, &roots.roots, self.intermediates, now, usage, None, None)?;
-            Ok::<(), Error>(())
-        };
-        let algorithms = provider().signature_verification_algorithms.all;
-        let Err(error) = verify(self.leaf, algorithms) else { return Ok(()) };
-        let is_marked_as_ca = matches!(error, Error::CaUsedAsEndEntity);
-        let original = Certificate::parse(self.leaf).filter(|leaf| leaf.is_version_1() || is_marked_as_ca);
-        let original = original.ok_or(error)?;
-        let leaf = original.as_leaf();
-        let substitutes: Vec<_> = algorithms
-            .iter()
-            .map(|&algorithm| OverOriginal { algorithm, rewritten: &leaf.body, original: original.signed() })
-            .collect();
-        let substitutes: Vec<_> =
-            substitutes.iter().map(|substitute| substitute as &dyn SignatureVerificationAlgorithm).collect();
-        verify(&leaf.der, &substitutes)
+    /// Checks that the leaf is one of `roots` or has a path to one, and that every certificate on that path, the root
+    /// included, is valid at `now` and allows those below it.
+    pub(crate) fn verify(self, roots: &Roots, purpose: Purpose, now: UnixTime) -> Result<(), ChainError> {
+        let now = SystemTime::UNIX_EPOCH + Duration::from_secs(now.as_secs());
+        let leaf = decode(self.leaf)?;
+        let intermediates: Vec<_> = self.intermediates.iter().map(decode).collect::<Result<_, _>>()?;
+        if now < leaf.certificate.not_before() {
+            return Err(ChainError::NotYetValid(timestamp(leaf.certificate.not_before())));
+        }
+        if now > leaf.certificate.not_after() {
+            return Err(ChainError::Expired(timestamp(leaf.certificate.not_after())));
+        }
+        check_extensions(&leaf, purpose)?;
+        if roots.0.iter().any(|root| *root.der == **self.leaf) {
+            return Ok(());
+        }
+        Search { roots, intermediates: &intermediates, purpose, now, issuers_tried: 0 }.extend(&[&leaf])
     }
 }
 
-impl SignatureVerificationAlgorithm for OverOriginal<'_> {
-    fn verify_signature(&self, key: &[u8], message: &[u8], signature: &[u8]) -> Result<(), InvalidSignature> {
-        let message = if message == self.rewritten { self.original } else { message };
-        self.algorithm.verify_signature(key, message, signature)
+impl Search<'_> {
+    /// Tries each issuer of the last certificate of `path`, which starts at the leaf. Returns the first failure if
+    /// none leads to a root.
+    fn extend(&mut self, path: &[&Decoded<'_>]) -> Result<(), ChainError> {
+        let issuer = path[path.len() - 1].certificate.issuer;
+        let Self { roots, intermediates, .. } = *self;
+        let mut failure = None;
+        for root in roots.0.iter().filter(|root| root.subject == issuer) {
+            let root = decode(&root.der)?;
+            self.count_issuer()?;
+            let Err(error) =
+                self.check_issuer(&root, path).and_then(|()| check_names_and_policies(&root, path))
+            else {
+                return Ok(());
+            };
+            failure.get_or_insert(error);
+        }
+        for ca in intermediates.iter().filter(|ca| ca.certificate.subject() == issuer) {
+            self.count_issuer()?;
+            // Only a root may be older than version 3, and so without basic constraints.
+            let is_ca = ca.extensions.is_ca == Some(true);
+            let checked = if is_ca { self.check_issuer(ca, path) } else { Err(ChainError::IssuerIsNoCa) };
+            let Err(error) = checked.and_then(|()| self.extend(&[path, &[ca]].concat())) else {
+                return Ok(());
+            };
+            failure.get_or_insert(error);
+        }
+        Err(failure.unwrap_or(ChainError::UnknownIssuer))
     }
 
-    fn public_key_alg_id(&self) -> AlgorithmIdentifier {
-        self.algorithm.public_key_alg_id()
+    fn count_issuer(&mut self) -> Result<(), ChainError> {
+        self.issuers_tried += 1;
+        require(self.issuers_tried <= MAX_ISSUERS_TRIED, ChainError::TooManyIssuers)
     }
 
-    fn signature_alg_id(&self) -> AlgorithmIdentifier {
-        self.algorithm.signature_alg_id()
+    /// Checks that `ca` has signed the last certificate of `path`, and was allowed to.
+    fn check_issuer(&self, ca: &Decoded<'_>, path: &[&Decoded<'_>]) -> Result<(), ChainError> {
+        let Decoded { certificate, extensions } = ca;
+        let is_cycle = path.iter().any(|below| is_same_holder(&below.certificate, certificate));
+        require(!is_cycle, ChainError::UnknownIssuer)?;
+        let is_signed = signature::is_issued_by(&path[path.len() - 1].certificate, certificate);
+        require(is_signed.ok_or(ChainError::UnsupportedAlgorithm)?, ChainError::BadSignature)?;
+        let is_ca = extensions.is_ca.unwrap_or(certificate.version < 3);
+        require(is_ca && extensions.may_sign_certificates(), ChainError::IssuerIsNoCa)?;
+        require(extensions.max_path_length.is_none_or(|max| path.len() - 1 <= max), ChainError::PathTooLong)?;
+        let from = certificate.not_before();
+        let until = certificate.not_after();
+        if !(from..=until).contains(&self.now) {
+            return Err(ChainError::CaOutsideValidity { from: timestamp(from), until: timestamp(until) });
+        }
+        check_extensions(ca, self.purpose)
     }
 }
 
-/// The reason why a client's chain was rejected, and the remedy.
-pub(crate) fn explain(error: &Error) -> String {
-    let time = |time: &UnixTime| {
-        let timestamp = i64::try_from(time.as_secs()).ok().and_then(|at| Timestamp::from_second(at).ok());
-        timestamp.unwrap_or(Timestamp::MAX)
+/// The checks that are the same for a leaf and a CA.
+fn check_extensions(decoded: &Decoded<'_>, purpose: Purpose) -> Result<(), ChainError> {
+    require(!decoded.extensions.has_unknown_critical, ChainError::UnknownCriticalExtension)?;
+    let needed = match purpose {
+        Purpose::Client => CLIENT_AUTH,
+        Purpose::Server => SERVER_AUTH,
     };
-    match error {
-        Error::UnknownIssuer => "its issuer is not in --client-ca-file; add that CA, or have the client send its \
-                                 intermediate certificates"
-            .to_owned(),
-        Error::InvalidSignatureForPublicKey => {
-            "its signature is not that of the CA of the same name in --client-ca-file, or that CA's RSA key has \
-             fewer than 2048 bits; issue it again"
-                .to_owned()
-        }
-        Error::CertExpired { not_after, .. } => format!("it expired at {}; renew it", time(not_after)),
-        Error::CertNotValidYet { not_before, .. } => {
-            format!("it is not valid before {}; check the clocks", time(not_before))
-        }
-        Error::RequiredEkuNotFoundContext(_) => {
-            "its extended key usage lacks clientAuth; issue it again with that usage".to_owned()
-        }
-        Error::UnsupportedSignatureAlgorithmContext(_)
-        | Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => format!(
-            "its signature algorithm is not supported; sign it with SHA-256 or SHA-384, by a CA with {SUPPORTED_KEYS}"
-        ),
-        Error::UnsupportedCertVersion => {
-            "it is X.509 version 2, or an intermediate CA is not version 3; issue that one as version 3".to_owned()
-        }
-        other => format!("it is not valid ({other}); issue it again"),
+    let allowed = &decoded.extensions.purposes;
+    require(
+        allowed.is_empty() || allowed.contains(&needed) || allowed.contains(&ANY_PURPOSE),
+        ChainError::WrongPurpose,
+    )
+}
+
+/// The checks of a whole path. They come last, so that a stranger's certificates do not cause their work.
+fn check_names_and_policies(root: &Decoded<'_>, path: &[&Decoded<'_>]) -> Result<(), ChainError> {
+    for (height, ca) in path.iter().copied().chain([root]).enumerate() {
+        let Some(constraints) = &ca.extensions.name_constraints else { continue };
+        let is_permitted = path[..height].iter().all(|below| constraints.allow(&below.extensions.names));
+        require(is_permitted, ChainError::NameNotPermitted)?;
     }
+    let policies = path[1..].iter().rev().try_fold(PolicyCheck::new(), |check, ca| {
+        check.through(&ca.extensions.policies, ca.certificate.issuer == ca.certificate.subject())
+    });
+    require(
+        policies.is_some_and(|check| check.allows(&path[0].extensions.policies)),
+        ChainError::PolicyMissing,
+    )
+}
+
+/// Whether both have the same names and key, as a CA has with its cross-signed copy.
+fn is_same_holder(one: &Certificate<'_>, other: &Certificate<'_>) -> bool {
+    one.subject() == other.subject()
+        && one.public_key() == other.public_key()
+        && one.extension(ALTERNATIVE_NAMES) == other.extension(ALTERNATIVE_NAMES)
+}
+
+fn decode<'a>(der: &'a CertificateDer<'_>) -> Result<Decoded<'a>, ChainError> {
+    Certificate::parse(der).and_then(Certificate::decode).ok_or(ChainError::Malformed)
+}
+
+fn require(holds: bool, error: ChainError) -> Result<(), ChainError> {
+    if holds { Ok(()) } else { Err(error) }
+}
+
+/// The last hours of the year 9999 are beyond a [`Timestamp`].
+fn timestamp(time: SystemTime) -> Timestamp {
+    Timestamp::try_from(time).unwrap_or(Timestamp::MAX)
 }

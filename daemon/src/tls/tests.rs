@@ -1,5 +1,9 @@
 //! Tests certificate trust, ALPN and session resumption, with real handshakes over an in-memory pipe.
 
+mod check;
+#[path = "../../../fuzz/seeds.rs"]
+mod seeds;
+
 use std::{path::Path, sync::Arc};
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
@@ -7,7 +11,9 @@ use rustls::{ClientConfig, HandshakeKind, RootCertStore};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject};
 use tokio_rustls::{TlsAcceptor, TlsConnector, client::TlsStream};
 
-use super::{ServerTls, TlsError, ca_params, parse_key_pair, provider, server_verifier};
+use super::{
+    ServerTls, TlsError, ca_params, certificate, parse_key_pair, policies, provider, server_verifier, subject,
+};
 
 fn client(ca_pem: &str, alpn: &[&[u8]]) -> Arc<ClientConfig> {
     let mut roots = RootCertStore::empty();
@@ -167,4 +173,18 @@ fn a_server_may_be_its_own_ca_or_be_in_the_bundle_but_needs_its_name_and_validit
         };
         assert_eq!((is_valid_for("localhost"), is_valid_for("other.example")), (is_trusted, false), "{case}");
     }
+}
+
+#[test]
+fn the_reader_passes_the_fuzz_check_on_its_seeds_with_any_byte_changed() {
+    seeds::check("certificate", |seed| {
+        check::check(seed);
+        for index in 0..seed.len() {
+            for mask in [0x01, 0x80] {
+                let mut changed = seed.to_vec();
+                changed[index] ^= mask;
+                check::check(&changed);
+            }
+        }
+    });
 }

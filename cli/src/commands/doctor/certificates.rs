@@ -6,11 +6,11 @@ use std::time::{Duration, SystemTime};
 use jiff::Timestamp;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName};
-use webpki::EndEntityCert;
 use weir_daemon::clients::{ClientTls, ListenerCertificate};
 use weir_daemon::listener::ListenError;
 use weir_daemon::peer::{Caller, PeerFiles, PeerTls};
 use weir_daemon::tls::Certificate;
+use weir_daemon::tls::internal::{host_names, is_valid_for};
 
 use super::ProcessRole;
 use super::report::{Check, Outcome};
@@ -108,19 +108,15 @@ pub(super) fn parse(pem: &[u8]) -> Vec<CertificateDer<'static>> {
 
 fn check_names(leaf: &CertificateDer<'_>, wanted: &[ServerName<'static>]) -> Check {
     let check = Check::new("--tls-cert-file has the names that clients use");
-    let has_names = Certificate::parse(leaf).is_some_and(|certificate| certificate.has_alternative_names());
-    let Some(certificate) = EndEntityCert::try_from(leaf).ok().filter(|_| has_names) else {
+    let names = host_names(leaf);
+    if names.is_empty() {
         let detail = "it has no subject alternative name, and clients ignore the common name";
         return check
             .found(Outcome::Error, detail)
             .with_remedy("issue it with weir's DNS names and addresses");
-    };
-    let dns_names: Vec<_> = certificate.valid_dns_names().collect();
-    let found = match dns_names.is_empty() {
-        true => "it has no DNS names".to_owned(),
-        false => format!("its DNS names are {}", dns_names.join(", ")),
-    };
-    let missing = wanted.iter().filter(|name| certificate.verify_is_valid_for_subject_name(name).is_err());
+    }
+    let found = format!("its names are {}", names.join(", "));
+    let missing = wanted.iter().filter(|name| !is_valid_for(leaf, name));
     let missing: Vec<_> = missing.map(ServerName::to_str).collect();
     if missing.is_empty() {
         return check.found(Outcome::Success, found);
