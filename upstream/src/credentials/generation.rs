@@ -19,7 +19,7 @@ use rustls::{
 use rustls_pki_types::CertificateDer;
 use secrecy::ExposeSecret;
 use tower::{Layer, ServiceExt, service_fn, util::BoxCloneSyncService};
-use weir_daemon::tls::{parse_key_pair, provider, server_verifier};
+use weir_daemon::tls::{internal::system_verifier, parse_key_pair, provider, server_verifier};
 
 use super::plugin::PluginCredential;
 use crate::{
@@ -147,14 +147,16 @@ fn key_pair(user: &AuthInfo) -> Result<Option<CertifiedKey>, BoxError> {
 fn tls_config(settings: &Settings) -> Result<ClientConfig, BoxError> {
     let mut config = Config::new(Uri::default());
     config.accept_invalid_certs = settings.is_insecure;
-    // Without a list of CAs kube loads the system's, of which a container may have none.
-    let is_self_contained = settings.is_insecure || settings.ca.is_some();
-    config.root_cert = is_self_contained.then(Vec::new);
-    let mut tls = config.rustls_client_config().map_err(
-        |_| "there is no certificate-authority, and the system has no CA certificates; add either",
-    )?;
-    if let Some(ca) = settings.ca.as_ref().filter(|_| !settings.is_insecure) {
-        tls.dangerous().set_certificate_verifier(server_verifier(&ca.source, &ca.bytes)?);
+    // The verifier is replaced below, so kube need not load the system's CAs.
+    config.root_cert = Some(Vec::new());
+    let mut tls = config.rustls_client_config()?;
+    if !settings.is_insecure {
+        tls.dangerous().set_certificate_verifier(match &settings.ca {
+            Some(ca) => server_verifier(&ca.source, &ca.bytes)?,
+            None => system_verifier().ok_or(
+                "there is no certificate-authority, and the system has no CA certificates; add either",
+            )?,
+        });
     }
     tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     // A resumed session keeps the identity of its first handshake.
