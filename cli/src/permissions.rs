@@ -96,7 +96,7 @@ impl Scope {
         let kinds = ["roles", "rolebindings", "clusterroles", "clusterrolebindings"];
         let mut rules = self.discovery_rules();
         rules.push(Rule {
-            reason: "Authorizes users with client certificates. Not needed if all clients use tokens.",
+            reason: "Authorizes users with client certificates. `weir rbac --tokens-only` leaves it out.",
             need: Need::ClientCertificates,
             policy: PolicyRule::on("authorization.k8s.io", &["subjectaccessreviews"], &["create"]),
         });

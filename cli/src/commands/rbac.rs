@@ -13,7 +13,7 @@ use crate::args::parse;
 use crate::error::CliError;
 use crate::names::{self, Resolver};
 use crate::output;
-use crate::permissions::{self, Role, Scope, quoted};
+use crate::permissions::{self, Need, Role, Scope, quoted};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -45,6 +45,9 @@ pub(crate) struct RbacArguments {
     /// review. It is bound to --proxy-service-account.
     #[arg(long)]
     local_authorization: bool,
+    /// Leave out the permission to create SubjectAccessReviews, which weir uses only with --client-ca-file.
+    #[arg(long)]
+    tokens_only: bool,
     /// Kubeconfig of the cluster in which names of custom resources are looked up. Defaults to $KUBECONFIG or
     /// ~/.kube/config. Built-in names and plural.group work without a cluster.
     #[arg(long, value_name = "FILE", value_parser = parse::path_or_empty())]
@@ -72,7 +75,9 @@ pub(crate) async fn rbac(arguments: RbacArguments) -> Result<(), CliError> {
     let RbacArguments { service_account, proxy_service_account, .. } = &arguments;
     let reads = scope.shard_roles().into_iter().map(|role| (role, service_account));
     let local = arguments.local_authorization.then(permissions::local_authorization_role);
-    let serves = std::iter::once(scope.proxy_role()).chain(local);
+    let mut proxy = scope.proxy_role();
+    proxy.rules.retain(|rule| !(arguments.tokens_only && rule.need == Need::ClientCertificates));
+    let serves = std::iter::once(proxy).chain(local);
     let all = reads.chain(serves.map(|role| (role, proxy_service_account)));
     let manifests = all.flat_map(|(role, account)| {
         let binding = account.as_ref().map(|account| binding(&role, account));

@@ -9,10 +9,12 @@ kind: ClusterRole
 {{ include "weir.clusterMetadata" (list . "weir-proxy" $component) }}
 rules:
   {{- include "weir.discoveryRules" . | nindent 2 }}
+  {{- if or .Values.clientCertificates.secretName (contains "--client-ca-file" (join " " (get .Values $component).extraArgs)) }}
   # Authorizes users with client certificates.
   - apiGroups: ["authorization.k8s.io"]
     resources: ["subjectaccessreviews"]
     verbs: ["create"]
+  {{- end }}
   # Reauthorizes open watches as soon as RBAC changes, and is the input of local authorization.
   - apiGroups: ["rbac.authorization.k8s.io"]
     resources: ["roles", "rolebindings", "clusterroles", "clusterrolebindings"]

@@ -66,7 +66,7 @@ func TestRolesAreThoseOfWeirRBAC(t *testing.T) {
 		"default": {render(t, namespace), "weir:weir", "weir:weir", mirrorable(t, plain(t))},
 		"mirror":  {render(t, namespace, "--set=mirror={"+strings.Join(listed, ",")+"}"), "weir:weir", "weir:weir", listed},
 	} {
-		wanted := grants(t, weirRBAC(t, "--local-authorization", "--service-account", c.reader, "--proxy-service-account", c.proxy))
+		wanted := grants(t, weirRBAC(t, "--tokens-only", "--local-authorization", "--service-account", c.reader, "--proxy-service-account", c.proxy))
 		for grant := range grants(t, weirRBAC(t, "--mirror", strings.Join(c.mirror, ","), "--service-account", c.reader)) {
 			if strings.Contains(grant, "by weir-mirrored:") {
 				wanted[grant] = true
