@@ -10,6 +10,7 @@ mod node;
 #[cfg(test)]
 mod tests;
 
+use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -17,14 +18,17 @@ use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tracing::info;
+use weir_core::ObjectKey;
 
 pub(super) use self::inputs::{Input, InputState, Inputs};
 use self::metrics::LocalMetrics;
 use self::node::NodeAccess;
 use super::attributes::Attributes;
 use super::chain::{Chain, Reason, UpstreamAuthorizers};
+use super::grants::RbacChange;
 use super::identity::{Authentication, Identity};
 use super::pods::PodIndex;
+use super::rbac::{RbacKey, RbacObject};
 
 /// New requests are decided only this long after upstream was last seen in contact with etcd.
 const REQUEST_CONTACT_LIMIT: Duration = Duration::from_secs(15);
@@ -270,6 +274,38 @@ impl LocalAuthorizer {
     pub(super) fn record_pod_contact(&self, at: Option<Instant>) {
         self.pods.write().contact_at = at;
         self.probed.notify_waiters();
+    }
+
+    /// Adds or updates an object. Returns the subjects that may have lost permissions.
+    pub(super) fn set(&self, input: Input, object: RbacObject<'_>) -> Option<RbacChange> {
+        match input {
+            Input::Rbac(kind) => {
+                let entry = object.into_entry(kind);
+                self.inputs.write().rbac.set(entry)
+            }
+            Input::ServiceAccounts if object.metadata.deletion_timestamp.is_some() => {
+                self.delete(input, &object.metadata.key())
+            }
+            Input::ServiceAccounts => {
+                self.inputs.write().set_account(object.metadata.key(), object.metadata.uid);
+                None
+            }
+        }
+    }
+
+    /// Removes an object. Returns the subjects that may have lost permissions.
+    pub(super) fn delete(&self, input: Input, key: &ObjectKey) -> Option<RbacChange> {
+        let Input::Rbac(kind) = input else {
+            self.inputs.write().delete_account(key);
+            return None;
+        };
+        self.inputs.write().rbac.delete(&RbacKey::new(kind, key))
+    }
+
+    /// The keys of an input's objects that are not in `listed`. Only the caller's task writes the inputs, so no
+    /// decision waits behind this read.
+    pub(super) fn unlisted(&self, input: Input, listed: &HashSet<ObjectKey>) -> Vec<ObjectKey> {
+        self.inputs.read().unlisted(input, listed)
     }
 
     pub(super) fn inputs_mut(&self) -> RwLockWriteGuard<'_, Inputs> {

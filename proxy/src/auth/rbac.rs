@@ -2,6 +2,9 @@
 //!
 //! RBAC is additive, so only removals affect anyone. Any change to a role's rules counts as a possible
 //! removal.
+//!
+//! Tenants write these objects, and all decisions share the index's lock. So an object is parsed before the
+//! lock is taken, and each update and decision has a bound. A read whose rule is beyond a bound is reviewed.
 
 mod rules;
 mod subjects;
@@ -10,6 +13,7 @@ mod tests;
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
+use std::sync::LazyLock;
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -22,9 +26,21 @@ use super::attributes::Attributes;
 use super::grants::{RbacChange, Subject};
 use super::identity::Identity;
 
-/// The maximum indexed objects: 100,000 × ~1.5 KB ≈ 150 MB; typical clusters have thousands. Beyond it a
-/// resource is not indexed: every read is reviewed, and revocations wait for the periodic reauthorization.
-const MAX_OBJECTS: usize = 100_000;
+/// The index's capacity: 100,000 objects of 1.5 KB; typical clusters have thousands. Beyond it a resource is
+/// not indexed: every read is reviewed, and revocations wait for the periodic reauthorization.
+const MAX_BYTES: usize = 150 << 20;
+/// The most that a binding's subjects may take in the index. That is about 1,000 of them.
+const MAX_SUBJECTS_BYTES: usize = 1 << 20;
+/// The estimated overhead of an object, and of a subject with its entry in the [`SubjectIndex`].
+const OBJECT_BYTES: usize = 400;
+const SUBJECT_BYTES: usize = 900;
+/// The most bytes of roles that one decision reads: about 10,000 values. The role `admin` has about 500.
+const MAX_DECISION_BYTES: usize = 512 << 10;
+/// A change of a role with about this many subjects or more affects [`Subject::Anyone`].
+const MAX_AFFECTED: usize = 10_000;
+
+/// Its keys are secret, so that nobody can hide a change behind a collision.
+static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
 /// The four RBAC resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -70,7 +86,7 @@ pub(super) struct Metadata {
     pub(super) continue_token: Option<Box<str>>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Hash, Deserialize)]
 #[serde(default)]
 struct RawSubject {
     kind: Box<str>,
@@ -85,13 +101,29 @@ struct RoleRef {
     name: Box<str>,
 }
 
+/// A role or binding in the form that the index holds.
+#[derive(Debug)]
+pub(super) struct RbacEntry {
+    key: RbacKey,
+    content: Content,
+}
+
+#[derive(Debug)]
+enum Content {
+    Role(Role),
+    Binding(Binding),
+}
+
 /// The index of roles and bindings.
 #[derive(Debug, Default)]
 pub(super) struct RbacIndex {
-    hasher: RandomState,
     bindings: HashMap<RbacKey, Binding>,
     roles: HashMap<RbacKey, Role>,
     by_subject: SubjectIndex,
+    /// The bindings of each role.
+    by_role: HashMap<RbacKey, HashSet<RbacKey>>,
+    /// The estimated size of all objects.
+    bytes: usize,
     /// The number of updates so far.
     version: u64,
 }
@@ -106,10 +138,15 @@ struct Role {
 }
 
 /// A binding's role and subjects.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 struct Binding {
     role: RbacKey,
-    subjects: Box<[Subject]>,
+    /// Only [`Subject::Anyone`] if they are too large to index.
+    subjects: HashSet<Subject>,
+    /// A hash of the role and of all subjects.
+    hash: u64,
+    /// The estimated size of the role's key and of the subjects.
+    bytes: usize,
 }
 
 impl RbacKind {
@@ -143,9 +180,16 @@ impl Metadata {
 }
 
 impl RbacObject<'_> {
-    /// The object's key.
-    pub(super) fn key(&self, kind: RbacKind) -> RbacKey {
-        RbacKey { kind, namespace: self.metadata.namespace.clone(), name: self.metadata.name.clone() }
+    /// Does the part of an update whose time grows with the object's size.
+    pub(super) fn into_entry(self, kind: RbacKind) -> RbacEntry {
+        let key = RbacKey::new(kind, &self.metadata.key());
+        let content = if kind.is_role() {
+            let rules = self.rules.map(RawValue::get).unwrap_or_default();
+            Content::Role(Role { rules: Rules::parse(rules), hash: HASHER.hash_one(rules), since: 0 })
+        } else {
+            Content::Binding(self.binding(kind))
+        };
+        RbacEntry { key, content }
     }
 
     fn binding(self, kind: RbacKind) -> Binding {
@@ -155,13 +199,22 @@ impl RbacObject<'_> {
             RbacKind::RoleBinding => !namespace.is_empty() && ["Role", "ClusterRole"].contains(&&*role_kind),
             _ => namespace.is_empty() && &*role_kind == "ClusterRole",
         };
-        let subjects = self.subjects.filter(|_| is_valid).unwrap_or_default().into_iter();
-        let subjects = subjects.filter_map(|subject| subject.into_subject(&namespace)).collect();
+        let subjects = self.subjects.filter(|_| is_valid).unwrap_or_default();
         let role = match (&*role_kind, kind) {
-            ("Role", RbacKind::RoleBinding) => RbacKey { kind: RbacKind::Role, namespace, name },
+            ("Role", RbacKind::RoleBinding) => {
+                RbacKey { kind: RbacKind::Role, namespace: namespace.clone(), name }
+            }
             _ => RbacKey { kind: RbacKind::ClusterRole, namespace: Box::default(), name },
         };
-        Binding { role, subjects }
+        let hash = HASHER.hash_one((&role, &subjects));
+        let size = |subject: &RawSubject| {
+            SUBJECT_BYTES + role.bytes() + 2 * (subject.name.len() + subject.namespace.len())
+        };
+        let (subjects, bytes) = match subjects.iter().map(size).sum::<usize>() {
+            bytes if bytes > MAX_SUBJECTS_BYTES => (HashSet::from([Subject::Anyone]), 0),
+            bytes => (subjects.into_iter().filter_map(|raw| raw.into_subject(&namespace)).collect(), bytes),
+        };
+        Binding { bytes: bytes + 2 * role.bytes(), role, subjects, hash }
     }
 }
 
@@ -185,41 +238,69 @@ impl RawSubject {
 impl RbacIndex {
     /// Whether a binding allows the read. If so, returns the version of the later of the binding and its role.
     pub(super) fn allows(&self, user: &Identity, read: &Attributes) -> Option<u64> {
-        self.by_subject.roles(user, &read.namespace).find_map(|(key, bound)| {
-            let role = self.roles.get(key).filter(|role| role.rules.allow(read))?;
-            Some(role.since.max(bound.since))
-        })
+        let mut budget = MAX_DECISION_BYTES;
+        for (key, bound) in self.by_subject.roles(user, &read.namespace) {
+            budget = budget.checked_sub(OBJECT_BYTES + key.bytes())?;
+            let Some(role) = self.roles.get(key) else { continue };
+            budget = budget.checked_sub(role.rules.bytes())?;
+            if role.rules.allow(read) {
+                return Some(role.since.max(bound.since));
+            }
+        }
+        None
     }
 
     /// Adds or updates an object. Returns the subjects that may have lost permissions.
-    pub(super) fn set(&mut self, kind: RbacKind, object: RbacObject<'_>) -> Option<RbacChange> {
-        let key = object.key(kind);
+    pub(super) fn set(&mut self, RbacEntry { key, content }: RbacEntry) -> Option<RbacChange> {
         self.version += 1;
-        if kind.is_role() {
-            return self.set_role(&key, object.rules.map(RawValue::get).unwrap_or_default());
+        match content {
+            Content::Role(role) => self.set_role(&key, role),
+            Content::Binding(binding) => self.set_binding(&key, binding),
         }
-        let binding = object.binding(kind);
+    }
+
+    fn set_role(&mut self, key: &RbacKey, role: Role) -> Option<RbacChange> {
+        if self.roles.get(key).is_some_and(|known| known.hash == role.hash) {
+            return None;
+        }
+        let previous = self.remove_role(key);
+        self.bytes += key.entry_bytes() + role.rules.bytes();
+        self.roles.insert(key.clone(), Role { since: self.version, ..role });
+        previous.and_then(|_| self.subjects_of(key))
+    }
+
+    fn set_binding(&mut self, key: &RbacKey, binding: Binding) -> Option<RbacChange> {
+        if self.bindings.get(key).is_some_and(|known| known.hash == binding.hash) {
+            return None;
+        }
+        // Added before the previous ones are removed, so that a subject that stays keeps its version.
         for subject in &binding.subjects {
             self.by_subject.add(subject, &key.namespace, &binding.role, self.version);
         }
-        let removed = self.remove_binding(&key).and_then(|previous| previous.removed_subjects(&binding));
+        let removed = self.remove_binding(key).and_then(|previous| previous.removed_subjects(&binding));
+        self.bytes += key.entry_bytes() + binding.bytes;
+        self.by_role.entry(binding.role.clone()).or_default().insert(key.clone());
         self.bindings.insert(key.clone(), binding);
         removed.map(|subjects| RbacChange { subjects, namespace: key.scope() })
     }
 
-    fn set_role(&mut self, key: &RbacKey, rules: &str) -> Option<RbacChange> {
-        let hash = self.hasher.hash_one(rules);
-        if self.roles.get(key).is_some_and(|role| role.hash == hash) {
-            return None;
-        }
-        self.roles.insert(key.clone(), Role { rules: Rules::parse(rules), hash, since: self.version })?;
-        self.subjects_of(key)
+    fn remove_role(&mut self, key: &RbacKey) -> Option<Role> {
+        let role = self.roles.remove(key)?;
+        self.bytes -= key.entry_bytes() + role.rules.bytes();
+        Some(role)
     }
 
     fn remove_binding(&mut self, key: &RbacKey) -> Option<Binding> {
         let binding = self.bindings.remove(key)?;
+        self.bytes -= key.entry_bytes() + binding.bytes;
         for subject in &binding.subjects {
             self.by_subject.remove(subject, &key.namespace, &binding.role);
+        }
+        if let Some(bindings) = self.by_role.get_mut(&binding.role) {
+            bindings.remove(key);
+            if bindings.is_empty() {
+                self.by_role.remove(&binding.role);
+            }
         }
         Some(binding)
     }
@@ -227,67 +308,71 @@ impl RbacIndex {
     /// Removes an object. Returns the subjects that may have lost permissions.
     pub(super) fn delete(&mut self, key: &RbacKey) -> Option<RbacChange> {
         if key.kind.is_role() {
-            self.roles.remove(key)?;
+            self.remove_role(key)?;
             return self.subjects_of(key);
         }
         let Binding { subjects, .. } = self.remove_binding(key)?;
-        (!subjects.is_empty())
-            .then(|| RbacChange { subjects: subjects.into_iter().collect(), namespace: key.scope() })
+        (!subjects.is_empty()).then(|| RbacChange { subjects, namespace: key.scope() })
     }
 
-    /// Removes the objects of `kind` that are not in `listed`, and returns the affected subjects.
-    pub(super) fn retain(&mut self, kind: RbacKind, listed: &HashSet<RbacKey>) -> Vec<RbacChange> {
-        let keys = self.roles.keys().chain(self.bindings.keys());
-        let deleted = keys.filter(|key| key.kind == kind && !listed.contains(key));
-        let deleted: Vec<_> = deleted.cloned().collect();
-        deleted.iter().filter_map(|key| self.delete(key)).collect()
+    /// The keys of all objects of `kind`.
+    pub(super) fn keys(&self, kind: RbacKind) -> impl Iterator<Item = ObjectKey> {
+        let keys = self.roles.keys().chain(self.bindings.keys()).filter(move |key| key.kind == kind);
+        keys.map(|key| ObjectKey::new(&key.namespace, &key.name))
     }
 
     /// Whether the index exceeds its capacity.
     pub(super) fn is_full(&self) -> bool {
-        self.bindings.len() + self.roles.len() > MAX_OBJECTS
-    }
-
-    /// Removes all objects of `kind` without reporting them.
-    pub(super) fn clear(&mut self, kind: RbacKind) {
-        let bindings: Vec<_> = self.bindings.keys().filter(|key| key.kind == kind).cloned().collect();
-        for key in &bindings {
-            self.remove_binding(key);
-        }
-        self.roles.retain(|key, _| key.kind != kind);
+        self.bytes > MAX_BYTES
     }
 
     /// The subjects bound to a role. The result is cluster-wide unless all its bindings are in one namespace.
     fn subjects_of(&self, role: &RbacKey) -> Option<RbacChange> {
-        let mut change: Option<RbacChange> = None;
-        for (key, binding) in self.bindings.iter().filter(|(_, binding)| binding.role == *role) {
-            let subjects = binding.subjects.iter().cloned();
-            match &mut change {
-                None => change = Some(RbacChange { subjects: subjects.collect(), namespace: key.scope() }),
-                Some(change) => {
-                    change.subjects.extend(subjects);
-                    if change.namespace != key.scope() {
-                        change.namespace = None;
-                    }
-                }
+        let keys = self.by_role.get(role)?;
+        let mut change = RbacChange { subjects: HashSet::new(), namespace: keys.iter().next()?.scope() };
+        let mut budget = MAX_AFFECTED * SUBJECT_BYTES;
+        for (key, binding) in keys.iter().filter_map(|key| self.bindings.get_key_value(key)) {
+            let Some(rest) = budget.checked_sub(key.entry_bytes() + binding.bytes) else {
+                return Some(RbacChange {
+                    subjects: HashSet::from([Subject::Anyone]),
+                    namespace: role.scope(),
+                });
+            };
+            budget = rest;
+            change.subjects.extend(binding.subjects.iter().cloned());
+            if change.namespace != key.scope() {
+                change.namespace = None;
             }
         }
-        change.filter(|change| !change.subjects.is_empty())
+        (!change.subjects.is_empty()).then_some(change)
     }
 }
 
 impl RbacKey {
+    pub(super) fn new(kind: RbacKind, key: &ObjectKey) -> Self {
+        Self { kind, namespace: key.namespace().into(), name: key.name().into() }
+    }
+
     fn scope(&self) -> Option<Box<str>> {
         (!self.namespace.is_empty()).then(|| self.namespace.clone())
+    }
+
+    fn bytes(&self) -> usize {
+        self.namespace.len() + self.name.len()
+    }
+
+    /// The size of an object without its content. The index holds a binding's key twice.
+    fn entry_bytes(&self) -> usize {
+        OBJECT_BYTES + 2 * self.bytes()
     }
 }
 
 impl Binding {
-    /// The subjects that lose this binding's role when it is replaced by `next`.
-    fn removed_subjects(&self, next: &Self) -> Option<HashSet<Subject>> {
-        let is_same_role = self.role == next.role;
-        let is_removed = |subject: &&Subject| !is_same_role || !next.subjects.contains(subject);
-        let removed: HashSet<_> = self.subjects.iter().filter(is_removed).cloned().collect();
-        (!removed.is_empty()).then_some(removed)
+    /// The subjects that lose this binding's role when it is replaced by a different binding.
+    fn removed_subjects(mut self, next: &Self) -> Option<HashSet<Subject>> {
+        if self.role == next.role {
+            self.subjects.retain(|subject| *subject == Subject::Anyone || !next.subjects.contains(subject));
+        }
+        (!self.subjects.is_empty()).then_some(self.subjects)
     }
 }

@@ -23,6 +23,7 @@ use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use serde::Deserialize;
 use serde_json::value::RawValue;
+use tokio::task::{consume_budget, yield_now};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 use weir_core::RequestTarget;
@@ -72,6 +73,8 @@ enum ReadError {
     Status(StatusCode),
     #[error("the list request timed out")]
     Timeout,
+    #[error("an event is too large")]
+    TooLarge,
     #[error("decode the response")]
     Decode(#[from] serde_json::Error),
 }
@@ -92,6 +95,12 @@ struct Event<'a> {
 
 /// The resourceVersion from which a watch can resume. `None` if a relist is required.
 type ResumeVersion = Option<Box<str>>;
+
+/// The events of a watch, one on each line.
+struct Lines {
+    body: Incoming,
+    buffer: BytesMut,
+}
 
 /// Counts an input as watched until dropped.
 struct WatchedGuard<'a> {
@@ -170,18 +179,27 @@ impl RbacReader {
             let delay = match result {
                 Ok(()) if is_full => {
                     warn!(resource, consequence, "too many objects to index for authorization");
-                    self.local().inputs_mut().give_up(input);
+                    self.give_up(input).await;
                     UNAVAILABLE_BACKOFF
                 }
                 Ok(()) => MIN_BACKOFF,
                 Err(ReadError::Status(StatusCode::FORBIDDEN | StatusCode::NOT_FOUND)) => {
                     info!(resource, consequence, "cannot watch objects for authorization");
-                    self.local().inputs_mut().give_up(input);
+                    self.give_up(input).await;
                     if self.has_been_on() { refusals.next_delay() } else { UNAVAILABLE_BACKOFF }
                 }
                 Err(error) => return Err(error),
             };
             tokio::time::sleep(delay).await;
+        }
+    }
+
+    /// Drops the objects of an input that cannot be watched. They still exist, so this reports no change.
+    async fn give_up(&self, input: Input) {
+        self.local().inputs_mut().set_state(input, InputState::Unavailable);
+        for key in self.local().unlisted(input, &HashSet::new()) {
+            self.local().delete(input, &key);
+            consume_budget().await;
         }
     }
 
@@ -197,7 +215,7 @@ impl RbacReader {
     }
 
     async fn list(&self, input: Input, connection: &Connection) -> Result<ResumeVersion, ReadError> {
-        self.local().inputs_mut().start_list(input);
+        self.local().inputs_mut().set_state(input, InputState::Loading);
         let sent_at = Instant::now();
         let mut listed = HashSet::new();
         let mut token = None;
@@ -210,10 +228,9 @@ impl RbacReader {
             let page = page.map_err(|_| ReadError::Timeout)??;
             let List { metadata, items } = serde_json::from_slice(&page)?;
             for item in items {
-                if let Input::Rbac(kind) = input {
-                    listed.insert(item.key(kind));
-                }
-                self.set(input, item);
+                listed.insert(item.metadata.key());
+                self.report(self.local().set(input, item));
+                consume_budget().await;
             }
             if self.local().inputs_mut().is_full(input) {
                 return Ok(None);
@@ -222,9 +239,9 @@ impl RbacReader {
             if token.is_some() {
                 continue;
             }
-            if let Input::Rbac(kind) = input {
-                let deleted = self.local().inputs_mut().retain(kind, &listed);
-                self.report(deleted);
+            for key in self.local().unlisted(input, &listed) {
+                self.report(self.local().delete(input, &key));
+                consume_budget().await;
             }
             self.local().record_contact(self.local().contact_at().max(Some(sent_at)));
             return Ok(Some(metadata.resource_version));
@@ -245,26 +262,20 @@ impl RbacReader {
             .with_param("resourceVersion", &version)
             .with_param("timeoutSeconds", seconds)
             .to_string();
-        let mut body = match get(connection, &path, JSON).await {
+        let mut lines = match get(connection, &path, JSON).await {
             Err(ReadError::Status(StatusCode::GONE)) => return Ok(None),
-            body => body?,
+            body => Lines::new(body?),
         };
         self.local().inputs_mut().set_state(input, InputState::Watched);
         self.has_been_on.fetch_or(input == Input::ServiceAccounts, Ordering::Relaxed);
-        let mut buffer = BytesMut::new();
-        while let Some(frame) = body.frame().await {
-            let Ok(data) = frame.map_err(|error| ReadError::Body(error.into()))?.into_data() else {
-                continue;
-            };
-            buffer.extend_from_slice(&data);
-            while let Some(length) = line_length(&buffer) {
-                let line = buffer.split_to(length);
-                let Some(resume_at) = self.apply_event(input, &line)? else { return Ok(None) };
-                version = resume_at;
-            }
-            if buffer.len() > MAX_BYTES || self.local().inputs_mut().is_full(input) {
+        while let Some(line) = lines.next().await? {
+            let Some(resume_at) = self.apply_event(input, &line)? else { return Ok(None) };
+            version = resume_at;
+            if self.local().inputs_mut().is_full(input) {
                 return Ok(None);
             }
+            // A backlog of one resource must not hold up the others, or the reauthorization of watches.
+            yield_now().await;
         }
         self.local().inputs_mut().set_state(input, InputState::Renewing(Instant::now()));
         Ok(Some(version))
@@ -279,25 +290,41 @@ impl RbacReader {
         let object: RbacObject<'_> = serde_json::from_str(object.get())?;
         let resume_at = object.metadata.resource_version.clone();
         match r#type {
-            "DELETED" => {
-                let change = self.local().inputs_mut().delete(input, &object);
-                self.report(change);
-            }
-            "ADDED" | "MODIFIED" => self.set(input, object),
+            "DELETED" => self.report(self.local().delete(input, &object.metadata.key())),
+            "ADDED" | "MODIFIED" => self.report(self.local().set(input, object)),
             _ => {}
         }
         Ok(Some(resume_at))
     }
 
-    fn set(&self, input: Input, object: RbacObject<'_>) {
-        let change = self.local().inputs_mut().set(input, object);
-        self.report(change);
-    }
-
-    fn report(&self, changes: impl IntoIterator<Item = RbacChange>) {
-        for change in changes {
+    fn report(&self, change: Option<RbacChange>) {
+        if let Some(change) = change {
             let reviews = self.authorizer.on_rbac_change(&change);
             debug!(subjects = change.subjects.len(), reviews, "RBAC change may revoke permissions");
+        }
+    }
+}
+
+impl Lines {
+    fn new(body: Incoming) -> Self {
+        Self { body, buffer: BytesMut::new() }
+    }
+
+    /// The next complete line, or `None` at the end of the body. Each byte is searched once.
+    async fn next(&mut self) -> Result<Option<BytesMut>, ReadError> {
+        let mut searched = 0;
+        loop {
+            if let Some(end) = self.buffer[searched..].iter().position(|byte| *byte == b'\n') {
+                return Ok(Some(self.buffer.split_to(searched + end + 1)));
+            }
+            searched = self.buffer.len();
+            if searched > MAX_BYTES {
+                return Err(ReadError::TooLarge);
+            }
+            let Some(frame) = self.body.frame().await else { return Ok(None) };
+            if let Ok(data) = frame.map_err(|error| ReadError::Body(error.into()))?.into_data() {
+                self.buffer.extend_from_slice(&data);
+            }
         }
     }
 }
@@ -331,11 +358,6 @@ fn collection(input: Input) -> RequestTarget {
         Input::ServiceAccounts => "/api/v1",
     };
     RequestTarget::from_escaped_path(prefix).with_segment(input.resource())
-}
-
-/// The length of the first line, if it is complete.
-fn line_length(buffer: &[u8]) -> Option<usize> {
-    buffer.iter().position(|byte| *byte == b'\n').map(|end| end + 1)
 }
 
 /// The whole body of a response.

@@ -11,6 +11,8 @@ pub(in crate::auth) enum Subject {
     User(Box<str>),
     /// A group.
     Group(Box<str>),
+    /// Stands for more subjects than weir tracks. It is affected like each of them, and is allowed nothing.
+    Anyone,
 }
 
 /// The subjects and scope of an RBAC change.
@@ -26,7 +28,8 @@ impl RbacChange {
     /// Whether the change affects a user, directly or through a group.
     pub(in crate::auth) fn affects(&self, identity: &Identity) -> bool {
         let is_subject = |subject| self.subjects.contains(&subject);
-        is_subject(Subject::User(identity.username.as_str().into()))
+        is_subject(Subject::Anyone)
+            || is_subject(Subject::User(identity.username.as_str().into()))
             || identity.groups.iter().any(|group| is_subject(Subject::Group(group.as_str().into())))
     }
 

@@ -6,8 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use weir_core::ObjectKey;
 
-use crate::auth::grants::RbacChange;
-use crate::auth::rbac::{RbacIndex, RbacKey, RbacKind, RbacObject};
+use crate::auth::rbac::{RbacIndex, RbacKind};
 
 /// 200,000 × ~150 bytes = 30 MB. Beyond it none is indexed, and pod-bound tokens count as other tokens.
 const MAX_ACCOUNTS: usize = 200_000;
@@ -67,40 +66,23 @@ impl InputState {
 }
 
 impl Inputs {
-    /// Adds or updates an object. Returns the subjects that may have lost permissions.
-    pub(in crate::auth) fn set(&mut self, input: Input, object: RbacObject<'_>) -> Option<RbacChange> {
+    /// Adds or updates a service account.
+    pub(super) fn set_account(&mut self, key: ObjectKey, uid: Box<str>) {
+        self.accounts.insert(key, uid);
+    }
+
+    pub(super) fn delete_account(&mut self, key: &ObjectKey) {
+        self.accounts.remove(key);
+    }
+
+    /// The keys of an input's objects that are not in `listed`.
+    pub(super) fn unlisted(&self, input: Input, listed: &HashSet<ObjectKey>) -> Vec<ObjectKey> {
         match input {
-            Input::Rbac(kind) => self.rbac.set(kind, object),
-            Input::ServiceAccounts if object.metadata.deletion_timestamp.is_some() => {
-                self.delete(input, &object)
-            }
+            Input::Rbac(kind) => self.rbac.keys(kind).filter(|key| !listed.contains(key)).collect(),
             Input::ServiceAccounts => {
-                self.accounts.insert(object.metadata.key(), object.metadata.uid);
-                None
+                self.accounts.keys().filter(|key| !listed.contains(*key)).cloned().collect()
             }
         }
-    }
-
-    /// Removes an object. Returns the subjects that may have lost permissions.
-    pub(in crate::auth) fn delete(&mut self, input: Input, object: &RbacObject<'_>) -> Option<RbacChange> {
-        let Input::Rbac(kind) = input else {
-            self.accounts.remove(&object.metadata.key());
-            return None;
-        };
-        self.rbac.delete(&object.key(kind))
-    }
-
-    /// Prepares for a list. Service accounts need no comparison with the previous list.
-    pub(in crate::auth) fn start_list(&mut self, input: Input) {
-        self.set_state(input, InputState::Loading);
-        if input == Input::ServiceAccounts {
-            self.accounts.clear();
-        }
-    }
-
-    /// Removes the RBAC objects that a complete list lacks, and returns the affected subjects.
-    pub(in crate::auth) fn retain(&mut self, kind: RbacKind, listed: &HashSet<RbacKey>) -> Vec<RbacChange> {
-        self.rbac.retain(kind, listed)
     }
 
     /// Whether the input's index exceeds its capacity.
@@ -108,15 +90,6 @@ impl Inputs {
         match input {
             Input::Rbac(_) => self.rbac.is_full(),
             Input::ServiceAccounts => self.accounts.len() > MAX_ACCOUNTS,
-        }
-    }
-
-    /// Drops the objects of an input that cannot be watched.
-    pub(in crate::auth) fn give_up(&mut self, input: Input) {
-        self.set_state(input, InputState::Unavailable);
-        match input {
-            Input::Rbac(kind) => self.rbac.clear(kind),
-            Input::ServiceAccounts => self.accounts = HashMap::new(),
         }
     }
 

@@ -40,12 +40,11 @@ impl Fixture {
     }
 
     fn set(&self, input: Input, object: &Value) {
-        self.local.inputs_mut().set(input, serde_json::from_str(&object.to_string()).unwrap());
+        self.local.set(input, serde_json::from_str(&object.to_string()).unwrap());
     }
 
     fn delete(&self, input: Input, key: &str) {
-        let object = json!({"metadata": metadata(key)}).to_string();
-        self.local.inputs_mut().delete(input, &serde_json::from_str(&object).unwrap());
+        self.local.delete(input, &ObjectKey::parse(key).unwrap());
     }
 
     fn role(&self, kind: RbacKind, key: &str, rule: &Value) {
@@ -195,7 +194,12 @@ fn access_ends_with_the_last_binding_however_that_goes() {
         |fixture| fixture.delete(Input::Rbac(ClusterRoleBinding), "b"),
         |fixture| fixture.bind("b", "ClusterRole/reader", &subject("User", "eve")),
         |fixture| fixture.role(ClusterRole, "reader", &rule("services")),
-        |fixture| drop(fixture.local.inputs_mut().retain(ClusterRoleBinding, &HashSet::new())),
+        |fixture| {
+            let input = Input::Rbac(ClusterRoleBinding);
+            for key in fixture.local.unlisted(input, &HashSet::new()) {
+                fixture.local.delete(input, &key);
+            }
+        },
     ];
     for (index, remove) in removals.into_iter().enumerate() {
         let fixture = Fixture::with_reader();
@@ -212,6 +216,20 @@ fn access_ends_with_the_last_binding_however_that_goes() {
         fixture.bind("b", "ClusterRole/reader", &subject("User", "bob"));
         assert!(fixture.basis(&bob(), PODS).is_some_and(|again| Some(again) != basis), "{index}");
     }
+}
+
+#[test]
+fn a_decision_reads_only_so_many_rules_and_leaves_the_rest_to_a_review() {
+    let fixture = Fixture::with_reader();
+    fixture.bind("harbor/b", "ClusterRole/reader", &subject("Group", "devs"));
+    let mut large = rule("services");
+    large["resourceNames"] = (0..5_000).map(|index| format!("name-{index}")).collect();
+    for (name, expected) in [("a", true), ("b", true), ("c", false)] {
+        fixture.role(Role, &format!("harbor/{name}"), &large);
+        fixture.bind(&format!("harbor/large-{name}"), &format!("Role/{name}"), &subject("User", "bob"));
+        assert_eq!(fixture.allows(&bob(), PODS), expected, "{name}");
+    }
+    assert!(fixture.allows(&user("eve", "devs"), PODS));
 }
 
 #[test]

@@ -3,11 +3,18 @@
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use super::MAX_DECISION_BYTES;
 use crate::auth::attributes::Attributes;
 
+/// The estimated overhead of one value of a rule.
+const VALUE_BYTES: usize = 40;
+
 /// The rules of one role that can allow a read of a resource.
-#[derive(Debug)]
-pub(super) struct Rules(Box<[Rule]>);
+#[derive(Debug, Default)]
+pub(super) struct Rules {
+    rules: Box<[Rule]>,
+    bytes: usize,
+}
 
 /// An unknown field may restrict a rule, so such a rule allows nothing here. That also drops the rules for
 /// non-resource URLs.
@@ -22,21 +29,37 @@ struct Rule {
 
 impl Rules {
     /// Parses the JSON of a role's `rules`. An aggregated role has those that its controller has stored.
+    /// Rules that are too large for any decision are dropped.
     pub(super) fn parse(json: &str) -> Self {
         let rules: Vec<&RawValue> = serde_json::from_str(json).unwrap_or_default();
         let rules = rules.iter().filter_map(|rule| serde_json::from_str::<Rule>(rule.get()).ok());
         let is_read = |rule: &Rule| ["get", "list", "watch"].iter().any(|verb| covers(&rule.verbs, verb));
-        Self(rules.filter(is_read).collect())
+        let rules: Box<[Rule]> = rules.filter(is_read).collect();
+        let bytes = rules.iter().map(Rule::bytes).sum();
+        if bytes > MAX_DECISION_BYTES { Self::default() } else { Self { rules, bytes } }
+    }
+
+    /// The estimated size, which also bounds the time of [`Self::allow`].
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
     }
 
     pub(super) fn allow(&self, read: &Attributes) -> bool {
-        self.0.iter().any(|rule| {
+        self.rules.iter().any(|rule| {
             covers(&rule.resources, &read.resource)
                 && covers(&rule.api_groups, &read.group)
                 && covers(&rule.verbs, read.verb)
                 // Names have no wildcard.
                 && (rule.resource_names.is_empty() || rule.resource_names.contains(&read.name))
         })
+    }
+}
+
+impl Rule {
+    fn bytes(&self) -> usize {
+        let lists = [&self.verbs, &self.api_groups, &self.resources, &self.resource_names];
+        let values = lists.into_iter().flat_map(|values| values.iter());
+        size_of::<Self>() + values.map(|value| VALUE_BYTES + value.len()).sum::<usize>()
     }
 }
 

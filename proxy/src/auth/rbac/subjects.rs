@@ -26,14 +26,14 @@ pub(super) struct BoundRole {
 
 impl SubjectIndex {
     pub(super) fn add(&mut self, subject: &Subject, scope: &str, role: &RbacKey, version: u64) {
-        let (by_name, name) = self.map_of(subject);
+        let Some((by_name, name)) = self.map_of(subject) else { return };
         let roles = by_name.entry(name.into()).or_default().entry(scope.into()).or_default();
         roles.entry(role.clone()).or_insert(BoundRole { bindings: 0, since: version }).bindings += 1;
     }
 
     /// Undoes one [`Self::add`].
     pub(super) fn remove(&mut self, subject: &Subject, scope: &str, role: &RbacKey) {
-        let (by_name, name) = self.map_of(subject);
+        let Some((by_name, name)) = self.map_of(subject) else { return };
         let Some(scopes) = by_name.get_mut(name) else { return };
         let Some(roles) = scopes.get_mut(scope) else { return };
         match roles.get_mut(role) {
@@ -66,10 +66,11 @@ impl SubjectIndex {
         self.users.is_empty() && self.groups.is_empty()
     }
 
-    fn map_of<'a>(&mut self, subject: &'a Subject) -> (&mut RolesByName, &'a str) {
+    fn map_of<'a>(&mut self, subject: &'a Subject) -> Option<(&mut RolesByName, &'a str)> {
         match subject {
-            Subject::User(name) => (&mut self.users, name),
-            Subject::Group(name) => (&mut self.groups, name),
+            Subject::User(name) => Some((&mut self.users, name)),
+            Subject::Group(name) => Some((&mut self.groups, name)),
+            Subject::Anyone => None,
         }
     }
 }

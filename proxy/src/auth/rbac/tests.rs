@@ -3,7 +3,7 @@
 use super::*;
 
 fn set(rbac: &mut RbacIndex, kind: RbacKind, text: &str) -> Option<RbacChange> {
-    rbac.set(kind, serde_json::from_str(text).unwrap())
+    rbac.set(serde_json::from_str::<RbacObject<'_>>(text).unwrap().into_entry(kind))
 }
 
 fn key(kind: RbacKind, namespace: &str, name: &str) -> RbacKey {
@@ -72,15 +72,65 @@ fn changing_a_roles_rules_affects_its_bound_subjects() {
 }
 
 #[test]
-fn objects_missing_from_a_relist_are_deleted() {
+fn deleting_all_objects_of_a_resource_frees_their_entries_and_no_others() {
     let mut rbac = RbacIndex::default();
-    set(&mut rbac, RbacKind::RoleBinding, READERS);
     set(&mut rbac, RbacKind::ClusterRole, r#"{"metadata":{"name":"other"},"rules":[]}"#);
-    let kept = HashSet::from([key(RbacKind::RoleBinding, "harbor", "readers")]);
-    assert_eq!(rbac.retain(RbacKind::RoleBinding, &kept), []);
-    assert_eq!(rbac.retain(RbacKind::RoleBinding, &HashSet::new()).len(), 1);
-    assert_eq!((rbac.bindings.len(), rbac.roles.len()), (0, 1), "other resources are untouched");
-    assert!(rbac.by_subject.is_empty());
+    let bytes = rbac.bytes;
+    set(&mut rbac, RbacKind::RoleBinding, READERS);
+    set(&mut rbac, RbacKind::RoleBinding, &READERS.replace("bob", "robert"));
+    let keys: Vec<_> = rbac.keys(RbacKind::RoleBinding).collect();
+    assert_eq!(keys, [ObjectKey::new("harbor", "readers")]);
+    rbac.delete(&RbacKey::new(RbacKind::RoleBinding, &keys[0]));
+    assert_eq!((rbac.bindings.len(), rbac.roles.len(), rbac.bytes), (0, 1, bytes));
+    assert!(rbac.by_subject.is_empty() && rbac.by_role.is_empty());
+}
+
+/// A binding in `harbor` of a Role to the users with these numbers.
+fn binding_of(name: &str, role: &str, users: std::ops::Range<usize>) -> String {
+    let subjects: Vec<_> = users.map(|number| format!(r#"{{"kind":"User","name":"u{number}"}}"#)).collect();
+    format!(
+        r#"{{"metadata":{{"name":"{name}","namespace":"harbor"}},"roleRef":{{"kind":"Role","name":"{role}"}},
+        "subjects":[{}]}}"#,
+        subjects.join(",")
+    )
+}
+
+#[test]
+fn a_large_binding_is_not_indexed_and_a_change_of_its_subjects_affects_anyone() {
+    let long_name = "r".repeat(100_000);
+    for (role, users) in [("reader", 2_000), (&*long_name, 20)] {
+        let mut rbac = RbacIndex::default();
+        for _ in 0..2 {
+            assert_eq!(set(&mut rbac, RbacKind::RoleBinding, &binding_of("b", role, 0..users)), None);
+        }
+        assert!(rbac.by_subject.is_empty());
+        let anyone = change(&[Subject::Anyone], Some("harbor"));
+        assert_eq!(set(&mut rbac, RbacKind::RoleBinding, &binding_of("b", role, 1..users)), anyone);
+        assert_eq!(rbac.delete(&key(RbacKind::RoleBinding, "harbor", "b")), anyone);
+        assert!(anyone.unwrap().affects(&Identity::default()));
+    }
+}
+
+#[test]
+fn a_change_of_a_role_with_very_many_subjects_affects_anyone_in_its_scope() {
+    let mut rbac = RbacIndex::default();
+    set(&mut rbac, RbacKind::Role, r#"{"metadata":{"name":"reader","namespace":"harbor"},"rules":[]}"#);
+    for index in 0..11 {
+        let binding = binding_of(&format!("b{index}"), "reader", index * 1_000..(index + 1) * 1_000);
+        set(&mut rbac, RbacKind::RoleBinding, &binding);
+    }
+    assert!(!rbac.by_subject.is_empty());
+    let deleted = rbac.delete(&key(RbacKind::Role, "harbor", "reader"));
+    assert_eq!(deleted, change(&[Subject::Anyone], Some("harbor")));
+}
+
+#[test]
+fn long_names_count_towards_the_capacity() {
+    let mut rbac = RbacIndex { bytes: MAX_BYTES - 100_000, ..RbacIndex::default() };
+    set(&mut rbac, RbacKind::RoleBinding, &binding_of("short", "reader", 0..1));
+    assert!(!rbac.is_full());
+    set(&mut rbac, RbacKind::RoleBinding, &binding_of("long", &"r".repeat(100_000), 0..0));
+    assert!(rbac.is_full());
 }
 
 #[test]
