@@ -3,6 +3,9 @@
 use weir_core::request_info::{RequestInfo, Verb};
 use weir_core::selector::{FieldSelector, LabelSelector};
 
+/// The most text in one read's attributes. Each valid name has at most 253 bytes.
+const MAX_BYTES: usize = 2_048;
+
 /// A get, list or watch of a resource, as the RBAC and Node authorizers see it. Absent attributes are empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Attributes {
@@ -17,7 +20,7 @@ pub(super) struct Attributes {
 }
 
 impl Attributes {
-    /// `None` for any other request, for a subresource and for an invalid selector. Those are reviewed.
+    /// `None` for any other request, a subresource, an invalid selector and overlong names. Those are reviewed.
     pub(super) fn of(info: &RequestInfo) -> Option<Self> {
         let verb = match info.verb {
             Verb::Get => "get",
@@ -30,13 +33,18 @@ impl Attributes {
         }
         LabelSelector::parse(info.label_selector.as_deref().unwrap_or_default()).ok()?;
         let fields = FieldSelector::parse(info.field_selector.as_deref().unwrap_or_default()).ok()?;
+        let selected_node = fields.exact("spec.nodeName").unwrap_or_default();
+        let texts = [&*info.group, &*info.resource, &*info.namespace, &*info.name, selected_node];
+        if texts.into_iter().map(str::len).sum::<usize>() > MAX_BYTES {
+            return None;
+        }
         Some(Self {
             verb,
             group: info.group.as_str().into(),
             resource: info.resource.as_str().into(),
             namespace: info.namespace.as_str().into(),
             name: info.name.as_str().into(),
-            selected_node: fields.exact("spec.nodeName").unwrap_or_default().into(),
+            selected_node: selected_node.into(),
         })
     }
 
@@ -53,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn subresources_other_paths_and_invalid_selectors_have_no_attributes() {
+    fn subresources_other_paths_invalid_selectors_and_overlong_names_have_no_attributes() {
         assert!(Attributes::parse("/api/v1/pods?labelSelector=a&fieldSelector=b%3Dc").is_some());
         for target in [
             "/api/v1/namespaces/harbor/pods/crane/log",
@@ -61,6 +69,7 @@ mod tests {
             "/healthz",
             "/api/v1/pods?labelSelector=a+in",
             "/api/v1/pods?fieldSelector=a",
+            &format!("/api/v1/{}", "x".repeat(MAX_BYTES + 1)),
         ] {
             assert_eq!(Attributes::parse(target), None, "{target}");
         }

@@ -21,8 +21,9 @@ pub use self::metrics::DecisionMetrics;
 pub(super) use self::metrics::DecisionSource;
 use self::revoked::RevokedCallers;
 
-/// The cache's capacity: 100,000 × 368 bytes (measured) = 36.8 MB, plus any audit reasons.
+/// The cache's capacity: 100,000 × 368 bytes (measured) = 36.8 MB. A long audit reason counts as further entries.
 pub const MAX_DECISIONS: u64 = 100_000;
+const ENTRY_BYTES: usize = 368;
 
 /// The lifetimes of cached decisions.
 #[derive(Clone, Copy, Debug)]
@@ -130,7 +131,8 @@ impl CallerKey {
 impl DecisionCache {
     /// Creates an empty cache.
     pub fn new(limits: DecisionLimits, metrics: DecisionMetrics) -> Self {
-        let cache = Cache::builder().max_capacity(MAX_DECISIONS).time_to_live(limits.outage).build();
+        let builder = Cache::builder().weigher(|_: &DecisionKey, entry: &CacheEntry| entry.weight());
+        let cache = builder.max_capacity(MAX_DECISIONS).time_to_live(limits.outage).build();
         let revoked = RevokedCallers::new();
         Self { cache, hashers: [RandomState::new(), RandomState::new()], limits, metrics, revoked }
     }
@@ -297,6 +299,12 @@ impl CacheEntry {
                 is_local: false,
             },
         }
+    }
+
+    /// A reason names a binding and a role, whose names a tenant chooses.
+    fn weight(&self) -> u32 {
+        let reason_bytes = self.reason.as_deref().map_or(0, str::len);
+        (1 + reason_bytes / ENTRY_BYTES).try_into().unwrap_or(u32::MAX)
     }
 
     /// Whether the entry holds an allow from before the caller's last 401, regardless of failed reviews

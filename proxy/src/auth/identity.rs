@@ -16,8 +16,11 @@ use tokio::time::Instant;
 use super::bound_token::{self, BoundToken};
 use super::decisions::CallerKey;
 
-/// The cache's capacity: 50,000 × ~1.5 KB ≈ 75 MB for pod-bound tokens. An evicted caller is looked up again.
-const MAX_IDENTITIES: u64 = 50_000;
+/// The cache's capacity: 50,000 pod-bound tokens of about 2 KB. An evicted caller is looked up again.
+const MAX_BYTES: u64 = 100 << 20;
+/// The estimated overhead of an entry, and of each text in it.
+const ENTRY_BYTES: usize = 1_000;
+const TEXT_BYTES: usize = 40;
 /// The age up to which an identity is used where it does not decide access.
 pub(super) const IDENTITY_TTL: Duration = Duration::from_secs(60);
 /// How long an identity is kept for an upstream outage: its longest lifetime plus a decision's default grace
@@ -108,6 +111,16 @@ impl Identity {
 }
 
 impl Authentication {
+    /// The estimated size in the cache. An authenticator may copy any amount of a token's text into a user.
+    fn bytes(&self) -> u32 {
+        let texts = self.identity.iter().flat_map(|user| {
+            let extra = user.extra.iter().flat_map(|(key, values)| values.iter().chain([key]));
+            user.groups.iter().chain([&user.username, &user.uid]).chain(extra)
+        });
+        let bytes = ENTRY_BYTES + texts.map(|text| TEXT_BYTES + text.len()).sum::<usize>();
+        bytes.try_into().unwrap_or(u32::MAX)
+    }
+
     /// The authentication of a certificate that weir has just verified.
     pub(super) fn of_certificate(identity: Arc<Identity>, now: Instant) -> Arc<Self> {
         Arc::new(Self { identity: Some(identity), sent_at: now, bound: None })
@@ -129,7 +142,11 @@ impl Authentication {
 impl IdentityCache {
     /// Creates an empty cache.
     pub(super) fn new() -> Self {
-        let cache = |lifetime| Cache::builder().max_capacity(MAX_IDENTITIES).time_to_live(lifetime).build();
+        let cache = |lifetime| {
+            let builder =
+                Cache::builder().weigher(|_: &CallerKey, known: &Arc<Authentication>| known.bytes());
+            builder.max_capacity(MAX_BYTES).time_to_live(lifetime).build()
+        };
         Self { known: cache(OUTAGE_TTL), in_flight: cache(SHARING_TTL) }
     }
 
@@ -219,6 +236,18 @@ mod tests {
         }
         assert_eq!(lookups.load(Ordering::Relaxed), 2);
         assert_eq!(get_or_lookup(Ok(None), false).await.unwrap().identity, None);
+    }
+
+    #[tokio::test]
+    async fn large_identities_are_evicted_by_their_size() {
+        let identities = IdentityCache::new();
+        let user = Arc::new(Identity { groups: vec!["g".repeat(1 << 20)], ..Identity::default() });
+        for number in 0..300 {
+            let known = Authentication::of_certificate(user.clone(), Instant::now());
+            identities.known.insert(CallerKey([number, 0]), known).await;
+        }
+        identities.known.run_pending_tasks().await;
+        assert!((1..100).contains(&identities.known.iter().count()));
     }
 
     #[test]

@@ -169,8 +169,9 @@ impl Drop for IndexGuard<'_> {
 }
 
 fn decode(object: &Object, format: Format) -> Option<Pod> {
-    match format {
+    let pod = match format {
         Format::Json => Pod::from_json(object.bytes()),
         Format::Protobuf => Pod::from_protobuf(object.bytes()),
-    }
+    };
+    pod.map(Pod::bounded)
 }

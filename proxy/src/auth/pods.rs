@@ -7,6 +7,11 @@ use std::collections::hash_map::Entry;
 
 use weir_core::ObjectKey;
 
+/// The most config maps that are indexed for one pod, and the longest valid name. They bound the time of an
+/// update, and a pod's share of the index. Reads of its other config maps are reviewed.
+const MAX_CONFIG_MAPS: usize = 64;
+const MAX_NAME_BYTES: usize = 253;
+
 /// About 250 bytes a pod and 200 for each config map on a node: 70 MB for 150,000 pods with one each. The
 /// index has no bound of its own, since it follows a mirror that the memory limit bounds.
 #[derive(Debug, Default)]
@@ -84,10 +89,35 @@ impl PodIndex {
 }
 
 impl Pod {
+    /// Keeps only as many config maps as the index takes.
+    pub(super) fn bounded(mut self) -> Self {
+        self.config_maps.retain(|name| name.len() <= MAX_NAME_BYTES);
+        self.config_maps.sort_unstable();
+        self.config_maps.dedup();
+        self.config_maps.truncate(MAX_CONFIG_MAPS);
+        self.config_maps.shrink_to_fit();
+        self
+    }
+
     fn config_maps_on_node<'a>(&'a self, key: &'a ObjectKey) -> impl Iterator<Item = ConfigMapOnNode> {
         let gives_access = !self.is_mirror_pod && !self.node.is_empty();
         self.config_maps.iter().filter(move |name| gives_access && !name.is_empty()).map(|name| {
             ConfigMapOnNode { node: self.node.clone(), namespace: key.namespace().into(), name: name.clone() }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pod_adds_a_bounded_number_of_distinct_config_maps_with_valid_lengths() {
+        let names = (0..1_000).map(|index| format!("map-{}", index / 10)).chain(["a".repeat(254)]);
+        let pod = Pod { node: "n1".into(), config_maps: names.map(Into::into).collect(), ..Pod::default() };
+        let mut index = PodIndex::default();
+        index.update(&ObjectKey::new("harbor", "crane"), Some(pod.bounded()));
+        assert_eq!(index.config_maps.len(), MAX_CONFIG_MAPS);
+        assert!(index.config_maps.keys().all(|key| key.name.starts_with("map-")));
     }
 }

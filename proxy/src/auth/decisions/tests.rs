@@ -90,6 +90,14 @@ async fn a_reason_lasts_as_long_as_its_decision() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_long_reason_counts_towards_the_capacity() {
+    let fixture = Fixture::new();
+    fixture.verdict(ReviewOutcome::Allowed, Some(&"r".repeat(5 * ENTRY_BYTES))).await;
+    fixture.cache.cache.run_pending_tasks().await;
+    assert_eq!(fixture.cache.cache.weighted_size(), 6);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_unneeded_reason_is_not_kept() {
     let fixture = Fixture::new();
     fixture.decide(ReviewOutcome::Allowed).await;
