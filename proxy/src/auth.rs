@@ -51,7 +51,7 @@ pub use self::grants::{RecheckLimits, WatchGrant};
 use self::grants::{RecheckMetrics, RevocationCause, WatchGrants};
 pub use self::identity::Identity;
 use self::identity::{Authentication, IDENTITY_TTL, IdentityCache, LookupFailed};
-use self::local::LocalAuthorizer;
+use self::local::{LocalAuthorizer, WATCH_LIMIT};
 pub use self::pod_reader::PodReader;
 pub use self::reader::RbacReader;
 pub use self::recheck::Rechecks;
@@ -72,7 +72,7 @@ pub struct Permit {
     caller: Caller,
     /// The review's reason, if the resource is audited.
     reason: Option<Arc<str>>,
-    /// The identity behind a local decision.
+    /// The identity behind a local decision, or by which a reviewed watch can be decided locally.
     authentication: Option<Arc<Authentication>>,
 }
 
@@ -228,9 +228,9 @@ impl Authorizer {
             ReviewOutcome::Allowed => Ok(Permit {
                 key,
                 allowed_at: verdict.at,
+                authentication: self.known_for_watch(&caller, info).await,
                 caller,
                 reason: verdict.reason,
-                authentication: None,
             }),
             ReviewOutcome::Denied | ReviewOutcome::DeniedNow => Err(NoPermit::Denied),
             ReviewOutcome::Undecided if !self.forbidden_warning.covers(&caller) => Err(NoPermit::Undecided),
@@ -420,13 +420,17 @@ impl Authorizer {
             };
             Ok(Authentication::of_token(token, identity, sent_at))
         };
-        let is_usable = |known: &Authentication| {
-            let is_revoked =
-                known.identity.is_some() && self.decisions.is_revoked_since(caller_key, known.sent_at);
-            !is_revoked
-                && (known.sent_at.elapsed() < max_age || self.local.is_still_bound(known, Instant::now()))
-        };
+        let is_usable = |known: &Authentication| self.is_usable(caller_key, known, max_age);
         self.identities.get_or_lookup(caller_key, is_usable, || lookup.boxed()).await
+    }
+
+    /// Whether an authentication is younger than `max_age` or still bound to its pod, and no 401 has followed.
+    fn is_usable(&self, caller_key: CallerKey, known: &Authentication, max_age: Duration) -> bool {
+        let is_revoked =
+            known.identity.is_some() && self.decisions.is_revoked_since(caller_key, known.sent_at);
+        !is_revoked
+            && (known.sent_at.elapsed() < max_age
+                || self.local.is_still_bound(known, WATCH_LIMIT, Instant::now()))
     }
 }
 

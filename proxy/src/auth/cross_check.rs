@@ -17,7 +17,7 @@ use super::attributes::Attributes;
 use super::caller::Caller;
 use super::chain::{Chain, Reason};
 use super::identity::Identity;
-use super::local::Basis;
+use super::local::{Basis, Probe};
 use super::review;
 
 /// One local decision in this many is sampled.
@@ -89,15 +89,16 @@ impl Authorizer {
     }
 
     /// Whether upstream still denies the read once changes have settled, although its basis is unchanged. A
-    /// probe rules out that the inputs are frozen by an instance that has lost etcd.
+    /// catch-up rules out that the inputs lag, or are frozen by an instance that has lost etcd.
     async fn is_denial_repeated(&self, sample: &Sample) -> bool {
         let denied_at = Instant::now();
-        self.local.request_probe();
+        self.local.request_probe(Probe::CatchUp);
         sleep(SETTLE_TIME).await;
-        self.upstream_allows(sample).await == Some(false)
-            && self.has_same_identity(sample).await
-            && self.local.contact_at().is_some_and(|at| at >= denied_at)
-            && self.local.evaluate(&sample.user, &sample.read, Instant::now()) == Some(sample.basis)
+        if self.upstream_allows(sample).await != Some(false) || !self.has_same_identity(sample).await {
+            return false;
+        }
+        let now = Instant::now();
+        self.local.allows_within(&sample.user, &sample.read, now - denied_at, now) == Some(sample.basis)
     }
 
     /// An authenticator may take a group from a token at any time.

@@ -4,6 +4,7 @@
 //! Decisions are synchronous and are given the time. [`reader`](super::reader) and
 //! [`pod_reader`](super::pod_reader) keep the inputs current.
 
+mod freshness;
 mod inputs;
 mod metrics;
 mod node;
@@ -14,12 +15,14 @@ use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tracing::info;
 use weir_core::ObjectKey;
 
+use self::freshness::ProbeSchedule;
+pub(super) use self::freshness::{Freshness, Probe, REQUEST_LIMIT, WATCH_LIMIT};
 pub(super) use self::inputs::{Input, InputState, Inputs};
 use self::metrics::LocalMetrics;
 use self::node::NodeAccess;
@@ -29,17 +32,6 @@ use super::grants::RbacChange;
 use super::identity::{Authentication, Identity};
 use super::pods::PodIndex;
 use super::rbac::{RbacKey, RbacObject};
-
-/// New requests are decided only this long after upstream was last seen in contact with etcd.
-const REQUEST_CONTACT_LIMIT: Duration = Duration::from_secs(15);
-/// The age of the last contact from which requests cause a probe, and the longest gap between two requests
-/// for which a probe costs less than their reviews.
-const REQUEST_PROBE_INTERVAL: Duration = Duration::from_secs(10);
-/// How long a request waits for a probe, so that a burst after a quiet time is not reviewed.
-const PROBE_WAIT: Duration = Duration::from_millis(200);
-/// The limit and the interval for open watches.
-const WATCH_CONTACT_LIMIT: Duration = Duration::from_secs(90);
-const WATCH_PROBE_INTERVAL: Duration = Duration::from_secs(75);
 
 /// The group that every kube-apiserver allows before it asks its chain.
 const PRIVILEGED_GROUP: &str = "system:masters";
@@ -52,13 +44,10 @@ pub(super) struct LocalAuthorizer {
     inputs: RwLock<Inputs>,
     pods: RwLock<Pods>,
     pods_wanted: Notify,
-    pod_probe_wanted: Notify,
     are_pods_used: AtomicBool,
-    /// Signals the reader, which sends no probe unasked.
-    probe_wanted: watch::Sender<()>,
-    probed: Notify,
-    /// The last request that found a probe due.
-    last_request_at: Mutex<Option<Instant>>,
+    /// Signals the readers, which send no probe unasked.
+    probe_wanted: watch::Sender<Probe>,
+    schedule: Mutex<ProbeSchedule>,
     pub(super) metrics: LocalMetrics,
 }
 
@@ -67,8 +56,16 @@ pub(super) struct LocalAuthorizer {
 pub(super) struct Pods {
     pub(super) index: PodIndex,
     pub(super) is_current: bool,
-    /// When the mirror's apiserver was last seen in contact with etcd. `None` after a failed probe.
-    pub(super) contact_at: Option<Instant>,
+    pub(super) freshness: Freshness,
+}
+
+/// Whether the RBAC objects are current enough for a new request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Readiness {
+    Current,
+    /// Not yet, but requests are frequent enough to cause catch-ups.
+    CatchingUp,
+    Outdated,
 }
 
 /// The ground of an allow. It stays equal while the objects behind it are unchanged.
@@ -90,11 +87,9 @@ impl LocalAuthorizer {
             inputs: RwLock::default(),
             pods: RwLock::default(),
             pods_wanted: Notify::new(),
-            pod_probe_wanted: Notify::new(),
             are_pods_used: AtomicBool::new(false),
-            probe_wanted: watch::Sender::new(()),
-            probed: Notify::new(),
-            last_request_at: Mutex::default(),
+            probe_wanted: watch::Sender::new(Probe::Plain),
+            schedule: Mutex::default(),
             metrics: LocalMetrics::default(),
         }
     }
@@ -129,7 +124,7 @@ impl LocalAuthorizer {
         let _ = self.chain.subscribe().wait_for(|chain| !chain.is_none()).await;
     }
 
-    /// Evaluates a read, however long ago the last contact was. `None` if it needs a review.
+    /// Evaluates a read, however old the inputs are. `None` if it needs a review.
     pub(super) fn evaluate(&self, user: &Identity, read: &Attributes, now: Instant) -> Option<Basis> {
         let chain = self.chain();
         let inputs = self.inputs.read();
@@ -150,40 +145,55 @@ impl LocalAuthorizer {
         chain.has_node.then(by_node).flatten().or_else(|| chain.has_rbac.then(by_rbac).flatten())
     }
 
+    /// Evaluates a read by inputs that are younger than `limit`.
+    pub(super) fn allows_within(
+        &self,
+        user: &Identity,
+        read: &Attributes,
+        limit: Duration,
+        now: Instant,
+    ) -> Option<Basis> {
+        // Read first: an index that is updated in between only becomes younger.
+        let rbac_age = self.inputs.read().rbac_age(now);
+        let pods_age = self.pods.read().freshness.age(now);
+        let basis = self.evaluate(user, read, now).filter(|_| rbac_age < limit)?;
+        (!matches!(basis, Basis::Pods(_)) || pods_age < limit).then_some(basis)
+    }
+
     /// Decides a new request.
     pub(super) fn allows_request(&self, user: &Identity, read: &Attributes, now: Instant) -> Option<Basis> {
-        let basis =
-            self.evaluate(user, read, now).filter(|_| self.has_contact(REQUEST_CONTACT_LIMIT, now))?;
-        (!matches!(basis, Basis::Pods(_)) || self.are_pods_current_for_request(now)).then_some(basis)
+        self.allows_within(user, read, REQUEST_LIMIT, now)
     }
 
-    /// Whether a new request may rest on the pod index. Open watches rely on the mirror's own liveness rule.
-    pub(super) fn are_pods_current_for_request(&self, now: Instant) -> bool {
-        self.pods.read().contact_at.is_some_and(|at| now < at + REQUEST_CONTACT_LIMIT)
-    }
-
-    /// Decides an open watch, and asks for the probe that keeps it allowed.
+    /// Decides an open watch, and asks for the probes that keep it allowed.
     pub(super) fn allows_watch(&self, user: &Identity, read: &Attributes, now: Instant) -> bool {
-        if self.evaluate(user, read, now).is_none() {
-            return false;
+        let is_allowed = self.allows_within(user, read, WATCH_LIMIT, now).is_some();
+        if is_allowed || self.evaluate(user, read, now).is_some() {
+            let oldest = self.oldest_age(now);
+            if let Some(probe) = self.schedule.lock().for_watches(oldest, now) {
+                self.request_probe(probe);
+            }
         }
-        if !self.has_contact(WATCH_PROBE_INTERVAL, now) {
-            self.request_probe();
-        }
-        self.has_contact(WATCH_CONTACT_LIMIT, now)
+        is_allowed
     }
 
-    /// Whether a token is pod-bound, and weir sees that all it depends on is unchanged.
-    pub(super) fn is_still_bound(&self, authentication: &Authentication, now: Instant) -> bool {
-        let Some(token) = authentication.bound.as_ref().filter(|token| now < token.expires_at) else {
-            return false;
-        };
-        let has_account = !self.chain().is_none() && {
+    /// Whether a token is pod-bound, and inputs younger than `limit` show that all it depends on is unchanged.
+    pub(super) fn is_still_bound(
+        &self,
+        authentication: &Authentication,
+        limit: Duration,
+        now: Instant,
+    ) -> bool {
+        let token = authentication.bound.as_ref().filter(|token| now < token.expires_at);
+        let Some(token) = token.filter(|_| !self.chain().is_none()) else { return false };
+        let (accounts_age, has_account) = {
             let inputs = self.inputs.read();
-            inputs.has_contact(WATCH_CONTACT_LIMIT, now)
-                && inputs.has_account(&token.account, &token.account_uid, now)
+            (inputs.accounts_age(now), inputs.has_account(&token.account, &token.account_uid))
         };
-        has_account && self.read_pods(|pods| pods.has(&token.pod, &token.pod_uid)) == Some(true)
+        let Some(accounts_age) = accounts_age else { return false };
+        let pods_age = self.pods.read().freshness.age(now);
+        let has_pod = self.read_pods(|pods| pods.has(&token.pod, &token.pod_uid)) == Some(true);
+        has_account && has_pod && accounts_age.max(pods_age) < limit
     }
 
     /// The state of the four RBAC resources together.
@@ -198,82 +208,43 @@ impl LocalAuthorizer {
         is_on && inputs.is_rbac_watched(now) && inputs.are_accounts_settled()
     }
 
-    /// Whether the inputs are current enough for a new request. Asks for the probes that are due if requests
-    /// are frequent, and waits briefly for them.
-    pub(super) async fn is_current_for_request(&self) -> bool {
-        let now = Instant::now();
+    /// Counts a new request, and asks for the catch-ups that are due if requests are frequent.
+    pub(super) fn on_request(&self, now: Instant) -> Readiness {
         if !self.inputs.read().is_rbac_watched(now) {
-            return false;
+            return Readiness::Outdated;
         }
-        let is_due = !self.has_contact(REQUEST_PROBE_INTERVAL, now);
-        let are_pods_due = {
+        let oldest = self.oldest_age(now);
+        let mut schedule = self.schedule.lock();
+        let is_frequent = schedule.count_request(now);
+        if is_frequent && let Some(probe) = schedule.for_requests(oldest, now) {
+            self.request_probe(probe);
+        }
+        drop(schedule);
+        match self.inputs.read().rbac_age(now) < REQUEST_LIMIT {
+            true => Readiness::Current,
+            false if is_frequent => Readiness::CatchingUp,
+            false => Readiness::Outdated,
+        }
+    }
+
+    /// The age of the oldest input that a probe can renew.
+    fn oldest_age(&self, now: Instant) -> Duration {
+        let pods_age = {
             let pods = self.pods.read();
-            pods.is_current && pods.contact_at.is_none_or(|at| now >= at + REQUEST_PROBE_INTERVAL)
+            pods.is_current.then(|| pods.freshness.age(now))
         };
-        let is_frequent =
-            || self.last_request_at.lock().replace(now).is_some_and(|at| now < at + REQUEST_PROBE_INTERVAL);
-        if (is_due || are_pods_due) && is_frequent() {
-            if is_due {
-                self.request_probe();
-            }
-            if are_pods_due {
-                self.pod_probe_wanted.notify_waiters();
-            }
-            let _ = tokio::time::timeout(PROBE_WAIT, self.until_probed(now)).await;
-        }
-        self.has_contact(REQUEST_CONTACT_LIMIT, Instant::now())
+        let inputs = self.inputs.read();
+        inputs.rbac_age(now).max(inputs.accounts_age(now).max(pods_age).unwrap_or_default())
     }
 
-    /// Waits until each contact that had lapsed at `now` is renewed, or its probe has failed.
-    async fn until_probed(&self, now: Instant) {
-        loop {
-            let probed = self.probed.notified();
-            let pods_contact_at = self.pods.read().contact_at;
-            if [self.contact_at(), pods_contact_at]
-                .into_iter()
-                .flatten()
-                .all(|at| now < at + REQUEST_CONTACT_LIMIT)
-            {
-                return;
-            }
-            probed.await;
-        }
-    }
-
-    fn has_contact(&self, limit: Duration, now: Instant) -> bool {
-        self.inputs.read().has_contact(limit, now)
-    }
-
-    /// When upstream was last seen in contact with etcd.
-    pub(super) fn contact_at(&self) -> Option<Instant> {
-        self.inputs.read().contact_at
-    }
-
-    /// Asks the reader to prove that upstream is in contact with etcd.
-    pub(super) fn request_probe(&self) {
-        self.probe_wanted.send_replace(());
+    /// Asks the readers to probe all inputs.
+    pub(super) fn request_probe(&self, probe: Probe) {
+        self.probe_wanted.send_replace(probe);
     }
 
     /// Subscribes to requests for a probe.
-    pub(super) fn probe_requests(&self) -> watch::Receiver<()> {
+    pub(super) fn probe_requests(&self) -> watch::Receiver<Probe> {
         self.probe_wanted.subscribe()
-    }
-
-    /// Records when a successful consistent list was sent, or `None` for a failure.
-    pub(super) fn record_contact(&self, sent_at: Option<Instant>) {
-        self.inputs.write().contact_at = sent_at;
-        self.probed.notify_waiters();
-    }
-
-    /// Waits until a request asks for a probe of the pod mirror's apiserver.
-    pub(super) async fn pod_probe_wanted(&self) {
-        self.pod_probe_wanted.notified().await;
-    }
-
-    /// Like [`Self::record_contact`], for the pod mirror's apiserver.
-    pub(super) fn record_pod_contact(&self, at: Option<Instant>) {
-        self.pods.write().contact_at = at;
-        self.probed.notify_waiters();
     }
 
     /// Adds or updates an object. Returns the subjects that may have lost permissions.
@@ -306,6 +277,10 @@ impl LocalAuthorizer {
     /// decision waits behind this read.
     pub(super) fn unlisted(&self, input: Input, listed: &HashSet<ObjectKey>) -> Vec<ObjectKey> {
         self.inputs.read().unlisted(input, listed)
+    }
+
+    pub(super) fn inputs(&self) -> RwLockReadGuard<'_, Inputs> {
+        self.inputs.read()
     }
 
     pub(super) fn inputs_mut(&self) -> RwLockWriteGuard<'_, Inputs> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use http::request::Parts;
 use tokio::time::Instant;
-use weir_core::request_info::RequestInfo;
+use weir_core::request_info::{RequestInfo, Verb};
 
 use super::attributes::Attributes;
 use super::caller::Caller;
@@ -12,7 +12,8 @@ use super::chain::UpstreamAuthorizers;
 use super::cross_check::Sample;
 use super::decisions::{CallerKey, DecisionKey};
 use super::grants::{Credential, LocalGrant, RbacChange};
-use super::identity::Authentication;
+use super::identity::{Authentication, IDENTITY_TTL};
+use super::local::{REQUEST_LIMIT, Readiness, WATCH_LIMIT};
 use super::{Authorizer, NoPermit, Permit};
 
 impl Authorizer {
@@ -36,9 +37,10 @@ impl Authorizer {
     ) -> Result<Option<Permit>, NoPermit> {
         let Some(read) = self.local_attributes(info) else { return Ok(None) };
         let caller_key = self.decisions.caller_key(caller);
-        let authentication = match self.local.is_current_for_request().await {
-            true => self.authenticate_request(key, caller, parts, &read).await?,
-            false => None,
+        let readiness = self.local.on_request(Instant::now());
+        let authentication = match readiness {
+            Readiness::Outdated => None,
+            _ => self.authenticate_request(key, caller, parts, &read, readiness).await?,
         };
         let Some(authentication) = authentication else {
             self.local.metrics.unavailable.inc();
@@ -50,7 +52,10 @@ impl Authorizer {
         let user = authentication.identity.clone().filter(|_| is_valid);
         let allowed = user.and_then(|user| Some((self.local.allows_request(&user, &read, now)?, user)));
         let Some((basis, user)) = allowed else {
-            self.local.metrics.not_allowed.inc();
+            match readiness {
+                Readiness::Current => self.local.metrics.not_allowed.inc(),
+                Readiness::CatchingUp | Readiness::Outdated => self.local.metrics.unavailable.inc(),
+            };
             return Ok(None);
         };
         self.local.metrics.allowed.inc();
@@ -67,13 +72,15 @@ impl Authorizer {
     }
 
     /// Authenticates a request's caller, unless that would only add a request to the review that follows. The
-    /// result is then outdated or `None`.
+    /// result is then outdated or `None`. A new token is authenticated during a catch-up too, for the caller's
+    /// next requests and its watches.
     async fn authenticate_request(
         &self,
         key: DecisionKey,
         caller: &Caller,
         parts: &Parts,
         read: &Attributes,
+        readiness: Readiness,
     ) -> Result<Option<Arc<Authentication>>, NoPermit> {
         let now = Instant::now();
         if let Caller::User(user) = caller {
@@ -83,7 +90,7 @@ impl Authorizer {
         if let Some(known) = self.identities.last(caller_key).await {
             let may_be_allowed =
                 || known.identity.as_ref().is_some_and(|user| self.local.evaluate(user, read, now).is_some());
-            if self.is_current(&known, now) || !may_be_allowed() {
+            if self.is_current(&known, now) || readiness != Readiness::Current || !may_be_allowed() {
                 return Ok(Some(known));
             }
         }
@@ -104,10 +111,27 @@ impl Authorizer {
         Ok(authentication)
     }
 
+    /// The known authentication of a reviewed watch. Inputs that are too old for a new request may still keep
+    /// the watch out of the periodic round from its start.
+    pub(super) async fn known_for_watch(
+        &self,
+        caller: &Caller,
+        info: &RequestInfo,
+    ) -> Option<Arc<Authentication>> {
+        if info.verb != Verb::Watch || self.local.chain().is_none() {
+            return None;
+        }
+        if let Caller::User(user) = caller {
+            return Some(Authentication::of_certificate(user.identity(), Instant::now()));
+        }
+        let caller_key = self.decisions.caller_key(caller);
+        self.identities.last(caller_key).await.filter(|known| self.is_usable(caller_key, known, IDENTITY_TTL))
+    }
+
     /// Whether an authentication still counts for a new request.
     fn is_current(&self, authentication: &Authentication, now: Instant) -> bool {
         // The binding is checked first, so that the pod index loads while the authentication is young.
-        (self.local.is_still_bound(authentication, now) && self.local.are_pods_current_for_request(now))
+        self.local.is_still_bound(authentication, REQUEST_LIMIT, now)
             || now < authentication.sent_at + self.decisions.limits().allowed
     }
 
@@ -117,7 +141,9 @@ impl Authorizer {
         let credential = |caller: &Caller, authentication: &Authentication| match caller {
             Caller::User(user) if user.is_verified() => Credential::Watched,
             Caller::User(_) => Credential::Invalid,
-            Caller::Token(_) if self.local.is_still_bound(authentication, now) => Credential::Watched,
+            Caller::Token(_) if self.local.is_still_bound(authentication, WATCH_LIMIT, now) => {
+                Credential::Watched
+            }
             Caller::Token(_) => Credential::Unwatched,
         };
         self.grants.reevaluate(

@@ -15,19 +15,17 @@ use weir_core::{GroupVersionResource, Object};
 use weir_daemon::backoff::Backoff;
 
 use super::Authorizer;
-use super::local::LocalAuthorizer;
+use super::local::{LocalAuthorizer, Probe};
 use super::pods::{Pod, PodIndex};
 use crate::hub::follow::{HubFollower, Next};
 use crate::mirror::Mirror;
 use crate::mirror::registry::{IDLE_TIMEOUT, MirrorState, Mirrors};
 
-/// The interval for checking the mirror's health, and the shortest delay before another attempt.
+/// The interval for checking the mirror's health and progress, and the shortest delay before another attempt.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The longest delay before the mirror is read again.
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The delay after a failed probe.
-const PROBE_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The task that tells an [`Authorizer`] about pods. Without it, pod-bound tokens are authenticated as often
 /// as other tokens, and kubelets' reads of config maps are reviewed.
@@ -103,22 +101,20 @@ impl PodReader {
         }
     }
 
-    /// Proves that the feed's apiserver is in contact with etcd. A busy mirror's events do so by themselves.
+    /// Probes the feed's apiserver at once, for the index that is being loaded, and then on request.
     async fn probe_on_request(&self, mirror: &Mirror) {
+        let mut requests = self.local.probe_requests();
+        let mut probe = Probe::CatchUp;
         loop {
-            self.local.pod_probe_wanted().await;
-            if !self.probe(mirror).await {
-                sleep(PROBE_RETRY_DELAY).await;
+            let sent_at = Instant::now();
+            let newest = Box::pin(mirror.feed().newest(probe == Probe::CatchUp));
+            if let Ok(Some(revision)) = timeout(PROBE_TIMEOUT, newest).await {
+                self.local.pods_mut().freshness.record_probe(revision, sent_at);
             }
+            // The authorizer holds the sender, so the channel cannot close.
+            let _ = requests.changed().await;
+            probe = *requests.borrow_and_update();
         }
-    }
-
-    /// Returns whether the probe succeeded.
-    async fn probe(&self, mirror: &Mirror) -> bool {
-        let sent_at = Instant::now();
-        let newest = timeout(PROBE_TIMEOUT, Box::pin(mirror.feed().newest(false))).await.ok().flatten();
-        self.local.record_pod_contact(newest.map(|_| sent_at));
-        newest.is_some()
     }
 
     /// Loads a snapshot and applies the events after it, until the mirror cannot continue.
@@ -136,24 +132,25 @@ impl PodReader {
             yield_now().await;
         }
         self.local.pods_mut().index = index;
-        self.probe(mirror).await;
         loop {
             match follower.advance().await {
                 Next::Events(events) => {
-                    match follower.is_lagging() {
-                        true => self.local.pods_mut().is_current = false,
-                        false => self.local.record_pod_contact(Some(Instant::now())),
+                    if follower.is_lagging() {
+                        self.local.pods_mut().is_current = false;
                     }
                     for event in events {
                         let exists = event.kind != EventKind::Deleted;
                         let pod = exists.then(|| decode(&event.object, format)).flatten();
                         self.local.pods_mut().index.update(event.object.key(), pod);
                     }
+                    self.local.pods_mut().freshness.record_applied(follower.cursor());
                     yield_now().await;
                 }
-                Next::Nothing(_) => {
+                Next::Nothing(revision) => {
+                    self.local.pods_mut().freshness.record_applied(revision);
                     self.local.pods_mut().is_current = !follower.is_stale();
-                    follower.changed().await;
+                    // A bookmark moves the frontier and wakes no follower.
+                    let _ = timeout(CHECK_INTERVAL, follower.changed()).await;
                 }
                 Next::Ended(_) => return None,
             }

@@ -18,7 +18,7 @@ use std::sync::LazyLock;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
-use weir_core::ObjectKey;
+use weir_core::{ObjectKey, ResourceVersion};
 
 use self::rules::Rules;
 use self::subjects::SubjectIndex;
@@ -80,7 +80,7 @@ pub(super) struct Metadata {
     pub(super) namespace: Box<str>,
     pub(super) uid: Box<str>,
     pub(super) deletion_timestamp: Option<IgnoredAny>,
-    pub(super) resource_version: Box<str>,
+    resource_version: Box<str>,
     /// A list's continue token.
     #[serde(rename = "continue")]
     pub(super) continue_token: Option<Box<str>>,
@@ -173,6 +173,11 @@ impl RbacKind {
 }
 
 impl Metadata {
+    /// `None` if the resourceVersion is not a number.
+    pub(super) fn revision(&self) -> Option<ResourceVersion> {
+        self.resource_version.parse().ok()
+    }
+
     /// The object's namespace and name.
     pub(super) fn key(&self) -> ObjectKey {
         ObjectKey::new(&self.namespace, &self.name)

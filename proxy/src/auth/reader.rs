@@ -26,14 +26,14 @@ use serde_json::value::RawValue;
 use tokio::task::{consume_budget, yield_now};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
-use weir_core::RequestTarget;
+use weir_core::{RequestTarget, ResourceVersion};
 use weir_daemon::backoff::Backoff;
 use weir_upstream::{BoxError, ConnectError, Connection, Role, SendError, Upstream};
 
 use super::Authorizer;
 use super::chain::{Chain, Reason, UpstreamAuthorizers};
 use super::grants::RbacChange;
-use super::local::{Input, InputState, LocalAuthorizer};
+use super::local::{Freshness, Input, InputState, LocalAuthorizer};
 use super::rbac::{Metadata, RbacKind, RbacObject};
 
 const JSON: &str = "application/json";
@@ -75,6 +75,8 @@ enum ReadError {
     Timeout,
     #[error("an event is too large")]
     TooLarge,
+    #[error("the resourceVersion is not a number, or has gone back")]
+    Revision,
     #[error("decode the response")]
     Decode(#[from] serde_json::Error),
 }
@@ -94,7 +96,7 @@ struct Event<'a> {
 }
 
 /// The resourceVersion from which a watch can resume. `None` if a relist is required.
-type ResumeVersion = Option<Box<str>>;
+type ResumeVersion = Option<ResourceVersion>;
 
 /// The events of a watch, one on each line.
 struct Lines {
@@ -127,7 +129,6 @@ impl RbacReader {
             let started_at = Instant::now();
             let Err(error) = self.run_connection(attempt).await;
             debug!(error = &error as &dyn std::error::Error, "RBAC watch failed; reconnecting");
-            self.local().record_contact(None);
             if is_auto {
                 self.local().set_chain(Chain::none(Reason::Unread));
             }
@@ -175,7 +176,7 @@ impl RbacReader {
         };
         loop {
             let result = self.list_and_watch(input, connection).await;
-            let is_full = self.local().inputs_mut().is_full(input);
+            let is_full = self.local().inputs().is_full(input);
             let delay = match result {
                 Ok(()) if is_full => {
                     warn!(resource, consequence, "too many objects to index for authorization");
@@ -232,9 +233,10 @@ impl RbacReader {
                 self.report(self.local().set(input, item));
                 consume_budget().await;
             }
-            if self.local().inputs_mut().is_full(input) {
+            if self.local().inputs().is_full(input) {
                 return Ok(None);
             }
+            let revision = metadata.revision().ok_or(ReadError::Revision)?;
             token = metadata.continue_token.filter(|continue_token| !continue_token.is_empty());
             if token.is_some() {
                 continue;
@@ -243,8 +245,8 @@ impl RbacReader {
                 self.report(self.local().delete(input, &key));
                 consume_budget().await;
             }
-            self.local().record_contact(self.local().contact_at().max(Some(sent_at)));
-            return Ok(Some(metadata.resource_version));
+            *self.local().inputs_mut().freshness_mut(input) = Freshness::of_list(revision, sent_at);
+            return Ok(Some(revision));
         }
     }
 
@@ -252,16 +254,11 @@ impl RbacReader {
     async fn watch(
         &self,
         input: Input,
-        mut version: Box<str>,
+        mut version: ResourceVersion,
         connection: &Connection,
     ) -> Result<ResumeVersion, ReadError> {
         let seconds = rand::random_range(MIN_WATCH_SECONDS..2 * MIN_WATCH_SECONDS);
-        let path = collection(input)
-            .with_param("watch", 1)
-            .with_param("allowWatchBookmarks", true)
-            .with_param("resourceVersion", &version)
-            .with_param("timeoutSeconds", seconds)
-            .to_string();
+        let path = watch_path(input, version, seconds);
         let mut lines = match get(connection, &path, JSON).await {
             Err(ReadError::Status(StatusCode::GONE)) => return Ok(None),
             body => Lines::new(body?),
@@ -271,7 +268,8 @@ impl RbacReader {
         while let Some(line) = lines.next().await? {
             let Some(resume_at) = self.apply_event(input, &line)? else { return Ok(None) };
             version = resume_at;
-            if self.local().inputs_mut().is_full(input) {
+            self.local().inputs_mut().freshness_mut(input).record_applied(version);
+            if self.local().inputs().is_full(input) {
                 return Ok(None);
             }
             // A backlog of one resource must not hold up the others, or the reauthorization of watches.
@@ -288,7 +286,7 @@ impl RbacReader {
             return Ok(None);
         }
         let object: RbacObject<'_> = serde_json::from_str(object.get())?;
-        let resume_at = object.metadata.resource_version.clone();
+        let resume_at = object.metadata.revision().ok_or(ReadError::Revision)?;
         match r#type {
             "DELETED" => self.report(self.local().delete(input, &object.metadata.key())),
             "ADDED" | "MODIFIED" => self.report(self.local().set(input, object)),
@@ -352,12 +350,24 @@ impl Drop for WatchedGuard<'_> {
     }
 }
 
-fn collection(input: Input) -> RequestTarget {
-    let prefix = match input {
+fn prefix(input: Input) -> RequestTarget {
+    RequestTarget::from_escaped_path(match input {
         Input::Rbac(_) => "/apis/rbac.authorization.k8s.io/v1",
         Input::ServiceAccounts => "/api/v1",
-    };
-    RequestTarget::from_escaped_path(prefix).with_segment(input.resource())
+    })
+}
+
+fn collection(input: Input) -> RequestTarget {
+    prefix(input).with_segment(input.resource())
+}
+
+fn watch_path(input: Input, from: ResourceVersion, seconds: u64) -> String {
+    collection(input)
+        .with_param("watch", 1)
+        .with_param("allowWatchBookmarks", true)
+        .with_param("resourceVersion", from)
+        .with_param("timeoutSeconds", seconds)
+        .to_string()
 }
 
 /// The whole body of a response.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use weir_core::ObjectKey;
 
+use super::freshness::Freshness;
 use crate::auth::rbac::{RbacIndex, RbacKind};
 
 /// 200,000 × ~150 bytes = 30 MB. Beyond it none is indexed, and pod-bound tokens count as other tokens.
@@ -41,8 +42,8 @@ pub(in crate::auth) struct Inputs {
     accounts: HashMap<ObjectKey, Box<str>>,
     rbac_states: [InputState; 4],
     accounts_state: InputState,
-    /// When the last successful consistent list on the watches' connection was sent. `None` after a failure.
-    pub(in crate::auth) contact_at: Option<Instant>,
+    rbac_freshness: [Freshness; 4],
+    accounts_freshness: Freshness,
 }
 
 impl Input {
@@ -52,6 +53,10 @@ impl Input {
             Self::Rbac(kind) => kind.resource(),
             Self::ServiceAccounts => "serviceaccounts",
         }
+    }
+
+    pub(in crate::auth) fn is_namespaced(self) -> bool {
+        !matches!(self, Self::Rbac(RbacKind::ClusterRole | RbacKind::ClusterRoleBinding))
     }
 }
 
@@ -118,13 +123,39 @@ impl Inputs {
         self.accounts_state != InputState::Loading
     }
 
-    /// Whether upstream was in contact with etcd less than `limit` ago.
-    pub(super) fn has_contact(&self, limit: Duration, now: Instant) -> bool {
-        self.contact_at.is_some_and(|at| now < at + limit)
+    /// The inputs that are listed and watched.
+    pub(in crate::auth) fn watched(&self, now: Instant) -> Vec<Input> {
+        let rbac = RbacKind::ALL.into_iter().filter(|kind| self.rbac_states[*kind as usize].is_watched(now));
+        let accounts = self.accounts_state.is_watched(now).then_some(Input::ServiceAccounts);
+        rbac.map(Input::Rbac).chain(accounts).collect()
+    }
+
+    pub(in crate::auth) fn freshness(&self, input: Input) -> &Freshness {
+        match input {
+            Input::Rbac(kind) => &self.rbac_freshness[kind as usize],
+            Input::ServiceAccounts => &self.accounts_freshness,
+        }
+    }
+
+    pub(in crate::auth) fn freshness_mut(&mut self, input: Input) -> &mut Freshness {
+        match input {
+            Input::Rbac(kind) => &mut self.rbac_freshness[kind as usize],
+            Input::ServiceAccounts => &mut self.accounts_freshness,
+        }
+    }
+
+    /// The age of the oldest RBAC resource.
+    pub(super) fn rbac_age(&self, now: Instant) -> Duration {
+        self.rbac_freshness.iter().map(|freshness| freshness.age(now)).max().unwrap_or(Duration::MAX)
+    }
+
+    /// The age of the service accounts, if they are watched.
+    pub(super) fn accounts_age(&self, now: Instant) -> Option<Duration> {
+        self.accounts_state.is_watched(now).then(|| self.accounts_freshness.age(now))
     }
 
     /// Whether the service account is known to exist with this UID and is not terminating.
-    pub(super) fn has_account(&self, key: &ObjectKey, uid: &str, now: Instant) -> bool {
-        self.accounts_state.is_watched(now) && self.accounts.get(key).is_some_and(|known| **known == *uid)
+    pub(super) fn has_account(&self, key: &ObjectKey, uid: &str) -> bool {
+        self.accounts.get(key).is_some_and(|known| **known == *uid)
     }
 }

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use weir_core::ObjectKey;
+use weir_core::{ObjectKey, ResourceVersion};
 
 use super::*;
 use crate::auth::bound_token::BoundToken;
@@ -13,6 +13,14 @@ use crate::auth::rbac::RbacKind::{self, ClusterRole, ClusterRoleBinding, Role, R
 
 const PODS: &str = "/api/v1/namespaces/harbor/pods";
 const SECOND: Duration = Duration::from_secs(1);
+
+const INPUTS: [Input; 5] = [
+    Input::Rbac(Role),
+    Input::Rbac(RoleBinding),
+    Input::Rbac(ClusterRole),
+    Input::Rbac(ClusterRoleBinding),
+    Input::ServiceAccounts,
+];
 
 /// An authorizer whose inputs are watched and current at `now`.
 struct Fixture {
@@ -23,13 +31,22 @@ struct Fixture {
 impl Fixture {
     fn new(authorizers: UpstreamAuthorizers) -> Self {
         let fixture = Self { local: LocalAuthorizer::new(authorizers), now: Instant::now() };
-        for input in RbacKind::ALL.map(Input::Rbac).into_iter().chain([Input::ServiceAccounts]) {
+        for input in INPUTS {
             fixture.local.inputs_mut().set_state(input, InputState::Watched);
+            fixture.set_age(input, Duration::ZERO);
         }
-        fixture.local.record_contact(Some(fixture.now));
         fixture.local.pods_mut().is_current = true;
-        fixture.local.record_pod_contact(Some(fixture.now));
+        fixture.set_pods_age(Duration::ZERO);
         fixture
+    }
+
+    fn set_age(&self, input: Input, age: Duration) {
+        *self.local.inputs_mut().freshness_mut(input) =
+            Freshness::of_list(ResourceVersion::ZERO, self.now - age);
+    }
+
+    fn set_pods_age(&self, age: Duration) {
+        self.local.pods_mut().freshness = Freshness::of_list(ResourceVersion::ZERO, self.now - age);
     }
 
     /// With the ClusterRole `reader`, which allows all reads of pods.
@@ -302,9 +319,12 @@ fn a_kubelet_reads_a_config_map_while_one_of_its_pods_refers_to_it() {
     fixture.local.pods_mut().is_current = false;
     assert!(!fixture.allows(&kubelet(), SETTINGS));
     fixture.local.pods_mut().is_current = true;
-    fixture.local.record_pod_contact(Some(fixture.now - 15 * SECOND));
-    assert!(!fixture.allows(&kubelet(), SETTINGS), "the mirror's apiserver may have lost etcd");
-    fixture.local.record_pod_contact(Some(fixture.now));
+    let read = Attributes::parse(SETTINGS).unwrap();
+    for (seconds, request, watch) in [(15, false, true), (150, false, false), (0, true, true)] {
+        fixture.set_pods_age(seconds * SECOND);
+        assert_eq!(fixture.allows(&kubelet(), SETTINGS), request, "{seconds}");
+        assert_eq!(fixture.local.allows_watch(&kubelet(), &read, fixture.now), watch, "{seconds}");
+    }
     fixture.pod("b", None);
     assert!(!fixture.allows(&kubelet(), SETTINGS));
 }
@@ -325,21 +345,34 @@ fn only_authorizers_at_the_start_of_the_chain_are_evaluated() {
 }
 
 #[test]
-fn decisions_need_all_watches_and_recent_contact_with_etcd() {
-    let mut fixture = Fixture::with_reader();
-    fixture.bind("b", "ClusterRole/reader", &subject("User", "bob"));
-    let start = fixture.now;
+fn decisions_need_each_rbac_resource_to_be_recent() {
     let read = Attributes::parse(PODS).unwrap();
-    let probes = fixture.local.probe_requests();
-    for (seconds, request, watch, probe) in
-        [(14, true, true, false), (15, false, true, false), (75, false, true, true), (90, false, false, true)]
-    {
-        fixture.now = start + seconds * SECOND;
-        assert_eq!(fixture.allows(&bob(), PODS), request, "{seconds}");
-        assert_eq!(fixture.local.allows_watch(&bob(), &read, fixture.now), watch, "{seconds}");
-        assert_eq!(probes.has_changed().unwrap(), probe, "{seconds}");
+    for kind in RbacKind::ALL {
+        let fixture = Fixture::with_reader();
+        fixture.bind("b", "ClusterRole/reader", &subject("User", "bob"));
+        let probes = fixture.local.probe_requests();
+        for (seconds, request, watch, probe) in [
+            (14, true, true, false),
+            (15, false, true, false),
+            (75, false, true, true),
+            (150, false, false, true),
+        ] {
+            fixture.set_age(Input::Rbac(kind), seconds * SECOND);
+            // Its watch has not reached this probe.
+            let ahead = ResourceVersion::new(7);
+            fixture.local.inputs_mut().freshness_mut(Input::Rbac(kind)).record_probe(ahead, fixture.now);
+            assert_eq!(fixture.allows(&bob(), PODS), request, "{kind:?} {seconds}");
+            assert_eq!(fixture.local.allows_watch(&bob(), &read, fixture.now), watch, "{kind:?} {seconds}");
+            assert_eq!(probes.has_changed().unwrap(), probe, "{kind:?} {seconds}");
+        }
     }
-    fixture.local.record_contact(Some(fixture.now));
+}
+
+#[test]
+fn decisions_need_all_watches() {
+    let fixture = Fixture::with_reader();
+    fixture.bind("b", "ClusterRole/reader", &subject("User", "bob"));
+    let read = Attributes::parse(PODS).unwrap();
     for (state, expected) in [
         (InputState::Renewing(fixture.now), true),
         (InputState::Renewing(fixture.now - SECOND), false),
@@ -352,27 +385,33 @@ fn decisions_need_all_watches_and_recent_contact_with_etcd() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn only_frequent_requests_cause_a_probe() {
-    let Fixture { local, .. } = Fixture::with_reader();
-    let mut probes = local.probe_requests();
-    for _ in 0..2 {
-        tokio::time::advance(20 * SECOND).await;
-        assert!(!local.is_current_for_request().await && !probes.has_changed().unwrap());
+#[test]
+fn frequent_requests_cause_a_catch_up_if_any_input_is_due() {
+    type Age = fn(&Fixture);
+    let cases: [(Age, Readiness, Readiness); 3] = [
+        (
+            |fixture| fixture.set_age(Input::Rbac(Role), 20 * SECOND),
+            Readiness::Outdated,
+            Readiness::CatchingUp,
+        ),
+        (
+            |fixture| fixture.set_age(Input::ServiceAccounts, 10 * SECOND),
+            Readiness::Current,
+            Readiness::Current,
+        ),
+        (|fixture| fixture.set_pods_age(10 * SECOND), Readiness::Current, Readiness::Current),
+    ];
+    for (age, if_rare, if_frequent) in cases {
+        let fixture = Fixture::with_reader();
+        age(&fixture);
+        let probes = fixture.local.probe_requests();
+        for _ in 0..11 {
+            assert_eq!(fixture.local.on_request(fixture.now), if_rare);
+        }
+        assert!(!probes.has_changed().unwrap());
+        assert_eq!(fixture.local.on_request(fixture.now), if_frequent);
+        assert_eq!(*probes.borrow(), Probe::CatchUp);
     }
-    let probe = async {
-        probes.changed().await.unwrap();
-        local.record_contact(Some(Instant::now()));
-    };
-    let pod_probe = async {
-        local.pod_probe_wanted().await;
-        tokio::time::sleep(PROBE_WAIT / 2).await;
-        local.record_pod_contact(Some(Instant::now()));
-    };
-    let request =
-        async { local.is_current_for_request().await && local.are_pods_current_for_request(Instant::now()) };
-    let ((), (), is_current) = tokio::join!(biased; probe, pod_probe, request);
-    assert!(is_current);
 }
 
 #[test]
@@ -383,7 +422,7 @@ fn a_token_stays_bound_until_its_account_or_pod_changes_or_it_expires() {
     fn pod(uid: &str, deleted: Option<&str>) -> Value {
         json!({"metadata": {"uid": uid, "deletionTimestamp": deleted}, "spec": {}})
     }
-    let ends: [fn(&mut Fixture); 10] = [
+    let ends: [fn(&mut Fixture); 11] = [
         |fixture| fixture.now += 30 * SECOND,
         |fixture| fixture.delete(Input::ServiceAccounts, "harbor/agent"),
         |fixture| fixture.set(Input::ServiceAccounts, &account("a2", None)),
@@ -393,7 +432,8 @@ fn a_token_stays_bound_until_its_account_or_pod_changes_or_it_expires() {
         |fixture| fixture.pod("crane", Some(pod("p2", None))),
         |fixture| fixture.pod("crane", Some(pod("p1", Some("2026-01-01T00:00:00Z")))),
         |fixture| fixture.local.pods_mut().is_current = false,
-        |fixture| fixture.local.record_contact(None),
+        |fixture| fixture.set_age(Input::ServiceAccounts, WATCH_LIMIT),
+        |fixture| fixture.set_pods_age(WATCH_LIMIT),
     ];
     for (index, end) in ends.into_iter().enumerate() {
         let mut fixture = Fixture::with_reader();
@@ -408,9 +448,12 @@ fn a_token_stays_bound_until_its_account_or_pod_changes_or_it_expires() {
         };
         let authentication =
             Authentication { identity: Some(Arc::new(bob())), sent_at: fixture.now, bound: Some(token) };
-        assert!(fixture.local.is_still_bound(&authentication, fixture.now + 29 * SECOND), "{index}");
+        assert!(
+            fixture.local.is_still_bound(&authentication, WATCH_LIMIT, fixture.now + 29 * SECOND),
+            "{index}"
+        );
         end(&mut fixture);
-        assert!(!fixture.local.is_still_bound(&authentication, fixture.now), "{index}");
+        assert!(!fixture.local.is_still_bound(&authentication, WATCH_LIMIT, fixture.now), "{index}");
     }
 }
 
