@@ -10,6 +10,7 @@ pub mod certificate;
 mod chain;
 mod cross_check;
 pub mod decisions;
+mod grace;
 mod grants;
 mod identity;
 mod local;
@@ -213,6 +214,7 @@ impl Authorizer {
             return Ok(permit);
         }
         let caller_key = || self.decisions.caller_key(&caller);
+        let arrived_at = Instant::now();
         let verdict = match self.decisions.cached(key, caller_key).await {
             Some(verdict) => verdict,
             None => {
@@ -224,6 +226,14 @@ impl Authorizer {
                     .await
             }
         };
+        if verdict.reviewed == ReviewOutcome::Allowed
+            && verdict.at <= arrived_at
+            && self.is_in_grace(verdict.at)
+            && self.has_grace_ended(&caller, info, verdict.at).boxed().await
+        {
+            self.decisions.evict(key).boxed().await;
+            return Err(NoPermit::Unasked);
+        }
         match verdict.reviewed {
             ReviewOutcome::Allowed => Ok(Permit {
                 key,

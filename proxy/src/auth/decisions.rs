@@ -165,6 +165,16 @@ impl DecisionCache {
         self.revoked.revoked_at(|| caller).is_some_and(|at| at >= time)
     }
 
+    /// Whether a 401 at or after this time has been evicted, whoever got it.
+    pub(super) fn may_have_forgotten_401(&self, time: Instant) -> bool {
+        self.revoked.evicted_at().is_some_and(|at| at >= time)
+    }
+
+    /// Drops a decision.
+    pub(super) async fn evict(&self, key: DecisionKey) {
+        self.cache.invalidate(&key).await;
+    }
+
     /// Returns the cached decision, or runs `review`. Returns [`ReviewOutcome::Unreachable`] only if there is
     /// no earlier decision to fall back on.
     pub async fn get_or_review<'a>(

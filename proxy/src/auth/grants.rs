@@ -34,7 +34,7 @@ use super::caller::Caller;
 use super::decisions::{CallerKey, DecisionKey, ReviewOutcome};
 
 /// The time for upstream's authorizer to see an RBAC change. Earlier decisions may be outdated.
-const RBAC_SETTLE_TIME: Duration = Duration::from_secs(3);
+pub(super) const RBAC_SETTLE_TIME: Duration = Duration::from_secs(3);
 
 /// The timing of reauthorization.
 #[derive(Clone, Copy, Debug)]

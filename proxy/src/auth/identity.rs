@@ -155,6 +155,11 @@ impl IdentityCache {
         self.known.get(&caller).await
     }
 
+    /// All cached authentications.
+    pub(super) fn all(&self) -> impl Iterator<Item = Arc<Authentication>> {
+        self.known.iter().map(|(_, known)| known)
+    }
+
     /// Forgets a caller that got a 401.
     pub(super) async fn evict(&self, caller: CallerKey) {
         self.known.invalidate(&caller).await;

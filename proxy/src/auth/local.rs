@@ -8,6 +8,7 @@ mod freshness;
 mod inputs;
 mod metrics;
 mod node;
+mod revocations;
 #[cfg(test)]
 mod tests;
 
@@ -15,7 +16,7 @@ use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tracing::info;
@@ -26,11 +27,13 @@ pub(super) use self::freshness::{Freshness, Probe, REQUEST_LIMIT, WATCH_LIMIT};
 pub(super) use self::inputs::{Input, InputState, Inputs};
 use self::metrics::LocalMetrics;
 use self::node::NodeAccess;
+use self::revocations::Revocations;
+pub(super) use self::revocations::Revoked;
 use super::attributes::Attributes;
 use super::chain::{Chain, Reason, UpstreamAuthorizers};
 use super::grants::RbacChange;
 use super::identity::{Authentication, Identity};
-use super::pods::PodIndex;
+use super::pods::{Pod, PodIndex};
 use super::rbac::{RbacKey, RbacObject};
 
 /// The group that every kube-apiserver allows before it asks its chain.
@@ -41,6 +44,8 @@ const PRIVILEGED_GROUP: &str = "system:masters";
 pub(super) struct LocalAuthorizer {
     configured: UpstreamAuthorizers,
     chain: watch::Sender<Chain>,
+    /// Whether the last chain that weir could read had Node. An outage leaves the chain itself unread.
+    has_had_node: AtomicBool,
     inputs: RwLock<Inputs>,
     pods: RwLock<Pods>,
     pods_wanted: Notify,
@@ -48,6 +53,7 @@ pub(super) struct LocalAuthorizer {
     /// Signals the readers, which send no probe unasked.
     probe_wanted: watch::Sender<Probe>,
     schedule: Mutex<ProbeSchedule>,
+    revocations: Mutex<Revocations>,
     pub(super) metrics: LocalMetrics,
 }
 
@@ -84,12 +90,14 @@ impl LocalAuthorizer {
         Self {
             configured,
             chain: watch::Sender::new(Chain::configured(configured)),
+            has_had_node: AtomicBool::new(Chain::configured(configured).has_node),
             inputs: RwLock::default(),
             pods: RwLock::default(),
             pods_wanted: Notify::new(),
             are_pods_used: AtomicBool::new(false),
             probe_wanted: watch::Sender::new(Probe::Plain),
             schedule: Mutex::default(),
+            revocations: Mutex::default(),
             metrics: LocalMetrics::default(),
         }
     }
@@ -109,6 +117,7 @@ impl LocalAuthorizer {
             current.reason != Reason::CrossCheck && std::mem::replace(current, chain) != chain
         };
         if self.chain.send_if_modified(replace) && chain.reason != Reason::Unread {
+            self.has_had_node.store(chain.has_node, Ordering::Relaxed);
             self.log_chain();
         }
     }
@@ -131,7 +140,7 @@ impl LocalAuthorizer {
         if chain.is_none() || !inputs.is_rbac_watched(now) || user.has_unknown_extra() {
             return None;
         }
-        if user.groups.iter().any(|group| group == PRIVILEGED_GROUP) {
+        if is_privileged(user) {
             return Some(Basis::BuiltIn);
         }
         let by_node = || match node::access(user, read) {
@@ -248,29 +257,82 @@ impl LocalAuthorizer {
     }
 
     /// Adds or updates an object. Returns the subjects that may have lost permissions.
-    pub(super) fn set(&self, input: Input, object: RbacObject<'_>) -> Option<RbacChange> {
+    pub(super) fn set(&self, input: Input, object: RbacObject<'_>, now: Instant) -> Option<RbacChange> {
         match input {
             Input::Rbac(kind) => {
                 let entry = object.into_entry(kind);
-                self.inputs.write().rbac.set(entry)
+                let change = self.inputs.write().rbac.set(entry);
+                change.inspect(|change| self.revocations().record_change(change, now))
             }
             Input::ServiceAccounts if object.metadata.deletion_timestamp.is_some() => {
-                self.delete(input, &object.metadata.key())
+                self.delete(input, &object.metadata.key(), now)
             }
             Input::ServiceAccounts => {
-                self.inputs.write().set_account(object.metadata.key(), object.metadata.uid);
+                let replaced =
+                    self.inputs.write().set_account(object.metadata.key(), &object.metadata.uid)?;
+                self.revocations().record(&Revoked::Uid(&replaced), now);
                 None
             }
         }
     }
 
-    /// Removes an object. Returns the subjects that may have lost permissions.
-    pub(super) fn delete(&self, input: Input, key: &ObjectKey) -> Option<RbacChange> {
+    /// Removes an object that no longer exists. Returns the subjects that may have lost permissions.
+    pub(super) fn delete(&self, input: Input, key: &ObjectKey, now: Instant) -> Option<RbacChange> {
         let Input::Rbac(kind) = input else {
-            self.inputs.write().delete_account(key);
+            let uid = self.inputs.write().delete_account(key)?;
+            self.revocations().record(&Revoked::Uid(&uid), now);
             return None;
         };
-        self.inputs.write().rbac.delete(&RbacKey::new(kind, key))
+        let change = self.inputs.write().rbac.delete(&RbacKey::new(kind, key));
+        change.inspect(|change| self.revocations().record_change(change, now))
+    }
+
+    /// Removes an object that weir can no longer watch.
+    pub(super) fn forget(&self, input: Input, key: &ObjectKey) {
+        match input {
+            Input::Rbac(kind) => drop(self.inputs.write().rbac.delete(&RbacKey::new(kind, key))),
+            Input::ServiceAccounts => drop(self.inputs.write().delete_account(key)),
+        }
+    }
+
+    /// Applies an event of a pod. `pod` is its new or last state, or `None` if that cannot be decoded.
+    pub(super) fn update_pod(&self, key: &ObjectKey, pod: Option<Pod>, exists: bool, now: Instant) {
+        if let Some(pod) = pod.as_ref().filter(|pod| pod.is_terminating || !exists) {
+            let mut revocations = self.revocations();
+            revocations.record(&Revoked::Uid(&pod.uid), now);
+            if !exists {
+                revocations.record(&Revoked::Node { name: &pod.node, namespace: key.namespace() }, now);
+            }
+        }
+        self.pods.write().index.update(key, pod.filter(|_| exists));
+    }
+
+    /// Whether weir has seen the removal of something that an allow may rest on, and knows no rule that still
+    /// allows the read. A rule that still stands gives the same result as before, wherever it is in the chain.
+    pub(super) fn may_have_lost(
+        &self,
+        user: Option<&Identity>,
+        read: Option<&Attributes>,
+        namespace: &str,
+        allowed_at: Instant,
+    ) -> bool {
+        let is_affected = {
+            let revocations = self.revocations();
+            let has_lost_pod = |name| revocations.follows(&Revoked::Node { name, namespace }, allowed_at);
+            revocations.change_follows(user, namespace, allowed_at)
+                || user.and_then(node::name).is_some_and(has_lost_pod)
+        };
+        let still_allows = |(user, read): (&Identity, &Attributes)| {
+            is_privileged(user)
+                || (self.has_had_node.load(Ordering::Relaxed)
+                    && node::access(user, read) == NodeAccess::Allowed)
+                || self.inputs.read().rbac.allows(user, read).is_some()
+        };
+        is_affected && !user.zip(read).is_some_and(still_allows)
+    }
+
+    pub(super) fn revocations(&self) -> MutexGuard<'_, Revocations> {
+        self.revocations.lock()
     }
 
     /// The keys of an input's objects that are not in `listed`. Only the caller's task writes the inputs, so no
@@ -310,4 +372,8 @@ impl LocalAuthorizer {
         }
         pods.is_current.then(|| read(&pods.index))
     }
+}
+
+fn is_privileged(user: &Identity) -> bool {
+    user.groups.iter().any(|group| group == PRIVILEGED_GROUP)
 }

@@ -15,7 +15,8 @@ use weir_core::{GroupVersionResource, Object};
 use weir_daemon::backoff::Backoff;
 
 use super::Authorizer;
-use super::local::{LocalAuthorizer, Probe};
+use super::identity::IdentityCache;
+use super::local::{LocalAuthorizer, Probe, Revoked};
 use super::pods::{Pod, PodIndex};
 use crate::hub::follow::{HubFollower, Next};
 use crate::mirror::Mirror;
@@ -33,6 +34,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct PodReader {
     mirrors: Arc<Mirrors>,
     local: Arc<LocalAuthorizer>,
+    identities: IdentityCache,
 }
 
 /// Withdraws the index when dropped, since nothing updates it any more.
@@ -41,7 +43,7 @@ struct IndexGuard<'a>(&'a LocalAuthorizer);
 impl PodReader {
     /// Creates a reader of whichever mirror of whole pods is running in `mirrors`.
     pub fn new(mirrors: Arc<Mirrors>, authorizer: &Authorizer) -> Self {
-        Self { mirrors, local: authorizer.local.clone() }
+        Self { mirrors, local: authorizer.local.clone(), identities: authorizer.identities.clone() }
     }
 
     /// Runs until dropped.
@@ -117,6 +119,15 @@ impl PodReader {
         }
     }
 
+    /// A pod that was deleted before the snapshot has no event.
+    fn revoke_tokens_without_pod(&self, index: &PodIndex) {
+        for known in self.identities.all() {
+            if let Some(token) = known.bound.as_ref().filter(|token| !index.has(&token.pod, &token.pod_uid)) {
+                self.local.revocations().record(&Revoked::Uid(&token.pod_uid), Instant::now());
+            }
+        }
+    }
+
     /// Loads a snapshot and applies the events after it, until the mirror cannot continue.
     async fn follow(&self, mirror: &Mirror) -> Option<()> {
         let _guard = IndexGuard(&self.local);
@@ -131,6 +142,7 @@ impl PodReader {
             batch.iter().for_each(|object| index.update(object.key(), decode(object, format)));
             yield_now().await;
         }
+        self.revoke_tokens_without_pod(&index);
         self.local.pods_mut().index = index;
         loop {
             match follower.advance().await {
@@ -140,8 +152,8 @@ impl PodReader {
                     }
                     for event in events {
                         let exists = event.kind != EventKind::Deleted;
-                        let pod = exists.then(|| decode(&event.object, format)).flatten();
-                        self.local.pods_mut().index.update(event.object.key(), pod);
+                        let pod = decode(&event.object, format);
+                        self.local.update_pod(event.object.key(), pod, exists, Instant::now());
                     }
                     self.local.pods_mut().freshness.record_applied(follower.cursor());
                     yield_now().await;

@@ -25,11 +25,11 @@ pub(super) struct PodIndex {
 /// The facts about one pod.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Pod {
-    uid: Box<str>,
-    is_terminating: bool,
+    pub(super) uid: Box<str>,
+    pub(super) is_terminating: bool,
     /// A kubelet creates mirror pods itself, so they give it no access.
     is_mirror_pod: bool,
-    node: Box<str>,
+    pub(super) node: Box<str>,
     /// The config maps in its volumes and in the environment of its containers and init containers. Those of
     /// ephemeral containers are left to a review.
     config_maps: Vec<Box<str>>,

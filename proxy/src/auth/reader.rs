@@ -199,7 +199,7 @@ impl RbacReader {
     async fn give_up(&self, input: Input) {
         self.local().inputs_mut().set_state(input, InputState::Unavailable);
         for key in self.local().unlisted(input, &HashSet::new()) {
-            self.local().delete(input, &key);
+            self.local().forget(input, &key);
             consume_budget().await;
         }
     }
@@ -230,7 +230,7 @@ impl RbacReader {
             let List { metadata, items } = serde_json::from_slice(&page)?;
             for item in items {
                 listed.insert(item.metadata.key());
-                self.report(self.local().set(input, item));
+                self.report(self.local().set(input, item, Instant::now()));
                 consume_budget().await;
             }
             if self.local().inputs().is_full(input) {
@@ -242,7 +242,7 @@ impl RbacReader {
                 continue;
             }
             for key in self.local().unlisted(input, &listed) {
-                self.report(self.local().delete(input, &key));
+                self.report(self.local().delete(input, &key, Instant::now()));
                 consume_budget().await;
             }
             *self.local().inputs_mut().freshness_mut(input) = Freshness::of_list(revision, sent_at);
@@ -288,8 +288,8 @@ impl RbacReader {
         let object: RbacObject<'_> = serde_json::from_str(object.get())?;
         let resume_at = object.metadata.revision().ok_or(ReadError::Revision)?;
         match r#type {
-            "DELETED" => self.report(self.local().delete(input, &object.metadata.key())),
-            "ADDED" | "MODIFIED" => self.report(self.local().set(input, object)),
+            "DELETED" => self.report(self.local().delete(input, &object.metadata.key(), Instant::now())),
+            "ADDED" | "MODIFIED" => self.report(self.local().set(input, object, Instant::now())),
             _ => {}
         }
         Ok(Some(resume_at))

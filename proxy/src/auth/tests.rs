@@ -13,11 +13,15 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
+use weir_core::ObjectKey;
 use weir_core::query::Query;
 use weir_daemon::Lifecycle;
 use weir_upstream::{Origin, UpstreamOptions};
 
 use super::grants::{RbacChange, Subject};
+use super::local::Input;
+use super::pods::Pod;
+use super::rbac::RbacKind;
 use super::*;
 
 const ALLOWED: Script = Script::Respond(201, r#"{"status":{"allowed":true,"userInfo":{"username":"bob"}}}"#);
@@ -179,5 +183,44 @@ async fn a_cached_decision_is_used_after_an_error_of_a_gateway_but_not_of_the_ap
         authorize(&authorizer).await.unwrap();
         server.script.send_replace(Script::Respond(503, body));
         assert_eq!(authorize(&authorizer).await.err(), expected, "{body}");
+    }
+}
+
+#[tokio::test]
+async fn the_grace_of_an_outage_ends_with_the_token_or_a_revocation_that_weir_has_seen() {
+    fn add_and_delete(authorizer: &Authorizer, input: Input, json: &str) {
+        authorizer.local.set(input, serde_json::from_str(json).unwrap(), Instant::now());
+        authorizer.local.delete(input, &ObjectKey::new("", "gone"), Instant::now());
+    }
+    fn delete_pod(authorizer: &Authorizer, uid: &str) {
+        let pod = Pod::from_json(format!(r#"{{"metadata":{{"uid":"{uid}"}},"spec":{{}}}}"#).as_bytes());
+        authorizer.local.update_pod(&ObjectKey::new("harbor", "crane"), pod, false, Instant::now());
+    }
+    const ACCOUNT: &str = r#"{"metadata":{"name":"gone","uid":"a1"}}"#;
+    const BINDING: &str = r#"{"metadata":{"name":"gone"},"roleRef":{"kind":"ClusterRole","name":"reader"},
+        "subjects":[{"kind":"User","name":"bob"}]}"#;
+    type Change = fn(&Authorizer);
+    let cases: [(&str, u64, Change); 6] = [
+        ("another pod", u64::MAX, |authorizer| delete_pod(authorizer, "p2")),
+        ("expired", 1_000, |_| {}),
+        ("pod", u64::MAX, |authorizer| delete_pod(authorizer, "p1")),
+        ("account", u64::MAX, |authorizer| add_and_delete(authorizer, Input::ServiceAccounts, ACCOUNT)),
+        ("binding", u64::MAX, |authorizer| {
+            add_and_delete(authorizer, Input::Rbac(RbacKind::ClusterRoleBinding), BINDING);
+        }),
+        ("a 401 that may have been its own", u64::MAX, |authorizer| {
+            (0..=20_000).for_each(|number| authorizer.decisions.revoke(CallerKey([number, 0])));
+        }),
+    ];
+    for (name, exp, change) in cases {
+        let lifecycle = Lifecycle::new();
+        let (server, authorizer) = Apiserver::start(&lifecycle).await;
+        let request = Request::builder().header("authorization", bound_token::test_header(exp, ""));
+        let (parts, ()) = request.body(()).unwrap().into_parts();
+        authorizer.authorize(&parts, &watch_pods()).await.unwrap();
+        change(&authorizer);
+        server.script.send_replace(Script::Respond(503, "no healthy upstream"));
+        let expected = (name != "another pod").then_some(NoPermit::Unasked);
+        assert_eq!(authorizer.authorize(&parts, &watch_pods()).await.err(), expected, "{name}");
     }
 }

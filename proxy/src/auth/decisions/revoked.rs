@@ -17,13 +17,19 @@ const MAX_CALLERS: NonZeroUsize = NonZeroUsize::new(20_000).expect("it is not ze
 #[derive(Clone, Debug)]
 pub(super) struct RevokedCallers {
     times: Arc<Mutex<LruCache<CallerKey, Instant>>>,
+    /// The latest 401 that was evicted. Anyone can cause evictions, with made-up tokens.
+    evicted_at: Arc<Mutex<Option<Instant>>>,
     /// Saves each request the hash and the lock until the first 401.
     has_any: Arc<AtomicBool>,
 }
 
 impl RevokedCallers {
     pub(super) fn new() -> Self {
-        Self { times: Arc::new(Mutex::new(LruCache::sparse(MAX_CALLERS))), has_any: Arc::default() }
+        Self {
+            times: Arc::new(Mutex::new(LruCache::sparse(MAX_CALLERS))),
+            evicted_at: Arc::default(),
+            has_any: Arc::default(),
+        }
     }
 
     /// Records a 401.
@@ -31,7 +37,15 @@ impl RevokedCallers {
         self.has_any.store(true, Ordering::SeqCst);
         let mut times = self.times.lock();
         // Read under the lock, so that it is later than every decision that was checked without it.
-        times.put(caller, Instant::now());
+        if let Some((_, at)) = times.push(caller, Instant::now()).filter(|(other, _)| *other != caller) {
+            let mut evicted_at = self.evicted_at.lock();
+            *evicted_at = Some(at).max(*evicted_at);
+        }
+    }
+
+    /// The time of the latest 401 that was evicted.
+    pub(super) fn evicted_at(&self) -> Option<Instant> {
+        *self.evicted_at.lock()
     }
 
     /// The time of a caller's last 401.

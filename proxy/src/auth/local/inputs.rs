@@ -71,13 +71,14 @@ impl InputState {
 }
 
 impl Inputs {
-    /// Adds or updates a service account.
-    pub(super) fn set_account(&mut self, key: ObjectKey, uid: Box<str>) {
-        self.accounts.insert(key, uid);
+    /// Adds or updates a service account. Returns the UID of another one that it replaces.
+    pub(super) fn set_account(&mut self, key: ObjectKey, uid: &str) -> Option<Box<str>> {
+        self.accounts.insert(key, uid.into()).filter(|previous| **previous != *uid)
     }
 
-    pub(super) fn delete_account(&mut self, key: &ObjectKey) {
-        self.accounts.remove(key);
+    /// Removes a service account and returns its UID.
+    pub(super) fn delete_account(&mut self, key: &ObjectKey) -> Option<Box<str>> {
+        self.accounts.remove(key)
     }
 
     /// The keys of an input's objects that are not in `listed`.

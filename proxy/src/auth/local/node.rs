@@ -12,9 +12,13 @@ pub(super) enum NodeAccess<'a> {
     NoOpinion,
 }
 
+/// The name of a kubelet's node.
+pub(super) fn name(user: &Identity) -> Option<&str> {
+    user.username.strip_prefix("system:node:").filter(|node| !node.is_empty() && user.is_node())
+}
+
 pub(super) fn access<'a>(user: &'a Identity, read: &Attributes) -> NodeAccess<'a> {
-    let node = user.username.strip_prefix("system:node:").filter(|node| !node.is_empty() && user.is_node());
-    let Some(node) = node else { return NodeAccess::NoOpinion };
+    let Some(node) = name(user) else { return NodeAccess::NoOpinion };
     match (&*read.group, &*read.resource) {
         ("", "services") | ("storage.k8s.io", "csidrivers") | ("node.k8s.io", "runtimeclasses") => {
             NodeAccess::Allowed

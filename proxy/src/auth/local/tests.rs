@@ -57,11 +57,11 @@ impl Fixture {
     }
 
     fn set(&self, input: Input, object: &Value) {
-        self.local.set(input, serde_json::from_str(&object.to_string()).unwrap());
+        self.local.set(input, serde_json::from_str(&object.to_string()).unwrap(), self.now);
     }
 
     fn delete(&self, input: Input, key: &str) {
-        self.local.delete(input, &ObjectKey::parse(key).unwrap());
+        self.local.delete(input, &ObjectKey::parse(key).unwrap(), self.now);
     }
 
     fn role(&self, kind: RbacKind, key: &str, rule: &Value) {
@@ -214,7 +214,7 @@ fn access_ends_with_the_last_binding_however_that_goes() {
         |fixture| {
             let input = Input::Rbac(ClusterRoleBinding);
             for key in fixture.local.unlisted(input, &HashSet::new()) {
-                fixture.local.delete(input, &key);
+                fixture.local.delete(input, &key, fixture.now);
             }
         },
     ];
@@ -454,6 +454,43 @@ fn a_token_stays_bound_until_its_account_or_pod_changes_or_it_expires() {
         );
         end(&mut fixture);
         assert!(!fixture.local.is_still_bound(&authentication, WATCH_LIMIT, fixture.now), "{index}");
+    }
+}
+
+#[test]
+fn an_rbac_change_ends_the_grace_of_earlier_allows_that_no_rule_still_gives() {
+    let fixture = Fixture::with_reader();
+    fixture.bind("harbor/b", "ClusterRole/reader", &subject("Group", "devs"));
+    fixture.bind("harbor/other", "ClusterRole/reader", &subject("User", "eve"));
+    let has_lost = |user: Option<&Identity>, target: &str, seconds: u32| {
+        let read = Attributes::parse(target).unwrap();
+        fixture.local.may_have_lost(user, Some(&read), &read.namespace, fixture.now + seconds * SECOND)
+    };
+    assert!(!has_lost(None, PODS, 0));
+    fixture.delete(Input::Rbac(RoleBinding), "harbor/b");
+    assert!(has_lost(Some(&bob()), PODS, 2) && has_lost(None, PODS, 2));
+    assert!(!has_lost(Some(&bob()), PODS, 3), "upstream has allowed it since");
+    assert!(!has_lost(Some(&user("eve", "devs")), PODS, 0), "another binding allows it");
+    assert!(!has_lost(Some(&user("ann", "ops")), PODS, 0), "the change does not affect her");
+    assert!(!has_lost(None, "/api/v1/namespaces/yard/pods", 0));
+}
+
+#[test]
+fn a_deleted_pod_ends_the_grace_of_its_kubelet_in_its_namespace() {
+    let fixture = Fixture::with_reader();
+    let pod = Pod::from_json(br#"{"metadata":{"uid":"p1"},"spec":{"nodeName":"n1"}}"#);
+    fixture.local.update_pod(&ObjectKey::new("harbor", "crane"), pod, false, fixture.now);
+    fixture.local.set_chain(Chain::none(Reason::Unread));
+    for (node, target, expected) in [
+        ("n1", "/api/v1/namespaces/harbor/secrets/key", true),
+        ("n2", "/api/v1/namespaces/harbor/secrets/key", false),
+        ("n1", "/api/v1/namespaces/yard/secrets/key", false),
+        ("n1", "/api/v1/namespaces/harbor/pods?fieldSelector=spec.nodeName%3Dn1", false),
+    ] {
+        let read = Attributes::parse(target).unwrap();
+        let kubelet = user(&format!("system:node:{node}"), "system:nodes");
+        let has_lost = fixture.local.may_have_lost(Some(&kubelet), Some(&read), &read.namespace, fixture.now);
+        assert_eq!(has_lost, expected, "{node} {target}");
     }
 }
 

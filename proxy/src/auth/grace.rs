@@ -1,0 +1,73 @@
+//! Ends an allow's outage grace early, once its token has expired or weir has seen a revocation.
+
+use std::time::SystemTime;
+
+use serde::Deserialize;
+use tokio::time::Instant;
+use weir_core::request_info::RequestInfo;
+
+use super::attributes::Attributes;
+use super::caller::Caller;
+use super::local::Revoked;
+use super::{Authorizer, bound_token};
+
+/// The claims of a JWT that can end it. They are only ever a reason to refuse, so no signature is needed.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Claims {
+    exp: Option<f64>,
+    #[serde(rename = "kubernetes.io")]
+    bindings: Bindings,
+    #[serde(rename = "kubernetes.io/serviceaccount/service-account.uid")]
+    legacy_account_uid: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+struct Bindings {
+    serviceaccount: Option<Reference>,
+    pod: Option<Reference>,
+}
+
+#[derive(Deserialize)]
+struct Reference {
+    uid: String,
+}
+
+impl Authorizer {
+    /// Whether a cached allow stands in for a review that upstream cannot give.
+    pub(super) fn is_in_grace(&self, allowed_at: Instant) -> bool {
+        allowed_at.elapsed() >= self.decisions.limits().allowed || self.upstream.is_suspect()
+    }
+
+    /// Whether weir knows a reason why upstream might not repeat an allow.
+    pub(super) async fn has_grace_ended(
+        &self,
+        caller: &Caller,
+        info: &RequestInfo,
+        allowed_at: Instant,
+    ) -> bool {
+        let user = match caller {
+            Caller::User(user) => Some(user.identity()),
+            Caller::Token(token) => {
+                let claims = bound_token::claims(token).unwrap_or_default();
+                if self.has_token_ended(claims, allowed_at) {
+                    return true;
+                }
+                let known = self.identities.last(self.decisions.caller_key(caller)).await;
+                known.and_then(|known| known.identity.clone())
+            }
+        };
+        let read = Attributes::of(info);
+        self.local.may_have_lost(user.as_deref(), read.as_ref(), &info.namespace, allowed_at)
+    }
+
+    fn has_token_ended(&self, claims: Claims, allowed_at: Instant) -> bool {
+        let Claims { exp, bindings: Bindings { serviceaccount, pod }, legacy_account_uid } = claims;
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64();
+        let mut uids =
+            serviceaccount.into_iter().chain(pod).map(|object| object.uid).chain(legacy_account_uid);
+        exp.is_some_and(|exp| exp <= now)
+            || self.decisions.may_have_forgotten_401(allowed_at)
+            || uids.any(|uid| self.local.revocations().follows(&Revoked::Uid(&uid), allowed_at))
+    }
+}
