@@ -240,8 +240,9 @@ fn start_authorizer(
     let limits = RecheckLimits { unanswered: listen.authorization.recheck_limit, ..RecheckLimits::default() };
     let authorizer = Authorizer::new(upstream.clone())
         .with_recheck_limits(limits)
-        .with_upstream_authorizers(listen.authorization.upstream_authorizers)
-        .with_audit_policy(audited);
+        .with_upstream_authorizers(listen.authorization.upstream_authorizers);
+    // Only an audit event needs the reason that a review gives.
+    let authorizer = if listen.audit.has_sink() { authorizer.with_audit_policy(audited) } else { authorizer };
     process.metrics.with_registry(|registry| authorizer.register(registry));
     let rechecks = Rechecks::new(authorizer.clone(), listen.authorization.recheck_rate).run();
     let rbac = RbacReader::new(upstream.clone(), authorizer.clone()).run();
