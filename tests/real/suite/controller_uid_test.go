@@ -83,7 +83,7 @@ func eventTypes(t *testing.T, weir *client.Client, f encoding, path string) func
 func TestChildrenAreListedWithTheirController(t *testing.T) {
 	t.Parallel()
 	requireWeir(t)
-	upstream, weir, halves := upstreamClient(t, cluster.AdminToken), mirrorClient(t, cluster.AdminToken), partition("controllerUID", 2)
+	upstream, halves := upstreamClient(t, cluster.AdminToken), partition("controllerUID", 2)
 	childName := regexp.MustCompile(`child-\d\d`)
 	for _, k := range testResources {
 		path := k.collectionPath(createNamespace(t))
@@ -106,6 +106,7 @@ func TestChildrenAreListedWithTheirController(t *testing.T) {
 			if !f.supports(path) || f.name == "Table" && k == gauges {
 				continue
 			}
+			weir := mirrorClientFor(t, f, path)
 			for half, r := range halves {
 				query := fmt.Sprintf("?resourceVersion=%d%s", last.RV(), r.query())
 				response := getMirroredAs(t, weir, f.list, path+query)
@@ -122,10 +123,11 @@ func TestChildrenAreListedWithTheirController(t *testing.T) {
 func TestAdoptionAndReleaseMoveAChildBetweenWatches(t *testing.T) {
 	t.Parallel()
 	requireWeir(t)
-	upstream, weir := upstreamClient(t, cluster.AdminToken), mirrorClient(t, cluster.AdminToken)
+	upstream := upstreamClient(t, cluster.AdminToken)
 	path := configMaps.collectionPath(createNamespace(t))
 	watches := map[string][]func(int) []string{}
 	for _, f := range mirrorEncodings {
+		weir := mirrorClientFor(t, f, path)
 		for _, r := range partition("controllerUID", 2) {
 			watches[f.name] = append(watches[f.name], eventTypes(t, weir, f, path+"?watch=1&resourceVersion=0"+r.query()))
 		}

@@ -101,7 +101,7 @@ func TestPG04_LimitIsIgnoredAtResourceVersionZero(t *testing.T) {
 
 // TestListsFollowWritesMonotonically lists repeatedly from concurrent readers during writes.
 func TestListsFollowWritesMonotonically(t *testing.T) {
-	t.Parallel()
+	// Not parallel: the readers never pause, and would take the CPU from all other tests for as long as those slow the writer.
 	const readers, rounds = 4, 25
 	for _, k := range testResources {
 		ns := createNamespace(t)

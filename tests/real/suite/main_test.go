@@ -28,7 +28,7 @@ var mirroredResources = []string{
 
 func TestMain(m *testing.M) {
 	modes.EnableInconsistencyDetector()
-	modes.SetParallelism(32)
+	modes.SetParallelism(16)
 	klog.SetLogger(klog.Logger{}) // silence client-go's reconnect logging
 	os.Exit(cluster.Run(m, startPlane))
 }

@@ -70,7 +70,7 @@ func awaitMirror(t testing.TB, c *client.Client, path string, rv uint64) client.
 	if strings.Contains(path, "?") {
 		separator = "&"
 	}
-	wait.Eventually(t, fmt.Sprintf("%s at %d", path, rv), 10*time.Second, func() error {
+	wait.Eventually(t, fmt.Sprintf("%s at %d", path, rv), waitTimeout, func() error {
 		var err error
 		list, err = client.ParseList(getMirrored(t, c, path+separator+"resourceVersion=0").Body)
 		if err == nil && list.RV() < rv {

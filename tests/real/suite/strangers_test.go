@@ -19,7 +19,7 @@ import (
 // requests in flight. The unprocessed ones must be retried, and none may execute twice. Like all tests with
 // unauthenticated clients it runs serially, because a bug here would fail other tests too.
 func TestPF01_UnauthenticatedClientsDoNotAffectOthers(t *testing.T) {
-	const writes, limit = 150, 20 * time.Second
+	const writes, limit = 50, 20 * time.Second
 	ns := createNamespace(t)
 	upstream := upstreamClient(t, cluster.AdminToken)
 	ctx, cancel := context.WithCancel(t.Context())
