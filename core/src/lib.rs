@@ -4,6 +4,7 @@
 //! This crate is synchronous and pure: it uses no tokio, I/O or clock.
 
 pub mod accept;
+mod bearer;
 pub mod checksum;
 mod compat;
 pub mod continue_token;
@@ -46,3 +47,9 @@ pub use slot::{Slot, SlotSet};
 pub use statement::{SourceId, Statement};
 pub use status::Status;
 pub use window::WindowBounds;
+
+/// Items for weir's own crates. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::bearer::bearer_token;
+}

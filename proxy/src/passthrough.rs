@@ -25,7 +25,7 @@ use http_body::Body;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use tracing::debug;
-use weir_core::{Status, accept::Encoding, query::Query};
+use weir_core::{Status, accept::Encoding, internal::bearer_token, query::Query};
 use weir_daemon::Lifecycle;
 use weir_upstream::{
     Affinity, ClientIdentity, ConnectError, ForwardError, Purpose, RemoteUser, RequestBody, ShardSupport,
@@ -297,7 +297,8 @@ impl Passthrough {
             return Affinity(self.hasher.hash_one(user));
         }
         let value = |name| request.headers().get(name).map(HeaderValue::as_bytes);
-        Affinity(self.hasher.hash_one((value(header::AUTHORIZATION), value(header::USER_AGENT))))
+        let token = value(header::AUTHORIZATION).and_then(bearer_token);
+        Affinity(self.hasher.hash_one((token, value(header::USER_AGENT))))
     }
 }
 

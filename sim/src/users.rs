@@ -259,10 +259,9 @@ impl Users {
     /// token.
     pub fn authenticate(&self, authorization: Option<&str>) -> Option<User> {
         let bearer = authorization.and_then(|text| {
-            let (scheme, token) = text.split_once(' ')?;
-            let is_bearer =
-                scheme.eq_ignore_ascii_case("bearer") && !token.is_empty() && !token.starts_with(' ');
-            is_bearer.then_some(token)
+            let mut words = text.trim().split(' ');
+            let is_bearer = words.next()?.eq_ignore_ascii_case("bearer");
+            words.next().filter(|token| is_bearer && !token.is_empty())
         });
         bearer.map_or_else(|| Some(User::anonymous()), |token| self.by_token.get(token).cloned())
     }

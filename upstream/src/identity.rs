@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::LazyLock;
 
 use http::{HeaderMap, header};
+use weir_core::internal::bearer_token;
 
 /// Keyed at random for each process, so that no client can aim at another's hash.
 static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
@@ -37,13 +38,10 @@ impl ClientIdentity {
         HASHER.hash_one(("address", network))
     }
 
-    /// The hash of the token. Like the apiserver, it ignores the scheme's case and any third word, so headers
-    /// with equal hashes authenticate alike.
+    /// The hash of the bearer token. Headers with equal hashes authenticate alike.
     pub(crate) fn token_key(headers: &HeaderMap) -> Option<u64> {
-        let value = headers.get(header::AUTHORIZATION)?.as_bytes().trim_ascii();
-        let mut words = value.split(|byte| *byte == b' ');
-        let is_bearer = words.next()?.eq_ignore_ascii_case(b"bearer");
-        Some(HASHER.hash_one(("token", is_bearer, words.next()?)))
+        let token = bearer_token(headers.get(header::AUTHORIZATION)?.as_bytes())?;
+        Some(HASHER.hash_one(("token", token)))
     }
 }
 
@@ -56,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_under_another_scheme_is_another_credential() {
+    fn a_token_under_another_scheme_is_no_credential() {
         let key = |value: &str| {
             ClientIdentity::token_key(&HeaderMap::from_iter([(
                 header::AUTHORIZATION,
@@ -64,7 +62,7 @@ mod tests {
             )]))
         };
         assert_eq!(key("Bearer t"), key("bEARER t more"));
-        assert_ne!(key("Bearer t"), key("Basic t"));
+        assert_eq!(key("Basic t"), None);
         assert_ne!(key("Bearer t"), key("Bearer u"));
     }
 

@@ -4,6 +4,7 @@
 use http::{HeaderMap, header};
 use secrecy::{ExposeSecret, SecretString};
 use subtle::ConstantTimeEq;
+use weir_core::internal::bearer_token;
 
 /// 256 bits from a cryptographically secure generator. `Debug` omits them.
 #[derive(Debug)]
@@ -19,13 +20,10 @@ impl LoopbackToken {
         self.0.clone()
     }
 
-    /// Whether a request's `Authorization` header has this token, compared in constant time. Like the
-    /// apiserver, it reads the first header and ignores the scheme's case and any third word.
+    /// Whether a request's first `Authorization` header has this token, compared in constant time.
     pub(crate) fn authenticates(&self, headers: &HeaderMap) -> bool {
-        let Some(value) = headers.get(header::AUTHORIZATION) else { return false };
-        let mut words = value.as_bytes().trim_ascii().split(|byte| *byte == b' ');
-        let (Some(scheme), Some(token)) = (words.next(), words.next()) else { return false };
-        scheme.eq_ignore_ascii_case(b"bearer") && bool::from(token.ct_eq(self.0.expose_secret().as_bytes()))
+        let token = headers.get(header::AUTHORIZATION).and_then(|value| bearer_token(value.as_bytes()));
+        token.is_some_and(|token| token.ct_eq(self.0.expose_secret().as_bytes()).into())
     }
 }
 

@@ -11,6 +11,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 use weir_core::ObjectKey;
+use weir_core::internal::bearer_token;
 
 /// The longest time for which one authentication counts. It bounds the delay for causes that weir cannot
 /// see, such as a removed signing key.
@@ -79,8 +80,8 @@ impl BoundToken {
 
 /// The claims of the JWT in an `Authorization` header.
 pub(super) fn claims<T: DeserializeOwned>(header: &HeaderValue) -> Option<T> {
-    let token = header.to_str().ok()?.split(' ').nth(1)?;
-    let [_, payload, _] = token.split('.').collect::<Vec<_>>()[..] else { return None };
+    let token = bearer_token(header.as_bytes())?;
+    let [_, payload, _] = token.splitn(4, |byte| *byte == b'.').collect::<Vec<_>>()[..] else { return None };
     serde_json::from_slice(&URL_SAFE_NO_PAD.decode(payload).ok()?).ok()
 }
 

@@ -11,18 +11,18 @@ use http::HeaderValue;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
 use weir_core::fnv1a64;
+use weir_core::internal::bearer_token;
 use weir_core::request_info::RequestInfo;
 use weir_upstream::Affinity;
 
 use super::NoPermit;
-use super::certificate::{CertificateUser, is_bearer_token};
+use super::certificate::CertificateUser;
 use super::review::{AccessReview, ResourceAttributes};
 
 /// A caller that upstream can authorize. A token never equals a certificate user, whatever its bytes.
 #[derive(Clone, Hash)]
 pub(super) enum Caller {
-    /// A bearer token. The header is kept verbatim, so that upstream authenticates it as it would on the
-    /// request.
+    /// A bearer token, as the header `Bearer TOKEN`, so that all spellings of it are one caller.
     Token(HeaderValue),
     /// A user whose client certificate weir has verified. weir reviews it with its own credentials.
     User(Arc<CertificateUser>),
@@ -42,8 +42,7 @@ impl Caller {
         if let Some(user) = parts.extensions.get::<Arc<CertificateUser>>() {
             return Ok(Self::User(user.clone()));
         }
-        let header = parts.headers.get(AUTHORIZATION).ok_or(NoPermit::NoToken)?;
-        if is_bearer_token(header) { Ok(Self::Token(header.clone())) } else { Err(NoPermit::NoToken) }
+        parts.headers.get(AUTHORIZATION).and_then(canonical).map(Self::Token).ok_or(NoPermit::NoToken)
     }
 
     /// The body of the access review for a request.
@@ -71,6 +70,18 @@ impl Caller {
     }
 }
 
+/// The header `Bearer TOKEN` for the token in `header`. `None` if there is none, or if it ends in white space:
+/// upstream would trim that from the new header, and authenticate another token than the request's.
+fn canonical(header: &HeaderValue) -> Option<HeaderValue> {
+    const SCHEME: &[u8] = b"Bearer ";
+    let token = bearer_token(header.as_bytes())?;
+    if header.as_bytes().strip_prefix(SCHEME) == Some(token) {
+        return Some(header.clone());
+    }
+    let header = HeaderValue::from_bytes(&[SCHEME, token].concat()).ok()?;
+    (bearer_token(header.as_bytes()) == Some(token)).then_some(header)
+}
+
 impl fmt::Debug for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Caller")
@@ -93,8 +104,10 @@ mod tests {
 
     #[test]
     fn only_bearer_tokens_without_impersonation_are_reviewed() {
-        assert!(caller("authorization", "Bearer t").is_ok() && caller("authorization", "bEARER t").is_ok());
-        for other in ["Basic Ym9i", "Bearer ", "Bearer", "Bearer  t", ""] {
+        for spelling in ["Bearer t", "bEARER t", "Bearer t 1", "Bearer t\t"] {
+            assert_eq!(header(&caller("authorization", spelling).unwrap()), "Bearer t", "{spelling:?}");
+        }
+        for other in ["Basic Ym9i", "Bearer ", "Bearer", "Bearer  t", "Bearer t\t 1", ""] {
             assert_eq!(caller("authorization", other).unwrap_err(), NoPermit::NoToken, "{other:?}");
         }
         assert_eq!(caller("accept", "*/*").unwrap_err(), NoPermit::NoToken);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use http::header::{AUTHORIZATION, USER_AGENT};
 use http::request::Parts;
 use http::{HeaderValue, Response};
+use weir_core::internal::bearer_token;
 use weir_core::query::Query;
 use weir_core::request_info::RequestInfo;
 
@@ -61,7 +62,7 @@ pub struct RequestRecord {
     pub client: u64,
     /// Whether the request has a token or a verified certificate.
     pub has_credential: bool,
-    /// The user's name, if weir knows it without asking upstream.
+    /// The user's name, if a certificate has it or upstream has already given it.
     pub user: Option<Arc<str>>,
     /// The address of the client's connection.
     pub address: Option<IpAddr>,
@@ -119,7 +120,7 @@ impl RequestRecord {
         let query = parts.uri.query().filter(|query| query.contains("shardSelector")).map(Query::parse);
         Self {
             client: identity_of(parts).credential,
-            has_credential: parts.headers.contains_key(AUTHORIZATION)
+            has_credential: bearer_token(header(AUTHORIZATION)).is_some()
                 || parts.extensions.get::<Arc<CertificateUser>>().is_some(),
             address: parts.extensions.get::<PeerAddress>().map(|peer| peer.0),
             user_agent: cut(header(USER_AGENT)),

@@ -61,7 +61,7 @@ pub(super) struct RetryingRequest<'a> {
     credential_cache: &'a CredentialCache,
     pool: PoolKind,
     client: Option<ClientIdentity>,
-    /// The hash of the `Authorization` header.
+    /// The hash of the bearer token.
     token: Option<u64>,
 }
 

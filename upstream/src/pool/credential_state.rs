@@ -178,4 +178,16 @@ mod tests {
         assert_eq!(cache.state(once), CredentialState::Unverified);
         assert_eq!(cache.lock().accepted.len(), MAX_ACCEPTED);
     }
+
+    #[test]
+    fn a_header_without_a_bearer_token_stays_unauthenticated() {
+        let cache = CredentialCache::default();
+        // Upstream serves each of these as an anonymous request.
+        for text in ["Basic Ym9i", "Bearer  t", "Bearer \u{a0}"] {
+            let value = HeaderValue::from_bytes(text.as_bytes()).unwrap();
+            let token = ClientIdentity::token_key(&HeaderMap::from_iter([(header::AUTHORIZATION, value)]));
+            record(&cache, token, StatusCode::OK);
+            assert_eq!(cache.state(token), CredentialState::Unauthenticated, "{text:?}");
+        }
+    }
 }
