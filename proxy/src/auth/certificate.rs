@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
+use http::HeaderMap;
 use http::header::{AUTHORIZATION, SEC_WEBSOCKET_PROTOCOL};
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue};
 use serde::Serialize;
 use serde_json::{Value, json};
+use weir_core::internal::bearer_token;
 use weir_core::{Status, fnv1a64};
 use weir_daemon::clients::{ChainVerification, ClientCertificate, PresentedChain};
 use weir_upstream::{Affinity, InvalidRemoteUser, RemoteUser};
@@ -82,15 +83,9 @@ pub fn identify(parts: &mut Parts) -> Result<(), Status> {
     }
 }
 
-/// Whether upstream would find a bearer token in this header: the scheme, one space and a word.
-pub(super) fn is_bearer_token(authorization: &HeaderValue) -> bool {
-    let Some((scheme, token)) = authorization.as_bytes().split_at_checked(7) else { return false };
-    scheme.eq_ignore_ascii_case(b"bearer ") && token.first().is_some_and(|first| *first != b' ')
-}
-
 /// Whether the request has a bearer token, in `Authorization` or as a WebSocket subprotocol.
 fn has_token(headers: &HeaderMap) -> bool {
-    let is_bearer = headers.get(AUTHORIZATION).is_some_and(is_bearer_token);
+    let is_bearer = headers.get(AUTHORIZATION).and_then(|value| bearer_token(value.as_bytes())).is_some();
     let protocols = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|value| value.to_str().ok());
     is_bearer
         || protocols
