@@ -29,7 +29,7 @@ use self::read::MirrorRead;
 use self::route::Route;
 use crate::audit::Audit;
 use crate::audit::context::{AUDIT_ID, AuditContext, audit_id};
-use crate::auth::user_names::{Credential, UserNames};
+use crate::auth::user_names::Credential;
 use crate::auth::{Authorizer, Permit, certificate};
 use crate::drain::Drain;
 use crate::flow_control::cpu::accounting::{Attribution, ResponseSource};
@@ -54,7 +54,6 @@ pub struct Proxy {
     audit: Audit,
     body_cache: SharedBodyCache,
     observer: Observer,
-    user_names: UserNames,
     resource_names: Option<Arc<dyn ResourceNames>>,
 }
 
@@ -80,7 +79,6 @@ impl Proxy {
             flow_control: FlowControl::default(),
             audit: Audit::none(),
             observer: Observer::default(),
-            user_names: UserNames::default(),
             resource_names: None,
             mirrors,
             authorizer,
@@ -147,9 +145,9 @@ impl Proxy {
         let prefix = ShardPrefix::strip(&mut parts);
         let read = ReadRequest::parse(&parts);
         let mut pending = self.observer.start(&parts, read.as_ref().ok().map(|read| &read.info));
-        let credential = pending.client().and_then(|client| Credential::of(&parts, client));
+        let credential = pending.is_recorded().then(|| Credential::of(&parts)).flatten();
         // Named now if possible, because the client may leave before the response.
-        let unnamed = self.name_user(&mut pending, credential, false).await;
+        let unnamed = self.name_user(&mut pending, credential).await;
         let mut attribution = Attribution::of(&parts);
         let (outcome, guard) = match (&authenticated, &prefix) {
             (Ok(()), Ok(None)) => self.admit_and_serve(&parts, read).await,
@@ -179,8 +177,7 @@ impl Proxy {
         if let Some(attribution) = attribution {
             attribution.confirm(source, response.status());
         }
-        let has_succeeded = response.status().is_success();
-        self.name_user(&mut pending, unnamed, has_succeeded).await;
+        self.name_user(&mut pending, unnamed).await;
         let observation = pending.respond(&response);
         match guard {
             Some(guard) => (response.map(|body| body.with_request_guard(guard)), observation),
@@ -255,12 +252,10 @@ impl Proxy {
         &self,
         pending: &mut PendingRequest<'_>,
         credential: Option<Credential>,
-        has_succeeded: bool,
     ) -> Option<Credential> {
         let credential = credential?;
-        let user = self.user_names.get(&self.authorizer, &credential, has_succeeded).await;
-        let Some(user) = user else { return Some(credential) };
-        pending.set_user(user);
+        let Some(user) = self.authorizer.known_user(&credential).await else { return Some(credential) };
+        pending.set_user(&user.username);
         None
     }
 

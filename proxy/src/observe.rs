@@ -176,15 +176,15 @@ impl fmt::Debug for Shared {
 }
 
 impl PendingRequest<'_> {
-    /// The keyed hash of the client's credential; `None` if there is no sink.
-    pub(crate) fn client(&self) -> Option<u64> {
-        self.record.as_ref().map(|record| record.client)
+    /// Whether a sink reads the request's record.
+    pub(crate) fn is_recorded(&self) -> bool {
+        self.record.is_some()
     }
 
     /// Names the request's user.
-    pub(crate) fn set_user(&mut self, user: Arc<str>) {
+    pub(crate) fn set_user(&mut self, user: &str) {
         if let Some(record) = &mut self.record {
-            record.user = Some(user);
+            record.user = Some(record::cut(user.as_bytes()).into());
         }
     }
 

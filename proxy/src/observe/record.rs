@@ -141,7 +141,7 @@ pub(super) fn parse(parts: &Parts) -> Option<RequestInfo> {
     RequestInfo::parse(parts.method.as_str(), parts.uri.path(), &query).ok()
 }
 
-fn cut(bytes: &[u8]) -> Box<str> {
+pub(super) fn cut(bytes: &[u8]) -> Box<str> {
     let text = String::from_utf8_lossy(&bytes[..bytes.len().min(MAX_TEXT_BYTES)]);
     // A replacement character is longer than the byte that it replaces.
     let mut ends = (0..=text.len().min(MAX_TEXT_BYTES)).rev();

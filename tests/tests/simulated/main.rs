@@ -81,6 +81,8 @@ mod tables;
 #[cfg(test)]
 mod ticks;
 #[cfg(test)]
+mod tokens;
+#[cfg(test)]
 mod upgrades;
 #[cfg(test)]
 mod watcher;

@@ -31,9 +31,11 @@ use weir_proxy::mirror::Mirror;
 use weir_proxy::mirror::compaction::COMPACTION_INTERVAL;
 use weir_proxy::mirror::consistency::CHECK_INTERVAL;
 use weir_proxy::mirror::registry::{IDLE_TIMEOUT, MirrorState, Mirrors};
+use weir_proxy::observe::Observer;
 use weir_proxy::passthrough::Passthrough;
 use weir_proxy::server::accept::ConnectionLimits;
 use weir_proxy::server::{HEADER_TIMEOUT, Server as ProxyServer, WRITE_TIMEOUT};
+use weir_proxy::shard_prefix::ResourceNames;
 use weir_shard_node::feed::freshness::tick::TickNamespace;
 use weir_sim::{Churn, ChurnShape, ClusterConfig, PolicyRule, RequestLine, Sim, SimConfig, User};
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
@@ -87,6 +89,10 @@ pub(crate) struct Settings {
     pub(crate) audited: Option<&'static str>,
     /// An additional audit sink.
     pub(crate) webhook: Option<Upstream>,
+    /// The observer of the proxy's requests.
+    pub(crate) observer: Observer,
+    /// The resolver of the names in shard prefixes.
+    pub(crate) resource_names: Option<Arc<dyn ResourceNames>>,
     /// Prepares the simulator before weir starts.
     pub(crate) before: fn(&Sim),
 }
@@ -162,6 +168,8 @@ impl Settings {
             recheck_qps: 20,
             audited: None,
             webhook: None,
+            observer: Observer::default(),
+            resource_names: None,
             before: |_| {},
         }
     }
@@ -201,7 +209,12 @@ impl Settings {
         let metrics = Metrics::new("tests", lifecycle);
         let passthrough = Passthrough::new(upstream, lifecycle.clone());
         let proxy = Proxy::new(mirrors.clone(), authorizer.clone(), passthrough, Drain::new());
+        let proxy = match self.resource_names.clone() {
+            Some(names) => proxy.with_resource_names(names),
+            None => proxy,
+        };
         let proxy = proxy
+            .with_observer(self.observer.clone())
             .with_memory_pressure(memory_pressure.clone())
             .with_client_limits(clients.clone())
             .with_audit(audit.clone());

@@ -11,8 +11,8 @@ use std::task::{Context, Poll, ready};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use http::StatusCode;
 use http::request::Parts;
+use http::{Method, StatusCode};
 use lru::LruCache;
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
@@ -22,6 +22,7 @@ use weir_upstream::ClientIdentity;
 use super::background::{self, Background};
 use super::scheduler::{ActiveClients, ClientScheduler, Ticket};
 use super::{clock, spawned};
+use crate::auth::user_names::has_protocol_token;
 use crate::flow_control::config::{ClientLimits, MAX_CLIENTS};
 
 /// The schedulers of all recently active clients, and the threads for the heavy ones.
@@ -116,8 +117,11 @@ impl CpuAccounting {
 }
 
 impl Attribution {
-    /// `None` if limits are disabled.
+    /// `None` if limits are disabled, or if the request can succeed with a made-up token.
     pub(crate) fn of(parts: &Parts) -> Option<Self> {
+        if parts.method == Method::OPTIONS || has_protocol_token(&parts.headers) {
+            return None;
+        }
         let key = parts.extensions.get::<ClientIdentity>()?.credential;
         Some(Self { connection: parts.extensions.get().cloned()?, key })
     }

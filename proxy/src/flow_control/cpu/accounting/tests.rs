@@ -212,3 +212,17 @@ async fn background_work_is_aborted_with_its_caller() {
     assert!(noisy.serve(Box::pin(endless)).now_or_never().is_none());
     tokio::time::timeout(Duration::from_secs(60), gone).await.expect("it is dropped").unwrap_err();
 }
+
+#[tokio::test]
+async fn a_success_that_may_owe_nothing_to_the_token_attributes_no_connection() {
+    let clients = clients(1);
+    let mut request = request("invented", &clients.cpu().connect(ADDRESS));
+    clients.identify(&mut request);
+    assert!(Attribution::of(&request).is_some());
+    let mut options = request.clone();
+    options.method = Method::OPTIONS;
+    assert!(Attribution::of(&options).is_none());
+    let protocols = "v4, base64url.bearer.authorization.k8s.io.Ym9i".parse().unwrap();
+    request.headers.insert("sec-websocket-protocol", protocols);
+    assert!(Attribution::of(&request).is_none());
+}
