@@ -28,6 +28,12 @@ const REVIEW_GROUPS: [&str; 2] = ["authentication.k8s.io", "authorization.k8s.io
 pub trait ResourceNames: Debug + Send + Sync + 'static {
     /// The resources that a lower-case name stands for; none if it is unknown. An error is sent to the client.
     fn resolve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Vec<GroupResource>, Status>>;
+
+    /// Whether a lower-case name means the same in every cluster, so that it may be resolved for anyone.
+    #[doc(hidden)]
+    fn is_universal(&self, _name: &str) -> bool {
+        false
+    }
 }
 
 /// A well-formed prefix.
@@ -60,6 +66,11 @@ impl ShardPrefix {
         Ok(Some(Self { text, names, index, count }))
     }
 
+    /// Whether resolving the names would show something about the cluster.
+    pub(crate) fn depends_on_cluster(&self, names: Option<&dyn ResourceNames>) -> bool {
+        names.is_some_and(|names| !self.names.iter().all(|name| names.is_universal(name)))
+    }
+
     /// The named resources, or 400 if one is unknown. Without `names`, each is taken as `plural.group`.
     pub(crate) async fn resources(
         &self,
@@ -84,6 +95,15 @@ impl ShardPrefix {
 
     /// The query with which a mirror must serve a request, or `None` if the prefix does not filter it.
     pub(crate) fn filter(&self, parts: &Parts, resources: &[GroupResource]) -> Result<Option<Query>, Status> {
+        self.filter_if(parts, |resource| resources.contains(resource))
+    }
+
+    /// Like [`Self::filter`], for the resources that satisfy `is_named`.
+    pub(crate) fn filter_if(
+        &self,
+        parts: &Parts,
+        is_named: impl FnOnce(&GroupResource) -> bool,
+    ) -> Result<Option<Query>, Status> {
         let raw_query = parts.uri.query().unwrap_or_default();
         let query = Query::parse(raw_query);
         let info = RequestInfo::parse(parts.method.as_str(), parts.uri.path(), &query)
@@ -104,7 +124,7 @@ impl ShardPrefix {
             ));
         }
         let is_collection = matches!(info.verb, Verb::List | Verb::Watch) && info.subresource.is_empty();
-        if !is_collection || !resources.contains(&info.group_version_resource().group_resource()) {
+        if !is_collection || !is_named(&info.group_version_resource().group_resource()) {
             return Ok(None);
         }
         if query.drops("shardSelector") || query.get("shardSelector").is_some_and(|own| !own.is_empty()) {

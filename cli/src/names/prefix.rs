@@ -1,6 +1,7 @@
 //! Resolves the resource names in clients' shard prefixes by the rules of `--mirror`.
 //!
-//! Any client can send a name, so all of them share one copy of discovery, which only an unknown name refreshes.
+//! Any authenticated client can send a name, so all of them share one copy of discovery, which only an unknown
+//! name refreshes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -104,6 +105,10 @@ impl ResourceNames for PrefixNames {
     fn resolve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Vec<GroupResource>, Status>> {
         Box::pin(self.look_up(name))
     }
+
+    fn is_universal(&self, name: &str) -> bool {
+        is_conclusive(&self.built_in, name)
+    }
 }
 
 fn find(catalog: &Catalog, name: &str) -> Vec<GroupResource> {
@@ -132,6 +137,7 @@ mod tests {
             assert_eq!(names.resolve(name).await.unwrap(), [GroupResource::parse(expected)]);
         }
         assert!(names.discovered.lock().read_at.is_none());
+        assert!(names.is_universal("deploy") && !names.is_universal("tanks.farm.test"));
         for name in ["tanks", "all"] {
             assert_eq!(names.resolve(name).await.unwrap_err().code, 429, "{name}");
         }

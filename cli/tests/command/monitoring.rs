@@ -23,8 +23,7 @@ use crate::dev::{LIMIT, Running};
 use crate::drain::{admin, until};
 
 const OPERATOR: &str = "system:serviceaccount:shop:operator";
-/// A JWT whose subject is `OPERATOR`.
-const OPERATOR_TOKEN: &str = "e30.eyJzdWIiOiJzeXN0ZW06c2VydmljZWFjY291bnQ6c2hvcDpvcGVyYXRvciJ9.canary";
+const OPERATOR_TOKEN: &str = "canary-operator-token";
 const OPAQUE_TOKEN: &str = "canary-opaque-token";
 
 /// Markup, a tab, the one-byte form of an escape sequence, and a change of writing direction.
@@ -101,8 +100,9 @@ impl Served {
 
         let client = Client::of(&running).await;
         let mut operator_bytes = 0;
-        for _ in 0..3 {
-            let path = format!("{CONFIG_MAPS}&labelSelector=app!%3Dweb");
+        // The prefix filters no ConfigMaps. It makes weir ask who the caller is.
+        for prefix in ["/shards/all/0-of-1", "", ""] {
+            let path = format!("{prefix}{CONFIG_MAPS}&labelSelector=app!%3Dweb");
             operator_bytes += client.get(OPERATOR_TOKEN, "operator/1", &path, "200 mirror").await;
         }
         let path = format!("{CONFIG_MAPS}&watch=1&fieldSelector=metadata.name%3Dkept");
@@ -209,7 +209,7 @@ async fn top_ranks_clients_with_their_selectors_and_asks_for_no_name() {
         ),
         json!([["list", "default", "app!=web", "", 3], ["watch", "default", "", "metadata.name=kept", 1]])
     );
-    // Reauthorization looks up the owner of a watch. Nothing needs the name of the other user.
+    // Nothing needs the name of the other user.
     let mut requests = served.cluster.sim.take_requests();
     requests.retain(|line| line.user == "carol");
     assert!(requests.iter().any(|line| line.uri.contains("selfsubjectaccessreviews")), "{requests:?}");

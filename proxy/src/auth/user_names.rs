@@ -10,7 +10,8 @@ use http::header::SEC_WEBSOCKET_PROTOCOL;
 use http::request::Parts;
 
 use super::caller::Caller;
-use super::{Authorizer, Identity};
+use super::identity::IDENTITY_TTL;
+use super::{Authorizer, Identity, NoPermit};
 
 /// The credential of a request, kept until its response.
 #[derive(Debug)]
@@ -40,6 +41,32 @@ impl Authorizer {
             Caller::Token(_) => {
                 self.identities.last(self.decisions.caller_key(caller)).await?.identity.clone()
             }
+        }
+    }
+
+    /// Succeeds if the request has a verified certificate or a token that upstream accepts. If upstream cannot
+    /// name the token's user, its last response to that token counts.
+    pub(crate) async fn require_authentication(&self, parts: &Parts) -> Result<(), NoPermit> {
+        let caller = Caller::of_credential(parts)?;
+        let is_accepted = || matches!(caller, Caller::User(_)) || self.upstream.has_accepted(&parts.headers);
+        let was_accepted = is_accepted();
+        let lookup = async {
+            let _permit = match was_accepted {
+                true => None,
+                false => Some(self.limiter.acquire(parts.extensions.get(), false).await?),
+            };
+            self.authenticate(self.decisions.caller_key(&caller), &caller, IDENTITY_TTL).await.ok()
+        };
+        let authentication = tokio::select! {
+            biased;
+            authentication = lookup => authentication,
+            () = self.upstream.unresponsive(), if was_accepted => None,
+        };
+        match authentication {
+            Some(authentication) if authentication.identity.is_some() => Ok(()),
+            _ if is_accepted() => Ok(()),
+            Some(_) => Err(NoPermit::Denied),
+            None => Err(NoPermit::Undecided),
         }
     }
 }

@@ -15,6 +15,7 @@ use weir_upstream::ShardSupport;
 
 use super::outcome::Outcome;
 use super::{Proxy, RequestContext};
+use crate::auth::NoPermit;
 use crate::flow_control::{Rejection, RequestGuard};
 use crate::passthrough::PassReason;
 use crate::request::{ReadRequest, shard_selector_not_acceptable};
@@ -32,7 +33,13 @@ impl Proxy {
         read: Result<ReadRequest, PassReason>,
         prefix: &ShardPrefix,
     ) -> (Outcome, Option<RequestGuard>) {
-        let resources = prefix.resources(self.resource_names.as_deref()).await;
+        let names = self.resource_names.as_deref();
+        if prefix.depends_on_cluster(names)
+            && let Err(reason) = self.authorizer.require_authentication(parts).await
+        {
+            return Box::pin(self.serve_unresolved(parts, read, prefix, reason)).await;
+        }
+        let resources = prefix.resources(names).await;
         let filter = resources.and_then(|resources| prefix.filter(parts, &resources));
         let read = match (filter, read) {
             (Err(status), _) => return (Outcome::error(parts, &status), None),
@@ -44,6 +51,28 @@ impl Proxy {
             }
         };
         self.admit_and_serve(parts, read).await
+    }
+
+    /// Serves a caller who may not learn what the prefix names. Any collection may be among them, so none is
+    /// served.
+    async fn serve_unresolved(
+        &self,
+        parts: &Parts,
+        read: Result<ReadRequest, PassReason>,
+        prefix: &ShardPrefix,
+        reason: NoPermit,
+    ) -> (Outcome, Option<RequestGuard>) {
+        let outcome = match (prefix.filter_if(parts, |_| true), read) {
+            (Err(status), _) => Outcome::error(parts, &status),
+            (Ok(None), read) => return self.admit_and_serve(parts, read).await,
+            (Ok(Some(_)), Err(reason)) => Outcome::error(parts, &unserved_prefix(reason)),
+            (Ok(Some(_)), Ok(_)) => match reason {
+                NoPermit::NoToken => Outcome::RelayDenial(Box::new(unserved_prefix(PassReason::NoPermit))),
+                NoPermit::Denied => Outcome::RelayDenial(Box::new(Rejection::ShardedWithoutPermit.into())),
+                _ => Outcome::error(parts, &Rejection::ShardedReviewFailed.into()),
+            },
+        };
+        (outcome, None)
     }
 
     /// Decides on a list or watch with a shard selector that would otherwise be passed through for `reason`.

@@ -59,6 +59,8 @@ mod overload;
 #[cfg(test)]
 mod passthrough;
 #[cfg(test)]
+mod prefix_names;
+#[cfg(test)]
 mod rechecks;
 #[cfg(test)]
 mod relay;
