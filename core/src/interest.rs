@@ -39,7 +39,7 @@ pub struct Interest {
     pub fields: Vec<FieldTerm>,
     /// The shard selector.
     pub shard: Option<ShardSelector>,
-    canonical: Box<str>,
+    pub(crate) canonical: Box<str>,
 }
 
 impl Interest {

@@ -52,4 +52,9 @@ pub use window::WindowBounds;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::bearer::bearer_token;
+
+    /// An estimate of an interest's memory. Parsed selectors take several times the size of their text.
+    pub fn interest_bytes(interest: &crate::interest::Interest) -> usize {
+        size_of_val(interest) + 8 * interest.canonical.len()
+    }
 }

@@ -11,9 +11,15 @@ use weir_core::options::{Freshness, GetIntent, PathForm};
 use weir_core::query::Query;
 use weir_core::request_info::{RequestInfo, RequestInfoError, Shape, Verb};
 use weir_core::resource::Family;
+use weir_core::selector::FieldSelector;
 use weir_core::{GroupVersionResource, MirrorId, Status, table};
 
 use crate::passthrough::{self, PassReason};
+
+/// The longest path, and the longest value in a field selector, of a read that a mirror serves. Both become keys
+/// of tables that outlive the request. A group, a version, a resource, a namespace and a name together rarely
+/// have a quarter of this length.
+const MAX_NAME_BYTES: usize = 1_024;
 
 /// A request that a mirror may be able to serve.
 #[derive(Debug)]
@@ -95,6 +101,9 @@ impl ReadRequest {
             Shape::Object { namespace, name } => Target::Object { namespace, name },
             Shape::Other(_) => return Err(PassReason::NotARead),
         };
+        if info.path.len() > MAX_NAME_BYTES || query.get("fieldSelector").is_some_and(has_overlong_value) {
+            return Err(PassReason::Options);
+        }
         let resource = info.group_version_resource();
         // Upstream serves no such version, and a client must not name a Table mirror by it.
         if resource.served_version() != &*resource.version {
@@ -212,6 +221,13 @@ impl ReadRequest {
     pub fn mirror_id(&self, format: ResponseFormat) -> MirrorId {
         self.resource.clone().mirrored_as(format.encoding)
     }
+}
+
+fn has_overlong_value(field_selector: &str) -> bool {
+    field_selector.len() > MAX_NAME_BYTES
+        && FieldSelector::parse(field_selector).is_ok_and(|selector| {
+            selector.requirements().iter().any(|term| term.value.len() > MAX_NAME_BYTES)
+        })
 }
 
 /// The inputs to content negotiation. `None` if a header is not visible ASCII, which upstream may still

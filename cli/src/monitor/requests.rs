@@ -71,7 +71,7 @@ fn explain(reason: PassReason) -> &'static str {
         PassReason::Lone => "A get or a single list starts no mirror. --mirror does.",
         PassReason::Loading => "The mirror had no content yet, or a shard had no node.",
         PassReason::Encoding => "No mirror holds YAML, or this kind of Table.",
-        PassReason::Options => "The query has options that only the apiserver handles.",
+        PassReason::Options => "The path or a value in the field selector is over 1 KiB.",
         PassReason::SaysMore => "The apiserver's lists have a field that weir does not know.",
         PassReason::Freshness => "A get without a resourceVersion, a late proof, or a stale mirror.",
         PassReason::TooOld => "The resourceVersion is older than the mirror's window.",

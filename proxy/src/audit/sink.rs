@@ -1,10 +1,10 @@
 //! The bounded event queue of an audit backend.
 //!
-//! Half of it is reserved for the completion events of responses in flight. While it is half full or writes
-//! fail, new audited requests are passed through.
+//! Half of it is reserved for the completion events of responses in flight. While it is half full, its events
+//! are too large or writes fail, new audited requests are passed through.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +17,10 @@ use tracing::{info, warn};
 
 /// The queue's capacity: 10,000 × ~1.5 KB = 15 MB, like kube-apiserver's buffer.
 const QUEUE_CAPACITY: usize = 10_000;
+/// The size of the unwritten events at which the queue counts as half full: 5,000 × ~1.5 KB. A client can make
+/// one event as large as its headers. The client limits bound the events of responses in flight, so none is
+/// dropped for its size.
+const MAX_UNWRITTEN_BYTES: usize = 8 << 20;
 /// The retry delay after a failed write.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -38,6 +42,7 @@ pub struct Source {
 struct Shared {
     name: &'static str,
     is_up: AtomicBool,
+    unwritten_bytes: AtomicUsize,
     events: Counter,
     dropped: Counter,
     up: Gauge,
@@ -63,7 +68,14 @@ impl Sink {
         let dropped = Counter::default();
         let up = Gauge::default();
         up.set(1);
-        let shared = Arc::new(Shared { name, is_up: AtomicBool::new(true), events, dropped, up });
+        let shared = Arc::new(Shared {
+            name,
+            is_up: AtomicBool::new(true),
+            unwritten_bytes: AtomicUsize::new(0),
+            events,
+            dropped,
+            up,
+        });
         (Self { lines: sender, shared: shared.clone() }, Source { lines: receiver, shared })
     }
 
@@ -83,16 +95,21 @@ impl Sink {
 
     /// Whether new requests can be audited.
     pub(super) fn is_up(&self) -> bool {
-        let is_up = self.shared.is_up.load(Ordering::Relaxed) && self.lines.capacity() > QUEUE_CAPACITY / 2;
+        let is_up = self.shared.is_up.load(Ordering::Relaxed)
+            && self.lines.capacity() > QUEUE_CAPACITY / 2
+            && self.shared.unwritten_bytes.load(Ordering::Relaxed) < MAX_UNWRITTEN_BYTES;
         self.shared.up.set(i64::from(is_up));
         is_up
     }
 
     pub(super) fn enqueue(&self, line: Bytes) {
-        match self.lines.try_send(line) {
-            Ok(()) => self.shared.events.inc(),
-            Err(_) => self.shared.dropped.inc(),
+        let Ok(slot) = self.lines.try_reserve() else {
+            self.shared.dropped.inc();
+            return;
         };
+        self.shared.unwritten_bytes.fetch_add(line.len(), Ordering::Relaxed);
+        slot.send(line);
+        self.shared.events.inc();
     }
 }
 
@@ -131,7 +148,8 @@ impl Source {
     /// Writes `lines` and removes those that were written. Returns whether all were.
     async fn write_batch<W: Writer>(&self, writer: &mut W, lines: &mut Vec<Bytes>) -> bool {
         let (count, written) = writer.write(lines).await;
-        lines.drain(..count);
+        let bytes = lines.drain(..count).map(|line| line.len()).sum();
+        self.shared.unwritten_bytes.fetch_sub(bytes, Ordering::Relaxed);
         self.update_health(
             written.as_ref().copied().map_err(|error| error as &(dyn std::error::Error + 'static)),
         );
@@ -173,6 +191,20 @@ mod tests {
         source.update_health(Err(&std::io::Error::other("full")));
         assert!(!sink.is_up());
         source.update_health(Ok(()));
+        assert!(sink.is_up());
+    }
+
+    #[tokio::test]
+    async fn the_sink_is_down_while_its_events_are_too_large_and_drops_none() {
+        let (sink, mut source) = Sink::new("test");
+        let line = Bytes::from(vec![b'x'; 1 << 20]);
+        for _ in 0..9 {
+            sink.enqueue(line.clone());
+        }
+        assert!(!sink.is_up());
+        let mut lines = source.next_batch(QUEUE_CAPACITY).await;
+        assert_eq!(lines.len(), 9);
+        source.write_batch(&mut FlakyWriter::default(), &mut lines).await;
         assert!(sink.is_up());
     }
 

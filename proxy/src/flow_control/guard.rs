@@ -2,8 +2,10 @@
 //! cost to the client.
 
 use std::hash::{BuildHasher, RandomState};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, LazyLock, OnceLock};
 
+use http::HeaderValue;
 use http::request::Parts;
 use tokio::sync::OwnedSemaphorePermit;
 use weir_core::GroupVersionResource;
@@ -41,6 +43,7 @@ pub(super) struct InFlightPermits {
     total: Arc<InFlight>,
     metrics: Arc<ClientMetrics>,
     interest: OnceLock<u64>,
+    text_bytes: u64,
     _permits: [LimiterPermit; 2],
 }
 
@@ -152,12 +155,24 @@ impl InFlightPermits {
             of_client.try_acquire(kind).map_err(|exceeded| metrics.reject_client(parts, exceeded))?,
             total.try_acquire(kind).map_err(|exceeded| metrics.reject_total(exceeded))?,
         ];
-        Ok(Self { kind, of_client, total, metrics, interest: OnceLock::new(), _permits })
+        let text_bytes = text_bytes(parts);
+        of_client.text_bytes.fetch_add(text_bytes, Ordering::Relaxed);
+        total.text_bytes.fetch_add(text_bytes, Ordering::Relaxed);
+        Ok(Self { kind, of_client, total, metrics, interest: OnceLock::new(), text_bytes, _permits })
     }
+}
+
+/// The size of the text that a response keeps: its path and query, and the headers that an audit event has uncut.
+fn text_bytes(parts: &Parts) -> u64 {
+    let headers = ["audit-id", "x-forwarded-for"].into_iter().filter_map(|name| parts.headers.get(name));
+    let target = parts.uri.path_and_query().map_or(0, |target| target.as_str().len());
+    (target + headers.map(HeaderValue::len).sum::<usize>()) as u64
 }
 
 impl Drop for InFlightPermits {
     fn drop(&mut self) {
+        self.of_client.text_bytes.fetch_sub(self.text_bytes, Ordering::Relaxed);
+        self.total.text_bytes.fetch_sub(self.text_bytes, Ordering::Relaxed);
         let Some(interest) = self.interest.get() else { return };
         self.of_client.remove_interest(*interest);
         self.total.remove_interest(*interest);

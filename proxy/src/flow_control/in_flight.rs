@@ -16,6 +16,10 @@ use crate::request::ReadKind;
 const LIST_HOLD_TIME: Duration = Duration::from_secs(1);
 const WATCH_HOLD_TIME: Duration = Duration::from_secs(60);
 
+/// The request text that each list and watch of the limits adds to a common budget. Text is kept, parsed, for as
+/// long as the response lasts. A usual request has a fifth of this, and the longest a thousand times as much.
+const TEXT_BYTES_PER_PERMIT: u64 = 1 << 10;
+
 /// A limit that a client can exceed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Limit {
@@ -34,6 +38,8 @@ pub(super) struct InFlight {
     pub(super) lists: ConcurrencyLimiter,
     pub(super) watches: ConcurrencyLimiter,
     bytes: AtomicU64,
+    /// The bytes of request text that the lists and watches keep.
+    pub(super) text_bytes: AtomicU64,
     replays: Arc<Semaphore>,
     /// The number of watches per interest.
     interests: Mutex<HashMap<u64, u32>>,
@@ -56,6 +62,7 @@ impl InFlight {
             lists: limiter(limits.lists, LIST_HOLD_TIME),
             watches: limiter(limits.watches, WATCH_HOLD_TIME),
             bytes: AtomicU64::new(0),
+            text_bytes: AtomicU64::new(0),
             replays: Arc::new(Semaphore::new(limits.late as usize)),
             interests: Mutex::default(),
         }
@@ -71,6 +78,10 @@ impl InFlight {
             let retry_after = self.lists.next_retry_after();
             return Err(LimitExceeded { limit: Limit::BytesInFlight, retry_after });
         };
+        let permits = u64::from(self.limits.lists) + u64::from(self.limits.watches);
+        if self.text_bytes.load(Ordering::Relaxed) > permits * TEXT_BYTES_PER_PERMIT {
+            return Err(LimitExceeded { limit, retry_after: limiter.next_retry_after() });
+        }
         limiter.try_acquire(None).map_err(|refusal| LimitExceeded { limit, retry_after: refusal.retry_after })
     }
 

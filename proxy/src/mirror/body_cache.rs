@@ -12,9 +12,10 @@ use futures_util::FutureExt;
 use moka::future::Cache;
 use weir_core::ResourceVersion;
 use weir_core::interest::Interest;
+use weir_core::internal::interest_bytes;
 use weir_core::mirror::MirrorFacts;
 
-/// The cache's capacity in bytes.
+/// The cache's capacity in bytes. An entry counts as the larger of its body and its key.
 const MAX_BYTES: u64 = 64 << 20;
 /// How long an unused body is cached.
 pub(crate) const BODY_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,11 +41,18 @@ pub struct BodyKey {
     pub is_pretty: bool,
 }
 
+impl BodyKey {
+    /// The key's size in bytes, which the client chooses through its selectors.
+    pub(crate) fn weight(&self) -> u32 {
+        u32::try_from(interest_bytes(&self.interest)).unwrap_or(u32::MAX)
+    }
+}
+
 impl Default for BodyCache {
     fn default() -> Self {
-        let weight = |_: &BodyKey, body: &Body| {
+        let weight = |key: &BodyKey, body: &Body| {
             let bytes: usize = body.iter().flat_map(|body| body.iter()).map(Bytes::len).sum();
-            u32::try_from(bytes).unwrap_or(u32::MAX)
+            u32::try_from(bytes).unwrap_or(u32::MAX).max(key.weight())
         };
         Self(Cache::builder().weigher(weight).max_capacity(MAX_BYTES).time_to_idle(BODY_IDLE_TIMEOUT).build())
     }

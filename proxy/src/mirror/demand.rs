@@ -14,8 +14,8 @@ use weir_core::MirrorId;
 /// The maximum time between two lists that start a mirror.
 const MAX_LIST_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The maximum tracked resources, at about 200 bytes each: several times as many as a cluster has. Beyond it,
-/// the least recently listed is evicted.
+/// The maximum tracked resources, at about 200 bytes each and 1.2 KiB at most: several times as many as a
+/// cluster has. Beyond it, the least recently listed is evicted.
 const MAX_RESOURCES: NonZeroUsize = NonZeroUsize::new(4_096).expect("not zero");
 
 /// The time of each resource's last list without a mirror.

@@ -16,8 +16,8 @@ use crate::mirror::body_cache::{BODY_IDLE_TIMEOUT, BodyCache, BodyKey};
 
 /// The maximum compressed size of a shared body. A larger list is compressed per client while it is sent.
 const MAX_BODY: usize = 16 << 20;
-/// The number of recently requested lists that are tracked.
-const MAX_SEEN: u64 = 1_024;
+/// The size of the keys of recently requested lists: a few thousand usual ones. An evicted list is not shared.
+const MAX_SEEN_BYTES: u64 = 2 << 20;
 
 /// The cache of compressed list bodies.
 #[derive(Debug)]
@@ -38,7 +38,8 @@ pub(crate) enum Unshared<F> {
 impl SharedBodyCache {
     /// Creates a cache that stores its bodies in `bodies`.
     pub(crate) fn new(bodies: BodyCache) -> Self {
-        let seen = Cache::builder().max_capacity(MAX_SEEN).time_to_live(BODY_IDLE_TIMEOUT).build();
+        let seen = Cache::builder().weigher(|key: &BodyKey, (): &()| key.weight());
+        let seen = seen.max_capacity(MAX_SEEN_BYTES).time_to_live(BODY_IDLE_TIMEOUT).build();
         Self { bodies, seen, max_body: MAX_BODY }
     }
 
@@ -90,7 +91,7 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use futures_util::future::join_all;
-    use weir_core::interest::Interest;
+    use weir_core::interest::{Interest, Scope};
     use weir_core::mirror::{BookmarkTemplate, JsonForm, MirrorFacts, MirrorSpec};
     use weir_core::object::ObjectSchema;
     use weir_core::{MirrorId, ResourceVersion};
@@ -168,6 +169,22 @@ mod tests {
             read(shared.body(key, || list(&builds, 200_000)).await).await;
             assert_eq!(builds.load(Ordering::Relaxed), count + 1);
         }
+    }
+
+    #[tokio::test]
+    async fn keys_count_by_their_size() {
+        let bodies = BodyCache::default();
+        let shared = SharedBodyCache::new(bodies.clone());
+        let scope = Scope { namespace: Some("n".repeat(60_000).into()), name: None };
+        let interest = Arc::new(Interest::all_of(scope));
+        let long = |at| BodyKey { interest: interest.clone(), ..key(at) };
+        for at in 1..=200 {
+            shared.record_request(&long(at)).await;
+        }
+        shared.seen.run_pending_tasks().await;
+        assert!(shared.seen.entry_count() * 60_000 <= 4 << 20, "{}", shared.seen.entry_count());
+        assert!(shared.body(long(1), ProxyBody::none).await.is_err());
+        assert!(bodies.bytes() > 60_000);
     }
 
     #[tokio::test]

@@ -40,6 +40,8 @@ mod liveness;
 #[cfg(test)]
 mod loading;
 #[cfg(test)]
+mod long_text;
+#[cfg(test)]
 mod many_clients;
 #[cfg(test)]
 mod memory;

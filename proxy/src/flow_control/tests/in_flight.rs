@@ -178,3 +178,24 @@ async fn clients_with_nothing_in_flight_are_evicted() {
     assert!(open <= 2 * MIN_SWEEP_SIZE, "{open} entries remain");
     assert_eq!(clients.0.total.watches.in_flight(), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_text_of_open_requests_is_bounded_in_bytes() {
+    let by_selector =
+        |token: &str| TestRequest::by(token, &format!("{WATCH}&labelSelector={}a", "a,".repeat(3_500)));
+    let by_audit_id = |token: &str| {
+        let mut request = TestRequest::by(token, LIST);
+        request.0.headers.insert("audit-id", "a".repeat(7_000).parse().unwrap());
+        request
+    };
+    for long in [&by_selector as &dyn Fn(&str) -> TestRequest, &by_audit_id] {
+        // A client has 4 KiB, and all together have 12 KiB.
+        let clients = for_three();
+        let first = open(&clients, &long("first"));
+        assert!(long("first").refused(&clients).is_some());
+        let _second = open(&clients, &long("second"));
+        assert!(long("third").refused(&clients).is_some());
+        drop(first);
+        assert_eq!(long("first").refused(&clients), None);
+    }
+}
