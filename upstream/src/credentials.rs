@@ -138,11 +138,15 @@ impl CredentialStore {
 
     /// Whether weir presents a client certificate.
     pub(crate) fn has_client_certificate(&self) -> bool {
-        self.current.load().certificate.is_some()
+        !self.current.load().chain.is_empty()
     }
 
     pub(crate) fn client_certificate(&self) -> Option<CertificateDer<'static>> {
-        self.current.load().certificate.clone()
+        self.current.load().chain.first().cloned()
+    }
+
+    pub(crate) fn client_chain(&self) -> Vec<CertificateDer<'static>> {
+        self.current.load().chain.clone()
     }
 
     /// Whether weir sends an `Authorization` header: a token of any source, or a password.

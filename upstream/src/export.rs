@@ -10,7 +10,7 @@ use kube::config::{
     AuthInfo, Cluster, Context, Kubeconfig, NamedAuthInfo, NamedCluster, NamedContext, NamedExtension,
 };
 use tracing::info;
-use weir_daemon::clients::ClientTls;
+use weir_daemon::clients::{ChainVerification, ClientTls};
 
 use crate::upstream::Upstream;
 
@@ -23,11 +23,11 @@ const PLUGIN_EXTENSION: &str = "client.authentication.k8s.io/exec";
 /// The reason why a kubeconfig cannot be exported.
 #[derive(Debug, thiserror::Error)]
 pub enum ExportError {
-    /// The user has only a client certificate, weir is not a front proxy, and the listener is not on loopback.
+    /// The user has only a client certificate, which weir cannot forward, and the listener is not on loopback.
     #[error(
         "the kubeconfig's user has a client certificate, which weir cannot forward, and a token that stands for it is \
          written only for a loopback listener; listen on 127.0.0.1, use a kubeconfig with a token, or set \
-         --client-ca-file, --proxy-client-cert-file and --proxy-client-key-file"
+         --client-ca-file to its issuer, with --proxy-client-cert-file and --proxy-client-key-file"
     )]
     ClientCertificate,
     /// Serialization failed.
@@ -38,7 +38,7 @@ pub enum ExportError {
 impl Upstream {
     /// Builds a kubeconfig for clients of weir at `server`, with weir's own user and `ca_pem` as the CA.
     pub fn export_kubeconfig(&self, server: &str, ca_pem: Option<&str>) -> Result<String, ExportError> {
-        self.encode(cluster(server, ca_pem), self.forwardable_user()?)
+        self.encode(cluster(server, ca_pem), self.forwardable_user(self.is_front_proxy())?)
     }
 
     /// Builds a kubeconfig for clients on this machine, for the listener at `address`.
@@ -51,11 +51,12 @@ impl Upstream {
         tls: &ClientTls,
     ) -> Result<String, ExportError> {
         let listening = address.ip().to_canonical();
-        let user = if listening.is_loopback() && self.needs_loopback_token() {
+        let is_forwarded = self.forwards_own_certificate(tls);
+        let user = if listening.is_loopback() && self.needs_loopback_token(is_forwarded) {
             info!("the written kubeconfig has a token that acts as weir's own identity until weir exits");
             AuthInfo { token: Some(self.issue_loopback_token().secret()), ..AuthInfo::default() }
         } else {
-            self.forwardable_user()?
+            self.forwardable_user(is_forwarded)?
         };
         let host = if listening.is_unspecified() { IpAddr::V4(Ipv4Addr::LOCALHOST) } else { listening };
         let server = format!("https://{}", SocketAddr::new(host, address.port()));
@@ -65,20 +66,26 @@ impl Upstream {
         self.encode(Cluster { tls_server_name, ..cluster(&server, Some(&ca_pem)) }, user)
     }
 
-    /// A certificate reaches upstream only through a front proxy. A user without any credential would make
-    /// kubectl prompt for a password, because weir speaks TLS.
-    fn needs_loopback_token(&self) -> bool {
+    /// A certificate reaches upstream only through a front proxy whose listener trusts it.
+    fn forwards_own_certificate(&self, tls: &ClientTls) -> bool {
+        let presented = tls.presented(Some(&self.credentials().client_chain()));
+        self.is_front_proxy()
+            && presented.is_some_and(|chain| matches!(chain.verify(), ChainVerification::Verified(_)))
+    }
+
+    /// A user without any credential would make kubectl prompt for a password, because weir speaks TLS.
+    fn needs_loopback_token(&self, is_certificate_forwarded: bool) -> bool {
         if self.has_client_certificate() {
-            !self.is_front_proxy()
+            !is_certificate_forwarded
         } else {
             !self.credentials().has_header_credential()
         }
     }
 
     /// weir's own user, without a client certificate that weir could not forward.
-    fn forwardable_user(&self) -> Result<AuthInfo, ExportError> {
+    fn forwardable_user(&self, is_certificate_forwarded: bool) -> Result<AuthInfo, ExportError> {
         let user = self.credentials().user();
-        if !self.has_client_certificate() || self.is_front_proxy() {
+        if !self.has_client_certificate() || is_certificate_forwarded {
             return Ok(user);
         }
         if !self.credentials().has_header_credential() {

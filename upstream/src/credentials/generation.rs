@@ -37,8 +37,8 @@ pub(super) struct Credentials {
     pub(super) anonymous_http1: Arc<ClientConfig>,
     /// The user as defined in the kubeconfig.
     pub(super) user: AuthInfo,
-    /// The client certificate of `own`.
-    pub(super) certificate: Option<CertificateDer<'static>>,
+    /// The client certificate of `own` and its intermediates. Empty if there is none.
+    pub(super) chain: Vec<CertificateDer<'static>>,
     pub(super) has_header_credential: bool,
     headers: HeaderSource,
 }
@@ -73,7 +73,7 @@ impl Credentials {
         };
         let anonymous = tls_config(settings).map_err(LoadError::credentials)?;
         let pair = key_pair(&user).map_err(LoadError::credentials)?;
-        let certificate = pair.as_ref().and_then(|pair| pair.cert.first().cloned());
+        let chain = pair.as_ref().map(|pair| pair.cert.clone()).unwrap_or_default();
         let mut own = anonymous.clone();
         if let Some(pair) = pair {
             own.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(pair));
@@ -86,7 +86,7 @@ impl Credentials {
             anonymous: Arc::new(anonymous),
             anonymous_http1: Arc::new(anonymous_http1),
             user: settings.user.clone(),
-            certificate,
+            chain,
             has_header_credential: user.token.is_some()
                 || user.auth_provider.is_some()
                 || (user.username.is_some() && user.password.is_some()),

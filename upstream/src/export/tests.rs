@@ -14,6 +14,7 @@ const LOOPBACK: &str = "127.0.0.1:6543";
 const ELSEWHERE: [&str; 3] = ["0.0.0.0:6543", "[::]:6543", "192.0.2.7:6543"];
 
 struct Fixture {
+    ca: TestFile,
     certificate: TestFile,
     key: TestFile,
     lifecycle: Lifecycle,
@@ -23,7 +24,12 @@ impl Fixture {
     fn new() -> Self {
         let authority = Authority::new(&[]);
         let certificate = TestFile::new(&authority.client_pem);
-        Self { certificate, key: TestFile::new(&authority.client_key_pem), lifecycle: Lifecycle::new() }
+        Self {
+            ca: TestFile::new(&authority.ca_pem),
+            certificate,
+            key: TestFile::new(&authority.client_key_pem),
+            lifecycle: Lifecycle::new(),
+        }
     }
 
     fn certificate_user(&self) -> Value {
@@ -39,7 +45,16 @@ impl Fixture {
 }
 
 fn export(upstream: &Upstream, address: &str) -> Result<Value, ExportError> {
-    let tls = ClientTls::new(ListenerCertificate::SelfSigned { names: Vec::new() }, None).unwrap();
+    export_with_ca(upstream, address, None)
+}
+
+fn export_with_ca(
+    upstream: &Upstream,
+    address: &str,
+    client_ca: Option<&TestFile>,
+) -> Result<Value, ExportError> {
+    let client_ca = client_ca.map(|file| file.path.clone());
+    let tls = ClientTls::new(ListenerCertificate::SelfSigned { names: Vec::new() }, client_ca).unwrap();
     let text = upstream.export_listener_kubeconfig(address.parse().unwrap(), &tls)?;
     Ok(serde_json::from_str(&text).unwrap())
 }
@@ -86,11 +101,15 @@ async fn a_user_without_credentials_gets_a_token_on_loopback() {
 }
 
 #[tokio::test]
-async fn a_user_that_can_authenticate_through_weir_is_copied() {
+async fn a_user_with_a_token_is_copied() {
     let fixture = Fixture::new();
     let upstream = fixture.upstream(&json!({"token": "own"})).await;
     assert_eq!(exported_user(&upstream, LOOPBACK), json!({"token": "own"}));
+}
 
+#[tokio::test]
+async fn a_front_proxy_copies_only_a_certificate_that_its_listener_trusts() {
+    let fixture = Fixture::new();
     let upstream = fixture.upstream(&fixture.certificate_user()).await;
     let files = FrontProxyFiles {
         certificate: fixture.certificate.path.clone(),
@@ -98,7 +117,15 @@ async fn a_user_that_can_authenticate_through_weir_is_copied() {
         headers: RequestHeaders::default(),
     };
     upstream.enable_front_proxy(files, &fixture.lifecycle, &ReloadMetrics::default()).unwrap();
-    assert_eq!(exported_user(&upstream, LOOPBACK), fixture.certificate_user());
+    let user = |address, ca: &TestFile| {
+        export_with_ca(&upstream, address, Some(ca)).map(|config| config["users"][0]["user"].clone())
+    };
+    for address in [LOOPBACK, ELSEWHERE[0]] {
+        assert_eq!(user(address, &fixture.ca).unwrap(), fixture.certificate_user());
+    }
+    let other = Fixture::new().ca;
+    assert!(is_loopback_user(&upstream, &user(LOOPBACK, &other).unwrap()));
+    assert!(matches!(user(ELSEWHERE[0], &other), Err(ExportError::ClientCertificate)));
 }
 
 #[tokio::test]
