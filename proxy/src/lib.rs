@@ -26,6 +26,9 @@ pub mod passthrough;
 pub mod peers;
 pub mod request;
 pub mod response;
+#[cfg(test)]
+#[path = "../../fuzz/seeds.rs"]
+mod seeds;
 pub mod server;
 pub mod shard_prefix;
 pub mod shards;

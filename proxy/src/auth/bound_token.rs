@@ -2,6 +2,9 @@
 //!
 //! weir checks no signature. It reads a token's claims only after upstream has authenticated that token.
 
+#[cfg(test)]
+mod check;
+
 use std::time::{Duration, SystemTime};
 
 use base64::Engine;
@@ -119,5 +122,10 @@ mod tests {
         for other in ["Bearer opaque", "Bearer a.b.c", "Bearer e30.e30.e30", "Bearer"] {
             assert_eq!(lifetime(&HeaderValue::from_static(other)), None, "{other}");
         }
+    }
+
+    #[test]
+    fn seeds_are_parsed() {
+        crate::seeds::check("token", check::check);
     }
 }

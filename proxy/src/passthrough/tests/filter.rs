@@ -2,8 +2,6 @@
 //! are unchanged.
 
 mod check;
-#[path = "../../../../fuzz/seeds.rs"]
-mod seeds;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use proptest::prelude::*;
@@ -84,5 +82,5 @@ proptest! {
 
 #[test]
 fn seeds_are_filtered() {
-    seeds::check("header_filter", |input| check::check_lines(input, filter));
+    crate::seeds::check("header_filter", |input| check::check_lines(input, filter));
 }
