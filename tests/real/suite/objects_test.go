@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"time"
 
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"

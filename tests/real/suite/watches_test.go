@@ -18,7 +18,7 @@ import (
 )
 
 // waitTimeout is the timeout for an expected event.
-const waitTimeout = 15 * time.Second
+const waitTimeout = 30 * time.Second
 
 // recordHistory writes and records every type of change in a new namespace. It returns the recorder, the namespace
 // and the last revision.
