@@ -365,7 +365,9 @@ fn an_invalid_version_1_or_ca_certificate_is_rejected_with_the_reason() {
 
 #[test]
 fn a_version_1_certificate_may_have_an_intermediate_but_cannot_be_one() {
-    let root = ca("root");
+    let mut root = ca_params("root");
+    root.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
+    let root = CertifiedIssuer::self_signed(root, KeyPair::generate().unwrap()).unwrap();
     let middle =
         CertifiedIssuer::signed_by(ca_params("middle"), KeyPair::generate().unwrap(), &root).unwrap();
     let bob = params("bob", ExtendedKeyUsagePurpose::ClientAuth);

@@ -175,6 +175,16 @@ fn extensions(mut fields: &[u8], version: u8) -> Option<Vec<Extension<'_>>> {
     der::each(content(content(fields, EXTENSIONS)?, SEQUENCE)?, SEQUENCE, Extension::parse)
 }
 
+/// Whether this is an RSA key of over 8192 bits, or with an exponent of over 31 bits. Go parses a certificate with such
+/// a key, but does not use it.
+pub(super) fn is_oversized_key(algorithm: &[u8], key: &[u8]) -> bool {
+    let is_oversized = || {
+        let (modulus, rest) = element(content(key, SEQUENCE)?, INTEGER)?;
+        Some(modulus.strip_prefix(&[0]).unwrap_or(modulus).len() > 1024 || content(rest, INTEGER)?.len() > 4)
+    };
+    content(algorithm, OBJECT_IDENTIFIER) == Some(RSA) && is_oversized().unwrap_or(true)
+}
+
 /// Splits an algorithm into its object identifier and its encoded parameters, which may be empty.
 fn split_algorithm(fields: &[u8]) -> Option<(&[u8], &[u8])> {
     der::object_identifier(fields)

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use jiff::Timestamp;
 use rustls_pki_types::{CertificateDer, UnixTime};
 
-use super::certificate::{Certificate, Decoded};
+use super::certificate::{Certificate, Decoded, is_oversized_key};
 use super::extensions::ALTERNATIVE_NAMES;
 use super::policies::PolicyCheck;
 use super::signature::{self, SUPPORTED_KEYS};
@@ -120,6 +120,7 @@ impl Chain<'_> {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(now.as_secs());
         let leaf = decode(self.leaf)?;
         let intermediates: Vec<_> = self.intermediates.iter().map(decode).collect::<Result<_, _>>()?;
+        intermediates.iter().chain([&leaf]).try_for_each(|presented| check_key(&presented.certificate))?;
         if now < leaf.certificate.not_before() {
             return Err(ChainError::NotYetValid(timestamp(leaf.certificate.not_before())));
         }
@@ -174,6 +175,7 @@ impl Search<'_> {
         let Decoded { certificate, extensions } = ca;
         let is_cycle = path.iter().any(|below| is_same_holder(&below.certificate, certificate));
         require(!is_cycle, ChainError::UnknownIssuer)?;
+        check_key(certificate)?;
         let is_signed = signature::is_issued_by(&path[path.len() - 1].certificate, certificate);
         require(is_signed.ok_or(ChainError::UnsupportedAlgorithm)?, ChainError::BadSignature)?;
         let is_ca = extensions.is_ca.unwrap_or(certificate.version < 3);
@@ -186,6 +188,10 @@ impl Search<'_> {
         }
         check_extensions(ca, self.purpose)
     }
+}
+
+fn check_key(certificate: &Certificate<'_>) -> Result<(), ChainError> {
+    require(!is_oversized_key(certificate.key_algorithm, certificate.key), ChainError::UnsupportedAlgorithm)
 }
 
 /// The checks that are the same for a leaf and a CA.

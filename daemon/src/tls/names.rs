@@ -140,7 +140,12 @@ impl<'a> NameConstraints<'a> {
     }
 
     fn allow_one(&self, name: Name<'a>) -> bool {
-        let permitted = self.permitted.iter().flatten().filter_map(|base| name.is_within(*base, contains));
+        let permitted = self.permitted.iter().flatten().filter_map(|base| {
+            // Go may miss a range whose base has host bits and is above the address.
+            let is_below =
+                matches!((name, *base), (Name::Ip(own), Name::Ip(range)) if own < &range[..range.len() / 2]);
+            Some(name.is_within(*base, contains)? && !is_below)
+        });
         let mut excluded = self.excluded.iter().flatten().filter_map(|base| name.is_within(*base, overlaps));
         name.is_comparable() && permitted.max().unwrap_or(true) && !excluded.any(|is_within| is_within)
     }

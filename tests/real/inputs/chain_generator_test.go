@@ -14,6 +14,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"maps"
+	"math/big"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -31,6 +32,13 @@ type chain struct {
 type holder struct {
 	name []byte
 	key  crypto.Signer
+}
+
+// hugeKey is an RSA key that is too long for a handshake. It signs nothing.
+type hugeKey struct{ crypto.Signer }
+
+func (hugeKey) Public() crypto.PublicKey {
+	return &rsa.PublicKey{N: new(big.Int).SetBit(big.NewInt(1), maxKeyBits, 1), E: 65537}
 }
 
 // A theme makes some oddities frequent, so that they meet in one chain.
@@ -130,6 +138,9 @@ func (g *generator) chain() chain {
 			c.presented = append(c.presented, g.issue(issuer, ca, true))
 		}
 		issuer = ca
+	}
+	if g.rarely() {
+		c.presented = append(c.presented, g.issue(holder{g.holder().name, hugeKey{}}, issuer, true))
 	}
 	g.Shuffle(len(c.presented), func(i, j int) { c.presented[i], c.presented[j] = c.presented[j], c.presented[i] })
 	leaf := g.holder()
@@ -276,6 +287,9 @@ func (g *generator) addNames(values map[int][]byte, isCA bool) {
 	subtree := func() []byte {
 		base := oneOf(g, "test", "weir.test", ".weir.test", "WEIR.test", servingName, "."+servingName, "other.weir.test", "")
 		ranges := []string{"c0000200ffffff00", "0000000000000000", "c0000200ff00ff00", fmt.Sprintf("%064d", 0)}
+		if g.theme == damage {
+			ranges = append(ranges, "c000020affffff00") // with host bits
+		}
 		return sequence(oneOf(g, text(tagDNS, base), text(tagDNS, base), text(tagEmail, base), text(tagEmail, "a@weir.test"), text(tagURI, base),
 			element(tagIP, raw(oneOf(g, ranges...))), element(0xa4, sequence())))
 	}

@@ -4,9 +4,11 @@ package inputs
 
 import (
 	"context"
+	"crypto/rsa"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -25,13 +27,19 @@ func encode(certificates [][]byte) string {
 	return string(encoded)
 }
 
-// verify returns Go's verdict. Its TLS stack fails a handshake with any certificate that it cannot parse.
+const maxKeyBits = 8192
+
+// verify returns Go's verdict. Its TLS stack fails a handshake with any certificate that it cannot parse, or whose RSA key
+// has over maxKeyBits.
 func (c chain) verify(options x509.VerifyOptions) error {
 	options.Intermediates = x509.NewCertPool()
 	for _, der := range c.presented[1:] {
 		intermediate, err := x509.ParseCertificate(der)
 		if err != nil {
 			return err
+		}
+		if key, isRSA := intermediate.PublicKey.(*rsa.PublicKey); isRSA && key.N.BitLen() > maxKeyBits {
+			return errors.New("the RSA key is too long")
 		}
 		options.Intermediates.AddCert(intermediate)
 	}

@@ -99,6 +99,7 @@ var longPlans = []plan{
 	{name: "controllers", dir: "controllers", seconds: 200},
 	{name: "sharding", dir: "sharding", seconds: 900, needs: []*tool{git}, needsWeir: true},
 	{name: "kubelet", dir: "kubelet", seconds: 100},
+	{name: "inputs", dir: "inputs", seconds: 60, needsWeir: true},
 	{name: "cluster", dir: "cluster", seconds: 100},
 	{name: "faulty", dir: "faulty", seconds: 300, needs: []*tool{python}},
 	{name: "release", dir: "quickstart", seconds: 900, only: releaseTest, needs: []*tool{git, helm}, needsWeir: true},
