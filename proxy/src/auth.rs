@@ -234,6 +234,9 @@ impl Authorizer {
             self.decisions.evict(key).boxed().await;
             return Err(NoPermit::Unasked);
         }
+        if verdict.reviewed == ReviewOutcome::Allowed && verdict.at > arrived_at {
+            self.follow_pod_of(&caller);
+        }
         match verdict.reviewed {
             ReviewOutcome::Allowed => Ok(Permit {
                 key,

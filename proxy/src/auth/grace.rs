@@ -61,6 +61,16 @@ impl Authorizer {
         self.local.may_have_lost(user.as_deref(), read.as_ref(), &info.namespace, allowed_at)
     }
 
+    /// Has the pod index loaded for a pod-bound token that is only ever reviewed, or its pod's removal would go unseen.
+    pub(super) fn follow_pod_of(&self, caller: &Caller) {
+        if let Caller::Token(token) = caller
+            && !self.local.chain().is_none()
+            && bound_token::claims::<Claims>(token).is_some_and(|claims| claims.bindings.pod.is_some())
+        {
+            self.local.want_pods();
+        }
+    }
+
     fn has_token_ended(&self, claims: Claims, allowed_at: Instant) -> bool {
         let Claims { exp, bindings: Bindings { serviceaccount, pod }, legacy_account_uid } = claims;
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64();

@@ -38,6 +38,8 @@ use super::rbac::{RbacKey, RbacObject};
 
 /// The group that every kube-apiserver allows before it asks its chain.
 const PRIVILEGED_GROUP: &str = "system:masters";
+/// How long upstream accepts the token of a pod or service account that a finalizer holds.
+const TERMINATION_LEEWAY: Duration = Duration::from_secs(60);
 
 /// The local authorizer.
 #[derive(Debug)]
@@ -265,7 +267,9 @@ impl LocalAuthorizer {
                 change.inspect(|change| self.revocations().record_change(change, now))
             }
             Input::ServiceAccounts if object.metadata.deletion_timestamp.is_some() => {
-                self.delete(input, &object.metadata.key(), now)
+                self.inputs.write().delete_account(&object.metadata.key());
+                self.revocations().record(&Revoked::Uid(&object.metadata.uid), now + TERMINATION_LEEWAY);
+                None
             }
             Input::ServiceAccounts => {
                 let replaced =
@@ -299,7 +303,7 @@ impl LocalAuthorizer {
     pub(super) fn update_pod(&self, key: &ObjectKey, pod: Option<Pod>, exists: bool, now: Instant) {
         if let Some(pod) = pod.as_ref().filter(|pod| pod.is_terminating || !exists) {
             let mut revocations = self.revocations();
-            revocations.record(&Revoked::Uid(&pod.uid), now);
+            revocations.record(&Revoked::Uid(&pod.uid), if exists { now + TERMINATION_LEEWAY } else { now });
             if !exists {
                 revocations.record(&Revoked::Node { name: &pod.node, namespace: key.namespace() }, now);
             }
@@ -322,10 +326,17 @@ impl LocalAuthorizer {
             revocations.change_follows(user, namespace, allowed_at)
                 || user.and_then(node::name).is_some_and(has_lost_pod)
         };
+        let by_node = |user: &Identity, read: &Attributes| match node::access(user, read) {
+            NodeAccess::Allowed => true,
+            NodeAccess::IfReferencedOn(node) => self
+                .read_pods(|pods| pods.config_map_since(node, &read.namespace, &read.name))
+                .flatten()
+                .is_some(),
+            NodeAccess::NoOpinion => false,
+        };
         let still_allows = |(user, read): (&Identity, &Attributes)| {
             is_privileged(user)
-                || (self.has_had_node.load(Ordering::Relaxed)
-                    && node::access(user, read) == NodeAccess::Allowed)
+                || (self.has_had_node.load(Ordering::Relaxed) && by_node(user, read))
                 || self.inputs.read().rbac.allows(user, read).is_some()
         };
         is_affected && !user.zip(read).is_some_and(still_allows)
@@ -351,6 +362,11 @@ impl LocalAuthorizer {
 
     pub(super) fn pods_mut(&self) -> RwLockWriteGuard<'_, Pods> {
         self.pods.write()
+    }
+
+    /// Asks for the pod index, or for it to be kept.
+    pub(super) fn want_pods(&self) {
+        self.read_pods(|_| ());
     }
 
     /// Waits until a decision has lacked the pod index.

@@ -157,7 +157,7 @@ impl Authorizer {
 
     /// Handles an RBAC change that the inputs already hold. Returns the number of reviews that became urgent.
     pub(super) fn on_rbac_change(&self, change: &RbacChange) -> usize {
-        for caller_key in self.grants.callers(|user| change.affects(user)) {
+        for caller_key in self.grants.callers(change.namespace.as_deref(), |user| change.affects(user)) {
             self.reevaluate(caller_key, None);
         }
         self.grants.on_rbac_change(change, Instant::now())

@@ -56,7 +56,7 @@ impl Rechecks {
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         for round in 0_u64.. {
             rounds.tick().await;
-            for caller_key in self.grants().callers(|_| true) {
+            for caller_key in self.grants().callers(None, |_| true) {
                 let local = self.authorizer.reevaluate(caller_key, None);
                 for grant in local.iter().filter(|_| round.is_multiple_of(RECORD_EVERY)) {
                     self.authorizer.decisions.record_local_allow(grant.key, grant.allowed_at).await;

@@ -53,11 +53,21 @@ impl WatchGrants {
         }
     }
 
-    /// The identified callers that `filter` accepts. Only those can have local grants.
-    pub(in crate::auth) fn callers(&self, filter: impl Fn(&Identity) -> bool) -> Vec<CallerKey> {
+    /// The identified callers that `filter` accepts and that watch in `namespace`, if there is one. Only identified
+    /// callers can have local grants.
+    pub(in crate::auth) fn callers(
+        &self,
+        namespace: Option<&str>,
+        filter: impl Fn(&Identity) -> bool,
+    ) -> Vec<CallerKey> {
         let state = self.state.lock();
-        let callers =
-            state.callers.iter().filter(|(_, grants)| grants.identity.as_deref().is_some_and(&filter));
+        let is_in_scope = |key: &DecisionKey| {
+            let read = || state.reviews.get(key)?.read.as_deref();
+            namespace.is_none_or(|namespace| read().is_some_and(|read| *read.namespace == *namespace))
+        };
+        let callers = state.callers.iter().filter(|(_, grants)| {
+            grants.identity.as_deref().is_some_and(&filter) && grants.keys.iter().any(is_in_scope)
+        });
         callers.map(|(caller_key, _)| *caller_key).collect()
     }
 

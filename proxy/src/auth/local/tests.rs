@@ -494,6 +494,37 @@ fn a_deleted_pod_ends_the_grace_of_its_kubelet_in_its_namespace() {
     }
 }
 
+#[test]
+fn a_kubelet_keeps_the_grace_for_a_config_map_that_another_pod_mounts() {
+    let fixture = Fixture::with_reader();
+    let volumes = json!([{"configMap": {"name": "settings"}}]);
+    let pod = json!({"metadata": {"uid": "p1"}, "spec": {"nodeName": "n1", "volumes": volumes}});
+    let delete = |name| {
+        let last = Pod::from_json(pod.to_string().as_bytes());
+        fixture.local.update_pod(&ObjectKey::new("harbor", name), last, false, fixture.now);
+    };
+    let read = Attributes::parse("/api/v1/namespaces/harbor/configmaps/settings").unwrap();
+    let kubelet = user("system:node:n1", "system:nodes");
+    for name in ["crane", "winch"] {
+        fixture.pod(name, Some(pod.clone()));
+    }
+    for (name, has_lost) in [("crane", false), ("winch", true)] {
+        delete(name);
+        assert_eq!(fixture.local.may_have_lost(Some(&kubelet), Some(&read), "harbor", fixture.now), has_lost);
+    }
+}
+
+#[test]
+fn an_allow_in_the_minute_after_an_account_began_to_terminate_gets_no_grace() {
+    let fixture = Fixture::with_reader();
+    for deleted in [None, Some("2026-01-01T00:00:00Z")] {
+        let metadata =
+            json!({"namespace": "harbor", "name": "agent", "uid": "a1", "deletionTimestamp": deleted});
+        fixture.set(Input::ServiceAccounts, &json!({"metadata": metadata}));
+    }
+    assert!(fixture.local.revocations().follows(&Revoked::Uid("a1"), fixture.now + 59 * SECOND));
+}
+
 /// A benchmark, which `make bench-all` runs. It is a test because the authorizer is private.
 #[test]
 #[ignore = "measures time"]
