@@ -19,8 +19,8 @@ import (
 )
 
 // quickScale shortens the protocol's times. A member exits if it cannot renew for the deadline less the renew interval. At
-// this scale that is 6 s, which a loaded machine still meets.
-const quickScale = 0.6
+// this scale that is 8 s, which a loaded machine still meets.
+const quickScale = 0.8
 
 // patience is the timeout of every wait.
 var patience = modes.Pick(2*time.Minute, 5*time.Minute)

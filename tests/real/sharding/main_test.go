@@ -71,8 +71,9 @@ func start(ctx context.Context) (*cluster.Cluster, error) {
 		Unseeded:        true,
 		AuditRules:      `{"level":"None"}`,
 		Users:           []string{memberUser + "," + memberUser + ",100"},
-		// A generous proof timeout keeps the response source independent of machine load.
-		Arguments: []string{"--proof-limit", "3s"},
+		// All members share one token, so together they could count as a heavy client. Its threads yield their cores, which on
+		// a saturated machine would delay the patches of the Lease.
+		Arguments: []string{"--client-limits", "off"},
 	})
 	if err != nil {
 		return nil, err
