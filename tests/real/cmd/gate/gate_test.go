@@ -151,13 +151,13 @@ func TestAJobWhoseFilterMatchesNothingFails(t *testing.T) {
 	assertVerdict(t, r, out, "0 passed, 1 failed")
 }
 
-func TestCommitsSelectEveryLongJobOfAtMostTenMinutes(t *testing.T) {
+func TestCommitsSelectEveryLongJobKnownToTakeAtMostTenMinutes(t *testing.T) {
 	isSelected := map[string]bool{}
 	for number := range longPlans {
 		isSelected[jobByCommit(uint64(number))] = true
 	}
 	for _, p := range longPlans {
-		if isSelected[p.name] != (p.seconds <= 600) {
+		if isSelected[p.name] != (p.seconds > 0 && p.seconds <= 600) {
 			t.Errorf("%s takes %d s; selected: %v", p.name, p.seconds, isSelected[p.name])
 		}
 	}

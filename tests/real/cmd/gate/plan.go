@@ -16,7 +16,7 @@ type plan struct {
 	// only and skip select tests: by a regular expression for Go, by substrings with spaces between them for Rust.
 	only string
 	skip string
-	// seconds is the rough wall time on two cores. Longer jobs start first.
+	// seconds is the rough wall time on two cores, or 0 if it is small or unknown. Longer jobs start first.
 	seconds   int
 	needs     []*tool
 	needsWeir bool // left out when an apiserver stands in weir's place
@@ -75,39 +75,39 @@ var gatePlans = []plan{
 }
 
 // longPlans are the jobs of `make test-long`. They run with WEIR_LONG=1, which gives larger counts, new seeds, and the
-// tests that tests/skips.txt lets the gate skip.
+// tests that tests/skips.txt lets the gate skip. A job has seconds only if a passing run has measured them.
 var longPlans = []plan{
-	{name: "suite", dir: "suite", seconds: 300, needs: []*tool{prometheus}},
-	{name: "suite-processes", dir: "suite", seconds: 300, env: []string{processes, noReplicas}, needs: []*tool{prometheus}, needsWeir: true},
-	{name: "suite-processes-replicas", dir: "suite", seconds: 300, env: []string{processes, allReplicas}, needs: []*tool{prometheus}, needsWeir: true},
-	{name: "suite-oldest", dir: "suite", seconds: 300, env: []string{"WEIR_RELEASE=oldest"}, needs: []*tool{prometheus, oldestAPIServer}},
-	{name: "corpus", dir: "corpus", seconds: 300},
-	{name: "corpus-processes", dir: "corpus", seconds: 40, env: []string{processes, noReplicas}, only: "^TestCorpus$", needsWeir: true},
-	{name: "corpus-processes-replicas", dir: "corpus", seconds: 40, env: []string{processes, allReplicas}, only: "^TestCorpus$", needsWeir: true},
-	{name: "faults", dir: "faults", seconds: 300, env: []string{noReplicas}, skip: upgradeTest, needsWeir: true},
-	{name: "faults-replicas", dir: "faults", seconds: 300, env: []string{allReplicas}, skip: upgradeTest, needsWeir: true},
-	{name: "upgrade", dir: "faults", seconds: 100, only: upgradeTest, needsWeir: true},
-	{name: "outages", dir: "faults/outages", seconds: 900, env: []string{noReplicas}, needsWeir: true},
-	{name: "outages-replicas", dir: "faults/outages", seconds: 500, env: []string{allReplicas}, only: replicaOutages, needsWeir: true},
-	{name: "fresh", dir: "fresh", seconds: 300, skip: idleTests},
-	{name: "fresh-idle", dir: "fresh", seconds: 900, only: idleTests},
-	{name: "rights", dir: "rights", seconds: 200},
-	{name: "localauth", dir: "localauth", seconds: 200, needsWeir: true},
-	{name: "e2e", dir: "e2e", seconds: 300},
-	{name: "clients", dir: "clients", seconds: 50, env: []string{noReplicas}, needs: []*tool{python}},
-	{name: "clients-replicas", dir: "clients", seconds: 50, env: []string{allReplicas}, needs: []*tool{python}},
-	{name: "controllers", dir: "controllers", seconds: 200},
-	{name: "sharding", dir: "sharding", seconds: 900, needs: []*tool{git}, needsWeir: true},
-	{name: "kubelet", dir: "kubelet", seconds: 100},
-	{name: "inputs", dir: "inputs", seconds: 60, needsWeir: true},
-	{name: "cluster", dir: "cluster", seconds: 100},
-	{name: "faulty", dir: "faulty", seconds: 300, needs: []*tool{python}},
-	{name: "release", dir: "quickstart", seconds: 900, only: releaseTest, needs: []*tool{git, helm}, needsWeir: true},
+	{name: "suite", dir: "suite", needs: []*tool{prometheus}},
+	{name: "suite-processes", dir: "suite", env: []string{processes, noReplicas}, needs: []*tool{prometheus}, needsWeir: true},
+	{name: "suite-processes-replicas", dir: "suite", env: []string{processes, allReplicas}, needs: []*tool{prometheus}, needsWeir: true},
+	{name: "suite-oldest", dir: "suite", env: []string{"WEIR_RELEASE=oldest"}, needs: []*tool{prometheus, oldestAPIServer}},
+	{name: "corpus", dir: "corpus"},
+	{name: "corpus-processes", dir: "corpus", seconds: 70, env: []string{processes, noReplicas}, only: "^TestCorpus$", needsWeir: true},
+	{name: "corpus-processes-replicas", dir: "corpus", seconds: 65, env: []string{processes, allReplicas}, only: "^TestCorpus$", needsWeir: true},
+	{name: "faults", dir: "faults", env: []string{noReplicas}, skip: upgradeTest, needsWeir: true},
+	{name: "faults-replicas", dir: "faults", env: []string{allReplicas}, skip: upgradeTest, needsWeir: true},
+	{name: "upgrade", dir: "faults", seconds: 280, only: upgradeTest, needsWeir: true},
+	{name: "outages", dir: "faults/outages", env: []string{noReplicas}, needsWeir: true},
+	{name: "outages-replicas", dir: "faults/outages", env: []string{allReplicas}, only: replicaOutages, needsWeir: true},
+	{name: "fresh", dir: "fresh", skip: idleTests},
+	{name: "fresh-idle", dir: "fresh", only: idleTests},
+	{name: "rights", dir: "rights"},
+	{name: "localauth", dir: "localauth", needsWeir: true},
+	{name: "e2e", dir: "e2e"},
+	{name: "clients", dir: "clients", seconds: 60, env: []string{noReplicas}, needs: []*tool{python}},
+	{name: "clients-replicas", dir: "clients", env: []string{allReplicas}, needs: []*tool{python}},
+	{name: "controllers", dir: "controllers"},
+	{name: "sharding", dir: "sharding", needs: []*tool{git}, needsWeir: true},
+	{name: "kubelet", dir: "kubelet"},
+	{name: "inputs", dir: "inputs", seconds: 120, needsWeir: true},
+	{name: "cluster", dir: "cluster"},
+	{name: "faulty", dir: "faulty", needs: []*tool{python}},
+	{name: "release", dir: "quickstart", only: releaseTest, needs: []*tool{git, helm}, needsWeir: true},
 
-	{name: "rust/tests/simulated", rust: "rust/tests/simulated", seconds: 150, env: []string{"WEIR_SEEDS=60"}},
-	{name: "rust/tests/nodes", rust: "rust/tests/nodes", seconds: 200, env: []string{noReplicas}},
-	{name: "rust/tests/nodes-replicas", rust: "rust/tests/nodes", seconds: 200, env: []string{allReplicas}},
-	{name: "rust/tests/explorer", rust: "rust/tests/explorer", seconds: 200, env: []string{"WEIR_SEEDS=20000"}},
+	{name: "rust/tests/simulated", rust: "rust/tests/simulated", env: []string{"WEIR_SEEDS=60"}},
+	{name: "rust/tests/nodes", rust: "rust/tests/nodes", env: []string{noReplicas}},
+	{name: "rust/tests/nodes-replicas", rust: "rust/tests/nodes", env: []string{allReplicas}},
+	{name: "rust/tests/explorer", rust: "rust/tests/explorer", env: []string{"WEIR_SEEDS=20000"}},
 	// The targets include sources by path, so a change elsewhere can break them.
-	{name: "fuzz-targets", command: []string{"cargo", "check", "--quiet", "--manifest-path", "fuzz/Cargo.toml"}, seconds: 100, needs: []*tool{cxx}},
+	{name: "fuzz-targets", command: []string{"cargo", "check", "--quiet", "--manifest-path", "fuzz/Cargo.toml"}, needs: []*tool{cxx}},
 }

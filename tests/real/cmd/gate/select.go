@@ -13,7 +13,7 @@ import (
 const (
 	// realJobs selects every job that uses the real apiserver.
 	realJobs = "real"
-	// byCommit selects one long job of at most byCommitSeconds, so that CI runs each of them now and then.
+	// byCommit selects one long job that is known to take at most byCommitSeconds, so that CI runs each of them now and then.
 	byCommit        = "by-commit"
 	byCommitSeconds = 600
 )
@@ -82,6 +82,6 @@ func commitNumber(ctx context.Context, root string) (uint64, error) {
 
 // jobByCommit names the long job for a commit's number.
 func jobByCommit(number uint64) string {
-	short := slices.DeleteFunc(slices.Clone(longPlans), func(p plan) bool { return p.seconds > byCommitSeconds })
+	short := slices.DeleteFunc(slices.Clone(longPlans), func(p plan) bool { return p.seconds == 0 || p.seconds > byCommitSeconds })
 	return short[number%uint64(len(short))].name
 }
