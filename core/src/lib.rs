@@ -52,6 +52,7 @@ pub use window::WindowBounds;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::bearer::bearer_token;
+    pub use crate::encoding::Representation;
 
     /// An estimate of an interest's memory. Parsed selectors take several times the size of their text.
     pub fn interest_bytes(interest: &crate::interest::Interest) -> usize {

@@ -9,7 +9,8 @@ use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 use tokio::time::Instant;
 use weir_core::MirrorId;
-use weir_core::mirror::{Extent, Format};
+use weir_core::internal::Representation;
+use weir_core::mirror::Format;
 
 /// One mirror at one moment.
 #[derive(Clone, Debug)]
@@ -61,12 +62,12 @@ impl MirrorStatus {
 
     /// The form in which the objects are stored.
     pub fn encoding(&self) -> &'static str {
-        match (self.id.encoding.format, self.id.encoding.extent) {
-            _ if self.id.is_table() => "table",
-            (Format::Json, Extent::Whole) => "json",
-            (Format::Protobuf, Extent::Whole) => "protobuf",
-            (Format::Json, Extent::Metadata) => "json-metadata",
-            (Format::Protobuf, Extent::Metadata) => "protobuf-metadata",
+        match Representation::of(&self.id) {
+            Representation::Table => "table",
+            Representation::Objects(Format::Json) => "json",
+            Representation::Objects(Format::Protobuf) => "protobuf",
+            Representation::Metadata(Format::Json) => "json-metadata",
+            Representation::Metadata(Format::Protobuf) => "protobuf-metadata",
         }
     }
 

@@ -2,13 +2,10 @@
 
 use std::fmt;
 
-use crate::encoding::MirrorEncoding;
+use crate::encoding::{MirrorEncoding, Representation};
 use crate::object::{ObjectSchema, SchemaError};
 use crate::resource::{GroupResource, GroupVersionResource, TABLE_SUFFIX};
 use crate::selector::FieldTable;
-
-/// The `Accept` header of a Table mirror's lists and watches.
-const ACCEPT_TABLE: &str = "application/json;as=Table;g=meta.k8s.io;v=v1";
 
 /// Identifies a mirror: one upstream collection in one encoding. Mirrors of the same resource share only its
 /// resourceVersions.
@@ -41,12 +38,12 @@ impl MirrorId {
 
     /// The `Accept` header of the mirror's upstream lists.
     pub fn accept_list(&self) -> String {
-        if self.is_table() { ACCEPT_TABLE.to_owned() } else { self.encoding.accept_list() }
+        Representation::of(self).accept_list()
     }
 
     /// The `Accept` header of the mirror's upstream watches.
     pub fn accept_watch(&self) -> String {
-        if self.is_table() { ACCEPT_TABLE.to_owned() } else { self.encoding.accept_watch() }
+        Representation::of(self).accept_watch()
     }
 
     /// The schema of the mirror's objects. Unlike plain metadata, rows are stored with their selectable fields.
@@ -57,6 +54,13 @@ impl MirrorId {
     /// The resource without its version.
     pub fn group_resource(&self) -> GroupResource {
         self.resource.group_resource()
+    }
+}
+
+impl Representation {
+    /// The representation that a mirror holds.
+    pub fn of(id: &MirrorId) -> Self {
+        if id.is_table() { Self::Table } else { id.encoding.into() }
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderValue, Response};
-use weir_core::mirror::Extent;
+use weir_core::internal::Representation;
 use weir_core::mirror::Health;
 use weir_core::options::{GetIntent, ListOptions, PathForm, WatchListGate, request_timeout};
 use weir_core::shard_selector::ShardSelector;
@@ -98,9 +98,8 @@ impl MirrorRead<'_> {
                 "a shard node is too old for controllerUID; upgrade all nodes, or select by object.metadata.uid",
             ));
         }
-        let has_no_fields =
-            self.format.encoding.extent == Extent::Metadata && !self.mirror.spec().id.is_table();
-        if has_no_fields && scope.interest.uses_selectable_fields() {
+        if !Representation::of(&self.mirror.spec().id).has_fields() && scope.interest.uses_selectable_fields()
+        {
             return self.fall_back(PassReason::Encoding);
         }
         if options.is_watch(path) {

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use weir_core::MirrorId;
+use weir_core::internal::Representation;
 use weir_core::mirror::Health;
 
 use super::outcome::Outcome;
@@ -109,7 +110,9 @@ impl Proxy {
                 return pass(PassReason::Loading);
             }
             // Upstream's columns are unknown, or the shard nodes are too old for Tables.
-            MirrorState::Refused if id.is_table() => return pass(PassReason::Encoding),
+            MirrorState::Refused if Representation::of(&id).has_columns() => {
+                return pass(PassReason::Encoding);
+            }
             MirrorState::Refused => return pass(PassReason::NotMirrored),
             // Negotiate again: if upstream has refused protobuf, the client may accept JSON.
             MirrorState::Loading | MirrorState::Over if self.mirrors.family(&request.resource) != family => {
@@ -119,7 +122,7 @@ impl Proxy {
         };
         // The family may have been unknown or outdated before the mirror started.
         let actual_family = mirror.spec().form.family();
-        let format = if family == Some(actual_family) || id.is_table() {
+        let format = if family == Some(actual_family) || Representation::of(&id).has_columns() {
             Some(format)
         } else {
             request.negotiate(parts, actual_family)
@@ -142,7 +145,7 @@ impl Proxy {
     ) -> Result<(), Rejection> {
         let needs_mirror = request.is_watch() || request.has_shard_selector();
         let waits = needs_mirror
-            || (id.is_table()
+            || (Representation::of(id).has_columns()
                 && request.lists_everything()
                 && matches!(*state.borrow(), MirrorState::Loading));
         if !waits {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use rand::Rng;
 use tokio::time::Instant;
 use weir_core::interest::Interest;
+use weir_core::internal::Representation;
 use weir_core::options::{ListOptions, WatchIntent, WatchTimeout};
 use weir_core::{ResourceVersion, Status};
 
@@ -56,7 +57,8 @@ impl WatchRequest<'_> {
     pub async fn start(&self, fallback: ProofFallback) -> Result<WatchOutcome, Status> {
         let intent = self.options.watch_intent()?;
         let Some(timeout) = self.timeout() else { return Ok(WatchOutcome::Over) };
-        if self.mirror.spec().id.is_table() && self.mirror.facts().is_none_or(|facts| facts.lists_say_more) {
+        let has_columns = Representation::of(&self.mirror.spec().id).has_columns();
+        if has_columns && self.mirror.facts().is_none_or(|facts| facts.lists_say_more) {
             return Ok(WatchOutcome::Pass(PassReason::Encoding));
         }
         let history = self.mirror.shards().history();
@@ -152,7 +154,7 @@ impl WatchRequest<'_> {
         let spec = self.mirror.spec();
         let facts = self.mirror.facts();
         let frames = match &facts {
-            Some(facts) if spec.id.is_table() => EventEncoder::for_table(facts),
+            Some(facts) if Representation::of(&spec.id).has_columns() => EventEncoder::for_table(facts),
             Some(_) | None => EventEncoder::new(spec),
         };
         let facts = facts.filter(|_| self.options.allow_watch_bookmarks);

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use serde::Deserialize;
+use weir_core::internal::Representation;
 use weir_core::mirror::{Extent, Format, JsonForm, MirrorSpec};
 use weir_core::object::SchemaError;
 use weir_core::release::Release;
@@ -186,7 +187,7 @@ pub async fn describe(connection: &Connection, id: &MirrorId) -> Result<MirrorSp
 pub async fn try_reading(connection: &Connection, spec: &MirrorSpec) -> Result<(), DescribeError> {
     let id = &spec.id;
     let list = verify::empty_list(spec);
-    let is_encoded = match id.is_table() {
+    let is_encoded = match Representation::of(id).has_columns() {
         true => empty_table(connection, spec).await.map(|table| table.has_known_columns(id)),
         false => request::get_as(connection, &list.to_string(), &id.accept_list()).await.map(|_| true),
     };

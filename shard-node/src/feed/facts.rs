@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use tracing::warn;
+use weir_core::internal::Representation;
 use weir_core::mirror::{BookmarkTemplate, MirrorFacts, MirrorSpec};
 use weir_core::object::list_reader::ListEnvelope;
 use weir_upstream::Connection;
@@ -21,7 +22,7 @@ pub(super) async fn from_list(
     envelope: &ListEnvelope,
     warnings: Vec<Arc<str>>,
 ) -> Result<MirrorFacts, RequestError> {
-    let (template, has_unknown_columns) = if spec.id.is_table() {
+    let (template, has_unknown_columns) = if Representation::of(&spec.id).has_columns() {
         let table = discovery::empty_table(connection, spec).await?;
         let end_bookmark = watch::end_bookmark_object(connection, spec).await?;
         (table.bookmark_template(end_bookmark.as_deref()), !table.has_known_columns(&spec.id))

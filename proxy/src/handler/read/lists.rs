@@ -6,6 +6,7 @@ use std::time::Duration;
 use http::StatusCode;
 use tokio::time::timeout;
 use weir_core::interest::{Interest, Scope};
+use weir_core::internal::Representation;
 use weir_core::mirror::{Extent, MirrorEncoding, MirrorFacts};
 use weir_core::options::{ListIntent, ListOptions, ListScope};
 use weir_core::{RequestTarget, Status};
@@ -82,15 +83,16 @@ impl MirrorRead<'_> {
             ahead: &self.proof,
             otherwise: fallback,
         };
-        let is_table = self.mirror.spec().id.is_table();
-        // A Table changes with the clock, even at one revision.
-        let mut may_share = !is_table && intent.is_whole() && gzip::is_accepted(&self.context.parts.headers);
+        let representation = Representation::of(&self.mirror.spec().id);
+        let mut may_share = representation.is_repeatable()
+            && intent.is_whole()
+            && gzip::is_accepted(&self.context.parts.headers);
         loop {
             // Read the facts first: facts learned during the read belong to a later state.
             let Some(facts) = self.mirror.facts() else {
                 return Ok(Outcome::Delegate(PassReason::Loading, None));
             };
-            if facts.lists_say_more && is_table {
+            if facts.lists_say_more && representation.has_columns() {
                 return Ok(Outcome::Delegate(PassReason::Encoding, None));
             }
             // A list with a shard selector cannot be passed through.

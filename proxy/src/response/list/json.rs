@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use weir_core::Object;
+use weir_core::internal::Representation;
 use weir_core::mirror::{JsonLayout, MirrorFacts, MirrorSpec};
 
 use super::{Envelope, ListMeta};
@@ -15,17 +16,14 @@ use crate::response::table;
 /// The JSON item encoder.
 pub(super) struct ItemEncoder {
     has_any: bool,
-    /// Whether the items are the rows of a Table.
-    is_table: bool,
+    representation: Representation,
     /// Replaces each item's opening brace, if items carry `kind` and `apiVersion`.
     type_meta: Option<Bytes>,
-    /// The encoding of an empty item list.
-    empty_list: &'static str,
     indenter: Option<Indenter>,
 }
 
 pub(super) fn envelope(spec: &MirrorSpec, facts: &MirrorFacts, meta: &ListMeta) -> Envelope {
-    if spec.id.is_table() {
+    if Representation::of(&spec.id).has_columns() {
         // Upstream leaves `shardInfo` out of a Table.
         let head =
             table::list_head(facts, &metadata(&ListMeta { shard: None, ..meta.clone() }, spec.layout()));
@@ -85,17 +83,14 @@ fn metadata(meta: &ListMeta, layout: JsonLayout) -> String {
 
 impl ItemEncoder {
     pub(super) fn new(spec: &MirrorSpec, format: ResponseFormat) -> Self {
-        let is_table = spec.id.is_table();
-        let (type_meta, empty_list) = match spec.layout() {
-            JsonLayout::Metadata if !is_table => (Some(type_meta(spec)), "null"),
-            JsonLayout::Struct | JsonLayout::Metadata | JsonLayout::Alphabetical => (None, "[]"),
-        };
+        let representation = Representation::of(&spec.id);
+        let type_meta = matches!(representation, Representation::Metadata(_)).then(|| type_meta(spec));
         let indenter = format.is_pretty.then(Indenter::default);
-        Self { has_any: false, is_table, type_meta, empty_list, indenter }
+        Self { has_any: false, representation, type_meta, indenter }
     }
 
     pub(super) fn push(&mut self, objects: &[Arc<Object>], chunk: &mut Segments) {
-        if self.is_table {
+        if self.representation.has_columns() {
             table::push_rows(objects, !self.has_any, chunk);
             self.has_any |= !objects.is_empty();
             return;
@@ -115,7 +110,11 @@ impl ItemEncoder {
 
     /// Closes the item array.
     pub(super) fn end(&self, chunk: &mut Segments) {
-        let end = if self.has_any { "]" } else { self.empty_list };
+        let end = match self.representation {
+            _ if self.has_any => "]",
+            Representation::Metadata(_) => "null",
+            Representation::Objects(_) | Representation::Table => "[]",
+        };
         chunk.push(Bytes::from_static(end.as_bytes()));
     }
 

@@ -13,6 +13,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tracing::info;
 use weir_core::ResourceVersion;
+use weir_core::internal::Representation;
 use weir_core::message::ListId;
 use weir_core::mirror::{JsonForm, MirrorSpec};
 use weir_core::release::{MirrorDigest, Release};
@@ -75,7 +76,7 @@ impl Reflector {
         let digest = match prerequisite {
             ReleasePrerequisite::Nothing => None,
             // The digest does not cover the column definitions, and only a list renews them.
-            ReleasePrerequisite::Imprint if self.spec.id.is_table() => None,
+            ReleasePrerequisite::Imprint if Representation::of(&self.spec.id).has_columns() => None,
             ReleasePrerequisite::Imprint => {
                 compute_digest(connection, &self.spec, release, position, self.timeouts.answer).await?
             }
