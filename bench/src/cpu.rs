@@ -40,8 +40,7 @@ impl fmt::Display for Utilization {
     }
 }
 
-#[doc(hidden)]
-pub use self::Utilization as Share;
+pub use crate::compat::cpu::*;
 
 #[cfg(test)]
 mod tests {

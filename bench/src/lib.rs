@@ -9,4 +9,4 @@ pub mod load;
 pub mod memory;
 
 #[doc(hidden)]
-pub use compat::*;
+pub use compat::{functions::mirrored, root::*};

@@ -26,5 +26,4 @@ pub mod watchers;
 pub mod watches;
 pub mod writer;
 
-#[doc(hidden)]
-pub use self::{decode as reading, report::compare, watchers as audience};
+pub use crate::compat::load::*;

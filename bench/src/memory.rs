@@ -72,8 +72,7 @@ impl fmt::Display for Megabytes {
     }
 }
 
-#[doc(hidden)]
-pub use self::Megabytes as Mega;
+pub use crate::compat::memory::*;
 
 #[cfg(test)]
 mod tests {

@@ -257,11 +257,4 @@ impl Status {
 #[doc(hidden)]
 pub use crate::resource::Family;
 
-#[doc(hidden)]
-pub use NegotiatedFormat as Negotiated;
-#[doc(hidden)]
-pub use NegotiationRequest as Asked;
-#[doc(hidden)]
-pub use ReadVerb as Want;
-#[doc(hidden)]
-pub use accepts_gzip as takes_gzip;
+pub use crate::compat::accept::*;

@@ -1,51 +1,57 @@
-//! Released methods that forward to their current names.
+//! The released names of renamed items. Nothing else in the workspace may use them.
 
 use bytes::Bytes;
 
 use crate::interest::Interest;
+use crate::internal::{renamed_items, renamed_methods};
 use crate::mirror::{BookmarkTemplate, SplitObject};
 use crate::release::ContentRelease;
 use crate::resource::{Family, GroupVersionResource};
 use crate::window::WindowBounds;
 
+renamed_items! {
+    pub(crate) mod accept in crate::accept {
+        type Asked<'a> = NegotiationRequest;
+        type Negotiated = NegotiatedFormat;
+        use ReadVerb as Want;
+        use accepts_gzip as takes_gzip;
+    }
+    pub(crate) mod message in crate::message { type Counted = ObjectCount; use ShardReadError as Unanswered; }
+    pub(crate) mod options in crate::options { use ListScope as Reach; }
+    pub(crate) mod release in crate::release {
+        type Imprint = MirrorDigest;
+        type Written = ReleaseAnnouncement;
+        use ContentRelease as Writer;
+    }
+    pub(crate) mod request_info in crate::request_info { use UnservedReason as Unserved; }
+    pub(crate) mod scan in crate::scan { type Scanned<'a> = ScannedObject; }
+    pub(crate) mod statement in crate::statement { type Malformed = MalformedStatement; }
+}
+
+renamed_methods! {
+    impl ContentRelease { fn is_like(self, other: Self) -> bool = is_compatible_with; }
+    impl Interest { fn looks_at_fields(&self) -> bool = uses_selectable_fields; }
+    impl WindowBounds { fn of_one_in(shards: usize) -> Self = per_shard; }
+}
+
+#[doc(hidden)]
 impl BookmarkTemplate {
-    #[doc(hidden)]
+    #[deprecated = "use `from_parts`"]
     pub fn from_pieces(plain: (Bytes, Bytes), end: (Bytes, Bytes)) -> Self {
         let split = |(head, tail)| SplitObject { head, tail };
         Self::from_parts(split(plain), split(end))
     }
 
-    #[doc(hidden)]
+    #[deprecated = "use `plain_parts`"]
     pub fn plain_pieces(&self) -> (Bytes, Bytes) {
         let SplitObject { head, tail } = self.plain_parts().clone();
         (head, tail)
     }
 
-    #[doc(hidden)]
+    #[deprecated = "use `end_parts`"]
     pub fn end_pieces(&self) -> (Bytes, Bytes) {
         let SplitObject { head, tail } = self.end_parts().clone();
         (head, tail)
-    }
-}
-
-impl ContentRelease {
-    #[doc(hidden)]
-    pub fn is_like(self, other: Self) -> bool {
-        self.is_compatible_with(other)
-    }
-}
-
-impl Interest {
-    #[doc(hidden)]
-    pub fn looks_at_fields(&self) -> bool {
-        self.uses_selectable_fields()
-    }
-}
-
-impl WindowBounds {
-    #[doc(hidden)]
-    pub fn of_one_in(shards: usize) -> Self {
-        Self::per_shard(shards)
     }
 }
 
@@ -71,9 +77,10 @@ const BUILT_IN_GROUPS: [&str; 18] = [
     "storagemigration.k8s.io",
 ];
 
+#[doc(hidden)]
 impl GroupVersionResource {
     /// Guesses from the group whether the resource is built in. Only discovery can tell for certain.
-    #[doc(hidden)]
+    #[deprecated = "use the family that discovery reports"]
     pub fn likely_family(&self) -> Family {
         if !self.group.contains('.') || BUILT_IN_GROUPS.contains(&&*self.group) {
             Family::BuiltIn

@@ -21,6 +21,7 @@ pub mod policy;
 pub mod protobuf;
 pub mod query;
 pub mod release;
+mod renamed;
 pub mod rendezvous;
 pub mod request_info;
 pub mod request_target;
@@ -53,6 +54,7 @@ pub use window::WindowBounds;
 pub mod internal {
     pub use crate::bearer::bearer_token;
     pub use crate::encoding::Representation;
+    pub use crate::{__renamed_items as renamed_items, __renamed_methods as renamed_methods};
 
     /// An estimate of an interest's memory. Parsed selectors take several times the size of their text.
     pub fn interest_bytes(interest: &crate::interest::Interest) -> usize {

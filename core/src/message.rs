@@ -297,7 +297,4 @@ impl FeedMessage {
     }
 }
 
-#[doc(hidden)]
-pub use ObjectCount as Counted;
-#[doc(hidden)]
-pub use ShardReadError as Unanswered;
+pub use crate::compat::message::*;

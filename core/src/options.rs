@@ -152,5 +152,4 @@ pub(crate) fn is_true(value: &str) -> bool {
     value != "0" && !value.eq_ignore_ascii_case("false")
 }
 
-#[doc(hidden)]
-pub use ListScope as Reach;
+pub use crate::compat::options::*;

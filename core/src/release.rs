@@ -124,12 +124,7 @@ fn digest(bytes: &[u8]) -> u64 {
     rest.iter().fold(digest, |digest, byte| mix(digest, u64::from(*byte)))
 }
 
-#[doc(hidden)]
-pub use ContentRelease as Writer;
-#[doc(hidden)]
-pub use MirrorDigest as Imprint;
-#[doc(hidden)]
-pub use ReleaseAnnouncement as Written;
+pub use crate::compat::release::*;
 
 #[cfg(test)]
 mod tests {

@@ -260,5 +260,4 @@ impl fmt::Display for Verb {
     }
 }
 
-#[doc(hidden)]
-pub use UnservedReason as Unserved;
+pub use crate::compat::request_info::*;

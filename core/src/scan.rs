@@ -206,5 +206,4 @@ impl ScannedObject<'_> {
     }
 }
 
-#[doc(hidden)]
-pub use ScannedObject as Scanned;
+pub use crate::compat::scan::*;

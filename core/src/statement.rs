@@ -133,8 +133,7 @@ impl Progress {
     }
 }
 
-#[doc(hidden)]
-pub use MalformedStatement as Malformed;
+pub use crate::compat::statement::*;
 
 #[cfg(test)]
 mod tests {

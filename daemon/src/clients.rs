@@ -20,9 +20,8 @@ use rustls::{
 use rustls_pki_types::CertificateDer;
 
 pub use self::presented::{ChainVerification, ClientCertificate, PresentedChain};
-#[doc(hidden)]
-pub use self::presented::{ChainVerification as Holder, PresentedChain as Presented};
 use self::verifier::CaVerifier;
+pub use crate::compat::clients::*;
 use crate::listener::ListenError;
 use crate::reload::{FileSet, ReloadMetrics, Reloadable};
 pub use crate::tls::subject::Subject;

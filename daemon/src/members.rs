@@ -62,8 +62,7 @@ impl Members {
     }
 }
 
-#[doc(hidden)]
-pub use self::{fixed::NodeListError as Fault, most_peers_responded as others_went_on};
+pub use crate::compat::members::*;
 
 #[cfg(test)]
 mod tests;

@@ -218,10 +218,7 @@ fn server_config(pair: CertifiedKey) -> Result<Arc<ServerConfig>, TlsError> {
     Ok(Arc::new(config))
 }
 
-#[doc(hidden)]
-pub fn certified_key(chain: (&Path, &[u8]), key: (&Path, &[u8])) -> Result<CertifiedKey, TlsError> {
-    parse_key_pair(chain.0, chain.1, key.0, key.1)
-}
+pub use crate::compat::tls::*;
 
 #[cfg(test)]
 mod tests;

@@ -139,5 +139,4 @@ impl<T: Frame> Decoder for MessageCoder<T> {
     }
 }
 
-#[doc(hidden)]
-pub use MessageCoder as OneWay;
+pub use crate::compat::encoded::*;

@@ -235,5 +235,4 @@ impl TryFrom<wire::Subscribed> for Subscribed {
     }
 }
 
-#[doc(hidden)]
-pub use FeedResponse as FeedAnswer;
+pub use crate::compat::feed::*;

@@ -9,6 +9,7 @@
 //! their mirror. Everything else uses `TryFrom`.
 
 mod buf_list;
+mod compat;
 pub mod encoded;
 mod error;
 pub mod extensions;
@@ -31,5 +32,4 @@ pub use hello::{Protocol, ProtocolRange};
 pub use interest::{NamedInterest, NamedTarget, NamedTerm};
 pub use parts::MirrorRange;
 
-#[doc(hidden)]
-pub use ProtocolRange as Spoken;
+pub use crate::compat::root::*;

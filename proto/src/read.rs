@@ -12,9 +12,4 @@ pub use list::{List, ListResponse};
 pub use log::{Log, LogResponse};
 pub use window::{MirrorWindow, WindowRequest, Windows};
 
-#[doc(hidden)]
-pub use CountResponse as CountAnswer;
-#[doc(hidden)]
-pub use ListResponse as ListAnswer;
-#[doc(hidden)]
-pub use LogResponse as LogAnswer;
+pub use crate::compat::read::*;

@@ -95,7 +95,4 @@ impl TryFrom<wire::Witness> for Witness {
     }
 }
 
-#[doc(hidden)]
-pub use FlushEntry as Said;
-#[doc(hidden)]
-pub use UnmirroredReason as Unmirrored;
+pub use crate::compat::session::*;

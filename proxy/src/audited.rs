@@ -37,5 +37,4 @@ impl AuditPolicy {
     }
 }
 
-#[doc(hidden)]
-pub use self::AuditPolicy as Audited;
+pub use crate::compat::audited::*;

@@ -447,5 +447,4 @@ impl Authorizer {
     }
 }
 
-#[doc(hidden)]
-pub use self::{RecheckLimits as StandingLimits, WatchGrant as Standing};
+pub use crate::compat::auth::*;

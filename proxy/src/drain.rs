@@ -247,5 +247,4 @@ impl Drop for DrainDeadline {
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
-pub use self::{DrainDeadline as Turn, DrainGuard as Client};
+pub use crate::compat::drain::*;

@@ -176,7 +176,4 @@ impl Hub {
 #[cfg(test)]
 pub(crate) mod tests;
 
-#[doc(hidden)]
-pub use self::activity as pace;
-#[doc(hidden)]
-pub use self::fanout::lease;
+pub use crate::compat::hub::*;

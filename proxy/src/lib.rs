@@ -34,4 +34,4 @@ pub mod shard_prefix;
 pub mod shards;
 
 #[doc(hidden)]
-pub use compat::*;
+pub use compat::http;

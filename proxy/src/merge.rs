@@ -334,5 +334,4 @@ impl Merges {
     }
 }
 
-#[doc(hidden)]
-pub use self::LogRequestId as Asked;
+pub use crate::compat::merge::*;

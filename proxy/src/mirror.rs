@@ -235,5 +235,4 @@ impl Mirror {
     }
 }
 
-#[doc(hidden)]
-pub use self::{body_cache as bodies, compaction as past, consistency as check, point_reads as points};
+pub use crate::compat::mirror::*;

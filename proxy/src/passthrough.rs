@@ -345,5 +345,4 @@ fn error_status(error: &ForwardError, is_read: bool) -> Status {
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
-pub use self::{ConnectionPermits as Seat, PassReason as Passed};
+pub use crate::compat::passthrough::*;

@@ -222,7 +222,4 @@ impl Peers {
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
-pub use self::liveness as pace;
-#[doc(hidden)]
-pub use self::peer::remote;
+pub use crate::compat::peers::*;

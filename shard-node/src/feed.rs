@@ -28,7 +28,4 @@ pub mod subscription;
 pub mod verify;
 pub mod watch;
 
-#[doc(hidden)]
-pub use self::{
-    discovery as describe, freshness as prove, freshness::scope, freshness::tick, reflector as reader,
-};
+pub use crate::compat::feed::*;

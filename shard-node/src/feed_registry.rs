@@ -343,8 +343,4 @@ fn gauge_guard(gauge: &Gauge) -> impl Drop + use<> {
     GaugeGuard(gauge.clone())
 }
 
-#[doc(hidden)]
-pub use self::{
-    FeedRegistry as Feeds, FeedRegistryMetrics as FeedsMetrics, FeedStartError as NoFeed, FeedUpdate as Said,
-    IDLE_TIMEOUT as IDLE_LIMIT, SubscriberLagged as FeedLost,
-};
+pub use crate::compat::feed_registry::*;

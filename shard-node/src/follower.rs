@@ -61,5 +61,4 @@ impl Default for FollowTimeouts {
     }
 }
 
-#[doc(hidden)]
-pub use self::{FeedFollower as Follower, FollowTimeouts as FollowLimits, FollowerState as Told};
+pub use crate::compat::follower::*;

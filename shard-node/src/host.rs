@@ -340,5 +340,4 @@ impl Entry {
     }
 }
 
-#[doc(hidden)]
-pub use self::{HostedMirror as Hosted, IDLE_TIMEOUT as IDLE_LIMIT};
+pub use crate::compat::host::*;

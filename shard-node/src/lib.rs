@@ -34,4 +34,4 @@ mod testing;
 pub mod warm;
 
 #[doc(hidden)]
-pub use compat::*;
+pub use compat::{feeds, node, nodes, remote, subscriber};

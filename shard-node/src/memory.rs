@@ -251,12 +251,4 @@ const _: () = assert!(
         && YOUNG_TRIM_AGES[0] < UPSTREAM_WINDOW.as_secs()
 );
 
-#[doc(hidden)]
-pub mod admission {
-    pub use weir_daemon::memory_pressure::{MemoryPressure as Admission, RequestClass as Refused};
-}
-#[doc(hidden)]
-pub use self::admission::{Admission, Refused};
-
-#[doc(hidden)]
-pub use self::{CHECK_INTERVAL as CHECK_EVERY, MemoryHolder as Holder, MemoryLimiter as Keeper};
+pub use crate::compat::{memory::*, memory_moved::*};

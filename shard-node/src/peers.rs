@@ -270,5 +270,4 @@ pub fn feed_client(channel: Channel) -> FeedClient<Channel> {
     FeedClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES)
 }
 
-#[doc(hidden)]
-pub use self::{PeerNodes as Nodes, WindowRequestError as AskError, feed_client as feed};
+pub use crate::compat::peers::*;

@@ -253,5 +253,4 @@ struct InterestMatch {
     kind: EventKind,
 }
 
-#[doc(hidden)]
-pub use self::{MirrorShard as Node, RegistrationSummary as Registered};
+pub use crate::compat::shard::*;

@@ -340,5 +340,4 @@ impl StoreContent {
     }
 }
 
-#[doc(hidden)]
-pub use self::{AppliedChange as Applied, ListOutcome as Listed, StoreStats as Holdings, StoreTime as Now};
+pub use crate::compat::store::*;

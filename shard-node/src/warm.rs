@@ -7,7 +7,6 @@
 //!
 //! A node whose position upstream no longer serves catches up from a replica's log in the same way.
 
-mod compat;
 mod copy;
 
 use std::sync::Arc;
@@ -142,5 +141,4 @@ pub async fn catch_up(
     false
 }
 
-#[doc(hidden)]
-pub use compat::{copy, lead_on};
+pub use crate::compat::warm::*;

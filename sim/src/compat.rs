@@ -1,7 +1,8 @@
-//! Released names that forward to the current ones.
+//! The released names of renamed items. Nothing else in the workspace may use them.
 
 use std::sync::Arc;
 
+use weir_core::internal::{renamed_items, renamed_methods};
 use weir_core::{ResourceVersion, Status};
 
 use crate::{
@@ -9,44 +10,42 @@ use crate::{
     StoreKey, User, Users, WaitState, Watch, WatchItem, WatchState,
 };
 
-impl Cluster {
-    #[doc(hidden)]
-    pub fn get(
-        &mut self,
-        (id, resource): (InstanceId, ResourceId),
-        (key, version): (&StoreKey, ListVersion),
-        wait: WaitState,
-    ) -> Result<Step<Arc<Object>>, Status> {
-        self.get_object(id, resource, key, version, wait)
-    }
-
-    #[doc(hidden)]
-    pub fn read_on(&mut self, id: InstanceId, watch: &mut Watch, max: usize) -> (Vec<WatchItem>, WatchState) {
-        self.poll_watch(id, watch, max)
-    }
-
-    #[doc(hidden)]
-    pub fn notice_progress(&mut self) {
-        self.notify_progress();
+renamed_items! {
+    pub(crate) mod root in crate {
+        type Fits = RequestFilter;
+        type Right = PolicyRule;
+        type Written = WriteOutcome;
+        use InstanceLag as Pace;
+        use LogDisruption as Upheaval;
+        use WaitState as Patience;
+        use WatchState as Then;
     }
 }
 
-impl Instance {
-    #[doc(hidden)]
-    pub fn shown(&self, log: &Log, resource: ResourceId) -> ResourceVersion {
-        self.cache_revision(log, resource)
+renamed_methods! {
+    impl Cluster {
+        fn get(
+            &mut self,
+            (id, resource): (InstanceId, ResourceId),
+            (key, version): (&StoreKey, ListVersion),
+            wait: WaitState
+        ) -> Result<Step<Arc<Object>>, Status> = get_object(id, resource, key, version, wait);
+        fn read_on(&mut self, id: InstanceId, watch: &mut Watch, max: usize)
+            -> (Vec<WatchItem>, WatchState) = poll_watch;
+        fn notice_progress(&mut self) = notify_progress;
     }
+    impl Instance { fn shown(&self, log: &Log, resource: ResourceId) -> ResourceVersion = cache_revision; }
+    impl InstanceHandle {
+        fn fail_with(&self, resource: ResourceId, times: u32, (code, retry_after): (u16, u32))
+            = fail_watches(resource, times, code, retry_after);
+    }
+    impl User { fn may(self, rule: PolicyRule) -> Self = with_rule; }
+    impl Users { fn who(&self, authorization: Option<&str>) -> Option<User> = authenticate; }
 }
 
-impl InstanceHandle {
-    #[doc(hidden)]
-    pub fn fail_with(&self, resource: ResourceId, times: u32, (code, retry_after): (u16, u32)) {
-        self.fail_watches(resource, times, code, retry_after);
-    }
-}
-
+#[doc(hidden)]
 impl Log {
-    #[doc(hidden)]
+    #[deprecated = "use `objects_at`"]
     pub fn scan<'a>(
         &'a self,
         resource: ResourceId,
@@ -54,20 +53,5 @@ impl Log {
         at: ResourceVersion,
     ) -> impl Iterator<Item = &'a Arc<Object>> {
         self.objects_at(resource, prefix, from, at)
-    }
-}
-
-impl User {
-    #[doc(hidden)]
-    #[must_use]
-    pub fn may(self, rule: PolicyRule) -> Self {
-        self.with_rule(rule)
-    }
-}
-
-impl Users {
-    #[doc(hidden)]
-    pub fn who(&self, authorization: Option<&str>) -> Option<User> {
-        self.authenticate(authorization)
     }
 }

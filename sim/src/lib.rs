@@ -50,17 +50,4 @@ pub use users::{Attributes, PolicyRule, ResourceAttributes, User, Users};
 pub use watch::{Bookmarks, EndMark, Watch, WatchFrom, WatchItem, WatchQuery, WatchState};
 pub use write::{Op, Preconditions, WriteOutcome};
 
-#[doc(hidden)]
-pub use InstanceLag as Pace;
-#[doc(hidden)]
-pub use LogDisruption as Upheaval;
-#[doc(hidden)]
-pub use PolicyRule as Right;
-#[doc(hidden)]
-pub use RequestFilter as Fits;
-#[doc(hidden)]
-pub use WaitState as Patience;
-#[doc(hidden)]
-pub use WatchState as Then;
-#[doc(hidden)]
-pub use WriteOutcome as Written;
+pub use crate::compat::root::*;

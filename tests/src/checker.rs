@@ -154,7 +154,4 @@ fn describe(version: &Version) -> String {
     format!("{}@{} uid {} {}", version.key, version.rv, version.uid, String::from_utf8_lossy(&version.body))
 }
 
-#[doc(hidden)]
-pub use self::{
-    CheckError as Fault, ObservedEvent as Seen, ObservedList as Listing, RecordedChange as Recorded,
-};
+pub use crate::compat::checker::*;

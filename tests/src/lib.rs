@@ -2,4 +2,5 @@
 //! model of upstream that drives the synchronous types.
 
 pub mod checker;
+mod compat;
 pub mod model;

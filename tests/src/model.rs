@@ -283,5 +283,4 @@ fn table() -> FieldTable {
     FieldTable::of(&GroupVersionResource::new("", "v1", "pods"), None).expect("pods have a table")
 }
 
-#[doc(hidden)]
-pub use ModelInterest as Wanted;
+pub use crate::compat::model::*;

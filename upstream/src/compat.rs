@@ -1,32 +1,27 @@
-//! The method names of earlier releases.
+//! The released names of renamed items. Nothing else in the workspace may use them.
 
 use http::HeaderValue;
-use weir_daemon::{Lifecycle, reload::ReloadMetrics, tls::TlsError};
+use weir_core::internal::{renamed_items, renamed_methods};
+use weir_daemon::Lifecycle;
+use weir_daemon::reload::ReloadMetrics;
+use weir_daemon::tls::TlsError;
 
 use crate::{Affinity, ForwardError, FrontProxyFiles, ReviewResponse, Upstream};
 
-impl Upstream {
-    #[doc(hidden)]
-    pub fn be_front_proxy(
-        &self,
-        files: FrontProxyFiles,
-        lifecycle: &Lifecycle,
-        metrics: &ReloadMetrics,
-    ) -> Result<(), TlsError> {
-        self.enable_front_proxy(files, lifecycle, metrics)
+renamed_items! {
+    pub(crate) mod root in crate {
+        type Client = ClientIdentity;
+        type ReviewAnswer = ReviewResponse;
+        use InvalidRemoteUser as NotCarried;
     }
+}
 
-    #[doc(hidden)]
-    pub fn is_away(&self, error: &ForwardError) -> bool {
-        self.is_outage(error)
-    }
-
-    #[doc(hidden)]
-    pub async fn who(
-        &self,
-        authorization: &HeaderValue,
-        affinity: Affinity,
-    ) -> Result<ReviewResponse, ForwardError> {
-        self.self_subject_review(authorization, affinity).await
+renamed_methods! {
+    impl Upstream {
+        fn be_front_proxy(&self, files: FrontProxyFiles, lifecycle: &Lifecycle, metrics: &ReloadMetrics)
+            -> Result<(), TlsError> = enable_front_proxy;
+        fn is_away(&self, error: &ForwardError) -> bool = is_outage;
+        async fn who(&self, authorization: &HeaderValue, affinity: Affinity)
+            -> Result<ReviewResponse, ForwardError> = self_subject_review;
     }
 }

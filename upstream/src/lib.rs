@@ -45,8 +45,7 @@ pub use request::RequestBody;
 pub use upstream::{Affinity, InstanceEvent, Upstream, UpstreamOptions};
 pub use weir_daemon::TaskExecutor;
 
-#[doc(hidden)]
-pub use self::{ClientIdentity as Client, InvalidRemoteUser as NotCarried, ReviewResponse as ReviewAnswer};
+pub use crate::compat::root::*;
 
 #[cfg(test)]
 mod testing;

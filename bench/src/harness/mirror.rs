@@ -143,5 +143,4 @@ pub fn puts(after: ResourceVersion, objects: impl IntoIterator<Item = Arc<Object
     Statement::new(SourceId(1), after, to, changes).expect("the objects' revisions ascend")
 }
 
-#[doc(hidden)]
-pub use self::{LocalMirror as Mirrored, ManualFeed as Hand};
+pub use crate::compat::harness_mirror::*;

@@ -212,5 +212,4 @@ fn policy() -> MirrorPolicy {
     MirrorPolicy { named: [GroupResource::parse("configmaps")].into() }
 }
 
-#[doc(hidden)]
-pub use self::{ClusterSetup as Common, ShardPosition as Place};
+pub use crate::compat::harness_processes::*;

@@ -99,8 +99,7 @@ fn print(line: &str) -> Result<()> {
     Ok(())
 }
 
-#[doc(hidden)]
-pub use self::SortedSamples as Ranks;
+pub use crate::compat::harness_report::*;
 
 #[cfg(test)]
 mod tests {

@@ -156,5 +156,4 @@ fn watch(script: Arc<Script>, from: u64, length: Duration) -> Body {
     Body::new(StreamBody::new(chunks.take_until(tokio::time::sleep(length))))
 }
 
-#[doc(hidden)]
-pub use self::{CollectionShape as Shape, ScriptedUpstream as Scripted, StreamVerifier as Expected};
+pub use crate::compat::harness_scripted::*;

@@ -129,5 +129,4 @@ pub(super) fn ready_mirror(mirrors: &Mirrors, id: &MirrorId) -> Result<Arc<Mirro
     Ok(mirror)
 }
 
-#[doc(hidden)]
-pub use self::{ServerFixture as Served, WeirServer as Weir};
+pub use crate::compat::harness_server::*;

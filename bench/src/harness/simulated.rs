@@ -151,5 +151,4 @@ fn kubeconfig(url: &str, ca_file: &Path) -> String {
     )
 }
 
-#[doc(hidden)]
-pub use self::{SimulatedUpstream as Simulated, TempDir as Files, UpstreamAccess as Origin};
+pub use crate::compat::harness_simulated::*;

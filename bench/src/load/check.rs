@@ -131,10 +131,7 @@ pub enum Violation {
     },
 }
 
-#[doc(hidden)]
-pub use self::{
-    AcknowledgedWrite as Write, ExpectedState as Truth, Violation as Wrong, WatchStart as WatchBegin,
-};
+pub use crate::compat::load_check::*;
 
 #[cfg(test)]
 mod tests;

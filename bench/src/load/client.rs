@@ -322,8 +322,4 @@ impl PooledConnection {
     }
 }
 
-#[doc(hidden)]
-pub use self::{
-    ApiRequest as Ask, ApiResponse as Answer, ClientOptions as Manner, HttpVersion as Wire,
-    LoadClient as Client, RESPONSE_TIMEOUT as ANSWER_LIMIT, ResponseBody as Body, media_types as forms,
-};
+pub use crate::compat::load_client::*;

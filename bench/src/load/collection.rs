@@ -213,8 +213,7 @@ fn shard_selector(range: HashRange) -> String {
     format!("shardRange(object.metadata.uid,'{start:#018x}','{end}')")
 }
 
-#[doc(hidden)]
-pub use self::ResourceKind as Kind;
+pub use crate::compat::load_collection::*;
 
 #[cfg(test)]
 mod tests {

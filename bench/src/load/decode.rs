@@ -100,11 +100,7 @@ pub(crate) fn status_message(body: &[u8]) -> String {
     }
 }
 
-#[doc(hidden)]
-pub use self::{
-    DecodeError as ReadError, DecodedItem as ItemRead, DecodedList as ListRead, DecodedObject as ObjectRead,
-    EventCache as Memo, LineBuffer as Lines,
-};
+pub use crate::compat::load_decode::*;
 
 #[cfg(test)]
 mod tests;

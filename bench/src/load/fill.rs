@@ -202,8 +202,7 @@ fn key(settings: FillSettings, number: usize) -> ObjectKey {
     }
 }
 
-#[doc(hidden)]
-pub use self::FillSummary as Filled;
+pub use crate::compat::load_fill::*;
 
 #[cfg(test)]
 mod tests;

@@ -74,8 +74,7 @@ impl Default for Latency {
     }
 }
 
-#[doc(hidden)]
-pub use self::Percentiles as Ranks;
+pub use crate::compat::load_latency::*;
 
 #[cfg(test)]
 mod tests {

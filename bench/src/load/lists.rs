@@ -233,8 +233,4 @@ impl From<RequestError> for FetchError {
     }
 }
 
-#[doc(hidden)]
-pub use self::{
-    BeforeList as Between, ListConsistency as Version, ListEncoding as Form, ListShape as Shape,
-    UnknownValue as Unknown,
-};
+pub use crate::compat::load_lists::*;

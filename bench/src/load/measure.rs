@@ -132,5 +132,4 @@ impl Scenario {
     }
 }
 
-#[doc(hidden)]
-pub use self::Scenario as Measure;
+pub use crate::compat::load_measure::*;

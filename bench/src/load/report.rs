@@ -161,5 +161,4 @@ impl Row {
     }
 }
 
-#[doc(hidden)]
-pub use self::TimelinePoint as Second;
+pub use crate::compat::load_report::*;

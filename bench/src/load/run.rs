@@ -287,5 +287,4 @@ fn latency_start(due: Instant) -> Instant {
     if now.saturating_duration_since(due) <= SCHEDULING_SLACK { now } else { due }
 }
 
-#[doc(hidden)]
-pub use self::WriteTarget as Writes;
+pub use crate::compat::load_run::*;

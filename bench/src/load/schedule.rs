@@ -156,8 +156,7 @@ pub(super) fn pace(arrivals: &mut [Duration], fastest: Duration, planned: impl F
     (planned(counted).max(MIN_DURATION).as_secs_f64() / needed.as_secs_f64()).min(1.0)
 }
 
-#[doc(hidden)]
-pub use self::{AchievedFraction as Held, InvalidRate as NoRate};
+pub use crate::compat::load_schedule::*;
 
 #[cfg(test)]
 mod tests {

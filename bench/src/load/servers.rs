@@ -137,8 +137,7 @@ fn parse_cpu_time(stat: &str) -> Option<Duration> {
     Some(Duration::from_secs_f64(ticks as f64 / clock_ticks_per_second() as f64))
 }
 
-#[doc(hidden)]
-pub use self::{ProcessError as NoProcess, ProcessUsage as Used, UsageSnapshot as Reading};
+pub use crate::compat::load_servers::*;
 
 #[cfg(test)]
 mod tests {

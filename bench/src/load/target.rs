@@ -222,5 +222,4 @@ fn tls_settings(config: &Config, host: &str) -> Result<TlsSettings, TargetError>
     Ok(TlsSettings { config: tls, name })
 }
 
-#[doc(hidden)]
-pub use self::{AllowedTargets as Reach, TargetSource as Source};
+pub use crate::compat::load_target::*;

@@ -190,7 +190,4 @@ fn early_exit_error(ended: Option<Result<FinishedWatcher, RunError>>) -> RunErro
     }
 }
 
-#[doc(hidden)]
-pub use self::{
-    SyncMode as Begin, WatchSpec as Watch, WatcherGroup as Audience, WriteFlow as Flow, WriteMix as Mix,
-};
+pub use crate::compat::load_watchers::*;

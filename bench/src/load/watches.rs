@@ -108,8 +108,7 @@ impl fmt::Display for WatchScope {
     }
 }
 
-#[doc(hidden)]
-pub use self::{UnknownWatchScope as UnknownWatch, WatchScope as Watched};
+pub use crate::compat::load_watches::*;
 
 #[cfg(test)]
 mod tests {

@@ -20,7 +20,6 @@ mod monitoring;
 #[cfg(test)]
 mod readiness;
 #[cfg(test)]
-mod released_api;
 #[cfg(test)]
 mod usage;
 #[cfg(test)]

@@ -174,8 +174,7 @@ impl Hash for CertificateUser {
     }
 }
 
-#[doc(hidden)]
-pub use self::CertificateUserError as NobodyError;
+pub use crate::compat::auth_certificate::*;
 
 #[cfg(test)]
 mod tests {

@@ -369,8 +369,4 @@ impl CacheEntry {
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
-pub use self::{
-    DecisionCache as Decisions, DecisionKey as Question, MAX_DECISIONS as DECISIONS,
-    ReviewOutcome as Reviewed, ReviewResult as Said,
-};
+pub use crate::compat::auth_decisions::*;

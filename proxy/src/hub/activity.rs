@@ -51,8 +51,7 @@ impl ActivityTracker {
     }
 }
 
-#[doc(hidden)]
-pub use self::{Activity as Pace, ActivityTracker as Moves};
+pub use crate::compat::hub_activity::*;
 
 #[cfg(test)]
 mod tests {

@@ -258,5 +258,4 @@ impl HubFollower {
     }
 }
 
-#[doc(hidden)]
-pub use self::HubFollower as Follower;
+pub use crate::compat::hub_follow::*;

@@ -51,8 +51,7 @@ impl LagDetector {
     }
 }
 
-#[doc(hidden)]
-pub use self::LagDetector as Lag;
+pub use crate::compat::hub_lag::*;
 
 #[cfg(test)]
 mod tests {

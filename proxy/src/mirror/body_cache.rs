@@ -103,5 +103,4 @@ impl Hash for BodyKey {
     }
 }
 
-#[doc(hidden)]
-pub use self::BodyCache as Bodies;
+pub use crate::compat::mirror_body_cache::*;

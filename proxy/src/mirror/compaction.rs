@@ -66,8 +66,7 @@ impl CompactionEstimate {
     }
 }
 
-#[doc(hidden)]
-pub use self::{COMPACTION_INTERVAL as UPSTREAM_REMEMBERS, CompactionEstimate as Past};
+pub use crate::compat::mirror_compaction::*;
 
 #[cfg(test)]
 mod tests {

@@ -244,15 +244,4 @@ async fn next_mismatch(
     mismatches.borrow_and_update().clone()
 }
 
-#[doc(hidden)]
-pub use self::{CHECK_INTERVAL as CHECK_EVERY, UpstreamSample as Suspicion};
-
-#[doc(hidden)]
-pub async fn differing(
-    mirror: &Mirror,
-    (part, slot): (&Arc<Interest>, Option<Slot>),
-    at: ResourceVersion,
-    content: &ScopeContent,
-) -> Option<usize> {
-    count_differing(mirror, part, slot, at, content).await
-}
+pub use crate::compat::{mirror_consistency::*, mirror_consistency_moved::*};

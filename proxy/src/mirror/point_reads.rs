@@ -120,8 +120,7 @@ impl Default for PointReads {
     }
 }
 
-#[doc(hidden)]
-pub use self::PointReads as Points;
+pub use crate::compat::mirror_point_reads::*;
 
 #[cfg(test)]
 mod tests {

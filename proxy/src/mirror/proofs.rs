@@ -165,8 +165,7 @@ impl ProofGuard {
     }
 }
 
-#[doc(hidden)]
-pub use self::{PROOF_TIMEOUT as PROOF_LIMIT, ProofOutcome as Outcome};
+pub use crate::compat::mirror_proofs::*;
 
 #[cfg(test)]
 mod tests {

@@ -500,5 +500,4 @@ impl Mirrors {
     }
 }
 
-#[doc(hidden)]
-pub use self::{IDLE_TIMEOUT as IDLE_LIMIT, MirrorState as State};
+pub use crate::compat::mirror_registry::*;

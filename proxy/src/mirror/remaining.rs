@@ -49,8 +49,7 @@ impl RemainingCounts {
     }
 }
 
-#[doc(hidden)]
-pub use self::{PageStart as Place, RemainingCounts as Remaining};
+pub use crate::compat::mirror_remaining::*;
 
 #[cfg(test)]
 mod tests {

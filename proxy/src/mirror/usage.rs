@@ -124,8 +124,7 @@ impl Drop for UsageGuard {
     }
 }
 
-#[doc(hidden)]
-pub use self::{MirrorUsage as Usage, UsageGuard as InUse};
+pub use crate::compat::mirror_usage::*;
 
 #[cfg(test)]
 mod tests {

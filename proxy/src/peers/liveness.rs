@@ -48,8 +48,7 @@ impl LivenessCheck {
     }
 }
 
-#[doc(hidden)]
-pub use self::LivenessCheck as Pace;
+pub use crate::compat::peers_liveness::*;
 
 #[cfg(test)]
 mod tests {

@@ -352,10 +352,7 @@ impl std::fmt::Debug for Prober {
     }
 }
 
-#[doc(hidden)]
-pub use self::{
-    ProbeClient as Questions, ProbeResponse as Answered, Prober as Asking, probe_channel as questions,
-};
+pub use crate::compat::feed_freshness::*;
 
 #[cfg(test)]
 mod tests;

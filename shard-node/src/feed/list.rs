@@ -202,5 +202,4 @@ impl<'a> ListPager<'a> {
     }
 }
 
-#[doc(hidden)]
-pub use self::{ListPager as Listing, PAGE_SIZE as PAGE};
+pub use crate::compat::feed_list::*;

@@ -259,8 +259,7 @@ impl FeedStep {
     }
 }
 
-#[doc(hidden)]
-pub use self::{FeedPlan as Plan, FeedStep as Step};
+pub use crate::compat::feed_plan::*;
 
 #[cfg(test)]
 mod tests;

@@ -425,8 +425,7 @@ async fn check_spec(connection: &Connection, spec: &MirrorSpec) -> Result<(), Re
     }
 }
 
-#[doc(hidden)]
-pub use self::{Reflector as Reader, ReflectorTimeouts as ReaderLimits};
+pub use crate::compat::feed_reflector::*;
 
 #[cfg(test)]
 mod tests;

@@ -196,5 +196,4 @@ impl RequestError {
     }
 }
 
-#[doc(hidden)]
-pub use crate::compat::feed::{collection, object};
+pub use crate::compat::feed_request::*;

@@ -321,11 +321,7 @@ pub fn bytes_of_statement(statement: &Statement<Change>) -> usize {
     size_of::<FeedMessage>() + objects.sum::<usize>()
 }
 
-#[doc(hidden)]
-pub use self::{
-    LIST_RETENTION as KEEP_LIST, ReleasePrerequisite as Lacking, ResumePosition as Standing,
-    RingPoll as Next, STALL_TIMEOUT as PATIENCE, SubscriberDemand as Wanted,
-};
+pub use crate::compat::feed_ring::*;
 
 #[cfg(test)]
 mod tests;

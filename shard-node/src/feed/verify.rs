@@ -200,5 +200,4 @@ pub(super) fn empty_list(spec: &MirrorSpec) -> RequestTarget {
         .with_name_selector(UNUSED_NAME)
 }
 
-#[doc(hidden)]
-pub use self::{HistoryEvidence as Memory, HistoryVerdict as Verdict, KnownRevisions as Known};
+pub use crate::compat::feed_verify::*;

@@ -230,5 +230,4 @@ pub(super) async fn end_bookmark_object(
     Ok(None)
 }
 
-#[doc(hidden)]
-pub use self::FeedWatch as Watching;
+pub use crate::compat::feed_watch::*;

@@ -128,5 +128,4 @@ impl DiscoveryError {
     }
 }
 
-#[doc(hidden)]
-pub use self::DiscoveryError as NotDescribed;
+pub use crate::compat::feed_registry_starting::*;

@@ -96,5 +96,4 @@ impl Replicas for LocalReplica {
     }
 }
 
-#[doc(hidden)]
-pub use self::resume_position as standing;
+pub use crate::compat::follower_local::*;

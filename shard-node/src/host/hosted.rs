@@ -32,5 +32,4 @@ impl HostedMirror {
     }
 }
 
-#[doc(hidden)]
-pub use self::HostedMirror as Hosted;
+pub use crate::compat::host_hosted::*;

@@ -39,8 +39,7 @@ impl ShardServiceMetrics {
     }
 }
 
-#[doc(hidden)]
-pub use ShardServiceMetrics as Metrics;
+pub use crate::compat::rpc_metrics::*;
 
 #[cfg(test)]
 mod tests {

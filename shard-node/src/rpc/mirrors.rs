@@ -84,5 +84,4 @@ impl ServedMirrors {
     }
 }
 
-#[doc(hidden)]
-pub use ServedMirrors as Mirrors;
+pub use crate::compat::rpc_mirrors::*;

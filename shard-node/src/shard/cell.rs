@@ -317,8 +317,7 @@ impl From<Arc<Notify>> for OutboxNotify {
     }
 }
 
-#[doc(hidden)]
-pub use self::{OutboxNotify as Wake, ShardCell as NodeCell, StoreStatus as Outline};
+pub use crate::compat::shard_cell::*;
 
 #[cfg(test)]
 mod tests;

@@ -307,5 +307,4 @@ impl State {
     }
 }
 
-#[doc(hidden)]
-pub use self::{ReplicaStatus as Standing, SessionEvent as Said};
+pub use crate::compat::peer_remote::*;

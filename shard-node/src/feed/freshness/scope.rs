@@ -225,10 +225,7 @@ impl Entry {
     }
 }
 
-#[doc(hidden)]
-pub use crate::compat::feed::read_scope as read;
-#[doc(hidden)]
-pub use weir_core::interest::{MAX_COMPARED_COLLECTION as MAX_SHARED, MAX_COMPARED_SCOPE as MAX_OBJECTS};
+pub use crate::compat::{scope_functions::*, scope_limits::*};
 
 #[cfg(test)]
 mod tests {
