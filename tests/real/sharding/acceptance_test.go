@@ -100,6 +100,11 @@ func (g *group) verify() {
 	if err := summarize(h.Check()); err != nil {
 		g.t.Error(err)
 	}
+	var slowest time.Duration
+	for _, m := range g.members {
+		slowest = max(slowest, m.proxy.recorded().slowestLease)
+	}
+	g.logTimed("seconds of the slowest request for the Lease", slowest.Seconds())
 	afterRelease, afterCrash := h.Unserved(g.crashes)
 	g.logTimed(fmt.Sprintf("seconds unserved, longest of %d released slots", afterRelease.Count), afterRelease.Longest.Seconds())
 	g.logTimed(fmt.Sprintf("seconds unserved, longest of %d slots of crashed members", afterCrash.Count), afterCrash.Longest.Seconds())

@@ -29,8 +29,9 @@ func inCheckout(path string) string {
 
 func built(name string) string { return filepath.Join(target, "sharding", name) }
 
+// runIn runs a build at a low priority, since members of other tests have to renew their Leases meanwhile.
 func runIn(dir string, args ...string) error {
-	command := exec.Command(args[0], args[1:]...)
+	command := exec.Command("nice", args...)
 	command.Dir = dir
 	if out, err := command.CombinedOutput(); err != nil {
 		return fmt.Errorf("%v: %w\n%s", args, err, out)

@@ -63,6 +63,7 @@ type traffic struct {
 	tables       []history.Table
 	leaseGets    int
 	leasePatches int
+	slowestLease time.Duration
 	// delayedStatus is the server's answer to the delayed change.
 	delayedStatus int
 	// Writes to other resources than Leases, by the recording reconciler and by any other code.
@@ -239,6 +240,7 @@ func (p *proxy) serveLease(w http.ResponseWriter, r *http.Request, request lease
 		p.delay(r, request)
 	}
 	response := p.sendLease(request)
+	p.record(func(t *traffic) { t.slowestLease = max(t.slowestLease, time.Since(request.sent)) })
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(response.Status)
 	w.Write(response.Body)

@@ -35,7 +35,9 @@ func (c command) run(ctx context.Context, onLine func([]byte)) outcome {
 	child := exec.CommandContext(ctx, c.args[0], c.args[1:]...)
 	child.Dir = c.dir
 	child.Env = append(os.Environ(), c.env...)
-	child.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	// Linux shares the CPU equally among sessions (autogroup), and otherwise among threads. In one session, a job with a
+	// hundred busy threads would leave the other lane a few percent.
+	child.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	child.Cancel = func() error { return syscall.Kill(-child.Process.Pid, syscall.SIGINT) }
 	child.WaitDelay = 10 * time.Second
 	var stderr bytes.Buffer
