@@ -1,9 +1,5 @@
-//! Assembles one mirror in this process: its stores, the tasks that fill them, and their memory footprint.
-//!
-//! The owner decides when a mirror starts and stops, and chooses the source of its changes:
-//!
-//! * [`Assembly::start_feed`] runs a feed for these stores alone, as `weir serve` does.
-//! * [`Assembly::follower`] follows the feed of any shard node, with failover, as `weir shard` does.
+//! Assembles a mirror that has a feed of its own, as in `weir serve`: its stores, the tasks that fill them, and
+//! their memory footprint. The owner decides when it starts and stops.
 
 use std::sync::Arc;
 
@@ -17,11 +13,10 @@ use crate::feed::freshness::tick::TickNamespace;
 use crate::feed::handle::FeedHandle;
 use crate::feed::metrics::FeedMetrics;
 use crate::feed::ring::SubscriberId;
+use crate::feed_registry::RunningFeed;
 use crate::feed_registry::starting::DiscoveryError;
-use crate::feed_registry::{FeedRegistry, RunningFeed};
-use crate::follower::{FeedFollower, FollowMetrics, FollowTimeouts, FollowerParts, local};
+use crate::follower::local;
 use crate::memory::Footprint;
-use crate::peers::PeerNodes;
 use crate::shard::cell::ShardCell;
 
 /// The stores and tasks of one mirror in this process. The tasks stop together.
@@ -70,21 +65,6 @@ impl Assembly {
         Ok(feed)
     }
 
-    /// Creates the follower of the store with index `shard`, to be run in [`Assembly::spawn`].
-    pub(crate) fn follower(
-        &self,
-        shard: usize,
-        feeds: Arc<FeedRegistry>,
-        nodes: Arc<PeerNodes>,
-        timeouts: FollowTimeouts,
-        metrics: FollowMetrics,
-    ) -> FeedFollower {
-        let mirror = self.id.clone();
-        let cell = self.cells[shard].clone();
-        let started = self.epoch;
-        FeedFollower::from_parts(FollowerParts { mirror, cell, started, feeds, nodes, timeouts, metrics })
-    }
-
     /// Spawns a task that the mirror cannot do without: each stops when the other does.
     pub fn spawn(&self, name: String, task: impl Future<Output = ()> + Send + 'static) {
         let stop = self.stop.clone();
@@ -92,11 +72,6 @@ impl Assembly {
             stop.run_until_cancelled(task).await;
             stop.cancel();
         });
-    }
-
-    /// The token that stops the mirror's tasks.
-    pub(crate) fn token(&self) -> &CancellationToken {
-        &self.stop
     }
 
     /// The stores, in the order of their shards.

@@ -5,19 +5,14 @@
 //! other as a mirror's feed cannot deadlock.
 
 pub mod configured;
-mod memory;
 mod metrics;
 pub mod starting;
 mod subscription;
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use prometheus_client::metrics::gauge::Gauge;
-use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::sync::SetOnce;
 use tracing::{info, warn};
 use weir_core::MirrorId;
 use weir_core::mirror::MirrorSpec;
@@ -38,14 +33,12 @@ use crate::feed::metrics::FeedMetrics;
 use crate::feed::reflector::Reflector;
 use crate::feed::ring::ResumePosition;
 use crate::liveness::probe::UpstreamProbe;
-use crate::memory::AbandonedMirrors;
+use crate::refusal::Refusal;
+use crate::supervised::{Running, Supervised};
 use starting::DiscoveryError;
 
 /// How long a feed keeps running without subscribers: long enough for a rolling restart of all of them.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// How often subscribers are counted.
-const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A running feed.
 #[derive(Debug)]
@@ -70,20 +63,8 @@ pub enum FeedStartError {
     Stopping,
 }
 
-/// The startup state of a feed.
-#[derive(Clone, Debug)]
-enum FeedState {
-    Starting,
-    Running(Arc<RunningFeed>),
-    Refused { reason: FeedStartError, error: String },
-}
-
-/// The result of looking up a feed for a subscriber.
-enum FeedLookup {
-    Subscribed(LocalSubscription),
-    Refused(FeedStartError),
-    Starting(watch::Receiver<FeedState>),
-}
+/// The result of starting a feed; empty during discovery.
+type Started = SetOnce<Result<Arc<RunningFeed>, DiscoveryError>>;
 
 /// The feeds of this process.
 #[derive(Debug)]
@@ -96,9 +77,7 @@ pub struct FeedRegistry {
     idle_timeout: Duration,
     tick: Option<TickNamespace>,
     replicas: Option<Arc<dyn Replicas>>,
-    feeds: Mutex<HashMap<MirrorId, watch::Sender<FeedState>>>,
-    /// The feeds that were abandoned at the memory limit.
-    abandoned: watch::Sender<AbandonedMirrors>,
+    feeds: Supervised<Started>,
 }
 
 impl RunningFeed {
@@ -134,14 +113,13 @@ impl FeedRegistry {
         Self {
             upstream,
             probe,
+            feeds: Supervised::new("feed", lifecycle.clone()),
             lifecycle,
             feed_metrics,
             metrics,
             idle_timeout: IDLE_TIMEOUT,
             tick: None,
             replicas: None,
-            abandoned: watch::Sender::default(),
-            feeds: Mutex::default(),
         }
     }
 
@@ -174,25 +152,37 @@ impl FeedRegistry {
         id: &MirrorId,
         position: ResumePosition,
     ) -> Result<LocalSubscription, FeedStartError> {
-        loop {
-            match self.lookup(id, position) {
-                FeedLookup::Subscribed(subscription) => return Ok(subscription),
-                FeedLookup::Refused(reason) => return Err(reason),
-                FeedLookup::Starting(mut state) => {
-                    let started = state.wait_for(|state| !matches!(state, FeedState::Starting));
-                    // An inner error means that the feed is already gone; the next lookup starts another.
-                    let stop = self.lifecycle.token();
-                    stop.run_until_cancelled(started).await.ok_or(FeedStartError::Stopping)?.ok();
-                }
+        while self.feeds.abandoned_until(id).is_none() {
+            let (entry, in_use) =
+                self.feeds.get_or_start(id, || (Started::new(), |entry| self.clone().run(entry)));
+            let started = self.lifecycle.token().run_until_cancelled(entry.wait()).await;
+            let feed =
+                started.ok_or(FeedStartError::Stopping)?.as_ref().map_err(DiscoveryError::start_error)?;
+            let subscription = LocalSubscription::new(feed.clone(), position, in_use);
+            // A feed that has ended meanwhile may not have told this subscriber.
+            if !entry.usage.has_ended() {
+                self.metrics.subscriptions.inc();
+                return Ok(subscription);
             }
         }
+        Err(FeedStartError::Unmirrored(Refusal::MemoryLimit.into()))
     }
 
     /// The feed of a mirror, if one runs.
     pub fn running(&self, id: &MirrorId) -> Option<Arc<RunningFeed>> {
-        match &*self.feeds.lock().get(id)?.borrow() {
-            FeedState::Running(running) => Some(running.clone()),
-            FeedState::Starting | FeedState::Refused { .. } => None,
+        self.feeds.get(id)?.get()?.as_ref().ok().cloned()
+    }
+
+    /// The feeds that run.
+    pub(crate) fn all(&self) -> Vec<Arc<RunningFeed>> {
+        self.feeds.all().iter().filter_map(|entry| entry.get()?.as_ref().ok().cloned()).collect()
+    }
+
+    /// Ends a feed if it holds part of a list, and refuses subscribers until its backoff has ended. A feed
+    /// that only watches goes on for the other nodes.
+    pub(crate) fn abandon_if_listing(&self, id: &MirrorId) {
+        if self.running(id).is_some_and(|feed| feed.handle.list_bytes() > 0) {
+            self.feeds.abandon(id);
         }
     }
 
@@ -203,19 +193,17 @@ impl FeedRegistry {
 
     /// The reports on all feeds, including those that could not start.
     pub(crate) fn reports(&self) -> FeedReports {
-        let feeds = self.feeds.lock();
-        FeedReports(feeds.iter().map(|(id, state)| (id.clone(), state.borrow().report())).collect())
+        FeedReports(self.feeds.all().iter().map(|entry| (entry.id.clone(), report(entry))).collect())
     }
 
     /// The report on the feed of one mirror.
     pub(crate) fn report(&self, id: &MirrorId) -> Option<FeedReport> {
-        Some(self.feeds.lock().get(id)?.borrow().report())
+        self.feeds.get(id).map(|entry| report(&entry))
     }
 
     /// The number of running feeds.
     pub fn len(&self) -> usize {
-        let is_running = |state: &&watch::Sender<FeedState>| matches!(*state.borrow(), FeedState::Running(_));
-        self.feeds.lock().values().filter(is_running).count()
+        self.all().len()
     }
 
     /// Whether no feed is running.
@@ -223,92 +211,34 @@ impl FeedRegistry {
         self.len() == 0
     }
 
-    /// Subscribes under the lock, so that a feed about to stop either sees the subscriber or is not found.
-    fn lookup(self: &Arc<Self>, id: &MirrorId, position: ResumePosition) -> FeedLookup {
-        if self.is_abandoned(id) {
-            return FeedLookup::Refused(FeedStartError::Unmirrored(UnmirroredReason::Forbidden));
-        }
-        let mut feeds = self.feeds.lock();
-        if let Some(sender) = feeds.get(id) {
-            let state = sender.borrow().clone();
-            return match state {
-                FeedState::Starting => FeedLookup::Starting(sender.subscribe()),
-                FeedState::Running(running) => {
-                    self.metrics.subscriptions.inc();
-                    FeedLookup::Subscribed(LocalSubscription::new(running, position))
-                }
-                FeedState::Refused { reason, .. } => FeedLookup::Refused(reason),
-            };
-        }
-        let sender = watch::Sender::new(FeedState::Starting);
-        let receiver = sender.subscribe();
-        feeds.insert(id.clone(), sender);
-        drop(feeds);
-        let registry = self.clone();
-        let id = id.clone();
-        let stop = self.lifecycle.token().clone();
-        self.lifecycle.spawn(format!("feed of {id}"), async move {
-            // Cancellation and completion need no different handling.
-            let _ = stop.run_until_cancelled(registry.run(&id)).await;
-        });
-        FeedLookup::Starting(receiver)
-    }
-
-    /// Runs a feed from its first subscriber until it is idle, and then removes its registry entry.
-    async fn run(&self, id: &MirrorId) {
+    /// Runs a feed until it is idle or abandoned, or its resource is gone or has changed.
+    async fn run(self: Arc<Self>, entry: Arc<Running<Started>>) {
+        let id = &entry.id;
         let first = self.first_instance(id);
         let discovery =
             RunningFeed::discover(&self.upstream, id, first, &self.feed_metrics, self.tick.as_ref());
         let (feed, reflector) = match discovery.await {
             Ok(discovered) => discovered,
-            Err(error) => return self.cache_failure(id, error).await,
+            Err(error) => {
+                warn!(resource = %id, error = &error as &dyn std::error::Error, "cannot start the feed");
+                let ttl = error.ttl();
+                // Only this task sets the result.
+                let _ = entry.set(Err(error));
+                return tokio::time::sleep(ttl).await;
+            }
         };
         let handle = feed.handle.clone();
         if let Some(replicas) = &self.replicas {
             handle.consistency().add_replicas(replicas.clone());
         }
-        self.set_state(id, FeedState::Running(Arc::new(feed)));
+        let _ = entry.set(Ok(Arc::new(feed)));
         info!(resource = %id, "feed started");
-        let _running = gauge_guard(&self.metrics.running);
-        tokio::select! {
-            biased;
-            () = self.until_idle(id, &handle) => {}
-            () = self.until_abandoned(id) => drop(self.feeds.lock().remove(id)),
-            // The resource is gone or has changed; the next subscriber repeats discovery.
-            () = reflector.run() => drop(self.feeds.lock().remove(id)),
-        }
+        self.metrics.running.inc();
+        entry.run(Some(self.idle_timeout), Box::pin(reflector.run())).await;
+        self.metrics.running.dec();
+        entry.usage.end();
         handle.end();
         info!(resource = %id, "feed ended");
-    }
-
-    /// Waits until the feed has been idle for the timeout, and removes it under the same lock.
-    async fn until_idle(&self, id: &MirrorId, handle: &FeedHandle) {
-        let mut last_used = Instant::now();
-        let mut check = tokio::time::interval(IDLE_CHECK_INTERVAL);
-        loop {
-            check.tick().await;
-            let mut feeds = self.feeds.lock();
-            if handle.subscribers() > 0 {
-                last_used = Instant::now();
-            } else if last_used.elapsed() >= self.idle_timeout {
-                feeds.remove(id);
-                return;
-            }
-        }
-    }
-
-    /// Caches a failure to start, and evicts it when it expires.
-    async fn cache_failure(&self, id: &MirrorId, error: DiscoveryError) {
-        warn!(resource = %id, error = &error as &dyn std::error::Error, "cannot start the feed");
-        self.set_state(id, FeedState::Refused { reason: error.start_error(), error: error_chain(&error) });
-        tokio::time::sleep(error.ttl()).await;
-        self.feeds.lock().remove(id);
-    }
-
-    fn set_state(&self, id: &MirrorId, state: FeedState) {
-        if let Some(sender) = self.feeds.lock().get(id) {
-            sender.send_replace(state);
-        }
     }
 
     /// Spreads mirrors over the upstream instances. Every process computes the same result.
@@ -319,28 +249,14 @@ impl FeedRegistry {
     }
 }
 
-impl FeedState {
-    fn report(&self) -> FeedReport {
-        match self {
-            Self::Starting => FeedReport::default(),
-            Self::Running(running) => running.handle.report(),
-            Self::Refused { error, .. } => {
-                FeedReport { phase: FeedPhase::Failing, error: Some(error.clone()), ..FeedReport::default() }
-            }
+fn report(started: &Started) -> FeedReport {
+    match started.get() {
+        None => FeedReport::default(),
+        Some(Ok(feed)) => feed.handle.report(),
+        Some(Err(error)) => {
+            FeedReport { phase: FeedPhase::Failing, error: Some(error_chain(error)), ..FeedReport::default() }
         }
     }
-}
-
-/// Increments a gauge and returns a guard that decrements it on drop.
-fn gauge_guard(gauge: &Gauge) -> impl Drop + use<> {
-    struct GaugeGuard(Gauge);
-    impl Drop for GaugeGuard {
-        fn drop(&mut self) {
-            self.0.dec();
-        }
-    }
-    gauge.inc();
-    GaugeGuard(gauge.clone())
 }
 
 pub use crate::compat::feed_registry::*;

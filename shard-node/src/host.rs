@@ -13,11 +13,10 @@ mod replicas;
 mod starting;
 mod status;
 
-use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 use weir_core::policy::MirrorPolicy;
@@ -33,15 +32,14 @@ pub use hosted::HostedMirror;
 pub use metrics::HostMetrics;
 
 use self::replicas::NodeReplicas;
-use crate::assembly::Assembly;
 use crate::feed::freshness::tick::TickNamespace;
 use crate::feed_registry::FeedRegistry;
-use crate::follower::{FeedFollower, FollowMetrics, FollowTimeouts, FollowerState};
-use crate::interval::delayed_interval;
-use crate::memory::AbandonedMirrors;
+use crate::follower::{FeedFollower, FollowMetrics, FollowTimeouts, FollowerParts, FollowerState};
 use crate::mirror_status::LastContact;
 use crate::peers::PeerNodes;
+use crate::refusal::Refusal;
 use crate::shard::cell::ShardCell;
+use crate::supervised::{Running, Supervised};
 
 /// How long the refusal of a mirror is cached.
 const REFUSAL_TTL: Duration = Duration::from_secs(5);
@@ -95,26 +93,19 @@ pub struct Host {
     nodes: Arc<PeerNodes>,
     /// The epoch of the stores' clock.
     started: Instant,
-    mirrors: Mutex<MirrorTable>,
+    mirrors: Supervised<Started>,
+    next_number: AtomicU32,
     memory_pressure: MemoryPressure,
-    abandoned: AbandonedMirrors,
-}
-
-#[derive(Debug, Default)]
-struct MirrorTable {
-    entries: HashMap<MirrorId, Entry>,
-    last_number: u32,
 }
 
 /// A mirror that has been started.
-#[derive(Clone, Debug)]
-struct Entry {
+#[derive(Debug)]
+struct Started {
     number: MirrorNumber,
-    assembly: Arc<Assembly>,
+    /// The store of this node's shard.
+    cell: Arc<ShardCell>,
     follower: Arc<FollowerState>,
-    contact: Arc<LastContact>,
-    /// When the mirror was last requested, or last seen to have a session.
-    last_used: Instant,
+    contact: LastContact,
 }
 
 impl Host {
@@ -125,6 +116,7 @@ impl Host {
         let feeds = FeedRegistry::with_metrics(upstream, lifecycle.clone(), metrics.feed, metrics.feeds)
             .with_tick_namespace(tick);
         Arc::new_cyclic(|host| Self {
+            mirrors: Supervised::new("mirror", lifecycle.clone()),
             lifecycle,
             slots,
             bounds,
@@ -135,9 +127,8 @@ impl Host {
             feeds: Arc::new(feeds.with_replicas(Arc::new(NodeReplicas(host.clone())))),
             nodes: Arc::new(PeerNodes::new(own, members, dialer)),
             started: Instant::now(),
-            mirrors: Mutex::default(),
+            next_number: AtomicU32::new(1),
             memory_pressure: MemoryPressure::default(),
-            abandoned: AbandonedMirrors::default(),
         })
     }
 
@@ -171,16 +162,16 @@ impl Host {
     /// described the resource or refused it.
     pub async fn attach(self: &Arc<Self>, id: &MirrorId) -> Result<Arc<HostedMirror>, UnmirroredReason> {
         if !self.policy.allows(&id.resource) {
-            return Err(UnmirroredReason::Forbidden);
+            return Err(Refusal::Excluded.into());
         }
         if self.memory_pressure.refuses(RequestClass::Lists) && !self.is_started(id) && !self.policy.pins(id)
         {
             warn!(resource = %id, "memory limit reached, not mirrored");
-            return Err(UnmirroredReason::Forbidden);
+            return Err(Refusal::MemoryLimit.into());
         }
         while !self.lifecycle.is_stopping() {
-            if self.is_abandoned(id) {
-                return Err(UnmirroredReason::Forbidden);
+            if let Some(refusal) = self.refusal(id) {
+                return Err(refusal.into());
             }
             let entry = self.get_or_start(id);
             let mut spec = entry.follower.spec.subscribe();
@@ -189,7 +180,7 @@ impl Host {
                 // The sender lives in the entry.
                 _ = spec.wait_for(Option::is_some) => return entry.hosted().unwrap_or(Err(UnmirroredReason::NotServed)),
                 // The mirror was stopped meanwhile; start a new one.
-                () = entry.assembly.token().cancelled() => {}
+                () = self.until_ended(&entry) => {}
             }
         }
         Err(UnmirroredReason::NotServed)
@@ -197,135 +188,94 @@ impl Host {
 
     /// Returns a mirror if it is running and its resource has been described.
     pub fn hosted(&self, id: &MirrorId) -> Option<Arc<HostedMirror>> {
-        let entry = self.mirrors.lock().entries.get(id).cloned();
-        entry?.hosted()?.ok()
+        self.mirrors.get(id)?.hosted()?.ok()
     }
 
     /// Whether a mirror has an entry, even if it is still starting or was refused.
     pub fn is_started(&self, id: &MirrorId) -> bool {
-        self.mirrors.lock().entries.contains_key(id)
+        self.mirrors.get(id).is_some()
     }
 
     /// All mirrors whose resources have been described.
     pub fn all(&self) -> Vec<Arc<HostedMirror>> {
-        let entries: Vec<_> = self.mirrors.lock().entries.values().cloned().collect();
-        entries.iter().filter_map(|entry| entry.hosted()?.ok()).collect()
+        self.mirrors.all().iter().filter_map(|entry| entry.hosted()?.ok()).collect()
     }
 
     /// Stops a mirror. Its number is never reused.
     pub fn end(&self, id: &MirrorId) {
-        self.end_if(id, |_| true);
+        self.mirrors.end(id);
     }
 
     /// Returns a mirror's entry. If there is none, creates it and starts following a feed.
-    fn get_or_start(self: &Arc<Self>, id: &MirrorId) -> Entry {
-        let mut mirrors = self.mirrors.lock();
-        if let Some(entry) = mirrors.entries.get_mut(id) {
-            entry.last_used = Instant::now();
-            return entry.clone();
-        }
-        mirrors.last_number += 1;
-        let number = MirrorNumber::new(mirrors.last_number).expect("mirror numbers start at 1");
-        let stop = self.lifecycle.token().child_token();
-        let assembly =
-            Assembly::new(id.clone(), &[self.slots], self.bounds, self.started, self.lifecycle.clone(), stop);
-        let metrics = self.follow_metrics.clone();
-        let follower =
-            assembly.follower(0, self.feeds.clone(), self.nodes.clone(), self.follow_timeouts, metrics);
-        let entry = Entry {
-            number,
-            assembly: Arc::new(assembly),
-            follower: follower.state(),
-            contact: Arc::default(),
-            last_used: Instant::now(),
+    fn get_or_start(self: &Arc<Self>, id: &MirrorId) -> Arc<Running<Started>> {
+        let start = || {
+            let number = self.next_number.fetch_add(1, Ordering::Relaxed);
+            let number = MirrorNumber::new(number).expect("mirror numbers start at 1");
+            let cell = Arc::new(ShardCell::new(self.slots, self.bounds));
+            let follower = FeedFollower::from_parts(FollowerParts {
+                mirror: id.clone(),
+                cell: cell.clone(),
+                started: self.started,
+                feeds: self.feeds.clone(),
+                nodes: self.nodes.clone(),
+                timeouts: self.follow_timeouts,
+                metrics: self.follow_metrics.clone(),
+            });
+            let started =
+                Started { number, cell, follower: follower.state(), contact: LastContact::default() };
+            (started, |entry| self.clone().run(entry, follower))
         };
-        mirrors.entries.insert(id.clone(), entry.clone());
-        drop(mirrors);
-        let host = self.clone();
-        let id = id.clone();
-        let cell = entry.cell().clone();
-        let contact = entry.contact.clone();
-        entry.assembly.spawn(format!("mirror of {id}"), async move {
-            tokio::select! {
-                biased;
-                () = host.until_idle(&id, number) => {}
-                () = host.track_contact(&id, &cell, &contact) => {}
-                () = host.follow(&id, number, follower) => {}
+        self.mirrors.get_or_start(id, start).0
+    }
+
+    /// Follows feeds until the mirror is idle or evicted, or has been refused for `REFUSAL_TTL`.
+    async fn run(self: Arc<Self>, entry: Arc<Running<Started>>, follower: FeedFollower) {
+        let id = &entry.id;
+        let follow = async {
+            Box::pin(follower.run()).await;
+            info!(resource = %id, "not mirrored");
+            sleep(REFUSAL_TTL).await;
+        };
+        let count_sessions_as_use = async {
+            loop {
+                drop((entry.cell.sessions() > 0).then(|| entry.usage.acquire()));
+                sleep((self.idle_timeout / IDLE_CHECKS_PER_TIMEOUT).max(Duration::from_millis(1))).await;
             }
-        });
-        entry
-    }
-
-    /// Follows feeds until the mirror is refused, and evicts the refusal after `REFUSAL_TTL`.
-    async fn follow(&self, id: &MirrorId, number: MirrorNumber, follower: FeedFollower) {
-        follower.run().await;
-        info!(resource = %id, "not mirrored");
-        sleep(REFUSAL_TTL).await;
-        self.end_if(id, |entry| entry.number == number);
-    }
-
-    /// Waits until the mirror has had no session for the idle timeout, and removes it under the same lock.
-    async fn until_idle(&self, id: &MirrorId, number: MirrorNumber) {
-        if self.policy.pins(id) {
-            return std::future::pending().await;
-        }
-        let mut checks =
-            delayed_interval((self.idle_timeout / IDLE_CHECKS_PER_TIMEOUT).max(Duration::from_millis(1)));
-        loop {
-            checks.tick().await;
-            let is_idle = |entry: &mut Entry| {
-                if entry.cell().sessions() > 0 {
-                    entry.last_used = Instant::now();
-                }
-                entry.number == number && entry.last_used.elapsed() >= self.idle_timeout
-            };
-            if self.end_if(id, is_idle) {
-                info!(resource = %id, "mirror ended at the idle timeout");
-                return;
-            }
+        };
+        let idle_timeout = (!self.policy.pins(id)).then_some(self.idle_timeout);
+        tokio::select! {
+            biased;
+            () = count_sessions_as_use => {}
+            () = entry.usage.until_idle(idle_timeout) => info!(resource = %id, "mirror is idle or evicted"),
+            () = self.track_contact(id, &entry.cell, &entry.contact) => {}
+            () = follow => {}
         }
     }
 
-    /// Whether the mirror was abandoned at the memory limit and may not load again yet.
-    fn is_abandoned(&self, id: &MirrorId) -> bool {
-        self.abandoned.retry_at(id).is_some()
+    /// Resolves when a mirror has ended, or at shutdown.
+    async fn until_ended(&self, entry: &Running<Started>) {
+        self.lifecycle.token().run_until_cancelled(entry.usage.until_idle(None)).await;
     }
 
-    /// The reason why a mirror that had sessions is no longer hosted.
-    pub(crate) fn end_reason(&self, id: &MirrorId) -> UnmirroredReason {
-        if self.is_abandoned(id) {
-            return UnmirroredReason::Forbidden;
+    /// The cached refusal of a mirror.
+    pub(crate) fn refusal(&self, id: &MirrorId) -> Option<Refusal> {
+        if self.mirrors.abandoned_until(id).is_some() {
+            return Some(Refusal::MemoryLimit);
         }
-        let entry = self.mirrors.lock().entries.get(id).cloned();
-        entry.and_then(|entry| entry.hosted()?.err()).unwrap_or(UnmirroredReason::NotServed)
-    }
-
-    /// Stops a mirror if `should_end` accepts its entry. Returns whether it was stopped.
-    fn end_if(&self, id: &MirrorId, should_end: impl FnOnce(&mut Entry) -> bool) -> bool {
-        let mut mirrors = self.mirrors.lock();
-        if !mirrors.entries.get_mut(id).is_some_and(should_end) {
-            return false;
-        }
-        if let Some(entry) = mirrors.entries.remove(id) {
-            entry.assembly.token().cancel();
-        }
-        true
+        self.mirrors.get(id)?.hosted()?.err().map(Refusal::ByFeeds)
     }
 }
 
-impl Entry {
-    /// The store of this node's shard.
-    fn cell(&self) -> &Arc<ShardCell> {
-        &self.assembly.cells()[0]
-    }
-
+impl Started {
     /// The mirror or its refusal; `None` until a feed has responded.
     fn hosted(&self) -> Option<Result<Arc<HostedMirror>, UnmirroredReason>> {
         let spec = self.follower.spec.borrow().clone()?;
         let facts = self.follower.facts.subscribe();
-        Some(spec.map(|spec| {
-            Arc::new(HostedMirror { number: self.number, spec, facts, cell: self.cell().clone() })
-        }))
+        Some(
+            spec.map(|spec| {
+                Arc::new(HostedMirror { number: self.number, spec, facts, cell: self.cell.clone() })
+            }),
+        )
     }
 
     /// Waits until the store has content or the mirror is refused.

@@ -13,6 +13,18 @@
 //! * [`host`] starts and stops the mirrors of the process, and [`feed_registry`] its feeds.
 //! * [`peers`] tracks the other shard nodes, and [`warm`] copies a replica from one of them.
 //! * [`rpc`] serves proxies and other nodes.
+//!
+//! # Using this crate
+//!
+//! [`host::Host`] runs the mirrors of a node. A [`store::Store`] works alone, here as the first of four
+//! shards:
+//!
+//! ```no_run,standalone_crate
+//! # use weir_core::{SlotSet, WindowBounds};
+//! let store = weir_shard_node::store::Store::new(SlotSet::of_shard(0, 4), WindowBounds::per_shard(4));
+//! ```
+//!
+//! Modules named `internal` serve weir's own crates. They are not offered, and may change in any release.
 
 pub mod assembly;
 mod compat;
@@ -20,7 +32,7 @@ pub mod feed;
 pub mod feed_registry;
 pub mod follower;
 pub mod host;
-mod interval;
+mod list_growth;
 pub mod liveness;
 pub mod memory;
 pub mod mirror_status;
@@ -29,9 +41,16 @@ mod refusal;
 pub mod rpc;
 pub mod shard;
 pub mod store;
+mod supervised;
 #[cfg(test)]
 mod testing;
 pub mod warm;
 
 #[doc(hidden)]
 pub use compat::{feeds, node, nodes, remote, subscriber};
+
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::supervised::usage::{MirrorUsage, UsageGuard};
+    pub use crate::supervised::{Running, Supervised};
+}

@@ -1,4 +1,4 @@
-//! Encodes a feed's refusal of a mirror as a gRPC status, with the wire message `Unmirrored` in its details.
+//! A node's refusal of a mirror. A feed sends it as a gRPC status, with the message `Unmirrored` in its details.
 //! A status without those details says nothing about the resource, so the subscriber retries.
 
 use tonic::{Code, Status};
@@ -6,6 +6,26 @@ use weir_core::MirrorId;
 use weir_core::object::ObjectSchema;
 use weir_proto::session::{FromNode, UnmirroredReason};
 use weir_proto::{Encoded, wire};
+
+/// The reason why a node does not hold a mirror. The protocol reports the first two as a missing permission.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Refusal {
+    /// `--mirror` excludes the resource.
+    Excluded,
+    /// This node has no memory for it.
+    MemoryLimit,
+    /// The feeds refuse it.
+    ByFeeds(UnmirroredReason),
+}
+
+impl From<Refusal> for UnmirroredReason {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::Excluded | Refusal::MemoryLimit => Self::Forbidden,
+            Refusal::ByFeeds(reason) => reason,
+        }
+    }
+}
 
 /// Builds the status that carries `reason`.
 pub(crate) fn to_status(mirror: &MirrorId, reason: UnmirroredReason) -> Status {

@@ -56,7 +56,7 @@ use crate::mirror::point_reads::PointReads;
 use crate::mirror::proofs::{Proof, ProofOutcome, Proofs};
 use crate::mirror::registry::{Backing, MirrorState, Mirrors, StartError};
 use crate::mirror::remaining::{PageStart, RemainingCounts};
-use crate::mirror::usage::{MirrorUsage, UsageGuard};
+use crate::mirror::usage::UsageGuard;
 use crate::passthrough::{PassReason, PassedBody, Passthrough};
 use crate::peers::Peers;
 use crate::peers::peer::Peer;
@@ -157,10 +157,6 @@ renamed_methods! {
         fn within(self, timeout: Duration) -> Self = with_timeout;
         fn limit(&self) -> Duration = timeout;
         fn count(&self, outcome: ProofOutcome, pace: Activity, waited: Duration) = record;
-    }
-    impl MirrorUsage {
-        fn begin(self: &Arc<Self>) -> Option<UsageGuard> = acquire;
-        async fn idle_for(&self, timeout: Option<Duration>) = until_idle;
     }
     impl Feed { async fn doubt(&self, history: History) = invalidate; }
     impl Shards {

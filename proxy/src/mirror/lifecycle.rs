@@ -36,7 +36,7 @@ use crate::shards::Shards;
 const START_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Mirrors {
-    /// Runs a mirror until it ends, retrying failed starts, and then unregisters it.
+    /// Runs a mirror until it ends, retrying failed starts.
     pub(super) async fn run_mirror(self: Arc<Self>, entry: Arc<Entry>) {
         let mut is_first_failure = true;
         let mut was_forbidden = false;
@@ -50,7 +50,7 @@ impl Mirrors {
             if is_forbidden && !was_forbidden {
                 configured::warn_of_forbidden(&entry.id.group_resource(), &error);
             } else if is_first_failure {
-                let remedy = (error.refusal() == Refusal::MemoryLimit).then_some(
+                let remedy = (error.refusal() == Refusal::ByNodes).then_some(
                     "see the shard nodes' logs: they may lack a permission, memory, or the name in --mirror",
                 );
                 warn!(resource = %entry.id, error = &error as &dyn std::error::Error, remedy, "not mirrored");
@@ -69,13 +69,13 @@ impl Mirrors {
         if let Some(mirror) = entry.ready() {
             mirror.fanout().end();
         }
-        self.remove(&entry);
+        entry.state.send_replace(MirrorState::Over);
     }
 
     /// Runs a mirror without retrying. Fails only if the mirror cannot start.
     async fn run_once(&self, entry: &Entry) -> Result<(), StartError> {
         let id = &entry.id;
-        if let Some(retry_at) = self.abandoned.retry_at(id) {
+        if let Some(retry_at) = self.running.abandoned_until(id) {
             entry.refuse(Refusal::MemoryLimit);
             // The mirror ends with its backoff, and loads again only if a request still needs it.
             tokio::time::sleep_until(retry_at).await;
@@ -90,16 +90,13 @@ impl Mirrors {
             }
         };
         let idle_timeout = (!self.is_pinned(id)).then_some(self.idle_timeout);
-        let result = tokio::select! {
-            biased;
-            () = entry.usage.until_idle(idle_timeout) => Ok("idle or evicted"),
-            result = serve => result.map(|()| "resource removed, changed or forbidden"),
-        };
+        let result = entry.run(idle_timeout, Box::pin(serve)).await;
         entry.health.send_replace(Health::Live);
         if let Backing::Nodes(peers) = &self.backing {
             peers.all().iter().for_each(|peer| peer.detach(id));
         }
-        let reason = result?;
+        let reason =
+            result.transpose()?.map_or("idle or evicted", |()| "resource removed, changed or forbidden");
         info!(resource = %id, reason, "mirror ended");
         Ok(())
     }
@@ -120,7 +117,7 @@ impl Mirrors {
         let lifecycle = self.lifecycle.clone();
         let mut assembly =
             Assembly::new(id.clone(), &slots_of(shards), bounds, self.started(), lifecycle, stop.clone());
-        let first_instance = self.len() % self.upstream.instances().len();
+        let first_instance = self.running.all().len() % self.upstream.instances().len();
         let feed = assembly.start_feed(&self.upstream, first_instance, &self.feed_metrics, tick).await;
         let feed = feed.map_err(|source| StartError::Describe { resource: id.group_resource(), source })?;
         let fanout = Arc::new(Fanout::new(Shards::local(assembly.cells().to_vec())));
@@ -165,7 +162,7 @@ impl Mirrors {
         }
     }
 
-    /// Publishes the mirror once it is loaded, tracks restores and runs the consistency check. Runs until
+    /// Publishes the mirror once it is loaded, and runs the consistency check. Runs until
     /// dropped.
     async fn publish(&self, entry: &Entry, spec: Arc<MirrorSpec>, feed: Feed, fanout: Arc<Fanout>) {
         self.families.record(&entry.id.resource, spec.form.family());
@@ -189,7 +186,7 @@ impl Mirrors {
             info!(resource = %entry.id.resource, "mirror ready");
             entry.state.send_replace(MirrorState::Ready(mirror.clone()));
         };
-        tokio::join!(mirror.follow_restores(), mirror.sample_frontier(), checker.run(), ready);
+        tokio::join!(mirror.sample_frontier(), checker.run(), ready);
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use weir_core::MirrorId;
 use weir_shard_node::assembly::Assembly;
-use weir_shard_node::memory::{Footprint, MemoryHolder, free_until};
+use weir_shard_node::memory::{Footprint, MemoryHolder};
 use weir_shard_node::shard::cell::ShardCell;
 
 use super::registry::{Backing, Mirrors};
@@ -34,14 +34,9 @@ impl MemoryHolder for Mirrors {
         if let Some(replicas) = &self.local_replicas {
             return replicas.free(wanted);
         }
-        let mut idle = self.entries();
-        idle.retain(|entry| !self.is_pinned(&entry.id) && entry.usage.idle_since().is_some());
-        idle.retain(|entry| entry.ready().is_some());
-        idle.sort_by_cached_key(|entry| entry.usage.idle_since());
-        free_until(wanted, idle, |entry| {
-            let bytes = entry.assembly.get().map_or(0, |assembly| assembly.footprint().stored());
-            // A request may have started using the mirror meanwhile.
-            if bytes > 0 && entry.usage.end_if_unused() { bytes } else { 0 }
+        self.running.end_idle(wanted, |entry| {
+            let assembly = entry.assembly.get()?;
+            (!self.is_pinned(&entry.id) && entry.ready().is_some()).then(|| assembly.footprint().stored())
         })
     }
 
@@ -50,10 +45,7 @@ impl MemoryHolder for Mirrors {
     }
 
     fn abandon(&self, id: &MirrorId) {
-        self.abandoned.record(id);
-        if let Some(entry) = self.entries().iter().find(|entry| entry.id == *id) {
-            entry.usage.end();
-        }
+        self.running.abandon(id);
     }
 }
 
@@ -61,7 +53,6 @@ impl Mirrors {
     /// The local mirrors that are loading or loaded. One that is ending is left out immediately, so that no
     /// other mirror is abandoned for the memory that it is about to free.
     fn assemblies(&self) -> Vec<Arc<Assembly>> {
-        let running = self.entries().into_iter().filter(|entry| !entry.usage.has_ended());
-        running.filter_map(|entry| entry.assembly.get().cloned()).collect()
+        self.running.all().iter().filter_map(|entry| entry.assembly.get().cloned()).collect()
     }
 }

@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use dashmap::DashMap;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use tokio::sync::watch;
@@ -22,8 +21,8 @@ use weir_shard_node::feed::freshness::tick::TickNamespace;
 use weir_shard_node::feed::metrics::FeedMetrics;
 use weir_shard_node::feed_registry::configured::{self, StartupRetries};
 use weir_shard_node::feed_registry::starting::{self, DiscoveryError};
+use weir_shard_node::internal::{Running, Supervised};
 use weir_shard_node::liveness::probe::UpstreamProbe;
-use weir_shard_node::memory::AbandonedMirrors;
 use weir_shard_node::mirror_status::LastContact;
 use weir_upstream::Upstream;
 
@@ -36,7 +35,7 @@ use super::demand::ListDemand;
 use super::families::KnownFamilies;
 use super::local_replicas::{LocalReplicaOptions, LocalReplicas};
 use super::proofs::ProofMetrics;
-use super::usage::{MirrorUsage, UsageGuard};
+use super::usage::UsageGuard;
 use crate::hub::delivery::DeliveryMetrics;
 use crate::peers::Peers;
 
@@ -115,21 +114,20 @@ pub struct Mirrors {
     /// The metrics of local feeds, if any.
     pub(super) feed_metrics: FeedMetrics,
     body_cache: BodyCache,
-    pub(super) abandoned: AbandonedMirrors,
-    mirrors: DashMap<MirrorId, Arc<Entry>>,
+    pub(super) running: Supervised<Started>,
     demand: ListDemand,
     pub(super) families: KnownFamilies,
     pub(super) local_replicas: Option<Arc<LocalReplicas>>,
 }
 
 /// The registry entry of a started mirror.
+pub(super) type Entry = Running<Started>;
+
 #[derive(Debug)]
-pub(super) struct Entry {
-    pub(super) id: MirrorId,
+pub(super) struct Started {
     pub(super) state: watch::Sender<MirrorState>,
     pub(super) health: watch::Sender<Health>,
     pub(super) contact: LastContact,
-    pub(super) usage: Arc<MirrorUsage>,
     /// The mirror's stores if they are local, from before its first list.
     pub(super) assembly: OnceLock<Arc<Assembly>>,
     /// The reason for the latest [`MirrorState::Refused`].
@@ -147,18 +145,18 @@ pub(super) enum Refusal {
     Transient,
     /// Upstream has refused weir's own identity twice in a row.
     Forbidden,
-    /// The mirror exceeds a memory limit, or may: shard nodes report a missing permission in the same way.
+    /// The mirror exceeds this process's memory limit.
     MemoryLimit,
+    /// The shard nodes lack a permission, memory or the name in `--mirror`. The protocol does not say which.
+    ByNodes,
 }
 
-impl Entry {
-    fn new(id: MirrorId) -> Self {
+impl Started {
+    fn new() -> Self {
         Self {
-            id,
             state: watch::Sender::new(MirrorState::Loading),
             health: watch::Sender::default(),
             contact: LastContact::default(),
-            usage: Arc::default(),
             assembly: OnceLock::new(),
             refusal: Mutex::default(),
             is_configured: AtomicBool::new(false),
@@ -214,7 +212,7 @@ impl StartError {
 
     pub(super) fn refusal(&self) -> Refusal {
         match self {
-            Self::Unmirrored { reason: UnmirroredReason::Forbidden, .. } => Refusal::MemoryLimit,
+            Self::Unmirrored { reason: UnmirroredReason::Forbidden, .. } => Refusal::ByNodes,
             Self::Describe { source, .. } if !source.is_definitive() => Refusal::Transient,
             Self::Unmirrored { .. } | Self::Describe { .. } => Refusal::Unsupported,
         }
@@ -231,6 +229,7 @@ impl Mirrors {
     ) -> Self {
         Self {
             probe: UpstreamProbe::new(upstream.clone(), lifecycle.clone()),
+            running: Supervised::new("mirror", lifecycle.clone()),
             upstream,
             lifecycle,
             policy,
@@ -245,8 +244,6 @@ impl Mirrors {
             delivery_metrics: DeliveryMetrics::default(),
             feed_metrics: FeedMetrics::default(),
             body_cache: BodyCache::default(),
-            abandoned: AbandonedMirrors::default(),
-            mirrors: DashMap::new(),
             demand: ListDemand::default(),
             families: KnownFamilies::default(),
             local_replicas: None,
@@ -306,7 +303,7 @@ impl Mirrors {
 
     /// The mirrors that are ready.
     pub fn ready(&self) -> Vec<Arc<Mirror>> {
-        self.mirrors.iter().filter_map(|entry| entry.ready()).collect()
+        self.running.all().iter().filter_map(|entry| entry.ready()).collect()
     }
 
     /// The cache of compressed list bodies.
@@ -322,16 +319,6 @@ impl Mirrors {
     /// Whether a mirror is exempt from the idle timeout.
     pub(crate) fn is_pinned(&self, id: &MirrorId) -> bool {
         self.policy.pins(id)
-    }
-
-    /// All registry entries.
-    pub(super) fn entries(&self) -> Vec<Arc<Entry>> {
-        self.mirrors.iter().map(|entry| entry.value().clone()).collect()
-    }
-
-    /// The number of registry entries.
-    pub(super) fn len(&self) -> usize {
-        self.mirrors.len()
     }
 
     /// Whether a shard is unavailable, in which case no mirror can serve.
@@ -362,13 +349,13 @@ impl Mirrors {
 
     /// Whether the mirror has been started or its resource is configured.
     pub fn is_started(&self, id: &MirrorId) -> bool {
-        self.mirrors.contains_key(id) || self.policy.named.contains(&id.group_resource())
+        self.running.get(id).is_some() || self.policy.named.contains(&id.group_resource())
     }
 
     /// Whether the mirror's last start failed. Calling this counts as use, which keeps the retries going.
     pub fn is_refused(&self, id: &MirrorId) -> bool {
         let refused =
-            self.mirrors.get(id).filter(|entry| matches!(*entry.state.borrow(), MirrorState::Refused));
+            self.running.get(id).filter(|entry| matches!(*entry.state.borrow(), MirrorState::Refused));
         // Take and drop a usage guard, only to reset the idle time.
         refused.is_some_and(|entry| entry.usage.acquire().is_some())
     }
@@ -376,8 +363,8 @@ impl Mirrors {
     /// Whether a refused mirror has failed to start, as opposed to being of a resource that cannot be
     /// mirrored.
     pub(crate) fn may_start_later(&self, id: &MirrorId) -> bool {
-        let refusal = self.mirrors.get(id).and_then(|entry| *entry.refusal.lock());
-        matches!(refusal, Some(Refusal::Transient | Refusal::Forbidden | Refusal::MemoryLimit))
+        let refusal = self.running.get(id).and_then(|entry| *entry.refusal.lock());
+        refusal.is_some_and(|refusal| refusal != Refusal::Unsupported)
     }
 
     /// Records a list of a resource without a mirror, and returns whether a mirror is now worthwhile.
@@ -387,60 +374,34 @@ impl Mirrors {
 
     /// Subscribes to a mirror's state. `None` if it has not been started.
     pub fn state(&self, id: &MirrorId) -> Option<watch::Receiver<MirrorState>> {
-        self.mirrors.get(id).map(|entry| entry.state.subscribe())
+        self.running.get(id).map(|entry| entry.state.subscribe())
     }
 
     /// A mirror's health by the liveness rule. A mirror that has not started counts as live.
     pub(crate) fn health(&self, id: &MirrorId) -> Health {
-        self.mirrors.get(id).map(|entry| *entry.health.borrow()).unwrap_or_default()
+        self.running.get(id).map(|entry| *entry.health.borrow()).unwrap_or_default()
     }
 
     /// Resolves when a mirror is stale, or has ended.
     pub(crate) async fn until_stale(&self, id: &MirrorId) {
-        let Some(mut health) = self.mirrors.get(id).map(|entry| entry.health.subscribe()) else { return };
+        let Some(mut health) = self.running.get(id).map(|entry| entry.health.subscribe()) else { return };
         // The channel closes when the mirror has ended.
         let _ = health.wait_for(|health| *health == Health::Stale).await;
     }
 
     /// The number of stale mirrors.
     pub fn stale(&self) -> usize {
-        self.mirrors.iter().filter(|entry| *entry.health.borrow() == Health::Stale).count()
+        self.running.all().iter().filter(|entry| *entry.health.borrow() == Health::Stale).count()
     }
 
     /// Starts a mirror if necessary. Returns its state and a guard that keeps it from becoming idle.
     pub async fn acquire(self: &Arc<Self>, id: &MirrorId) -> (watch::Receiver<MirrorState>, UsageGuard) {
-        loop {
-            let entry = self.get_or_start(id);
-            let mut state = entry.state.subscribe();
-            if let Some(guard) = entry.usage.acquire() {
-                return (state, guard);
-            }
-            drop(entry);
-            // The entry is being removed. A closed channel means that it already was.
-            let _ = state.wait_for(|state| matches!(state, MirrorState::Over)).await;
-        }
+        let (entry, guard) = self.get_or_start(id);
+        (entry.state.subscribe(), guard)
     }
 
-    fn get_or_start(self: &Arc<Self>, id: &MirrorId) -> Arc<Entry> {
-        if let Some(entry) = self.mirrors.get(id) {
-            return entry.clone();
-        }
-        let new = Arc::new(Entry::new(id.clone()));
-        let entry = self.mirrors.entry(id.clone()).or_insert_with(|| new.clone()).clone();
-        if Arc::ptr_eq(&entry, &new) {
-            let task = self.clone().run_mirror(new);
-            let stop = self.lifecycle.token().clone();
-            self.lifecycle.spawn(format!("mirror of {id}"), async move {
-                stop.run_until_cancelled(task).await;
-            });
-        }
-        entry
-    }
-
-    /// Unregisters a mirror that has ended.
-    pub(super) fn remove(&self, entry: &Arc<Entry>) {
-        self.mirrors.remove_if(&entry.id, |_, current| Arc::ptr_eq(current, entry));
-        entry.state.send_replace(MirrorState::Over);
+    fn get_or_start(self: &Arc<Self>, id: &MirrorId) -> (Arc<Entry>, UsageGuard) {
+        self.running.get_or_start(id, || (Started::new(), |entry| self.clone().run_mirror(entry)))
     }
 
     /// Starts the configured mirrors at upstream's preferred versions. Waits until each is ready, exceeds the
@@ -470,7 +431,7 @@ impl Mirrors {
                 let is_settled = |state: &MirrorState| match state {
                     MirrorState::Loading => false,
                     MirrorState::Refused => {
-                        matches!(*entry.refusal.lock(), Some(Refusal::MemoryLimit | Refusal::Forbidden))
+                        !matches!(*entry.refusal.lock(), Some(Refusal::Unsupported | Refusal::Transient))
                     }
                     MirrorState::Ready(_) | MirrorState::Over => true,
                 };
@@ -487,7 +448,7 @@ impl Mirrors {
     }
 
     fn get_or_start_configured(self: &Arc<Self>, id: &MirrorId) -> Arc<Entry> {
-        let entry = self.get_or_start(id);
+        let (entry, _) = self.get_or_start(id);
         entry.is_configured.store(true, Ordering::Relaxed);
         entry
     }

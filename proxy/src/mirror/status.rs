@@ -40,7 +40,7 @@ impl Mirrors {
                 read_from_nodes: read.remote,
             })
         };
-        let mut reports: Vec<_> = self.entries().iter().filter_map(report).collect();
+        let mut reports: Vec<_> = self.running.all().iter().filter_map(report).collect();
         reports.sort_by(|a, b| a.mirror.id.cmp(&b.mirror.id));
         reports
     }
@@ -48,7 +48,7 @@ impl Mirrors {
     /// The mirrors, sorted by ID. Clients can invent resources, so a mirror is listed only if it is configured
     /// or upstream has described its resource.
     pub fn status(&self) -> Vec<MirrorStatus> {
-        let mut entries = self.entries();
+        let mut entries = self.running.all();
         entries.retain(|entry| {
             entry.is_configured.load(Ordering::Relaxed) || self.family(&entry.id.resource).is_some()
         });

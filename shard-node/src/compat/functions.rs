@@ -40,10 +40,15 @@ use crate::peers::PeerNodes;
 use crate::shard::MirrorShard;
 use crate::shard::cell::{ShardCell, StoreStatus};
 use crate::store::{Store, StoreStats, StoreTime};
+use crate::supervised::usage::{MirrorUsage, UsageGuard};
 use crate::warm::{Donor, catch_up, copy_replica};
 
 renamed_methods! {
     impl FeedFollower { fn told(&self) -> Arc<FollowerState> = state; }
+    impl MirrorUsage {
+        fn begin(self: &Arc<Self>) -> Option<UsageGuard> = acquire;
+        async fn idle_for(&self, timeout: Option<Duration>) = until_idle;
+    }
     impl Host {
         fn admission(&self) -> &MemoryPressure = memory_pressure;
         fn is_begun(&self, id: &MirrorId) -> bool = is_started;

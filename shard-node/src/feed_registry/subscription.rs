@@ -10,6 +10,7 @@ use super::RunningFeed;
 use crate::feed::handle::FeedHandle;
 use crate::feed::ring::{ResumePosition, RingPoll};
 use crate::feed::subscription::Subscription;
+use crate::supervised::usage::UsageGuard;
 
 /// A message from a feed to a subscriber.
 #[derive(Clone, Debug)]
@@ -36,8 +37,8 @@ pub struct LocalSubscription {
 /// The way in which a subscription reads the ring.
 #[derive(Debug)]
 enum Reader {
-    /// The feed fetches whatever this subscriber lacks.
-    Subscriber(Subscription),
+    /// The feed fetches whatever this subscriber lacks, and keeps running for it.
+    Subscriber { subscription: Subscription, _in_use: UsageGuard },
     /// The feed does not know of this reader.
     Passive(ResumePosition),
 }
@@ -45,15 +46,15 @@ enum Reader {
 impl Reader {
     async fn next(&mut self, feed: &FeedHandle) -> RingPoll {
         match self {
-            Self::Subscriber(subscription) => subscription.next().await,
+            Self::Subscriber { subscription, .. } => subscription.next().await,
             Self::Passive(position) => feed.next_passive(position).await,
         }
     }
 }
 
 impl LocalSubscription {
-    pub(super) fn new(feed: Arc<RunningFeed>, position: ResumePosition) -> Self {
-        let reader = Reader::Subscriber(feed.handle.open(position));
+    pub(super) fn new(feed: Arc<RunningFeed>, position: ResumePosition, in_use: UsageGuard) -> Self {
+        let reader = Reader::Subscriber { subscription: feed.handle.open(position), _in_use: in_use };
         Self::with_reader(feed, reader)
     }
 

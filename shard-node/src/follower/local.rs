@@ -10,13 +10,12 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use tracing::warn;
 use weir_core::message::{FeedMessage, ShardReadError};
-use weir_core::statement::Gap;
+use weir_daemon::internal::aligned_interval;
 
 use crate::feed::consistency::{ChecksumQuery, REPLICA_POLL_INTERVAL, ReplicaChecksum, Replicas};
 use crate::feed::handle::FeedHandle;
 use crate::feed::ring::{ResumePosition, RingPoll, SubscriberId};
 use crate::feed::subscription::Subscription;
-use crate::interval::delayed_interval;
 use crate::shard::cell::{ShardCell, StoreStatus};
 
 /// The interval at which a quiet window is trimmed; its shortest age bound is 75 s.
@@ -30,14 +29,14 @@ pub(crate) struct LocalReplica(pub(crate) Arc<ShardCell>);
 pub async fn run(feed: Arc<FeedHandle>, cell: Arc<ShardCell>, id: SubscriberId, started: Instant) {
     feed.consistency().add_replicas(Arc::new(LocalReplica(cell.clone())));
     let subscription = Subscription::new(feed, id, resume_position(&cell));
-    let mut trim = delayed_interval(TRIM_INTERVAL);
+    let mut trim = aligned_interval(TRIM_INTERVAL);
     loop {
         tokio::select! {
             biased;
             _ = trim.tick() => cell.trim(started.elapsed()),
             next = subscription.next() => match next {
                 RingPoll::Message(message) => {
-                    if !apply(&cell, &message, started).await {
+                    if !apply(&cell, message.narrowed(&cell.slots()), started).await {
                         subscription.resubscribe(resume_position(&cell));
                     }
                 }
@@ -57,25 +56,18 @@ pub fn resume_position(cell: &ShardCell) -> ResumePosition {
     ResumePosition { history, after: window.map(|window| window.frontier), writer }
 }
 
-/// Applies a message. Returns false if the shard has to resubscribe.
-async fn apply(cell: &ShardCell, message: &FeedMessage, started: Instant) -> bool {
-    if let FeedMessage::Written(written) = message {
-        return cell.on_written(written).await;
-    }
-    let applied = cell.on_feed(message.narrowed(&cell.slots()), started.elapsed());
-    if let Err(Gap { position, after }) = applied {
-        warn!(%position, %after, "feed has a gap, resubscribing");
+/// Applies a message for the shard's slots. Returns false if it has to resubscribe.
+pub(super) async fn apply(cell: &ShardCell, message: FeedMessage, started: Instant) -> bool {
+    let ends_list_at = match &message {
+        FeedMessage::Written(written) => return cell.on_written(written).await,
+        FeedMessage::List(chunk) => chunk.is_last.then_some(chunk.at),
+        FeedMessage::Statement(_) | FeedMessage::Restored(_) => None,
+    };
+    if let Err(gap) = cell.on_feed(message, started.elapsed()) {
+        warn!(%gap, "feed has a gap, resubscribing");
         return false;
     }
-    match message {
-        FeedMessage::List(chunk) if chunk.is_last => {
-            cell.window().is_some_and(|window| window.frontier >= chunk.at)
-        }
-        FeedMessage::List(_)
-        | FeedMessage::Statement(_)
-        | FeedMessage::Restored(_)
-        | FeedMessage::Written(_) => true,
-    }
+    ends_list_at.is_none_or(|at| cell.window().is_some_and(|window| window.frontier >= at))
 }
 
 impl Replicas for LocalReplica {

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use weir_core::MirrorId;
 
-use super::{Entry, Host};
-use crate::memory::{Footprint, MemoryHolder, free_until};
+use super::Host;
+use crate::memory::{Footprint, MemoryHolder};
 use crate::shard::cell::ShardCell;
 
 impl MemoryHolder for Host {
     fn cells(&self) -> Vec<Arc<ShardCell>> {
-        self.mirrors.lock().entries.values().map(|entry| entry.cell().clone()).collect()
+        self.mirrors.all().iter().map(|entry| entry.cell.clone()).collect()
     }
 
     fn other_bytes(&self) -> usize {
@@ -19,33 +19,27 @@ impl MemoryHolder for Host {
     }
 
     fn drop_answers(&self) -> usize {
-        self.feeds.listing().iter().map(|feed| feed.handle.drop_read_chunks()).sum()
+        let listing = self.feeds.all().into_iter().filter(|feed| feed.handle.list_bytes() > 0);
+        listing.map(|feed| feed.handle.drop_read_chunks()).sum()
     }
 
     fn end_idle(&self, wanted: usize) -> usize {
-        let is_unused = |entry: &Entry| entry.cell().sessions() == 0;
-        let mirrors = self.mirrors.lock();
-        let unused = mirrors.entries.iter().filter(|(id, entry)| is_unused(entry) && !self.policy.pins(id));
-        let mut unused: Vec<_> =
-            unused.map(|(id, entry)| (entry.last_used, entry.number, id.clone())).collect();
-        drop(mirrors);
-        unused.sort();
-        free_until(wanted, unused, |(_, number, id)| {
-            let mut bytes = 0;
-            // A session may have attached meanwhile.
-            let has_ended = self.end_if(&id, |entry| {
-                bytes = entry.assembly.footprint().stored();
-                entry.number == number && is_unused(entry) && bytes > 0
-            });
-            if has_ended { bytes } else { 0 }
+        self.mirrors.end_idle(wanted, |entry| {
+            let is_unused = entry.cell.sessions() == 0 && !self.policy.pins(&entry.id);
+            is_unused.then(|| entry.cell.stats().accounted())
         })
     }
 
     fn footprints(&self) -> Vec<Footprint> {
-        let entries = self.mirrors.lock().entries.clone();
-        let mut footprints: HashMap<_, _> =
-            entries.into_iter().map(|(id, entry)| (id, entry.assembly.footprint())).collect();
-        for feed in self.feeds.listing() {
+        let mut footprints = HashMap::new();
+        for entry in self.mirrors.all() {
+            footprints
+                .entry(entry.id.clone())
+                .or_insert(Footprint::new(entry.id.clone()))
+                .add_shard(&entry.cell);
+        }
+        // A feed lists for all shards, so it can exceed the limit before this node's own shard does.
+        for feed in self.feeds.all().iter().filter(|feed| feed.handle.list_bytes() > 0) {
             let id = &feed.spec.id;
             let footprint = footprints.entry(id.clone()).or_insert_with(|| Footprint::new(id.clone()));
             footprint.add_loading(feed.handle.list_bytes());
@@ -54,8 +48,7 @@ impl MemoryHolder for Host {
     }
 
     fn abandon(&self, id: &MirrorId) {
-        self.abandoned.record(id);
         self.feeds.abandon_if_listing(id);
-        self.end(id);
+        self.mirrors.abandon(id);
     }
 }

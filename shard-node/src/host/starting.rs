@@ -19,6 +19,7 @@ use weir_proto::session::UnmirroredReason;
 use super::Host;
 use crate::feed_registry::FeedStartError;
 use crate::feed_registry::configured::{self, StartupRetries};
+use crate::refusal::Refusal;
 
 /// How long startup waits for the replicas' mirrors.
 const WARM_START_TIMEOUT: Duration = Duration::from_secs(10);
@@ -55,20 +56,21 @@ impl Host {
         let mut was_forbidden = false;
         loop {
             let entry = self.get_or_start(&id);
-            let stopped = entry.assembly.token().clone();
-            let is_settled = stopped.run_until_cancelled(entry.until_settled()).await.is_some();
-            let refusal = entry.hosted().and_then(Result::err);
-            if (is_settled && refusal.is_none()) || self.is_abandoned(&id) || self.lifecycle.is_stopping() {
-                return;
-            }
-            let is_forbidden = refusal == Some(UnmirroredReason::Forbidden);
+            let settled = self.lifecycle.token().run_until_cancelled(entry.until_settled());
+            let is_settled = entry.run(None, settled).await.is_some();
+            let is_forbidden = match self.refusal(&id) {
+                _ if self.lifecycle.is_stopping() => return,
+                Some(Refusal::ByFeeds(reason)) => reason == UnmirroredReason::Forbidden,
+                None if !is_settled => false,
+                None | Some(Refusal::MemoryLimit | Refusal::Excluded) => return,
+            };
             if is_forbidden && was_forbidden {
                 let error = FeedStartError::Unmirrored(UnmirroredReason::Forbidden);
                 return configured::warn_of_forbidden(&named.resource, &error);
             }
             was_forbidden = is_forbidden;
             // A refusal is evicted after a few seconds, and upstream may serve the resource by then.
-            stopped.cancelled().await;
+            self.until_ended(&entry).await;
         }
     }
 
@@ -85,7 +87,7 @@ impl Host {
         }
         info!(mirrors = mirrors.len(), "copying the mirrors of replicas");
         let entries: Vec<_> = mirrors.iter().map(|mirror| self.get_or_start(mirror)).collect();
-        join_all(entries.iter().map(super::Entry::until_settled)).await;
+        join_all(entries.iter().map(|entry| entry.until_settled())).await;
     }
 
     /// Discovers the version of a configured resource, and waits for one that is not defined yet. `None` if

@@ -11,6 +11,7 @@ use weir_proto::session::UnmirroredReason;
 #[cfg(test)]
 use self::fixed::FixedMirrors;
 use crate::host::{Host, HostedMirror};
+use crate::peers::PeerNodes;
 
 /// The mirrors that are served. Clones share the same mirrors.
 #[derive(Clone, Debug)]
@@ -68,9 +69,18 @@ impl ServedMirrors {
     /// The reason that sessions are given for the end of a mirror.
     pub(super) fn end_reason(&self, id: &MirrorId) -> UnmirroredReason {
         match &self.0 {
-            MirrorSource::Host(host) => host.end_reason(id),
+            MirrorSource::Host(host) => host.refusal(id).map_or(UnmirroredReason::NotServed, Into::into),
             #[cfg(test)]
             MirrorSource::Fixed(_) => UnmirroredReason::NotServed,
+        }
+    }
+
+    /// The host's view of the other nodes.
+    pub(super) fn nodes(&self) -> Option<&PeerNodes> {
+        match &self.0 {
+            MirrorSource::Host(host) => Some(host.nodes()),
+            #[cfg(test)]
+            MirrorSource::Fixed(_) => None,
         }
     }
 

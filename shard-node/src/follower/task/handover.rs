@@ -12,13 +12,13 @@ use tracing::{debug, info, warn};
 use weir_core::message::FeedMessage;
 use weir_core::release::ReleaseAnnouncement;
 use weir_core::{History, ResourceVersion};
+use weir_daemon::internal::aligned_interval;
 use weir_daemon::members::NodeAddress;
 
 use super::FeedFollower;
 use crate::follower::FollowTimeouts;
-use crate::follower::local::{TRIM_INTERVAL, resume_position};
+use crate::follower::local::{self, TRIM_INTERVAL, resume_position};
 use crate::follower::stream::{FeedEvent, FeedStream, FollowError, SubscribeParams};
-use crate::interval::delayed_interval;
 use crate::liveness::{FeedPhase, Liveness};
 
 /// The interval at which the follower checks the feed's health and looks for a better feed.
@@ -94,8 +94,8 @@ impl ActiveFeed {
 
     /// Reads until the feed has to be left, and returns the reason.
     pub(super) async fn run(&mut self, follower: &mut FeedFollower) -> LeaveReason {
-        let mut check = delayed_interval(CHECK_INTERVAL);
-        let mut trim = delayed_interval(TRIM_INTERVAL);
+        let mut check = aligned_interval(CHECK_INTERVAL);
+        let mut trim = aligned_interval(TRIM_INTERVAL);
         loop {
             tokio::select! {
                 biased;
@@ -129,6 +129,13 @@ impl ActiveFeed {
 
     /// Checks whether a silent feed hangs or lags.
     fn check_silence(&mut self, follower: &FeedFollower) -> Option<LeaveReason> {
+        let resume = resume_position(&follower.cell);
+        let own = (resume.history, resume.after.unwrap_or_default());
+        let others = follower.nodes.newest_position(&follower.mirror);
+        // Only this node may be cut off from the feed, and it takes polls of all nodes to tell.
+        if others > Some(own) && self.last_message_at.elapsed() >= CHECK_INTERVAL {
+            follower.nodes.raise_alarm();
+        }
         if self.last_message_at.elapsed() < self.timeouts.silent {
             self.lag = None;
             return None;
@@ -138,9 +145,7 @@ impl ActiveFeed {
         {
             return Some(LeaveReason::Hanging);
         }
-        let resume = resume_position(&follower.cell);
-        let others @ (_, frontier) = follower.nodes.newest_position(&follower.mirror)?;
-        let own = (resume.history, resume.after.unwrap_or_default());
+        let others @ (_, frontier) = others?;
         // A node that awaits its first list allows as much time as it did for the feed to appear.
         let timeout = if resume.after.is_none() { self.timeouts.first_choice } else { self.timeouts.behind };
         match self.lag {
@@ -285,25 +290,20 @@ impl FeedFollower {
         if let FeedMessage::Written(written) = &message {
             return self.cell.on_written(written).await.then_some(()).ok_or(LeaveReason::Reserialized);
         }
-        let mut ends_list_at = None;
         if let FeedMessage::List(chunk) = &message {
             if chunk.seq == 0 && !self.accepts_relist && self.cell.window().is_some() {
                 return Err(LeaveReason::Relisting);
             }
-            ends_list_at = Some(chunk.at).filter(|_| chunk.is_last);
+            self.accepts_relist &= !chunk.is_last;
         }
-        if let Err(gap) = self.cell.on_feed(message, self.started.elapsed()) {
-            debug!(resource = %self.mirror, feed = %stream.address, %gap, "gap in feed");
+        if !local::apply(&self.cell, message, self.started).await {
             return Err(LeaveReason::Discontinuous);
         }
-        let window = self.cell.window();
-        if window.is_some() {
+        if self.cell.window().is_some() {
             self.backoffs.on_success(&stream.address);
             self.state.has_content.send_if_modified(|has_content| !std::mem::replace(has_content, true));
         }
-        self.accepts_relist &= ends_list_at.is_none();
-        let has_reached = |at| window.is_some_and(|window| window.frontier >= at);
-        if ends_list_at.is_none_or(has_reached) { Ok(()) } else { Err(LeaveReason::Discontinuous) }
+        Ok(())
     }
 }
 
