@@ -13,7 +13,7 @@ use crate::wire;
 const CHECKSUM: &str = "weir-checksum";
 /// On `Prove`: requests a comparison of the whole mirror, and returns the number of differing replicas.
 const COMPARE: &str = "weir-compare";
-/// On the response to such a `Prove`: the history that was compared.
+/// On the response to `Prove`: the feed's history, or the one that was compared.
 const HISTORY: &str = "weir-history";
 /// On a `Prove` for entries: the number of objects that the caller expects in the scope.
 const EXPECTED_OBJECTS: &str = "weir-expected-objects";
@@ -66,13 +66,13 @@ pub fn wants_comparison(request: &Request<wire::Prove>) -> bool {
 /// Adds the result of a comparison to a response.
 pub fn set_comparison(response: &mut Response<wire::Proof>, report: ComparisonReport) {
     response.metadata_mut().insert(COMPARE, report.differing_replicas.into());
-    response.metadata_mut().insert(HISTORY, report.history.get().into());
+    internal::set_history(response, report.history);
 }
 
 /// The result of a comparison, if the response has one.
 pub fn comparison_of(response: &Response<wire::Proof>) -> Option<ComparisonReport> {
     Some(ComparisonReport {
-        history: History::new(number(response.metadata(), HISTORY)?),
+        history: internal::history_of(response)?,
         differing_replicas: number(response.metadata(), COMPARE)?,
     })
 }
@@ -122,6 +122,21 @@ pub fn session_response<T>(messages: T) -> Response<T> {
 /// sends that field.
 pub fn accepts_controller_uid<T>(response: &Response<T>) -> bool {
     response.metadata().contains_key(CONTROLLER_UID)
+}
+
+#[doc(hidden)]
+pub mod internal {
+    use super::{HISTORY, History, Response, number, wire};
+
+    /// Names the history that a proof belongs to.
+    pub fn set_history(response: &mut Response<wire::Proof>, history: History) {
+        response.metadata_mut().insert(HISTORY, history.get().into());
+    }
+
+    /// The history that a proof belongs to, if the node has named it.
+    pub fn history_of(response: &Response<wire::Proof>) -> Option<History> {
+        number(response.metadata(), HISTORY).map(History::new)
+    }
 }
 
 fn request_with_flag<T>(message: T, key: &'static str) -> Request<T> {

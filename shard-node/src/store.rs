@@ -161,7 +161,8 @@ impl Store {
         let Some(content) = &mut self.content else {
             return Err(Gap { position: ResourceVersion::ZERO, after: statement.after() });
         };
-        let source = statement.source();
+        let source =
+            if statement.to() > content.progress.position() { statement.source() } else { content.source };
         let new_changes = content.progress.take(statement)?;
         content.source = source;
         let applied: Vec<AppliedChange> = new_changes.map(|change| content.put(change, now)).collect();

@@ -96,12 +96,16 @@ impl wire::feed_server::Feed for FeedService {
         if wants_comparison {
             return compare(&running.handle).await;
         }
-        if asks_if_verified {
-            return confirm_verified(&running.handle);
-        }
-        let proof = prove_at(&running.handle, &prove, expected_objects).await;
-        let proof = proof.ok_or_else(|| Status::unavailable("the feed cannot prove freshness now"))?;
-        Ok(Response::new((&proof).into()))
+        let mut response = if asks_if_verified {
+            confirm_verified(&running.handle)?
+        } else {
+            let proof = prove_at(&running.handle, &prove, expected_objects).await;
+            let proof = proof.ok_or_else(|| Status::unavailable("the feed cannot prove freshness now"))?;
+            Response::new((&proof).into())
+        };
+        // Read last, since a probe may wait through a restore.
+        extensions::internal::set_history(&mut response, running.handle.history());
+        Ok(response)
     }
 }
 
