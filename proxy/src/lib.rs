@@ -7,6 +7,21 @@
 //! Events flow the other way. [`peers`] tracks remote shard nodes, [`link`] connects to one local or remote
 //! shard, [`shards`] reads from one replica of each, [`merge`] orders their events, and [`hub`] shares them
 //! among watches. [`mirror`] combines these for one resource.
+//!
+//! # Using this crate
+//!
+//! A [`handler::Proxy`] combines [`mirror::registry::Mirrors`], an [`auth::Authorizer`] and a
+//! [`passthrough::Passthrough`]. A [`server::Server`] accepts its connections.
+//!
+//! ```no_run,standalone_crate
+//! # use weir_daemon::{Lifecycle, clients::ClientPort};
+//! # use weir_proxy::{handler::Proxy, server::Server};
+//! async fn serve(proxy: Proxy, port: ClientPort, lifecycle: Lifecycle) {
+//!     Server::new(proxy.into(), lifecycle).run(port).await;
+//! }
+//! ```
+//!
+//! Modules named `internal` serve weir's own crates. They are not offered, and may change in any release.
 
 pub mod audit;
 pub mod audited;
@@ -35,3 +50,8 @@ pub mod shards;
 
 #[doc(hidden)]
 pub use compat::http;
+
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::freshness::schedule::{Action, Lag, Schedule, Situation, Step};
+}

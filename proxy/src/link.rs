@@ -12,7 +12,7 @@ use weir_core::message::{
     SnapshotStart, ToNode,
 };
 use weir_core::statement::Statement;
-use weir_core::{History, Object, ObjectKey, ResourceVersion, SlotSet};
+use weir_core::{History, Object, ObjectKey, ResourceVersion, SlotSet, SourceId};
 use weir_shard_node::shard::SessionId;
 use weir_shard_node::shard::cell::{Outbox, ShardCell};
 
@@ -56,6 +56,14 @@ impl Link {
                 Some(ReplicaStatus { slots: cell.slots(), history, window })
             }
             Self::Remote(mirror) => mirror.status(),
+        }
+    }
+
+    /// The upstream connection that last advanced the node. Zero after a list.
+    pub(crate) fn source(&self) -> SourceId {
+        match self {
+            Self::Local(link) => link.cell.status().source.unwrap_or(SourceId(0)),
+            Self::Remote(mirror) => mirror.source(),
         }
     }
 

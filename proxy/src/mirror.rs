@@ -8,9 +8,9 @@ pub mod body_cache;
 pub mod compaction;
 pub mod consistency;
 mod demand;
+pub(crate) mod epoch;
 mod families;
 pub mod feed;
-mod highest_served;
 mod lifecycle;
 pub mod local_replicas;
 mod memory;
@@ -24,33 +24,22 @@ pub mod usage;
 mod watchdog;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::Instant;
-use weir_core::ResourceVersion;
 use weir_core::mirror::{MirrorFacts, MirrorSpec};
 use weir_core::window::Window;
+use weir_core::{History, ResourceVersion};
 
 use self::compaction::CompactionEstimate;
 use self::consistency::UpstreamSample;
+use self::epoch::Epoch;
 use self::feed::Feed;
-use self::highest_served::HighestServed;
 use self::point_reads::PointReads;
 use self::proofs::Proofs;
 use self::remaining::RemainingCounts;
 use crate::hub::fanout::Fanout;
 use crate::shards::Shards;
-
-/// How long old revisions are rejected after a restore. client-go retries within 30 s, and revisions of the
-/// old and new history are indistinguishable.
-const RESTORE_FENCE_DURATION: Duration = Duration::from_secs(75);
-
-/// How long a read waits for replicas to reach the highest revision already served.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
-const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The cached copy of one resource in one encoding.
 #[derive(Debug)]
@@ -59,22 +48,12 @@ pub struct Mirror {
     feed: Feed,
     fanout: Arc<Fanout>,
     proofs: Proofs,
-    highest_served: Mutex<HighestServed>,
-    /// The highest revision that upstream is known to have reached.
-    highest_proved: AtomicU64,
-    restore_fence: Mutex<Option<RestoreFence>>,
+    epoch: Mutex<Arc<Epoch>>,
     remaining_counts: RemainingCounts,
     compaction: CompactionEstimate,
     point_reads: PointReads,
     /// The latest mismatch for the consistency check to examine.
     mismatch: watch::Sender<Option<UpstreamSample>>,
-}
-
-/// The revisions that may predate a restore, and how long they are rejected.
-#[derive(Clone, Copy, Debug)]
-struct RestoreFence {
-    up_to: ResourceVersion,
-    until: Instant,
 }
 
 impl Mirror {
@@ -86,13 +65,11 @@ impl Mirror {
         compaction: CompactionEstimate,
     ) -> Self {
         Self {
+            epoch: Mutex::new(Arc::new(Epoch::new(fanout.shards(), History::FIRST))),
             spec,
             feed,
             fanout,
             proofs,
-            highest_served: Mutex::default(),
-            highest_proved: AtomicU64::new(0),
-            restore_fence: Mutex::default(),
             remaining_counts: RemainingCounts::default(),
             compaction,
             point_reads: PointReads::default(),
@@ -155,24 +132,28 @@ impl Mirror {
         self.shards().window()
     }
 
+    /// The current history. `None` while a shard has no content in it.
+    pub(crate) fn epoch(&self) -> Option<Arc<Epoch>> {
+        let history = self.shards().history()?;
+        let mut epoch = self.epoch.lock();
+        // The second look keeps a slow caller from bringing the previous history back.
+        if epoch.history != history && self.shards().history() == Some(history) {
+            *epoch = Arc::new(Epoch::new(self.shards(), history));
+            self.compaction.clear();
+        }
+        Some(epoch.clone())
+    }
+
     /// The newest revision that all shards can serve. `None` if there is none or it is below one already
     /// served.
     pub fn newest(&self) -> Option<ResourceVersion> {
-        let (history, window) = self.shards().history_and_window()?;
-        self.highest_served.lock().try_advance(history, window.frontier).then_some(window.frontier)
+        self.epoch()?.newest()
     }
 
     /// Like [`Mirror::newest`], but waits up to 1 s if the remaining replicas are behind a revision already
     /// served.
     pub async fn wait_for_newest(&self) -> Option<ResourceVersion> {
-        let deadline = Instant::now() + CATCH_UP_TIMEOUT;
-        loop {
-            let newest = self.newest();
-            if newest.is_some() || self.window().is_none() || Instant::now() >= deadline {
-                return newest;
-            }
-            tokio::time::sleep(CATCH_UP_POLL_INTERVAL).await;
-        }
+        self.epoch()?.wait_for_newest(ResourceVersion::ZERO).await
     }
 
     /// The cache of `remainingItemCount` values.
@@ -188,7 +169,7 @@ impl Mirror {
     /// Samples the frontier periodically. Runs until dropped.
     async fn sample_frontier(&self) {
         loop {
-            if let Some(window) = self.window() {
+            if let Some(window) = self.epoch().and_then(|epoch| epoch.shards.window()) {
                 self.compaction.sample(window.frontier);
             }
             tokio::time::sleep(self.compaction.sample_interval()).await;
@@ -197,12 +178,14 @@ impl Mirror {
 
     /// Records that upstream has reached `revision`.
     pub fn record_proved(&self, revision: ResourceVersion) {
-        self.highest_proved.fetch_max(revision.get(), Ordering::AcqRel);
+        if let Some(epoch) = self.epoch() {
+            epoch.record_proved(revision);
+        }
     }
 
     /// The highest revision that upstream is known to have reached.
     pub fn highest_proved(&self) -> ResourceVersion {
-        ResourceVersion::new(self.highest_proved.load(Ordering::Acquire))
+        self.epoch().map(|epoch| epoch.highest_proved()).unwrap_or_default()
     }
 
     /// Reports a mismatch with upstream to the consistency check. The mirror may merely be behind.
@@ -212,26 +195,7 @@ impl Mirror {
 
     /// Whether a watch may resume from `after`. False if the revision may predate a recent restore.
     pub fn may_resume(&self, after: ResourceVersion) -> bool {
-        self.restore_fence.lock().is_none_or(|fence| after > fence.up_to || Instant::now() >= fence.until)
-    }
-
-    /// Resets revision state after each restore and rejects old revisions for a while. Runs until dropped.
-    async fn follow_restores(&self) {
-        let mut restored = self.fanout.restored();
-        let mut times = restored.borrow().times;
-        while restored.changed().await.is_ok() {
-            let restore = *restored.borrow_and_update();
-            let up_to = restore.up_to;
-            if restore.times != times {
-                times = restore.times;
-                *self.highest_served.lock() = HighestServed::default();
-                self.highest_proved.store(0, Ordering::Release);
-                self.remaining_counts.clear();
-                self.compaction.clear();
-            }
-            *self.restore_fence.lock() =
-                Some(RestoreFence { up_to, until: Instant::now() + RESTORE_FENCE_DURATION });
-        }
+        self.fanout.may_resume(after)
     }
 }
 

@@ -17,7 +17,7 @@ use weir_core::message::{
 };
 use weir_core::statement::Statement;
 use weir_core::window::Window;
-use weir_core::{History, Object, ObjectKey, ResourceVersion, Slot, SlotSet};
+use weir_core::{History, Object, ObjectKey, ResourceVersion, Slot, SlotSet, SourceId};
 use weir_shard_node::shard::cell::ShardCell;
 
 use crate::link::Link;
@@ -27,7 +27,11 @@ use snapshot::Snapshot;
 
 /// The shards of one mirror, which partition the slot space, and the nodes that hold them.
 #[derive(Clone, Debug)]
-pub struct Shards(Arc<Inner>);
+pub struct Shards {
+    inner: Arc<Inner>,
+    /// If set, the shards count as empty in any other history.
+    only_history: Option<History>,
+}
 
 #[derive(Debug)]
 struct Inner {
@@ -47,12 +51,18 @@ pub(crate) struct ReadBytes {
 impl Shards {
     /// Creates the shards, without any nodes yet.
     pub fn new(slots: Vec<SlotSet>) -> Self {
-        Self(Arc::new(Inner {
+        let inner = Arc::new(Inner {
             slots,
             links: ArcSwap::default(),
             read_locally: AtomicU64::new(0),
             read_from_nodes: AtomicU64::new(0),
-        }))
+        });
+        Self { inner, only_history: None }
+    }
+
+    /// A view of these shards whose reads fail unless `history` is the latest.
+    pub(crate) fn in_history(&self, history: History) -> Self {
+        Self { inner: self.inner.clone(), only_history: Some(history) }
     }
 
     /// Creates one shard per local node.
@@ -66,7 +76,7 @@ impl Shards {
 
     /// Adds a node.
     pub fn add(&self, node: NodeIndex, link: &Link) {
-        self.0.links.rcu(|links| {
+        self.inner.links.rcu(|links| {
             let mut links = BTreeMap::clone(links);
             links.entry(node).or_insert_with(|| link.clone());
             links
@@ -75,7 +85,7 @@ impl Shards {
 
     /// Removes a node.
     pub fn remove(&self, node: NodeIndex) {
-        self.0.links.rcu(|links| {
+        self.inner.links.rcu(|links| {
             let mut links = BTreeMap::clone(links);
             links.remove(&node);
             links
@@ -84,30 +94,30 @@ impl Shards {
 
     /// All nodes.
     pub fn links(&self) -> Arc<BTreeMap<NodeIndex, Link>> {
-        self.0.links.load_full()
+        self.inner.links.load_full()
     }
 
     /// The link to `node`, if it is known.
     pub fn link(&self, node: NodeIndex) -> Option<Link> {
-        self.0.links.load().get(&node).cloned()
+        self.inner.links.load().get(&node).cloned()
     }
 
     /// The slots of each shard.
     pub fn slots(&self) -> &[SlotSet] {
-        &self.0.slots
+        &self.inner.slots
     }
 
     /// Counts the bytes of objects that were read from `link`.
     pub(crate) fn record_read(&self, link: &Link, bytes: usize) {
-        let counter = if link.is_local() { &self.0.read_locally } else { &self.0.read_from_nodes };
+        let counter = if link.is_local() { &self.inner.read_locally } else { &self.inner.read_from_nodes };
         counter.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     /// The bytes read so far.
     pub(crate) fn read_bytes(&self) -> ReadBytes {
         ReadBytes {
-            local: self.0.read_locally.load(Ordering::Relaxed),
-            remote: self.0.read_from_nodes.load(Ordering::Relaxed),
+            local: self.inner.read_locally.load(Ordering::Relaxed),
+            remote: self.inner.read_from_nodes.load(Ordering::Relaxed),
         }
     }
 
@@ -118,17 +128,12 @@ impl Shards {
 
     /// The oldest history that any node still holds.
     pub fn oldest_history(&self) -> Option<History> {
-        self.0.links.load().values().filter_map(Link::status).map(|status| status.history).min()
+        self.inner.links.load().values().filter_map(Link::status).map(|status| status.history).min()
     }
 
     /// The revisions that all shards can serve in the latest history, if any.
     pub fn window(&self) -> Option<Window> {
-        self.history_and_window().map(|(_, window)| window)
-    }
-
-    /// Like [`Shards::window`], with the history that it belongs to.
-    pub(crate) fn history_and_window(&self) -> Option<(History, Window)> {
-        let (history, shards) = self.latest_replicas()?;
+        let (_, shards) = self.latest_replicas()?;
         let furthest =
             |replicas: &Vec<ReplicaStatus>| replicas.iter().map(|status| status.window.frontier).max();
         let frontier = shards.iter().map(furthest).min().flatten()?;
@@ -140,14 +145,30 @@ impl Shards {
             adjoining.map(|status| status.window.floor).min()
         };
         let floor = shards.iter().map(lowest).collect::<Option<Vec<_>>>()?.into_iter().max()?;
-        (floor <= frontier).then_some((history, Window { floor, frontier }))
+        (floor <= frontier).then_some(Window { floor, frontier })
+    }
+
+    /// The upstream connections that delivered the last events of the replicas which have reached `at`.
+    pub(crate) fn sources(&self, at: ResourceVersion) -> Vec<SourceId> {
+        let has_reached = |status: ReplicaStatus| {
+            self.only_history.is_none_or(|only| only == status.history) && status.window.frontier >= at
+        };
+        self.links()
+            .values()
+            .filter(|link| link.status().is_some_and(has_reached))
+            .map(Link::source)
+            .collect()
     }
 
     /// The latest history, and the windows of each shard's replicas in it.
     fn latest_replicas(&self) -> Option<(History, Vec<Vec<ReplicaStatus>>)> {
-        let statuses: Vec<ReplicaStatus> = self.0.links.load().values().filter_map(Link::status).collect();
+        let statuses: Vec<ReplicaStatus> =
+            self.inner.links.load().values().filter_map(Link::status).collect();
         let history = statuses.iter().map(|status| status.history).max()?;
-        let shards = self.0.slots.iter().map(|slots| {
+        if self.only_history.is_some_and(|only| only != history) {
+            return None;
+        }
+        let shards = self.inner.slots.iter().map(|slots| {
             let serves = |status: &&ReplicaStatus| status.history == history && status.slots.covers(slots);
             statuses.iter().filter(serves).copied().collect::<Vec<_>>()
         });
@@ -158,7 +179,7 @@ impl Shards {
     /// A shard's replicas, starting with those whose window contains `at`, and among them with a local one.
     /// Rotated randomly to spread load.
     fn replicas(&self, slots: &SlotSet, at: ResourceVersion) -> Vec<Link> {
-        let links = self.0.links.load();
+        let links = self.inner.links.load();
         let serves = |link: &&Link| link.status().is_some_and(|status| status.slots.covers(slots));
         let mut replicas: Vec<Link> = links.values().filter(serves).cloned().collect();
         if replicas.len() > 1 {
@@ -232,7 +253,7 @@ impl Shards {
             Ok::<_, ShardReadError>(found)
         };
         let read_shard = |slots| self.read_any(slots, at, move |link| get(link, slots));
-        let found = try_join_all(self.0.slots.iter().map(read_shard)).await?;
+        let found = try_join_all(self.inner.slots.iter().map(read_shard)).await?;
         Ok(found.into_iter().flatten().next())
     }
 
@@ -251,7 +272,7 @@ impl Shards {
             async move { link.count(request).await }
         };
         let read_shard = |slots| self.read_any(slots, at, move |link| count(link, *slots));
-        Ok(try_join_all(self.0.slots.iter().map(read_shard)).await?.into_iter().sum())
+        Ok(try_join_all(self.inner.slots.iter().map(read_shard)).await?.into_iter().sum())
     }
 
     /// Reads a shard's log from any of its replicas.
@@ -260,7 +281,7 @@ impl Shards {
         shard: ShardIndex,
         request: &LogRequest,
     ) -> Result<Statement<InterestEvent>, ShardReadError> {
-        let slots = &self.0.slots[shard.0];
+        let slots = &self.inner.slots[shard.0];
         let read = |link: Link| async move {
             let log = link.log(request).await?;
             self.record_read(&link, log.events().iter().map(|event| event.object.bytes().len()).sum());

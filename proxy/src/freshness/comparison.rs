@@ -3,81 +3,104 @@
 
 use std::sync::Arc;
 
+use tokio::sync::OnceCell;
+use weir_core::Slot;
 use weir_core::interest::{Interest, MAX_COMPARED_COLLECTION, MAX_COMPARED_SCOPE, Scope};
-use weir_core::{ResourceVersion, Slot};
+use weir_shard_node::feed::freshness::scope::{Detail, ScopeContent};
 
 use super::Fresh;
 use crate::mirror::Mirror;
 use crate::mirror::consistency::{self, UpstreamSample};
+use crate::mirror::epoch::Epoch;
+use crate::mirror::feed::Probe;
 use crate::mirror::proofs::Proof;
 
+/// The comparison of one read.
+pub(super) struct Comparison<'a> {
+    mirror: &'a Mirror,
+    epoch: &'a Epoch,
+    read: &'a Scope,
+    /// The scope to list upstream if it is small enough.
+    preferred: Scope,
+    probed: OnceCell<Option<ProbedScope>>,
+}
+
 /// A scope to list upstream for a comparison.
-pub(super) struct ProbedScope {
-    pub(super) scope: Scope,
+struct ProbedScope {
+    scope: Scope,
     /// The number of objects that the mirror has in it, if they were counted.
     objects: Option<usize>,
 }
 
-/// Probes `probed` and waits until the mirror matches upstream's response or reaches its revision.
-///
-/// A single-object read compares only that object; other reads compare the whole probed scope. A difference
-/// proves nothing, because the missing events are normally in flight; if not, the consistency check detects
-/// it. Returns `None` if the probe fails or its revision is below `wanted`.
-pub(super) async fn prove_by_comparison(
-    mirror: &Mirror,
-    scope: &Scope,
-    probed: &ProbedScope,
-    wanted: ResourceVersion,
-) -> Option<Fresh> {
-    let ProbedScope { scope: probed, objects } = probed;
-    let is_one_object = scope.is_one_object(mirror.spec().is_namespaced);
-    let scope = if is_one_object { scope } else { probed };
-    let history = mirror.shards().history();
-    let upstream = mirror.feed().sized_part(probed.clone(), scope, *objects).await;
-    let upstream = upstream.filter(|upstream| upstream.revision() >= wanted)?;
-    let part = consistency::everything_in(scope.clone());
-    // A key has one UID at a time: if that UID's shard has the object, no other shard does.
-    let slot = upstream.entries().first().filter(|_| is_one_object).map(|entry| Slot::of_uid(&entry.uid));
-    let within = (probed != scope).then(|| probed.clone());
-    let mut sample = history.map(|history| UpstreamSample {
-        history,
-        scope: scope.clone(),
-        held: upstream.clone(),
-        within,
-    });
-    let mut frontier = mirror.fanout().frontier();
-    let mut by_revision = Proof::Revision;
-    loop {
-        let fresh = match mirror.newest() {
-            Some(at) if at >= upstream.revision() => Some(Fresh::at(at).proved_by(by_revision)),
-            Some(at) => match consistency::count_differing(mirror, &part, slot, at, &upstream).await {
-                Some(0) => Some(Fresh {
-                    label: upstream.revision(),
-                    slot,
-                    ..Fresh::at(at).proved_by(Proof::Comparison)
-                }),
-                Some(_) => {
-                    sample.take().into_iter().for_each(|sample| mirror.report_mismatch(sample));
-                    None
+impl<'a> Comparison<'a> {
+    pub(super) async fn new(mirror: &'a Mirror, epoch: &'a Epoch, read: &'a Scope) -> Self {
+        Self { mirror, epoch, read, preferred: probe_scope(mirror, read).await, probed: OnceCell::new() }
+    }
+
+    pub(super) fn reads_one_name(&self) -> bool {
+        self.read.name.is_some()
+    }
+
+    pub(super) fn probes_one_name(&self) -> bool {
+        self.preferred.name.is_some()
+    }
+
+    /// The request for upstream's content. `None` if the scope is too large.
+    pub(super) async fn probe(&self) -> Option<Probe> {
+        let probed = self.probed.get_or_init(|| comparable(self.mirror, self.read, &self.preferred)).await;
+        let ProbedScope { scope, objects } = probed.as_ref()?;
+        let part = self.part().clone();
+        Some(Probe::Scope { scope: scope.clone(), part, detail: Detail::Metadata, objects: *objects })
+    }
+
+    /// Waits until the mirror matches upstream's content or reaches its revision. A difference proves nothing,
+    /// because the missing events are normally in flight; if not, the consistency check detects it.
+    pub(super) async fn wait_for(&self, upstream: &Arc<ScopeContent>) -> Fresh {
+        let part = consistency::everything_in(self.part().clone());
+        // A key has one UID at a time: if that UID's shard has the object, no other shard does.
+        let slot =
+            upstream.entries().first().filter(|_| self.is_one_object()).map(|entry| Slot::of_uid(&entry.uid));
+        let probed = self.probed.get().and_then(Option::as_ref).map(|probed| &probed.scope);
+        let mut sample = Some(UpstreamSample {
+            history: self.epoch.history,
+            scope: part.scope.clone(),
+            held: upstream.clone(),
+            within: probed.filter(|probed| *probed != self.part()).cloned(),
+        });
+        let label = upstream.revision();
+        let mut frontier = self.mirror.fanout().frontier();
+        loop {
+            match self.epoch.newest() {
+                Some(at) if at >= label => return Fresh::at(at),
+                Some(at) => {
+                    match consistency::count_differing(self.mirror, &part, slot, at, upstream).await {
+                        Some(0) => return Fresh { content: at, label, slot, proof: Some(Proof::Comparison) },
+                        Some(_) => {
+                            sample.take().into_iter().for_each(|sample| self.mirror.report_mismatch(sample));
+                        }
+                        None => {}
+                    }
                 }
-                None => None,
-            },
-            None => None,
-        };
-        if let Some(fresh) = fresh {
-            mirror.record_proved(fresh.label);
-            return Some(fresh);
+                None => {}
+            }
+            // The sender lives in the fan-out that the mirror holds, so the channel cannot close.
+            let _ = frontier.changed().await;
         }
-        // From here on, a catch-up may be what advances the mirror.
-        by_revision = Proof::CatchUp;
-        // The sender lives in the fan-out that the mirror holds, so the channel cannot close.
-        let _ = frontier.changed().await;
+    }
+
+    /// The objects to compare: a single object, or else the read's whole namespace or collection.
+    fn part(&self) -> &Scope {
+        if self.is_one_object() { self.read } else { &self.preferred }
+    }
+
+    fn is_one_object(&self) -> bool {
+        self.read.is_one_object(self.mirror.spec().is_namespaced)
     }
 }
 
 /// Chooses the scope to probe: a single object by name, or its namespace if there are too many such probes.
 /// Widens to the whole resource if that is cheaper than all callers' probes together.
-pub(super) async fn probe_scope(mirror: &Mirror, scope: &Scope) -> Scope {
+async fn probe_scope(mirror: &Mirror, scope: &Scope) -> Scope {
     let namespace = Scope { namespace: scope.namespace.clone(), name: None };
     if !scope.is_one_object(mirror.spec().is_namespaced) {
         return namespace;
@@ -96,7 +119,7 @@ pub(super) async fn probe_scope(mirror: &Mirror, scope: &Scope) -> Scope {
 
 /// The scope to compare, or `None` if `probed` is too large. A single-object read in a large namespace
 /// compares just that object, which costs upstream no more than serving the read.
-pub(super) async fn comparable(mirror: &Mirror, scope: &Scope, probed: &Scope) -> Option<ProbedScope> {
+async fn comparable(mirror: &Mirror, scope: &Scope, probed: &Scope) -> Option<ProbedScope> {
     if probed.name.is_some() {
         return Some(ProbedScope { scope: probed.clone(), objects: None });
     }

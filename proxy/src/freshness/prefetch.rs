@@ -10,12 +10,11 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use http::request::Parts;
 use parking_lot::Mutex;
-use weir_core::History;
 use weir_core::interest::Scope;
 use weir_core::options::{Freshness, ListAt, ListOptions, WatchIntent, WatchListGate};
 
 use super::scope::{ReadScope, resolve_scope};
-use super::{Fresh, NotFresh, ProofFallback};
+use super::{NotFresh, ProofFallback, Proved};
 use crate::auth::{Authorizer, NoPermit, Permit};
 use crate::freshness;
 use crate::mirror::Mirror;
@@ -29,13 +28,11 @@ pub struct PrefetchedProof(Mutex<Option<PendingProof>>);
 struct PendingProof {
     mirror: Arc<Mirror>,
     scope: Scope,
-    /// The mirror's history when the proof started.
-    history: Option<History>,
     future: Pin<Box<dyn Future<Output = ProofResult> + Send>>,
     result: Option<ProofResult>,
 }
 
-type ProofResult = Result<Fresh, NotFresh>;
+type ProofResult = Result<Proved, NotFresh>;
 
 /// Authorizes a request and prefetches its proof meanwhile. A decision that is ready immediately starts no
 /// prefetch.
@@ -61,24 +58,23 @@ pub(crate) async fn authorize(
 }
 
 impl PrefetchedProof {
-    /// Like [`freshness::wait_until_fresh`], but reuses the prefetched proof if its mirror, scope and history match.
-    pub(crate) async fn wait_until_fresh(
+    /// Like [`freshness::prove`], but reuses the prefetched proof if its mirror and scope match.
+    pub(crate) async fn prove(
         &self,
         mirror: &Mirror,
         scope: &Scope,
         freshness: Freshness,
         fallback: ProofFallback,
-    ) -> Result<Fresh, NotFresh> {
+    ) -> ProofResult {
         let pending = self.0.lock().take();
         let is_applicable = freshness == Freshness::Consistent && fallback != ProofFallback::Nobody;
         if let Some(mut pending) = pending.filter(|pending| is_applicable && pending.matches(mirror, scope)) {
             pending.complete().await;
-            let is_history_replaced = mirror.shards().history() != pending.history;
-            if let Some(result) = pending.result.filter(|_| !is_history_replaced) {
+            if let Some(result) = pending.result {
                 return result;
             }
         }
-        freshness::wait_until_fresh(mirror, scope, freshness, fallback).await
+        freshness::prove(mirror, scope, freshness, fallback).await
     }
 }
 
@@ -113,9 +109,9 @@ impl PendingProof {
     fn start(mirror: Arc<Mirror>, scope: Scope, fallback: ProofFallback) -> Self {
         let (owned_mirror, owned_scope) = (mirror.clone(), scope.clone());
         let future = Box::pin(async move {
-            freshness::wait_until_fresh(&owned_mirror, &owned_scope, Freshness::Consistent, fallback).await
+            freshness::prove(&owned_mirror, &owned_scope, Freshness::Consistent, fallback).await
         });
-        Self { history: mirror.shards().history(), mirror, scope, future, result: None }
+        Self { mirror, scope, future, result: None }
     }
 
     /// Drives the proof to completion. Cancel safe.
@@ -132,8 +128,6 @@ impl PendingProof {
 
 impl fmt::Debug for PendingProof {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { mirror: _, scope, history, future: _, result } = self;
-        let mut debug = f.debug_struct("PendingProof");
-        debug.field("scope", scope).field("history", history).field("result", result).finish()
+        f.debug_struct("PendingProof").field("scope", &self.scope).finish_non_exhaustive()
     }
 }

@@ -4,14 +4,15 @@
 use std::sync::Arc;
 
 use weir_core::options::{Freshness, GetIntent};
-use weir_core::{Object, ObjectKey};
+use weir_core::{Object, ObjectKey, ResourceVersion};
 
 use crate::mirror::Mirror;
 use crate::passthrough::PassReason;
 
 /// Returns the object, or the reason to pass the request through.
 pub async fn get(mirror: &Mirror, key: &ObjectKey, intent: GetIntent) -> Result<Arc<Object>, PassReason> {
-    let newest = mirror.wait_for_newest().await.ok_or(PassReason::Loading)?;
+    let epoch = mirror.epoch().ok_or(PassReason::Loading)?;
+    let newest = epoch.wait_for_newest(ResourceVersion::ZERO).await.ok_or(PassReason::Loading)?;
     match intent {
         GetIntent::Refused => return Err(PassReason::NotARead),
         GetIntent::Point(Freshness::Consistent) => return Err(PassReason::Freshness),
@@ -20,5 +21,5 @@ pub async fn get(mirror: &Mirror, key: &ObjectKey, intent: GetIntent) -> Result<
         }
         GetIntent::Point(Freshness::NotOlderThan(_) | Freshness::Any) => {}
     }
-    mirror.shards().get(key, newest).await.ok().flatten().ok_or(PassReason::NotFound)
+    epoch.shards.get(key, newest).await.ok().flatten().ok_or(PassReason::NotFound)
 }

@@ -11,7 +11,7 @@ use weir_core::options::{Freshness, ListAt, ListIntent, ListScope, PageLimit};
 use weir_core::{ObjectKey, ResourceVersion, Status};
 
 use crate::freshness::prefetch::PrefetchedProof;
-use crate::freshness::{self, Fresh, NotFresh, ProofFallback};
+use crate::freshness::{self, NotFresh, ProofFallback, Proved};
 use crate::mirror::Mirror;
 use crate::mirror::proofs::Proof;
 use crate::mirror::remaining::PageStart;
@@ -78,17 +78,17 @@ impl ListRequest<'_> {
             Err(other) => return other,
         };
         let read = match intent.limit {
-            None => self.unpaginated(at, start).await,
-            Some(limit) => self.page(at, start, limit).await,
+            None => self.unpaginated(&at, start).await,
+            Some(limit) => self.page(&at, start, limit).await,
         };
         read.map_or_else(
-            |error| self.outside_window(error, at.content),
-            |(meta, items)| ListOutcome::Answer(meta, items, at.proof),
+            |error| self.outside_window(error, at.fresh.content),
+            |(meta, items)| ListOutcome::Answer(meta, items, at.fresh.proof),
         )
     }
 
     /// Resolves the revision and start key.
-    async fn resolve_start(&self, at: &ListAt) -> Result<(Fresh, Option<SnapshotStart>), ListOutcome> {
+    async fn resolve_start(&self, at: &ListAt) -> Result<(Proved, Option<SnapshotStart>), ListOutcome> {
         match at {
             ListAt::Latest(freshness) => Ok((self.newest(*freshness).await?, None)),
             ListAt::Exact(at) => Ok((self.exactly(*at).await?, None)),
@@ -108,18 +108,17 @@ impl ListRequest<'_> {
     }
 
     /// The newest state, once it is fresh enough.
-    async fn newest(&self, freshness: Freshness) -> Result<Fresh, ListOutcome> {
-        Ok(self.ahead.wait_until_fresh(self.mirror, &self.interest.scope, freshness, self.otherwise).await?)
+    async fn newest(&self, freshness: Freshness) -> Result<Proved, ListOutcome> {
+        Ok(self.ahead.prove(self.mirror, &self.interest.scope, freshness, self.otherwise).await?)
     }
 
     /// Waits for the mirror to reach `at`. A single-object list at a future revision is passed through,
     /// because upstream reads it from storage and returns a different error.
-    async fn exactly(&self, at: ResourceVersion) -> Result<Fresh, ListOutcome> {
+    async fn exactly(&self, at: ResourceVersion) -> Result<Proved, ListOutcome> {
         if self.reach == ListScope::Object && self.is_in_the_future(at) {
             return Err(ListOutcome::Pass(PassReason::NotReached));
         }
-        freshness::wait_for_revision(self.mirror, at).await?;
-        Ok(Fresh::at(at))
+        Ok(freshness::prove_exact(self.mirror, at).await?)
     }
 
     fn is_in_the_future(&self, at: ResourceVersion) -> bool {
@@ -136,11 +135,12 @@ impl ListRequest<'_> {
     /// An unpaginated list from `start`, streamed from a snapshot.
     async fn unpaginated(
         &self,
-        at: Fresh,
+        at: &Proved,
         start: Option<SnapshotStart>,
     ) -> Result<(ListMeta, ListItems), ShardReadError> {
-        let (meta, shards) = (self.meta(at.label), self.mirror.shards());
-        let mut snapshot = shards.snapshot(&self.interest, at.content, start.clone()).await?;
+        let meta = self.meta(at.fresh.label);
+        let shards = &at.epoch.shards;
+        let mut snapshot = shards.snapshot(&self.interest, at.fresh.content, start.clone()).await?;
         if self.mirror.spec().id.encoding.format == Format::Json {
             return Ok((meta, ListItems::Rest(snapshot)));
         }
@@ -150,7 +150,7 @@ impl ListRequest<'_> {
             return Ok((meta, ListItems::Page(first)));
         }
         // A protobuf message is prefixed with its length.
-        let counted = shards.count_from(&self.interest, at.content, start.as_ref(), usize::MAX).await?;
+        let counted = shards.count_from(&self.interest, at.fresh.content, start.as_ref(), usize::MAX).await?;
         Ok((meta, ListItems::Counted { first, rest: snapshot, bytes: counted.list_bytes }))
     }
 
@@ -158,14 +158,14 @@ impl ListRequest<'_> {
     /// if none matches the selectors.
     async fn page(
         &self,
-        at: Fresh,
+        at: &Proved,
         start: Option<SnapshotStart>,
         limit: PageLimit,
     ) -> Result<(ListMeta, ListItems), ShardReadError> {
         let limit = usize::try_from(limit.get()).unwrap_or(usize::MAX);
-        let mut page = self.mirror.shards().snapshot(&self.interest, at.content, start.clone()).await?;
+        let mut page = at.epoch.shards.snapshot(&self.interest, at.fresh.content, start.clone()).await?;
         let objects = page.next(limit).await?;
-        let mut meta = self.meta(at.label);
+        let mut meta = self.meta(at.fresh.label);
         // For a single object, upstream looks up one key and returns no continue token.
         let last = objects.get(limit - 1).filter(|_| self.reach != ListScope::Object);
         let Some(last) = last.map(|object| object.key().clone()) else {
@@ -173,11 +173,11 @@ impl ListRequest<'_> {
         };
         let remaining = match self.interest.has_no_selector() {
             true => self.remaining(at, start.as_ref(), limit, &last).await?,
-            false => self.count_after(at.content, &last, 1).await?,
+            false => self.count_after(at, &last, 1).await?,
         };
         if remaining > 0 {
             let key = if self.namespace.is_some() { last.name() } else { last.as_str() };
-            meta.continue_token = ContinueToken::after(key, at.label).encode(KeySpelling::Slash);
+            meta.continue_token = ContinueToken::after(key, at.fresh.label).encode(KeySpelling::Slash);
             meta.remaining = self.interest.has_no_selector().then_some(remaining);
         }
         Ok((meta, ListItems::Page(objects)))
@@ -187,52 +187,52 @@ impl ListRequest<'_> {
     /// page.
     async fn remaining(
         &self,
-        at: Fresh,
+        at: &Proved,
         start: Option<&SnapshotStart>,
         limit: usize,
         last: &ObjectKey,
     ) -> Result<usize, ShardReadError> {
+        let counts = self.mirror.remaining_counts();
         let cached = match start {
-            None => Some(self.count(at.content, None, usize::MAX).await?),
-            Some(start) => self.count_key(at, start).and_then(|key| self.mirror.remaining_counts().get(&key)),
+            None => Some(self.count(at, None, usize::MAX).await?),
+            Some(start) => self.count_key(at, start).and_then(|key| counts.get_in(at.epoch.history, key)),
         };
         let remaining = match cached.map(|cached| cached.saturating_sub(limit)) {
             Some(remaining) if remaining > 0 => remaining,
             // Never infer the end of a list from a subtraction.
-            Some(_) | None => self.count_after(at.content, last, usize::MAX).await?,
+            Some(_) | None => self.count_after(at, last, usize::MAX).await?,
         };
         let next = SnapshotStart::At(format!("{last}\0").into());
         if let Some(key) = self.count_key(at, &next).filter(|_| remaining > 0) {
-            self.mirror.remaining_counts().insert(key, remaining);
+            counts.insert_in(at.epoch.history, key, remaining);
         }
         Ok(remaining)
     }
 
     /// The remaining-count cache key of a page that starts at a continue token.
-    fn count_key(&self, at: Fresh, start: &SnapshotStart) -> Option<PageStart> {
+    fn count_key(&self, at: &Proved, start: &SnapshotStart) -> Option<PageStart> {
         let SnapshotStart::At(from) = start else { return None };
-        Some(PageStart { at: at.label, namespace: self.interest.scope.namespace.clone(), from: from.clone() })
+        Some(PageStart {
+            at: at.fresh.label,
+            namespace: self.interest.scope.namespace.clone(),
+            from: from.clone(),
+        })
     }
 
     /// Counts the scope's objects after `last`, ignoring selectors. Counting may stop at `max`.
-    async fn count_after(
-        &self,
-        at: ResourceVersion,
-        last: &ObjectKey,
-        max: usize,
-    ) -> Result<usize, ShardReadError> {
+    async fn count_after(&self, at: &Proved, last: &ObjectKey, max: usize) -> Result<usize, ShardReadError> {
         self.count(at, Some(&SnapshotStart::Behind(last.clone())), max).await
     }
 
     async fn count(
         &self,
-        at: ResourceVersion,
+        at: &Proved,
         from: Option<&SnapshotStart>,
         max: usize,
     ) -> Result<usize, ShardReadError> {
         let scope = Scope { namespace: self.interest.scope.namespace.clone(), name: None };
         let everything = Arc::new(Interest::all_of(scope));
-        Ok(self.mirror.shards().count_from(&everything, at, from, max).await?.objects)
+        Ok(at.epoch.shards.count_from(&everything, at.fresh.content, from, max).await?.objects)
     }
 
     fn meta(&self, at: ResourceVersion) -> ListMeta {

@@ -14,9 +14,10 @@ use crate::drain::Drain;
 use crate::flow_control::fallback::FallbackPermit;
 use crate::freshness::prefetch::PrefetchedProof;
 use crate::freshness::upstream_list::UpstreamListSource;
-use crate::freshness::{self, Fresh, NotFresh, ProofFallback};
+use crate::freshness::{self, Fresh, NotFresh, ProofFallback, Proved};
 use crate::hub::follow::HubFollower;
 use crate::mirror::Mirror;
+use crate::mirror::epoch::Epoch;
 use crate::mirror::proofs::Proof;
 use crate::passthrough::PassReason;
 use crate::response::initial::InitialEvents;
@@ -61,26 +62,23 @@ impl WatchRequest<'_> {
         if has_columns && self.mirror.facts().is_none_or(|facts| facts.lists_say_more) {
             return Ok(WatchOutcome::Pass(PassReason::Encoding));
         }
-        let history = self.mirror.shards().history();
         let has_initial_events = matches!(intent, WatchIntent::State { .. });
         let has_end_bookmark = matches!(intent, WatchIntent::State { has_end_bookmark: true, .. });
-        let at = match self.resolve_start(intent, fallback).await {
-            Ok(at) => at,
+        let Proved { epoch, fresh: at } = match self.resolve_start(intent, fallback).await {
+            Ok(proved) => proved,
             Err(outcome) => return Ok(outcome),
         };
         // Open the hub before reading the snapshot, so that later events are already being delivered.
-        let lease = self.mirror.fanout().follow(self.interest);
-        if history.is_none() || self.mirror.shards().history() != history {
+        let Some(follower) = self.follow(&epoch, at.label) else {
             return Ok(WatchOutcome::Pass(PassReason::Loading));
-        }
+        };
         let initial = match has_initial_events {
-            true => match self.mirror.shards().snapshot_in(self.interest, at.content, at.slot).await {
+            true => match epoch.shards.snapshot_in(self.interest, at.content, at.slot).await {
                 Ok(snapshot) => Some(snapshot.into()),
                 Err(_) => return Ok(WatchOutcome::Pass(PassReason::Loading)),
             },
             false => None,
         };
-        let follower = HubFollower::new(lease, at.label, history);
         let plan = self.plan(initial, has_end_bookmark, follower, timeout);
         Ok(WatchOutcome::Answer(Box::new(plan), at.proof))
     }
@@ -90,12 +88,12 @@ impl WatchRequest<'_> {
         &self,
         intent: WatchIntent,
         fallback: ProofFallback,
-    ) -> Result<Fresh, WatchOutcome> {
+    ) -> Result<Proved, WatchOutcome> {
         let freshness = match intent {
             WatchIntent::After(after) => return resume(self.mirror, after).await,
             WatchIntent::State { freshness, .. } | WatchIntent::Changes { freshness } => freshness,
         };
-        let fresh = self.ahead.wait_until_fresh(self.mirror, &self.interest.scope, freshness, fallback).await;
+        let fresh = self.ahead.prove(self.mirror, &self.interest.scope, freshness, fallback).await;
         fresh.map_err(|not_fresh| match not_fresh {
             NotFresh::Pass(reason) => WatchOutcome::Pass(reason),
             NotFresh::Refuse(status) => WatchOutcome::Failed(*status),
@@ -116,7 +114,7 @@ impl WatchRequest<'_> {
             WatchIntent::Changes { .. } => (Some(1), false),
             WatchIntent::After(_) => return Ok(None),
         };
-        let history = self.mirror.shards().history();
+        let Some(epoch) = self.mirror.epoch() else { return Ok(None) };
         let list = match source.open(limit, permit).await {
             Ok(list) => list,
             Err(error) => {
@@ -124,15 +122,17 @@ impl WatchRequest<'_> {
                 return Ok(None);
             }
         };
-        let lease = self.mirror.fanout().follow(self.interest);
-        if history.is_none() || self.mirror.shards().history() != history {
-            return Ok(None);
-        }
-        self.mirror.record_proved(list.at());
-        let follower = HubFollower::new(lease, list.at(), history);
+        let Some(follower) = self.follow(&epoch, list.at()) else { return Ok(None) };
+        epoch.record_proved(list.at());
         let initial = limit.is_none().then(|| InitialEvents::Upstream(Box::new(list)));
         let plan = self.plan(initial, has_end_bookmark, follower, timeout);
         Ok(Some(WatchOutcome::Answer(Box::new(plan), Some(Proof::List))))
+    }
+
+    /// Follows the hub from `after`. `None` if the epoch has ended; a later restore ends the hub.
+    fn follow(&self, epoch: &Epoch, after: ResourceVersion) -> Option<HubFollower> {
+        let lease = self.mirror.fanout().follow(self.interest);
+        Some(HubFollower::new(lease, after, Some(epoch.shards.history()?)))
     }
 
     /// The watch's duration. `None` if the timeout has already expired.
@@ -174,8 +174,9 @@ impl WatchRequest<'_> {
 
 /// Resumes a watch from a revision. A revision beyond the mirror's is valid if upstream has reached it, since
 /// it may come from a list of another resource. If upstream has not, its history was rolled back.
-async fn resume(mirror: &Mirror, after: ResourceVersion) -> Result<Fresh, WatchOutcome> {
-    let window = mirror.window().ok_or(WatchOutcome::Pass(PassReason::Loading))?;
+async fn resume(mirror: &Mirror, after: ResourceVersion) -> Result<Proved, WatchOutcome> {
+    let epoch = mirror.epoch().ok_or(WatchOutcome::Pass(PassReason::Loading))?;
+    let window = epoch.shards.window().ok_or(WatchOutcome::Pass(PassReason::Loading))?;
     if !mirror.may_resume(after) {
         // Upstream would accept this revision and skip events that the client never received.
         return Err(WatchOutcome::Failed(Status::watch_too_old(after, window.floor)));
@@ -190,5 +191,5 @@ async fn resume(mirror: &Mirror, after: ResourceVersion) -> Result<Fresh, WatchO
             None => return Err(WatchOutcome::Pass(PassReason::NotReached)),
         }
     }
-    Ok(Fresh::at(after))
+    Ok(Proved { epoch, fresh: Fresh::at(after) })
 }

@@ -15,12 +15,13 @@ use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::Histogram;
 use tokio::sync::{Notify, watch};
-use tokio::time::{MissedTickBehavior, sleep_until};
+use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 use weir_core::ResourceVersion;
 use weir_core::interest::Interest;
 use weir_core::message::{FromNode, InterestEvent, LogRequest, ShardReadError};
 use weir_core::statement::Statement;
+use weir_daemon::internal::aligned_interval;
 
 use self::hubs::Hubs;
 use self::lease::{HubCell, Lease, Listener};
@@ -36,6 +37,10 @@ use crate::shards::Shards;
 /// The interval for sweeping hubs, detecting lagging nodes and retrying failed log requests.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
 
+/// How long old revisions are rejected after a restore. client-go retries within 30 s, and revisions of the
+/// old and new history are indistinguishable.
+const RESTORE_FENCE: Duration = Duration::from_secs(75);
+
 /// Merges and hubs of one mirror.
 #[derive(Debug)]
 pub struct Fanout {
@@ -48,6 +53,7 @@ pub struct Fanout {
     frontier: watch::Sender<ResourceVersion>,
     activity: ActivityTracker,
     restored: watch::Sender<Restore>,
+    restored_at: Mutex<Instant>,
     is_stale: AtomicBool,
     delivery_lag: OnceLock<Histogram>,
 }
@@ -84,6 +90,7 @@ impl Fanout {
             frontier: watch::Sender::new(ResourceVersion::ZERO),
             activity: ActivityTracker::default(),
             restored: watch::Sender::new(Restore::default()),
+            restored_at: Mutex::new(Instant::now()),
             is_stale: AtomicBool::new(false),
             delivery_lag: OnceLock::new(),
         }
@@ -110,8 +117,7 @@ impl Fanout {
     /// Routes messages until dropped.
     pub async fn run(self: Arc<Self>) {
         let mut log_responses = FuturesUnordered::new();
-        let mut ticks = tokio::time::interval(TICK_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = aligned_interval(TICK_INTERVAL);
         let mut lag = LagDetector::default();
         loop {
             self.receive();
@@ -300,10 +306,19 @@ impl Fanout {
         self.restored.subscribe()
     }
 
+    /// Whether a watch may resume from `after`. False if the revision may predate a recent restore.
+    pub(crate) fn may_resume(&self, after: ResourceVersion) -> bool {
+        let up_to = self.restored.borrow().up_to;
+        up_to.is_zero() || after > up_to || self.restored_at.lock().elapsed() >= RESTORE_FENCE
+    }
+
     /// Executes the merges' outputs, and any outputs that result from them.
     fn execute(&self, state: &mut State, outputs: Vec<Output>) {
         let mut queue = std::collections::VecDeque::from(outputs);
         while let Some(output) = queue.pop_front() {
+            if matches!(output, Output::Restored(_) | Output::Refused(_)) {
+                *self.restored_at.lock() = Instant::now();
+            }
             match output {
                 Output::Send(node, message) => {
                     if let Some(link) = self.shards.link(node) {

@@ -8,13 +8,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 use tokio::sync::watch;
 use tonic::Request;
 use tracing::debug;
 use weir_core::interest::Scope;
 use weir_core::mirror::MirrorFacts;
-use weir_core::{History, MirrorId, ResourceVersion, rendezvous};
+use weir_core::{History, MirrorId, ResourceVersion, SourceId, rendezvous};
 use weir_proto::feed::{Entry, Proof, Prove};
 use weir_proto::{extensions, wire};
 use weir_shard_node::feed::consistency::Comparison;
@@ -49,75 +51,96 @@ pub struct RemoteFeed {
     can_tick: AtomicBool,
 }
 
+/// A request that the feed sends upstream.
+#[derive(Debug)]
+pub(crate) enum Probe {
+    /// The newest revision. With `catch_up`, the feed also works to reach it.
+    Revision { catch_up: bool },
+    /// The revision of a new tick.
+    Tick,
+    /// The content of `part`, from a list of `scope`, which is expected to have about so many `objects`.
+    Scope { scope: Scope, part: Scope, detail: Detail, objects: Option<usize> },
+}
+
+/// Upstream's response to a [`Probe`].
+#[derive(Debug)]
+pub(crate) struct ProbeResponse {
+    pub(crate) revision: ResourceVersion,
+    pub(crate) content: Option<Arc<ScopeContent>>,
+    /// The feed's connection when it was asked, if it had one.
+    pub(crate) source: Option<SourceId>,
+}
+
 impl Feed {
+    /// Sends a probe to the feed's apiserver instance after this call started. `None` if it fails, or if the
+    /// feed is not in `history`.
+    pub(crate) async fn probe(&self, probe: Probe, history: Option<History>) -> Option<ProbeResponse> {
+        let feed = match self {
+            Self::Local(feed) => feed,
+            Self::Remote(feed) => return Box::pin(feed.probe(probe, history)).await,
+        };
+        let source = feed.source();
+        let (revision, content) = match probe {
+            Probe::Revision { catch_up } => (feed.newest(catch_up).await?, None),
+            Probe::Tick => (feed.tick().await?, None),
+            Probe::Scope { scope, part, detail, objects } => {
+                let is_whole = scope == part;
+                let content = feed.sized_scope(scope, detail, objects).await?;
+                (content.revision(), Some(if is_whole { content } else { Arc::new(content.within(&part)) }))
+            }
+        };
+        history.is_none_or(|history| history == feed.history()).then_some(ProbeResponse {
+            revision,
+            content,
+            source,
+        })
+    }
+
+    /// Whether each of these connections is the current one of a feed that has verified `history`; see
+    /// [`FeedHandle::is_verified`]. It costs upstream nothing, except that an older node sends a probe.
+    pub(crate) async fn are_verified(&self, mut sources: Vec<SourceId>, history: History) -> bool {
+        match self {
+            Self::Local(feed) if feed.is_verified() && feed.history() == history => {
+                sources.retain(|source| Some(*source) != feed.source());
+            }
+            Self::Local(_) => {}
+            Self::Remote(feed) => {
+                let peers = feed.reachable();
+                let mut responses = FuturesUnordered::new();
+                for peer in &peers {
+                    let request = extensions::verified_request((&feed.base_request()).into());
+                    responses.push(send_prove(peer, request, Some(history)));
+                }
+                while !sources.is_empty()
+                    && let Some(response) = responses.next().await
+                {
+                    sources.retain(|source| response.as_ref().is_none_or(|proof| proof.source != *source));
+                }
+            }
+        }
+        sources.is_empty()
+    }
+
     /// Upstream's newest revision, probed on the feed's apiserver instance after this call started. `None` if
     /// the probe fails. With `catch_up`, the feed also works to reach that revision.
     pub async fn newest(&self, catch_up: bool) -> Option<ResourceVersion> {
-        match self {
-            Self::Local(feed) => feed.newest(catch_up).await,
-            Self::Remote(feed) => {
-                let prove = Prove { wants_catch_up: catch_up, ..feed.base_request() };
-                Some(feed.prove(prove, Request::new).await?.revision)
-            }
-        }
-    }
-
-    /// See [`FeedHandle::is_verified`]. It costs upstream nothing, except that an older node sends a probe.
-    pub(crate) async fn is_verified(&self) -> bool {
-        match self {
-            Self::Local(feed) => feed.is_verified(),
-            Self::Remote(feed) => {
-                feed.prove(feed.base_request(), extensions::verified_request).await.is_some()
-            }
-        }
+        Some(self.probe(Probe::Revision { catch_up }, None).await?.revision)
     }
 
     /// Upstream's current content of a scope. `None` if the probe fails or the scope is too large to compare.
     pub async fn scope(&self, scope: Scope, detail: Detail) -> Option<Arc<ScopeContent>> {
-        match self {
-            Self::Local(feed) => feed.scope(scope, detail).await,
-            Self::Remote(feed) => {
-                let prove = Prove { scope, wants_digests: detail == Detail::Bytes, ..feed.base_request() };
-                feed.content(prove, None).await
-            }
-        }
+        self.probe(Probe::Scope { part: scope.clone(), scope, detail, objects: None }, None).await?.content
     }
 
     /// The metadata of `part`, from a probe of `scope` that is shared by the callers for all its parts.
     pub async fn part(&self, scope: Scope, part: &Scope) -> Option<Arc<ScopeContent>> {
-        self.sized_part(scope, part, None).await
-    }
-
-    /// Like [`Feed::part`], but cheaper for upstream if `scope` has about `expected_objects`.
-    pub(crate) async fn sized_part(
-        &self,
-        scope: Scope,
-        part: &Scope,
-        expected_objects: Option<usize>,
-    ) -> Option<Arc<ScopeContent>> {
-        let part = (scope != *part).then_some(part);
-        let content = match self {
-            Self::Local(feed) => feed.sized_scope(scope, Detail::Metadata, expected_objects).await?,
-            Self::Remote(feed) => {
-                let prove = Prove { scope, part: part.cloned(), ..feed.base_request() };
-                feed.content(prove, expected_objects).await?
-            }
-        };
-        Some(part.map(|part| Arc::new(content.within(part))).unwrap_or(content))
+        let probe = Probe::Scope { scope, part: part.clone(), detail: Detail::Metadata, objects: None };
+        self.probe(probe, None).await?.content
     }
 
     /// The revision of a tick written after this call started. `None` if the feed cannot tick.
     pub async fn tick(&self) -> Option<ResourceVersion> {
-        match self {
-            Self::Local(feed) => feed.tick().await,
-            Self::Remote(feed) => {
-                let proof = feed.prove(Prove { wants_tick: true, ..feed.base_request() }, Request::new).await;
-                if proof.is_none() {
-                    feed.can_tick.store(false, Ordering::Relaxed);
-                }
-                Some(proof?.revision)
-            }
-        }
+        Some(self.probe(Probe::Tick, None).await?.revision)
     }
 
     /// Whether the feed can tick. A remote feed reports this in its other responses, which avoids futile
@@ -170,14 +193,6 @@ impl RemoteFeed {
         Prove::revision(self.id.clone())
     }
 
-    async fn content(&self, prove: Prove, expected_objects: Option<usize>) -> Option<Arc<ScopeContent>> {
-        let to_request = |prove| extensions::prove_request(prove, expected_objects);
-        let proof = self.prove(Prove { wants_entries: true, ..prove }, to_request).await?;
-        let entries = proof.entries?.into_iter();
-        let entries = entries.map(|Entry { key, uid, rv, digest }| scope::Entry { key, uid, rv, digest });
-        Some(Arc::new(ScopeContent::whole(proof.revision, entries.collect())))
-    }
-
     /// The nodes with a session.
     fn reachable(&self) -> Vec<Arc<Peer>> {
         self.peers.all().into_iter().filter(|peer| peer.slots().is_some()).collect()
@@ -205,25 +220,32 @@ impl RemoteFeed {
         None
     }
 
-    /// Tries the nodes in rendezvous order until one returns a proof. `to_request` adds the gRPC metadata.
-    async fn prove(
-        &self,
-        prove: Prove,
-        to_request: impl Fn(wire::Prove) -> Request<wire::Prove>,
-    ) -> Option<Proof> {
-        for peer in self.by_preference() {
-            let Some(response) = Box::pin(send_prove(&peer, to_request((&prove).into()))).await else {
-                continue;
-            };
-            match Proof::try_from(response) {
-                Ok(proof) if proof.entries.is_some() == prove.wants_entries => {
-                    self.can_tick.store(proof.can_tick, Ordering::Relaxed);
-                    return Some(proof);
-                }
-                Ok(_) => return None,
-                Err(error) => debug!(address = %peer.address(), %error, "cannot decode a node's proof"),
+    /// Tries the nodes in rendezvous order until one responds.
+    async fn probe(&self, probe: Probe, history: Option<History>) -> Option<ProbeResponse> {
+        let base = self.base_request();
+        let (prove, objects) = match probe {
+            Probe::Revision { catch_up } => (Prove { wants_catch_up: catch_up, ..base }, None),
+            Probe::Tick => (Prove { wants_tick: true, ..base }, None),
+            Probe::Scope { scope, part, detail, objects } => {
+                let part = (scope != part).then_some(part);
+                let wants_digests = detail == Detail::Bytes;
+                (Prove { scope, part, wants_entries: true, wants_digests, ..base }, objects)
             }
+        };
+        for peer in self.by_preference() {
+            let request = extensions::prove_request((&prove).into(), objects);
+            let Some(proof) = send_prove(&peer, request, history).await else { continue };
+            self.can_tick.store(proof.can_tick, Ordering::Relaxed);
+            let content = proof.entries.map(|entries| {
+                let entry = |Entry { key, uid, rv, digest }| scope::Entry { key, uid, rv, digest };
+                let content = ScopeContent::whole(proof.revision, entries.into_iter().map(entry).collect());
+                Arc::new(prove.part.as_ref().map(|part| content.within(part)).unwrap_or(content))
+            });
+            let source = (proof.source != SourceId(0)).then_some(proof.source);
+            let is_complete = content.is_some() == prove.wants_entries;
+            return is_complete.then_some(ProbeResponse { revision: proof.revision, content, source });
         }
+        self.can_tick.fetch_and(!prove.wants_tick, Ordering::Relaxed);
         None
     }
 
@@ -231,12 +253,13 @@ impl RemoteFeed {
     /// it.
     async fn invalidate(&self, history: History) {
         let prove = Prove { doubted: Some(history), ..self.base_request() };
-        join_all(self.reachable().iter().map(|peer| send_prove(peer, Request::new((&prove).into())))).await;
+        join_all(self.reachable().iter().map(|peer| send_prove(peer, Request::new((&prove).into()), None)))
+            .await;
     }
 }
 
-/// Sends a proof request to one node.
-async fn send_prove(peer: &Peer, prove: Request<wire::Prove>) -> Option<wire::Proof> {
+/// Sends a proof request to one node. `None` if it fails, or if the node names another history.
+async fn send_prove(peer: &Peer, prove: Request<wire::Prove>, history: Option<History>) -> Option<Proof> {
     let request = async {
         let mut client = peer.feed().await.ok()?;
         let response = client.prove(prove).await;
@@ -244,5 +267,10 @@ async fn send_prove(peer: &Peer, prove: Request<wire::Prove>) -> Option<wire::Pr
             .map_err(|status| debug!(address = %peer.address(), %status, "proof request to a node failed"))
             .ok()
     };
-    Some(tokio::time::timeout(PROVE_RPC_TIMEOUT, request).await.ok()??.into_inner())
+    let response = tokio::time::timeout(PROVE_RPC_TIMEOUT, Box::pin(request)).await.ok()??;
+    if extensions::internal::history_of(&response).zip(history).is_some_and(|(named, own)| named != own) {
+        return None;
+    }
+    let proof = Proof::try_from(response.into_inner());
+    proof.map_err(|error| debug!(address = %peer.address(), %error, "cannot decode a node's proof")).ok()
 }

@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use lru::LruCache;
 use parking_lot::Mutex;
-use weir_core::ResourceVersion;
+use weir_core::{History, ResourceVersion};
 
 /// The maximum cached counts: 1,024 × about 200 bytes. An evicted count is recomputed.
 const MAX_COUNTS: NonZeroUsize = NonZeroUsize::new(1_024).expect("not zero");
 
 /// The remaining counts of paginated lists in progress.
 #[derive(Debug)]
-pub struct RemainingCounts(Mutex<LruCache<PageStart, usize>>);
+pub struct RemainingCounts(Mutex<LruCache<(History, PageStart), usize>>);
 
 /// The start of a list's next page.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -33,17 +33,25 @@ impl Default for RemainingCounts {
 }
 
 impl RemainingCounts {
-    /// The cached number of objects from `start` on.
+    /// The cached number of objects from `start` on, in the first history.
     pub fn get(&self, start: &PageStart) -> Option<usize> {
-        self.0.lock().peek(start).copied()
+        self.get_in(History::FIRST, start.clone())
     }
 
-    /// Caches the number of objects from `start` on.
+    pub(crate) fn get_in(&self, history: History, start: PageStart) -> Option<usize> {
+        self.0.lock().peek(&(history, start)).copied()
+    }
+
+    /// Caches the number of objects from `start` on, in the first history.
     pub fn insert(&self, start: PageStart, count: usize) {
-        self.0.lock().put(start, count);
+        self.insert_in(History::FIRST, start, count);
     }
 
-    /// Evicts all counts, after a restore.
+    pub(crate) fn insert_in(&self, history: History, start: PageStart, count: usize) {
+        self.0.lock().put((history, start), count);
+    }
+
+    /// Evicts all counts.
     pub fn clear(&self) {
         self.0.lock().clear();
     }
@@ -64,6 +72,7 @@ mod tests {
         let remaining = RemainingCounts::default();
         remaining.insert(start(5, None, "a/b\0"), 7);
         assert_eq!(remaining.get(&start(5, None, "a/b\0")), Some(7));
+        assert_eq!(remaining.get_in(History::FIRST.next(), start(5, None, "a/b\0")), None);
         for other in [start(6, None, "a/b\0"), start(5, Some("a"), "a/b\0"), start(5, None, "a/c\0")] {
             assert_eq!(remaining.get(&other), None, "{other:?}");
         }

@@ -21,6 +21,8 @@ mod local_replicas;
 mod membership;
 #[cfg(test)]
 mod restarts;
+#[cfg(test)]
+mod split_histories;
 
 /// The shared scenarios, which use this target's `crate::fleet`.
 #[cfg(test)]

@@ -67,6 +67,8 @@ mod rechecks;
 #[cfg(test)]
 mod relay;
 #[cfg(test)]
+mod restored_proofs;
+#[cfg(test)]
 mod restores;
 #[cfg(test)]
 mod scale;

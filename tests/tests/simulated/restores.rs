@@ -4,13 +4,15 @@
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use weir_core::ResourceVersion;
-use weir_sim::{AWKWARD_NAMES, Cluster, Fault, Node, Op, Preconditions, Seed, StoreKey, object};
+use weir_sim::{
+    AWKWARD_NAMES, Cluster, Fault, Node, Op, Preconditions, RequestFilter, Seed, StoreKey, object,
+};
 use weir_tests::checker::{History, ObservedList};
 
 use crate::fault_plans::seeds;
 use crate::oracle::{Collection, Oracle, Selection};
 use crate::stream::Event;
-use crate::world::World;
+use crate::world::{Settings, World};
 
 /// Checks a list at `resourceVersion=0` against upstream's current history, and returns its revision.
 async fn check_list(world: &World, collection: &Collection, selection: &Selection) -> ResourceVersion {
@@ -218,10 +220,11 @@ async fn a_name_that_needs_escaping_is_not_mistaken_for_a_restore() {
 
 /// Starts a world whose restore will pass the cheap checks: the history that it loses ends with a deletion, so
 /// the newest object looks the same afterwards. The mirror of nodes is too large for a proof by comparison.
-async fn with_lost_nodes(seed: u64) -> World {
+pub(crate) async fn with_lost_nodes(seed: u64, change: impl FnOnce(&mut Settings)) -> World {
     let world = World::with(seed, |settings| {
         settings.mirrors = vec!["nodes"];
         settings.before = |sim| sim.with(|cluster| create_nodes(cluster, "filler", 1_010));
+        change(settings);
     })
     .await;
     let nodes = world.collection("nodes");
@@ -233,8 +236,15 @@ async fn with_lost_nodes(seed: u64) -> World {
     world
 }
 
+/// Makes a list of several hundred objects take a minute or more. The cheap checks and the probes have short responses.
+pub(crate) fn delay_comparisons(world: &World) {
+    for instance in [0, 1] {
+        world.sim.instance(instance).throttle_only(RequestFilter::verb("list"), Some(2_000));
+    }
+}
+
 /// Restores the backup, and overtakes the lost history with new nodes.
-fn restore_and_overtake(world: &World) {
+pub(crate) fn restore_and_overtake(world: &World) {
     world.sim.with(|cluster| {
         cluster.inject(Fault::Restore);
         create_nodes(cluster, "new", 5);
@@ -243,7 +253,7 @@ fn restore_and_overtake(world: &World) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_list_that_waits_for_a_catch_up_does_not_mix_histories() {
-    let world = with_lost_nodes(48).await;
+    let world = with_lost_nodes(48, |_| {}).await;
     let path = Selection::all(&world.collection("nodes")).path("");
     // Only a catch-up reaches the revision of a write to another resource.
     world.create("team-0", "elsewhere");
@@ -263,7 +273,7 @@ async fn a_list_that_waits_for_a_catch_up_does_not_mix_histories() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_consistent_list_is_wrong_after_a_restore_that_passes_the_cheap_checks() {
-    let world = with_lost_nodes(47).await;
+    let world = with_lost_nodes(47, |_| {}).await;
     let all = Selection::all(&world.collection("nodes"));
     let path = all.path(&format!("watch=1&resourceVersion={}", world.head()));
     let stream = world.client.watch(&path).await.assert_mirrored();

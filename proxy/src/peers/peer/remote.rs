@@ -11,7 +11,7 @@ use weir_core::message::{self, FromNode, OpenId, ToNode};
 use weir_core::mirror::{MirrorFacts, MirrorSpec};
 use weir_core::shard_selector::ShardSelector;
 use weir_core::window::Window;
-use weir_core::{History, MirrorId, ResourceVersion, SlotSet};
+use weir_core::{History, MirrorId, ResourceVersion, SlotSet, SourceId};
 use weir_proto::session::{self, Attached, MirrorNumber, Names, Open, Registration, UnmirroredReason};
 
 use super::Peer;
@@ -60,6 +60,7 @@ struct State {
     history: History,
     floor: ResourceVersion,
     frontier: ResourceVersion,
+    source: SourceId,
     awaited: Awaited,
     /// The single-object registrations.
     names: NameSets,
@@ -90,6 +91,7 @@ impl RemoteMirror {
                 history: History::FIRST,
                 floor: ResourceVersion::ZERO,
                 frontier: ResourceVersion::ZERO,
+                source: SourceId(0),
                 awaited: Awaited::default(),
                 names: NameSets::default(),
                 withheld: Vec::new(),
@@ -129,6 +131,10 @@ impl RemoteMirror {
             history: *history,
             window,
         })
+    }
+
+    pub(crate) fn source(&self) -> SourceId {
+        self.state.lock().source
     }
 
     pub(crate) fn take(&self) -> Vec<SessionEvent> {
@@ -253,7 +259,10 @@ impl RemoteMirror {
             session::FlushEntry::Node(message) => message,
         };
         match &message {
-            FromNode::Said(statement) => state.frontier = state.frontier.max(statement.to()),
+            FromNode::Said(statement) => {
+                state.frontier = state.frontier.max(statement.to());
+                state.source = statement.source();
+            }
             FromNode::Restored { history, .. } | FromNode::History(history) => {
                 state.history = *history;
                 state.reset();

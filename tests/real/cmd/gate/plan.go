@@ -33,7 +33,7 @@ const (
 	// dataPath are the simulated scenarios in which it matters that the stores are on other nodes.
 	dataPath = "scenarios::lists:: scenarios::watches:: scenarios::shards:: scenarios::restores:: scenarios::windows:: " +
 		"scenarios::metadata:: scenarios::fault_plans::"
-	nodeTests    = "failed_mirrors:: hangs:: liveness:: local_replicas:: membership:: restarts::"
+	nodeTests    = "failed_mirrors:: hangs:: liveness:: local_replicas:: membership:: restarts:: split_histories::"
 	browserTests = "monitoring::the_page_ monitoring::a_proxy_and_a_shard_node_"
 	releaseTest  = "^TestRelease"
 	upgradeTest  = "^TestUpgradeAndBack$"

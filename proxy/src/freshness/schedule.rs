@@ -1,0 +1,179 @@
+//! Decides which steps a proof takes, and when. It has no clock and sends nothing: `driver` runs it in a proxy,
+//! and the explorer under random schedules.
+
+use std::time::Duration;
+
+use crate::mirror::proofs::Proof;
+
+/// The wait for a busy mirror's next events, and for a quiet mirror's events in flight.
+const BUSY_WAIT: Duration = Duration::from_millis(20);
+const QUIET_WAIT: Duration = Duration::from_millis(4);
+/// The wait for a comparison in flight. After a write, upstream itself waits up to 100 ms for etcd's progress.
+const COMPARISON_WAIT: Duration = Duration::from_millis(150);
+/// The wait for a step that the feed paces: its turn, and then upstream's response.
+const PACED_WAIT: Duration = Duration::from_millis(250);
+/// That wait for concurrent reads, whose probes pause for 200 ms, at least and at most. The longest leaves time
+/// within the second that a kubelet waits for a config map.
+const MIN_SHARED_WAIT: Duration = Duration::from_millis(350);
+const MAX_SHARED_WAIT: Duration = Duration::from_millis(750);
+/// A proof that completes sooner needs no write.
+const TICK_DELAY: Duration = Duration::from_millis(10);
+
+/// A request to the feed. Each returns a revision, and the proof is complete once the mirror reaches any of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Asks for upstream's revision.
+    Probe,
+    /// Like `Probe`, and makes the feed fetch a bookmark.
+    CatchUp,
+    /// Lists the scope's metadata. A mirror with equal content need not reach the list's revision.
+    Compare,
+    /// Writes the tick object.
+    Tick,
+}
+
+/// The reason why a mirror may lack the revision that a read needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lag {
+    /// The mirror is busy, so its next events will bring the revision.
+    Busy,
+    /// The mirror is quiet, and may be at upstream's revision.
+    Quiet,
+    /// The mirror is quiet, and upstream is known or likely to be ahead.
+    Behind,
+    /// The read itself names a later revision.
+    Requested,
+}
+
+/// The inputs of a schedule.
+#[derive(Clone, Copy, Debug)]
+pub struct Situation {
+    /// The state of the mirror.
+    pub lag: Lag,
+    /// Whether a comparison lists one object, and so costs no more than a probe.
+    pub is_by_name: bool,
+    /// Whether other reads of the mirror are being proved.
+    pub is_shared: bool,
+    /// The proof timeout.
+    pub timeout: Duration,
+}
+
+/// The driver's next action.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Start this step.
+    Start(Step),
+    /// Wait for the started steps, until this time if there is one.
+    Wait(Option<Duration>),
+    /// Every step has failed.
+    GiveUp,
+}
+
+/// The steps of one proof. Times count from its start.
+#[derive(Debug)]
+pub struct Schedule {
+    situation: Situation,
+    /// Indexed by [`Step`].
+    states: [State; 4],
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    Planned,
+    Started,
+    Answered(Duration),
+    Failed,
+}
+
+impl Schedule {
+    /// Plans all steps. The caller reports those that are unavailable as failed.
+    pub fn new(situation: Situation) -> Self {
+        Self { situation, states: [State::Planned; 4] }
+    }
+
+    /// The time at which a step is due, if it is known. A step that has failed delays no other.
+    fn due(&self, step: Step) -> Option<Duration> {
+        let Situation { lag, is_by_name, is_shared, timeout } = self.situation;
+        let can_compare = self.state(Step::Compare) != State::Failed;
+        let can_tick = self.state(Step::Tick) != State::Failed;
+        let tick = if can_tick { PACED_WAIT } else { Duration::ZERO };
+        let events = if lag == Lag::Busy { BUSY_WAIT } else { QUIET_WAIT };
+        let after_probe = |delay| match self.state(Step::Probe) {
+            State::Answered(at) => Some(at + delay),
+            State::Failed => Some(Duration::ZERO),
+            State::Planned | State::Started => None,
+        };
+        // A second request would wait for etcd's next progress notification, so the likelier one goes alone.
+        let compares_first = can_compare && (is_by_name || lag == Lag::Behind);
+        let catches_up_first = !can_compare && !can_tick && lag != Lag::Busy;
+        match step {
+            Step::Tick => Some(TICK_DELAY),
+
+            Step::Probe if lag == Lag::Requested || compares_first || catches_up_first => None,
+            Step::Probe => Some(Duration::ZERO),
+
+            Step::Compare if lag == Lag::Requested || is_by_name => Some(Duration::ZERO),
+            Step::Compare if compares_first => Some(tick),
+            Step::Compare if lag == Lag::Busy && is_shared => after_probe(events + tick),
+            Step::Compare => Some(events + tick),
+
+            Step::CatchUp if lag == Lag::Requested || catches_up_first => Some(tick),
+            Step::CatchUp if compares_first && is_shared => {
+                Some((timeout / 4).clamp(MIN_SHARED_WAIT, MAX_SHARED_WAIT) + tick)
+            }
+            Step::CatchUp if compares_first => Some(PACED_WAIT + tick),
+            Step::CatchUp if can_compare => after_probe(events + COMPARISON_WAIT + tick),
+            Step::CatchUp => after_probe(events + tick),
+        }
+    }
+
+    /// The action at `now`. A step that is returned counts as started.
+    pub fn poll(&mut self, now: Duration) -> Action {
+        let steps = [Step::Probe, Step::CatchUp, Step::Compare, Step::Tick].into_iter();
+        let planned = steps.filter(|step| self.state(*step) == State::Planned);
+        match planned.filter_map(|step| Some((self.due(step)?, step))).min_by_key(|(due, _)| *due) {
+            Some((due, step)) if due <= now => {
+                self.states[step as usize] = State::Started;
+                Action::Start(step)
+            }
+            None if self.states == [State::Failed; 4] && self.situation.lag != Lag::Requested => {
+                Action::GiveUp
+            }
+            next => Action::Wait(next.map(|(due, _)| due)),
+        }
+    }
+
+    /// Records the feed's response to a step.
+    pub fn on_response(&mut self, step: Step, now: Duration) {
+        self.states[step as usize] = State::Answered(now);
+    }
+
+    /// Records that a step has failed or is unavailable. A rejected probe is not repeated in its other form.
+    pub fn on_failure(&mut self, step: Step) {
+        let is_probe = matches!(step, Step::Probe | Step::CatchUp);
+        for step in if is_probe { [Step::Probe, Step::CatchUp] } else { [step; 2] } {
+            self.states[step as usize] = State::Failed;
+        }
+    }
+
+    /// Whether a tick has been requested and has no response yet.
+    pub(super) fn awaits_tick(&self) -> bool {
+        self.state(Step::Tick) == State::Started
+    }
+
+    /// The method that is credited when the mirror has advanced to a step's revision.
+    pub(super) fn credited(&self) -> Proof {
+        match (self.state(Step::Tick), self.state(Step::CatchUp)) {
+            (State::Answered(_), _) => Proof::Tick,
+            (_, State::Planned | State::Failed) if self.situation.lag != Lag::Requested => Proof::Revision,
+            _ => Proof::CatchUp,
+        }
+    }
+
+    fn state(&self, step: Step) -> State {
+        self.states[step as usize]
+    }
+}
+
+#[cfg(test)]
+mod tests;
