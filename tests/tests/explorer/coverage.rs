@@ -81,12 +81,16 @@ pub(crate) struct Coverage {
     pub(crate) local_dropped: usize,
     /// Stores of a local replica that their feed could not continue.
     pub(crate) local_behind: usize,
+    /// Consistent lists that were proved.
+    pub(crate) proofs: usize,
+    /// Proofs that gave up or timed out.
+    pub(crate) proofs_failed: usize,
 }
 
 type Count = (&'static str, fn(&mut Coverage) -> &mut usize);
 
 /// All counters, by name.
-const COUNTS: [Count; 39] = [
+const COUNTS: [Count; 41] = [
     ("released", |coverage| &mut coverage.released),
     ("lists", |coverage| &mut coverage.lists),
     ("lists_broken", |coverage| &mut coverage.lists_broken),
@@ -126,6 +130,8 @@ const COUNTS: [Count; 39] = [
     ("moved_to_local", |coverage| &mut coverage.moved_to_local),
     ("local_dropped", |coverage| &mut coverage.local_dropped),
     ("local_behind", |coverage| &mut coverage.local_behind),
+    ("proofs", |coverage| &mut coverage.proofs),
+    ("proofs_failed", |coverage| &mut coverage.proofs_failed),
 ];
 
 impl Coverage {

@@ -11,6 +11,7 @@ mod feed;
 mod invariants;
 mod liveness;
 mod local;
+mod proofs;
 mod proxy;
 mod quiescence;
 mod session;

@@ -14,6 +14,7 @@ use weir_tests::model::{ModelInterest, Pod, Upstream};
 use crate::client::{Client, ClientContext};
 use crate::coverage::Coverage;
 use crate::feed::{Feed, FeedContext};
+use crate::proofs::ConsistentRead;
 use crate::proxy::{Proxy, ProxyContext};
 use crate::session::SessionState;
 use crate::settings::{self, Settings, pick};
@@ -42,6 +43,7 @@ pub(crate) struct World {
     pub(crate) lists: u64,
     pub(crate) proxies: Vec<Proxy>,
     pub(crate) clients: Vec<Client>,
+    pub(crate) read: Option<ConsistentRead>,
     pub(crate) uids: u64,
     pub(crate) coverage: Coverage,
 }
@@ -66,6 +68,7 @@ impl World {
             proxies: (0..settings.proxies).map(|index| Proxy::new(index, &settings, &shards)).collect(),
             shards,
             clients: Vec::new(),
+            read: None,
             uids: 0,
             coverage: Coverage::default(),
             rng,
@@ -110,6 +113,9 @@ impl World {
             _ => self.pass_time(),
         }
         self.step_local_replica();
+        if self.rng.random_bool(0.3) {
+            self.step_proof();
+        }
         if self.rng.random_range(0..8) == 0 {
             self.check();
         }
