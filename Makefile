@@ -41,21 +41,20 @@ test-long: ## what the gate leaves out; or one job, or some of its tests: make t
 fuzz: ## each target of fuzz/ for a minute, or for WEIR_FUZZ_SECONDS
 	fuzz/run.sh
 
-bench: build $(if $(VERSUS_MORE),,bench-offload) ## bench-offload, then CPU time per response; updates docs/performance.md
+bench: build bench-offload ## bench-offload, then CPU time per response; updates docs/performance.md
 	$(BENCH) cpu
 
 bench-offload: build ## the real kube-apiserver's CPU time and requests, without and with weir; updates docs/performance.md
 	$(BENCH) offload
 
-bench-all: bench bench-fresh bench-rights bench-controllers ## every benchmark, including storms, memory and the Rust benchmarks
-	VERSUS_MORE=1 $(BENCH) cpu
+bench-all: bench bench-fresh bench-rights bench-controllers ## every benchmark, including those in Rust
 	$(CARGO) bench --quiet -p weir-bench
 	tests/with-build-cache.sh $(CARGO) test --quiet --workspace --lib decision_time -- --ignored --nocapture
 
 bench-fresh: build ## consistent lists and WatchLists, compared with the real kube-apiserver; about 10 minutes
 	$(BENCH) consistency
 
-bench-rights: build ## the overhead of noisy clients, passthrough and reauthorization
+bench-rights: build ## the overhead of noisy clients
 	$(BENCH) overhead
 
 bench-controllers: build ## heap and received bytes of a sharded controller's replica at 1, 4 and 16 replicas

@@ -1,4 +1,4 @@
-//! Fixtures and reporting for the micro-benchmarks and the checks of weir's resource bounds.
+//! Fixtures and reporting for benchmarks that need no real apiserver.
 //!
 //! There are three ways to get a mirror. [`mirror`] feeds one directly, in process. [`server`] runs all of
 //! weir behind TLS against a simulated apiserver. [`processes`] runs shard nodes and proxies that talk over

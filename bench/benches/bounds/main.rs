@@ -1,35 +1,16 @@
 //! Measures the design's resource bounds: `cargo bench -p weir-bench --bench bounds`, optionally with a
 //! measurement's name after `--`.
 //!
-//! Each measurement runs in its own process so that its memory does not count toward the next; clients run in
-//! further processes. Exceeding a machine-independent bound exits with code 1. `curves`, `large-cluster`,
-//! `million` and `throughput` accept `small` after their name, for a trial in a debug build.
+//! Each measurement runs in its own process so that its memory does not count toward the next. Exceeding a
+//! machine-independent bound exits with code 1. `million small` is a trial that a debug build can sustain.
 
-mod curves;
-mod decisions;
-mod fan_in;
-mod frontiers;
-mod large_cluster;
-mod matching;
 mod memory;
 mod million;
-mod node_memory;
-mod overload;
-mod readers;
-mod replay;
-mod rig;
-mod roles;
-mod shards;
-mod throughput;
-mod workers;
 
 use std::ffi::OsString;
 use std::process::{Command, ExitCode};
 
 use anyhow::{Context as _, Result, bail};
-use weir_bench::harness::client::Protocol;
-
-use self::rig::Scale;
 
 /// The `weir` binary's allocator and options, because RSS depends on both.
 #[cfg(not(target_env = "msvc"))]
@@ -43,23 +24,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 pub static MALLOC_CONF: &[u8] = b"background_thread:true,dirty_decay_ms:1000,muzzy_decay_ms:0\0";
 
 /// The measurements, in the order in which they run.
-const ALL: [&str; 15] = [
-    "decisions",
-    "memory",
-    "fan-in",
-    "fan-in-http1",
-    "matching",
-    "slow-readers",
-    "shards",
-    "node-memory",
-    "frontiers",
-    "replay",
-    "curves",
-    "large-cluster",
-    "throughput",
-    "overload",
-    "million",
-];
+const ALL: [&str; 2] = ["memory", "million"];
 
 fn main() -> ExitCode {
     // Ignore options such as Cargo's `--bench`, which are meant for the default harness.
@@ -93,31 +58,12 @@ fn run_all() -> Result<bool> {
 fn run_one(name: &str, rest: &[String]) -> Result<bool> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(async {
-        match name {
-            "decisions" => decisions::measure().await,
-            "memory" => memory::measure().await,
-            "memory-fresh" => memory::fresh().await,
-            "fan-in" => fan_in::measure(Protocol::Http2).await,
-            "fan-in-http1" => fan_in::measure(Protocol::Http1).await,
-            "matching" => matching::measure().await,
-            "slow-readers" => readers::measure().await,
-            "shards" => shards::measure().await,
-            "node-memory" => node_memory::measure().await,
-            "frontiers" => frontiers::measure().await,
-            "replay" => replay::measure().await,
-            "curves" => curves::measure(Scale::read(rest)?).await,
-            "large-cluster" => large_cluster::measure(Scale::read(rest)?).await,
-            "throughput" => throughput::measure(Scale::read(rest)?).await,
-            "overload" => overload::measure(rest).await,
-            "million" => Box::pin(million::measure(Scale::read(rest)?)).await,
-            "weir" => rig::serve(rest).await,
-            "watchers" => fan_in::watchers(rest).await,
-            "readers" => readers::readers(rest).await,
-            "node" => roles::node(rest).await,
-            "nodes" => roles::nodes(rest).await,
-            "proxies" => roles::proxies(rest).await,
-            "replayer" => replay::replayer(rest).await,
-            other => bail!("unknown measurement {other:?}; expected one of {}", ALL.join(", ")),
+        match (name, rest) {
+            ("memory", []) => memory::measure().await,
+            ("memory-fresh", []) => memory::fresh().await,
+            ("million", []) => Box::pin(million::measure(true)).await,
+            ("million", [scale]) if scale == "small" => Box::pin(million::measure(false)).await,
+            _ => bail!("unknown measurement; expected `memory`, `million` or `million small`"),
         }
     })
 }

@@ -2,6 +2,7 @@
 //! second process mirrors the final state from the start; any excess of the first over it is unreleased
 //! memory.
 
+use std::io::Write as _;
 use std::process::Command;
 use std::time::Duration;
 
@@ -68,7 +69,7 @@ pub(crate) async fn fresh() -> Result<bool> {
     mirror.fill(LISTED_AT, objects);
     let memory = Memory::settled().await?;
     ensure!(store_stats(&mirror).live_objects == OBJECTS, "not all objects are mirrored");
-    crate::workers::print_line(&format!("{} {}", memory.rss, memory.heap))?;
+    writeln!(std::io::stdout(), "{} {}", memory.rss, memory.heap)?;
     Ok(true)
 }
 

@@ -20,7 +20,6 @@ use weir_daemon::Lifecycle;
 
 use self::processes::{Launcher, Process};
 use self::reads::Readers;
-use crate::rig::Scale;
 
 const SHARDS: usize = 8;
 /// Allowed excess of a node's heap over its share of one `weir serve`, in percent.
@@ -44,14 +43,15 @@ struct Sharded {
     verdict: fn(bool) -> Verdict,
 }
 
-/// Runs the measurement.
-pub(crate) async fn measure(scale: Scale) -> Result<bool> {
+/// Runs the measurement, in full or as a trial.
+pub(crate) async fn measure(is_full: bool) -> Result<bool> {
     weir_daemon::limits::raise_open_files()?;
-    let is_full = matches!(scale, Scale::Full);
     let nodes = if is_full { 10_000 } else { 100 };
     let verdict: fn(bool) -> Verdict = if is_full { Verdict::of } else { Verdict::of_timing };
     let shape = CollectionShape { objects: 100 * nodes, bytes: 2_000, nodes };
-    let mut table = Table::new(&scale.title("1,000,000 pods of 2 KB on 10,000 nodes, over 8 shard nodes"))?;
+    let trial = if is_full { "" } else { "TRIAL at a hundredth of the stated load: " };
+    let mut table =
+        Table::new(&format!("{trial}1,000,000 pods of 2 KB on 10,000 nodes, over 8 shard nodes"))?;
     let lifecycle = Lifecycle::new();
     let script = Arc::new(Script::new(Resource::PODS, shape));
     let upstream = ScriptedUpstream::start(vec![script.clone()], &lifecycle).await?;

@@ -19,7 +19,7 @@ import (
 const (
 	// podsPerNode is the density that the bound for one node's pods assumes.
 	podsPerNode = 20
-	// manyNodes is the number of per-node watchers, and of the nodes and storm clients with VERSUS_MORE.
+	// manyNodes is the number of per-node watchers.
 	manyNodes = 5_000
 	// filledNamespaces gives each side of a fan-out row a namespace of its own, and leaves one unwatched.
 	filledNamespaces = 20
@@ -67,10 +67,8 @@ func cpuRows() []cpuRow {
 }
 
 func runCPU(ctx context.Context, s settings) error {
-	command, measure, document := "make bench", (*testbed).compareSides, s.document
-	if s.more {
-		command, measure, document = command+" VERSUS_MORE=1", (*testbed).measureMore, ""
-	} else if err := s.checkComparison(); err != nil {
+	const command = "make bench"
+	if err := s.checkComparison(); err != nil {
 		return err
 	}
 	options := cluster.Options{
@@ -78,7 +76,6 @@ func runCPU(ctx context.Context, s settings) error {
 		Flags: []string{"--feature-gates", "ShardedListAndWatch=true"},
 		// Auditing the driver's user would count against the apiserver.
 		AuditRules: `{"level":"None","users":["admin"]},{"level":"Metadata","verbs":["list","watch"]}`,
-		Users:      stormUsers(),
 	}
 	start := time.Now()
 	heading := fmt.Sprintf("`%s` on %s; ", command, machine())
@@ -87,13 +84,13 @@ func runCPU(ctx context.Context, s settings) error {
 	err := withTestbed(ctx, s, options, func(b *testbed, ctx context.Context) error {
 		// The document gets what is written to b.out, so verdicts and notes go to os.Stdout.
 		b.out = io.MultiWriter(b.out, &output)
-		err := measure(b, ctx, heading)
+		err := b.compareSides(ctx, heading)
 		fmt.Printf("\nAll of it took %s.\n", time.Since(start).Round(time.Second))
 		isComplete = err == nil || errors.Is(err, errVoid)
 		return err
 	})
-	if isComplete && document != "" {
-		err = errors.Join(err, publish(document, command, output.String()))
+	if isComplete && s.document != "" {
+		err = errors.Join(err, publish(s.document, command, output.String()))
 	}
 	return err
 }
@@ -182,14 +179,4 @@ func (b *testbed) runRow(ctx context.Context, row cpuRow, targets []*target) *ro
 	r.finish()
 	r.explain(os.Stderr, time.Since(start))
 	return r
-}
-
-// measureMore measures the latency of deliveries, storms and memory, with one `weir serve`.
-func (b *testbed) measureMore(ctx context.Context, heading string) error {
-	nodes := scale(b.settings, manyNodes)
-	fmt.Fprintf(b.out, "%s%d pods on %d nodes, weir as one process.\n", heading, b.pods, nodes)
-	if err := b.fill(ctx, "pods", b.pods, "--nodes", nodes); err != nil {
-		return err
-	}
-	return b.runParts(ctx, part{"latency", b.deliveryLatency}, part{"storm", b.storms}, part{"memory", b.memoryPerPod})
 }

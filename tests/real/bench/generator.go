@@ -5,13 +5,9 @@ package main
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"os/exec"
-	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -20,8 +16,7 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
-// invalidResults is the exit code of `weir bench` after a complete run with a void row or failed requests. The
-// report then says which rows are void.
+// invalidResults is the exit code of `weir bench` after a complete run with a void row or failed requests.
 const invalidResults = 3
 
 // server is a target of `weir bench`.
@@ -29,17 +24,6 @@ type server struct {
 	name     string
 	endpoint client.Endpoint
 	pids     []int
-}
-
-// report is the part of the output of `weir bench --json` that the driver reads.
-type report struct {
-	Rows []struct {
-		Void    bool
-		Figures []struct {
-			Name  string `json:"what"`
-			Value float64
-		}
-	}
 }
 
 // generate runs `weir bench` with a space-separated scenario and further arguments. A server among the
@@ -62,31 +46,9 @@ func (b *testbed) generate(ctx context.Context, scenario string, arguments ...an
 	return nil
 }
 
-// report is like generate, and returns the report, which has at least one row.
-func (b *testbed) report(ctx context.Context, scenario string, arguments ...any) (r report, err error) {
-	file := filepath.Join(b.Dir, "report.json")
-	if err := b.generate(ctx, scenario, slices.Concat(arguments, []any{"--json", file})...); err != nil {
-		return r, err
-	}
-	text, err := os.ReadFile(file)
-	if err != nil {
-		return r, err
-	}
-	if err = json.Unmarshal(text, &r); err == nil && len(r.Rows) == 0 {
-		err = errors.New("the report has no rows")
-	}
-	return r, err
-}
-
 // fill creates objects at the apiserver.
 func (b *testbed) fill(ctx context.Context, resource string, count int, arguments ...any) error {
 	return b.generate(ctx, fmt.Sprintf("fill --kind %s --count %d", resource, count), append(arguments, "--kubeconfig", b.upstream)...)
-}
-
-// writePods updates pods at the apiserver. void is set if the rate was not sustained.
-func (b *testbed) writePods(ctx context.Context, rate, count int) (void bool, err error) {
-	r, err := b.report(ctx, "watches --watchers 1 --duration 1h", "--rate", rate, "--count", count, "--kubeconfig", b.upstream)
-	return err == nil && r.Rows[0].Void, err
 }
 
 // withWrites runs load while a resource is patched 100 times a second, and returns the achieved rate.

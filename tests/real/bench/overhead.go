@@ -1,35 +1,19 @@
-// The overhead subcommand: the cost of noisy clients, passthrough and reauthorization. These loads are sent
-// from here, because `weir bench` sends no closed-loop, rejected or non-list requests and has no idle watches.
+// The overhead subcommand: the cost of noisy clients. The load is sent from here, because `weir bench` sends
+// no closed-loop or rejected requests.
 
 package main
 
 import (
 	"context"
 	"fmt"
-	"net/http"
 
 	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/kubelet"
 )
 
-const nodeName = "backend"
-
-// overheadTestbed has two apiservers and one node.
-type overheadTestbed struct {
-	*testbed
-	kubelet *kubelet.Kubelet
-}
-
 func runOverhead(ctx context.Context, s settings) error {
-	return withTestbed(ctx, s, cluster.Options{}, func(base *testbed, ctx context.Context) error {
-		b := overheadTestbed{base, kubelet.New(base.Dir)}
-		defer b.kubelet.Close()
-		if _, err := newClient(b.B.Direct(), cluster.AdminToken).Write(ctx, http.MethodPost, "/api/v1/nodes", []byte(b.kubelet.Node(nodeName))); err != nil {
-			return err
-		}
+	return withTestbed(ctx, s, cluster.Options{}, func(b *testbed, ctx context.Context) error {
 		fmt.Fprintf(b.out, "%s; weir is %s. Latencies are p50 / p99 in ms.\n", machine(), cluster.WeirBinary())
-		return b.runParts(ctx, part{"noise", b.noise}, part{"passthrough", b.passthroughLatency}, part{"logs", b.logMemory},
-			part{"stalled readers", b.stalledReaders}, part{"reauthorization", b.reauthorization})
+		return b.noise(ctx, newTable(b.out, "", "scenario", "measured", "goal", ""))
 	})
 }
 

@@ -4,7 +4,7 @@
 # For all subcommands:
 #   WEIR_BIN                   the weir under test; by default the debug build of `make test`
 #   WEIR_BENCH_BIN             the weir that runs `weir bench`; by default WEIR_BIN
-#   BENCH_PARTS='quiet|noise'  selects measurements by title (also VERSUS_ROWS)
+#   BENCH_PARTS='quiet|Table'  selects measurements by title (also VERSUS_ROWS); not for overhead
 #   BENCH_TOPOLOGY=processes   4 shard nodes and a proxy (also VERSUS_TOPOLOGY); only for consistency
 #   BENCH_PERCENT=100          scales the durations and counts of offload, cpu and overhead, for a quick trial
 #   VERSUS_DOCUMENT=FILE       receives the figures of offload or cpu, without verdicts, if all rows run at their default size
@@ -16,7 +16,7 @@
 #   VERSUS_BEFORE=FILE         an earlier weir, measured as one process and over shards; printed but not published
 #   VERSUS_PROFILES=DIR        receives each side's top entries from perf, for each row that has bounds
 #   WEIR_FLOOR_BIN=FILE        by default the weir-floor beside WEIR_BIN
-#   VERSUS_MORE=1              delivery latency, storms and memory instead, with 10,000 pods on 5,000 nodes; printed but not published
+# run.sh idle: CPU time of 4 and of 16 shard nodes and a proxy, without clients or writes; about a minute
 # run.sh consistency (the default): consistent lists, and kubelets' WatchLists
 #   BENCH_SECONDS=8            measuring time of each list variant
 #   BENCH_LISTS=40             lists per second; a quarter of that for pages
@@ -26,7 +26,7 @@
 #   BENCH_NAMES=1000           distinct objects that they watch of each resource; each needs its own access review
 #   BENCH_MOUNTABLE=2000       config maps in their cluster
 #   BENCH_SERVERS=1            apiservers that the direct clients use; weir's feed reads one
-# run.sh overhead: noisy clients, passthrough and reauthorization
+# run.sh overhead: noisy clients
 set -euo pipefail
 cd "$(dirname "$0")/.."
 exec go run ./bench "${1:-consistency}"

@@ -24,7 +24,6 @@ type settings struct {
 	controllerManager string // path of a kube-controller-manager, or "" for that of build.sh
 
 	pods     int
-	more     bool
 	sides    *regexp.Regexp
 	floor    string // path of weir-floor
 	before   string // path of a further weir to compare, or ""
@@ -51,17 +50,12 @@ func readSettings() (settings, error) {
 		}
 		return value
 	}
-	more, pods := os.Getenv("VERSUS_MORE") != "", 5_000
-	if more {
-		pods = 10_000
-	}
 	s := settings{
 		generator:         cmp.Or(os.Getenv("WEIR_BENCH_BIN"), cluster.WeirBinary()),
 		topology:          cmp.Or(os.Getenv("BENCH_TOPOLOGY"), os.Getenv("VERSUS_TOPOLOGY")),
 		percent:           number("BENCH_PERCENT", 100),
 		controllerManager: os.Getenv("BENCH_MANAGER"),
-		pods:              number("VERSUS_PODS", pods),
-		more:              more,
+		pods:              number("VERSUS_PODS", 5_000),
 		floor:             cmp.Or(os.Getenv("WEIR_FLOOR_BIN"), filepath.Join(filepath.Dir(cluster.WeirBinary()), "weir-floor")),
 		before:            os.Getenv("VERSUS_BEFORE"),
 		profiles:          os.Getenv("VERSUS_PROFILES"),

@@ -80,11 +80,3 @@ func verdict(met bool) string {
 	}
 	return "missed"
 }
-
-// verdictUnlessVoid is like verdict, for a load that may have fallen behind its schedule.
-func verdictUnlessVoid(met, void bool) string {
-	if void {
-		return "void: the rate was not sustained"
-	}
-	return verdict(met)
-}

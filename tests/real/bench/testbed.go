@@ -37,27 +37,6 @@ func withTestbed(ctx context.Context, s settings, options cluster.Options, bench
 	return benchmark(&testbed{Cluster: c, settings: s, out: os.Stdout, upstream: upstream}, ctx)
 }
 
-// part is a measurement that BENCH_PARTS can select.
-type part struct {
-	title   string
-	measure func(context.Context, table) error
-}
-
-// runParts runs the selected parts, which add their results to one table. A failed part does not stop the rest.
-func (b *testbed) runParts(ctx context.Context, parts ...part) error {
-	results := newTable(b.out, "", "scenario", "measured", "goal", "")
-	var errs []error
-	for _, p := range parts {
-		if !b.parts.MatchString(p.title) || ctx.Err() != nil {
-			continue
-		}
-		if err := p.measure(ctx, results); err != nil {
-			errs = append(errs, fmt.Errorf("%s: %w", p.title, err))
-		}
-	}
-	return errors.Join(append(errs, ctx.Err())...)
-}
-
 // newClient returns a client with its own connections.
 func newClient(endpoint client.Endpoint, token string) *client.Client {
 	return client.New(endpoint, token, "weir-bench/driver")
