@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::time::MissedTickBehavior;
 use weir_daemon::admin::AdminRoute;
+use weir_daemon::internal::Retried;
 use weir_daemon::{Lifecycle, Readiness};
 use weir_proxy::auth::Authorizer;
 use weir_proxy::observe::{Observer, RequestSink};
@@ -24,7 +25,7 @@ use weir_upstream::{Purpose, Upstream};
 use self::clients::TopClients;
 use self::history::{History, Sample};
 pub(crate) use self::mirrors::MirrorOwner;
-use crate::report::status::{LocalAuthorization, OwnRequests, Requests, StatusReport};
+use crate::report::status::{LocalAuthorization, OwnRequests, Requests, Retry, StatusReport};
 use crate::report::top::TopReport;
 
 /// How often the bytes of open watches are collected without a reader, so that they count in the period in
@@ -136,6 +137,7 @@ impl Monitor {
             failing_checks: failing_checks.into_iter().map(Into::into).collect(),
             uptime_seconds: self.started.elapsed().as_secs(),
             own_requests: self.own_requests(),
+            retries: retries(),
             ..StatusReport::default()
         };
         if let Some((owner, _)) = self.mirrors.get() {
@@ -192,4 +194,18 @@ impl Monitor {
             .map(|(purpose, requests)| OwnRequests { purpose: purpose.label().into(), requests })
             .collect()
     }
+}
+
+/// The operations of which a retry has failed too.
+fn retries() -> Vec<Retry> {
+    let rows = Retried::ALL.into_iter().flat_map(|(operation, name)| {
+        operation.streaks().into_iter().map(move |(subject, streak)| Retry {
+            operation: name.into(),
+            subject: subject.into(),
+            failures: streak.failures,
+            seconds: streak.duration.as_secs(),
+            seconds_since_failure: streak.last.elapsed().as_secs(),
+        })
+    });
+    rows.filter(|retry| retry.failures > 1).collect()
 }

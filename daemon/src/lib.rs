@@ -2,6 +2,17 @@
 //! transport between weir's processes.
 //!
 //! This crate has no Kubernetes API logic. Client requests are handled in the proxy crate.
+//!
+//! # Using this crate
+//!
+//! The other crates spawn their tasks in a [`Lifecycle`], and the proxy listens on a [`clients::ClientPort`].
+//!
+//! ```no_run
+//! let lifecycle = weir_daemon::Lifecycle::new();
+//! lifecycle.spawn_until_shutdown("worker", std::future::pending::<()>());
+//! ```
+//!
+//! Modules named `internal` serve weir's own crates. They are not offered, and may change in any release.
 
 pub mod admin;
 pub mod backoff;
@@ -17,7 +28,9 @@ pub mod memory_pressure;
 pub mod peer;
 pub mod readiness;
 pub mod reload;
+mod retries;
 pub mod signals;
+mod steps;
 pub mod telemetry;
 pub mod tls;
 
@@ -29,3 +42,10 @@ pub use signals::{Signal, Signals};
 
 #[doc(hidden)]
 pub use compat::followed;
+
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::peer::corked::poll_write_corked;
+    pub use crate::retries::{Retried, Streak};
+    pub use crate::steps::{MissedSteps, aligned_interval, aligned_start};
+}

@@ -14,6 +14,8 @@ use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::net::{TcpListener, TcpStream};
 use tracing::{debug, warn};
 
+use crate::retries::Retried;
+
 pub(crate) use self::slots::{Slot, Slots};
 
 /// The listen backlog. The kernel turns away further connections, and clients retry.
@@ -146,6 +148,7 @@ impl Listener {
                     debug!(%error, "connection closed before it was accepted");
                 }
                 Err(error) => {
+                    Retried::Accept.failed(self.address, &error);
                     warn!(%error, "cannot accept connections; retrying");
                     tokio::time::sleep(ACCEPT_BACKOFF).await;
                 }

@@ -23,6 +23,7 @@ use rustls::sign::CertifiedKey;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use crate::retries::Retried;
 use crate::{
     Lifecycle,
     tls::{TlsError, parse_key_pair, read_error},
@@ -200,6 +201,7 @@ where
         let contents = match FileContents::read(files).await {
             Ok(contents) => contents,
             Err(error) => {
+                Retried::Certificates.failed(files.name, &error);
                 if !matches!(self.last_poll, PollResult::Unreadable) {
                     let error: &dyn Error = &error;
                     warn!(files = files.name, error, "cannot read certificates; keeping the previous ones");
@@ -215,6 +217,7 @@ where
             return;
         }
         if matches!(&self.last_poll, PollResult::Invalid(invalid) if *invalid == contents) {
+            Retried::Certificates.failed(files.name, &std::io::Error::other("the files are still invalid"));
             return;
         }
         match build(&contents) {

@@ -47,6 +47,7 @@ fn render(report: &StatusReport) -> String {
         ("Requests", requests(report)),
         ("Mirrors", mirrors(report)),
         ("Shards", shards(report)),
+        ("Retries", retries(report)),
         ("Reads", reads(report)),
         ("Passed through", passed(report)),
         ("Local authorization", local_authorization(report)),
@@ -113,6 +114,14 @@ fn shards(report: &StatusReport) -> Vec<String> {
         lines.push(format!("Unreachable nodes: {}", join(&report.unreachable_nodes)));
     }
     lines
+}
+
+fn retries(report: &StatusReport) -> Vec<String> {
+    let rows = report.retries.iter().map(|row| {
+        let [lasted, since] = [row.seconds, row.seconds_since_failure].map(output::duration);
+        format!("{}\t{}\t{}\t{lasted}\t{since} ago", row.operation, row.subject, row.failures)
+    });
+    table("OPERATION\tSUBJECT\tFAILURES\tOVER\tLAST", rows)
 }
 
 fn reads(report: &StatusReport) -> Vec<String> {
@@ -187,6 +196,9 @@ mod tests {
                 {"index": 1, "count": 2, "state": "unavailable", "nodes": []},
             ],
             "unreachableNodes": ["c:1"],
+            "retries": [
+                {"operation": "shard node", "subject": "c:1", "failures": 70, "seconds": 123, "secondsSinceFailure": 1},
+            ],
             "resources": [{
                 "resource": "pods", "reads": 8, "hits": 6, "passed": 2,
                 "passedBecause": [{"reason": "freshness", "requests": 2}],
@@ -213,6 +225,10 @@ Shards
   0/2    available    -        -     a:1, b:1
   1/2    unavailable  -        -     -
   Unreachable nodes: c:1
+
+Retries
+  OPERATION   SUBJECT  FAILURES  OVER  LAST
+  shard node  c:1      70        2m3s  1s ago
 
 Reads
   RESOURCE  READS  HIT RATIO  PASSED  REASONS

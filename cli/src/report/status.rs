@@ -25,6 +25,8 @@ pub(crate) struct StatusReport {
     pub(crate) shards: Vec<Shard>,
     /// The shard nodes with which a proxy has no session, and whose shard it therefore does not know.
     pub(crate) unreachable_nodes: Vec<Text>,
+    #[serde(default)]
+    pub(crate) retries: Vec<Retry>,
     /// Most often read first.
     pub(crate) resources: Vec<Resource>,
     /// Most frequent first.
@@ -88,6 +90,18 @@ pub(crate) struct Shard {
     pub(crate) nodes: Vec<Text>,
     pub(crate) objects: Option<u64>,
     pub(crate) bytes: Option<u64>,
+}
+
+/// An operation that has failed repeatedly of late.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Retry {
+    pub(crate) operation: Text,
+    pub(crate) subject: Text,
+    pub(crate) failures: u64,
+    /// From the first failure to the last.
+    pub(crate) seconds: u64,
+    pub(crate) seconds_since_failure: u64,
 }
 
 /// The reads of one resource.

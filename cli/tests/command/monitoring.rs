@@ -302,6 +302,13 @@ async fn a_proxy_that_cannot_start_shows_the_missing_shard() {
     until("the node is known", async || report("status", &admin)["unreachableNodes"] == json!([node])).await;
     let text = stdout(&["status", "--admin", &admin]);
     assert_has(&text, &["(proxy), not ready", "a node for every shard", "0/1 unavailable", &node]);
+    until("the retries show", async || report("status", &admin)["retries"][0]["subject"] == json!(node))
+        .await;
+    assert_has(&stdout(&["status", "--admin", &admin]), &[&format!("shard node {node}")]);
+    let metrics = crate::drain::admin(admin.trim_start_matches("http://"), "/metrics").1;
+    let seconds =
+        metrics.lines().find_map(|line| line.strip_prefix(r#"weir_retry_seconds{operation="shard node"} "#));
+    assert!(seconds.unwrap().parse::<f64>().unwrap() > 0.0, "{metrics}");
 }
 
 /// A socket that is bound but does not listen. It refuses connections, and keeps others from taking its port.

@@ -15,6 +15,7 @@ use prometheus_client::{
 };
 
 use crate::Lifecycle;
+use crate::retries::RetryMetrics;
 
 pub(crate) use self::format::Format;
 use self::process::{ProcessMetrics, TaskMetrics};
@@ -41,6 +42,7 @@ impl Metrics {
         let build = Info::new([("version", env!("CARGO_PKG_VERSION")), ("role", role)]);
         weir.register("build", "Version and role of this process", build);
         weir.register_collector(Box::new(TaskMetrics(lifecycle.clone())));
+        weir.register_collector(Box::new(RetryMetrics));
         Self(Arc::new(Mutex::new(Registries { process, weir })))
     }
 

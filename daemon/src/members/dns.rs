@@ -12,6 +12,7 @@ use tokio::{
 use tracing::{info, warn};
 
 use super::NodeAddress;
+use crate::retries::Retried;
 
 /// The polling interval.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -95,6 +96,7 @@ pub(super) async fn poll<R: Resolve>(
                 publish(&name, &addresses, found);
             }
             Err(error) => {
+                Retried::Dns.failed(&name, &error);
                 if state.update(LookupState::Failing) {
                     let kept = addresses.borrow().len();
                     let error: &dyn std::error::Error = &error;

@@ -42,6 +42,14 @@ groups:
         annotations:
           summary: A mirror differed from the apiserver.
           description: "{{ $labels.pod }} rebuilt its mirror of {{ $labels.resource }} within the last hour."
+      # Audit sinks and certificate files have alerts of their own.
+      - alert: WeirKeepsRetrying
+        expr: weir_retry_seconds{job="weir", operation!~"audit|certificates"} > 600
+        labels:
+          severity: warning
+        annotations:
+          summary: An operation of weir keeps failing.
+          description: The operation "{{ $labels.operation }}" of {{ $labels.pod }} has failed for {{ $value | humanizeDuration }}.
       - alert: WeirHighErrorRate
         expr: |
           sum by (namespace, pod) (rate(weir_requests_total{job="weir", code=~"5.."}[5m]))

@@ -14,6 +14,7 @@ use prometheus_client::registry::Registry;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
+use weir_daemon::internal::Retried;
 
 /// The queue's capacity: 10,000 × ~1.5 KB = 15 MB, like kube-apiserver's buffer.
 const QUEUE_CAPACITY: usize = 10_000;
@@ -161,6 +162,9 @@ impl Source {
         let was_up = self.shared.is_up.swap(written.is_ok(), Ordering::Relaxed);
         self.shared.up.set(i64::from(written.is_ok()));
         let sink = self.shared.name;
+        if let Err(error) = written {
+            Retried::Audit.failed(sink, error);
+        }
         match written {
             Ok(()) if !was_up => info!(sink, "audit sink has recovered"),
             Err(error) if was_up => {

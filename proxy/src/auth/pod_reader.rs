@@ -13,6 +13,7 @@ use weir_core::message::EventKind;
 use weir_core::mirror::{Extent, Format, Health, MirrorEncoding};
 use weir_core::{GroupVersionResource, Object};
 use weir_daemon::backoff::Backoff;
+use weir_daemon::internal::Retried;
 
 use super::Authorizer;
 use super::identity::IdentityCache;
@@ -57,7 +58,9 @@ impl PodReader {
             };
             let started_at = Instant::now();
             tokio::select! {
-                _ = Box::pin(self.follow(&mirror)) => {}
+                _ = Box::pin(self.follow(&mirror)) => {
+                    Retried::Authorization.failed("pods", &std::io::Error::other("cannot follow the mirror"));
+                }
                 () = self.until_unhealthy(&mirror) => {}
                 () = self.until_unused() => {}
                 () = Box::pin(self.probe_on_request(&mirror)) => {}
@@ -112,6 +115,8 @@ impl PodReader {
             let newest = Box::pin(mirror.feed().newest(probe == Probe::CatchUp));
             if let Ok(Some(revision)) = timeout(PROBE_TIMEOUT, newest).await {
                 self.local.pods_mut().freshness.record_probe(revision, sent_at);
+            } else {
+                Retried::Authorization.failed("pods", &std::io::Error::other("the probe failed"));
             }
             // The authorizer holds the sender, so the channel cannot close.
             let _ = requests.changed().await;

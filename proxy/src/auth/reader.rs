@@ -28,6 +28,7 @@ use tokio::time::Instant;
 use tracing::{debug, info, warn};
 use weir_core::{RequestTarget, ResourceVersion};
 use weir_daemon::backoff::Backoff;
+use weir_daemon::internal::Retried;
 use weir_upstream::{BoxError, ConnectError, Connection, Role, SendError, Upstream};
 
 use super::Authorizer;
@@ -128,6 +129,7 @@ impl RbacReader {
         for attempt in 0_usize.. {
             let started_at = Instant::now();
             let Err(error) = self.run_connection(attempt).await;
+            Retried::Authorization.failed("RBAC watches", &error);
             debug!(error = &error as &dyn std::error::Error, "RBAC watch failed; reconnecting");
             if is_auto {
                 self.local().set_chain(Chain::none(Reason::Unread));
@@ -179,15 +181,22 @@ impl RbacReader {
             let is_full = self.local().inputs().is_full(input);
             let delay = match result {
                 Ok(()) if is_full => {
+                    let error = std::io::Error::other("too many objects");
+                    Retried::Authorization.failed_with_delay(resource, &error, UNAVAILABLE_BACKOFF);
                     warn!(resource, consequence, "too many objects to index for authorization");
                     self.give_up(input).await;
                     UNAVAILABLE_BACKOFF
                 }
                 Ok(()) => MIN_BACKOFF,
-                Err(ReadError::Status(StatusCode::FORBIDDEN | StatusCode::NOT_FOUND)) => {
+                Err(error @ ReadError::Status(StatusCode::FORBIDDEN | StatusCode::NOT_FOUND)) => {
                     info!(resource, consequence, "cannot watch objects for authorization");
                     self.give_up(input).await;
-                    if self.has_been_on() { refusals.next_delay() } else { UNAVAILABLE_BACKOFF }
+                    if self.has_been_on() {
+                        Retried::Authorization.failed_with_delay(resource, &error, UNAVAILABLE_BACKOFF);
+                        refusals.next_delay()
+                    } else {
+                        UNAVAILABLE_BACKOFF
+                    }
                 }
                 Err(error) => return Err(error),
             };

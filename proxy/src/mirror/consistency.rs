@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{error, warn};
 use weir_core::interest::{Interest, MAX_COMPARED_SCOPE, Scope};
 use weir_core::{History, ResourceVersion, Slot};
+use weir_daemon::internal::Retried;
 use weir_shard_node::feed::freshness::scope::{Detail, ScopeContent};
 
 use self::counts::CheckCounts;
@@ -128,6 +129,8 @@ impl ConsistencyChecker {
             has_result &= self.check(&sample).await;
         }
         if !has_result {
+            let error = std::io::Error::other("the periodic check has no result");
+            Retried::Comparison.failed_with_delay(&self.mirror.spec().id, &error, RETRY_INTERVAL);
             self.retry_soon();
         }
     }
@@ -214,6 +217,8 @@ impl ConsistencyChecker {
             if self.mirror.shards().oldest_history() > Some(history) {
                 return;
             }
+            let error = std::io::Error::other("the mirror has not been rebuilt");
+            Retried::Comparison.failed(&self.mirror.spec().id, &error);
             self.mirror.feed().invalidate(history).await;
         }
     }

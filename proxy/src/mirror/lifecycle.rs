@@ -17,6 +17,7 @@ use tracing::{info, warn};
 use weir_core::mirror::{Health, MirrorEncoding, MirrorSpec};
 use weir_core::resource::Family;
 use weir_core::{SlotSet, WindowBounds};
+use weir_daemon::internal::Retried;
 use weir_shard_node::assembly::Assembly;
 use weir_shard_node::feed::freshness::tick::TickNamespace;
 use weir_shard_node::feed_registry::configured;
@@ -56,6 +57,12 @@ impl Mirrors {
                 warn!(resource = %entry.id, error = &error as &dyn std::error::Error, remedy, "not mirrored");
             }
             entry.refuse(if is_forbidden && was_forbidden { Refusal::Forbidden } else { error.refusal() });
+            if entry.is_configured.load(Ordering::Relaxed) {
+                Retried::MirrorStart.failed(&entry.id, &error);
+            } else if error.refusal() == Refusal::Transient && !is_forbidden {
+                // A client may have invented the resource.
+                Retried::MirrorStart.failed("other", &error);
+            }
             is_first_failure = false;
             was_forbidden = is_forbidden;
             let refused_at = Instant::now();

@@ -19,6 +19,7 @@ use weir_core::interest::Interest;
 use weir_core::{MirrorId, WindowBounds};
 use weir_daemon::Lifecycle;
 use weir_daemon::backoff::Backoff;
+use weir_daemon::internal::Retried;
 use weir_daemon::members::Members;
 use weir_daemon::peer::Dialer;
 use weir_shard_node::follower::passive::{PassiveError, estimated_bytes};
@@ -279,10 +280,13 @@ impl LocalReplicas {
 
     fn on_error(&self, id: &MirrorId, error: &PassiveError) {
         if !matches!(error, PassiveError::Refused) {
+            Retried::LocalReplica.failed_with_delay(id, error, MAX_BACKOFF);
             info!(resource = %id, error = error as &dyn std::error::Error, "no local replica; reading from the shard nodes");
             return;
         }
         self.postponed.record(id);
+        let delay = self.postponed.retry_at(id).map(|at| at - Instant::now()).unwrap_or_default();
+        Retried::LocalReplica.failed_with_delay(id, error, delay);
         if !self.has_logged_refusal.swap(true, Ordering::Relaxed) {
             warn!(
                 remedy = "upgrade the shard nodes, or set --local-replica-memory 0",

@@ -15,6 +15,7 @@ use weir_core::mirror::{Format, JsonForm, MirrorSpec};
 use weir_core::object::watch_line::WatchKind;
 use weir_core::{GroupVersionResource, RequestTarget};
 use weir_daemon::backoff::{Backoff, jittered};
+use weir_daemon::internal::Retried;
 use weir_upstream::Connection;
 
 use super::error::ReadError;
@@ -96,6 +97,7 @@ pub(super) async fn until_aggregated(connection: Arc<Connection>, spec: Arc<Mirr
                     backoff = Backoff::with_jitter(MAX_BACKOFF, MAX_BACKOFF);
                     jittered(REFUSED_BACKOFF)
                 } else {
+                    Retried::Feed.failed_with_delay(&spec.id, &error, MAX_BACKOFF);
                     backoff.next_delay()
                 }
             }

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use weir_core::ResourceVersion;
+use weir_core::object::list_reader::ListError;
+use weir_upstream::internal::Retired;
 use weir_upstream::{ConnectError, SendError};
 
 use super::list::ListingError;
@@ -62,6 +64,11 @@ impl ReadError {
         matches!(self, Self::Watch(error) if error.is_expired() || error.requires_relist())
     }
 
+    /// Whether a list has a Table row or a field that weir cannot read. The next list will probably have it too.
+    pub(super) fn is_unreadable_list(&self) -> bool {
+        matches!(self, Self::List(ListingError::Page(ListError::Envelope { .. })))
+    }
+
     /// How long the instance has asked clients to wait before the next request.
     pub(super) fn retry_after(&self) -> Duration {
         let retry_after = match self {
@@ -78,7 +85,11 @@ impl ReadError {
 
     /// Whether a request failed because its connection is closed. After a GOAWAY, open streams still work.
     pub(super) fn is_connection_closed(&self) -> bool {
-        matches!(self.request_error(), Some(RequestError::Send { source: SendError::Broken(_), .. }))
+        match self.request_error() {
+            Some(RequestError::Send { source: SendError::Broken(_), .. }) => true,
+            Some(RequestError::Send { source: SendError::Credentials(cause), .. }) => cause.is::<Retired>(),
+            _ => false,
+        }
     }
 
     fn request_error(&self) -> Option<&RequestError> {

@@ -21,7 +21,8 @@ use weir_core::mirror::{JsonForm, MirrorSpec};
 use weir_core::release::Release;
 use weir_core::statement::Statement;
 use weir_core::{History, ResourceVersion};
-use weir_daemon::backoff::jittered;
+use weir_daemon::backoff::{Backoff, jittered};
+use weir_daemon::internal::Retried;
 use weir_upstream::{Connection, Role, Upstream};
 
 use self::continuity::{Contact, Continuity};
@@ -42,6 +43,10 @@ use super::{api_service, idle, restarts};
 /// While retries fail at the shortest interval, one failure in this time is logged as a warning.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
+/// The backoff after a list that weir cannot read. Each attempt costs upstream up to a whole list.
+const MIN_UNREADABLE_BACKOFF: Duration = Duration::from_millis(500);
+const MAX_UNREADABLE_BACKOFF: Duration = Duration::from_secs(16 * 60);
+
 /// Lists and watches one mirror's resource.
 #[derive(Debug)]
 pub struct Reflector {
@@ -54,6 +59,7 @@ pub struct Reflector {
     continuity: Continuity,
     /// How long the current connection spent on a list that failed.
     failed_list_duration: Duration,
+    unreadable_lists: Backoff,
     next_warning: Instant,
     prober: Prober,
     /// The end of the `Retry-After` delay of each instance.
@@ -92,6 +98,7 @@ impl Reflector {
             evidence: HistoryEvidence::default(),
             continuity: Continuity::default(),
             failed_list_duration: Duration::ZERO,
+            unreadable_lists: Backoff::new(MIN_UNREADABLE_BACKOFF, MAX_UNREADABLE_BACKOFF),
             next_warning: Instant::now(),
             prober,
             retry_after: BTreeMap::new(),
@@ -149,8 +156,16 @@ impl Reflector {
             if self.should_stop(instance, &error) {
                 return;
             }
-            let cap = self.plan.max_backoff(std::mem::take(&mut self.failed_list_duration));
-            let delay = jittered(backoff.min(cap));
+            let list_duration = std::mem::take(&mut self.failed_list_duration);
+            let cap = self.plan.max_backoff(list_duration);
+            let mut delay = jittered(backoff.min(cap));
+            if error.is_unreadable_list() {
+                delay = delay.max(self.unreadable_lists.next_delay());
+            }
+            // The end of a working watch is no failed retry: a GOAWAY or a load balancer can cause one every minute.
+            if self.feed.health.report().since_working.is_none_or(|since| since.as_secs() > 0) {
+                Retried::Feed.failed_with_delay(&self.spec.id, &error, delay + list_duration);
+            }
             if backoff <= cap || self.next_warning <= Instant::now() {
                 self.next_warning = Instant::now() + WARNING_INTERVAL;
                 let error: &dyn std::error::Error = &error;
@@ -297,6 +312,7 @@ impl Reflector {
         let mut listed = HistoryEvidence::default();
         let ListSummary { revision: at, objects } =
             context.load_list(id, |object| listed.on_listed(object)).await?;
+        self.unreadable_lists.reset();
         self.evidence.merge(listed);
         self.feed.consistency().on_listed(at);
         info!(resource = %self.spec.id.resource, instance = instance.0, %at, objects, "listed");

@@ -14,6 +14,7 @@ use tracing::{debug, info, warn};
 use weir_core::message::{Change, ListId};
 use weir_core::statement::Statement;
 use weir_core::{History, ResourceVersion};
+use weir_daemon::internal::Retried;
 
 use super::connection::{FeedConnection, ListSummary};
 use super::error::{ReadError, with_timeout};
@@ -298,6 +299,7 @@ impl SideRequests {
         }
         self.not_before = Instant::now() + error.retry_after().max(FAILURE_BACKOFF);
         let error: &dyn std::error::Error = &error;
+        Retried::Feed.failed(&self.context.spec.id, error);
         warn!(resource = %self.context.spec.id.resource, request, error, "feed's side request failed");
         Ok(())
     }

@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 use tracing::warn;
 use weir_core::policy::{self, NamedResource};
 use weir_core::{GroupResource, GroupVersionResource};
+use weir_daemon::internal::Retried;
 use weir_upstream::Upstream;
 
 use super::starting::{self, DiscoveryError};
@@ -51,6 +52,7 @@ impl StartupRetries {
 
     /// Logs at doubling intervals, so that the repetitions do not bury the message with the remedy.
     pub(crate) fn warn_of_retry(&mut self, resource: &GroupResource, error: &DiscoveryError) {
+        Retried::MirrorStart.failed(resource, error);
         self.failures += 1;
         if self.failures.is_power_of_two() {
             warn!(%resource, error = error as &dyn Error, "cannot discover the resource, retrying");

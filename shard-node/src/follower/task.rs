@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 use weir_core::MirrorId;
 use weir_core::mirror::MirrorSpec;
+use weir_daemon::internal::Retried;
 use weir_daemon::members::NodeAddress;
 use weir_proto::liveness::{FeedPhase, FeedReport};
 use weir_proto::session::UnmirroredReason;
@@ -158,6 +159,7 @@ impl FeedFollower {
         match reason {
             LeaveReason::Lost(error) => {
                 let delay = self.backoffs.on_failure(&address);
+                self.record_failure(&error);
                 warn!(
                     resource = %self.mirror, feed = %address,
                     error = &error as &dyn std::error::Error, "feed subscription lost"
@@ -166,6 +168,7 @@ impl FeedFollower {
             }
             LeaveReason::Discontinuous => {
                 let delay = self.backoffs.on_failure(&address);
+                self.record_failure(&std::io::Error::other("the feed is discontinuous"));
                 warn!(resource = %self.mirror, feed = %address, "feed does not continue from the store's position; resubscribing");
                 sleep(delay).await;
             }
@@ -218,6 +221,7 @@ impl FeedFollower {
                     Ok(stream) => return Ok(stream),
                     Err(FollowError::Unmirrored(reason)) if self.is_spec_unknown() => return Err(reason),
                     Err(error) => {
+                        self.record_failure(&error);
                         refusals.record(&error);
                         let error: &dyn std::error::Error = &error;
                         debug!(resource = %self.mirror, feed = %address, error, "cannot subscribe to feed");
@@ -233,6 +237,12 @@ impl FeedFollower {
                 () = sleep(RETRY_INTERVAL) => {}
             }
         }
+    }
+
+    fn record_failure(&self, error: &(dyn std::error::Error + 'static)) {
+        // A client may have invented a resource that no feed has described.
+        let subject = if self.is_spec_unknown() { "other".to_owned() } else { self.mirror.to_string() };
+        Retried::Feed.failed(subject, error);
     }
 
     /// The nodes to try now, in order.

@@ -14,6 +14,7 @@ use tracing::{info, warn};
 use weir_core::GroupVersionResource;
 use weir_core::mirror::MirrorEncoding;
 use weir_core::policy::NamedResource;
+use weir_daemon::internal::Retried;
 use weir_proto::session::UnmirroredReason;
 
 use super::Host;
@@ -68,6 +69,7 @@ impl Host {
                 let error = FeedStartError::Unmirrored(UnmirroredReason::Forbidden);
                 return configured::warn_of_forbidden(&named.resource, &error);
             }
+            Retried::MirrorStart.failed(&id, &std::io::Error::other("the feeds refuse the resource"));
             was_forbidden = is_forbidden;
             // A refusal is evicted after a few seconds, and upstream may serve the resource by then.
             self.until_ended(&entry).await;

@@ -133,6 +133,12 @@ func TestNoLocalAllowWhileUpstreamIsCutOffFromEtcd(t *testing.T) {
 		}
 		return nil
 	})
+	p.repeatUntil("the failing probes show", account, path, func() error {
+		if p.metrics()[`weir_retry_seconds{operation="authorization"}`] == 0 {
+			return errors.New(p.state())
+		}
+		return nil
+	})
 
 	plane.A.EtcdRelay.Stall(false)
 	p.awaitLocal(account, path)

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use weir_core::ResourceVersion;
 use weir_core::interest::Interest;
+use weir_daemon::internal::Retried;
 use weir_proxy::mirror::status::ReplicaReport;
 use weir_tests::checker::ObservedList;
 
@@ -298,6 +299,8 @@ async fn before_nodes_that_refuse_a_proxy_reads_from_them_and_backs_off() {
     let mark = world.mark();
     let watchers = watchers(&world, &pods).await;
     world.until("the proxy backs off", || report(&world, &pods).is_postponed).await;
+    let subject = report(&world, &pods).mirror.id.to_string();
+    world.until("the failure shows", || Retried::LocalReplica.streaks().contains_key(&subject)).await;
     world.churn(20);
     check_list(&world, &pods).await;
     assert_no_disruption(&world, &pods, &finish(&world, &pods, watchers).await, mark);

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tokio::time::{Instant, interval};
-use weir_sim::{Effect, Fault, InstanceId, Release, RequestFilter, Rule};
+use weir_core::{GroupVersionResource, MirrorId};
+use weir_daemon::internal::Retried;
+use weir_sim::{Effect, Fault, InstanceId, Node, Op, Preconditions, Release, RequestFilter, Rule, StoreKey};
 
 use crate::client::{Client, TIMEOUT};
 use crate::upgrades;
@@ -100,4 +102,23 @@ async fn a_column_of_a_newer_release_stops_a_running_mirror_from_serving() {
     }
     let watch = client.watch("/api/v1/pods?watch=1&resourceVersion=0").await;
     assert_eq!(watch.answered_by(), "passed; encoding");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restart_count_that_weir_cannot_reproduce_shows_as_a_retry_until_its_pod_is_gone() {
+    let world = World::start(130).await;
+    let resource = world.sim.resource("pods").unwrap();
+    let pod = br#"{"metadata":{"name":"odd"},"status":{"containerStatuses":[{"restartCount":9999999999999999999}]}}"#;
+    let body = Node::parse(pod).unwrap();
+    world.sim.apply(Op::Create { resource, namespace: Some("team-0".to_owned()), body }).unwrap();
+    let client = as_table(&world.client);
+    let path = "/api/v1/namespaces/team-0/pods?resourceVersion=0";
+    assert_eq!(client.get(path).await.answered_by(), "passed; mirror is loading");
+    let table = MirrorId::table(&GroupVersionResource::new("", "v1", "pods")).to_string();
+    let is_shown = || Retried::Feed.streaks().get(&table).is_some_and(|streak| streak.failures > 1);
+    world.until("the retries show", is_shown).await;
+
+    let key = StoreKey::new(Some("team-0"), "odd");
+    world.sim.apply(Op::Delete { resource, key, only_if: Preconditions::default() }).unwrap();
+    world.get_when_mirrored_as(&client, path).await;
 }

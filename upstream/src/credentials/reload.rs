@@ -10,6 +10,7 @@ use tokio::{
     time::Instant,
 };
 use tracing::{debug, warn};
+use weir_daemon::internal::Retried;
 
 use super::generation::Credentials;
 use super::plugin::{self, PluginCredential};
@@ -117,6 +118,7 @@ impl Reloader {
                 self.current.store(Arc::new(credentials));
             }
             Err(error) => {
+                Retried::Credentials.failed("files", &error);
                 warn!(
                     error = &error as &dyn Error,
                     "cannot reload the credentials; keeping the current ones"
@@ -130,12 +132,16 @@ impl Reloader {
             return;
         }
         let read = self.origin.read_and_pin().await;
+        if let Err(error) = &read {
+            Retried::Credentials.failed("kubeconfig", error);
+        }
         let was_unreadable = std::mem::replace(&mut self.is_origin_unreadable, read.is_err());
         match read {
             // One of several files may be missing for a moment, which must not make weir anonymous.
             Ok((_, settings))
                 if settings.undefined_user.is_some() && self.settings.undefined_user.is_none() =>
             {
+                Retried::Credentials.failed("kubeconfig", &std::io::Error::other("its user is not defined"));
                 warn!("the context's user is no longer defined; keeping the kubeconfig's last content");
             }
             Ok((_, settings)) => self.settings = settings,
@@ -162,6 +168,7 @@ impl Reloader {
                     error = &error as &dyn Error,
                     "the credential plugin failed; keeping its last credential"
                 );
+                Retried::Credentials.failed("plugin", &error);
                 self.plugin_due = Some(Instant::now() + PLUGIN_BACKOFF);
             }
         }

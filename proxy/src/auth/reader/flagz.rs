@@ -9,6 +9,7 @@ use http::StatusCode;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{sleep, timeout};
 use weir_daemon::backoff::Backoff;
+use weir_daemon::internal::Retried;
 use weir_upstream::{Connection, Instance, InstanceEvent, Protocol, Role};
 
 use super::{MIN_BACKOFF, RbacReader, ReadError, UNAVAILABLE_BACKOFF, fetch};
@@ -41,6 +42,10 @@ impl RbacReader {
             self.local().set_chain(chain);
             let Some(events) = events.as_mut().filter(|_| !chain.is_none()) else {
                 let is_transient = chain.reason == Reason::Unread || self.has_been_on();
+                if is_transient {
+                    let error = std::io::Error::other(format!("no usable authorizers: {:?}", chain.reason));
+                    Retried::Authorization.failed_with_delay("/flagz", &error, UNAVAILABLE_BACKOFF);
+                }
                 sleep(if is_transient { backoff.next_delay() } else { UNAVAILABLE_BACKOFF }).await;
                 continue;
             };

@@ -10,6 +10,7 @@ use serde::Deserialize;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 use weir_core::ResourceVersion;
+use weir_daemon::internal::Retried;
 use weir_upstream::Connection;
 
 use super::{Event, JSON, Lines, RbacReader, ReadError, collection, fetch, get, prefix, watch_path};
@@ -51,6 +52,7 @@ impl RbacReader {
                 continue;
             };
             debug!(error = &error as &dyn std::error::Error, "probe for local authorization failed");
+            Retried::Authorization.failed("RBAC probes", &error);
             failures += 1;
             if failures == MAX_FAILURES {
                 return Err(error);

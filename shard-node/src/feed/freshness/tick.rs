@@ -15,6 +15,7 @@ use tokio::time::{Instant, timeout};
 use tracing::{debug, info};
 use weir_core::mirror::MirrorSpec;
 use weir_core::{RequestTarget, ResourceVersion};
+use weir_daemon::internal::Retried;
 use weir_upstream::Connection;
 
 use crate::feed::metrics::FeedCounters;
@@ -137,6 +138,9 @@ impl Tick {
                 Some(revision)
             }
             Err(error) => {
+                if !matches!(&error, TickError::Request(error) if matches!(error.code(), Some(403 | 404))) {
+                    Retried::Feed.failed_with_delay(&self.path, &error, FAILURE_BACKOFF);
+                }
                 let error: &dyn std::error::Error = &error;
                 info!(path = self.path, error, backoff = ?FAILURE_BACKOFF, "cannot write a tick");
                 self.on_failure();

@@ -6,6 +6,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 use weir_core::ResourceVersion;
 use weir_daemon::backoff::Backoff;
+use weir_daemon::internal::Retried;
 
 use super::FeedHandle;
 use crate::feed::consistency::{CachedComparison, Comparison};
@@ -95,6 +96,7 @@ impl FeedHandle {
                 error = &error as &dyn std::error::Error,
                 "cannot compare the mirror with upstream; proofs are withheld"
             );
+            Retried::Comparison.failed_with_delay(resource, &error, MAX_BACKOFF);
             let needs_newer_revision = error.needs_newer_revision();
             if needs_newer_revision {
                 self.catch_up().await;

@@ -324,3 +324,24 @@ tests:
         exp_samples:
           - {labels: '{alertname="WeirClientThrottled", client="operator"}', value: 1}
       - {expr: *firing, eval_time: 30m, exp_samples: []}
+
+  # The feed of pod b recovers after five minutes, and its audit sink is the business of another alert.
+  - name: WeirKeepsRetrying
+    interval: 1m
+    input_series:
+      - *serving
+      - series: 'weir_retry_seconds{job="weir", namespace="weir", pod="a", operation="local replica"}'
+        values: 0+60x15 0x9
+      - series: 'weir_retry_seconds{job="weir", namespace="weir", pod="a", operation="feed"}'
+        values: 0+60x15 0x9
+      - series: 'weir_retry_seconds{job="weir", namespace="weir", pod="b", operation="feed"}'
+        values: 0+60x5 300x9 0x9
+      - series: 'weir_retry_seconds{job="weir", namespace="weir", pod="b", operation="audit"}'
+        values: 0+60x25
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: []}
+      - expr: *firing
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{alertname="WeirKeepsRetrying", pod="a"}', value: 2}
+      - {expr: *firing, eval_time: 17m, exp_samples: []}
