@@ -7,7 +7,7 @@
 
 mod caller;
 pub mod certs;
-mod corked;
+pub(crate) mod corked;
 mod dialer;
 mod preface;
 pub mod reports;

@@ -14,6 +14,22 @@ use tokio_rustls::server::TlsStream;
 /// The server's end of a peer connection.
 pub(super) struct Corked(pub(super) TlsStream<TcpStream>);
 
+/// Encrypts into the session's buffer, and writes to the socket only when that is full.
+pub fn poll_write_corked(
+    tls: &mut TlsStream<TcpStream>,
+    context: &mut Context<'_>,
+    slices: &[IoSlice<'_>],
+) -> Poll<io::Result<usize>> {
+    loop {
+        let (_, session) = tls.get_mut();
+        let written = session.writer().write_vectored(slices)?;
+        if written > 0 || !session.wants_write() {
+            return Poll::Ready(Ok(written));
+        }
+        ready!(Pin::new(&mut *tls).poll_flush(context))?;
+    }
+}
+
 impl AsyncRead for Corked {
     fn poll_read(
         mut self: Pin<&mut Self>,
@@ -34,14 +50,7 @@ impl AsyncWrite for Corked {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        loop {
-            let (_, session) = self.0.get_mut();
-            let written = session.writer().write_vectored(slices)?;
-            if written > 0 || !session.wants_write() {
-                return Poll::Ready(Ok(written));
-            }
-            ready!(Pin::new(&mut self.0).poll_flush(context))?;
-        }
+        poll_write_corked(&mut self.0, context, slices)
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use weir_core::ResourceVersion;
+use weir_daemon::internal::MissedSteps;
 
 use crate::merge::NodeIndex;
 
@@ -23,7 +24,7 @@ struct NodeLag {
     target: ResourceVersion,
     /// The replica's latest revision.
     latest: ResourceVersion,
-    steps: u32,
+    steps: MissedSteps<MAX_STEPS>,
 }
 
 impl LagDetector {
@@ -33,18 +34,14 @@ impl LagDetector {
         self.0.retain(|node, _| followed.iter().any(|(followed, ..)| followed == node));
         let mut lagging = Vec::new();
         for (node, frontier, furthest) in followed {
-            let lag = self.0.entry(node).or_insert(NodeLag { target: furthest, latest: furthest, steps: 0 });
+            let start = NodeLag { target: furthest, latest: furthest, steps: MissedSteps::default() };
+            let lag = self.0.entry(node).or_insert(start);
             if frontier >= lag.target {
-                *lag = NodeLag { target: furthest, latest: furthest, steps: 0 };
-                continue;
+                *lag = start;
             }
-            if furthest > lag.latest {
-                lag.latest = furthest;
-                lag.steps += 1;
-            }
-            if lag.steps >= MAX_STEPS {
-                lagging.push(node);
-            }
+            lag.steps.step(false, furthest > lag.latest);
+            lag.latest = lag.latest.max(furthest);
+            lagging.extend(lag.steps.is_stalled().then_some(node));
         }
         self.0.retain(|node, _| !lagging.contains(node));
         lagging

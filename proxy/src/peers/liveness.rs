@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use weir_daemon::internal::MissedSteps;
 use weir_daemon::members::most_peers_responded;
 
 /// The number of silent steps, with the other nodes active, after which a node is disconnected.
@@ -18,8 +19,8 @@ pub struct LivenessCheck {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct NodeActivity {
-    messages: u64,
-    silent_steps: u32,
+    messages: Option<u64>,
+    silent_steps: MissedSteps<MAX_SILENT_STEPS>,
 }
 
 impl LivenessCheck {
@@ -28,21 +29,16 @@ impl LivenessCheck {
         let messages: BTreeMap<usize, u64> = messages.into_iter().collect();
         self.nodes.retain(|node, _| messages.contains_key(node));
         let is_active = |node: &usize, count: &u64| {
-            self.nodes.get(node).is_none_or(|previous| previous.messages != *count)
+            self.nodes.get(node).is_none_or(|previous| previous.messages != Some(*count))
         };
         let active = messages.iter().filter(|(node, count)| is_active(node, count)).count();
         let mut hung = Vec::new();
         for (node, count) in &messages {
-            let is_new = !self.nodes.contains_key(node);
-            let previous = self.nodes.entry(*node).or_default();
-            if is_new || previous.messages != *count {
-                *previous = NodeActivity { messages: *count, silent_steps: 0 };
-            } else if most_peers_responded(active, messages.len() - 1) {
-                previous.silent_steps += 1;
-                if previous.silent_steps >= MAX_SILENT_STEPS {
-                    hung.push(*node);
-                }
-            }
+            let activity = self.nodes.entry(*node).or_default();
+            let was_heard = activity.messages.replace(*count) != Some(*count);
+            let were_others_heard = most_peers_responded(active, messages.len() - 1);
+            activity.silent_steps.step(was_heard, were_others_heard);
+            hung.extend((were_others_heard && activity.silent_steps.is_stalled()).then_some(*node));
         }
         hung
     }

@@ -1,16 +1,17 @@
 //! A client socket that is registered with the runtime that polls it, so that a heavy client's packets do not
 //! wake the main runtime.
 
-use std::io::{self, IoSlice, Write};
+use std::io::{self, IoSlice};
 use std::os::fd::AsFd;
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio_rustls::server::TlsStream;
 use tracing::debug;
+use weir_daemon::internal::poll_write_corked;
 
 use super::write_buffer::MAX_BUFFERED;
 use crate::flow_control::cpu::background;
@@ -46,8 +47,8 @@ impl Socket {
         Self { transport, is_in_background: false }
     }
 
-    /// Returns the stream, after moving it to this thread's runtime if necessary.
-    fn stream(&mut self, context: &Context<'_>) -> Pin<&mut dyn ByteStream> {
+    /// Moves the socket to this thread's runtime if necessary.
+    fn follow_runtime(&mut self, context: &Context<'_>) {
         background::with_runtime(|background| {
             if self.is_in_background == background.is_some() {
                 return;
@@ -60,6 +61,10 @@ impl Socket {
             // A waker for the other direction was registered with the old runtime.
             context.waker().wake_by_ref();
         });
+    }
+
+    fn stream(&mut self, context: &Context<'_>) -> Pin<&mut dyn ByteStream> {
+        self.follow_runtime(context);
         match &mut self.transport {
             Transport::Tls(tls) | Transport::CorkedTls(tls) => Pin::new(tls),
             Transport::Plain(tcp) => Pin::new(tcp),
@@ -97,15 +102,12 @@ impl AsyncWrite for Socket {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        while let Transport::CorkedTls(tls) = &mut self.transport {
-            let (_, session) = tls.get_mut();
-            let written = session.writer().write_vectored(slices)?;
-            if written > 0 || !session.wants_write() {
-                return Poll::Ready(Ok(written));
-            }
-            ready!(self.stream(context).poll_flush(context))?;
+        self.follow_runtime(context);
+        match &mut self.transport {
+            Transport::CorkedTls(tls) => poll_write_corked(tls, context, slices),
+            Transport::Tls(tls) => Pin::new(tls).poll_write_vectored(context, slices),
+            Transport::Plain(tcp) => Pin::new(tcp).poll_write_vectored(context, slices),
         }
-        self.stream(context).poll_write_vectored(context, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
