@@ -6,7 +6,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use http::HeaderMap;
-use http::header::{AUTHORIZATION, SEC_WEBSOCKET_PROTOCOL};
+use http::header::{AUTHORIZATION, CONNECTION, HeaderName, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
 use http::request::Parts;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -83,14 +83,27 @@ pub fn identify(parts: &mut Parts) -> Result<(), Status> {
     }
 }
 
-/// Whether the request has a bearer token, in `Authorization` or as a WebSocket subprotocol.
+/// Whether upstream would try a bearer token, and so cannot take the request for an anonymous one.
 fn has_token(headers: &HeaderMap) -> bool {
     let is_bearer = headers.get(AUTHORIZATION).and_then(|value| bearer_token(value.as_bytes())).is_some();
-    let protocols = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|value| value.to_str().ok());
-    is_bearer
-        || protocols
-            .flat_map(|value| value.split(','))
-            .any(|protocol| protocol.trim().starts_with(TOKEN_PROTOCOL))
+    let is_websocket =
+        headers.get(UPGRADE).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"websocket"))
+            && has_item(headers, CONNECTION, |option| option.eq_ignore_ascii_case("upgrade"));
+    is_bearer || (is_websocket && has_protocol_token(headers))
+}
+
+/// Whether the request has a token among its WebSocket subprotocols. On an upgrade, upstream tries that token if
+/// the one in `Authorization` fails.
+pub(crate) fn has_protocol_token(headers: &HeaderMap) -> bool {
+    has_item(headers, SEC_WEBSOCKET_PROTOCOL, |protocol| {
+        protocol.strip_prefix(TOKEN_PROTOCOL).is_some_and(|token| !token.is_empty())
+    })
+}
+
+/// Whether any item of a comma-separated header matches. The other items need not be UTF-8.
+fn has_item(headers: &HeaderMap, name: HeaderName, matches: fn(&str) -> bool) -> bool {
+    let mut values = headers.get_all(name).iter();
+    values.any(|value| String::from_utf8_lossy(value.as_bytes()).split(',').map(str::trim).any(matches))
 }
 
 impl CertificateUser {
@@ -243,10 +256,23 @@ mod tests {
             has_token(&HeaderMap::from_iter([(name.parse().unwrap(), value.parse().unwrap())]))
         };
         assert!(has("authorization", "bEARER x"));
-        assert!(has("sec-websocket-protocol", "v4, base64url.bearer.authorization.k8s.io.eA"));
+        assert!(!has("sec-websocket-protocol", "v4, base64url.bearer.authorization.k8s.io.eA"), "no upgrade");
         for other in ["Basic x", "Bearer ", "Bearer  x", "Bearer", ""] {
             assert!(!has("authorization", other), "{other:?}");
         }
-        assert!(!has("sec-websocket-protocol", "v4.channel.k8s.io"));
+        for (protocols, expected) in [
+            ("v4, base64url.bearer.authorization.k8s.io.eA", true),
+            ("\u{e9},\u{a0}base64url.bearer.authorization.k8s.io.eA", true),
+            ("v4, base64url.bearer.authorization.k8s.io.", false),
+            ("v4.channel.k8s.io", false),
+        ] {
+            let headers = [
+                (CONNECTION, "keep-alive, Upgrade"),
+                (UPGRADE, "WebSocket"),
+                (SEC_WEBSOCKET_PROTOCOL, protocols),
+            ];
+            let headers = HeaderMap::from_iter(headers.map(|(name, value)| (name, value.parse().unwrap())));
+            assert_eq!(has_token(&headers), expected, "{protocols}");
+        }
     }
 }

@@ -5,11 +5,10 @@
 
 use std::sync::Arc;
 
-use http::HeaderMap;
-use http::header::SEC_WEBSOCKET_PROTOCOL;
 use http::request::Parts;
 
 use super::caller::Caller;
+use super::certificate::has_protocol_token;
 use super::identity::IDENTITY_TTL;
 use super::{Authorizer, Identity, NoPermit};
 
@@ -23,14 +22,6 @@ impl Credential {
         let caller = Caller::of_credential(parts).ok()?;
         (matches!(caller, Caller::User(_)) || !has_protocol_token(&parts.headers)).then_some(Self(caller))
     }
-}
-
-/// Whether the request may have a token among its WebSocket subprotocols. Upstream tries that token if the one
-/// in `Authorization` fails.
-pub(crate) fn has_protocol_token(headers: &HeaderMap) -> bool {
-    const PREFIX: &[u8] = b"base64url.bearer.authorization.k8s.io.";
-    let mut values = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter();
-    values.any(|value| value.as_bytes().windows(PREFIX.len()).any(|text| text == PREFIX))
 }
 
 impl Authorizer {

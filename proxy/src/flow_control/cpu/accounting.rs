@@ -22,7 +22,7 @@ use weir_upstream::ClientIdentity;
 use super::background::{self, Background};
 use super::scheduler::{ActiveClients, ClientScheduler, Ticket};
 use super::{clock, spawned};
-use crate::auth::user_names::has_protocol_token;
+use crate::auth::certificate::has_protocol_token;
 use crate::flow_control::config::{ClientLimits, MAX_CLIENTS};
 
 /// The schedulers of all recently active clients, and the threads for the heavy ones.
