@@ -8,6 +8,8 @@ use weir_core::request_info::RequestInfo;
 
 use super::attributes::Attributes;
 use super::caller::Caller;
+use super::decisions::CallerKey;
+use super::grants::RevocationCause;
 use super::local::Revoked;
 use super::{Authorizer, bound_token};
 
@@ -33,6 +35,13 @@ struct Reference {
     uid: String,
 }
 
+impl Claims {
+    fn of(caller: &Caller) -> Self {
+        let Caller::Token(token) = caller else { return Self::default() };
+        bound_token::claims(token).unwrap_or_default()
+    }
+}
+
 impl Authorizer {
     /// Whether a cached allow stands in for a review that upstream cannot give.
     pub(super) fn is_in_grace(&self, allowed_at: Instant) -> bool {
@@ -48,36 +57,42 @@ impl Authorizer {
     ) -> bool {
         let user = match caller {
             Caller::User(user) => Some(user.identity()),
-            Caller::Token(token) => {
-                let claims = bound_token::claims(token).unwrap_or_default();
-                if self.has_token_ended(claims, allowed_at) {
-                    return true;
-                }
+            Caller::Token(_) => {
                 let known = self.identities.last(self.decisions.caller_key(caller)).await;
                 known.and_then(|known| known.identity.clone())
             }
         };
         let read = Attributes::of(info);
-        self.local.may_have_lost(user.as_deref(), read.as_ref(), &info.namespace, allowed_at)
+        self.has_token_ended(&Claims::of(caller), allowed_at)
+            || (matches!(caller, Caller::Token(_)) && self.decisions.may_have_forgotten_401(allowed_at))
+            || self.local.may_have_lost(user.as_deref(), read.as_ref(), &info.namespace, allowed_at)
+    }
+
+    /// Applies the same rule to a caller's open watches, which upstream cannot review. A 401 has ended them already.
+    pub(super) fn end_watches_without_grace(&self, caller_key: CallerKey, caller: &Caller) {
+        let claims = Claims::of(caller);
+        let ended = self.grants.revoke_if(caller_key, |user, read, namespace, allowed_at| {
+            self.has_token_ended(&claims, allowed_at)
+                || self.local.may_have_lost(user, read, namespace, allowed_at)
+        });
+        self.record_revoked(ended, RevocationCause::Denied);
     }
 
     /// Has the pod index loaded for a pod-bound token that is only ever reviewed, or its pod's removal would go unseen.
     pub(super) fn follow_pod_of(&self, caller: &Caller) {
-        if let Caller::Token(token) = caller
-            && !self.local.chain().is_none()
-            && bound_token::claims::<Claims>(token).is_some_and(|claims| claims.bindings.pod.is_some())
-        {
+        if !self.local.chain().is_none() && Claims::of(caller).bindings.pod.is_some() {
             self.local.want_pods();
         }
     }
 
-    fn has_token_ended(&self, claims: Claims, allowed_at: Instant) -> bool {
+    fn has_token_ended(&self, claims: &Claims, allowed_at: Instant) -> bool {
         let Claims { exp, bindings: Bindings { serviceaccount, pod }, legacy_account_uid } = claims;
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64();
-        let mut uids =
-            serviceaccount.into_iter().chain(pod).map(|object| object.uid).chain(legacy_account_uid);
+        let mut uids = serviceaccount.iter().chain(pod).map(|object| &object.uid).chain(legacy_account_uid);
         exp.is_some_and(|exp| exp <= now)
-            || self.decisions.may_have_forgotten_401(allowed_at)
-            || uids.any(|uid| self.local.revocations().follows(&Revoked::Uid(&uid), allowed_at))
+            || pod
+                .iter()
+                .any(|pod| self.local.revocations().follows(&Revoked::TerminatingPod(&pod.uid), allowed_at))
+            || uids.any(|uid| self.local.revocations().follows(&Revoked::Uid(uid), allowed_at))
     }
 }

@@ -38,7 +38,7 @@ use super::rbac::{RbacKey, RbacObject};
 
 /// The group that every kube-apiserver allows before it asks its chain.
 const PRIVILEGED_GROUP: &str = "system:masters";
-/// How long upstream accepts the token of a pod or service account that a finalizer holds.
+/// How long upstream accepts the token of a service account that a finalizer holds.
 const TERMINATION_LEEWAY: Duration = Duration::from_secs(60);
 
 /// The local authorizer.
@@ -303,8 +303,10 @@ impl LocalAuthorizer {
     pub(super) fn update_pod(&self, key: &ObjectKey, pod: Option<Pod>, exists: bool, now: Instant) {
         if let Some(pod) = pod.as_ref().filter(|pod| pod.is_terminating || !exists) {
             let mut revocations = self.revocations();
-            revocations.record(&Revoked::Uid(&pod.uid), if exists { now + TERMINATION_LEEWAY } else { now });
-            if !exists {
+            if exists {
+                revocations.record(&Revoked::TerminatingPod(&pod.uid), now);
+            } else {
+                revocations.record(&Revoked::Uid(&pod.uid), now);
                 revocations.record(&Revoked::Node { name: &pod.node, namespace: key.namespace() }, now);
             }
         }

@@ -2,10 +2,12 @@
 //! longer period, not more load.
 //!
 //! [`WatchGrants`] acts on the results; nothing here decides access. A review that fails, or that upstream
-//! cannot decide, is retried on schedule and ends no watch before the re-check limit.
+//! cannot decide, is retried on schedule and ends no watch before the re-check limit, unless upstream is unreachable
+//! and the watch's [grace](super::grace) has ended.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
@@ -34,13 +36,15 @@ const RECORD_EVERY: u64 = 3;
 pub struct Rechecks {
     authorizer: Authorizer,
     rate: NonZeroU32,
+    /// Whether a review has found upstream unreachable since the last evaluation.
+    has_seen_outage: AtomicBool,
 }
 
 impl Rechecks {
     /// Creates the task for the authorizer's watch grants, limited to `rate` reviews per second.
     pub fn new(authorizer: Authorizer, rate: NonZeroU32) -> Self {
         authorizer.recheck_metrics.set_rate(rate);
-        Self { authorizer, rate }
+        Self { authorizer, rate, has_seen_outage: AtomicBool::new(false) }
     }
 
     /// Runs until dropped.
@@ -56,6 +60,12 @@ impl Rechecks {
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         for round in 0_u64.. {
             rounds.tick().await;
+            if self.has_seen_outage.swap(false, Ordering::Relaxed) || self.authorizer.upstream.is_suspect() {
+                for (caller_key, caller) in self.grants().all_callers() {
+                    self.authorizer.end_watches_without_grace(caller_key, &caller);
+                    tokio::task::consume_budget().await;
+                }
+            }
             for caller_key in self.grants().callers(None, |_| true) {
                 let local = self.authorizer.reevaluate(caller_key, None);
                 for grant in local.iter().filter(|_| round.is_multiple_of(RECORD_EVERY)) {
@@ -114,11 +124,13 @@ impl Rechecks {
         &self.authorizer.grants
     }
 
-    /// Authenticates a caller unless that was done within `max_age`, and evaluates its watches. A failure ends
-    /// no watch before the re-check limit.
+    /// Authenticates a caller unless that was done within `max_age`, and evaluates its watches. After a failure
+    /// those of a known user rest on their grace. Reviews decide the others.
     async fn identify(&self, caller_key: CallerKey, caller: Caller, max_age: Duration) {
         if let Ok(authentication) = self.authorizer.authenticate(caller_key, &caller, max_age).await {
             self.grants().set_authentication(caller_key, authentication);
+        } else if self.grants().is_identified(caller_key) {
+            self.authorizer.end_watches_without_grace(caller_key, &caller);
         }
         self.authorizer.reevaluate(caller_key, None);
     }
@@ -134,6 +146,10 @@ impl Rechecks {
             Err(outcome) => *outcome,
         };
         self.authorizer.recheck_metrics.count_review(outcome);
+        self.has_seen_outage.fetch_or(outcome == ReviewOutcome::Unreachable, Ordering::Relaxed);
+        if outcome == ReviewOutcome::Allowed {
+            self.authorizer.follow_pod_of(&caller);
+        }
         let is_auditing = self.authorizer.audit_policy.is_some();
         let reason =
             response.ok().filter(|_| is_auditing).and_then(|response| super::review::reason(&response));

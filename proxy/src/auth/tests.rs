@@ -217,10 +217,48 @@ async fn the_grace_of_an_outage_ends_with_the_token_or_a_revocation_that_weir_ha
         let (server, authorizer) = Apiserver::start(&lifecycle).await;
         let request = Request::builder().header("authorization", bound_token::test_header(exp, ""));
         let (parts, ()) = request.body(()).unwrap().into_parts();
-        authorizer.authorize(&parts, &watch_pods()).await.unwrap();
+        let permit = authorizer.authorize(&parts, &watch_pods()).await.unwrap();
+        let mut grant = authorizer.watch_grant(&permit, &watch_pods());
         change(&authorizer);
         server.script.send_replace(Script::Respond(503, "no healthy upstream"));
         let expected = (name != "another pod").then_some(NoPermit::Unasked);
         assert_eq!(authorizer.authorize(&parts, &watch_pods()).await.err(), expected, "{name}");
+        if name == "another pod" || name.contains("401") {
+            authorizer
+                .end_watches_without_grace(authorizer.decisions.caller_key(&permit.caller), &permit.caller);
+            assert!(revoked(&mut grant).now_or_never().is_none(), "{name}");
+        } else {
+            lifecycle.spawn("rechecks", Rechecks::new(authorizer, NonZeroU32::new(20).unwrap()).run());
+            tokio::time::timeout(DEADLINE, revoked(&mut grant)).await.expect(name);
+        }
     }
+}
+
+#[tokio::test]
+async fn pods_are_followed_for_as_long_as_a_token_that_is_bound_to_one_is_reviewed() {
+    let lifecycle = Lifecycle::new();
+    let (server, authorizer) = Apiserver::start(&lifecycle).await;
+    let authorizer = authorizer.with_upstream_authorizers(UpstreamAuthorizers::Rbac);
+    authorize(&authorizer).await.unwrap();
+    assert!(!authorizer.local.take_pods_used(), "an opaque token");
+    let request = Request::builder().header("authorization", bound_token::test_header(u64::MAX, ""));
+    let (parts, ()) = request.body(()).unwrap().into_parts();
+    let permit = authorizer.authorize(&parts, &watch_pods()).await.unwrap();
+    let _grant = authorizer.watch_grant(&permit, &watch_pods());
+    assert!(authorizer.local.take_pods_used(), "a new request");
+    lifecycle.spawn("rechecks", Rechecks::new(authorizer.clone(), NonZeroU32::new(1_000).unwrap()).run());
+    wait_for_more(&server.reviews, 5).await;
+    assert!(authorizer.local.take_pods_used(), "an open watch");
+}
+
+#[tokio::test]
+async fn an_allow_late_in_the_termination_of_a_pod_gets_no_grace() {
+    let lifecycle = Lifecycle::new();
+    let (_, authorizer) = Apiserver::start(&lifecycle).await;
+    let pod =
+        Pod::from_json(br#"{"metadata":{"uid":"p1","deletionTimestamp":"2026-01-01T00:00:00Z"},"spec":{}}"#);
+    authorizer.local.update_pod(&ObjectKey::new("harbor", "crane"), pod, true, Instant::now());
+    let caller = Caller::Token(bound_token::test_header(u64::MAX, ""));
+    let allowed_at = Instant::now() + Duration::from_secs(85);
+    assert!(authorizer.has_grace_ended(&caller, &watch_pods(), allowed_at).await);
 }

@@ -110,6 +110,38 @@ impl WatchGrants {
         allowed.into_iter().filter_map(|key| state.make_local(key, confirmed_at)).collect()
     }
 
+    pub(in crate::auth) fn is_identified(&self, caller_key: CallerKey) -> bool {
+        self.state.lock().callers.get(&caller_key).is_some_and(|grants| grants.identity.is_some())
+    }
+
+    /// All callers that have a grant.
+    pub(in crate::auth) fn all_callers(&self) -> Vec<(CallerKey, Caller)> {
+        self.state.lock().callers.iter().map(|(key, grants)| (*key, grants.caller.clone())).collect()
+    }
+
+    /// Revokes those of a caller's grants that `has_ended` selects by user, attributes, namespace and the time of
+    /// the last allow. Returns the number of watches ended.
+    pub(in crate::auth) fn revoke_if(
+        &self,
+        caller_key: CallerKey,
+        has_ended: impl Fn(Option<&Identity>, Option<&Attributes>, &str, Instant) -> bool,
+    ) -> usize {
+        let mut state = self.state.lock();
+        let Some(grants) = state.callers.get(&caller_key) else { return 0 };
+        let ended = grants.keys.iter().copied().filter(|key| {
+            state.reviews.get(key).is_some_and(|shared| {
+                has_ended(
+                    grants.identity.as_deref(),
+                    shared.read.as_deref(),
+                    &shared.namespace,
+                    shared.allowed_at,
+                )
+            })
+        });
+        let ended: Vec<_> = ended.collect();
+        ended.into_iter().filter_map(|key| state.remove(key)).map(|shared| shared.watches.len()).sum()
+    }
+
     /// The number of requests in one periodic round.
     pub(in crate::auth) fn round_requests(&self) -> usize {
         let state = self.state.lock();

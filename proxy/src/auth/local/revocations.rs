@@ -25,6 +25,9 @@ pub(in crate::auth) enum Revoked<'a> {
     Scope(Option<&'a str>),
     /// A pod or service account, which ends the tokens that are bound to it.
     Uid(&'a str),
+    /// A pod that has begun to terminate. Its tokens end a minute after its grace period, which can have any length
+    /// and ends without an event, so this counts against later allows too.
+    TerminatingPod(&'a str),
     /// A node that has lost a pod, and perhaps its access to that pod's namespace.
     Node { name: &'a str, namespace: &'a str },
 }
@@ -63,7 +66,8 @@ impl Revocations {
     /// Whether an allow may have been given without regard to this revocation.
     pub(in crate::auth) fn follows(&self, revoked: &Revoked<'_>, allowed_at: Instant) -> bool {
         let settled_at = self.settled_at.peek(&self.hasher.hash_one(revoked)).copied();
-        settled_at.max(self.evicted).is_some_and(|settled_at| allowed_at < settled_at)
+        (settled_at.is_some() && matches!(revoked, Revoked::TerminatingPod(_)))
+            || settled_at.max(self.evicted).is_some_and(|settled_at| allowed_at < settled_at)
     }
 
     /// Like [`Self::follows`], for any RBAC change that affects a user's reads in `namespace`.
