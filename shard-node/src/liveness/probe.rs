@@ -1,21 +1,15 @@
 //! Finds out whether the apiserver responds to requests other than a feed's.
 //!
-//! The probe is `GET /livez` without credentials, over the connections of passed requests, so nothing that is
-//! wrong with weir's own identity affects it. Any status below 500 counts as a response, even 401 where
-//! anonymous requests are disabled. A 5xx comes from a load balancer without a backend, or from an apiserver
-//! that is starting or has lost etcd.
+//! The probe has no credentials and a connection of its own, so neither weir's identity nor a full pool affects it.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
-use http::header::USER_AGENT;
-use http::{Request, Uri};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 use weir_daemon::Lifecycle;
-use weir_upstream::{Affinity, Purpose, RequestBody, Role, Upstream};
+use weir_upstream::Upstream;
+use weir_upstream::internal::is_reachable;
 
 /// The time from the end of one probe to the next.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -65,20 +59,9 @@ impl UpstreamProbe {
     }
 
     async fn probe(self: Arc<Self>) {
-        let instances = 0..self.upstream.instances().len() as u64;
-        let probes: FuturesUnordered<_> = instances.map(|index| self.probe_at(Affinity(index))).collect();
-        let any = timeout(PROBE_TIMEOUT, probes.any(std::future::ready));
+        let any = timeout(PROBE_TIMEOUT, is_reachable(&self.upstream));
         let responded = self.lifecycle.token().run_until_cancelled(any).await == Some(Ok(true));
         *self.state.lock() =
             ProbeState { last: Some(ProbeResult { at: Instant::now(), responded }), is_in_flight: false };
-    }
-
-    async fn probe_at(&self, instance: Affinity) -> bool {
-        let mut request = Request::new(RequestBody::default());
-        *request.uri_mut() = Uri::from_static("/livez");
-        request.headers_mut().insert(USER_AGENT, Role::Proof.user_agent());
-        request.extensions_mut().insert(Purpose::Health);
-        let response = self.upstream.forward(request, instance).await;
-        response.is_ok_and(|response| !response.status().is_server_error())
     }
 }

@@ -7,7 +7,7 @@ use weir_shard_node::mirror_status::MirrorPhase;
 use weir_sim::{InstanceHandle, RequestFilter, Sim, User};
 
 use crate::client::header;
-use crate::stream::Event;
+use crate::stream::{Event, WatchStream};
 use crate::world::{WEIR, World};
 
 const MAPS: &str = "/api/v1/configmaps?resourceVersion=0";
@@ -75,6 +75,34 @@ async fn a_mirror_whose_credentials_are_rejected_passes_through_and_returns_by_i
     assert!(list.text().contains("\"missed\"") && !list.headers.contains_key("warning"));
     assert_eq!(world.mirrors.stale(), 0);
     assert_status(&world, MirrorPhase::Ready, 0..1);
+    assert_has_moved(&world, &mut resumed).await;
+}
+
+/// Checks that a watch which was passed through outlives upstream's watches, and has no pending event.
+async fn assert_has_moved(world: &World, watch: &mut WatchStream) {
+    for instance in instances(&world.sim) {
+        instance.cut_streams();
+    }
+    let written = world.create("team-0", "moved");
+    assert_eq!(watch.change().await.version.rv, written);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quiet_watch_moves_at_a_hidden_bookmark_and_keeps_its_timeout() {
+    let world = World::with(471, |settings| settings.mirrors = Vec::new()).await;
+    let path = format!("/api/v1/configmaps?watch=1&timeoutSeconds=200&resourceVersion={}", world.head());
+    world.touch_node();
+    // A consistent list advances the instance's watch cache, and so its bookmarks.
+    for instance in [0, 1] {
+        world.upstream(instance).get("/api/v1/configmaps").await;
+    }
+    let started = Instant::now();
+    let mut watch = world.client.watch(&path).await;
+    assert_eq!(watch.answered_by(), "passed; too old");
+    sleep(Duration::from_secs(140)).await;
+    assert_has_moved(&world, &mut watch).await;
+    assert_eq!(watch.next_without_timeout().await, Event::End);
+    assert!((200..205).contains(&started.elapsed().as_secs()), "ended after {:?}", started.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
@@ -82,6 +110,17 @@ async fn watches_that_are_accepted_and_then_fail_do_not_keep_a_mirror_live() {
     let world = start(452).await;
     let maps = world.sim.resource("configmaps").unwrap();
     assert_becomes_stale(&world, |instance| instance.fail_watches(maps, u32::MAX, 500, 0)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_apiserver_that_fails_its_health_checks_is_not_taken_for_down() {
+    let world = start(459).await;
+    let maps = world.sim.resource("configmaps").unwrap();
+    assert_becomes_stale(&world, |instance| {
+        instance.refuse(RequestFilter { verb: Some("get"), resource: None }, u32::MAX, 500);
+        instance.fail_watches(maps, u32::MAX, 500, 0);
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]

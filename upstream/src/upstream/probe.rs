@@ -1,16 +1,16 @@
-//! Distinguishes a hung apiserver from one that is slow to authorize. A hung process keeps its connections open, so a
-//! request to it fails only after long timeouts. `/livez` is probed only while a caller waits in
-//! [`Upstream::unresponsive`].
+//! Finds out whether an apiserver is reachable. Any response of its own counts, whatever its health checks say. A hung
+//! process keeps its connections open, so other requests to it fail only after long timeouts.
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::{StreamExt, stream::FuturesUnordered};
 use http::{Request, header, uri::PathAndQuery};
 
 use super::Upstream;
 use crate::{
     connection::Role,
     credentials::TlsIdentity,
-    endpoint::{Endpoint, PROBE_DELAY},
+    endpoint::{Endpoint, PROBE_DELAY, is_from_apiserver},
     instance::Instance,
     metrics::Purpose,
     request::RequestBody,
@@ -20,8 +20,9 @@ use crate::{
 /// With one probe a second, at most five are in flight to an instance.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// By default this path bypasses the authorizers and API Priority and Fairness. An access review needs no etcd either.
-const PROBE_PATH: PathAndQuery = PathAndQuery::from_static("/livez?exclude=etcd");
+/// By default this path bypasses the authorizers and API Priority and Fairness. The check of an etcd that is down takes
+/// seconds.
+const PROBE_PATH: PathAndQuery = PathAndQuery::from_static("/livez?exclude=etcd&exclude=etcd-override-0");
 
 impl Upstream {
     /// Resolves when no instance responds to anything, and stays pending while one does. It is meant to race a request:
@@ -38,21 +39,59 @@ impl Upstream {
     }
 }
 
+/// Probes all instances, and returns whether any responds. The caller sets the timeout.
+pub async fn is_reachable(upstream: &Upstream) -> bool {
+    let instances = upstream.instances();
+    let probes = FuturesUnordered::new();
+    for instance in instances.iter() {
+        probes.push(probe(&instance.endpoint, Role::Proof));
+    }
+    probes.any(|response| std::future::ready(response.is_some())).await
+}
+
 fn spawn_probe(instance: &Arc<Instance>) {
     let probed = Arc::clone(instance);
-    let probe = async move { tokio::time::timeout(PROBE_TIMEOUT, probe(&probed.endpoint)).await };
+    let probe =
+        async move { tokio::time::timeout(PROBE_TIMEOUT, probe(&probed.endpoint, Role::Review)).await };
     instance.endpoint.lifecycle.spawn_until_shutdown("upstream probe", probe);
 }
 
 /// Carries no credentials, since a 401 is a response too. The apiserver ends the connection of an anonymous request, so the
 /// probe has its own.
-async fn probe(endpoint: &Endpoint) -> Option<()> {
+async fn probe(endpoint: &Endpoint, role: Role) -> Option<()> {
     let mut transport =
         transport::open(endpoint, ConnectOptions::pooled(TlsIdentity::Anonymous)).await.ok()?;
     let mut request = Request::new(RequestBody::default());
-    request.headers_mut().insert(header::USER_AGENT, Role::Review.user_agent());
+    request.headers_mut().insert(header::USER_AGENT, role.user_agent());
     transport.set_uri(endpoint, &PROBE_PATH, &mut request).ok()?;
     let counted = endpoint.requests.start(Purpose::Health);
-    endpoint.record_response(counted.finish(transport.send(request).await).ok()?.status());
-    Some(())
+    let response = counted.finish(transport.send(request).await).ok()?;
+    endpoint.record_response(&response);
+    is_from_apiserver(&response).then_some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use weir_daemon::Lifecycle;
+
+    use super::*;
+    use crate::testing::{ServerProtocol, TestServer, anonymous_upstream, text};
+
+    #[tokio::test]
+    async fn any_response_of_an_apiserver_counts_and_no_error_of_a_load_balancer() {
+        let lifecycle = Lifecycle::new();
+        for (status, is_apiserver) in
+            [(401_u16, true), (500, true), (503, true), (504, true), (502, false), (503, false)]
+        {
+            let respond = move |_| async move {
+                let response = http::Response::builder()
+                    .status(status)
+                    .header(if is_apiserver { "audit-id" } else { "via" }, "1");
+                Ok(response.body(text("").into_body()).unwrap())
+            };
+            let server = TestServer::start(&lifecycle, ServerProtocol::Plain, respond).await;
+            let upstream = anonymous_upstream(&lifecycle, vec![server.url()]).await;
+            assert_eq!(is_reachable(&upstream).await, is_apiserver, "{status}");
+        }
+    }
 }
