@@ -14,11 +14,12 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 
 use hyper::{body::Incoming, client::conn::http1};
+use tokio::time::Instant;
 use weir_core::SourceId;
 
 use crate::{
-    credentials::{ReloadCause, TlsIdentity},
-    error::{ConnectError, SendError},
+    credentials::{Fingerprint, ReloadCause, TlsIdentity},
+    error::{ConnectError, Retired, SendError},
     instance::Instance,
     metrics::Purpose,
     request::{RequestBody, full, path_of},
@@ -68,7 +69,7 @@ pub struct Connection {
 
 #[derive(Debug)]
 enum Sockets {
-    Http2(Http2Connection),
+    Http2(Http2Connection, Fingerprint),
     Http1(Mutex<Vec<Http1Socket>>),
 }
 
@@ -76,6 +77,7 @@ enum Sockets {
 #[derive(Debug)]
 struct Http1Socket {
     id: SourceId,
+    fingerprint: Fingerprint,
     sender: http1::SendRequest<RequestBody>,
 }
 
@@ -109,11 +111,25 @@ impl Instance {
     /// Opens a connection with weir's own credentials, for one role.
     pub async fn connect(self: &Arc<Self>, role: Role) -> Result<Connection, ConnectError> {
         let id = random_id();
-        let sockets = match transport::open(&self.endpoint, role.options()).await? {
-            Transport::Http2(http2) => Sockets::Http2(http2),
-            Transport::Http1(sender) => Sockets::Http1(Mutex::new(vec![Http1Socket { id, sender }])),
+        let (transport, fingerprint) = loop {
+            let fingerprint = self.own_fingerprint();
+            let transport = transport::open(&self.endpoint, role.options()).await?;
+            // Opening reloads an outdated CA, and the connection must not be retired from the start.
+            if fingerprint == self.own_fingerprint() {
+                break (transport, fingerprint);
+            }
+        };
+        let sockets = match transport {
+            Transport::Http2(http2) => Sockets::Http2(http2, fingerprint),
+            Transport::Http1(sender) => {
+                Sockets::Http1(Mutex::new(vec![Http1Socket { id, fingerprint, sender }]))
+            }
         };
         Ok(Connection { instance: Arc::clone(self), id, role, sockets })
+    }
+
+    fn own_fingerprint(&self) -> Fingerprint {
+        self.endpoint.credentials.fingerprint(TlsIdentity::Own)
     }
 }
 
@@ -136,15 +152,18 @@ impl Connection {
     /// The negotiated protocol.
     pub fn protocol(&self) -> Protocol {
         match self.sockets {
-            Sockets::Http2(_) => Protocol::Http2,
+            Sockets::Http2(..) => Protocol::Http2,
             Sockets::Http1(_) => Protocol::Http1,
         }
     }
 
-    /// Whether it accepts no more requests. Never true with HTTP/1.1, which reconnects.
+    /// Whether it accepts no more requests, as after its client certificate or CA has been replaced.
+    /// Never true with HTTP/1.1, which reconnects.
     pub fn is_closed(&self) -> bool {
         match &self.sockets {
-            Sockets::Http2(http2) => http2.is_closed(),
+            Sockets::Http2(http2, fingerprint) => {
+                http2.is_closed() || *fingerprint != self.instance.own_fingerprint()
+            }
             Sockets::Http1(_) => false,
         }
     }
@@ -152,7 +171,7 @@ impl Connection {
     /// How long the instance has left a ping unanswered. Always zero on HTTP/1.1, which has no pings.
     pub fn unresponsive_for(&self) -> Duration {
         match &self.sockets {
-            Sockets::Http2(http2) => http2.unresponsive_for(),
+            Sockets::Http2(http2, _) => http2.unresponsive_for(),
             Sockets::Http1(_) => Duration::ZERO,
         }
     }
@@ -183,6 +202,7 @@ impl Connection {
         match self.send_once(request).await {
             Ok((response, _)) => Ok(response),
             Err(error @ SendError::Broken(_)) => unauthorized.ok_or(error),
+            Err(error) if self.is_closed() => unauthorized.ok_or(error),
             Err(error) => Err(error),
         }
     }
@@ -192,7 +212,13 @@ impl Connection {
         let purpose = request.extensions().get().copied().unwrap_or_else(|| self.role.purpose());
         let counted = self.instance.endpoint.requests.start(purpose);
         let request = self.with_credentials(request, auth.headers);
+        let sent_at = Instant::now();
         let result = tokio::time::timeout(RESPONSE_TIMEOUT, self.dispatch(request)).await;
+        if let Ok(Ok(response)) = &result
+            && purpose != Purpose::Discovery
+        {
+            self.instance.endpoint.server_headers.record(response, sent_at);
+        }
         if matches!(result, Ok(Err(SendError::Broken(_)))) {
             // In TLS 1.3 a server rejects a client certificate after the handshake, which looks like any broken connection.
             self.instance.endpoint.credentials.request_reload(ReloadCause::ConnectionFailed, auth.generation);
@@ -212,18 +238,22 @@ impl Connection {
 
     async fn dispatch(&self, mut request: Request<RequestBody>) -> Result<Response<Incoming>, SendError> {
         let path = path_of(&request);
+        let fingerprint = self.instance.own_fingerprint();
         let (id, mut transport) = match &self.sockets {
-            Sockets::Http2(http2) => (self.id, Transport::Http2(http2.clone())),
-            Sockets::Http1(sockets) => self.check_out(sockets).await?,
+            Sockets::Http2(_, opened_with) if *opened_with != fingerprint => {
+                return Err(SendError::Credentials(Retired.into()));
+            }
+            Sockets::Http2(http2, _) => (self.id, Transport::Http2(http2.clone())),
+            Sockets::Http1(sockets) => self.check_out(sockets, fingerprint).await?,
         };
         transport.set_uri(&self.instance.endpoint, &path, &mut request)?;
         let response = transport.send(request).await;
         let mut response =
             response.map_err(|failure| failure.into_error().map_or(SendError::Timeout, SendError::Broken))?;
-        self.instance.endpoint.record_response(response.status());
+        self.instance.endpoint.record_response(&response);
         response.extensions_mut().insert(id);
         if let (Sockets::Http1(sockets), Transport::Http1(sender)) = (&self.sockets, transport) {
-            check_in(sockets, Http1Socket { id, sender });
+            check_in(sockets, Http1Socket { id, fingerprint, sender });
         }
         Ok(response)
     }
@@ -231,15 +261,16 @@ impl Connection {
     async fn check_out(
         &self,
         sockets: &Mutex<Vec<Http1Socket>>,
+        fingerprint: Fingerprint,
     ) -> Result<(SourceId, Transport), ConnectError> {
         let idle = {
             let mut sockets = lock(sockets);
-            sockets.retain(|socket| !socket.sender.is_closed());
+            sockets.retain(|socket| !socket.sender.is_closed() && socket.fingerprint == fingerprint);
             let ready = sockets.iter().position(|socket| socket.sender.is_ready());
             ready.map(|index| sockets.swap_remove(index))
         };
         match idle {
-            Some(Http1Socket { id, sender }) => Ok((id, Transport::Http1(sender))),
+            Some(Http1Socket { id, sender, .. }) => Ok((id, Transport::Http1(sender))),
             None => Ok((random_id(), transport::open(&self.instance.endpoint, self.role.options()).await?)),
         }
     }

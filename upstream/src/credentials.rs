@@ -21,11 +21,11 @@ use rustls_pki_types::CertificateDer;
 use tokio::sync::{mpsc, oneshot};
 use weir_daemon::{Lifecycle, tls::Certificate};
 
-pub(crate) use self::reload::ReloadCause;
 use self::{
     generation::Credentials,
     reload::{ReloadRequest, Reloader},
 };
+pub(crate) use self::{generation::Fingerprint, reload::ReloadCause};
 use crate::{
     error::{BoxError, LoadError},
     front_proxy::FrontProxy,
@@ -120,6 +120,19 @@ impl CredentialStore {
             TlsIdentity::AnonymousHttp1 => Arc::clone(&current.anonymous_http1),
             TlsIdentity::FrontProxy => front_proxy(&current.anonymous),
             TlsIdentity::FrontProxyHttp1 => front_proxy(&current.anonymous_http1),
+        }
+    }
+
+    /// The fingerprint of a connection that is opened now.
+    pub(crate) fn fingerprint(&self, identity: TlsIdentity) -> Fingerprint {
+        let current = self.current.load();
+        match identity {
+            TlsIdentity::Own | TlsIdentity::OwnHttp1 => current.trust.with(&current.chain),
+            TlsIdentity::Anonymous | TlsIdentity::AnonymousHttp1 => current.trust,
+            TlsIdentity::FrontProxy | TlsIdentity::FrontProxyHttp1 => {
+                let pair = self.front_proxy().map(FrontProxy::key_pair);
+                current.trust.with(pair.as_ref().map(|pair| &pair.cert))
+            }
         }
     }
 

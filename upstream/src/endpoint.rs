@@ -10,14 +10,18 @@ use std::{
     time::Duration,
 };
 
-use http::StatusCode;
+use http::{Response, StatusCode};
 use tokio::time::Instant;
 use tracing::{info, warn};
+use weir_daemon::internal::Retried;
 use weir_daemon::{Lifecycle, backoff::Backoff};
 
 pub(crate) use self::responsiveness::PROBE_DELAY;
 use self::responsiveness::Responsiveness;
-use crate::{credentials::CredentialStore, error::ConnectError, metrics::RequestCounts, resolve::Target};
+use crate::{
+    credentials::CredentialStore, error::ConnectError, metrics::RequestCounts, resolve::Target,
+    server_headers::ServerHeaders,
+};
 
 /// After a failed connect, an instance is tried last for this long, doubling with each further failure.
 const MIN_BACKOFF: Duration = Duration::from_secs(1);
@@ -28,6 +32,7 @@ pub(crate) struct Endpoint {
     pub(crate) credentials: Arc<CredentialStore>,
     /// The counts of all instances.
     pub(crate) requests: Arc<RequestCounts>,
+    pub(crate) server_headers: Arc<ServerHeaders>,
     pub(crate) lifecycle: Lifecycle,
     /// `None` unless the last connect failed.
     failures: Mutex<Option<ConnectFailures>>,
@@ -44,17 +49,25 @@ struct ConnectFailures {
     suspect_for: Duration,
 }
 
+/// Whether a response shows that an apiserver is reachable, however unhealthy. A load balancer without a backend
+/// responds 502 or above, and lacks the `Audit-Id` that an apiserver puts on every response.
+pub(crate) fn is_from_apiserver<B>(response: &Response<B>) -> bool {
+    response.status() < StatusCode::BAD_GATEWAY || response.headers().contains_key("audit-id")
+}
+
 impl Endpoint {
     pub(crate) fn new(
         target: Target,
         credentials: Arc<CredentialStore>,
         requests: Arc<RequestCounts>,
+        server_headers: Arc<ServerHeaders>,
         lifecycle: Lifecycle,
     ) -> Self {
         Self {
             target,
             credentials,
             requests,
+            server_headers,
             lifecycle,
             failures: Mutex::default(),
             responsiveness: Mutex::default(),
@@ -78,9 +91,8 @@ impl Endpoint {
         self.responsiveness().start_probe(Instant::now())
     }
 
-    /// 502, 503 and 504 do not count: a gateway sends them in place of an apiserver that does not respond.
-    pub(crate) fn record_response(&self, status: StatusCode) {
-        if !(502..=504).contains(&status.as_u16()) {
+    pub(crate) fn record_response<B>(&self, response: &Response<B>) {
+        if is_from_apiserver(response) {
             self.responsiveness().record_response(Instant::now());
         }
     }
@@ -102,6 +114,7 @@ impl Endpoint {
 
     /// Only the first failure in a row is logged.
     pub(crate) fn record_connect_failure(&self, error: &ConnectError) {
+        Retried::Apiserver.failed(self.name(), error);
         let mut failures = self.failures();
         let last = Instant::now();
         let failures = failures.get_or_insert_with(|| {

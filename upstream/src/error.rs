@@ -154,6 +154,12 @@ pub enum SendError {
     Timeout,
 }
 
+/// The source of [`SendError::Credentials`] on a connection that takes no more requests. As after a GOAWAY, its open
+/// responses go on, and a new connection will work.
+#[derive(Debug, thiserror::Error)]
+#[error("the connection's client certificate or CA has been replaced")]
+pub struct Retired;
+
 /// The reason why a forwarded request got no response.
 #[derive(Debug, thiserror::Error)]
 pub enum ForwardError {
@@ -239,6 +245,10 @@ impl Error for LoadError {
 }
 
 impl ConnectError {
+    pub(crate) fn unauthorized() -> Self {
+        Self::Credentials { source: "upstream responds to weir's own credentials with 401".into() }
+    }
+
     /// The remedy for this failure, if its cause is usually in the configuration.
     pub fn remedy(&self) -> Option<&'static str> {
         match self {

@@ -17,7 +17,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use http::{HeaderMap, Method, Request, Response, StatusCode};
+use http::{HeaderMap, Method, Request, Response, StatusCode, header};
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 use tracing::debug;
@@ -25,6 +25,7 @@ use tracing::debug;
 use self::retry::{RetryPolicy, RetryingRequest};
 pub use self::review::ReviewResponse;
 use crate::{
+    credentials::ReloadCause,
     endpoint::Endpoint,
     error::{ConnectError, ForwardError},
     front_proxy::{FrontProxy, RequestHeaders},
@@ -65,10 +66,8 @@ impl Upstream {
         mut request: Request<RequestBody>,
         affinity: Affinity,
     ) -> Result<Response<ForwardedBody>, ForwardError> {
-        let sender = self.choose_sender(request.headers_mut()).await?;
-        let response = self.forward_over(sender.pool(), request, affinity).await?;
-        self.reload_if_rejected(sender, response.status());
-        Ok(response)
+        let pool = self.choose_pool(request.headers_mut()).await?;
+        self.forward_over(pool, request, affinity).await
     }
 
     async fn forward_over(
@@ -98,10 +97,8 @@ impl Upstream {
         mut request: Request<RequestBody>,
         affinity: Affinity,
     ) -> Result<Response<ForwardedBody>, ForwardError> {
-        let sender = self.choose_sender(request.headers_mut()).await?;
-        let response = self.upgrade_over(sender.pool(), request, affinity).await?;
-        self.reload_if_rejected(sender, response.status());
-        Ok(response)
+        let pool = self.choose_pool(request.headers_mut()).await?;
+        self.upgrade_over(pool, request, affinity).await
     }
 
     async fn upgrade_over(
@@ -150,8 +147,17 @@ impl PooledConnection {
         mut request: Request<RequestBody>,
     ) -> Result<Response<Incoming>, ForwardError> {
         self.transport.set_uri(endpoint, &path_of(&request), &mut request)?;
+        let authorization = request.headers().get(header::AUTHORIZATION).cloned();
+        let generation = endpoint.credentials.generation();
         let response = self.transport.send(request).await;
-        response.map_err(|failure| failure.into_error().map_or(ForwardError::Timeout, ForwardError::Broken))
+        let response = response
+            .map_err(|failure| failure.into_error().map_or(ForwardError::Timeout, ForwardError::Broken))?;
+        if self.rejects_weir(endpoint, response.status(), authorization.as_ref()).await {
+            // Awaited, so that the client's next attempt has the new credentials.
+            endpoint.credentials.reload(ReloadCause::Unauthorized, generation).await;
+            return Err(ForwardError::Unreachable(ConnectError::unauthorized()));
+        }
+        Ok(response)
     }
 }
 

@@ -1,5 +1,5 @@
 //! weir's identity as an authenticating front proxy: its key pair, and the headers that name a user. The key pair
-//! is reloaded when its files change; open connections are not affected.
+//! is reloaded when its files change.
 
 mod headers;
 
@@ -43,6 +43,10 @@ impl FrontProxy {
         Ok(Self { pair, headers })
     }
 
+    pub(crate) fn key_pair(&self) -> Arc<CertifiedKey> {
+        self.pair.current()
+    }
+
     pub(crate) fn headers(&self) -> &RequestHeaders {
         &self.headers
     }
@@ -57,7 +61,7 @@ impl FrontProxy {
 
 impl ResolvesClientCert for FrontProxy {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        Some(self.pair.current())
+        Some(self.key_pair())
     }
 
     fn has_certs(&self) -> bool {

@@ -8,6 +8,19 @@
 //!   user ([`Upstream::forward_as`]).
 //!
 //! kube builds the authentication headers; no request goes through it.
+//!
+//! # Using this crate
+//!
+//! Load an [`Upstream`] from [`UpstreamOptions`], whose [`Origin`] says where the credentials are.
+//!
+//! ```no_run,standalone_crate
+//! # use weir_upstream::{LoadError, Origin, Upstream, UpstreamOptions};
+//! async fn load(lifecycle: &weir_daemon::Lifecycle) -> Result<Upstream, LoadError> {
+//!     Upstream::load(UpstreamOptions { origin: Origin::InCluster, urls: Vec::new() }, lifecycle).await
+//! }
+//! ```
+//!
+//! Modules named `internal` serve weir's own crates. They are not offered, and may change in any release.
 
 mod compat;
 mod connection;
@@ -27,6 +40,7 @@ mod pool;
 mod replay_body;
 mod request;
 mod resolve;
+mod server_headers;
 mod transport;
 mod upstream;
 mod url;
@@ -46,6 +60,20 @@ pub use upstream::{Affinity, InstanceEvent, Upstream, UpstreamOptions};
 pub use weir_daemon::TaskExecutor;
 
 pub use crate::compat::root::*;
+
+/// Items for weir's own crates. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::error::Retired;
+    pub use crate::kubeconfig::read_kubeconfig;
+    pub use crate::server_headers::{ServerClock, ServerHeaders};
+    pub use crate::upstream::probe::is_reachable;
+
+    /// The headers that this upstream adds to every response.
+    pub fn server_headers(upstream: &crate::Upstream) -> &ServerHeaders {
+        upstream.server_headers()
+    }
+}
 
 #[cfg(test)]
 mod testing;

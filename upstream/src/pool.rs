@@ -7,6 +7,7 @@ mod class;
 pub(crate) mod connections;
 mod credential_state;
 mod front_proxy_check;
+mod rejection;
 
 use std::{
     sync::{Arc, Mutex},
@@ -23,7 +24,7 @@ pub(crate) use self::{
     credential_state::{CredentialCache, CredentialState},
 };
 use crate::{
-    credentials::TlsIdentity,
+    credentials::{Fingerprint, TlsIdentity},
     endpoint::Endpoint,
     error::ConnectError,
     identity::ClientIdentity,
@@ -111,6 +112,8 @@ enum Reserved {
 #[derive(Debug)]
 pub(crate) struct PooledConnection {
     pub(crate) transport: Transport,
+    identity: TlsIdentity,
+    fingerprint: Fingerprint,
     /// `None` for a dedicated connection.
     connections: Option<Arc<Mutex<ConnectionSet>>>,
     /// `None` unless the connection is a shared HTTP/2 one.
@@ -156,12 +159,22 @@ impl Pool {
     ) -> Result<PooledConnection, ConnectError> {
         let pool = self.sub_pool(key);
         let permit = pool.try_acquire(endpoint, key)?;
+        let identity = pool.identity;
+        let fingerprint = endpoint.credentials.fingerprint(identity);
+        lock(&pool.connections).require(fingerprint);
         let reserved = match checkout {
             Checkout::Reuse => pool.reuse_or_open(endpoint).await?,
             Checkout::New => pool.open(endpoint).await?,
             Checkout::Dedicated => {
                 let transport = pool.connect(endpoint).await?;
-                return Ok(PooledConnection { transport, connections: None, slot: None, _permit: permit });
+                return Ok(PooledConnection {
+                    transport,
+                    identity,
+                    fingerprint,
+                    connections: None,
+                    slot: None,
+                    _permit: permit,
+                });
             }
         };
         let connections = Arc::clone(&pool.connections);
@@ -172,7 +185,14 @@ impl Pool {
             }
             Reserved::Http1(sender) => (Transport::Http1(sender), None),
         };
-        Ok(PooledConnection { transport, connections: Some(connections), slot, _permit: permit })
+        Ok(PooledConnection {
+            transport,
+            identity,
+            fingerprint,
+            connections: Some(connections),
+            slot,
+            _permit: permit,
+        })
     }
 
     /// Stops pooling connections. Requests in flight continue.
@@ -269,11 +289,12 @@ impl SubPool {
 
     /// Opens a connection and adds it to the pool.
     async fn open(&self, endpoint: &Endpoint) -> Result<Reserved, ConnectError> {
+        let fingerprint = endpoint.credentials.fingerprint(self.identity);
         let transport = self.connect(endpoint).await?;
         let mut connections = lock(&self.connections);
         connections.is_http1 = matches!(transport, Transport::Http1(_));
         Ok(match transport {
-            Transport::Http2(http2) => Reserved::Http2(connections.insert_http2(http2)),
+            Transport::Http2(http2) => Reserved::Http2(connections.insert_http2(http2, fingerprint)),
             Transport::Http1(sender) => Reserved::Http1(sender),
         })
     }
@@ -302,7 +323,7 @@ impl PooledConnection {
         let (Transport::Http1(sender), Some(connections)) = (self.transport, &self.connections) else {
             return;
         };
-        lock(connections).insert_http1(sender);
+        lock(connections).insert_http1(sender, self.fingerprint);
     }
 }
 

@@ -2,7 +2,7 @@
 //! connections.
 
 mod availability;
-mod probe;
+pub(crate) mod probe;
 
 use std::{
     fmt,
@@ -17,6 +17,7 @@ use prometheus_client::registry::Registry;
 use rustls_pki_types::CertificateDer;
 use tokio::sync::broadcast;
 use tracing::{info, warn};
+use weir_daemon::internal::Retried;
 use weir_daemon::{Lifecycle, reload::ReloadMetrics, tls::TlsError};
 
 pub use self::availability::InstanceEvent;
@@ -34,6 +35,7 @@ use crate::{
     pool::{CredentialCache, CredentialState, Pool},
     replay_body::ReplayBudget,
     resolve::Target,
+    server_headers::ServerHeaders,
 };
 
 /// The interval at which the server's name is resolved again.
@@ -70,6 +72,7 @@ struct Shared {
     instance_events: OnceLock<broadcast::Sender<InstanceEvent>>,
     replay_budget: ReplayBudget,
     requests: Arc<RequestCounts>,
+    server_headers: Arc<ServerHeaders>,
     lifecycle: Lifecycle,
 }
 
@@ -102,6 +105,7 @@ impl Upstream {
             instance_events: OnceLock::new(),
             replay_budget: ReplayBudget::default(),
             requests: Arc::default(),
+            server_headers: Arc::default(),
             lifecycle: lifecycle.clone(),
         }));
         match server {
@@ -225,6 +229,10 @@ impl Upstream {
         &self.0.requests
     }
 
+    pub(crate) fn server_headers(&self) -> &ServerHeaders {
+        &self.0.server_headers
+    }
+
     pub(crate) fn replay_budget(&self) -> &ReplayBudget {
         &self.0.replay_budget
     }
@@ -297,6 +305,7 @@ impl Shared {
                     target,
                     Arc::clone(&self.credentials),
                     Arc::clone(&self.requests),
+                    Arc::clone(&self.server_headers),
                     self.lifecycle.clone(),
                 );
                 Arc::new(Instance::new(endpoint))
@@ -321,6 +330,7 @@ async fn resolve_instances(server: &Target) -> Option<Vec<Target>> {
     match server.resolve().await {
         Ok(addresses) => Some(server.clone().split_by_address(&addresses)),
         Err(error) => {
+            Retried::Dns.failed(&server.host, &error);
             warn!(host = server.host, %error, "cannot resolve upstream");
             None
         }

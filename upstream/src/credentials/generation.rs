@@ -1,7 +1,11 @@
 //! One generation of weir's credentials: the TLS configurations and the source of headers, built from the settings and
 //! the files that they name.
 
-use std::{io, sync::Arc};
+use std::{
+    hash::{DefaultHasher, Hash, Hasher},
+    io,
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Request, Response, Uri, header};
@@ -29,12 +33,27 @@ use crate::{
 
 type HeaderSource = BoxCloneSyncService<Request<Empty<Bytes>>, Response<HeaderMap>, BoxError>;
 
+/// A hash of the CA and the client certificate of a handshake. kube-apiserver verifies that certificate anew for each
+/// request, so a connection takes requests only while its fingerprint is current.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Fingerprint(u64);
+
+impl Fingerprint {
+    pub(super) fn with(self, more: impl Hash) -> Self {
+        let mut hasher = DefaultHasher::new();
+        (self, more).hash(&mut hasher);
+        Self(hasher.finish())
+    }
+}
+
 /// One generation of the credentials.
 pub(super) struct Credentials {
     pub(super) generation: u64,
     pub(super) own: Arc<ClientConfig>,
     pub(super) anonymous: Arc<ClientConfig>,
     pub(super) anonymous_http1: Arc<ClientConfig>,
+    /// The fingerprint of a connection without a client certificate.
+    pub(super) trust: Fingerprint,
     /// The user as defined in the kubeconfig.
     pub(super) user: AuthInfo,
     /// The client certificate of `own` and its intermediates. Empty if there is none.
@@ -85,6 +104,9 @@ impl Credentials {
             own: Arc::new(own),
             anonymous: Arc::new(anonymous),
             anonymous_http1: Arc::new(anonymous_http1),
+            trust: Fingerprint::default()
+                .with(settings.is_insecure)
+                .with(settings.ca.as_ref().map(|ca| &ca.bytes)),
             user: settings.user.clone(),
             chain,
             has_header_credential: user.token.is_some()

@@ -1,5 +1,7 @@
 //! Tests of every kind of kubeconfig user, checked by the credentials that a server receives.
 
+mod rotation;
+
 use std::{error::Error, time::Duration};
 
 use bytes::Bytes;

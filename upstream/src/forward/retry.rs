@@ -1,14 +1,16 @@
 //! Retries of one forwarded request. It is retried only if that is certain to be safe: it was never sent,
-//! upstream has declared it unprocessed, or it is idempotent and its response has not started. A connection
-//! that breaks after the request was sent does not prove that it was unprocessed.
+//! upstream has declared it unprocessed or rejected weir's own credentials, or it is idempotent and its response has
+//! not started. A connection that breaks after the request was sent does not prove that it was unprocessed.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
-use http::{HeaderMap, Method, Request, Response, StatusCode, uri::PathAndQuery};
+use http::{HeaderMap, Method, Request, Response, StatusCode, header, uri::PathAndQuery};
 use hyper::body::Incoming;
 
 use super::{ForwardedBody, PoolKind};
 use crate::{
+    credentials::ReloadCause,
+    endpoint::Endpoint,
     error::{ConnectError, FailureKind, ForwardError},
     front_proxy::FrontProxy,
     identity::ClientIdentity,
@@ -58,6 +60,8 @@ pub(super) struct RetryingRequest<'a> {
     class: TrafficClass,
     is_retried: bool,
     refusals: usize,
+    /// The generation of weir's credentials at the start. `None` once they have been renewed for this request.
+    generation: Option<u64>,
     credential_cache: &'a CredentialCache,
     pool: PoolKind,
     client: Option<ClientIdentity>,
@@ -98,6 +102,7 @@ impl<'a> RetryingRequest<'a> {
             class,
             is_retried: false,
             refusals: 0,
+            generation: Some(upstream.credentials().generation()),
             credential_cache: upstream.credential_cache(),
             pool,
         }
@@ -152,7 +157,12 @@ impl<'a> RetryingRequest<'a> {
             let request = self.build_request(instance, &connection.transport)?;
             let error = match self.await_response(&mut connection.transport, request).await {
                 Ok(response) => {
-                    instance.endpoint.record_response(response.status());
+                    instance.endpoint.record_response(&response);
+                    if response.status() == StatusCode::UNAUTHORIZED
+                        && Box::pin(self.retries_unauthorized(&instance.endpoint, &mut connection)).await?
+                    {
+                        continue;
+                    }
                     return Ok(self.finish(response, connection));
                 }
                 Err(SendFailure::Broken(error)) => {
@@ -181,6 +191,46 @@ impl<'a> RetryingRequest<'a> {
         }
     }
 
+    /// Handles a 401, and returns whether to send the request again. One about weir's own credentials is retried once,
+    /// and is then an error, except for a review, whose caller knows whose credentials it has sent.
+    async fn retries_unauthorized(
+        &mut self,
+        endpoint: &Endpoint,
+        connection: &mut PooledConnection,
+    ) -> Result<bool, AttemptError> {
+        // kube-apiserver closes the connection after a 401, and would refuse further requests on it.
+        connection.evict();
+        if self.class == TrafficClass::Reviews {
+            return Ok(self.pool == PoolKind::Own
+                && self.renew_credentials(endpoint).await
+                && self.body.abandon_attempt());
+        }
+        let authorization = self.headers.get(header::AUTHORIZATION);
+        if !connection.rejects_weir(endpoint, StatusCode::UNAUTHORIZED, authorization).await {
+            return Ok(false);
+        }
+        let is_renewed = self.renew_credentials(endpoint).await;
+        if !self.body.abandon_attempt() {
+            return Err(AttemptError::Final(ForwardError::Unreachable(ConnectError::unauthorized())));
+        }
+        if is_renewed {
+            return Ok(true);
+        }
+        if self.pool == PoolKind::Own {
+            endpoint.record_own_status(StatusCode::UNAUTHORIZED);
+        }
+        Err(AttemptError::Unreachable(ConnectError::unauthorized()))
+    }
+
+    /// Returns whether another attempt may fare better. The front-proxy certificate is reloaded by its own task.
+    async fn renew_credentials(&mut self, endpoint: &Endpoint) -> bool {
+        let Some(generation) = self.generation.take() else { return false };
+        let credentials = &endpoint.credentials;
+        self.pool == PoolKind::FrontProxy
+            || (credentials.reload(ReloadCause::Unauthorized, generation).await
+                && credentials.apply(&mut self.headers).await.is_ok())
+    }
+
     /// Counts a refusal, and fails if the request cannot be retried.
     fn record_refusal(&mut self, instance: &Instance, source: hyper::Error) -> Result<(), AttemptError> {
         self.refusals += 1;
@@ -198,7 +248,7 @@ impl<'a> RetryingRequest<'a> {
         let state = self.pool.credential_state(self.credential_cache, self.token);
         let checkout = if self.refusals >= MAX_SHARED_REFUSALS || !self.is_replayable {
             Checkout::Dedicated
-        } else if stale + 1 < MAX_STALE_CONNECTIONS {
+        } else if stale + 1 < MAX_STALE_CONNECTIONS && self.generation.is_some() {
             Checkout::Reuse
         } else {
             Checkout::New
@@ -279,10 +329,6 @@ impl<'a> RetryingRequest<'a> {
     fn finish(&self, response: Response<Incoming>, connection: PooledConnection) -> Response<ForwardedBody> {
         self.body.commit();
         self.credential_cache.record(self.token, &self.method, response.status());
-        if response.status() == StatusCode::UNAUTHORIZED {
-            // kube-apiserver closes the connection after a 401, and would refuse further requests on it.
-            connection.evict();
-        }
         ForwardedBody::wrap(response, connection)
     }
 }

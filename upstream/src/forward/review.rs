@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, StatusCode, header, uri::PathAndQuery};
 use http_body_util::{BodyExt, Limited};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::{
     PoolKind,
@@ -13,8 +13,7 @@ use super::{
 };
 use crate::{
     connection::Role,
-    credentials::ReloadCause,
-    error::{ConnectError, ForwardError},
+    error::ForwardError,
     metrics::Purpose,
     pool::TrafficClass,
     request::{SELF_SUBJECT_REVIEWS, json_post},
@@ -73,13 +72,9 @@ impl Upstream {
         affinity: Affinity,
     ) -> Result<ReviewResponse, ForwardError> {
         let review = async {
-            let (response, generation) = self.review_as_weir(body.clone(), affinity).await?;
-            if response.status != StatusCode::UNAUTHORIZED
-                || !self.credentials().reload(ReloadCause::Unauthorized, generation).await
-            {
-                return Ok(response);
-            }
-            self.review_as_weir(body, affinity).await.map(|(response, _)| response)
+            let mut headers = HeaderMap::new();
+            self.credentials().apply(&mut headers).await.map_err(ForwardError::Unreachable)?;
+            self.send_review(PoolKind::Own, SUBJECT_ACCESS_REVIEWS, headers, body, affinity).await
         };
         timeout(REVIEW_TIMEOUT, review).await.map_err(|_| ForwardError::Timeout)?
     }
@@ -92,24 +87,9 @@ impl Upstream {
         affinity: Affinity,
     ) -> Result<ReviewResponse, ForwardError> {
         let mut headers = HeaderMap::from_iter([(header::AUTHORIZATION, authorization.clone())]);
-        let sender = self.choose_sender(&mut headers).await?;
-        let review = self.send_review(sender.pool(), path, headers, body, affinity);
-        let response = timeout(REVIEW_TIMEOUT, review).await.map_err(|_| ForwardError::Timeout)??;
-        self.reload_if_rejected(sender, response.status);
-        Ok(response)
-    }
-
-    /// Returns the response and the generation of the credentials that were sent.
-    async fn review_as_weir(
-        &self,
-        body: Bytes,
-        affinity: Affinity,
-    ) -> Result<(ReviewResponse, u64), ForwardError> {
-        let auth = self.credentials().headers().await;
-        let auth = auth.map_err(|source| ForwardError::Unreachable(ConnectError::Credentials { source }))?;
-        let response =
-            self.send_review(PoolKind::Own, SUBJECT_ACCESS_REVIEWS, auth.headers, body, affinity).await?;
-        Ok((response, auth.generation))
+        let pool = self.choose_pool(&mut headers).await?;
+        let review = self.send_review(pool, path, headers, body, affinity);
+        timeout(REVIEW_TIMEOUT, review).await.map_err(|_| ForwardError::Timeout)?
     }
 
     async fn send_review(
@@ -124,7 +104,9 @@ impl Upstream {
         request.headers_mut().insert(header::USER_AGENT, Role::Review.user_agent());
         let request = RetryingRequest::new(self, request, pool, TrafficClass::Reviews, RETRY_POLICY);
         let counted = self.requests().start(Purpose::Review);
+        let sent_at = Instant::now();
         let response = counted.finish(request.send(&self.instances_by_preference(affinity)).await)?;
+        self.server_headers().record(&response, sent_at);
         let status = response.status();
         let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await;
         Ok(ReviewResponse { status, body: body.map_err(ForwardError::Answer)?.to_bytes() })

@@ -18,7 +18,6 @@ use weir_core::RequestTarget;
 
 use super::{
     ForwardedBody, PoolKind,
-    as_weir::Sender,
     retry::{RetryPolicy, RetryingRequest},
 };
 use crate::{
@@ -88,7 +87,6 @@ impl Upstream {
             let list = RetryingRequest::new(self, list, PoolKind::Own, TrafficClass::Reads, policy);
             let counted = self.requests().start(Purpose::Discovery);
             let response = counted.finish(list.send(slice::from_ref(instance)).await).ok()?;
-            self.reload_if_rejected(Sender::Weir { generation: auth.generation }, response.status());
             match response.status() {
                 StatusCode::FORBIDDEN | StatusCode::NOT_FOUND => {}
                 StatusCode::OK => {
@@ -115,7 +113,7 @@ impl Upstream {
     ) -> Result<Option<Response<ForwardedBody>>, ForwardError> {
         let pool = match user {
             Some(user) => self.set_user(user, request.headers_mut()).map(|()| PoolKind::FrontProxy)?,
-            None => self.choose_sender(request.headers_mut()).await?.pool(),
+            None => self.choose_pool(request.headers_mut()).await?,
         };
         let counted = self.requests().start(Purpose::Passed);
         let (instance, mut connection) = match self.dedicated(pool, &mut request, affinity).await {

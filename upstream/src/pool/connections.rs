@@ -9,7 +9,7 @@ use std::time::Duration;
 use hyper::client::conn::http1;
 use tokio::time::Instant;
 
-use crate::{request::RequestBody, transport::Http2Connection};
+use crate::{credentials::Fingerprint, request::RequestBody, transport::Http2Connection};
 
 /// The most requests on one HTTP/2 connection. kube-apiserver allows 100.
 pub(crate) const MAX_STREAMS: usize = 64;
@@ -26,6 +26,8 @@ pub(super) struct ConnectionSet {
     /// Set if the instance chose HTTP/1.1, where a connection that another request opens cannot be shared.
     pub(super) is_http1: bool,
     is_closed: bool,
+    /// The fingerprint of all the connections.
+    fingerprint: Fingerprint,
 }
 
 /// An HTTP/2 connection and its number of open streams.
@@ -42,6 +44,18 @@ struct IdleHttp1 {
 }
 
 impl ConnectionSet {
+    /// Retires the connections unless they have this fingerprint. Requests in flight continue.
+    pub(super) fn require(&mut self, fingerprint: Fingerprint) {
+        if std::mem::replace(&mut self.fingerprint, fingerprint) != fingerprint {
+            self.http2.clear();
+            self.http1.clear();
+        }
+    }
+
+    fn accepts(&self, fingerprint: Fingerprint) -> bool {
+        !self.is_closed && self.fingerprint == fingerprint
+    }
+
     pub(super) fn reserve_http2(&mut self) -> Option<Arc<SharedHttp2>> {
         self.http2.retain(|shared| !shared.http2.is_closed());
         let shared = self.http2.iter().find(|shared| shared.has_capacity())?;
@@ -56,16 +70,20 @@ impl ConnectionSet {
     }
 
     /// Pools an HTTP/1.1 connection whose last response has been read.
-    pub(super) fn insert_http1(&mut self, sender: http1::SendRequest<RequestBody>) {
-        if !self.is_closed && !sender.is_closed() && self.http1.len() < MAX_IDLE {
+    pub(super) fn insert_http1(&mut self, sender: http1::SendRequest<RequestBody>, fingerprint: Fingerprint) {
+        if self.accepts(fingerprint) && !sender.is_closed() && self.http1.len() < MAX_IDLE {
             self.http1.push(IdleHttp1 { sender, since: Instant::now() });
         }
     }
 
-    /// Adds a new connection with one stream. It is not pooled if the pool is closed.
-    pub(super) fn insert_http2(&mut self, http2: Http2Connection) -> Arc<SharedHttp2> {
+    /// Adds a new connection with one stream. It is not pooled if it is retired already, or the pool is closed.
+    pub(super) fn insert_http2(
+        &mut self,
+        http2: Http2Connection,
+        fingerprint: Fingerprint,
+    ) -> Arc<SharedHttp2> {
         let shared = Arc::new(SharedHttp2 { http2, streams: AtomicUsize::new(1) });
-        if !self.is_closed {
+        if self.accepts(fingerprint) {
             self.http2.push(Arc::clone(&shared));
         }
         shared

@@ -22,7 +22,7 @@ fn post(token: Option<&str>, body: impl Into<String>) -> Request<RequestBody> {
     let mut request = Request::post("/").body(full(body.into().into())).unwrap();
     if let Some(token) = token {
         let value = HeaderValue::from_str(&format!("Bearer {token}")).unwrap();
-        request.headers_mut().insert(http::header::AUTHORIZATION, value);
+        request.headers_mut().insert(header::AUTHORIZATION, value);
     }
     request
 }
