@@ -8,6 +8,7 @@
 //! delete everything), a client's front proxy identity headers, and a request that has looped.
 
 mod body;
+mod configured;
 mod headers;
 mod passed;
 mod refusal;
@@ -27,11 +28,13 @@ use hyper::body::Incoming;
 use tracing::debug;
 use weir_core::{Status, accept::Encoding, internal::bearer_token, query::Query};
 use weir_daemon::Lifecycle;
+use weir_upstream::internal::{ServerClock, server_headers};
 use weir_upstream::{
     Affinity, ClientIdentity, ConnectError, ForwardError, Purpose, RemoteUser, RequestBody, ShardSupport,
     Upstream,
 };
 
+use self::configured::CorsCache;
 use self::headers::Via;
 pub(crate) use self::headers::asks_for_upgrade;
 pub use self::{body::PassedBody, passed::PassReason, tunnel::ConnectionPermits};
@@ -77,6 +80,7 @@ pub struct Passthrough {
     lifecycle: Lifecycle,
     drain: Drain,
     via: Arc<Via>,
+    cors: Arc<CorsCache>,
     /// Randomly keyed, so that a client cannot choose an apiserver instance by choosing a token.
     hasher: RandomState,
 }
@@ -89,6 +93,7 @@ impl Passthrough {
             lifecycle,
             drain: Drain::new(),
             via: Arc::new(Via::random()),
+            cors: Arc::default(),
             hasher: RandomState::new(),
         }
     }
@@ -97,6 +102,10 @@ impl Passthrough {
     #[must_use]
     pub fn with_drain(self, drain: Drain) -> Self {
         Self { drain, ..self }
+    }
+
+    pub(crate) fn clock(&self) -> &ServerClock {
+        server_headers(&self.upstream).clock()
     }
 
     pub(crate) async fn shard_support(&self) -> ShardSupport {
@@ -330,6 +339,9 @@ fn error_status(error: &ForwardError, is_read: bool) -> Status {
     debug!(error = error as &dyn std::error::Error, kind = ?error.kind(), "upstream request failed");
     match error {
         ForwardError::Unreachable(ConnectError::Share { .. }) => refusal::too_many_requests(),
+        ForwardError::Unreachable(ConnectError::Credentials { .. } | ConnectError::NotFrontProxy { .. }) => {
+            refusal::own_credentials()
+        }
         ForwardError::Unreachable(_) => refusal::unreachable(),
         ForwardError::Malformed(_) => Status::bad_request("the request is malformed and cannot be forwarded"),
         ForwardError::Broken(_) | ForwardError::Answer(_) | ForwardError::Timeout => {

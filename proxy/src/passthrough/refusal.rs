@@ -18,6 +18,11 @@ pub(super) fn unreachable() -> Status {
     Status::service_unavailable("kube-apiserver cannot be reached", 1)
 }
 
+/// 503: upstream did not process the request, and the client's credentials are not at fault.
+pub(super) fn own_credentials() -> Status {
+    Status::service_unavailable("kube-apiserver does not accept weir's own credentials; see weir's log", 1)
+}
+
 /// 429: the client is at its limit of upstream requests. The request was not sent.
 pub(super) fn too_many_requests() -> Status {
     Status::too_many_requests("this client has too many requests in flight to kube-apiserver", 1)

@@ -14,6 +14,7 @@ use weir_core::message::{ShardReadError, list_item_bytes};
 use weir_core::mirror::{Format, MirrorFacts, MirrorSpec};
 use weir_core::{Object, ResourceVersion};
 use weir_upstream::BoxError;
+use weir_upstream::internal::ServerClock;
 
 use super::body::{ProxyBody, Segments};
 use super::pretty::Indenter;
@@ -90,8 +91,22 @@ pub fn list_body(
     items: ListItems,
     format: ResponseFormat,
 ) -> ProxyBody {
+    list_body_with_clock(spec, facts, meta, items, format, &ServerClock::default())
+}
+
+/// Like [`list_body`], with the clock of a Table's ages in place of the local one.
+pub(crate) fn list_body_with_clock(
+    spec: &MirrorSpec,
+    facts: &MirrorFacts,
+    meta: &ListMeta,
+    items: ListItems,
+    format: ResponseFormat,
+    clock: &ServerClock,
+) -> ProxyBody {
     let (Envelope { head, tail, declared_bytes }, json) = match format.encoding.format {
-        Format::Json => (json::envelope(spec, facts, meta), Some(json::ItemEncoder::new(spec, format))),
+        Format::Json => {
+            (json::envelope(spec, facts, meta), Some(json::ItemEncoder::new(spec, format, clock)))
+        }
         Format::Protobuf => (protobuf::envelope(spec, facts, meta, items.bytes()), None),
     };
     let list_stream = ListStream { items, head: Some(head), tail: Some(tail), declared_bytes, json };

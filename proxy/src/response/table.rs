@@ -1,12 +1,12 @@
-//! Encodes the Tables of lists and watch events, with the clock cells as of the time of sending.
+//! Encodes the Tables of lists and watch events, with the clock cells as of the apiserver's time of sending.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use weir_core::mirror::MirrorFacts;
 use weir_core::object::watch_line::WatchKind;
 use weir_core::{Object, ResourceVersion, table};
+use weir_upstream::internal::ServerClock;
 
 use super::body::Segments;
 use super::prefixed::PrefixedBatch;
@@ -21,7 +21,8 @@ const ROW_HEAD_BYTES: usize = 256;
 #[derive(Clone, Debug)]
 pub(super) struct TableEvents {
     /// The column definitions, until the first event has carried them.
-    columns: Option<Bytes>,
+    pub(super) columns: Option<Bytes>,
+    pub(super) clock: ServerClock,
 }
 
 /// The start of a list, up to the array of rows.
@@ -32,8 +33,8 @@ pub(super) fn list_head(facts: &MirrorFacts, metadata: &str) -> Bytes {
 }
 
 /// Appends rows of a list. The first row of the list opens the array.
-pub(super) fn push_rows(rows: &[Arc<Object>], is_first_batch: bool, to: &mut Segments) {
-    let now = unix_time();
+pub(super) fn push_rows(rows: &[Arc<Object>], is_first_batch: bool, clock: &ServerClock, to: &mut Segments) {
+    let now = clock.now();
     let mut batch = PrefixedBatch::with_capacity(rows.len(), ROW_HEAD_BYTES);
     for (index, row) in rows.iter().enumerate() {
         let head = batch.header();
@@ -46,7 +47,7 @@ pub(super) fn push_rows(rows: &[Arc<Object>], is_first_batch: bool, to: &mut Seg
 
 impl TableEvents {
     pub(super) fn new(facts: &MirrorFacts) -> Self {
-        Self { columns: Some(table::column_definitions(facts)) }
+        Self { columns: Some(table::column_definitions(facts)), clock: ServerClock::default() }
     }
 
     /// Appends events of objects.
@@ -55,7 +56,7 @@ impl TableEvents {
         events: impl ExactSizeIterator<Item = (WatchKind, &'a Object)>,
         to: &mut Segments,
     ) {
-        let now = unix_time();
+        let now = self.clock.now();
         let mut batch = PrefixedBatch::with_capacity(events.len(), 2 * ROW_HEAD_BYTES);
         for (kind, row) in events {
             let head = batch.header();
@@ -89,8 +90,4 @@ fn write_head(metadata: &str, columns: &[u8], to: &mut Vec<u8>) {
     to.extend_from_slice(br#","columnDefinitions":"#);
     to.extend_from_slice(columns);
     to.extend_from_slice(br#","rows":"#);
-}
-
-fn unix_time() -> Duration {
-    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
 }

@@ -35,7 +35,7 @@ func TestMain(m *testing.M) {
 	modes.SetParallelism(4)
 	os.Exit(cluster.Run(m, func(ctx context.Context) (*cluster.Cluster, error) {
 		var err error
-		plane, err = cluster.Start(ctx, cluster.Options{NoWeir: true, SingleAPIServer: true, Unseeded: true})
+		plane, err = cluster.Start(ctx, cluster.Options{NoWeir: true, SingleAPIServer: true, Unseeded: true, Flags: headerFlags})
 		return plane, err
 	}))
 }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use weir_core::Object;
 use weir_core::internal::Representation;
 use weir_core::mirror::{JsonLayout, MirrorFacts, MirrorSpec};
+use weir_upstream::internal::ServerClock;
 
 use super::{Envelope, ListMeta};
 use crate::request::ResponseFormat;
@@ -20,6 +21,7 @@ pub(super) struct ItemEncoder {
     /// Replaces each item's opening brace, if items carry `kind` and `apiVersion`.
     type_meta: Option<Bytes>,
     indenter: Option<Indenter>,
+    clock: ServerClock,
 }
 
 pub(super) fn envelope(spec: &MirrorSpec, facts: &MirrorFacts, meta: &ListMeta) -> Envelope {
@@ -82,16 +84,16 @@ fn metadata(meta: &ListMeta, layout: JsonLayout) -> String {
 }
 
 impl ItemEncoder {
-    pub(super) fn new(spec: &MirrorSpec, format: ResponseFormat) -> Self {
+    pub(super) fn new(spec: &MirrorSpec, format: ResponseFormat, clock: &ServerClock) -> Self {
         let representation = Representation::of(&spec.id);
         let type_meta = matches!(representation, Representation::Metadata(_)).then(|| type_meta(spec));
         let indenter = format.is_pretty.then(Indenter::default);
-        Self { has_any: false, representation, type_meta, indenter }
+        Self { has_any: false, representation, type_meta, indenter, clock: clock.clone() }
     }
 
     pub(super) fn push(&mut self, objects: &[Arc<Object>], chunk: &mut Segments) {
         if self.representation.has_columns() {
-            table::push_rows(objects, !self.has_any, chunk);
+            table::push_rows(objects, !self.has_any, &self.clock, chunk);
             self.has_any |= !objects.is_empty();
             return;
         }

@@ -6,6 +6,7 @@ use weir_core::mirror::{Format, JsonLayout, MirrorFacts, MirrorSpec};
 use weir_core::object::watch_line::WatchKind;
 use weir_core::protobuf::{Message, UNKNOWN_TAIL, push_open, varint_len};
 use weir_core::{Object, ResourceVersion, Status};
+use weir_upstream::internal::ServerClock;
 
 use crate::response::body::Segments;
 use crate::response::prefixed::PrefixedBatch;
@@ -49,6 +50,20 @@ impl EventEncoder {
     /// Creates the encoder for one watch of a Table mirror.
     pub(crate) fn for_table(facts: &MirrorFacts) -> Self {
         Self(Layout::Table(TableEvents::new(facts)))
+    }
+
+    /// Leaves out a Table's column definitions, for a client that has them already.
+    pub(crate) fn omit_columns(&mut self) {
+        if let Layout::Table(table) = &mut self.0 {
+            table.columns = None;
+        }
+    }
+
+    /// Sets the clock of a Table's ages, in place of the local one.
+    pub(crate) fn set_clock(&mut self, clock: &ServerClock) {
+        if let Layout::Table(table) = &mut self.0 {
+            table.clock = clock.clone();
+        }
     }
 
     /// Whether watches can share encoded events. A Table depends on the time, and on whether it comes first.
