@@ -9,6 +9,7 @@ mod http2;
 mod idle;
 mod linger;
 mod observed;
+mod parse_error;
 mod socket;
 mod write_buffer;
 mod write_timeout;
@@ -44,6 +45,7 @@ use self::http2::{MAX_STREAMS, StreamExecutor};
 use self::idle::{ConnectionActivity, Timeout, Timeouts};
 use self::linger::{HTTP1_LINGER, LingeringClose};
 use self::observed::ObservedBody;
+use self::parse_error::ExplainParseError;
 use self::socket::{ByteStream, Socket, Transport};
 use self::write_buffer::{LargeFrames, WriteBuffer};
 use self::write_timeout::WriteTimeout;
@@ -210,7 +212,7 @@ impl Server {
 
     async fn http1(self, stream: impl ByteStream, context: ConnectionContext) -> Result<(), BoxError> {
         let activity = ConnectionActivity::new();
-        let stream = activity.track_reads(stream);
+        let stream = ExplainParseError::new(activity.track_reads(stream), activity.clone());
         let write_timeout = WriteTimeout::new(activity, self.metrics.write_timeouts.clone());
         let responses = write_timeout.clone();
         let service = service_fn(move |request: Request<Incoming>| {

@@ -42,6 +42,7 @@ pub(super) struct ConnectionActivity(Arc<Mutex<ActivityState>>);
 #[derive(Debug)]
 struct ActivityState {
     requests: usize,
+    has_had_request: bool,
     /// When the last request ended.
     idle_since: Instant,
     /// When the header timeout started, if it is running.
@@ -56,13 +57,19 @@ impl ConnectionActivity {
     /// Creates the state of a new connection, which starts the header timeout.
     pub(super) fn new() -> Self {
         let now = Instant::now();
-        Self(Arc::new(Mutex::new(ActivityState { requests: 0, idle_since: now, header: Some(now) })))
+        Self(Arc::new(Mutex::new(ActivityState {
+            requests: 0,
+            has_had_request: false,
+            idle_since: now,
+            header: Some(now),
+        })))
     }
 
     /// Records the start of a request.
     pub(super) fn begin(&self) -> InFlightGuard {
         let mut state = self.0.lock();
         state.requests += 1;
+        state.has_had_request = true;
         state.header = None;
         InFlightGuard(self.clone())
     }
@@ -83,6 +90,10 @@ impl ConnectionActivity {
             };
             sleep_until(wake).await;
         }
+    }
+
+    pub(super) fn has_had_request(&self) -> bool {
+        self.0.lock().has_had_request
     }
 
     /// The number of requests in flight.
