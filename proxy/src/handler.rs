@@ -1,13 +1,15 @@
 //! The request handler. [`Proxy::handle`] and the four functions after it list the steps of a request.
 //!
-//! * `route` decides between mirror and apiserver.
+//! * `route` decides between mirror and apiserver, with `loading`.
 //! * `read` serves from a mirror, with [`get`], [`list`] and [`watch`].
-//! * `delegate` passes a request through, with `upstream_watch`.
+//! * `delegate` passes a request through, with `upstream_watch`. `handover` moves a watch back to its mirror.
 //! * `sharded` applies a shard prefix, and decides whether a shard selector may be passed through.
 
 mod delegate;
 pub mod get;
+mod handover;
 pub mod list;
+mod loading;
 pub(crate) mod outcome;
 mod read;
 mod route;
@@ -16,14 +18,16 @@ mod upstream_watch;
 pub mod watch;
 
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use http::request::Parts;
 use http::{Request, Response};
 use hyper::body::Incoming;
+use tokio::time::Instant;
 use weir_core::Status;
 use weir_daemon::memory_pressure::MemoryPressure;
 
+use self::handover::Handover;
 use self::outcome::Outcome;
 use self::read::MirrorRead;
 use self::route::Route;
@@ -55,6 +59,18 @@ pub struct Proxy {
     body_cache: SharedBodyCache,
     observer: Observer,
     resource_names: Option<Arc<dyn ResourceNames>>,
+    load_grace: Duration,
+}
+
+/// Items for weir's other crates, without any promise of compatibility.
+#[doc(hidden)]
+pub mod internal {
+    use super::{Duration, Proxy};
+
+    /// Sets how long a read waits for a loading mirror before it also waits for a fallback permit.
+    pub fn with_load_grace(proxy: Proxy, load_grace: Duration) -> Proxy {
+        Proxy { load_grace, ..proxy }
+    }
 }
 
 /// A read that has passed the client limits.
@@ -63,6 +79,7 @@ struct RequestContext<'a> {
     parts: &'a Parts,
     request: &'a ReadRequest,
     guard: &'a RequestGuard,
+    received: Instant,
 }
 
 impl Proxy {
@@ -80,6 +97,7 @@ impl Proxy {
             audit: Audit::none(),
             observer: Observer::default(),
             resource_names: None,
+            load_grace: loading::LOAD_GRACE,
             mirrors,
             authorizer,
             drain,
@@ -157,14 +175,25 @@ impl Proxy {
         let (mut response, source, guard) = match outcome {
             Outcome::Respond(mut response) => {
                 response.headers_mut().entry(AUDIT_ID).or_insert_with(|| audit_id(&parts));
+                self.passthrough.add_configured_headers(&parts, response.headers_mut()).await;
                 (*response, ResponseSource::Mirror, guard)
             }
-            Outcome::Delegate(reason, permit) => {
-                (Box::pin(self.delegate(parts, body, reason, permit)).await, ResponseSource::Upstream, guard)
+            Outcome::Delegate(reason, permit) => (
+                Box::pin(self.delegate(parts, body, reason, permit, None)).await,
+                ResponseSource::Upstream,
+                guard,
+            ),
+            Outcome::DelegateWatch(reason, permit, handover) => {
+                let response = Box::pin(self.delegate(parts, body, reason, Some(permit), handover)).await;
+                (response, ResponseSource::Upstream, guard)
             }
             Outcome::ForwardSelector(reason) => {
                 parts.extensions.insert(CheckedSelector);
-                (Box::pin(self.delegate(parts, body, reason, None)).await, ResponseSource::Upstream, guard)
+                (
+                    Box::pin(self.delegate(parts, body, reason, None, None)).await,
+                    ResponseSource::Upstream,
+                    guard,
+                )
             }
             Outcome::RelayDenial(otherwise) => {
                 attribution = None;
@@ -199,7 +228,7 @@ impl Proxy {
             Ok(guard) => guard,
             Err(rejection) => return (Outcome::error(parts, &rejection.into()), None),
         };
-        let context = RequestContext { parts, request: &request, guard: &guard };
+        let context = RequestContext { parts, request: &request, guard: &guard, received: Instant::now() };
         let outcome = match self.authorize_and_serve(context).await {
             Ok(Outcome::Delegate(reason, _)) if request.has_shard_selector() => {
                 Box::pin(self.route_sharded_read(context, reason)).await
@@ -239,12 +268,20 @@ impl Proxy {
         proof: PrefetchedProof,
     ) -> Result<Outcome, Status> {
         self.flow_control.check_memory(context.request)?;
-        match self.route(context).await? {
+        let outcome = match self.route(context).await? {
             Route::Mirror { mirror, in_use, format } => {
-                MirrorRead { proxy: self, context, permit, proof, mirror, in_use, format }.serve().await
+                MirrorRead { proxy: self, context, permit: &permit, proof, mirror, in_use, format }
+                    .serve()
+                    .await?
             }
-            Route::Upstream(outcome) => Ok(outcome),
-        }
+            Route::Upstream(outcome) => outcome,
+        };
+        Ok(match outcome {
+            Outcome::Delegate(reason, Some(fallback)) if context.request.is_watch() => {
+                Outcome::DelegateWatch(reason, fallback, Handover::new(self, context, &permit))
+            }
+            outcome => outcome,
+        })
     }
 
     /// Names the user of an observed request. Returns the credential if its user is not known yet.

@@ -7,7 +7,7 @@ use weir_core::accept::{
 };
 use weir_core::continue_token::ContinueToken;
 use weir_core::mirror::{Extent, Format, MirrorEncoding};
-use weir_core::options::{Freshness, GetIntent, PathForm};
+use weir_core::options::{Freshness, GetIntent, ListOptions, PathForm, WatchListGate};
 use weir_core::query::Query;
 use weir_core::request_info::{RequestInfo, RequestInfoError, Shape, Verb};
 use weir_core::resource::Family;
@@ -140,11 +140,17 @@ impl ReadRequest {
         }
     }
 
-    /// Whether it is a list of the whole resource, or the first page of one.
-    pub(crate) fn lists_everything(&self) -> bool {
+    /// The options of a list or watch, with their defaults. `None` if they are invalid.
+    pub(crate) fn valid_options(&self) -> Option<ListOptions> {
+        let mut options = ListOptions::decode(&self.query).ok()?;
+        options.validate(WatchListGate::On).ok()?;
+        Some(options)
+    }
+
+    /// Whether it lists or watches the whole resource, or asks for its first page.
+    pub(crate) fn reads_everything(&self) -> bool {
         let is_unset = |name| self.query.get(name).is_none_or(str::is_empty);
-        self.kind() == ReadKind::List
-            && matches!(self.target, Target::Collection { namespace: None, .. })
+        matches!(self.target, Target::Collection { namespace: None, name: None, .. })
             && ["labelSelector", "fieldSelector", "continue"].into_iter().all(is_unset)
     }
 

@@ -1,13 +1,20 @@
 //! The fallback limiter: bounds the concurrent lists and watches that are passed through because their mirror
 //! cannot serve them, so that a cold start or a lagging feed causes no thundering herd at upstream.
 //!
-//! A loaded mirror can estimate a list's size, and large lists are admitted one at a time.
+//! A loaded mirror can estimate a list's size, and large lists are admitted one at a time. Without a mirror,
+//! an earlier response to the same request is the estimate.
 
+use std::hash::{BuildHasher, RandomState};
+use std::num::NonZeroUsize;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use lru::LruCache;
+use parking_lot::Mutex;
 use weir_daemon::limiter::{ConcurrencyLimiter, ConcurrencyLimits, LimiterPermit, Refusal};
 
 use super::rejection::Rejection;
+use crate::request::ReadRequest;
 
 /// Concurrent lists and gets. Each may be a whole collection that upstream holds in memory while sending it.
 const MAX_LISTS: usize = 8;
@@ -16,8 +23,20 @@ const MAX_LARGE_LISTS: usize = 1;
 /// Concurrent single-object lists, limited separately. Upstream serves one like a get, but may wait up to 100
 /// ms for a progress notification from storage.
 const MAX_OBJECT_READS: usize = 256;
-/// Concurrent watches.
+/// Concurrent watches that stay upstream for as long as a fault lasts.
 const MAX_WATCHES: usize = 50;
+/// Concurrent watches of a mirror that is loading or too young for them. They move to it soon, and their initial
+/// events need a list permit.
+const MAX_BRIEF_WATCHES: usize = 512;
+/// Lists that wait for a permit: an eighth of those that clients may have in flight. Further ones are rejected.
+const MAX_QUEUED_LISTS: usize = 1_024;
+
+/// The size at which a response counts as large. Upstream compresses none that is smaller.
+pub(crate) const LARGE_RESPONSE_BYTES: u64 = 128 << 10;
+/// Requests that are remembered as large, at about 50 bytes each. Beyond it, the oldest is evicted.
+const MAX_KNOWN_LARGE: NonZeroUsize = NonZeroUsize::new(1_024).expect("not zero");
+
+static KEY_HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
 /// One permit in this many is out of reach of any single client, and may be reserved for rejected clients.
 const RESERVED_FRACTION: usize = 8;
@@ -37,6 +56,10 @@ pub enum ListSize {
     Large,
 }
 
+/// A hash of the parts of a request that determine the size of its response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct ListKey(u64);
+
 /// The fallback limiter.
 #[derive(Clone, Debug)]
 pub struct FallbackLimiter {
@@ -44,29 +67,70 @@ pub struct FallbackLimiter {
     lists: ConcurrencyLimiter,
     large: ConcurrencyLimiter,
     watches: ConcurrencyLimiter,
+    brief_watches: ConcurrencyLimiter,
+    queue: ConcurrencyLimiter,
+    /// Small lists that come from the queue. They leave a permit to the reads that do not wait.
+    dequeued: ConcurrencyLimiter,
+    known_large: Arc<Mutex<LruCache<ListKey, ()>>>,
 }
 
 /// A fallback limiter permit, held until the response ends.
 #[derive(Debug)]
 pub struct FallbackPermit {
     _permit: LimiterPermit,
-    /// The additional permit of a large list.
-    _large: Option<LimiterPermit>,
+    /// The additional permit of a large list, or of one that has waited.
+    _additional: Option<LimiterPermit>,
+    initial_events: Option<Box<Self>>,
+}
+
+impl ListSize {
+    /// The size of a list that no mirror has estimated.
+    pub(crate) fn guess(request: &ReadRequest) -> Self {
+        if request.info.name.is_empty() { Self::Small } else { Self::Object }
+    }
+}
+
+impl ListKey {
+    pub(crate) fn of(request: &ReadRequest) -> Self {
+        let options = ["labelSelector", "fieldSelector", "limit"].map(|name| request.query.get(name));
+        Self(KEY_HASHER.hash_one((&request.info.path, options)))
+    }
+}
+
+impl FallbackPermit {
+    fn new(permit: LimiterPermit, additional: Option<LimiterPermit>) -> Self {
+        Self { _permit: permit, _additional: additional, initial_events: None }
+    }
+
+    /// Adds the list permit for a watch's initial events.
+    pub(crate) fn with_initial_events(self, list: Self) -> Self {
+        Self { initial_events: Some(Box::new(list)), ..self }
+    }
+
+    /// Splits off the permit for the initial events, so that it can be released first.
+    pub(crate) fn take_initial_events(&mut self) -> Option<Self> {
+        self.initial_events.take().map(|list| *list)
+    }
 }
 
 impl FallbackLimiter {
     /// Creates a limiter with all permits free.
     pub fn new() -> Self {
+        let share = |permits: usize| permits - permits / RESERVED_FRACTION;
+        let limits = |permits| ConcurrencyLimits::total(permits).per_client(share(permits));
         let pool = |permits: usize, hold_time| {
-            let reserved = permits / RESERVED_FRACTION;
-            let limits = ConcurrencyLimits::total(permits).per_client(permits - reserved);
-            ConcurrencyLimiter::new(limits.reservations(reserved.max(1)).hold_time(hold_time))
+            let reserved = (permits / RESERVED_FRACTION).max(1);
+            ConcurrencyLimiter::new(limits(permits).reservations(reserved).hold_time(hold_time))
         };
         Self {
             objects: pool(MAX_OBJECT_READS, LIST_HOLD_TIME),
             lists: pool(MAX_LISTS, LIST_HOLD_TIME),
             large: pool(MAX_LARGE_LISTS, LIST_HOLD_TIME),
             watches: pool(MAX_WATCHES, WATCH_HOLD_TIME),
+            brief_watches: ConcurrencyLimiter::new(limits(MAX_BRIEF_WATCHES)),
+            queue: ConcurrencyLimiter::new(limits(MAX_QUEUED_LISTS)),
+            dequeued: ConcurrencyLimiter::new(ConcurrencyLimits::total(share(MAX_LISTS))),
+            known_large: Arc::new(Mutex::new(LruCache::sparse(MAX_KNOWN_LARGE))),
         }
     }
 
@@ -78,7 +142,7 @@ impl FallbackLimiter {
             ListSize::Large => (&self.lists, Some(self.large.try_acquire(client).map_err(rejection)?)),
         };
         match pool.try_acquire(client) {
-            Ok(permit) => Ok(FallbackPermit { _permit: permit, _large: large }),
+            Ok(permit) => Ok(FallbackPermit::new(permit, large)),
             Err(refusal) => {
                 if let Some(large) = large {
                     large.cancel(refusal.retry_after);
@@ -88,14 +152,53 @@ impl FallbackLimiter {
         }
     }
 
-    /// Takes a permit for a watch.
-    pub(crate) fn watch(&self, client: Option<u64>) -> Result<FallbackPermit, Rejection> {
-        Ok(FallbackPermit { _permit: self.watches.try_acquire(client).map_err(rejection)?, _large: None })
+    /// Takes the permit that a list holds while it waits.
+    pub(crate) fn admit_to_queue(&self, client: Option<u64>) -> Result<LimiterPermit, Rejection> {
+        self.queue.try_acquire(client).map_err(|_| self.reject_list())
     }
 
-    /// A permit for a watch that can do without one. Half of the permits are left to watches that cannot.
-    pub(crate) fn spare_watch(&self, client: Option<u64>) -> Option<FallbackPermit> {
-        (self.watches.in_flight() < MAX_WATCHES / 2).then(|| self.watch(client).ok())?
+    /// Waits for a list permit, first in first out. The caller sets the timeout.
+    pub(crate) async fn wait_for_list(
+        &self,
+        size: ListSize,
+        key: ListKey,
+        client: Option<u64>,
+    ) -> FallbackPermit {
+        if size == ListSize::Object {
+            return FallbackPermit::new(self.objects.acquire(client).await, None);
+        }
+        if size == ListSize::Small {
+            let dequeued = self.dequeued.acquire(client).await;
+            let permit = self.lists.acquire(client).await;
+            // Checked last, because the lists ahead of this one reveal its size.
+            if !self.known_large.lock().contains(&key) {
+                return FallbackPermit::new(permit, Some(dequeued));
+            }
+        }
+        let large = self.large.acquire(client).await;
+        FallbackPermit::new(self.lists.acquire(client).await, Some(large))
+    }
+
+    /// Records the size of upstream's response. Call it before releasing the permit.
+    pub(crate) fn record_size(&self, key: ListKey, bytes: u64) {
+        if bytes >= LARGE_RESPONSE_BYTES {
+            self.known_large.lock().put(key, ());
+        }
+    }
+
+    /// Takes a permit for a watch whose mirror has failed.
+    pub(crate) fn watch(&self, client: Option<u64>) -> Result<FallbackPermit, Rejection> {
+        Ok(FallbackPermit::new(self.watches.try_acquire(client).map_err(rejection)?, None))
+    }
+
+    /// Takes a permit for a watch that will soon move to its mirror.
+    pub(crate) fn brief_watch(&self, client: Option<u64>) -> Option<FallbackPermit> {
+        Some(FallbackPermit::new(self.brief_watches.try_acquire(client).ok()?, None))
+    }
+
+    /// Rejects a list that cannot wait any longer.
+    pub(crate) fn reject_list(&self) -> Rejection {
+        Rejection::FallbackFull(self.lists.next_retry_after())
     }
 
     /// Rejects a watch that timed out waiting for its mirror. Its Retry-After follows those of earlier
@@ -176,6 +279,33 @@ mod tests {
         limiter.list(ListSize::Large, greedy).unwrap();
         drop((lists, watches, objects));
         assert_eq!([limiter.lists, limiter.large, limiter.watches].map(|pool| pool.in_flight()), [0; 3]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn queued_lists_go_one_at_a_time_once_a_response_was_large() {
+        for (bytes, expected) in [(LARGE_RESPONSE_BYTES - 1, 7), (LARGE_RESPONSE_BYTES, 1)] {
+            let limiter = FallbackLimiter::new();
+            let list = async |_| {
+                let _permit = limiter.wait_for_list(ListSize::Small, ListKey(1), None).await;
+                tokio::time::sleep(LIST_HOLD_TIME).await;
+                let in_flight = limiter.lists.in_flight();
+                tokio::time::sleep(LIST_HOLD_TIME).await;
+                limiter.record_size(ListKey(1), bytes);
+                in_flight
+            };
+            let mut in_flight = futures_util::future::join_all((0..200).map(list)).await;
+            in_flight.sort_unstable();
+            assert_eq!((in_flight[192], in_flight[199]), (expected, 7), "{bytes} bytes");
+        }
+    }
+
+    #[test]
+    fn the_queue_and_the_brief_watches_are_bounded() {
+        let limiter = FallbackLimiter::new();
+        let queued: Vec<_> =
+            (0..25_000).filter_map(|client| limiter.admit_to_queue(Some(client)).ok()).collect();
+        let watches: Vec<_> = (0..25_000).filter_map(|client| limiter.brief_watch(Some(client))).collect();
+        assert_eq!((queued.len(), watches.len()), (MAX_QUEUED_LISTS, MAX_BRIEF_WATCHES));
     }
 
     #[tokio::test(start_paused = true)]

@@ -120,6 +120,9 @@ impl RequestGuard {
         interest: &Interest,
     ) -> Result<(), Rejection> {
         let Some(permits) = self.permits().filter(|_| interest.scope.name.is_none()) else { return Ok(()) };
+        if permits.interest.get().is_some() {
+            return Ok(());
+        }
         let key = INTEREST_HASHER.hash_one((resource, interest));
         let InFlightPermits { of_client, total, metrics, .. } = permits;
         of_client.add_interest(key).map_err(|exceeded| metrics.reject_client(parts, exceeded))?;

@@ -1,27 +1,30 @@
 //! Passes a request through to upstream.
 
-use http::header::ACCEPT_ENCODING;
+use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING};
 use http::request::Parts;
 use http::{Request, Response};
+use http_body::Body;
 use hyper::body::Incoming;
 use weir_core::Status;
 
 use super::Proxy;
-use super::upstream_watch::{self, Framing};
-use crate::flow_control::fallback::FallbackPermit;
+use super::handover::Handover;
+use super::upstream_watch::{Framing, UpstreamWatch};
+use crate::flow_control::fallback::{FallbackPermit, LARGE_RESPONSE_BYTES, ListKey};
 use crate::passthrough::PassReason;
 use crate::request::{ReadRequest, remove_shard_selector};
 use crate::response::body::ProxyBody;
 use crate::response::status;
 
 impl Proxy {
-    /// Forwards a request. The response holds `permit` until it ends.
+    /// Forwards a request. The response holds `permit` until it ends, or until `handover` moves it to a mirror.
     pub(super) async fn delegate(
         &self,
         mut parts: Parts,
         body: Incoming,
         reason: PassReason,
         permit: Option<FallbackPermit>,
+        mut handover: Option<Box<Handover>>,
     ) -> Response<ProxyBody> {
         let read = ReadRequest::parse(&parts);
         if read.as_ref().is_ok_and(|request| !request.has_shard_selector())
@@ -29,20 +32,35 @@ impl Proxy {
         {
             return status::error_response(&parts, &Status::bad_request("cannot parse the query"));
         }
-        let is_watch = read.is_ok_and(|request| request.is_watch());
+        let is_watch = read.as_ref().is_ok_and(ReadRequest::is_watch);
+        let list = read.ok().filter(|_| permit.is_some() && !is_watch).map(|request| ListKey::of(&request));
+        if let Some(handover) = &mut handover {
+            handover.ask_for_bookmarks(&mut parts);
+        }
         if is_watch && permit.is_some() {
-            // The watch must end between two events, and compression hides their boundaries.
+            // The watch must move or end between two events, and compression hides their boundaries.
             parts.headers.remove(ACCEPT_ENCODING);
         }
         let request = Request::from_parts(parts, body);
         // A fallback read should be as reliable as one served from the mirror.
-        let response = match permit.is_some() && !is_watch {
+        let response = match list.is_some() {
             true => self.passthrough.forward_read(request, reason).await,
             false => self.passthrough.forward(request, reason).await,
         };
         let (parts, body) = response.into_parts();
+        if let Some(key) = list {
+            let is_compressed = parts.headers.contains_key(CONTENT_ENCODING);
+            let bytes = if is_compressed { LARGE_RESPONSE_BYTES } else { body.size_hint().lower() };
+            self.flow_control.fallback.record_size(key, bytes);
+        }
         let body = match Framing::of(&parts).filter(|_| is_watch) {
-            Some(framing) => upstream_watch::watch(body, reason, framing, self.drain.deadline(), permit),
+            Some(framing) => {
+                let watch = UpstreamWatch::new(body, reason, framing, self.drain.deadline(), permit);
+                match handover {
+                    Some(handover) => handover.body(watch),
+                    None => watch.into_body(),
+                }
+            }
             None => ProxyBody::Passed(Box::new((body, permit))),
         };
         Response::from_parts(parts, body)

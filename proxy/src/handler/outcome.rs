@@ -4,6 +4,7 @@ use http::Response;
 use http::request::Parts;
 use weir_core::Status;
 
+use super::handover::Handover;
 use crate::audit::context::AuditContext;
 use crate::flow_control::RequestGuard;
 use crate::flow_control::fallback::FallbackPermit;
@@ -18,6 +19,8 @@ pub(crate) enum Outcome {
     Respond(Box<Response<ProxyBody>>),
     /// Pass the request through, with a fallback limiter permit if one is required.
     Delegate(PassReason, Option<FallbackPermit>),
+    /// Pass a watch through, and move it to its mirror later if there is a handover.
+    DelegateWatch(PassReason, FallbackPermit, Option<Box<Handover>>),
     /// Pass the request through with its shard selector, which upstream honours.
     ForwardSelector(PassReason),
     /// Forward the request without its shard selector, and replace any response but a 4xx with this error.
@@ -49,9 +52,13 @@ impl Outcome {
             Self::Respond(response) if response.status().is_client_error() && response.status() != 429 => {
                 guard.charge_rejection();
             }
-            Self::Delegate(PassReason::TooOld, _) if request.is_watch() => guard.charge_expired_watch(),
+            Self::Delegate(PassReason::TooOld, _) | Self::DelegateWatch(PassReason::TooOld, ..)
+                if request.is_watch() =>
+            {
+                guard.charge_expired_watch();
+            }
             Self::RelayDenial(_) => guard.charge_rejection(),
-            Self::Respond(_) | Self::Delegate(..) | Self::ForwardSelector(_) => {}
+            Self::Respond(_) | Self::Delegate(..) | Self::DelegateWatch(..) | Self::ForwardSelector(_) => {}
         }
     }
 }

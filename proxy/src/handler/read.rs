@@ -35,7 +35,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) struct MirrorRead<'a> {
     pub(super) proxy: &'a Proxy,
     pub(super) context: RequestContext<'a>,
-    pub(super) permit: Permit,
+    pub(super) permit: &'a Permit,
     /// The proof that was prefetched during authorization.
     pub(super) proof: PrefetchedProof,
     pub(super) mirror: Arc<Mirror>,
@@ -51,7 +51,7 @@ impl MirrorRead<'_> {
             self.dispatch().await
         } else {
             let timeout = request_timeout(&request.query, REQUEST_TIMEOUT)?;
-            let outcome = tokio::time::timeout(timeout, self.dispatch()).await;
+            let outcome = tokio::time::timeout_at(self.context.received + timeout, self.dispatch()).await;
             outcome.unwrap_or_else(|_| Ok(Outcome::Respond(Box::new(status::deadline_exceeded()))))
         };
         outcome.or_else(|error| {
@@ -147,7 +147,7 @@ impl MirrorRead<'_> {
     ) -> Outcome {
         let body = body.with_guards(|| self.body_guards());
         let mut response =
-            self.with_warnings(status::mirror_response(&self.permit, body, self.content_type(), proof));
+            self.with_warnings(status::mirror_response(self.permit, body, self.content_type(), proof));
         if let Some(value) = shard.and_then(|selector| HeaderValue::from_str(selector).ok()) {
             response.headers_mut().insert("weir-shard-selector", value);
         }
@@ -181,8 +181,7 @@ impl MirrorRead<'_> {
     /// is reauthorized.
     fn body_guards(&self) -> BodyGuards {
         let request = self.context.request;
-        let grant =
-            request.is_watch().then(|| self.proxy.authorizer.watch_grant(&self.permit, &request.info));
+        let grant = request.is_watch().then(|| self.proxy.authorizer.watch_grant(self.permit, &request.info));
         BodyGuards { mirror: Some(self.in_use.clone()), standing: grant, audit: None }
     }
 

@@ -13,11 +13,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
+use futures_util::TryFutureExt;
 use weir_core::MirrorId;
 use weir_core::internal::Representation;
 use weir_core::mirror::Health;
 
+use super::loading::is_loading;
 use super::outcome::Outcome;
 use super::{Proxy, RequestContext};
 use crate::auth::NoPermit;
@@ -28,9 +29,6 @@ use crate::mirror::registry::MirrorState;
 use crate::mirror::usage::UsageGuard;
 use crate::passthrough::PassReason;
 use crate::request::{MirrorChoice, ReadKind, ReadRequest, ResponseFormat};
-
-/// How long a read waits for its mirror to load.
-pub(super) const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The destination of an authorized read.
 pub(super) enum Route {
@@ -86,7 +84,9 @@ impl Proxy {
     pub(super) async fn route(&self, context: RequestContext<'_>) -> Result<Route, Rejection> {
         let RequestContext { parts, request, .. } = context;
         let pass = |reason| Ok(Route::Upstream(Outcome::Delegate(reason, None)));
-        let fall_back = |reason| self.fall_back(context, reason, None).map(Route::Upstream);
+        let fall_back = |reason| {
+            self.fall_back_or_queue(context, reason, ListSize::guess(request)).map_ok(Route::Upstream)
+        };
 
         let family = self.mirrors.family(&request.resource);
         let Some(MirrorChoice { id, format }) = request.choose_mirror(parts, family) else {
@@ -96,14 +96,17 @@ impl Proxy {
             return pass(PassReason::Lone);
         }
         if self.mirrors.has_unavailable_shard() {
-            return fall_back(PassReason::Loading);
+            return fall_back(PassReason::Loading).await;
         }
         let (mut state, in_use) = self.mirrors.acquire(&id).await;
-        self.wait_for_load(request, &id, &mut state).await?;
+        let has_to_wait = is_loading(&state.borrow());
+        if has_to_wait && let Some(permit) = Box::pin(self.wait_for_load(context, &id, &mut state)).await? {
+            return Ok(Route::Upstream(Outcome::Delegate(PassReason::Loading, Some(permit))));
+        }
         let state = state.borrow().clone();
         let mirror = match state {
             MirrorState::Ready(_) if self.mirrors.health(&id) == Health::Stale => {
-                return fall_back(PassReason::Freshness);
+                return fall_back(PassReason::Freshness).await;
             }
             MirrorState::Ready(mirror) => mirror,
             MirrorState::Refused if request.has_shard_selector() && self.mirrors.may_start_later(&id) => {
@@ -118,7 +121,7 @@ impl Proxy {
             MirrorState::Loading | MirrorState::Over if self.mirrors.family(&request.resource) != family => {
                 return Box::pin(self.route(context)).await;
             }
-            MirrorState::Loading | MirrorState::Over => return fall_back(PassReason::Loading),
+            MirrorState::Loading | MirrorState::Over => return fall_back(PassReason::Loading).await,
         };
         // The family may have been unknown or outdated before the mirror started.
         let actual_family = mirror.spec().form.family();
@@ -130,35 +133,6 @@ impl Proxy {
         match format.filter(|format| format.encoding == id.encoding) {
             Some(format) => Ok(Route::Mirror { mirror, in_use, format }),
             None => pass(PassReason::Encoding),
-        }
-    }
-
-    /// Lets a watch or a sharded list wait for its mirror to load, and rejects it after [`LOAD_TIMEOUT`].
-    ///
-    /// The Table of a whole resource waits too, but is passed through afterwards. Passing it at once would make
-    /// upstream print every row twice, and the watch of `kubectl get --watch` would start below the floor.
-    async fn wait_for_load(
-        &self,
-        request: &ReadRequest,
-        id: &MirrorId,
-        state: &mut watch::Receiver<MirrorState>,
-    ) -> Result<(), Rejection> {
-        let needs_mirror = request.is_watch() || request.has_shard_selector();
-        let waits = needs_mirror
-            || (Representation::of(id).has_columns()
-                && request.lists_everything()
-                && matches!(*state.borrow(), MirrorState::Loading));
-        if !waits {
-            return Ok(());
-        }
-        tokio::select! {
-            biased;
-            () = MirrorState::loaded(state) => Ok(()),
-            () = self.mirrors.until_stale(id) => Ok(()),
-            () = tokio::time::sleep(LOAD_TIMEOUT) => match needs_mirror {
-                true => Err(self.flow_control.fallback.reject_watch()),
-                false => Ok(()),
-            },
         }
     }
 
@@ -193,12 +167,27 @@ impl Proxy {
         Ok(Outcome::Delegate(reason, permit.transpose()?))
     }
 
+    /// Like [`Self::fall_back`], but a list that is not known to be large waits for its permit.
+    pub(super) async fn fall_back_or_queue(
+        &self,
+        context: RequestContext<'_>,
+        reason: PassReason,
+        size: ListSize,
+    ) -> Result<Outcome, Rejection> {
+        match self.fall_back(context, reason, Some(size)) {
+            Err(_) if !context.request.is_watch() && size != ListSize::Large => {}
+            outcome => return outcome,
+        }
+        let permit = Box::pin(self.queue_list(context, size, Duration::ZERO)).await?;
+        Ok(Outcome::Delegate(reason, Some(permit)))
+    }
+
     /// Passes through a watch that resumes below its mirror's floor. `None` if it gets 410 instead.
     ///
     /// After a restart or a move to new shards, every watcher resumes below the floor at once. They get 410
     /// and relist from the mirror, which costs the apiserver nothing. But a mirror that starts on demand is
     /// younger than the passed-through list that precedes its first watch, and a client such as
-    /// `kubectl get --watch` fails on 410. So a few of those watches go upstream.
+    /// `kubectl get --watch` fails on 410. So those watches go upstream until they reach the floor.
     pub(super) fn fall_back_below_floor(
         &self,
         context: RequestContext<'_>,
@@ -207,7 +196,7 @@ impl Proxy {
         if self.mirrors.is_pinned(id) || context.request.has_shard_selector() {
             return None;
         }
-        let permit = self.flow_control.fallback.spare_watch(context.guard.client())?;
+        let permit = self.flow_control.fallback.brief_watch(context.guard.client())?;
         Some(Outcome::Delegate(PassReason::TooOld, Some(permit)))
     }
 }
@@ -222,6 +211,5 @@ fn acquire(
     if request.is_watch() {
         return limiter.watch(guard.client());
     }
-    let by_name = if request.info.name.is_empty() { ListSize::Small } else { ListSize::Object };
-    limiter.list(size.unwrap_or(by_name), guard.client())
+    limiter.list(size.unwrap_or_else(|| ListSize::guess(request)), guard.client())
 }

@@ -1,32 +1,27 @@
 //! Relays an upstream watch, tracking only event boundaries.
 //!
 //! A drain ends the watch between two events, because a partial event or a broken stream makes the client
-//! relist. A fallback watch also ends after a jittered lifetime. By then upstream has sent a bookmark, from
-//! which the client resumes in the mirror.
+//! relist.
 //!
 //! Upstream closes some watches at a compacted revision immediately and without an error, and clients retry
 //! them forever. If the mirror knows that the revision is old, weir adds the 410 event.
 
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::OptionFuture;
 use http::response::Parts;
 use http::{StatusCode, header};
 use http_body::Body;
 use http_body_util::BodyExt;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 use weir_core::Status;
+use weir_core::mirror::Format;
 use weir_upstream::BoxError;
 
 use crate::drain::DrainDeadline;
 use crate::flow_control::fallback::FallbackPermit;
 use crate::passthrough::{PassReason, PassedBody};
 use crate::response::body::{ProxyBody, Segments};
-
-/// The minimum and maximum lifetime of a fallback watch. Upstream sends a bookmark every minute.
-const FALLBACK_LIFETIME: RangeInclusive<Duration> = Duration::from_secs(75)..=Duration::from_secs(135);
 
 /// A watch that ends this soon without an event was rejected: the shortest `timeoutSeconds` is 1.
 const SILENT_REJECTION_WINDOW: Duration = Duration::from_millis(900);
@@ -49,12 +44,11 @@ pub(super) enum Framing {
 }
 
 /// A watch that is passed through.
-struct UpstreamWatch<B> {
+pub(super) struct UpstreamWatch<B> {
     body: B,
     framing: Framing,
     drain: DrainDeadline,
-    /// The fallback limiter permit, if any, and the deadline for ending the watch.
-    permit: Option<(FallbackPermit, Instant)>,
+    pub(super) permit: Option<FallbackPermit>,
     expired: Option<ExpiredEvent>,
 }
 
@@ -64,19 +58,13 @@ struct ExpiredEvent {
     until: Instant,
 }
 
-/// Builds the response body for an upstream watch with known framing.
-pub(super) fn watch(
-    body: PassedBody,
-    reason: PassReason,
-    framing: Framing,
-    drain: DrainDeadline,
-    permit: Option<FallbackPermit>,
-) -> ProxyBody {
-    let expired = (reason == PassReason::TooOld).then(|| ExpiredEvent::of(framing));
-    let watch = UpstreamWatch { expired, ..UpstreamWatch::new(body, framing, drain, permit) };
-    ProxyBody::stream(futures_util::stream::try_unfold(watch, |mut watch| async move {
-        Ok::<_, BoxError>(watch.next().await?.map(|data| (Segments::from(data), watch)))
-    }))
+impl UpstreamWatch<PassedBody> {
+    /// Builds the response body of a watch that stays upstream.
+    pub(super) fn into_body(self) -> ProxyBody {
+        ProxyBody::stream(futures_util::stream::try_unfold(self, |mut watch| async move {
+            Ok::<_, BoxError>(watch.next().await?.map(|data| (Segments::from(data), watch)))
+        }))
+    }
 }
 
 impl Framing {
@@ -140,25 +128,35 @@ impl<B> UpstreamWatch<B>
 where
     B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin,
 {
-    fn new(body: B, framing: Framing, drain: DrainDeadline, permit: Option<FallbackPermit>) -> Self {
-        let permit = permit.map(|permit| (permit, Instant::now() + rand::random_range(FALLBACK_LIFETIME)));
-        Self { body, framing, drain, permit, expired: None }
+    pub(super) fn new(
+        body: B,
+        reason: PassReason,
+        framing: Framing,
+        drain: DrainDeadline,
+        permit: Option<FallbackPermit>,
+    ) -> Self {
+        let expired = (reason == PassReason::TooOld).then(|| ExpiredEvent::of(framing));
+        Self { body, framing, drain, permit, expired }
     }
 
-    /// The next bytes, or `None` once upstream, the lifetime or a drain ends the watch. Trailers are ignored.
-    async fn next(&mut self) -> Result<Option<Bytes>, BoxError> {
-        let end = self.permit.as_ref().map(|(_, end)| *end);
+    pub(super) fn format(&self) -> Format {
+        match self.framing {
+            Framing::Lines { .. } => Format::Json,
+            Framing::Lengths { .. } => Format::Protobuf,
+        }
+    }
+
+    /// The next bytes, or `None` once upstream or a drain ends the watch. Trailers are ignored. Cancel safe.
+    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, BoxError> {
         loop {
             let is_at_boundary = self.framing.is_at_boundary();
-            let is_lifetime_over = end.is_some_and(|end| Instant::now() >= end);
-            if is_at_boundary && (is_lifetime_over || self.drain.has_passed()) {
+            if is_at_boundary && self.drain.has_passed() {
                 return Ok(None);
             }
             let frame = tokio::select! {
                 biased;
                 frame = self.body.frame() => frame,
                 () = self.drain.wait(), if is_at_boundary => return Ok(None),
-                Some(()) = OptionFuture::from(end.map(sleep_until)), if is_at_boundary => return Ok(None),
             };
             let Some(frame) = frame.transpose().map_err(Into::into)? else {
                 let expired = self.expired.take().filter(|expired| Instant::now() < expired.until);
@@ -212,36 +210,14 @@ mod tests {
         assert_eq!(ends(lengths, &stream, 11), [11]);
     }
 
-    /// The lifetime of a watch whose upstream sends `chunks` and then stays silent.
-    async fn lifetime(chunks: &[&'static [u8]], permit: Option<FallbackPermit>) -> Duration {
-        let started = Instant::now();
-        let chunks: Vec<_> = chunks.iter().map(|chunk| Ok(Frame::data(Bytes::from_static(chunk)))).collect();
-        let silence = futures_util::stream::pending::<Result<_, BoxError>>();
-        let body = StreamBody::new(futures_util::stream::iter(chunks).chain(silence));
-        let framing = Framing::Lines { is_at_boundary: true };
-        let mut watch = UpstreamWatch::new(body, framing, Drain::new().deadline(), permit);
-        let ended = async { while watch.next().await.unwrap().is_some() {} };
-        let _ = tokio::time::timeout(Duration::from_secs(3_600), ended).await;
-        started.elapsed()
-    }
-
     #[tokio::test(start_paused = true)]
-    async fn a_fallback_watch_ends_between_events_after_a_jittered_lifetime() {
-        let limiter = FallbackLimiter::new();
-        let permit = || Some(limiter.watch(None).unwrap());
-        let mut lifetimes = Vec::new();
-        for _ in 0..20 {
-            lifetimes.push(lifetime(&[b"{1}\n"], permit()).await);
-        }
-        let allowed = *FALLBACK_LIFETIME.start()..=*FALLBACK_LIFETIME.end() + Duration::from_millis(1);
-        assert!(lifetimes.iter().all(|lifetime| allowed.contains(lifetime)), "{lifetimes:?}");
-        assert!(
-            lifetimes.windows(2).any(|two| two[0].abs_diff(two[1]) > Duration::from_secs(1)),
-            "lifetimes are not jittered"
-        );
-        let hour = Duration::from_secs(3_600);
-        assert!(lifetime(&[b"{1}\n"], None).await >= hour, "other watches have no lifetime limit");
-        assert!(lifetime(&[b"{1}\n{"], permit()).await >= hour, "half an event");
+    async fn a_fallback_watch_lasts_as_long_as_upstream_keeps_it() {
+        let body = StreamBody::new(futures_util::stream::pending::<Result<Frame<Bytes>, BoxError>>());
+        let framing = Framing::Lines { is_at_boundary: true };
+        let permit = FallbackLimiter::new().watch(None).ok();
+        let mut watch =
+            UpstreamWatch::new(body, PassReason::Loading, framing, Drain::new().deadline(), permit);
+        tokio::time::timeout(Duration::from_secs(3_600), watch.next()).await.unwrap_err();
     }
 
     /// The output of a watch at an old revision whose upstream sends `sent` and closes after `after`.
@@ -251,8 +227,7 @@ mod tests {
         );
         let end = futures_util::stream::once(tokio::time::sleep(after)).filter_map(async |()| None);
         let body = StreamBody::new(Box::pin(chunks.chain(end)));
-        let watch = UpstreamWatch::<_>::new(body, framing, Drain::new().deadline(), None);
-        let mut watch = UpstreamWatch { expired: Some(ExpiredEvent::of(framing)), ..watch };
+        let mut watch = UpstreamWatch::new(body, PassReason::TooOld, framing, Drain::new().deadline(), None);
         let mut relayed = Vec::new();
         while let Some(data) = watch.next().await.map_err(|error: BoxError| error).unwrap() {
             relayed.push(data);

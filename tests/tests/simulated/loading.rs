@@ -1,10 +1,13 @@
 //! On-demand mirrors. While one loads, few requests pass through at a time, and upstream is listed once.
 
+use std::time::Duration;
+
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use crate::client::{TIMEOUT, header};
-use crate::oracle::{Collection, Selection};
+use crate::oracle::{Collection, HashRange, Selection};
+use crate::scale::pick;
 use crate::stream::Event;
 use crate::world::{BOB, World};
 
@@ -50,6 +53,8 @@ async fn rf01_while_a_mirror_loads_few_requests_reach_upstream() {
     let lone = world.client.open(&path).await;
     assert_eq!(header(&lone.headers, "weir-answered-by"), "passed; lone request");
     let reader = |number| world.client.with_token(&format!("reader-{number}"));
+    // The timeout ends the wait for a permit.
+    let impatient = format!("{path}&timeout=100ms");
     let mut in_flight = Vec::new();
     for number in 0..8 {
         let response = reader(number / 7).open(&path).await;
@@ -60,17 +65,17 @@ async fn rf01_while_a_mirror_loads_few_requests_reach_upstream() {
         in_flight.push(response);
         if number == 6 {
             // One client may hold seven of the eight permits, whether or not it reads its responses.
-            reader(0).get(&path).await.assert_status(429, "TooManyRequests");
+            reader(0).get(&impatient).await.assert_status(429, "TooManyRequests");
         }
     }
-    let refused = reader(4).get(&path).await;
+    let refused = reader(4).get(&impatient).await;
     refused.assert_status(429, "TooManyRequests");
     // This rejection is scheduled after the previous one.
     assert_eq!(refused.headers["retry-after"], "1");
     // A released permit becomes available once weir notices the cancellation.
     in_flight.pop();
     let deadline = Instant::now() + TIMEOUT;
-    while reader(4).open(&path).await.code != 200 {
+    while reader(4).open(&impatient).await.code != 200 {
         assert!(Instant::now() < deadline, "no permit was released");
         tokio::task::yield_now().await;
     }
@@ -123,14 +128,48 @@ async fn excluded_resources_are_not_mirrored_on_demand() {
     assert_eq!(world.requests().iter().find(is_list), None);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_gets_429_when_its_mirror_loads_too_slowly() {
-    let world = World::with(116, |settings| settings.mirrors = Vec::new()).await;
+/// Starts a world in which the mirror of pods takes minutes to load, while an empty list is quick.
+async fn loading_pods(seed: u64) -> (World, Collection) {
+    let world = World::with(seed, |settings| {
+        settings.mirrors = Vec::new();
+        settings.load_grace = Duration::ZERO;
+        settings.shape.pods = 400;
+    })
+    .await;
+    let pods = world.collection("pods");
     for instance in [0, 1] {
-        let pods = weir_sim::RequestFilter::resource(world.sim.resource("pods").unwrap());
-        world.sim.instance(instance).throttle_only(pods, Some(100));
+        let lists = weir_sim::RequestFilter::both("list", world.sim.resource("pods").unwrap());
+        world.sim.instance(instance).throttle_only(lists, Some(4_000));
     }
-    let refused = world.client.get("/api/v1/pods?watch=1&resourceVersion=0").await;
-    refused.assert_status(429, "TooManyRequests");
-    assert!(refused.headers.contains_key("retry-after"));
+    drop(world.mirrors.acquire(&pods.mirror_id()).await);
+    (world, pods)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_burst_of_small_reads_is_passed_through_while_the_mirror_loads() {
+    let (world, pods) = loading_pods(117).await;
+    let resume = format!("watch=1&resourceVersion={}", world.head());
+    for query in ["", "watch=1&resourceVersion=0", &resume] {
+        let read = async |number| {
+            let path = Selection::all(&pods).in_namespace(&format!("small-{number}")).path(query);
+            world.client.open(&path).await
+        };
+        for response in join_all((0..pick(60, 200)).map(read)).await {
+            let source = header(&response.headers, "weir-answered-by");
+            assert_eq!((response.code, source), (200, "passed; mirror is loading"), "{query}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shard_selector_gets_429_when_its_mirror_loads_too_slowly() {
+    let (world, pods) = loading_pods(116).await;
+    let part = Selection::all(&pods).uids(HashRange { from: 0, to: 8 });
+    let mark = world.mark();
+    for query in ["timeout=100ms", "timeout=100ms&watch=1"] {
+        let refused = world.client.get(&part.path(query)).await;
+        refused.assert_status(429, "TooManyRequests");
+        assert!(refused.headers.contains_key("retry-after"));
+    }
+    world.assert_no_passthrough(mark);
 }

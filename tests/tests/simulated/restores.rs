@@ -176,7 +176,9 @@ async fn rf01_while_the_new_history_is_listed_few_requests_reach_upstream() {
     stream.read_to_end().await;
     let path = all.path("resourceVersion=0");
     let reader = |number: usize| world.client.with_token(&format!("reader-{}", number % 5));
-    let responses = join_all((0..20).map(async |number| reader(number).open(&path).await)).await;
+    // The timeout ends the wait for a permit.
+    let impatient = format!("{path}&timeout=200ms");
+    let responses = join_all((0..20).map(async |number| reader(number).open(&impatient).await)).await;
     let codes = |code| responses.iter().filter(|response| response.code == code).count();
     assert_eq!((codes(200), codes(429)), (8, 12));
     for instance in [0, 1] {

@@ -1,4 +1,5 @@
-//! Reads from below the floor: lists pass through while the apiserver can serve them, and watches get 410.
+//! Reads from below the floor: lists pass through while the apiserver can serve them, and watches get 410
+//! unless the mirror started on demand.
 
 use std::time::Duration;
 
@@ -6,10 +7,10 @@ use futures_util::future::join_all;
 use weir_core::ResourceVersion;
 use weir_core::continue_token::{ContinueToken, KeySpelling, TokenVersion};
 use weir_proxy::link::Link;
-use weir_tests::checker::{ObservedList, Watch};
+use weir_tests::checker::{Item, ObservedList, Watch};
 
 use crate::oracle::{Collection, HashRange, Selection};
-use crate::stream::Event;
+use crate::stream::{Event, WatchStream};
 use crate::world::{Settings, World};
 
 /// Starts a world whose mirrors keep five events.
@@ -52,7 +53,7 @@ async fn wr07_every_resume_below_the_floor_gets_410_and_relists_from_the_mirror(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_few_resumes_from_before_an_on_demand_mirror_pass_through_and_the_others_get_410() {
+async fn resumes_from_before_an_on_demand_mirror_pass_through_and_move_to_it() {
     let world = World::with(106, |settings| settings.mirrors = Vec::new()).await;
     let pods = world.collection("pods");
     let selection = Selection::all(&pods);
@@ -61,28 +62,35 @@ async fn a_few_resumes_from_before_an_on_demand_mirror_pass_through_and_the_othe
     let before = pods.items(&list).0.at();
     world.churn(60);
     let query = format!("watch=1&resourceVersion={before}");
-    let mut first = world.client.watch(&selection.path(&query)).await;
-    assert_eq!(first.answered_by(), "passed; too old");
-    let oracle = pods.oracle(&world.sim);
-    let mut watch = Watch::starting_at(before);
-    watch.complete_to = oracle.last_event(&selection, before).unwrap();
-    while watch.position() < watch.complete_to {
-        watch.items.extend(first.next().await.item());
-    }
-    oracle.check_watch(&selection, &watch);
+    let path = selection.path(&query);
+    let streams = join_all((0..60).map(|_| world.client.watch(&path))).await;
     let part = selection.clone().uids(HashRange { from: 0, to: 8 });
     assert!(
         world.client.watch(&part.path(&query)).await.assert_mirrored().read_to_end().await[0].is_expired()
     );
-    let mut passed = vec![first];
-    for _ in 1..60 {
-        let stream = world.client.watch(&selection.path(&query)).await;
-        match stream.answered_by() {
-            "passed; too old" => passed.push(stream),
-            _ => assert!(stream.assert_mirrored().read_to_end().await[0].is_expired()),
+    let churn = world.start_churn(Duration::from_millis(20));
+    let has_moved = world.until("a watch moves", || world.interests(&pods) > 0);
+    let target = std::cell::Cell::new(None);
+    let finish = async {
+        has_moved.await;
+        churn.stop(&world).await;
+        world.churn(30);
+        target.set(pods.oracle(&world.sim).last_event(&selection, before));
+    };
+    let read = async |mut stream: WatchStream| {
+        assert_eq!(stream.answered_by(), "passed; too old");
+        let mut watch = Watch::starting_at(before);
+        while target.get().is_none_or(|target| watch.position() < target) {
+            watch.items.push(Item::Event(stream.change().await));
         }
+        watch.complete_to = watch.position();
+        watch
+    };
+    let (watches, ()) = tokio::join!(join_all(streams.into_iter().map(read)), finish);
+    let oracle = pods.oracle(&world.sim);
+    for watch in watches {
+        oracle.check_watch(&selection, &watch);
     }
-    assert_eq!(passed.len(), 25);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -63,6 +63,8 @@ pub(crate) struct Settings {
     pub(crate) idle: Duration,
     /// The timeout of a freshness proof; `None` for weir's default.
     pub(crate) proof_timeout: Option<Duration>,
+    /// How long a read waits for a loading mirror alone. Long, so that a slow machine does not change who responds.
+    pub(crate) load_grace: Duration,
     /// Upstream's assumed compaction interval.
     pub(crate) compaction_interval: Duration,
     /// The namespace of tick objects; `None` disables ticks.
@@ -155,6 +157,7 @@ impl Settings {
             mirrors: vec!["pods", "configmaps", "nodes", "gauges.metering.weir.test"],
             idle: IDLE_TIMEOUT,
             proof_timeout: None,
+            load_grace: Duration::from_secs(9),
             compaction_interval: COMPACTION_INTERVAL,
             tick_namespace: None,
             limits: ClientLimits::default(),
@@ -209,6 +212,7 @@ impl Settings {
         let metrics = Metrics::new("tests", lifecycle);
         let passthrough = Passthrough::new(upstream, lifecycle.clone());
         let proxy = Proxy::new(mirrors.clone(), authorizer.clone(), passthrough, Drain::new());
+        let proxy = weir_proxy::handler::internal::with_load_grace(proxy, self.load_grace);
         let proxy = match self.resource_names.clone() {
             Some(names) => proxy.with_resource_names(names),
             None => proxy,

@@ -42,9 +42,12 @@ impl MirrorRead<'_> {
             Outcome::Delegate(reason, _) if !is_sharded && reason != PassReason::SaysMore => reason,
             outcome => return Ok(outcome),
         };
-        match self.proxy.fall_back(self.context, reason, Some(self.estimate_size(scope, &intent).await)) {
+        let size = self.estimate_size(scope, &intent).await;
+        if reason != PassReason::Freshness {
+            return Ok(self.proxy.fall_back_or_queue(self.context, reason, size).await?);
+        }
+        match self.proxy.fall_back(self.context, reason, Some(size)) {
             Ok(outcome) => Ok(outcome),
-            Err(rejection) if reason != PassReason::Freshness => Err(rejection.into()),
             Err(rejection) => match self.list_from_mirror(scope, &intent, ProofFallback::Nobody).await {
                 Ok(outcome @ Outcome::Respond(_)) => Ok(outcome),
                 _ => Err(rejection.into()),
@@ -106,7 +109,9 @@ impl MirrorRead<'_> {
             };
             let shard = meta.shard.clone();
             let key = may_share.then(|| self.body_key(scope, &facts, &meta));
-            let build = || list::list_body(self.mirror.spec(), &facts, &meta, items, self.format);
+            let clock = self.proxy.passthrough.clock();
+            let build =
+                || list::list_body_with_clock(self.mirror.spec(), &facts, &meta, items, self.format, clock);
             let Some((body, is_compressed)) = self.shared_body(key, build).await else {
                 may_share = false;
                 continue;

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
 use weir_core::Status;
 use weir_core::options::{Freshness, ListAt, ListIntent, ListOptions};
 use weir_core::selector::FieldSelector;
@@ -14,7 +13,6 @@ use crate::freshness::scope::ReadScope;
 use crate::freshness::upstream_list::UpstreamListSource;
 use crate::handler::RequestContext;
 use crate::handler::outcome::Outcome;
-use crate::handler::route::LOAD_TIMEOUT;
 use crate::handler::watch::{WatchOutcome, WatchRequest};
 use crate::passthrough::PassReason;
 use crate::response::body::ProxyBody;
@@ -25,7 +23,7 @@ const RELOAD_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl MirrorRead<'_> {
     pub(super) async fn watch(&self, scope: &ReadScope, options: &ListOptions) -> Result<Outcome, Status> {
-        let RequestContext { parts, request, guard } = self.context;
+        let RequestContext { parts, request, guard, .. } = self.context;
         let interest = &scope.interest;
         guard.register_interest(parts, &request.resource, interest)?;
         let request = WatchRequest {
@@ -35,9 +33,20 @@ impl MirrorRead<'_> {
             ahead: &self.proof,
             drain: &self.proxy.drain,
         };
+        let mut outcome = self.start(scope, &request).await?;
+        if self.is_reloading(&outcome) {
+            outcome = tokio::select! {
+                biased;
+                outcome = Box::pin(self.start_once_loaded(scope, &request)) => outcome?,
+                permit = Box::pin(self.proxy.permit_while_loading(self.context, &self.mirror.spec().id)) => {
+                    return Ok(Outcome::Delegate(PassReason::Loading, Some(permit?)));
+                }
+            };
+        }
         let mut is_compressed = false;
-        let (body, proof) = match self.start_once_loaded(scope, &request).await? {
-            WatchOutcome::Answer(plan, proof) => {
+        let (body, proof) = match outcome {
+            WatchOutcome::Answer(mut plan, proof) => {
+                plan.frames.set_clock(self.proxy.passthrough.clock());
                 is_compressed =
                     options.streams_list() && plan.is_streamed_list() && gzip::is_accepted(&parts.headers);
                 (watch::client_watch(*plan, guard, is_compressed), proof)
@@ -59,23 +68,24 @@ impl MirrorRead<'_> {
         Ok(self.respond(body, is_compressed, shard.as_deref(), proof))
     }
 
-    /// Starts a watch. If the mirror is emptied meanwhile, waits up to `LOAD_TIMEOUT` for it to reload.
+    fn is_reloading(&self, outcome: &WatchOutcome) -> bool {
+        matches!(outcome, WatchOutcome::Pass(PassReason::Loading)) && !self.mirror.has_ended()
+    }
+
+    /// Starts a watch once its emptied mirror has reloaded. The caller sets the timeout.
     async fn start_once_loaded(
         &self,
         scope: &ReadScope,
         request: &WatchRequest<'_>,
     ) -> Result<WatchOutcome, Status> {
-        let deadline = Instant::now() + LOAD_TIMEOUT;
         loop {
-            let outcome = self.start(scope, request).await?;
-            let is_loading =
-                matches!(outcome, WatchOutcome::Pass(PassReason::Loading)) && !self.mirror.has_ended();
-            if !is_loading || Instant::now() >= deadline {
-                return Ok(outcome);
-            }
             // Shards are emptied at different times, so one that looks loaded may still be reset.
             tokio::time::sleep(RELOAD_POLL_INTERVAL).await;
-            let _ = tokio::time::timeout_at(deadline, self.mirror.loaded()).await;
+            self.mirror.loaded().await;
+            let outcome = self.start(scope, request).await?;
+            if !self.is_reloading(&outcome) {
+                return Ok(outcome);
+            }
         }
     }
 

@@ -19,6 +19,7 @@ func TestOutageResourceExceedsMemoryLimit(t *testing.T) {
 	r.fill(configMaps.in(elsewhere).with(fmt.Sprintf(`"data":{"text":%q}`, strings.Repeat("x", 500_000))), 200)
 	r.create(configMaps, "small")
 	r.startWith(cluster.Deployment{Arguments: []string{"--memory-limit", "16Mi"}}, topologies...)
+	r.await("the other mirror loads", waitTimeout, func(w *weir) error { return r.expectList(w, serviceAccounts.path()+cached, mirror) })
 	other := r.watchAll(mirror, serviceAccounts)
 
 	r.check("the watch that starts the mirror passes through", func(w *weir) error {

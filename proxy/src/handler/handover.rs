@@ -1,0 +1,236 @@
+//! Moves a watch that was passed through onto its mirror, inside the same response.
+//!
+//! The client has every change up to the revision of the last event that upstream sent. Once the mirror can
+//! resume from there, weir closes the upstream watch and does so, as the client itself could.
+
+mod position;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{TryStreamExt, stream};
+use http::request::Parts;
+use http_body_util::BodyExt;
+use tokio::time::{Instant, sleep_until};
+use weir_core::internal::Representation;
+use weir_core::mirror::{Format, Health};
+use weir_core::options::{ListOptions, WatchIntent, WatchTimeout};
+use weir_daemon::backoff::Backoff;
+use weir_upstream::BoxError;
+use weir_upstream::internal::ServerClock;
+
+use self::position::Position;
+use super::upstream_watch::UpstreamWatch;
+use super::watch::{WatchOutcome, WatchRequest};
+use super::{Proxy, RequestContext};
+use crate::auth::{Permit, WatchGrant};
+use crate::drain::Drain;
+use crate::flow_control::RequestGuard;
+use crate::flow_control::fallback::{FallbackLimiter, FallbackPermit, ListKey};
+use crate::freshness::ProofFallback;
+use crate::freshness::prefetch::PrefetchedProof;
+use crate::freshness::scope::resolve_scope;
+use crate::mirror::Mirror;
+use crate::mirror::registry::{MirrorState, Mirrors};
+use crate::mirror::usage::UsageGuard;
+use crate::passthrough::PassedBody;
+use crate::request::{ReadRequest, Target};
+use crate::response::body::{BodyGuards, ProxyBody};
+use crate::response::watch;
+
+/// The bounds of the delay between two attempts to move a watch. An attempt may cost a revision probe.
+const MIN_RETRY_DELAY: Duration = Duration::from_millis(250);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(4);
+
+/// An authorized watch that upstream serves until its mirror can.
+pub(crate) struct Handover {
+    mirrors: Arc<Mirrors>,
+    limiter: FallbackLimiter,
+    drain: Drain,
+    clock: ServerClock,
+    parts: Parts,
+    request: ReadRequest,
+    guard: RequestGuard,
+    grant: Option<WatchGrant>,
+    options: ListOptions,
+    intent: WatchIntent,
+    received: Instant,
+    /// Whether upstream is asked for bookmarks that the client must not get.
+    hides_bookmarks: bool,
+    /// Keeps the mirror from becoming idle between two attempts.
+    in_use: Option<UsageGuard>,
+}
+
+/// The part of the response that comes from upstream.
+struct Relay {
+    handover: Handover,
+    upstream: UpstreamWatch<PassedBody>,
+    position: Position,
+    /// The list permit, until the initial events have been sent.
+    initial_events: Option<FallbackPermit>,
+    /// The bytes sent to the client, in total and by the last attempt.
+    sent: u64,
+    sent_at_last_attempt: Option<u64>,
+    backoff: Backoff,
+    next_attempt: Instant,
+}
+
+/// The next part of a response.
+enum Step {
+    Events(Bytes),
+    /// The whole rest, from the mirror.
+    Moved(ProxyBody),
+}
+
+impl Handover {
+    /// `None` if the options are invalid, so that no mirror would serve the watch.
+    pub(super) fn new(proxy: &Proxy, context: RequestContext<'_>, permit: &Permit) -> Option<Box<Self>> {
+        let RequestContext { parts, request, guard, received } = context;
+        let options = request.valid_options()?;
+        Some(Box::new(Self {
+            mirrors: proxy.mirrors.clone(),
+            limiter: proxy.flow_control.fallback.clone(),
+            drain: proxy.drain.clone(),
+            clock: proxy.passthrough.clock().clone(),
+            parts: parts.clone(),
+            request: ReadRequest::parse(parts).ok()?,
+            guard: guard.clone(),
+            intent: options.watch_intent().ok()?,
+            grant: Some(proxy.authorizer.watch_grant(permit, &request.info)),
+            options,
+            received,
+            hides_bookmarks: false,
+            in_use: None,
+        }))
+    }
+
+    /// Makes the request ask for bookmarks, without which a quiet watch would never reach the mirror's floor.
+    /// Tables are left alone: only their first event has the columns, even if it is a bookmark.
+    pub(super) fn ask_for_bookmarks(&mut self, parts: &mut Parts) {
+        let choice = self.request.choose_mirror(parts, self.mirrors.family(&self.request.resource));
+        if self.options.allow_watch_bookmarks
+            || choice.is_none_or(|choice| Representation::of(&choice.id).has_columns())
+        {
+            return;
+        }
+        // The first value of a parameter counts.
+        let query = parts.uri.query().unwrap_or_default();
+        if let Ok(uri) = format!("{}?allowWatchBookmarks=true&{query}", parts.uri.path()).parse() {
+            parts.uri = uri;
+            self.hides_bookmarks = true;
+        }
+    }
+
+    /// Builds the response body.
+    pub(super) fn body(mut self, mut upstream: UpstreamWatch<PassedBody>) -> ProxyBody {
+        let standing = self.grant.take();
+        let relay = Box::new(Relay {
+            position: Position::new(upstream.format(), self.intent, self.hides_bookmarks),
+            initial_events: upstream.permit.as_mut().and_then(FallbackPermit::take_initial_events),
+            handover: self,
+            upstream,
+            sent: 0,
+            sent_at_last_attempt: None,
+            backoff: Backoff::new(MIN_RETRY_DELAY, MAX_RETRY_DELAY),
+            next_attempt: Instant::now() + MIN_RETRY_DELAY,
+        });
+        let parts = stream::try_unfold(Some(relay), |relay| async move {
+            let Some(mut relay) = relay else { return Ok::<_, BoxError>(None) };
+            let step = Box::pin(relay.next()).await?;
+            Ok(step.map(|step| match step {
+                Step::Events(events) => (ProxyBody::full(events).into_data_stream(), Some(relay)),
+                Step::Moved(rest) => (rest.into_data_stream(), None),
+            }))
+        });
+        ProxyBody::stream(parts.try_flatten())
+            .with_guards(|| BodyGuards { standing, ..BodyGuards::default() })
+    }
+
+    /// The mirror, if it is live and has the format in which upstream responded. Starts it if necessary.
+    async fn mirror(&mut self, format: Format) -> Option<Arc<Mirror>> {
+        let id = self.request.choose_mirror(&self.parts, self.mirrors.family(&self.request.resource))?.id;
+        if id.encoding.format != format || self.mirrors.has_unavailable_shard() {
+            return None;
+        }
+        let (state, in_use) = self.mirrors.acquire(&id).await;
+        self.in_use = Some(in_use);
+        let MirrorState::Ready(mirror) = state.borrow().clone() else { return None };
+        (self.mirrors.health(&id) == Health::Live).then_some(mirror)
+    }
+
+    /// The rest of the response, if the mirror can provide it.
+    async fn resume(&mut self, position: &Position, has_sent_events: bool) -> Option<ProxyBody> {
+        let mirror = self.mirror(position.format).await?;
+        let mut options = self.options.clone();
+        options.resource_version = position.revision()?.to_string();
+        options.send_initial_events = None;
+        let Target::Collection { namespace, name, .. } = &self.request.target else { return None };
+        let interest = resolve_scope(&mirror, &options, namespace.as_deref(), name.as_deref()).ok()?.interest;
+        if !Representation::of(&mirror.spec().id).has_fields() && interest.uses_selectable_fields() {
+            return None;
+        }
+        self.guard.register_interest(&self.parts, &self.request.resource, &interest).ok()?;
+        let ahead = PrefetchedProof::default();
+        let request = WatchRequest {
+            mirror: &mirror,
+            interest: &interest,
+            options: &options,
+            ahead: &ahead,
+            drain: &self.drain,
+        };
+        let mut plan = match request.start(ProofFallback::Nobody).await.ok()? {
+            WatchOutcome::Answer(plan, _) => plan,
+            // The revision may be from before a restore.
+            WatchOutcome::Failed(status) => return Some(watch::error(mirror.spec(), &status)),
+            WatchOutcome::Over | WatchOutcome::Pass(_) => return None,
+        };
+        if let WatchTimeout::After(timeout) = WatchTimeout::of(options.timeout_seconds) {
+            plan.deadline = self.received.checked_add(timeout).unwrap_or(plan.deadline);
+        }
+        plan.frames.set_clock(&self.clock);
+        if has_sent_events {
+            plan.frames.omit_columns();
+        }
+        let guards = BodyGuards { mirror: self.in_use.take(), ..BodyGuards::default() };
+        Some(watch::client_watch(*plan, &self.guard, false).with_guards(|| guards))
+    }
+}
+
+impl Relay {
+    /// `None` once upstream or a drain has ended the watch.
+    async fn next(&mut self) -> Result<Option<Step>, BoxError> {
+        loop {
+            tokio::select! {
+                biased;
+                () = sleep_until(self.next_attempt) => {}
+                data = self.upstream.next() => return data?.map(|data| self.relay(&data)).transpose(),
+            }
+            // Unless upstream has to mark the end of the initial events, only silence may show it.
+            let is_marked = self.handover.options.allow_watch_bookmarks
+                && self.handover.request.query.has("sendInitialEvents");
+            if !is_marked && self.sent_at_last_attempt.replace(self.sent) == Some(self.sent) {
+                self.end_initial_events();
+            }
+            if let Some(rest) = self.handover.resume(&self.position, self.sent > 0).await {
+                return Ok(Some(Step::Moved(rest)));
+            }
+            self.next_attempt = Instant::now() + self.backoff.next_delay();
+        }
+    }
+
+    fn relay(&mut self, data: &[u8]) -> Result<Step, BoxError> {
+        let events = self.position.advance(data)?;
+        self.sent += events.len() as u64;
+        if self.position.revision().is_some() {
+            self.end_initial_events();
+        }
+        Ok(Step::Events(events))
+    }
+
+    fn end_initial_events(&mut self) {
+        if let Some(_permit) = self.initial_events.take() {
+            self.handover.limiter.record_size(ListKey::of(&self.handover.request), self.sent);
+        }
+    }
+}

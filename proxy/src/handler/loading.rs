@@ -1,0 +1,135 @@
+//! Decides how long a read waits for a mirror that is loading, or for a permit to go upstream instead.
+//!
+//! Most mirrors load within the grace period, and then spare upstream a whole burst. After it, a read takes
+//! whichever comes first: the mirror or a permit.
+
+use std::future::pending;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout_at};
+use weir_core::MirrorId;
+use weir_core::internal::Representation;
+use weir_core::options::{WatchIntent, request_timeout};
+
+use super::{Proxy, RequestContext};
+use crate::flow_control::Rejection;
+use crate::flow_control::fallback::{FallbackPermit, ListKey, ListSize};
+use crate::mirror::registry::MirrorState;
+
+/// How long a read waits for its mirror alone.
+pub(super) const LOAD_GRACE: Duration = Duration::from_secs(1);
+/// The grace periods of a WatchList of a whole resource. Upstream would repeat the work that it does for the feed.
+const INFORMER_GRACE_PERIODS: u32 = 5;
+/// How long a read waits for its mirror or a permit.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl Proxy {
+    /// Waits for a permit to pass the read through. `None` if its mirror stops loading first.
+    pub(super) async fn wait_for_load(
+        &self,
+        context: RequestContext<'_>,
+        id: &MirrorId,
+        state: &mut watch::Receiver<MirrorState>,
+    ) -> Result<Option<FallbackPermit>, Rejection> {
+        tokio::select! {
+            biased;
+            () = MirrorState::loaded(state) => Ok(None),
+            () = self.mirrors.until_stale(id) => Ok(None),
+            permit = self.permit_while_loading(context, id) => permit.map(Some),
+        }
+    }
+
+    /// Waits for a permit to pass through a read whose mirror is loading. The caller waits for the mirror.
+    pub(super) async fn permit_while_loading(
+        &self,
+        context: RequestContext<'_>,
+        id: &MirrorId,
+    ) -> Result<FallbackPermit, Rejection> {
+        let RequestContext { request, guard, .. } = context;
+        let limiter = &self.flow_control.fallback;
+        let is_informer =
+            request.reads_everything() && request.query.get("sendInitialEvents") == Some("true");
+        let periods = if is_informer { INFORMER_GRACE_PERIODS } else { 1 };
+        let grace = (periods * self.load_grace).min(context.time_left() / 4);
+        if request.is_watch() || request.has_shard_selector() {
+            let permit = async {
+                sleep(grace).await;
+                let Some(permit) = self.watch_permit(context, id).await else { return pending().await };
+                permit
+            };
+            return timeout_at(context.wait_deadline(), permit).await.map_err(|_| limiter.reject_watch());
+        }
+        let size = ListSize::guess(request);
+        // Upstream is printing the same rows for the feed.
+        let is_whole_table = Representation::of(id).has_columns() && request.reads_everything();
+        if !is_whole_table && let Ok(permit) = limiter.list(size, guard.client()) {
+            return Ok(permit);
+        }
+        self.queue_list(context, size, grace).await
+    }
+
+    /// Waits for `delay`, and then for a list permit.
+    pub(super) async fn queue_list(
+        &self,
+        context: RequestContext<'_>,
+        size: ListSize,
+        delay: Duration,
+    ) -> Result<FallbackPermit, Rejection> {
+        let limiter = &self.flow_control.fallback;
+        let client = context.guard.client();
+        let _waiting = limiter.admit_to_queue(client)?;
+        let permit = async {
+            sleep(delay).await;
+            limiter.wait_for_list(size, ListKey::of(context.request), client).await
+        };
+        timeout_at(context.wait_deadline(), permit).await.map_err(|_| limiter.reject_list())
+    }
+
+    /// `None` if the read has to wait for its mirror.
+    async fn watch_permit(&self, context: RequestContext<'_>, id: &MirrorId) -> Option<FallbackPermit> {
+        let RequestContext { request, guard, .. } = context;
+        if request.has_shard_selector() {
+            return None;
+        }
+        // Upstream rejects invalid options at no cost.
+        let intent = request.valid_options().and_then(|options| options.watch_intent().ok());
+        if let Some(WatchIntent::After(after)) = intent {
+            let state = self.mirrors.state(id)?.borrow().clone();
+            match state {
+                // After a restore, upstream would accept the revision and skip events.
+                MirrorState::Ready(mirror) if !mirror.may_resume(after) => return None,
+                // weir has restarted and is not ready yet. Its clients will relist from the mirror.
+                MirrorState::Loading if self.mirrors.is_pinned(id) => return None,
+                _ => {}
+            }
+        }
+        let limiter = &self.flow_control.fallback;
+        let permit = limiter.brief_watch(guard.client())?;
+        let Some(WatchIntent::State { .. }) = intent else { return Some(permit) };
+        let size = if request.reads_everything() { ListSize::Large } else { ListSize::guess(request) };
+        let list = limiter.wait_for_list(size, ListKey::of(request), guard.client()).await;
+        Some(permit.with_initial_events(list))
+    }
+}
+
+impl RequestContext<'_> {
+    /// The rest of the client's `timeout`. client-go sends it with a watch too, and gives up after it.
+    fn time_left(&self) -> Duration {
+        let timeout = request_timeout(&self.request.query, Duration::MAX).unwrap_or(Duration::MAX);
+        timeout.saturating_sub(self.received.elapsed())
+    }
+
+    fn wait_deadline(&self) -> Instant {
+        Instant::now() + self.time_left().min(LOAD_TIMEOUT)
+    }
+}
+
+/// Whether the mirror awaits its first list, or has been emptied and awaits another.
+pub(super) fn is_loading(state: &MirrorState) -> bool {
+    match state {
+        MirrorState::Loading => true,
+        MirrorState::Ready(mirror) => mirror.fanout().frontier().borrow().is_zero(),
+        MirrorState::Refused | MirrorState::Over => false,
+    }
+}
