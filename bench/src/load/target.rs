@@ -11,12 +11,13 @@ use http::uri::Scheme;
 use http::{HeaderValue, Uri};
 use kube::Config;
 use kube::client::ConfigExt as _;
-use kube::config::{AuthInfo, KubeConfigOptions, Kubeconfig, KubeconfigError};
+use kube::config::{AuthInfo, KubeconfigError};
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, ServerName};
 use secrecy::ExposeSecret as _;
+use weir_upstream::internal::read_kubeconfig;
 
 /// How a target is specified.
 #[derive(Clone, Debug)]
@@ -120,7 +121,7 @@ impl Target {
     pub async fn load(source: &TargetSource, allowed: AllowedTargets) -> Result<Self, TargetError> {
         // kube uses the process's default crypto provider, so install ours first.
         weir_daemon::tls::provider();
-        let config = source.read().await?;
+        let config = source.read()?;
         let url = &config.cluster_url;
         let host = url.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
         let is_tls = match url.scheme() {
@@ -163,13 +164,10 @@ impl Target {
 }
 
 impl TargetSource {
-    async fn read(&self) -> Result<Config, TargetError> {
+    fn read(&self) -> Result<Config, TargetError> {
         match self.clone() {
             Self::Kubeconfig { path, context } => {
-                let fail = |source: KubeconfigError| TargetError::Kubeconfig(Box::new(source));
-                let kubeconfig = path.map_or_else(Kubeconfig::read, Kubeconfig::read_from);
-                let options = KubeConfigOptions { context, ..KubeConfigOptions::default() };
-                Config::from_custom_kubeconfig(kubeconfig.map_err(fail)?, &options).await.map_err(fail)
+                read_kubeconfig(path.as_deref(), context).map_err(TargetError::Kubeconfig)
             }
             Self::Server { url, token, ca_file } => {
                 let mut config = Config::new(url);

@@ -127,6 +127,7 @@ fn usage_errors_are_explained() {
         (&["--server", "https://192.0.2.1", "lists"][..], "--i-own-this-cluster"),
         (&["--server", "ftp://127.0.0.1", "lists"], "is not a server URL"),
         (&["--kubeconfig", kubeconfig, "fill"], "--kubeconfig: "),
+        (&["--kubeconfig", "/dev/null", "fill"], "it has no context"),
         (&["--server", "http://127.0.0.1:1", "--pid", "4294967295", "lists"], "--pid: cannot read"),
         (&["--server", "http://127.0.0.1:1", "--pid", "a:1", "lists"], "with --compare"),
         (&["lists", "--shape", "some"], "full, paged:N"),
