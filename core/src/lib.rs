@@ -2,6 +2,20 @@
 //! selectors, list options and `Status` errors.
 //!
 //! This crate is synchronous and pure: it uses no tokio, I/O or clock.
+//!
+//! # Using this crate
+//!
+//! [`GroupVersionResource`] names a resource, [`RequestTarget`] builds its URLs, and [`Status`] is an API
+//! error. [`Slot`] and [`SlotSet`] assign objects to shards.
+//!
+//! ```
+//! use weir_core::{GroupVersionResource, RequestTarget};
+//!
+//! let pods = GroupVersionResource::new("", "v1", "pods");
+//! assert_eq!(RequestTarget::collection(&pods, Some("web")).to_string(), "/api/v1/namespaces/web/pods");
+//! ```
+//!
+//! Modules named `internal` serve weir's own crates. They are not offered, and may change in any release.
 
 pub mod accept;
 mod bearer;

@@ -1,5 +1,7 @@
 //! The released names of renamed items. Nothing else in the workspace may use them.
 
+#![expect(missing_docs, reason = "the items are documented under their current names")]
+
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::Path;
 

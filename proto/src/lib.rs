@@ -7,6 +7,19 @@
 //! Objects and selector fields can be interpreted only with a mirror's schema. Messages that hold objects are
 //! converted with `read(message, schema)`, and interests arrive as [`NamedInterest`] and are resolved against
 //! their mirror. Everything else uses `TryFrom`.
+//!
+//! # Using this crate
+//!
+//! A peer agrees on a version with [`ProtocolRange`], and then uses the clients in [`wire`].
+//!
+//! ```no_run,standalone_crate
+//! # use weir_proto::{Protocol, ProtocolError, ProtocolRange, wire};
+//! fn negotiate(hello: wire::Hello) -> Result<Protocol, ProtocolError> {
+//!     ProtocolRange::OURS.agree(hello.try_into()?)
+//! }
+//! ```
+//!
+//! Modules named `internal` serve weir's own crates. They are not offered, and may change in any release.
 
 mod buf_list;
 mod compat;

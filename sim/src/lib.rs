@@ -7,6 +7,21 @@
 //! protobuf requests beyond what `kubectl create` sends, Tables other than those of pods, patches other than
 //! merge patches, and server-side apply. Shard selectors are ignored, as with the feature gate off. There is no
 //! admission, defaulting or controller: objects are stored as written, and their namespace must exist.
+//!
+//! # Using this crate
+//!
+//! Create a [`Sim`] from a [`SimConfig`], write with [`Op`], and inject faults through an [`InstanceHandle`].
+//!
+//! ```no_run,standalone_crate
+//! # use weir_sim::{Listen, Sim, SimConfig};
+//! # async fn example() {
+//! let sim = Sim::new(SimConfig::default());
+//! let server = sim.serve(0, Listen::default()).await.expect("a free port");
+//! println!("http://{}", server.addr());
+//! # }
+//! ```
+//!
+//! Modules named `internal` serve weir's own crates. They are not offered, and may change in any release.
 
 mod catalog;
 mod churn;
