@@ -25,12 +25,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 use weir_core::MirrorId;
+use weir_daemon::internal::aligned_interval;
 use weir_daemon::memory_pressure::MemoryPressure;
 
 pub use self::abandoned::AbandonedMirrors;
 pub use self::footprint::Footprint;
 pub use self::metrics::MemoryMetrics;
-use crate::interval::delayed_interval;
+use crate::list_growth::LIST_GROWTH;
 use crate::shard::cell::ShardCell;
 use crate::store::{StoreStats, TREE_BYTES};
 
@@ -125,13 +126,17 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
 
     /// Checks the limit every `check_interval`, and more often while a list is loading. Runs until dropped.
     pub async fn run(self, check_interval: Duration) {
-        let mut ticks = delayed_interval(check_interval.min(LOADING_CHECK_INTERVAL));
-        let mut next_check = Instant::now();
+        let mut ticks = aligned_interval(check_interval);
         loop {
-            let now = ticks.tick().await;
-            if now >= next_check || self.loading_bytes() > 0 {
-                self.check();
-                next_check = now + check_interval;
+            tokio::select! {
+                biased;
+                _ = ticks.tick() => self.check(),
+                () = LIST_GROWTH.notified() => {
+                    tokio::time::sleep(check_interval.min(LOADING_CHECK_INTERVAL)).await;
+                    if self.loading_bytes() > 0 {
+                        self.check();
+                    }
+                }
             }
         }
     }

@@ -1,8 +1,8 @@
 //! This node's view of the other shard nodes: membership, connections, windows and liveness. There is no
 //! consensus, so two nodes may have different views.
 //!
-//! One connection per node, kept here, carries all requests. Each subscription has a separate connection,
-//! which its subscriber owns.
+//! One connection per node, kept here while it is in use, carries all requests. Each subscription has a separate
+//! connection, which its subscriber owns.
 
 mod liveness;
 
@@ -11,31 +11,39 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
-use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
-use tonic::Status;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, timeout};
+use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
+use tonic::{Request, Status};
 use tracing::warn;
 use weir_core::{History, MirrorId, ResourceVersion, rendezvous};
+use weir_daemon::internal::Retried;
+use weir_daemon::internal::aligned_interval;
 use weir_daemon::members::{Members, NodeAddress};
 use weir_daemon::peer::reports::{NodeReports, REPORT_INTERVAL};
 use weir_daemon::peer::{DialError, Dialer};
 use weir_proto::limits::MAX_RESPONSE_BYTES;
-use weir_proto::liveness::FeedReport;
+use weir_proto::liveness::{FeedPhase, FeedReport};
 use weir_proto::read::{WindowRequest, Windows};
 use weir_proto::wire::feed_client::FeedClient;
 use weir_proto::wire::shard_client::ShardClient;
 use weir_proto::{ProtocolError, wire};
 
 use self::liveness::PeerLiveness;
-use crate::interval::delayed_interval;
 
-/// The interval at which every node is polled for its windows.
-const POLL_INTERVAL: Duration = Duration::from_millis(350);
+/// The interval of the rounds in which nodes are polled for their windows.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The metadata of a poll that carries no alarm. A node of an earlier release cannot raise one and never sends
+/// this, so beside it all nodes poll each other.
+const ROUTINE: &str = "weir-routine";
+/// The age up to which the report of a working feed is used. A failing feed is left after 4 s at the earliest.
+const WORKING_REPORT_TTL: Duration = Duration::from_secs(3);
+/// Unused reports and connections are dropped after this time, which is before a connection's first ping.
+const UNUSED_TTL: Duration = Duration::from_secs(8);
 
 /// The timeout of a window request that a caller waits for.
 const WINDOW_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -63,9 +71,26 @@ pub struct PeerNodes {
     own_address: NodeAddress,
     members: Members,
     dialer: Dialer,
-    channels: Mutex<HashMap<NodeAddress, Channel>>,
+    /// The connections, and when each was last used.
+    channels: Mutex<HashMap<NodeAddress, (Channel, Instant)>>,
     liveness: Mutex<PeerLiveness>,
-    reports: Mutex<HashMap<NodeAddress, NodeReports>>,
+    alarmed: Notify,
+    reports: Mutex<HashMap<NodeAddress, CachedReports>>,
+}
+
+/// The reports of a node that a follower has asked about.
+#[derive(Debug)]
+struct CachedReports {
+    reports: NodeReports,
+    wanted_at: Instant,
+    fetch: Fetch,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Fetch {
+    Due,
+    InFlight,
+    Done,
 }
 
 impl PeerNodes {
@@ -77,6 +102,7 @@ impl PeerNodes {
             dialer,
             channels: Mutex::default(),
             liveness: Mutex::default(),
+            alarmed: Notify::new(),
             reports: Mutex::default(),
         }
     }
@@ -135,7 +161,7 @@ impl PeerNodes {
         self.liveness.lock().is_down(address)
     }
 
-    /// The newest history of a mirror on the other nodes and their highest frontier in it, as last reported.
+    /// The newest history of a mirror on the polled nodes and their highest frontier in it, as last reported.
     pub fn newest_position(&self, mirror: &MirrorId) -> Option<(History, ResourceVersion)> {
         self.liveness.lock().newest_position(mirror)
     }
@@ -146,7 +172,7 @@ impl PeerNodes {
         address: &NodeAddress,
         mirrors: &[MirrorId],
     ) -> Result<Windows, WindowRequestError> {
-        timeout(WINDOW_REQUEST_TIMEOUT, self.request_windows(address, mirrors))
+        timeout(WINDOW_REQUEST_TIMEOUT, self.request_windows(address, mirrors, false))
             .await
             .unwrap_or(Err(WindowRequestError::Late))
     }
@@ -163,82 +189,122 @@ impl PeerNodes {
 
     /// A client for snapshots, logs and windows, on the shared connection to a node.
     pub async fn shard_client(&self, address: &NodeAddress) -> Result<ShardClient<Channel>, DialError> {
-        let cached = self.channels.lock().get(address).cloned();
-        let channel = match cached {
-            Some(channel) => channel,
-            None => {
-                let channel = self.dial(address).await?;
-                self.channels.lock().insert(address.clone(), channel.clone());
-                channel
-            }
-        };
-        Ok(ShardClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES))
+        Ok(ShardClient::new(self.channel(address).await?).max_decoding_message_size(MAX_RESPONSE_BYTES))
     }
 
-    /// Another node's last report on its feed of a mirror.
+    async fn channel(&self, address: &NodeAddress) -> Result<Channel, DialError> {
+        if let Some((channel, used_at)) = self.channels.lock().get_mut(address) {
+            *used_at = Instant::now();
+            return Ok(channel.clone());
+        }
+        let channel = self.dial(address).await?;
+        self.channels.lock().insert(address.clone(), (channel.clone(), Instant::now()));
+        Ok(channel)
+    }
+
+    /// Another node's last report on its feed of a mirror. Reports are fetched only while this is being called.
     pub(crate) fn feed_report(&self, address: &NodeAddress, mirror: &MirrorId) -> Option<FeedReport> {
-        self.reports.lock().get(address)?.of(mirror)
+        let now = Instant::now();
+        let mut reports = self.reports.lock();
+        let unknown = CachedReports { reports: NodeReports::Unknown, wanted_at: now, fetch: Fetch::Due };
+        let cached = reports.entry(address.clone()).or_insert(unknown);
+        let report = cached.reports.of(mirror);
+        let is_working = report.as_ref().is_some_and(|report| report.phase == FeedPhase::Working);
+        let ttl = if is_working { WORKING_REPORT_TTL } else { REPORT_INTERVAL };
+        // Callers come once in a round, a little early or late.
+        if cached.fetch == Fetch::Done && now + POLL_INTERVAL / 2 >= cached.wanted_at + ttl {
+            cached.wanted_at = now;
+            cached.fetch = Fetch::Due;
+        }
+        report
     }
 
-    /// The other nodes' last reports on their feeds of a mirror.
+    /// The reports on feeds of a mirror that [`Self::feed_report`] has had fetched.
     pub(crate) fn feed_reports(&self, mirror: &MirrorId) -> Vec<FeedReport> {
-        self.reports.lock().values().filter_map(|reports| reports.of(mirror)).collect()
+        self.reports.lock().values().filter_map(|cached| cached.reports.of(mirror)).collect()
     }
 
     /// Whether a node of an earlier release, which does not report, may run a feed.
     pub(crate) fn has_unreported_feeds(&self) -> bool {
-        self.reports.lock().values().any(|reports| matches!(reports, NodeReports::Unsupported))
+        self.reports.lock().values().any(|cached| matches!(cached.reports, NodeReports::Unsupported))
+    }
+
+    /// Has all nodes poll each other for a while, because one of them may hang or lag.
+    pub(crate) fn raise_alarm(&self) {
+        self.liveness.lock().raise_alarm();
+        self.alarmed.notify_one();
+    }
+
+    /// Notes another node's request for windows. One for all mirrors is a poll.
+    pub(crate) fn on_window_request(&self, request: &Request<wire::WindowRequest>) {
+        if request.get_ref().mirrors.is_empty() {
+            let is_alarm = !request.metadata().contains_key(ROUTINE);
+            self.liveness.lock().on_polled(is_alarm);
+            if is_alarm {
+                self.alarmed.notify_one();
+            }
+        }
     }
 
     /// Polls the other nodes to learn which of them hang, their frontiers, and whether their feeds work.
     /// Runs until dropped.
     pub async fn run(&self) {
-        tokio::join!(self.poll_windows(), self.poll_reports());
-    }
-
-    /// Uses the connections that [`Self::poll_windows`] maintains.
-    async fn poll_reports(&self) {
-        loop {
-            sleep(REPORT_INTERVAL).await;
-            let others = self.others();
-            self.reports.lock().retain(|address, _| others.contains(address));
-            let fetches =
-                others.into_iter().filter(|address| !self.is_hanging(address)).filter_map(|address| {
-                    let channel = self.channels.lock().get(&address)?.clone();
-                    Some(async move {
-                        let reports = NodeReports::fetch(channel).await;
-                        self.reports.lock().insert(address, reports);
-                    })
-                });
-            join_all(fetches).await;
-        }
-    }
-
-    async fn poll_windows(&self) {
-        // A burst of missed ticks after this process was paused would make the others appear to hang.
-        let mut rounds = delayed_interval(POLL_INTERVAL);
+        let mut rounds = aligned_interval(POLL_INTERVAL);
+        let mut not_before = Instant::now();
         let mut in_flight = FuturesUnordered::new();
         loop {
             tokio::select! {
                 biased;
-                Some((address, response)) = in_flight.next() => self.record_poll(&address, response),
-                _ = rounds.tick() => {
-                    for address in self.liveness.lock().start_round(&self.others()) {
-                        in_flight.push(async {
-                            let response = self.request_windows(&address, &[]).await;
-                            (address, response)
-                        });
-                    }
+                Some(()) = in_flight.next() => continue,
+                // After a delayed round, the next tick may leave its polls no time.
+                _ = rounds.tick() => if Instant::now() < not_before {
+                    continue;
+                },
+                () = self.alarmed.notified() => if !self.liveness.lock().is_round_urgent() {
+                    continue;
+                },
+            }
+            not_before = Instant::now() + POLL_INTERVAL / 2;
+            self.channels.lock().retain(|_, (_, used_at)| used_at.elapsed() < UNUSED_TTL);
+            self.reports.lock().retain(|address, cached| {
+                if cached.fetch == Fetch::Due {
+                    cached.fetch = Fetch::InFlight;
+                    in_flight.push(self.fetch_reports(address.clone()).boxed());
                 }
+                cached.wanted_at.elapsed() < UNUSED_TTL
+            });
+            let mut ring = self.others();
+            ring.sort_by_key(|address| (*address < self.own_address, address.clone()));
+            let mut liveness = self.liveness.lock();
+            let due = liveness.start_round(&ring);
+            let is_routine = !liveness.take_alarm();
+            for address in due {
+                in_flight.push(self.poll(address, is_routine).boxed());
             }
         }
     }
 
-    fn record_poll(&self, address: &NodeAddress, response: Result<Windows, WindowRequestError>) {
-        match response {
-            Ok(windows) => self.liveness.lock().on_response(address, windows.mirrors),
+    async fn fetch_reports(&self, address: NodeAddress) {
+        let reports = match self.channel(&address).await {
+            Ok(channel) => NodeReports::fetch(channel).await,
+            Err(_) => NodeReports::Unknown,
+        };
+        if matches!(reports, NodeReports::Unknown) && self.liveness.lock().is_healthy(&address) {
+            self.channels.lock().remove(&address);
+            self.raise_alarm();
+        }
+        if let Some(cached) = self.reports.lock().get_mut(&address) {
+            cached.reports = reports;
+            cached.fetch = Fetch::Done;
+        }
+    }
+
+    async fn poll(&self, address: NodeAddress, is_routine: bool) {
+        match self.request_windows(&address, &[], is_routine).await {
+            Ok(windows) => self.liveness.lock().on_response(&address, windows.mirrors),
             Err(error) => {
-                if self.liveness.lock().on_failure(address) {
+                Retried::ShardNode.failed(&address, &error);
+                if self.liveness.lock().on_failure(&address) {
                     warn!(node = %address, error = &error as &dyn std::error::Error, "shard node is not responding");
                 }
             }
@@ -249,8 +315,12 @@ impl PeerNodes {
         &self,
         address: &NodeAddress,
         mirrors: &[MirrorId],
+        is_routine: bool,
     ) -> Result<Windows, WindowRequestError> {
-        let request = wire::WindowRequest::from(&WindowRequest(mirrors.to_vec()));
+        let mut request = Request::new(wire::WindowRequest::from(&WindowRequest(mirrors.to_vec())));
+        if is_routine {
+            request.metadata_mut().insert(ROUTINE, MetadataValue::from_static("1"));
+        }
         let response = self.shard_client(address).await?.window(request).await;
         let response = response.map_err(|status| {
             // The channel does not reconnect, so drop it and let the next request dial.

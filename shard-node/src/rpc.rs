@@ -144,6 +144,9 @@ impl Shard for ShardService {
 
     async fn window(&self, request: Request<wire::WindowRequest>) -> Result<Response<wire::Windows>, Status> {
         access::authorize(request.extensions(), Method::Read)?;
+        if let Some(nodes) = self.0.mirrors.nodes() {
+            nodes.on_window_request(&request);
+        }
         let WindowRequest(requested) = request.into_inner().try_into()?;
         let windows = self.0.windows(&requested);
         Ok(Response::new((&windows).into()))

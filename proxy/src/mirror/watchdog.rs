@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tracing::{error, info};
 use weir_core::MirrorId;
 use weir_core::mirror::Health;
+use weir_daemon::internal::aligned_interval;
 use weir_proto::liveness::FeedReport;
 use weir_shard_node::feed::handle::FeedHandle;
 use weir_shard_node::liveness::probe::UpstreamProbe;
@@ -40,9 +41,11 @@ impl Watchdog<'_> {
     /// Runs until dropped.
     pub(super) async fn run(self) {
         let mut liveness = Liveness::default();
+        let mut ticks = aligned_interval(OBSERVATION_INTERVAL);
+        ticks.tick().await;
         loop {
             let started = Instant::now();
-            sleep(OBSERVATION_INTERVAL).await;
+            ticks.tick().await;
             let observation = Observation {
                 feeds: &self.reports(),
                 content: self.content(),

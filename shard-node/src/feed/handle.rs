@@ -13,6 +13,7 @@ use weir_core::interest::Scope;
 use weir_core::message::{FeedMessage, ListChunk};
 use weir_core::mirror::MirrorFacts;
 use weir_core::{History, ResourceVersion, SourceId};
+use weir_daemon::internal::aligned_interval;
 use weir_proto::liveness::FeedReport;
 
 use super::consistency::Consistency;
@@ -23,7 +24,6 @@ use super::list::PageSize;
 use super::list::memory::PageBytes;
 use super::metrics::FeedCounters;
 use super::ring::{self, ResumePosition, Ring, RingBounds, RingPoll, SubscriberDemand, SubscriberId};
-use crate::interval::delayed_interval;
 
 /// The capacity of a feed's ring.
 const DEFAULT_BOUNDS: RingBounds = RingBounds {
@@ -336,7 +336,7 @@ impl FeedHandle {
     /// Advances the ring's clock periodically; runs until dropped.
     pub(super) async fn run_ring_clock(&self) {
         let started = Instant::now();
-        let mut tick = delayed_interval(RING_CLOCK_INTERVAL);
+        let mut tick = aligned_interval(RING_CLOCK_INTERVAL);
         loop {
             tick.tick().await;
             self.update_ring(|ring| ring.pass_time(started.elapsed()));

@@ -14,11 +14,11 @@ use tracing::debug;
 use weir_core::message::{FeedMessage, ObjectCount};
 use weir_core::mirror::MirrorSpec;
 use weir_core::{History, Object, SlotSet};
+use weir_daemon::internal::aligned_interval;
 
 use super::local::resume_position;
 use super::stream::{FeedEvent, FeedStream, FollowError, SubscribeParams};
 use crate::feed::ring::ResumePosition;
-use crate::interval::delayed_interval;
 use crate::peers::PeerNodes;
 use crate::shard::cell::ShardCell;
 use crate::store::TREE_BYTES;
@@ -106,7 +106,7 @@ impl PassiveFollower {
     /// Applies the feed's statements until the replica cannot continue. `is_behind` tells whether a node is
     /// ahead of a store.
     pub async fn run(mut self, is_behind: impl Fn(&ShardCell) -> bool) -> PassiveError {
-        let mut checks = delayed_interval(CHECK_INTERVAL);
+        let mut checks = aligned_interval(CHECK_INTERVAL);
         let mut silent_checks = 0;
         while silent_checks < MAX_SILENT_CHECKS {
             tokio::select! {

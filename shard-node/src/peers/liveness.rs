@@ -1,22 +1,42 @@
 //! The liveness check of other nodes, and their last reported windows.
 //!
-//! Elapsed time alone does not mark a node as hanging: its poll must stay in flight while the other nodes
+//! While all is well, a node polls only its successor in the ring of members. A poll that is late or fails raises
+//! an alarm, which the next polls carry to all nodes, and for a while every node polls every other.
+//!
+//! Each node judges for itself, and not by time alone: a node hangs if its poll stays in flight while the others
 //! keep responding. Only if there are no others do this node's own rounds count.
 
 use std::collections::HashMap;
 
 use weir_core::{History, MirrorId, ResourceVersion};
+use weir_daemon::internal::MissedSteps;
 use weir_daemon::members::{NodeAddress, most_peers_responded};
 use weir_proto::read::MirrorWindow;
 
 /// A node hangs after this many rounds in which nearly all others responded: 1 s after it was polled.
-const MAX_MISSED_ROUNDS: u32 = 3;
+const MAX_MISSED_ROUNDS: u32 = 4;
 /// The rounds after which a node hangs if there is no other node to compare it with: 5 s.
-const MAX_MISSED_ROUNDS_ALONE: u32 = 14;
+const MAX_MISSED_ROUNDS_ALONE: u32 = 20;
+/// Without an alarm, one round in this many has polls.
+const QUIET_PERIOD: u64 = 2;
+/// The rounds for which an alarm lasts, and for which a poll shows that another node watches this one: 2 s.
+const HOLD_ROUNDS: u64 = 8;
 
 /// The polling state of the other nodes.
 #[derive(Debug, Default)]
-pub(super) struct PeerLiveness(HashMap<NodeAddress, PeerState>);
+pub(super) struct PeerLiveness {
+    /// The nodes that are being polled. Any other counts as healthy.
+    peers: HashMap<NodeAddress, PeerState>,
+    round: u64,
+    /// The last round of the alarm.
+    alarm_until: u64,
+    /// The last round in which this node counts as watched. One that is in no other's ring would miss alarms, so
+    /// it polls all nodes.
+    watched_until: u64,
+    /// Whether this node has raised an alarm that it has not sent yet.
+    has_alarm_to_send: bool,
+    is_quiet: bool,
+}
 
 /// The polling state of one node.
 #[derive(Debug, Default)]
@@ -27,71 +47,120 @@ struct PeerState {
     has_responded: bool,
     /// Rounds since it was polled; `missed_rounds` counts those in which nearly all others responded.
     rounds: u32,
-    missed_rounds: u32,
+    missed_rounds: MissedSteps<MAX_MISSED_ROUNDS>,
     is_down: bool,
 }
 
 impl PeerLiveness {
-    /// Starts a round. Returns the nodes to poll: those without a poll in flight.
-    pub(super) fn start_round(&mut self, nodes: &[NodeAddress]) -> Vec<NodeAddress> {
-        self.0.retain(|address, _| nodes.contains(address));
-        for address in nodes {
-            self.0.entry(address.clone()).or_default();
+    /// Starts a round, and returns the nodes to poll. `ring` has the other members, the successor first.
+    pub(super) fn start_round(&mut self, ring: &[NodeAddress]) -> Vec<NodeAddress> {
+        self.round += 1;
+        self.peers.retain(|address, _| ring.contains(address));
+        self.count_missed_rounds();
+        let successor = ring.iter().find(|address| self.is_healthy(address));
+        let is_late = |address: &NodeAddress| {
+            self.peers.get(address).is_some_and(|peer| peer.is_poll_in_flight) && self.is_healthy(address)
+        };
+        if successor.is_some_and(is_late) {
+            self.raise_alarm();
+        } else if ring.iter().any(is_late) {
+            // Its predecessor tells the others. If every node did, an alarm's own load could keep it going.
+            self.alarm_until = self.alarm_until.max(self.round);
         }
-        let (up, responded) = self.count_up_and_responded();
+        let is_quiet = self.alarm_until < self.round && self.round <= self.watched_until;
+        let is_alarm_new = std::mem::replace(&mut self.is_quiet, is_quiet) && !is_quiet;
+        if is_quiet && !self.round.is_multiple_of(QUIET_PERIOD) {
+            return Vec::new();
+        }
         let mut due = Vec::new();
-        for address in nodes {
-            let Some(peer) = self.0.get_mut(address) else { continue };
-            let others = up - usize::from(!peer.is_down);
-            let others_responded = responded - usize::from(std::mem::take(&mut peer.has_responded));
-            if peer.is_poll_in_flight {
-                peer.rounds += 1;
-                peer.missed_rounds += u32::from(most_peers_responded(others_responded, others));
-            } else {
-                peer.is_poll_in_flight = true;
+        for address in ring {
+            if is_quiet && Some(address) != successor && self.is_healthy(address) {
+                self.peers.remove(address);
+                continue;
+            }
+            let peer = self.peers.entry(address.clone()).or_default();
+            // The round that raised the alarm counts too.
+            peer.missed_rounds.step(false, is_alarm_new);
+            if !std::mem::replace(&mut peer.is_poll_in_flight, true) {
                 due.push(address.clone());
             }
         }
         due
     }
 
+    fn count_missed_rounds(&mut self) {
+        let up = self.peers.values().filter(|peer| !peer.is_down).count();
+        let responded = self.peers.values().filter(|peer| peer.has_responded).count();
+        for peer in self.peers.values_mut() {
+            let others = up - usize::from(!peer.is_down);
+            peer.has_responded = false;
+            peer.rounds += u32::from(peer.is_poll_in_flight);
+            peer.missed_rounds.step(!peer.is_poll_in_flight, most_peers_responded(responded, others));
+        }
+    }
+
+    /// Has all nodes poll each other for a while.
+    pub(super) fn raise_alarm(&mut self) {
+        self.alarm_until = self.round + HOLD_ROUNDS;
+        self.has_alarm_to_send = true;
+    }
+
+    /// Whether the polls of this round carry an alarm. One that was received is not passed on, or it would never end.
+    pub(super) fn take_alarm(&mut self) -> bool {
+        std::mem::take(&mut self.has_alarm_to_send)
+    }
+
+    /// Records a poll from another node.
+    pub(super) fn on_polled(&mut self, is_alarm: bool) {
+        self.watched_until = self.round + HOLD_ROUNDS;
+        if is_alarm {
+            self.alarm_until = self.watched_until;
+        }
+    }
+
+    /// Whether an alarm has just begun, so that the next round should not wait for its time.
+    pub(super) fn is_round_urgent(&self) -> bool {
+        self.is_quiet && self.alarm_until > self.round
+    }
+
     /// Records a node's response.
     pub(super) fn on_response(&mut self, address: &NodeAddress, windows: Vec<MirrorWindow>) {
-        if let Some(peer) = self.0.get_mut(address) {
+        if let Some(peer) = self.peers.get_mut(address) {
             *peer = PeerState { windows, has_responded: true, ..PeerState::default() };
         }
     }
 
     /// Records a failed poll. Returns whether the node was up before.
     pub(super) fn on_failure(&mut self, address: &NodeAddress) -> bool {
-        let Some(peer) = self.0.get_mut(address) else { return false };
+        let Some(peer) = self.peers.get_mut(address) else { return false };
         let was_up = !peer.is_down;
         *peer = PeerState { is_down: true, ..PeerState::default() };
+        if was_up {
+            self.raise_alarm();
+        }
         was_up
     }
 
     /// Whether the node has not responded to a poll while others keep responding.
     pub(super) fn is_hanging(&self, address: &NodeAddress) -> bool {
-        let has_others = self.0.iter().any(|(other, peer)| other != address && !peer.is_down);
-        self.0.get(address).is_some_and(|peer| {
-            peer.missed_rounds >= MAX_MISSED_ROUNDS || (!has_others && peer.rounds >= MAX_MISSED_ROUNDS_ALONE)
+        let has_others = self.peers.iter().any(|(other, peer)| other != address && !peer.is_down);
+        self.peers.get(address).is_some_and(|peer| {
+            peer.missed_rounds.is_stalled() || (!has_others && peer.rounds >= MAX_MISSED_ROUNDS_ALONE)
         })
     }
 
     /// Whether the last poll of the node failed.
     pub(super) fn is_down(&self, address: &NodeAddress) -> bool {
-        self.0.get(address).is_some_and(|peer| peer.is_down)
+        self.peers.get(address).is_some_and(|peer| peer.is_down)
     }
 
-    /// Counts the nodes not known to be down, and those among them that responded since the last round.
-    fn count_up_and_responded(&self) -> (usize, usize) {
-        let up = self.0.values().filter(|peer| !peer.is_down);
-        up.fold((0, 0), |(up, responded), peer| (up + 1, responded + usize::from(peer.has_responded)))
+    pub(super) fn is_healthy(&self, address: &NodeAddress) -> bool {
+        !self.is_down(address) && !self.is_hanging(address)
     }
 
-    /// The newest history of a mirror on any node, and the highest frontier in it.
+    /// The newest history of a mirror on any polled node, and the highest frontier in it.
     pub(super) fn newest_position(&self, mirror: &MirrorId) -> Option<(History, ResourceVersion)> {
-        let windows = self.0.values().flat_map(|peer| &peer.windows);
+        let windows = self.peers.values().flat_map(|peer| &peer.windows);
         let of_mirror = windows.filter(|entry| entry.mirror == *mirror);
         of_mirror.filter_map(|entry| Some((entry.history, entry.window?.frontier))).max()
     }
@@ -107,6 +176,66 @@ mod tests {
 
     fn nodes(count: u16) -> Vec<NodeAddress> {
         (1..=count).map(|port| format!("127.0.0.1:{port}").parse().unwrap()).collect()
+    }
+
+    /// Nodes that poll each other, of which the first `hung` neither poll nor respond.
+    struct Fleet {
+        addresses: Vec<NodeAddress>,
+        views: Vec<PeerLiveness>,
+        hung: usize,
+    }
+
+    impl Fleet {
+        fn quiet(count: u16) -> Self {
+            let views = (0..count).map(|_| PeerLiveness::default()).collect();
+            let mut fleet = Self { addresses: nodes(count), views, hung: 0 };
+            fleet.run(2);
+            fleet
+        }
+
+        /// Returns the number of polls.
+        fn run(&mut self, rounds: u64) -> usize {
+            (0..rounds).map(|_| self.poll(|_| true) + self.poll(PeerLiveness::is_round_urgent)).sum()
+        }
+
+        fn poll(&mut self, is_due: fn(&PeerLiveness) -> bool) -> usize {
+            let mut polls = Vec::new();
+            for (from, view) in
+                self.views.iter_mut().enumerate().skip(self.hung).filter(|(_, view)| is_due(view))
+            {
+                let due = view.start_round(&[&self.addresses[from + 1..], &self.addresses[..from]].concat());
+                let is_alarm = view.take_alarm();
+                polls.extend(due.into_iter().map(|to| (from, to, is_alarm)));
+            }
+            for (from, to, is_alarm) in &polls {
+                if let Some(index) = self.addresses[self.hung..].iter().position(|address| address == to) {
+                    self.views[self.hung + index].on_polled(*is_alarm);
+                    self.views[*from].on_response(to, Vec::new());
+                }
+            }
+            polls.len()
+        }
+    }
+
+    #[test]
+    fn all_nodes_find_a_hung_one_in_six_rounds_and_otherwise_poll_once_in_two() {
+        for (count, hung) in [(3, 1), (4, 1), (16, 1), (16, 2), (32, 3)] {
+            let mut fleet = Fleet::quiet(count);
+            assert_eq!(fleet.run(20), 10 * usize::from(count));
+            fleet.hung = hung;
+            let found = |fleet: &Fleet| {
+                let has_found =
+                    |view: &&PeerLiveness| fleet.addresses[..hung].iter().all(|node| view.is_hanging(node));
+                fleet.views.iter().filter(has_found).count()
+            };
+            let others = usize::from(count) - hung;
+            fleet.run(5);
+            assert_eq!(found(&fleet), 0);
+            fleet.run(1);
+            assert_eq!(found(&fleet), others);
+            fleet.run(2 * HOLD_ROUNDS);
+            assert_eq!((fleet.run(20), found(&fleet)), (10 * others, others), "the ring has closed");
+        }
     }
 
     #[test]

@@ -113,6 +113,9 @@ impl ShardCell {
 
     /// Applies a message from the feed and queues the resulting events.
     pub fn on_feed(&self, message: FeedMessage, now: StoreTime) -> Result<(), Gap> {
+        if matches!(message, FeedMessage::List(_)) {
+            crate::list_growth::LIST_GROWTH.notify_waiters();
+        }
         let mut shard = self.shard.write();
         let outgoing = shard.on_feed(message, now)?;
         self.enqueue(outgoing);

@@ -14,6 +14,8 @@ use tracing::{debug, info, warn};
 use weir_core::SlotSet;
 use weir_core::object::ObjectSchema;
 use weir_daemon::backoff::Backoff;
+use weir_daemon::internal::Retried;
+use weir_daemon::internal::aligned_interval;
 use weir_daemon::peer::DialError;
 use weir_daemon::peer::reports::{NodeReports, REPORT_INTERVAL};
 use weir_proto::limits::MAX_RESPONSE_BYTES;
@@ -75,6 +77,7 @@ impl Peer {
             if self.is_gone() {
                 return;
             }
+            Retried::ShardNode.failed(&self.address, &ended);
             tokio::time::sleep(backoff.next_delay()).await;
         }
     }
@@ -114,10 +117,11 @@ impl Peer {
 
     /// Fetches the node's feed reports over the session's connection, where no list can delay them.
     async fn poll_reports(&self, channel: Channel) -> Infallible {
+        let mut ticks = aligned_interval(REPORT_INTERVAL);
         loop {
+            ticks.tick().await;
             let reports = NodeReports::fetch(channel.clone()).await;
             *self.reports.lock() = reports;
-            tokio::time::sleep(REPORT_INTERVAL).await;
         }
     }
 

@@ -29,6 +29,7 @@ impl PageCharge<'_> {
     pub(super) fn add(&mut self, bytes: usize) {
         self.bytes += bytes;
         self.total.0.fetch_add(bytes, Ordering::Relaxed);
+        crate::list_growth::LIST_GROWTH.notify_waiters();
     }
 }
 

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
+use weir_daemon::internal::aligned_start;
 
 /// The minimum interval between flushes. Under load each carries the messages queued in that time; the first
 /// after a quiet period is not delayed.
@@ -25,6 +26,10 @@ const FLOOR_INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Debug)]
 pub(super) struct FlushSchedule {
     last_flush: Instant,
+    /// The time from the last flush to the next heartbeat.
+    heartbeat_delay: Duration,
+    /// Heartbeats that follow one another are whole intervals after this time, like the process's other timers.
+    origin: Instant,
     last_floor_check: Option<Instant>,
     urgency: Urgency,
 }
@@ -51,7 +56,13 @@ pub(super) struct PeriodicWork {
 
 impl FlushSchedule {
     pub(super) fn new(now: Instant) -> Self {
-        Self { last_flush: now, last_floor_check: None, urgency: Urgency::None }
+        Self {
+            last_flush: now,
+            heartbeat_delay: HEARTBEAT_INTERVAL,
+            origin: aligned_start(HEARTBEAT_INTERVAL),
+            last_floor_check: None,
+            urgency: Urgency::None,
+        }
     }
 
     /// Records that a shard has queued a message.
@@ -67,7 +78,7 @@ impl FlushSchedule {
     pub(super) fn deadline(&self) -> Instant {
         self.last_flush
             + match self.urgency {
-                Urgency::None => HEARTBEAT_INTERVAL,
+                Urgency::None => self.heartbeat_delay,
                 Urgency::Frontier => FRONTIER_INTERVAL,
                 Urgency::Awaited => MIN_FLUSH_INTERVAL,
             }
@@ -91,6 +102,10 @@ impl FlushSchedule {
 
     /// Records that a flush was sent.
     pub(super) fn on_flushed(&mut self, now: Instant) {
+        let is_idle = now >= self.last_flush + self.heartbeat_delay;
+        let excess = (now - self.origin).subsec_nanos() % HEARTBEAT_INTERVAL.subsec_nanos();
+        self.heartbeat_delay =
+            HEARTBEAT_INTERVAL - Duration::from_nanos(if is_idle { excess.into() } else { 0 });
         self.last_flush = now;
     }
 }

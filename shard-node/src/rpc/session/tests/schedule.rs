@@ -92,6 +92,12 @@ async fn an_idle_session_sends_a_heartbeat_every_250_ms() {
     let (node, pods) = TestNode::with_pods(Vec::new());
     let (mut peer, _) = node.session_with("pods").await;
     let mut last = Instant::now();
+    // The second one comes early, to fall in with the process's other timers.
+    for earliest in [249, 0] {
+        peer.next().await.unwrap();
+        assert!((earliest..=252).contains(&millis(last)), "{} ms", millis(last));
+        last = Instant::now();
+    }
     for _ in 0..20 {
         let FromNode::Flush(parts) = peer.next().await.unwrap() else { panic!("no flush") };
         assert!(parts.is_empty());
