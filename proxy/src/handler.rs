@@ -13,7 +13,7 @@ mod loading;
 pub(crate) mod outcome;
 mod read;
 mod route;
-mod sharded;
+pub(crate) mod sharded;
 mod upstream_watch;
 pub mod watch;
 
@@ -59,6 +59,7 @@ pub struct Proxy {
     body_cache: SharedBodyCache,
     observer: Observer,
     resource_names: Option<Arc<dyn ResourceNames>>,
+    is_universal_name: fn(&str) -> bool,
     load_grace: Duration,
 }
 
@@ -97,6 +98,7 @@ impl Proxy {
             audit: Audit::none(),
             observer: Observer::default(),
             resource_names: None,
+            is_universal_name: |_| false,
             load_grace: loading::LOAD_GRACE,
             mirrors,
             authorizer,

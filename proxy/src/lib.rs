@@ -54,4 +54,5 @@ pub use compat::http;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::freshness::schedule::{Action, Lag, Schedule, Situation, Step};
+    pub use crate::handler::sharded::with_universal_names;
 }

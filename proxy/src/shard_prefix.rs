@@ -28,12 +28,6 @@ const REVIEW_GROUPS: [&str; 2] = ["authentication.k8s.io", "authorization.k8s.io
 pub trait ResourceNames: Debug + Send + Sync + 'static {
     /// The resources that a lower-case name stands for; none if it is unknown. An error is sent to the client.
     fn resolve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Vec<GroupResource>, Status>>;
-
-    /// Whether a lower-case name means the same in every cluster, so that it may be resolved for anyone.
-    #[doc(hidden)]
-    fn is_universal(&self, _name: &str) -> bool {
-        false
-    }
 }
 
 /// A well-formed prefix.
@@ -67,8 +61,8 @@ impl ShardPrefix {
     }
 
     /// Whether resolving the names would show something about the cluster.
-    pub(crate) fn depends_on_cluster(&self, names: Option<&dyn ResourceNames>) -> bool {
-        names.is_some_and(|names| !self.names.iter().all(|name| names.is_universal(name)))
+    pub(crate) fn depends_on_cluster(&self, is_universal: fn(&str) -> bool) -> bool {
+        !self.names.iter().all(|name| is_universal(name))
     }
 
     /// The named resources, or 400 if one is unknown. Without `names`, each is taken as `plural.group`.

@@ -4,6 +4,7 @@
 //! name refreshes.
 
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -21,12 +22,13 @@ use super::{built_in, discovery, is_conclusive};
 /// The least time between two reads of discovery.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
+static BUILT_IN: LazyLock<Catalog> = LazyLock::new(built_in::catalog);
+
 #[derive(Debug)]
 pub(crate) struct PrefixNames {
     upstream: Upstream,
     /// The resources of `--mirror`, whose full names need no discovery.
     mirrored: BTreeSet<GroupResource>,
-    built_in: Catalog,
     discovered: Mutex<Discovered>,
     /// One permit, held while discovery is read.
     turn: Semaphore,
@@ -42,8 +44,12 @@ struct Discovered {
 
 impl PrefixNames {
     pub(crate) fn new(upstream: Upstream, mirrored: BTreeSet<GroupResource>) -> Self {
-        let built_in = built_in::catalog();
-        Self { upstream, mirrored, built_in, discovered: Mutex::default(), turn: Semaphore::new(1) }
+        Self { upstream, mirrored, discovered: Mutex::default(), turn: Semaphore::new(1) }
+    }
+
+    /// Whether a name means the same in every cluster.
+    pub(crate) fn is_universal(name: &str) -> bool {
+        is_conclusive(&BUILT_IN, name)
     }
 
     async fn look_up(&self, name: &str) -> Result<Vec<GroupResource>, Status> {
@@ -51,8 +57,8 @@ impl PrefixNames {
         if self.mirrored.contains(&full_name) {
             return Ok(vec![full_name]);
         }
-        if is_conclusive(&self.built_in, name) {
-            return Ok(find(&self.built_in, name));
+        if Self::is_universal(name) {
+            return Ok(find(&BUILT_IN, name));
         }
         if let Some(found) = self.find_discovered(name) {
             return Ok(found);
@@ -68,7 +74,7 @@ impl PrefixNames {
             );
             return Err(Status::too_many_requests(message, 5));
         }
-        Ok(find(&self.built_in, name))
+        Ok(find(&BUILT_IN, name))
     }
 
     fn find_discovered(&self, name: &str) -> Option<Vec<GroupResource>> {
@@ -105,10 +111,6 @@ impl ResourceNames for PrefixNames {
     fn resolve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Vec<GroupResource>, Status>> {
         Box::pin(self.look_up(name))
     }
-
-    fn is_universal(&self, name: &str) -> bool {
-        is_conclusive(&self.built_in, name)
-    }
 }
 
 fn find(catalog: &Catalog, name: &str) -> Vec<GroupResource> {
@@ -137,7 +139,7 @@ mod tests {
             assert_eq!(names.resolve(name).await.unwrap(), [GroupResource::parse(expected)]);
         }
         assert!(names.discovered.lock().read_at.is_none());
-        assert!(names.is_universal("deploy") && !names.is_universal("tanks.farm.test"));
+        assert!(PrefixNames::is_universal("deploy") && !PrefixNames::is_universal("tanks.farm.test"));
         for name in ["tanks", "all"] {
             assert_eq!(names.resolve(name).await.unwrap_err().code, 429, "{name}");
         }

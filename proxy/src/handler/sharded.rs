@@ -25,6 +25,11 @@ use crate::shard_prefix::ShardPrefix;
 #[derive(Clone, Copy, Debug)]
 struct FilteredByPrefix;
 
+/// Sets which lower-case names mean the same in every cluster, so that they may be resolved for anyone.
+pub fn with_universal_names(proxy: Proxy, is_universal_name: fn(&str) -> bool) -> Proxy {
+    Proxy { is_universal_name, ..proxy }
+}
+
 impl Proxy {
     /// Like [`Self::admit_and_serve`], for a request whose prefix has been removed.
     pub(super) async fn serve_under_prefix(
@@ -34,7 +39,8 @@ impl Proxy {
         prefix: &ShardPrefix,
     ) -> (Outcome, Option<RequestGuard>) {
         let names = self.resource_names.as_deref();
-        if prefix.depends_on_cluster(names)
+        if names.is_some()
+            && prefix.depends_on_cluster(self.is_universal_name)
             && let Err(reason) = self.authorizer.require_authentication(parts).await
         {
             return Box::pin(self.serve_unresolved(parts, read, prefix, reason)).await;
