@@ -108,6 +108,7 @@ var longPlans = []plan{
 	{name: "rust/tests/nodes", rust: "rust/tests/nodes", env: []string{noReplicas}},
 	{name: "rust/tests/nodes-replicas", rust: "rust/tests/nodes", env: []string{allReplicas}},
 	{name: "rust/tests/explorer", rust: "rust/tests/explorer", env: []string{"WEIR_SEEDS=20000"}},
+	{name: "released-api", command: []string{"tests/released_api.py"}, needs: []*tool{git, python}},
 	// The targets include sources by path, so a change elsewhere can break them.
 	{name: "fuzz-targets", command: []string{"cargo", "check", "--quiet", "--manifest-path", "fuzz/Cargo.toml"}, needs: []*tool{cxx}},
 }
