@@ -9,6 +9,7 @@ pub mod peer;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -106,6 +107,11 @@ impl Peers {
     /// The nodes' latest reports on their feeds of a mirror.
     pub(crate) fn feed_reports(&self, mirror: &MirrorId) -> Vec<FeedReport> {
         self.all().iter().filter_map(|peer| peer.reports.lock().of(mirror)).collect()
+    }
+
+    /// Has the nodes that have reported no feed asked once more.
+    pub(crate) fn look_for_new_feeds(&self) {
+        self.all().iter().for_each(|peer| peer.may_have_new_feed.store(true, Ordering::Relaxed));
     }
 
     /// Whether a connected node is of an earlier release, which does not report on its feeds.

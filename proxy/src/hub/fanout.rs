@@ -119,6 +119,8 @@ impl Fanout {
         let mut log_responses = FuturesUnordered::new();
         let mut ticks = aligned_interval(TICK_INTERVAL);
         let mut lag = LagDetector::default();
+        // Lag changes only with messages, and measuring it visits every node for every shard.
+        let mut has_news = true;
         loop {
             self.receive();
             let due = self.state.lock().hubs.wake_due();
@@ -128,13 +130,13 @@ impl Fanout {
             );
             tokio::select! {
                 biased;
-                () = self.wake.notified() => {}
+                () = self.wake.notified() => has_news = true,
                 Some((request_id, response)) = log_responses.next() => {
                     let mut state = self.state.lock();
                     let outputs = state.merges.on_log(request_id, response);
                     self.execute(&mut state, outputs);
                 }
-                _ = ticks.tick() => self.tick(&mut lag),
+                _ = ticks.tick() => self.tick(std::mem::take(&mut has_news).then_some(&mut lag)),
                 Some(()) = OptionFuture::from(due.map(sleep_until)) => {}
             }
         }
@@ -185,11 +187,11 @@ impl Fanout {
     }
 
     /// Sweeps hubs, fails over from nodes that lag and to a local replica, and retries failed log requests.
-    fn tick(&self, lag: &mut LagDetector) {
+    fn tick(&self, lag: Option<&mut LagDetector>) {
         let mut state = self.state.lock();
         state.hubs.sweep();
-        let followed = state.merges.followed();
-        for node in lag.step(followed) {
+        let lagging = lag.map(|lag| lag.step(state.merges.followed()));
+        for node in lagging.unwrap_or_default() {
             warn!(node = node.0, "shard node lags behind a replica; failing over");
             let outputs = state.merges.avoid(node);
             self.execute(&mut state, outputs);

@@ -19,6 +19,8 @@ use crate::hub::fanout::Fanout;
 use crate::peers::Peers;
 
 const OBSERVATION_INTERVAL: Duration = Duration::from_millis(250);
+/// The age from which a mirror has missed a report, so its feed may have moved to another node.
+const UNREPORTED_AGE: Duration = Duration::from_millis(1_500);
 
 /// Where the feeds of a mirror run.
 pub(super) enum ReportSource {
@@ -53,6 +55,11 @@ impl Watchdog<'_> {
                 upstream_responds: liveness.needs_probe().then(|| self.probe.responds()).flatten(),
             };
             let health = liveness.observe(started.elapsed(), &observation);
+            if let ReportSource::Nodes(peers) = &self.source
+                && (observation.feeds.is_empty() || liveness.age() >= UNREPORTED_AGE)
+            {
+                peers.look_for_new_feeds();
+            }
             self.contact.record(liveness.age());
             self.publish(health, liveness.cause(&observation));
         }

@@ -57,6 +57,8 @@ pub struct Peer {
     snapshots: Mutex<Option<SnapshotClient>>,
     /// The node's latest feed reports, while it has a session.
     pub(super) reports: Mutex<NodeReports>,
+    /// Whether to fetch them again although the node has reported no feed.
+    pub(super) may_have_new_feed: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -83,6 +85,7 @@ impl Peer {
             dialing: Semaphore::new(1),
             snapshots: Mutex::default(),
             reports: Mutex::default(),
+            may_have_new_feed: AtomicBool::new(false),
         }
     }
 

@@ -120,6 +120,11 @@ impl Peer {
         let mut ticks = aligned_interval(REPORT_INTERVAL);
         loop {
             ticks.tick().await;
+            let has_no_feed =
+                matches!(&*self.reports.lock(), NodeReports::Received { feeds, .. } if feeds.is_empty());
+            if !self.may_have_new_feed.swap(false, Ordering::Relaxed) && has_no_feed {
+                continue;
+            }
             let reports = NodeReports::fetch(channel.clone()).await;
             *self.reports.lock() = reports;
         }

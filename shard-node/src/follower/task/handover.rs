@@ -95,6 +95,9 @@ impl ActiveFeed {
     /// Reads until the feed has to be left, and returns the reason.
     pub(super) async fn run(&mut self, follower: &mut FeedFollower) -> LeaveReason {
         let mut check = aligned_interval(CHECK_INTERVAL);
+        let mut members = follower.nodes.changed();
+        members.mark_unchanged();
+        let mut order = follower.nodes.feed_order(&follower.mirror);
         let mut trim = aligned_interval(TRIM_INTERVAL);
         loop {
             tokio::select! {
@@ -105,8 +108,9 @@ impl ActiveFeed {
                         return reason;
                     }
                     self.check_liveness(follower);
-                    self.start_handover(follower);
+                    self.start_handover(follower, &order);
                 }
+                Ok(()) = members.changed() => order = follower.nodes.feed_order(&follower.mirror),
                 event = self.current.next() => {
                     self.last_message_at = Instant::now();
                     match event {
@@ -179,8 +183,7 @@ impl ActiveFeed {
     }
 
     /// Starts subscribing to the best feed that ranks above the current one. Any feed beats a failing one.
-    fn start_handover(&mut self, follower: &FeedFollower) {
-        let order = follower.nodes.feed_order(&follower.mirror);
+    fn start_handover(&mut self, follower: &FeedFollower, order: &[NodeAddress]) {
         let rank =
             |address: &NodeAddress| order.iter().position(|ranked| ranked == address).unwrap_or(order.len());
         let own_rank = if self.is_failing { order.len() } else { rank(&self.current.address) };
