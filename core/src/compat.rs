@@ -1,5 +1,7 @@
 //! The released names of renamed items. Nothing else in the workspace may use them.
 
+mod macros;
+
 use bytes::Bytes;
 
 use crate::interest::Interest;

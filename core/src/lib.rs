@@ -35,7 +35,6 @@ pub mod policy;
 pub mod protobuf;
 pub mod query;
 pub mod release;
-mod renamed;
 pub mod rendezvous;
 pub mod request_info;
 pub mod request_target;
