@@ -6,13 +6,12 @@ use std::sync::Arc;
 use tokio::sync::OnceCell;
 use weir_core::Slot;
 use weir_core::interest::{Interest, MAX_COMPARED_COLLECTION, MAX_COMPARED_SCOPE, Scope};
-use weir_shard_node::feed::freshness::scope::{Detail, ScopeContent};
 
 use super::Fresh;
 use crate::mirror::Mirror;
 use crate::mirror::consistency::{self, UpstreamSample};
 use crate::mirror::epoch::Epoch;
-use crate::mirror::feed::Probe;
+use crate::mirror::feed::{Detail, Probe, ScopeContent};
 use crate::mirror::proofs::Proof;
 
 /// The comparison of one read.

@@ -20,7 +20,8 @@ use weir_core::{History, MirrorId, ResourceVersion, SourceId, rendezvous};
 use weir_proto::feed::{Entry, Proof, Prove};
 use weir_proto::{extensions, wire};
 use weir_shard_node::feed::consistency::Comparison;
-use weir_shard_node::feed::freshness::scope::{self, Detail, ScopeContent};
+use weir_shard_node::feed::freshness::scope;
+pub(crate) use weir_shard_node::feed::freshness::scope::{Detail, ScopeContent};
 use weir_shard_node::feed::handle::FeedHandle;
 
 use crate::peers::Peers;

@@ -49,7 +49,7 @@ var gatePlans = []plan{
 	{name: "suite", dir: "suite", seconds: 60, only: serveTests, needs: []*tool{prometheus}},
 	{name: "corpus", dir: "corpus", seconds: 50, skip: "^TestSurface$"},
 	{name: "faults", dir: "faults", seconds: 40, only: "^TestRF03_RandomFaults", needsWeir: true},
-	{name: "fresh", dir: "fresh", seconds: 70, only: "^Test(CS01_BW03_|StaleReads|DS04_|LargeQuiet)"},
+	{name: "fresh", dir: "fresh", seconds: 70, only: "^Test(CS01_BW03_|StaleReads|DS04_|LargeQuiet|FirstWatch)"},
 	{name: "rights", dir: "rights", seconds: 60},
 	{name: "localauth", dir: "localauth", seconds: 50, needsWeir: true},
 	{name: "e2e", dir: "e2e", seconds: 50},
