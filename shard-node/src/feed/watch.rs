@@ -91,9 +91,8 @@ impl FeedWatch {
             .with_param("timeoutSeconds", timeout_seconds)
             .to_string();
         let response = request::get_for(Purpose::Watch, connection, &path, &spec.id.accept_watch()).await?;
-        // Over HTTP/1.1 each request may use a different connection, and the source identifies the
-        // connection.
-        let source = response.extensions().get::<SourceId>().copied().unwrap_or_else(|| connection.id());
+        // Not the id of an HTTP/1.1 socket: a proof has to recognize the events of its own catch-up watch.
+        let source = connection.id();
         Ok(Self {
             body: response.into_body(),
             spec: spec.clone(),
