@@ -118,25 +118,22 @@ impl PassiveFollower {
                 }
                 event = self.stream.next() => {
                     silent_checks = 0;
-                    if let Err(error) = event.map_err(PassiveError::from).and_then(|event| self.apply(event)) {
-                        return error;
+                    let message = match event {
+                        Ok(FeedEvent::Message(message @ FeedMessage::Statement(_))) => message,
+                        Ok(FeedEvent::Message(_)) => return PassiveError::Discontinuous,
+                        // The proxy's sessions carry the facts.
+                        Ok(FeedEvent::Facts(_)) => continue,
+                        Err(error) => return error.into(),
+                    };
+                    for cell in &self.cells {
+                        if !super::local::apply(cell, message.narrowed(&cell.slots()), self.started).await {
+                            return PassiveError::Discontinuous;
+                        }
                     }
                 }
             }
         }
         PassiveError::Silent
-    }
-
-    fn apply(&self, event: FeedEvent) -> Result<(), PassiveError> {
-        let message = match event {
-            FeedEvent::Message(message @ FeedMessage::Statement(_)) => message,
-            FeedEvent::Message(_) => return Err(PassiveError::Discontinuous),
-            // The proxy's sessions carry the facts.
-            FeedEvent::Facts(_) => return Ok(()),
-        };
-        let now = self.started.elapsed();
-        let apply = |cell: &Arc<ShardCell>| cell.on_feed(message.narrowed(&cell.slots()), now);
-        self.cells.iter().try_for_each(apply).map_err(|_| PassiveError::Discontinuous)
     }
 }
 
