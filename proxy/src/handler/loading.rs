@@ -115,7 +115,7 @@ impl Proxy {
 
 impl RequestContext<'_> {
     /// The rest of the client's `timeout`. client-go sends it with a watch too, and gives up after it.
-    fn time_left(&self) -> Duration {
+    pub(super) fn time_left(&self) -> Duration {
         let timeout = request_timeout(&self.request.query, Duration::MAX).unwrap_or(Duration::MAX);
         timeout.saturating_sub(self.received.elapsed())
     }

@@ -137,6 +137,16 @@ async fn by_default_a_list_of_a_large_quiet_collection_waits_for_the_catch_up() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_proof_does_not_use_up_the_timeout_of_a_list() {
+    let world = World::start(101).await;
+    let maps = world.collection("configmaps");
+    world.sim.instance(world.feed_instance(&maps).await).mute(maps.id);
+    world.create("team-0", "unseen");
+    let list = world.client.get(&Selection::all(&maps).path("timeout=2900ms")).await;
+    assert_eq!((list.code, list.answered_by()), (200, "passed; freshness"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_comparison_asks_for_little_more_than_the_mirror_holds() {
     let world = World::start(100).await;
     let maps = world.collection("configmaps");

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::StatusCode;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use weir_core::interest::{Interest, Scope};
 use weir_core::internal::Representation;
 use weir_core::mirror::{Extent, MirrorEncoding, MirrorFacts};
-use weir_core::options::{ListIntent, ListOptions, ListScope};
+use weir_core::options::{Freshness, ListAt, ListIntent, ListOptions, ListScope};
 use weir_core::{RequestTarget, Status};
 
 use super::MirrorRead;
@@ -38,7 +38,18 @@ impl MirrorRead<'_> {
             return Ok(Outcome::Delegate(PassReason::TooOld, Some(permit)));
         }
         let fallback = if is_sharded { ProofFallback::Nobody } else { ProofFallback::Upstream };
-        let reason = match self.list_from_mirror(scope, &intent, fallback).await? {
+        let from_mirror = self.list_from_mirror(scope, &intent, fallback);
+        // A proof leaves upstream half of a short `timeout`.
+        let limit = self.context.time_left() / 2;
+        let is_hurried = matches!(intent.at, ListAt::Latest(Freshness::Consistent))
+            && !is_sharded
+            && (!limit.is_zero() && limit < self.mirror.proofs().timeout());
+        let outcome = tokio::select! {
+            biased;
+            outcome = from_mirror => outcome?,
+            () = sleep(limit), if is_hurried => Outcome::Delegate(PassReason::Freshness, None),
+        };
+        let reason = match outcome {
             Outcome::Delegate(reason, _) if !is_sharded && reason != PassReason::SaysMore => reason,
             outcome => return Ok(outcome),
         };
