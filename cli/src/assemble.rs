@@ -81,7 +81,10 @@ pub(crate) async fn serve_clients(
     let observer = observer(process, listen, &authorizer);
     let proxy = Proxy::new(mirrors, authorizer, passthrough, drain.clone()).with_observer(observer);
     let proxy = proxy.with_resource_names(Arc::new(PrefixNames::new(upstream.clone(), policy.named.clone())));
-    let proxy = weir_proxy::internal::with_universal_names(proxy, PrefixNames::is_universal);
+    let mut proxy = weir_proxy::internal::with_universal_names(proxy, PrefixNames::is_universal);
+    if let Some(grace) = listen.load_grace {
+        proxy = weir_proxy::handler::internal::with_load_grace(proxy, grace);
+    }
     let proxy =
         Arc::new(proxy.with_memory_pressure(memory_pressure).with_client_limits(limiter).with_audit(audit));
     let server = Server::new(proxy, lifecycle.clone())

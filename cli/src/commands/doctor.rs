@@ -34,7 +34,7 @@ Examples:
     --server-name weir.weir.svc -o json";
 
 /// The flags of `weir serve` that no check depends on. They are accepted, but left out of the help.
-const UNCHECKED: [&str; 23] = [
+const UNCHECKED: [&str; 24] = [
     "access_log",
     "admin",
     "audit_log_maxbackup",
@@ -45,6 +45,7 @@ const UNCHECKED: [&str; 23] = [
     "goaway_chance",
     "idle",
     "listen_h2c",
+    "load_grace",
     "log_format",
     "log_json",
     "log_level",

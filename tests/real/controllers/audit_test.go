@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"weir.dev/tests/real/audit"
-	"weir.dev/tests/real/wait"
 )
 
 // The user names of the garbage collector and of the shared informers.
@@ -53,7 +52,7 @@ func (s *fixture) verifyDeletions() {
 	}
 }
 
-// assertMirrored asserts that no informer list or watch of a loaded mirror reached upstream. When a
+// assertMirrored asserts that no informer list or watch of a mirrored resource reached upstream. When a
 // watch's proof is late, weir lists with the client's credentials; unlike an informer's list, that one has no
 // resourceVersion. The namespace controller's one-off lists are forwarded, but use its own service account.
 func assertMirrored(t testing.TB) {
@@ -61,30 +60,12 @@ func assertMirrored(t testing.TB) {
 	if plane.Weir.Plain {
 		return
 	}
-	var watches []audit.Entry
 	for _, e := range auditedRequests(t, audit.Filter{User: managerUser}) {
-		switch {
-		case slices.Contains(unmirrored, e.ObjectRef.Resource):
-		case e.Verb == "watch":
-			watches = append(watches, e)
-		case e.Verb == "list" && strings.Contains(e.URI, "resourceVersion="):
+		reads := e.Verb == "watch" || e.Verb == "list" && strings.Contains(e.URI, "resourceVersion=")
+		if reads && !slices.Contains(unmirrored, e.ObjectRef.Resource) {
 			t.Errorf("a request for a mirrored resource reached upstream: %s", e)
 		}
 	}
-	// On a slow machine, a mirror may take longer to load than its first watch waits.
-	wait.Eventually(t, "only the watches of loading mirrors are passed through", waitTimeout, func() error {
-		metrics, err := plane.Weir.Metrics(t.Context())
-		early := 0
-		for series, count := range metrics {
-			if strings.HasPrefix(series, `weir_requests_total{verb="watch"`) && strings.Contains(series, `source="mirror is loading"`) {
-				early += int(count)
-			}
-		}
-		if err == nil && len(watches) > early {
-			err = fmt.Errorf("%d watches reached upstream, %d while loading: %s", len(watches), early, watches)
-		}
-		return err
-	})
 }
 
 // unmirrored are the resources that weir mirrors only if configured to, and the temporary CRD.

@@ -57,6 +57,7 @@ func TestOV05_ColdStartCausesNoThunderingHerd(t *testing.T) {
 }
 
 func coldStart(t *testing.T, topology cluster.Topology) {
+	t.Setenv("WEIR_LOAD_GRACE", "1s") // weir's default
 	number, ns := modes.Count(t, "WEIR_NEWCOMERS", shortClientCount, longClientCount), createNamespace(t, "cold")
 	for _, k := range coldResources {
 		for i := range objectSetSize {

@@ -84,7 +84,7 @@ func TestTables(t *testing.T) {
 	}
 }
 
-// testKubectlUsesTheMirror checks that `kubectl get pods -A --watch` stays away from upstream once the mirror has loaded.
+// testKubectlUsesTheMirror checks that already the first `kubectl get pods -A --watch` stays away from upstream.
 func testKubectlUsesTheMirror(t *testing.T, at client.Endpoint) {
 	ns := createNamespace(t)
 	upstream := upstreamClient(t, cluster.AdminToken)
@@ -94,7 +94,6 @@ func testKubectlUsesTheMirror(t *testing.T, at client.Endpoint) {
 			return !strings.Contains(entry.String(), "/api/v1/pods")
 		}))
 	}
-	newTableComparer(t, at, "/api/v1/pods")
 	before := kubectlReads()
 	k := kubectlFor(t, at)
 	lines := k.follow("get", "pods", "-A", "--watch", "--no-headers")
