@@ -30,6 +30,7 @@ struct Driver<'a> {
     epoch: &'a Epoch,
     comparison: Option<Comparison<'a>>,
     wanted: Option<ResourceVersion>,
+    guard: Option<ProofGuard>,
 }
 
 /// Returns a state at or after `wanted`, or without one at or after upstream's current revision. Only `scope`
@@ -43,11 +44,10 @@ pub(super) async fn prove(
 ) -> Option<Fresh> {
     let guard = wanted.is_none().then(|| mirror.proofs().start());
     let comparison = OptionFuture::from(scope.map(|scope| Comparison::new(mirror, epoch, scope))).await;
-    let driver = Driver { mirror, epoch, comparison, wanted };
+    let driver = Driver { mirror, epoch, comparison, wanted, guard };
     for _ in 0..ATTEMPTS {
         let before = epoch.newest();
-        let schedule = driver.schedule(guard.as_ref().is_some_and(ProofGuard::has_concurrent_reads)).await;
-        let (fresh, response) = driver.run(schedule, before).await?;
+        let (fresh, response) = driver.run(before).await?;
         // A response vouches for equal content, and for all that the mirror had before the probe was sent.
         let is_covered = fresh.proof == Some(Proof::Comparison) || before >= Some(fresh.content);
         if wanted.is_some() || is_covered || driver.verify(fresh.content, &response?).await {
@@ -58,7 +58,7 @@ pub(super) async fn prove(
 }
 
 impl Driver<'_> {
-    async fn schedule(&self, is_shared: bool) -> Schedule {
+    async fn schedule(&self) -> Schedule {
         let comparison = self.comparison.as_ref();
         let is_behind = self.epoch.newest().is_some_and(|newest| newest < self.epoch.highest_proved());
         let lag = match self.mirror.fanout().activity() {
@@ -69,7 +69,7 @@ impl Driver<'_> {
         };
         let is_by_name = comparison.is_some_and(Comparison::probes_one_name);
         let timeout = self.mirror.proofs().timeout();
-        let mut schedule = Schedule::new(Situation { lag, is_by_name, is_shared, timeout });
+        let mut schedule = Schedule::new(Situation { lag, is_by_name, is_shared: false, timeout });
         if !self.mirror.feed().can_tick() {
             schedule.on_failure(Step::Tick);
         }
@@ -81,16 +81,14 @@ impl Driver<'_> {
     }
 
     /// Starts the steps as they are due, and returns the first result with the response that it rests on.
-    async fn run(
-        &self,
-        mut schedule: Schedule,
-        before: Option<ResourceVersion>,
-    ) -> Option<(Fresh, Option<ProbeResponse>)> {
+    async fn run(&self, before: Option<ResourceVersion>) -> Option<(Fresh, Option<ProbeResponse>)> {
+        let mut schedule = self.schedule().await;
         let started = Instant::now();
         let mut requests = FuturesUnordered::new();
         let mut waits = FuturesUnordered::new();
         waits.extend(self.wanted.map(|wanted| self.wait_for(wanted, None)));
         let (fresh, response) = loop {
+            schedule.situation.is_shared |= self.guard.as_ref().is_some_and(ProofGuard::has_concurrent_reads);
             let due = match schedule.poll(started.elapsed()) {
                 Action::Start(step) => {
                     requests.push(async move { (step, self.send(step).await) });
@@ -101,7 +99,9 @@ impl Driver<'_> {
             };
             tokio::select! {
                 biased;
-                Some(result) = waits.next() => break result?,
+                Some(result) = waits.next() => if let Some(result) = result {
+                    break result;
+                },
                 Some((step, response)) = requests.next() => match response {
                     Some(response) => {
                         schedule.on_response(step, started.elapsed());

@@ -72,7 +72,7 @@ pub enum Action {
 /// The steps of one proof. Times count from its start.
 #[derive(Debug)]
 pub struct Schedule {
-    situation: Situation,
+    pub(super) situation: Situation,
     /// Indexed by [`Step`].
     states: [State; 4],
 }
@@ -98,6 +98,7 @@ impl Schedule {
         let can_tick = self.state(Step::Tick) != State::Failed;
         let tick = if can_tick { PACED_WAIT } else { Duration::ZERO };
         let events = if lag == Lag::Busy { BUSY_WAIT } else { QUIET_WAIT };
+        let shared = (timeout / 4).clamp(MIN_SHARED_WAIT, MAX_SHARED_WAIT) + tick;
         let after_probe = |delay| match self.state(Step::Probe) {
             State::Answered(at) => Some(at + delay),
             State::Failed => Some(Duration::ZERO),
@@ -105,7 +106,8 @@ impl Schedule {
         };
         // A second request would wait for etcd's next progress notification, so the likelier one goes alone.
         let compares_first = can_compare && (is_by_name || lag == Lag::Behind);
-        let catches_up_first = !can_compare && !can_tick && lag != Lag::Busy;
+        let catches_up_first =
+            !can_compare && !can_tick && lag != Lag::Busy && self.state(Step::Probe) == State::Planned;
         match step {
             Step::Tick => Some(TICK_DELAY),
 
@@ -114,13 +116,11 @@ impl Schedule {
 
             Step::Compare if lag == Lag::Requested || is_by_name => Some(Duration::ZERO),
             Step::Compare if compares_first => Some(tick),
-            Step::Compare if lag == Lag::Busy && is_shared => after_probe(events + tick),
+            Step::Compare if lag == Lag::Busy && is_shared => after_probe(events + tick).or(Some(shared)),
             Step::Compare => Some(events + tick),
 
             Step::CatchUp if lag == Lag::Requested || catches_up_first => Some(tick),
-            Step::CatchUp if compares_first && is_shared => {
-                Some((timeout / 4).clamp(MIN_SHARED_WAIT, MAX_SHARED_WAIT) + tick)
-            }
+            Step::CatchUp if compares_first && is_shared => Some(shared),
             Step::CatchUp if compares_first => Some(PACED_WAIT + tick),
             Step::CatchUp if can_compare => after_probe(events + COMPARISON_WAIT + tick),
             Step::CatchUp => after_probe(events + tick),

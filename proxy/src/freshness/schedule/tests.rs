@@ -62,6 +62,19 @@ fn a_short_timeout_leaves_time_for_the_second_step() {
 }
 
 #[test]
+fn a_probe_in_flight_delays_the_comparison_for_a_while_and_the_catch_up_until_its_response() {
+    let mut busy = Schedule::new(Situation { is_shared: true, ..situation(Lag::Busy) });
+    let mut quiet = Schedule::new(situation(Lag::Quiet));
+    for schedule in [&mut busy, &mut quiet] {
+        schedule.on_failure(Step::Tick);
+        assert_eq!(schedule.poll(Duration::ZERO), Action::Start(Step::Probe));
+    }
+    assert_eq!(busy.poll(Duration::ZERO), Action::Wait(Some(Duration::from_millis(750))));
+    quiet.on_failure(Step::Compare);
+    assert_eq!(quiet.poll(RESPONSE), Action::Wait(None));
+}
+
+#[test]
 fn a_failure_starts_the_next_step_and_the_last_one_ends_the_proof() {
     let mut schedule = Schedule::new(situation(Lag::Behind));
     schedule.on_failure(Step::Tick);
