@@ -255,17 +255,18 @@ impl Client {
                 sender.send_request(request).await
             }
             Protocol::Http2 => {
-                let mut sender = self.http2().await;
                 *request.uri_mut() = format!("https://{}{path}", self.server.address).parse().unwrap();
-                match sender.send_request(request.clone()).await {
-                    // Retry if the request was never sent because the connection was closing, or if it raced
-                    // with a GOAWAY and was not processed.
-                    Err(error) if error.is_canceled() || has_crossed_goaway(&error) => {
-                        self.open.lock().unwrap().shared = None;
-                        self.http2().await.send_request(request).await
+                // Retry if the connection was closing. That can happen on a new one too: hyper fails a request if
+                // the GOAWAY that it causes arrives before hyper's own task has finished sending it.
+                for _ in 0..3 {
+                    match self.http2().await.send_request(request.clone()).await {
+                        Err(error) if error.is_canceled() || has_crossed_goaway(&error) => {
+                            self.open.lock().unwrap().shared = None;
+                        }
+                        response => return response,
                     }
-                    response => response,
                 }
+                self.http2().await.send_request(request).await
             }
         }
     }
