@@ -229,10 +229,12 @@ impl Churn {
         }
     }
 
+    /// Leaves out other namespaces, whose pods belong to a user or to `weir bench`.
     fn relist_pods(&mut self, cluster: &Cluster) {
         let log = cluster.log();
         let pods = log.objects_at(self.ids.pods, "", "", log.head());
-        self.pods = pods.map(|object| object.key().clone()).collect();
+        let is_own = |key: &StoreKey| self.namespaces.iter().any(|namespace| namespace == key.namespace());
+        self.pods = pods.map(|object| object.key().clone()).filter(is_own).collect();
     }
 
     fn count(&self, resource: ResourceId) -> usize {

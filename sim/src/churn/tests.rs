@@ -27,6 +27,18 @@ fn same_seed_produces_identical_objects() {
 }
 
 #[test]
+fn pods_of_other_namespaces_are_left_alone() {
+    let mut cluster = Cluster::new(ClusterConfig::default());
+    let mut churn = Churn::fill(&mut cluster, 1, ChurnShape::default());
+    let body = bodies::pod(&mut Seed::new(1), "own", "node-0");
+    cluster
+        .apply(Op::Create { resource: churn.ids.pods, namespace: Some("default".to_owned()), body })
+        .unwrap();
+    churn.relist_pods(&cluster);
+    assert_eq!(churn.pods.len(), churn.shape.pods);
+}
+
+#[test]
 fn churn_adds_modifies_deletes_and_recreates_objects() {
     let events = run(3, 2_000);
     let count = |kind| events.iter().filter(|event| event.event == kind).count();
