@@ -57,22 +57,39 @@ fn read_lines(mut reader: impl BufRead, tally: &mut Tally) -> io::Result<Option<
     let mut line = Vec::new();
     let mut number = 1_u64;
     let mut first_unreadable = None;
-    while next_line(&mut reader, &mut line)? {
+    loop {
         let start = number;
         let unreadable = tally.unreadable;
-        let has_newline = line.ends_with(b"\n");
-        number += u64::from(has_newline);
-        let text = without_prefix(&line);
-        if opens_value(text) || (!has_newline && line.len() as u64 == MAX_LINE_BYTES) {
-            number += read_stream(text, &mut reader, tally)?;
-        } else if !text.is_empty() && !read_line(text, tally) {
-            tally.unreadable += 1;
-        }
+        let newlines = match read_next(&mut reader, &mut line, tally) {
+            // A gzip file that is cut off, as a log is while it is being compressed.
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                tally.unreadable += 1;
+                None
+            }
+            newlines => newlines?,
+        };
         if tally.unreadable > unreadable {
             first_unreadable.get_or_insert(start);
         }
+        let Some(newlines) = newlines else { return Ok(first_unreadable) };
+        number += newlines;
     }
-    Ok(first_unreadable)
+}
+
+/// Reads the values that begin on the next line. Returns the number of newlines taken, or `None` at the end.
+fn read_next(reader: &mut impl BufRead, line: &mut Vec<u8>, tally: &mut Tally) -> io::Result<Option<u64>> {
+    if !next_line(reader, line)? {
+        return Ok(None);
+    }
+    let has_newline = line.ends_with(b"\n");
+    let mut newlines = u64::from(has_newline);
+    let text = without_prefix(line);
+    if opens_value(text) || (!has_newline && line.len() as u64 == MAX_LINE_BYTES) {
+        newlines += read_stream(text, reader, tally)?;
+    } else if !text.is_empty() && !read_line(text, tally) {
+        tally.unreadable += 1;
+    }
+    Ok(Some(newlines))
 }
 
 /// Reads a line, or its first [`MAX_LINE_BYTES`]. Returns false at the end.

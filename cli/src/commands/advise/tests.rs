@@ -92,6 +92,14 @@ fn a_damaged_line_is_counted_and_costs_only_itself() {
 }
 
 #[test]
+fn a_gzip_file_that_is_cut_off_counts_up_to_the_cut() {
+    let member = gzip(&format!("{}\n", watch(SHOP, PODS)).repeat(100));
+    let report = read(&[&member, &member[..30]].concat());
+    assert_eq!((report.total.reads, report.unreadable), (100, 1));
+    assert_eq!(report.first_unreadable.as_deref(), Some("101"));
+}
+
+#[test]
 fn another_format_is_named() {
     let assert_named = |log: &[u8], name: &str| {
         let error = input::read(log, &mut Tally::default()).unwrap_err().to_string();
