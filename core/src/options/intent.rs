@@ -158,9 +158,9 @@ impl ListOptions {
     }
 
     /// Whether kube-apiserver treats the watch as a streaming list: `sendInitialEvents` is true, or it is
-    /// unset and `resourceVersion` is unset or the string `0`.
+    /// unset, `watch` is true and `resourceVersion` is unset or the string `0`. The `/watch/` path is not enough.
     pub fn streams_list(&self) -> bool {
-        self.send_initial_events.unwrap_or(matches!(&*self.resource_version, "" | "0"))
+        self.send_initial_events.unwrap_or(self.watch && matches!(&*self.resource_version, "" | "0"))
     }
 
     /// Returns the intent of a watch, or 400 for an invalid `resourceVersion`. Call it after
