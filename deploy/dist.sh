@@ -5,7 +5,12 @@ set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
 out=$(realpath -m "${1:-$root/target/dist}")
 work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
+target=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}")
+# Cargo never looks for changes in its own checkouts, so it would take any earlier build of weir for this commit's.
+# Later it would take this build for the working tree's.
+forget_build() { rm -rf "$target"/release/.fingerprint/weir-*; }
+trap 'rm -rf "$work"; forget_build' EXIT
+forget_build
 
 [ -z "$(git -C "$root" status --porcelain)" ] || echo "dist.sh: uncommitted changes are left out" >&2
 commit=$(git -C "$root" rev-parse HEAD)
@@ -14,7 +19,7 @@ git -C "$root" archive "$commit" | tar -x -C "$work/source"
 cd "$work/source"
 
 # The README's way to install from a repository. The target directory keeps the compiled dependencies.
-CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$root/target} env -u RUSTC_WORKSPACE_WRAPPER \
+CARGO_TARGET_DIR=$target env -u RUSTC_WORKSPACE_WRAPPER \
   cargo install --locked --git "file://$root" --rev "$commit" weir-cli --root "$work"
 version=$("$work/bin/weir" --version | cut -d' ' -f2)
 name=weir-$version-$(rustc -vV | sed -n 's/^host: //p')

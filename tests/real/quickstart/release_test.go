@@ -31,7 +31,9 @@ func TestReleaseRunsOutsideTheCheckout(t *testing.T) {
 		return string(out)
 	}
 	version := string(regexp.MustCompile(`(?m)^version = "(.*)"`).FindSubmatch(readFile(t, filepath.Join(checkout, "Cargo.toml")))[1])
-	run(filepath.Join(checkout, "deploy/dist.sh"), h.dir)
+	if out := run(filepath.Join(checkout, "deploy/dist.sh"), h.dir); !regexp.MustCompile(`Compiling.* weir-core `).MatchString(out) {
+		t.Errorf("the release reuses an earlier build:\n%s", out)
+	}
 	verified := regexp.MustCompile(`(?m)^(.*): OK$`).FindAllStringSubmatch(run("sha256sum", "--check", "SHA256SUMS"), -1)
 	if len(verified) != 2 {
 		t.Fatalf("SHA256SUMS has %v, want the archive and the chart", verified)
