@@ -6,7 +6,7 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use http::HeaderMap;
-use http::header::{AUTHORIZATION, CONNECTION, HeaderName, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
+use http::header::{AUTHORIZATION, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
 use http::request::Parts;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -16,6 +16,7 @@ use weir_daemon::clients::{ChainVerification, ClientCertificate, PresentedChain}
 use weir_upstream::{Affinity, InvalidRemoteUser, RemoteUser};
 
 use super::identity::Identity;
+use crate::passthrough::asks_for_upgrade;
 
 /// DER-encoded OIDs of subject attributes.
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
@@ -75,7 +76,7 @@ pub fn identify(parts: &mut Parts) -> Result<(), Status> {
             parts.extensions.insert(Arc::new(CertificateUser { presented: Some(presented), ..user }));
             Ok(())
         }
-        Err(_) if has_token(&parts.headers) => Ok(()),
+        Err(_) if has_token(parts) => Ok(()),
         Err(error) => {
             tracing::debug!(%error, "client certificate does not authenticate a user");
             Err(Status::new(401, "Unauthorized", "Unauthorized"))
@@ -84,26 +85,23 @@ pub fn identify(parts: &mut Parts) -> Result<(), Status> {
 }
 
 /// Whether upstream would try a bearer token, and so cannot take the request for an anonymous one.
-fn has_token(headers: &HeaderMap) -> bool {
+fn has_token(parts: &Parts) -> bool {
+    let headers = &parts.headers;
     let is_bearer = headers.get(AUTHORIZATION).and_then(|value| bearer_token(value.as_bytes())).is_some();
     let is_websocket =
         headers.get(UPGRADE).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"websocket"))
-            && has_item(headers, CONNECTION, |option| option.eq_ignore_ascii_case("upgrade"));
+            && asks_for_upgrade(parts);
     is_bearer || (is_websocket && has_protocol_token(headers))
 }
 
 /// Whether the request has a token among its WebSocket subprotocols. On an upgrade, upstream tries that token if
 /// the one in `Authorization` fails.
 pub(crate) fn has_protocol_token(headers: &HeaderMap) -> bool {
-    has_item(headers, SEC_WEBSOCKET_PROTOCOL, |protocol| {
-        protocol.strip_prefix(TOKEN_PROTOCOL).is_some_and(|token| !token.is_empty())
-    })
-}
-
-/// Whether any item of a comma-separated header matches. The other items need not be UTF-8.
-fn has_item(headers: &HeaderMap, name: HeaderName, matches: fn(&str) -> bool) -> bool {
-    let mut values = headers.get_all(name).iter();
-    values.any(|value| String::from_utf8_lossy(value.as_bytes()).split(',').map(str::trim).any(matches))
+    let is_token =
+        |protocol: &str| protocol.trim().strip_prefix(TOKEN_PROTOCOL).is_some_and(|token| !token.is_empty());
+    let mut values = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter();
+    // The other protocols need not be UTF-8.
+    values.any(|value| String::from_utf8_lossy(value.as_bytes()).split(',').any(is_token))
 }
 
 impl CertificateUser {
@@ -253,7 +251,7 @@ mod tests {
     #[test]
     fn tokens_are_detected_like_upstream() {
         let has = |name: &'static str, value: &'static str| {
-            has_token(&HeaderMap::from_iter([(name.parse().unwrap(), value.parse().unwrap())]))
+            has_token(&http::Request::builder().header(name, value).body(()).unwrap().into_parts().0)
         };
         assert!(has("authorization", "bEARER x"));
         assert!(!has("sec-websocket-protocol", "v4, base64url.bearer.authorization.k8s.io.eA"), "no upgrade");
@@ -266,13 +264,12 @@ mod tests {
             ("v4, base64url.bearer.authorization.k8s.io.", false),
             ("v4.channel.k8s.io", false),
         ] {
-            let headers = [
-                (CONNECTION, "keep-alive, Upgrade"),
-                (UPGRADE, "WebSocket"),
-                (SEC_WEBSOCKET_PROTOCOL, protocols),
-            ];
-            let headers = HeaderMap::from_iter(headers.map(|(name, value)| (name, value.parse().unwrap())));
-            assert_eq!(has_token(&headers), expected, "{protocols}");
+            let request = http::Request::builder().header("connection", "keep-alive, Upgrade");
+            let request = request.header(UPGRADE, "WebSocket").header(SEC_WEBSOCKET_PROTOCOL, protocols);
+            let mut parts = request.body(()).unwrap().into_parts().0;
+            assert_eq!(has_token(&parts), expected, "{protocols}");
+            parts.version = http::Version::HTTP_10;
+            assert!(!has_token(&parts), "upstream would not see an upgrade");
         }
     }
 }

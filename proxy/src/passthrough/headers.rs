@@ -77,7 +77,8 @@ pub(super) fn append_forwarded_for(headers: &mut HeaderMap, client: IpAddr) {
 /// Whether a header identifies the caller. `Connection` cannot remove such a header: that would change the
 /// request's user, and kube-apiserver honours it regardless.
 fn is_identity_header(name: &HeaderName) -> bool {
-    *name == header::AUTHORIZATION || name.as_str().starts_with("impersonate-")
+    [header::AUTHORIZATION, header::SEC_WEBSOCKET_PROTOCOL].contains(name)
+        || name.as_str().starts_with("impersonate-")
 }
 
 /// Whether the request is an HTTP/1.1 upgrade to a protocol that upstream supports. A server may ignore other
@@ -164,6 +165,8 @@ mod tests {
     fn au_02_connection_cannot_remove_identity_headers() {
         let mut map = headers(&[
             ("connection", "close, Authorization, impersonate-user, Impersonate-Extra-scopes, x-hop"),
+            ("connection", "Sec-WebSocket-Protocol"),
+            ("sec-websocket-protocol", "a token"),
             ("authorization", "Bearer x"),
             ("impersonate-user", "jane"),
             ("impersonate-extra-scopes", "a"),
@@ -172,7 +175,12 @@ mod tests {
         remove_hop_by_hop(&mut map);
         assert_eq!(
             lines(&map),
-            ["authorization: Bearer x", "impersonate-extra-scopes: a", "impersonate-user: jane"]
+            [
+                "authorization: Bearer x",
+                "impersonate-extra-scopes: a",
+                "impersonate-user: jane",
+                "sec-websocket-protocol: a token"
+            ]
         );
     }
 
