@@ -78,9 +78,14 @@ impl Authorizer {
         self.record_revoked(ended, RevocationCause::Denied);
     }
 
-    /// Has the pod index loaded for a pod-bound token that is only ever reviewed, or its pod's removal would go unseen.
+    /// Has the pod index loaded for a kubelet or a pod-bound token that is only ever reviewed, or the removal of its
+    /// pod would go unseen.
     pub(super) fn follow_pod_of(&self, caller: &Caller) {
-        if !self.local.chain().is_none() && Claims::of(caller).bindings.pod.is_some() {
+        let depends_on_pods = || match caller {
+            Caller::User(user) => user.identity().is_node(),
+            Caller::Token(_) => Claims::of(caller).bindings.pod.is_some(),
+        };
+        if !self.local.chain().is_none() && depends_on_pods() {
             self.local.want_pods();
         }
     }

@@ -320,6 +320,12 @@ impl LocalAuthorizer {
         }
     }
 
+    /// Replaces the pod index by one of a snapshot.
+    pub(super) fn load_pods(&self, index: PodIndex, now: Instant) {
+        self.revocations().record(&Revoked::UnseenPods, now);
+        self.pods.write().index = index;
+    }
+
     /// Applies an event of a pod. `pod` is its new or last state, or `None` if that cannot be decoded.
     pub(super) fn update_pod(&self, key: &ObjectKey, pod: Option<Pod>, exists: bool, now: Instant) {
         if let Some(pod) = pod.as_ref().filter(|pod| pod.is_terminating || !exists) {
@@ -345,7 +351,10 @@ impl LocalAuthorizer {
     ) -> bool {
         let is_affected = {
             let revocations = self.revocations();
-            let has_lost_pod = |name| revocations.follows(&Revoked::Node { name, namespace }, allowed_at);
+            let has_lost_pod = |name| {
+                revocations.follows(&Revoked::Node { name, namespace }, allowed_at)
+                    || (!namespace.is_empty() && revocations.follows(&Revoked::UnseenPods, allowed_at))
+            };
             revocations.change_follows(user, namespace, allowed_at)
                 || user.and_then(node::name).is_some_and(has_lost_pod)
         };

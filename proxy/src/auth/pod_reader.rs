@@ -155,7 +155,7 @@ impl PodReader {
             yield_now().await;
         }
         self.revoke_tokens_without_pod(&index);
-        self.local.pods_mut().index = index;
+        self.local.load_pods(index, Instant::now());
         loop {
             match follower.advance().await {
                 Next::Events(events) => {

@@ -119,5 +119,5 @@ func checkStalledInput(t *testing.T, plane *cluster.Cluster, resource string, re
 	// The probe's revision is now that of another resource, so no event of the stalled one reaches it.
 	w.createNamed(configMaps.path(w.namespace), "later")
 	staller.Stall(false)
-	p.awaitLocal(p.caller(opaqueToken("admin", "system:masters")), path)
+	p.awaitLocal(p.caller(w.certificate("admin", "system:masters")), path)
 }

@@ -27,7 +27,7 @@ type proxy struct {
 	weir *cluster.Weir
 }
 
-// auditNothing lets weir decide on Secrets itself. It reviews every read that it audits.
+// auditNothing lets weir decide on Secrets itself: startWeir sets an audit log, and weir reviews every read that it audits.
 const auditNothing = "--audit="
 
 // startWeir starts a weir that has all permissions.

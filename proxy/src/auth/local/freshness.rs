@@ -12,8 +12,8 @@ use weir_core::ResourceVersion;
 
 /// New requests are decided only by inputs that are younger than this.
 pub(in crate::auth) const REQUEST_LIMIT: Duration = Duration::from_secs(15);
-/// The age from which frequent requests cause catch-ups.
-const REQUEST_INTERVAL: Duration = Duration::from_secs(10);
+/// The age from which frequent requests cause catch-ups. The rest of the limit is the timeout of their watches.
+const REQUEST_INTERVAL: Duration = Duration::from_secs(12);
 /// A probe and a catch-up for each of six inputs. Fewer requests in an interval are cheaper to review.
 const CATCH_UP_COST: usize = 12;
 /// The limit and the interval for open watches. Six probes in 75 s are 4.8 requests a minute.
@@ -148,12 +148,12 @@ mod tests {
         for index in 0..100 {
             freshness.record_probe(ResourceVersion::new(1), start + index * REQUEST_INTERVAL);
         }
-        assert_eq!(freshness.pending.len(), 15);
+        assert_eq!(freshness.pending.len(), 13);
     }
 
     #[test]
     fn requests_cause_no_more_probes_and_catch_ups_than_they_would_cause_reviews() {
-        for (period_millis, expected) in [(4_000, 0), (1_000, 0), (500, 10), (40, 10)] {
+        for (period_millis, expected) in [(4_000, 0), (1_100, 0), (500, 8), (40, 9)] {
             let start = Instant::now();
             let mut schedule = ProbeSchedule::default();
             let times =

@@ -30,6 +30,8 @@ pub(in crate::auth) enum Revoked<'a> {
     TerminatingPod(&'a str),
     /// A node that has lost a pod, and perhaps its access to that pod's namespace.
     Node { name: &'a str, namespace: &'a str },
+    /// The pods that were deleted before the pod index was loaded. Any node may have lost one.
+    UnseenPods,
 }
 
 #[derive(Debug)]

@@ -425,11 +425,11 @@ fn frequent_requests_cause_a_catch_up_if_any_input_is_due() {
             Readiness::CatchingUp,
         ),
         (
-            |fixture| fixture.set_age(Input::ServiceAccounts, 10 * SECOND),
+            |fixture| fixture.set_age(Input::ServiceAccounts, 12 * SECOND),
             Readiness::Current,
             Readiness::Current,
         ),
-        (|fixture| fixture.set_pods_age(10 * SECOND), Readiness::Current, Readiness::Current),
+        (|fixture| fixture.set_pods_age(12 * SECOND), Readiness::Current, Readiness::Current),
     ];
     for (age, if_rare, if_frequent) in cases {
         let fixture = Fixture::with_reader();
@@ -521,6 +521,24 @@ fn a_deleted_pod_ends_the_grace_of_its_kubelet_in_its_namespace() {
         let kubelet = user(&format!("system:node:{node}"), "system:nodes");
         let has_lost = fixture.local.may_have_lost(Some(&kubelet), Some(&read), &read.namespace, fixture.now);
         assert_eq!(has_lost, expected, "{node} {target}");
+    }
+}
+
+#[test]
+fn a_pod_that_is_missing_from_a_new_index_ends_the_grace_of_its_kubelet() {
+    let fixture = Fixture::with_reader();
+    fixture.local.load_pods(PodIndex::default(), fixture.now);
+    let spec = json!({"nodeName": "n1", "volumes": [{"secret": {"secretName": "kept"}}]});
+    fixture.pod("crane", Some(json!({"metadata": {"uid": "p1"}, "spec": spec})));
+    let kubelet = user("system:node:n1", "system:nodes");
+    for (name, seconds, has_lost) in [("gone", 0, true), ("kept", 0, false), ("reviewed-later", 3, false)] {
+        let read = Attributes::parse(&format!("/api/v1/namespaces/harbor/secrets/{name}")).unwrap();
+        let allowed_at = fixture.now + seconds * SECOND;
+        assert_eq!(
+            fixture.local.may_have_lost(Some(&kubelet), Some(&read), "harbor", allowed_at),
+            has_lost,
+            "{name}"
+        );
     }
 }
 
