@@ -12,6 +12,7 @@ mod handover;
 pub mod list;
 mod loading;
 pub(crate) mod outcome;
+mod proved_get;
 mod read;
 mod route;
 pub(crate) mod sharded;
@@ -65,6 +66,7 @@ pub struct Proxy {
 /// Items for weir's other crates, without any promise of compatibility.
 #[doc(hidden)]
 pub mod internal {
+    pub use super::proved_get::get_proved;
     use super::{Duration, Proxy};
 
     /// Sets how long a read waits for a loading mirror before it also waits for a fallback permit.

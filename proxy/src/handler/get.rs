@@ -6,7 +6,6 @@ use std::sync::Arc;
 use weir_core::options::{Freshness, GetIntent};
 use weir_core::{Object, ObjectKey, ResourceVersion};
 
-use crate::freshness::driver::prove_promptly;
 use crate::mirror::Mirror;
 use crate::mirror::epoch::Epoch;
 use crate::passthrough::PassReason;
@@ -26,14 +25,10 @@ pub async fn get(mirror: &Mirror, key: &ObjectKey, intent: GetIntent) -> Result<
     read(&epoch, key, newest).await
 }
 
-/// Returns the object in a state that includes every write completed before this call. The caller sets the timeout.
-pub(super) async fn get_proved(mirror: &Mirror, key: &ObjectKey) -> Result<Arc<Object>, PassReason> {
-    let epoch = mirror.epoch().ok_or(PassReason::Loading)?;
-    // An object that the mirror lacks is not worth the wait.
-    read(&epoch, key, epoch.newest().ok_or(PassReason::Loading)?).await?;
-    read(&epoch, key, prove_promptly(mirror, &epoch).await.ok_or(PassReason::NotReached)?).await
-}
-
-async fn read(epoch: &Epoch, key: &ObjectKey, at: ResourceVersion) -> Result<Arc<Object>, PassReason> {
+pub(super) async fn read(
+    epoch: &Epoch,
+    key: &ObjectKey,
+    at: ResourceVersion,
+) -> Result<Arc<Object>, PassReason> {
     epoch.shards.get(key, at).await.ok().flatten().ok_or(PassReason::NotFound)
 }

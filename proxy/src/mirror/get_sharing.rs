@@ -17,7 +17,7 @@ const MIN_ARRIVED: u32 = 40;
 const MIN_SERVED: u32 = 25;
 /// Sharing also ends unless this many gets are served for each that waits in vain.
 const SERVED_PER_LATE: u32 = 4;
-/// The pause after that. It doubles each time.
+/// The pause after that, unless no get has waited, as while the authorizer catches up. It doubles each time.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 /// The most gets of one client in a period. A client with more is left out until it has sent none for a period.
@@ -94,7 +94,7 @@ impl Period {
         let has_paid = served >= MIN_SERVED.max(late * SERVED_PER_LATE);
         if has_paid {
             self.pauses.reset();
-        } else if self.is_sharing {
+        } else if self.is_sharing && served + late > 0 {
             self.paused_until = now + self.pauses.next_delay();
         }
         let is_recent = now < self.started_at + 2 * PERIOD;
@@ -130,6 +130,15 @@ mod tests {
         assert!(waiting_share(50, 100, 20).await < f64::EPSILON, "too rare");
         assert!(waiting_share(500, 10, 20).await < f64::EPSILON, "ten clients with 50 a second each");
         assert!(waiting_share(500, 500, 2).await < 0.06, "half of the probes are late");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn gets_that_are_passed_through_at_once_cause_no_pause() {
+        let sharing = GetSharing::default();
+        for period in 0..4 {
+            assert!((0..100).all(|client| sharing.admit(client) == (period > 0)), "{period}");
+            advance(PERIOD).await;
+        }
     }
 
     #[tokio::test(start_paused = true)]

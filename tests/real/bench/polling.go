@@ -72,9 +72,10 @@ func agentClients(s *side, agents []agent) clientPool {
 }
 
 // turns returns the sides that are measured together. Shared gets to both sides at once would take both cores.
+// weir goes first, while its warm-up still holds.
 func (p polling) turns() [][]int {
 	if p.shared {
-		return [][]int{{0}, {1}}
+		return [][]int{{1}, {0}}
 	}
 	return [][]int{{0, 1}}
 }
@@ -122,13 +123,13 @@ func (p polling) measure(b *offloadTestbed, ctx context.Context, title string) e
 		if err := p.warmUp(ctx, agents, pools[0], pools[1]); err != nil {
 			return err
 		}
-		var costs []cost
+		costs := make([]cost, len(pools))
 		for _, sides := range p.turns() {
 			measured, err := b.measureSides(ctx, b.sides()[sides[0]:][:len(sides)], func() error { return load(sides) })
 			if err != nil {
 				return err
 			}
-			costs = append(costs, measured...)
+			copy(costs[sides[0]:], measured)
 		}
 		row := offloadRow{title: title, direct: costs[0], proxied: costs[1], goals: p.goals}
 		row.void = errors.Join(checkSources(answers[0], answers[1], p.passed), checkCounted(costs[0], len(schedule)))

@@ -40,6 +40,7 @@ mod scenarios {
     pub(crate) mod faults;
     pub(crate) mod forbidden;
     pub(crate) mod freshness;
+    pub(crate) mod gets;
     pub(crate) mod lagging;
     pub(crate) mod lists;
     pub(crate) mod loading;

@@ -32,6 +32,8 @@ mod forbidden;
 #[cfg(test)]
 mod freshness;
 #[cfg(test)]
+mod gets;
+#[cfg(test)]
 mod idle_connections;
 #[cfg(test)]
 mod lagging;

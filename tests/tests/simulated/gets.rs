@@ -1,0 +1,31 @@
+//! The proof of a consistent get, without the time limit that a request has.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+use weir_core::ObjectKey;
+use weir_proxy::handler::internal::get_proved;
+use weir_proxy::passthrough::PassReason;
+
+use crate::world::World;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_get_waits_for_acknowledged_writes_unless_the_mirror_lacks_its_object() {
+    let world = World::with(51, |settings| settings.mirrors = vec!["configmaps"]).await;
+    let maps = world.collection("configmaps");
+    let mirror = world.mirror(&maps);
+    world.create("team-0", "replaced");
+    world.wait_for_sync(&maps).await;
+    let instance = world.sim.instance(world.feed_instance(&maps).await);
+    instance.hold();
+    world.create("team-0", "new");
+    world.delete("team-0", "replaced");
+    let written = world.create("team-0", "replaced");
+    let missing = get_proved(&mirror, &ObjectKey::new("team-0", "new")).await;
+    assert_eq!(missing.unwrap_err(), PassReason::NotFound);
+    let key = ObjectKey::new("team-0", "replaced");
+    let mut get = Box::pin(get_proved(&mirror, &key));
+    timeout(Duration::from_millis(100), &mut get).await.expect_err("the mirror has the old object");
+    instance.catch_up();
+    assert_eq!(get.await.unwrap().rv(), written);
+}
