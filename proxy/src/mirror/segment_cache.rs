@@ -93,7 +93,7 @@ impl MirrorSegments {
         &self,
         framing: Framing,
         objects: &[Arc<Object>],
-        compress: impl Fn() -> Bytes,
+        mut compress: impl FnMut() -> Bytes,
     ) -> Bytes {
         // No store holds an object that was read from a shard node or from upstream, so it never comes again.
         if objects.iter().any(|object| Arc::strong_count(object) == 1) {
@@ -102,6 +102,10 @@ impl MirrorSegments {
         let mut members = self.mirror.clone();
         objects.iter().for_each(|object| members.write_u64(object.uid_hash()));
         let key = Key { framing, members: members.finish() };
+        // The future below is large and has to be boxed, which a hit can do without.
+        if let Some(entry) = self.cache.0.get(&key).await.filter(|cached| cached.holds(objects)) {
+            return entry.compressed.clone();
+        }
         let make = async {
             Arc::new(Entry { objects: objects.iter().map(Arc::downgrade).collect(), compressed: compress() })
         };

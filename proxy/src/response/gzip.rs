@@ -6,12 +6,12 @@
 
 pub(super) mod block;
 
+use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, HeaderMap, HeaderValue, VARY};
 use weir_core::Object;
 use weir_core::accept::{GZIP_ABOVE_BYTES, accepts_gzip};
@@ -27,16 +27,11 @@ use crate::mirror::segment_cache::{Framing, MirrorSegments};
 const MEMBER_HEADER: &[u8] = b"\x1f\x8b\x08\0\0\0\0\0\x04\xff";
 /// An empty stored block that is marked as the last one.
 const FINAL_BLOCK: &[u8] = b"\x01\0\0\xff\xff";
-/// The size from which it pays to compress a piece, even for one client.
+/// The size from which it pays to compress a chunk, even for one client.
 const MIN_COMPRESSED: usize = 4 << 10;
-
-/// A part of a body that becomes one block.
-#[derive(Debug)]
-pub(super) struct Piece {
-    pub(super) plain: Segments,
-    /// The segment that `plain` encodes, if every response encodes it alike.
-    pub(super) segment: Option<(Framing, Vec<Arc<Object>>)>,
-}
+/// A chunk of this size takes the blocks that are ready behind it, to fill its HTTP/2 frames and TLS records. Smaller
+/// ones are mostly events, which nothing follows.
+const JOINED_BYTES: Range<usize> = 2 << 10..56 << 10;
 
 /// A member that is being sent.
 struct Member {
@@ -62,41 +57,27 @@ pub(crate) fn set_headers(headers: &mut HeaderMap) {
 /// Compresses a body that exceeds 128 KiB, and returns whether it did. A streamed body is first read up to
 /// that size.
 pub async fn compress(body: ProxyBody) -> (ProxyBody, bool) {
-    match body {
+    let (chunks, guards) = match body {
         ProxyBody::Full(Some(bytes)) if bytes.len() > GZIP_ABOVE_BYTES => {
-            compress_pieces(stream::iter([Ok(Segments::from(bytes).into())]), None).await
+            (stream::iter([Ok(bytes.into())]).boxed(), BodyGuards::default())
         }
-        ProxyBody::Stream(stream, guards) => {
-            let (body, is_compressed) = compress_pieces(stream.map_ok(Piece::from), None).await;
-            (body.with_guards(|| guards), is_compressed)
-        }
-        other => (other, false),
-    }
-}
-
-/// Like [`compress`], but shares the pieces that are segments through `cache`.
-pub(super) async fn compress_pieces(
-    pieces: impl Stream<Item = Result<Piece, BoxError>> + Send + 'static,
-    cache: Option<MirrorSegments>,
-) -> (ProxyBody, bool) {
-    let mut pieces = pieces.fuse().boxed();
+        ProxyBody::Stream(chunks, guards) => (chunks, guards),
+        other => return (other, false),
+    };
+    let mut chunks = chunks.fuse();
     let mut prefix = Vec::new();
     let mut length = 0;
     while length <= GZIP_ABOVE_BYTES && !matches!(prefix.last(), Some(Err(_))) {
-        let Some(piece) = pieces.next().await else { break };
-        length += piece.as_ref().map_or(0, |piece| piece.plain.len());
-        prefix.push(piece);
+        let Some(chunk) = chunks.next().await else { break };
+        length += chunk.as_ref().map_or(0, Segments::len);
+        prefix.push(chunk);
     }
-    let pieces = stream::iter(prefix).chain(pieces);
+    let chunks = stream::iter(prefix).chain(chunks);
     if length <= GZIP_ABOVE_BYTES {
-        return (ProxyBody::stream(pieces.map_ok(|piece| piece.plain)), false);
+        return (ProxyBody::Stream(chunks.boxed(), guards), false);
     }
-    let cache = Arc::new(cache);
-    let blocks = pieces.and_then(move |piece| {
-        let cache = cache.clone();
-        async move { Ok(piece.into_block(cache.as_ref().as_ref()).await) }
-    });
-    (member(ProxyBody::stream(blocks)), true)
+    let blocks = chunks.and_then(|chunk| async move { Ok(own_block(&chunk).await) });
+    (member(ProxyBody::Stream(blocks.boxed(), guards)), true)
 }
 
 /// Makes a member of a streamed body whose chunks are blocks. Other bodies are returned unchanged.
@@ -108,36 +89,50 @@ pub(crate) fn member(body: ProxyBody) -> ProxyBody {
     ProxyBody::Stream(chunks.boxed(), BodyGuards { standing: None, ..guards })
 }
 
-impl Piece {
-    pub(super) async fn into_block(self, cache: Option<&MirrorSegments>) -> Segments {
-        let Self { plain, segment } = self;
-        if plain.len() < MIN_COMPRESSED {
-            return block::stored(&plain);
-        }
-        let is_own = AtomicBool::new(false);
-        let compress = || {
-            is_own.store(true, Ordering::Relaxed);
-            block::compressed(&plain)
-        };
-        let block = match cache.zip(segment) {
-            Some((cache, (framing, objects))) => cache.get_or_compress(framing, &objects, compress).await,
-            None => compress(),
-        };
-        if is_own.into_inner() {
-            coop::spend_on_compressing(plain.len()).await;
-        }
-        block.into()
+/// The block of a chunk that no other response has.
+pub(super) async fn own_block(plain: &Segments) -> Segments {
+    if plain.len() < MIN_COMPRESSED {
+        return block::stored(plain);
     }
+    let block = block::compressed(plain);
+    coop::spend_on_compressing(plain.len()).await;
+    block.into()
 }
 
-impl From<Segments> for Piece {
-    fn from(plain: Segments) -> Self {
-        Self { plain, segment: None }
+/// The block of a segment that every response encodes alike. `encode` runs only if it is not cached.
+pub(super) async fn shared_block(
+    cache: &MirrorSegments,
+    framing: Framing,
+    objects: &[Arc<Object>],
+    mut encode: impl FnMut() -> Segments,
+) -> Segments {
+    if objects.iter().map(|object| object.bytes().len()).sum::<usize>() < MIN_COMPRESSED {
+        return own_block(&encode()).await;
     }
+    let mut compressed_bytes = 0;
+    let compress = || {
+        let plain = encode();
+        compressed_bytes = plain.len();
+        block::compressed(&plain)
+    };
+    let block = cache.get_or_compress(framing, objects, compress).await;
+    coop::spend_on_compressing(compressed_bytes).await;
+    block.into()
 }
 
 impl Member {
     fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Segments, BoxError>>> {
+        let Some(mut chunk) = ready!(self.poll_block(context)?) else { return Poll::Ready(None) };
+        while JOINED_BYTES.contains(&chunk.len())
+            && let Poll::Ready(Some(block)) = self.poll_block(context)?
+        {
+            chunk.extend([block]);
+        }
+        Poll::Ready(Some(Ok(chunk)))
+    }
+
+    /// The next block, behind the header if it is the first. The last one has the trailer.
+    fn poll_block(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Segments, BoxError>>> {
         let Some(checksum) = &mut self.checksum else { return Poll::Ready(None) };
         let is_revoked = self.grant.as_mut().is_some_and(|grant| grant.poll_revoked(context).is_ready());
         let block = if is_revoked { None } else { ready!(self.blocks.poll_next_unpin(context)?) };

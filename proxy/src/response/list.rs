@@ -9,7 +9,8 @@ mod protobuf;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
-use futures_util::{Stream, TryStreamExt, stream};
+use futures_util::stream;
+use weir_core::accept::GZIP_ABOVE_BYTES;
 use weir_core::message::{ShardReadError, list_item_bytes};
 use weir_core::mirror::{Format, MirrorFacts, MirrorSpec};
 use weir_core::{Object, ResourceVersion};
@@ -17,7 +18,7 @@ use weir_upstream::BoxError;
 use weir_upstream::internal::ServerClock;
 
 use super::body::{ProxyBody, Segments};
-use super::gzip::{self, Piece};
+use super::gzip;
 use super::pretty::Indenter;
 use super::segmenter::Segmenter;
 use crate::mirror::segment_cache::{Framing, MirrorSegments};
@@ -69,8 +70,9 @@ struct Envelope {
 /// The state of a streamed list body.
 pub(crate) struct ListStream {
     items: ListItems,
-    /// Set if the items are sent in segments.
-    segmenter: Option<Segmenter>,
+    /// Set if the chunks are the blocks of a gzip member.
+    segments: Option<(Segmenter, MirrorSegments)>,
+    has_sent_items: bool,
     head: Option<Bytes>,
     tail: Option<Bytes>,
     /// The declared item bytes that are still to be sent.
@@ -156,30 +158,45 @@ impl ListStream {
             }
             Format::Protobuf => (protobuf::envelope(spec, facts, meta, items.bytes()), None),
         };
-        Self { items, segmenter: None, head: Some(head), tail: Some(tail), declared_bytes, json }
+        Self {
+            items,
+            segments: None,
+            has_sent_items: false,
+            head: Some(head),
+            tail: Some(tail),
+            declared_bytes,
+            json,
+        }
     }
 
     pub(crate) fn body(self) -> ProxyBody {
-        ProxyBody::stream(self.pieces().map_ok(|piece| piece.plain))
+        ProxyBody::stream(stream::try_unfold(Box::new(self), |mut list| async move {
+            Ok::<_, BoxError>(list.next().await?.map(|chunk| (chunk, list)))
+        }))
     }
 
     /// Like [`gzip::compress`], but shares segments with other responses. Not for Tables or indented JSON,
     /// whose bytes depend on more than the objects.
-    pub(crate) async fn compress(self, cache: MirrorSegments) -> (ProxyBody, bool) {
-        let list = Self { segmenter: Some(Segmenter::default()), ..self };
-        gzip::compress_pieces(list.pieces(), Some(cache)).await
-    }
-
-    fn pieces(self) -> impl Stream<Item = Result<Piece, BoxError>> + Send {
-        stream::try_unfold(Box::new(self), |mut list| async move {
-            let piece = list.next().await.map_err(BoxError::from)?;
-            Ok::<_, BoxError>(piece.map(|piece| (piece, list)))
-        })
+    pub(crate) async fn compress(mut self, cache: MirrorSegments) -> (ProxyBody, bool) {
+        let mut first: Vec<Arc<Object>> = Vec::new();
+        while first.iter().map(|object| object.bytes().len()).sum::<usize>() <= GZIP_ABOVE_BYTES {
+            match self.items.next().await {
+                // The envelope decides whether so few objects are compressed.
+                Ok(batch) if batch.is_empty() => {
+                    return gzip::compress(Self { items: ListItems::Page(first), ..self }.body()).await;
+                }
+                Ok(batch) => first.extend(batch),
+                Err(error) => return (ProxyBody::stream(stream::iter([Err(error.into())])), false),
+            }
+        }
+        let mut segmenter = Segmenter::default();
+        segmenter.push(first);
+        (gzip::member(Self { segments: Some((segmenter, cache)), ..self }.body()), true)
     }
 
     /// The next batch or segment of objects. Empty at the end.
     async fn next_objects(&mut self) -> Result<Vec<Arc<Object>>, ShardReadError> {
-        let Some(segmenter) = &mut self.segmenter else { return self.items.next().await };
+        let Some((segmenter, _)) = &mut self.segments else { return self.items.next().await };
         loop {
             match segmenter.take() {
                 Some(segment) => return Ok(segment),
@@ -188,39 +205,52 @@ impl ListStream {
         }
     }
 
-    /// The next piece, or `None` at the end.
-    async fn next(&mut self) -> Result<Option<Piece>, ListBodyError> {
+    /// The next chunk, or `None` at the end.
+    async fn next(&mut self) -> Result<Option<Segments>, ListBodyError> {
         // The head differs between responses, so it is no part of a segment.
-        if let Some(head) = self.head.take_if(|_| self.segmenter.is_some()) {
-            return Ok(Some(Segments::from(head).into()));
+        if let Some(head) = self.head.take_if(|_| self.segments.is_some()) {
+            return Ok(Some(gzip::block::stored(&head.into())));
         }
         let objects = self.next_objects().await?;
-        let is_first = self.json.as_ref().is_some_and(json::ItemEncoder::is_at_start);
-        let framing = if is_first { Framing::FirstItems } else { Framing::Items };
-        let mut chunk = self.head.take().map(Segments::from).unwrap_or_default();
         if objects.is_empty() {
-            let Some(tail) = self.tail.take() else { return Ok(None) };
-            if self.declared_bytes.is_some_and(|bytes| bytes > 0) {
-                return Err(ListBodyError::LengthMismatch);
-            }
-            if let Some(json) = &self.json {
-                json.end(&mut chunk);
-            }
-            chunk.push(tail);
-        } else if let Some(declared_bytes) = &mut self.declared_bytes {
+            return self.end();
+        }
+        if let Some(declared_bytes) = &mut self.declared_bytes {
             let bytes = objects.iter().map(|object| list_item_bytes(object)).sum();
             *declared_bytes = declared_bytes.checked_sub(bytes).ok_or(ListBodyError::LengthMismatch)?;
         }
-        match &mut self.json {
-            Some(json) => {
-                json.push(&objects, &mut chunk);
-                chunk = json.finish(chunk);
-            }
-            None if objects.is_empty() => {}
-            None => protobuf::push_items(&objects, &mut chunk),
+        let is_first = !std::mem::replace(&mut self.has_sent_items, true);
+        let framing = if is_first && self.json.is_some() { Framing::FirstItems } else { Framing::Items };
+        let mut encode = || {
+            let mut chunk = self.head.take().map(Segments::from).unwrap_or_default();
+            let Some(json) = &mut self.json else {
+                protobuf::push_items(&objects, &mut chunk);
+                return chunk;
+            };
+            json.push(&objects, is_first, &mut chunk);
+            json.finish(chunk)
+        };
+        Ok(Some(match &self.segments {
+            Some((_, cache)) => gzip::shared_block(cache, framing, &objects, encode).await,
+            None => encode(),
+        }))
+    }
+
+    /// The chunk after the items, or `None` if it has been sent.
+    fn end(&mut self) -> Result<Option<Segments>, ListBodyError> {
+        let Some(tail) = self.tail.take() else { return Ok(None) };
+        if self.declared_bytes.is_some_and(|bytes| bytes > 0) {
+            return Err(ListBodyError::LengthMismatch);
         }
-        let is_segment = self.segmenter.is_some() && !objects.is_empty();
-        Ok(Some(Piece { plain: chunk, segment: is_segment.then_some((framing, objects)) }))
+        let mut chunk = self.head.take().map(Segments::from).unwrap_or_default();
+        if let Some(json) = &self.json {
+            json.end(self.has_sent_items, &mut chunk);
+        }
+        chunk.push(tail);
+        if let Some(json) = &mut self.json {
+            chunk = json.finish(chunk);
+        }
+        Ok(Some(if self.segments.is_some() { gzip::block::stored(&chunk) } else { chunk }))
     }
 }
 

@@ -18,7 +18,7 @@ use weir_core::{Object, ResourceVersion, Status};
 use weir_upstream::BoxError;
 
 use super::body::{ProxyBody, Segments};
-use super::gzip::{Piece, block};
+use super::gzip::{block, own_block, shared_block};
 use super::initial::InitialEvents;
 use super::segmenter::Segmenter;
 use crate::drain::DrainDeadline;
@@ -241,15 +241,23 @@ impl WatchStream {
         if objects.is_empty() {
             return Ok(Some(self.end_initial_events()));
         }
-        let mut chunk = Segments::default();
-        let added = objects.iter().map(|object| (EventKind::Added, &**object));
-        self.plan.frames.push(added, &mut chunk);
         if let Some(charge) = &mut self.charge {
-            charge.add(chunk.len());
+            charge.add(objects.iter().map(|object| object.bytes().len()).sum());
         }
-        let Some(segments) = &self.segments else { return Ok(Some(chunk)) };
-        let segment = self.plan.frames.is_shareable().then_some((Framing::InitialEvents, objects));
-        Ok(Some(Piece { plain: chunk, segment }.into_block(Some(&segments.cache)).await))
+        let frames = &mut self.plan.frames;
+        let is_shareable = frames.is_shareable();
+        let mut encode = || {
+            let mut chunk = Segments::default();
+            frames.push(objects.iter().map(|object| (EventKind::Added, &**object)), &mut chunk);
+            chunk
+        };
+        Ok(Some(match &self.segments {
+            Some(segments) if is_shareable => {
+                shared_block(&segments.cache, Framing::InitialEvents, &objects, encode).await
+            }
+            Some(_) => own_block(&encode()).await,
+            None => encode(),
+        }))
     }
 
     /// Frees the state of the initial events, and returns the bookmark that marks their end, if any.

@@ -27,7 +27,7 @@ impl MemoryMetrics {
         let help = "Bytes that count against the memory limit";
         registry.register("memory_accounted_bytes", help, self.accounted.clone());
         for (name, event, counter) in [
-            ("memory_answers_dropped", "shared gzip lists were dropped", &self.responses),
+            ("memory_answers_dropped", "shared gzip segments were dropped", &self.responses),
             ("memory_windows_cut", "windows were trimmed", &self.windows),
             ("memory_mirrors_ended", "unused mirrors were stopped", &self.idle_mirrors),
             ("memory_young_windows_cut", "windows were trimmed below 75 s", &self.young_windows),

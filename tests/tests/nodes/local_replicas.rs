@@ -101,6 +101,22 @@ async fn wait_for_local_events(world: &World, collection: &Collection) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lists_from_a_replica_share_compressed_segments() {
+    let world = World::with(230, |settings| {
+        with_replicas(settings);
+        settings.mirrors = vec!["configmaps"];
+        settings.shape.config_maps = 1_000;
+    })
+    .await;
+    let maps = world.collection("configmaps");
+    gain_replica(&world, &maps).await;
+    check_local_list(&world, &maps).await;
+    let compressing = world.client.with_header("accept-encoding", "gzip");
+    world.get_when_mirrored_as(&compressing, &Selection::all(&maps).path("resourceVersion=0")).await;
+    assert!(world.mirrors.body_cache().bytes() > 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn over_mutual_tls_a_replica_takes_over_reads_without_a_request_to_upstream() {
     let world = World::with(231, |settings| {
         with_replicas(settings);

@@ -1,7 +1,7 @@
 //! The open hubs of a mirror, and the pacing of their wake-ups.
 //!
 //! A write to a connection costs the same for one event as for several. So a hub wakes its watches only as often
-//! as a tenth of a core can serve them, and the events in between become one chunk. An event after a quiet moment
+//! as a small share of a core can serve them, and the events in between become one chunk. An event after a quiet moment
 //! goes out at once, and no timer runs while hubs are idle.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};

@@ -1,13 +1,13 @@
 //! Deflate blocks that can follow each other in any order.
 //!
 //! A block refers to no byte outside itself, and ends with an empty stored block: that aligns it to a byte, and
-//! makes Go's reader release the data. It starts with a [`Checksum`] of its content, which is not sent.
+//! makes Go's reader release the data. It starts with the data to extend a [`Checksum`], which is not sent.
 
 use std::cell::RefCell;
 
 use bytes::{Buf, BufMut, Bytes};
 use flate2::{Compress, Compression, FlushCompress};
-use zlib_rs::crc32::{crc32, crc32_combine};
+use zlib_rs::crc32::{crc32, crc32_combine_gen, crc32_combine_op};
 
 use crate::response::body::Segments;
 
@@ -30,15 +30,19 @@ pub(super) struct Checksum {
 }
 
 impl Checksum {
-    fn of(plain: &Segments) -> Self {
-        Self { crc: plain.parts().fold(0, |crc, part| crc32(crc, &part)), length: plain.len() as u32 }
+    /// Writes the start of a block: its checksum, and the operator that appends it to another, which takes longer
+    /// to compute than to apply.
+    fn start_block(plain: &Segments, out: &mut Vec<u8>) {
+        let crc = plain.parts().fold(0, |crc, part| crc32(crc, &part));
+        Self { crc, length: plain.len() as u32 }.write(out);
+        out.put_u32_le(crc32_combine_gen(plain.len() as u64));
     }
 
-    /// Removes the checksum from the start of `block`, and extends this one by it.
+    /// Removes that start from `block`, and extends this checksum by it.
     pub(super) fn absorb(&mut self, block: &mut Segments) {
         let crc = block.get_u32_le();
         let length = block.get_u32_le();
-        self.crc = crc32_combine(self.crc, crc, length.into());
+        self.crc = crc32_combine_op(self.crc, crc, block.get_u32_le());
         self.length = self.length.wrapping_add(length);
     }
 
@@ -51,7 +55,7 @@ impl Checksum {
 /// Compresses `plain` at level 1, as kube-apiserver does.
 pub(crate) fn compressed(plain: &Segments) -> Bytes {
     let mut out = Vec::with_capacity(plain.len() / 8 + 2 * MIN_SPARE_CAPACITY);
-    Checksum::of(plain).write(&mut out);
+    Checksum::start_block(plain, &mut out);
     COMPRESSOR.with_borrow_mut(|compressor| {
         compressor.reset();
         plain.parts().for_each(|part| deflate(compressor, &part, FlushCompress::None, &mut out));
@@ -65,7 +69,7 @@ pub(crate) fn compressed(plain: &Segments) -> Bytes {
 pub(crate) fn stored(plain: &Segments) -> Segments {
     let mut block = Segments::default();
     let mut header = Vec::new();
-    Checksum::of(plain).write(&mut header);
+    Checksum::start_block(plain, &mut header);
     let mut unwritten = plain.len();
     let mut room = 0;
     for mut part in plain.parts() {

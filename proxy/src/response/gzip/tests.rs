@@ -80,7 +80,11 @@ async fn blocks_in_any_order_are_one_member_that_can_be_read_as_it_arrives() {
         .flat_map(|chunk| [(chunk, block::compressed(chunk).into()), (chunk, block::stored(chunk))]);
     let (plain, blocks): (Vec<_>, Vec<_>) =
         blocks.rev().map(|(chunk, block)| (bytes(chunk), Ok(block))).unzip();
-    let mut body = member(ProxyBody::stream(stream::iter(blocks)));
+    let one_by_one = stream::iter(blocks).then(async |block| {
+        tokio::task::yield_now().await;
+        block
+    });
+    let mut body = member(ProxyBody::stream(one_by_one));
     let mut sent = Vec::new();
     for count in 1..=plain.len() {
         sent.extend(bytes(&body.frame().await.unwrap().unwrap().into_data().unwrap()));

@@ -16,7 +16,6 @@ use crate::response::table;
 
 /// The JSON item encoder.
 pub(super) struct ItemEncoder {
-    has_any: bool,
     representation: Representation,
     /// Replaces each item's opening brace, if items carry `kind` and `apiVersion`.
     type_meta: Option<Bytes>,
@@ -88,23 +87,16 @@ impl ItemEncoder {
         let representation = Representation::of(&spec.id);
         let type_meta = matches!(representation, Representation::Metadata(_)).then(|| type_meta(spec));
         let indenter = format.is_pretty.then(Indenter::default);
-        Self { has_any: false, representation, type_meta, indenter, clock: clock.clone() }
+        Self { representation, type_meta, indenter, clock: clock.clone() }
     }
 
-    /// Whether the next item opens the array.
-    pub(super) fn is_at_start(&self) -> bool {
-        !self.has_any
-    }
-
-    pub(super) fn push(&mut self, objects: &[Arc<Object>], chunk: &mut Segments) {
+    /// Appends items. With `is_first`, they open the array.
+    pub(super) fn push(&self, objects: &[Arc<Object>], is_first: bool, chunk: &mut Segments) {
         if self.representation.has_columns() {
-            table::push_rows(objects, !self.has_any, &self.clock, chunk);
-            self.has_any |= !objects.is_empty();
-            return;
+            return table::push_rows(objects, is_first, &self.clock, chunk);
         }
-        for object in objects {
-            let has_any = std::mem::replace(&mut self.has_any, true);
-            chunk.push(Bytes::from_static(if has_any { b"," } else { b"[" }));
+        for (index, object) in objects.iter().enumerate() {
+            chunk.push(Bytes::from_static(if is_first && index == 0 { b"[" } else { b"," }));
             match &self.type_meta {
                 Some(type_meta) => {
                     chunk.push(type_meta.clone());
@@ -116,9 +108,9 @@ impl ItemEncoder {
     }
 
     /// Closes the item array.
-    pub(super) fn end(&self, chunk: &mut Segments) {
+    pub(super) fn end(&self, has_items: bool, chunk: &mut Segments) {
         let end = match self.representation {
-            _ if self.has_any => "]",
+            _ if has_items => "]",
             Representation::Metadata(_) => "null",
             Representation::Objects(_) | Representation::Table => "[]",
         };

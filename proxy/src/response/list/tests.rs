@@ -95,8 +95,15 @@ async fn a_body_aborts_if_its_items_differ_from_the_declared_length() {
         let Envelope { head, tail, .. } = protobuf::envelope(&spec, &facts, &meta("", None, None), Some(0));
         let declared_bytes = Some(declared_bytes * list_item_bytes(&objects[0]));
         let (items, json) = (ListItems::Page(objects), None);
-        let mut list_stream =
-            ListStream { items, segmenter: None, head: Some(head), tail: Some(tail), declared_bytes, json };
+        let mut list_stream = ListStream {
+            items,
+            segments: None,
+            has_sent_items: false,
+            head: Some(head),
+            tail: Some(tail),
+            declared_bytes,
+            json,
+        };
         let end = loop {
             match list_stream.next().await {
                 Ok(Some(_)) => {}
