@@ -80,7 +80,7 @@ impl StoreContent {
     ) -> impl Iterator<Item = (&ObjectKey, &VersionChain)> {
         let prefix = interest.scope.prefix();
         let keys = self.keys.range::<str, _>(bounds(from, &prefix));
-        keys.take_while(move |(key, _)| key.as_str().starts_with(&prefix))
+        keys.take_while(move |(key, _)| has_prefix(key.as_str(), &prefix))
     }
 
     /// Like `scan_scope`, but uses a field or label index to skip keys. May yield false positives. `None` if no
@@ -99,7 +99,7 @@ impl StoreContent {
         let keys = self.indexes.find(interest, start, self.keys.len())?;
         let excluded = is_exclusive.then(|| start.to_owned());
         let keys = keys.skip_while(move |key| excluded.as_deref() == Some(key.as_str()));
-        let in_scope = keys.take_while(move |key| key.as_str().starts_with(&prefix));
+        let in_scope = keys.take_while(move |key| has_prefix(key.as_str(), &prefix));
         Some(in_scope.filter_map(move |key| self.keys.get_key_value(key)))
     }
 
@@ -107,7 +107,7 @@ impl StoreContent {
     fn read_ranges(&self, request: &SnapshotRequest, ranges: &[HashRange]) -> SnapshotChunk {
         let prefix = request.interest.scope.prefix();
         let remaining = bounds(request.from.as_ref(), &prefix);
-        let is_wanted = |key: &str| RangeBounds::<str>::contains(&remaining, key) && key.starts_with(&prefix);
+        let is_wanted = |key: &str| RangeBounds::<str>::contains(&remaining, key) && has_prefix(key, &prefix);
         let mut keys = BTreeSet::new();
         for range in ranges {
             keys.extend(self.keys_in_range(*range).filter(|key| is_wanted(key.as_str())));
@@ -132,14 +132,22 @@ fn read_chunk<'a>(
         |object: &&Arc<Object>| request.slots.contains(object.slot()) && request.interest.matches(object);
     let mut objects = Vec::new();
     let mut last: Option<&ObjectKey> = None;
+    let mut next = None;
     for (scanned, (key, chain)) in versions.enumerate() {
         if scanned == MAX_SCANNED || objects.len() == max_objects {
-            return SnapshotChunk { objects, next: last.cloned() };
+            next = last.cloned();
+            break;
         }
         last = Some(key);
-        objects.extend(chain.at(request.at).filter(is_match).cloned());
+        objects.extend(chain.at(request.at).filter(is_match));
     }
-    SnapshotChunk { objects, next: None }
+    // An atomic increment in the loop would keep its cache misses from overlapping.
+    SnapshotChunk { objects: objects.into_iter().cloned().collect(), next }
+}
+
+/// An empty `String` points to no mapped page, which makes a vectorized `memcmp` slow even for zero bytes.
+fn has_prefix(key: &str, prefix: &str) -> bool {
+    prefix.is_empty() || key.starts_with(prefix)
 }
 
 /// The key range from the later of `from` and the scope's first key.
