@@ -77,6 +77,8 @@ pub struct Prober {
     tick: Option<Arc<Tick>>,
     /// The time since which every probe has failed.
     failing_since: Option<Instant>,
+    /// When the feed last advanced, if that was by a bookmark and every caller since has wanted a catch-up.
+    bookmark_at: Option<Instant>,
 }
 
 type InFlightProbe = Pin<Box<dyn Future<Output = Result<ProbeResponse, WatchError>> + Send>>;
@@ -96,6 +98,7 @@ pub fn probe_channel(tick: Option<Tick>) -> (ProbeClient, Prober) {
         cache: ScopeCache::default(),
         tick,
         failing_since: None,
+        bookmark_at: None,
     };
     (client, prober)
 }
@@ -201,17 +204,31 @@ impl Prober {
         std::future::pending::<()>().await;
     }
 
+    /// Records that the feed has advanced by a bookmark, or with `None` that reads need not wait for the next one.
+    pub(super) fn set_last_bookmark(&mut self, at: Option<Instant>) {
+        self.bookmark_at = at;
+        self.sharing.stop_awaiting_bookmark(Instant::now());
+    }
+
     fn accept(&mut self, request: ProbeRequest) {
+        if matches!(request, ProbeRequest::Newest { catch_up: false, .. }) {
+            self.set_last_bookmark(None);
+        }
         if let Some(topic) = self.waiters.push(request) {
             self.sharing.on_first_caller(topic, Instant::now());
         }
     }
 
     fn on_response(&mut self, response: &ProbeResponse) -> Result<(), WatchError> {
-        if let Some(sent_at) = self.sent_at.remove(&response.topic) {
+        let sent_at = self.sent_at.remove(&response.topic);
+        if let Some(sent_at) = sent_at {
             self.update_pacing(response, sent_at);
         }
         self.sharing.on_response(&response.topic, Instant::now());
+        // A probe from before the bookmark says nothing about the callers that are waiting now.
+        if let Some(bookmark_at) = self.bookmark_at.filter(|at| response.catches_up && Some(*at) <= sent_at) {
+            self.sharing.await_bookmark(bookmark_at, Instant::now());
+        }
         self.update_cache(response);
         self.check_failures(response)
     }

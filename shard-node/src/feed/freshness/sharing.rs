@@ -2,7 +2,8 @@
 //!
 //! The pause starts with the response, and again with the first caller if that arrives during it. A topic thus
 //! gets at most five probes a second, and fewer if upstream is slow or callers are sparse, while no caller
-//! waits more than 200 ms longer than for the probe in flight.
+//! waits more than 200 ms longer than for the probe in flight. Callers that need upstream's next bookmark anyway
+//! are held until it is nearly due.
 //!
 //! Holding a probe back pays only if further callers arrive meanwhile. Clients that wait for one response
 //! before they send the next request would merely be slowed down. The rate of probes does not tell the two
@@ -15,8 +16,10 @@ use tokio::time::Instant;
 
 use super::waiters::ProbeTopic;
 
-/// The pause between the probes of a loaded topic, and so the longest that a caller is held.
+/// The pause between the probes of a loaded topic.
 const SHARING_INTERVAL: Duration = Duration::from_millis(200);
+/// Upstream sends bookmarks at least a second apart. A pause that starts this long after one ends in time for the next.
+const LAST_PAUSE_AFTER_BOOKMARK: Duration = Duration::from_millis(750);
 /// A topic without a probe for this long is no longer loaded.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(400);
 /// The number of probes, each after a pause of less than `SHARING_INTERVAL`, that make a topic loaded.
@@ -83,9 +86,24 @@ impl ProbeSharing {
         self.restart_pause(topic, now);
     }
 
-    fn restart_pause(&mut self, topic: &ProbeTopic, now: Instant) {
+    /// Records that the feed waits for the bookmark after the one of `bookmark_at`. Until that arrives, a probe of the
+    /// revision completes no read.
+    pub(crate) fn await_bookmark(&mut self, bookmark_at: Instant, now: Instant) {
+        if self.held_until(&ProbeTopic::Newest, now).is_some() {
+            self.restart_pause(&ProbeTopic::Newest, bookmark_at + LAST_PAUSE_AFTER_BOOKMARK);
+        }
+    }
+
+    /// Returns to the usual pause, because a read may now complete without that bookmark.
+    pub(crate) fn stop_awaiting_bookmark(&mut self, now: Instant) {
+        if let Some(load) = self.0.get_mut(&ProbeTopic::Newest) {
+            load.paused_since = load.paused_since.min(now);
+        }
+    }
+
+    fn restart_pause(&mut self, topic: &ProbeTopic, at: Instant) {
         if let Some(load) = self.0.get_mut(topic) {
-            load.paused_since = now;
+            load.paused_since = load.paused_since.max(at);
         }
     }
 }

@@ -27,8 +27,9 @@ impl Schedule {
     }
 }
 
-/// Runs for 10 s with a caller every `gap` ms and an upstream that responds after `latency` ms.
-async fn schedule(gap: u64, latency: u64) -> Schedule {
+/// Runs for 10 s with a caller every `gap` ms and an upstream that responds after `latency` ms. It sends a bookmark
+/// every 1,100 ms, for which the callers wait if they want a `catch_up`.
+async fn schedule(gap: u64, latency: u64, catch_up: bool) -> Schedule {
     let (_client, mut prober) = probe_channel(None);
     let mut schedule = Schedule::default();
     let mut callers = Vec::new();
@@ -36,11 +37,14 @@ async fn schedule(gap: u64, latency: u64) -> Schedule {
     let mut held = 0;
     for now in 0..10_000 {
         if response_at.take_if(|at| *at == now).is_some() {
-            prober.on_response(&response()).unwrap();
+            prober.on_response(&ProbeResponse { catches_up: true, ..response() }).unwrap();
+        }
+        if now % 1_100 == 0 {
+            prober.set_last_bookmark(Some(Instant::now()));
         }
         if now % gap == 0 {
             let (reply, caller) = oneshot::channel();
-            prober.accept(ProbeRequest::Newest { reply, catch_up: false });
+            prober.accept(ProbeRequest::Newest { reply, catch_up });
             callers.push(caller);
         }
         if let Some((topic, requests)) = prober.take_due() {
@@ -70,12 +74,27 @@ fn response() -> ProbeResponse {
 
 #[tokio::test(start_paused = true)]
 async fn the_pause_between_shared_probes_follows_a_slow_response() {
-    let schedule = schedule(10, 500).await;
+    let schedule = schedule(10, 500, false).await;
     assert_eq!((schedule.shared_intervals(), schedule.longest_hold), (vec![700], 200));
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_pause_between_shared_probes_follows_the_first_caller() {
-    let schedule = schedule(40, 3).await;
+    let schedule = schedule(40, 3, false).await;
     assert_eq!((schedule.shared_intervals(), schedule.longest_hold), (vec![240], 200));
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_wait_for_a_bookmark_share_a_probe_just_before_it() {
+    let mut sent_at = schedule(40, 3, true).await.probes_sent_at;
+    sent_at.retain(|at| (2_200..4_400).contains(at));
+    // The first probe after a bookmark starts the next catch-up.
+    assert_eq!(sent_at, [2_280, 2_200 + 950, 3_360, 3_300 + 950]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bookmark_during_a_probe_does_not_hold_callers_that_need_none() {
+    for latency in (50..150).step_by(10) {
+        assert_eq!(schedule(70, latency, false).await.longest_hold, 200, "{latency}");
+    }
 }
