@@ -219,6 +219,19 @@ impl PeerNodes {
         report
     }
 
+    /// Requests another node's report on its feed of a mirror, unless that node is down or hangs.
+    pub(crate) async fn request_feed_report(
+        &self,
+        address: &NodeAddress,
+        mirror: &MirrorId,
+    ) -> Option<FeedReport> {
+        if !self.liveness.lock().is_healthy(address) {
+            return None;
+        }
+        let request = async { NodeReports::fetch(self.channel(address).await.ok()?).await.of(mirror) };
+        timeout(WINDOW_REQUEST_TIMEOUT, request).await.ok()?
+    }
+
     /// The reports on feeds of a mirror that [`Self::feed_report`] has had fetched.
     pub(crate) fn feed_reports(&self, mirror: &MirrorId) -> Vec<FeedReport> {
         self.reports.lock().values().filter_map(|cached| cached.reports.of(mirror)).collect()

@@ -7,6 +7,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 use weir_core::MirrorId;
@@ -191,10 +193,31 @@ impl FeedFollower {
             LeaveReason::Lagging { others } => {
                 warn!(resource = %self.mirror, feed = %address, %others, "feed lags behind other nodes; failing over");
                 self.backoffs.suspend(&address, self.timeouts.suspended);
-                return None;
+                let ahead = self.feed_ahead(&address).await?;
+                self.backoffs.suspend(&ahead, Duration::ZERO);
+                return Some(ahead);
             }
         }
         Some(address)
+    }
+
+    /// Finds a node other than `lagging` whose feed has passed the store. If only a bookmark is missing, a new
+    /// feed would lag as well, and so this node would start one on every node in turn.
+    async fn feed_ahead(&self, lagging: &NodeAddress) -> Option<NodeAddress> {
+        let own = resume_position(&self.cell);
+        let check = |address: NodeAddress| async move {
+            let report = if address == *self.nodes.own_address() {
+                self.feeds.report(&self.mirror)
+            } else {
+                self.nodes.request_feed_report(&address, &self.mirror).await
+            }?;
+            let is_ahead = (report.history, report.position) > (own.history, own.after);
+            (is_ahead && report.phase == FeedPhase::Working).then_some(address)
+        };
+        let mut others = self.nodes.feed_order(&self.mirror);
+        others.retain(|address| address != lagging);
+        let checks: FuturesUnordered<_> = others.into_iter().map(check).collect();
+        checks.filter_map(std::future::ready).next().await
     }
 
     /// Subscribes to the first feed that accepts, in order of preference and starting with `preferred`.

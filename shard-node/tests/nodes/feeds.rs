@@ -145,7 +145,7 @@ async fn ds_01_nodes_that_prefer_each_others_feed_do_not_deadlock() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stalled_feed_is_left_when_other_nodes_advance() {
+async fn a_stalled_feed_is_left_for_the_one_that_is_ahead() {
     let world = World::start(6).await;
     let ports = World::ports(3);
     let all: Vec<_> = ports.iter().map(PeerPort::local_address).collect();
@@ -172,6 +172,10 @@ async fn a_stalled_feed_is_left_when_other_nodes_advance() {
     assert_eq!(third.lists(), 0, "it resumed without a list");
     stalled.catch_up();
     world.compare(&[&first]).await;
+
+    stall_instance(&world, &second, &first).await;
+    world.compare(&[&first, &third]).await;
+    assert!(!third.is_feed(), "it returned to the feed that is ahead, and started none");
 }
 
 /// Stalls the instance that the first node reads.

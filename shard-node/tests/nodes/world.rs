@@ -20,6 +20,7 @@ use weir_shard_node::follower::FollowTimeouts;
 use weir_shard_node::host::{Host, HostMetrics, HostParts, HostedMirror, IDLE_TIMEOUT};
 use weir_shard_node::rpc::ShardService;
 use weir_shard_node::rpc::feed::FeedService;
+use weir_shard_node::rpc::liveness::LivenessService;
 use weir_shard_node::rpc::metrics::ShardServiceMetrics;
 use weir_shard_node::rpc::mirrors::ServedMirrors;
 use weir_sim::{
@@ -203,7 +204,8 @@ impl World {
             ShardServiceMetrics::default(),
         );
         let feed = FeedService::new(host.feeds().clone(), lifecycle.clone());
-        let server = PeerServer::new(feed, shard, lifecycle.clone());
+        let server = PeerServer::new(feed, shard, lifecycle.clone())
+            .with_liveness(LivenessService(host.feeds().clone()));
         lifecycle.spawn_critical("peers", server.run(port));
         TestNode { host, address, metrics, lifecycle, is_killed: false }
     }
