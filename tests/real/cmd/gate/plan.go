@@ -38,7 +38,7 @@ const (
 	serveTests = "^Test(MirrorAuditEvents|MetricsAccount|CS03_|CS05_|EN01_|PG07_|BW01_|WR02_|WR08_|AU13_Mirrors|SH05_ShardedWatches|WatchResumesFromBelow)"
 	// dataPath are the simulated scenarios in which it matters that the stores are on other nodes.
 	dataPath = "scenarios::lists:: scenarios::watches:: scenarios::shards:: scenarios::restores:: scenarios::windows:: " +
-		"scenarios::metadata:: scenarios::fault_plans::"
+		"scenarios::metadata:: scenarios::gets:: scenarios::fault_plans::"
 	nodeTests    = "failed_mirrors:: hangs:: liveness:: local_replicas:: membership:: restarts:: split_histories::"
 	browserTests = "monitoring::the_page_ monitoring::a_proxy_and_a_shard_node_"
 	releaseTest  = "^TestRelease"
@@ -83,39 +83,39 @@ var gatePlans = []plan{
 // longPlans are the jobs of `make test-long`. They run with WEIR_LONG=1, which gives larger counts, new seeds, and the
 // tests that tests/skips.txt lets the gate skip. A job has seconds only if a passing run has measured them.
 var longPlans = []plan{
-	{name: "suite", dir: "suite", needs: []*tool{prometheus}},
-	{name: "suite-processes", dir: "suite", env: []string{processes, noReplicas}, needs: []*tool{prometheus}, needsWeir: true},
-	{name: "suite-processes-replicas", dir: "suite", env: []string{processes, allReplicas}, needs: []*tool{prometheus}, needsWeir: true},
-	{name: "suite-oldest", dir: "suite", env: []string{"WEIR_RELEASE=oldest"}, needs: []*tool{prometheus, oldestAPIServer}},
+	{name: "suite", dir: "suite", seconds: 305, needs: []*tool{prometheus}},
+	{name: "suite-processes", dir: "suite", seconds: 478, env: []string{processes, noReplicas}, needs: []*tool{prometheus}, needsWeir: true},
+	{name: "suite-processes-replicas", dir: "suite", seconds: 428, env: []string{processes, allReplicas}, needs: []*tool{prometheus}, needsWeir: true},
+	{name: "suite-oldest", dir: "suite", seconds: 315, env: []string{"WEIR_RELEASE=oldest"}, needs: []*tool{prometheus, oldestAPIServer}},
 	{name: "corpus", dir: "corpus"},
-	{name: "corpus-processes", dir: "corpus", seconds: 70, env: []string{processes, noReplicas}, only: "^TestCorpus$", needsWeir: true},
+	{name: "corpus-processes", dir: "corpus", seconds: 60, env: []string{processes, noReplicas}, only: "^TestCorpus$", needsWeir: true},
 	{name: "corpus-processes-replicas", dir: "corpus", seconds: 65, env: []string{processes, allReplicas}, only: "^TestCorpus$", needsWeir: true},
-	{name: "faults", dir: "faults", env: []string{noReplicas}, skip: upgradeTest, needsWeir: true},
+	{name: "faults", dir: "faults", seconds: 309, env: []string{noReplicas}, skip: upgradeTest, needsWeir: true},
 	{name: "faults-replicas", dir: "faults", env: []string{allReplicas}, skip: upgradeTest, needsWeir: true},
-	{name: "upgrade", dir: "faults", seconds: 280, only: upgradeTest, needsWeir: true},
-	{name: "outages", dir: "faults/outages", env: []string{noReplicas}, needsWeir: true},
-	{name: "outages-replicas", dir: "faults/outages", env: []string{allReplicas}, only: replicaOutages, needsWeir: true},
-	{name: "fresh", dir: "fresh", skip: idleTests},
+	{name: "upgrade", dir: "faults", seconds: 252, only: upgradeTest, needsWeir: true},
+	{name: "outages", dir: "faults/outages", seconds: 404, env: []string{noReplicas}, needsWeir: true},
+	{name: "outages-replicas", dir: "faults/outages", seconds: 144, env: []string{allReplicas}, only: replicaOutages, needsWeir: true},
+	{name: "fresh", dir: "fresh", seconds: 213, skip: idleTests},
 	{name: "fresh-idle", dir: "fresh", only: idleTests},
-	{name: "rights", dir: "rights"},
+	{name: "rights", dir: "rights", seconds: 146},
 	{name: "localauth", dir: "localauth", needsWeir: true},
-	{name: "e2e", dir: "e2e"},
-	{name: "clients", dir: "clients", seconds: 60, env: []string{noReplicas}, needs: []*tool{python, node, curl}},
-	{name: "clients-replicas", dir: "clients", env: []string{allReplicas}, needs: []*tool{python, node, curl}},
-	{name: "controllers", dir: "controllers"},
-	{name: "sharding", dir: "sharding", needs: []*tool{git}, needsWeir: true},
-	{name: "kubelet", dir: "kubelet"},
-	{name: "inputs", dir: "inputs", seconds: 120, needsWeir: true},
-	{name: "cluster", dir: "cluster"},
-	{name: "faulty", dir: "faulty", needs: []*tool{python}},
-	{name: "nodes", dir: "nodes", needs: []*tool{helm, realNodes}, needsWeir: true},
-	{name: "release", dir: "quickstart", seconds: 1380, only: releaseTest, needs: []*tool{git, helm}, needsWeir: true},
+	{name: "e2e", dir: "e2e", seconds: 499},
+	{name: "clients", dir: "clients", seconds: 34, env: []string{noReplicas}, needs: []*tool{python, node, curl}},
+	{name: "clients-replicas", dir: "clients", seconds: 25, env: []string{allReplicas}, needs: []*tool{python, node, curl}},
+	{name: "controllers", dir: "controllers", seconds: 254},
+	{name: "sharding", dir: "sharding", seconds: 448, needs: []*tool{git}, needsWeir: true},
+	{name: "kubelet", dir: "kubelet", seconds: 139},
+	{name: "inputs", dir: "inputs", seconds: 69, needsWeir: true},
+	{name: "cluster", dir: "cluster", seconds: 82},
+	{name: "faulty", dir: "faulty", seconds: 445, needs: []*tool{python}},
+	{name: "nodes", dir: "nodes", seconds: 1282, needs: []*tool{helm, realNodes}, needsWeir: true},
+	{name: "release", dir: "quickstart", seconds: 910, only: releaseTest, needs: []*tool{git, helm}, needsWeir: true},
 
 	{name: "rust/tests/simulated", rust: "rust/tests/simulated", env: []string{"WEIR_SEEDS=60"}},
-	{name: "rust/tests/nodes", rust: "rust/tests/nodes", threads: fleetThreads, env: []string{noReplicas}},
-	{name: "rust/tests/nodes-replicas", rust: "rust/tests/nodes", threads: fleetThreads, env: []string{allReplicas}},
-	{name: "rust/tests/explorer", rust: "rust/tests/explorer", env: []string{"WEIR_SEEDS=20000"}},
-	{name: "released-api", command: []string{"tests/released_api.py"}, needs: []*tool{git, python}},
+	{name: "rust/tests/nodes", rust: "rust/tests/nodes", seconds: 171, threads: fleetThreads, env: []string{noReplicas}},
+	{name: "rust/tests/nodes-replicas", rust: "rust/tests/nodes", seconds: 236, threads: fleetThreads, env: []string{allReplicas}},
+	{name: "rust/tests/explorer", rust: "rust/tests/explorer", seconds: 202, env: []string{"WEIR_SEEDS=20000"}},
+	{name: "released-api", seconds: 156, command: []string{"tests/released_api.py"}, needs: []*tool{git, python}},
 	// The targets include sources by path, so a change elsewhere can break them.
-	{name: "fuzz-targets", command: []string{"cargo", "check", "--quiet", "--manifest-path", "fuzz/Cargo.toml"}, needs: []*tool{cxx}},
+	{name: "fuzz-targets", seconds: 73, command: []string{"cargo", "check", "--quiet", "--manifest-path", "fuzz/Cargo.toml"}, needs: []*tool{cxx}},
 }
