@@ -32,6 +32,10 @@ pub(super) struct NodeTracker {
     is_spec_changed: AtomicBool,
 }
 
+/// The slots of each connected node, and its reason if it rejects the mirror. A check reads them once: refusals
+/// that arrived between two reads would make a resource that never existed look like a mirror that has ended.
+struct Refusals(Vec<(SlotSet, Option<UnmirroredReason>)>);
+
 impl NodeTracker {
     pub(super) fn new(id: &MirrorId, peers: &Arc<Peers>, fanout: &Arc<Fanout>) -> Self {
         Self {
@@ -76,12 +80,14 @@ impl NodeTracker {
                 Ok(()) = changed.changed() => {}
                 Some(()) = listeners.next() => {}
                 () = self.needs_check.notified() => {
-                    let refusal = self.fanout.shards().slots().iter().find_map(|shard| self.refusal(shard));
+                    let refusals = self.refusals();
+                    let refusal = self.fanout.shards().slots().iter().find_map(|shard| refusals.of_shard(shard));
                     if let Some(reason) = refusal.filter(|_| !is_ready()) {
                         return Err(reason);
                     }
+                    let is_gone = refusals.are_unanimous() || self.is_spec_changed.load(Ordering::Relaxed);
                     // Only `Forbidden` ends a ready mirror: a shard's remaining nodes may just lack memory.
-                    if refusal == Some(UnmirroredReason::Forbidden) || self.is_gone() {
+                    if refusal == Some(UnmirroredReason::Forbidden) || is_gone {
                         return Ok(());
                     }
                 }
@@ -89,21 +95,11 @@ impl NodeTracker {
         }
     }
 
-    /// The reason why a shard's replicas reject the mirror, if all of them do.
-    fn refusal(&self, shard: &SlotSet) -> Option<UnmirroredReason> {
-        let peers = self.peers.all();
-        let replicas = peers.iter().filter(|peer| peer.slots().is_some_and(|slots| slots.covers(shard)));
-        let reasons = replicas.map(|peer| *peer.mirror(&self.id, self.fanout.wake()).refused().borrow());
-        reasons.reduce(Option::and)?
-    }
-
-    /// Whether the spec has changed or all connected nodes reject the mirror. A single node may just have
-    /// lost it, and will load it again.
-    fn is_gone(&self) -> bool {
-        let peers = self.peers.all();
-        let refuses = |peer: &Arc<Peer>| peer.mirror(&self.id, self.fanout.wake()).was_refused();
-        let mut connected = peers.iter().filter(|peer| peer.is_up()).peekable();
-        self.is_spec_changed.load(Ordering::Relaxed) || connected.peek().is_some() && connected.all(refuses)
+    fn refusals(&self) -> Refusals {
+        let answer = |peer: &Arc<Peer>| {
+            Some((peer.slots()?, *peer.mirror(&self.id, self.fanout.wake()).refused().borrow()))
+        };
+        Refusals(self.peers.all().iter().filter_map(answer).collect())
     }
 
     fn record_spec(&self, spec: Arc<MirrorSpec>) {
@@ -150,5 +146,18 @@ impl NodeTracker {
                 self.facts.send_replace(Some(facts));
             }
         }
+    }
+}
+
+impl Refusals {
+    /// The reason why a shard's replicas reject the mirror, if all of them do.
+    fn of_shard(&self, shard: &SlotSet) -> Option<UnmirroredReason> {
+        let replicas = self.0.iter().filter(|(slots, _)| slots.covers(shard));
+        replicas.map(|(_, reason)| *reason).reduce(Option::and)?
+    }
+
+    /// Whether all nodes reject the mirror. A single node may just have lost it, and will load it again.
+    fn are_unanimous(&self) -> bool {
+        !self.0.is_empty() && self.0.iter().all(|(_, reason)| reason.is_some())
     }
 }
