@@ -55,6 +55,11 @@ impl FeedBackoffs {
         self.0.entry(address.clone()).or_default().suspended_until = Some(Instant::now() + duration);
     }
 
+    /// Ranks a feed as usual again.
+    pub(super) fn end_suspension(&mut self, address: &NodeAddress) {
+        self.0.entry(address.clone()).or_default().suspended_until = None;
+    }
+
     /// Whether the backoff has ended.
     pub(super) fn is_due(&self, address: &NodeAddress) -> bool {
         let not_before = self.0.get(address).and_then(|feed| feed.not_before);

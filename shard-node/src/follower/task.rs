@@ -194,7 +194,7 @@ impl FeedFollower {
                 warn!(resource = %self.mirror, feed = %address, %others, "feed lags behind other nodes; failing over");
                 self.backoffs.suspend(&address, self.timeouts.suspended);
                 let ahead = self.feed_ahead(&address).await?;
-                self.backoffs.suspend(&ahead, Duration::ZERO);
+                self.backoffs.end_suspension(&ahead);
                 return Some(ahead);
             }
         }
