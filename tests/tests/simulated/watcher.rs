@@ -12,7 +12,7 @@ use weir_core::message::EventKind;
 use weir_sim::Seed;
 use weir_tests::checker::{Item, ObservedList, Watch};
 
-use crate::client::{Client, StreamingResponse, TIMEOUT};
+use crate::client::{Client, StreamingResponse, TIMEOUT, header, is_mirror_header};
 use crate::oracle::{Oracle, Selection};
 use crate::stream::{Event, WatchStream};
 use crate::world::World;
@@ -64,6 +64,10 @@ struct WatcherTask {
     seed: Seed,
     target: watch::Receiver<Option<ResourceVersion>>,
     observed: Arc<Mutex<WatcherLog>>,
+    /// Whether a mirror has answered the latest request.
+    is_mirrored: bool,
+    /// The last revision from a mirror. The apiserver's `resourceVersion=0` may be behind it, or ahead.
+    mirror_position: ResourceVersion,
 }
 
 impl WatcherLog {
@@ -97,6 +101,8 @@ impl Watcher {
             seed: Seed::new(seed),
             target: target_receiver,
             observed: Arc::clone(&observed),
+            is_mirrored: false,
+            mirror_position: ResourceVersion::default(),
         };
         let stream = watcher.list_and_watch().await;
         let task = world.tasks.spawn("watcher", async move { watcher.run(stream).await });
@@ -168,8 +174,7 @@ impl WatcherTask {
 
     /// Gets the initial state and returns the watch that follows it.
     async fn list_and_watch(&mut self) -> WatchStream {
-        let not_older_than = self.position();
-        let (mut listing, stream) = match self.start {
+        let (listing, stream) = match self.start {
             SyncMode::List => {
                 let path = self.selection.path("resourceVersion=0");
                 let list = loop {
@@ -178,16 +183,23 @@ impl WatcherTask {
                     }
                 };
                 let (meta, items) = self.selection.collection.items(&list);
-                let listing = ObservedList { at: meta.at(), items, ..ObservedList::default() };
+                let listing = self.bounded(ObservedList { at: meta.at(), items, ..ObservedList::default() });
                 let stream = self.open(listing.at).await;
                 (listing, stream)
             }
             SyncMode::Stream => self.initial_events().await,
         };
-        listing.not_older_than = not_older_than;
         let watch = Watch::starting_at(listing.at);
         self.observed.lock().unwrap().rounds.push((listing, watch));
         stream
+    }
+
+    /// Requires of a state that a mirror has just sent that it does not go back.
+    fn bounded(&mut self, mut listing: ObservedList) -> ObservedList {
+        if self.is_mirrored {
+            listing.not_older_than = std::mem::replace(&mut self.mirror_position, listing.at);
+        }
+        listing
     }
 
     async fn initial_events(&mut self) -> (ObservedList, WatchStream) {
@@ -204,7 +216,7 @@ impl WatcherTask {
                 }
                 Event::Bookmark { at, is_initial_events_end: true } => {
                     listing.at = at;
-                    return (listing, stream);
+                    return (self.bounded(listing), stream);
                 }
                 // The initial state is incomplete, so start over.
                 Event::End | Event::Break | Event::Error { .. } => {
@@ -221,29 +233,36 @@ impl WatcherTask {
         self.open(self.position()).await
     }
 
-    async fn open(&self, after: ResourceVersion) -> WatchStream {
+    async fn open(&mut self, after: ResourceVersion) -> WatchStream {
         let path = self.selection.path(&format!("watch=1&allowWatchBookmarks=true&resourceVersion={after}"));
         WatchStream::new(&path, self.open_with_retry(&path).await)
     }
 
     /// Retries until the status is 200, and counts the failures.
-    async fn open_with_retry(&self, path: &str) -> StreamingResponse {
+    async fn open_with_retry(&mut self, path: &str) -> StreamingResponse {
         let deadline = Instant::now() + TIMEOUT;
         let mut tick = interval(Duration::from_millis(20));
         loop {
             tick.tick().await;
             match self.client.try_open(path).await {
-                Some(response) if response.code == 200 => return response,
+                Some(response) if response.code == 200 => {
+                    self.is_mirrored = is_mirror_header(header(&response.headers, "weir-answered-by"));
+                    return response;
+                }
                 _ => self.observed.lock().unwrap().refusals += 1,
             }
             assert!(Instant::now() < deadline, "{path}: refused for too long");
         }
     }
 
-    fn record(&self, event: &Event) {
+    fn record(&mut self, event: &Event) {
         let mut observed = self.observed.lock().unwrap();
         let (_, watch) = observed.rounds.last_mut().expect("the initial state precedes events");
+        let previous = watch.position();
         watch.items.extend(event.item());
+        if self.is_mirrored && watch.position() > previous {
+            self.mirror_position = watch.position();
+        }
     }
 
     fn position(&self) -> ResourceVersion {
