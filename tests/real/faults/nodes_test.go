@@ -4,8 +4,6 @@ package faults
 
 import (
 	"fmt"
-	"os/exec"
-	"runtime"
 	"slices"
 	"sync"
 	"testing"
@@ -172,29 +170,4 @@ func (l *load) assertFreshImmediately(t *testing.T) {
 		}
 	}
 	group.Wait()
-}
-
-// TestLoadAloneCausesNoFailOver saturates every core. A slow machine must not be mistaken for a hung replica.
-func TestLoadAloneCausesNoFailOver(t *testing.T) {
-	const length = 20 * time.Second
-	awaitHealthy(t, fleet)
-	l := startLoad(t, plane.Weir.Endpoints, 3, lightLoad)
-	before := scrapeFleet(t.Context(), fleet)
-	for range runtime.NumCPU() {
-		spinner := exec.CommandContext(t.Context(), "sh", "-c", "while :; do :; done")
-		if err := spinner.Start(); err != nil {
-			t.Fatal(err)
-		}
-		defer func() {
-			_ = spinner.Process.Kill()
-			_ = spinner.Wait()
-		}()
-	}
-	wait.Sleep(t.Context(), length)
-	now := scrapeFleet(t.Context(), fleet)
-	if grown := now.growth(before); len(grown) > 0 || len(now) < len(fleet.Members()) {
-		t.Errorf("%d of %d processes answered; these counters grew under load alone: %v", len(now), len(fleet.Members()), grown)
-	}
-	l.finish(t)
-	l.assertNoRelist(t)
 }

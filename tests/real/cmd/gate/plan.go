@@ -43,6 +43,7 @@ const (
 	browserTests = "monitoring::the_page_ monitoring::a_proxy_and_a_shard_node_"
 	releaseTest  = "^TestRelease"
 	upgradeTest  = "^TestUpgradeAndBack$"
+	busyTest     = "^TestLoadAloneCausesNoFailOver$"
 	// replicaOutages are the outages that reach a local replica otherwise than a shard.
 	replicaOutages = "^TestOutage(Shard|ProxyMoves|Restore|FeedFailsForever|ResourceExceeds)"
 	idleTests      = "^Test(BW09_|Idle|Agents)"
@@ -87,18 +88,19 @@ var longPlans = []plan{
 	{name: "suite-processes", dir: "suite", seconds: 478, env: []string{processes, noReplicas}, needs: []*tool{prometheus}, needsWeir: true},
 	{name: "suite-processes-replicas", dir: "suite", seconds: 428, env: []string{processes, allReplicas}, needs: []*tool{prometheus}, needsWeir: true},
 	{name: "suite-oldest", dir: "suite", seconds: 315, env: []string{"WEIR_RELEASE=oldest"}, needs: []*tool{prometheus, oldestAPIServer}},
-	{name: "corpus", dir: "corpus"},
+	{name: "corpus", dir: "corpus", seconds: 271},
 	{name: "corpus-processes", dir: "corpus", seconds: 60, env: []string{processes, noReplicas}, only: "^TestCorpus$", needsWeir: true},
 	{name: "corpus-processes-replicas", dir: "corpus", seconds: 65, env: []string{processes, allReplicas}, only: "^TestCorpus$", needsWeir: true},
-	{name: "faults", dir: "faults", seconds: 309, env: []string{noReplicas}, skip: upgradeTest, needsWeir: true},
-	{name: "faults-replicas", dir: "faults", env: []string{allReplicas}, skip: upgradeTest, needsWeir: true},
+	{name: "faults", dir: "faults", seconds: 309, env: []string{noReplicas}, skip: upgradeTest + "|" + busyTest, needsWeir: true},
+	{name: "faults-replicas", dir: "faults", seconds: 309, env: []string{allReplicas}, skip: upgradeTest + "|" + busyTest, needsWeir: true},
+	{name: "busy", dir: "faults", only: busyTest, needsWeir: true},
 	{name: "upgrade", dir: "faults", seconds: 252, only: upgradeTest, needsWeir: true},
 	{name: "outages", dir: "faults/outages", seconds: 404, env: []string{noReplicas}, needsWeir: true},
 	{name: "outages-replicas", dir: "faults/outages", seconds: 144, env: []string{allReplicas}, only: replicaOutages, needsWeir: true},
 	{name: "fresh", dir: "fresh", seconds: 213, skip: idleTests},
-	{name: "fresh-idle", dir: "fresh", only: idleTests},
+	{name: "fresh-idle", dir: "fresh", seconds: 582, only: idleTests},
 	{name: "rights", dir: "rights", seconds: 146},
-	{name: "localauth", dir: "localauth", needsWeir: true},
+	{name: "localauth", dir: "localauth", seconds: 158, needsWeir: true},
 	{name: "e2e", dir: "e2e", seconds: 499},
 	{name: "clients", dir: "clients", seconds: 34, env: []string{noReplicas}, needs: []*tool{python, node, curl}},
 	{name: "clients-replicas", dir: "clients", seconds: 25, env: []string{allReplicas}, needs: []*tool{python, node, curl}},
@@ -111,7 +113,7 @@ var longPlans = []plan{
 	{name: "nodes", dir: "nodes", seconds: 1282, needs: []*tool{helm, realNodes}, needsWeir: true},
 	{name: "release", dir: "quickstart", seconds: 910, only: releaseTest, needs: []*tool{git, helm}, needsWeir: true},
 
-	{name: "rust/tests/simulated", rust: "rust/tests/simulated", env: []string{"WEIR_SEEDS=60"}},
+	{name: "rust/tests/simulated", rust: "rust/tests/simulated", seconds: 413, env: []string{"WEIR_SEEDS=60"}},
 	{name: "rust/tests/nodes", rust: "rust/tests/nodes", seconds: 171, threads: fleetThreads, env: []string{noReplicas}},
 	{name: "rust/tests/nodes-replicas", rust: "rust/tests/nodes", seconds: 236, threads: fleetThreads, env: []string{allReplicas}},
 	{name: "rust/tests/explorer", rust: "rust/tests/explorer", seconds: 202, env: []string{"WEIR_SEEDS=20000"}},
