@@ -74,8 +74,12 @@ func TestIdleMirrorsSendOneRequestAMinute(t *testing.T) {
 	for i, f := range deployments {
 		requests := feedRequests(t, kinds[i], since)
 		t.Logf("%s: %d requests in %d minutes: %v", f.name, len(requests), minutes, requests)
-		if len(requests) == 0 || len(requests) > minutes {
-			t.Errorf("%s: want at least one probe, and at most %d requests", f.name, minutes)
+		// A feed whose bookmarks advance by themselves needs no probe, so only its start shows that the filter matches.
+		if len(feedRequests(t, kinds[i], time.Time{})) == len(requests) {
+			t.Errorf("%s: the audit log lacks the start of the feed", f.name)
+		}
+		if len(requests) > minutes {
+			t.Errorf("%s: want at most %d requests", f.name, minutes)
 		}
 		mirrorAt(t, f.weir.Endpoint(0), kinds[i], written)
 	}
