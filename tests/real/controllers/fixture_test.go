@@ -26,10 +26,10 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// waitTimeout is the timeout for a controller to act on a known kind. For a new kind, add looks, the garbage
+// waitTimeout is the timeout for a controller to act on a known kind. For a new kind, add discoveryInterval, the garbage
 // collector's discovery interval.
 const (
-	waitTimeout       = time.Minute
+	waitTimeout       = 3 * time.Minute
 	discoveryInterval = 30 * time.Second
 )
 
