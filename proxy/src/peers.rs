@@ -209,13 +209,11 @@ impl Peers {
                 peer.disconnect();
             }
         }
-        let gone: Vec<_> =
-            peers.iter().filter(|peer| peer.is_gone()).map(|peer| peer.address().clone()).collect();
-        if !gone.is_empty() {
+        for gone in peers.iter().filter(|peer| peer.is_gone()) {
+            gone.removed.cancel();
             let mut state = self.state.lock();
-            let lost = gone.iter().filter_map(|address| Some(state.peers.get(address)?.sessions_lost()));
-            state.lost_by_removed += lost.sum::<u64>();
-            state.peers.retain(|address, _| !gone.contains(address));
+            state.lost_by_removed += gone.sessions_lost();
+            state.peers.remove(gone.address());
             drop(state);
             self.changed.send_modify(|count| *count = count.wrapping_add(1));
         }

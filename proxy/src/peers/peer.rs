@@ -37,7 +37,9 @@ pub struct Peer {
     index: usize,
     address: NodeAddress,
     dialer: Dialer,
-    is_member: AtomicBool,
+    is_member: watch::Sender<bool>,
+    /// Cancelled when the proxy forgets the node.
+    pub(super) removed: CancellationToken,
     /// Whether the node of the latest session accepts `object.metadata.controllerUID`.
     accepts_controller_uid: AtomicBool,
     /// The number of messages received.
@@ -74,7 +76,8 @@ impl Peer {
             index,
             address,
             dialer,
-            is_member: AtomicBool::new(true),
+            is_member: watch::Sender::new(true),
+            removed: CancellationToken::new(),
             accepts_controller_uid: AtomicBool::new(false),
             received: AtomicU64::new(0),
             lost: AtomicU64::new(0),
@@ -124,12 +127,12 @@ impl Peer {
     }
 
     pub(super) fn set_member(&self, is_member: bool) {
-        self.is_member.store(is_member, Ordering::Relaxed);
+        self.is_member.send_replace(is_member);
     }
 
     /// Whether the node has left the member list and has no session.
     pub(super) fn is_gone(&self) -> bool {
-        !self.is_member.load(Ordering::Relaxed) && !self.is_up()
+        !*self.is_member.borrow() && !self.is_up()
     }
 
     /// Ends the session, which triggers a reconnect.

@@ -61,6 +61,23 @@ async fn a_session_outlives_its_nodes_membership() {
 }
 
 #[tokio::test]
+async fn a_node_that_returns_before_it_is_removed_is_dialed_again() {
+    let (peers, lifecycle) = peers(1);
+    let node = Node::start();
+    peers.set_members(std::slice::from_ref(&node.address));
+    let session = node.welcome(SlotSet::ALL).await;
+    until("the node is there", || peers.sessions_up() == 1).await;
+    peers.set_members(&[]);
+    drop(session);
+    until("the session is lost", || peers.sessions_lost() == 1).await;
+    peers.set_members(std::slice::from_ref(&node.address));
+    let _again = node.welcome(SlotSet::ALL).await;
+    until("it is back", || peers.sessions_up() == 1).await;
+    assert!(peers.unavailable_shards().is_empty());
+    lifecycle.stop(StopCause::Asked);
+}
+
+#[tokio::test]
 async fn ds01_a_node_that_reconnects_with_other_slots_no_longer_serves_the_old_ones() {
     let (peers, lifecycle) = peers(2);
     let node = Node::start();

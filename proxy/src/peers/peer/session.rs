@@ -60,8 +60,13 @@ pub enum SessionError {
 type RequestStreamGuard = oneshot::Sender<()>;
 
 impl Peer {
-    /// Maintains a session until dropped, or until the node is disconnected and has left the member list.
+    /// Maintains a session until dropped, or until the node is removed.
     pub(in crate::peers) async fn run(self: Arc<Self>) {
+        self.removed.run_until_cancelled(Box::pin(self.keep_session())).await;
+        self.on_session_lost();
+    }
+
+    async fn keep_session(self: &Arc<Self>) {
         let mut backoff = Backoff::with_jitter(MIN_BACKOFF, MAX_BACKOFF);
         loop {
             let mut was_up = false;
@@ -74,11 +79,12 @@ impl Peer {
             } else {
                 debug!(node = %self.address, error = &ended as &dyn std::error::Error, "cannot open a session");
             }
-            if self.is_gone() {
-                return;
+            if !self.is_gone() {
+                Retried::ShardNode.failed(&self.address, &ended);
             }
-            Retried::ShardNode.failed(&self.address, &ended);
             tokio::time::sleep(backoff.next_delay()).await;
+            // The node may return to the member list before it is removed. The sender lives in `self`.
+            let _ = self.is_member.subscribe().wait_for(|is_member| *is_member).await;
         }
     }
 
