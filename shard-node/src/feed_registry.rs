@@ -254,7 +254,9 @@ fn report(started: &Started) -> FeedReport {
         None => FeedReport::default(),
         Some(Ok(feed)) => feed.handle.report(),
         Some(Err(error)) => {
-            FeedReport { phase: FeedPhase::Failing, error: Some(error_chain(error)), ..FeedReport::default() }
+            // An error makes a loading mirror stale, which must not overtake the nodes' refusals.
+            let error = (!error.is_definitive()).then(|| error_chain(error));
+            FeedReport { phase: FeedPhase::Failing, error, ..FeedReport::default() }
         }
     }
 }

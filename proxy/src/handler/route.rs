@@ -100,12 +100,14 @@ impl Proxy {
         if self.mirrors.has_unavailable_shard() {
             return fall_back(PassReason::Loading).await;
         }
-        let (mut state, in_use) = self.mirrors.acquire(&id).await;
-        let has_to_wait = is_loading(&state.borrow());
-        if has_to_wait && let Some(permit) = Box::pin(self.wait_for_load(context, &id, &mut state)).await? {
-            return Ok(Route::Upstream(Outcome::Delegate(PassReason::Loading, Some(permit))));
+        let (mut states, in_use) = self.mirrors.acquire(&id).await;
+        let mut state = states.borrow().clone();
+        if is_loading(&state) {
+            if let Some(permit) = Box::pin(self.wait_for_load(context, &id, &mut states)).await? {
+                return Ok(Route::Upstream(Outcome::Delegate(PassReason::Loading, Some(permit))));
+            }
+            state = states.borrow().clone();
         }
-        let state = state.borrow().clone();
         let mirror = match state {
             MirrorState::Ready(_) if self.mirrors.health(&id) == Health::Stale => {
                 return fall_back(PassReason::Freshness).await;

@@ -69,7 +69,9 @@ impl Mirrors {
             let refused_at = Instant::now();
             tokio::time::sleep(START_RETRY_INTERVAL).await;
             let awaits_permission = is_forbidden && entry.is_configured.load(Ordering::Relaxed);
-            if !awaits_permission && entry.usage.idle_since().is_some_and(|since| since <= refused_at) {
+            let is_idle = entry.usage.idle_since().is_some_and(|since| since <= refused_at);
+            // A request may have come since.
+            if !awaits_permission && is_idle && entry.usage.end_if_unused() {
                 break;
             }
         }
