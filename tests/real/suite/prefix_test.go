@@ -11,6 +11,7 @@ import (
 
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/modes"
 )
 
 // underPrefix returns the endpoint with a shard prefix in its URL.
@@ -91,6 +92,18 @@ func TestAnAbsentKindUnderAPrefixFailsNothingElse(t *testing.T) {
 		if got, want := weir.Must(t, request), upstream.Must(t, request); got.Status != want.Status {
 			t.Errorf("%s: %d %s, but the apiserver says %d", path, got.Status, got.Body, want.Status)
 		}
+	}
+}
+
+// The shard nodes refuse each version at nearly the same moment. A race among their answers needs thousands to show:
+// make test-one JOB=suite-processes TEST=AbsentVersions WEIR_REQUESTS=4000.
+func TestAbsentVersionsUnderAPrefixAreNotFound(t *testing.T) {
+	t.Parallel()
+	requireWeir(t)
+	weir := clientAt(t, underPrefix(endpoint(t), "gauges.metering.weir.test", 0, 2), cluster.AdminToken)
+	for i := range modes.Count(t, "WEIR_REQUESTS", 1, 10) {
+		path := fmt.Sprintf("/apis/metering.weir.test/v%d/gauges", 10+i)
+		assertRefusal(t, weir, client.Request{Path: path}, http.StatusNotFound, "404 page not found")
 	}
 }
 
