@@ -95,8 +95,8 @@ func TestAnAbsentKindUnderAPrefixFailsNothingElse(t *testing.T) {
 	}
 }
 
-// The shard nodes refuse each version at nearly the same moment. A race among their answers needs thousands to show:
-// make test-one JOB=suite-processes TEST=AbsentVersions WEIR_REQUESTS=4000.
+// The shard nodes refuse each version at nearly the same moment. A race among their answers shows in about one of a
+// thousand, so raise WEIR_REQUESTS to look for one.
 func TestAbsentVersionsUnderAPrefixAreNotFound(t *testing.T) {
 	t.Parallel()
 	requireWeir(t)

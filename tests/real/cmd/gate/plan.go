@@ -93,7 +93,7 @@ var longPlans = []plan{
 	{name: "corpus-processes-replicas", dir: "corpus", seconds: 65, env: []string{processes, allReplicas}, only: "^TestCorpus$", needsWeir: true},
 	{name: "faults", dir: "faults", seconds: 309, env: []string{noReplicas}, skip: upgradeTest + "|" + busyTest, needsWeir: true},
 	{name: "faults-replicas", dir: "faults", seconds: 309, env: []string{allReplicas}, skip: upgradeTest + "|" + busyTest, needsWeir: true},
-	{name: "busy", dir: "faults", only: busyTest, needsWeir: true},
+	{name: "busy", dir: "faults", seconds: 43, only: busyTest, needsWeir: true},
 	{name: "upgrade", dir: "faults", seconds: 252, only: upgradeTest, needsWeir: true},
 	{name: "outages", dir: "faults/outages", seconds: 404, env: []string{noReplicas}, needsWeir: true},
 	{name: "outages-replicas", dir: "faults/outages", seconds: 144, env: []string{allReplicas}, only: replicaOutages, needsWeir: true},
