@@ -4,11 +4,14 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
+	"fmt"
 	"io"
 	"net/http"
 	"net/url"
 	"sync"
+	"time"
 )
 
 // Tap transparently records a client-go client's requests and raw responses.
@@ -24,8 +27,21 @@ type Exchange struct {
 	Status int // 0 if there was no response
 	Header http.Header
 
+	start time.Time
+
 	mu   sync.Mutex
 	body bytes.Buffer
+	err  error // what ended the request or its body
+}
+
+// String describes the exchange and its end, for a failure message.
+func (e *Exchange) String() string {
+	const tail = 160
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	body := e.body.Bytes()
+	return fmt.Sprintf("%s %s?%s: status %d, %d bytes, error %v, last bytes %q",
+		e.start.UTC().Format("15:04:05.000"), e.Path, e.Query.Encode(), e.Status, len(body), e.err, body[max(0, len(body)-tail):])
 }
 
 // Wrap is a rest.Config.WrapTransport function that installs the tap.
@@ -71,8 +87,9 @@ type tapTransport struct {
 }
 
 func (t tapTransport) RoundTrip(request *http.Request) (*http.Response, error) {
-	exchange := &Exchange{Path: request.URL.Path, Query: request.URL.Query()}
+	exchange := &Exchange{Path: request.URL.Path, Query: request.URL.Query(), start: time.Now()}
 	response, err := t.next.RoundTrip(request)
+	exchange.err = err
 	if err == nil {
 		exchange.Status, exchange.Header = response.StatusCode, response.Header
 		response.Body = tapBody{response.Body, exchange}
@@ -93,5 +110,6 @@ func (t tapBody) Read(p []byte) (int, error) {
 	t.exchange.mu.Lock()
 	defer t.exchange.mu.Unlock()
 	t.exchange.body.Write(p[:n])
+	t.exchange.err = cmp.Or(t.exchange.err, err)
 	return n, err
 }
