@@ -4,6 +4,7 @@ package clients
 
 import (
 	"context"
+	"net/http"
 	"sync"
 	"testing"
 
@@ -47,7 +48,7 @@ func runClientGo(newSource sourceFactory, begin startFunc) func(*scenario, *test
 			Host:            endpoint.URL,
 			BearerToken:     c.name,
 			TLSClientConfig: rest.TLSClientConfig{CAData: endpoint.CA},
-			WrapTransport:   r.tap.Wrap,
+			WrapTransport:   func(next http.RoundTripper) http.RoundTripper { return lossAsEOF{r.tap.Wrap(next)} },
 			QPS:             -1,
 		}
 		for _, k := range resources {
