@@ -103,6 +103,11 @@ func (s settings) checkComparison() error {
 	if !slices.ContainsFunc(cpuRows(), func(row cpuRow) bool { return s.parts.MatchString(row.title) }) {
 		return fmt.Errorf("BENCH_PARTS=%q matches no row's title", s.parts)
 	}
+	return s.checkPrograms()
+}
+
+// checkPrograms fails if a selected side or the profiles lack their program.
+func (s settings) checkPrograms() error {
 	if _, err := os.Stat(s.floor); err != nil && (s.selects(floorSide) || s.selects(relaySide)) {
 		return fmt.Errorf("%w; build it with `cargo build --release --bin weir-floor`, or set WEIR_FLOOR_BIN", err)
 	}
@@ -128,7 +133,7 @@ func (b *testbed) compareSides(ctx context.Context, heading string) error {
 		}
 	}
 	fmt.Fprintf(os.Stderr, "filled in %s\n", time.Since(start).Round(time.Second))
-	targets, err := b.startTargets(ctx)
+	targets, err := b.startTargets(ctx, floorSide, relaySide)
 	defer stopTargets(targets)
 	if err != nil {
 		return err

@@ -6,11 +6,8 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"hash/crc32"
-	"io"
-	"net"
 	"net/url"
 	"regexp"
 	"slices"
@@ -43,14 +40,10 @@ type listRun struct {
 	listing
 	*rowRun
 	clients map[*tally]*client.Client
-	sockets map[*tally]net.Conn
+	floors  *listFloors
 	// body is the last response as it was sent, with all its pages.
 	body     bytes.Buffer
 	pageEnds []int
-	scratch  bytes.Buffer
-	// loadedBytes and loadedChecksum describe the response that the floors hold.
-	loadedBytes    int
-	loadedChecksum uint32
 }
 
 func (l listing) measure(ctx context.Context, r *rowRun) error {
@@ -58,7 +51,7 @@ func (l listing) measure(ctx context.Context, r *rowRun) error {
 	defer cancel()
 	l.accept = cmp.Or(l.accept, "application/json")
 	r.awaitMirrors(ctx, l.resource, l.accept)
-	run := &listRun{listing: l, rowRun: r, clients: map[*tally]*client.Client{}, sockets: map[*tally]net.Conn{}}
+	run := &listRun{listing: l, rowRun: r, clients: map[*tally]*client.Client{}, floors: r.connectFloors(ctx)}
 	for _, t := range r.live() {
 		if t.floor == nil {
 			c := newClient(t.endpoint, cluster.AdminToken).WithAccept(l.accept)
@@ -66,10 +59,6 @@ func (l listing) measure(ctx context.Context, r *rowRun) error {
 			run.clients[t] = c
 			_, err := get(ctx, c, "/api/v1/"+l.resource+"?resourceVersion=1&resourceVersionMatch=NotOlderThan&limit=1", nil)
 			t.fail(err)
-		} else if sockets, err := t.floor.connect(ctx, 1); err != nil {
-			t.fail(err)
-		} else {
-			run.sockets[t] = sockets[0]
 		}
 	}
 	if err := run.round(ctx, 0, false); err != nil {
@@ -113,7 +102,7 @@ func (l *listRun) round(ctx context.Context, number int, withAPIServer bool) err
 		hasBody = err == nil
 	}
 	if hasBody {
-		l.floorTurns()
+		l.floors.takeTurns(l.body.Bytes())
 	}
 	return ctx.Err()
 }
@@ -127,44 +116,6 @@ func (l *listRun) meterList(ctx context.Context, t *tally, version string) (uint
 	t.responses++
 	l.bytesEach = l.body.Len()
 	return l.checksum()
-}
-
-// floorTurns has the floors send the previous round's response, and then gives them this round's. Their bytes are
-// thus no more likely to be in a CPU cache than a server's.
-func (l *listRun) floorTurns() {
-	floors := slices.DeleteFunc(l.live(), func(t *tally) bool { return t.floor == nil })
-	load := func() {
-		l.loadedBytes, l.loadedChecksum = l.body.Len(), crc32.ChecksumIEEE(l.body.Bytes())
-		for _, t := range floors {
-			t.fail(t.floor.load(l.body.Bytes()))
-		}
-	}
-	if l.loadedBytes == 0 {
-		load()
-	}
-	for _, t := range floors {
-		t.fail(l.meterFloor(t))
-	}
-	load()
-}
-
-func (l *listRun) meterFloor(t *tally) error {
-	l.scratch.Reset()
-	l.scratch.Grow(l.loadedBytes)
-	received := l.scratch.AvailableBuffer()[:l.loadedBytes]
-	settle([]*tally{t}, settleLimit)
-	err := meterSides([]*tally{t}, whileServing, func() error {
-		if err := t.floor.send(0, 1); err != nil {
-			return err
-		}
-		_, err := io.ReadFull(l.sockets[t], received)
-		return err
-	})
-	if err == nil && crc32.ChecksumIEEE(received) != l.loadedChecksum {
-		err = errors.New("the received bytes differ from the sent ones")
-	}
-	t.responses++
-	return err
 }
 
 var continueField = regexp.MustCompile(`"continue":"([^"]+)"`)

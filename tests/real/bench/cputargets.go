@@ -45,9 +45,9 @@ func (s settings) selects(name string) bool {
 	return s.sides.MatchString(name) && (s.before != "" || name != serveBeforeSide && name != shardsBeforeSide)
 }
 
-// startServers starts the apiserver and the selected weirs. The measured apiserver is a second one, so that it handles
-// neither the writes nor weir's feeds.
-func (b *testbed) startServers(ctx context.Context) ([]*target, error) {
+// startTargets starts the selected sides, in the order apiserver, weirs, floors. The measured apiserver is a second one,
+// so that it handles neither the writes nor weir's feeds.
+func (b *testbed) startTargets(ctx context.Context, floors ...string) ([]*target, error) {
 	second, err := b.AddInstance(ctx, "measured")
 	if err != nil {
 		return nil, err
@@ -58,16 +58,7 @@ func (b *testbed) startServers(ctx context.Context) ([]*target, error) {
 			targets = append(targets, b.startWeirTarget(ctx, name, []string{"pods", "configmaps"}))
 		}
 	}
-	return targets, nil
-}
-
-// startTargets starts the selected sides, in the order apiserver, weirs, floors.
-func (b *testbed) startTargets(ctx context.Context) ([]*target, error) {
-	targets, err := b.startServers(ctx)
-	if err != nil {
-		return nil, err
-	}
-	for _, name := range []string{floorSide, relaySide} {
+	for _, name := range floors {
 		if !b.selects(name) {
 			continue
 		}

@@ -54,57 +54,66 @@ func (l defaultList) measure(ctx context.Context, r *rowRun) error {
 	r.awaitMirrors(ctx, "pods", l.accept)
 	clients := map[*tally]*client.Client{}
 	for _, t := range r.live() {
-		clients[t] = newClient(t.endpoint, cluster.AdminToken).WithAccept(l.accept)
-		defer clients[t].Close()
+		if t.floor == nil {
+			clients[t] = newClient(t.endpoint, cluster.AdminToken).WithAccept(l.accept)
+			defer clients[t].Close()
+		}
 	}
+	floors := r.connectFloors(ctx)
 	warmUp, rounds := l, listRounds
 	if l.mode == firstList {
 		warmUp.mode, rounds = plainList, 1
 	}
-	if err := warmUp.round(ctx, r, clients, true); err != nil {
+	if _, err := warmUp.round(ctx, r, clients, true); err != nil {
 		return err
 	}
 	return r.afterWarmUp(ctx, rounds, func(rounds int) error {
 		for n := range rounds {
-			if err := l.round(ctx, r, clients, n%apiserverEvery == 0); err != nil {
+			body, err := l.round(ctx, r, clients, n%apiserverEvery == 0)
+			if err != nil {
 				return err
 			}
+			floors.takeTurns(body)
 		}
 		return nil
 	})
 }
 
-// round writes, and lists at each side. The items of every list must equal those of the first.
-func (l defaultList) round(ctx context.Context, r *rowRun, clients map[*tally]*client.Client, withAPIServer bool) (err error) {
+// round writes, lists at each server, and returns the last body as it was sent. The items of every list must equal those
+// of the first.
+func (l defaultList) round(ctx context.Context, r *rowRun, clients map[*tally]*client.Client, withAPIServer bool) (_ []byte, err error) {
 	var version string
 	for range writesPerList {
 		if version, err = l.change(r, ctx, rand.IntN(r.bed.pods)); err != nil {
-			return err
+			return nil, err
 		}
 	}
 	if err := sleep(ctx, ingestPause); err != nil {
-		return err
+		return nil, err
 	}
 	var want uint32
-	for n, t := range slices.DeleteFunc(r.live(), func(t *tally) bool { return t.weir == nil && !withAPIServer }) {
+	var sent bytes.Buffer
+	for n, t := range slices.DeleteFunc(r.live(), func(t *tally) bool { return t.floor != nil || t.weir == nil && !withAPIServer }) {
 		var got uint32
+		sent.Reset()
 		settle([]*tally{t}, settleLimit)
 		t.fail(meterSides([]*tally{t}, whileServing, func() (err error) {
-			got, err = l.read(ctx, t, clients[t], version)
+			got, err = l.read(ctx, t, clients[t], version, &sent)
 			return err
 		}))
 		t.responses++
+		t.wireBytes += sent.Len()
 		if n == 0 {
 			want = got
 		} else if got != want {
 			t.fail(fmt.Errorf("the items at resourceVersion %s differ from another side's", version))
 		}
 	}
-	return ctx.Err()
+	return sent.Bytes(), ctx.Err()
 }
 
-// read returns a checksum of the items.
-func (l defaultList) read(ctx context.Context, t *tally, c *client.Client, version string) (uint32, error) {
+// read returns a checksum of the items, and copies the undecoded body to sent.
+func (l defaultList) read(ctx context.Context, t *tally, c *client.Client, version string, sent io.Writer) (uint32, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	query, header := "resourceVersionMatch=NotOlderThan&resourceVersion="+version, withGzip(l.accept)
@@ -119,7 +128,8 @@ func (l defaultList) read(ctx context.Context, t *tally, c *client.Client, versi
 		return 0, err
 	}
 	defer response.Body.Close()
-	body, err := decoded(response, func(bytes int) { t.wireBytes += bytes })
+	response.Body = io.NopCloser(io.TeeReader(response.Body, sent))
+	body, err := decoded(response, nil)
 	if err = cmp.Or(t.checkSource(response.Header), err); err != nil {
 		return 0, err
 	}

@@ -62,10 +62,8 @@ type defaultsRun struct {
 }
 
 func runDefaults(ctx context.Context, s settings) error {
-	if s.profiles != "" {
-		if err := prepareProfiles(s.profiles); err != nil {
-			return err
-		}
+	if err := s.checkPrograms(); err != nil {
+		return err
 	}
 	options := cluster.Options{SingleAPIServer: true, Unseeded: true, AuditRules: `{"level":"None"}`}
 	heading := fmt.Sprintf("`%s` on %s; %s pods of 7 KB, %d of which change between two lists.\n",
@@ -90,12 +88,12 @@ func (d *defaultsRun) run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	d.targets, err = d.startServers(ctx)
+	d.targets, err = d.startTargets(ctx, floorSide)
 	defer stopTargets(d.targets)
 	if err != nil {
 		return err
 	}
-	d.figures = newTable(d.out, "", "CPU time for each", apiserverSide, serveSide, replicaSide, shardsSide, "KB: apiserver", "weir")
+	d.figures = newTable(d.out, "", "CPU time for each", apiserverSide, floorSide, serveSide, replicaSide, shardsSide, "KB: apiserver", "weir")
 	errs := []error{d.measure(ctx, likePodRows(), nil), d.measure(ctx, pacedRows, d.createEndpointMaps)}
 	sentences := []string{cache}
 	for _, t := range d.targets {
@@ -130,8 +128,8 @@ func (d *defaultsRun) measure(ctx context.Context, rows []cpuRow, prepare func(c
 		}
 		r := d.runRow(ctx, row, d.targets)
 		direct, own := r.wireBytesEach(apiserverSide), r.wireBytesEach(serveSide)
-		d.figures.add(r.title, r.figure(apiserverSide), r.figure(serveSide), r.figure(replicaSide), r.figure(shardsSide),
-			kilobytes(direct), kilobytes(own))
+		d.figures.add(r.title, r.figure(apiserverSide), r.figure(floorSide), r.figure(serveSide), r.figure(replicaSide),
+			r.figure(shardsSide), kilobytes(direct), kilobytes(own))
 		fmt.Fprintf(os.Stderr, "    bytes: %.2fx the apiserver's (≤ %g): %s\n", own/direct, maxBytesRatio, verdict(own > 0 && own <= maxBytesRatio*direct))
 		d.runs, voids = append(d.runs, r), append(voids, r.err())
 	}

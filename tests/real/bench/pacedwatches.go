@@ -11,6 +11,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -55,6 +56,8 @@ func (b *testbed) createEndpointMaps(ctx context.Context) error {
 }
 
 func (pacedFanOut) measure(ctx context.Context, r *rowRun) error {
+	// The floor does not pace its writes, so it is no lower bound here.
+	r.tallies = slices.DeleteFunc(r.tallies, func(t *tally) bool { return t.floor != nil })
 	r.awaitMirrors(ctx, "configmaps", client.Protobuf)
 	return r.afterWarmUp(ctx, pacedWrites, func(writes int) error {
 		for _, t := range r.live() {
