@@ -79,7 +79,11 @@ impl AsyncWrite for Socket {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         match &mut self.transport {
-            Transport::CorkedTls(tls) => poll_write_corked(tls, context, slices),
+            Transport::CorkedTls(tls) => {
+                let written = ready!(poll_write_corked(tls, context, slices))?;
+                self.updates.on_write(written);
+                Poll::Ready(Ok(written))
+            }
             Transport::Tls(tls) => Pin::new(tls).poll_write_vectored(context, slices),
             Transport::Plain(tcp) => Pin::new(tcp).poll_write_vectored(context, slices),
         }
