@@ -29,7 +29,9 @@ const EXPIRY_SCANS: u32 = 20;
 /// The shortest interval of a timer.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 /// Local grants are copied to the decision cache, for use in an outage, in one evaluation out of this many.
-const RECORD_EVERY: u64 = 3;
+/// A copy costs more than its evaluation, so it is rare until an outage has begun.
+const RECORD_EVERY: u64 = 12;
+const RECORD_EVERY_IN_OUTAGE: u64 = 3;
 
 /// The reauthorization task.
 #[derive(Debug)]
@@ -60,7 +62,9 @@ impl Rechecks {
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         for round in 0_u64.. {
             rounds.tick().await;
+            let mut record_every = RECORD_EVERY;
             if self.has_seen_outage.swap(false, Ordering::Relaxed) || self.authorizer.upstream.is_suspect() {
+                record_every = RECORD_EVERY_IN_OUTAGE;
                 for (caller_key, caller) in self.grants().all_callers() {
                     self.authorizer.end_watches_without_grace(caller_key, &caller);
                     tokio::task::consume_budget().await;
@@ -68,7 +72,7 @@ impl Rechecks {
             }
             for caller_key in self.grants().callers(None, |_| true) {
                 let local = self.authorizer.reevaluate(caller_key, None);
-                for grant in local.iter().filter(|_| round.is_multiple_of(RECORD_EVERY)) {
+                for grant in local.iter().filter(|_| round.is_multiple_of(record_every)) {
                     self.authorizer.decisions.record_local_allow(grant.key, grant.allowed_at).await;
                 }
                 tokio::task::consume_budget().await;
