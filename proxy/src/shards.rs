@@ -133,18 +133,19 @@ impl Shards {
 
     /// The revisions that all shards can serve in the latest history, if any.
     pub fn window(&self) -> Option<Window> {
-        let (_, shards) = self.latest_replicas()?;
-        let furthest =
-            |replicas: &Vec<ReplicaStatus>| replicas.iter().map(|status| status.window.frontier).max();
-        let frontier = shards.iter().map(furthest).min().flatten()?;
-        let lowest = |replicas: &Vec<ReplicaStatus>| {
-            let current = replicas.iter().filter(|status| status.window.frontier >= frontier);
-            let floor = current.map(|status| status.window.floor).min()?;
+        let (_, statuses) = self.latest_replicas()?;
+        let shards = self.inner.slots.iter().map(|slots| {
+            statuses.iter().filter(move |status| status.slots.covers(slots)).map(|status| status.window)
+        });
+        let frontier = shards.clone().map(|windows| windows.map(|window| window.frontier).max()).min()??;
+        let mut floor = ResourceVersion::ZERO;
+        for windows in shards {
+            let lowest_floor = |reached| {
+                windows.clone().filter(|window| window.frontier >= reached).map(|window| window.floor).min()
+            };
             // A replica that is slightly behind may have the longer log, as a node has beside a local replica.
-            let adjoining = replicas.iter().filter(|status| status.window.frontier >= floor);
-            adjoining.map(|status| status.window.floor).min()
-        };
-        let floor = shards.iter().map(lowest).collect::<Option<Vec<_>>>()?.into_iter().max()?;
+            floor = floor.max(lowest_floor(lowest_floor(frontier)?)?);
+        }
         (floor <= frontier).then_some(Window { floor, frontier })
     }
 
@@ -160,20 +161,17 @@ impl Shards {
             .collect()
     }
 
-    /// The latest history, and the windows of each shard's replicas in it.
-    fn latest_replicas(&self) -> Option<(History, Vec<Vec<ReplicaStatus>>)> {
-        let statuses: Vec<ReplicaStatus> =
+    /// The latest history, and the replicas in it. `None` unless every shard has one.
+    fn latest_replicas(&self) -> Option<(History, Vec<ReplicaStatus>)> {
+        let mut statuses: Vec<ReplicaStatus> =
             self.inner.links.load().values().filter_map(Link::status).collect();
         let history = statuses.iter().map(|status| status.history).max()?;
         if self.only_history.is_some_and(|only| only != history) {
             return None;
         }
-        let shards = self.inner.slots.iter().map(|slots| {
-            let serves = |status: &&ReplicaStatus| status.history == history && status.slots.covers(slots);
-            statuses.iter().filter(serves).copied().collect::<Vec<_>>()
-        });
-        let shards: Vec<_> = shards.collect();
-        shards.iter().all(|replicas| !replicas.is_empty()).then_some((history, shards))
+        statuses.retain(|status| status.history == history);
+        let has_replica = |slots| statuses.iter().any(|status| status.slots.covers(slots));
+        self.inner.slots.iter().all(has_replica).then_some((history, statuses))
     }
 
     /// A shard's replicas, starting with those whose window contains `at`, and among them with a local one.
