@@ -6,6 +6,7 @@ import (
 	"context"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -34,6 +35,8 @@ type reflectorClient struct {
 	stores map[resource]func() (map[string]uint64, error)
 	cancel context.CancelFunc
 	done   sync.WaitGroup
+	// conversions counts the errors that lossAsEOF has replaced.
+	conversions atomic.Int64
 }
 
 // startFunc starts watching a resource and recording its events.
@@ -48,7 +51,7 @@ func runClientGo(newSource sourceFactory, begin startFunc) func(*scenario, *test
 			Host:            endpoint.URL,
 			BearerToken:     c.name,
 			TLSClientConfig: rest.TLSClientConfig{CAData: endpoint.CA},
-			WrapTransport:   func(next http.RoundTripper) http.RoundTripper { return lossAsEOF{r.tap.Wrap(next)} },
+			WrapTransport:   func(next http.RoundTripper) http.RoundTripper { return lossAsEOF{r.tap.Wrap(next), &r.conversions} },
 			QPS:             -1,
 		}
 		for _, k := range resources {
@@ -73,6 +76,20 @@ func (r *reflectorClient) cached() (state, error) {
 		}
 	}
 	return all, nil
+}
+
+// checkTransport bounds the replaced errors. It prints all requests if there was one, or if the test has failed.
+func (r *reflectorClient) checkTransport(t *testing.T) {
+	t.Helper()
+	conversions := r.conversions.Load()
+	if conversions > maxConversions {
+		t.Errorf("%d errors were replaced by an EOF, want at most %d", conversions, maxConversions)
+	}
+	if conversions > 0 || t.Failed() {
+		for _, exchange := range r.tap.Exchanges() {
+			t.Log(exchange)
+		}
+	}
 }
 
 func (r *reflectorClient) stop() {

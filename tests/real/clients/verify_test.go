@@ -41,10 +41,8 @@ func verifyClient(t *testing.T, name string) {
 	}
 	checkNotForwarded(t, s, f)
 	t.Log(f.events.summary())
-	if reflectors, ok := f.running.(*reflectorClient); ok && t.Failed() {
-		for _, exchange := range reflectors.tap.Exchanges() {
-			t.Log(exchange)
-		}
+	if reflectors, ok := f.running.(*reflectorClient); ok {
+		reflectors.checkTransport(t)
 	}
 }
 
