@@ -64,9 +64,11 @@ func (l defaultList) measure(ctx context.Context, r *rowRun) error {
 	if l.mode == firstList {
 		warmUp.mode, rounds = plainList, 1
 	}
-	if _, err := warmUp.round(ctx, r, clients, true); err != nil {
+	body, err := warmUp.round(ctx, r, clients, true)
+	if err != nil {
 		return err
 	}
+	floors.warmUp(body)
 	return r.afterWarmUp(ctx, rounds, func(rounds int) error {
 		for n := range rounds {
 			body, err := l.round(ctx, r, clients, n%apiserverEvery == 0)
@@ -79,8 +81,8 @@ func (l defaultList) measure(ctx context.Context, r *rowRun) error {
 	})
 }
 
-// round writes, lists at each server, and returns the last body as it was sent. The items of every list must equal those
-// of the first.
+// round writes, lists at each server, and returns the last weir's body as it was sent, unless that weir failed. The items of
+// every list must equal those of the first.
 func (l defaultList) round(ctx context.Context, r *rowRun, clients map[*tally]*client.Client, withAPIServer bool) (_ []byte, err error) {
 	var version string
 	for range writesPerList {
@@ -103,6 +105,9 @@ func (l defaultList) round(ctx context.Context, r *rowRun, clients map[*tally]*c
 		}))
 		t.responses++
 		t.wireBytes += sent.Len()
+		if t.weir == nil || t.void != nil {
+			sent.Reset()
+		}
 		if n == 0 {
 			want = got
 		} else if got != want {

@@ -49,6 +49,12 @@ func (f *listFloors) takeTurns(response []byte) {
 	f.load(response)
 }
 
+// warmUp sends a response that no later turn repeats.
+func (f *listFloors) warmUp(response []byte) {
+	f.takeTurns(response)
+	f.received = nil
+}
+
 func (f *listFloors) load(response []byte) {
 	f.received, f.checksum = slices.Grow(f.received[:0], len(response))[:len(response)], crc32.ChecksumIEEE(response)
 	for _, t := range f.live() {
@@ -57,6 +63,9 @@ func (f *listFloors) load(response []byte) {
 }
 
 func (f *listFloors) meter(t *tally) error {
+	if len(f.received) == 0 {
+		return errors.New("there is no response to send")
+	}
 	settle([]*tally{t}, settleLimit)
 	err := meterSides([]*tally{t}, whileServing, func() error {
 		if err := t.floor.send(0, 1); err != nil {
