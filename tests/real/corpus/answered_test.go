@@ -120,7 +120,7 @@ func (p *comparer) isMirrored(r row, request compare.Request) bool {
 	return !isGet(request) || request.Option("resourceVersion") != ""
 }
 
-var oldByName = regexp.MustCompile(`/v[^/]+/watch/[a-z]+/[^/]+$`)
+var oldByName = regexp.MustCompile(`/v[^/]+/watch/[a-z]+/[^/]+/?$`)
 
 func isGet(request compare.Request) bool {
 	path, _, _ := strings.Cut(request.Path, "?")
