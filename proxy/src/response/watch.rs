@@ -269,14 +269,12 @@ impl WatchStream {
         apply_coding(bookmark.unwrap_or_default(), self.coding)
     }
 
-    /// The final chunk of a drained watch: any available events and a bookmark.
+    /// The final chunk of a watch that is drained or whose mirror is stale: any available events and a bookmark.
     fn drain_chunk(&mut self) -> Option<Segments> {
         self.is_finished = true;
-        if self.plan.turn.has_passed() {
-            // client-go lists again if a watch ends within a second and without an event, so the bookmark is due
-            // even at the start revision.
-            self.baseline = ResourceVersion::ZERO;
-        }
+        // client-go lists again if a watch ends within a second and without an event, so the bookmark is due
+        // even at the start revision.
+        self.baseline = ResourceVersion::ZERO;
         // Leave unread shard logs to the client's next watch.
         let next = self.plan.follower.advance().now_or_never();
         self.encode(next.unwrap_or(Next::Nothing(self.plan.follower.cursor())), true)

@@ -188,6 +188,17 @@ async fn a_drained_idle_watch_gets_a_bookmark_even_at_its_start_revision() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_stale_mirror_ends_a_new_watch_with_a_bookmark() {
+    let fixture = Fixture::listed().await;
+    let mut with = fixture.watch(WatchKind::Bookmarks).await;
+    let mut without = fixture.watch(WatchKind::Changes).await;
+    fixture.fanout.set_stale(true);
+    assert_eq!(next(&mut with).await.unwrap(), ["BOOKMARK 100"]);
+    assert_eq!(next(&mut with).await, None);
+    assert_eq!(next(&mut without).await, None);
+}
+
+#[tokio::test(start_paused = true)]
 async fn continuous_events_do_not_delay_a_drain() {
     let fixture = Fixture::listed().await;
     let mut busy = fixture.watch(WatchKind::Changes).await;
