@@ -89,6 +89,17 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_slow_response_causes_no_flood_however_large() {
+        let update = [FRAME_START, &[0; 4], &4096_u32.to_be_bytes()].concat();
+        let mut updates = WindowUpdates::default();
+        for record in 0..100 {
+            updates.on_write(16 << 10);
+            assert!(!updates.is_flood(&update.repeat(8)), "record {record}");
+            tokio::time::advance(Duration::from_millis(25)).await;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn only_frequent_small_updates_are_a_flood() {
         let often = Duration::ZERO;
         assert_eq!(floods(4 << 10, often, b"").await, 37, "those after 252 KiB");
