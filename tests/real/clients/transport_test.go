@@ -3,12 +3,16 @@
 package clients
 
 import (
+	"compress/gzip"
 	"errors"
 	"io"
 	"net/http"
+	"os"
 	"strings"
 	"sync/atomic"
 	"syscall"
+	"testing"
+	"testing/iotest"
 )
 
 // maxConversions are those of one fault: a body and the next request, for each resource. More would point to the server.
@@ -50,4 +54,25 @@ func (l lossAsEOF) convert(err error) error {
 		return io.ErrUnexpectedEOF
 	}
 	return err
+}
+
+func TestOnlyALostConnectionBecomesEOF(t *testing.T) {
+	for cause, isLoss := range map[error]bool{
+		os.NewSyscallError("write", syscall.EPIPE):                true,
+		errors.New("http2: client conn could not be established"): true,
+		errors.New("stream error: stream ID 3; INTERNAL_ERROR"):   false,
+		errors.New("connection error: PROTOCOL_ERROR"):            false,
+		gzip.ErrChecksum: false,
+		io.EOF:           false,
+	} {
+		want, wantCount := cause, int64(0)
+		if isLoss {
+			want, wantCount = io.ErrUnexpectedEOF, 1
+		}
+		var count atomic.Int64
+		body := lossAsEOFBody{io.NopCloser(iotest.ErrReader(cause)), lossAsEOF{conversions: &count}}
+		if _, err := body.Read(make([]byte, 1)); err != want || count.Load() != wantCount {
+			t.Errorf("%v: got %v and %d conversions, want %v and %d", cause, err, count.Load(), want, wantCount)
+		}
+	}
 }
