@@ -63,6 +63,19 @@ func TestMaskedDifferencesAreIgnored(t *testing.T) {
 	}
 }
 
+func TestLastModifiedMayBeAnyTimeButNotMissing(t *testing.T) {
+	modified := func(at ...string) Normalized {
+		return Normalize(Response{Header: http.Header{"Last-Modified": at}}, 0)
+	}
+	want := modified("Tue, 29 Dec 2026 10:29:55 GMT")
+	if differences := Differences(want, modified("Tue, 29 Dec 2026 10:29:56 GMT")); len(differences) > 0 {
+		t.Error(differences)
+	}
+	if len(Differences(want, modified())) == 0 {
+		t.Error("a missing header is not reported")
+	}
+}
+
 // TestOtherDifferencesAreReported checks pairs of responses that must still differ after normalization.
 func TestOtherDifferencesAreReported(t *testing.T) {
 	list := func(text string) Response { return okResponse(jsonKind, text) }

@@ -92,6 +92,10 @@ func headers(all http.Header) map[string]string {
 			compared[name] = strings.Join(values, ", ")
 		}
 	}
+	// /openapi/v3 gives the time of the request.
+	if _, err := http.ParseTime(compared["Last-Modified"]); err == nil {
+		compared["Last-Modified"] = "a time"
+	}
 	return compared
 }
 
