@@ -154,6 +154,8 @@ func warmMirrors(ctx context.Context) error {
 		collections[k.path+"/"+k.resource] = true
 	}
 	group, sub := errgroup.WithContext(ctx)
+	// Otherwise loadTimeout would have to cover all mirrors together.
+	group.SetLimit(16)
 	for path := range collections {
 		accepts := mirroredAccepts
 		if tableRows.hasMirror(compare.Request{Path: path}) {
