@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use tokio::time::timeout;
 use tracing::debug;
 use weir_core::mirror::MirrorSpec;
@@ -14,8 +16,10 @@ use weir_upstream::{ConnectError, Connection, Role, Upstream};
 use super::FeedStartError;
 use crate::feed::discovery::{self, DescribeError};
 
-/// The timeout for one instance. Remote subscribers wait meanwhile, so `follower`'s timeout must be longer.
-const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(2);
+/// The timeout for one instance, which covers a handshake and several requests in sequence.
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(15);
+/// After this long the next instance is tried as well. The earlier attempt continues, because all may be slow.
+const NEXT_INSTANCE_DELAY: Duration = Duration::from_secs(2);
 
 /// How long the result "cannot be mirrored" is cached.
 const UNMIRRORED_TTL: Duration = Duration::from_secs(5);
@@ -77,21 +81,39 @@ async fn try_instances<T, F: Future<Output = Result<T, DescribeError>>>(
     discover: impl Fn(Connection) -> F,
 ) -> Result<T, DiscoveryError> {
     let instances = upstream.instances();
-    let mut last_error = DiscoveryError::NoInstance;
-    for offset in 0..instances.len() {
+    let discover = &discover;
+    let attempt = |offset: usize| {
         let instance = &instances[(first + offset) % instances.len()];
-        let attempt = async { Ok(Box::pin(discover(instance.connect(Role::Feed).await?)).await?) };
-        let error = match timeout(DISCOVERY_TIMEOUT, attempt).await.unwrap_or(Err(DiscoveryError::Silent)) {
-            Ok(value) => return Ok(value),
-            Err(error) if error.is_definitive() => return Err(error),
-            Err(error) => error,
-        };
-        debug!(%resource, instance = instance.name(), error = &error as &dyn std::error::Error, "discovery failed");
-        if !last_error.is_forbidden() {
-            last_error = error;
+        async move {
+            let attempt = async { Ok(Box::pin(discover(instance.connect(Role::Feed).await?)).await?) };
+            let result = timeout(DISCOVERY_TIMEOUT, attempt).await.unwrap_or(Err(DiscoveryError::Silent));
+            result.inspect_err(|error| {
+                let error: &dyn std::error::Error = error;
+                debug!(%resource, instance = instance.name(), error, "discovery failed");
+            })
+        }
+    };
+    first_definitive((0..instances.len()).map(attempt).collect()).await
+}
+
+/// Starts each attempt when an earlier one has failed, or after [`NEXT_INSTANCE_DELAY`].
+async fn first_definitive<T>(
+    attempts: Vec<impl Future<Output = Result<T, DiscoveryError>>>,
+) -> Result<T, DiscoveryError> {
+    let mut waiting = attempts.into_iter();
+    let mut running = FuturesUnordered::new();
+    let mut last_error = DiscoveryError::NoInstance;
+    loop {
+        running.extend(waiting.next());
+        let Ok(ended) = timeout(NEXT_INSTANCE_DELAY, running.next()).await else { continue };
+        match ended {
+            None => return Err(last_error),
+            Some(Ok(value)) => return Ok(value),
+            Some(Err(error)) if error.is_definitive() => return Err(error),
+            Some(Err(_)) if last_error.is_forbidden() => {}
+            Some(Err(error)) => last_error = error,
         }
     }
-    Err(last_error)
 }
 
 impl DiscoveryError {
@@ -129,3 +151,30 @@ impl DiscoveryError {
 }
 
 pub use crate::compat::feed_registry_starting::*;
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    /// Each instance takes so many seconds to succeed or fail. Returns the one that won, and the seconds in all.
+    async fn race(instances: &[(u64, bool)]) -> (Option<usize>, u64) {
+        let attempts = instances.iter().enumerate().map(|(index, &(seconds, succeeds))| async move {
+            sleep(Duration::from_secs(seconds)).await;
+            succeeds.then_some(index).ok_or(DiscoveryError::Silent)
+        });
+        let started = Instant::now();
+        (first_definitive(attempts.collect()).await.ok(), started.elapsed().as_secs())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_instance_is_awaited_while_the_next_is_tried() {
+        assert_eq!(race(&[(1, true), (0, true)]).await, (Some(0), 1), "the first is quick");
+        assert_eq!(race(&[(0, false), (1, true)]).await, (Some(1), 1), "the first is down");
+        assert_eq!(race(&[(15, false), (1, true)]).await, (Some(1), 3), "the first hangs");
+        assert_eq!(race(&[(9, true), (9, true)]).await, (Some(0), 9), "both are slow");
+        assert_eq!(race(&[(9, true), (0, false)]).await, (Some(0), 9), "one is slow and one is down");
+        assert_eq!(race(&[(0, false), (0, false)]).await, (None, 0), "both are down");
+    }
+}

@@ -22,7 +22,8 @@ use crate::feed_registry::{FeedRegistry, FeedStartError, FeedUpdate, LocalSubscr
 use crate::peers::{self, PeerNodes};
 use crate::refusal;
 
-/// The timeout for a feed's first response. A feed that is starting runs discovery first.
+/// The timeout for a feed's first response. A feed that is starting runs discovery first, which continues
+/// for the next attempt.
 const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The reason why a subscription failed or ended.
@@ -116,10 +117,12 @@ impl FeedStream {
         params: &SubscribeParams,
     ) -> Result<Self, FollowError> {
         let SubscribeParams { mirror, slots, resume, is_passive: _ } = params.clone();
-        let subscription = feeds.subscribe(&mirror, resume).await.map_err(|error| match error {
-            FeedStartError::Unmirrored(reason) => FollowError::Unmirrored(reason),
-            FeedStartError::Unreachable | FeedStartError::Stopping => FollowError::Local(error),
-        })?;
+        let started = timeout(FIRST_RESPONSE_TIMEOUT, feeds.subscribe(&mirror, resume)).await;
+        let subscription =
+            started.unwrap_or(Err(FeedStartError::Unreachable)).map_err(|error| match error {
+                FeedStartError::Unmirrored(reason) => FollowError::Unmirrored(reason),
+                FeedStartError::Unreachable | FeedStartError::Stopping => FollowError::Local(error),
+            })?;
         let feed = subscription.feed();
         let at = feed.handle.position().unwrap_or_default();
         Ok(Self {

@@ -17,6 +17,7 @@ import (
 	"weir.dev/tests/real/cluster"
 	"weir.dev/tests/real/modes"
 	"weir.dev/tests/real/record"
+	"weir.dev/tests/real/wait"
 )
 
 // trackedWatch is a watch through weir together with the recorded upstream history.
@@ -180,6 +181,29 @@ func TestCS07_RequestWaitsForFutureRevision(t *testing.T) {
 			instance.Relay.Delay(0)
 		}
 	}
+}
+
+// TestMirrorLoadsFromSlowAPIServers starts a weir while every round trip to upstream takes most of a second.
+func TestMirrorLoadsFromSlowAPIServers(t *testing.T) {
+	modes.SkipUnlessLong(t)
+	injectsUpstreamFaults(t)
+	for _, instance := range plane.Instances[:2] {
+		instance.Relay.Delay(400 * time.Millisecond)
+		defer instance.Relay.Delay(0)
+	}
+	weir, err := plane.StartWeir(t.Context(), "slow", []string{"services"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer weir.Kill()
+	reader := client.New(weir.Endpoint(0), cluster.AdminToken, uniqueUserAgent(t, "slow"))
+	defer reader.Close()
+	wait.Eventually(t, "the mirror serves", waitTimeout, func() error {
+		if header := reader.Get(t, "/api/v1/services?resourceVersion=0").Header; !client.FromMirror(header) {
+			return errors.New(header.Get(client.AnsweredByHeader))
+		}
+		return nil
+	})
 }
 
 // TestCT04_FeedsFailOverFromHungAPIServer freezes the instance that all feeds read from, so connections stay open but
