@@ -147,9 +147,10 @@ async fn loading_pods(seed: u64) -> (World, Collection) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_burst_of_small_reads_is_passed_through_while_the_mirror_loads() {
-    let (world, pods) = loading_pods(117).await;
-    let resume = format!("watch=1&resourceVersion={}", world.head());
-    for query in ["", "watch=1&resourceVersion=0", &resume] {
+    for query in ["", "watch=1&resourceVersion=0", "watch=1&resourceVersion=HEAD"] {
+        // A world for each burst, because a mirror without a first page is stale after 13 s.
+        let (world, pods) = loading_pods(117).await;
+        let query = &query.replace("HEAD", &world.head().to_string());
         let read = async |number| {
             let path = Selection::all(&pods).in_namespace(&format!("small-{number}")).path(query);
             world.client.open(&path).await

@@ -56,9 +56,11 @@ async fn ov02_a_burst_of_updates_ends_no_watch_and_causes_no_relist() {
     let mark = world.mark();
     burst(&world, namespaces, objects, 0..updates).await;
     let head = world.head();
-    world
-        .until("everything arrives", || watchers[..3].iter().all(|watcher| watcher.position() >= head))
-        .await;
+    for watcher in &watchers[..3] {
+        while let Some(position) = Some(watcher.position()).filter(|position| *position < head) {
+            world.until("more of the burst arrives", || watcher.position() > position).await;
+        }
+    }
     let cut = watchers.iter().filter(|watcher| watcher.observed().resumes > 0).count();
     assert_eq!(cut, 0, "streams were cut");
     // Disconnect all watchers in the middle of a second burst.

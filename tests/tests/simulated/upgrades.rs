@@ -109,7 +109,8 @@ impl WatcherSets {
         assert_eq!(text.contains(NEW_DEFAULT), release == Release::V1_37);
         wait_until_equal_to_upstream(world, &self.maps).await;
         assert_eq!(world.feed_lists(&self.pods, mark).len(), 2, "one list to compare and one to rebuild");
-        assert_eq!(world.feed_lists(&self.maps, mark).len(), 1, "one list to compare");
+        let lists = world.feed_lists(&self.maps, mark);
+        assert_eq!(lists.len(), 1, "one list to compare: {lists:?}");
     }
 
     /// Checks all watchers, and returns how many times each pod watcher has synced.
