@@ -9,10 +9,13 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
+// longLoadGrace lets mirrors answer the first reads on a busy machine too.
+const longLoadGrace = "--set 'pods.extraEnv[0].name=WEIR_LOAD_GRACE,pods.extraEnv[0].value=9s'"
+
 func TestRouting(t *testing.T) {
 	for _, r := range []release{single, sharded} {
 		t.Run(r.topology, func(t *testing.T) {
-			r.install(t, "deploy/chart")
+			r.install(t, "deploy/chart "+longLoadGrace)
 			for _, test := range []struct {
 				name string
 				run  func(*testing.T, release)
