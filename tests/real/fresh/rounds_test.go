@@ -3,7 +3,9 @@
 package fresh
 
 import (
+	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -25,7 +27,7 @@ type freshnessTest struct {
 	reads       []readMethod
 	concurrency int // concurrent reads per endpoint
 	clients     []*client.Client
-	// isCut is set while upstream connections are being cut. A read that is passed through may then get 503.
+	// isCut is set while upstream connections are being cut. A read that is passed through may then fail.
 	isCut bool
 
 	mu         sync.Mutex
@@ -66,7 +68,7 @@ func (r *freshnessTest) run(t testing.TB) {
 
 func (r *freshnessTest) read(t testing.TB, c *client.Client, method readMethod, round int) {
 	got, rejected, err := method.readWithRetry(t.Context(), c, r.writer)
-	if r.isCut && err != nil && strings.Contains(err.Error(), "kube-apiserver cannot be reached") {
+	for r.isCut && rejected < 3 && wasCut(got, err) {
 		wait.Sleep(t.Context(), time.Second) // its Retry-After
 		got, _, err = method.readWithRetry(t.Context(), c, r.writer)
 		rejected++
@@ -82,6 +84,15 @@ func (r *freshnessTest) read(t testing.TB, c *client.Client, method readMethod, 
 	if err != nil {
 		r.violations = append(r.violations, fmt.Sprintf("%s, round %d, %s, by %q: %v", r.writer.kind.plural, round, method.name, got.source, err))
 	}
+}
+
+// wasCut reports whether a read that was passed through lost its upstream connection, before or during the response.
+func wasCut(got readResult, err error) bool {
+	if err == nil {
+		return false
+	}
+	hasEnded := errors.Is(err, io.EOF) || strings.Contains(err.Error(), "INTERNAL_ERROR")
+	return hasEnded && strings.HasPrefix(got.source, "passed") || strings.Contains(err.Error(), "kube-apiserver cannot be reached")
 }
 
 // assertFresh asserts that no response was wrong and that at most 2% needed a retry, or 20% amid cuts.
