@@ -29,6 +29,9 @@ const freeRetries = 5
 
 // retries counts the requests that matched only on a later attempt.
 type retries struct {
+	// running lets a last attempt run alone. A saturated apiserver ends a short watch amid its initial events.
+	running sync.RWMutex
+
 	mu      sync.Mutex
 	total   int
 	retried []error // the first difference of each
@@ -36,8 +39,15 @@ type retries struct {
 
 func (r *retries) run(attempt func(compare.WatchTimeouts) error) error {
 	var first, err error
-	for _, timeouts := range attempts {
-		if err = attempt(timeouts); err == nil || errors.Is(err, errStale) {
+	for i, timeouts := range attempts {
+		lock := r.running.RLocker()
+		if i == len(attempts)-1 {
+			lock = &r.running
+		}
+		lock.Lock()
+		err = attempt(timeouts)
+		lock.Unlock()
+		if err == nil || errors.Is(err, errStale) {
 			break
 		}
 		if first == nil {
