@@ -69,7 +69,8 @@ func TestFrequentConsistentGets(t *testing.T) {
 			return nil
 		})
 	}
-	// Only clients with few gets share probes, so each loop has a credential of its own.
+	// Only clients with few gets share probes, so each loop has a credential of its own. Together they send twice the
+	// rate that starts sharing. Much more would saturate the apiserver, whose probes would then be late.
 	const getPause = 150 * time.Millisecond
 	another := func() *client.Client {
 		c := l.caller(opaqueToken(nodePrefix+"gets", nodesGroup, fmt.Sprint("client-", nextID.Add(1)))).through
@@ -81,8 +82,8 @@ func TestFrequentConsistentGets(t *testing.T) {
 		return c
 	}
 	for n := range l.written {
-		repeat(20*time.Millisecond, func() error { return l.write(ctx, n) })
-		for range 12 {
+		repeat(200*time.Millisecond, func() error { return l.write(ctx, n) })
+		for range 6 {
 			c := another()
 			repeat(getPause, func() error { return l.get(ctx, c, n) })
 		}

@@ -117,6 +117,14 @@ func TestLongerJobsStartFirst(t *testing.T) {
 	}
 }
 
+func TestAJobThatMustBeAloneEndsBeforeOthersStart(t *testing.T) {
+	var order []string
+	schedule(t.Context(), []plan{{name: "long", seconds: 5}, {name: "alone", alone: true}}, 2, func(p plan) { order = append(order, p.name) })
+	if want := []string{"alone", "long"}; !slices.Equal(order, want) {
+		t.Errorf("order %v, want %v", order, want)
+	}
+}
+
 func TestAJobWithoutItsToolIsSkippedByNameAndFailsInCI(t *testing.T) {
 	absent := &tool{name: "a browser", probe: "false", debian: "browser"}
 	present := &tool{name: "a shell", probe: "true", pinned: []string{"true"}}

@@ -23,6 +23,8 @@ type plan struct {
 	seconds   int
 	needs     []*tool
 	needsWeir bool // left out when an apiserver stands in weir's place
+	// alone is set if the tests count the proofs that meet weir's own deadlines, and so need all cores.
+	alone bool
 }
 
 const (
@@ -47,6 +49,8 @@ const (
 	// replicaOutages are the outages that reach a local replica otherwise than a shard.
 	replicaOutages = "^TestOutage(Shard|ProxyMoves|Restore|FeedFailsForever|ResourceExceeds)"
 	idleTests      = "^Test(BW09_|Idle|Agents)"
+	hitRateTests   = "^Test(KubeletWatches|CS03_)"
+	sharedGetsTest = "^TestFrequentConsistentGets$"
 )
 
 // gatePlans are the jobs of `make test` that need more than the defaults. Every other Go package with tests, and every
@@ -97,10 +101,12 @@ var longPlans = []plan{
 	{name: "upgrade", dir: "faults", seconds: 252, only: upgradeTest, needsWeir: true},
 	{name: "outages", dir: "faults/outages", seconds: 404, env: []string{noReplicas}, needsWeir: true},
 	{name: "outages-replicas", dir: "faults/outages", seconds: 144, env: []string{allReplicas}, only: replicaOutages, needsWeir: true},
-	{name: "fresh", dir: "fresh", seconds: 213, skip: idleTests},
+	{name: "fresh", dir: "fresh", seconds: 213, skip: idleTests + "|" + hitRateTests},
+	{name: "hit-rates", dir: "fresh", only: hitRateTests, alone: true},
 	{name: "fresh-idle", dir: "fresh", seconds: 582, only: idleTests},
 	{name: "rights", dir: "rights", seconds: 146},
-	{name: "localauth", dir: "localauth", seconds: 158, needsWeir: true},
+	{name: "localauth", dir: "localauth", seconds: 158, skip: sharedGetsTest, needsWeir: true},
+	{name: "shared-gets", dir: "localauth", only: sharedGetsTest, needsWeir: true, alone: true},
 	{name: "e2e", dir: "e2e", seconds: 499},
 	{name: "clients", dir: "clients", seconds: 34, env: []string{noReplicas}, needs: []*tool{python, node, curl}},
 	{name: "clients-replicas", dir: "clients", seconds: 25, env: []string{allReplicas}, needs: []*tool{python, node, curl}},
