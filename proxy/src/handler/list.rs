@@ -4,10 +4,11 @@
 use std::sync::Arc;
 
 use weir_core::continue_token::{ContinueToken, KeySpelling, TokenVersion};
-use weir_core::interest::{Interest, Scope};
+use weir_core::interest::{FieldTarget, FieldTerm, Interest, Scope};
 use weir_core::message::{ShardReadError, SnapshotStart};
 use weir_core::mirror::Format;
 use weir_core::options::{Freshness, ListAt, ListIntent, ListScope, PageLimit};
+use weir_core::selector::LabelSelector;
 use weir_core::{ObjectKey, ResourceVersion, Status};
 
 use crate::freshness::prefetch::PrefetchedProof;
@@ -79,7 +80,7 @@ impl ListRequest<'_> {
         };
         let read = match intent.limit {
             None => self.unpaginated(&at, start).await,
-            Some(limit) => self.page(&at, start, limit).await,
+            Some(limit) => self.page(&at, start, limit, self.indexed_term(&intent.at)).await,
         };
         read.map_or_else(
             |error| self.outside_window(error, at.fresh.content),
@@ -154,13 +155,25 @@ impl ListRequest<'_> {
         Ok((meta, ListItems::Counted { first, rest: snapshot, bytes: counted.list_bytes }))
     }
 
-    /// A page of at most `limit` objects. It has a continue token if the scope contains further objects, even
-    /// if none matches the selectors.
+    /// The term that upstream looks up in an index: the node of pods, and only for the latest state.
+    fn indexed_term(&self, at: &ListAt) -> Option<&FieldTerm> {
+        let spec = self.mirror.spec();
+        let is_pods = spec.id.resource.group.is_empty() && &*spec.id.resource.resource == "pods";
+        if !is_pods || !matches!(at, ListAt::Latest(_)) {
+            return None;
+        }
+        let node = spec.schema.table().fields().iter().position(|field| field.label == "spec.nodeName")?;
+        self.interest.fields.iter().find(|term| term.target == FieldTarget::Field(node) && !term.is_negated)
+    }
+
+    /// A page of at most `limit` objects. It has a continue token if further objects of the scope match `indexed`,
+    /// even if none matches the other selectors.
     async fn page(
         &self,
         at: &Proved,
         start: Option<SnapshotStart>,
         limit: PageLimit,
+        indexed: Option<&FieldTerm>,
     ) -> Result<(ListMeta, ListItems), ShardReadError> {
         let limit = usize::try_from(limit.get()).unwrap_or(usize::MAX);
         let mut page = at.epoch.shards.snapshot(&self.interest, at.fresh.content, start.clone()).await?;
@@ -173,7 +186,7 @@ impl ListRequest<'_> {
         };
         let remaining = match self.interest.has_no_selector() {
             true => self.remaining(at, start.as_ref(), limit, &last).await?,
-            false => self.count_after(at, &last, 1).await?,
+            false => self.count(at, Some(&SnapshotStart::Behind(last.clone())), indexed, 1).await?,
         };
         if remaining > 0 {
             let key = if self.namespace.is_some() { last.name() } else { last.as_str() };
@@ -194,13 +207,15 @@ impl ListRequest<'_> {
     ) -> Result<usize, ShardReadError> {
         let counts = self.mirror.remaining_counts();
         let cached = match start {
-            None => Some(self.count(at, None, usize::MAX).await?),
+            None => Some(self.count(at, None, None, usize::MAX).await?),
             Some(start) => self.count_key(at, start).and_then(|key| counts.get_in(at.epoch.history, key)),
         };
         let remaining = match cached.map(|cached| cached.saturating_sub(limit)) {
             Some(remaining) if remaining > 0 => remaining,
             // Never infer the end of a list from a subtraction.
-            Some(_) | None => self.count_after(at, last, usize::MAX).await?,
+            Some(_) | None => {
+                self.count(at, Some(&SnapshotStart::Behind(last.clone())), None, usize::MAX).await?
+            }
         };
         let next = SnapshotStart::At(format!("{last}\0").into());
         if let Some(key) = self.count_key(at, &next).filter(|_| remaining > 0) {
@@ -219,20 +234,18 @@ impl ListRequest<'_> {
         })
     }
 
-    /// Counts the scope's objects after `last`, ignoring selectors. Counting may stop at `max`.
-    async fn count_after(&self, at: &Proved, last: &ObjectKey, max: usize) -> Result<usize, ShardReadError> {
-        self.count(at, Some(&SnapshotStart::Behind(last.clone())), max).await
-    }
-
+    /// Counts the scope's objects, ignoring all selectors but `term`. Counting may stop at `max`.
     async fn count(
         &self,
         at: &Proved,
         from: Option<&SnapshotStart>,
+        term: Option<&FieldTerm>,
         max: usize,
     ) -> Result<usize, ShardReadError> {
         let scope = Scope { namespace: self.interest.scope.namespace.clone(), name: None };
-        let everything = Arc::new(Interest::all_of(scope));
-        Ok(at.epoch.shards.count_from(&everything, at.fresh.content, from, max).await?.objects)
+        let fields = term.into_iter().cloned().collect();
+        let counted = Arc::new(Interest::new(scope, LabelSelector::everything(), fields, None));
+        Ok(at.epoch.shards.count_from(&counted, at.fresh.content, from, max).await?.objects)
     }
 
     fn meta(&self, at: ResourceVersion) -> ListMeta {
