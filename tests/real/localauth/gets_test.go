@@ -109,6 +109,11 @@ func TestFrequentConsistentGets(t *testing.T) {
 	}
 	awaitMore("the mirror serves gets", &l.fromMirror)
 	staller.Stall(true)
+	for n := range l.written {
+		if err := l.write(ctx, n); err != nil {
+			t.Error(err)
+		}
+	}
 	awaitMore("gets pass a mirror that lags", &l.passed)
 	staller.Stall(false)
 	stop()
