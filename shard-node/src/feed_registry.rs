@@ -55,8 +55,8 @@ pub enum FeedStartError {
     /// The resource cannot be mirrored.
     #[error("not mirrored: {0:?}")]
     Unmirrored(UnmirroredReason),
-    /// Discovery of the resource failed on every upstream instance.
-    #[error("discovery failed on every upstream instance")]
+    /// Discovery of the resource failed on every upstream instance, or still runs when the subscriber gives up.
+    #[error("discovery has not succeeded on any upstream instance")]
     Unreachable,
     /// The process is shutting down.
     #[error("the process is shutting down")]

@@ -157,6 +157,7 @@ mod tests {
     use tokio::time::{Instant, sleep};
 
     use super::*;
+    use crate::feed::request::RequestError;
 
     /// Each instance takes so many seconds to succeed or fail. Returns the one that won, and the seconds in all.
     async fn race(instances: &[(u64, bool)]) -> (Option<usize>, u64) {
@@ -176,5 +177,33 @@ mod tests {
         assert_eq!(race(&[(9, true), (9, true)]).await, (Some(0), 9), "both are slow");
         assert_eq!(race(&[(9, true), (0, false)]).await, (Some(0), 9), "one is slow and one is down");
         assert_eq!(race(&[(0, false), (0, false)]).await, (None, 0), "both are down");
+    }
+
+    async fn result_of(results: [Result<(), DiscoveryError>; 2]) -> Result<(), FeedStartError> {
+        let attempts = results.into_iter().map(std::future::ready).collect();
+        first_definitive(attempts).await.map_err(|error| error.start_error())
+    }
+
+    #[tokio::test]
+    async fn not_found_is_final_and_forbidden_only_if_no_instance_grants_access() {
+        let forbidden = || {
+            DiscoveryError::Describe(DescribeError::Request(RequestError::Refused {
+                path: "/api/v1/pods".to_owned(),
+                code: 403,
+                reason: "Forbidden".to_owned(),
+                message: String::new(),
+                retry_after: Duration::ZERO,
+            }))
+        };
+        let unknown = DiscoveryError::Describe(DescribeError::Unknown(GroupResource::parse("pods")));
+        assert_eq!(result_of([Err(forbidden()), Ok(())]).await, Ok(()));
+        assert_eq!(
+            result_of([Err(forbidden()), Err(DiscoveryError::Silent)]).await,
+            Err(FeedStartError::Unmirrored(UnmirroredReason::Forbidden))
+        );
+        assert_eq!(
+            result_of([Err(unknown), Ok(())]).await,
+            Err(FeedStartError::Unmirrored(UnmirroredReason::NotServed))
+        );
     }
 }
