@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -25,7 +26,9 @@ type getLoad struct {
 	namespace string
 	kubelet   caller
 	// written has the last acknowledged resourceVersion of each pod.
-	written    [4]atomic.Uint64
+	written [4]atomic.Uint64
+	// writing orders the writes of each pod, so that written never falls.
+	writing    [4]sync.Mutex
 	fromMirror atomic.Int64
 	passed     atomic.Int64
 }
@@ -125,6 +128,8 @@ func TestFrequentConsistentGets(t *testing.T) {
 func (l *getLoad) path(name string) string { return pods.path(l.namespace) + "/" + name }
 
 func (l *getLoad) write(ctx context.Context, n int) error {
+	l.writing[n].Lock()
+	defer l.writing[n].Unlock()
 	patch := fmt.Appendf(nil, `{"metadata":{"annotations":{"after":"%d"}}}`, l.written[n].Load())
 	response, err := l.admin.Write(ctx, http.MethodPatch, l.path(fmt.Sprint("pod-", n)), patch)
 	if err != nil {
