@@ -54,6 +54,7 @@ type tally struct {
 	responses   int // lists, or events times their watchers
 	wireBytes   int // of all responses, in the rows that count them
 	delays      latencies
+	writeTimes  latencies // of the writes behind the delays
 	idleCores   float64
 	readsBefore replicaReads
 	// void is the first reason why the figure does not count.

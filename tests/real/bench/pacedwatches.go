@@ -64,19 +64,20 @@ func (pacedFanOut) measure(ctx context.Context, r *rowRun) error {
 			t.fail(r.watchPacedWrites(ctx, t, writes))
 		}
 		settle(r.live(), 10*settleLimit)
-		return meterSides(r.live(), whileUnwatched, func() error { return r.writePaced(ctx, writes) })
+		return meterSides(r.live(), whileUnwatched, func() error { return r.writePaced(ctx, writes, newSamples()) })
 	})
 }
 
-func (r *rowRun) writePaced(ctx context.Context, writes int) error {
-	offsets, outcomes := make([]time.Duration, writes), newSamples()
+func (r *rowRun) writePaced(ctx context.Context, writes int, outcomes *samples) error {
+	offsets := make([]time.Duration, writes)
 	for n := range offsets {
 		offsets[n] = time.Duration(n) * writeInterval
 	}
-	err := sendOpenLoop(ctx, offsets, func(n int, due time.Time) {
+	err := sendOpenLoop(ctx, offsets, func(n int, _ time.Time) {
+		start := time.Now() // as for the delay of its event
 		patch := fmt.Appendf(nil, `{"data":{"endpoints":%q}}`, endpointList()["endpoints"])
 		_, err := r.writer.Write(ctx, http.MethodPatch, fmt.Sprint(endpointMaps, "/endpoints-", n%endpointCount), patch)
-		outcomes.record(due, nil, err)
+		outcomes.record(start, nil, err)
 	})
 	return errors.Join(err, outcomes.err("writes"))
 }
@@ -118,9 +119,9 @@ func (r *rowRun) watchPacedWrites(ctx context.Context, t *tally, writes int) err
 	}
 	settle([]*tally{t}, 10*settleLimit)
 	wireBytes.Store(0)
-	want := writes * watchers
+	want, written := writes*watchers, newSamples()
 	err = meterSides([]*tally{t}, whileServing, func() error {
-		return errors.Join(r.writePaced(ctx, writes), wait.Within(requestTimeout, func() error {
+		return errors.Join(r.writePaced(ctx, writes, written), wait.Within(requestTimeout, func() error {
 			if got := int(events.Load()); got != want {
 				return fmt.Errorf("%d of %d events arrived", got, want)
 			}
@@ -128,6 +129,7 @@ func (r *rowRun) watchPacedWrites(ctx context.Context, t *tally, writes int) err
 		}))
 	})
 	t.responses += want
+	t.writeTimes = append(t.writeTimes, written.latency...)
 	t.wireBytes += int(wireBytes.Load())
 	stop()
 	running.Wait()
@@ -158,11 +160,11 @@ func (r *rowRun) delaySentence() string {
 	var sides []string
 	for _, t := range r.live() {
 		if len(t.delays) > 0 {
-			sides = append(sides, fmt.Sprintf("%s %s ms", t.name, millis(t.delays.p99())))
+			sides = append(sides, fmt.Sprintf("%s %s ms (%s)", t.name, millis(t.delays.p99()), millis(t.writeTimes.p99())))
 		}
 	}
 	if len(sides) == 0 {
 		return ""
 	}
-	return "From the start of a write to its event, at the 99th percentile: " + strings.Join(sides, ", ") + "."
+	return "From the start of a write to its event (and to its response), at the 99th percentile: " + strings.Join(sides, ", ") + "."
 }
