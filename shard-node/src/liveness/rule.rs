@@ -55,7 +55,7 @@ pub struct Observation<'a> {
 /// The liveness rule for one mirror.
 #[derive(Debug, Default)]
 pub struct Liveness {
-    /// The time since the mirror was last known to be current, or since observation began.
+    /// The time since the mirror was last known to be current, loaded, or first observed.
     age: Duration,
     /// The part of `age` in which the apiserver responded. It runs backward while the apiserver does not, so
     /// feeds get their full time after an outage, while a single lost probe costs little.
@@ -86,6 +86,10 @@ struct Checkpoint {
 impl Liveness {
     /// Applies the rule. `elapsed` is the time since the previous call; call it several times a second.
     pub fn observe(&mut self, elapsed: Duration, observation: &Observation<'_>) -> Health {
+        // A mirror's age excludes the wait for its first list.
+        if !self.was_loaded && !self.is_stale && observation.may_be_first_list() {
+            self.age = Duration::ZERO;
+        }
         self.pass_time(elapsed, observation);
         self.confirm(observation);
         self.overdue = self.overdue.min(self.age).min(MAX_STALE_TIMEOUT);
@@ -121,7 +125,7 @@ impl Liveness {
         upstream_responds == Some(true) && self.overdue >= limit
     }
 
-    /// The time since the mirror was last known to be current, or since observation began.
+    /// The time since the mirror was last known to be current, loaded, or first observed.
     pub fn age(&self) -> Duration {
         self.age
     }
@@ -231,6 +235,12 @@ impl Liveness {
 }
 
 impl Observation<'_> {
+    /// Whether there is content, and no feed has watched or failed. A short list can arrive before its report.
+    fn may_be_first_list(&self) -> bool {
+        matches!(self.content, Content::At(..))
+            && self.feeds.iter().all(|feed| feed.since_working.is_none() && feed.error.is_none())
+    }
+
     fn has_feed(&self, phase: FeedPhase) -> bool {
         self.feeds.iter().any(|feed| feed.phase == phase)
     }

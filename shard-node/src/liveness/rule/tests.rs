@@ -164,6 +164,36 @@ fn a_first_list_may_be_slow_but_not_fail_or_hang() {
 }
 
 #[test]
+fn the_age_of_a_mirror_excludes_the_wait_for_its_first_list() {
+    let loaded_after = |seconds| {
+        let mut mirror = TestMirror::loading();
+        for _ in 0..seconds {
+            mirror.observe(SECOND);
+        }
+        // A short list can arrive before any report of it.
+        mirror.content = at(7);
+        mirror.feed.phase = FeedPhase::Listing;
+        mirror
+    };
+    for seconds in [0, 5, 12] {
+        let mut mirror = loaded_after(seconds);
+        for second in 1..10 {
+            assert_eq!(mirror.observe(SECOND), Health::Live, "{second} s after a load of {seconds} s");
+        }
+        assert_eq!(mirror.observe(SECOND), outdated(10));
+        assert_eq!(mirror.seconds_until_stale(), Some(3), "no watch follows the list");
+    }
+    assert_eq!(loaded_after(13).observe(SECOND), Health::Stale, "it was stale already");
+
+    let mut mirror = loaded_after(8);
+    mirror.fail();
+    assert_eq!(mirror.seconds_until_stale(), Some(2), "the content of a failing feed may be old");
+    let mut mirror = loaded_after(8);
+    mirror.work_at(9);
+    assert_eq!(mirror.seconds_until_stale(), Some(2), "the content is behind the feed");
+}
+
+#[test]
 fn a_mirror_that_aged_before_it_was_first_observed_is_stale_immediately() {
     let mut mirror = TestMirror { content: at(7), ..TestMirror::loading() };
     mirror.work_at(7);
