@@ -56,6 +56,17 @@ pub(crate) fn assert_no_disruption(world: &World, pods: &Collection, observed: &
     world.assert_no_passthrough(mark);
 }
 
+/// Sends an event through a feed. Until then its new watch does not count as working, and a test's set-up uses
+/// up the time after which shard nodes start a second feed.
+pub(crate) async fn wait_for_working_watch(world: &World, collection: &Collection) {
+    world.feed_instance(collection).await;
+    let before = world.head();
+    while collection.oracle(&world.sim).current().last() <= before {
+        world.churn(20);
+    }
+    world.wait_for_sync(collection).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cl04_broken_or_ended_feed_watches_do_not_disrupt_clients() {
     let world = World::start(31).await;
@@ -218,6 +229,7 @@ async fn rf09_temporary_errors_cause_few_retries_and_no_relist() {
     for code in [429, 500, 401, 503] {
         let world = World::with(u64::from(code), |settings| settings.mirrors = vec!["pods"]).await;
         let pods = world.collection("pods");
+        wait_for_working_watch(&world, &pods).await;
         let mark = world.mark();
         let watchers = watchers(&world, &pods).await;
         for instance in [0, 1] {

@@ -7,7 +7,7 @@ use tokio::time::{Instant, interval};
 use weir_sim::{Cluster, Release, Sim};
 
 use crate::client::TIMEOUT;
-use crate::faults::{assert_no_disruption, finish, watchers};
+use crate::faults::{assert_no_disruption, finish, wait_for_working_watch, watchers};
 use crate::oracle::{Collection, NEW_DEFAULT, Selection};
 use crate::watcher::{ResumePolicy, SyncMode, Watcher};
 use crate::world::World;
@@ -77,6 +77,8 @@ impl WatcherSets {
     async fn start(world: &World) -> Self {
         let pods = world.collection("pods").ignoring_release();
         let maps = world.collection("configmaps");
+        wait_for_working_watch(world, &pods).await;
+        wait_for_working_watch(world, &maps).await;
         let pod_watchers = watchers(world, &pods).await;
         let mut map_watchers = Vec::new();
         for selection in [Selection::all(&maps), Selection::all(&maps).in_namespace("team-0")] {
