@@ -1,22 +1,32 @@
 //! The warning about an unsupported Kubernetes release.
 
 use std::io::{BufRead, BufReader, Write};
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 use std::process::{Command, Stdio};
 
 use crate::dev::LIMIT;
 
-/// Starts an apiserver that responds to one request with its version. Returns its URL.
+/// Starts an apiserver that serves only `/version`, which need not be weir's first request. Returns its URL.
 fn apiserver_of_version(version: &str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let body = format!(r#"{{"gitVersion":"{version}"}}"#);
     std::thread::spawn(move || {
-        let (mut stream, _) = listener.accept().unwrap();
-        BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
-        write!(stream, "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
+        for stream in listener.incoming().map_while(Result::ok) {
+            let body = body.clone();
+            std::thread::spawn(move || respond(stream, &body));
+        }
     });
     url
+}
+
+fn respond(mut stream: TcpStream, version: &str) -> std::io::Result<()> {
+    let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+    let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
+    if head.first().is_some_and(|request| request.starts_with("GET /version ")) {
+        write!(stream, "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{version}", version.len())?;
+    }
+    Ok(())
 }
 
 #[test]
