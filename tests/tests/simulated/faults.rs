@@ -61,9 +61,11 @@ pub(crate) fn assert_no_disruption(world: &World, pods: &Collection, observed: &
 pub(crate) async fn wait_for_working_watch(world: &World, collection: &Collection) {
     world.feed_instance(collection).await;
     let before = world.head();
-    while collection.oracle(&world.sim).current().last() <= before {
+    let has_changed = (0..100).any(|_| {
         world.churn(20);
-    }
+        collection.oracle(&world.sim).current().last() > before
+    });
+    assert!(has_changed, "no random change touches {}", collection.gvr());
     world.wait_for_sync(collection).await;
 }
 
