@@ -26,8 +26,8 @@ pub use snapshot_service::{EncodedMessages, SnapshotService};
 pub use tls::{PeerFiles, PeerTls, PeerTlsError};
 
 /// The interval and timeout of the HTTP/2 keepalive pings that both ends send. They detect a hung process on
-/// a live host within 20 s. Sessions have their own heartbeats, which detect it sooner.
-const PING_INTERVAL: Duration = Duration::from_secs(10);
+/// a live host within 15 s. The heartbeats of sessions detect it sooner, but only while most nodes respond.
+const PING_INTERVAL: Duration = Duration::from_secs(5);
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

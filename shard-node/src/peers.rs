@@ -42,7 +42,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const ROUTINE: &str = "weir-routine";
 /// The age up to which the report of a working feed is used. A failing feed is left after 4 s at the earliest.
 const WORKING_REPORT_TTL: Duration = Duration::from_secs(3);
-/// Unused reports and connections are dropped after this time, which is before a connection's first ping.
+/// Unused reports and connections are dropped after this time.
 const UNUSED_TTL: Duration = Duration::from_secs(8);
 
 /// The timeout of a window request that a caller waits for.
