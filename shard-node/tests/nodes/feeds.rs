@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::net::TcpListener;
-use tokio::time::{Instant, interval, timeout};
+use tokio::time::{Instant, timeout};
 use weir_core::{History, MirrorId, SlotSet};
 use weir_daemon::peer::PeerPort;
 use weir_proto::session::UnmirroredReason;
@@ -185,17 +185,11 @@ async fn stall_instance(world: &World, first: &TestNode, second: &TestNode) -> w
         instance.hold();
         world.write(20);
         let (_, last) = world.expected_pods(&SlotSet::ALL);
-        let pods = second.pods().await;
-        let pods = pods.cell.clone();
-        let mut frontiers = interval(Duration::from_millis(5));
-        let catches_up = async {
-            while pods.window().is_none_or(|window| window.frontier < last) {
-                frontiers.tick().await;
-            }
-        };
-        // A stalled watch gives no signal, so wait as long as a working one would need.
-        let has_caught_up = timeout(Duration::from_secs(1), catches_up).await.is_ok();
-        if has_caught_up && first.pods().await.cell.window().unwrap().frontier < last {
+        let mirrors = [first.pods().await, second.pods().await];
+        let has_caught_up =
+            |node: usize| mirrors[node].cell.window().is_some_and(|window| window.frontier >= last);
+        until("one of the nodes catches up", || has_caught_up(0) || has_caught_up(1)).await;
+        if !has_caught_up(0) {
             return instance;
         }
         instance.catch_up();
