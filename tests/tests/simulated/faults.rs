@@ -167,6 +167,7 @@ async fn cl05_a_crashed_instance_fails_no_read() {
 async fn wr10_lost_history_ends_all_watches_with_410_and_causes_one_relist() {
     let world = World::start(34).await;
     let pods = world.collection("pods");
+    wait_for_working_watch(&world, &pods).await;
     for _ in 0..3 {
         let mark = world.mark();
         let watchers = watchers(&world, &pods).await;
