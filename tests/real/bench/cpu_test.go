@@ -149,3 +149,16 @@ func TestAProfileCountsASidesSamplesWhileItServed(t *testing.T) {
 		t.Errorf("%v, want %v", got, want)
 	}
 }
+
+func TestASampleCountsInOneLayer(t *testing.T) {
+	got := layerShares(map[string]int{
+		"[kernel] __memmove":       3,
+		"epoll_wait":               1,
+		"<h2::Codec as Sink>::run": 4,
+		"<weir_proxy::Socket as tokio::AsyncWrite>::poll": 1,
+		"[unknown]": 1,
+	})
+	if want := "kernel 40 %, HTTP and Tokio 40 %, weir and the rest 20 %"; got != want {
+		t.Errorf("%q, want %q", got, want)
+	}
+}

@@ -22,6 +22,19 @@ import (
 
 const profileEntries = 30
 
+// layers divide a profile. A symbol belongs to the first one that it matches, with the code that is inlined into it.
+var layers = []struct {
+	name    string
+	symbols *regexp.Regexp
+}{
+	{"kernel", regexp.MustCompile(`^\[kernel\] |^(epoll_wait|syscall|__libc_(recv|send)|__GI___writev)$`)},
+	{"TLS", regexp.MustCompile(`^<?(ring|rustls|tokio_rustls)::|^ring_core_|^_aesni_`)},
+	{"HTTP and Tokio", regexp.MustCompile(`^<?(h2|http|hyper|hyper_util|mio|tokio|tokio_util)::`)},
+	{"deflate", regexp.MustCompile(`^<?(zlib_rs|flate2)::`)},
+	{"copying and allocating", regexp.MustCompile(`^__mem(move|cpy|set)|^_rjem_|^do_rallocx$`)},
+	{"weir and the rest", regexp.MustCompile(``)},
+}
+
 func prepareProfiles(dir string) error {
 	if _, err := exec.LookPath("perf"); err != nil {
 		return fmt.Errorf("VERSUS_PROFILES needs perf: %w", err)
@@ -68,19 +81,33 @@ func (r *rowRun) profile(ctx context.Context, load func() error) error {
 	return os.WriteFile(filepath.Join(r.bed.profiles, fileName(r.title)+".txt"), []byte(r.topEntries(string(script))), 0o644)
 }
 
-// topEntries formats each side's most frequent symbols.
+// topEntries formats each side's layers and most frequent symbols.
 func (r *rowRun) topEntries(script string) string {
 	var text strings.Builder
 	for _, t := range r.live() {
 		counts := t.countSamples(script)
 		symbols := slices.SortedFunc(maps.Keys(counts), func(a, b string) int { return cmp.Or(counts[b]-counts[a], cmp.Compare(a, b)) })
-		fmt.Fprintf(&text, "%s, %s: %d samples\n", r.title, t.name, sum(counts))
+		fmt.Fprintf(&text, "%s, %s: %d samples\n%s\n", r.title, t.name, sum(counts), layerShares(counts))
 		for _, symbol := range symbols[:min(len(symbols), profileEntries)] {
 			fmt.Fprintf(&text, "%6.1f %%  %s\n", 100*float64(counts[symbol])/float64(sum(counts)), symbol)
 		}
 		fmt.Fprintln(&text)
 	}
 	return text.String()
+}
+
+// layerShares formats each layer's share of the samples.
+func layerShares(counts map[string]int) string {
+	remaining := maps.Clone(counts)
+	var shares []string
+	for _, layer := range layers {
+		before := sum(remaining)
+		maps.DeleteFunc(remaining, func(symbol string, _ int) bool { return layer.symbols.MatchString(symbol) })
+		if samples := before - sum(remaining); samples > 0 {
+			shares = append(shares, fmt.Sprintf("%s %.0f %%", layer.name, 100*float64(samples)/float64(sum(counts))))
+		}
+	}
+	return strings.Join(shares, ", ")
 }
 
 // countSamples counts, by symbol, the side's samples from the intervals in which it served. A line of script has
