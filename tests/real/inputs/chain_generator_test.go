@@ -49,6 +49,7 @@ const (
 	nameConstraints
 	policies
 	damage
+	selfSignedCopies
 	themes
 )
 
@@ -136,6 +137,9 @@ func (g *generator) chain() chain {
 		}
 		if g.rarely() {
 			c.presented = append(c.presented, g.issue(issuer, ca, true))
+		}
+		if g.often(selfSignedCopies) {
+			c.presented = append(c.presented, g.issue(ca, ca, true), g.issue(ca, ca, true))
 		}
 		issuer = ca
 	}
@@ -230,7 +234,10 @@ func (g *generator) validity() []byte {
 func (g *generator) extensions(isCA bool) []byte {
 	values := map[int][]byte{idNames: sequence(text(tagDNS, servingName))}
 	if isCA {
-		values = map[int][]byte{idBasic: raw("30030101ff")}
+		values[idBasic] = raw("30030101ff")
+		if !g.often(selfSignedCopies) {
+			delete(values, idNames)
+		}
 	}
 	if g.rarely() {
 		values[idBasic] = raw(oneOf(g, "", "3000", "3003010100", "30030101ff", "30060101ff0201ff"))

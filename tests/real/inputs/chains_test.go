@@ -3,6 +3,7 @@
 package inputs
 
 import (
+	"cmp"
 	"context"
 	"crypto/rsa"
 	"crypto/tls"
@@ -32,7 +33,7 @@ const maxKeyBits = 8192
 // verify returns Go's verdict. Its TLS stack fails a handshake with any certificate that it cannot parse, or whose RSA key
 // has over maxKeyBits.
 func (c chain) verify(options x509.VerifyOptions) error {
-	options.Intermediates = x509.NewCertPool()
+	var intermediates []*x509.Certificate
 	for _, der := range c.presented[1:] {
 		intermediate, err := x509.ParseCertificate(der)
 		if err != nil {
@@ -41,13 +42,33 @@ func (c chain) verify(options x509.VerifyOptions) error {
 		if key, isRSA := intermediate.PublicKey.(*rsa.PublicKey); isRSA && key.N.BitLen() > maxKeyBits {
 			return errors.New("the RSA key is too long")
 		}
-		options.Intermediates.AddCert(intermediate)
+		intermediates = append(intermediates, intermediate)
 	}
 	leaf, err := x509.ParseCertificate(c.presented[0])
-	if err == nil {
-		_, err = leaf.Verify(options)
+	if err != nil {
+		return err
 	}
-	return err
+	return verifyWithAny(leaf, intermediates, options)
+}
+
+// verifyWithAny succeeds if Go verifies the leaf with some subset of the intermediates, and else returns the error for all
+// of them. A subset helps only where Go runs out of tries, as it does on some self-signed copies of a CA.
+func verifyWithAny(leaf *x509.Certificate, intermediates []*x509.Certificate, options x509.VerifyOptions) error {
+	var first error
+	for omitted := range 1 << len(intermediates) {
+		options.Intermediates = x509.NewCertPool()
+		for i, intermediate := range intermediates {
+			if omitted>>i&1 == 0 {
+				options.Intermediates.AddCert(intermediate)
+			}
+		}
+		_, err := leaf.Verify(options)
+		if err == nil {
+			return nil
+		}
+		first = cmp.Or(first, err)
+	}
+	return first
 }
 
 // verdicts compares weir's verdicts with Go's.
