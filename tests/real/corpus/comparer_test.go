@@ -26,6 +26,10 @@ import (
 // defaultUserAgent is the default user agent.
 const defaultUserAgent = "weir-diff"
 
+// consistentReads bounds the lists and gets without a resourceVersion that run at once. When the machine stalls, all of
+// them miss the deadline of their proofs together, and each takes a retry.
+var consistentReads = make(chan struct{}, freeRetries-1)
+
 //go:embed rulings.tsv
 var rulingsTable string
 
@@ -108,6 +112,10 @@ func (p *comparer) compareOnce(ctx context.Context, r row, timeouts compare.Watc
 	}
 	r.path = path
 	request := compare.Request{Method: r.method, Path: r.path, Header: r.header}
+	if !request.IsWatch() && request.Option("resourceVersion") == "" {
+		consistentReads <- struct{}{}
+		defer func() { <-consistentReads }()
+	}
 	floor := p.highestServed(request)
 	want, got, err := p.responses(ctx, r, request, timeouts)
 	if err != nil {
