@@ -3,7 +3,7 @@
 package inputs
 
 import (
-	"cmp"
+	"bytes"
 	"context"
 	"crypto/rsa"
 	"crypto/tls"
@@ -31,9 +31,10 @@ func encode(certificates [][]byte) string {
 const maxKeyBits = 8192
 
 // verify returns Go's verdict. Its TLS stack fails a handshake with any certificate that it cannot parse, or whose RSA key
-// has over maxKeyBits.
+// has over maxKeyBits. Go can run out of tries on self-signed copies of a CA, so a refused chain is tried without them too.
 func (c chain) verify(options x509.VerifyOptions) error {
-	var intermediates []*x509.Certificate
+	options.Intermediates = x509.NewCertPool()
+	withoutCopies := x509.NewCertPool()
 	for _, der := range c.presented[1:] {
 		intermediate, err := x509.ParseCertificate(der)
 		if err != nil {
@@ -42,33 +43,25 @@ func (c chain) verify(options x509.VerifyOptions) error {
 		if key, isRSA := intermediate.PublicKey.(*rsa.PublicKey); isRSA && key.N.BitLen() > maxKeyBits {
 			return errors.New("the RSA key is too long")
 		}
-		intermediates = append(intermediates, intermediate)
+		options.Intermediates.AddCert(intermediate)
+		if !isSelfSigned(intermediate) {
+			withoutCopies.AddCert(intermediate)
+		}
 	}
 	leaf, err := x509.ParseCertificate(c.presented[0])
 	if err != nil {
 		return err
 	}
-	return verifyWithAny(leaf, intermediates, options)
+	if _, err = leaf.Verify(options); err == nil || withoutCopies.Equal(options.Intermediates) {
+		return err
+	}
+	options.Intermediates = withoutCopies
+	_, err = leaf.Verify(options)
+	return err
 }
 
-// verifyWithAny succeeds if Go verifies the leaf with some subset of the intermediates, and else returns the error for all
-// of them. A subset helps only where Go runs out of tries, as it does on some self-signed copies of a CA.
-func verifyWithAny(leaf *x509.Certificate, intermediates []*x509.Certificate, options x509.VerifyOptions) error {
-	var first error
-	for omitted := range 1 << len(intermediates) {
-		options.Intermediates = x509.NewCertPool()
-		for i, intermediate := range intermediates {
-			if omitted>>i&1 == 0 {
-				options.Intermediates.AddCert(intermediate)
-			}
-		}
-		_, err := leaf.Verify(options)
-		if err == nil {
-			return nil
-		}
-		first = cmp.Or(first, err)
-	}
-	return first
+func isSelfSigned(c *x509.Certificate) bool {
+	return bytes.Equal(c.RawSubject, c.RawIssuer) && c.CheckSignatureFrom(c) == nil
 }
 
 // verdicts compares weir's verdicts with Go's.
@@ -102,7 +95,7 @@ func TestClientChainsAreJudgedAsByGo(t *testing.T) {
 	for batch := range modes.Pick(1, 20) {
 		t.Run(fmt.Sprint(batch), func(t *testing.T) {
 			// The names of a batch's roots must fit into one handshake message.
-			chains := make([]chain, 500)
+			chains := make([]chain, 125*themes)
 			var bundle [][]byte
 			roots := x509.NewCertPool()
 			for i := range chains {
@@ -155,7 +148,7 @@ func (c chain) authenticate(t *testing.T, url string) error {
 func TestServerChainsAreJudgedAsByGo(t *testing.T) {
 	t.Parallel()
 	g, v := newGenerator(modes.Seed(), 2), verdicts{t: t}
-	for i := range modes.Pick(40, 500) {
+	for i := range modes.Pick(10, 125) * int(themes) {
 		c, roots := g.chain(), x509.NewCertPool()
 		if roots.AppendCertsFromPEM([]byte(encode(c.roots))) {
 			v.compare(c, c.serveToWeir(t, i%2 == 0), c.verify(x509.VerifyOptions{Roots: roots, DNSName: servingName}))
