@@ -93,10 +93,10 @@ impl ListRequest<'_> {
         match at {
             ListAt::Latest(freshness) => Ok((self.newest(*freshness).await?, None)),
             ListAt::Exact(at) => Ok((self.exactly(*at).await?, None)),
-            ListAt::Stored(at) if self.is_in_the_future(*at) => {
-                Err(ListOutcome::Pass(PassReason::NotReached))
+            ListAt::Stored(at) => {
+                self.check_stored(*at).await?;
+                Ok((self.newest(Freshness::NotOlderThan(*at)).await?, None))
             }
-            ListAt::Stored(at) => Ok((self.newest(Freshness::NotOlderThan(*at)).await?, None)),
             ListAt::Continue(continuation) => {
                 let token = continuation.decode(ContinueToken::decode).map_err(ListOutcome::Refuse)?;
                 let start = Some(self.start(&token));
@@ -113,17 +113,29 @@ impl ListRequest<'_> {
         Ok(self.ahead.prove(self.mirror, &self.interest.scope, freshness, self.otherwise).await?)
     }
 
-    /// Waits for the mirror to reach `at`. A single-object list at a future revision is passed through,
-    /// because upstream reads it from storage and returns a different error.
+    /// Waits for the mirror to reach `at`.
     async fn exactly(&self, at: ResourceVersion) -> Result<Proved, ListOutcome> {
-        if self.reach == ListScope::Object && self.is_in_the_future(at) {
-            return Err(ListOutcome::Pass(PassReason::NotReached));
+        if self.reach == ListScope::Object {
+            self.check_stored(at).await?;
         }
         Ok(freshness::prove_exact(self.mirror, at).await?)
     }
 
-    fn is_in_the_future(&self, at: ResourceVersion) -> bool {
-        self.mirror.newest().is_none_or(|newest| newest < at)
+    /// Upstream reads a single object from storage, and refuses a future revision without waiting. So such a list
+    /// is passed through if it is ahead of the mirror. One with a shard selector cannot be, and takes a probe.
+    async fn check_stored(&self, at: ResourceVersion) -> Result<(), ListOutcome> {
+        let not_reached = || ListOutcome::Pass(PassReason::NotReached);
+        let newest = self.mirror.newest().ok_or_else(not_reached)?;
+        if at <= newest {
+            return Ok(());
+        }
+        if self.interest.shard.is_none() {
+            return Err(not_reached());
+        }
+        match freshness::is_reached_upstream(self.mirror, at).await.ok_or_else(not_reached)? {
+            true => Ok(()),
+            false => Err(ListOutcome::Refuse(Status::beyond_resource_version(at, newest))),
+        }
     }
 
     fn start(&self, token: &ContinueToken) -> SnapshotStart {

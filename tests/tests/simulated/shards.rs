@@ -80,6 +80,20 @@ async fn sh07_cluster_scoped_objects_hash_as_the_empty_namespace() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_object_of_a_shard_is_listed_at_a_revision_that_only_upstream_has_reached() {
+    let world = World::start(79).await;
+    world.create("team-0", "one");
+    let everything = HALF.replace("0x8", "0x10");
+    let path = format!("/api/v1/namespaces/team-0/configmaps?fieldSelector=metadata.name=one&{everything}");
+    world.get_when_mirrored(&path).await;
+    for option in ["limit=1", "resourceVersionMatch=Exact"] {
+        let at = world.touch_node();
+        let list = world.client.get(&format!("{path}&{option}&resourceVersion={at}")).await;
+        assert_eq!(list.assert_mirrored().json()["items"][0]["metadata"]["name"], "one", "{option}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sh03_invalid_selectors_get_400() {
     let world = World::start(73).await;
     let range = |field: &str, from: &str, to: &str| format!("shardRange({field},{from},{to})");
