@@ -123,7 +123,6 @@ impl Proxy {
             }
         }
         let forwarded = match reason {
-            PassReason::TooOld => return Err(context.request.too_old()),
             PassReason::Loading | PassReason::Freshness | PassReason::NotReached => {
                 return Err(Rejection::ShardedMirrorNotReady.into());
             }

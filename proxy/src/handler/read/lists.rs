@@ -46,6 +46,9 @@ impl MirrorRead<'_> {
             () = sleep(limit), if is_hurried => Outcome::Delegate(PassReason::Freshness, None),
         };
         let reason = match outcome {
+            Outcome::Delegate(PassReason::TooOld, _) if is_sharded => {
+                return Err(self.context.request.too_old());
+            }
             Outcome::Delegate(reason, _) if !is_sharded && reason != PassReason::SaysMore => reason,
             outcome => return Ok(outcome),
         };
