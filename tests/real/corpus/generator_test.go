@@ -223,7 +223,8 @@ func (g *generator) getOptions() []string {
 func (g *generator) selectors(query *[]string) {
 	g.maybe(query, 3, "labelSelector", labels)
 	g.maybe(query, 3, "fieldSelector", fields)
-	g.maybe(query, 30, "shardSelector", shards)
+	// Frequent, because weir cannot leave the edge cases of a sharded read to the apiserver.
+	g.maybe(query, 6, "shardSelector", shards)
 }
 
 func (g *generator) common(query *[]string) {
