@@ -95,6 +95,21 @@ func (f *fleetSide) warmUp(ctx context.Context, members []fleetMember) (err erro
 	return err
 }
 
+// beginWindow resets the counts. It fails if an informer has given up, which would be missing from the window.
+func (f *fleetSide) beginWindow() error {
+	f.renewals.Store(0)
+	return f.answers.Swap(newSamples()).check("before the window", isAny, 1)
+}
+
+// checkRenewals fails unless the watches were renewed at about their usual rate since the window began.
+func (f *fleetSide) checkRenewals(watches int, window time.Duration) error {
+	expected := float64(watches) * window.Seconds() / meanWatchTimeout.Seconds()
+	if renewed := float64(f.renewals.Load()); renewed < expected/2 || renewed > expected*2 {
+		return fmt.Errorf("%.0f renewals instead of about %.0f", renewed, expected)
+	}
+	return nil
+}
+
 // fleetRun is the fleet on both sides.
 type fleetRun struct {
 	*offloadTestbed
@@ -141,10 +156,7 @@ func (b *offloadTestbed) fleet(ctx context.Context, title string) error {
 	})
 }
 
-func (r fleetRun) watches() int {
-	last := r.members[len(r.members)-1]
-	return last.firstInformer + len(last.paths)
-}
+func (r fleetRun) watches() int { return countWatches(r.members) }
 
 // measureStart starts the clients of one side after those of the other, because a start uses all cores.
 func (r fleetRun) measureStart(ctx context.Context, title string, firstTimeout func(int) time.Duration, goals ...goal) error {
@@ -175,20 +187,10 @@ func (r fleetRun) measureSteady(ctx context.Context, title string, load func(con
 	window := r.window(steadyWindow)
 	var void error
 	costs, err := r.measureSides(ctx, r.sides(), func() error {
-		fleets := []*fleetSide{r.directFleet, r.proxiedFleet}
-		for _, f := range fleets {
-			// An informer that gave up before the window would be missing from it.
-			void = errors.Join(void, f.answers.Swap(newSamples()).check("before the window", isAny, 1))
-			f.renewals.Store(0)
-		}
+		void = errors.Join(r.directFleet.beginWindow(), r.proxiedFleet.beginWindow())
 		end := time.Now().Add(window)
 		err := errors.Join(load(ctx, window), sleep(ctx, time.Until(end)))
-		expected := float64(r.watches()) * window.Seconds() / meanWatchTimeout.Seconds()
-		for _, f := range fleets {
-			if renewed := float64(f.renewals.Load()); renewed < expected/2 || renewed > expected*2 {
-				void = errors.Join(void, fmt.Errorf("%.0f renewals instead of about %.0f", renewed, expected))
-			}
-		}
+		void = errors.Join(void, r.directFleet.checkRenewals(r.watches(), window), r.proxiedFleet.checkRenewals(r.watches(), window))
 		void = errors.Join(void, checkSources(r.directFleet.answers.Load(), r.proxiedFleet.answers.Load(), false))
 		return err
 	})

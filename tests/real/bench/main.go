@@ -19,6 +19,7 @@ var subcommands = map[string]func(context.Context, settings) error{
 	"offload":     runOffload,
 	"defaults":    runDefaults,
 	"cpu":         runCPU,
+	"fleet":       runFleetCPU,
 	"idle":        runIdleCPU,
 	"consistency": runConsistency,
 	"overhead":    runOverhead,
@@ -27,7 +28,7 @@ var subcommands = map[string]func(context.Context, settings) error{
 
 func main() {
 	if len(os.Args) < 2 || subcommands[os.Args[1]] == nil {
-		fmt.Fprintln(os.Stderr, "usage: bench offload|defaults|cpu|idle|consistency|overhead")
+		fmt.Fprintln(os.Stderr, "usage: bench offload|defaults|cpu|fleet|idle|consistency|overhead")
 		os.Exit(2)
 	}
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

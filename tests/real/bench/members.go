@@ -31,6 +31,11 @@ type fleetMember struct {
 	unwatched mounts
 }
 
+func countWatches(members []fleetMember) int {
+	last := members[len(members)-1]
+	return last.firstInformer + len(last.paths)
+}
+
 // fillForFleet adds pods up to tablePods. The new ones are spread over all nodes of the fleet.
 func (b *offloadTestbed) fillForFleet(ctx context.Context) error {
 	if b.filledForFleet {

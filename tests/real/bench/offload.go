@@ -112,12 +112,17 @@ func (b *offloadTestbed) run(ctx context.Context, selected []workload) error {
 	return ctx.Err()
 }
 
-// prepare starts the reference, and creates the pods and agents.
+// prepare starts the reference, and populates the cluster.
 func (b *offloadTestbed) prepare(ctx context.Context) (err error) {
 	b.reference = &side{}
 	if b.reference.apiserver, err = b.AddInstance(ctx, "reference"); err != nil {
 		return err
 	}
+	return b.populate(ctx)
+}
+
+// populate creates the pods and agents.
+func (b *offloadTestbed) populate(ctx context.Context) (err error) {
 	nodes := scale(b.settings, offloadNodes)
 	if err := b.createAgentRole(ctx); err != nil {
 		return err

@@ -6,7 +6,7 @@
 #   WEIR_BENCH_BIN             the weir that runs `weir bench`; by default WEIR_BIN
 #   BENCH_PARTS='quiet|Table'  selects measurements by title (also VERSUS_ROWS); not for overhead
 #   BENCH_TOPOLOGY=processes   4 shard nodes and a proxy (also VERSUS_TOPOLOGY); only for consistency
-#   BENCH_PERCENT=100          scales the durations and counts of offload, defaults, cpu and overhead, for a quick trial
+#   BENCH_PERCENT=100          scales the durations and counts of offload, defaults, cpu, fleet and overhead, for a quick trial
 #   VERSUS_DOCUMENT=FILE       receives the figures of offload, defaults or cpu, without verdicts, if all rows run at their default size
 # run.sh offload: the apiserver's CPU time and requests, without and with weir
 #   BENCH_MANAGER=FILE         a kube-controller-manager; by default the one that `WEIR_LONG=1 build.sh` has built, if any
@@ -17,6 +17,7 @@
 #   VERSUS_BEFORE=FILE         an earlier weir, measured as one process and over shards; printed but not published
 #   VERSUS_PROFILES=DIR        receives each side's top entries from perf, for each row that has bounds
 #   WEIR_FLOOR_BIN=FILE        by default the weir-floor beside WEIR_BIN
+# run.sh fleet: weir's own CPU time under the fleet of offload, and that of VERSUS_BEFORE beside it
 # run.sh idle: CPU time of 4 and of 16 shard nodes and a proxy, without clients or writes; about a minute
 # run.sh consistency (the default): consistent lists, and kubelets' WatchLists
 #   BENCH_SECONDS=8            measuring time of each list variant
