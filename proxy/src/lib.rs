@@ -26,6 +26,7 @@
 pub mod audit;
 pub mod audited;
 pub mod auth;
+mod buckets;
 mod compat;
 pub mod drain;
 pub mod flow_control;

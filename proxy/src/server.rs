@@ -10,6 +10,7 @@ mod idle;
 mod linger;
 mod observed;
 mod parse_error;
+mod ping_timer;
 mod socket;
 mod tcp;
 mod window_updates;
@@ -48,6 +49,7 @@ use self::idle::{ConnectionActivity, Timeout, Timeouts};
 use self::linger::{HTTP1_LINGER, LingeringClose};
 use self::observed::ObservedBody;
 use self::parse_error::ExplainParseError;
+use self::ping_timer::PingTimer;
 use self::socket::{ByteStream, Socket, Transport};
 use self::write_buffer::{LargeFrames, WriteBuffer};
 use self::write_timeout::WriteTimeout;
@@ -256,7 +258,7 @@ impl Server {
         let streams = StreamExecutor::default();
         let mut builder = hyper::server::conn::http2::Builder::new(streams.clone());
         builder
-            .timer(TokioTimer::new())
+            .timer(PingTimer::default())
             .max_concurrent_streams(MAX_STREAMS)
             .max_header_list_size(MAX_HEADER_BYTES)
             .max_send_buf_size(STREAM_BUFFER)

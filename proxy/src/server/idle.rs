@@ -14,6 +14,8 @@ use tokio::io::AsyncRead;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::io::InspectReader;
 
+use crate::buckets::round_down;
+
 /// The timeouts of a connection.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Timeouts {
@@ -81,7 +83,7 @@ impl ConnectionActivity {
     pub(super) async fn expired(&self, timeouts: Timeouts) -> Timeout {
         loop {
             let now = Instant::now();
-            let next_check = now + timeouts.header.min(timeouts.idle);
+            let next_check = round_down(now + timeouts.header.min(timeouts.idle));
             let running = self.0.lock().running_timeout(timeouts);
             let wake = match running {
                 Some((deadline, timeout)) if deadline <= now => return timeout,

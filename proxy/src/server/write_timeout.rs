@@ -17,11 +17,12 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 use tracing::debug;
 use weir_upstream::BoxError;
 
 use super::idle::{ConnectionActivity, InFlightGuard};
+use crate::buckets::round_up;
 use crate::response::body::{NextFrame, ProxyBody, Segments};
 
 /// The number of checks per timeout period.
@@ -123,7 +124,7 @@ impl WriteTimeout {
     /// been aborted.
     pub(super) async fn all_aborted(&self, limit: Duration) {
         loop {
-            sleep(limit / CHECKS_PER_TIMEOUT).await;
+            sleep_until(round_up(Instant::now() + limit / CHECKS_PER_TIMEOUT)).await;
             let aborted = self.check(limit);
             if aborted > 0 && aborted >= self.0.activity.requests() {
                 return;

@@ -1,13 +1,11 @@
 //! Bookmark and deadline times for watches, rounded to shared one-second buckets like upstream's bookmarks.
-//!
-//! 100,000 watches then wake tokio's timer wheel once a second, and a connection's bookmarks share one write.
 
-use std::sync::LazyLock;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-const BUCKET: Duration = Duration::from_secs(1);
+use crate::buckets::{BUCKET, bucket};
+
 /// The interval between bookmarks.
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 /// How long before the deadline the last bookmark is due, rounded up to the next bucket.
@@ -15,9 +13,6 @@ const BOOKMARK_BEFORE_END: Duration = Duration::from_secs(2);
 /// Shorter watches end exactly on time, because their clients would notice a second. Informers request five
 /// to ten minutes.
 const EXACT_BELOW: Duration = Duration::from_secs(240);
-
-/// The time that buckets are aligned to.
-static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// Rounds a long watch's deadline down to its bucket.
 pub(super) fn end(requested: Instant) -> Instant {
@@ -36,16 +31,12 @@ pub(super) fn next_bucket() -> Instant {
     bucket(Instant::now() + BUCKET)
 }
 
-/// The start of the bucket that contains `at`.
-fn bucket(at: Instant) -> Instant {
-    at - Duration::from_nanos(at.duration_since(*ORIGIN).subsec_nanos().into())
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+    use crate::buckets::ORIGIN;
 
     #[tokio::test(start_paused = true)]
     async fn watches_started_within_ten_seconds_share_at_most_eleven_buckets() {

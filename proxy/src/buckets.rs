@@ -1,0 +1,52 @@
+//! One-second buckets that the timers of all watches and connections share.
+//!
+//! Waking a thread costs more than the work of such a timer. In buckets, 100,000 timers wake tokio's timer wheel
+//! once a second, and a connection's bookmarks share one write.
+
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// The length of a bucket.
+pub(crate) const BUCKET: Duration = Duration::from_secs(1);
+/// A shorter wait stays exact, because rounding would change it by more than a tenth.
+const MIN_ROUNDED_WAIT: Duration = Duration::from_secs(10);
+
+/// The time that buckets are aligned to.
+pub(crate) static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+
+/// The start of the bucket that contains `at`.
+pub(crate) fn bucket(at: Instant) -> Instant {
+    at - Duration::from_nanos(at.duration_since(*ORIGIN).subsec_nanos().into())
+}
+
+/// Rounds a distant deadline down to a bucket.
+pub(crate) fn round_down(deadline: Instant) -> Instant {
+    if is_distant(deadline) { bucket(deadline) } else { deadline }
+}
+
+/// Rounds a distant deadline up to a bucket.
+pub(crate) fn round_up(deadline: Instant) -> Instant {
+    if is_distant(deadline) { bucket(deadline + BUCKET) } else { deadline }
+}
+
+fn is_distant(deadline: Instant) -> bool {
+    deadline > Instant::now() + MIN_ROUNDED_WAIT
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_distant_deadlines_are_rounded() {
+        // Another test's clock may be ahead.
+        tokio::time::sleep_until(*ORIGIN).await;
+        let start = bucket(Instant::now());
+        let soon = start + Duration::from_millis(9_300);
+        assert_eq!((round_down(soon), round_up(soon)), (soon, soon));
+        let late = start + Duration::from_millis(15_300);
+        assert_eq!((round_down(late), round_up(late)), (start + 15 * BUCKET, start + 16 * BUCKET));
+    }
+}
