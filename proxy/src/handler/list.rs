@@ -121,12 +121,13 @@ impl ListRequest<'_> {
         Ok(freshness::prove_exact(self.mirror, at).await?)
     }
 
-    /// Upstream reads a single object from storage, and refuses a future revision without waiting. So such a list
-    /// is passed through if it is ahead of the mirror. One with a shard selector cannot be, and takes a probe.
+    /// Fails if the mirror must not wait for `at` to list a single object. Upstream reads that from storage,
+    /// and refuses a future revision at once, so a list ahead of the mirror is passed through. With a shard
+    /// selector that is impossible, and a probe tells whether the revision exists.
     async fn check_stored(&self, at: ResourceVersion) -> Result<(), ListOutcome> {
         let not_reached = || ListOutcome::Pass(PassReason::NotReached);
-        let newest = self.mirror.newest().ok_or_else(not_reached)?;
-        if at <= newest {
+        let epoch = self.mirror.epoch().ok_or_else(not_reached)?;
+        if epoch.newest() >= Some(at) {
             return Ok(());
         }
         if self.interest.shard.is_none() {
@@ -134,7 +135,7 @@ impl ListRequest<'_> {
         }
         match freshness::is_reached_upstream(self.mirror, at).await.ok_or_else(not_reached)? {
             true => Ok(()),
-            false => Err(ListOutcome::Refuse(Status::beyond_resource_version(at, newest))),
+            false => Err(ListOutcome::Refuse(Status::beyond_resource_version(at, epoch.highest_proved()))),
         }
     }
 
