@@ -1,7 +1,7 @@
 //! One-second buckets that the timers of all watches and connections share.
 //!
-//! Waking a thread costs more than the work of such a timer. In buckets, 100,000 timers wake tokio's timer wheel
-//! once a second, and a connection's bookmarks share one write.
+//! Waking a thread costs more than the work of such a timer. In buckets, 100,000 timers wake tokio's timer
+//! wheel once a second, and a connection's bookmarks share one write.
 
 use std::sync::LazyLock;
 use std::time::Duration;

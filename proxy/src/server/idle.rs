@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     const TIMEOUTS: Timeouts =
-        Timeouts { header: Duration::from_secs(10), idle: Duration::from_secs(100), write: Duration::MAX };
+        Timeouts { header: Duration::from_secs(32), idle: Duration::from_secs(100), write: Duration::MAX };
 
     async fn expired(activity: &ConnectionActivity) -> Option<Timeout> {
         timeout(Duration::ZERO, activity.expired(TIMEOUTS)).await.ok()
@@ -212,7 +212,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_header_timeout_that_starts_during_the_idle_wait_expires_on_time() {
-        for first_byte in [1, 9_999, 10_001, 99_000].map(Duration::from_millis) {
+        for first_byte in [1, 31_001, 31_999, 32_001, 99_000].map(Duration::from_millis) {
             let activity = ConnectionActivity::new();
             drop(activity.begin());
             let reader = activity.clone();

@@ -1,4 +1,5 @@
-//! The timer of HTTP/2 keepalive pings. It fires in [buckets](crate::buckets), so idle connections are pinged together.
+//! The timer of HTTP/2 keepalive pings. It fires in [buckets](crate::buckets), so idle connections are pinged
+//! together.
 
 use std::pin::Pin;
 use std::time::{Duration, Instant};

@@ -25,7 +25,7 @@ use super::idle::{ConnectionActivity, InFlightGuard};
 use crate::buckets::round_up;
 use crate::response::body::{NextFrame, ProxyBody, Segments};
 
-/// The number of checks per timeout period.
+/// The number of checks per timeout period. Each is up to a second late, to share a wake-up.
 const CHECKS_PER_TIMEOUT: u32 = 4;
 
 /// The in-flight responses of one connection. Clones share the state.
