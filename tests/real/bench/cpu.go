@@ -111,9 +111,6 @@ func (s settings) checkPrograms() error {
 	if _, err := os.Stat(s.floor); err != nil && (s.selects(floorSide) || s.selects(relaySide)) {
 		return fmt.Errorf("%w; build it with `cargo build --release --bin weir-floor`, or set WEIR_FLOOR_BIN", err)
 	}
-	if _, err := os.Stat(s.before); err != nil && s.before != "" {
-		return fmt.Errorf("VERSUS_BEFORE: %w", err)
-	}
 	if s.profiles != "" {
 		return prepareProfiles(s.profiles)
 	}

@@ -64,7 +64,8 @@ func (c fleetComparison) compare(ctx context.Context, binaries []string) error {
 	figures := newTable(c.out, "", header...)
 	return c.withPace(ctx, busy, func() error {
 		for _, f := range c.fleets {
-			if err := errors.Join(f.warmUp(ctx, c.members[:membersPerNode]), f.restart(ctx, c.members, staggeredTimeout)); err != nil {
+			err := errors.Join(f.warmUp(ctx, c.members[:membersPerNode]), f.restart(ctx, c.members, staggeredTimeout))
+			if err := errors.Join(err, f.answers.Load().check("first start", isMirror, minStartShare)); err != nil {
 				return err
 			}
 		}
@@ -78,6 +79,11 @@ func (c fleetComparison) compare(ctx context.Context, binaries []string) error {
 			return err
 		}
 		figures.add(secondsRow("restart of all clients", restart)...)
+		retries := []any{"requests repeated in the whole run"}
+		for _, f := range c.fleets {
+			retries = append(retries, f.retries.Load())
+		}
+		figures.add(retries...)
 		return nil
 	})
 }

@@ -71,6 +71,9 @@ func readSettings() (settings, error) {
 	if s.topology != "" && s.topology != "processes" {
 		errs = append(errs, fmt.Errorf(`the topology is %q, want "" or "processes"`, s.topology))
 	}
+	if _, err := os.Stat(s.before); err != nil && s.before != "" {
+		errs = append(errs, fmt.Errorf("VERSUS_BEFORE: %w", err))
+	}
 	parts := cmp.Or(os.Getenv("BENCH_PARTS"), os.Getenv("VERSUS_ROWS"))
 	sides := os.Getenv("VERSUS_SIDES")
 	if parts == "" && sides == "" && os.Getenv("VERSUS_PODS") == "" && s.percent == 100 {
