@@ -223,7 +223,7 @@ async fn behind_relay(world: &World) -> (Relay, Vec<TestNode>) {
     (relay, nodes)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_feed_whose_node_hangs_is_left_and_taken_again() {
     let world = World::start(9).await;
     let (relay, nodes) = behind_relay(&world).await;

@@ -20,7 +20,7 @@ async fn connected_feed(seed: u64) -> (FeedFixture, Subscription) {
     (fixture, subscription)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_rejected_probe_affects_only_its_callers() {
     for code in [400, 429, 500] {
         let (fixture, _subscriber) = connected_feed(40).await;
