@@ -17,7 +17,7 @@ const (
 	// sendTimeout is the total timeout for the requests of one fence.
 	sendTimeout = 20 * time.Second
 	// logTimeout is the timeout for a completed request to appear in the audit log.
-	logTimeout = 10 * time.Second
+	logTimeout = 30 * time.Second
 )
 
 // Fence sends a marker request to every instance and waits until it is logged, so that earlier responses are

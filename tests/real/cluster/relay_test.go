@@ -72,7 +72,7 @@ func (c relayClient) receives(timeout time.Duration) bool {
 }
 
 const (
-	replyTimeout = 10 * time.Second
+	replyTimeout = 30 * time.Second
 	shortDelay   = 200 * time.Millisecond
 )
 

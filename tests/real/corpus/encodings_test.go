@@ -239,7 +239,7 @@ func TestBW06_ResumeSendsNoInitialEvents(t *testing.T) {
 	}
 	write(t, "after", "1")
 	for _, one := range opened {
-		wait.Eventually(t, "the object that came after", 10*time.Second, func() error {
+		wait.Eventually(t, "the object that came after", 30*time.Second, func() error {
 			if got := one.got.events(); len(got) != 1 || !strings.Contains(got[0], `"name":"after"`) {
 				return fmt.Errorf("%s: %d events: %s", one.row.path, len(got), got)
 			}

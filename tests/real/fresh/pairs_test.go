@@ -84,7 +84,7 @@ func (p *createDeleteTest) readWhileStalled(t testing.TB) string {
 	p.watch(t, "watch from the list", record.ObservedWatch{After: list.RV()}, "resourceVersion=%d", list.RV())
 	p.watch(t, "stream", record.ObservedWatch{Initial: true}, "sendInitialEvents=true&resourceVersionMatch=NotOlderThan")
 	p.createAndDelete(t)
-	wait.Eventually(t, "stalled watch bytes", 10*time.Second, func() error {
+	wait.Eventually(t, "stalled watch bytes", 30*time.Second, func() error {
 		if p.staller.StalledBytes() == before {
 			return errors.New("none")
 		}

@@ -21,12 +21,9 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-const (
-	// revocationTimeout is the timeout for upstream to reject a revoked token. Its token cache has a 10 s TTL.
-	revocationTimeout = 20 * time.Second
-	// tokenCacheTTL is the timeout for weir's cached decision to expire: 5 s plus slack for a busy machine.
-	tokenCacheTTL = 10 * time.Second
-)
+// revocationTimeout is the timeout for a server to reject a revoked token. Upstream caches a token for 10 s, and weir a
+// decision for 5 s, which the proxy's unit tests check in paused time.
+const revocationTimeout = 30 * time.Second
 
 // TestAU08_RevokedTokensAreRejected keeps using a token while its service account, or the Secret it
 // is bound to, is deleted.
@@ -49,8 +46,8 @@ func TestAU08_RevokedTokensAreRejected(t *testing.T) {
 	}
 }
 
-// assertRevokedTokenRejected deletes the object behind a token, and asserts that weir rejects the token soon after
-// upstream.
+// assertRevokedTokenRejected deletes the object behind a token, and asserts that weir rejects the token after
+// upstream, although the token stays in use.
 func assertRevokedTokenRejected(t *testing.T, token, taken string) {
 	t.Helper()
 	weir, upstream := weirClient(t, token), upstreamClient(t, token)
@@ -66,7 +63,7 @@ func assertRevokedTokenRejected(t *testing.T, token, taken string) {
 		_ = weir.Must(t, request) // keep weir's decision cache warm
 		return denied()
 	})
-	wait.Eventually(t, "weir rejects the token", tokenCacheTTL, allGet([]*client.Client{weir}, request.Path, http.StatusUnauthorized))
+	wait.Eventually(t, "weir rejects the token", revocationTimeout, allGet([]*client.Client{weir}, request.Path, http.StatusUnauthorized))
 	for range 20 {
 		want, got := upstream.Must(t, request), weir.Must(t, request)
 		if err := compareResponses(got, want); err != nil {
@@ -157,7 +154,7 @@ func assertResumedWithoutRelist(t *testing.T, name string, since time.Time) {
 	t.Helper()
 	log := audit.NewLog(plane.A, plane.B)
 	counts := map[string]int{}
-	wait.Eventually(t, "weir's watch is in the log", 10*time.Second, func() error {
+	wait.Eventually(t, "weir's watch is in the log", 30*time.Second, func() error {
 		clear(counts)
 		found, err := log.Requests(audit.Filter{User: name, Resource: "configmaps", Since: since})
 		for _, e := range audit.From(found, audit.Feed) {

@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"reflect"
 	"testing"
-	"time"
 
 	"weir.dev/tests/real/audit"
 	"weir.dev/tests/real/client"
@@ -114,7 +113,7 @@ func TestAU13_MirrorsServeCertificateUsers(t *testing.T) {
 	revision := write(t, upstreamClient(t, cluster.AdminToken), http.MethodPost, configMaps.collectionPath(ns),
 		[]byte(`{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"first"}}`))
 	path := configMaps.collectionPath(ns)
-	wait.Eventually(t, "the mirror has the object", 5*time.Second, func() error {
+	wait.Eventually(t, "the mirror has the object", waitTimeout, func() error {
 		response := admin.weir.Get(t, path+"?resourceVersion=0")
 		assertMirror(t, path, response.Header)
 		if len(parseList(t, response.Body).Items) == 0 {

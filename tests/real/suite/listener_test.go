@@ -77,7 +77,7 @@ func TestServingCertificateRotationKeepsWatchesOpen(t *testing.T) {
 		return nil
 	})
 	write(t, upstream, http.MethodPost, configMaps.collectionPath(ns), body("after"))
-	if event := stream.Must(t, 10*time.Second); event.Type != "ADDED" {
+	if event := stream.Must(t, waitTimeout); event.Type != "ADDED" {
 		t.Errorf("unexpected watch event %s", event.Type)
 	}
 }

@@ -278,7 +278,7 @@ func TestRL04_NewCRDIsServedImmediately(t *testing.T) {
 	}
 	write(t, upstream, http.MethodPost, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", body)
 	for _, c := range []*client.Client{upstream, weir} { // wait for upstream first, so that its delay does not count against weir
-		wait.Eventually(t, c.Endpoint.Name+" serves the new CRD", 10*time.Second, func() error {
+		wait.Eventually(t, c.Endpoint.Name+" serves the new CRD", waitTimeout, func() error {
 			response, err := c.Send(t.Context(), client.Request{Path: "/apis/metering.weir.test/v1/fresh"})
 			if err == nil && response.Status != http.StatusOK {
 				err = fmt.Errorf("%d", response.Status)

@@ -280,7 +280,7 @@ func TestWR08_RF08_RevisionFromBeforeWeirsRestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	after := client.New(startWeir(t, "after").Endpoint(0), cluster.AdminToken, uniqueUserAgent(t, "after"))
-	stream := after.MustWatch(t, fmt.Sprintf("%s?watch=1&resourceVersion=%d&timeoutSeconds=10", configMaps.collectionPath(ns), rv))
+	stream := after.MustWatch(t, fmt.Sprintf("%s?watch=1&resourceVersion=%d", configMaps.collectionPath(ns), rv))
 	assertAllOrExpired(t, recorder, stream, rv, last)
 	list := parseList(t, after.Get(t, fmt.Sprintf("%s?resourceVersion=%d", configMaps.collectionPath(ns), cert)).Body)
 	if list.RV() < cert {
@@ -299,7 +299,7 @@ func TestWR01_WatchFromBeforeWeirsFirstList(t *testing.T) {
 		t.Fatal(err)
 	}
 	weir := client.New(startWeir(t, "late").Endpoint(0), cluster.AdminToken, uniqueUserAgent(t, "late"))
-	stream := weir.MustWatch(t, fmt.Sprintf("%s?watch=1&resourceVersion=%d&timeoutSeconds=10", configMaps.collectionPath(ns), from))
+	stream := weir.MustWatch(t, fmt.Sprintf("%s?watch=1&resourceVersion=%d", configMaps.collectionPath(ns), from))
 	assertAllOrExpired(t, recorder, stream, from, last)
 }
 
