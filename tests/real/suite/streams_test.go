@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"net/http"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
@@ -36,29 +35,16 @@ func frames(events []client.Event) []frame {
 	return all
 }
 
-var shortTimeout = regexp.MustCompile(`timeoutSeconds=[124]\b`)
+var shortTimeout = regexp.MustCompile(`timeoutSeconds=[12]\b`)
 
 // assertSameStream opens a watch with a timeout on both servers and compares every event. It ignores all
-// bookmarks but initial-events-end, because their timing varies. A busy server ends a short watch amid its events, so
-// if one stream is only shorter than the other, longer watches decide.
+// bookmarks but initial-events-end, because their timing varies.
 func assertSameStream(t testing.TB, query string, weir, upstream *client.Client) {
 	t.Helper()
 	if modes.IsOldest() {
 		// Kubernetes 1.31 sends the bookmark after the initial events up to a second late.
 		query = shortTimeout.ReplaceAllString(query, "timeoutSeconds=4")
 	}
-	got, want := readBothStreams(t, query, weir, upstream)
-	if common := min(len(got), len(want)); len(got) != len(want) && slices.Equal(got[:common], want[:common]) {
-		t.Logf("%s: %d events, upstream sent %d; repeating with a longer timeout", query, len(got), len(want))
-		query = shortTimeout.ReplaceAllString(query, "timeoutSeconds=20")
-		got, want = readBothStreams(t, query, weir, upstream)
-	}
-	compareFrames(t, query, got, want)
-}
-
-// readBothStreams reads a watch to its end on both servers.
-func readBothStreams(t testing.TB, query string, weir, upstream *client.Client) (fromWeir, fromUpstream []frame) {
-	t.Helper()
 	var got, want []client.Event
 	var group errgroup.Group
 	stream := watchMirrored(t, weir, query)
@@ -72,7 +58,8 @@ func readBothStreams(t testing.TB, query string, weir, upstream *client.Client) 
 		return err
 	})
 	if err := group.Wait(); err != nil {
-		t.Fatalf("%s: %v", query, err)
+		t.Errorf("%s: %v", query, err)
+		return
 	}
 	if g, w := stream.Header.Get("Content-Type"), reference.Header.Get("Content-Type"); g != w {
 		t.Errorf("%s: content type %q, upstream %q", query, g, w)
@@ -85,7 +72,7 @@ func readBothStreams(t testing.TB, query string, weir, upstream *client.Client) 
 			}
 		}
 	}
-	return frames(settled(got)), frames(settled(want))
+	compareFrames(t, query, frames(settled(got)), frames(settled(want)))
 }
 
 func settled(events []client.Event) []client.Event {
