@@ -11,7 +11,8 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
-	"time"
+
+	"weir.dev/tests/real/wait"
 )
 
 // Metrics is one scrape of a process, keyed by series name including labels.
@@ -94,10 +95,7 @@ func readMetrics(ctx context.Context, admin string) (Metrics, error) {
 	return parseMetrics(bytes.NewReader(page))
 }
 
-// adminTimeout is the timeout for one request to an admin endpoint.
-const adminTimeout = 2 * time.Second
-
-var adminClient = &http.Client{Timeout: adminTimeout, Transport: &http.Transport{DisableKeepAlives: true}}
+var adminClient = &http.Client{Timeout: wait.Timeout, Transport: &http.Transport{DisableKeepAlives: true}}
 
 // adminGet sends a GET request to an admin endpoint.
 func adminGet(ctx context.Context, admin, path string) (int, []byte, error) {

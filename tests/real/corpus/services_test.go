@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/http"
 	"testing"
-	"time"
 
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
@@ -32,7 +31,7 @@ func TestPF05_ServiceProxySubresource(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	wait.Eventually(t, "the service is served", 30*time.Second, func() error {
+	wait.Eventually(t, "the service is served", wait.Timeout, func() error {
 		response, err := direct.Send(t.Context(), client.Request{Path: appProxyPath + "/"})
 		if err == nil && response.Status != http.StatusOK {
 			err = fmt.Errorf("%d %s", response.Status, response.Body)

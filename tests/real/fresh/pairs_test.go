@@ -84,7 +84,7 @@ func (p *createDeleteTest) readWhileStalled(t testing.TB) string {
 	p.watch(t, "watch from the list", record.ObservedWatch{After: list.RV()}, "resourceVersion=%d", list.RV())
 	p.watch(t, "stream", record.ObservedWatch{Initial: true}, "sendInitialEvents=true&resourceVersionMatch=NotOlderThan")
 	p.createAndDelete(t)
-	wait.Eventually(t, "stalled watch bytes", 30*time.Second, func() error {
+	wait.Eventually(t, "stalled watch bytes", wait.Timeout, func() error {
 		if p.staller.StalledBytes() == before {
 			return errors.New("none")
 		}
@@ -164,7 +164,7 @@ func checkCreateDeletePairs(t *testing.T, f *deployment, k resource) {
 func awaitFeedProgress(t testing.TB, p *createDeleteTest) {
 	t.Helper()
 	rv := mustWrite(t, http.MethodPatch, p.kind.collectionPath(p.ns)+"/stays", p.kind.object("stays", p.rounds))
-	wait.Eventually(t, "the mirror", 30*time.Second, func() error {
+	wait.Eventually(t, "the mirror", wait.Timeout, func() error {
 		list, err := readList(context.Background(), p.reader, p.path("resourceVersion=0"))
 		if err == nil && list.RV() < rv {
 			err = fmt.Errorf("at %d", list.RV())

@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -117,6 +116,6 @@ func awaitRBACSync(t testing.TB) {
 			t.Fatal(err)
 		}
 		path := "/api/v1/namespaces/lock/configmaps/" + name
-		wait.Eventually(t, "the authorizers have synced "+name, 20*time.Second, allGet(marked, path, http.StatusNotFound))
+		wait.Eventually(t, "the authorizers have synced "+name, wait.Timeout, allGet(marked, path, http.StatusNotFound))
 	}
 }

@@ -154,7 +154,7 @@ func assertResumedWithoutRelist(t *testing.T, name string, since time.Time) {
 	t.Helper()
 	log := audit.NewLog(plane.A, plane.B)
 	counts := map[string]int{}
-	wait.Eventually(t, "weir's watch is in the log", 30*time.Second, func() error {
+	wait.Eventually(t, "weir's watch is in the log", wait.Timeout, func() error {
 		clear(counts)
 		found, err := log.Requests(audit.Filter{User: name, Resource: "configmaps", Since: since})
 		for _, e := range audit.From(found, audit.Feed) {

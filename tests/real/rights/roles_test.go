@@ -180,7 +180,7 @@ func withoutDiscovery(t *testing.T) {
 	}
 	kept.ObjectMeta = metav1.ObjectMeta{Name: name}
 	until := func(status int) {
-		wait.Eventually(t, fmt.Sprint("discovery is answered with ", status), 20*time.Second, allGet(nobody, "/apis", status))
+		wait.Eventually(t, fmt.Sprint("discovery is answered with ", status), wait.Timeout, allGet(nobody, "/apis", status))
 	}
 	if _, err := admin.Write(t.Context(), http.MethodDelete, bindings+"/"+name, nil); err != nil {
 		t.Fatal(err)

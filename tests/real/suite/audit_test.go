@@ -9,7 +9,6 @@ import (
 	"os"
 	"reflect"
 	"testing"
-	"time"
 
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
@@ -42,7 +41,7 @@ func TestMirrorAuditEventsMatchUpstream(t *testing.T) {
 			}
 		}
 		var weirResult, upstreamResult []map[string]any
-		wait.Eventually(t, "audit events of "+path, 20*time.Second, func() (err error) {
+		wait.Eventually(t, "audit events of "+path, wait.Timeout, func() (err error) {
 			if weirResult, err = auditEvents(plane.Weir.Audit, mark); err != nil {
 				return err
 			}

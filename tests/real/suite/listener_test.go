@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"time"
 
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
@@ -63,14 +62,14 @@ func TestServingCertificateRotationKeepsWatchesOpen(t *testing.T) {
 		}
 		return nil
 	}
-	wait.Eventually(t, "the mismatched key is detected", 30*time.Second, warned)
+	wait.Eventually(t, "the mismatched key is detected", wait.Timeout, warned)
 	if stillOpen := servedCertificateSerial(t, at); stillOpen != first {
 		t.Errorf("certificate is %s after a mismatched key, want %s", stillOpen, first)
 	}
 	if err := plane.Reissue(name); err != nil {
 		t.Fatal(err)
 	}
-	wait.Eventually(t, "the new certificate is served", 30*time.Second, func() error {
+	wait.Eventually(t, "the new certificate is served", wait.Timeout, func() error {
 		if servedCertificateSerial(t, at) == first {
 			return fmt.Errorf("still the old certificate")
 		}

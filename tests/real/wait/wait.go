@@ -9,6 +9,9 @@ import (
 	"time"
 )
 
+// Timeout ends the wait for something that must happen. It detects a hang and says nothing about speed.
+const Timeout = 30 * time.Second
+
 // pollInterval is the polling interval. An attempt that takes longer is followed immediately by the next.
 const pollInterval = 20 * time.Millisecond
 
