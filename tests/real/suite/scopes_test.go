@@ -29,7 +29,7 @@ func TestSE03_FieldSelectorOfACustomResource(t *testing.T) {
 	last := write(t, upstream, http.MethodPost, gauges.collectionPath(ns), gauges.object("h", ""))
 	awaitMirror(t, weir, gauges.collectionPath(ns), last)
 	for _, selector := range []string{"spec.color%3Dred", "spec.color!%3Dred", "spec.color%3D", "spec.color%3Dred,metadata.name%3Dg"} {
-		query := fmt.Sprintf("%s?watch=1&timeoutSeconds=2&resourceVersion=%d&fieldSelector=%s", gauges.collectionPath(ns), from, selector)
+		query := fmt.Sprintf("%s?watch=1&resourceVersion=%d&fieldSelector=%s", gauges.collectionPath(ns), from, selector)
 		t.Run(selector, func(t *testing.T) {
 			t.Parallel()
 			assertSameStream(t, query, mirrorClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken))
@@ -69,9 +69,9 @@ func TestSE10_GetAndWatchNamespaceByName(t *testing.T) {
 		assertSameResponse(t, path, getMirrored(t, weir, path), upstream.Get(t, path))
 	}
 	for _, path := range []string{
-		"/api/v1/namespaces?fieldSelector=metadata.name%3Dlock&watch=1&resourceVersion=0&timeoutSeconds=1&allowWatchBookmarks=true",
-		"/api/v1/watch/namespaces/lock?resourceVersion=0&timeoutSeconds=1",
-		"/api/v1/namespaces?fieldSelector=status.phase%3DActive,metadata.name%3Dlock&watch=1&resourceVersion=0&timeoutSeconds=1",
+		"/api/v1/namespaces?fieldSelector=metadata.name%3Dlock&watch=1&resourceVersion=0&allowWatchBookmarks=true",
+		"/api/v1/watch/namespaces/lock?resourceVersion=0",
+		"/api/v1/namespaces?fieldSelector=status.phase%3DActive,metadata.name%3Dlock&watch=1&resourceVersion=0",
 	} {
 		assertSameStream(t, path, weir, upstream)
 	}
@@ -89,7 +89,7 @@ func TestEN04_NumberPrecisionIsPreserved(t *testing.T) {
 	awaitMirror(t, weir, path, last)
 	exact := fmt.Sprintf("%s?labelSelector=numbers&resourceVersion=%d&resourceVersionMatch=Exact", path, last)
 	assertSameResponse(t, "list", getMirrored(t, weir, exact), upstream.Get(t, exact))
-	assertSameStream(t, fmt.Sprintf("%s?watch=1&resourceVersion=%d&timeoutSeconds=1&labelSelector=numbers", path, from), weir, upstream)
+	assertSameStream(t, fmt.Sprintf("%s?watch=1&resourceVersion=%d&labelSelector=numbers", path, from), weir, upstream)
 }
 
 // TestPG12_CraftedTokenReadsNothingElse sends continue tokens that no server issued.

@@ -117,7 +117,7 @@ func TestSH05_ShardedStreamsEqualUpstreamWithTheFeature(t *testing.T) {
 			for _, r := range partition("uid", 4) {
 				t.Run(k.plural+" "+start+r.String(), func(t *testing.T) {
 					t.Parallel()
-					assertSameStream(t, k.collectionPath(ns)+"?watch=1&timeoutSeconds=2&"+start+r.query(), mirrorClient(t, cluster.AdminToken), gatedClient(t))
+					assertSameStream(t, k.collectionPath(ns)+"?watch=1&"+start+r.query(), mirrorClient(t, cluster.AdminToken), gatedClient(t))
 				})
 			}
 		}

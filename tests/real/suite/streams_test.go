@@ -6,12 +6,12 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"regexp"
 	"strings"
 	"testing"
-
-	"golang.org/x/sync/errgroup"
+	"time"
 
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
@@ -21,81 +21,72 @@ import (
 // frame is a watch event with any bookmark revision masked, since that may differ between servers.
 type frame string
 
+// The frames that stand for no event.
+const (
+	idle  frame = "(no event)"
+	ended frame = "(the end of the stream)"
+)
+
+// quietPeriod is how long each of two equal watches is read for a further event. A busy machine can only hide one.
+const quietPeriod = 500 * time.Millisecond
+
 var revision = regexp.MustCompile(`"resourceVersion":"\d+"`)
 
-func frames(events []client.Event) []frame {
-	var all []frame
-	for _, event := range events {
-		line := event.Line
-		if event.Type == "BOOKMARK" {
-			line = revision.ReplaceAll(line, []byte(`"resourceVersion":"…"`))
+// nextFrame skips all bookmarks but initial-events-end, because their timing varies.
+func nextFrame(t testing.TB, stream *client.Stream, timeout time.Duration) frame {
+	t.Helper()
+	for {
+		event, err := stream.Next(timeout)
+		switch {
+		case errors.Is(err, client.ErrNoEvent):
+			return idle
+		case errors.Is(err, io.EOF):
+			return ended
+		case err != nil:
+			t.Fatal(err)
+		case event.Type != "BOOKMARK":
+			return frame(event.Line)
+		case event.Meta().EndsInitialEvents():
+			return frame(revision.ReplaceAll(event.Line, []byte(`"resourceVersion":"…"`)))
 		}
-		all = append(all, frame(line))
 	}
-	return all
 }
 
-var shortTimeout = regexp.MustCompile(`timeoutSeconds=[12]\b`)
+// nextFrames reads a frame of each stream. Once either has sent one, the other gets waitTimeout to follow.
+func nextFrames(t testing.TB, stream, reference *client.Stream) (got, want frame) {
+	t.Helper()
+	if want = nextFrame(t, reference, quietPeriod); want != idle {
+		return nextFrame(t, stream, waitTimeout), want
+	}
+	if got = nextFrame(t, stream, quietPeriod); got != idle {
+		return got, nextFrame(t, reference, waitTimeout)
+	}
+	return idle, idle
+}
 
-// assertSameStream opens a watch with a timeout on both servers and compares every event. It ignores all
-// bookmarks but initial-events-end, because their timing varies.
+// assertSameStream opens a watch on both servers and compares every event, until both are idle or have ended.
 func assertSameStream(t testing.TB, query string, weir, upstream *client.Client) {
 	t.Helper()
-	if modes.IsOldest() {
-		// Kubernetes 1.31 sends the bookmark after the initial events up to a second late.
-		query = shortTimeout.ReplaceAllString(query, "timeoutSeconds=4")
-	}
-	var got, want []client.Event
-	var group errgroup.Group
-	stream := watchMirrored(t, weir, query)
-	group.Go(func() (err error) {
-		got, err = stream.ReadAll(waitTimeout)
-		return err
-	})
-	reference := upstream.MustWatch(t, query)
-	group.Go(func() (err error) {
-		want, err = reference.ReadAll(waitTimeout)
-		return err
-	})
-	if err := group.Wait(); err != nil {
-		t.Errorf("%s: %v", query, err)
-		return
-	}
+	stream, reference := watchMirrored(t, weir, query), upstream.MustWatch(t, query)
+	defer stream.Close()
+	defer reference.Close()
 	if g, w := stream.Header.Get("Content-Type"), reference.Header.Get("Content-Type"); g != w {
 		t.Errorf("%s: content type %q, upstream %q", query, g, w)
 	}
-	if modes.IsOldest() && strings.Contains(query, "shardSelector=") {
-		// Only the newest release can be the reference here, while weir writes bookmarks as the one behind it does.
-		for i, event := range got {
-			if event.Type == "BOOKMARK" {
-				got[i].Line = bytes.Replace(event.Line, []byte(`"creationTimestamp":null,`), nil, 1)
-			}
+	for i := 0; ; i++ {
+		got, want := nextFrames(t, stream, reference)
+		if modes.IsOldest() && strings.Contains(query, "shardSelector=") && strings.HasPrefix(string(got), `{"type":"BOOKMARK"`) {
+			// Only the newest release can be the reference here, while weir writes bookmarks as the one behind it does.
+			got = frame(strings.Replace(string(got), `"creationTimestamp":null,`, "", 1))
 		}
-	}
-	compareFrames(t, query, frames(settled(got)), frames(settled(want)))
-}
-
-func settled(events []client.Event) []client.Event {
-	var kept []client.Event
-	for _, event := range events {
-		if event.Type != "BOOKMARK" || event.Meta().EndsInitialEvents() {
-			kept = append(kept, event)
-		}
-	}
-	return kept
-}
-
-func compareFrames(t testing.TB, query string, got, want []frame) {
-	t.Helper()
-	for i := range min(len(got), len(want)) {
-		if got[i] != want[i] {
-			g, w := diffExcerpts([]byte(got[i]), []byte(want[i]))
+		if got != want {
+			g, w := diffExcerpts([]byte(got), []byte(want))
 			t.Errorf("%s: event %d\n got: %s\nwant: %s", query, i, g, w)
 			return
 		}
-	}
-	if len(got) != len(want) {
-		t.Errorf("%s: %d events, upstream sent %d", query, len(got), len(want))
+		if got == idle || got == ended {
+			return
+		}
 	}
 }
 
@@ -119,7 +110,7 @@ func TestBW01_InitialEventsMatchUpstream(t *testing.T) {
 				t.Run(k.plural+" "+start+rest, func(t *testing.T) {
 					t.Parallel()
 					weir, upstream := mirrorClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken)
-					assertSameStream(t, k.collectionPath(ns)+"?watch=1&timeoutSeconds=2&"+start+rest, weir, upstream)
+					assertSameStream(t, k.collectionPath(ns)+"?watch=1&"+start+rest, weir, upstream)
 				})
 			}
 		}
@@ -130,14 +121,14 @@ func TestBW01_InitialEventsMatchUpstream(t *testing.T) {
 func TestSE06_DeprecatedWatchPaths(t *testing.T) {
 	t.Parallel()
 	for _, path := range []string{
-		"/api/v1/watch/namespaces/lock/pods?resourceVersion=0&timeoutSeconds=1",
-		"/api/v1/watch/namespaces/lock/pods/pump?resourceVersion=0&timeoutSeconds=1&allowWatchBookmarks=true",
-		"/api/v1/watch/namespaces/lock/pods/absent?resourceVersion=0&timeoutSeconds=1",
-		"/api/v1/watch/nodes?resourceVersion=0&timeoutSeconds=1",
-		"/api/v1/watch/nodes?timeoutSeconds=1&watch=0",
-		"/api/v1/watch/namespaces/lock?resourceVersion=0&timeoutSeconds=1",
-		"/apis/metering.weir.test/v1/watch/namespaces/lock/gauges?resourceVersion=0&timeoutSeconds=1&labelSelector=app%3Dpump",
-		"/apis/metering.weir.test/v1/watch/depots/east?resourceVersion=0&timeoutSeconds=1",
+		"/api/v1/watch/namespaces/lock/pods?resourceVersion=0",
+		"/api/v1/watch/namespaces/lock/pods/pump?resourceVersion=0&allowWatchBookmarks=true",
+		"/api/v1/watch/namespaces/lock/pods/absent?resourceVersion=0",
+		"/api/v1/watch/nodes?resourceVersion=0",
+		"/api/v1/watch/nodes?watch=0",
+		"/api/v1/watch/namespaces/lock?resourceVersion=0",
+		"/apis/metering.weir.test/v1/watch/namespaces/lock/gauges?resourceVersion=0&labelSelector=app%3Dpump",
+		"/apis/metering.weir.test/v1/watch/depots/east?resourceVersion=0",
 	} {
 		t.Run(path, func(t *testing.T) {
 			t.Parallel()
@@ -156,7 +147,7 @@ func TestSE08_WatchAppliesListSelectors(t *testing.T) {
 		}
 		t.Run(path, func(t *testing.T) {
 			t.Parallel()
-			query := path + "&watch=1&timeoutSeconds=1&allowWatchBookmarks=true&resourceVersion=0"
+			query := path + "&watch=1&allowWatchBookmarks=true&resourceVersion=0"
 			assertSameStream(t, query, mirrorClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken))
 		})
 	}

@@ -105,7 +105,7 @@ func TestSE02_SelectorTransitions(t *testing.T) {
 			"labelSelector=color%3Dred", "labelSelector=!color", "labelSelector=color+in+(blue,red),size%3Ds",
 			"fieldSelector=metadata.name%3Dsecond", "fieldSelector=metadata.name!%3Dsecond", "labelSelector=color%3Dgreen",
 		} {
-			query := fmt.Sprintf("%s?watch=1&resourceVersion=%d&timeoutSeconds=2&%s", k.collectionPath(ns), from, selector)
+			query := fmt.Sprintf("%s?watch=1&resourceVersion=%d&%s", k.collectionPath(ns), from, selector)
 			t.Run(query, func(t *testing.T) {
 				t.Parallel()
 				assertSameStream(t, query, mirrorClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken))
@@ -197,24 +197,30 @@ func TestCT02_WatchHonorsTimeoutSeconds(t *testing.T) {
 	}
 }
 
-// TestBW08_BW09_BookmarkPrecedesWatchTimeout advances the revision with a write in another namespace, and
+// TestBW08_BW09_BookmarkPrecedesWatchTimeout advances the revision with writes in another namespace, and
 // expects a bookmark before the watch times out.
 func TestBW08_BW09_BookmarkPrecedesWatchTimeout(t *testing.T) {
 	t.Parallel()
+	const earliest = 2500 * time.Millisecond
 	for _, k := range testResources {
 		t.Run(k.plural, func(t *testing.T) {
 			t.Parallel()
 			recorder, ns, last := recordHistory(t, k)
 			elsewhere := createNamespace(t)
 			weir, upstream := mirrorClient(t, cluster.AdminToken), upstreamClient(t, cluster.AdminToken)
-			awaitMirror(t, weir, k.collectionPath(ns), last)
+			moved := write(t, upstream, http.MethodPost, k.collectionPath(elsewhere), k.object("before", ""))
+			awaitMirror(t, weir, k.collectionPath(ns), moved)
 			from, _ := recorder.Bounds()
 			query := fmt.Sprintf("%s?watch=1&resourceVersion=%d&timeoutSeconds=6", k.collectionPath(ns), from)
 			startTime := time.Now()
 			requested := watchMirrored(t, weir, query+"&allowWatchBookmarks=true")
 			unrequested := watchMirrored(t, weir, query)
 			filtered := watchMirrored(t, weir, query+"&allowWatchBookmarks=true&labelSelector=color%3Dnone")
-			moved := write(t, upstream, http.MethodPost, k.collectionPath(elsewhere), k.object("other", ""))
+			during := write(t, upstream, http.MethodPost, k.collectionPath(elsewhere), k.object("during", ""))
+			awaitMirror(t, weir, k.collectionPath(ns), during)
+			if time.Since(startTime) < earliest { // or else the bookmark may have come first
+				moved = during
+			}
 
 			events, err := requested.ReadAll(waitTimeout)
 			if err != nil {
@@ -224,7 +230,7 @@ func TestBW08_BW09_BookmarkPrecedesWatchTimeout(t *testing.T) {
 			if len(bookmarks) == 0 {
 				t.Fatalf("no bookmark among %d events in %s", len(events), time.Since(startTime))
 			}
-			if due := bookmarks[0].At.Sub(startTime); due < 2500*time.Millisecond {
+			if due := bookmarks[0].At.Sub(startTime); due < earliest {
 				t.Errorf("the first bookmark came after %s, want it no earlier than 3 s before the end", due)
 			}
 			now := parseList(t, upstream.Get(t, k.collectionPath(ns)).Body).RV()

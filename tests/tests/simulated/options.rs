@@ -1,10 +1,14 @@
 //! Every combination of list and watch options gets upstream's response byte for byte, errors included. The
 //! cluster is idle and its latest write is to the collection, so only one response is correct.
 
-use futures_util::future::join_all;
+use std::time::Duration;
 
-use crate::client::{BufferedResponse, Client};
+use futures_util::future::join_all;
+use tokio::time::timeout;
+
+use crate::client::{BufferedResponse, Client, TIMEOUT};
 use crate::oracle::Collection;
+use crate::stream::{Event, WatchStream};
 use crate::world::World;
 
 /// Starts an idle world whose ConfigMap mirror is at upstream's latest revision.
@@ -24,11 +28,42 @@ async fn both(world: &World, paths: &[String]) -> Vec<(BufferedResponse, Buffere
     ours.into_iter().zip(theirs).collect()
 }
 
-fn without_plain_bookmarks(response: &BufferedResponse) -> String {
-    let is_plain =
-        |line: &&str| line.starts_with(r#"{"type":"BOOKMARK""#) && !line.contains("initial-events-end");
-    let lines: Vec<_> = response.text().split_inclusive('\n').filter(|line| !is_plain(line)).collect();
-    lines.concat()
+/// How long each of two equal responses is read for a further line. A busy machine can only hide one.
+const QUIET_PERIOD: Duration = Duration::from_millis(500);
+
+/// The next line or the end of the response, or `None` after `limit`. Skips the bookmarks whose timing varies.
+async fn next_line(stream: &mut WatchStream, limit: Duration) -> Option<Result<String, Event>> {
+    loop {
+        let line = timeout(limit, stream.line_without_timeout()).await.ok()?;
+        match line.map(|line| without_floor(std::str::from_utf8(&line).unwrap())) {
+            Ok(line) if line.starts_with(r#"{"type":"BOOKMARK""#) && !line.contains("initial-events-end") => {
+            }
+            next => return Some(next),
+        }
+    }
+}
+
+/// Compares both servers' responses line by line, until both are idle or have ended. Returns weir's.
+async fn assert_same_stream(world: &World, upstream: &Client, path: &str) -> WatchStream {
+    let (ours, theirs) = tokio::join!(world.client.open(path), upstream.open(path));
+    assert_eq!(ours.code, theirs.code, "{path}");
+    let (mut ours, mut theirs) = (WatchStream::new(path, ours), WatchStream::new(path, theirs));
+    loop {
+        let mut want = next_line(&mut theirs, QUIET_PERIOD).await;
+        let got = next_line(&mut ours, if want.is_some() { TIMEOUT } else { QUIET_PERIOD }).await;
+        if got.is_some() && want.is_none() {
+            want = next_line(&mut theirs, TIMEOUT).await;
+        }
+        assert_eq!(got, want, "{path}");
+        if !matches!(got, Some(Ok(_))) {
+            return ours;
+        }
+    }
+}
+
+async fn assert_same_streams(world: &World, paths: &[String]) -> Vec<WatchStream> {
+    let upstream = world.upstream(0);
+    join_all(paths.iter().map(|path| assert_same_stream(world, &upstream, path))).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -41,16 +76,14 @@ async fn watches_match_upstream_for_all_options() {
             for matching in ["", "&resourceVersionMatch=NotOlderThan", "&resourceVersionMatch=Exact"] {
                 for bookmarks in ["", "&allowWatchBookmarks=true"] {
                     paths.push(format!(
-                        "{}?watch=1&timeoutSeconds=1&resourceVersion={version}{initial}{matching}{bookmarks}",
+                        "{}?watch=1&resourceVersion={version}{initial}{matching}{bookmarks}",
                         maps.path(Some("team-0"))
                     ));
                 }
             }
         }
     }
-    for (path, (ours, theirs)) in paths.iter().zip(both(&world, &paths).await) {
-        let (code, text) = (theirs.code, without_plain_bookmarks(&theirs));
-        assert_eq!((ours.code, without_plain_bookmarks(&ours)), (code, text), "{path}");
+    for (path, ours) in paths.iter().zip(assert_same_streams(&world, &paths).await) {
         let needs_proof = path.contains("resourceVersion=&") || path.ends_with("resourceVersion=");
         assert!(ours.is_mirrored() || needs_proof, "{path}: {}", ours.answered_by());
     }
@@ -111,15 +144,7 @@ async fn invalid_options_get_the_same_errors_as_upstream() {
         "timeout=x&resourceVersion=0",
         "timeoutSeconds=x&resourceVersion=0",
     ];
-    // Lists ignore `timeoutSeconds`, and it ends the watches that are accepted.
-    let path = |query: &&str| match query.contains("timeoutSeconds") {
-        true => format!("{}?{query}", maps.path(None)),
-        false => format!("{}?{query}&timeoutSeconds=1", maps.path(None)),
-    };
-    let paths: Vec<_> = queries.iter().map(path).collect();
-    for (path, (ours, theirs)) in paths.iter().zip(both(&world, &paths).await) {
-        assert_eq!((ours.code, ours.text()), (theirs.code, theirs.text()), "{path}");
-    }
+    assert_same_streams(&world, &queries.map(|query| format!("{}?{query}", maps.path(None)))).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -140,13 +165,10 @@ async fn se06_legacy_watch_paths_match_upstream() {
         for query in
             ["resourceVersion=0", "", &format!("resourceVersion={head}"), "watch=0", "resourceVersion=1"]
         {
-            paths.push(format!("{path}?timeoutSeconds=1&{query}"));
+            paths.push(format!("{path}?{query}"));
         }
     }
-    for (path, (ours, theirs)) in paths.iter().zip(both(&world, &paths).await) {
-        assert_eq!(ours.code, theirs.code, "{path}");
-        assert_eq!(without_floor(ours.text()), without_floor(theirs.text()), "{path}");
-    }
+    assert_same_streams(&world, &paths).await;
 }
 
 /// Removes the oldest available revision from a 410 for revision 1: each server names its own.
@@ -164,7 +186,7 @@ async fn ct02_a_watch_ends_after_timeout_seconds() {
     let path = format!("{}?watch=1&resourceVersion={}&timeoutSeconds=2", maps.path(None), world.head());
     let rest = world.client.watch(&path).await.assert_mirrored().read_to_end().await;
     let lasted = started_at.elapsed().as_secs_f64();
-    assert_eq!(rest, [crate::stream::Event::End]);
+    assert_eq!(rest, [Event::End]);
     assert!(lasted >= 1.99, "{lasted} s");
 }
 

@@ -147,7 +147,8 @@ impl WatchStream {
         }
     }
 
-    async fn line_without_timeout(&mut self) -> Result<Bytes, Event> {
+    /// Like [`Self::line`], without a timeout. Cancel safe.
+    pub(crate) async fn line_without_timeout(&mut self) -> Result<Bytes, Event> {
         loop {
             if let Some(end) = self.unread.iter().position(|byte| *byte == b'\n') {
                 return Ok(self.unread.split_to(end + 1).freeze());
