@@ -102,13 +102,23 @@ func (p *comparer) client(endpoint client.Endpoint, auth string) (*client.Client
 
 // compareRow compares the responses to a row. The error says how they differ.
 func (p *comparer) compareRow(ctx context.Context, r row) error {
-	return p.retries.run(func(timeouts compare.WatchTimeouts) error { return p.compareOnce(ctx, r, timeouts) })
+	_, err := p.comparedResponse(ctx, r)
+	return err
 }
 
-func (p *comparer) compareOnce(ctx context.Context, r row, timeouts compare.WatchTimeouts) error {
+// comparedResponse is like compareRow, and also returns weir's response.
+func (p *comparer) comparedResponse(ctx context.Context, r row) (got compare.Response, err error) {
+	err = p.retries.run(func(timeouts compare.WatchTimeouts) (err error) {
+		got, err = p.compareOnce(ctx, r, timeouts)
+		return err
+	})
+	return got, err
+}
+
+func (p *comparer) compareOnce(ctx context.Context, r row, timeouts compare.WatchTimeouts) (compare.Response, error) {
 	path, err := p.expand(ctx, r.path)
 	if err != nil {
-		return fmt.Errorf("%s: %w", r, err)
+		return compare.Response{}, fmt.Errorf("%s: %w", r, err)
 	}
 	r.path = path
 	request := compare.Request{Method: r.method, Path: r.path, Header: r.header}
@@ -119,31 +129,31 @@ func (p *comparer) compareOnce(ctx context.Context, r row, timeouts compare.Watc
 	floor := p.highestServed(request)
 	want, got, err := p.responses(ctx, r, request, timeouts)
 	if err != nil {
-		return fmt.Errorf("%s: %w", r, err)
+		return got, fmt.Errorf("%s: %w", r, err)
 	}
 	exactRevision := exactRV(request)
 	w, g := compare.Normalize(want, exactRevision), compare.Normalize(got, exactRevision)
 	if problem := diffFromNote(r, want); problem != "" {
-		return fmt.Errorf("%s\n%s", r, problem)
+		return got, fmt.Errorf("%s\n%s", r, problem)
 	}
 	problems := compare.Differences(w, g)
 	if len(problems) > 0 && p.isIntendedDifference(r, w, g) {
-		return nil
+		return got, nil
 	}
 	responses := responsePair{want, got, w, g}
 	if stale := p.checkStaleness(request, responses, floor); len(stale) > 0 {
-		return fmt.Errorf("%s (%s)\n%w: %s", r, got.Header.Get(client.AnsweredByHeader), errStale, strings.Join(stale, "\n"))
+		return got, fmt.Errorf("%s (%s)\n%w: %s", r, got.Header.Get(client.AnsweredByHeader), errStale, strings.Join(stale, "\n"))
 	}
 	if problem := p.checkSource(ctx, r, request, responses); problem != "" {
 		problems = append(problems, problem)
 	}
 	if len(problems) > 0 {
-		return fmt.Errorf("%s (%s)\n%s", r, got.Header.Get(client.AnsweredByHeader), strings.Join(problems, "\n"))
+		return got, fmt.Errorf("%s (%s)\n%s", r, got.Header.Get(client.AnsweredByHeader), strings.Join(problems, "\n"))
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.sourceCounts[got.Header.Get(client.AnsweredByHeader)]++
-	return nil
+	return got, nil
 }
 
 // responsePair holds both responses, raw and normalized.

@@ -12,7 +12,6 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"time"
 
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
@@ -31,21 +30,11 @@ const (
 func assertSameResponse(t *testing.T, p *comparer, path, accept string) compare.Response {
 	t.Helper()
 	r := row{id: t.Name(), method: http.MethodGet, path: path, auth: "admin", header: http.Header{"Accept": {accept}}}
-	if err := p.compareRow(t.Context(), r); err != nil {
+	got, err := p.comparedResponse(t.Context(), r)
+	if err != nil {
 		t.Error(err)
 	}
-	compared, err := p.client(plane.Weir.Endpoint(0), r.auth)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if r.path, err = p.expand(t.Context(), path); err != nil {
-		t.Fatal(err)
-	}
-	seen, err := compare.Fetch(t.Context(), compared, compare.Request{Method: r.method, Path: r.path, Header: r.header}, attempts[1])
-	if err != nil {
-		t.Fatal(err)
-	}
-	return seen
+	return got
 }
 
 // write creates a ConfigMap in the namespace mill, creating the namespace if necessary.
@@ -239,7 +228,7 @@ func TestBW06_ResumeSendsNoInitialEvents(t *testing.T) {
 	}
 	write(t, "after", "1")
 	for _, one := range opened {
-		wait.Eventually(t, "the object that came after", 30*time.Second, func() error {
+		wait.Eventually(t, "the object that came after", wait.Timeout, func() error {
 			if got := one.got.events(); len(got) != 1 || !strings.Contains(got[0], `"name":"after"`) {
 				return fmt.Errorf("%s: %d events: %s", one.row.path, len(got), got)
 			}
