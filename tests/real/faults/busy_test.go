@@ -17,7 +17,7 @@ func TestLoadAloneCausesNoFailOver(t *testing.T) {
 	const length = 20 * time.Second
 	awaitHealthy(t, fleet)
 	l := startLoad(t, plane.Weir.Endpoints, 3, lightLoad)
-	before := scrapeFleet(t.Context(), fleet)
+	before := scrapeFleet(t, fleet)
 	for range runtime.NumCPU() {
 		spinner := exec.CommandContext(t.Context(), "sh", "-c", "while :; do :; done")
 		if err := spinner.Start(); err != nil {
@@ -29,7 +29,7 @@ func TestLoadAloneCausesNoFailOver(t *testing.T) {
 		}()
 	}
 	wait.Sleep(t.Context(), length)
-	now := scrapeFleet(t.Context(), fleet)
+	now := scrapeFleet(t, fleet)
 	if grown := now.growth(before); len(grown) > 0 || len(now) < len(fleet.Members()) {
 		t.Errorf("%d of %d processes answered; these counters grew under load alone: %v", len(now), len(fleet.Members()), grown)
 	}

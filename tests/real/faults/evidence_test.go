@@ -5,7 +5,6 @@ package faults
 import (
 	"context"
 	"fmt"
-	"sync"
 	"testing"
 
 	"weir.dev/tests/real/client"
@@ -29,28 +28,33 @@ type processID struct {
 	pid    int
 }
 
-// scrape is one scrape of every responsive member.
+// scrape is one scrape of every running member.
 type scrape map[processID]cluster.Metrics
 
-// scrapeFleet scrapes all members concurrently, omitting those that are down or frozen.
-func scrapeFleet(ctx context.Context, f *cluster.Fleet) scrape {
-	var mu sync.Mutex
-	var group sync.WaitGroup
+// scrapeFleet scrapes all members, and fails the test unless each responds.
+func scrapeFleet(t testing.TB, f *cluster.Fleet) scrape {
+	t.Helper()
+	r, err := scrapeExcept(t.Context(), f, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+// scrapeExcept scrapes all members but the one that is down or frozen, which may be nil.
+func scrapeExcept(ctx context.Context, f *cluster.Fleet, faulty *cluster.Member) (scrape, error) {
 	r := scrape{}
 	for _, member := range f.Members() {
-		group.Go(func() {
-			id := processID{member.Name, member.Process().PID()}
-			metrics, err := member.Metrics(ctx)
-			if err != nil {
-				return
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			r[id] = metrics
-		})
+		if member == faulty {
+			continue
+		}
+		metrics, err := member.Metrics(ctx)
+		if err != nil {
+			return nil, err
+		}
+		r[processID{member.Name, member.Process().PID()}] = metrics
 	}
-	group.Wait()
-	return r
+	return r, nil
 }
 
 // since returns a counter's increase over all members. A restarted member counts from zero.
@@ -73,10 +77,13 @@ func (r scrape) growth(before scrape) map[string]float64 {
 	return grown
 }
 
-// anyCounterIncreased returns a check that succeeds once any of the counters has increased.
-func anyCounterIncreased(f *cluster.Fleet, before scrape, names ...string) func(context.Context) error {
+// anyCounterIncreased returns a check that succeeds once any of the counters has increased. It leaves out the faulty member.
+func anyCounterIncreased(faulty *cluster.Member, before scrape, names ...string) func(context.Context) error {
 	return func(ctx context.Context) error {
-		now := scrapeFleet(ctx, f)
+		now, err := scrapeExcept(ctx, fleet, faulty)
+		if err != nil {
+			return err
+		}
 		for _, name := range names {
 			if now.since(before, name) > 0 {
 				return nil

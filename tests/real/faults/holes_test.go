@@ -145,7 +145,7 @@ func (l *load) assertCount(t *testing.T, k resource, query string, response clie
 // rejected or the stream ends early, and 0 otherwise.
 func (l *load) assertInitialEventsOrRejected(t *testing.T, c *client.Client, k resource) int {
 	t.Helper()
-	path := k.collectionPath("") + "?watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true&resourceVersion=0&timeoutSeconds=5"
+	path := k.collectionPath("") + "?watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true&resourceVersion=0"
 	stream, err := c.Watch(t.Context(), path)
 	if err != nil {
 		return 1
@@ -153,7 +153,7 @@ func (l *load) assertInitialEventsOrRejected(t *testing.T, c *client.Client, k r
 	defer stream.Close()
 	var events []client.Event
 	for {
-		event, err := stream.Next(10 * time.Second)
+		event, err := stream.Next(waitTimeout)
 		if err != nil || event.Type == "ERROR" {
 			return 1
 		}

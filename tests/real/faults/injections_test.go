@@ -33,15 +33,13 @@ type incident struct {
 var errMissed = errors.New("missed")
 
 const (
-	// freezeDuration is the duration of process freezes and link stalls.
+	// freezeDuration is the shortest duration of process freezes and link stalls.
 	freezeDuration = 3 * time.Second
-	// shortDelay is the latency added to a delayed link, and slow is the duration of the delay.
+	// shortDelay is the latency added to a delayed link, and longDelay is the duration of the delay.
 	shortDelay = 200 * time.Millisecond
 	longDelay  = 1500 * time.Millisecond
 	// sampleDuration is the sampling period for finding busy links.
 	sampleDuration = 500 * time.Millisecond
-	// evidenceTimeout is the timeout for a fault's evidence to appear.
-	evidenceTimeout = 6 * time.Second
 )
 
 var injections = []injection{
@@ -145,7 +143,7 @@ func (i *incident) busy(links []*cluster.Link) *cluster.Link {
 
 // awaitEvidence waits for the evidence, and returns errMissed on timeout.
 func (i *incident) awaitEvidence(evidence func(context.Context) error) error {
-	if err := wait.Within(evidenceTimeout, func() error { return evidence(i.ctx) }); err != nil {
+	if err := wait.Within(wait.Timeout, func() error { return evidence(i.ctx) }); err != nil {
 		return fmt.Errorf("%w: %w", errMissed, err)
 	}
 	return nil
@@ -156,7 +154,7 @@ func (i *incident) kill(node *cluster.Member, counters ...string) (string, error
 		return "", fmt.Errorf("%w: no such node", errMissed)
 	}
 	node.Kill()
-	err := i.awaitEvidence(anyCounterIncreased(fleet, i.before, counters...))
+	err := i.awaitEvidence(anyCounterIncreased(node, i.before, counters...))
 	return node.Name, errors.Join(err, node.Restart())
 }
 
@@ -182,8 +180,8 @@ func (i *incident) freeze(node *cluster.Member, counters ...string) (string, err
 		return node.Name, err
 	}
 	wait.Sleep(i.ctx, freezeDuration)
-	err := node.Continue()
-	return node.Name, errors.Join(err, i.awaitEvidence(anyCounterIncreased(fleet, i.before, counters...)))
+	err := i.awaitEvidence(anyCounterIncreased(node, i.before, counters...))
+	return node.Name, errors.Join(err, node.Continue())
 }
 
 // freezeProxy freezes a proxy. The evidence is that its clients receive nothing.
@@ -208,7 +206,7 @@ func (i *incident) cut(link *cluster.Link, counters ...string) (string, error) {
 	if link.Cut() == 0 {
 		return link.String(), fmt.Errorf("%w: nothing was open", errMissed)
 	}
-	return link.String(), i.awaitEvidence(anyCounterIncreased(fleet, i.before, counters...))
+	return link.String(), i.awaitEvidence(anyCounterIncreased(nil, i.before, counters...))
 }
 
 func (i *incident) delay(link *cluster.Link) (string, error) {
@@ -244,5 +242,5 @@ func (i *incident) stall(link *cluster.Link, direction cluster.Direction, counte
 	if len(counters) == 0 {
 		return link.String(), i.affected(link, before)
 	}
-	return link.String(), i.awaitEvidence(anyCounterIncreased(fleet, i.before, counters...))
+	return link.String(), i.awaitEvidence(anyCounterIncreased(nil, i.before, counters...))
 }

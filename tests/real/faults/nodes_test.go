@@ -81,7 +81,7 @@ func TestKilledShardGap(t *testing.T) {
 	p.onEvent = given.record
 	awaitHealthy(t, fleet)
 	l := startLoad(t, plane.Weir.Endpoints, 1, p)
-	before := scrapeFleet(t.Context(), fleet)
+	before := scrapeFleet(t, fleet)
 	var gaps []time.Duration
 	for i := range kills {
 		node := fleet.Node(i%shards, i%replicas)
@@ -94,7 +94,7 @@ func TestKilledShardGap(t *testing.T) {
 		awaitHealthy(t, fleet)
 		gaps = append(gaps, given.worstDelays(l, node.Shard, killed.Add(-inFlight), killed.Add(after))...)
 	}
-	lost := scrapeFleet(t.Context(), fleet).since(before, sessionsLost)
+	lost := scrapeFleet(t, fleet).since(before, sessionsLost)
 	l.finish(t)
 	l.assertNoRelist(t)
 	if len(gaps) < onlyAFew || lost < kills {
@@ -111,7 +111,7 @@ func TestDS04_HungReplicaCausesFailover(t *testing.T) {
 	const moment = 1500 * time.Millisecond // long enough for in-flight events to arrive
 	awaitHealthy(t, fleet)
 	l := startLoad(t, plane.Weir.Endpoints, 2, lightLoad)
-	before := scrapeFleet(t.Context(), fleet)
+	before := scrapeFleet(t, fleet)
 	for _, node := range fleet.Replicas(1) {
 		if err := node.Pause(); err != nil {
 			t.Fatal(err)
@@ -139,7 +139,7 @@ func TestDS04_HungReplicaCausesFailover(t *testing.T) {
 		awaitHealthy(t, fleet)
 	}
 	// Watches that follow a local replica need not leave a frozen node.
-	if by := scrapeFleet(t.Context(), fleet).since(before, failovers); by == 0 && !fleet.Proxies[0].HasLocalReplicas() {
+	if by := scrapeFleet(t, fleet).since(before, failovers); by == 0 && !fleet.Proxies[0].HasLocalReplicas() {
 		t.Error("no fail-over was counted")
 	}
 	l.finish(t)

@@ -82,7 +82,7 @@ func TestRF03_RollingRestartCausesNoRelist(t *testing.T) {
 		t.Errorf("feeds listed %s %d times, first %s", resource, len(lists), lists[0])
 	}
 	warm := 0.0
-	for _, metrics := range scrapeFleet(t.Context(), fleet) {
+	for _, metrics := range scrapeFleet(t, fleet) {
 		warm += metrics.Sum(warmStarts)
 	}
 	if warm < float64(len(fleet.Nodes)) {

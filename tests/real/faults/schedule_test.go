@@ -62,7 +62,7 @@ func TestRF03_RandomFaultsDoNotAffectClients(t *testing.T) {
 	for i, one := range schedule(random, kinds, n) {
 		relists := l.relists()
 		startTime := time.Now()
-		in := &incident{t.Context(), l, random, scrapeFleet(t.Context(), fleet)}
+		in := &incident{t.Context(), l, random, scrapeFleet(t, fleet)}
 		description, err := one.inject(in)
 		if errors.Is(err, errMissed) {
 			missed++
@@ -75,7 +75,7 @@ func TestRF03_RandomFaultsDoNotAffectClients(t *testing.T) {
 			return checkHealthy(t.Context(), fleet)
 		})
 		t.Logf("fault %d, %s (%s): lasted %.1f s, recovered in %.1f s, %v", i, one.name, description, injected.Seconds(),
-			time.Since(startTime).Seconds()-injected.Seconds(), scrapeFleet(t.Context(), fleet).growth(in.before))
+			time.Since(startTime).Seconds()-injected.Seconds(), scrapeFleet(t, fleet).growth(in.before))
 		if after := l.relists(); after > relists {
 			t.Errorf("fault %d, %s (%s): %d clients had to relist", i, one.name, description, after-relists)
 		}

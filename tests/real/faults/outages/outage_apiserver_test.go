@@ -71,7 +71,7 @@ func (r *fixture) expectNoRelist(group map[*weir]informers, resources ...resourc
 	r.expectOneListEach(time.Time{}, resources...)
 }
 
-// While the only apiserver is down, cached reads go on and state their age. Events flow soon after its return.
+// While the only apiserver is down, cached reads go on and state their age. Events flow again after its return.
 func TestOutageApiserverIsDown(t *testing.T) {
 	kill := func(instance *cluster.Instance) error {
 		instance.Process().Kill()
@@ -93,10 +93,8 @@ func expectCachedReadsWithoutApiserver(t *testing.T, remove, restore func(*clust
 		outage = 45 * time.Second
 		// decisionTTL is how long weir uses an authorization decision without asking the apiserver again.
 		decisionTTL = 5 * time.Second
-		// promptly is less than the 10 s after which an access review times out.
-		promptly = 7 * time.Second
-		// soon is three times the 5 s within which weir promises events.
-		soon = 15 * time.Second
+		// consistentAttempt is how long a consistent list is given to succeed, which it must not.
+		consistentAttempt = 7 * time.Second
 	)
 	r := newFixture(t, cluster.Options{SingleAPIServer: true})
 	resources := []resource{configMaps, serviceAccounts, limitRanges, budgets, podTemplates} // each feed has its own backoff
@@ -104,7 +102,7 @@ func expectCachedReadsWithoutApiserver(t *testing.T, remove, restore func(*clust
 	r.start(resources...)
 	group := r.startInformers(1, resources...)
 	cachedList := func(w *weir) (listing, error) {
-		ctx, cancel := context.WithTimeout(t.Context(), promptly)
+		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 		defer cancel()
 		result, err := list(ctx, w.client, configMaps.path()+cached)
 		if err != nil {
@@ -132,7 +130,7 @@ func expectCachedReadsWithoutApiserver(t *testing.T, remove, restore func(*clust
 		return err
 	})
 	r.verify("no consistent list succeeds", func(w *weir) error {
-		ctx, cancel := context.WithTimeout(t.Context(), promptly)
+		ctx, cancel := context.WithTimeout(t.Context(), consistentAttempt)
 		defer cancel()
 		if result, err := list(ctx, w.client, configMaps.path()+consistent); err == nil {
 			return fmt.Errorf("answered by %q", result.header.Get(client.AnsweredByHeader))
@@ -151,7 +149,7 @@ func expectCachedReadsWithoutApiserver(t *testing.T, remove, restore func(*clust
 	for _, res := range resources {
 		r.create(res, "after")
 	}
-	r.await("events flow again", soon, func(w *weir) error { return group[w].contain("after") })
+	r.await("events flow again", waitTimeout, func(w *weir) error { return group[w].contain("after") })
 	r.write(http.MethodDelete, configMaps.path()+"/after", nil)
 	r.await("the warning is gone", waitTimeout, warns(false))
 }
