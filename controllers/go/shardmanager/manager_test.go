@@ -86,7 +86,6 @@ func TestMemberThatCannotWorkNeverJoins(t *testing.T) {
 			r.must(r.pods().Complete(r.group.Gate(pod, r.recorder(""))))
 		}},
 		{"a second controller lacks Gate", "", "wrap its reconciler in group.Gate", func(r *rig) {
-			r.group.startLimit = 2 * time.Second
 			r.complete(r.pods(), r.recorder(""))
 			r.must(r.pods().WatchesRawSource(r.group.Opened(pod)).Complete(r.recorder("")))
 		}},

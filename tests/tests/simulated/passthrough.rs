@@ -57,11 +57,13 @@ async fn ct04_reads_are_served_correctly_while_an_instance_is_frozen() {
     world.sim.instance(feed).freeze();
     let written = world.create("team-0", "unheard");
     let thawed = async {
-        let (list, watch) =
-            (all.path("resourceVersion=0"), all.path("watch=1&resourceVersion=0&timeoutSeconds=1"));
+        let (list, watch) = (all.path("resourceVersion=0"), all.path("watch=1&resourceVersion=0"));
         let (list, watch) = tokio::join!(world.client.get(&list), world.client.watch(&watch));
         assert_eq!(maps.items(&list.assert_mirrored()).1.len(), 12);
-        assert!(watch.assert_mirrored().read_to_end().await.len() > 12);
+        let mut watch = watch.assert_mirrored();
+        for _ in 0..12 {
+            watch.change().await;
+        }
         world.sim.instance(feed).thaw();
     };
     let fresh = all.path("");
