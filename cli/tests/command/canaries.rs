@@ -17,7 +17,6 @@ use weir_sim::{Handle, Listen, Node, Op, PolicyRule, Sim, SimConfig, User};
 use self::client::Client;
 use self::keys::Keys;
 use crate::dev::{LIMIT, Running};
-use crate::drain::until;
 
 /// Canaries: weir's own token, client tokens and object contents.
 const OWN: &str = "canary-own-token";
@@ -117,13 +116,8 @@ async fn reads_and_writes(reader: &Client) {
             format!("{all}?watch=1&resourceVersion=0&timeoutSeconds=1"),
             format!("{all}/kept"),
         ] {
-            // A busy machine can end the watch before its first event.
-            until(&path, async || {
-                let (code, body) = reader.send(Method::GET, &path, "").await;
-                assert!(code == 200 && (body.is_empty() || body.contains(KEPT)), "{path}: {code} {body}");
-                !body.is_empty()
-            })
-            .await;
+            let (code, body) = reader.send(Method::GET, &path, "").await;
+            assert!(code == 200 && body.contains(KEPT), "{path}: {code} {body}");
         }
         let name = &reader.name;
         let made = format!(r#"{{"metadata":{{"name":"made-{name}"}},"data":{{"value":"{WRITTEN}"}}}}"#);

@@ -27,7 +27,7 @@ const (
 	ended frame = "(the end of the stream)"
 )
 
-// quietPeriod is how long each of two equal watches is read for a further event. A busy machine can only hide one.
+// quietPeriod is how long an idle watch is read for an unexpected event. A slow machine may miss one, but cannot fail the test.
 const quietPeriod = 500 * time.Millisecond
 
 var revision = regexp.MustCompile(`"resourceVersion":"\d+"`)

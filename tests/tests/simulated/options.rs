@@ -28,31 +28,33 @@ async fn both(world: &World, paths: &[String]) -> Vec<(BufferedResponse, Buffere
     ours.into_iter().zip(theirs).collect()
 }
 
-/// How long each of two equal responses is read for a further line. A busy machine can only hide one.
+/// How long an idle watch is read for an unexpected event. A slow machine may miss one, but cannot fail the test.
 const QUIET_PERIOD: Duration = Duration::from_millis(500);
 
-/// The next line or the end of the response, or `None` after `limit`. Skips the bookmarks whose timing varies.
-async fn next_line(stream: &mut WatchStream, limit: Duration) -> Option<Result<String, Event>> {
+/// The next line or the end of the response, or `None` after `limit`. Skips periodic bookmarks if `path` allows them.
+async fn next_line(stream: &mut WatchStream, path: &str, limit: Duration) -> Option<Result<String, Event>> {
+    let is_periodic_bookmark =
+        |line: &String| line.starts_with(r#"{"type":"BOOKMARK""#) && !line.contains("initial-events-end");
     loop {
         let line = timeout(limit, stream.line_without_timeout()).await.ok()?;
-        match line.map(|line| without_floor(std::str::from_utf8(&line).unwrap())) {
-            Ok(line) if line.starts_with(r#"{"type":"BOOKMARK""#) && !line.contains("initial-events-end") => {
-            }
-            next => return Some(next),
+        let line = line.map(|line| without_floor(std::str::from_utf8(&line).unwrap()));
+        if !(path.contains("allowWatchBookmarks=true") && line.as_ref().is_ok_and(is_periodic_bookmark)) {
+            return Some(line);
         }
     }
 }
 
-/// Compares both servers' responses line by line, until both are idle or have ended. Returns weir's.
+/// Compares both servers' responses line by line, until both have ended or are idle watches. Returns weir's.
 async fn assert_same_stream(world: &World, upstream: &Client, path: &str) -> WatchStream {
     let (ours, theirs) = tokio::join!(world.client.open(path), upstream.open(path));
     assert_eq!(ours.code, theirs.code, "{path}");
+    let idle = if theirs.code == 200 && path.contains("watch") { QUIET_PERIOD } else { TIMEOUT };
     let (mut ours, mut theirs) = (WatchStream::new(path, ours), WatchStream::new(path, theirs));
     loop {
-        let mut want = next_line(&mut theirs, QUIET_PERIOD).await;
-        let got = next_line(&mut ours, if want.is_some() { TIMEOUT } else { QUIET_PERIOD }).await;
+        let mut want = next_line(&mut theirs, path, idle).await;
+        let got = next_line(&mut ours, path, if want.is_some() { TIMEOUT } else { idle }).await;
         if got.is_some() && want.is_none() {
-            want = next_line(&mut theirs, TIMEOUT).await;
+            want = next_line(&mut theirs, path, TIMEOUT).await;
         }
         assert_eq!(got, want, "{path}");
         if !matches!(got, Some(Ok(_))) {

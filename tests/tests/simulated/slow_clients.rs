@@ -228,7 +228,8 @@ async fn cl08_short_watches_do_not_close_a_shared_connection() {
         brief.push(client.watch(&path).await.assert_mirrored());
     }
     for stream in brief {
-        assert_eq!(stream.read_to_end().await.last(), Some(&Event::End));
+        let events = stream.read_to_end().await;
+        assert_eq!((events.len(), events.last()), (13, Some(&Event::End)));
     }
     let written = world.create("team-0", "later");
     assert_eq!(other.change().await.version.rv, written);
