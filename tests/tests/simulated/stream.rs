@@ -149,10 +149,12 @@ impl WatchStream {
 
     /// Like [`Self::line`], without a timeout. Cancel safe.
     pub(crate) async fn line_without_timeout(&mut self) -> Result<Bytes, Event> {
+        let mut searched = 0;
         loop {
-            if let Some(end) = self.unread.iter().position(|byte| *byte == b'\n') {
-                return Ok(self.unread.split_to(end + 1).freeze());
+            if let Some(end) = self.unread[searched..].iter().position(|byte| *byte == b'\n') {
+                return Ok(self.unread.split_to(searched + end + 1).freeze());
             }
+            searched = self.unread.len();
             match self.body.frame().await {
                 Some(Ok(frame)) => self.unread.extend_from_slice(&frame.into_data().unwrap_or_default()),
                 Some(Err(_)) => return Err(Event::Break),
