@@ -108,14 +108,16 @@ func (p *comparer) compareRow(ctx context.Context, r row) error {
 
 // comparedResponse is like compareRow, and also returns weir's response.
 func (p *comparer) comparedResponse(ctx context.Context, r row) (got compare.Response, err error) {
-	err = p.retries.run(func(timeouts compare.WatchTimeouts) (err error) {
-		got, err = p.compareOnce(ctx, r, timeouts)
+	err = p.retries.run(func() (err error) {
+		got, err = p.compareOnce(ctx, r)
 		return err
 	})
 	return got, err
 }
 
-func (p *comparer) compareOnce(ctx context.Context, r row, timeouts compare.WatchTimeouts) (compare.Response, error) {
+func (p *comparer) compareOnce(ctx context.Context, r row) (got compare.Response, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	path, err := p.expand(ctx, r.path)
 	if err != nil {
 		return compare.Response{}, fmt.Errorf("%s: %w", r, err)
@@ -127,33 +129,42 @@ func (p *comparer) compareOnce(ctx context.Context, r row, timeouts compare.Watc
 		defer func() { <-consistentReads }()
 	}
 	floor := p.highestServed(request)
-	want, got, err := p.responses(ctx, r, request, timeouts)
+	readers, err := p.open(ctx, r, request)
 	if err != nil {
 		return got, fmt.Errorf("%s: %w", r, err)
 	}
+	err = readers.awaitMatch(request.Silence(), func(want, seen compare.Response) error {
+		got = seen
+		return p.check(ctx, r, request, want, got, floor)
+	})
+	return got, err
+}
+
+// check describes how weir's response differs from upstream's. floor is the oldest revision that a list may have.
+func (p *comparer) check(ctx context.Context, r row, request compare.Request, want, got compare.Response, floor uint64) error {
 	exactRevision := exactRV(request)
 	w, g := compare.Normalize(want, exactRevision), compare.Normalize(got, exactRevision)
 	if problem := diffFromNote(r, want); problem != "" {
-		return got, fmt.Errorf("%s\n%s", r, problem)
+		return fmt.Errorf("%s\n%s", r, problem)
 	}
 	problems := compare.Differences(w, g)
 	if len(problems) > 0 && p.isIntendedDifference(r, w, g) {
-		return got, nil
+		return nil
 	}
 	responses := responsePair{want, got, w, g}
 	if stale := p.checkStaleness(request, responses, floor); len(stale) > 0 {
-		return got, fmt.Errorf("%s (%s)\n%w: %s", r, got.Header.Get(client.AnsweredByHeader), errStale, strings.Join(stale, "\n"))
+		return fmt.Errorf("%s (%s)\n%w: %s", r, got.Header.Get(client.AnsweredByHeader), errStale, strings.Join(stale, "\n"))
 	}
 	if problem := p.checkSource(ctx, r, request, responses); problem != "" {
 		problems = append(problems, problem)
 	}
 	if len(problems) > 0 {
-		return got, fmt.Errorf("%s (%s)\n%s", r, got.Header.Get(client.AnsweredByHeader), strings.Join(problems, "\n"))
+		return fmt.Errorf("%s (%s)\n%s", r, got.Header.Get(client.AnsweredByHeader), strings.Join(problems, "\n"))
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.sourceCounts[got.Header.Get(client.AnsweredByHeader)]++
-	return got, nil
+	return nil
 }
 
 // responsePair holds both responses, raw and normalized.
@@ -162,47 +173,37 @@ type responsePair struct {
 	wantNormalized, gotNormalized compare.Normalized
 }
 
-// responses sends the request to both servers. Watches run concurrently. Other requests go to upstream first, so
+// open sends the request to both servers. Watches start concurrently. Other requests go to upstream first, so
 // that a consistent read from weir must be at least as new as upstream's.
-func (p *comparer) responses(ctx context.Context, r row, request compare.Request, timeouts compare.WatchTimeouts) (want, got compare.Response, err error) {
-	reference, err := p.client(referenceInstance(request).Direct(), r.auth)
-	if err != nil {
-		return want, got, err
-	}
-	compared, err := p.client(p.weir.Endpoint(0), r.auth)
-	if err != nil {
-		return want, got, err
-	}
-	send := func(c *client.Client, to *compare.Response) func() error {
-		return func() error {
-			seen, err := fetchWithRetry(ctx, c, request, timeouts)
-			*to = seen
-			return err
+func (p *comparer) open(ctx context.Context, r row, request compare.Request) (readers readerPair, err error) {
+	send := func(endpoint client.Endpoint, to **compare.Reader) error {
+		c, err := p.client(endpoint, r.auth)
+		if err == nil {
+			*to, err = openWithRetry(ctx, c, request)
 		}
-	}
-	if !request.IsWatch() {
-		if err = send(reference, &want)(); err == nil {
-			err = send(compared, &got)()
-		}
-		return want, got, err
+		return err
 	}
 	var group errgroup.Group
-	group.Go(send(reference, &want))
-	group.Go(send(compared, &got))
-	return want, got, group.Wait()
+	if !request.IsWatch() {
+		group.SetLimit(1)
+	}
+	group.Go(func() error { return send(referenceInstance(request).Direct(), &readers.want) })
+	group.Go(func() error { return send(p.weir.Endpoint(0), &readers.got) })
+	err = group.Wait()
+	return readers, err
 }
 
-// fetchWithRetry sends the request and retries after a 429, honouring Retry-After.
-func fetchWithRetry(ctx context.Context, c *client.Client, request compare.Request, timeouts compare.WatchTimeouts) (compare.Response, error) {
+// openWithRetry sends the request and retries after a 429, honouring Retry-After.
+func openWithRetry(ctx context.Context, c *client.Client, request compare.Request) (*compare.Reader, error) {
 	const maximum = 5
 	for n := 1; ; n++ {
-		seen, err := compare.Fetch(ctx, c, request, timeouts)
+		reader, err := compare.Open(ctx, c, request)
 		if err != nil {
-			return seen, fmt.Errorf("%s: %w", c.Endpoint.Name, err)
+			return nil, err
 		}
-		seconds, later := strconv.Atoi(seen.Header.Get("Retry-After"))
-		if seen.Status != http.StatusTooManyRequests || later != nil || n == maximum {
-			return seen, nil
+		seconds, later := strconv.Atoi(reader.Header.Get("Retry-After"))
+		if reader.Status != http.StatusTooManyRequests || later != nil || n == maximum {
+			return reader, nil
 		}
 		wait.Sleep(ctx, time.Duration(seconds)*time.Second)
 	}

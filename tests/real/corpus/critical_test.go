@@ -66,12 +66,16 @@ func compareCriticalResources(t *testing.T, p *comparer) {
 // lists them in the order in which they respond.
 func compareComponents(t *testing.T, p *comparer) {
 	r := row{id: t.Name(), method: http.MethodGet, path: "/api/v1/componentstatuses", auth: "admin", header: http.Header{"Accept": nil}}
-	want, got, err := p.responses(t.Context(), r, compare.Request{Method: r.method, Path: r.path, Header: r.header}, attempts[0])
+	readers, err := p.open(t.Context(), r, compare.Request{Method: r.method, Path: r.path, Header: r.header})
 	if err != nil {
 		t.Fatal(err)
 	}
 	var normalized [2]compare.Normalized
-	for i, response := range []compare.Response{want, got} {
+	for i, reader := range []*compare.Reader{readers.want, readers.got} {
+		response, err := reader.Await(0)
+		if err != nil {
+			t.Fatal(err)
+		}
 		var list map[string]json.RawMessage
 		var items []json.RawMessage
 		if err := json.Unmarshal(response.Body, &list); err != nil {

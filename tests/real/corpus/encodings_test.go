@@ -16,7 +16,6 @@ import (
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
 	"weir.dev/tests/real/compare"
-	"weir.dev/tests/real/wait"
 )
 
 const (
@@ -228,13 +227,13 @@ func TestBW06_ResumeSendsNoInitialEvents(t *testing.T) {
 	}
 	write(t, "after", "1")
 	for _, one := range opened {
-		wait.Eventually(t, "the object that came after", wait.Timeout, func() error {
-			if got := one.got.events(); len(got) != 1 || !strings.Contains(got[0], `"name":"after"`) {
-				return fmt.Errorf("%s: %d events: %s", one.row.path, len(got), got)
+		err := one.awaitMatch(idleDuration, func(want, got compare.Response) error {
+			if events := normalizeStream(got).Events; len(events) != 1 || !strings.Contains(events[0], `"name":"after"`) {
+				return fmt.Errorf("%s: %d events: %s", one.row.path, len(events), events)
 			}
-			return nil
+			return one.check(want, got)
 		})
-		if err := one.compare(); err != nil {
+		if err != nil {
 			t.Error(err)
 		}
 	}

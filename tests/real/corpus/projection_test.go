@@ -4,12 +4,14 @@ package corpus
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"slices"
 	"strings"
 
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/compare"
+	"weir.dev/tests/real/wait"
 )
 
 // projection is how much of each object a response contains. Each projection has mirrors of its own.
@@ -83,8 +85,15 @@ func (p *comparer) watchProjection(ctx context.Context, accept string, isCustom 
 	if err != nil {
 		return noObjects, err
 	}
-	request := compare.Request{Method: http.MethodGet, Path: path + "?watch=1&resourceVersion=0&timeoutSeconds=1", Header: http.Header{"Accept": {accept}}}
-	response, err := compare.Fetch(ctx, upstream, request, attempts[0])
+	request := compare.Request{Method: http.MethodGet, Path: path + "?watch=1&resourceVersion=0", Header: http.Header{"Accept": {accept}}}
+	ctx, cancel := context.WithTimeout(ctx, wait.Timeout)
+	defer cancel()
+	reader, err := compare.Open(ctx, upstream, request)
+	var response compare.Response
+	for err == nil && len(response.Body) == 0 && !response.Ended {
+		response, err = reader.Await(request.Silence())
+		err = errors.Join(err, ctx.Err())
+	}
 	if err != nil {
 		return noObjects, err
 	}

@@ -1,17 +1,14 @@
-// Buffering and comparing open watches.
+// Comparing responses that may still be open.
 
 package corpus
 
 import (
-	"bytes"
-	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
-	"net/http"
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"weir.dev/tests/real/client"
@@ -19,105 +16,68 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// watchReader buffers the body of a watch.
-type watchReader struct {
-	header http.Header
-	status int
+// readerPair is the same request at upstream and at weir.
+type readerPair struct{ want, got *compare.Reader }
 
-	mu    sync.Mutex
-	body  []byte
-	last  time.Time
-	ended bool
-}
-
-func (s *streamTest) read(ctx context.Context, endpoint client.Endpoint, r row) (*watchReader, error) {
-	c, err := s.pair.client(endpoint, r.auth)
-	if err != nil {
-		return nil, err
-	}
-	response, err := c.Open(ctx, client.Request{Path: r.path, Header: r.header})
-	if err != nil {
-		return nil, fmt.Errorf("%s: %s: %w", endpoint.Name, r, err)
-	}
-	kept := &watchReader{header: response.Header, status: response.StatusCode, last: time.Now()}
-	go func() {
-		defer response.Body.Close()
-		part := make([]byte, 64<<10)
-		for {
-			n, err := response.Body.Read(part)
-			kept.add(part[:n], err != nil && ctx.Err() == nil)
-			if err != nil {
-				return
-			}
+// awaitMatch checks the responses once both have ended or fallen silent. While they differ and a watch is open, it
+// waits for what may only be late.
+func (r readerPair) awaitMatch(silence time.Duration, check func(want, got compare.Response) error) (difference error) {
+	_ = wait.Within(wait.Timeout, func() error {
+		mayChange := r.want.IsOpen() || r.got.IsOpen()
+		want, wantErr := r.want.Await(silence)
+		got, gotErr := r.got.Await(silence)
+		if difference = errors.Join(wantErr, gotErr); difference != nil {
+			return nil
 		}
-	}()
-	return kept, nil
+		if difference = check(want, got); mayChange && (want.IsStream || got.IsStream) {
+			return difference
+		}
+		return nil
+	})
+	return difference
 }
-
-func (r *watchReader) add(part []byte, ended bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.body, r.last, r.ended = append(r.body, part...), time.Now(), ended
-}
-
-func (r *watchReader) isIdle() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.ended || time.Since(r.last) > idleDuration
-}
-
-func (r *watchReader) events() []string { return r.normalized().Events }
 
 // columns matches a Table's column definitions. kube-apiserver sends them in a watch's first event, and again
 // in later events whose encoding it reuses from another watch.
 var columns = regexp.MustCompile(`"columnDefinitions":\[.*?\],"rows":`)
 
-func (r *watchReader) normalized() compare.Normalized {
-	normal := compare.Normalize(r.response(), 0)
+func normalizeStream(response compare.Response) compare.Normalized {
+	normal := compare.Normalize(response, 0)
 	for i := 1; i < len(normal.Events); i++ {
 		normal.Events[i] = columns.ReplaceAllString(normal.Events[i], `"columnDefinitions":null,"rows":`)
 	}
 	return normal
 }
 
-func (r *watchReader) response() compare.Response {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return compare.Response{Status: r.status, Header: r.header, Body: bytes.Clone(r.body), IsStream: true, Ended: r.ended}
-}
-
-// compare waits up to settleTimeout until both streams are idle and equal.
-func (o *watchPair) compare() error {
-	return wait.Within(settleTimeout, func() error {
-		if !o.want.isIdle() || !o.got.isIdle() {
-			return fmt.Errorf("%s: the watch never becomes idle", o.row)
+// check describes how the two watches differ so far.
+func (o *watchPair) check(upstream, weir compare.Response) error {
+	want, got := normalizeStream(upstream), normalizeStream(weir)
+	o.events = len(want.Events)
+	if o.hasInitialEvents {
+		var err error
+		if want.Events, err = finalState(want.Events); err == nil {
+			got.Events, err = finalState(got.Events)
 		}
-		want, got := o.want.normalized(), o.got.normalized()
-		if o.hasInitialEvents {
-			var err error
-			if want.Events, err = finalState(want.Events); err == nil {
-				got.Events, err = finalState(got.Events)
-			}
-			if err != nil {
-				return fmt.Errorf("%s: %w", o.row, err)
-			}
+		if err != nil {
+			return fmt.Errorf("%s: %w", o.row, err)
 		}
-		if problems := compare.Differences(want, got); len(problems) > 0 {
-			return fmt.Errorf("%s (%s)\n%s", o.row, o.got.header.Get(client.AnsweredByHeader), strings.Join(problems, "\n"))
-		}
-		if o.isWronglyForwarded() {
-			return fmt.Errorf("%s: answered by %q", o.row, o.got.header.Get(client.AnsweredByHeader))
-		}
-		return nil
-	})
+	}
+	by := weir.Header.Get(client.AnsweredByHeader)
+	if problems := compare.Differences(want, got); len(problems) > 0 {
+		return fmt.Errorf("%s (%s)\n%s", o.row, by, strings.Join(problems, "\n"))
+	}
+	if o.isWronglyForwarded(upstream) {
+		return fmt.Errorf("%s: answered by %q", o.row, by)
+	}
+	return nil
 }
 
 // isWronglyForwarded reports whether weir forwarded a watch that a mirror had to serve.
-func (o *watchPair) isWronglyForwarded() bool {
-	if plane.Weir.Plain || client.FromMirror(o.got.header) {
+func (o *watchPair) isWronglyForwarded(upstream compare.Response) bool {
+	if plane.Weir.Plain || client.FromMirror(o.got.Header) {
 		return false
 	}
-	kind, isKnown := compare.KindOf(o.want.response())
+	kind, isKnown := compare.KindOf(upstream)
 	return isKnown && projectionOfKind(kind).hasMirror(compare.Request{Path: o.row.path})
 }
 

@@ -8,18 +8,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
-
-	"weir.dev/tests/real/compare"
 )
 
-// attempts holds the watch timeouts for each attempt to compare a request. The two servers are queried in
-// sequence, so the apiserver's own writes or a late event can cause a transient difference.
-var attempts = []compare.WatchTimeouts{
-	{Idle: 400 * time.Millisecond, Grace: 2 * time.Second},
-	{Idle: 1500 * time.Millisecond, Grace: 3 * time.Second},
-	{Idle: 4 * time.Second, Grace: 5 * time.Second},
-}
+// attempts is how often a request may be compared. The two servers are queried in sequence, so the apiserver's own
+// writes can cause a transient difference.
+const attempts = 3
 
 // errStale marks a list that is older than it may be. Timing cannot explain that, so it is never retried.
 var errStale = errors.New("stale list")
@@ -37,15 +30,15 @@ type retries struct {
 	retried []error // the first difference of each
 }
 
-func (r *retries) run(attempt func(compare.WatchTimeouts) error) error {
+func (r *retries) run(attempt func() error) error {
 	var first, err error
-	for i, timeouts := range attempts {
+	for i := range attempts {
 		lock := r.running.RLocker()
-		if i == len(attempts)-1 {
+		if i == attempts-1 {
 			lock = &r.running
 		}
 		lock.Lock()
-		err = attempt(timeouts)
+		err = attempt()
 		lock.Unlock()
 		if err == nil || errors.Is(err, errStale) {
 			break
@@ -76,8 +69,8 @@ func (r *retries) excess() error {
 }
 
 // failsOnce is a comparison that finds a difference the first time only.
-func failsOnce(difference error) func(compare.WatchTimeouts) error {
-	return func(compare.WatchTimeouts) error {
+func failsOnce(difference error) func() error {
+	return func() error {
 		err := difference
 		difference = nil
 		return err
@@ -96,11 +89,11 @@ func TestRetriesAreBounded(t *testing.T) {
 		if err := r.excess(); err != nil {
 			t.Fatalf("after %d retries: %v", i, err)
 		}
-		if err := r.run(failsOnce(errors.New("late event"))); err != nil {
+		if err := r.run(failsOnce(errors.New("a write in between"))); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := r.excess(); err == nil || !strings.Contains(err.Error(), "late event") {
+	if err := r.excess(); err == nil || !strings.Contains(err.Error(), "a write in between") {
 		t.Errorf("got %v, want the differences that were retried", err)
 	}
 }

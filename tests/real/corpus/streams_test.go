@@ -17,6 +17,7 @@ import (
 
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/compare"
 	"weir.dev/tests/real/modes"
 	"weir.dev/tests/real/wait"
 )
@@ -26,10 +27,8 @@ const (
 	rounds, longRounds = 2, 20
 	streamsPerRound    = 60
 	writeDuration      = 3 * time.Second
-	// idleDuration is the idle time after which a stream is considered complete. A comparison times out after
-	// settleTimeout.
-	idleDuration  = 700 * time.Millisecond
-	settleTimeout = 30 * time.Second
+	// idleDuration is how long a stream is watched for a further event.
+	idleDuration = 700 * time.Millisecond
 )
 
 // TestWatchesDuringWrites compares watches event by event during writes, resuming from revisions inside and
@@ -127,13 +126,13 @@ func (s *streamTest) round(t *testing.T) {
 	}
 	var all errgroup.Group
 	for _, one := range opened {
-		all.Go(func() error { return one.compare() })
+		all.Go(func() error { return one.awaitMatch(idleDuration, one.check) })
 	}
 	if err := all.Wait(); err != nil {
 		t.Error(err)
 	}
 	for _, one := range opened {
-		s.events += len(one.want.events())
+		s.events += one.events
 	}
 	s.compared += len(opened)
 	s.resumePoints = s.resumePoints[s.previousPoints:]
@@ -188,9 +187,10 @@ func (s *streamTest) recordResumePoint(response client.Response) {
 
 // watchPair is the same watch on both servers.
 type watchPair struct {
+	readerPair
 	row              row
 	hasInitialEvents bool // starts with initial events
-	want, got        *watchReader
+	events           int  // from upstream, as of the last check
 }
 
 func (s *streamTest) open(ctx context.Context) (*watchPair, error) {
@@ -209,6 +209,14 @@ func (s *streamTest) open(ctx context.Context) (*watchPair, error) {
 	}
 	one.got, err = s.read(ctx, plane.Weir.Endpoint(0), one.row)
 	return one, err
+}
+
+func (s *streamTest) read(ctx context.Context, endpoint client.Endpoint, r row) (*compare.Reader, error) {
+	c, err := s.pair.client(endpoint, r.auth)
+	if err != nil {
+		return nil, err
+	}
+	return compare.Open(ctx, c, compare.Request{Method: r.method, Path: r.path, Header: r.header})
 }
 
 // path returns a random watch path, and whether the watch starts with initial events.
