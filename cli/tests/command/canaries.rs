@@ -111,11 +111,9 @@ async fn send_requests(running: &Running, keys: Option<&Keys>) {
 async fn reads_and_writes(reader: &Client) {
     for resource in ["configmaps", "secrets"] {
         let all = format!("/api/v1/namespaces/default/{resource}");
-        for path in [
-            format!("{all}?resourceVersion=0"),
-            format!("{all}?watch=1&resourceVersion=0&timeoutSeconds=1"),
-            format!("{all}/kept"),
-        ] {
+        let watch = format!("{all}?watch=1&resourceVersion=0");
+        assert_eq!(reader.send(Method::GET, &format!("{watch}&timeoutSeconds=1"), "").await.0, 200);
+        for path in [format!("{all}?resourceVersion=0"), watch, format!("{all}/kept")] {
             let (code, body) = reader.send(Method::GET, &path, "").await;
             assert!(code == 200 && body.contains(KEPT), "{path}: {code} {body}");
         }

@@ -222,16 +222,23 @@ async fn cl08_short_watches_do_not_close_a_shared_connection() {
     let client = world.client.with_new_connection();
     let resume = Selection::all(&maps).path(&format!("watch=1&resourceVersion={}", world.head()));
     let mut other = client.watch(&resume).await.assert_mirrored();
-    let path = Selection::all(&maps).path("watch=1&resourceVersion=0&timeoutSeconds=1");
-    let mut brief = Vec::new();
+    // An empty frame could follow the initial events, or come at the end. No event has to beat the timeout.
+    let (mut listed, mut brief) = (Vec::new(), Vec::new());
+    let initial = Selection::all(&maps).path("watch=1&resourceVersion=0");
     for _ in 0..150 {
-        brief.push(client.watch(&path).await.assert_mirrored());
+        listed.push(client.watch(&initial).await.assert_mirrored());
+        brief.push(client.watch(&format!("{resume}&timeoutSeconds=1")).await.assert_mirrored());
     }
     for stream in brief {
-        let events = stream.read_to_end().await;
-        assert_eq!((events.len(), events.last()), (13, Some(&Event::End)));
+        assert_eq!(stream.read_to_end().await, [Event::End]);
     }
     let written = world.create("team-0", "later");
+    for mut stream in listed {
+        for _ in 0..12 {
+            stream.change().await;
+        }
+        assert_eq!(stream.change().await.version.rv, written);
+    }
     assert_eq!(other.change().await.version.rv, written);
 }
 

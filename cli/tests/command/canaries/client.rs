@@ -1,5 +1,7 @@
 //! Test client for a weir process, over HTTP/2 or HTTP/1.1.
 
+use std::pin::pin;
+
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{Method, Request, Response};
@@ -44,19 +46,22 @@ impl Client {
         self
     }
 
-    /// Sends a request and returns the status code and body.
+    /// Sends a request and returns the status code and body. A watch without a timeout is read up to its first event.
     pub(super) async fn send(&self, method: Method, path: &str, body: &str) -> (u16, String) {
         let request = Request::builder().method(method).uri(path).header(CONTENT_TYPE, "application/json");
         let body = Bytes::from(body.to_owned());
+        let is_endless = path.contains("watch=1") && !path.contains("timeoutSeconds");
         let Some(authorization) = &self.http1 else {
             let connection = self.weir.instances()[0].connect(Role::Feed).await.unwrap();
             let request = request.body(body).unwrap();
-            return read_response(timeout(LIMIT, connection.send(request)).await.unwrap().unwrap()).await;
+            let response = timeout(LIMIT, connection.send(request)).await.unwrap().unwrap();
+            return read_response(response, is_endless).await;
         };
         // Without an `Upgrade` header, the upgrade path sends a plain HTTP/1.1 request.
         let body = Full::new(body).map_err(|never| match never {}).boxed_unsync();
         let request = request.header(AUTHORIZATION, authorization).body(body).unwrap();
-        read_response(timeout(LIMIT, self.weir.upgrade(request, Affinity(0))).await.unwrap().unwrap()).await
+        let response = timeout(LIMIT, self.weir.upgrade(request, Affinity(0))).await.unwrap().unwrap();
+        read_response(response, is_endless).await
     }
 }
 
@@ -66,11 +71,15 @@ impl Drop for Client {
     }
 }
 
-async fn read_response<B: Body<Data = Bytes>>(response: Response<B>) -> (u16, String)
+async fn read_response<B: Body<Data = Bytes>>(response: Response<B>, is_endless: bool) -> (u16, String)
 where
     B::Error: std::fmt::Debug,
 {
     let code = response.status().as_u16();
-    let body = timeout(LIMIT, response.into_body().collect()).await.unwrap();
-    (code, String::from_utf8_lossy(&body.unwrap().to_bytes()).into_owned())
+    let (mut body, mut read) = (pin!(response.into_body()), Vec::new());
+    while !(is_endless && read.contains(&b'\n')) {
+        let Some(frame) = timeout(LIMIT, body.frame()).await.unwrap() else { break };
+        read.extend_from_slice(&frame.unwrap().into_data().unwrap_or_default());
+    }
+    (code, String::from_utf8_lossy(&read).into_owned())
 }
