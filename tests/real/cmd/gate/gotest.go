@@ -13,6 +13,8 @@ import (
 
 func runGo(ctx context.Context, s settings, r *report, p plan) {
 	args := []string{"go", "test", "./" + p.dir, "-json", "-count=1", "-vet=off", "-timeout", s.timeout().String(), "-run", p.only, "-skip", p.skip}
+	// Go links a test binary for every run, unless it finds a current one in the place of -o.
+	args = append(args, "-ldflags=-s -w", "-o", filepath.Join(s.target, "go-tests", p.name)+"/")
 	c := command{dir: filepath.Join(s.root, cmp.Or(p.module, "tests/real")), args: args, env: append([]string{"WEIR_BIN=" + weirBinary(s)}, p.env...)}
 	events := newGoEvents(r.begin(p.name))
 	events.progress.isFiltered = p.only != "" && s.test == ""
