@@ -28,10 +28,12 @@ var observed = []string{
 	`--set-json=pods.extraVolumeMounts=[{"name":"log","mountPath":"/var/log/weir"}]`,
 }
 
-// install installs or upgrades the release in a namespace, and returns its objects.
+// install installs or upgrades the release in a namespace, and returns its objects. Helm's own validation takes
+// seconds, so it is left to TestChartIsAccepted and the guides.
 func (p *plane) install(t *testing.T, namespace string, args ...string) manifests {
 	t.Helper()
-	p.mustRun(t, "", "helm", append([]string{"upgrade", "--install", "weir", chartDir, "--namespace", namespace, "--create-namespace"}, args...)...)
+	upgrade := []string{"upgrade", "--install", "weir", chartDir, "--namespace", namespace, "--create-namespace", "--disable-openapi-validation"}
+	p.mustRun(t, "", "helm", append(upgrade, args...)...)
 	return parse(t, string(must(p.shell.Command("helm", "get", "manifest", "weir", "--namespace", namespace).Output())(t)))
 }
 

@@ -30,7 +30,7 @@ func NewShell(c *cluster.Cluster, dir, kubeconfig string) (*Shell, error) {
 		return nil, err
 	}
 	bin := filepath.Join(dir, "bin")
-	s := &Shell{Dir: dir, Env: []string{"HOME=" + dir, "PATH=" + bin + ":" + os.Getenv("PATH")}}
+	s := &Shell{Dir: dir, Env: []string{"HOME=" + dir, "PATH=" + bin + ":" + os.Getenv("PATH"), "GOGC=" + os.Getenv("GOGC")}}
 	return s, errors.Join(
 		os.MkdirAll(bin, 0o700),
 		os.MkdirAll(filepath.Join(dir, ".kube"), 0o700),
