@@ -29,7 +29,8 @@ func TestMain(m *testing.M) { os.Exit(cluster.Run(withControllers{m}, start)) }
 func start(ctx context.Context) (*cluster.Cluster, error) {
 	var err error
 	plane, err = cluster.Start(ctx, cluster.Options{
-		Plain: modes.IsPlain(), Unseeded: true, Flags: []string{"--etcd-compaction-interval", compactionInterval.String()},
+		SingleAPIServer: !modes.IsLong(), Plain: modes.IsPlain(), Unseeded: true,
+		Flags: []string{"--etcd-compaction-interval", compactionInterval.String()},
 	})
 	return plane, err
 }

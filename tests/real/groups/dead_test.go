@@ -11,8 +11,6 @@ import (
 	"time"
 
 	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/modes"
 	"weir.dev/tests/real/wait"
 )
 
@@ -44,10 +42,10 @@ func registerAPIService(t *testing.T, admin *client.Client, group string, port i
 	t.Helper()
 	for path, object := range map[string]string{
 		"/api/v1/namespaces/default/services": fmt.Sprintf(
-			`{"metadata":{"name":"extension"},"spec":{"type":"ExternalName","externalName":"localhost","ports":[{"port":%d}]}}`, port),
+			`{"metadata":{"name":"dead"},"spec":{"type":"ExternalName","externalName":"localhost","ports":[{"port":%d}]}}`, port),
 		"/apis/apiregistration.k8s.io/v1/apiservices": fmt.Sprintf(
 			`{"metadata":{"name":"v1.%[1]s"},"spec":{"group":"%[1]s","version":"v1","groupPriorityMinimum":1000,"versionPriority":10,
-			"insecureSkipTLSVerify":true,"service":{"namespace":"default","name":"extension","port":%[2]d}}}`, group, port),
+			"insecureSkipTLSVerify":true,"service":{"namespace":"default","name":"dead","port":%[2]d}}}`, group, port),
 	} {
 		if response, err := admin.Write(t.Context(), http.MethodPost, path, []byte(object)); err != nil {
 			t.Fatalf("%v: %s", err, client.Excerpt(response.Body))
@@ -67,13 +65,8 @@ func getWithTimeout(t *testing.T, c *client.Client, path string) (client.Respons
 // start, serve the other groups normally, and return the same status as upstream for this one.
 func TestRL09_UnresponsiveAPIServiceBlocksNothing(t *testing.T) {
 	const group = "dead.weir.test"
-	plane, err := cluster.Start(t.Context(), cluster.Options{SingleAPIServer: true, Unseeded: true, NoWeir: true, Plain: modes.IsPlain()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(plane.Close)
-	upstream := plane.Upstream(cluster.AdminToken, "groups")
-	t.Cleanup(upstream.Close)
+	t.Parallel()
+	upstream := newClientPair(t).upstream
 	registerAPIService(t, upstream, group, startUnresponsiveServer(t))
 	things := "/apis/" + group + "/v1/things"
 	wait.Eventually(t, "upstream times out the group", waitTimeout, func() error {
@@ -83,12 +76,7 @@ func TestRL09_UnresponsiveAPIServiceBlocksNothing(t *testing.T) {
 		}
 		return err
 	})
-	plane.Weir, err = plane.StartTopology(t.Context(), "weir", cluster.Topology{}, []string{"configmaps"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	weir := client.New(plane.Weir.Endpoint(0), cluster.AdminToken, "groups")
-	t.Cleanup(weir.Close)
+	weir := startOwnWeir(t, "dead", "configmaps")
 	for _, path := range []string{
 		things, things + "?watch=1", things + "?watch=1&resourceVersion=0", things + "/one?resourceVersion=0",
 		"/apis/" + group, "/apis/apps/v1", "/apis", "/api/v1", "/api/v1/configmaps?resourceVersion=0&fieldSelector=metadata.name%3Dnobody",
@@ -108,7 +96,7 @@ func TestRL09_UnresponsiveAPIServiceBlocksNothing(t *testing.T) {
 		}
 	}
 	list, err := getWithTimeout(t, weir, "/api/v1/configmaps?resourceVersion=0")
-	if err != nil || !plane.Weir.Plain && !client.FromMirror(list.Header) {
+	if err != nil || !isMirrored(list) {
 		t.Errorf("config maps: %v, by %q", err, list.Header.Get(client.AnsweredByHeader))
 	}
 }

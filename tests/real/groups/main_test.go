@@ -13,16 +13,18 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-// shared is the control plane for tests that register no aggregated APIs. ConfigMaps have a separate etcd,
-// and weir mirrors on demand.
+// shared is the control plane of all tests. ConfigMaps have a separate etcd, and its weir mirrors on demand.
 var shared *cluster.Cluster
 
-func TestMain(m *testing.M) { os.Exit(cluster.Run(m, start)) }
+func TestMain(m *testing.M) {
+	modes.SetParallelism(8)
+	os.Exit(cluster.Run(m, start))
+}
 
 func start(ctx context.Context) (*cluster.Cluster, error) {
 	var err error
 	shared, err = cluster.Start(ctx, cluster.Options{
-		SeparateEtcd: "/configmaps", Unseeded: true, Plain: modes.IsPlain(),
+		SeparateEtcd: "/configmaps", SingleAPIServer: !modes.IsLong(), Unseeded: true, Plain: modes.IsPlain(),
 		Flags: []string{"--runtime-config", "lifecycle.k8s.io/v1alpha1=true", "--feature-gates", "EvictionRequestAPI=true"},
 	})
 	return shared, err
@@ -36,6 +38,19 @@ func newClientPair(t *testing.T) clientPair {
 	t.Cleanup(p.upstream.Close)
 	t.Cleanup(p.weir.Close)
 	return p
+}
+
+// startOwnWeir starts another weir, for a test that depends on the cluster's state at its start.
+func startOwnWeir(t *testing.T, name string, mirrors ...string) *client.Client {
+	t.Helper()
+	own, err := shared.StartTopology(t.Context(), name, cluster.Topology{}, mirrors)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(own.Kill)
+	weir := client.New(own.Endpoint(0), cluster.AdminToken, "groups")
+	t.Cleanup(weir.Close)
+	return weir
 }
 
 // isMirrored reports whether a mirror served the response. It is always true in plain mode.

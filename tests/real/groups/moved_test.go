@@ -12,8 +12,6 @@ import (
 	"testing"
 
 	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/modes"
 	"weir.dev/tests/real/wait"
 )
 
@@ -83,24 +81,14 @@ func pollUntil(t *testing.T, description string, c *client.Client, status int, s
 // remains, stops that server, and moves the group back. weir must drop its mirror and end its watches as soon
 // as upstream stops serving the CRD.
 func TestRL05_AGroupMovesBetweenServers(t *testing.T) {
-	plane, err := cluster.Start(t.Context(), cluster.Options{SingleAPIServer: true, Unseeded: true, NoWeir: true, Plain: modes.IsPlain()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(plane.Close)
-	upstream := plane.Upstream(cluster.AdminToken, "groups")
-	t.Cleanup(upstream.Close)
+	t.Parallel()
+	upstream := newClientPair(t).upstream
 	write(t, upstream, http.MethodPost, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", thingsCRD)
 	pollUntil(t, "upstream serves things", upstream, http.StatusOK, `"items"`)
 	write(t, upstream, http.MethodPost, movedThings, `{"apiVersion":"moved.weir.test/v1","kind":"Thing","metadata":{"name":"ours"}}`)
-	plane.Weir, err = plane.StartTopology(t.Context(), "weir", cluster.Topology{}, []string{"configmaps", "things." + movedGroup})
-	if err != nil {
-		t.Fatal(err)
-	}
-	weir := client.New(plane.Weir.Endpoint(0), cluster.AdminToken, "groups")
-	t.Cleanup(weir.Close)
+	weir := startOwnWeir(t, "moved", "configmaps", "things."+movedGroup)
 	list := pollUntil(t, "weir serves things", weir, http.StatusOK, `"ours"`)
-	if !plane.Weir.Plain && !client.FromMirror(list.Header) {
+	if !isMirrored(list) {
 		t.Fatalf("things: by %q", list.Header.Get(client.AnsweredByHeader))
 	}
 	watch := weir.MustWatch(t, movedThings+"?watch=1&resourceVersion=0")
@@ -119,7 +107,7 @@ func TestRL05_AGroupMovesBetweenServers(t *testing.T) {
 			t.Errorf("things%s: by %q\n%s\nupstream\n%s", query, weirResult.Header.Get(client.AnsweredByHeader), weirResult.Body, upstreamResult.Body)
 		}
 	}
-	if !plane.Weir.Plain { // upstream leaves the watch open but idle
+	if !shared.Weir.Plain { // upstream leaves the watch open but idle
 		if events, err := watch.ReadAll(waitTimeout); err != nil || len(events) > 1 {
 			t.Errorf("the watch: %v after %v", err, events)
 		}
@@ -128,7 +116,7 @@ func TestRL05_AGroupMovesBetweenServers(t *testing.T) {
 	server.Close()
 	pollUntil(t, "upstream reports the aggregated server unavailable", upstream, http.StatusServiceUnavailable, "")
 	pollUntil(t, "weir reports the aggregated server unavailable", weir, http.StatusServiceUnavailable, "")
-	if response, err := getWithTimeout(t, weir, "/api/v1/configmaps?resourceVersion=0"); err != nil || !plane.Weir.Plain && !client.FromMirror(response.Header) {
+	if response, err := getWithTimeout(t, weir, "/api/v1/configmaps?resourceVersion=0"); err != nil || !isMirrored(response) {
 		t.Errorf("config maps: %v, by %q", err, response.Header.Get(client.AnsweredByHeader))
 	}
 

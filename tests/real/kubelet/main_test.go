@@ -48,7 +48,8 @@ func run(m *testing.M) int {
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()
 	var err error
-	if plane, err = cluster.Start(ctx, cluster.Options{Mirrors: []string{"configmaps"}, Plain: modes.IsPlain()}); err != nil {
+	options := cluster.Options{Mirrors: []string{"configmaps"}, SingleAPIServer: !modes.IsLong(), Plain: modes.IsPlain()}
+	if plane, err = cluster.Start(ctx, options); err != nil {
 		fmt.Fprintln(os.Stderr, "start of the control plane:", err)
 		return 1
 	}

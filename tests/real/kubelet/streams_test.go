@@ -35,7 +35,7 @@ func assertAudited(t *testing.T, verb, path string) {
 // assertAuditedAs is like assertAudited, for any user.
 func assertAuditedAs(t *testing.T, user, verb, path string) {
 	t.Helper()
-	log := audit.NewLog(plane.A, plane.B)
+	log := audit.NewLog(plane.Instances...)
 	wait.Eventually(t, "the audit log has "+verb+" "+path+" of "+user, waitTimeout, func() error {
 		entries, err := log.Select(audit.Filter{Verb: verb, User: user})
 		for _, entry := range entries {

@@ -152,7 +152,7 @@ func TestAU10_OwnTokenFileIsReloaded(t *testing.T) {
 // assertResumedWithoutRelist asserts that weir resumed its ConfigMap watch after since, without relisting.
 func assertResumedWithoutRelist(t *testing.T, name string, since time.Time) {
 	t.Helper()
-	log := audit.NewLog(plane.A, plane.B)
+	log := audit.NewLog(plane.Instances...)
 	counts := map[string]int{}
 	wait.Eventually(t, "weir's watch is in the log", wait.Timeout, func() error {
 		clear(counts)

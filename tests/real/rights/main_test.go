@@ -66,7 +66,7 @@ func start(ctx context.Context, dir string) (*cluster.Cluster, error) {
 	}
 	var err error
 	plane, err = cluster.Start(ctx, cluster.Options{
-		Mirrors: mirroredResources, Plain: modes.IsPlain(), Users: tokens(),
+		Mirrors: mirroredResources, SingleAPIServer: !modes.IsLong(), Plain: modes.IsPlain(), Users: tokens(),
 		Authorization: fmt.Sprintf(authorization, kubeconfig),
 	})
 	return plane, err

@@ -158,7 +158,7 @@ func needsPermission(e audit.Entry, permission roles.Permission) bool {
 	return e.Verb == permission.Verb && ref.APIGroup == permission.Group && ref.Resource == permission.Resource && (permission.Name == "" || permission.Name == ref.Name)
 }
 
-var shardLog = sync.OnceValue(func() *audit.Log { return audit.NewLog(plane.A, plane.B) })
+var shardLog = sync.OnceValue(func() *audit.Log { return audit.NewLog(plane.Instances...) })
 
 // shardAuditEntries returns the audit entries of the numbered service account.
 func shardAuditEntries(t *testing.T, number int) []audit.Entry {

@@ -37,7 +37,7 @@ const (
 	fleetThreads = "3"
 
 	// serveTests are the tests of the suite for what `weir serve` does otherwise than a proxy, and one of each kind of read.
-	serveTests = "^Test(MirrorAuditEvents|MetricsAccount|CS03_|CS05_|EN01_|PG07_|BW01_|WR02_|WR08_|AU13_Mirrors|SH05_ShardedWatches|WatchResumesFromBelow)"
+	serveTests = "^Test(MirrorAuditEvents|MetricsAccount|CS03_|EN01_|PG07_|BW01_|WR02_|WR08_|AU13_Mirrors|SH05_ShardedWatches|WatchResumesFromBelow)"
 	// dataPath are the simulated scenarios in which it matters that the stores are on other nodes.
 	dataPath = "scenarios::lists:: scenarios::watches:: scenarios::shards:: scenarios::restores:: scenarios::windows:: " +
 		"scenarios::metadata:: scenarios::gets:: scenarios::fault_plans::"
@@ -112,6 +112,7 @@ var longPlans = []plan{
 	{name: "clients-replicas", dir: "clients", seconds: 25, env: []string{allReplicas}, needs: []*tool{python, node, curl}},
 	{name: "controllers", dir: "controllers", seconds: 254},
 	{name: "sharding", dir: "sharding", seconds: 448, needs: []*tool{git}, needsWeir: true},
+	{name: "groups", dir: "groups", only: "^Test(RL01_|ResourceInSeparateEtcd)"},
 	{name: "kubelet", dir: "kubelet", seconds: 139},
 	{name: "inputs", dir: "inputs", seconds: 69, needsWeir: true},
 	{name: "cluster", dir: "cluster", seconds: 82},
