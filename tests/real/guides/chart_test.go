@@ -23,6 +23,7 @@ func TestTheGuidesInTheCluster(t *testing.T) {
 
 	r.run(install, "helm install")
 	r.awaitAllowed("weir:weir", "watch pods --all-namespaces", "get /flagz", "watch roles --all-namespaces", "watch apiservices")
+	// This cluster lacks what routing needs, so weir becomes ready only after 30 s.
 	weir := startWeir(t)
 	if image := weir.Container.Image; image != "weir.test/weir:local" {
 		t.Errorf("weir's image is %s", image)

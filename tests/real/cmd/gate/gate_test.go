@@ -117,6 +117,20 @@ func TestLongerJobsStartFirst(t *testing.T) {
 	}
 }
 
+func TestAJobThatWaitsRunsBesideABusyOne(t *testing.T) {
+	started, proceed := make(chan string, 4), make(chan struct{})
+	plans := []plan{{name: "a", seconds: 9}, {name: "b", seconds: 8}, {name: "c", seconds: 2, waits: true}, {name: "d", waits: true}}
+	go schedule(t.Context(), plans, 2, func(p plan) {
+		started <- p.name
+		<-proceed
+	})
+	first := []string{<-started, <-started}
+	close(proceed)
+	if slices.Sort(first); !slices.Equal(first, []string{"a", "c"}) {
+		t.Errorf("%v start first, want a and c", first)
+	}
+}
+
 func TestAJobThatMustBeAloneEndsBeforeOthersStart(t *testing.T) {
 	var order []string
 	schedule(t.Context(), []plan{{name: "long", seconds: 5}, {name: "alone", alone: true}}, 2, func(p plan) { order = append(order, p.name) })

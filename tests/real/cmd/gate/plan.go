@@ -25,6 +25,8 @@ type plan struct {
 	needsWeir bool // left out when an apiserver stands in weir's place
 	// alone is set if the tests count the proofs that meet weir's own deadlines, and so need all cores.
 	alone bool
+	// waits is set if the tests spend much of their time on timers, and leave a core to the job beside them.
+	waits bool
 }
 
 const (
@@ -56,30 +58,30 @@ const (
 // gatePlans are the jobs of `make test` that need more than the defaults. Every other Go package with tests, and every
 // other Rust test binary, is a job as well.
 var gatePlans = []plan{
-	{name: "suite-processes", dir: "suite", seconds: 299, env: []string{processes}, needs: []*tool{prometheus}, needsWeir: true},
-	{name: "suite", dir: "suite", seconds: 86, only: serveTests, needs: []*tool{prometheus}},
-	{name: "corpus", dir: "corpus", seconds: 86, skip: "^TestSurface$"},
-	{name: "faults", dir: "faults", seconds: 24, only: "^TestRF03_RandomFaults", needsWeir: true},
-	{name: "fresh", dir: "fresh", seconds: 55, only: "^Test(CS01_BW03_|StaleReads|DS04_|LargeQuiet|FirstWatch)"},
-	{name: "rights", dir: "rights", seconds: 92},
-	{name: "localauth", dir: "localauth", seconds: 74, needsWeir: true},
-	{name: "e2e", dir: "e2e", seconds: 89},
-	{name: "clients", dir: "clients", seconds: 36, needs: []*tool{python}},
-	{name: "controllers", dir: "controllers", seconds: 64},
-	{name: "sharding", dir: "sharding", seconds: 100, needsWeir: true},
-	{name: "controllers/go", module: "controllers/go", dir: "...", seconds: 10, needsWeir: true},
-	{name: "names", dir: "names", seconds: 27, needsWeir: true},
-	{name: "groups", dir: "groups", seconds: 48},
-	{name: "kubelet", dir: "kubelet", seconds: 47},
-	{name: "quickstart", dir: "quickstart", seconds: 13, skip: releaseTest, needsWeir: true},
-	{name: "guides", dir: "guides", seconds: 66, needs: []*tool{helm, curl, openssl}, needsWeir: true},
-	{name: "inputs", dir: "inputs", seconds: 14, needsWeir: true},
-	{name: "deploy", dir: "deploy", seconds: 68, needs: []*tool{helm, prometheus}},
+	{name: "suite-processes", dir: "suite", seconds: 300, env: []string{processes}, needs: []*tool{prometheus}, needsWeir: true},
+	{name: "suite", dir: "suite", seconds: 37, only: serveTests, needs: []*tool{prometheus}},
+	{name: "corpus", dir: "corpus", seconds: 85, waits: true, skip: "^TestSurface$"},
+	{name: "faults", dir: "faults", seconds: 30, only: "^TestRF03_RandomFaults", needsWeir: true},
+	{name: "fresh", dir: "fresh", seconds: 44, only: "^Test(CS01_BW03_|StaleReads|DS04_|LargeQuiet|FirstWatch)"},
+	{name: "rights", dir: "rights", seconds: 87, waits: true},
+	{name: "localauth", dir: "localauth", seconds: 88, waits: true, needsWeir: true},
+	{name: "e2e", dir: "e2e", seconds: 60, waits: true},
+	{name: "clients", dir: "clients", seconds: 46, waits: true, needs: []*tool{python}},
+	{name: "controllers", dir: "controllers", seconds: 68},
+	{name: "sharding", dir: "sharding", seconds: 95, waits: true, needsWeir: true},
+	{name: "controllers/go", module: "controllers/go", dir: "...", seconds: 45, waits: true, needsWeir: true},
+	{name: "names", dir: "names", seconds: 28, waits: true, needsWeir: true},
+	{name: "groups", dir: "groups", seconds: 29, waits: true},
+	{name: "kubelet", dir: "kubelet", seconds: 55},
+	{name: "quickstart", dir: "quickstart", seconds: 20, skip: releaseTest, needsWeir: true},
+	{name: "guides", dir: "guides", seconds: 105, waits: true, needs: []*tool{helm, curl, openssl}, needsWeir: true},
+	{name: "inputs", dir: "inputs", seconds: 20, needsWeir: true},
+	{name: "deploy", dir: "deploy", seconds: 79, needs: []*tool{helm, prometheus}},
 
 	{name: docTests, rust: docTests, seconds: 15},
-	{name: "rust/tests/simulated", rust: "rust/tests/simulated", seconds: 97},
-	{name: "rust/tests/nodes", rust: "rust/tests/nodes", seconds: 190, threads: fleetThreads, only: nodeTests + " " + dataPath},
-	{name: "rust/shard-node", rust: "rust/shard-node", seconds: 11},
+	{name: "rust/tests/simulated", rust: "rust/tests/simulated", seconds: 130},
+	{name: "rust/tests/nodes", rust: "rust/tests/nodes", seconds: 120, threads: fleetThreads, only: nodeTests + " " + dataPath},
+	{name: "rust/shard-node", rust: "rust/shard-node", seconds: 22},
 	{name: "rust/shard-node/nodes", rust: "rust/shard-node/nodes", seconds: 15},
 	{name: "rust/cli/command", rust: "rust/cli/command", seconds: 22, skip: browserTests},
 	{name: "browser", rust: "rust/cli/command", seconds: 8, only: browserTests, needs: []*tool{browser}},
