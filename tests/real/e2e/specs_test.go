@@ -89,8 +89,8 @@ func TestSpecs(t *testing.T) {
 	}
 }
 
-// distribute distributes the specs over the lanes. The first spec gets its own, because it takes a minute, as long
-// as a full lane of others. In long mode it waits more than five minutes for a compaction.
+// distribute distributes the specs over the lanes. The first spec gets its own, because it takes longest.
+// In long mode it waits more than five minutes for a compaction.
 func distribute(names []string) [lanes][]string {
 	of := [lanes][]string{names[:1]}
 	for i, name := range names[1:] {

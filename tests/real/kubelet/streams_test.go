@@ -228,7 +228,7 @@ func TestUG07_StalledExecSessionsUseBoundedMemory(t *testing.T) {
 			if growth := residentBytes(t) - before; growth > sessions<<20 {
 				t.Errorf("weir holds %d KiB for %d sessions, want at most 1 MiB for each", growth>>10, sessions)
 			}
-			for i, output := range outputs {
+			for i, output := range outputs[:modes.Pick(2, sessions)] {
 				hash := sha256.New()
 				if n, err := io.CopyN(hash, output, each); err != nil || fmt.Sprintf("%x", hash.Sum(nil)) != sum {
 					t.Errorf("session %d: %d bytes differ from the file (%v)", i, n, err)

@@ -35,6 +35,7 @@ type restoreFixture struct {
 // TestCS05_EtcdRestoreExpiresOldRevisions restores etcd from a backup. weir must end every watch with 410
 // and serve only the new history, even after that passes the old one's revisions.
 func TestCS05_EtcdRestoreExpiresOldRevisions(t *testing.T) {
+	t.Parallel()
 	plain := modes.IsPlain()
 	own, err := cluster.Start(t.Context(), cluster.Options{
 		Mirrors: []string{"configmaps", "gauges.metering.weir.test"}, Topology: cluster.TopologyFromEnv(), Plain: plain, Backup: true,

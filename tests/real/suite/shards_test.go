@@ -14,10 +14,11 @@ import (
 
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/modes"
 )
 
 // shardCounts are the partition sizes under test.
-var shardCounts = []int{1, 2, 3, 4, 7, 16}
+var shardCounts = modes.Pick([]int{1, 3, 7}, []int{1, 2, 3, 4, 7, 16})
 
 // shardHeader is the header in which weir reports the shard selector it applied.
 const shardHeader = "Weir-Shard-Selector"
