@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
 )
 
@@ -60,6 +61,7 @@ type file struct {
 	instance *cluster.Instance
 	offset   int64
 	entries  []Entry
+	fences   *client.Client
 }
 
 // NewLog reads the logs of instances; their files may not exist yet.
@@ -71,7 +73,7 @@ func NewLog(instances ...*cluster.Instance) *Log {
 	return l
 }
 
-func (f Filter) matches(e Entry) bool {
+func (f Filter) matches(e *Entry) bool {
 	return strings.HasPrefix(e.UserAgent, f.AgentPrefix) &&
 		(f.User == "" || f.User == e.User.Username) &&
 		(f.Resource == "" || f.Resource == e.ObjectRef.Resource) &&
@@ -89,9 +91,9 @@ func (l *Log) Select(filter Filter) ([]Entry, error) {
 		if err := f.read(); err != nil {
 			return nil, fmt.Errorf("%s: %w", f.instance.Audit, err)
 		}
-		for _, e := range f.entries {
-			if filter.matches(e) {
-				selected = append(selected, e)
+		for i := range f.entries {
+			if e := &f.entries[i]; filter.matches(e) {
+				selected = append(selected, *e)
 			}
 		}
 	}
@@ -126,7 +128,7 @@ func (f *file) read() error {
 	if _, err := source.Seek(f.offset, io.SeekStart); err != nil {
 		return err
 	}
-	lines := bufio.NewReaderSize(source, 1<<20)
+	lines := bufio.NewReader(source)
 	for {
 		line, err := lines.ReadBytes('\n')
 		if err != nil {

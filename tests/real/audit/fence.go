@@ -5,6 +5,7 @@ package audit
 import (
 	"context"
 	"errors"
+	"net/http"
 	"testing"
 	"time"
 
@@ -27,11 +28,10 @@ func (l *Log) Fence(t testing.TB, agent string) {
 	ctx, cancel := context.WithTimeout(context.Background(), sendTimeout)
 	defer cancel()
 	for _, f := range l.files {
-		c := client.New(f.instance.Direct(), cluster.AdminToken, agent)
-		if _, err := c.Send(ctx, client.Request{Path: "/version"}); err != nil {
+		fence := client.Request{Path: "/version", Header: http.Header{"User-Agent": {agent}}}
+		if _, err := l.clientOf(f).Send(ctx, fence); err != nil {
 			t.Fatalf("fence at %s: %v", f.instance.Name, err)
 		}
-		c.Close()
 		wait.Eventually(t, "the fence in the log of "+f.instance.Name, logTimeout, func() error {
 			found, err := l.Select(Filter{AgentPrefix: agent, Instance: f.instance.Name})
 			if err == nil && len(found) == 0 {
@@ -40,4 +40,14 @@ func (l *Log) Fence(t testing.TB, agent string) {
 			return err
 		})
 	}
+}
+
+// clientOf returns the client that fences share, until the instance restarts at another address.
+func (l *Log) clientOf(f *file) *client.Client {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if at := f.instance.Direct(); f.fences == nil || f.fences.Endpoint.URL != at.URL {
+		f.fences = client.New(at, cluster.AdminToken, "")
+	}
+	return f.fences
 }

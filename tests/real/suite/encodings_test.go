@@ -125,7 +125,8 @@ func compareLists(t *testing.T, f encoding, path string) {
 	reference := getAs(t, upstream, f.list, exact)
 	assertSameResponse(t, "rv=0", current, reference)
 	assertSameResponse(t, "Exact", getMirroredAs(t, weir, f.list, exact), reference)
-	for page, token := exact+"&limit=7", "first"; token != ""; {
+	// The pages grow, because the config maps of all tests together would fill hundreds of small ones.
+	for page, token, limit := exact+"&limit=7", "first", 14; token != ""; limit *= 2 {
 		weirResult, upstreamResult := getMirroredAs(t, weir, f.list, page), getAs(t, upstream, f.list, page)
 		_, token = f.listMeta(t, upstreamResult.Body)
 		if modes.IsOldest() {
@@ -134,7 +135,7 @@ func compareLists(t *testing.T, f encoding, path string) {
 			upstreamResult.Body = compare.MaskList(upstreamResult.Header.Get("Content-Type"), upstreamResult.Body)
 		}
 		assertSameResponse(t, page, weirResult, upstreamResult)
-		page = path + "&limit=7&continue=" + url.QueryEscape(token)
+		page = fmt.Sprintf("%s&limit=%d&continue=%s", path, limit, url.QueryEscape(token))
 	}
 }
 
