@@ -13,6 +13,9 @@ import (
 
 func runGo(ctx context.Context, s settings, r *report, p plan) {
 	args := []string{"go", "test", "./" + p.dir, "-json", "-count=1", "-vet=off", "-timeout", s.timeout().String(), "-run", p.only, "-skip", p.skip}
+	if p.threads != "" {
+		args = append(args, "-parallel", p.threads)
+	}
 	// Go links a test binary for every run, unless it finds a current one in the place of -o.
 	args = append(args, "-ldflags=-s -w", "-o", filepath.Join(s.target, "go-tests", p.name)+"/")
 	c := command{dir: filepath.Join(s.root, cmp.Or(p.module, "tests/real")), args: args, env: append([]string{"WEIR_BIN=" + weirBinary(s)}, p.env...)}

@@ -12,7 +12,7 @@ type plan struct {
 	rust    string
 	command []string
 
-	// threads is the number of Rust tests that run at a time, if it differs from RUST_TEST_THREADS.
+	// threads is the number of tests that run at a time, if it differs from RUST_TEST_THREADS or from Go's default.
 	threads string
 
 	env []string
@@ -42,7 +42,7 @@ const (
 	serveTests = "^Test(MirrorAuditEvents|MetricsAccount|CS03_|EN01_|PG07_|BW01_|WR02_|WR08_|AU13_Mirrors|SH05_ShardedWatches|WatchResumesFromBelow)"
 	// dataPath are the simulated scenarios in which it matters that the stores are on other nodes.
 	dataPath = "scenarios::lists:: scenarios::watches:: scenarios::shards:: scenarios::restores:: scenarios::windows:: " +
-		"scenarios::metadata:: scenarios::gets:: scenarios::fault_plans::"
+		"scenarios::metadata:: scenarios::gets::"
 	nodeTests    = "failed_mirrors:: hangs:: liveness:: local_replicas:: membership:: restarts:: split_histories::"
 	browserTests = "monitoring::the_page_ monitoring::a_proxy_and_a_shard_node_"
 	releaseTest  = "^TestRelease"
@@ -69,7 +69,7 @@ var gatePlans = []plan{
 	{name: "clients", dir: "clients", seconds: 46, waits: true, needs: []*tool{python}},
 	{name: "controllers", dir: "controllers", seconds: 68},
 	{name: "sharding", dir: "sharding", seconds: 95, waits: true, needsWeir: true},
-	{name: "controllers/go", module: "controllers/go", dir: "...", seconds: 45, waits: true, needsWeir: true},
+	{name: "controllers/go", module: "controllers/go", dir: "...", seconds: 25, waits: true, threads: "8", needsWeir: true},
 	{name: "names", dir: "names", seconds: 28, waits: true, needsWeir: true},
 	{name: "groups", dir: "groups", seconds: 29, waits: true},
 	{name: "kubelet", dir: "kubelet", seconds: 55},
@@ -81,6 +81,8 @@ var gatePlans = []plan{
 	{name: docTests, rust: docTests, seconds: 15},
 	{name: "rust/tests/simulated", rust: "rust/tests/simulated", seconds: 130},
 	{name: "rust/tests/nodes", rust: "rust/tests/nodes", seconds: 120, threads: fleetThreads, only: nodeTests + " " + dataPath},
+	{name: "rust/tests/explorer", rust: "rust/tests/explorer", seconds: 12, env: []string{"WEIR_SEEDS=400"}},
+	{name: "rust/proxy", rust: "rust/proxy", seconds: 13},
 	{name: "rust/shard-node", rust: "rust/shard-node", seconds: 22},
 	{name: "rust/shard-node/nodes", rust: "rust/shard-node/nodes", seconds: 15},
 	{name: "rust/cli/command", rust: "rust/cli/command", seconds: 22, skip: browserTests},
