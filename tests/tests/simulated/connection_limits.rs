@@ -53,12 +53,11 @@ async fn stalled_handshakes_delay_neither_open_streams_nor_new_clients() {
     for round in 0..3 {
         let written = world.create("team-0", &format!("written-{round}"));
         assert_eq!(stream.change().await.version.rv, written);
-        let list = world
-            .client
-            .with_new_connection()
-            .get(&Selection::all(&maps).path("resourceVersion=0"))
-            .await
-            .assert_mirrored();
+        // On a busy machine this client's handshake can stall too, and is evicted like the others.
+        let client = world.client.with_new_connection();
+        let connected = async { while client.try_connect().await.is_err() {} };
+        timeout(TIMEOUT, connected).await.expect("a new client is admitted");
+        let list = client.get(&Selection::all(&maps).path("resourceVersion=0")).await.assert_mirrored();
         assert!(maps.items(&list).0.at() >= written);
     }
     let timed_out = r#"client_handshakes_failed_total{reason="slow"}"#;

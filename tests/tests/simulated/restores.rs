@@ -126,7 +126,7 @@ fn looks_alike(oracle: &Oracle, at: ResourceVersion) -> bool {
 }
 
 async fn restore_again_and_again(number: u64) {
-    let world = World::start(number).await;
+    let world = World::with(number, |settings| settings.mirrors = vec!["pods"]).await;
     let pods = world.collection("pods");
     let all = Selection::all(&pods);
     let mut seed = Seed::new(number);
@@ -161,7 +161,11 @@ async fn cs05_each_of_several_restores_ends_open_watches() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rf01_while_the_new_history_is_listed_few_requests_reach_upstream() {
-    let world = World::with(45, |settings| settings.add_readers(5)).await;
+    let world = World::with(45, |settings| {
+        settings.mirrors = vec!["pods"];
+        settings.add_readers(5);
+    })
+    .await;
     let pods = world.collection("pods");
     let all = Selection::all(&pods);
     world.sim.back_up();

@@ -56,7 +56,9 @@ async fn wr04_watches_that_resume_anywhere_see_every_event_once() {
         watchers.push(Watcher::start(&world, selection, start, resumes, index as u64).await);
     }
     let after = world.head().get() + 500;
-    world.until("500 changes", || world.head().get() >= after).await;
+    for revision in after - 499..=after {
+        world.until("another change", || world.head().get() >= revision).await;
+    }
     churn.stop(&world).await;
     let oracles: Vec<_> = ["pods", "configmaps", "gauges.metering.weir.test"]
         .map(|name| world.collection(name).oracle(&world.sim))
