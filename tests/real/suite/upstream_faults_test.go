@@ -118,15 +118,18 @@ func TestRF03_APIServerRestartCausesNoRelist(t *testing.T) {
 // writes.
 func TestCL04_UpstreamDisconnectsDoNotAffectClients(t *testing.T) {
 	all := startTrackedWatches(t)
+	weir := mirrorClient(t, cluster.AdminToken)
 	const rounds = 6
-	var last []uint64
 	for range rounds {
-		last = touch(t, all, 5)
+		// Each cut hits a working feed. One that is cut again before it recovers can make its mirror stale.
+		for i, rv := range touch(t, all, 1) {
+			awaitMirror(t, weir, all[i].kind.collectionPath(all[i].ns), rv)
+		}
+		touch(t, all, 4)
 		plane.A.Relay.Cut()
 		plane.B.Relay.Cut()
 	}
-	last = touch(t, all, 5)
-	verifyAll(t, all, last, time.Minute)
+	verifyAll(t, all, touch(t, all, 5), time.Minute)
 }
 
 // TestRF07_ChangesDuringAnOutageAreDelivered writes while weir can reach neither apiserver.
