@@ -102,8 +102,12 @@ func TestNG06_ListsMatchUpstreamInOtherEncodings(t *testing.T) {
 	t.Parallel()
 	ns := createNamespace(t)
 	populate(t, configMaps, ns, 150)
-	for _, f := range encodings {
-		for _, path := range append([]string{configMaps.collectionPath(ns) + "?"}, collections...) {
+	for turn, f := range encodings {
+		for i, path := range append([]string{configMaps.collectionPath(ns) + "?"}, collections...) {
+			// In the gate, the two encodings of metadata take turns after the first collection.
+			if !modes.IsLong() && f != protobufEncoding && i > 0 && i%2 == turn%2 {
+				continue
+			}
 			// A metadata-only mirror lacks the fields that these selectors need.
 			if !f.supports(path) || (f != protobufEncoding && strings.Contains(path, "fieldSelector=s")) || (f != protobufEncoding && strings.Contains(path, "fieldSelector=t")) {
 				continue

@@ -39,7 +39,7 @@ const (
 	fleetThreads = "3"
 
 	// serveTests are the tests of the suite for what `weir serve` does otherwise than a proxy, and one of each kind of read.
-	serveTests = "^Test(MirrorAuditEvents|MetricsAccount|CS03_|EN01_|PG07_|BW01_|WR02_|WR08_|AU13_Mirrors|SH05_ShardedWatches|WatchResumesFromBelow)"
+	serveTests = "^Test(MirrorAuditEvents|MetricsAccount|CS03_|EN01_|PG06_Pager|BW01_|WR02_|WR08_|AU13_Mirrors|SH05_ShardedWatches|WatchResumesFromBelow)"
 	// dataPath are the simulated scenarios in which it matters that the stores are on other nodes.
 	dataPath = "scenarios::lists:: scenarios::watches:: scenarios::shards:: scenarios::restores:: scenarios::windows:: " +
 		"scenarios::metadata:: scenarios::gets::"
