@@ -83,8 +83,11 @@ func (r *Reader) Await(silence time.Duration) (Response, error) {
 	if !r.isStream {
 		silence = responseTimeout
 	}
+	expired := time.After(silence + responseTimeout)
 	for r.IsOpen() && r.silentFor() < silence {
 		select {
+		case <-expired:
+			return Response{}, errors.New("the response neither ends nor falls silent")
 		case <-r.done:
 		case <-time.After(silence - r.silentFor()):
 		}

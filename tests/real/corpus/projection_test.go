@@ -86,14 +86,19 @@ func (p *comparer) watchProjection(ctx context.Context, accept string, isCustom 
 		return noObjects, err
 	}
 	request := compare.Request{Method: http.MethodGet, Path: path + "?watch=1&resourceVersion=0", Header: http.Header{"Accept": {accept}}}
-	ctx, cancel := context.WithTimeout(ctx, wait.Timeout)
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	reader, err := compare.Open(ctx, upstream, request)
-	var response compare.Response
-	for err == nil && len(response.Body) == 0 && !response.Ended {
-		response, err = reader.Await(request.Silence())
-		err = errors.Join(err, ctx.Err())
+	if err != nil {
+		return noObjects, err
 	}
+	var response compare.Response
+	err = wait.Within(wait.Timeout, func() (err error) {
+		if response, err = reader.Await(request.Silence()); err == nil && len(response.Body) == 0 && !response.Ended {
+			err = errors.New("upstream sends no initial event")
+		}
+		return err
+	})
 	if err != nil {
 		return noObjects, err
 	}

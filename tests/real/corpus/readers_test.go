@@ -66,6 +66,9 @@ func (o *watchPair) check(upstream, weir compare.Response) error {
 	if problems := compare.Differences(want, got); len(problems) > 0 {
 		return fmt.Errorf("%s (%s)\n%s", o.row, by, strings.Join(problems, "\n"))
 	}
+	if o.want.IsOpen() != o.got.IsOpen() {
+		return fmt.Errorf("%s (%s): only one of the watches is open; weir's: %v", o.row, by, o.got.IsOpen())
+	}
 	if o.isWronglyForwarded(upstream) {
 		return fmt.Errorf("%s: answered by %q", o.row, by)
 	}
