@@ -119,11 +119,14 @@ func TestRF03_APIServerRestartCausesNoRelist(t *testing.T) {
 func TestCL04_UpstreamDisconnectsDoNotAffectClients(t *testing.T) {
 	all := startTrackedWatches(t)
 	weir := mirrorClient(t, cluster.AdminToken)
-	const rounds = 6
-	for range rounds {
-		// Each cut hits a working feed. One that is cut again before it recovers can make its mirror stale.
+	// These cuts hit a working feed. The long mode's further ones hit a recovering feed, which on a starved machine can
+	// make its mirror stale.
+	const awaited = 6
+	for round := range modes.Pick(awaited, 2*awaited) {
 		for i, rv := range touch(t, all, 1) {
-			awaitMirror(t, weir, all[i].kind.collectionPath(all[i].ns), rv)
+			if round < awaited {
+				awaitMirror(t, weir, all[i].kind.collectionPath(all[i].ns), rv)
+			}
 		}
 		touch(t, all, 4)
 		plane.A.Relay.Cut()
