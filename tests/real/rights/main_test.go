@@ -1,5 +1,5 @@
 // Package rights checks that weir gives each client exactly the data that kube-apiserver would. It compares
-// weir with two apiservers that use the Node and RBAC authorizers and a test-controlled webhook, for a fixed
+// weir with apiservers that use the Node and RBAC authorizers and a test-controlled webhook, for a fixed
 // matrix of callers and requests and for random callers with random permissions.
 package rights
 
