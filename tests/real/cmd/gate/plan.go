@@ -116,7 +116,7 @@ var longPlans = []plan{
 	{name: "clients-replicas", dir: "clients", seconds: 25, env: []string{allReplicas}, needs: []*tool{python, node, curl}},
 	{name: "controllers", dir: "controllers", seconds: 254},
 	{name: "sharding", dir: "sharding", seconds: 448, needs: []*tool{git}, needsWeir: true},
-	{name: "groups", dir: "groups", only: "^Test(RL01_|ResourceInSeparateEtcd|NewBuiltInGroup)"},
+	{name: "groups", dir: "groups", seconds: 32, only: "^Test(RL01_|ResourceInSeparateEtcd|NewBuiltInGroup)"},
 	{name: "kubelet", dir: "kubelet", seconds: 139},
 	{name: "inputs", dir: "inputs", seconds: 69, needsWeir: true},
 	{name: "cluster", dir: "cluster", seconds: 82},
