@@ -67,10 +67,16 @@ func firstOption(query, name string) (string, bool) {
 	return "", false
 }
 
+// ShortTimeout returns the request's timeoutSeconds, and whether it is short enough to wait for.
+func (r Request) ShortTimeout() (time.Duration, bool) {
+	seconds, err := strconv.Atoi(r.Option("timeoutSeconds"))
+	length := time.Duration(seconds) * time.Second
+	return length, err == nil && seconds > 0 && length <= maxAwaitedTimeout
+}
+
 // Silence returns how long the request's stream is watched for a further event, or for its end.
 func (r Request) Silence() time.Duration {
-	seconds, err := strconv.Atoi(r.Option("timeoutSeconds"))
-	if length := time.Duration(seconds) * time.Second; err == nil && seconds > 0 && length <= maxAwaitedTimeout {
+	if length, isShort := r.ShortTimeout(); isShort {
 		return length + 2*time.Second
 	}
 	return 400 * time.Millisecond

@@ -133,7 +133,11 @@ func (p *comparer) compareOnce(ctx context.Context, r row) (got compare.Response
 	if err != nil {
 		return got, fmt.Errorf("%s: %w", r, err)
 	}
-	err = readers.awaitMatch(request.Silence(), func(want, seen compare.Response) error {
+	timeout := wait.Timeout
+	if _, isShort := request.ShortTimeout(); isShort {
+		timeout = 0 // a watch that outlasts its timeoutSeconds is a difference
+	}
+	err = readers.awaitMatch(request.Silence(), timeout, func(want, seen compare.Response) error {
 		got = seen
 		return p.check(ctx, r, request, want, got, floor)
 	})

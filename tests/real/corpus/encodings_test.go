@@ -16,6 +16,7 @@ import (
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
 	"weir.dev/tests/real/compare"
+	"weir.dev/tests/real/wait"
 )
 
 const (
@@ -227,7 +228,7 @@ func TestBW06_ResumeSendsNoInitialEvents(t *testing.T) {
 	}
 	write(t, "after", "1")
 	for _, one := range opened {
-		err := one.awaitMatch(idleDuration, func(want, got compare.Response) error {
+		err := one.awaitMatch(idleDuration, wait.Timeout, func(want, got compare.Response) error {
 			if events := normalizeStream(got).Events; len(events) != 1 || !strings.Contains(events[0], `"name":"after"`) {
 				return fmt.Errorf("%s: %d events: %s", one.row.path, len(events), events)
 			}

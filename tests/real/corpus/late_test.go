@@ -12,6 +12,7 @@ import (
 
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/compare"
+	"weir.dev/tests/real/wait"
 )
 
 // openFakeWatch opens a watch that sends what arrives on the channel, and ends when that is closed.
@@ -47,7 +48,7 @@ func TestALateEventMatchesAndAMissingOneDoesNot(t *testing.T) {
 		upstream, weir := make(chan string), make(chan string)
 		readers := readerPair{openFakeWatch(t, upstream), openFakeWatch(t, weir)}
 		checks := 0
-		err := readers.awaitMatch(0, func(_, got compare.Response) error {
+		err := readers.awaitMatch(0, wait.Timeout, func(_, got compare.Response) error {
 			if checks++; checks == 1 {
 				weir <- last
 				close(weir)

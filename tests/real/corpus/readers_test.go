@@ -20,9 +20,9 @@ import (
 type readerPair struct{ want, got *compare.Reader }
 
 // awaitMatch checks the responses once both have ended or fallen silent. While they differ and a watch is open, it
-// waits for what may only be late.
-func (r readerPair) awaitMatch(silence time.Duration, check func(want, got compare.Response) error) (difference error) {
-	_ = wait.Within(wait.Timeout, func() error {
+// waits for what may only be late, until the timeout.
+func (r readerPair) awaitMatch(silence, timeout time.Duration, check func(want, got compare.Response) error) (difference error) {
+	_ = wait.Within(timeout, func() error {
 		mayChange := r.want.IsOpen() || r.got.IsOpen()
 		want, wantErr := r.want.Await(silence)
 		got, gotErr := r.got.Await(silence)

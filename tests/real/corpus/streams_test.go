@@ -126,7 +126,7 @@ func (s *streamTest) round(t *testing.T) {
 	}
 	var all errgroup.Group
 	for _, one := range opened {
-		all.Go(func() error { return one.awaitMatch(idleDuration, one.check) })
+		all.Go(func() error { return one.awaitMatch(idleDuration, wait.Timeout, one.check) })
 	}
 	if err := all.Wait(); err != nil {
 		t.Error(err)

@@ -134,16 +134,13 @@ func TestRL08_DiscoveryHonorsETags(t *testing.T) {
 		// Retry: the document may change in between, and two apiservers may briefly disagree. On a busy
 		// machine an apiserver takes many seconds to rebuild /openapi/v2.
 		wait.Eventually(t, r.Path+" is not sent twice", 2*time.Minute, func() error {
-			first, err := weir.Send(t.Context(), r)
-			if err != nil {
-				return err
-			}
+			first := weir.Must(t, r)
 			again := client.Request{Path: r.Path, Header: http.Header{"If-None-Match": {first.Header.Get("Etag")}}}
 			if accept := r.Header.Get("Accept"); accept != "" {
 				again.Header.Set("Accept", accept)
 			}
-			if response, err := weir.Send(t.Context(), again); err != nil || response.Status != http.StatusNotModified {
-				return fmt.Errorf("ETag %q: status %d, %v", first.Header.Get("Etag"), response.Status, err)
+			if response := weir.Must(t, again); response.Status != http.StatusNotModified {
+				return fmt.Errorf("ETag %q: status %d", first.Header.Get("Etag"), response.Status)
 			}
 			return nil
 		})

@@ -101,7 +101,7 @@ impl Server {
         &self,
         protocol: Protocol,
         certificate: Option<&Arc<CertifiedKey>>,
-    ) -> std::io::Result<TlsStream<TcpStream>> {
+    ) -> TlsStream<TcpStream> {
         let builder = ClientConfig::builder_with_provider(weir_daemon::tls::provider());
         let builder = builder.with_safe_default_protocol_versions().unwrap();
         let builder = builder.with_root_certificates(self.roots.clone());
@@ -119,7 +119,7 @@ impl Server {
         let stream = TcpStream::connect(self.address).await.unwrap();
         stream.set_nodelay(true).unwrap();
         let name = ServerName::IpAddress(self.address.ip().into());
-        TlsConnector::from(Arc::new(config)).connect(name, stream).await
+        TlsConnector::from(Arc::new(config)).connect(name, stream).await.unwrap()
     }
 }
 
@@ -176,16 +176,7 @@ impl Client {
 
     /// Opens a TLS connection without sending anything on it.
     pub(crate) async fn connect(&self, protocol: Protocol) -> TlsStream<TcpStream> {
-        self.server.connect(protocol, self.certificate.as_ref()).await.unwrap()
-    }
-
-    /// Opens the shared HTTP/2 connection, and waits for a response on it: TLS 1.3 has no earlier sign of success.
-    pub(crate) async fn try_connect(&self) -> anyhow::Result<()> {
-        let stream = self.server.connect(Protocol::Http2, self.certificate.as_ref()).await?;
-        let request =
-            Request::get(format!("https://{}/version", self.server.address)).body(Full::default())?;
-        self.share(stream).await?.send_request(request).await?;
-        Ok(())
+        self.server.connect(protocol, self.certificate.as_ref()).await
     }
 
     /// A copy with a client certificate and its own connection.
@@ -291,19 +282,15 @@ impl Client {
         if let Some(sender) = self.open.lock().unwrap().shared.clone().filter(|sender| !sender.is_closed()) {
             return sender;
         }
-        self.share(self.connect(self.protocol).await).await.unwrap()
-    }
-
-    /// Starts HTTP/2 on a connection, for all further requests.
-    async fn share(&self, stream: TlsStream<TcpStream>) -> hyper::Result<http2::SendRequest<Full<Bytes>>> {
+        let stream = self.connect(self.protocol).await;
         let executor = TaskExecutor::new(self.tasks.clone(), "test client stream");
         let mut builder = http2::Builder::new(executor);
         builder.initial_stream_window_size(self.windows.stream);
         builder.initial_connection_window_size(self.windows.connection);
-        let (sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
+        let (sender, connection) = builder.handshake(TokioIo::new(stream)).await.unwrap();
         self.spawn_connection(async move { drop(connection.await) });
         self.open.lock().unwrap().shared = Some(sender.clone());
-        Ok(sender)
+        sender
     }
 
     fn spawn_connection(&self, connection: impl Future<Output = ()> + Send + 'static) {

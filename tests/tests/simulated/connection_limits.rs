@@ -50,17 +50,15 @@ async fn stalled_handshakes_delay_neither_open_streams_nor_new_clients() {
     }
     let evicted = r#"client_handshakes_failed_total{reason="hurried"}"#;
     world.until("stalled handshakes are evicted", || metric(&world, evicted) > HANDSHAKES as u64).await;
-    let mut evictions = 0;
     for round in 0..3 {
         let written = world.create("team-0", &format!("written-{round}"));
         assert_eq!(stream.change().await.version.rv, written);
-        // On a busy machine this client's handshake can stall too, and is evicted like the others.
-        let client = world.client.with_new_connection();
-        while let Err(error) = timeout(TIMEOUT, client.try_connect()).await.expect("a handshake ends") {
-            evictions += 1;
-            assert!(evictions <= 3, "new clients are not admitted: {error}");
-        }
-        let list = client.get(&Selection::all(&maps).path("resourceVersion=0")).await.assert_mirrored();
+        let list = world
+            .client
+            .with_new_connection()
+            .get(&Selection::all(&maps).path("resourceVersion=0"))
+            .await
+            .assert_mirrored();
         assert!(maps.items(&list).0.at() >= written);
     }
     let timed_out = r#"client_handshakes_failed_total{reason="slow"}"#;

@@ -102,19 +102,7 @@ async fn two_hundred_concurrent_reads_cause_few_ticks() {
     wait_for_ticks(&world, &maps).await;
     let (mark, started_at) = (world.mark(), Instant::now());
     let head = world.touch_node();
-    // On a busy machine the proofs time out together, and weir does not pass all of those reads through.
-    let path = Selection::all(&maps).path("limit=3");
-    let read = async |_| {
-        let mut retries = tokio::time::interval(Duration::from_secs(1));
-        loop {
-            retries.tick().await;
-            let list = world.client.get(&path).await;
-            if list.code != 429 || started_at.elapsed() > TIMEOUT {
-                return list.assert_consistent();
-            }
-        }
-    };
-    let lists = join_all((0..200).map(read)).await;
+    let lists = join_all((0..200).map(|_| page(&world, &maps))).await;
     let by_tick = lists.iter().filter(|list| list.answered_by() == TICK).count();
     assert!(lists.iter().all(|list| maps.items(list).0.at() >= head));
     let (ticks, max) =
