@@ -104,7 +104,7 @@ func (i *Instance) startOnce(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	process, err := start(command{name: i.Name, binary: i.cluster.Program(i.program), args: i.arguments(port), dir: i.cluster.Dir})
+	process, err := i.cluster.spawn(command{name: i.Name, binary: i.cluster.Program(i.program), args: i.arguments(port)})
 	if err != nil {
 		return err
 	}

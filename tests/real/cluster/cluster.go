@@ -57,6 +57,9 @@ type Options struct {
 	Unseeded bool
 	// DefaultHistory leaves the apiservers' watch history and compaction at their defaults, as benchmarks need them.
 	DefaultHistory bool
+	// OwnCPUShares starts each server in a session of its own. Linux shares the CPU equally among sessions
+	// (autogroup), so a test's many client processes cannot starve the servers.
+	OwnCPUShares bool
 	// Arguments are extra flags for `weir serve`, or for each proxy.
 	Arguments []string
 	// Flags are extra flags for every apiserver.

@@ -40,7 +40,7 @@ func (c *Cluster) startControllers(endpoint client.Endpoint, extraArgs ...string
 	if err != nil {
 		return nil, err
 	}
-	return start(command{name: name, binary: c.Program(name), args: append([]string{"--kubeconfig", kubeconfig}, extraArgs...), dir: c.Dir})
+	return c.spawn(command{name: name, binary: c.Program(name), args: append([]string{"--kubeconfig", kubeconfig}, extraArgs...)})
 }
 
 func (c *Cluster) startManager(endpoint client.Endpoint, token string, controllers []string, extraArgs ...string) (*Process, error) {
@@ -64,5 +64,5 @@ func (c *Cluster) StartManagerBinary(name, binary string, endpoint client.Endpoi
 		// The default client rate limits would slow the tests down.
 		"--kube-api-qps", "300", "--kube-api-burst", "600",
 	}
-	return start(command{name: name, binary: binary, args: append(args, extraArgs...), dir: c.Dir})
+	return c.spawn(command{name: name, binary: binary, args: append(args, extraArgs...)})
 }

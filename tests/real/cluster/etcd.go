@@ -39,7 +39,7 @@ func (s *etcdServer) startOnce(ctx context.Context, c *Cluster) error {
 		}
 		s.url = fmt.Sprintf("http://127.0.0.1:%d", port)
 	}
-	process, err := start(command{name: s.name, binary: c.Program("etcd"), dir: c.Dir, args: []string{
+	process, err := c.spawn(command{name: s.name, binary: c.Program("etcd"), args: []string{
 		"--data-dir", c.file(s.name + ".data"),
 		"--listen-client-urls", s.url, "--advertise-client-urls", s.url,
 		"--listen-peer-urls", "http://127.0.0.1:0",

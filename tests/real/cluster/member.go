@@ -38,7 +38,7 @@ const drainTimeout = 20 * time.Second
 // Start starts the member's process without waiting for readiness.
 func (m *Member) Start() error {
 	binary := cmp.Or(m.fleet.topology.binary, WeirBinary())
-	process, err := start(command{name: m.fleet.name + "-" + m.Name, binary: binary, args: m.args, dir: m.fleet.cluster.Dir})
+	process, err := m.fleet.cluster.spawn(command{name: m.fleet.name + "-" + m.Name, binary: binary, args: m.args})
 	if err != nil {
 		return err
 	}

@@ -3,6 +3,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -28,7 +29,6 @@ type command struct {
 	name   string
 	binary string
 	args   []string
-	dir    string // log directory
 	stdout io.Writer
 }
 
@@ -45,10 +45,12 @@ func init() {
 	}()
 }
 
-func start(c command) (*Process, error) {
-	cmd := exec.Command(c.binary, c.args...)
-	cmd.Stdout = c.stdout
-	return StartProcess(c.name, c.dir, cmd)
+// spawn starts one of the cluster's servers.
+func (c *Cluster) spawn(server command) (*Process, error) {
+	cmd := exec.Command(server.binary, server.args...)
+	cmd.Stdout = server.stdout
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: c.options.OwnCPUShares}
+	return StartProcess(server.name, c.Dir, cmd)
 }
 
 // StartProcess starts cmd, and appends its stderr to NAME.log in dir. Its stdout goes there too, unless cmd has one.
@@ -63,7 +65,8 @@ func StartProcess(name, dir string, cmd *exec.Cmd) (*Process, error) {
 	if cmd.Stdout == nil {
 		cmd.Stdout = file
 	}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.SysProcAttr = cmp.Or(cmd.SysProcAttr, &syscall.SysProcAttr{})
+	cmd.SysProcAttr.Pdeathsig = syscall.SIGKILL
 	started := make(chan error)
 	spawner <- func() { started <- cmd.Start() }
 	if err := <-started; err != nil {

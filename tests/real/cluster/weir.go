@@ -191,7 +191,7 @@ func (c *Cluster) startServe(ctx context.Context, s serveConfig) (*Weir, error) 
 	args = append(args, c.options.Arguments...)
 	args = append(args, s.arguments...)
 	reader, writer := io.Pipe()
-	process, err := start(command{name: s.name, binary: cmp.Or(s.binary, WeirBinary()), dir: c.Dir, stdout: writer, args: args})
+	process, err := c.spawn(command{name: s.name, binary: cmp.Or(s.binary, WeirBinary()), stdout: writer, args: args})
 	if err != nil {
 		return nil, err
 	}

@@ -69,6 +69,7 @@ func start(ctx context.Context) (*cluster.Cluster, error) {
 		SingleAPIServer: true,
 		Gated:           true,
 		Unseeded:        true,
+		OwnCPUShares:    true, // a member exits if its server takes seconds for each request
 		AuditRules:      `{"level":"None"}`,
 		Users:           []string{memberUser + "," + memberUser + ",100"},
 		// All members share one token, so together they could count as a heavy client. Its threads yield their cores, which on
