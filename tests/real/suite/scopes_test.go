@@ -123,16 +123,15 @@ func TestRL06_UnwatchableResources(t *testing.T) {
 }
 
 // TestRL08_DiscoveryHonorsETags checks that discovery and OpenAPI requests with a matching ETag return 304.
+// It runs alone: an apiserver takes seconds of CPU time to rebuild /openapi/v2 after each change of a CRD.
 func TestRL08_DiscoveryHonorsETags(t *testing.T) {
-	t.Parallel()
 	const aggregated = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"
 	weir := weirClient(t, cluster.AdminToken)
 	for _, r := range []client.Request{
 		{Path: "/apis", Header: http.Header{"Accept": {aggregated}}}, {Path: "/api", Header: http.Header{"Accept": {aggregated}}},
 		{Path: "/openapi/v2"}, {Path: "/openapi/v3/api/v1"},
 	} {
-		// Retry: the document may change in between, and two apiservers may briefly disagree. On a busy
-		// machine an apiserver takes many seconds to rebuild /openapi/v2.
+		// Retry: the document may change in between, and two apiservers may briefly disagree.
 		wait.Eventually(t, r.Path+" is not sent twice", 2*time.Minute, func() error {
 			first := weir.Must(t, r)
 			again := client.Request{Path: r.Path, Header: http.Header{"If-None-Match": {first.Header.Get("Etag")}}}
