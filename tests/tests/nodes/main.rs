@@ -1,11 +1,11 @@
 //! End-to-end tests with the shards on separate nodes. Runs the scenarios of the `simulated` target, except
-//! those that pause time, plus tests in which nodes crash, hang, lag or restart.
+//! those that skip time, plus tests in which nodes crash, hang, lag or restart.
 //!
 //! The nodes are threads of this process, so that a test can inspect them and time its faults exactly. They
 //! communicate with the proxy only over sockets.
 
 #[cfg(test)]
-use scenarios::{client, fault_plans, faults, oracle, relay, scale, stream, upgrades, watcher, world};
+use scenarios::{client, clock, fault_plans, faults, oracle, relay, scale, stream, upgrades, watcher, world};
 
 #[cfg(test)]
 mod failed_mirrors;
@@ -34,6 +34,7 @@ mod scenarios {
     #[expect(dead_code, reason = "`idle_connections` is not run here: paused time does not reach the nodes")]
     pub(crate) mod client;
     pub(crate) mod client_limits;
+    pub(crate) mod clock;
     pub(crate) mod connection_limits;
     pub(crate) mod encodings;
     pub(crate) mod fault_plans;

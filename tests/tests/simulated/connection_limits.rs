@@ -9,6 +9,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::client::{Protocol, TIMEOUT};
+use crate::clock::discount_load;
 use crate::oracle::Selection;
 use crate::world::World;
 
@@ -27,9 +28,10 @@ fn metric(world: &World, name: &str) -> u64 {
     world.metric(&format!("weir_{name}")) as u64
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn stalled_handshakes_delay_neither_open_streams_nor_new_clients() {
     const HANDSHAKES: usize = 16;
+    discount_load();
     let world = World::with(181, |settings| {
         settings.connection_limits.handshakes = HANDSHAKES;
         settings.connection_limits.hurried = Duration::from_millis(100);
@@ -117,8 +119,9 @@ async fn connections_over_the_per_address_limit_are_closed() {
     world.client.with_new_connection().get(&list).await.assert_mirrored();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn the_header_timeout_closes_silent_connections_but_not_idle_watches() {
+    discount_load();
     let world = World::with(183, |settings| settings.header_timeout = Duration::from_millis(300)).await;
     let maps = world.collection("configmaps");
     let watch = Selection::all(&maps).path(&format!("watch=1&resourceVersion={}", world.head()));

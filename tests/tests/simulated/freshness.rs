@@ -9,6 +9,7 @@ use weir_core::ResourceVersion;
 use weir_sim::{RequestFilter, RequestLine};
 use weir_tests::checker::ObservedList;
 
+use crate::clock::discount_load;
 use crate::oracle::Selection;
 use crate::scale::pick;
 use crate::stream::Event;
@@ -55,26 +56,25 @@ async fn cs01_a_consistent_list_includes_acknowledged_writes() {
     assert!(mirrored > rounds / 4, "only {mirrored} of {rounds} lists came from the mirror");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn cs03_an_idle_collection_is_proved_fresh_while_others_change() {
+    discount_load();
     let world = World::with(82, |settings| {
         settings.sim.timing.last_bookmark = Duration::from_millis(2_900);
         settings.sim.timing.bookmark_period = Duration::from_millis(100);
     })
     .await;
     let maps = world.collection("configmaps");
-    let mut mirrored = 0;
     for _ in 0..5 {
         let head = world.touch_node();
-        let list = world.client.get(&Selection::all(&maps).path("")).await.assert_consistent();
+        let list = world.client.get(&Selection::all(&maps).path("")).await.assert_mirrored();
         assert!(maps.items(&list).0.at() >= head);
-        mirrored += usize::from(list.is_mirrored());
     }
-    assert!(mirrored > 0, "no list was proved fresh");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn responses_and_metrics_name_the_proof() {
+    discount_load();
     let world = World::start(86).await;
     let maps = world.collection("configmaps");
     let named = "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan";
@@ -84,10 +84,9 @@ async fn responses_and_metrics_name_the_proof() {
         assert_eq!(stream.answered_by(), expected, "{query}");
     }
     assert_eq!(proofs(&world, ""), 0, "these reads need no proof");
-    // On a busy machine some of these may pass through.
     for round in 0..10 {
         world.touch_node();
-        let list = world.client.get(&all.path("")).await.assert_consistent();
+        let list = world.client.get(&all.path("")).await.assert_mirrored();
         assert!(names_proof(list.answered_by()), "{}", list.answered_by());
         let stream = world.client.watch(&all.path(named)).await;
         assert!(names_proof(stream.answered_by()), "{}", stream.answered_by());
@@ -95,8 +94,9 @@ async fn responses_and_metrics_name_the_proof() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn the_proof_for_an_idle_collection_depends_on_its_size_and_the_timeout() {
+    discount_load();
     for (seed, objects, limit, by) in [
         (87, 1_001, Duration::from_millis(200), "passed; freshness"),
         (88, 1_001, Duration::from_secs(3), "mirror; catch-up"),
@@ -118,8 +118,9 @@ async fn the_proof_for_an_idle_collection_depends_on_its_size_and_the_timeout() 
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn by_default_a_list_of_a_large_quiet_collection_waits_for_the_catch_up() {
+    discount_load();
     let world = World::with(99, |settings| {
         settings.shape.config_maps = 1_001;
     })
@@ -136,8 +137,9 @@ async fn by_default_a_list_of_a_large_quiet_collection_waits_for_the_catch_up() 
     assert_eq!(probes.count(), 1, "the first probe starts the catch-up: {requests:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_proof_does_not_use_up_the_timeout_of_a_list() {
+    discount_load();
     let world = World::start(101).await;
     let maps = world.collection("configmaps");
     world.sim.instance(world.feed_instance(&maps).await).mute(maps.id);
@@ -146,8 +148,9 @@ async fn a_proof_does_not_use_up_the_timeout_of_a_list() {
     assert_eq!((list.code, list.answered_by()), (200, "passed; freshness"));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_comparison_asks_for_little_more_than_the_mirror_holds() {
+    discount_load();
     let world = World::start(100).await;
     let maps = world.collection("configmaps");
     world.wait_for_sync(&maps).await;
@@ -162,8 +165,9 @@ async fn a_comparison_asks_for_little_more_than_the_mirror_holds() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn successive_clients_of_one_namespace_share_probes() {
+    discount_load();
     let world = World::start(89).await;
     let maps = world.collection("configmaps");
     world.wait_for_sync(&maps).await;
@@ -187,8 +191,9 @@ async fn successive_clients_of_one_namespace_share_probes() {
     assert!(lists as f64 <= max, "{lists} lists for 200 callers, {max} at most");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_rejected_probe_falls_back_to_other_proofs() {
+    discount_load();
     let world = World::start(92).await;
     let maps = world.collection("configmaps");
     world.wait_for_sync(&maps).await;
@@ -244,8 +249,9 @@ async fn the_proof_is_prefetched_during_authorization_only_for_known_clients() {
     assert_eq!(upstream_requests("team-0"), 0);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn named_reads_in_a_large_namespace_are_probed_by_name() {
+    discount_load();
     let world = World::with(93, |settings| {
         settings.shape.config_maps = 3_300;
     })
@@ -265,8 +271,9 @@ async fn named_reads_in_a_large_namespace_are_probed_by_name() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn clients_that_arrive_during_a_catch_up_watch_share_it() {
+    discount_load();
     let world = World::with(90, |settings| {
         settings.shape.config_maps = 1_100;
     })
@@ -287,9 +294,9 @@ async fn clients_that_arrive_during_a_catch_up_watch_share_it() {
     assert!((1..=10).contains(&watches), "{watches} catch-up watches for 50 callers in 3 s");
 }
 
-/// Whether the header names a proof, or a passthrough for lack of one.
+/// Whether the header names a proof.
 fn names_proof(answered_by: &str) -> bool {
-    ["mirror; revision", "mirror; comparison", "mirror; catch-up", "passed; freshness"].contains(&answered_by)
+    ["mirror; revision", "mirror; comparison", "mirror; catch-up"].contains(&answered_by)
 }
 
 /// The number of proofs with these labels for ConfigMaps, according to the metrics.
@@ -363,8 +370,9 @@ async fn a_name_is_escaped_in_a_probe() {
     assert!(!named.is_empty() && named.iter().all(|line| line.code == 200), "{named:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn rf08_a_future_revision_times_out_with_resource_version_too_large() {
+    discount_load();
     let world = World::start(85).await;
     let maps = world.collection("configmaps");
     let beyond = world.head().get() + 1_000;

@@ -1,7 +1,8 @@
 //! End-to-end tests of weir against the simulated apiserver, over real connections. They check what clients
 //! observe against upstream's log; the crates' own tests locate a failure.
 //!
-//! Most tests run in real time, so they wait for conditions instead of sleeping.
+//! Most tests run in real time, so they wait for conditions instead of sleeping. Those whose result depends on
+//! weir's own timeouts use [`clock`].
 
 #[cfg(test)]
 mod audits;
@@ -13,6 +14,8 @@ mod certificates;
 mod client;
 #[cfg(test)]
 mod client_limits;
+#[cfg(test)]
+mod clock;
 #[cfg(test)]
 mod compression;
 #[cfg(test)]

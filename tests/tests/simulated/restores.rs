@@ -9,6 +9,7 @@ use weir_sim::{
 };
 use weir_tests::checker::{History, ObservedList};
 
+use crate::clock::discount_load;
 use crate::fault_plans::seeds;
 use crate::oracle::{Collection, Oracle, Selection};
 use crate::stream::Event;
@@ -159,8 +160,9 @@ async fn cs05_each_of_several_restores_ends_open_watches() {
     runs.for_each_concurrent(6, |seed| Box::pin(restore_again_and_again(seed))).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn rf01_while_the_new_history_is_listed_few_requests_reach_upstream() {
+    discount_load();
     let world = World::with(45, |settings| {
         settings.mirrors = vec!["pods"];
         settings.add_readers(5);

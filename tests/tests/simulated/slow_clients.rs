@@ -6,6 +6,7 @@ use bytes::Bytes;
 use weir_tests::checker::{ObservedList, Watch};
 
 use crate::client::Protocol;
+use crate::clock::discount_load;
 use crate::oracle::{Collection, Selection};
 use crate::stream::{Event, WatchStream};
 use crate::watcher::{ResumePolicy, SyncMode, Watcher};
@@ -245,8 +246,9 @@ async fn cl08_short_watches_do_not_close_a_shared_connection() {
 const BODY: Bytes =
     Bytes::from_static(br#"{"kind":"ConfigMap","apiVersion":"v1","metadata":{"name":"made"}}"#);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn the_write_timeout_aborts_unread_responses_but_not_idle_watches() {
+    discount_load();
     let world = World::with(57, |settings| {
         settings.mirrors = vec!["nodes"];
         settings.write_timeout = Duration::from_millis(800);

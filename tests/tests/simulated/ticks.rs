@@ -11,6 +11,7 @@ use weir_sim::{Node, Op, RequestFilter, RequestLine, Sim};
 use weir_tests::checker::ObservedList;
 
 use crate::client::{BufferedResponse, TIMEOUT};
+use crate::clock::discount_load;
 use crate::oracle::{Collection, Selection};
 use crate::stream::Event;
 use crate::world::{Settings, World};
@@ -60,8 +61,9 @@ async fn wait_for_ticks(world: &World, maps: &Collection) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn cs03_a_large_quiet_collection_is_proved_fresh_by_ticks() {
+    discount_load();
     let world = World::with(91, large).await;
     let maps = world.collection("configmaps");
     let named = "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true&labelSelector=tier%3Dnone";
@@ -86,8 +88,6 @@ async fn cs03_a_large_quiet_collection_is_proved_fresh_by_ticks() {
         assert!(maps.items(&list).0.at() >= head);
         by_tick[2] += usize::from(list.answered_by() == TICK);
     }
-    // On a busy machine some of these may pass through.
-    println!("by ticks: {by_tick:?}");
     assert!(by_tick.iter().all(|count| *count > 1), "{by_tick:?}");
     let ticks = ticks(&world, mark);
     assert!(!ticks.is_empty() && ticks.len() <= 30, "{ticks:#?}");
@@ -95,8 +95,9 @@ async fn cs03_a_large_quiet_collection_is_proved_fresh_by_ticks() {
     assert!(ticks.iter().all(is_own), "{ticks:#?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn two_hundred_concurrent_reads_cause_few_ticks() {
+    discount_load();
     let world = World::with(92, large).await;
     let maps = world.collection("configmaps");
     wait_for_ticks(&world, &maps).await;
@@ -151,8 +152,9 @@ async fn cs01_a_list_proved_by_a_tick_includes_acknowledged_writes() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_missing_tick_object_falls_back_to_catch_up() {
+    discount_load();
     let world = World::with(94, |settings| {
         large(settings);
         enable_catch_up(settings);
@@ -162,8 +164,9 @@ async fn a_missing_tick_object_falls_back_to_catch_up() {
     assert_falls_back(&world, 404).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_forbidden_tick_falls_back_to_catch_up() {
+    discount_load();
     let world = World::with(95, |settings| {
         large(settings);
         enable_catch_up(settings);
