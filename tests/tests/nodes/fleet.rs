@@ -43,6 +43,9 @@ use crate::client::TIMEOUT;
 use crate::relay::Relays;
 use crate::world::{Settings, WEIR};
 
+/// The nodes keep real time, whatever the test's clock does.
+pub(crate) type FeedInstant = std::time::Instant;
+
 /// Caps the number of shards, because each replica costs a runtime.
 const MAX_SHARDS: usize = 2;
 /// Nodes per shard.

@@ -6,16 +6,15 @@ use tokio::sync::mpsc;
 
 const STEP: Duration = Duration::from_millis(2);
 
-/// Makes tokio's clock advance by one step at most in each round of the runtime's tasks. An idle test runs in nearly
-/// real time, while work, and waiting for a core, take next to none. The runtime must have one thread.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "the clock outlives the test's worlds, and ends with the runtime"
-)]
+/// Makes tokio's clock advance by one step at most in each round of the runtime's tasks. An idle test runs in
+/// nearly real time, but a long poll or a wait for a core counts as one step.
+///
+/// The runtime must have one thread, so this does not suit a test of races. Shard nodes keep real time.
+#[expect(clippy::disallowed_methods, reason = "the clock outlives the worlds, and ends with the runtime")]
 pub(crate) fn discount_load() {
     tokio::time::pause();
     let (steps, mut due) = mpsc::channel(1);
-    // While a blocking task runs, a paused clock does not jump to the next timer, past bytes that wait in a socket.
+    // A running blocking task keeps the paused clock from jumping to the next timer.
     tokio::task::spawn_blocking(move || {
         while steps.blocking_send(()).is_ok() {
             std::thread::sleep(STEP);

@@ -9,6 +9,9 @@ use weir_upstream::UpstreamOptions;
 
 use crate::world::Settings;
 
+/// The feeds keep the test's time.
+pub(crate) type FeedInstant = tokio::time::Instant;
+
 /// A fleet without nodes.
 pub(crate) struct Fleet;
 

@@ -10,6 +10,7 @@ use weir_sim::{RequestFilter, RequestLine};
 use weir_tests::checker::ObservedList;
 
 use crate::clock::discount_load;
+use crate::fleet::FeedInstant;
 use crate::oracle::Selection;
 use crate::scale::pick;
 use crate::stream::Event;
@@ -174,7 +175,7 @@ async fn successive_clients_of_one_namespace_share_probes() {
     let named = Selection::all(&maps).in_namespace("team-0").named("settings-0");
     let path = named
         .path("watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true");
-    let (mark, started_at) = (world.mark(), Instant::now());
+    let (mark, started_at) = (world.mark(), FeedInstant::now());
     for _ in 0..10 {
         let head = world.touch_node();
         let callers = (0..20).map(|_| world.client.watch(&path));

@@ -12,6 +12,7 @@ use weir_tests::checker::ObservedList;
 
 use crate::client::{BufferedResponse, TIMEOUT};
 use crate::clock::discount_load;
+use crate::fleet::FeedInstant;
 use crate::oracle::{Collection, Selection};
 use crate::stream::Event;
 use crate::world::{Settings, World};
@@ -88,6 +89,7 @@ async fn cs03_a_large_quiet_collection_is_proved_fresh_by_ticks() {
         assert!(maps.items(&list).0.at() >= head);
         by_tick[2] += usize::from(list.answered_by() == TICK);
     }
+    // Busy shard nodes may be too late for some of these.
     assert!(by_tick.iter().all(|count| *count > 1), "{by_tick:?}");
     let ticks = ticks(&world, mark);
     assert!(!ticks.is_empty() && ticks.len() <= 30, "{ticks:#?}");
@@ -101,7 +103,7 @@ async fn two_hundred_concurrent_reads_cause_few_ticks() {
     let world = World::with(92, large).await;
     let maps = world.collection("configmaps");
     wait_for_ticks(&world, &maps).await;
-    let (mark, started_at) = (world.mark(), Instant::now());
+    let (mark, started_at) = (world.mark(), FeedInstant::now());
     let head = world.touch_node();
     let lists = join_all((0..200).map(|_| page(&world, &maps))).await;
     let by_tick = lists.iter().filter(|list| list.answered_by() == TICK).count();
