@@ -1,7 +1,8 @@
 //! Tests of opening, using and closing upgrade tunnels.
 
-use std::{sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
+use futures_util::stream;
 use http::{HeaderValue, Response, StatusCode, header};
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
@@ -9,12 +10,13 @@ use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     sync::mpsc,
 };
+use tokio_util::io::StreamReader;
 use weir_daemon::{Lifecycle, StopCause};
 
 use super::scripted::{
     RawClient, ScriptedUpstream, serve_with_permits, start_proxy, text, within, within_a_second,
 };
-use crate::passthrough::Passthrough;
+use crate::passthrough::{Passthrough, tunnel::CLOSE_TIMEOUT, tunnel::relay};
 
 const EXEC_REQUEST: &str = concat!(
     "POST /api/v1/namespaces/a/pods/b/exec?command=sh&command=-c HTTP/1.1\r\nHost: weir\r\n",
@@ -101,6 +103,46 @@ async fn the_end_of_either_leg_ends_the_other_within_a_second() {
     let mut rest = String::new();
     let _ = within_a_second(server.read_to_string(&mut rest)).await;
     assert_eq!(rest, "");
+}
+
+#[tokio::test]
+async fn a_slow_client_that_sends_pings_gets_the_output_of_a_closed_upstream() {
+    let output = vec![b'x'; 64 << 10];
+    let (mut client, client_end) = tokio::io::duplex(4);
+    let (mut server, upstream_end) = tokio::io::duplex(output.len());
+    server.write_all(&output).await.unwrap();
+    drop(server);
+    let read_late = async move {
+        for _ in 0..3 {
+            client.write_all(b"ping").await.unwrap();
+        }
+        let mut received = Vec::new();
+        client.read_to_end(&mut received).await.unwrap();
+        received
+    };
+    let (ended, received) = within(async { tokio::join!(relay(client_end, upstream_end), read_late) }).await;
+    ended.unwrap();
+    assert!(received == output, "{} bytes", received.len());
+}
+
+#[tokio::test]
+async fn a_tunnel_ends_when_its_client_is_gone_although_upstream_only_writes() {
+    let (client, client_end) = tokio::io::duplex(4);
+    drop(client);
+    let upstream = tokio::io::join(tokio::io::repeat(b'y'), tokio::io::sink());
+    within(relay(client_end, upstream)).await.unwrap_err();
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_a_reset_by_upstream_a_client_gets_the_output_and_has_a_minute_to_close() {
+    let (mut client, client_end) = tokio::io::duplex(4);
+    let output = stream::iter([Ok(&b"last words"[..]), Err(io::Error::from(io::ErrorKind::ConnectionReset))]);
+    let upstream = tokio::io::join(StreamReader::new(output), tokio::io::sink());
+    let (started_at, mut received) = (tokio::time::Instant::now(), String::new());
+    let both = async { tokio::join!(relay(client_end, upstream), client.read_to_string(&mut received)) };
+    let (ended, _) = tokio::time::timeout(2 * CLOSE_TIMEOUT, both).await.unwrap();
+    assert_eq!((ended.unwrap_err().kind(), &*received), (io::ErrorKind::TimedOut, "last words"));
+    assert!(started_at.elapsed() >= CLOSE_TIMEOUT);
 }
 
 #[tokio::test]
