@@ -176,12 +176,28 @@ func TestUG07_LargeCopies(t *testing.T) {
 				t.Errorf("copied in: digest %s, want %s", got, sum)
 			}
 			outside := filepath.Join(t.TempDir(), "back")
+			keepTarRunning(t, outside, largeCopySize())
 			k.must("", "cp", name+":"+inside+"/copy", outside)
 			if got := digest(t, outside); got != sum {
 				t.Errorf("copied out: digest %s, want %s", got, sum)
 			}
 		})
 	}
+}
+
+// keepTarRunning makes the container's tar exit only when the copy has its full size. With either protocol,
+// and without weir too, kube-apiserver closes at the exit, and loses its unsent output at kubectl's next ping.
+func keepTarRunning(t *testing.T, path string, size int64) {
+	t.Helper()
+	dir := t.TempDir()
+	script := fmt.Sprintf(`#!/bin/sh
+PATH=${PATH#*:} tar "$@" || exit
+until [ -f '%s' ] && [ "$(wc -c < '%[1]s')" -ge %d ]; do sleep 0.1; done
+`, path, size)
+	if err := os.WriteFile(filepath.Join(dir, "tar"), []byte(script), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
 }
 
 // TestUG07_StalledExecSessionsUseBoundedMemory opens many exec sessions whose clients stop reading. weir must buffer little
