@@ -13,10 +13,12 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
+var tableEncoding = encoding{name: "Table", list: tableAccept, watch: tableAccept}
+
 // mirrorEncodings has one encoding for each kind of mirror.
 var mirrorEncodings = append([]encoding{
 	{name: "JSON", list: "application/json", watch: "application/json"},
-	{name: "Table", list: tableAccept, watch: tableAccept},
+	tableEncoding,
 }, encodings...)
 
 // halfOf is the half of the hash space that a UID is in: 0 or 1.
@@ -103,10 +105,11 @@ func TestChildrenAreListedWithTheirController(t *testing.T) {
 			want[half] = append(want[half], name)
 		}
 		for _, f := range mirrorEncodings {
-			if !f.supports(path) || f.name == "Table" && k == gauges {
+			if !f.supports(path) || f == tableEncoding && k == gauges {
 				continue
 			}
 			weir := mirrorClientFor(t, f, path)
+			awaitMirrorAs(t, weir, f, path, last.RV())
 			for half, r := range halves {
 				query := fmt.Sprintf("?resourceVersion=%d%s", last.RV(), r.query())
 				response := getMirroredAs(t, weir, f.list, path+query)

@@ -5,6 +5,7 @@ package suite
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -70,8 +71,11 @@ func getMirroredAs(t testing.TB, weir *client.Client, accept, path string) clien
 // listMeta returns a list's resourceVersion and continue token.
 func (f encoding) listMeta(t testing.TB, body []byte) (rv, token string) {
 	t.Helper()
-	if f == metadataJSON {
-		list := parseList(t, body)
+	if f != protobufEncoding && f != metadataProtobuf {
+		var list client.List
+		if err := json.Unmarshal(body, &list); err != nil {
+			t.Fatal(err)
+		}
 		return list.Metadata.ResourceVersion, list.Metadata.Continue
 	}
 	list, err := client.ParseProtobufList(body)
@@ -160,15 +164,18 @@ func TestNG06_GetsMatchUpstreamInOtherEncodings(t *testing.T) {
 	}
 }
 
-// awaitProtobufMirror waits until a protobuf list with resourceVersion=0 reaches rv.
-func awaitProtobufMirror(t testing.TB, c *client.Client, f encoding, collection string, rv uint64) {
+// awaitMirrorAs waits until a list with resourceVersion=0 reaches rv. Each encoding has a mirror of its own.
+func awaitMirrorAs(t testing.TB, c *client.Client, f encoding, collection string, rv uint64) {
 	t.Helper()
 	wait.Eventually(t, fmt.Sprintf("%s shows %d", c.Endpoint.Name, rv), waitTimeout, func() error {
-		list, err := client.ParseProtobufList(getAs(t, c, f.list, collection+"?resourceVersion=0").Body)
-		if err == nil && client.RV(list.ResourceVersion) < rv {
-			err = fmt.Errorf("at %s", list.ResourceVersion)
+		response := getAs(t, c, f.list, collection+"?resourceVersion=0")
+		if response.Status != http.StatusOK {
+			t.Fatalf("%s as %s: %d %s", collection, f.name, response.Status, response.Body)
 		}
-		return err
+		if at, _ := f.listMeta(t, response.Body); client.RV(at) < rv {
+			return fmt.Errorf("at %s", at)
+		}
+		return nil
 	})
 }
 
@@ -242,7 +249,7 @@ func compareWatches(t *testing.T, f encoding, k resource) {
 		last = write(t, upstream, http.MethodPost, k.collectionPath(ns), large)
 	}
 	for _, c := range []*client.Client{weir, upstream} {
-		awaitProtobufMirror(t, c, f, k.collectionPath(ns), last)
+		awaitMirrorAs(t, c, f, k.collectionPath(ns), last)
 	}
 	for _, selector := range []string{"", "&labelSelector=color%3Dred"} {
 		paths := []string{
@@ -306,7 +313,7 @@ func TestNG06_ShardsInProtobuf(t *testing.T) {
 	}
 	weir := mirrorClientFor(t, protobufEncoding, "/api/v1/configmaps")
 	ns := createNamespace(t)
-	populate(t, configMaps, ns, 90)
+	awaitMirrorAs(t, weir, protobufEncoding, configMaps.collectionPath(ns), populate(t, configMaps, ns, 90))
 	whole := getMirroredAs(t, weir, client.Protobuf, configMaps.collectionPath(ns)+"?")
 	all, err := client.ParseProtobufList(whole.Body)
 	if err != nil || len(all.Items) != 90 {

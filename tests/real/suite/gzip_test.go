@@ -73,9 +73,7 @@ func TestNG09_ListsAreCompressedWhereUpstreamCompresses(t *testing.T) {
 	upstream := upstreamClient(t, cluster.AdminToken)
 	for _, f := range []encoding{whole, protobufEncoding, metadataJSON} {
 		weir := weirs[f]
-		if f == whole {
-			awaitMirror(t, weir, configMaps.collectionPath(long), last)
-		}
+		awaitMirrorAs(t, weir, f, configMaps.collectionPath(short), last)
 		for _, ns := range []string{long, short} {
 			path := fmt.Sprintf("%s?resourceVersion=%d&resourceVersionMatch=Exact", configMaps.collectionPath(ns), last)
 			weirResult, err := weir.Send(t.Context(), gzipRequest(path, f.list))
@@ -192,6 +190,7 @@ func TestNG09_SharedSegmentsFollowWrites(t *testing.T) {
 	names := random.Perm(60)
 	for round := range 8 {
 		awaitMirror(t, weir, collection, last)
+		awaitMirrorAs(t, weir, protobufEncoding, collection, last)
 		exact := fmt.Sprintf("%s?resourceVersionMatch=Exact&resourceVersion=%d", collection, last)
 		_, first := both(exact+"&limit=25", "application/json")
 		var page struct{ Metadata struct{ Continue string } }

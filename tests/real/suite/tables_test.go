@@ -231,6 +231,7 @@ func testRestartsFollowTheClock(t *testing.T, at client.Endpoint) {
 
 	exact := fmt.Sprintf("%s?resourceVersionMatch=Exact&resourceVersion=%d", path, last)
 	replay := fmt.Sprintf("%s?watch=1&resourceVersion=%d", path, last-1)
+	awaitMirrorAs(t, c.weir, tableEncoding, path, last)
 	c.list(exact)
 	c.watch(replay, 1)
 	young := c.upstream.Get(t, exact).Body
