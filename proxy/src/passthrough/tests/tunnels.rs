@@ -142,7 +142,7 @@ async fn after_a_reset_by_upstream_a_client_gets_the_output_and_has_a_minute_to_
     let both = async { tokio::join!(relay(client_end, upstream), client.read_to_string(&mut received)) };
     let (ended, _) = tokio::time::timeout(2 * CLOSE_TIMEOUT, both).await.unwrap();
     assert_eq!((ended.unwrap_err().kind(), &*received), (io::ErrorKind::TimedOut, "last words"));
-    assert!(started_at.elapsed() >= CLOSE_TIMEOUT);
+    assert_eq!(started_at.elapsed().as_secs(), 60);
 }
 
 #[tokio::test]
