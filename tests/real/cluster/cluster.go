@@ -58,7 +58,7 @@ type Options struct {
 	// DefaultHistory leaves the apiservers' watch history and compaction at their defaults, as benchmarks need them.
 	DefaultHistory bool
 	// OwnCPUShares starts each server in a session of its own. Linux shares the CPU equally among sessions
-	// (autogroup), so a test's many client processes cannot starve the servers.
+	// (autogroup), so a server's share does not shrink with the number of the test's client processes.
 	OwnCPUShares bool
 	// Arguments are extra flags for `weir serve`, or for each proxy.
 	Arguments []string
