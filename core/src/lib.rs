@@ -69,6 +69,15 @@ pub mod internal {
     pub use crate::encoding::Representation;
     pub use crate::{__renamed_items as renamed_items, __renamed_methods as renamed_methods};
 
+    /// The prefix of a scope's keys in the collection that has the key `any`. If that is cluster-scoped, a name is a
+    /// prefix too, so that a kubelet's read of its node scans no others.
+    pub fn key_prefix(scope: &crate::interest::Scope, any: Option<&crate::ObjectKey>) -> String {
+        match (&scope.namespace, &scope.name) {
+            (None, Some(name)) if any.is_some_and(|key| key.namespace().is_empty()) => name.to_string(),
+            _ => scope.prefix(),
+        }
+    }
+
     /// An estimate of an interest's memory. Parsed selectors take several times the size of their text.
     pub fn interest_bytes(interest: &crate::interest::Interest) -> usize {
         size_of_val(interest) + 8 * interest.canonical.len()

@@ -6,6 +6,7 @@ use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
 use weir_core::interest::Interest;
+use weir_core::internal::key_prefix;
 use weir_core::message::{ShardReadError, SnapshotChunk, SnapshotRequest, SnapshotStart};
 use weir_core::{HashRange, History, Object, ObjectKey, ResourceVersion, Slot};
 
@@ -78,7 +79,7 @@ impl StoreContent {
         interest: &Interest,
         from: Option<&SnapshotStart>,
     ) -> impl Iterator<Item = (&ObjectKey, &VersionChain)> {
-        let prefix = interest.scope.prefix();
+        let prefix = self.prefix(interest);
         let keys = self.keys.range::<str, _>(bounds(from, &prefix));
         keys.take_while(move |(key, _)| has_prefix(key.as_str(), &prefix))
     }
@@ -90,7 +91,7 @@ impl StoreContent {
         interest: &Interest,
         from: Option<&SnapshotStart>,
     ) -> Option<impl Iterator<Item = (&ObjectKey, &VersionChain)>> {
-        let prefix = interest.scope.prefix();
+        let prefix = self.prefix(interest);
         let (start, is_exclusive) = match bounds(from, &prefix).0 {
             Bound::Included(start) => (start, false),
             Bound::Excluded(start) => (start, true),
@@ -105,7 +106,7 @@ impl StoreContent {
 
     /// Reads a chunk through the hash index. The cost depends on the size of the ranges, not of the mirror.
     fn read_ranges(&self, request: &SnapshotRequest, ranges: &[HashRange]) -> SnapshotChunk {
-        let prefix = request.interest.scope.prefix();
+        let prefix = self.prefix(&request.interest);
         let remaining = bounds(request.from.as_ref(), &prefix);
         let is_wanted = |key: &str| RangeBounds::<str>::contains(&remaining, key) && has_prefix(key, &prefix);
         let mut keys = BTreeSet::new();
@@ -114,6 +115,10 @@ impl StoreContent {
         }
         let versions = keys.iter().filter_map(|key| self.keys.get_key_value(*key));
         read_chunk(versions, request)
+    }
+
+    fn prefix(&self, interest: &Interest) -> String {
+        key_prefix(&interest.scope, self.keys.keys().next())
     }
 
     fn keys_in_range(&self, range: HashRange) -> impl Iterator<Item = &ObjectKey> {

@@ -298,6 +298,34 @@ fn concurrent_lists_do_not_evict_each_other() {
 }
 
 #[test]
+fn a_name_is_found_in_any_namespace_and_without_a_scan_if_there_is_none() {
+    let first_chunk = |pods: Vec<Pod>| {
+        let mut store = Store::new(SlotSet::ALL, WindowBounds::default());
+        store.list(chunk(1, 5, 0, true, pods.iter().map(|pod| pod.object(4)).collect()));
+        let interest = Arc::new(Interest::all_of(Scope { namespace: None, name: Some("n300".into()) }));
+        let request = SnapshotRequest {
+            history: History::FIRST,
+            interest,
+            slots: SlotSet::ALL,
+            at: rv(5),
+            from: None,
+            max_objects: 9,
+        };
+        let chunk = store.snapshot(&request).unwrap();
+        assert_eq!(chunk.next, None);
+        chunk.objects.iter().map(|object| object.key().to_string()).collect::<Vec<_>>()
+    };
+    assert_eq!(
+        first_chunk((0..5_000).map(|number| Pod::new("", &format!("n{number}"), "u")).collect()),
+        ["n300"]
+    );
+    assert_eq!(
+        first_chunk(vec![Pod::new("a", "n300", "u"), Pod::new("z", "n300", "v")]),
+        ["a/n300", "z/n300"]
+    );
+}
+
+#[test]
 fn memory_returns_when_the_window_moves() {
     let bounds = WindowBounds { max_age: Duration::from_secs(60), ..WindowBounds::default() };
     let mut store = Store::new(SlotSet::ALL, bounds);

@@ -15,6 +15,7 @@ use http::{HeaderMap, Response};
 use hyper::body::Incoming;
 use weir_core::ResourceVersion;
 use weir_core::interest::{MAX_COMPARED_COLLECTION, MAX_COMPARED_SCOPE, Scope};
+use weir_core::internal::key_prefix;
 use weir_core::mirror::{Format, MirrorSpec};
 use weir_core::object::ObjectSchema;
 use weir_core::{Object, ObjectKey, RequestTarget, fnv1a64};
@@ -180,7 +181,7 @@ impl ScopeContent {
 
     /// The part of the content that lies in `scope`.
     pub fn within(&self, scope: &Scope) -> Self {
-        let prefix = scope.prefix();
+        let prefix = key_prefix(scope, self.entries.first().map(|entry| &entry.key));
         let first = self.entries.partition_point(|entry| entry.key.as_str() < prefix.as_str());
         let rest = &self.entries[first..];
         let candidates = &rest[..rest.partition_point(|entry| entry.key.as_str().starts_with(&prefix))];
@@ -270,6 +271,17 @@ mod tests {
         assert_eq!(content.within(&named).differing(stored[1..].iter()), Some(0), "a narrower scope");
         let incomplete = ScopeContent { is_whole: false, ..content.clone() };
         assert_eq!(incomplete.differing(stored.iter()), None, "incomplete content");
+    }
+
+    #[test]
+    fn a_name_without_a_namespace_selects_in_both_kinds_of_collection() {
+        let named = Scope { namespace: None, name: Some("b".into()) };
+        for (keys, expected) in [(["a", "b", "b2"], &["b"][..]), (["a/b", "b/a", "c/b"], &["a/b", "c/b"])] {
+            let entry =
+                |key| Entry { key: ObjectKey::parse(key).unwrap(), ..entry(&object("a", "1", 5), None) };
+            let part = ScopeContent::whole(ResourceVersion::new(9), keys.map(entry).into()).within(&named);
+            assert_eq!(part.entries().iter().map(|entry| entry.key.as_str()).collect::<Vec<_>>(), expected);
+        }
     }
 
     #[test]
