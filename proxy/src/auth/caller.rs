@@ -18,7 +18,7 @@ use weir_upstream::internal::is_respelled_jwt;
 
 use super::NoPermit;
 use super::certificate::CertificateUser;
-use super::review::{AccessReview, ResourceAttributes};
+use super::review::AccessReview;
 
 /// A caller that upstream can authorize. A token never equals a certificate user, whatever its bytes.
 #[derive(Clone, Hash)]
@@ -49,8 +49,8 @@ impl Caller {
     /// The body of the access review for a request.
     pub(super) fn review(&self, info: &RequestInfo) -> Bytes {
         match self {
-            Self::Token(_) => AccessReview::body(info),
-            Self::User(user) => user.review(&ResourceAttributes::of(info)).to_string().into(),
+            Self::Token(_) => AccessReview::body(info, None),
+            Self::User(user) => AccessReview::body(info, Some(&user.identity())),
         }
     }
 

@@ -8,8 +8,6 @@ use std::sync::Arc;
 use http::HeaderMap;
 use http::header::{AUTHORIZATION, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
 use http::request::Parts;
-use serde::Serialize;
-use serde_json::{Value, json};
 use weir_core::internal::bearer_token;
 use weir_core::{Status, fnv1a64};
 use weir_daemon::clients::{ChainVerification, ClientCertificate, PresentedChain};
@@ -152,22 +150,6 @@ impl CertificateUser {
     pub(super) fn identity(&self) -> Arc<Identity> {
         self.identity.clone()
     }
-
-    /// Builds a SubjectAccessReview for this user and `attributes`.
-    pub(super) fn review(&self, attributes: &impl Serialize) -> Value {
-        let Identity { username, uid, groups, extra } = &*self.identity;
-        json!({
-            "apiVersion": "authorization.k8s.io/v1",
-            "kind": "SubjectAccessReview",
-            "spec": {
-                "user": username,
-                "groups": groups,
-                "uid": uid,
-                "extra": extra,
-                "resourceAttributes": attributes,
-            },
-        })
-    }
 }
 
 impl PartialEq for CertificateUser {
@@ -189,9 +171,13 @@ pub use crate::compat::auth_certificate::*;
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+    use weir_core::query::Query;
+    use weir_core::request_info::RequestInfo;
     use weir_daemon::clients::Subject;
 
     use super::*;
+    use crate::auth::caller::Caller;
 
     fn user(attributes: &[(&[u8], &str)]) -> Result<CertificateUser, CertificateUserError> {
         let attributes = attributes.iter().map(|(name, value)| (name.to_vec(), (*value).to_owned()));
@@ -207,7 +193,9 @@ mod tests {
     fn the_common_name_is_the_user_and_organizations_are_groups() {
         let bob =
             valid_user(&[(ORGANIZATION, "devs"), (COMMON_NAME, "bob"), (ORGANIZATION, "a,b"), (UID, "7")]);
-        let review = bob.review(&json!({ "verb": "list" }));
+        let info = RequestInfo::parse("GET", "/api/v1/pods", &Query::default()).unwrap();
+        let review: Value = serde_json::from_slice(&Caller::User(bob.into()).review(&info)).unwrap();
+        assert_eq!(review["kind"], "SubjectAccessReview");
         assert_eq!(
             review["spec"],
             json!({
@@ -215,7 +203,10 @@ mod tests {
                 "groups": ["devs", "a,b", "system:authenticated"],
                 "uid": "7",
                 "extra": { "authentication.kubernetes.io/credential-id": ["X509SHA256=ff"] },
-                "resourceAttributes": { "verb": "list" },
+                "resourceAttributes": {
+                    "verb": "list", "group": "", "version": "v1", "resource": "pods", "subresource": "",
+                    "namespace": "", "name": "",
+                },
             })
         );
         let last = valid_user(&[(COMMON_NAME, "bob"), (COMMON_NAME, "eve")]);

@@ -4,6 +4,7 @@
 //! Selectors are sent raw: upstream parses them with the same code as in a request, and its version
 //! determines whether they matter.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -13,11 +14,14 @@ use weir_core::request_info::RequestInfo;
 use weir_upstream::ReviewResponse;
 
 use super::decisions::ReviewOutcome;
+use super::identity::Identity;
 
 /// The maximum length in bytes of a kept reason. RBAC's reasons name only a binding, a role and a subject.
 const MAX_REASON_BYTES: usize = 2_048;
+/// Enough for the review of a kubelet's watch.
+const USUAL_BODY_BYTES: usize = 640;
 
-/// A SelfSubjectAccessReview.
+/// A SubjectAccessReview, or without a user a SelfSubjectAccessReview.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct AccessReview<'a> {
@@ -29,7 +33,17 @@ pub(super) struct AccessReview<'a> {
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct ReviewSpec<'a> {
+    #[serde(flatten)]
+    user: Option<ReviewUser<'a>>,
     resource_attributes: ResourceAttributes<'a>,
+}
+
+#[derive(Serialize)]
+struct ReviewUser<'a> {
+    user: &'a str,
+    uid: &'a str,
+    groups: &'a [String],
+    extra: &'a BTreeMap<String, Vec<String>>,
 }
 
 /// The attributes of a request to authorize.
@@ -70,11 +84,20 @@ struct ReviewStatus {
 }
 
 impl<'a> AccessReview<'a> {
-    /// The JSON request body of the review for a request.
-    pub(super) fn body(info: &'a RequestInfo) -> Bytes {
-        let spec = ReviewSpec { resource_attributes: ResourceAttributes::of(info) };
-        let review = Self { api_version: "authorization.k8s.io/v1", kind: "SelfSubjectAccessReview", spec };
-        serde_json::to_vec(&review).expect("structs of strings always serialize").into()
+    /// The JSON request body of the review for a request, of `user` or else of the review's sender.
+    pub(super) fn body(info: &'a RequestInfo, user: Option<&'a Identity>) -> Bytes {
+        let kind = if user.is_some() { "SubjectAccessReview" } else { "SelfSubjectAccessReview" };
+        let user = user.map(|Identity { username, uid, groups, extra }| ReviewUser {
+            user: username,
+            uid,
+            groups,
+            extra,
+        });
+        let spec = ReviewSpec { user, resource_attributes: ResourceAttributes::of(info) };
+        let mut body = Vec::with_capacity(USUAL_BODY_BYTES);
+        let review = Self { api_version: "authorization.k8s.io/v1", kind, spec };
+        serde_json::to_writer(&mut body, &review).expect("structs of strings always serialize");
+        body.into_boxed_slice().into()
     }
 }
 
@@ -166,7 +189,7 @@ mod tests {
 
     fn attributes(path: &str, query: &str) -> Value {
         let info = RequestInfo::parse("GET", path, &Query::parse(query)).unwrap();
-        serde_json::from_slice::<Value>(&AccessReview::body(&info)).unwrap()["spec"]["resourceAttributes"]
+        serde_json::from_slice::<Value>(&AccessReview::body(&info, None)).unwrap()["spec"]["resourceAttributes"]
             .clone()
     }
 
