@@ -4,19 +4,16 @@ use weir_core::request_info::{RequestInfo, Verb};
 use weir_core::selector::{FieldSelector, LabelSelector};
 
 /// The most text in one read's attributes. Each valid name has at most 253 bytes.
-const MAX_BYTES: usize = 2_048;
+const MAX_BYTES: u16 = 2_048;
 
 /// A get, list or watch of a resource, as the RBAC and Node authorizers see it. Absent attributes are empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Attributes {
     pub(super) verb: &'static str,
-    pub(super) group: Box<str>,
-    pub(super) resource: Box<str>,
-    pub(super) namespace: Box<str>,
-    /// The name in the path, or in a `metadata.name=` selector.
-    pub(super) name: Box<str>,
-    /// The value of a `spec.nodeName=` selector. A get and a `/watch/` path have none.
-    pub(super) selected_node: Box<str>,
+    /// The other attributes in one allocation, since every round reads those of all open watches.
+    text: Box<str>,
+    /// The start of each attribute in `text`, and the end of the last.
+    bounds: [u16; 6],
 }
 
 impl Attributes {
@@ -35,17 +32,38 @@ impl Attributes {
         let fields = FieldSelector::parse(info.field_selector.as_deref().unwrap_or_default()).ok()?;
         let selected_node = fields.exact("spec.nodeName").unwrap_or_default();
         let texts = [&*info.group, &*info.resource, &*info.namespace, &*info.name, selected_node];
-        if texts.into_iter().map(str::len).sum::<usize>() > MAX_BYTES {
-            return None;
+        let mut bounds = [0; 6];
+        for (index, text) in texts.iter().enumerate() {
+            let end = u16::try_from(usize::from(bounds[index]) + text.len());
+            bounds[index + 1] = end.ok().filter(|end| *end <= MAX_BYTES)?;
         }
-        Some(Self {
-            verb,
-            group: info.group.as_str().into(),
-            resource: info.resource.as_str().into(),
-            namespace: info.namespace.as_str().into(),
-            name: info.name.as_str().into(),
-            selected_node: selected_node.into(),
-        })
+        Some(Self { verb, text: texts.concat().into(), bounds })
+    }
+
+    pub(super) fn group(&self) -> &str {
+        self.get(0)
+    }
+
+    pub(super) fn resource(&self) -> &str {
+        self.get(1)
+    }
+
+    pub(super) fn namespace(&self) -> &str {
+        self.get(2)
+    }
+
+    /// The name in the path, or in a `metadata.name=` selector.
+    pub(super) fn name(&self) -> &str {
+        self.get(3)
+    }
+
+    /// The value of a `spec.nodeName=` selector. A get and a `/watch/` path have none.
+    pub(super) fn selected_node(&self) -> &str {
+        self.get(4)
+    }
+
+    fn get(&self, index: usize) -> &str {
+        &self.text[self.bounds[index].into()..self.bounds[index + 1].into()]
     }
 
     /// The attributes of a GET of `target`, a path with an optional query.
@@ -69,7 +87,7 @@ mod tests {
             "/healthz",
             "/api/v1/pods?labelSelector=a+in",
             "/api/v1/pods?fieldSelector=a",
-            &format!("/api/v1/{}", "x".repeat(MAX_BYTES + 1)),
+            &format!("/api/v1/{}", "x".repeat(2_049)),
         ] {
             assert_eq!(Attributes::parse(target), None, "{target}");
         }

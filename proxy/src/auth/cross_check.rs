@@ -73,11 +73,10 @@ impl Authorizer {
         let counter = match self.upstream_allows(sample).await {
             Some(true) => &metrics.agreed,
             Some(false) if self.is_denial_repeated(sample).await => {
-                let Attributes { verb, group, resource, .. } = &sample.read;
                 error!(
-                    verb,
-                    ?group,
-                    ?resource,
+                    verb = sample.read.verb,
+                    group = ?sample.read.group(),
+                    resource = ?sample.read.resource(),
                     "upstream denies a read that the local authorizer allowed; it is off until restart, check --upstream-authorizers"
                 );
                 self.local.set_chain(Chain::none(Reason::CrossCheck));

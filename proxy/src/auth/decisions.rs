@@ -224,9 +224,10 @@ impl DecisionCache {
             last_review_at: at,
             is_local: true,
         };
-        let is_replaceable =
-            |previous: &CacheEntry| previous.decision.is_none_or(|decision| decision.is_allowed);
-        self.cache.entry(key).or_insert_with_if(async { entry }, is_replaceable).await;
+        let previous = self.cache.get(&key).await.and_then(|previous| previous.decision);
+        if previous.is_none_or(|decision| decision.is_allowed) {
+            self.cache.insert(key, entry).await;
+        }
     }
 
     /// Caches the result of a reauthorization. Its reason is kept only if the entry is new or already had

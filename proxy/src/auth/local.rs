@@ -144,27 +144,33 @@ impl LocalAuthorizer {
 
     /// Evaluates a read, however old the inputs are. `None` if it needs a review.
     pub(super) fn evaluate(&self, user: &Identity, read: &Attributes, now: Instant) -> Option<Basis> {
-        let chain = self.chain();
-        let inputs = self.inputs.read();
-        if chain.is_none() || !inputs.is_rbac_watched(now) || user.has_unknown_extra() {
-            return None;
-        }
-        if is_privileged(user) {
-            return Some(Basis::BuiltIn);
-        }
-        let by_node = || self.by_node(user, read);
-        let by_rbac = || inputs.rbac.allows(user, read).map(Basis::Rbac);
-        chain.has_node.then(by_node).flatten().or_else(|| chain.has_rbac.then(by_rbac).flatten())
+        self.evaluator(user, now)(read)
     }
 
-    fn by_node(&self, user: &Identity, read: &Attributes) -> Option<Basis> {
-        match node::access(user, read) {
+    /// Like [`Self::evaluate`], for any number of a user's reads. The function holds the lock of the inputs.
+    fn evaluator(&self, user: &Identity, now: Instant) -> impl Fn(&Attributes) -> Option<Basis> {
+        let chain = self.chain();
+        let inputs = self.inputs.read();
+        let needs_review = chain.is_none() || !inputs.is_rbac_watched(now) || user.has_unknown_extra();
+        let privilege = is_privileged(user).then_some(Basis::BuiltIn);
+        let node = node::name(user).filter(|_| chain.has_node);
+        move |read| {
+            if needs_review {
+                return None;
+            }
+            let by_rbac = || inputs.rbac.allows(user, read).map(Basis::Rbac);
+            privilege.or_else(|| self.by_node(node?, read)).or_else(|| chain.has_rbac.then(by_rbac)?)
+        }
+    }
+
+    fn by_node(&self, node: &str, read: &Attributes) -> Option<Basis> {
+        match node::access(node, read) {
             NodeAccess::Allowed => Some(Basis::BuiltIn),
             NodeAccess::IfPodCertificates => {
                 self.has_pod_certificates.load(Ordering::Relaxed).then_some(Basis::BuiltIn)
             }
-            NodeAccess::IfRelatedTo(node, kind) => self
-                .read_pods(|pods| pods.relation(node, kind, &read.namespace, &read.name))?
+            NodeAccess::IfRelated(kind) => self
+                .read_pods(|pods| pods.relation(node, kind, read.namespace(), read.name()))?
                 .map(Basis::Pods),
             NodeAccess::NoOpinion => None,
         }
@@ -185,11 +191,16 @@ impl LocalAuthorizer {
         limit: Duration,
         now: Instant,
     ) -> Option<Basis> {
-        // Read first: an index that is updated in between only becomes younger.
+        let is_young = self.age_check(limit, now);
+        self.evaluate(user, read, now).filter(is_young)
+    }
+
+    /// Tells whether the inputs of a basis are younger than `limit`. Call it before evaluating: an index that is
+    /// updated in between only becomes younger.
+    fn age_check(&self, limit: Duration, now: Instant) -> impl Fn(&Basis) -> bool {
         let rbac_age = self.inputs.read().rbac_age(now);
         let pods_age = self.pods.read().freshness.age(now);
-        let basis = self.evaluate(user, read, now).filter(|_| rbac_age < limit)?;
-        (!matches!(basis, Basis::Pods(_)) || pods_age < limit).then_some(basis)
+        move |basis| rbac_age < limit && (!matches!(basis, Basis::Pods(_)) || pods_age < limit)
     }
 
     /// Decides a new request.
@@ -197,16 +208,17 @@ impl LocalAuthorizer {
         self.allows_within(user, read, REQUEST_LIMIT, now)
     }
 
-    /// Decides an open watch, and asks for the probes that keep it allowed.
-    pub(super) fn allows_watch(&self, user: &Identity, read: &Attributes, now: Instant) -> bool {
-        let is_allowed = self.allows_within(user, read, WATCH_LIMIT, now).is_some();
-        if is_allowed || self.evaluate(user, read, now).is_some() {
+    /// Decides each of a user's open watches, and asks for the probes that keep them allowed.
+    pub(super) fn allows_watches(&self, user: &Identity, reads: &[&Attributes], now: Instant) -> Vec<bool> {
+        let is_young = self.age_check(WATCH_LIMIT, now);
+        let bases: Vec<_> = reads.iter().copied().map(self.evaluator(user, now)).collect();
+        if bases.iter().any(Option::is_some) {
             let oldest = self.oldest_age(now);
             if let Some(probe) = self.schedule.lock().for_watches(oldest, now) {
                 self.request_probe(probe);
             }
         }
-        is_allowed
+        bases.iter().map(|basis| basis.as_ref().is_some_and(&is_young)).collect()
     }
 
     /// Whether a token is pod-bound, and inputs younger than `limit` show that all it depends on is unchanged.
@@ -359,8 +371,9 @@ impl LocalAuthorizer {
                 || user.and_then(node::name).is_some_and(has_lost_pod)
         };
         let still_allows = |(user, read): (&Identity, &Attributes)| {
+            let node = node::name(user).filter(|_| self.has_had_node.load(Ordering::Relaxed));
             is_privileged(user)
-                || (self.has_had_node.load(Ordering::Relaxed) && self.by_node(user, read).is_some())
+                || node.is_some_and(|node| self.by_node(node, read).is_some())
                 || self.inputs.read().rbac.allows(user, read).is_some()
         };
         is_affected && !user.zip(read).is_some_and(still_allows)

@@ -172,7 +172,7 @@ impl Authorizer {
             caller_key,
             only,
             now,
-            |user, read| self.local.allows_watch(user, read, now),
+            |user, reads| self.local.allows_watches(user, reads, now),
             credential,
         )
     }

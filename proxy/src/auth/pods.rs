@@ -48,9 +48,10 @@ pub(super) enum Related {
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct ObjectOnNode {
     kind: Related,
-    node: Box<str>,
-    namespace: Box<str>,
-    name: Box<str>,
+    /// The node, the namespace and the name. No separator would be safe, since callers choose all three.
+    text: Box<str>,
+    node_bytes: usize,
+    namespace_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -95,8 +96,16 @@ impl PodIndex {
             let pod = self.pods.get(&ObjectKey::new(namespace, name)).filter(|pod| *pod.node == *node)?;
             return Some(self.pods.hasher().hash_one(&pod.uid));
         }
-        let key = ObjectOnNode { kind, node: node.into(), namespace: namespace.into(), name: name.into() };
-        self.references.get(&key).map(|references| references.since)
+        self.references
+            .get(&ObjectOnNode::new(kind, node, namespace, name))
+            .map(|references| references.since)
+    }
+}
+
+impl ObjectOnNode {
+    fn new(kind: Related, node: &str, namespace: &str, name: &str) -> Self {
+        let text = [node, namespace, name].concat().into();
+        Self { kind, text, node_bytes: node.len(), namespace_bytes: namespace.len() }
     }
 }
 
@@ -113,14 +122,8 @@ impl Pod {
 
     fn objects_on_node<'a>(&'a self, key: &'a ObjectKey) -> impl Iterator<Item = ObjectOnNode> {
         let gives_access = !self.is_mirror_pod && !self.node.is_empty();
-        self.references.iter().filter(move |(_, name)| gives_access && !name.is_empty()).map(
-            |(kind, name)| ObjectOnNode {
-                kind: *kind,
-                node: self.node.clone(),
-                namespace: key.namespace().into(),
-                name: name.clone(),
-            },
-        )
+        let references = self.references.iter().filter(move |(_, name)| gives_access && !name.is_empty());
+        references.map(|(kind, name)| ObjectOnNode::new(*kind, &self.node, key.namespace(), name))
     }
 }
 
@@ -136,6 +139,18 @@ mod tests {
         let mut index = PodIndex::default();
         index.update(&ObjectKey::new("harbor", "crane"), Some(pod.bounded()));
         assert_eq!(index.references.len(), MAX_REFERENCES);
-        assert!(index.references.keys().all(|key| key.name.starts_with("map-")));
+        assert!(index.references.keys().all(|key| key.text.starts_with("n1harbormap-")));
+    }
+
+    #[test]
+    fn a_reference_relates_only_its_own_node_namespace_and_name() {
+        let pod =
+            Pod { node: "n1".into(), references: vec![(Related::Secret, "key".into())], ..Pod::default() };
+        let mut index = PodIndex::default();
+        index.update(&ObjectKey::new("harbor", "crane"), Some(pod));
+        let is_related =
+            |node, namespace, name| index.relation(node, Related::Secret, namespace, name).is_some();
+        assert!(is_related("n1", "harbor", "key"));
+        assert!(!is_related("n", "1harbor", "key") && !is_related("n1", "harbork", "ey"));
     }
 }

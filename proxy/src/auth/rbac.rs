@@ -244,7 +244,7 @@ impl RbacIndex {
     /// Whether a binding allows the read. If so, returns the version of the later of the binding and its role.
     pub(super) fn allows(&self, user: &Identity, read: &Attributes) -> Option<u64> {
         let mut budget = MAX_DECISION_BYTES;
-        for (key, bound) in self.by_subject.roles(user, &read.namespace) {
+        for (key, bound) in self.by_subject.roles(user, read.namespace()) {
             budget = budget.checked_sub(OBJECT_BYTES + key.bytes())?;
             let Some(role) = self.roles.get(key) else { continue };
             budget = budget.checked_sub(role.rules.bytes())?;

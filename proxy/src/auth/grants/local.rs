@@ -33,7 +33,7 @@ impl WatchGrants {
     /// Makes a grant eligible for local decisions.
     pub(in crate::auth) fn set_attributes(&self, key: DecisionKey, read: Attributes) {
         if let Some(shared) = self.state.lock().reviews.get_mut(&key) {
-            shared.read.get_or_insert_with(|| Box::new(read));
+            shared.read.get_or_insert(read);
         }
     }
 
@@ -62,8 +62,8 @@ impl WatchGrants {
     ) -> Vec<CallerKey> {
         let state = self.state.lock();
         let is_in_scope = |key: &DecisionKey| {
-            let read = || state.reviews.get(key)?.read.as_deref();
-            namespace.is_none_or(|namespace| read().is_some_and(|read| *read.namespace == *namespace))
+            let read = || state.reviews.get(key)?.read.as_ref();
+            namespace.is_none_or(|namespace| read().is_some_and(|read| read.namespace() == namespace))
         };
         let callers = state.callers.iter().filter(|(_, grants)| {
             grants.identity.as_deref().is_some_and(&filter) && grants.keys.iter().any(is_in_scope)
@@ -78,18 +78,28 @@ impl WatchGrants {
         caller_key: CallerKey,
         only: Option<DecisionKey>,
         now: Instant,
-        allows: impl Fn(&Identity, &Attributes) -> bool,
+        allows: impl FnOnce(&Identity, &[&Attributes]) -> Vec<bool>,
         credential: impl FnOnce(&Caller, &Authentication) -> Credential,
     ) -> Vec<LocalGrant> {
         let mut state = self.state.lock();
         let Some(grants) = state.callers.get(&caller_key) else { return Vec::new() };
         let Some(authentication) = grants.authentication.clone() else { return Vec::new() };
-        let is_allowed = |key: &DecisionKey| {
-            let read = state.reviews.get(key).and_then(|shared| shared.read.as_deref());
-            authentication.identity.as_deref().zip(read).is_some_and(|(user, read)| allows(user, read))
-        };
-        let keys = only.map_or_else(|| grants.keys.iter().copied().collect(), |key| vec![key]);
-        let (mut allowed, mut others): (Vec<_>, Vec<_>) = keys.into_iter().partition(is_allowed);
+        let mut keys = only.map_or_else(|| grants.keys.iter().copied().collect(), |key| vec![key]);
+        let mut reads = Vec::with_capacity(keys.len());
+        // A grant without attributes has never been local.
+        keys.retain(|key| {
+            let read = state.reviews.get(key).and_then(|shared| shared.read.as_ref());
+            reads.extend(read);
+            read.is_some()
+        });
+        let mut results = authentication
+            .identity
+            .as_deref()
+            .map(|user| allows(user, &reads))
+            .unwrap_or_default()
+            .into_iter();
+        let mut others: Vec<_> = keys.extract_if(.., |_| results.next() != Some(true)).collect();
+        let mut allowed = keys;
         let mut confirmed_at = now;
         let mut is_rescheduled = false;
         match (!allowed.is_empty()).then(|| credential(&grants.caller, &authentication)) {
@@ -132,7 +142,7 @@ impl WatchGrants {
             state.reviews.get(key).is_some_and(|shared| {
                 has_ended(
                     grants.identity.as_deref(),
-                    shared.read.as_deref(),
+                    shared.read.as_ref(),
                     &shared.namespace,
                     shared.allowed_at,
                 )

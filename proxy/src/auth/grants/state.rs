@@ -45,7 +45,7 @@ pub(super) struct SharedReview {
     pub(super) review: Bytes,
     pub(super) namespace: Box<str>,
     /// The attributes, if the local authorizer may decide.
-    pub(super) read: Option<Box<Attributes>>,
+    pub(super) read: Option<Attributes>,
     /// When it was last allowed.
     pub(super) allowed_at: Instant,
     pub(super) due: Due,

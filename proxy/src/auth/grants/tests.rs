@@ -336,7 +336,9 @@ impl Fixture {
 
     /// Evaluates bob's watches with a local authorizer that allows `namespaces`. Returns the number allowed.
     fn reevaluate(&self, namespaces: &[&str], credential: Credential) -> usize {
-        let allows = |_: &Identity, read: &Attributes| namespaces.contains(&&*read.namespace);
+        let allows = |_: &Identity, reads: &[&Attributes]| {
+            reads.iter().map(|read| namespaces.contains(&read.namespace())).collect()
+        };
         self.grants
             .reevaluate(self.decisions.caller_key(&caller("bob")), None, self.now, allows, |_, _| credential)
             .len()

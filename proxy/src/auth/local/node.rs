@@ -6,10 +6,10 @@ use crate::auth::pods::Related;
 
 /// The Node authorizer's result for a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum NodeAccess<'a> {
+pub(super) enum NodeAccess {
     Allowed,
-    /// Allowed if the object is a pod on this node, or one of them refers to it.
-    IfRelatedTo(&'a str, Related),
+    /// Allowed if the object is a pod on the node, or one of them refers to it.
+    IfRelated(Related),
     /// Allowed if upstream serves PodCertificateRequests, since one feature gate enables both them and the rule.
     IfPodCertificates,
     NoOpinion,
@@ -20,20 +20,20 @@ pub(super) fn name(user: &Identity) -> Option<&str> {
     user.username.strip_prefix("system:node:").filter(|node| !node.is_empty() && user.is_node())
 }
 
-pub(super) fn access<'a>(user: &'a Identity, read: &Attributes) -> NodeAccess<'a> {
-    let Some(node) = name(user) else { return NodeAccess::NoOpinion };
-    let is_named = !read.namespace.is_empty() && !read.name.is_empty();
-    let selects_node = *read.selected_node == *node;
-    match (&*read.group, &*read.resource) {
+/// The access of the kubelet of `node`.
+pub(super) fn access(node: &str, read: &Attributes) -> NodeAccess {
+    let is_named = !read.namespace().is_empty() && !read.name().is_empty();
+    let selects_node = read.selected_node() == node;
+    match (read.group(), read.resource()) {
         ("", "services") | ("storage.k8s.io", "csidrivers") | ("node.k8s.io", "runtimeclasses") => {
             NodeAccess::Allowed
         }
-        ("", "nodes") if *read.name == *node => NodeAccess::Allowed,
+        ("", "nodes") if read.name() == node => NodeAccess::Allowed,
         ("", "pods") | ("resource.k8s.io", "resourceslices") if selects_node => NodeAccess::Allowed,
         ("certificates.k8s.io", "podcertificaterequests") if selects_node => NodeAccess::IfPodCertificates,
-        ("", "pods") if is_named => NodeAccess::IfRelatedTo(node, Related::Pod),
-        ("", "configmaps") if is_named => NodeAccess::IfRelatedTo(node, Related::ConfigMap),
-        ("", "secrets") if is_named => NodeAccess::IfRelatedTo(node, Related::Secret),
+        ("", "pods") if is_named => NodeAccess::IfRelated(Related::Pod),
+        ("", "configmaps") if is_named => NodeAccess::IfRelated(Related::ConfigMap),
+        ("", "secrets") if is_named => NodeAccess::IfRelated(Related::Secret),
         _ => NodeAccess::NoOpinion,
     }
 }

@@ -353,7 +353,7 @@ fn a_kubelet_reads_a_config_map_while_one_of_its_pods_refers_to_it() {
     for (seconds, request, watch) in [(15, false, true), (150, false, false), (0, true, true)] {
         fixture.set_pods_age(seconds * SECOND);
         assert_eq!(fixture.allows(&kubelet(), SETTINGS), request, "{seconds}");
-        assert_eq!(fixture.local.allows_watch(&kubelet(), &read, fixture.now), watch, "{seconds}");
+        assert_eq!(fixture.local.allows_watches(&kubelet(), &[&read], fixture.now), [watch], "{seconds}");
     }
     fixture.pod("b", None);
     assert!(!fixture.allows(&kubelet(), SETTINGS));
@@ -392,7 +392,11 @@ fn decisions_need_each_rbac_resource_to_be_recent() {
             let ahead = ResourceVersion::new(7);
             fixture.local.inputs_mut().freshness_mut(Input::Rbac(kind)).record_probe(ahead, fixture.now);
             assert_eq!(fixture.allows(&bob(), PODS), request, "{kind:?} {seconds}");
-            assert_eq!(fixture.local.allows_watch(&bob(), &read, fixture.now), watch, "{kind:?} {seconds}");
+            assert_eq!(
+                fixture.local.allows_watches(&bob(), &[&read], fixture.now),
+                [watch],
+                "{kind:?} {seconds}"
+            );
             assert_eq!(probes.has_changed().unwrap(), probe, "{kind:?} {seconds}");
         }
     }
@@ -411,7 +415,7 @@ fn decisions_need_all_watches() {
     ] {
         fixture.local.inputs_mut().set_state(Input::Rbac(Role), state);
         assert_eq!(fixture.allows(&bob(), PODS), expected, "{state:?}");
-        assert_eq!(fixture.local.allows_watch(&bob(), &read, fixture.now), expected, "{state:?}");
+        assert_eq!(fixture.local.allows_watches(&bob(), &[&read], fixture.now), [expected], "{state:?}");
     }
 }
 
@@ -494,7 +498,7 @@ fn an_rbac_change_ends_the_grace_of_earlier_allows_that_no_rule_still_gives() {
     fixture.bind("harbor/other", "ClusterRole/reader", &subject("User", "eve"));
     let has_lost = |user: Option<&Identity>, target: &str, seconds: u32| {
         let read = Attributes::parse(target).unwrap();
-        fixture.local.may_have_lost(user, Some(&read), &read.namespace, fixture.now + seconds * SECOND)
+        fixture.local.may_have_lost(user, Some(&read), read.namespace(), fixture.now + seconds * SECOND)
     };
     assert!(!has_lost(None, PODS, 0));
     fixture.delete(Input::Rbac(RoleBinding), "harbor/b");
@@ -519,7 +523,8 @@ fn a_deleted_pod_ends_the_grace_of_its_kubelet_in_its_namespace() {
     ] {
         let read = Attributes::parse(target).unwrap();
         let kubelet = user(&format!("system:node:{node}"), "system:nodes");
-        let has_lost = fixture.local.may_have_lost(Some(&kubelet), Some(&read), &read.namespace, fixture.now);
+        let has_lost =
+            fixture.local.may_have_lost(Some(&kubelet), Some(&read), read.namespace(), fixture.now);
         assert_eq!(has_lost, expected, "{node} {target}");
     }
 }

@@ -46,11 +46,11 @@ impl Rules {
 
     pub(super) fn allow(&self, read: &Attributes) -> bool {
         self.rules.iter().any(|rule| {
-            covers(&rule.resources, &read.resource)
-                && covers(&rule.api_groups, &read.group)
+            covers(&rule.resources, read.resource())
+                && covers(&rule.api_groups, read.group())
                 && covers(&rule.verbs, read.verb)
                 // Names have no wildcard.
-                && (rule.resource_names.is_empty() || rule.resource_names.contains(&read.name))
+                && (rule.resource_names.is_empty() || rule.resource_names.iter().any(|name| &**name == read.name()))
         })
     }
 }
