@@ -93,14 +93,15 @@ impl Driver<'_> {
     async fn run(&self, before: Option<ResourceVersion>) -> Option<(Fresh, Option<ProbeResponse>)> {
         let mut schedule = self.schedule().await;
         let started = Instant::now();
+        // These hold boxes, because even an empty set allocates the space of one future.
         let mut requests = FuturesUnordered::new();
         let mut waits = FuturesUnordered::new();
-        waits.extend(self.wanted.map(|wanted| self.wait_for(wanted, None)));
+        waits.extend(self.wanted.map(|wanted| Box::pin(self.wait_for(wanted, None))));
         let (fresh, response) = loop {
             schedule.situation.is_shared |= self.guard.as_ref().is_some_and(ProofGuard::has_concurrent_reads);
             let due = match schedule.poll(started.elapsed()) {
                 Action::Start(step) => {
-                    requests.push(async move { (step, self.send(step).await) });
+                    requests.push(Box::pin(async move { (step, self.send(step).await) }));
                     continue;
                 }
                 Action::Wait(due) => due.map(|due| sleep_until(started + due)),
@@ -114,7 +115,7 @@ impl Driver<'_> {
                 Some((step, response)) = requests.next() => match response {
                     Some(response) => {
                         schedule.on_response(step, started.elapsed());
-                        waits.push(self.wait_for(response.revision, Some(response)));
+                        waits.push(Box::pin(self.wait_for(response.revision, Some(response))));
                     }
                     None => schedule.on_failure(step),
                 },
