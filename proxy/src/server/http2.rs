@@ -69,6 +69,7 @@ struct RapidReset;
 impl StreamExecutor {
     /// Combines a connection built with this executor and its write buffer into one future.
     pub(super) fn drive<C, S>(self, connection: C, buffer: WriteBuffer<S>) -> Http2Connection<C, S> {
+        self.0.wake_by_ref();
         Http2Connection {
             connection,
             buffer,
@@ -85,9 +86,21 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for StreamE
     }
 }
 
-impl<C: Future<Output = hyper::Result<()>> + Unpin, S> Http2Connection<C, S> {
+impl<C: Future<Output = hyper::Result<()>> + Unpin, S: AsyncWrite + Unpin> Http2Connection<C, S> {
+    /// The connection, which is polled again after the caller has changed it.
     pub(super) fn connection(&mut self) -> Pin<&mut C> {
+        self.shared.is_woken.store(true, Ordering::Release);
         Pin::new(&mut self.connection)
+    }
+
+    fn poll_and_send(&mut self, context: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+        if let Poll::Ready(result) = self.poll_parts(context) {
+            return Poll::Ready(result);
+        }
+        // Flush even without budget, so that a list that exhausts every poll does not delay watch events.
+        let sending = coop::unconstrained(poll_fn(|context| self.buffer.poll_send(context)));
+        ready!(pin!(sending).poll(context))?;
+        Poll::Pending
     }
 
     /// Polls both parts alternately until both are idle or the task's budget is exhausted.
@@ -134,16 +147,13 @@ impl<C: Future<Output = hyper::Result<()>> + Unpin, S: AsyncWrite + Unpin> Futur
     type Output = Result<(), BoxError>;
 
     fn poll(mut self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<Self::Output> {
-        self.shared.task.take();
-        let waker = Waker::from(self.shared.clone());
-        let context = &mut Context::from_waker(&waker);
-        if let Poll::Ready(result) = self.poll_parts(context) {
-            return Poll::Ready(result);
-        }
-        // Flush even without budget, so that a list that exhausts every poll does not delay watch events.
-        let sending = coop::unconstrained(poll_fn(|context| self.buffer.poll_send(context)));
-        if let Poll::Ready(Err(error)) = pin!(sending).poll(context) {
-            return Poll::Ready(Err(error.into()));
+        // The task also wakes up to check its timeouts, which is no reason to poll the parts.
+        if self.shared.is_woken.load(Ordering::Acquire) {
+            self.shared.task.take();
+            let waker = Waker::from(self.shared.clone());
+            if let Poll::Ready(result) = self.poll_and_send(&mut Context::from_waker(&waker)) {
+                return Poll::Ready(result);
+            }
         }
         self.shared.task.register(task.waker());
         if self.shared.is_woken.load(Ordering::Acquire) {

@@ -26,6 +26,8 @@ use super::*;
 use crate::server::write_buffer::LargeFrames;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// The period of a timer in the server's task. It is too long to make up for a lost wake-up.
+const TASK_TIMER: Duration = Duration::from_secs(600);
 const EVENT: &[u8] = &[b'e'; 500];
 const CHUNK: &[u8] = &[b'p'; 16_000];
 const CHUNKS: usize = 40;
@@ -73,7 +75,9 @@ impl Fixture {
         let mut builder = Builder::new(executor.clone());
         let connection =
             builder.max_concurrent_streams(None).serve_connection(TokioIo::new(buffer.clone()), service);
-        let server = lifecycle.spawn("server", executor.drive(connection, buffer).map(drop));
+        let mut connection = executor.drive(connection, buffer);
+        let serving = async move { while timeout(TASK_TIMER, &mut connection).await.is_err() {} };
+        let server = lifecycle.spawn("server", serving);
         let executor = TaskExecutor::new(lifecycle.clone(), "client");
         let (sender, connection) = handshake(executor, TokioIo::new(client)).await.unwrap();
         lifecycle.spawn("client", connection.map(drop));
@@ -146,6 +150,16 @@ async fn an_event_polls_the_connection_once() {
         fixture.deliver(&mut watches).await;
     }
     assert_eq!(fixture.reads.load(Ordering::Relaxed) - before, 10);
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_timer_of_its_task_does_not_poll_the_connection() {
+    let fixture = Fixture::new().await;
+    let _watch = fixture.open("/watch").await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let before = fixture.reads.load(Ordering::Relaxed);
+    tokio::time::sleep(10 * TASK_TIMER).await;
+    assert_eq!(fixture.reads.load(Ordering::Relaxed), before);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
