@@ -3,7 +3,7 @@
 
 use super::METADATA;
 use crate::object::Shift;
-use crate::protobuf::{Field, Fields, Message, Value};
+use crate::protobuf::{Field, Fields, Message, Value, push_open, varint_len};
 use crate::scan::{ScanError, Span};
 
 /// The field number of `resourceVersion` in `ObjectMeta`.
@@ -36,16 +36,18 @@ struct MetadataSpans {
 /// metadata.
 pub(crate) fn with_resource_version(bytes: &[u8], digits: &str) -> Option<Rewritten> {
     let MetadataSpans { field, metadata, version } = MetadataSpans::of(bytes).ok().flatten()?;
-    let version_field = Message::default().text(RESOURCE_VERSION, digits).into_bytes();
-    let length = metadata.len() - version.len() + version_field.len();
-    let mut new = bytes[..field.start as usize].to_vec();
-    new.extend_from_slice(&Message::default().open(METADATA, length).into_bytes());
+    let version_bytes = 1 + varint_len(digits.len() as u64) + digits.len();
+    let length = metadata.len() - version.len() + version_bytes;
+    let mut new = Vec::with_capacity(bytes.len() - field.len() + 1 + varint_len(length as u64) + length);
+    new.extend_from_slice(&bytes[..field.start as usize]);
+    push_open(&mut new, METADATA, length);
     let metadata_shift = new.len() as i64 - i64::from(metadata.start);
     new.extend_from_slice(&bytes[metadata.start as usize..version.start as usize]);
-    new.extend_from_slice(&version_field);
+    push_open(&mut new, RESOURCE_VERSION, digits.len());
+    new.extend_from_slice(digits.as_bytes());
     let digits = Span::new(new.len() - digits.len(), new.len());
     new.extend_from_slice(&bytes[version.end as usize..]);
-    let version_shift = version_field.len() as i64 - version.len() as i64;
+    let version_shift = version_bytes as i64 - version.len() as i64;
     Some(Rewritten {
         bytes: new,
         digits,

@@ -51,6 +51,11 @@ impl Segments {
         self.unread().map(|(part, from)| part.slice(from..))
     }
 
+    /// Like [`Self::parts`], without counting references.
+    pub(crate) fn slices(&self) -> impl Iterator<Item = &[u8]> {
+        self.unread().map(|(part, from)| &part[from..])
+    }
+
     /// The ranges with unread bytes, each with its read offset.
     fn unread(&self) -> impl Iterator<Item = (&Bytes, usize)> {
         let parts = match &self.parts {
@@ -64,7 +69,12 @@ impl Segments {
 impl Extend<Segments> for Segments {
     fn extend<T: IntoIterator<Item = Self>>(&mut self, others: T) {
         for other in others {
-            other.parts().for_each(|part| self.push(part));
+            match other.parts {
+                Parts::Own(parts) if other.offset == 0 => {
+                    parts.into_iter().skip(other.first).for_each(|part| self.push(part));
+                }
+                Parts::Own(_) | Parts::Shared(_) => other.parts().for_each(|part| self.push(part)),
+            }
         }
     }
 }
@@ -91,7 +101,7 @@ impl Buf for Segments {
     }
 
     fn chunk(&self) -> &[u8] {
-        self.unread().next().map_or(&[], |(part, from)| &part[from..])
+        self.slices().next().unwrap_or_default()
     }
 
     fn advance(&mut self, mut count: usize) {
@@ -105,8 +115,8 @@ impl Buf for Segments {
 
     fn chunks_vectored<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
         let mut count = 0;
-        for (slice, (part, from)) in slices.iter_mut().zip(self.unread()) {
-            *slice = IoSlice::new(&part[from..]);
+        for (slice, part) in slices.iter_mut().zip(self.slices()) {
+            *slice = IoSlice::new(part);
             count += 1;
         }
         count

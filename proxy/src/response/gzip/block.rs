@@ -15,6 +15,8 @@ use crate::response::body::Segments;
 const MAX_STORED: usize = u16::MAX as usize;
 /// The minimum spare capacity of the compressor's output buffer.
 const MIN_SPARE_CAPACITY: usize = 4 << 10;
+/// The start of a block, and the header of a stored one.
+const FIRST_HEADER_BYTES: usize = 12 + 5;
 const EMPTY_STORED_BLOCK: &[u8] = b"\0\0\0\xff\xff";
 
 thread_local! {
@@ -33,7 +35,7 @@ impl Checksum {
     /// Writes the start of a block: its checksum, and the operator that appends it to another, which takes longer
     /// to compute than to apply.
     fn start_block(plain: &Segments, out: &mut Vec<u8>) {
-        let crc = plain.parts().fold(0, |crc, part| crc32(crc, &part));
+        let crc = plain.slices().fold(0, crc32);
         Self { crc, length: plain.len() as u32 }.write(out);
         out.put_u32_le(crc32_combine_gen(plain.len() as u64));
     }
@@ -58,7 +60,7 @@ pub(crate) fn compressed(plain: &Segments) -> Bytes {
     Checksum::start_block(plain, &mut out);
     COMPRESSOR.with_borrow_mut(|compressor| {
         compressor.reset();
-        plain.parts().for_each(|part| deflate(compressor, &part, FlushCompress::None, &mut out));
+        plain.slices().for_each(|part| deflate(compressor, part, FlushCompress::None, &mut out));
         deflate(compressor, &[], FlushCompress::Sync, &mut out);
     });
     // Caches count a block by its length.
@@ -68,7 +70,7 @@ pub(crate) fn compressed(plain: &Segments) -> Bytes {
 /// Wraps `plain` without compressing or copying it.
 pub(crate) fn stored(plain: &Segments) -> Segments {
     let mut block = Segments::default();
-    let mut header = Vec::new();
+    let mut header = Vec::with_capacity(FIRST_HEADER_BYTES);
     Checksum::start_block(plain, &mut header);
     let mut unwritten = plain.len();
     let mut room = 0;
