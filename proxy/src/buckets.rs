@@ -16,6 +16,10 @@ const MIN_ROUNDED_WAIT: Duration = Duration::from_secs(10);
 /// The time that buckets are aligned to.
 pub(crate) static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
+/// The time at which a request's connection was accepted, in the request's extensions.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ConnectedAt(pub(crate) Instant);
+
 /// The start of the bucket that contains `at`.
 pub(crate) fn bucket(at: Instant) -> Instant {
     at - Duration::from_nanos(at.duration_since(*ORIGIN).subsec_nanos().into())

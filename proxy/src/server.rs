@@ -36,6 +36,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use prometheus_client::registry::Registry;
 use tokio::net::TcpStream;
+use tokio::time::Instant;
 use tracing::debug;
 use weir_daemon::Lifecycle;
 use weir_daemon::clients::{ClientPort, ClientTls, PresentedChain};
@@ -53,6 +54,7 @@ use self::ping_timer::PingTimer;
 use self::socket::{ByteStream, Socket, Transport};
 use self::write_buffer::{LargeFrames, WriteBuffer};
 use self::write_timeout::WriteTimeout;
+use crate::buckets::ConnectedAt;
 use crate::drain::Drain;
 use crate::flow_control::cpu::accounting::ConnectionClient;
 use crate::flow_control::cpu::coop;
@@ -95,6 +97,7 @@ pub struct Server {
 struct ConnectionContext {
     proxy: Arc<Proxy>,
     address: IpAddr,
+    connected_at: ConnectedAt,
     chain: Option<Arc<PresentedChain>>,
     permits: ConnectionPermits,
     client: ConnectionClient,
@@ -194,8 +197,15 @@ impl Server {
         };
         let permits = ConnectionPermits::new(permit);
         let client = self.proxy.clients().cpu().connect(address);
-        let context =
-            ConnectionContext { proxy: self.proxy.clone(), address, chain, permits, client: client.clone() };
+        let connected_at = ConnectedAt(Instant::now());
+        let context = ConnectionContext {
+            proxy: self.proxy.clone(),
+            address,
+            connected_at,
+            chain,
+            permits,
+            client: client.clone(),
+        };
         // An HTTP/2 client sends window updates until it has read the last response, of which the sockets may hold
         // megabytes. So it gets as long for those bytes as for any others.
         let linger = if matches!(transport, Transport::Tls(_)) { HTTP1_LINGER } else { self.timeouts.write };
@@ -332,6 +342,7 @@ impl ConnectionContext {
 
     async fn handle(self, mut request: Request<Incoming>) -> (Response<ProxyBody>, Observation) {
         request.extensions_mut().insert(PeerAddress(self.address));
+        request.extensions_mut().insert(self.connected_at);
         request.extensions_mut().insert(self.permits);
         request.extensions_mut().insert(self.client.clone());
         if let Some(chain) = self.chain {

@@ -193,7 +193,7 @@ impl Handover {
             plan.frames.omit_columns();
         }
         let guards = BodyGuards { mirror: self.in_use.take(), ..BodyGuards::default() };
-        Some(watch::client_watch(*plan, &self.guard, None).with_guards(|| guards))
+        Some(watch::client_watch(*plan, &self.guard, None, None).with_guards(|| guards))
     }
 }
 

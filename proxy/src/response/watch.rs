@@ -17,10 +17,12 @@ use weir_core::mirror::{BookmarkTemplate, MirrorSpec};
 use weir_core::{Object, ResourceVersion, Status};
 use weir_upstream::BoxError;
 
+use self::times::WatchTimes;
 use super::body::{ProxyBody, Segments};
 use super::gzip::{block, own_block, shared_block};
 use super::initial::InitialEvents;
 use super::segmenter::Segmenter;
+use crate::buckets::ConnectedAt;
 use crate::drain::DrainDeadline;
 use crate::flow_control::{ByteCharge, RequestGuard};
 use crate::hub::Coding;
@@ -54,6 +56,7 @@ struct WatchStream {
     plan: WatchPlan,
     /// The start revision. Bookmarks are sent only above it.
     baseline: ResourceVersion,
+    times: WatchTimes,
     next_bookmark: Option<Instant>,
     /// The timer for the next bookmark or the deadline. Reset only when that time changes, not per event.
     timer: Pin<Box<Sleep>>,
@@ -75,7 +78,7 @@ struct InitialSegments {
 
 /// Builds the response body for a watch.
 pub fn watch(plan: WatchPlan) -> ProxyBody {
-    WatchStream::new(plan).body()
+    WatchStream::new(plan, None).body()
 }
 
 /// Like [`watch`], but charges initial events to the client. With a `cache`, the chunks are the blocks of a
@@ -84,8 +87,9 @@ pub(crate) fn client_watch(
     plan: WatchPlan,
     guard: &RequestGuard,
     cache: Option<MirrorSegments>,
+    connected_at: Option<ConnectedAt>,
 ) -> ProxyBody {
-    let mut stream = WatchStream::new(plan);
+    let mut stream = WatchStream::new(plan, connected_at);
     if let Some(cache) = cache {
         stream.coding = Coding::Gzip;
         stream.segments = Some(Box::new(InitialSegments { segmenter: Segmenter::default(), cache }));
@@ -103,14 +107,17 @@ impl WatchPlan {
 }
 
 impl WatchStream {
-    fn new(mut plan: WatchPlan) -> Self {
-        plan.deadline = times::end(plan.deadline);
+    fn new(mut plan: WatchPlan, connected_at: Option<ConnectedAt>) -> Self {
+        let times =
+            WatchTimes::new(plan.deadline, connected_at.map_or_else(Instant::now, |ConnectedAt(at)| at));
+        plan.deadline = times.end;
         let baseline = plan.follower.cursor();
         let timer = Box::pin(sleep_until(plan.deadline));
         let mut stream = Self {
             plan,
             baseline,
             timer,
+            times,
             next_bookmark: None,
             is_finished: false,
             guard: None,
@@ -138,8 +145,14 @@ impl WatchStream {
     async fn next(&mut self) -> Result<Option<Segments>, BoxError> {
         loop {
             let now = Instant::now();
-            if self.is_finished || now >= self.plan.deadline {
+            if self.is_finished {
                 return Ok(None);
+            }
+            let is_bookmark_due = self.next_bookmark.is_some_and(|due| due <= now);
+            if now >= self.plan.deadline {
+                return Ok((is_bookmark_due && self.plan.initial.is_none())
+                    .then(|| self.last_chunk())
+                    .flatten());
             }
             if self.plan.initial.is_some() {
                 return Box::pin(self.next_initial_chunk()).await;
@@ -147,7 +160,6 @@ impl WatchStream {
             if self.plan.turn.has_passed() || self.plan.follower.is_stale() {
                 return Ok(self.drain_chunk());
             }
-            let is_bookmark_due = self.next_bookmark.is_some_and(|due| due <= now);
             match if is_bookmark_due { FromHub::Unknown } else { self.read_hub() } {
                 FromHub::Encoded(parts) => return Ok(Some(parts.into())),
                 FromHub::Nothing => poll_fn(|context| self.poll_idle(context)).await,
@@ -265,16 +277,21 @@ impl WatchStream {
         (self.plan.initial, self.charge, self.segments) = (None, None, None);
         let at = self.plan.follower.cursor();
         let template = self.plan.bookmarks.as_ref().filter(|_| self.plan.has_end_bookmark);
-        let bookmark = template.map(|template| self.plan.frames.bookmark_event(at, template.end(at)));
+        let bookmark = template.map(|template| self.plan.frames.bookmark_event(at, &template.end(at)));
         apply_coding(bookmark.unwrap_or_default(), self.coding)
     }
 
-    /// The final chunk of a watch that is drained or whose mirror is stale: any available events and a bookmark.
+    /// The last chunk of a watch that is drained or whose mirror is stale.
     fn drain_chunk(&mut self) -> Option<Segments> {
-        self.is_finished = true;
         // client-go lists again if a watch ends within a second and without an event, so the bookmark is due
         // even at the start revision.
         self.baseline = ResourceVersion::ZERO;
+        self.last_chunk()
+    }
+
+    /// Ends the watch with any available events and a bookmark.
+    fn last_chunk(&mut self) -> Option<Segments> {
+        self.is_finished = true;
         // Leave unread shard logs to the client's next watch.
         let next = self.plan.follower.advance().now_or_never();
         self.encode(next.unwrap_or(Next::Nothing(self.plan.follower.cursor())), true)
@@ -284,12 +301,12 @@ impl WatchStream {
     fn progress_bookmark(&mut self) -> Option<Segments> {
         let reached = self.plan.follower.cursor();
         let template = self.plan.bookmarks.as_ref()?;
-        (reached > self.baseline).then(|| self.plan.frames.bookmark_event(reached, template.plain(reached)))
+        (reached > self.baseline).then(|| self.plan.frames.bookmark_event(reached, &template.plain(reached)))
     }
 
     /// When the next bookmark is due.
-    fn schedule(&self) -> Option<Instant> {
-        self.plan.bookmarks.as_ref().and_then(|_| times::bookmark(self.plan.deadline))
+    fn schedule(&mut self) -> Option<Instant> {
+        self.plan.bookmarks.as_ref().and_then(|_| self.times.next_bookmark())
     }
 
     fn expired(&mut self) -> Segments {

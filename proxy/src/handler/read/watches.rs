@@ -58,7 +58,7 @@ impl MirrorRead<'_> {
                 let cache =
                     self.gzip_segments().filter(|_| options.streams_list() && plan.is_streamed_list());
                 is_compressed = cache.is_some();
-                (watch::client_watch(*plan, guard, cache), proof)
+                (watch::client_watch(*plan, guard, cache, parts.extensions.get().copied()), proof)
             }
             WatchOutcome::Over => (ProxyBody::none(), None),
             WatchOutcome::Failed(status) => (watch::error(self.mirror.spec(), &status), None),

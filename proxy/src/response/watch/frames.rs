@@ -111,23 +111,19 @@ impl EventEncoder {
     }
 
     /// Encodes a BOOKMARK event, given the object that the bookmark template makes for `at`.
-    pub(super) fn bookmark_event(&mut self, at: ResourceVersion, object: Vec<u8>) -> Segments {
-        let mut segments = Segments::default();
-        match &mut self.0 {
-            Layout::Json { .. } => {
-                segments.push(Bytes::from_static(br#"{"type":"BOOKMARK","object":"#));
-                segments.push(object.into());
-                segments.push(Bytes::from_static(b"}\n"));
-            }
+    pub(super) fn bookmark_event(&mut self, at: ResourceVersion, object: &[u8]) -> Segments {
+        Segments::from(match &mut self.0 {
+            Layout::Json { .. } => [br#"{"type":"BOOKMARK","object":"#, object, b"}\n"].concat().into(),
             Layout::Protobuf { envelope } => {
-                let mut frame = PrefixedBatch::with_capacity(1, envelope.len() + MAX_EVENT_HEADER);
-                push_header(frame.header(), "BOOKMARK", envelope, object.len());
-                frame.part(object.into());
-                frame.push(UNKNOWN_TAIL, &mut segments);
+                let mut frame =
+                    Vec::with_capacity(MAX_EVENT_HEADER + envelope.len() + object.len() + UNKNOWN_TAIL.len());
+                push_header(&mut frame, "BOOKMARK", envelope, object.len());
+                frame.extend_from_slice(object);
+                frame.extend_from_slice(UNKNOWN_TAIL);
+                frame.into()
             }
-            Layout::Table(table) => segments.push(table.bookmark(at, &object)),
-        }
-        segments
+            Layout::Table(table) => table.bookmark(at, object),
+        })
     }
 
     /// Encodes the ERROR event that ends a watch.
@@ -212,10 +208,7 @@ mod tests {
         let object = b"\x0a\x15\x0a\0\x12\0\x1a\0\"\0*\0\x32\x0512345\x38\0\x42\0";
         let expected = b"\0\0\0\x40\x0a\x08BOOKMARK\x12\x34\x0a\x32k8s\0\x0a\x0f\x0a\x02v1\x12\x09ConfigMap\
             \x12\x17\x0a\x15\x0a\0\x12\0\x1a\0\"\0*\0\x32\x0512345\x38\0\x42\0\x1a\0\"\0";
-        assert_eq!(
-            bytes(frames().bookmark_event(ResourceVersion::new(12_345), object.to_vec())),
-            &expected[..]
-        );
+        assert_eq!(bytes(frames().bookmark_event(ResourceVersion::new(12_345), object)), &expected[..]);
     }
 
     #[test]

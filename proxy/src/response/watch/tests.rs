@@ -127,7 +127,7 @@ impl Fixture {
             WatchKind::Changes | WatchKind::Bookmarks => None,
         };
         let takes_bookmarks = kind != WatchKind::Changes;
-        WatchStream::new(WatchPlan {
+        let plan = WatchPlan {
             frames: EventEncoder::new(&self.spec),
             initial: initial.map(Into::into),
             has_end_bookmark: kind == WatchKind::State,
@@ -135,7 +135,8 @@ impl Fixture {
             bookmarks: takes_bookmarks.then(|| BookmarkTemplate::composed(&self.spec)),
             deadline: Instant::now() + Duration::from_secs(300),
             turn: self.drain.deadline(),
-        })
+        };
+        WatchStream::new(plan, None)
     }
 }
 
@@ -260,6 +261,24 @@ async fn bw04_the_end_bookmark_is_immediate_and_others_follow_within_a_minute() 
         assert_eq!(next(&mut stream).await.unwrap(), [format!("BOOKMARK {at}")]);
         assert!(before.elapsed() <= Duration::from_secs(75), "{:?}", before.elapsed());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_watch_ends_with_a_bookmark_unless_its_initial_events_are_incomplete() {
+    let fixture = Fixture::listed().await;
+    let mut with = fixture.watch(WatchKind::Bookmarks).await;
+    let mut without = fixture.watch(WatchKind::Changes).await;
+    let mut initial = fixture.watch(WatchKind::State).await;
+    let last_moment = with.plan.deadline - Duration::from_millis(100);
+    let change = async {
+        sleep_until(last_moment).await;
+        fixture.changed(&[], LISTED, 110).await;
+    };
+    assert_eq!(tokio::join!(next(&mut with), change).0.unwrap(), ["BOOKMARK 110"]);
+    assert_eq!(
+        [next(&mut with).await, next(&mut without).await, next(&mut initial).await],
+        [None, None, None]
+    );
 }
 
 #[tokio::test(start_paused = true)]

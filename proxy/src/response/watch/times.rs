@@ -8,22 +8,46 @@ use crate::buckets::{BUCKET, bucket};
 
 /// The interval between bookmarks.
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
-/// How long before the deadline the last bookmark is due, rounded up to the next bucket.
+/// How long before a short watch's deadline its last bookmark is due, rounded up to the next bucket.
 const BOOKMARK_BEFORE_END: Duration = Duration::from_secs(2);
 /// Shorter watches end exactly on time, because their clients would notice a second. Informers request five
 /// to ten minutes.
 const EXACT_BELOW: Duration = Duration::from_secs(240);
 
-/// Rounds a long watch's deadline down to its bucket.
-pub(super) fn end(requested: Instant) -> Instant {
-    if requested < Instant::now() + EXACT_BELOW { requested } else { bucket(requested) }
+/// The times of one watch. A write costs the same for one bookmark as for many, so a long watch's bookmarks join
+/// those of its connection, and its own end.
+#[derive(Debug)]
+pub(super) struct WatchTimes {
+    pub(super) end: Instant,
+    /// No bookmark is due after this time.
+    last_bookmark: Instant,
+    /// The next time at which all older watches of the connection have a bookmark.
+    shared_bookmark: Instant,
 }
 
-/// When the next bookmark is due for a watch that ends at `end`, if ever.
-pub(super) fn bookmark(end: Instant) -> Option<Instant> {
-    let now = Instant::now();
-    let last = end.checked_sub(BOOKMARK_BEFORE_END).filter(|last| *last > now)?;
-    Some(bucket((last + BUCKET).min(now + BOOKMARK_INTERVAL)))
+impl WatchTimes {
+    /// The times of a watch that starts now, on a connection from `connected_at`.
+    pub(super) fn new(requested_end: Instant, connected_at: Instant) -> Self {
+        let now = Instant::now();
+        let (end, last_bookmark) = match requested_end < now + EXACT_BELOW {
+            true => (requested_end, requested_end.checked_sub(BOOKMARK_BEFORE_END).unwrap_or(now)),
+            false => (bucket(requested_end), bucket(requested_end)),
+        };
+        let phase = (bucket(now) - bucket(connected_at)).as_secs() % BOOKMARK_INTERVAL.as_secs();
+        // The first bookmark comes after a whole interval, as upstream's does.
+        let shared_bookmark = bucket(now) + 2 * BOOKMARK_INTERVAL - Duration::from_secs(phase);
+        Self { end, last_bookmark, shared_bookmark }
+    }
+
+    /// When the next bookmark is due, if ever.
+    pub(super) fn next_bookmark(&mut self) -> Option<Instant> {
+        let now = Instant::now();
+        while self.shared_bookmark <= now {
+            self.shared_bookmark += BOOKMARK_INTERVAL;
+        }
+        let regular = self.shared_bookmark.min(now + BOOKMARK_INTERVAL);
+        (self.last_bookmark > now).then(|| bucket(regular.min(self.last_bookmark + BUCKET)).min(self.end))
+    }
 }
 
 /// The start of the next bucket.
@@ -44,14 +68,40 @@ mod tests {
         tokio::time::sleep_until(*ORIGIN).await;
         let (mut ends, mut bookmarks) = (BTreeSet::new(), BTreeSet::new());
         for _ in 0..1_000 {
-            let [soon, late] = [30, 300].map(|seconds| Instant::now() + Duration::from_secs(seconds));
-            assert_eq!(end(soon), soon);
-            assert!(end(late) <= late && late - end(late) < Duration::from_secs(1));
-            assert!(bookmark(soon).is_some_and(|due| (BUCKET..BOOKMARK_BEFORE_END).contains(&(soon - due))));
-            ends.insert(end(late));
-            bookmarks.insert(bookmark(late).unwrap());
+            let now = Instant::now();
+            let [soon, late] = [30, 300].map(|seconds| now + Duration::from_secs(seconds));
+            let [mut short, mut long] = [soon, late].map(|end| WatchTimes::new(end, now));
+            assert_eq!(short.end, soon);
+            assert!(long.end <= late && late - long.end < Duration::from_secs(1));
+            assert!(
+                short
+                    .next_bookmark()
+                    .is_some_and(|due| (BUCKET..BOOKMARK_BEFORE_END).contains(&(soon - due)))
+            );
+            ends.insert(long.end);
+            bookmarks.insert(long.next_bookmark().unwrap());
             tokio::time::advance(Duration::from_millis(10)).await;
         }
         assert!(ends.len() <= 11 && bookmarks.len() <= 11, "{ends:?} {bookmarks:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn later_bookmarks_come_at_the_whole_minutes_of_the_connection_and_at_the_end() {
+        tokio::time::sleep_until(*ORIGIN).await;
+        for (start, expected) in [
+            (0, &[60, 120, 180, 240, 300][..]),
+            (7, &[67, 120, 180, 240, 300, 307]),
+            (659, &[719, 720, 780, 840, 900, 959]),
+        ] {
+            let connected_at = next_bucket();
+            tokio::time::sleep_until(connected_at + Duration::from_millis(1_000 * start + 500)).await;
+            let mut times = WatchTimes::new(Instant::now() + Duration::from_secs(300), connected_at);
+            let mut seconds = Vec::new();
+            while let Some(due) = times.next_bookmark() {
+                tokio::time::sleep_until(due).await;
+                seconds.push((due - connected_at).as_secs());
+            }
+            assert_eq!(seconds, expected);
+        }
     }
 }
