@@ -69,11 +69,16 @@ func (c fleetComparison) compare(ctx context.Context, binaries []string) error {
 				return err
 			}
 		}
-		steady, err := c.measureSteady(ctx)
-		if err != nil {
-			return err
+		for _, row := range []struct {
+			title string
+			after time.Duration
+		}{{"after the start", minFirstTimeout}, {"after all watches were renewed", c.window(meanWatchTimeout)}} {
+			steady, err := c.measureSteady(ctx, row.after)
+			if err != nil {
+				return err
+			}
+			figures.add(secondsRow(fmt.Sprintf("steady for %.0f s, %s", c.window(steadyWindow).Seconds(), row.title), steady)...)
 		}
-		figures.add(secondsRow(fmt.Sprintf("steady for %.0f s", c.window(steadyWindow).Seconds()), steady)...)
 		restart, err := c.measureRestarts(ctx)
 		if err != nil {
 			return err
@@ -88,10 +93,10 @@ func (c fleetComparison) compare(ctx context.Context, binaries []string) error {
 	})
 }
 
-// measureSteady measures all sides over the same time.
-func (c fleetComparison) measureSteady(ctx context.Context) ([]time.Duration, error) {
+// measureSteady measures all sides over the same time, after a pause.
+func (c fleetComparison) measureSteady(ctx context.Context, pause time.Duration) ([]time.Duration, error) {
 	window := c.window(steadyWindow)
-	errs := []error{sleep(ctx, minFirstTimeout)}
+	errs := []error{sleep(ctx, pause)}
 	for _, f := range c.fleets {
 		errs = append(errs, f.beginWindow())
 	}
