@@ -1,44 +1,70 @@
 //! Cuts a sequence of objects into the segments that are compressed once for all responses.
 //!
-//! Whether a segment ends after an object depends on that object alone. So responses that have a run of objects
-//! in common cut it alike, whatever their selector, page or shards, and a change spoils one segment.
+//! A segment ends after an object whose hash is lower than those of all its neighbors. So responses that have a run of
+//! objects in common cut it alike, whatever their selector, page or shards, and a change usually spoils one segment.
+//! A fixed threshold for the hash would give uneven segments, and most changes would hit a large one.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use weir_core::Object;
 
-/// The mean size of a segment: 14 pods of 7 KB. Smaller segments compress worse, and a change spoils more of
-/// larger ones.
-const MEAN_BYTES: u64 = 96 << 10;
-/// The size at which a segment ends in any case.
-const MAX_BYTES: usize = 256 << 10;
+/// The distance up to which objects are neighbors. It is a segment's least size and half of its mean size, which is
+/// 14 pods of 7 KB. Smaller segments compress worse, and a change spoils more of larger ones.
+const NEIGHBOR_BYTES: u64 = 48 << 10;
+/// The size at which a segment ends in any case, unless less than the least size would remain.
+const MAX_BYTES: u64 = 256 << 10;
 
 /// The objects that have been read, but not yet taken as a segment.
 #[derive(Debug, Default)]
 pub(super) struct Segmenter {
-    pending: VecDeque<Arc<Object>>,
+    pending: VecDeque<Pending>,
+    /// The bytes of all objects that have been taken, and of all that have been added.
+    taken: u64,
+    added: u64,
     has_ended: bool,
+}
+
+#[derive(Debug)]
+struct Pending {
+    object: Arc<Object>,
+    /// The low bits of the uid's hash, since a shard selector fixes the high ones.
+    hash: u32,
+    /// The position of the object's end in the sequence, in bytes.
+    end: u64,
 }
 
 impl Segmenter {
     /// Adds the next batch. An empty one ends the sequence.
     pub(super) fn push(&mut self, batch: Vec<Arc<Object>>) {
         self.has_ended = batch.is_empty();
-        self.pending.extend(batch);
+        self.pending.extend(batch.into_iter().map(|object| {
+            self.added += object.bytes().len() as u64;
+            Pending { hash: object.uid_hash() as u32, end: self.added, object }
+        }));
     }
 
     /// The next segment, which is empty at the end. `None` if it needs another batch.
     pub(super) fn take(&mut self) -> Option<Vec<Arc<Object>>> {
-        let mut bytes = 0;
-        let last = self.pending.iter().position(|object| {
-            let size = object.bytes().len();
-            bytes += size;
-            // The low bits of the hash, since a shard selector fixes the high ones.
-            bytes >= MAX_BYTES || object.uid_hash() % MEAN_BYTES < size as u64
-        });
+        let with_all_neighbors = self.pending.partition_point(|one| one.end + NEIGHBOR_BYTES <= self.added);
+        let last = (0..with_all_neighbors).find(|index| self.ends_segment(*index));
         let count = last.map(|last| last + 1).or(self.has_ended.then_some(self.pending.len()))?;
-        Some(self.pending.drain(..count).collect())
+        self.taken = last.map_or(self.added, |last| self.pending[last].end);
+        Some(self.pending.drain(..count).map(|one| one.object).collect())
+    }
+
+    fn ends_segment(&self, index: usize) -> bool {
+        let Pending { hash, end, .. } = self.pending[index];
+        let is_neighbor = |other: &&Pending| other.end.abs_diff(end) <= NEIGHBOR_BYTES;
+        match end - self.taken {
+            ..=NEIGHBOR_BYTES => false,
+            MAX_BYTES.. => true,
+            _ => {
+                let before = self.pending.range(..index).rev().take_while(is_neighbor);
+                let after = self.pending.range(index + 1..).take_while(is_neighbor);
+                before.chain(after).all(|other| other.hash > hash)
+            }
+        }
     }
 }
 
@@ -86,6 +112,22 @@ mod tests {
     #[test]
     fn a_segment_is_bounded_whatever_the_uids() {
         let segments = cut(&objects(|_| "u".into()), 18);
-        assert!(segments.iter().all(|segment| (segment.len() - 1) * 7_000 < MAX_BYTES));
+        let bytes = |segment: &Vec<String>| (segment.len() as u64 - 1) * 7_000;
+        assert!(segments.iter().all(|segment| bytes(segment) < MAX_BYTES + NEIGHBOR_BYTES));
+    }
+
+    #[test]
+    fn a_change_spoils_little_more_than_a_segment_of_the_mean_size() {
+        let objects = objects(|number| format!("{number:08}-5f3c-4b1e-9a77-0c2d4e6f8a1b"));
+        let whole = cut(&objects, 18);
+        let mean = 1_000.0 / whole.len() as f64;
+        let by_update = whole.iter().map(|segment| segment.len().pow(2)).sum::<usize>() as f64 / 1_000.0;
+        assert!(by_update < 1.3 * mean, "an update spoils {by_update} objects, the mean is {mean}");
+        let spoiled = (0..1_000).step_by(10).flat_map(|deleted| {
+            let rest = cut(&[&objects[..deleted], &objects[deleted + 1..]].concat(), 18);
+            rest.into_iter().filter(|segment| !whole.contains(segment)).flatten()
+        });
+        let by_deletion = spoiled.count() as f64 / 100.0;
+        assert!(by_deletion < 1.5 * mean, "a deletion spoils {by_deletion} objects, the mean is {mean}");
     }
 }
