@@ -10,10 +10,8 @@ use tokio::io::AsyncWrite;
 use tokio::task::coop;
 use tokio_util::io::InspectWriter;
 
-/// Bytes encrypted and written per budget unit: 256 KiB exhaust the budget.
-const WRITTEN_BYTES_PER_UNIT: usize = 2 << 10;
-/// Bytes compressed per budget unit: 64 KiB exhaust the budget.
-const COMPRESSED_BYTES_PER_UNIT: usize = 512;
+/// Bytes per budget unit, whether written or compressed, which take a similar time: 256 KiB exhaust the budget.
+const BYTES_PER_UNIT: usize = 2 << 10;
 /// Budget units per request, which might otherwise use none: 16 requests exhaust the budget.
 const UNITS_PER_REQUEST: usize = 8;
 
@@ -23,19 +21,19 @@ pub(crate) fn count_writes<S: AsyncWrite>(stream: S) -> InspectWriter<S, impl Fn
     let mut bytes = 0;
     InspectWriter::new(stream, move |written: &[u8]| {
         bytes += written.len();
-        for _ in 0..bytes / WRITTEN_BYTES_PER_UNIT {
+        for _ in 0..bytes / BYTES_PER_UNIT {
             // A no-op waker suffices: the socket reports an exhausted budget and wakes the task.
             if let Poll::Ready(counted) = coop::poll_proceed(&mut Context::from_waker(Waker::noop())) {
                 counted.made_progress();
             }
         }
-        bytes %= WRITTEN_BYTES_PER_UNIT;
+        bytes %= BYTES_PER_UNIT;
     })
 }
 
 /// Charges for compressing `bytes`, and yields if the budget is exhausted.
 pub(crate) async fn spend_on_compressing(bytes: usize) {
-    spend(bytes / COMPRESSED_BYTES_PER_UNIT).await;
+    spend(bytes / BYTES_PER_UNIT).await;
 }
 
 /// Charges for one request, and yields if the budget is exhausted.
@@ -95,7 +93,7 @@ mod tests {
     #[tokio::test]
     async fn compression_exhausts_the_budget() {
         let mut polls = 0;
-        while spend_on_compressing(32 << 10).now_or_never().is_some() {
+        while spend_on_compressing(128 << 10).now_or_never().is_some() {
             polls += 1;
         }
         assert_eq!(polls, 2);

@@ -3,7 +3,7 @@
 //! A block refers to no byte outside itself, and ends with an empty stored block: that aligns it to a byte, and
 //! makes Go's reader release the data. It starts with the data to extend a [`Checksum`], which is not sent.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
 use bytes::{Buf, BufMut, Bytes};
 use flate2::{Compress, Compression, FlushCompress};
@@ -15,6 +15,8 @@ use crate::response::body::Segments;
 const MAX_STORED: usize = u16::MAX as usize;
 /// The minimum spare capacity of the compressor's output buffer.
 const MIN_SPARE_CAPACITY: usize = 4 << 10;
+/// The capacity that it keeps between blocks.
+const MAX_KEPT_CAPACITY: usize = 64 << 10;
 /// The start of a block, and the header of a stored one.
 const FIRST_HEADER_BYTES: usize = 12 + 5;
 const EMPTY_STORED_BLOCK: &[u8] = b"\0\0\0\xff\xff";
@@ -22,6 +24,8 @@ const EMPTY_STORED_BLOCK: &[u8] = b"\0\0\0\xff\xff";
 thread_local! {
     /// A compressor takes several hundred KiB, so no response has its own.
     static COMPRESSOR: RefCell<Compress> = RefCell::new(Compress::new(Compression::fast(), false));
+    /// Its output, whose size is not known in advance.
+    static OUTPUT: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
 /// The CRC and the length modulo 2³² of uncompressed bytes, as in a gzip trailer.
@@ -56,7 +60,7 @@ impl Checksum {
 
 /// Compresses `plain` at level 1, as kube-apiserver does.
 pub(crate) fn compressed(plain: &Segments) -> Bytes {
-    let mut out = Vec::with_capacity(plain.len() / 8 + 2 * MIN_SPARE_CAPACITY);
+    let mut out = OUTPUT.take();
     Checksum::start_block(plain, &mut out);
     COMPRESSOR.with_borrow_mut(|compressor| {
         compressor.reset();
@@ -64,7 +68,11 @@ pub(crate) fn compressed(plain: &Segments) -> Bytes {
         deflate(compressor, &[], FlushCompress::Sync, &mut out);
     });
     // Caches count a block by its length.
-    out.into_boxed_slice().into()
+    let block = Bytes::copy_from_slice(&out);
+    out.clear();
+    out.shrink_to(MAX_KEPT_CAPACITY);
+    OUTPUT.set(out);
+    block
 }
 
 /// Wraps `plain` without compressing or copying it.
