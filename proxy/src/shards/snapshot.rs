@@ -149,7 +149,8 @@ impl Snapshot {
         max_bytes: usize,
         demand: Demand,
     ) -> Result<Vec<Arc<Object>>, ShardReadError> {
-        let mut objects = Vec::new();
+        let buffered = self.readers.iter().map(|reader| reader.buffered.len()).sum();
+        let mut objects = Vec::with_capacity(max_objects.min(buffered));
         let mut bytes = 0;
         while objects.len() < max_objects && bytes < max_bytes {
             if self.readers.iter().any(ShardReader::needs_chunk) {

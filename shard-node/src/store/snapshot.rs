@@ -2,6 +2,7 @@
 //! window separately, so writers never wait for a whole list.
 
 use std::collections::BTreeSet;
+use std::hint::black_box;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
@@ -26,6 +27,9 @@ impl Store {
         let content = self.content_for(request.history, &request.slots)?;
         content.check_in_window(request.at)?;
         let interest = &request.interest;
+        if interest.is_everything() && request.slots.covers(&self.slots) {
+            return Ok(read_matching(content.scan_scope(interest, request.from.as_ref()), request, |_| true));
+        }
         if let Some(versions) = content.scan_index(interest, request.from.as_ref()) {
             return Ok(read_chunk(versions, request));
         }
@@ -131,10 +135,18 @@ fn read_chunk<'a>(
     versions: impl Iterator<Item = (&'a ObjectKey, &'a VersionChain)>,
     request: &SnapshotRequest,
 ) -> SnapshotChunk {
+    read_matching(versions, request, |object| {
+        request.slots.contains(object.slot()) && request.interest.matches(object)
+    })
+}
+
+fn read_matching<'a>(
+    versions: impl Iterator<Item = (&'a ObjectKey, &'a VersionChain)>,
+    request: &SnapshotRequest,
+    is_match: impl Fn(&Object) -> bool,
+) -> SnapshotChunk {
     // An empty chunk would have no key to continue after.
     let max_objects = request.max_objects.max(1);
-    let is_match =
-        |object: &&Arc<Object>| request.slots.contains(object.slot()) && request.interest.matches(object);
     let mut objects = Vec::new();
     let mut last: Option<&ObjectKey> = None;
     let mut next = None;
@@ -144,10 +156,21 @@ fn read_chunk<'a>(
             break;
         }
         last = Some(key);
-        objects.extend(chain.at(request.at).filter(is_match));
+        objects.extend(chain.at(request.at).filter(|object| is_match(object)));
     }
-    // An atomic increment in the loop would keep its cache misses from overlapping.
+    prefetch(&objects);
     SnapshotChunk { objects: objects.into_iter().cloned().collect(), next }
+}
+
+/// Loads the parts of the objects that a list reads into the CPU's cache. Such short loops overlap their cache
+/// misses, whereas counting a reference or merging by key waits for each.
+fn prefetch(objects: &[&Arc<Object>]) {
+    for object in objects {
+        black_box((Arc::strong_count(object), object.bytes().len(), object.uid_hash()));
+    }
+    for key in objects.iter().map(|object| object.key().as_str().as_bytes()) {
+        black_box((key.first().copied(), key.last().copied()));
+    }
 }
 
 /// An empty `String` points to no mapped page, which makes a vectorized `memcmp` slow even for zero bytes.
