@@ -40,6 +40,8 @@ use super::rbac::{RbacKey, RbacObject};
 const PRIVILEGED_GROUP: &str = "system:masters";
 /// How long upstream accepts the token of a service account that a finalizer holds.
 const TERMINATION_LEEWAY: Duration = Duration::from_secs(60);
+/// The reads that are evaluated under one lock of the inputs. An update waits for it, and new requests wait behind that.
+const READS_PER_LOCK: usize = 16;
 
 /// The local authorizer.
 #[derive(Debug)]
@@ -147,7 +149,7 @@ impl LocalAuthorizer {
         self.evaluator(user, now)(read)
     }
 
-    /// Like [`Self::evaluate`], for any number of a user's reads. The function holds the lock of the inputs.
+    /// Like [`Self::evaluate`], for several of a user's reads. The function holds the lock of the inputs.
     fn evaluator(&self, user: &Identity, now: Instant) -> impl Fn(&Attributes) -> Option<Basis> {
         let chain = self.chain();
         let inputs = self.inputs.read();
@@ -211,7 +213,10 @@ impl LocalAuthorizer {
     /// Decides each of a user's open watches, and asks for the probes that keep them allowed.
     pub(super) fn allows_watches(&self, user: &Identity, reads: &[&Attributes], now: Instant) -> Vec<bool> {
         let is_young = self.age_check(WATCH_LIMIT, now);
-        let bases: Vec<_> = reads.iter().copied().map(self.evaluator(user, now)).collect();
+        let mut bases = Vec::with_capacity(reads.len());
+        for reads in reads.chunks(READS_PER_LOCK) {
+            bases.extend(reads.iter().copied().map(self.evaluator(user, now)));
+        }
         if bases.iter().any(Option::is_some) {
             let oldest = self.oldest_age(now);
             if let Some(probe) = self.schedule.lock().for_watches(oldest, now) {
