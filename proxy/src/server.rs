@@ -54,6 +54,7 @@ use self::ping_timer::PingTimer;
 use self::socket::{ByteStream, Socket, Transport};
 use self::write_buffer::{LargeFrames, WriteBuffer};
 use self::write_timeout::WriteTimeout;
+use crate::auth::certificate::ConnectionUser;
 use crate::buckets::ConnectedAt;
 use crate::drain::Drain;
 use crate::flow_control::cpu::accounting::ConnectionClient;
@@ -98,7 +99,7 @@ struct ConnectionContext {
     proxy: Arc<Proxy>,
     address: IpAddr,
     connected_at: ConnectedAt,
-    chain: Option<Arc<PresentedChain>>,
+    chain: Option<(Arc<PresentedChain>, ConnectionUser)>,
     permits: ConnectionPermits,
     client: ConnectionClient,
 }
@@ -202,7 +203,7 @@ impl Server {
             proxy: self.proxy.clone(),
             address,
             connected_at,
-            chain,
+            chain: chain.map(|chain| (chain, ConnectionUser::default())),
             permits,
             client: client.clone(),
         };
@@ -345,8 +346,9 @@ impl ConnectionContext {
         request.extensions_mut().insert(self.connected_at);
         request.extensions_mut().insert(self.permits);
         request.extensions_mut().insert(self.client.clone());
-        if let Some(chain) = self.chain {
+        if let Some((chain, user)) = self.chain {
             request.extensions_mut().insert(chain);
+            request.extensions_mut().insert(user);
         }
         coop::spend_on_request().await;
         self.client.run_handler(async move { self.proxy.handle_observed(request).await }.boxed()).await

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use http::HeaderMap;
 use http::header::{AUTHORIZATION, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
 use http::request::Parts;
+use parking_lot::Mutex;
 use weir_core::internal::bearer_token;
 use weir_core::{Status, fnv1a64};
 use weir_daemon::clients::{ChainVerification, ClientCertificate, PresentedChain};
@@ -40,6 +41,10 @@ pub struct CertificateUser {
     presented: Option<Arc<PresentedChain>>,
 }
 
+/// The user of a connection's last request, which all its requests and watches share. Clones share the state.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ConnectionUser(Arc<Mutex<Option<Arc<CertificateUser>>>>);
+
 /// The reason why a certificate does not authenticate a user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateUserError {
@@ -64,14 +69,16 @@ pub enum CertificateUserError {
 pub fn identify(parts: &mut Parts) -> Result<(), Status> {
     let Some(presented) = parts.extensions.remove::<Arc<PresentedChain>>() else { return Ok(()) };
     let user = match presented.verify() {
-        ChainVerification::Verified(certificate) => CertificateUser::of(certificate),
+        ChainVerification::Verified(certificate) => {
+            parts.extensions.remove::<ConnectionUser>().unwrap_or_default().of(certificate, presented)
+        }
         ChainVerification::Unknown => Err(CertificateUserError::Unknown),
     };
     match user {
         Ok(user) => {
             parts.headers.remove(AUTHORIZATION);
             parts.extensions.insert(user.remote.clone());
-            parts.extensions.insert(Arc::new(CertificateUser { presented: Some(presented), ..user }));
+            parts.extensions.insert(user);
             Ok(())
         }
         Err(_) if has_token(parts) => Ok(()),
@@ -100,6 +107,22 @@ pub(crate) fn has_protocol_token(headers: &HeaderMap) -> bool {
     let mut values = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter();
     // The other protocols need not be UTF-8.
     values.any(|value| String::from_utf8_lossy(value.as_bytes()).split(',').any(is_token))
+}
+
+impl ConnectionUser {
+    /// The user of a certificate that has just been verified.
+    fn of(
+        &self,
+        certificate: Arc<ClientCertificate>,
+        presented: Arc<PresentedChain>,
+    ) -> Result<Arc<CertificateUser>, CertificateUserError> {
+        let mut last = self.0.lock();
+        if let Some(user) = last.as_ref().filter(|user| Arc::ptr_eq(&user.certificate, &certificate)) {
+            return Ok(user.clone());
+        }
+        let user = CertificateUser { presented: Some(presented), ..CertificateUser::of(certificate)? };
+        Ok(last.insert(Arc::new(user)).clone())
+    }
 }
 
 impl CertificateUser {
