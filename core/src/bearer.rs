@@ -6,9 +6,9 @@
 /// White space around the header, the scheme's case and everything after the second word do not count. Words are
 /// separated by exactly one space.
 pub fn bearer_token(authorization: &[u8]) -> Option<&[u8]> {
-    let mut words = trim(authorization).split(|byte| *byte == b' ');
-    let is_bearer = words.next()?.eq_ignore_ascii_case(b"bearer");
-    words.next().filter(|token| is_bearer && !token.is_empty())
+    let (scheme, rest) = trim(authorization).split_first_chunk::<7>()?;
+    let token = &rest[..memchr::memchr(b' ', rest).unwrap_or(rest.len())];
+    (scheme.eq_ignore_ascii_case(b"bearer ") && !token.is_empty()).then_some(token)
 }
 
 /// Removes Unicode white space from both ends. A header need not be UTF-8.

@@ -55,9 +55,10 @@ impl Interest {
         fields: Vec<FieldTerm>,
         shard: Option<ShardSelector>,
     ) -> Self {
-        let mut canonical = format!("{:?}/{:?}?{labels}", scope.namespace, scope.name);
+        let mut canonical = String::with_capacity(256);
+        // Writing to a String cannot fail.
+        let _ = write!(canonical, "{:?}/{:?}?{labels}", scope.namespace, scope.name);
         for term in &fields {
-            // Writing to a String cannot fail.
             let _ = write!(canonical, "&{term:?}");
         }
         if let Some(shard) = &shard {

@@ -4,6 +4,7 @@
 //! pairs is kept so that the request can be rejected instead.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 /// Go rejects a query with more pairs than this, and its callers then continue with an empty query.
 const MAX_PAIRS: usize = 10_000;
@@ -14,6 +15,8 @@ const MAX_PAIRS: usize = 10_000;
 /// kube-apiserver would see different values, so such a request must be delegated upstream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Query {
+    /// All decoded names and values.
+    text: String,
     pairs: Vec<Pair>,
     dropped: Vec<String>,
     has_invalid_utf8: bool,
@@ -21,17 +24,22 @@ pub struct Query {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Pair {
-    name: String,
-    value: String,
+    name: Range<usize>,
+    value: Range<usize>,
 }
 
 impl Query {
     /// Parses a query string without its leading `?`. Never fails: see [`Query::dropped`].
     pub fn parse(raw: &str) -> Self {
-        if memchr::memchr_iter(b'&', raw.as_bytes()).count() >= MAX_PAIRS {
+        let pairs = 1 + memchr::memchr_iter(b'&', raw.as_bytes()).count();
+        if pairs > MAX_PAIRS {
             return Self { dropped: vec![raw.to_owned()], ..Self::default() };
         }
-        let mut query = Self::default();
+        let mut query = Self {
+            text: String::with_capacity(raw.len()),
+            pairs: Vec::with_capacity(pairs),
+            ..Self::default()
+        };
         for text in raw.split('&').filter(|text| !text.is_empty()) {
             query.push(text);
         }
@@ -40,7 +48,8 @@ impl Query {
 
     /// The first value of a parameter. Later values are ignored.
     pub fn get(&self, name: &str) -> Option<&str> {
-        self.pairs.iter().find(|pair| pair.name == name).map(|pair| pair.value.as_str())
+        let has_name = |pair: &&Pair| pair.name.len() == name.len() && self.text[pair.name.clone()] == *name;
+        self.pairs.iter().find(has_name).map(|pair| &self.text[pair.value.clone()])
     }
 
     /// Whether the parameter is present, with or without a value.
@@ -50,7 +59,7 @@ impl Query {
 
     /// All decoded names and values, including duplicates.
     pub fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.pairs.iter().map(|pair| (pair.name.as_str(), pair.value.as_str()))
+        self.pairs.iter().map(|pair| (&self.text[pair.name.clone()], &self.text[pair.value.clone()]))
     }
 
     /// The raw text of the pairs that kube-apiserver silently drops.
@@ -70,21 +79,27 @@ impl Query {
 
     fn push(&mut self, text: &str) {
         let (name, value) = text.split_once('=').unwrap_or((text, ""));
-        if text.contains(';') || !is_well_escaped(name) || !is_well_escaped(value) {
-            self.dropped.push(text.to_owned());
-            return;
-        }
-        let pair = Pair { name: self.decode(name), value: self.decode(value) };
+        let pair = if memchr::memchr3(b';', b'%', b'+', text.as_bytes()).is_none() {
+            Pair { name: self.append(name), value: self.append(value) }
+        } else if !text.contains(';') && is_well_escaped(name) && is_well_escaped(value) {
+            Pair { name: self.decode(name), value: self.decode(value) }
+        } else {
+            return self.dropped.push(text.to_owned());
+        };
         self.pairs.push(pair);
     }
 
-    fn decode(&mut self, text: &str) -> String {
+    fn decode(&mut self, text: &str) -> Range<usize> {
         let spaced = if text.contains('+') { Cow::from(text.replace('+', " ")) } else { Cow::from(text) };
-        let bytes = Cow::from(percent_encoding::percent_decode_str(&spaced)).into_owned();
-        String::from_utf8(bytes).unwrap_or_else(|error| {
-            self.has_invalid_utf8 = true;
-            String::from_utf8_lossy(error.as_bytes()).into_owned()
-        })
+        let bytes = Cow::from(percent_encoding::percent_decode_str(&spaced));
+        self.has_invalid_utf8 |= str::from_utf8(&bytes).is_err();
+        self.append(&String::from_utf8_lossy(&bytes))
+    }
+
+    fn append(&mut self, text: &str) -> Range<usize> {
+        let start = self.text.len();
+        self.text.push_str(text);
+        start..self.text.len()
     }
 }
 

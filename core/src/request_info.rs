@@ -219,8 +219,8 @@ fn decode(raw: &str) -> Result<String, RequestInfoError> {
     if !is_well_escaped(raw) {
         return Err(RequestInfoError::BadEscape);
     }
-    let decoded: Vec<u8> = percent_encoding::percent_decode_str(raw).collect();
-    String::from_utf8(decoded).map_err(|_| RequestInfoError::NotUtf8)
+    let decoded = percent_encoding::percent_decode_str(raw).decode_utf8();
+    decoded.map(String::from).map_err(|_| RequestInfoError::NotUtf8)
 }
 
 impl Verb {

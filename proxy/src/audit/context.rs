@@ -72,6 +72,8 @@ pub(crate) fn audit_id(parts: &Parts) -> HeaderValue {
 
 fn random_id() -> HeaderValue {
     let mut buffer = Uuid::encode_buffer();
-    let id = Uuid::new_v4().hyphenated().encode_lower(&mut buffer);
+    // `Uuid::new_v4` would make a system call.
+    let id =
+        uuid::Builder::from_random_bytes(rand::random()).into_uuid().hyphenated().encode_lower(&mut buffer);
     HeaderValue::from_str(id).expect("a UUID is a valid header value")
 }

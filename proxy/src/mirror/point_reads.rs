@@ -12,6 +12,7 @@ use lru::LruCache;
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
+use weir_core::fnv1a64;
 use weir_core::interest::MAX_COMPARED_COLLECTION;
 use weir_daemon::limiter::TokenBucket;
 
@@ -48,7 +49,8 @@ pub struct PointReads {
 
 #[derive(Debug)]
 struct CountedRead {
-    namespace: Option<Arc<str>>,
+    /// A hash, since each read compares it with all others. A collision only counts fewer reads.
+    namespace: Option<u64>,
     at: Instant,
 }
 
@@ -78,9 +80,10 @@ impl PointReads {
     /// rule favors few requests over little CPU time.
     pub fn record_read(&self, namespace: Option<&Arc<str>>) -> Option<usize> {
         let now = Instant::now();
+        let namespace = namespace.map(|namespace| fnv1a64(namespace.as_bytes()));
         let mut counted = self.counted.lock();
         counted.retain(|read| now < read.at + RATE_WINDOW);
-        let is_same = |read: &CountedRead| read.namespace.as_ref() == namespace;
+        let is_same = |read: &CountedRead| read.namespace == namespace;
         if counted.iter().filter(|read| is_same(read)).count() == LISTS_PER_WINDOW
             && let Some(oldest) = counted.iter().position(is_same)
         {
@@ -88,7 +91,7 @@ impl PointReads {
         } else if counted.len() == MAX_COUNTED_READS {
             counted.pop_front();
         }
-        counted.push_back(CountedRead { namespace: namespace.cloned(), at: now });
+        counted.push_back(CountedRead { namespace, at: now });
         let surplus = counted.len().saturating_sub(LISTS_PER_WINDOW);
         (surplus > 0).then_some(surplus * OBJECTS_PER_REQUEST / LISTS_PER_WINDOW)
     }

@@ -25,6 +25,8 @@ pub fn mirror_response(
     proof: Option<Proof>,
 ) -> Response<ProxyBody> {
     let mut response = Response::new(body);
+    // Later steps and hyper add headers.
+    response.headers_mut().reserve(12);
     set_common_headers(&mut response, HeaderValue::from_static(content_type));
     if let Some(proof) = proof {
         response.headers_mut().insert(ANSWERED_BY, HeaderValue::from_static(proof.answered_by()));
