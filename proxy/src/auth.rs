@@ -277,8 +277,11 @@ impl Authorizer {
             if let Some(authentication) = &permit.authentication {
                 self.grants.set_authentication(caller_key, authentication.clone());
             }
-            self.reevaluate(caller_key, Some(*key));
+            if !self.reevaluate(caller_key, Some(*key)).is_empty() {
+                return grant;
+            }
         }
+        self.grants.wake_rechecks();
         grant
     }
 

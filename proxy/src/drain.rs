@@ -4,13 +4,13 @@
 //! A watch checks for the drain on every event, so the check is one atomic load: each watch has its own
 //! channel, which is closed to notify it. A shared channel would be a shared lock.
 
-use std::collections::HashMap;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use fnv::FnvHashMap;
 use parking_lot::Mutex;
 use rand::Rng;
 use tokio::sync::oneshot;
@@ -41,7 +41,7 @@ struct Shared {
 struct State {
     period: Option<Period>,
     /// The notification channel of each watch.
-    watches: HashMap<u64, oneshot::Sender<()>>,
+    watches: FnvHashMap<u64, oneshot::Sender<()>>,
     next_id: u64,
 }
 

@@ -10,11 +10,11 @@ mod record;
 #[cfg(test)]
 mod tests;
 
-use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use fnv::FnvHashMap;
 use http::request::Parts;
 use http::{Response, StatusCode};
 use parking_lot::Mutex;
@@ -40,7 +40,7 @@ struct Shared {
     metrics: RequestMetrics,
     sinks: Vec<Arc<dyn RequestSink>>,
     /// The long-running responses that are open, by address. The connection and stream limits bound them.
-    open: Mutex<HashMap<usize, Arc<Exchange>>>,
+    open: Mutex<FnvHashMap<usize, Arc<Exchange>>>,
 }
 
 /// A request without a response. If it is dropped, the request counts as canceled.

@@ -54,11 +54,13 @@ impl ClientIdentity {
 /// Whether `token` is a JWT in another spelling than its issuer's: with white space, padding or spare bits.
 /// The apiserver ignores those, so whoever holds one token could pass for any number of callers.
 pub fn is_respelled_jwt(token: &[u8]) -> bool {
-    let parts = || token.split(|byte| *byte == b'.');
+    let mut dots = memchr::memchr_iter(b'.', token);
+    let (Some(first), Some(second), None) = (dots.next(), dots.next(), dots.next()) else { return false };
+    let parts = [&token[..first], &token[first + 1..second], &token[second + 1..]];
     let start: Vec<u8> = token.iter().copied().filter(u8::is_ascii_alphanumeric).take(4).collect();
     let is_json =
         matches!(URL_SAFE_NO_PAD.decode(start).as_deref(), Ok([b'{', b'"' | b'}' | b' ' | b'\t'..=b'\r', _]));
-    is_json && parts().count() == 3 && parts().any(|part| URL_SAFE_NO_PAD.decode(part).is_err())
+    is_json && parts.iter().any(|part| URL_SAFE_NO_PAD.decode(part).is_err())
 }
 
 #[cfg(test)]

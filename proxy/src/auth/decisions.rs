@@ -8,7 +8,7 @@
 mod metrics;
 mod revoked;
 
-use std::hash::{BuildHasher, Hash, RandomState};
+use std::hash::{BuildHasher, Hash, Hasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -55,11 +55,11 @@ pub enum ReviewOutcome {
 }
 
 /// The cache key: a keyed hash of a caller and its request's attributes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DecisionKey([u64; 2]);
 
 /// A keyed hash of a caller.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CallerKey(pub(super) [u64; 2]);
 
 /// The result of one access review.
@@ -118,6 +118,19 @@ impl Default for DecisionLimits {
     fn default() -> Self {
         let seconds = Duration::from_secs;
         Self { allowed: seconds(5), denied: seconds(1), outage: seconds(300), unanswered: seconds(1) }
+    }
+}
+
+/// Half of a key is random enough for any table, even one whose hasher has no key.
+impl Hash for DecisionKey {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        state.write_u64(self.0[0]);
+    }
+}
+
+impl Hash for CallerKey {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        state.write_u64(self.0[0]);
     }
 }
 

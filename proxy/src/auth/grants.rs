@@ -15,13 +15,13 @@ mod state;
 #[cfg(test)]
 mod tests;
 
-use std::collections::HashMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use fnv::FnvHashMap;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -122,7 +122,8 @@ impl WatchGrants {
         Self { state: Mutex::default(), rescheduled: Notify::new(), limits }
     }
 
-    /// Registers a grant for a review that upstream allowed at `allowed_at`.
+    /// Registers a grant for a review that upstream allowed at `allowed_at`. Call [`Self::wake_rechecks`] afterwards,
+    /// unless it has become local.
     pub(super) fn add(
         self: &Arc<Self>,
         key: DecisionKey,
@@ -141,7 +142,7 @@ impl WatchGrants {
             shared.watches.insert(id, sender);
             shared.allowed_at = shared.allowed_at.max(allowed_at);
         } else {
-            let watches = HashMap::from([(id, sender)]);
+            let watches = FnvHashMap::from_iter([(id, sender)]);
             let review = review();
             let namespace = namespace.into();
             // The allow may predate an RBAC change that has already been processed.
@@ -168,8 +169,6 @@ impl WatchGrants {
                 CallerGrants::new(caller.to_stored())
             };
             callers.entry(caller_key).or_insert_with(new_caller).keys.insert(key);
-            drop(state);
-            self.rescheduled.notify_one();
         }
         WatchGrant { grants: self.clone(), key, id, revoked, is_revoked: false }
     }
@@ -187,6 +186,11 @@ impl WatchGrants {
     /// Waits until a review may be due earlier than the last step reported.
     pub(super) async fn rescheduled(&self) {
         self.rescheduled.notified().await;
+    }
+
+    /// Ends a wait in [`Self::rescheduled`].
+    pub(super) fn wake_rechecks(&self) {
+        self.rescheduled.notify_one();
     }
 
     /// The next action at `now`.
@@ -232,7 +236,7 @@ impl WatchGrants {
     /// Returns their number.
     pub(super) fn on_rbac_change(&self, change: &RbacChange, now: Instant) -> usize {
         let count = self.state.lock().prioritize(change, now);
-        self.rescheduled.notify_one();
+        self.wake_rechecks();
         count
     }
 

@@ -1,10 +1,10 @@
 //! Concurrency limits on lists, watches and interests, for one client or for all.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use fnv::FnvHashMap;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use weir_daemon::limiter::{ConcurrencyLimiter, ConcurrencyLimits, LimiterPermit};
@@ -42,7 +42,7 @@ pub(super) struct InFlight {
     pub(super) text_bytes: AtomicU64,
     replays: Arc<Semaphore>,
     /// The number of watches per interest.
-    interests: Mutex<HashMap<u64, u32>>,
+    interests: Mutex<FnvHashMap<u64, u32>>,
 }
 
 /// An exceeded limit, with the Retry-After in seconds.

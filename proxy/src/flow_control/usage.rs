@@ -1,8 +1,8 @@
 //! The current usage of all clients and users.
 
-use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
+use fnv::FnvHashMap;
 use http::request::Parts;
 use parking_lot::Mutex;
 
@@ -34,7 +34,7 @@ pub(super) struct Shared {
 /// The in-flight state of each client and user. Sweeps keep it to about twice the number of live entries.
 #[derive(Debug, Default)]
 pub(super) struct InFlightByClient {
-    pub(super) clients: HashMap<u64, Weak<InFlight>>,
+    pub(super) clients: FnvHashMap<u64, Weak<InFlight>>,
     sweep_at: usize,
 }
 

@@ -7,13 +7,13 @@
 //! connection checks its responses from outside instead. A response with no data available is never aborted,
 //! because another response may be what blocks the connection.
 
-use std::collections::HashMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
+use fnv::FnvHashMap;
 use http_body::{Body, Frame, SizeHint};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
@@ -42,7 +42,7 @@ struct Shared {
 #[derive(Default)]
 struct Registry {
     next: u64,
-    bodies: HashMap<u64, Arc<Mutex<TrackedBody>>>,
+    bodies: FnvHashMap<u64, Arc<Mutex<TrackedBody>>>,
 }
 
 /// The body that hyper polls. The request counts as in flight until it is dropped.

@@ -115,7 +115,7 @@ impl WatchGrants {
             is_rescheduled |= state.return_to_round(key, now);
         }
         if is_rescheduled {
-            self.rescheduled.notify_one();
+            self.wake_rechecks();
         }
         allowed.into_iter().filter_map(|key| state.make_local(key, confirmed_at)).collect()
     }

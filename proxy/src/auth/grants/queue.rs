@@ -1,8 +1,9 @@
 //! A fair queue of reviews by due time. Callers are served round-robin, and each caller's reviews oldest
 //! first. Ordering by age alone would let a caller with many reviews starve the others.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 
+use fnv::FnvHashMap;
 use tokio::time::Instant;
 
 use crate::auth::decisions::{CallerKey, DecisionKey};
@@ -10,7 +11,7 @@ use crate::auth::decisions::{CallerKey, DecisionKey};
 /// The scheduled reviews, each at most once.
 #[derive(Debug, Default)]
 pub(super) struct FairQueue {
-    callers: HashMap<CallerKey, CallerQueue>,
+    callers: FnvHashMap<CallerKey, CallerQueue>,
     /// Callers with nothing due yet, by their next due time.
     waiting: BTreeSet<(Instant, CallerKey)>,
     /// Callers with a review due: least recently served first, then longest waiting.

@@ -1,10 +1,11 @@
 //! Active watch grants and their reauthorization deadlines. The caller supplies time and locking.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use fnv::{FnvHashMap, FnvHashSet};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -24,8 +25,8 @@ const ROUND_EVERY: u32 = 4;
 /// The grants and their schedule.
 #[derive(Debug, Default)]
 pub(super) struct State {
-    pub(super) reviews: HashMap<DecisionKey, SharedReview>,
-    pub(super) callers: HashMap<CallerKey, CallerGrants>,
+    pub(super) reviews: FnvHashMap<DecisionKey, SharedReview>,
+    pub(super) callers: FnvHashMap<CallerKey, CallerGrants>,
     /// Callers whose identity has not been requested yet.
     pub(super) unidentified: BTreeSet<CallerKey>,
     round: FairQueue,
@@ -52,7 +53,7 @@ pub(super) struct SharedReview {
     /// An RBAC change may have revoked it, and upstream has not allowed it since the change settled.
     pub(super) is_affected_by_change: bool,
     /// One sender per watch. Dropping it revokes the grant.
-    pub(super) watches: HashMap<u64, oneshot::Sender<()>>,
+    pub(super) watches: FnvHashMap<u64, oneshot::Sender<()>>,
 }
 
 /// The schedule of a review.
@@ -79,7 +80,7 @@ pub(super) struct CallerGrants {
     pub(super) authentication_due: Option<Instant>,
     /// When such an authentication was started, until one succeeds.
     pub(super) attempted_at: Option<Instant>,
-    pub(super) keys: HashSet<DecisionKey>,
+    pub(super) keys: FnvHashSet<DecisionKey>,
 }
 
 impl CallerGrants {
@@ -90,7 +91,7 @@ impl CallerGrants {
             authentication: None,
             authentication_due: None,
             attempted_at: None,
-            keys: HashSet::new(),
+            keys: FnvHashSet::default(),
         }
     }
 }
