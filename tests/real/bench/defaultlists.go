@@ -22,7 +22,7 @@ import (
 const (
 	// writesPerList are those of 0.3 s at 20 writes a second. Each spoils a cached segment.
 	writesPerList = 6
-	listRounds    = 12
+	listRounds    = 24
 	// apiserverEvery is the number of rounds for each list at the apiserver.
 	apiserverEvery = 3
 )
