@@ -111,10 +111,7 @@ func (s settings) checkPrograms() error {
 	if _, err := os.Stat(s.floor); err != nil && (s.selects(floorSide) || s.selects(relaySide)) {
 		return fmt.Errorf("%w; build it with `cargo build --release --bin weir-floor`, or set WEIR_FLOOR_BIN", err)
 	}
-	if s.profiles != "" {
-		return prepareProfiles(s.profiles)
-	}
-	return nil
+	return prepareProfiles(s.profiles)
 }
 
 // errVoid marks a run that ended with all its rows, of which some have a void figure.

@@ -28,6 +28,9 @@ type fleetComparison struct {
 }
 
 func runFleetCPU(ctx context.Context, s settings) error {
+	if err := prepareProfiles(s.profiles); err != nil {
+		return err
+	}
 	options := cluster.Options{SingleAPIServer: true, Unseeded: true, AuditRules: `{"level":"None"}`}
 	return withTestbed(ctx, s, options, func(base *testbed, ctx context.Context) error {
 		b := &offloadTestbed{testbed: base}
@@ -79,6 +82,9 @@ func (c fleetComparison) compare(ctx context.Context, binaries []string) error {
 			}
 			figures.add(secondsRow(fmt.Sprintf("steady for %.0f s, %s", c.window(steadyWindow).Seconds(), row.title), steady)...)
 		}
+		if err := c.profile(ctx, "fleet, steady", func() error { return sleep(ctx, c.window(steadyWindow)) }); err != nil {
+			return err
+		}
 		restart, err := c.measureRestarts(ctx)
 		if err != nil {
 			return err
@@ -89,8 +95,16 @@ func (c fleetComparison) compare(ctx context.Context, binaries []string) error {
 			retries = append(retries, f.retries.Load())
 		}
 		figures.add(retries...)
-		return nil
+		return c.profile(ctx, "fleet, restart", func() error { return c.fleets[0].restart(ctx, c.members, usualTimeout) })
 	})
+}
+
+// profile runs a further load for a profile of the first binary, if profiles are wanted.
+func (c fleetComparison) profile(ctx context.Context, title string, load func() error) error {
+	if c.profiles == "" {
+		return nil
+	}
+	return c.profileProcess(ctx, title, c.fleets[0].weir.Process().PID(), load)
 }
 
 // measureSteady measures all sides over the same time, after a pause.

@@ -1,4 +1,4 @@
-// Flat CPU profiles of the sides of a row, from perf.
+// Flat CPU profiles of the sides of a row and of the fleet's weir, from perf.
 
 package main
 
@@ -28,7 +28,7 @@ var layers = []struct {
 	symbols *regexp.Regexp
 }{
 	{"kernel", regexp.MustCompile(`^\[kernel\] |^(epoll_wait|syscall|__libc_(recv|send)|__GI___writev)$`)},
-	{"TLS", regexp.MustCompile(`^<?(ring|rustls|tokio_rustls)::|^ring_core_|^_aesni_`)},
+	{"TLS", regexp.MustCompile(`^<?(ring|rustls|tokio_rustls)::|^ring_core_|^_aesni_|^_*ecp_nistz`)},
 	{"HTTP and Tokio", regexp.MustCompile(`^<?(h2|http|hyper|hyper_util|mio|tokio|tokio_util)::`)},
 	{"deflate", regexp.MustCompile(`^<?(zlib_rs|flate2)::`)},
 	{"copying and allocating", regexp.MustCompile(`^__mem(move|cpy|set)|^_rjem_|^do_rallocx$`)},
@@ -36,6 +36,9 @@ var layers = []struct {
 }
 
 func prepareProfiles(dir string) error {
+	if dir == "" {
+		return nil
+	}
 	if _, err := exec.LookPath("perf"); err != nil {
 		return fmt.Errorf("VERSUS_PROFILES needs perf: %w", err)
 	}
@@ -44,26 +47,43 @@ func prepareProfiles(dir string) error {
 
 // profile runs load under perf without the apiserver's side, and leaves the row's figures as they were.
 func (r *rowRun) profile(ctx context.Context, load func() error) error {
-	var pids []string
 	for _, t := range r.live() {
 		measured := *t
 		defer func() { *t = measured }()
 		t.served = nil
 		if t.name == apiserverSide {
 			t.void = errors.New("not profiled")
-			continue
 		}
+	}
+	return r.bed.saveProfile(ctx, r.title, r.live(), load)
+}
+
+// profileProcess runs load and saves the profile of one process for all that time.
+func (b *testbed) profileProcess(ctx context.Context, title string, pid int, load func() error) error {
+	t := &tally{target: &target{server: server{name: serveSide, pids: []int{pid}}}}
+	return b.saveProfile(ctx, title, []*tally{t}, func() error {
+		start := time.Now()
+		err := load()
+		t.served = []cpuInterval{{start: start, end: time.Now()}}
+		return err
+	})
+}
+
+// saveProfile runs load under perf, and saves the samples from the intervals in which the sides served.
+func (b *testbed) saveProfile(ctx context.Context, title string, sides []*tally, load func() error) error {
+	var pids []string
+	for _, t := range sides {
 		for _, pid := range t.pids {
 			pids = append(pids, strconv.Itoa(pid))
 		}
 	}
-	data := filepath.Join(r.bed.Dir, "perf.data")
+	data := filepath.Join(b.Dir, "perf.data")
 	defer os.Remove(data)
 	// perf starts the shell once it has attached to all threads.
 	record := exec.Command("perf", "record", "--event", "cpu-clock", "--freq", "3999", "--clockid", "CLOCK_REALTIME",
 		"--no-buildid", "--no-buildid-cache", "--no-bpf-event", "--pid", strings.Join(pids, ","), "--output", data,
 		"--", "sh", "-c", fmt.Sprint("echo attached; exec sleep ", rowTimeout.Seconds()))
-	perf, err := cluster.StartProcess("perf-"+fileName(r.title), r.bed.Dir, record)
+	perf, err := cluster.StartProcess("perf-"+fileName(title), b.Dir, record)
 	if err != nil {
 		return err
 	}
@@ -78,16 +98,19 @@ func (r *rowRun) profile(ctx context.Context, load func() error) error {
 	if err != nil {
 		return fmt.Errorf("perf script: %w\n%s", err, perf.Tail())
 	}
-	return os.WriteFile(filepath.Join(r.bed.profiles, fileName(r.title)+".txt"), []byte(r.topEntries(string(script))), 0o644)
+	return os.WriteFile(filepath.Join(b.profiles, fileName(title)+".txt"), []byte(topEntries(title, sides, string(script))), 0o644)
 }
 
 // topEntries formats each side's layers and most frequent symbols.
-func (r *rowRun) topEntries(script string) string {
+func topEntries(title string, sides []*tally, script string) string {
 	var text strings.Builder
-	for _, t := range r.live() {
+	for _, t := range sides {
+		if t.void != nil {
+			continue
+		}
 		counts := t.countSamples(script)
 		symbols := slices.SortedFunc(maps.Keys(counts), func(a, b string) int { return cmp.Or(counts[b]-counts[a], cmp.Compare(a, b)) })
-		fmt.Fprintf(&text, "%s, %s: %d samples\n%s\n", r.title, t.name, sum(counts), layerShares(counts))
+		fmt.Fprintf(&text, "%s, %s: %d samples\n%s\n", title, t.name, sum(counts), layerShares(counts))
 		for _, symbol := range symbols[:min(len(symbols), profileEntries)] {
 			fmt.Fprintf(&text, "%6.1f %%  %s\n", 100*float64(counts[symbol])/float64(sum(counts)), symbol)
 		}

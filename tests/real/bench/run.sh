@@ -17,7 +17,7 @@
 #   VERSUS_BEFORE=FILE         an earlier weir, measured as one process and over shards; printed but not published
 #   VERSUS_PROFILES=DIR        receives each side's top entries from perf, for each row that has bounds
 #   WEIR_FLOOR_BIN=FILE        by default the weir-floor beside WEIR_BIN
-# run.sh fleet: weir's own CPU time under the fleet of offload, and that of VERSUS_BEFORE beside it
+# run.sh fleet: weir's own CPU time under the fleet of offload, and that of VERSUS_BEFORE beside it; takes VERSUS_PROFILES
 # run.sh idle: CPU time of 4 and of 16 shard nodes and a proxy, without clients or writes; about a minute
 # run.sh consistency (the default): consistent lists, and kubelets' WatchLists
 #   BENCH_SECONDS=8            measuring time of each list variant
