@@ -156,7 +156,7 @@ impl Store {
     }
 
     /// Applies a statement. Returns the changes that were new, or the gap between the frontier and the
-    /// statement.
+    /// statement. Its objects must be in the store's slots.
     pub fn apply(&mut self, statement: Statement<Change>, now: StoreTime) -> Result<Vec<AppliedChange>, Gap> {
         let Some(content) = &mut self.content else {
             return Err(Gap { position: ResourceVersion::ZERO, after: statement.after() });
@@ -173,7 +173,7 @@ impl Store {
     }
 
     /// Stages a list chunk. With the last chunk the list is installed atomically, if the store is empty or
-    /// the list is newer, and the log restarts at its revision.
+    /// the list is newer, and the log restarts at its revision. Its objects must be in the store's slots.
     pub fn list(&mut self, chunk: ListChunk) -> ListOutcome {
         let at = chunk.at;
         if self.content.as_ref().is_some_and(|content| at <= content.progress.position()) {

@@ -1,8 +1,6 @@
 //! Counts objects at a revision. The total, which lists need most often, takes no scan: the store maintains
 //! it with every change, and undoes the later changes for an older revision.
 
-use std::sync::Arc;
-
 use weir_core::message::{ChangeKind, CountRequest, ObjectCount, ShardReadError, list_item_bytes};
 use weir_core::{Object, ObjectKey, ResourceVersion};
 
@@ -24,9 +22,12 @@ impl Store {
         {
             return Ok((counted, None));
         }
+        let is_whole = self.selects_whole_scope(interest, slots);
+        let is_match =
+            |object: &Object| is_whole || slots.contains(object.slot()) && interest.matches(object);
         Ok(match content.scan_index(interest, from.as_ref()) {
-            Some(versions) => count_matching(versions, request),
-            None => count_matching(content.scan_scope(interest, from.as_ref()), request),
+            Some(versions) => count_matching(versions, request, is_match),
+            None => count_matching(content.scan_scope(interest, from.as_ref()), request, is_match),
         })
     }
 }
@@ -56,9 +57,9 @@ impl StoreContent {
 fn count_matching<'a>(
     versions: impl Iterator<Item = (&'a ObjectKey, &'a VersionChain)>,
     request: &CountRequest,
+    is_match: impl Fn(&Object) -> bool,
 ) -> (ObjectCount, Option<ObjectKey>) {
-    let CountRequest { history: _, interest, slots, at, from: _, at_most } = request;
-    let is_match = |object: &&Arc<Object>| slots.contains(object.slot()) && interest.matches(object);
+    let CountRequest { at, at_most, .. } = request;
     let mut last: Option<&ObjectKey> = None;
     let mut counted = ObjectCount::default();
     for (scanned, (key, chain)) in versions.enumerate() {
@@ -66,7 +67,7 @@ fn count_matching<'a>(
             return (counted, last.cloned());
         }
         last = Some(key);
-        if let Some(object) = chain.at(*at).filter(is_match) {
+        if let Some(object) = chain.at(*at).filter(|object| is_match(object)) {
             counted.add(object);
         }
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use weir_core::interest::Interest;
 use weir_core::internal::key_prefix;
 use weir_core::message::{ShardReadError, SnapshotChunk, SnapshotRequest, SnapshotStart};
-use weir_core::{HashRange, History, Object, ObjectKey, ResourceVersion, Slot};
+use weir_core::{HashRange, History, Object, ObjectKey, ResourceVersion, Slot, SlotSet};
 
 use super::chain::VersionChain;
 use super::{Store, StoreContent};
@@ -27,7 +27,7 @@ impl Store {
         let content = self.content_for(request.history, &request.slots)?;
         content.check_in_window(request.at)?;
         let interest = &request.interest;
-        if interest.is_everything() && request.slots.covers(&self.slots) {
+        if self.selects_whole_scope(interest, &request.slots) {
             return Ok(read_matching(content.scan_scope(interest, request.from.as_ref()), request, |_| true));
         }
         if let Some(versions) = content.scan_index(interest, request.from.as_ref()) {
@@ -51,6 +51,11 @@ impl Store {
         let content = self.content_for(history, &self.slots)?;
         content.check_in_window(at)?;
         Ok(content.keys.get(key).and_then(|chain| chain.at(at)).cloned())
+    }
+
+    /// Whether a read matches every object that a scan of its scope yields.
+    pub(super) fn selects_whole_scope(&self, interest: &Interest, slots: &SlotSet) -> bool {
+        interest.has_no_selector() && interest.scope.name.is_none() && slots.covers(&self.slots)
     }
 
     /// Whether the ranges hold so few objects that the hash index is faster. The index visits all of them for
@@ -84,8 +89,19 @@ impl StoreContent {
         from: Option<&SnapshotStart>,
     ) -> impl Iterator<Item = (&ObjectKey, &VersionChain)> {
         let prefix = self.prefix(interest);
-        let keys = self.keys.range::<str, _>(bounds(from, &prefix));
-        keys.take_while(move |(key, _)| has_prefix(key.as_str(), &prefix))
+        let start = bounds(from, &prefix).0;
+        // The first string after a namespace's keys or after one key. Comparing each key would miss the CPU's cache.
+        let end = match prefix.strip_suffix('/') {
+            Some(namespace) => [namespace, "0"].concat(),
+            None if prefix.is_empty() => return self.keys.range::<str, _>((start, Bound::Unbounded)),
+            None => [&prefix, "\0"].concat(),
+        };
+        // `range` panics if its start is after its end.
+        let start = match start {
+            Bound::Included(key) | Bound::Excluded(key) if *key >= *end => Bound::Included(&*end),
+            start => start,
+        };
+        self.keys.range::<str, _>((start, Bound::Excluded(&*end)))
     }
 
     /// Like `scan_scope`, but uses a field or label index to skip keys. May yield false positives. `None` if no

@@ -298,7 +298,7 @@ fn concurrent_lists_do_not_evict_each_other() {
 }
 
 #[test]
-fn a_name_is_found_in_any_namespace_and_without_a_scan_if_there_is_none() {
+fn a_name_is_found_in_any_namespace_and_a_cluster_scoped_one_without_a_scan() {
     let first_chunk = |pods: Vec<Pod>| {
         let mut store = Store::new(SlotSet::ALL, WindowBounds::default());
         store.list(chunk(1, 5, 0, true, pods.iter().map(|pod| pod.object(4)).collect()));
@@ -323,6 +323,31 @@ fn a_name_is_found_in_any_namespace_and_without_a_scan_if_there_is_none() {
         first_chunk(vec![Pod::new("a", "n300", "u"), Pod::new("z", "n300", "v")]),
         ["a/n300", "z/n300"]
     );
+}
+
+#[test]
+fn a_scan_stays_within_its_scope_after_any_key() {
+    let keys = ["a-b/x", "a.b/x", "a/x", "a/xy", "a/\u{10ffff}z", "a0/x", "ab/x"]
+        .map(|key| ObjectKey::parse(key).unwrap());
+    let objects = keys.iter().map(|key| Pod::new(key.namespace(), key.name(), "u").object(4));
+    let mut store = Store::new(SlotSet::ALL, WindowBounds::default());
+    store.list(chunk(1, 5, 0, true, objects.collect()));
+    for name in [None, Some("x"), Some(""), Some("x/")] {
+        let scope = Scope { namespace: Some("a".into()), name: name.map(Arc::from) };
+        for after in ["0", "a/x", "a/x\0", "a0", "z/z"].map(|key| ObjectKey::parse(key).unwrap()) {
+            let request = SnapshotRequest {
+                history: History::FIRST,
+                interest: Arc::new(Interest::all_of(scope.clone())),
+                slots: SlotSet::ALL,
+                at: rv(5),
+                from: Some(SnapshotStart::Behind(after.clone())),
+                max_objects: 9,
+            };
+            let objects = store.snapshot(&request).unwrap().objects;
+            let expected = keys.iter().filter(|key| **key > after && scope.contains_key(key));
+            assert!(objects.iter().map(|object| object.key()).eq(expected), "{name:?} after {after:?}");
+        }
+    }
 }
 
 #[test]
