@@ -171,6 +171,10 @@ impl Rules {
         self.throttled = bytes_per_second.map(|rate| (filter, rate));
     }
 
+    pub(crate) fn is_throttled(&self) -> bool {
+        self.throttled.is_some()
+    }
+
     /// The response rate limit for a request, if any.
     pub(crate) fn bytes_per_second(&self, verb: &str, resource: Option<ResourceId>) -> Option<u32> {
         self.throttled.as_ref().filter(|(filter, _)| filter.covers(verb, resource)).map(|(_, rate)| *rate)

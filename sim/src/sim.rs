@@ -350,7 +350,7 @@ impl InstanceHandle {
         ));
     }
 
-    /// Rate limits all response bodies; `None` removes the limit.
+    /// Rate limits all response bodies; `None` removes the limit, except from open watches.
     pub fn throttle(&self, bytes_per_second: Option<u32>) {
         self.throttle_only(RequestFilter::default(), bytes_per_second);
     }

@@ -10,17 +10,16 @@ use crate::drain::{admin, until};
 async fn process_is_live_but_not_ready_while_a_mirror_loads() {
     let cluster = Cluster::start("loading").await;
     let instance = cluster.sim.instance(0);
-    instance.throttle_only(RequestFilter::resource(cluster.sim.resource("secrets").unwrap()), Some(1));
+    instance.throttle_only(RequestFilter::both("list", cluster.sim.resource("secrets").unwrap()), Some(1));
     let flags =
         ["--kubeconfig", &cluster.kubeconfig(), "--mirror", "configmaps,secrets", "--admin", "127.0.0.1:0"];
     let mut running = Running::run("serve", "loading", &flags);
     let line = running.line();
     let admin_address = line.strip_prefix("admin: http://").unwrap().trim_end();
-    let is_of_secrets = |line: &RequestLine| line.uri.contains("/secrets");
-    until("secrets are read", async || cluster.sim.take_requests().iter().any(is_of_secrets)).await;
+    let is_of_secrets = |line: &RequestLine| line.uri.contains("/secrets?limit=500");
+    until("secrets are listed", async || cluster.sim.take_requests().iter().any(is_of_secrets)).await;
     assert_eq!((admin(admin_address, "/livez").0, admin(admin_address, "/readyz").0), (200, 503));
     instance.throttle(None);
-    instance.cut_streams();
     running.ready();
     assert_eq!(admin(admin_address, "/readyz").0, 200);
     let (_, checks) = admin(admin_address, "/readyz?verbose");
@@ -70,7 +69,6 @@ async fn a_new_process_is_ready_once_it_has_those_mirrors_of_its_sibling_that_it
     let is_waiting = || admin(&address, "/readyz?verbose").1.contains("[-]mirrors of siblings loaded failed");
     until("it waits for the mirror", async || is_waiting()).await;
     instance.throttle(None);
-    instance.cut_streams();
     new.ready();
     assert_eq!(mirrors(&address), ["configmaps json ready"], "Secrets need this process's own opt-in");
     drop(old);

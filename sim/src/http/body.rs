@@ -46,8 +46,12 @@ impl BodyFaults {
     }
 }
 
-/// A body from a complete string, subject to `faults`.
-pub(crate) fn complete(text: String, faults: BodyFaults) -> Body {
+/// A body from a complete string, subject to `faults`. Its rate limit applies while `is_throttled`.
+pub(crate) fn complete(
+    text: String,
+    faults: BodyFaults,
+    is_throttled: impl Fn() -> bool + Send + 'static,
+) -> Body {
     let bytes = Bytes::from(text);
     let is_plain = faults.bytes_per_second.is_none() && faults.truncate_at.is_none();
     if is_plain && bytes.len() <= MAX_UNCHUNKED_BYTES {
@@ -55,15 +59,19 @@ pub(crate) fn complete(text: String, faults: BodyFaults) -> Body {
     }
     let end = faults.truncate_at.unwrap_or(bytes.len()).min(bytes.len());
     let rest = bytes.slice(..end);
-    let chunks = stream::unfold(rest, move |mut rest| async move {
-        if rest.is_empty() {
-            return None;
+    let chunks = stream::unfold(rest, move |mut rest| {
+        let faults =
+            if faults.bytes_per_second.is_some() && is_throttled() { faults } else { BodyFaults::default() };
+        async move {
+            if rest.is_empty() {
+                return None;
+            }
+            let chunk = rest.split_to(rest.len().min(faults.chunk()));
+            if let Some(time) = faults.duration(chunk.len()) {
+                tokio::time::sleep(time).await;
+            }
+            Some((Ok(Frame::data(chunk)), rest))
         }
-        let chunk = rest.split_to(rest.len().min(faults.chunk()));
-        if let Some(time) = faults.duration(chunk.len()) {
-            tokio::time::sleep(time).await;
-        }
-        Some((Ok(Frame::data(chunk)), rest))
     });
     let tail = stream::iter(faults.truncate_at).then(|_| async { Err(abort().await) });
     StreamBody::new(chunks.chain(tail)).boxed_unsync()

@@ -87,7 +87,9 @@ pub(super) async fn handle(
             }
         },
     };
-    let response = context.respond(reply, faults);
+    let shared = sim.clone();
+    let is_throttled = move || shared.lock_cluster(|cluster| cluster.rules(id).is_throttled());
+    let response = context.respond(reply, faults, is_throttled);
     entry.code = response.status().as_u16();
     sim.log_request(entry);
     Ok(response)

@@ -60,16 +60,21 @@ impl ResponseContext {
     }
 
     /// Builds the response.
-    pub(super) fn respond(self, reply: Reply, faults: BodyFaults) -> Response<Body> {
+    pub(super) fn respond(
+        self,
+        reply: Reply,
+        faults: BodyFaults,
+        is_throttled: impl Fn() -> bool + Send + 'static,
+    ) -> Response<Body> {
         let Self { errors, audit_id, warning } = self;
         let (code, content_type, body, retry_after) = match reply {
             Reply::Text(code, content_type, text) => {
-                (code, content_type, body::complete(text, faults), u32::from(code == 429))
+                (code, content_type, body::complete(text, faults, is_throttled), u32::from(code == 429))
             }
             Reply::Stream(body) => (200, JSON, body, 0),
             Reply::Failure(status) => {
                 let retry_after = status.retry_after_seconds().unwrap_or(0);
-                (status.code, JSON, body::complete(errors.error(&status), faults), retry_after)
+                (status.code, JSON, body::complete(errors.error(&status), faults, is_throttled), retry_after)
             }
         };
         let mut response = Response::new(body);

@@ -146,7 +146,8 @@ async fn rl02_a_change_of_selectable_fields_during_the_first_list_is_noticed() {
     let change = async {
         world.until("the feed lists", || !world.feed_lists(&gauges, 0).is_empty()).await;
         remove_selectable_fields(&world);
-        throttle_lists(None);
+        // Unlike `None`, this leaves the open list slow.
+        throttle_lists(Some(u32::MAX));
     };
     let watched = all.path("watch=1&resourceVersion=0");
     tokio::join!(world.client.watch(&watched), change);

@@ -188,7 +188,8 @@ async fn rf01_while_the_new_history_is_listed_few_requests_reach_upstream() {
     let codes = |code| responses.iter().filter(|response| response.code == code).count();
     assert_eq!((codes(200), codes(429)), (8, 12));
     for instance in [0, 1] {
-        world.sim.instance(instance).throttle(None);
+        // Unlike `None`, this leaves the relist slow.
+        world.sim.instance(instance).throttle(Some(u32::MAX));
     }
     drop(responses);
     // A watch is neither rejected nor passed through: it waits for the relist.
