@@ -12,7 +12,7 @@ use weir_core::Object;
 /// The distance up to which objects are neighbors. It is a segment's least size and half of its mean size, which is
 /// 14 pods of 7 KB. Smaller segments compress worse, and a change spoils more of larger ones.
 const NEIGHBOR_BYTES: u64 = 48 << 10;
-/// The size at which a segment ends in any case, unless less than the least size would remain.
+/// The size at which a segment ends in any case.
 const MAX_BYTES: u64 = 256 << 10;
 
 /// The objects that have been read, but not yet taken as a segment.
@@ -46,7 +46,8 @@ impl Segmenter {
 
     /// The next segment, which is empty at the end. `None` if it needs another batch.
     pub(super) fn take(&mut self) -> Option<Vec<Arc<Object>>> {
-        let with_all_neighbors = self.pending.partition_point(|one| one.end + NEIGHBOR_BYTES <= self.added);
+        let with_all_neighbors =
+            self.pending.partition_point(|one| self.has_ended || one.end + NEIGHBOR_BYTES <= self.added);
         let last = (0..with_all_neighbors).find(|index| self.ends_segment(*index));
         let count = last.map(|last| last + 1).or(self.has_ended.then_some(self.pending.len()))?;
         self.taken = last.map_or(self.added, |last| self.pending[last].end);
@@ -111,9 +112,11 @@ mod tests {
 
     #[test]
     fn a_segment_is_bounded_whatever_the_uids() {
-        let segments = cut(&objects(|_| "u".into()), 18);
+        let objects = objects(|_| "u".into());
         let bytes = |segment: &Vec<String>| (segment.len() as u64 - 1) * 7_000;
-        assert!(segments.iter().all(|segment| bytes(segment) < MAX_BYTES + NEIGHBOR_BYTES));
+        for count in 950..=1_000 {
+            assert!(cut(&objects[..count], 18).iter().all(|segment| bytes(segment) < MAX_BYTES), "{count}");
+        }
     }
 
     #[test]
