@@ -286,7 +286,7 @@ impl Server {
     /// Drives a connection to its end. The idle timeout, `goaway` and a drain call `shut_down`, after which
     /// in-flight responses continue as long as the client reads them.
     ///
-    /// Every event of a watch polls all branches, so none of them takes a lock while it waits.
+    /// Every event of a watch polls all branches, so none of them takes a lock that connections share.
     async fn drive<C: Future<Output = Result<(), E>>, E>(
         &self,
         mut connection: Pin<&mut C>,
@@ -301,11 +301,11 @@ impl Server {
             Some(_) | None => Poll::Pending,
         });
         tokio::select! {
-            // A request that has arrived wins over the idle and header timeouts. The write timeout goes first
-            // because a busy connection leaves no budget for timers polled after it.
+            // A request that has arrived wins over the idle and header timeouts. The write timeout must follow
+            // the connection, to see the responses that this poll has left unread.
             biased;
-            () = write_timeout.all_aborted(self.timeouts.write) => return Ok(()),
             served = connection.as_mut() => return served,
+            () = write_timeout.all_aborted(self.timeouts.write) => return Ok(()),
             timeout = activity.expired(self.timeouts) => if timeout == Timeout::Header { return Ok(()) },
             () = goaway => {}
             () = drain_signal(self.drain()) => {}
@@ -313,8 +313,8 @@ impl Server {
         shut_down(connection.as_mut());
         tokio::select! {
             biased;
-            () = write_timeout.all_aborted(self.timeouts.write) => Ok(()),
             served = connection => served,
+            () = write_timeout.all_aborted(self.timeouts.write) => Ok(()),
             // The write timeout replaces the idle timeout, so that the client can read the last response.
             _ = activity.expired(Timeouts { idle: self.timeouts.write, ..self.timeouts }) => Ok(()),
         }

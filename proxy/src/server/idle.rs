@@ -6,7 +6,9 @@
 //! hyper's header timeout is not used because it includes the time between requests, and clients keep idle
 //! connections for longer than headers may take.
 
+use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -49,6 +51,8 @@ struct ActivityState {
     idle_since: Instant,
     /// When the header timeout started, if it is running.
     header: Option<Instant>,
+    /// Set from a check that found requests until the last one ends.
+    on_idle: Option<Waker>,
 }
 
 /// Counts a request as in flight until dropped.
@@ -64,6 +68,7 @@ impl ConnectionActivity {
             has_had_request: false,
             idle_since: now,
             header: Some(now),
+            on_idle: None,
         })))
     }
 
@@ -78,19 +83,17 @@ impl ConnectionActivity {
 
     /// Waits until the header or idle timeout expires.
     ///
-    /// Requests do not wake this future, because a task that wakes itself makes tokio wake another thread. No
-    /// sleep is longer than the shorter timeout, so one that starts meanwhile is still found in time.
+    /// Requests do not interrupt a sleep, because a task that wakes itself makes tokio wake another thread. No
+    /// sleep is longer than the shorter timeout, so one that starts meanwhile is still found in time. A
+    /// connection with watches has no timer.
     pub(super) async fn expired(&self, timeouts: Timeouts) -> Timeout {
         loop {
+            let (deadline, timeout) = poll_fn(|context| self.0.lock().poll_timeout(timeouts, context)).await;
             let now = Instant::now();
-            let next_check = round_down(now + timeouts.header.min(timeouts.idle));
-            let running = self.0.lock().running_timeout(timeouts);
-            let wake = match running {
-                Some((deadline, timeout)) if deadline <= now => return timeout,
-                Some((deadline, _)) => deadline.min(next_check),
-                None => next_check,
-            };
-            sleep_until(wake).await;
+            if deadline <= now {
+                return timeout;
+            }
+            sleep_until(deadline.min(round_down(now + timeouts.header.min(timeouts.idle)))).await;
         }
     }
 
@@ -125,9 +128,13 @@ impl ConnectionActivity {
 }
 
 impl ActivityState {
-    /// The timeout that is running, with its deadline. `None` while a request is in flight.
-    fn running_timeout(&self, timeouts: Timeouts) -> Option<(Instant, Timeout)> {
-        (self.requests == 0).then(|| match self.header {
+    /// The timeout that is running, with its deadline. Pending while a request is in flight.
+    fn poll_timeout(&mut self, timeouts: Timeouts, context: &Context<'_>) -> Poll<(Instant, Timeout)> {
+        if self.requests > 0 {
+            self.on_idle.get_or_insert_with(|| context.waker().clone()).clone_from(context.waker());
+            return Poll::Pending;
+        }
+        Poll::Ready(match self.header {
             Some(started) => (started + timeouts.header, Timeout::Header),
             None => (self.idle_since + timeouts.idle, Timeout::Idle),
         })
@@ -139,12 +146,16 @@ impl Drop for InFlightGuard {
         let mut state = self.0.0.lock();
         state.requests -= 1;
         state.idle_since = Instant::now();
+        if state.requests == 0
+            && let Some(waker) = state.on_idle.take()
+        {
+            waker.wake();
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::future::poll_fn;
     use std::pin::pin;
 
     use tokio::io::AsyncReadExt;
@@ -207,6 +218,19 @@ mod tests {
         };
         let (timeout, elapsed, polls) = expire_during(&activity, client).await;
         assert_eq!((timeout, elapsed), (Timeout::Idle, 1_000 * pause + TIMEOUTS.idle));
+        assert!(polls < 20, "{polls}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_watch_does_not_wake_the_connection_until_it_ends() {
+        let activity = ConnectionActivity::new();
+        let watch = activity.begin();
+        let client = async move {
+            sleep(100 * TIMEOUTS.idle).await;
+            drop(watch);
+        };
+        let (timeout, elapsed, polls) = expire_during(&activity, client).await;
+        assert_eq!((timeout, elapsed), (Timeout::Idle, 101 * TIMEOUTS.idle));
         assert!(polls < 20, "{polls}");
     }
 

@@ -7,6 +7,7 @@
 //! connection checks its responses from outside instead. A response with no data available is never aborted,
 //! because another response may be what blocks the connection.
 
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -17,6 +18,7 @@ use fnv::FnvHashMap;
 use http_body::{Body, Frame, SizeHint};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
+use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, sleep_until};
 use tracing::debug;
 use weir_upstream::BoxError;
@@ -35,6 +37,8 @@ pub(super) struct WriteTimeout(Arc<Shared>);
 struct Shared {
     activity: ConnectionActivity,
     registry: Mutex<Registry>,
+    /// Each streamed response holds a reference, except while hyper waits for its data.
+    needs_checks: Arc<()>,
     aborted: Counter,
 }
 
@@ -56,7 +60,7 @@ enum BodyKind {
     Complete(Option<Bytes>),
     Streamed {
         tracked: Arc<Mutex<TrackedBody>>,
-        _registration: Registration,
+        registration: Registration,
     },
 }
 
@@ -64,6 +68,7 @@ enum BodyKind {
 struct Registration {
     write_timeout: WriteTimeout,
     id: u64,
+    needs_checks: Option<Arc<()>>,
 }
 
 /// A streamed response.
@@ -96,7 +101,7 @@ struct WriteTimedOut;
 impl WriteTimeout {
     /// Creates an empty set for a connection. `aborted` counts aborted responses.
     pub(super) fn new(activity: ConnectionActivity, aborted: Counter) -> Self {
-        Self(Arc::new(Shared { activity, registry: Mutex::default(), aborted }))
+        Self(Arc::new(Shared { activity, registry: Mutex::default(), needs_checks: Arc::default(), aborted }))
     }
 
     /// The connection's in-flight requests.
@@ -116,15 +121,22 @@ impl WriteTimeout {
         registry.next += 1;
         registry.bodies.insert(id, tracked.clone());
         drop(registry);
-        let _registration = Registration { write_timeout: self.clone(), id };
-        TimedBody { kind: BodyKind::Streamed { tracked, _registration }, _request: request }
+        let registration =
+            Registration { write_timeout: self.clone(), id, needs_checks: Some(self.0.needs_checks.clone()) };
+        TimedBody { kind: BodyKind::Streamed { tracked, registration }, _request: request }
     }
 
     /// Aborts responses that stay unread for `limit`. Resolves when all of the connection's requests have
     /// been aborted.
+    ///
+    /// Idle watches need no timer. Nothing wakes this future when a response needs one, so it must be polled
+    /// after each poll of the connection.
     pub(super) async fn all_aborted(&self, limit: Duration) {
+        let is_needed = || Arc::strong_count(&self.0.needs_checks) > 1;
         loop {
-            sleep_until(round_up(Instant::now() + limit / CHECKS_PER_TIMEOUT)).await;
+            poll_fn(|_| if is_needed() { Poll::Ready(()) } else { Poll::Pending }).await;
+            // A busy connection leaves no budget.
+            unconstrained(sleep_until(round_up(Instant::now() + limit / CHECKS_PER_TIMEOUT))).await;
             let aborted = self.check(limit);
             if aborted > 0 && aborted >= self.0.activity.requests() {
                 return;
@@ -206,7 +218,12 @@ impl Body for TimedBody {
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<NextFrame> {
         match &mut self.kind {
             BodyKind::Complete(bytes) => Poll::Ready(bytes.take().map(|bytes| Ok(Frame::data(bytes.into())))),
-            BodyKind::Streamed { tracked, .. } => tracked.lock().poll(context),
+            BodyKind::Streamed { tracked, registration } => {
+                let frame = tracked.lock().poll(context);
+                registration.needs_checks =
+                    frame.is_ready().then(|| registration.write_timeout.0.needs_checks.clone());
+                frame
+            }
         }
     }
 

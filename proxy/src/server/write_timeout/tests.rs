@@ -86,6 +86,24 @@ async fn a_response_without_data_is_never_aborted() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_idle_watch_is_checked_only_once_its_client_stops_reading() {
+    let Fixture { write_timeout, mut timed_body, bytes, .. } = fixture();
+    assert!(timed_body.frame().now_or_never().is_none());
+    let mut checks = Box::pin(write_timeout.all_aborted(TIMEOUT));
+    let mut polls = 0;
+    let counted = poll_fn(|context| {
+        polls += 1;
+        checks.poll_unpin(context)
+    });
+    assert!(timeout(100 * TIMEOUT, counted).await.is_err());
+    assert_eq!(polls, 2, "at the start and at the end");
+    bytes.send(b"read").await.unwrap();
+    bytes.send(b"unread").await.unwrap();
+    assert_eq!(text(&mut timed_body).await, "read");
+    assert!(timeout(2 * TIMEOUT, checks).await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_slow_reader_gets_everything_in_its_order() {
     let Fixture { write_timeout, mut timed_body, bytes, .. } = fixture();
     let chunks: [&[u8]; 6] = [b"a", b"b", b"c", b"d", b"e", b"f"];
