@@ -27,7 +27,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 pub(super) use self::change::{RbacChange, Subject};
-pub(super) use self::local::{Credential, LocalGrant};
+pub(super) use self::local::{Credential, Evaluation, LocalGrant};
 pub(super) use self::metrics::RecheckMetrics;
 use self::state::{CallerGrants, Due, SharedReview, State};
 use super::caller::Caller;
@@ -206,6 +206,8 @@ impl WatchGrants {
         now: Instant,
     ) -> (usize, RevocationCause) {
         let mut state = self.state.lock();
+        // The review may be that of an earlier watch with this key.
+        state.return_to_round(key, now);
         let Some(shared) = state.reviews.get_mut(&key) else { return (0, RevocationCause::Denied) };
         let cause = match outcome {
             ReviewOutcome::Allowed => {
@@ -215,7 +217,7 @@ impl WatchGrants {
             }
             ReviewOutcome::Denied | ReviewOutcome::DeniedNow => Some(RevocationCause::Denied),
             ReviewOutcome::Undecided | ReviewOutcome::Unreachable => {
-                self.is_expired(shared, now).then_some(RevocationCause::Expired)
+                self.is_expired(shared.allowed_at, now).then_some(RevocationCause::Expired)
             }
         };
         let Some(cause) = cause else {
@@ -245,8 +247,11 @@ impl WatchGrants {
     pub(super) fn expire(&self, now: Instant) -> usize {
         let mut state = self.state.lock();
 
-        let expired =
-            state.reviews.iter().filter(|(_, shared)| self.is_expired(shared, now)).map(|(key, _)| *key);
+        let expired = state
+            .reviews
+            .iter()
+            .filter(|(_, shared)| self.is_expired(state.allowed_at(shared), now))
+            .map(|(key, _)| *key);
         let expired: Vec<_> = expired.collect();
         let ended: Vec<_> = expired.into_iter().filter_map(|key| state.remove(key)).collect();
         drop(state);
@@ -267,7 +272,8 @@ impl WatchGrants {
     /// The age of the least recently confirmed grant.
     pub(super) fn oldest(&self, now: Instant) -> Duration {
         let state = self.state.lock();
-        let ages = state.reviews.values().map(|shared| now.saturating_duration_since(shared.allowed_at));
+        let ages =
+            state.reviews.values().map(|shared| now.saturating_duration_since(state.allowed_at(shared)));
         ages.max().unwrap_or_default()
     }
 
@@ -276,8 +282,8 @@ impl WatchGrants {
         self.limits
     }
 
-    fn is_expired(&self, shared: &SharedReview, now: Instant) -> bool {
-        now.saturating_duration_since(shared.allowed_at) >= self.limits.unanswered
+    fn is_expired(&self, allowed_at: Instant, now: Instant) -> bool {
+        now.saturating_duration_since(allowed_at) >= self.limits.unanswered
     }
 
     /// Returns whether the grant was still registered.

@@ -11,6 +11,7 @@ mod node;
 mod revocations;
 #[cfg(test)]
 mod tests;
+mod version;
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,6 +30,7 @@ use self::metrics::LocalMetrics;
 use self::node::NodeAccess;
 use self::revocations::Revocations;
 pub(super) use self::revocations::Revoked;
+pub(super) use self::version::InputsVersion;
 use super::attributes::Attributes;
 use super::chain::{Chain, Reason, UpstreamAuthorizers};
 use super::grants::RbacChange;
@@ -150,6 +152,7 @@ impl LocalAuthorizer {
     }
 
     /// Like [`Self::evaluate`], for several of a user's reads. The function holds the lock of the inputs.
+    /// [`InputsVersion`] must cover every input that it reads.
     fn evaluator(&self, user: &Identity, now: Instant) -> impl Fn(&Attributes) -> Option<Basis> {
         let chain = self.chain();
         let inputs = self.inputs.read();
@@ -218,12 +221,17 @@ impl LocalAuthorizer {
             bases.extend(reads.iter().copied().map(self.evaluator(user, now)));
         }
         if bases.iter().any(Option::is_some) {
-            let oldest = self.oldest_age(now);
-            if let Some(probe) = self.schedule.lock().for_watches(oldest, now) {
-                self.request_probe(probe);
-            }
+            self.probe_for_watches(now);
         }
         bases.iter().map(|basis| basis.as_ref().is_some_and(&is_young)).collect()
+    }
+
+    /// Asks for a probe if the inputs would otherwise become too old for open watches.
+    pub(super) fn probe_for_watches(&self, now: Instant) {
+        let oldest = self.oldest_age(now);
+        if let Some(probe) = self.schedule.lock().for_watches(oldest, now) {
+            self.request_probe(probe);
+        }
     }
 
     /// Whether a token is pod-bound, and inputs younger than `limit` show that all it depends on is unchanged.

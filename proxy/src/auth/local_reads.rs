@@ -12,7 +12,7 @@ use super::caller::Caller;
 use super::chain::UpstreamAuthorizers;
 use super::cross_check::Sample;
 use super::decisions::{CallerKey, DecisionKey};
-use super::grants::{Credential, LocalGrant, RbacChange};
+use super::grants::{Credential, Evaluation, LocalGrant, RbacChange};
 use super::identity::{Authentication, IDENTITY_TTL};
 use super::local::{REQUEST_LIMIT, Readiness, WATCH_LIMIT};
 use super::review::ResourceAttributes;
@@ -160,21 +160,38 @@ impl Authorizer {
     /// Evaluates a caller's open watches, or `only` one of them. Returns those that need no review.
     pub(super) fn reevaluate(&self, caller_key: CallerKey, only: Option<DecisionKey>) -> Vec<LocalGrant> {
         let now = Instant::now();
-        let credential = |caller: &Caller, authentication: &Authentication| match caller {
+        self.grants.reevaluate(
+            caller_key,
+            only,
+            now,
+            |user, reads| Evaluation {
+                inputs: only.is_none().then(|| self.local.version_for(user, now)).flatten(),
+                allowed: self.local.allows_watches(user, reads, now),
+            },
+            |caller, authentication| self.check_credential(caller, authentication, now),
+        )
+    }
+
+    /// Confirms a caller's open watches if its credential is valid and their inputs are unchanged. Returns
+    /// false if they have to be evaluated.
+    pub(super) fn confirm_unchanged(&self, caller_key: CallerKey) -> bool {
+        let now = Instant::now();
+        self.grants.confirm_unchanged(caller_key, now, |caller, authentication| {
+            self.local.probe_for_watches(now);
+            let is_valid = self.check_credential(caller, authentication, now) == Credential::Watched;
+            self.local.version_for(authentication.identity.as_deref().filter(|_| is_valid)?, now)
+        })
+    }
+
+    fn check_credential(&self, caller: &Caller, authentication: &Authentication, now: Instant) -> Credential {
+        match caller {
             Caller::User(user) if user.is_verified() => Credential::Watched,
             Caller::User(_) => Credential::Invalid,
             Caller::Token(_) if self.local.is_still_bound(authentication, WATCH_LIMIT, now) => {
                 Credential::Watched
             }
             Caller::Token(_) => Credential::Unwatched,
-        };
-        self.grants.reevaluate(
-            caller_key,
-            only,
-            now,
-            |user, reads| self.local.allows_watches(user, reads, now),
-            credential,
-        )
+        }
     }
 
     /// Handles an RBAC change that the inputs already hold. Returns the number of reviews that became urgent.

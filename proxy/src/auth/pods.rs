@@ -5,13 +5,17 @@ mod decode;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::hash::BuildHasher;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use weir_core::ObjectKey;
+use weir_core::{ObjectKey, fnv1a64};
 
 /// The most config maps and Secrets that are indexed for one pod, and the longest valid name. They bound the time
 /// of an update, and a pod's share of the index. Reads of its other ones are reviewed.
 const MAX_REFERENCES: usize = 64;
 const MAX_NAME_BYTES: usize = 253;
+
+/// Numbers the updates of all indexes, so that one which replaces another repeats none of its versions.
+static NEXT_VERSION: AtomicU64 = AtomicU64::new(1);
 
 /// About 250 bytes a pod and 200 for each reference on a node: 70 MB for 150,000 pods with one each. The
 /// index has no bound of its own, since it follows a mirror that the memory limit bounds.
@@ -19,8 +23,8 @@ const MAX_NAME_BYTES: usize = 253;
 pub(super) struct PodIndex {
     pods: HashMap<ObjectKey, Pod>,
     references: HashMap<ObjectOnNode, References>,
-    /// The number of updates so far.
-    version: u64,
+    /// The last update on each node, by a short hash of its name: at most 65,536 entries of 16 bytes.
+    versions: HashMap<u16, u64>,
 }
 
 /// The facts about one pod.
@@ -57,7 +61,7 @@ struct ObjectOnNode {
 #[derive(Debug)]
 struct References {
     count: usize,
-    /// The index's version when the first of them was added.
+    /// The update that added the first of them.
     since: u64,
 }
 
@@ -67,9 +71,12 @@ impl PodIndex {
         if self.pods.get(key) == pod.as_ref() {
             return;
         }
-        self.version += 1;
+        let version = NEXT_VERSION.fetch_add(1, Ordering::Relaxed);
+        for changed in pod.iter().chain(self.pods.get(key)) {
+            self.versions.insert(short_hash(&changed.node), version);
+        }
         for object in pod.iter().flat_map(|pod| pod.objects_on_node(key)) {
-            self.references.entry(object).or_insert(References { count: 0, since: self.version }).count += 1;
+            self.references.entry(object).or_insert(References { count: 0, since: version }).count += 1;
         }
         let previous = match pod {
             Some(pod) => self.pods.insert(key.clone(), pod),
@@ -83,6 +90,11 @@ impl PodIndex {
                 }
             }
         }
+    }
+
+    /// A number that changes with the pods on `node`.
+    pub(super) fn version_of(&self, node: &str) -> u64 {
+        self.versions.get(&short_hash(node)).copied().unwrap_or_default()
     }
 
     /// Whether the pod exists with this UID and is not terminating.
@@ -100,6 +112,11 @@ impl PodIndex {
             .get(&ObjectOnNode::new(kind, node, namespace, name))
             .map(|references| references.since)
     }
+}
+
+/// A collision only costs an evaluation.
+fn short_hash(node: &str) -> u16 {
+    fnv1a64(node.as_bytes()) as u16
 }
 
 impl ObjectOnNode {

@@ -312,12 +312,18 @@ impl RbacIndex {
 
     /// Removes an object. Returns the subjects that may have lost permissions.
     pub(super) fn delete(&mut self, key: &RbacKey) -> Option<RbacChange> {
+        self.version += 1;
         if key.kind.is_role() {
             self.remove_role(key)?;
             return self.subjects_of(key);
         }
         let Binding { subjects, .. } = self.remove_binding(key)?;
         (!subjects.is_empty()).then(|| RbacChange { subjects, namespace: key.scope() })
+    }
+
+    /// A number that changes with each update and removal.
+    pub(super) fn version(&self) -> u64 {
+        self.version
     }
 
     /// The keys of all objects of `kind`.

@@ -28,7 +28,8 @@ const MAX_IN_FLIGHT: usize = 32;
 const EXPIRY_SCANS: u32 = 20;
 /// The shortest interval of a timer.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
-/// Local grants are copied to the decision cache, for use in an outage, in one evaluation out of this many.
+/// Local grants are copied to the decision cache, for use in an outage, in one round out of this many.
+/// That round evaluates even those whose inputs are unchanged, which keeps the pod index in use.
 /// A copy costs more than its evaluation, so it is rare until an outage has begun.
 const RECORD_EVERY: u64 = 12;
 const RECORD_EVERY_IN_OUTAGE: u64 = 3;
@@ -38,7 +39,7 @@ const RECORD_EVERY_IN_OUTAGE: u64 = 3;
 pub struct Rechecks {
     authorizer: Authorizer,
     rate: NonZeroU32,
-    /// Whether a review has found upstream unreachable since the last evaluation.
+    /// Whether a review has found upstream unreachable since the last round.
     has_seen_outage: AtomicBool,
 }
 
@@ -55,7 +56,7 @@ impl Rechecks {
         tokio::join!(Box::pin(self.send_reviews()), Box::pin(self.evaluate_locally()), cross_checks);
     }
 
-    /// Evaluates all open watches once in each round, which notices any change of pods, service accounts,
+    /// Checks all open watches once in each round, which notices any change of pods, service accounts,
     /// certificates and the inputs' state. RBAC changes are also evaluated as they arrive.
     async fn evaluate_locally(&self) {
         let mut rounds = tokio::time::interval(self.grants().limits().soonest.max(MIN_INTERVAL));
@@ -71,9 +72,12 @@ impl Rechecks {
                 }
             }
             for caller_key in self.grants().callers(None, |_| true) {
-                let local = self.authorizer.reevaluate(caller_key, None);
-                for grant in local.iter().filter(|_| round.is_multiple_of(record_every)) {
-                    self.authorizer.decisions.record_local_allow(grant.key, grant.allowed_at).await;
+                if round.is_multiple_of(record_every) {
+                    for grant in self.authorizer.reevaluate(caller_key, None) {
+                        self.authorizer.decisions.record_local_allow(grant.key, grant.allowed_at).await;
+                    }
+                } else if !self.authorizer.confirm_unchanged(caller_key) {
+                    self.authorizer.reevaluate(caller_key, None);
                 }
                 tokio::task::consume_budget().await;
             }

@@ -10,6 +10,7 @@ use crate::auth::attributes::Attributes;
 use crate::auth::caller::Caller;
 use crate::auth::decisions::{CallerKey, DecisionKey};
 use crate::auth::identity::{Authentication, Identity};
+use crate::auth::local::InputsVersion;
 
 /// How far weir can tell by itself that a caller's credential is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +28,13 @@ pub(in crate::auth) struct LocalGrant {
     pub(in crate::auth) key: DecisionKey,
     /// When both its credential and its permission were last confirmed.
     pub(in crate::auth) allowed_at: Instant,
+}
+
+/// The local authorizer's result for the reads of one user.
+#[derive(Default)]
+pub(in crate::auth) struct Evaluation {
+    pub(in crate::auth) inputs: Option<InputsVersion>,
+    pub(in crate::auth) allowed: Vec<bool>,
 }
 
 impl WatchGrants {
@@ -48,6 +56,7 @@ impl WatchGrants {
         let Some(grants) = state.callers.get_mut(&caller_key) else { return };
         if grants.authentication.as_ref().is_none_or(|known| known.sent_at < authentication.sent_at) {
             grants.attempted_at = None;
+            grants.evaluated = None;
             grants.identity = authentication.identity.clone().or(grants.identity.take());
             grants.authentication = Some(authentication);
         }
@@ -78,7 +87,7 @@ impl WatchGrants {
         caller_key: CallerKey,
         only: Option<DecisionKey>,
         now: Instant,
-        allows: impl FnOnce(&Identity, &[&Attributes]) -> Vec<bool>,
+        allows: impl FnOnce(&Identity, &[&Attributes]) -> Evaluation,
         credential: impl FnOnce(&Caller, &Authentication) -> Credential,
     ) -> Vec<LocalGrant> {
         let mut state = self.state.lock();
@@ -92,12 +101,10 @@ impl WatchGrants {
             reads.extend(read);
             read.is_some()
         });
-        let mut results = authentication
-            .identity
-            .as_deref()
-            .map(|user| allows(user, &reads))
-            .unwrap_or_default()
-            .into_iter();
+        let eligible = keys.len();
+        let evaluation =
+            authentication.identity.as_deref().map(|user| allows(user, &reads)).unwrap_or_default();
+        let mut results = evaluation.allowed.into_iter();
         let mut others: Vec<_> = keys.extract_if(.., |_| results.next() != Some(true)).collect();
         let mut allowed = keys;
         let mut confirmed_at = now;
@@ -117,7 +124,30 @@ impl WatchGrants {
         if is_rescheduled {
             self.wake_rechecks();
         }
-        allowed.into_iter().filter_map(|key| state.make_local(key, confirmed_at)).collect()
+        let local: Vec<_> =
+            allowed.into_iter().filter_map(|key| state.make_local(key, confirmed_at)).collect();
+        if let Some(grants) = state.callers.get_mut(&caller_key) {
+            let is_all_local = only.is_none() && eligible > 0 && local.len() == eligible;
+            grants.evaluated = evaluation.inputs.filter(|_| is_all_local);
+        }
+        local
+    }
+
+    /// Confirms a caller's local grants if `inputs` equal those of their last evaluation, or returns false.
+    pub(in crate::auth) fn confirm_unchanged(
+        &self,
+        caller_key: CallerKey,
+        now: Instant,
+        inputs: impl FnOnce(&Caller, &Authentication) -> Option<InputsVersion>,
+    ) -> bool {
+        let mut state = self.state.lock();
+        let Some(grants) = state.callers.get_mut(&caller_key) else { return false };
+        let last = grants.evaluated.zip(grants.authentication.as_deref());
+        let is_unchanged = last.is_some_and(|(last, known)| inputs(&grants.caller, known) == Some(last));
+        if is_unchanged {
+            grants.confirmed_at = Some(now);
+        }
+        is_unchanged
     }
 
     pub(in crate::auth) fn is_identified(&self, caller_key: CallerKey) -> bool {
@@ -144,7 +174,7 @@ impl WatchGrants {
                     grants.identity.as_deref(),
                     shared.read.as_ref(),
                     &shared.namespace,
-                    shared.allowed_at,
+                    state.allowed_at(shared),
                 )
             })
         });
@@ -172,10 +202,15 @@ impl State {
     }
 
     /// Returns whether the grant was local.
-    fn return_to_round(&mut self, key: DecisionKey, now: Instant) -> bool {
-        let shared = self.reviews.get_mut(&key).filter(|shared| matches!(shared.due, Due::Local));
-        let Some(shared) = shared else { return false };
+    pub(super) fn return_to_round(&mut self, key: DecisionKey, now: Instant) -> bool {
+        let local = self.reviews.get(&key).filter(|shared| matches!(shared.due, Due::Local));
+        let allowed_at = local.map(|shared| self.allowed_at(shared));
+        let Some((shared, allowed_at)) = self.reviews.get_mut(&key).zip(allowed_at) else { return false };
+        shared.allowed_at = allowed_at;
         shared.due = Due::Round(now);
+        if let Some(grants) = self.callers.get_mut(&shared.caller_key) {
+            grants.evaluated = None;
+        }
         self.queue(key);
         true
     }

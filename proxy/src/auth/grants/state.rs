@@ -15,6 +15,7 @@ use crate::auth::attributes::Attributes;
 use crate::auth::caller::Caller;
 use crate::auth::decisions::{CallerKey, DecisionKey};
 use crate::auth::identity::{Authentication, Identity};
+use crate::auth::local::InputsVersion;
 
 /// The delays before each urgent review after an RBAC change. It is repeated because each apiserver's
 /// authorizer may see the change slightly later than weir.
@@ -47,7 +48,7 @@ pub(super) struct SharedReview {
     pub(super) namespace: Box<str>,
     /// The attributes, if the local authorizer may decide.
     pub(super) read: Option<Attributes>,
-    /// When it was last allowed.
+    /// When it was last reviewed or evaluated with an allow; see [`State::allowed_at`].
     pub(super) allowed_at: Instant,
     pub(super) due: Due,
     /// An RBAC change may have revoked it, and upstream has not allowed it since the change settled.
@@ -69,7 +70,7 @@ pub(super) enum Due {
     Local,
 }
 
-/// A caller with grants. About 200 bytes plus its credential.
+/// A caller with grants. About 250 bytes plus its credential.
 #[derive(Debug)]
 pub(super) struct CallerGrants {
     pub(super) caller: Caller,
@@ -80,6 +81,10 @@ pub(super) struct CallerGrants {
     pub(super) authentication_due: Option<Instant>,
     /// When such an authentication was started, until one succeeds.
     pub(super) attempted_at: Option<Instant>,
+    /// The inputs of the last evaluation, if that left all its eligible grants local.
+    pub(super) evaluated: Option<InputsVersion>,
+    /// When its local grants were last confirmed without an evaluation.
+    pub(super) confirmed_at: Option<Instant>,
     pub(super) keys: FnvHashSet<DecisionKey>,
 }
 
@@ -91,6 +96,8 @@ impl CallerGrants {
             authentication: None,
             authentication_due: None,
             attempted_at: None,
+            evaluated: None,
+            confirmed_at: None,
             keys: FnvHashSet::default(),
         }
     }
@@ -108,6 +115,12 @@ impl Due {
 }
 
 impl State {
+    /// When a grant was last known to be allowed.
+    pub(super) fn allowed_at(&self, shared: &SharedReview) -> Instant {
+        let local = self.callers.get(&shared.caller_key).filter(|_| matches!(shared.due, Due::Local));
+        local.and_then(|grants| grants.confirmed_at).map_or(shared.allowed_at, |at| at.max(shared.allowed_at))
+    }
+
     pub(super) fn step(&mut self, now: Instant) -> Step {
         let [identified, unidentified] = &mut self.urgent;
         let urgent = identified.first(now).or_else(|| unidentified.first(now));

@@ -9,6 +9,7 @@ use super::*;
 use crate::auth::attributes::Attributes;
 use crate::auth::decisions::{DecisionCache, DecisionLimits, DecisionMetrics};
 use crate::auth::identity::{Authentication, Identity};
+use crate::auth::local::InputsVersion;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -336,13 +337,50 @@ impl Fixture {
 
     /// Evaluates bob's watches with a local authorizer that allows `namespaces`. Returns the number allowed.
     fn reevaluate(&self, namespaces: &[&str], credential: Credential) -> usize {
-        let allows = |_: &Identity, reads: &[&Attributes]| {
-            reads.iter().map(|read| namespaces.contains(&read.namespace())).collect()
+        let allows = |_: &Identity, reads: &[&Attributes]| Evaluation {
+            inputs: Some(InputsVersion::of_rbac(1)),
+            allowed: reads.iter().map(|read| namespaces.contains(&read.namespace())).collect(),
         };
         self.grants
             .reevaluate(self.decisions.caller_key(&caller("bob")), None, self.now, allows, |_, _| credential)
             .len()
     }
+
+    fn confirm(&self, version: Option<u64>) -> bool {
+        let bob = self.decisions.caller_key(&caller("bob"));
+        self.grants.confirm_unchanged(bob, self.now, |_, _| version.map(InputsVersion::of_rbac))
+    }
+}
+
+#[test]
+fn grants_need_no_evaluation_only_while_all_are_local_and_inputs_and_identity_are_unchanged() {
+    let mut fixture = Fixture::new();
+    let watches = [fixture.local_watch("a"), fixture.local_watch("b")];
+    assert!(!fixture.confirm(None) && !fixture.confirm(Some(1)), "never evaluated");
+    fixture.reevaluate(&["a"], Credential::Watched);
+    assert!(!fixture.confirm(Some(1)), "one is reviewed");
+    fixture.reevaluate(&["a", "b"], Credential::Watched);
+    assert_eq!([None, Some(2), Some(1)].map(|version| fixture.confirm(version)), [false, false, true]);
+    fixture.grants.on_reviewed(watches[0].key, ReviewOutcome::Allowed, fixture.now);
+    assert!(!fixture.confirm(Some(1)), "a late review has returned one to the round");
+    fixture.reevaluate(&["a", "b"], Credential::Watched);
+    fixture.advance(SECOND);
+    fixture.identify("bob", "bob", "guests");
+    assert!(!fixture.confirm(Some(1)));
+}
+
+#[test]
+fn a_confirmation_counts_as_an_allow_of_local_grants_alone() {
+    let mut fixture = Fixture::new();
+    let mut watches = [fixture.local_watch("a"), fixture.watch("bob", "audited")];
+    fixture.reevaluate(&["a"], Credential::Watched);
+    fixture.advance(3_600 * SECOND);
+    assert!(fixture.confirm(Some(1)));
+    fixture.grants.expire(fixture.now);
+    assert_eq!(watches.each_mut().map(is_revoked), [false, true]);
+    fixture.advance(SECOND);
+    fixture.reevaluate(&[], Credential::Watched);
+    assert_eq!(fixture.grants.oldest(fixture.now), SECOND);
 }
 
 #[test]

@@ -602,3 +602,37 @@ fn decision_time_by_number_of_bindings() {
         assert_eq!(allowed, DECISIONS as usize / 2);
     }
 }
+
+#[test]
+fn a_kubelets_version_changes_with_each_of_its_inputs_but_not_with_other_nodes() {
+    fn on(node: &str) -> Option<Value> {
+        Some(json!({"metadata": {"uid": "1"}, "spec": {"nodeName": node}}))
+    }
+    let changes: [fn(&Fixture); 12] = [
+        |fixture| fixture.role(ClusterRole, "reader", &rule("services")),
+        |fixture| fixture.delete(Input::Rbac(ClusterRole), "reader"),
+        |fixture| fixture.local.forget(Input::Rbac(ClusterRole), &ObjectKey::new("", "reader")),
+        |fixture| fixture.local.inputs_mut().set_state(Input::Rbac(Role), InputState::Loading),
+        |fixture| fixture.set_age(Input::Rbac(Role), WATCH_LIMIT),
+        |fixture| fixture.local.set_chain(Chain::none(Reason::CrossCheck)),
+        |fixture| fixture.local.has_pod_certificates.store(true, Ordering::Relaxed),
+        |fixture| fixture.pod("a", None),
+        |fixture| fixture.pod("a", on("n2")),
+        |fixture| fixture.set_pods_age(WATCH_LIMIT),
+        |fixture| fixture.local.pods_mut().is_current = false,
+        |fixture| {
+            fixture.local.load_pods(PodIndex::default(), fixture.now);
+            fixture.pod("another", on("n1"));
+        },
+    ];
+    for (number, change) in changes.into_iter().enumerate() {
+        let fixture = Fixture::with_reader();
+        fixture.pod("a", on("n1"));
+        let version = || fixture.local.version_for(&kubelet(), fixture.now);
+        let before = version().unwrap();
+        fixture.pod("b", on("n2"));
+        assert_eq!(version(), Some(before));
+        change(&fixture);
+        assert_ne!(version(), Some(before), "change {number}");
+    }
+}
