@@ -71,6 +71,7 @@ pub struct Permit {
     /// When the decision was made.
     allowed_at: Instant,
     caller: Caller,
+    caller_key: CallerKey,
     /// The review's reason, if the resource is audited.
     reason: Option<Arc<str>>,
     /// The identity behind a local decision, or by which a reviewed watch can be decided locally.
@@ -212,22 +213,23 @@ impl Authorizer {
     /// permit.
     pub async fn authorize(&self, parts: &Parts, info: &RequestInfo) -> Result<Permit, NoPermit> {
         let caller = Caller::of(parts)?;
-        let key = self.decisions.key(&(&caller, ResourceAttributes::of(info)));
+        let caller_key = self.decisions.caller_key(&caller);
+        let key = self.decision_key(caller_key, info);
         if !self.local.chain().is_none()
-            && let Some(permit) = self.authorize_locally(key, &caller, parts, info).boxed().await?
+            && let Some(permit) =
+                self.authorize_locally(key, caller_key, &caller, parts, info).boxed().await?
         {
             return Ok(permit);
         }
-        let caller_key = || self.decisions.caller_key(&caller);
         let arrived_at = Instant::now();
-        let verdict = match self.decisions.cached(key, caller_key).await {
+        let verdict = match self.decisions.cached(key, || caller_key).await {
             Some(verdict) => verdict,
             None => {
                 // Acquire the permit before locking the cache entry, so that a reauthorization does not wait
                 // behind the review queue.
                 let _permit = self.acquire_review_permit(key, &caller, parts).boxed().await?;
                 self.decisions
-                    .get_or_review(key, caller_key, || self.review(key, &caller, info).boxed())
+                    .get_or_review(key, || caller_key, || self.review(key, &caller, info).boxed())
                     .await
             }
         };
@@ -248,12 +250,18 @@ impl Authorizer {
                 allowed_at: verdict.at,
                 authentication: self.known_for_watch(&caller, info).await,
                 caller,
+                caller_key,
                 reason: verdict.reason,
             }),
             ReviewOutcome::Denied | ReviewOutcome::DeniedNow => Err(NoPermit::Denied),
             ReviewOutcome::Undecided if !self.forbidden_warning.covers(&caller) => Err(NoPermit::Undecided),
             ReviewOutcome::Undecided | ReviewOutcome::Unreachable => Err(NoPermit::Unasked),
         }
+    }
+
+    /// The caller's whole key stands for its token, which is too long to hash again.
+    fn decision_key(&self, CallerKey(caller): CallerKey, info: &RequestInfo) -> DecisionKey {
+        self.decisions.key(&(caller, ResourceAttributes::of(info)))
     }
 
     /// Whether the caller has a watch grant, and so is known to be authenticated.
@@ -265,7 +273,7 @@ impl Authorizer {
     /// was given, the grant is revoked from the start.
     pub fn watch_grant(&self, permit: &Permit, info: &RequestInfo) -> WatchGrant {
         let Permit { key, allowed_at, caller, .. } = permit;
-        let caller_key = self.decisions.caller_key(caller);
+        let caller_key = permit.caller_key;
         let review = || caller.review(info);
         let mut grant = self.grants.add(*key, *allowed_at, caller_key, caller, &info.namespace, review);
         // Checked after the grant is registered: a concurrent 401 either is seen here or finds the grant.
@@ -288,7 +296,7 @@ impl Authorizer {
     /// The identity of a permit's holder. `None` if upstream does not identify it. During an outage, returns
     /// the last known identity, so that a cached decision also serves audited resources.
     pub async fn identity(&self, permit: &Permit) -> Option<Arc<Identity>> {
-        let caller_key = self.decisions.caller_key(&permit.caller);
+        let caller_key = permit.caller_key;
         let last_known = self.identities.last(caller_key).await.and_then(|known| known.identity.clone());
         tokio::select! {
             biased;

@@ -57,10 +57,20 @@ pub fn is_respelled_jwt(token: &[u8]) -> bool {
     let mut dots = memchr::memchr_iter(b'.', token);
     let (Some(first), Some(second), None) = (dots.next(), dots.next(), dots.next()) else { return false };
     let parts = [&token[..first], &token[first + 1..second], &token[second + 1..]];
+    if parts.into_iter().all(is_plain_base64) {
+        return false;
+    }
     let start: Vec<u8> = token.iter().copied().filter(u8::is_ascii_alphanumeric).take(4).collect();
-    let is_json =
-        matches!(URL_SAFE_NO_PAD.decode(start).as_deref(), Ok([b'{', b'"' | b'}' | b' ' | b'\t'..=b'\r', _]));
-    is_json && parts.iter().any(|part| URL_SAFE_NO_PAD.decode(part).is_err())
+    matches!(URL_SAFE_NO_PAD.decode(start).as_deref(), Ok([b'{', b'"' | b'}' | b' ' | b'\t'..=b'\r', _]))
+}
+
+/// Whether `text` is base64url without padding or spare bits. Only the last group can have those.
+fn is_plain_base64(text: &[u8]) -> bool {
+    let (groups, last) = text.split_at(text.len() / 4 * 4);
+    // Without an early exit, the loop is vectorized.
+    let is_valid = |byte: u8| byte.is_ascii_alphanumeric() | (byte == b'-') | (byte == b'_');
+    groups.iter().fold(true, |all, byte| all & is_valid(*byte))
+        && URL_SAFE_NO_PAD.decode_slice(last, &mut [0; 3]).is_ok()
 }
 
 #[cfg(test)]

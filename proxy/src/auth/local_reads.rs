@@ -15,7 +15,6 @@ use super::decisions::{CallerKey, DecisionKey};
 use super::grants::{Credential, Evaluation, LocalGrant, RbacChange};
 use super::identity::{Authentication, IDENTITY_TTL};
 use super::local::{REQUEST_LIMIT, Readiness, WATCH_LIMIT};
-use super::review::ResourceAttributes;
 use super::{Authorizer, NoPermit, Permit};
 
 impl Authorizer {
@@ -37,32 +36,34 @@ impl Authorizer {
     /// Authorizes a request without any request to upstream, so a token must be known already.
     pub(crate) async fn authorize_without_review(&self, parts: &Parts, info: &RequestInfo) -> Option<Permit> {
         let caller = Caller::of(parts).ok().filter(|_| !self.local.chain().is_none())?;
+        let caller_key = self.decisions.caller_key(&caller);
         if let Caller::Token(_) = caller {
-            let known = self.identities.last(self.decisions.caller_key(&caller)).await?;
+            let known = self.identities.last(caller_key).await?;
             if !self.is_current(&known, Instant::now()) {
                 // Frequent requests make the inputs current, on which a pod-bound token rests.
                 self.local.on_request(Instant::now());
                 return None;
             }
         }
-        let key = self.decisions.key(&(&caller, ResourceAttributes::of(info)));
-        self.authorize_locally(key, &caller, parts, info).await.ok()?
+        self.authorize_locally(self.decision_key(caller_key, info), caller_key, &caller, parts, info)
+            .await
+            .ok()?
     }
 
     /// Authorizes a request without an access review. `None` if it needs one.
     pub(super) async fn authorize_locally(
         &self,
         key: DecisionKey,
+        caller_key: CallerKey,
         caller: &Caller,
         parts: &Parts,
         info: &RequestInfo,
     ) -> Result<Option<Permit>, NoPermit> {
         let Some(read) = self.local_attributes(info) else { return Ok(None) };
-        let caller_key = self.decisions.caller_key(caller);
         let readiness = self.local.on_request(Instant::now());
         let authentication = match readiness {
             Readiness::Outdated => None,
-            _ => self.authenticate_request(key, caller, parts, &read, readiness).await?,
+            _ => self.authenticate_request(key, caller_key, caller, parts, &read, readiness).await?,
         };
         let Some(authentication) = authentication else {
             self.local.metrics.unavailable.inc();
@@ -90,7 +91,14 @@ impl Authorizer {
             basis,
         });
         let authentication = Some(authentication);
-        Ok(Some(Permit { key, allowed_at: now, caller: caller.clone(), reason: None, authentication }))
+        Ok(Some(Permit {
+            key,
+            allowed_at: now,
+            caller: caller.clone(),
+            caller_key,
+            reason: None,
+            authentication,
+        }))
     }
 
     /// Authenticates a request's caller, unless that would only add a request to the review that follows. The
@@ -99,6 +107,7 @@ impl Authorizer {
     async fn authenticate_request(
         &self,
         key: DecisionKey,
+        caller_key: CallerKey,
         caller: &Caller,
         parts: &Parts,
         read: &Attributes,
@@ -108,7 +117,6 @@ impl Authorizer {
         if let Caller::User(user) = caller {
             return Ok(Some(Authentication::of_certificate(user.identity(), now)));
         }
-        let caller_key = self.decisions.caller_key(caller);
         if let Some(known) = self.identities.last(caller_key).await {
             let may_be_allowed =
                 || known.identity.as_ref().is_some_and(|user| self.local.evaluate(user, read, now).is_some());
