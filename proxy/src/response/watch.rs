@@ -125,12 +125,7 @@ impl WatchStream {
             coding: Coding::Identity,
             segments: None,
         };
-        // A watch with an end bookmark is due in the next bucket, so an ordinary bookmark may follow it
-        // directly.
-        stream.next_bookmark = match stream.plan.has_end_bookmark {
-            true => Some(times::next_bucket()),
-            false => stream.schedule(),
-        };
+        stream.next_bookmark = stream.schedule();
         stream
     }
 

@@ -8,6 +8,9 @@ use crate::buckets::{BUCKET, bucket};
 
 /// The interval between bookmarks.
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
+/// The least age at which a long watch joins its connection's bookmarks. Upstream sends none in the first
+/// minute, so a client that reads for a moment expects none.
+const MIN_FIRST_BOOKMARK: Duration = Duration::from_secs(10);
 /// How long before a short watch's deadline its last bookmark is due, rounded up to the next bucket.
 const BOOKMARK_BEFORE_END: Duration = Duration::from_secs(2);
 /// Shorter watches end exactly on time, because their clients would notice a second. Informers request five
@@ -21,7 +24,7 @@ pub(super) struct WatchTimes {
     pub(super) end: Instant,
     /// No bookmark is due after this time.
     last_bookmark: Instant,
-    /// The next time at which all older watches of the connection have a bookmark.
+    /// The next time at which the watches of the connection have a bookmark.
     shared_bookmark: Instant,
 }
 
@@ -29,13 +32,16 @@ impl WatchTimes {
     /// The times of a watch that starts now, on a connection from `connected_at`.
     pub(super) fn new(requested_end: Instant, connected_at: Instant) -> Self {
         let now = Instant::now();
-        let (end, last_bookmark) = match requested_end < now + EXACT_BELOW {
+        let is_short = requested_end < now + EXACT_BELOW;
+        let (end, last_bookmark) = match is_short {
             true => (requested_end, requested_end.checked_sub(BOOKMARK_BEFORE_END).unwrap_or(now)),
             false => (bucket(requested_end), bucket(requested_end)),
         };
         let phase = (bucket(now) - bucket(connected_at)).as_secs() % BOOKMARK_INTERVAL.as_secs();
-        // The first bookmark comes after a whole interval, as upstream's does.
-        let shared_bookmark = bucket(now) + 2 * BOOKMARK_INTERVAL - Duration::from_secs(phase);
+        let mut shared_bookmark = bucket(now) + BOOKMARK_INTERVAL - Duration::from_secs(phase);
+        if is_short || shared_bookmark < now + MIN_FIRST_BOOKMARK {
+            shared_bookmark += BOOKMARK_INTERVAL;
+        }
         Self { end, last_bookmark, shared_bookmark }
     }
 
@@ -48,11 +54,6 @@ impl WatchTimes {
         let regular = self.shared_bookmark.min(now + BOOKMARK_INTERVAL);
         (self.last_bookmark > now).then(|| bucket(regular.min(self.last_bookmark + BUCKET)).min(self.end))
     }
-}
-
-/// The start of the next bucket.
-pub(super) fn next_bucket() -> Instant {
-    bucket(Instant::now() + BUCKET)
 }
 
 #[cfg(test)]
@@ -86,14 +87,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn later_bookmarks_come_at_the_whole_minutes_of_the_connection_and_at_the_end() {
+    async fn bookmarks_come_at_the_whole_minutes_of_the_connection_and_at_the_end() {
         tokio::time::sleep_until(*ORIGIN).await;
         for (start, expected) in [
             (0, &[60, 120, 180, 240, 300][..]),
-            (7, &[67, 120, 180, 240, 300, 307]),
+            (7, &[60, 120, 180, 240, 300, 307]),
             (659, &[719, 720, 780, 840, 900, 959]),
         ] {
-            let connected_at = next_bucket();
+            let connected_at = bucket(Instant::now() + BUCKET);
             tokio::time::sleep_until(connected_at + Duration::from_millis(1_000 * start + 500)).await;
             let mut times = WatchTimes::new(Instant::now() + Duration::from_secs(300), connected_at);
             let mut seconds = Vec::new();
