@@ -8,6 +8,8 @@ use std::ops::Range;
 
 /// Go rejects a query with more pairs than this, and its callers then continue with an empty query.
 const MAX_PAIRS: usize = 10_000;
+/// The most pairs for which memory is reserved in advance, since separators alone make none.
+const USUAL_PAIRS: usize = 16;
 
 /// The decoded parameters of a query, in request order.
 ///
@@ -37,7 +39,7 @@ impl Query {
         }
         let mut query = Self {
             text: String::with_capacity(raw.len()),
-            pairs: Vec::with_capacity(pairs),
+            pairs: Vec::with_capacity(pairs.min(USUAL_PAIRS)),
             ..Self::default()
         };
         for text in raw.split('&').filter(|text| !text.is_empty()) {
