@@ -60,9 +60,8 @@ impl ObjectSchema {
         Self { table: FieldTable::bare(), paths: Paths::None }
     }
 
-    /// A schema that extracts only the key, UID and resourceVersion, for objects that a shard node has
-    /// already validated and filtered. Do not match selectors against these objects: their labels may be
-    /// missing.
+    /// A schema that extracts only the key, UID and resourceVersion. JSON must have been validated already, as
+    /// by a shard node. Do not match selectors against these objects: their labels may be missing.
     pub fn identity() -> Self {
         Self { table: FieldTable::bare(), paths: Paths::Identity }
     }

@@ -60,7 +60,12 @@ impl<'a> Fields<'a> {
         Self { bytes: self.bytes, at: start as usize, end: end as usize }
     }
 
+    #[inline]
     fn number(&mut self) -> Result<u64, ScanError> {
+        if let [byte @ ..0x80, ..] = self.bytes[self.at..self.end] {
+            self.at += 1;
+            return Ok(byte.into());
+        }
         match varint(&self.bytes[self.at..self.end]) {
             Some((value, length)) => {
                 self.at += length;
@@ -78,6 +83,7 @@ impl<'a> Fields<'a> {
         Ok(Span::new(start, self.at))
     }
 
+    #[inline]
     fn field(&mut self) -> Result<Field, ScanError> {
         let start = self.at;
         let tag = self.number()?;
@@ -100,6 +106,7 @@ impl<'a> Fields<'a> {
 impl Iterator for Fields<'_> {
     type Item = Result<Field, ScanError>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         if self.at == self.end {
             return None;

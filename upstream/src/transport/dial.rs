@@ -7,7 +7,7 @@ use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::{
-    io::{AsyncRead, AsyncWrite},
+    io::{AsyncRead, AsyncWrite, BufReader},
     net::TcpStream,
 };
 use tokio_rustls::{TlsConnector, client::TlsStream};
@@ -20,9 +20,11 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// `TCP_USER_TIMEOUT`: the connection fails if sent bytes or probes stay unacknowledged for this long.
 /// Including the idle time, a dead peer is detected within 45 s.
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(20);
+/// Each connection's read buffer below TLS, which by itself makes a system call for every 4 KiB.
+const READ_BYTES: usize = 32 << 10;
 
 /// A byte stream to an instance, plain or with TLS.
-pub(crate) type Stream = Either<Socket, Box<TlsStream<Socket>>>;
+pub(crate) type Stream = Either<Socket, Box<TlsStream<BufReader<Socket>>>>;
 
 /// The byte stream below TLS: direct, or through a proxy.
 pub(crate) type Socket = Either<TcpStream, ProxiedStream>;
@@ -64,6 +66,7 @@ pub(crate) async fn tls(
     config: Arc<ClientConfig>,
     name: ServerName<'static>,
 ) -> io::Result<Stream> {
+    let stream = BufReader::with_capacity(READ_BYTES, stream);
     Ok(Stream::Right(Box::new(TlsConnector::from(config).connect(name, stream).await?)))
 }
 

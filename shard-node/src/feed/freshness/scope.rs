@@ -132,7 +132,8 @@ pub(crate) fn format_of(headers: &HeaderMap) -> Format {
 
 async fn decode_list(response: Response<Incoming>, detail: Detail) -> Result<ScopeContent, BodyError> {
     let format = format_of(response.headers());
-    let schema = ObjectSchema::bare();
+    // JSON needs a whole scan to be validated.
+    let schema = if format == Format::Protobuf { ObjectSchema::identity() } else { ObjectSchema::bare() };
     let parse = |item: &[u8]| Entry::read(item, &schema, detail);
     let (entries, envelope) = read_items(response.into_body(), format, None, parse).await?;
     let is_whole = envelope.continue_token.is_none();
