@@ -59,6 +59,14 @@ impl Link {
         }
     }
 
+    /// Whether the node has content for all of `slots`. A local node with other slots is not locked for this.
+    pub(crate) fn serves(&self, slots: &SlotSet) -> bool {
+        match self {
+            Self::Local(LocalLink { cell, .. }) => cell.slots().covers(slots) && cell.window().is_some(),
+            Self::Remote(mirror) => mirror.status().is_some_and(|status| status.slots.covers(slots)),
+        }
+    }
+
     /// The upstream connection that last advanced the node. Zero after a list.
     pub(crate) fn source(&self) -> SourceId {
         match self {

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use futures_util::future::try_join_all;
+use smallvec::SmallVec;
 use weir_core::interest::Interest;
 use weir_core::message::{
     CountRequest, InterestEvent, LogRequest, ObjectCount, ShardReadError, SnapshotStart,
@@ -162,8 +163,8 @@ impl Shards {
     }
 
     /// The latest history, and the replicas in it. `None` unless every shard has one.
-    fn latest_replicas(&self) -> Option<(History, Vec<ReplicaStatus>)> {
-        let mut statuses: Vec<ReplicaStatus> =
+    fn latest_replicas(&self) -> Option<(History, SmallVec<[ReplicaStatus; 4]>)> {
+        let mut statuses: SmallVec<[ReplicaStatus; 4]> =
             self.inner.links.load().values().filter_map(Link::status).collect();
         let history = statuses.iter().map(|status| status.history).max()?;
         if self.only_history.is_some_and(|only| only != history) {
@@ -176,10 +177,10 @@ impl Shards {
 
     /// A shard's replicas, starting with those whose window contains `at`, and among them with a local one.
     /// Rotated randomly to spread load.
-    fn replicas(&self, slots: &SlotSet, at: ResourceVersion) -> Vec<Link> {
+    fn replicas(&self, slots: &SlotSet, at: ResourceVersion) -> SmallVec<[Link; 2]> {
         let links = self.inner.links.load();
-        let serves = |link: &&Link| link.status().is_some_and(|status| status.slots.covers(slots));
-        let mut replicas: Vec<Link> = links.values().filter(serves).cloned().collect();
+        let mut replicas: SmallVec<[Link; 2]> =
+            links.values().filter(|link| link.serves(slots)).cloned().collect();
         if replicas.len() > 1 {
             let offset = rand::random_range(0..replicas.len());
             replicas.rotate_left(offset);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use http::request::Parts;
-use http::{HeaderValue, response};
+use http::{HeaderName, HeaderValue, response};
 use uuid::Uuid;
 use weir_core::Status;
 
@@ -15,7 +15,7 @@ use crate::passthrough::PeerAddress;
 use crate::request::ReadRequest;
 
 /// The header that identifies a request in weir's and upstream's audit logs. A client's value is echoed.
-pub(crate) const AUDIT_ID: &str = "audit-id";
+pub(crate) const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 
 /// The audit context of a response. Logs `ResponseComplete` on drop if a response was started.
 #[derive(Debug)]
@@ -75,5 +75,8 @@ fn random_id() -> HeaderValue {
     // `Uuid::new_v4` would make a system call.
     let id =
         uuid::Builder::from_random_bytes(rand::random()).into_uuid().hyphenated().encode_lower(&mut buffer);
-    HeaderValue::from_str(id).expect("a UUID is a valid header value")
+    let mut id = HeaderValue::from_str(id).expect("a UUID is a valid header value");
+    // It never repeats, so it would only displace other headers from the connection's HPACK table.
+    id.set_sensitive(true);
+    id
 }

@@ -147,6 +147,8 @@ pub(super) async fn is_comparable(mirror: &Mirror, scope: &Scope) -> bool {
 /// Counts the objects in a scope. `None` if there are more than `max` or the count fails.
 async fn count(mirror: &Mirror, scope: &Scope, max: usize) -> Option<usize> {
     let everything = Arc::new(Interest::all_of(scope.clone()));
-    let counted = mirror.shards().count_from(&everything, mirror.newest()?, None, max + 1).await.ok()?;
+    // Boxed, or every proof would hold its space while it waits.
+    let counted =
+        Box::pin(mirror.shards().count_from(&everything, mirror.newest()?, None, max + 1)).await.ok()?;
     (counted.objects <= max).then_some(counted.objects)
 }

@@ -1,7 +1,7 @@
 //! Error responses, and the headers common to all responses that weir generates.
 
 use bytes::Bytes;
-use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
+use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
 use http::request::Parts;
 use http::{Response, StatusCode};
 use weir_core::Status;
@@ -16,6 +16,7 @@ use crate::request;
 
 /// The header that names the source of a response.
 pub const ANSWERED_BY: &str = "weir-answered-by";
+const ANSWERED_BY_NAME: HeaderName = HeaderName::from_static(ANSWERED_BY);
 
 /// Builds a response from a mirror for an authorized caller. The proof, if any, is named in [`ANSWERED_BY`].
 pub fn mirror_response(
@@ -29,7 +30,7 @@ pub fn mirror_response(
     response.headers_mut().reserve(12);
     set_common_headers(&mut response, HeaderValue::from_static(content_type));
     if let Some(proof) = proof {
-        response.headers_mut().insert(ANSWERED_BY, HeaderValue::from_static(proof.answered_by()));
+        response.headers_mut().insert(ANSWERED_BY_NAME, HeaderValue::from_static(proof.answered_by()));
     }
     response
 }
@@ -75,5 +76,5 @@ fn set_common_headers(response: &mut Response<ProxyBody>, content_type: HeaderVa
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, content_type);
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache, private"));
-    headers.insert(ANSWERED_BY, HeaderValue::from_static("mirror"));
+    headers.insert(ANSWERED_BY_NAME, HeaderValue::from_static("mirror"));
 }

@@ -13,6 +13,8 @@ use crate::response::body::Segments;
 
 /// The maximum size of a stored block.
 const MAX_STORED: usize = u16::MAX as usize;
+/// Up to this size, which covers bookmarks, one copy costs less than references to the parts.
+const MAX_COPIED: usize = 1 << 10;
 /// The minimum spare capacity of the compressor's output buffer.
 const MIN_SPARE_CAPACITY: usize = 4 << 10;
 /// The capacity that it keeps between blocks.
@@ -75,8 +77,15 @@ pub(crate) fn compressed(plain: &Segments) -> Bytes {
     block
 }
 
-/// Wraps `plain` without compressing or copying it.
+/// Wraps `plain` without compressing it. Only a short one is copied.
 pub(crate) fn stored(plain: &Segments) -> Segments {
+    if (1..=MAX_COPIED).contains(&plain.len()) {
+        let mut block = Vec::with_capacity(FIRST_HEADER_BYTES + plain.len() + EMPTY_STORED_BLOCK.len());
+        Checksum::start_block(plain, &mut block);
+        put_stored_header(plain.len(), &mut block);
+        plain.slices().chain([EMPTY_STORED_BLOCK]).for_each(|part| block.extend_from_slice(part));
+        return Bytes::from(block).into();
+    }
     let mut block = Segments::default();
     let mut header = Vec::with_capacity(FIRST_HEADER_BYTES);
     Checksum::start_block(plain, &mut header);
@@ -87,9 +96,7 @@ pub(crate) fn stored(plain: &Segments) -> Segments {
             if room == 0 {
                 room = unwritten.min(MAX_STORED);
                 unwritten -= room;
-                header.put_u8(0);
-                header.put_u16_le(room as u16);
-                header.put_u16_le(!(room as u16));
+                put_stored_header(room, &mut header);
                 block.push(std::mem::take(&mut header).into());
             }
             let piece = part.split_to(part.len().min(room));
@@ -100,6 +107,12 @@ pub(crate) fn stored(plain: &Segments) -> Segments {
     block.push(header.into());
     block.push(Bytes::from_static(EMPTY_STORED_BLOCK));
     block
+}
+
+fn put_stored_header(length: usize, out: &mut Vec<u8>) {
+    out.put_u8(0);
+    out.put_u16_le(length as u16);
+    out.put_u16_le(!(length as u16));
 }
 
 fn deflate(compressor: &mut Compress, part: &[u8], flush: FlushCompress, out: &mut Vec<u8>) {
