@@ -155,11 +155,11 @@ func readDelays(body io.Reader, events *atomic.Int64) (delays latencies) {
 	}
 }
 
-// delaySentence gives the sides' delays of events, or "" for a row that has none.
+// delaySentence gives the published sides' delays of events, or "" for a row that has none.
 func (r *rowRun) delaySentence() string {
 	var sides []string
 	for _, t := range r.live() {
-		if len(t.delays) > 0 {
+		if len(t.delays) > 0 && t.name != serveBeforeSide && t.name != shardsBeforeSide {
 			sides = append(sides, fmt.Sprintf("%s %s ms (%s)", t.name, millis(t.delays.p99()), millis(t.writeTimes.p99())))
 		}
 	}
