@@ -13,6 +13,7 @@ pub mod decisions;
 mod grace;
 mod grants;
 mod identity;
+mod inputs_version;
 mod local;
 mod local_reads;
 mod pod_reader;

@@ -301,8 +301,8 @@ impl Server {
             Some(_) | None => Poll::Pending,
         });
         tokio::select! {
-            // A request that has arrived wins over the idle and header timeouts. The write timeout must follow
-            // the connection, to see the responses that this poll has left unread.
+            // A request that has arrived wins over the idle and header timeouts. The write timeout must
+            // follow the connection, to see the responses that this poll has left unread.
             biased;
             served = connection.as_mut() => return served,
             () = write_timeout.all_aborted(self.timeouts.write) => return Ok(()),

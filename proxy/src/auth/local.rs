@@ -30,7 +30,6 @@ use self::metrics::LocalMetrics;
 use self::node::NodeAccess;
 use self::revocations::Revocations;
 pub(super) use self::revocations::Revoked;
-pub(super) use self::version::InputsVersion;
 use super::attributes::Attributes;
 use super::chain::{Chain, Reason, UpstreamAuthorizers};
 use super::grants::RbacChange;
@@ -152,7 +151,7 @@ impl LocalAuthorizer {
     }
 
     /// Like [`Self::evaluate`], for several of a user's reads. The function holds the lock of the inputs.
-    /// [`InputsVersion`] must cover every input that it reads.
+    /// [`Self::version_for`] must cover every input that it reads.
     fn evaluator(&self, user: &Identity, now: Instant) -> impl Fn(&Attributes) -> Option<Basis> {
         let chain = self.chain();
         let inputs = self.inputs.read();

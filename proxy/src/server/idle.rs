@@ -83,8 +83,8 @@ impl ConnectionActivity {
 
     /// Waits until the header or idle timeout expires.
     ///
-    /// Requests do not interrupt a sleep, because a task that wakes itself makes tokio wake another thread. No
-    /// sleep is longer than the shorter timeout, so one that starts meanwhile is still found in time. A
+    /// Requests do not interrupt a sleep, because a task that wakes itself makes tokio wake another thread.
+    /// No sleep is longer than the shorter timeout, so one that starts meanwhile is still found in time. A
     /// connection with watches has no timer.
     pub(super) async fn expired(&self, timeouts: Timeouts) -> Timeout {
         loop {

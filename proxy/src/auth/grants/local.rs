@@ -10,7 +10,7 @@ use crate::auth::attributes::Attributes;
 use crate::auth::caller::Caller;
 use crate::auth::decisions::{CallerKey, DecisionKey};
 use crate::auth::identity::{Authentication, Identity};
-use crate::auth::local::InputsVersion;
+use crate::auth::inputs_version::InputsVersion;
 
 /// How far weir can tell by itself that a caller's credential is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,7 +15,7 @@ use crate::auth::attributes::Attributes;
 use crate::auth::caller::Caller;
 use crate::auth::decisions::{CallerKey, DecisionKey};
 use crate::auth::identity::{Authentication, Identity};
-use crate::auth::local::InputsVersion;
+use crate::auth::inputs_version::InputsVersion;
 
 /// The delays before each urgent review after an RBAC change. It is repeated because each apiserver's
 /// authorizer may see the change slightly later than weir.

@@ -7,9 +7,10 @@ use http::HeaderValue;
 
 use super::*;
 use crate::auth::attributes::Attributes;
+use crate::auth::chain::{Chain, UpstreamAuthorizers};
 use crate::auth::decisions::{DecisionCache, DecisionLimits, DecisionMetrics};
 use crate::auth::identity::{Authentication, Identity};
-use crate::auth::local::InputsVersion;
+use crate::auth::inputs_version::InputsVersion;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -78,6 +79,11 @@ impl Fixture {
         let GrantCounts { watches, reviews, callers, urgent } = self.grants.counts();
         (watches, reviews, callers, urgent)
     }
+}
+
+fn inputs_at(rbac: u64) -> InputsVersion {
+    let chain = Chain::configured(UpstreamAuthorizers::NodeRbac);
+    InputsVersion { chain, has_pod_certificates: false, rbac, pods: None }
 }
 
 fn is_revoked(grant: &mut WatchGrant) -> bool {
@@ -338,7 +344,7 @@ impl Fixture {
     /// Evaluates bob's watches with a local authorizer that allows `namespaces`. Returns the number allowed.
     fn reevaluate(&self, namespaces: &[&str], credential: Credential) -> usize {
         let allows = |_: &Identity, reads: &[&Attributes]| Evaluation {
-            inputs: Some(InputsVersion::of_rbac(1)),
+            inputs: Some(inputs_at(1)),
             allowed: reads.iter().map(|read| namespaces.contains(&read.namespace())).collect(),
         };
         self.grants
@@ -348,7 +354,7 @@ impl Fixture {
 
     fn confirm(&self, version: Option<u64>) -> bool {
         let bob = self.decisions.caller_key(&caller("bob"));
-        self.grants.confirm_unchanged(bob, self.now, |_, _| version.map(InputsVersion::of_rbac))
+        self.grants.confirm_unchanged(bob, self.now, |_, _| version.map(inputs_at))
     }
 }
 

@@ -5,18 +5,8 @@ use std::sync::atomic::Ordering;
 use tokio::time::Instant;
 
 use super::{LocalAuthorizer, WATCH_LIMIT, node};
-use crate::auth::chain::Chain;
 use crate::auth::identity::Identity;
-
-/// Stands for every input that [`LocalAuthorizer::allows_watches`] reads for one user.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::auth) struct InputsVersion {
-    chain: Chain,
-    has_pod_certificates: bool,
-    rbac: u64,
-    /// For a kubelet, the version of its node's pods.
-    pods: Option<u64>,
-}
+use crate::auth::inputs_version::InputsVersion;
 
 impl LocalAuthorizer {
     /// `None` if one of the user's inputs is not watched, or too old for open watches. Call it before
@@ -37,13 +27,5 @@ impl LocalAuthorizer {
         };
         let has_pod_certificates = self.has_pod_certificates.load(Ordering::Relaxed);
         Some(InputsVersion { chain: self.chain(), has_pod_certificates, rbac, pods })
-    }
-}
-
-#[cfg(test)]
-impl InputsVersion {
-    pub(in crate::auth) fn of_rbac(rbac: u64) -> Self {
-        let chain = Chain::configured(crate::auth::UpstreamAuthorizers::NodeRbac);
-        Self { chain, has_pod_certificates: false, rbac, pods: None }
     }
 }
