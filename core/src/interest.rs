@@ -1,10 +1,8 @@
 //! An interest: the scope, selectors and shard ranges of a list or watch on one mirror.
 //!
 //! Clients with equal interests share one hub and one registration per node, so interests are compared in
-//! canonical form, not as the client wrote them.
+//! parsed form, not as the client wrote them.
 
-use std::fmt::Write as _;
-use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use crate::object::{Object, ObjectKey};
@@ -29,7 +27,8 @@ pub struct Scope {
 }
 
 /// The set of objects that a list or watch selects.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[expect(clippy::manual_non_exhaustive, reason = "the released type has a private field, not the attribute")]
 pub struct Interest {
     /// The namespace and name restriction.
     pub scope: Scope,
@@ -39,7 +38,7 @@ pub struct Interest {
     pub fields: Vec<FieldTerm>,
     /// The shard selector.
     pub shard: Option<ShardSelector>,
-    pub(crate) canonical: Box<str>,
+    _private: (),
 }
 
 impl Interest {
@@ -48,23 +47,14 @@ impl Interest {
         Self::new(scope, LabelSelector::everything(), Vec::new(), None)
     }
 
-    /// Creates an interest and computes the canonical form used for equality and hashing.
+    /// Creates an interest.
     pub fn new(
         scope: Scope,
         labels: LabelSelector,
         fields: Vec<FieldTerm>,
         shard: Option<ShardSelector>,
     ) -> Self {
-        let mut canonical = String::with_capacity(256);
-        // Writing to a String cannot fail.
-        let _ = write!(canonical, "{:?}/{:?}?{labels}", scope.namespace, scope.name);
-        for term in &fields {
-            let _ = write!(canonical, "&{term:?}");
-        }
-        if let Some(shard) = &shard {
-            let _ = write!(canonical, "&{shard}");
-        }
-        Self { scope, labels, fields, shard, canonical: canonical.into() }
+        Self { scope, labels, fields, shard, _private: () }
     }
 
     /// An interest in the whole collection.
@@ -121,20 +111,6 @@ impl Interest {
     }
 }
 
-impl PartialEq for Interest {
-    fn eq(&self, other: &Self) -> bool {
-        self.canonical == other.canonical
-    }
-}
-
-impl Eq for Interest {}
-
-impl Hash for Interest {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        self.canonical.hash(state);
-    }
-}
-
 impl Scope {
     /// Whether the object is in the scope.
     pub fn contains(&self, object: &Object) -> bool {
@@ -155,7 +131,7 @@ impl Scope {
     /// The prefix of all keys in the scope: `namespace/` plus the name, if any. Empty without a namespace.
     pub fn prefix(&self) -> String {
         let name = self.name.as_deref().unwrap_or_default();
-        self.namespace.as_deref().map_or_else(String::new, |namespace| format!("{namespace}/{name}"))
+        self.namespace.as_deref().map_or_else(String::new, |namespace| [namespace, "/", name].concat())
     }
 }
 

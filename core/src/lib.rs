@@ -80,6 +80,7 @@ pub mod internal {
 
     /// An estimate of an interest's memory. Parsed selectors take several times the size of their text.
     pub fn interest_bytes(interest: &crate::interest::Interest) -> usize {
-        size_of_val(interest) + 8 * interest.canonical.len()
+        let crate::interest::Interest { scope, labels, fields, shard, .. } = interest;
+        size_of_val(interest) + 8 * format!("{scope:?}{labels}{fields:?}{shard:?}").len()
     }
 }
