@@ -6,6 +6,8 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
+use smallvec::SmallVec;
+
 /// Go rejects a query with more pairs than this, and its callers then continue with an empty query.
 const MAX_PAIRS: usize = 10_000;
 /// The most pairs for which memory is reserved in advance, since separators alone make none.
@@ -93,9 +95,10 @@ impl Query {
 
     fn decode(&mut self, text: &str) -> Range<usize> {
         let spaced = if text.contains('+') { Cow::from(text.replace('+', " ")) } else { Cow::from(text) };
-        let bytes = Cow::from(percent_encoding::percent_decode_str(&spaced));
-        self.has_invalid_utf8 |= str::from_utf8(&bytes).is_err();
-        self.append(&String::from_utf8_lossy(&bytes))
+        let bytes: SmallVec<[u8; 128]> = percent_encoding::percent_decode_str(&spaced).collect();
+        let decoded = String::from_utf8_lossy(&bytes);
+        self.has_invalid_utf8 |= matches!(decoded, Cow::Owned(_));
+        self.append(&decoded)
     }
 
     fn append(&mut self, text: &str) -> Range<usize> {

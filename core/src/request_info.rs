@@ -9,7 +9,10 @@ mod shape;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::fmt;
+
+use smallvec::SmallVec;
 
 use crate::options::{ListOptions, is_true};
 use crate::query::{Query, is_well_escaped};
@@ -98,10 +101,9 @@ impl RequestInfo {
             info.read_query(query);
         }
         info.shape = shape::classify(&info, method, query);
-        if path.matches('/').count() != raw_path.matches('/').count() {
+        if path.len() != raw_path.len() && path.matches('/').count() != raw_path.matches('/').count() {
             info.shape = Shape::Other(UnservedReason::EscapedSlash);
         }
-        info.path = path;
         Ok(info)
     }
 
@@ -210,17 +212,17 @@ fn special_verb<'p, 'a>(parts: &'p [&'a str]) -> Result<(Option<Verb>, &'p [&'a 
 }
 
 /// Splits a path into segments, ignoring leading and trailing slashes.
-fn split(path: &str) -> Vec<&str> {
+fn split(path: &str) -> SmallVec<[&str; 8]> {
     let path = path.trim_matches('/');
-    if path.is_empty() { Vec::new() } else { path.split('/').collect() }
+    if path.is_empty() { SmallVec::new() } else { path.split('/').collect() }
 }
 
-fn decode(raw: &str) -> Result<String, RequestInfoError> {
+fn decode(raw: &str) -> Result<Cow<'_, str>, RequestInfoError> {
     if !is_well_escaped(raw) {
         return Err(RequestInfoError::BadEscape);
     }
     let decoded = percent_encoding::percent_decode_str(raw).decode_utf8();
-    decoded.map(String::from).map_err(|_| RequestInfoError::NotUtf8)
+    decoded.map_err(|_| RequestInfoError::NotUtf8)
 }
 
 impl Verb {

@@ -65,12 +65,14 @@ impl Message {
 
     /// Builds a `runtime.TypeMeta`.
     pub fn type_meta(api_version: &str, kind: &str) -> Self {
-        Self::default().text(1, api_version).text(2, kind)
+        Self(Vec::with_capacity(4 + api_version.len() + kind.len())).text(1, api_version).text(2, kind)
     }
 
     /// Starts an envelope: the magic prefix and the `typeMeta` field of a `runtime.Unknown`.
     pub fn typed_envelope(type_meta: &Self) -> Self {
-        Self(MAGIC.to_vec()).nested(1, type_meta)
+        let mut bytes = Vec::with_capacity(MAGIC.len() + 2 + type_meta.0.len());
+        bytes.extend_from_slice(MAGIC);
+        Self(bytes).nested(1, type_meta)
     }
 
     /// The bytes of an envelope that precede its payload. The caller appends `length` bytes and

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::{counter::Counter, family::Family, histogram::Histogram};
 use prometheus_client::registry::Registry;
 use weir_core::GroupResource;
@@ -18,8 +19,13 @@ const LATENCY_BUCKETS: [f64; 12] = [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 
 /// load, when a fallback would add most to that load.
 pub const PROOF_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The `resource`, `proof` and `pace` labels: at most 14 series per resource.
-type Label = [(&'static str, String); 3];
+/// At most 14 series per resource.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct Label {
+    resource: String,
+    proof: &'static str,
+    pace: &'static str,
+}
 
 /// The method that proved freshness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -147,11 +153,7 @@ impl Proofs {
 
     /// Records a request's outcome and how long it waited for a proof.
     pub fn record(&self, outcome: ProofOutcome, activity: Activity, waited: Duration) {
-        let label = [
-            ("resource", self.resource.clone()),
-            ("proof", outcome.label().to_owned()),
-            ("pace", activity.label().to_owned()),
-        ];
+        let label = Label { resource: self.resource.clone(), proof: outcome.label(), pace: activity.label() };
         self.metrics.proofs.get_or_create(&label).inc();
         self.metrics.seconds.get_or_create(&label).observe(waited.as_secs_f64());
     }

@@ -142,7 +142,8 @@ impl Member {
                 block
             }
             None => {
-                let mut end = FINAL_BLOCK.to_vec();
+                let mut end = Vec::with_capacity(FINAL_BLOCK.len() + size_of::<Checksum>());
+                end.extend_from_slice(FINAL_BLOCK);
                 checksum.write(&mut end);
                 self.checksum = None;
                 Bytes::from(end).into()

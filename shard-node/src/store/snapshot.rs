@@ -6,6 +6,7 @@ use std::hint::black_box;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
+use smallvec::SmallVec;
 use weir_core::interest::Interest;
 use weir_core::internal::key_prefix;
 use weir_core::message::{ShardReadError, SnapshotChunk, SnapshotRequest, SnapshotStart};
@@ -163,7 +164,7 @@ fn read_matching<'a>(
 ) -> SnapshotChunk {
     // An empty chunk would have no key to continue after.
     let max_objects = request.max_objects.max(1);
-    let mut objects = Vec::new();
+    let mut objects: SmallVec<[_; 32]> = SmallVec::new();
     let mut last: Option<&ObjectKey> = None;
     let mut next = None;
     for (scanned, (key, chain)) in versions.enumerate() {

@@ -184,9 +184,9 @@ impl ScopeContent {
     pub fn within(&self, scope: &Scope) -> Self {
         let prefix = key_prefix(scope, self.entries.first().map(|entry| &entry.key));
         let first = self.entries.partition_point(|entry| entry.key.as_str() < prefix.as_str());
-        let rest = &self.entries[first..];
-        let candidates = &rest[..rest.partition_point(|entry| entry.key.as_str().starts_with(&prefix))];
-        let entries = candidates.iter().filter(|entry| scope.contains_key(&entry.key)).cloned();
+        let candidates =
+            self.entries[first..].iter().take_while(|entry| entry.key.as_str().starts_with(&prefix));
+        let entries = candidates.filter(|entry| scope.contains_key(&entry.key)).cloned();
         Self { entries: entries.collect(), ..*self }
     }
 
