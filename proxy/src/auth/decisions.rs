@@ -5,6 +5,7 @@
 //! not a decision. While upstream is unreachable, decisions stay valid for a few minutes, so that an
 //! apiserver outage does not stop reads.
 
+mod local_allows;
 mod metrics;
 mod revoked;
 
@@ -15,8 +16,10 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use moka::future::Cache;
 use moka::ops::compute::{CompResult, Op};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use self::local_allows::LocalAllows;
 pub use self::metrics::DecisionMetrics;
 pub(super) use self::metrics::DecisionSource;
 use self::revoked::RevokedCallers;
@@ -86,6 +89,8 @@ pub struct Verdict {
 #[derive(Clone, Debug)]
 pub struct DecisionCache {
     cache: Cache<DecisionKey, CacheEntry>,
+    /// An entry in `cache` takes precedence.
+    local_allows: Arc<Mutex<LocalAllows>>,
     hashers: [RandomState; 2],
     limits: DecisionLimits,
     metrics: DecisionMetrics,
@@ -147,7 +152,15 @@ impl DecisionCache {
         let builder = Cache::builder().weigher(|_: &DecisionKey, entry: &CacheEntry| entry.weight());
         let cache = builder.max_capacity(MAX_DECISIONS).time_to_live(limits.outage).build();
         let revoked = RevokedCallers::new();
-        Self { cache, hashers: [RandomState::new(), RandomState::new()], limits, metrics, revoked }
+        let local_allows = Arc::new(Mutex::new(LocalAllows::new(limits.outage, Instant::now())));
+        Self {
+            cache,
+            local_allows,
+            hashers: [RandomState::new(), RandomState::new()],
+            limits,
+            metrics,
+            revoked,
+        }
     }
 
     pub(super) fn limits(&self) -> DecisionLimits {
@@ -185,6 +198,7 @@ impl DecisionCache {
 
     /// Drops a decision.
     pub(super) async fn evict(&self, key: DecisionKey) {
+        self.local_allows.lock().remove(key);
         self.cache.invalidate(&key).await;
     }
 
@@ -216,9 +230,9 @@ impl DecisionCache {
             .inspect(|verdict| self.metrics.count(entry.source(verdict.reviewed)))
     }
 
-    /// Whether the key was reviewed within the outage grace period.
+    /// Whether the key was reviewed or allowed locally within the outage grace period.
     pub(super) fn has(&self, key: DecisionKey) -> bool {
-        self.cache.contains_key(&key)
+        self.cache.contains_key(&key) || self.local_allow(key).is_some()
     }
 
     /// Whether a recent review makes another one unnecessary.
@@ -229,30 +243,38 @@ impl DecisionCache {
     /// Keeps an allow of the local authorizer for an outage. It does not replace a denial by upstream, since the
     /// authorizer's inputs may lag behind that.
     pub(super) async fn record_local_allow(&self, key: DecisionKey, at: Instant) {
-        let entry = CacheEntry {
-            decision: Some(Decision { is_allowed: true, at }),
-            allow_sent_at: Some(at),
-            reason: None,
-            last_outcome: ReviewOutcome::Allowed,
-            last_review_at: at,
-            is_local: true,
-        };
-        let previous = self.cache.get(&key).await.and_then(|previous| previous.decision);
-        if previous.is_none_or(|decision| decision.is_allowed) {
-            self.cache.insert(key, entry).await;
+        // Inserted first: a concurrent denial either is seen below or removes it.
+        let has_room = self.local_allows.lock().insert(key, at);
+        if has_room && !self.cache.contains_key(&key) {
+            return;
         }
+        let replace_entry = async {
+            match self.cache.get(&key).await {
+                Some(entry) if entry.is_denial() => self.local_allows.lock().remove(key),
+                _ if has_room => self.cache.invalidate(&key).await,
+                _ => self.cache.insert(key, CacheEntry::local(at)).await,
+            }
+        };
+        Box::pin(replace_entry).await;
+    }
+
+    /// A local allow, as the decision that a failed review leaves in place.
+    fn local_allow(&self, key: DecisionKey) -> Option<CacheEntry> {
+        self.local_allows.lock().get(key, Instant::now()).map(CacheEntry::local)
     }
 
     /// Caches the result of a reauthorization. Its reason is kept only if the entry is new or already had
     /// one.
     pub(super) async fn update(&self, key: DecisionKey, result: ReviewResult, sent_at: Instant) {
         let update = self.cache.entry(key).and_compute_with(async |slot| {
-            let previous = slot.map(moka::Entry::into_value);
+            let previous = slot.map(moka::Entry::into_value).or_else(|| self.local_allow(key));
             let needs_reason = previous.as_ref().is_none_or(|entry| entry.reason.is_some());
             let reason = result.reason.filter(|_| needs_reason);
             Op::Put(CacheEntry::updated(previous, ReviewResult { reason, ..result }, sent_at))
         });
-        update.await;
+        if update.await.into_entry().is_some_and(|entry| entry.value().is_denial()) {
+            self.local_allows.lock().remove(key);
+        }
     }
 
     /// Runs the review, unless a concurrent one completes while this caller waits for the entry's lock.
@@ -270,10 +292,12 @@ impl DecisionCache {
             let is_current = |entry: &CacheEntry| {
                 entry.last_review_at > arrived_at || entry.current_verdict(&self.limits).is_some()
             };
-            match previous.as_ref().is_some_and(is_current) {
-                true => Op::Nop,
-                false => Op::Put(CacheEntry::updated(previous, review.await, sent_at)),
+            if previous.as_ref().is_some_and(is_current) {
+                return Op::Nop;
             }
+            let previous =
+                previous.or_else(|| self.local_allow(key).filter(|entry| !entry.is_revoked(revoked_at)));
+            Op::Put(CacheEntry::updated(previous, review.await, sent_at))
         });
         let (entry, is_shared) = match update.await {
             CompResult::Inserted(entry) | CompResult::ReplacedWith(entry) => (entry.into_value(), false),
@@ -281,6 +305,9 @@ impl DecisionCache {
             // Unreachable: a missing entry is always inserted.
             CompResult::StillNone(_) => return Verdict::without_reason(ReviewOutcome::Undecided, arrived_at),
         };
+        if entry.is_denial() {
+            self.local_allows.lock().remove(key);
+        }
         self.metrics.count(if is_shared { DecisionSource::Shared } else { DecisionSource::Reviewed });
         let at = entry.last_review_at;
         if entry.is_revoked(self.revoked.revoked_at(&caller)) {
@@ -304,6 +331,21 @@ impl Verdict {
 }
 
 impl CacheEntry {
+    fn local(at: Instant) -> Self {
+        Self {
+            decision: Some(Decision { is_allowed: true, at }),
+            allow_sent_at: Some(at),
+            reason: None,
+            last_outcome: ReviewOutcome::Allowed,
+            last_review_at: at,
+            is_local: true,
+        }
+    }
+
+    fn is_denial(&self) -> bool {
+        self.decision.is_some_and(|decision| !decision.is_allowed)
+    }
+
     fn updated(
         previous: Option<Self>,
         ReviewResult { reviewed: outcome, reason }: ReviewResult,

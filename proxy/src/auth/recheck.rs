@@ -30,7 +30,7 @@ const EXPIRY_SCANS: u32 = 20;
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 /// Local grants are copied to the decision cache, for use in an outage, in one round out of this many.
 /// That round evaluates even those whose inputs are unchanged, which keeps the pod index in use.
-/// A copy costs more than its evaluation, so it is rare until an outage has begun.
+/// It visits every watch, so it is rare until an outage has begun.
 const RECORD_EVERY: u64 = 12;
 const RECORD_EVERY_IN_OUTAGE: u64 = 3;
 

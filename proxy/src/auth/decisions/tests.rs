@@ -271,12 +271,53 @@ async fn a_review_in_flight_during_a_401_allows_nothing() {
 #[tokio::test(start_paused = true)]
 async fn a_local_allow_does_not_replace_a_denial() {
     let fixture = Fixture::new();
-    let is_allowed =
-        async || fixture.cache.cache.get(&fixture.key()).await.unwrap().decision.unwrap().is_allowed;
+    let is_allowed = async || fixture.decide(ReviewOutcome::Unreachable).await == ReviewOutcome::Allowed;
     fixture.cache.record_local_allow(fixture.key(), Instant::now()).await;
     assert!(is_allowed().await);
     fixture.cache.update(fixture.key(), result(ReviewOutcome::Denied, None), Instant::now()).await;
     advance(2 * SECOND).await;
     fixture.cache.record_local_allow(fixture.key(), Instant::now()).await;
     assert!(!is_allowed().await);
+    fixture.cache.cache.invalidate_all();
+    assert!(!is_allowed().await, "nor does it outlast the denial");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_local_allow_serves_only_in_an_outage_and_ends_like_any_other() {
+    for event in
+        ["none", "an earlier allow", "a reachable upstream", "401", "eviction", "expiry", "a lost denial"]
+    {
+        let fixture = Fixture::new();
+        if event == "an earlier allow" {
+            fixture.decide(ReviewOutcome::Allowed).await;
+            advance(200 * SECOND).await;
+        }
+        fixture.cache.record_local_allow(fixture.key(), Instant::now()).await;
+        assert!(fixture.cache.has(fixture.key()) && !fixture.cache.has_verdict(fixture.key()).await);
+        advance(200 * SECOND).await;
+        match event {
+            "a reachable upstream" => drop(fixture.verdict(ReviewOutcome::Undecided, None).await),
+            "401" => fixture.cache.revoke(fixture.caller()),
+            "eviction" => fixture.cache.evict(fixture.key()).await,
+            "expiry" => advance(100 * SECOND).await,
+            "a lost denial" => {
+                fixture.decide(ReviewOutcome::Denied).await;
+                fixture.cache.cache.invalidate(&fixture.key()).await;
+            }
+            _ => {}
+        }
+        let is_allowed = fixture.decide(ReviewOutcome::Unreachable).await == ReviewOutcome::Allowed;
+        assert_eq!(is_allowed, ["none", "an earlier allow"].contains(&event), "{event}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flood_of_local_allows_leaves_a_new_caller_its_grace() {
+    let fixture = Fixture::new();
+    for number in 0..local_allows::MAX_ALLOWS {
+        fixture.cache.local_allows.lock().insert(DecisionKey([number as u64, 0]), Instant::now());
+    }
+    fixture.cache.record_local_allow(fixture.key(), Instant::now()).await;
+    assert!(!fixture.cache.has_verdict(fixture.key()).await);
+    assert_eq!(fixture.decide(ReviewOutcome::Unreachable).await, ReviewOutcome::Allowed);
 }
