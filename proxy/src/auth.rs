@@ -44,6 +44,7 @@ use weir_upstream::{ClientIdentity, ReviewResponse, Upstream};
 
 use crate::audited::AuditPolicy;
 
+use self::attributes::Attributes;
 use self::caller::Caller;
 pub use self::chain::{InvalidUpstreamAuthorizers, UpstreamAuthorizers};
 use self::cross_check::CrossChecks;
@@ -77,6 +78,8 @@ pub struct Permit {
     reason: Option<Arc<str>>,
     /// The identity behind a local decision, or by which a reviewed watch can be decided locally.
     authentication: Option<Arc<Authentication>>,
+    /// The attributes behind a local decision.
+    read: Option<Attributes>,
 }
 
 /// The reason why a request has no permit. Except for `Crowded`, the request is passed through.
@@ -217,8 +220,7 @@ impl Authorizer {
         let caller_key = self.decisions.caller_key(&caller);
         let key = self.decision_key(caller_key, info);
         if !self.local.chain().is_none()
-            && let Some(permit) =
-                self.authorize_locally(key, caller_key, &caller, parts, info).boxed().await?
+            && let Some(permit) = self.authorize_locally(key, caller_key, &caller, parts, info).await?
         {
             return Ok(permit);
         }
@@ -253,6 +255,7 @@ impl Authorizer {
                 caller,
                 caller_key,
                 reason: verdict.reason,
+                read: None,
             }),
             ReviewOutcome::Denied | ReviewOutcome::DeniedNow => Err(NoPermit::Denied),
             ReviewOutcome::Undecided if !self.forbidden_warning.covers(&caller) => Err(NoPermit::Undecided),
@@ -275,13 +278,12 @@ impl Authorizer {
     pub fn watch_grant(&self, permit: &Permit, info: &RequestInfo) -> WatchGrant {
         let Permit { key, allowed_at, caller, .. } = permit;
         let caller_key = permit.caller_key;
-        let review = || caller.review(info);
-        let mut grant = self.grants.add(*key, *allowed_at, caller_key, caller, &info.namespace, review);
+        let mut grant = self.grants.add(*key, *allowed_at, caller_key, caller, info);
         // Checked after the grant is registered: a concurrent 401 either is seen here or finds the grant.
         if self.decisions.is_revoked_since(caller_key, *allowed_at) {
             self.record_revoked(usize::from(grant.revoke()), RevocationCause::Denied);
         }
-        if let Some(read) = self.local_attributes(info) {
+        if let Some(read) = permit.read.clone().or_else(|| self.local_attributes(info)) {
             self.grants.set_attributes(*key, read);
             if let Some(authentication) = &permit.authentication {
                 self.grants.set_authentication(caller_key, authentication.clone());

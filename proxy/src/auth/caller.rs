@@ -18,7 +18,7 @@ use weir_upstream::internal::is_respelled_jwt;
 
 use super::NoPermit;
 use super::certificate::CertificateUser;
-use super::review::AccessReview;
+use super::review::{AccessReview, ResourceAttributes};
 
 /// A caller that upstream can authorize. A token never equals a certificate user, whatever its bytes.
 #[derive(Clone, Hash)]
@@ -48,9 +48,13 @@ impl Caller {
 
     /// The body of the access review for a request.
     pub(super) fn review(&self, info: &RequestInfo) -> Bytes {
+        self.review_of(ResourceAttributes::of(info))
+    }
+
+    pub(super) fn review_of(&self, attributes: ResourceAttributes<'_>) -> Bytes {
         match self {
-            Self::Token(_) => AccessReview::body(info, None),
-            Self::User(user) => AccessReview::body(info, Some(&user.identity())),
+            Self::Token(_) => AccessReview::body(attributes, None),
+            Self::User(user) => AccessReview::body(attributes, Some(&user.identity())),
         }
     }
 

@@ -25,6 +25,7 @@ use fnv::FnvHashMap;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
+use weir_core::request_info::RequestInfo;
 
 pub(super) use self::change::{RbacChange, Subject};
 pub(super) use self::local::{Credential, Evaluation, LocalGrant};
@@ -32,6 +33,7 @@ pub(super) use self::metrics::RecheckMetrics;
 use self::state::{CallerGrants, Due, SharedReview, State};
 use super::caller::Caller;
 use super::decisions::{CallerKey, DecisionKey, ReviewOutcome};
+use super::review::StoredAttributes;
 
 /// The time for upstream's authorizer to see an RBAC change. Earlier decisions may be outdated.
 pub(super) const RBAC_SETTLE_TIME: Duration = Duration::from_secs(3);
@@ -130,8 +132,7 @@ impl WatchGrants {
         allowed_at: Instant,
         caller_key: CallerKey,
         caller: &Caller,
-        namespace: &str,
-        review: impl FnOnce() -> Bytes,
+        info: &RequestInfo,
     ) -> WatchGrant {
         let (sender, revoked) = oneshot::channel();
         let mut state = self.state.lock();
@@ -143,8 +144,6 @@ impl WatchGrants {
             shared.allowed_at = shared.allowed_at.max(allowed_at);
         } else {
             let watches = FnvHashMap::from_iter([(id, sender)]);
-            let review = review();
-            let namespace = namespace.into();
             // The allow may predate an RBAC change that has already been processed.
             let due = match state.changed_at {
                 Some(changed_at) if allowed_at < changed_at + RBAC_SETTLE_TIME => Due::Urgent(allowed_at, 0),
@@ -153,8 +152,7 @@ impl WatchGrants {
             let is_affected_by_change = due.has_urgent_repeat();
             let shared = SharedReview {
                 caller_key,
-                review,
-                namespace,
+                attributes: StoredAttributes::of(info),
                 read: None,
                 allowed_at,
                 due,

@@ -87,7 +87,7 @@ impl Authorizer {
             caller: caller.to_stored(),
             review: caller.review(info),
             user,
-            read,
+            read: read.clone(),
             basis,
         });
         let authentication = Some(authentication);
@@ -98,6 +98,7 @@ impl Authorizer {
             caller_key,
             reason: None,
             authentication,
+            read: Some(read),
         }))
     }
 
@@ -173,7 +174,7 @@ impl Authorizer {
             only,
             now,
             |user, reads| Evaluation {
-                inputs: only.is_none().then(|| self.local.version_for(user, now)).flatten(),
+                inputs: self.local.version_for(user, now),
                 allowed: self.local.allows_watches(user, reads, now),
             },
             |caller, authentication| self.check_credential(caller, authentication, now),

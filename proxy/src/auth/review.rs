@@ -18,8 +18,6 @@ use super::identity::Identity;
 
 /// The maximum length in bytes of a kept reason. RBAC's reasons name only a binding, a role and a subject.
 const MAX_REASON_BYTES: usize = 2_048;
-/// Enough for the review of a kubelet's watch.
-const USUAL_BODY_BYTES: usize = 640;
 
 /// A SubjectAccessReview, or without a user a SelfSubjectAccessReview.
 #[derive(Serialize)]
@@ -69,6 +67,13 @@ struct Selector<'a> {
     raw_selector: &'a str,
 }
 
+/// The [`ResourceAttributes`] of an open watch, in one allocation.
+#[derive(Debug)]
+pub(super) struct StoredAttributes {
+    text: Box<str>,
+    lengths: [usize; 9],
+}
+
 #[derive(Deserialize)]
 struct ReviewBody {
     status: ReviewStatus,
@@ -85,7 +90,7 @@ struct ReviewStatus {
 
 impl<'a> AccessReview<'a> {
     /// The JSON request body of the review for a request, of `user` or else of the review's sender.
-    pub(super) fn body(info: &'a RequestInfo, user: Option<&'a Identity>) -> Bytes {
+    pub(super) fn body(resource_attributes: ResourceAttributes<'a>, user: Option<&'a Identity>) -> Bytes {
         let kind = if user.is_some() { "SubjectAccessReview" } else { "SelfSubjectAccessReview" };
         let user = user.map(|Identity { username, uid, groups, extra }| ReviewUser {
             user: username,
@@ -93,32 +98,52 @@ impl<'a> AccessReview<'a> {
             groups,
             extra,
         });
-        let spec = ReviewSpec { user, resource_attributes: ResourceAttributes::of(info) };
-        let mut body = Vec::with_capacity(USUAL_BODY_BYTES);
+        let spec = ReviewSpec { user, resource_attributes };
         let review = Self { api_version: "authorization.k8s.io/v1", kind, spec };
-        serde_json::to_writer(&mut body, &review).expect("structs of strings always serialize");
-        body.into_boxed_slice().into()
+        serde_json::to_vec(&review).expect("structs of strings always serialize").into()
     }
 }
 
 impl<'a> ResourceAttributes<'a> {
     /// Extracts a request's attributes.
     pub(super) fn of(info: &'a RequestInfo) -> Self {
-        // Upstream rejects an empty selector in a review.
-        let selector =
-            |raw: Option<&'a str>| Some(Selector { raw_selector: raw.filter(|raw| !raw.is_empty())? });
-        Self {
-            namespace: &info.namespace,
-            verb: info.verb.as_str(),
-            group: &info.group,
-            version: &info.version,
-            resource: &info.resource,
-            subresource: &info.subresource,
-            name: &info.name,
-            field_selector: selector(info.field_selector.as_deref()),
-            label_selector: selector(info.label_selector.as_deref()),
-        }
+        Self::from_texts(texts(info))
     }
+
+    fn from_texts(texts: [&'a str; 9]) -> Self {
+        let [namespace, verb, group, version, resource, subresource, name, fields, labels] = texts;
+        // Upstream rejects an empty selector in a review.
+        let [field_selector, label_selector] =
+            [fields, labels].map(|raw| (!raw.is_empty()).then_some(Selector { raw_selector: raw }));
+        Self { namespace, verb, group, version, resource, subresource, name, field_selector, label_selector }
+    }
+}
+
+impl StoredAttributes {
+    pub(super) fn of(info: &RequestInfo) -> Self {
+        let texts = texts(info);
+        Self { text: texts.concat().into(), lengths: texts.map(str::len) }
+    }
+
+    pub(super) fn get(&self) -> ResourceAttributes<'_> {
+        let mut end = 0;
+        ResourceAttributes::from_texts(self.lengths.map(|length| {
+            end += length;
+            &self.text[end - length..end]
+        }))
+    }
+
+    pub(super) fn namespace(&self) -> &str {
+        self.get().namespace
+    }
+}
+
+/// A request's attributes, in the order of the fields of [`ResourceAttributes`].
+fn texts(info: &RequestInfo) -> [&str; 9] {
+    let RequestInfo { namespace, verb, group, version, resource, subresource, name, .. } = info;
+    let [fields, labels] =
+        [&info.field_selector, &info.label_selector].map(|raw| raw.as_deref().unwrap_or_default());
+    [namespace, verb.as_str(), group, version, resource, subresource, name, fields, labels]
 }
 
 /// Interprets a review response. Any decision but an explicit allow is a denial, as is a 4xx other than 429.
@@ -189,7 +214,8 @@ mod tests {
 
     fn attributes(path: &str, query: &str) -> Value {
         let info = RequestInfo::parse("GET", path, &Query::parse(query)).unwrap();
-        serde_json::from_slice::<Value>(&AccessReview::body(&info, None)).unwrap()["spec"]["resourceAttributes"]
+        serde_json::from_slice::<Value>(&AccessReview::body(StoredAttributes::of(&info).get(), None)).unwrap()
+            ["spec"]["resourceAttributes"]
             .clone()
     }
 

@@ -56,7 +56,9 @@ impl WatchGrants {
         let Some(grants) = state.callers.get_mut(&caller_key) else { return };
         if grants.authentication.as_ref().is_none_or(|known| known.sent_at < authentication.sent_at) {
             grants.attempted_at = None;
-            grants.evaluated = None;
+            if grants.authentication.as_ref().is_none_or(|known| known.identity != authentication.identity) {
+                grants.evaluated = None;
+            }
             grants.identity = authentication.identity.clone().or(grants.identity.take());
             grants.authentication = Some(authentication);
         }
@@ -127,7 +129,9 @@ impl WatchGrants {
         let local: Vec<_> =
             allowed.into_iter().filter_map(|key| state.make_local(key, confirmed_at)).collect();
         if let Some(grants) = state.callers.get_mut(&caller_key) {
-            let is_all_local = only.is_none() && eligible > 0 && local.len() == eligible;
+            let covers_others =
+                only.is_none() || grants.keys.len() == 1 || grants.evaluated == evaluation.inputs;
+            let is_all_local = covers_others && eligible > 0 && local.len() == eligible;
             grants.evaluated = evaluation.inputs.filter(|_| is_all_local);
         }
         local
@@ -173,7 +177,7 @@ impl WatchGrants {
                 has_ended(
                     grants.identity.as_deref(),
                     shared.read.as_ref(),
-                    &shared.namespace,
+                    shared.attributes.namespace(),
                     state.allowed_at(shared),
                 )
             })

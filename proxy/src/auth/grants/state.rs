@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use fnv::{FnvHashMap, FnvHashSet};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -16,6 +15,7 @@ use crate::auth::caller::Caller;
 use crate::auth::decisions::{CallerKey, DecisionKey};
 use crate::auth::identity::{Authentication, Identity};
 use crate::auth::inputs_version::InputsVersion;
+use crate::auth::review::StoredAttributes;
 
 /// The delays before each urgent review after an RBAC change. It is repeated because each apiserver's
 /// authorizer may see the change slightly later than weir.
@@ -40,12 +40,11 @@ pub(super) struct State {
     pub(super) watches: usize,
 }
 
-/// A review and the watches that share it. About 300 bytes, plus 300 for the request body.
+/// A review and the watches that share it. About 300 bytes, plus the text of its attributes.
 #[derive(Debug)]
 pub(super) struct SharedReview {
     pub(super) caller_key: CallerKey,
-    pub(super) review: Bytes,
-    pub(super) namespace: Box<str>,
+    pub(super) attributes: StoredAttributes,
     /// The attributes, if the local authorizer may decide.
     pub(super) read: Option<Attributes>,
     /// When it was last reviewed or evaluated with an allow; see [`State::allowed_at`].
@@ -174,9 +173,9 @@ impl State {
             Due::Urgent(_, attempt) => Some(attempt + 1),
             Due::Round(_) | Due::InFlight(_) | Due::Local => None,
         });
-        let review = shared.review.clone();
         let grants = self.callers.get(&caller_key)?;
         let caller = grants.caller.clone();
+        let review = caller.review_of(shared.attributes.get());
         let needs_identity = grants.identity.is_none();
         Some(DueReview { key, caller_key, caller, review, needs_identity })
     }
@@ -232,9 +231,9 @@ impl State {
         self.changed_at = Some(now);
         // Local grants have been evaluated again since the change.
         let is_in_scope = |key: &DecisionKey| {
-            self.reviews
-                .get(key)
-                .is_some_and(|shared| !matches!(shared.due, Due::Local) && change.covers(&shared.namespace))
+            self.reviews.get(key).is_some_and(|shared| {
+                !matches!(shared.due, Due::Local) && change.covers(shared.attributes.namespace())
+            })
         };
         let mut keys = Vec::new();
         for grants in self.callers.values() {

@@ -37,9 +37,10 @@ impl Fixture {
     fn watch(&self, token: &str, namespace: &str) -> WatchGrant {
         let caller = caller(token);
         let key = self.decisions.key(&(token, namespace));
-        let review = Bytes::from(format!("{token} {namespace}"));
+        let info = RequestInfo::parse("GET", "/api/v1/watch/pods", &Default::default()).unwrap();
+        let info = RequestInfo { namespace: namespace.to_owned(), name: token.to_owned(), ..info };
         let caller_key = self.decisions.caller_key(&caller);
-        self.grants.add(key, self.now, caller_key, &caller, namespace, || review)
+        self.grants.add(key, self.now, caller_key, &caller, &info)
     }
 
     fn identify(&self, token: &str, name: &str, group: &str) {
@@ -54,11 +55,16 @@ impl Fixture {
         self.now += time;
     }
 
-    /// The next due review, skipping identity lookups.
+    /// The next due review, skipping identity lookups. Its body is reduced to `TOKEN NAMESPACE`.
     fn next_review(&self) -> Option<DueReview> {
         loop {
             match self.grants.step(self.now) {
-                Step::Review(due) => return Some(due),
+                Step::Review(due) => {
+                    let body: serde_json::Value = serde_json::from_slice(&due.review).unwrap();
+                    let words = ["name", "namespace"]
+                        .map(|key| body["spec"]["resourceAttributes"][key].as_str().unwrap());
+                    return Some(DueReview { review: words.join(" ").into(), ..due });
+                }
                 Step::Identify(..) | Step::Authenticate(..) => {}
                 Step::Wait(_) | Step::Idle => return None,
             }
@@ -373,6 +379,29 @@ fn grants_need_no_evaluation_only_while_all_are_local_and_inputs_and_identity_ar
     fixture.advance(SECOND);
     fixture.identify("bob", "bob", "guests");
     assert!(!fixture.confirm(Some(1)));
+}
+
+#[test]
+fn evaluating_a_new_watch_confirms_no_other_under_later_inputs() {
+    for (version, is_allowed, confirmed) in
+        [(1, true, [true, false]), (2, true, [false; 2]), (1, false, [false; 2])]
+    {
+        let mut fixture = Fixture::new();
+        let _first = fixture.local_watch("a");
+        fixture.reevaluate(&["a"], Credential::Watched);
+        fixture.advance(SECOND);
+        let second = fixture.local_watch("b");
+        let bob = fixture.decisions.caller_key(&caller("bob"));
+        let evaluation = Evaluation { inputs: Some(inputs_at(version)), allowed: vec![is_allowed] };
+        fixture.grants.reevaluate(
+            bob,
+            Some(second.key),
+            fixture.now,
+            |_, _| evaluation,
+            |_, _| Credential::Watched,
+        );
+        assert_eq!([1, 2].map(|version| fixture.confirm(Some(version))), confirmed, "{version} {is_allowed}");
+    }
 }
 
 #[test]
