@@ -67,13 +67,18 @@ impl<'a> Comparison<'a> {
             within: probed.filter(|probed| *probed != self.part()).cloned(),
         });
         let label = upstream.revision();
+        let matched = |content| Fresh { content, label, slot, proof: Some(Proof::Comparison) };
         let mut frontier = self.mirror.fanout().frontier();
         loop {
             match self.epoch.newest() {
                 Some(at) if at >= label => return Fresh::at(at),
+                Some(at) if self.epoch.has_matched(upstream, at) => return matched(at),
                 Some(at) => {
                     match consistency::count_differing(self.mirror, &part, slot, at, upstream).await {
-                        Some(0) => return Fresh { content: at, label, slot, proof: Some(Proof::Comparison) },
+                        Some(0) => {
+                            self.epoch.record_match(upstream, at);
+                            return matched(at);
+                        }
                         Some(_) => {
                             sample.take().into_iter().for_each(|sample| self.mirror.report_mismatch(sample));
                         }

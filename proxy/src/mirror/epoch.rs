@@ -2,10 +2,13 @@
 //! and learns and reads everything through it. After a restore the old epoch has no content.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use weir_core::{History, ResourceVersion};
+use weir_shard_node::feed::freshness::scope::ScopeContent;
 
 use crate::shards::Shards;
 
@@ -21,12 +24,20 @@ pub(crate) struct Epoch {
     /// Keeps reads from going back in time after a failover.
     highest_served: AtomicU64,
     highest_proved: AtomicU64,
+    /// The last content that equaled the mirror's, and at which revision. Reads that share a list share this result.
+    matched: Mutex<(Weak<ScopeContent>, ResourceVersion)>,
 }
 
 impl Epoch {
     pub(super) fn new(shards: &Shards, history: History) -> Self {
         let shards = shards.in_history(history);
-        Self { history, shards, highest_served: AtomicU64::new(0), highest_proved: AtomicU64::new(0) }
+        Self {
+            history,
+            shards,
+            highest_served: AtomicU64::new(0),
+            highest_proved: AtomicU64::new(0),
+            matched: Mutex::default(),
+        }
     }
 
     /// The newest revision that all shards can serve, unless it is below one already served.
@@ -55,8 +66,37 @@ impl Epoch {
         self.highest_proved.fetch_max(revision.get(), Ordering::AcqRel);
     }
 
+    /// Records that the mirror has exactly the objects of `content` in its scope at `at`.
+    pub(crate) fn record_match(&self, content: &Arc<ScopeContent>, at: ResourceVersion) {
+        *self.matched.lock() = (Arc::downgrade(content), at);
+    }
+
+    /// Whether that was last recorded for this very response. An equal one may be of another scope.
+    pub(crate) fn has_matched(&self, content: &Arc<ScopeContent>, at: ResourceVersion) -> bool {
+        let (last, last_at) = &*self.matched.lock();
+        last.as_ptr() == Arc::as_ptr(content) && *last_at == at
+    }
+
     /// The highest revision that upstream is known to have reached.
     pub(crate) fn highest_proved(&self) -> ResourceVersion {
         ResourceVersion::new(self.highest_proved.load(Ordering::Acquire))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_match_holds_for_one_response_at_one_revision() {
+        let epoch = Epoch::new(&Shards::new(Vec::new()), History::FIRST);
+        let [at, later, listed] = [1, 2, 3].map(ResourceVersion::new);
+        let empty = || Arc::new(ScopeContent::whole(listed, Vec::new()));
+        let content = empty();
+        assert!(!epoch.has_matched(&content, ResourceVersion::ZERO));
+        epoch.record_match(&content, at);
+        assert!(epoch.has_matched(&content, at) && !epoch.has_matched(&content, later));
+        drop(content);
+        assert!(!epoch.has_matched(&empty(), at), "an equal list of another namespace");
     }
 }
