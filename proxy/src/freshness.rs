@@ -156,7 +156,7 @@ async fn proof_timeout(mirror: &Mirror, scope: &Scope, fallback: ProofFallback) 
         ProofFallback::Upstream => sleep(mirror.proofs().timeout()).await,
         ProofFallback::UpstreamIfSmall => {
             sleep(mirror.proofs().timeout()).await;
-            if timeout_at(latest, is_comparable(mirror, scope)).await == Ok(false) {
+            if Box::pin(timeout_at(latest, is_comparable(mirror, scope))).await == Ok(false) {
                 sleep_until(latest).await;
             }
         }

@@ -170,7 +170,7 @@ impl Proxy {
         pending.set_user(user.as_deref());
         let mut attribution = Attribution::of(&parts);
         let (outcome, guard) = match (&authenticated, &prefix) {
-            (Ok(()), Ok(None)) => self.admit_and_serve(&parts, read).await,
+            (Ok(()), Ok(None)) => self.admit_and_serve(&parts, &read).await,
             (Ok(()), Ok(Some(prefix))) => Box::pin(self.serve_under_prefix(&mut parts, read, prefix)).await,
             (Err(status), _) | (_, Err(status)) => (Outcome::error(&parts, status), None),
         };
@@ -223,20 +223,21 @@ impl Proxy {
     async fn admit_and_serve(
         &self,
         parts: &Parts,
-        read: Result<ReadRequest, PassReason>,
+        read: &Result<ReadRequest, PassReason>,
     ) -> (Outcome, Option<RequestGuard>) {
-        let request = match read.and_then(|request| self.route_get(request)) {
-            Ok(request) if request.kind() == ReadKind::Get && request.needs_proof() => {
-                return (self.serve_consistent_get(parts, &request).await, None);
-            }
-            Ok(request) => request,
-            Err(reason) => return (self.route_unserved(parts, reason).await, None),
-        };
-        let guard = match self.clients().admit(parts, &request) {
+        let request =
+            match read.as_ref().map_err(|reason| *reason).and_then(|request| self.route_get(request)) {
+                Ok(request) if request.kind() == ReadKind::Get && request.needs_proof() => {
+                    return (self.serve_consistent_get(parts, request).await, None);
+                }
+                Ok(request) => request,
+                Err(reason) => return (self.route_unserved(parts, reason).await, None),
+            };
+        let guard = match self.clients().admit(parts, request) {
             Ok(guard) => guard,
             Err(rejection) => return (Outcome::error(parts, &rejection.into()), None),
         };
-        let context = RequestContext { parts, request: &request, guard: &guard, received: Instant::now() };
+        let context = RequestContext { parts, request, guard: &guard, received: Instant::now() };
         let outcome = match self.authorize_and_serve(context).await {
             Ok(Outcome::Delegate(reason, _)) if request.has_shard_selector() => {
                 Box::pin(self.route_sharded_read(context, reason)).await
@@ -244,7 +245,7 @@ impl Proxy {
             outcome => outcome,
         };
         let outcome = outcome.unwrap_or_else(|status| Outcome::error(parts, &status));
-        outcome.charge(&request, &guard);
+        outcome.charge(request, &guard);
         (outcome, Some(guard))
     }
 
@@ -261,11 +262,11 @@ impl Proxy {
             Err(reason) => return Ok(self.route_unauthorized(context, reason)?),
         };
         context.guard.set_user(permit.user_name().map(User::named));
-        let Some(received) = received else { return self.serve(context, permit, proof).await };
+        let Some(received) = received else { return self.serve(context, &permit, &proof).await };
         let Some(audit) = Box::pin(self.audit_context(context, &permit, received)).await else {
             return Ok(Outcome::Delegate(PassReason::Audit, None));
         };
-        let outcome = self.serve(context, permit, proof).await;
+        let outcome = self.serve(context, &permit, &proof).await;
         Ok(outcome.unwrap_or_else(|status| Outcome::error(parts, &status)).with_audit(audit))
     }
 
@@ -273,22 +274,20 @@ impl Proxy {
     async fn serve(
         &self,
         context: RequestContext<'_>,
-        permit: Permit,
-        proof: PrefetchedProof,
+        permit: &Permit,
+        proof: &PrefetchedProof,
     ) -> Result<Outcome, Status> {
         self.flow_control.check_memory(context.request)?;
         let outcome = match self.route(context).await? {
             Route::Mirror { mirror, in_use, format } => {
                 self.authorizer.record_served(&context.request.resource);
-                MirrorRead { proxy: self, context, permit: &permit, proof, mirror, in_use, format }
-                    .serve()
-                    .await?
+                MirrorRead { proxy: self, context, permit, proof, mirror, in_use, format }.serve().await?
             }
             Route::Upstream(outcome) => outcome,
         };
         Ok(match outcome {
             Outcome::Delegate(reason, Some(fallback)) if context.request.is_watch() => {
-                Outcome::DelegateWatch(reason, fallback, Handover::new(self, context, &permit))
+                Outcome::DelegateWatch(reason, fallback, Handover::new(self, context, permit))
             }
             outcome => outcome,
         })

@@ -51,7 +51,7 @@ impl Proxy {
         let permit = self.authorizer.authorize_without_review(parts, &request.info).await?;
         let guard = RequestGuard::unlimited();
         let context = RequestContext { parts, request, guard: &guard, received: Instant::now() };
-        let outcome = self.serve(context, permit, PrefetchedProof::default()).await.ok()?;
+        let outcome = self.serve(context, &permit, &PrefetchedProof::default()).await.ok()?;
         matches!(&outcome, Outcome::Respond(response) if response.status().is_success()).then_some(outcome)
     }
 }

@@ -38,7 +38,7 @@ pub(super) struct MirrorRead<'a> {
     pub(super) context: RequestContext<'a>,
     pub(super) permit: &'a Permit,
     /// The proof that was prefetched during authorization.
-    pub(super) proof: PrefetchedProof,
+    pub(super) proof: &'a PrefetchedProof,
     pub(super) mirror: Arc<Mirror>,
     pub(super) in_use: UsageGuard,
     pub(super) format: ResponseFormat,

@@ -39,7 +39,7 @@ pub(super) enum Route {
 
 impl Proxy {
     /// Fails for a get that goes upstream whatever the mirror's state. It then bypasses the client limits.
-    pub(super) fn route_get(&self, request: ReadRequest) -> Result<ReadRequest, PassReason> {
+    pub(super) fn route_get<'a>(&self, request: &'a ReadRequest) -> Result<&'a ReadRequest, PassReason> {
         match request.kind() {
             ReadKind::Get if !self.mirrors.allows(&request.resource) => Err(PassReason::NotMirrored),
             ReadKind::Get | ReadKind::List | ReadKind::Watch => Ok(request),

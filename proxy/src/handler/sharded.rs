@@ -41,12 +41,12 @@ impl Proxy {
     ) -> (Outcome, Option<RequestGuard>) {
         let collection = match ShardPrefix::collection(parts) {
             Err(status) => return (Outcome::error(parts, &status), None),
-            Ok(None) => return self.admit_and_serve(parts, read).await,
+            Ok(None) => return self.admit_and_serve(parts, &read).await,
             Ok(Some(collection)) => collection,
         };
         let filter = prefix.filter(parts, &collection);
         if matches!(filter, Ok(None)) {
-            return self.admit_and_serve(parts, read).await;
+            return self.admit_and_serve(parts, &read).await;
         }
         if self.resource_names.is_some()
             && prefix.depends_on_cluster(self.is_universal_name)
@@ -81,7 +81,7 @@ impl Proxy {
                 Ok(ReadRequest { query, ..request })
             }
         };
-        self.admit_and_serve(parts, read).await
+        self.admit_and_serve(parts, &read).await
     }
 
     async fn naming(&self, prefix: &ShardPrefix, resource: &GroupResource) -> Naming {

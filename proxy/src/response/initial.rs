@@ -21,7 +21,8 @@ impl InitialEvents {
     pub async fn next(&mut self) -> Result<Vec<Arc<Object>>, BoxError> {
         match self {
             Self::Mirror(snapshot) => Ok(snapshot.next_batch().await?),
-            Self::Upstream(pages) => pages.next().await,
+            // Boxed, or each chunk from a mirror would allocate the space of an upstream request.
+            Self::Upstream(pages) => Box::pin(pages.next()).await,
         }
     }
 }

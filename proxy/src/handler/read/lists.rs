@@ -93,7 +93,7 @@ impl MirrorRead<'_> {
             interest: scope.interest.clone(),
             namespace: scope.namespace.as_deref(),
             reach: scope.reach,
-            ahead: &self.proof,
+            ahead: self.proof,
             otherwise: fallback,
         };
         let representation = Representation::of(&self.mirror.spec().id);

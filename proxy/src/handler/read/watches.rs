@@ -33,7 +33,7 @@ impl MirrorRead<'_> {
             mirror: &self.mirror,
             interest,
             options,
-            ahead: &self.proof,
+            ahead: self.proof,
             drain: &self.proxy.drain,
         };
         let mut outcome = self.start(scope, &request).await?;
