@@ -22,6 +22,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> ByteStream for S {}
 pub(super) struct Socket {
     transport: Transport,
     updates: WindowUpdates,
+    has_read_to_end: bool,
 }
 
 /// The transport of a connection.
@@ -40,7 +41,7 @@ impl Socket {
         if let Transport::CorkedTls(tls) = &mut transport {
             tls.get_mut().1.set_buffer_limit(Some(MAX_BUFFERED));
         }
-        Self { transport, updates: WindowUpdates::default() }
+        Self { transport, updates: WindowUpdates::default(), has_read_to_end: false }
     }
 
     fn stream(&mut self) -> Pin<&mut dyn ByteStream> {
@@ -59,7 +60,8 @@ impl AsyncRead for Socket {
     ) -> Poll<io::Result<()>> {
         let start = buffer.filled().len();
         ready!(self.stream().poll_read(context, buffer))?;
-        if let Self { transport: Transport::CorkedTls(tls), updates } = &mut *self
+        self.has_read_to_end |= buffer.filled().len() == start && buffer.remaining() > 0;
+        if let Self { transport: Transport::CorkedTls(tls), updates, .. } = &mut *self
             && updates.is_flood(&buffer.filled()[start..])
         {
             tls.get_mut().0.rest(context);
@@ -98,6 +100,10 @@ impl AsyncWrite for Socket {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // An HTTP/2 client closes both directions at once, so its kernel would only reject a close_notify.
+        if self.has_read_to_end && matches!(self.transport, Transport::CorkedTls(_)) {
+            return self.stream().poll_flush(context);
+        }
         self.stream().poll_shutdown(context)
     }
 }
