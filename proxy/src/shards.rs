@@ -32,6 +32,7 @@ pub struct Shards {
     inner: Arc<Inner>,
     /// If set, the shards count as empty in any other history.
     only_history: Option<History>,
+    are_local: bool,
 }
 
 #[derive(Debug)]
@@ -58,12 +59,12 @@ impl Shards {
             read_locally: AtomicU64::new(0),
             read_from_nodes: AtomicU64::new(0),
         });
-        Self { inner, only_history: None }
+        Self { inner, only_history: None, are_local: false }
     }
 
     /// A view of these shards whose reads fail unless `history` is the latest.
     pub(crate) fn in_history(&self, history: History) -> Self {
-        Self { inner: self.inner.clone(), only_history: Some(history) }
+        Self { only_history: Some(history), ..self.clone() }
     }
 
     /// Creates one shard per local node.
@@ -72,7 +73,12 @@ impl Shards {
         for (index, cell) in cells.into_iter().enumerate() {
             shards.add(NodeIndex(index), &Link::local(cell));
         }
-        shards
+        Self { are_local: true, ..shards }
+    }
+
+    /// Whether this process holds the shards themselves, as opposed to a replica or nothing.
+    pub(crate) fn are_local(&self) -> bool {
+        self.are_local
     }
 
     /// Adds a node.

@@ -38,6 +38,9 @@ use crate::shards::Shards;
 /// The interval for sweeping hubs, detecting lagging nodes and retrying failed log requests.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Shards in this process neither lag nor fail over, so their mirror runs this many ticks at once.
+const LOCAL_TICKS: u32 = 10;
+
 /// How long old revisions are rejected after a restore. client-go retries within 30 s, and revisions of the
 /// old and new history are indistinguishable.
 const RESTORE_FENCE: Duration = Duration::from_secs(75);
@@ -124,7 +127,8 @@ impl Fanout {
     /// Routes messages until dropped.
     pub async fn run(self: Arc<Self>) {
         let mut log_responses = FuturesUnordered::new();
-        let mut ticks = aligned_interval(TICK_INTERVAL);
+        let batch = if self.shards.are_local() { LOCAL_TICKS } else { 1 };
+        let mut ticks = aligned_interval(TICK_INTERVAL * batch);
         let mut lag = LagDetector::default();
         // Lag changes only with messages, and measuring it visits every node for every shard.
         let mut has_news = true;
@@ -143,7 +147,9 @@ impl Fanout {
                     let outputs = state.merges.on_log(request_id, response);
                     self.execute(&mut state, outputs);
                 }
-                _ = ticks.tick() => self.tick(std::mem::take(&mut has_news).then_some(&mut lag)),
+                _ = ticks.tick() => for _ in 0..batch {
+                    self.tick(std::mem::take(&mut has_news).then_some(&mut lag));
+                },
                 Some(()) = OptionFuture::from(due.map(sleep_until)) => {}
             }
         }

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use fnv::FnvHashMap;
 use tokio::time::Instant;
 use weir_core::interest::Interest;
 use weir_core::message::InterestEvent;
@@ -28,7 +29,7 @@ const SWEEP_BATCH: usize = 200;
 #[derive(Debug, Default)]
 pub(super) struct Hubs {
     ids: HashMap<Arc<Interest>, InterestId>,
-    open: HashMap<InterestId, OpenHub>,
+    open: FnvHashMap<InterestId, OpenHub>,
     next_listener: u64,
     /// The deferred wake-ups, earliest first.
     deferred: BTreeSet<(Instant, InterestId)>,
