@@ -28,11 +28,13 @@ use clap::{CommandFactory, Parser, Subcommand};
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// A background thread returns freed memory to the system within a second.
+/// A background thread returns freed memory to the system within two seconds, so the buffers of one probe last
+/// until the next. Thread caches are trimmed after each 4 MiB: a few requests allocate the default of 64 KiB.
 #[cfg(not(target_env = "msvc"))]
 #[expect(unsafe_code, reason = "the allocator reads its options from a symbol with this name")]
 #[unsafe(export_name = "_rjem_malloc_conf")]
-pub static MALLOC_CONF: &[u8] = b"background_thread:true,dirty_decay_ms:1000,muzzy_decay_ms:0\0";
+pub static MALLOC_CONF: &[u8] =
+    b"background_thread:true,dirty_decay_ms:2000,muzzy_decay_ms:0,tcache_gc_incr_bytes:4194304\0";
 
 const EXAMPLES: &str = "\
 Examples:

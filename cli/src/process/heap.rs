@@ -1,4 +1,4 @@
-//! The heap size metric. Unlike RSS, it excludes freed memory that the allocator retains for a second.
+//! The heap size metric. Unlike RSS, it excludes freed memory that the allocator briefly retains.
 
 use std::fmt;
 
