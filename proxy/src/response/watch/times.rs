@@ -8,8 +8,8 @@ use crate::buckets::{BUCKET, bucket};
 
 /// The interval between bookmarks.
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
-/// The least age at which a long watch joins its connection's bookmarks. Upstream sends none in the first
-/// minute, so a client that reads for a moment expects none.
+/// The least age at which a long watch joins its connection's bookmarks. Except after a streaming list, upstream
+/// sends none in the first minute, so a client that reads for a moment expects none.
 const MIN_FIRST_BOOKMARK: Duration = Duration::from_secs(10);
 /// How long before a short watch's deadline its last bookmark is due, rounded up to the next bucket.
 const BOOKMARK_BEFORE_END: Duration = Duration::from_secs(2);
