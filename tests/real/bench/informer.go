@@ -73,7 +73,7 @@ func (i *informer) run(ctx context.Context, timeout time.Duration, onSync func()
 			timeout = watchTimeout()
 			continue
 		}
-		if !errors.As(err, new(retriableError)) || attempts == maxAttempts {
+		if ctx.Err() != nil || !errors.As(err, new(retriableError)) || attempts == maxAttempts {
 			return err
 		}
 		i.counts.retries.Add(1)
