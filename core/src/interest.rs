@@ -3,6 +3,7 @@
 //! Clients with equal interests share one hub and one registration per node, so interests are compared in
 //! parsed form, not as the client wrote them.
 
+use std::marker::PhantomData;
 use std::sync::Arc;
 
 use crate::object::{Object, ObjectKey};
@@ -28,7 +29,6 @@ pub struct Scope {
 
 /// The set of objects that a list or watch selects.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::manual_non_exhaustive, reason = "the released type has a private field, not the attribute")]
 pub struct Interest {
     /// The namespace and name restriction.
     pub scope: Scope,
@@ -38,7 +38,8 @@ pub struct Interest {
     pub fields: Vec<FieldTerm>,
     /// The shard selector.
     pub shard: Option<ShardSelector>,
-    _private: (),
+    /// Makes other crates use [`Self::new`].
+    private: PhantomData<()>,
 }
 
 impl Interest {
@@ -54,7 +55,7 @@ impl Interest {
         fields: Vec<FieldTerm>,
         shard: Option<ShardSelector>,
     ) -> Self {
-        Self { scope, labels, fields, shard, _private: () }
+        Self { scope, labels, fields, shard, private: PhantomData }
     }
 
     /// An interest in the whole collection.
