@@ -106,7 +106,7 @@ func stopTargets(targets []*target) {
 
 func (t *target) stop() {
 	if t.weir != nil {
-		t.weir.Kill()
+		t.weir.Shutdown()
 	}
 	if t.floor != nil {
 		t.floor.process.Kill()

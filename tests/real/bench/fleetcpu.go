@@ -58,7 +58,7 @@ func (c fleetComparison) compare(ctx context.Context, binaries []string) error {
 		if err != nil {
 			return err
 		}
-		defer weir.Kill()
+		defer weir.Shutdown()
 		f := newFleetSide(&side{weir: weir})
 		defer func() { f.stop() }()
 		c.fleets, header = append(c.fleets, f), append(header, binary)

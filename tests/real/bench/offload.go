@@ -96,7 +96,7 @@ func (b *offloadTestbed) run(ctx context.Context, selected []workload) error {
 	if err := b.replaceWeir(ctx, "--preload", "pods:protobuf,services"); err != nil {
 		return err
 	}
-	defer func() { b.proxied.weir.Kill() }()
+	defer func() { b.proxied.weir.Shutdown() }()
 	for _, w := range selected {
 		if err := w.measure(b, ctx, w.title); err != nil {
 			b.report.addFailure(workloadRows, w.title, err)
@@ -139,7 +139,7 @@ func (b *offloadTestbed) populate(ctx context.Context) (err error) {
 // replaceWeir starts a weir whose other settings are the defaults.
 func (b *offloadTestbed) replaceWeir(ctx context.Context, arguments ...string) error {
 	if b.proxied.weir != nil {
-		b.proxied.weir.Kill()
+		b.proxied.weir.Shutdown()
 	}
 	weir, err := b.StartMeasuredAt(ctx, "weir", b.proxied.apiserver, cluster.WeirToken, nil, arguments...)
 	if err == nil {

@@ -8,8 +8,10 @@ import (
 	"crypto/tls"
 	"fmt"
 	"net/http"
+	"os"
 	"regexp"
 	"strconv"
+	"sync"
 
 	"weir.dev/tests/real/client"
 )
@@ -73,16 +75,36 @@ func (c *Cluster) ServerCertificate() (tls.Certificate, error) {
 	return tls.LoadX509KeyPair(c.pki.file("server.crt"), c.pki.file("server.key"))
 }
 
-// PIDs returns the IDs of all weir processes.
-func (w *Weir) PIDs() []int {
+func (w *Weir) processes() []*Process {
 	if w.Fleet == nil {
-		return []int{w.process.PID()}
+		return []*Process{w.process}
 	}
-	var all []int
+	var all []*Process
 	for _, member := range w.Fleet.Members() {
-		all = append(all, member.Process().PID())
+		all = append(all, member.Process())
 	}
 	return all
+}
+
+// PIDs returns the IDs of all weir processes.
+func (w *Weir) PIDs() []int {
+	var all []int
+	for _, process := range w.processes() {
+		all = append(all, process.PID())
+	}
+	return all
+}
+
+// Shutdown stops weir without a drain. Unlike Kill, it lets an instrumented binary write its profile.
+func (w *Weir) Shutdown() {
+	var stopping sync.WaitGroup
+	for _, process := range w.processes() {
+		// The second signal ends the drain that the first begins.
+		_ = process.Signal(os.Interrupt) // fails only if the process has exited
+		stopping.Go(func() { process.Shutdown(drainTimeout) })
+	}
+	stopping.Wait()
+	w.close()
 }
 
 // AddInstance starts another apiserver on the same etcd. No weir reads from it.
