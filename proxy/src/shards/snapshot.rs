@@ -227,7 +227,7 @@ impl ShardReader {
                 fitting.map_or(self.max_objects, |fitting| fitting.clamp(1, LOCAL_CHUNK_OBJECTS));
             self.buffered.extend(chunk.objects);
             self.next = chunk.next.map_or(Cursor::End, |key| Cursor::From(Some(SnapshotStart::Behind(key))));
-            if self.buffered.is_empty() {
+            if self.needs_chunk() {
                 // Local reads never yield, and there may be hundreds of empty chunks.
                 tokio::task::yield_now().await;
             }
@@ -297,6 +297,37 @@ impl ShardReader {
                 objects.min(MAX_CHUNKS_PER_REQUEST * self.max_objects)
             }
             (Link::Remote(_), Demand::All) => self.max_objects,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use weir_core::WindowBounds;
+    use weir_core::message::{FeedMessage, ListChunk, ListId};
+    use weir_core::object::ObjectSchema;
+    use weir_shard_node::shard::cell::ShardCell;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_scan_without_matches_yields_only_between_chunks() {
+        let at = ResourceVersion::new(1);
+        let object = |name: usize| {
+            let json = format!(r#"{{"metadata":{{"name":"{name}","uid":"a","resourceVersion":"1"}}}}"#);
+            Arc::new(Object::parse(json.as_bytes(), &ObjectSchema::bare()).unwrap())
+        };
+        for (count, yields) in [(0, false), (10, false), (3_000, true)] {
+            let node = Arc::new(ShardCell::new(SlotSet::ALL, WindowBounds::default()));
+            let objects = (0..count).map(object).collect();
+            let list = ListChunk { list: ListId(1), at, seq: 0, is_last: true, objects };
+            node.on_feed(FeedMessage::List(list), Default::default()).unwrap();
+            let shards = Shards::local(vec![node]);
+            let interest = Arc::new(Interest::everything());
+            let open = || shards.snapshot_in(&interest, at, Some(weir_core::Slot::of_uid("another")));
+            assert_eq!(open().now_or_never().is_none(), yields, "{count} objects");
+            assert!(open().await.unwrap().next_batch().await.unwrap().is_empty());
         }
     }
 }
