@@ -82,7 +82,8 @@ impl PointReads {
         let now = Instant::now();
         let namespace = namespace.map(|namespace| fnv1a64(namespace.as_bytes()));
         let mut counted = self.counted.lock();
-        counted.retain(|read| now < read.at + RATE_WINDOW);
+        let expired = counted.iter().take_while(|read| now >= read.at + RATE_WINDOW).count();
+        counted.drain(..expired);
         let is_same = |read: &CountedRead| read.namespace == namespace;
         if counted.iter().filter(|read| is_same(read)).count() == LISTS_PER_WINDOW
             && let Some(oldest) = counted.iter().position(is_same)
