@@ -76,7 +76,10 @@ impl<'a> Comparison<'a> {
                 Some(at) => {
                     match consistency::count_differing(self.mirror, &part, slot, at, upstream).await {
                         Some(0) => {
-                            self.epoch.record_match(upstream, at);
+                            // A single object is compared quickly, and would displace a list's result.
+                            if !self.is_one_object() {
+                                self.epoch.record_match(upstream, at);
+                            }
                             return matched(at);
                         }
                         Some(_) => {

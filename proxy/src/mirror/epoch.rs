@@ -71,7 +71,8 @@ impl Epoch {
         *self.matched.lock() = (Arc::downgrade(content), at);
     }
 
-    /// Whether that was last recorded for this very response. An equal one may be of another scope.
+    /// Whether the last recorded match is of `content` at `at`. Compares addresses, since equal content may be of
+    /// another scope.
     pub(crate) fn has_matched(&self, content: &Arc<ScopeContent>, at: ResourceVersion) -> bool {
         let (last, last_at) = &*self.matched.lock();
         last.as_ptr() == Arc::as_ptr(content) && *last_at == at
