@@ -284,9 +284,7 @@ async fn a_local_allow_does_not_replace_a_denial() {
 
 #[tokio::test(start_paused = true)]
 async fn a_local_allow_serves_only_in_an_outage_and_ends_like_any_other() {
-    for event in
-        ["none", "an earlier allow", "a reachable upstream", "401", "eviction", "expiry", "a lost denial"]
-    {
+    for event in ["none", "an earlier allow", "no decision", "401", "eviction", "expiry", "a lost denial"] {
         let fixture = Fixture::new();
         if event == "an earlier allow" {
             fixture.decide(ReviewOutcome::Allowed).await;
@@ -296,7 +294,10 @@ async fn a_local_allow_serves_only_in_an_outage_and_ends_like_any_other() {
         assert!(fixture.cache.has(fixture.key()) && !fixture.cache.has_verdict(fixture.key()).await);
         advance(200 * SECOND).await;
         match event {
-            "a reachable upstream" => drop(fixture.verdict(ReviewOutcome::Undecided, None).await),
+            "no decision" => {
+                assert_eq!(fixture.decide(ReviewOutcome::Undecided).await, ReviewOutcome::Undecided);
+                advance(2 * SECOND).await;
+            }
             "401" => fixture.cache.revoke(fixture.caller()),
             "eviction" => fixture.cache.evict(fixture.key()).await,
             "expiry" => advance(100 * SECOND).await,
@@ -307,7 +308,7 @@ async fn a_local_allow_serves_only_in_an_outage_and_ends_like_any_other() {
             _ => {}
         }
         let is_allowed = fixture.decide(ReviewOutcome::Unreachable).await == ReviewOutcome::Allowed;
-        assert_eq!(is_allowed, ["none", "an earlier allow"].contains(&event), "{event}");
+        assert_eq!(is_allowed, ["none", "an earlier allow", "no decision"].contains(&event), "{event}");
     }
 }
 

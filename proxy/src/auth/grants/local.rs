@@ -129,9 +129,9 @@ impl WatchGrants {
         let local: Vec<_> =
             allowed.into_iter().filter_map(|key| state.make_local(key, confirmed_at)).collect();
         if let Some(grants) = state.callers.get_mut(&caller_key) {
-            let covers_others =
+            let are_others_current =
                 only.is_none() || grants.keys.len() == 1 || grants.evaluated == evaluation.inputs;
-            let is_all_local = covers_others && eligible > 0 && local.len() == eligible;
+            let is_all_local = are_others_current && eligible > 0 && local.len() == eligible;
             grants.evaluated = evaluation.inputs.filter(|_| is_all_local);
         }
         local
