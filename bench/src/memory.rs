@@ -9,7 +9,7 @@ use tikv_jemalloc_ctl::{epoch, stats};
 
 /// Polling interval while waiting for memory to settle.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Consecutive polls without a decrease that count as settled. The allocator releases pages within a second.
+/// Consecutive polls without a decrease that count as settled. The allocator releases pages within 2 s.
 const SETTLED_POLLS: usize = 8;
 /// Maximum number of polls (15 s), settled or not.
 const MAX_POLLS: usize = 60;

@@ -2,6 +2,8 @@
 //! exit with code 1.
 
 mod admin_client;
+#[cfg(not(target_env = "msvc"))]
+mod allocator;
 mod args;
 mod assemble;
 mod client_kubeconfig;
@@ -22,19 +24,6 @@ mod version_check;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
-
-/// jemalloc releases memory after bursts and keeps idle connections small; see docs/decisions.
-#[cfg(not(target_env = "msvc"))]
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
-
-/// A background thread returns freed memory to the system within two seconds, so the buffers of one probe last
-/// until the next. Thread caches are trimmed after each 4 MiB: a few requests allocate the default of 64 KiB.
-#[cfg(not(target_env = "msvc"))]
-#[expect(unsafe_code, reason = "the allocator reads its options from a symbol with this name")]
-#[unsafe(export_name = "_rjem_malloc_conf")]
-pub static MALLOC_CONF: &[u8] =
-    b"background_thread:true,dirty_decay_ms:2000,muzzy_decay_ms:0,tcache_gc_incr_bytes:4194304\0";
 
 const EXAMPLES: &str = "\
 Examples:

@@ -4,6 +4,9 @@
 //! Each measurement runs in its own process so that its memory does not count toward the next. Exceeding a
 //! machine-independent bound exits with code 1. `million small` is a trial that a debug build can sustain.
 
+#[cfg(not(target_env = "msvc"))]
+#[path = "../../../cli/src/allocator.rs"]
+mod allocator;
 mod memory;
 mod million;
 
@@ -11,17 +14,6 @@ use std::ffi::OsString;
 use std::process::{Command, ExitCode};
 
 use anyhow::{Context as _, Result, bail};
-
-/// The `weir` binary's allocator and options, because RSS depends on both.
-#[cfg(not(target_env = "msvc"))]
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
-
-/// A background thread returns freed memory to the system within a second.
-#[cfg(not(target_env = "msvc"))]
-#[expect(unsafe_code, reason = "the allocator reads its options from a symbol with this name")]
-#[unsafe(export_name = "_rjem_malloc_conf")]
-pub static MALLOC_CONF: &[u8] = b"background_thread:true,dirty_decay_ms:1000,muzzy_decay_ms:0\0";
 
 /// The measurements, in the order in which they run.
 const ALL: [&str; 2] = ["memory", "million"];

@@ -1,0 +1,21 @@
+//! The allocator and its options. The benchmark `bounds` includes this file, because RSS depends on both.
+
+/// jemalloc releases memory after bursts and keeps idle connections small; see docs/decisions.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
+/// A background thread returns freed memory to the system within two seconds, so the buffers of one probe last
+/// until the next. Thread caches are trimmed after each 4 MiB: a few requests allocate the default of 64 KiB.
+/// Only the allocator's own metadata uses huge pages, once it has grown.
+#[expect(unsafe_code, reason = "the allocator reads its options from a symbol with this name")]
+#[unsafe(export_name = "_rjem_malloc_conf")]
+static MALLOC_CONF: &[u8] = b"background_thread:true,dirty_decay_ms:2000,muzzy_decay_ms:0,\
+    tcache_gc_incr_bytes:4194304,metadata_thp:auto\0";
+
+#[test]
+fn the_allocator_has_read_its_options() {
+    use tikv_jemalloc_ctl::{Access, AsName};
+
+    let interval: usize = b"opt.tcache_gc_incr_bytes\0".name().read().unwrap();
+    assert_eq!(interval, 4 << 20);
+}
