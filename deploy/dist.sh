@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
 # Builds a release from the last commit: deploy/dist.sh [DIRECTORY]. The default is target/dist. It writes the
-# archive with the binary, the packaged chart, and SHA256SUMS.
+# archive with the binary, the packaged chart, and SHA256SUMS. WEIR_PGO=0 skips the profile-guided optimization.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
 out=$(realpath -m "${1:-$root/target/dist}")
 work=$(mktemp -d)
 target=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}")
+host=$(rustc -vV | sed -n 's/^host: //p')
 # Cargo never looks for changes in its own checkouts, so it would take any earlier build of weir for this commit's.
 # Later it would take this build for the working tree's.
-forget_build() { rm -rf "$target"/release/.fingerprint/weir-*; }
+forget_build() { rm -rf "$target"{,/"$host"}/release/.fingerprint/weir-*; }
 trap 'rm -rf "$work"; forget_build' EXIT
 forget_build
 
@@ -18,11 +19,29 @@ mkdir "$work/source"
 git -C "$root" archive "$commit" | tar -x -C "$work/source"
 cd "$work/source"
 
-# The README's way to install from a repository. The target directory keeps the compiled dependencies.
-CARGO_TARGET_DIR=$target env -u RUSTC_WORKSPACE_WRAPPER \
-  cargo install --locked --git "file://$root" --rev "$commit" weir-cli --root "$work"
+# build [FLAG] is the README's way to install from a repository. --target keeps rustc's flag from the build scripts.
+build() {
+  read -r -a flags <<< "${RUSTFLAGS:-}"
+  flags+=("$@")
+  CARGO_TARGET_DIR=$target CARGO_ENCODED_RUSTFLAGS=$(IFS=$'\x1f'; echo "${flags[*]}") env -u RUSTC_WORKSPACE_WRAPPER \
+    cargo install --force --locked --target "$host" --git "file://$root" --rev "$commit" weir-cli --root "$work"
+}
+
+profdata=
+[ "${WEIR_PGO:-}" = 0 ] || profdata=$(tests/tools/llvm-profdata.sh)
+if [ -n "$profdata" ]; then
+  build -Cprofile-generate
+  tests/real/bench/train.sh "$work/bin/weir" "$work/profiles"
+  "$profdata" merge --output "$target/weir.profdata" "$work/profiles"
+  build "-Cprofile-use=$target/weir.profdata"
+  optimization="with profile-guided optimization"
+else
+  build
+  optimization="without profile-guided optimization"
+  [ "${WEIR_PGO:-}" = 0 ] || optimization+=", which needs \`rustup component add llvm-tools\`"
+fi
 version=$("$work/bin/weir" --version | cut -d' ' -f2)
-name=weir-$version-$(rustc -vV | sed -n 's/^host: //p')
+name=weir-$version-$host
 package=$work/$name
 
 mkdir -p "$package/completions"
@@ -47,4 +66,4 @@ tar -c -z -f "$out/$name.tar.gz" -C "$work" --owner 0 --group 0 --sort name "$na
 "$(tests/tools/build.sh helm)/helm" package deploy/chart --destination "$out" > /dev/null
 cd "$out"
 sha256sum "$name.tar.gz" "weir-$version.tgz" | tee SHA256SUMS
-echo "The release is in $out."
+echo "The release is in $out. It was built $optimization."

@@ -31,7 +31,11 @@ func TestReleaseRunsOutsideTheCheckout(t *testing.T) {
 		return string(out)
 	}
 	version := string(regexp.MustCompile(`(?m)^version = "(.*)"`).FindSubmatch(readFile(t, filepath.Join(checkout, "Cargo.toml")))[1])
-	if out := run(filepath.Join(checkout, "deploy/dist.sh"), h.dir); !regexp.MustCompile(`Compiling.* weir-core `).MatchString(out) {
+	out := run(filepath.Join(checkout, "deploy/dist.sh"), h.dir)
+	if !strings.Contains(out, "built with profile-guided optimization") || strings.Contains(out, "hash mismatch") {
+		t.Errorf("the release does not use a profile of its own code:\n%s", out)
+	}
+	if !regexp.MustCompile(`Compiling.* weir-core `).MatchString(out) {
 		t.Errorf("the release reuses an earlier build:\n%s", out)
 	}
 	verified := regexp.MustCompile(`(?m)^(.*): OK$`).FindAllStringSubmatch(run("sha256sum", "--check", "SHA256SUMS"), -1)
@@ -64,6 +68,9 @@ func TestReleaseRunsOutsideTheCheckout(t *testing.T) {
 	defer binary.Close()
 	if binary.Section(".symtab") != nil {
 		t.Error("the binary is not stripped")
+	}
+	if binary.Section("__llvm_prf_cnts") != nil {
+		t.Error("the binary is the instrumented one")
 	}
 	h.assertDevWorks(complaint)
 }

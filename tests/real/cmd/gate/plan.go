@@ -122,7 +122,7 @@ var longPlans = []plan{
 	{name: "cluster", dir: "cluster", seconds: 82},
 	{name: "faulty", dir: "faulty", seconds: 445, needs: []*tool{python}},
 	{name: "nodes", dir: "nodes", seconds: 1282, needs: []*tool{helm, realNodes}, needsWeir: true},
-	{name: "release", dir: "quickstart", seconds: 910, only: releaseTest, needs: []*tool{git, helm}, needsWeir: true},
+	{name: "release", dir: "quickstart", seconds: 2200, only: releaseTest, needs: []*tool{git, helm, llvmProfdata}, needsWeir: true},
 
 	{name: "rust/tests/simulated", rust: "rust/tests/simulated", seconds: 413, env: []string{"WEIR_SEEDS=60"}},
 	{name: "rust/tests/nodes", rust: "rust/tests/nodes", seconds: 171, threads: fleetThreads, env: []string{noReplicas}},

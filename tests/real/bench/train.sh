@@ -1,0 +1,13 @@
+#!/usr/bin/env bash
+# Runs an instrumented weir under short forms of the benchmarks: train.sh WEIR DIRECTORY, both absolute. The raw
+# profiles go to the directory. The compiler optimizes code that never ran for size, so every role and kind of read must occur.
+set -euo pipefail
+unset "${!BENCH_@}" "${!VERSUS_@}"
+export WEIR_BIN=$1 LLVM_PROFILE_FILE=$2/%m.profraw
+export BENCH_PERCENT=20 VERSUS_PODS=500 VERSUS_SIDES='one process|local replica|over shards'
+run=$(dirname "$0")/run.sh
+
+BENCH_PERCENT=30 "$run" fleet
+"$run" defaults
+"$run" cpu
+BENCH_PARTS='whole|agents list|passed through' "$run" offload
