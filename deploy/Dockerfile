@@ -7,9 +7,13 @@ WORKDIR /src
 COPY . .
 RUN cargo build --release --locked --bin weir
 
+# `--build-context binary=DIRECTORY` replaces this stage and the build with an unpacked release.
+FROM scratch AS binary
+COPY --from=build /src/target/release/weir /weir
+
 # Of the same Debian as the build, so that the C library is not older than the one that weir was linked with.
 FROM gcr.io/distroless/cc-debian12:nonroot
-COPY --from=build /src/target/release/weir /usr/local/bin/weir
+COPY --from=binary /weir /usr/local/bin/weir
 # By number: a kubelet can't tell from a name that it isn't root.
 USER 65532:65532
 ENTRYPOINT ["/usr/local/bin/weir"]

@@ -47,7 +47,8 @@ func TestDockerfileBuildsTheCurrentImage(t *testing.T) {
 			t.Errorf("%s builds %s, not %s", file, got, currentImage(t))
 		}
 	}
-	binary := find(t, dockerfile, `^COPY --from=build \S+/target/release/weir (\S+)$`)
+	built := find(t, dockerfile, `^FROM scratch AS binary\nCOPY --from=build \S+/target/release/weir (\S+)$`)
+	binary := find(t, dockerfile, `^COPY --from=binary `+built+` (\S+)$`)
 	if entry := find(t, dockerfile, `^ENTRYPOINT \["(.*)"\]$`); entry != binary {
 		t.Errorf("the image starts %s, and weir is at %s", entry, binary)
 	}
