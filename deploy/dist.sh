@@ -19,26 +19,32 @@ mkdir "$work/source"
 git -C "$root" archive "$commit" | tar -x -C "$work/source"
 cd "$work/source"
 
-# build [FLAG] is the README's way to install from a repository. --target keeps rustc's flag from the build scripts.
+# The README's way to install from a repository. With --target, build scripts are not instrumented.
 build() {
-  read -r -a flags <<< "${RUSTFLAGS:-}"
-  flags+=("$@")
-  CARGO_TARGET_DIR=$target CARGO_ENCODED_RUSTFLAGS=$(IFS=$'\x1f'; echo "${flags[*]}") env -u RUSTC_WORKSPACE_WRAPPER \
+  CARGO_TARGET_DIR=$target env -u RUSTC_WORKSPACE_WRAPPER \
     cargo install --force --locked --target "$host" --git "file://$root" --rev "$commit" weir-cli --root "$work"
 }
 
-profdata=
-[ "${WEIR_PGO:-}" = 0 ] || profdata=$(tests/tools/llvm-profdata.sh)
-if [ -n "$profdata" ]; then
-  build -Cprofile-generate
-  tests/real/bench/train.sh "$work/bin/weir" "$work/profiles"
+# build_with FLAG adds a flag to RUSTFLAGS, in the form that allows spaces in a path.
+build_with() {
+  read -r -a flags <<< "${RUSTFLAGS:-}"
+  flags+=("$1")
+  CARGO_ENCODED_RUSTFLAGS=$(IFS=$'\x1f'; echo "${flags[*]}") build
+}
+
+if [[ ${WEIR_PGO:-} != 0 && $host = *-linux-* ]] && profdata=$(tests/tools/llvm-profdata.sh); then
+  build_with -Cprofile-generate
+  if ! tests/real/bench/train.sh "$work/bin/weir" "$work/profiles"; then
+    echo "dist.sh: the training failed. It needs an idle machine; WEIR_PGO=0 builds without it." >&2
+    exit 1
+  fi
   "$profdata" merge --output "$target/weir.profdata" "$work/profiles"
-  build "-Cprofile-use=$target/weir.profdata"
+  build_with "-Cprofile-use=$target/weir.profdata"
   optimization="with profile-guided optimization"
 else
   build
   optimization="without profile-guided optimization"
-  [ "${WEIR_PGO:-}" = 0 ] || optimization+=", which needs \`rustup component add llvm-tools\`"
+  [ "${WEIR_PGO:-}" = 0 ] || optimization+=", which needs Linux and \`rustup component add llvm-tools\`"
 fi
 version=$("$work/bin/weir" --version | cut -d' ' -f2)
 name=weir-$version-$host

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Prints the path of an llvm-profdata of rustc's LLVM version: rustup's, or else conda-forge's, which it installs into the
-# tools' cache. WEIR_CONDA names another installer than micromamba. Prints nothing if there is neither.
+# tools' cache. WEIR_CONDA names another installer than micromamba. Fails if there is neither.
 set -euo pipefail
 program=$(dirname "$(rustc --print target-libdir)")/bin/llvm-profdata
 if [ ! -x "$program" ]; then
@@ -8,7 +8,7 @@ if [ ! -x "$program" ]; then
   prefix=${WEIR_TOOLS:-$HOME/.cache/weir-tools}/llvm-$version
   program=$prefix/bin/llvm-profdata
   if [ ! -x "$program" ]; then
-    conda=$(command -v "${WEIR_CONDA:-micromamba}") || exit 0
+    conda=$(command -v "${WEIR_CONDA:-micromamba}")
     "$conda" create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge "llvm-tools=$version" >&2
   fi
 fi

@@ -35,7 +35,7 @@ func TestReleaseRunsOutsideTheCheckout(t *testing.T) {
 	if !strings.Contains(out, "built with profile-guided optimization") || strings.Contains(out, "hash mismatch") {
 		t.Errorf("the release does not use a profile of its own code:\n%s", out)
 	}
-	if !regexp.MustCompile(`Compiling.* weir-core `).MatchString(out) {
+	if len(regexp.MustCompile(`Compiling.* weir-core `).FindAllString(out, -1)) != 2 {
 		t.Errorf("the release reuses an earlier build:\n%s", out)
 	}
 	verified := regexp.MustCompile(`(?m)^(.*): OK$`).FindAllStringSubmatch(run("sha256sum", "--check", "SHA256SUMS"), -1)
