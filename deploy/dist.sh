@@ -46,6 +46,8 @@ else
   optimization="without profile-guided optimization"
   [ "${WEIR_PGO:-}" = 0 ] || optimization+=", which needs Linux and \`rustup component add llvm-tools\`"
 fi
+# cargo install has moved the binary away, and a profiler needs one with symbols.
+cp "$work/bin/weir" "$target/$host/release/weir"
 version=$("$work/bin/weir" --version | cut -d' ' -f2)
 name=weir-$version-$host
 package=$work/$name
