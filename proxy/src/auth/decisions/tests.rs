@@ -296,6 +296,7 @@ async fn a_local_allow_serves_only_in_an_outage_and_ends_like_any_other() {
         match event {
             "no decision" => {
                 assert_eq!(fixture.decide(ReviewOutcome::Undecided).await, ReviewOutcome::Undecided);
+                assert_ne!(fixture.decide(ReviewOutcome::Unreachable).await, ReviewOutcome::Allowed);
                 advance(2 * SECOND).await;
             }
             "401" => fixture.cache.revoke(fixture.caller()),
