@@ -55,6 +55,7 @@ type tally struct {
 	wireBytes   int // of all responses, in the rows that count them
 	delays      latencies
 	writeTimes  latencies // of the writes behind the delays
+	resumed     int       // watches that the server ended
 	idleCores   float64
 	readsBefore replicaReads
 	// void is the first reason why the figure does not count.

@@ -131,6 +131,7 @@ func (d *defaultsRun) measure(ctx context.Context, rows []cpuRow, prepare func(c
 		d.figures.add(r.title, r.figure(apiserverSide), r.figure(floorSide), r.figure(serveSide), r.figure(replicaSide),
 			r.figure(shardsSide), kilobytes(direct), kilobytes(own))
 		fmt.Fprintf(os.Stderr, "    bytes: %.2fx the apiserver's (≤ %g): %s\n", own/direct, maxBytesRatio, verdict(own > 0 && own <= maxBytesRatio*direct))
+		r.explainDelays(os.Stderr)
 		d.runs, voids = append(d.runs, r), append(voids, r.err())
 	}
 	return errors.Join(append(voids, ctx.Err())...)

@@ -3,7 +3,6 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -12,10 +11,8 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -27,10 +24,14 @@ import (
 
 const (
 	pacedWatchers = 400
-	pacedWrites   = 400
+	// The sides take turns several times, because a shared machine's speed changes within a minute.
+	pacedRounds   = 3
+	pacedWrites   = 250
 	writeInterval = 20 * time.Millisecond
 	endpointMaps  = "/api/v1/namespaces/kube-public/configmaps"
 	endpointCount = 50
+	// maxDelay is the goal for the 99th percentile of weir's delays.
+	maxDelay = 150 * time.Millisecond
 	// sentMark precedes the time at which a write was sent, in nanoseconds and 19 digits.
 	sentMark = "sent at "
 )
@@ -59,13 +60,26 @@ func (pacedFanOut) measure(ctx context.Context, r *rowRun) error {
 	// The floor does not pace its writes, so it is no lower bound here.
 	r.tallies = slices.DeleteFunc(r.tallies, func(t *tally) bool { return t.floor != nil })
 	r.awaitMirrors(ctx, "configmaps", client.Protobuf)
-	return r.afterWarmUp(ctx, pacedWrites, func(writes int) error {
-		for _, t := range r.live() {
-			t.fail(r.watchPacedWrites(ctx, t, writes))
+	// These reads also make the proxy keep its local replica while the other sides have their turns.
+	if err := r.pacedRound(ctx, 10); err != nil {
+		return err
+	}
+	return r.afterWarmUp(ctx, pacedRounds, func(rounds int) error {
+		for range rounds {
+			if err := r.pacedRound(ctx, pacedWrites); err != nil {
+				return err
+			}
 		}
-		settle(r.live(), 10*settleLimit)
-		return meterSides(r.live(), whileUnwatched, func() error { return r.writePaced(ctx, writes, newSamples()) })
+		return nil
 	})
+}
+
+func (r *rowRun) pacedRound(ctx context.Context, writes int) error {
+	for _, t := range r.live() {
+		t.fail(r.watchPacedWrites(ctx, t, writes))
+	}
+	settle(r.live(), 10*settleLimit)
+	return meterSides(r.live(), whileUnwatched, func() error { return r.writePaced(ctx, writes, newSamples()) })
 }
 
 func (r *rowRun) writePaced(ctx context.Context, writes int, outcomes *samples) error {
@@ -88,41 +102,29 @@ func (r *rowRun) watchPacedWrites(ctx context.Context, t *tally, writes int) err
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer stop()
-	watchers := scale(r.bed.settings, pacedWatchers)
-	if t.weir == nil {
-		// On two cores the apiserver falls behind with more, and ends their watches.
-		watchers = max(1, watchers/4)
-	}
-	var wireBytes, events atomic.Int64
-	delays := make([]latencies, watchers)
-	err := inParallel(watchers, 16, func(n int) error {
-		c := newClient(t.endpoint, cluster.AdminToken)
-		response, err := open(watching, c, endpointMaps+"?"+streamingQuery, withGzip(client.Protobuf))
-		if err != nil {
-			return err
-		}
-		body, err := decoded(response, func(bytes int) { wireBytes.Add(int64(bytes)) })
-		if err == nil {
-			_, err = readInitialEvents(body)
+	var counts pacedCounts
+	informers := make([]pacedInformer, scale(r.bed.settings, pacedWatchers))
+	ends := make([]error, len(informers))
+	err := inParallel(len(informers), 16, func(n int) error {
+		syncedOrEnded := make(chan error, 2)
+		informers[n] = pacedInformer{
+			side: t.target, client: newClient(t.endpoint, cluster.AdminToken), counts: &counts, onSynced: func() { syncedOrEnded <- nil },
 		}
 		running.Go(func() {
-			defer c.Close()
-			defer response.Body.Close()
-			if err == nil {
-				delays[n] = readDelays(body, &events)
-			}
+			ends[n] = informers[n].run(watching)
+			syncedOrEnded <- ends[n]
 		})
-		return cmp.Or(t.checkSource(response.Header), err)
+		return <-syncedOrEnded
 	})
 	if err != nil {
 		return err
 	}
 	settle([]*tally{t}, 10*settleLimit)
-	wireBytes.Store(0)
-	want, written := writes*watchers, newSamples()
+	counts.firstWatchBytes.Store(0)
+	want, written := writes*len(informers), newSamples()
 	err = meterSides([]*tally{t}, whileServing, func() error {
 		return errors.Join(r.writePaced(ctx, writes, written), wait.Within(requestTimeout, func() error {
-			if got := int(events.Load()); got != want {
+			if got := int(counts.events.Load()); got != want {
 				return fmt.Errorf("%d of %d events arrived", got, want)
 			}
 			return nil
@@ -130,27 +132,22 @@ func (r *rowRun) watchPacedWrites(ctx context.Context, t *tally, writes int) err
 	})
 	t.responses += want
 	t.writeTimes = append(t.writeTimes, written.latency...)
-	t.wireBytes += int(wireBytes.Load())
+	t.wireBytes += want * int(counts.firstWatchBytes.Load()) / max(1, int(counts.firstWatchEvents.Load()))
+	t.resumed += int(counts.resumed.Load())
 	stop()
 	running.Wait()
-	for _, own := range delays {
-		t.delays = append(t.delays, own...)
+	for _, informer := range informers {
+		t.delays = append(t.delays, informer.delays...)
 	}
-	return err
+	return errors.Join(err, cmp.Or(ends...))
 }
 
-// readDelays returns the time from the start of each write until its event, once the watch has ended.
-func readDelays(body io.Reader, events *atomic.Int64) (delays latencies) {
-	for {
-		frame, err := client.ReadFrame(body)
-		if err != nil {
-			return delays
-		}
-		if _, rest, found := bytes.Cut(frame.Object, []byte(sentMark)); found {
-			digits, _, _ := bytes.Cut(rest, []byte("\n"))
-			sent, _ := strconv.ParseInt(string(digits), 10, 64)
-			delays = append(delays, time.Since(time.Unix(0, sent)))
-			events.Add(1)
+// explainDelays compares weir's delays of events with their goal, in a row that has any.
+func (r *rowRun) explainDelays(out io.Writer) {
+	for _, t := range r.live() {
+		if len(t.delays) > 0 && t.weir != nil {
+			delay := t.delays.p99()
+			fmt.Fprintf(out, "    delay, %s: %s ms (≤ %s): %s\n", t.name, millis(delay), millis(maxDelay), verdict(delay <= maxDelay))
 		}
 	}
 }
@@ -166,5 +163,6 @@ func (r *rowRun) delaySentence() string {
 	if len(sides) == 0 {
 		return ""
 	}
-	return "From the start of a write to its event (and to its response), at the 99th percentile: " + strings.Join(sides, ", ") + "."
+	return fmt.Sprintf("From the start of a write to its event (and to its response), at the 99th percentile: %s. "+
+		"The apiserver ended %s watches, which were resumed.", strings.Join(sides, ", "), thousands(r.tally(apiserverSide).resumed))
 }
