@@ -53,7 +53,9 @@ async fn watches_share_an_encoding_only_at_the_same_position_and_coding() {
 
 #[tokio::test(start_paused = true)]
 async fn a_busy_hub_delays_events_by_its_number_of_watches() {
-    for (watches, limit, expected) in [(1, 100, 0), (80, 100, 10), (900, 100, 100), (900, 0, 0)] {
+    for (watches, limit, expected) in
+        [(1, 100, 0), (80, 100, 18), (400, 100, 90), (900, 100, 100), (900, 0, 0)]
+    {
         let fixture = Fixture::listed().await;
         fixture.fanout.set_max_event_delay(Duration::from_millis(limit));
         let mut stream = fixture.watch(WatchKind::Changes).await;
