@@ -40,6 +40,11 @@ if [[ ${WEIR_PGO:-} != 0 && $host = *-linux-* ]] && profdata=$(tests/tools/llvm-
   fi
   "$profdata" merge --output "$target/weir.profdata" "$work/profiles"
   build_with "-Cprofile-use=$target/weir.profdata"
+  # The compiler silently ignores a profile whose symbols have other hashes.
+  if ! "$profdata" show --covered "$target/weir.profdata" | grep -Ff <(nm "$work/bin/weir" | grep -o '[^ ]*weir_proxy[^ ]*') > /dev/null; then
+    echo "dist.sh: the profile matches none of the binary's symbols, or it has none. WEIR_PGO=0 builds without it." >&2
+    exit 1
+  fi
   optimization="with profile-guided optimization"
 else
   build

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Runs an instrumented weir under short forms of the benchmarks: train.sh WEIR DIRECTORY, both absolute. The raw
-# profiles go to the directory. Code that never ran is optimized for size, so every role and kind of read must occur.
+# profiles go to the directory. Code that never ran is optimized for size, so every role and the common reads occur.
+# Gets from a mirror do not: at this size, too few arrive to share a proof.
 set -euo pipefail
 unset "${!BENCH_@}" "${!VERSUS_@}"
 export WEIR_BIN=$1 LLVM_PROFILE_FILE=$2/%m.profraw

@@ -11,7 +11,6 @@ import (
 	"os"
 	"regexp"
 	"strconv"
-	"sync"
 
 	"weir.dev/tests/real/client"
 )
@@ -97,13 +96,15 @@ func (w *Weir) PIDs() []int {
 
 // Shutdown stops weir without a drain. Unlike Kill, it lets an instrumented binary write its profile.
 func (w *Weir) Shutdown() {
-	var stopping sync.WaitGroup
 	for _, process := range w.processes() {
 		// The second signal ends the drain that the first begins.
-		_ = process.Signal(os.Interrupt) // fails only if the process has exited
-		stopping.Go(func() { process.Shutdown(drainTimeout) })
+		_, _ = process.Signal(os.Interrupt), process.terminate() // fail only if the process has exited
 	}
-	stopping.Wait()
+	for _, process := range w.processes() {
+		if err := process.awaitExit(drainTimeout); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+		}
+	}
 	w.close()
 }
 

@@ -81,13 +81,7 @@ func (m *Member) Terminate() error {
 	if err := process.terminate(); err != nil {
 		return err
 	}
-	select {
-	case <-process.Done():
-		return nil
-	case <-time.After(drainTimeout):
-		process.Kill()
-		return fmt.Errorf("%s: did not exit within %s\n%s", m.Name, drainTimeout, process.Tail())
-	}
+	return process.awaitExit(drainTimeout)
 }
 
 // Ready checks /readyz once.

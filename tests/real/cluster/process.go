@@ -101,10 +101,17 @@ func (p *Process) Kill() {
 // Shutdown sends SIGTERM, and SIGKILL if the process has not exited within the grace period.
 func (p *Process) Shutdown(grace time.Duration) {
 	_ = p.terminate()
+	_ = p.awaitExit(grace)
+}
+
+// awaitExit kills the process and fails if it has not exited after grace.
+func (p *Process) awaitExit(grace time.Duration) error {
 	select {
 	case <-p.done:
+		return nil
 	case <-time.After(grace):
 		p.Kill()
+		return fmt.Errorf("%s: did not exit within %s\n%s", p.Name, grace, p.Tail())
 	}
 }
 

@@ -35,6 +35,9 @@ func TestReleaseRunsOutsideTheCheckout(t *testing.T) {
 	if !strings.Contains(out, "built with profile-guided optimization") || strings.Contains(out, "hash mismatch") {
 		t.Errorf("the release does not use a profile of its own code:\n%s", out)
 	}
+	if strings.Contains(out, "did not exit within") {
+		t.Errorf("the training lost the profile of a process:\n%s", out)
+	}
 	if len(regexp.MustCompile(`Compiling.* weir-core `).FindAllString(out, -1)) != 2 {
 		t.Errorf("the release reuses an earlier build:\n%s", out)
 	}
