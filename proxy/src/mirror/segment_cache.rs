@@ -162,6 +162,20 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_caller_waits_for_a_compression_that_is_running() {
+        let segments = SegmentCache::default().of(&MirrorId::json("", "v1", "configmaps"));
+        let stored = object("x");
+        let objects = [stored.clone()];
+        let mut second = Box::pin(segments.get_or_compress(Framing::Items, &objects, || "second".into()));
+        let compress = || {
+            assert_eq!(second.as_mut().now_or_never(), None);
+            "first".into()
+        };
+        assert_eq!(segments.get_or_compress(Framing::Items, &objects, compress).await, "first");
+        assert_eq!(second.await, "first");
+    }
+
+    #[tokio::test]
     async fn objects_that_no_store_holds_are_not_cached() {
         let cache = SegmentCache::default();
         let segments = cache.of(&MirrorId::json("", "v1", "configmaps"));

@@ -87,6 +87,20 @@ async fn a_busy_hub_delays_events_by_its_number_of_watches() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_bookmark_during_a_pause_follows_the_delayed_events() {
+    let fixture = Fixture::listed().await;
+    let mut stream = fixture.watch(WatchKind::Bookmarks).await;
+    let everything = Arc::new(Interest::everything());
+    let _others: Vec<_> = (1..400).map(|_| fixture.fanout.follow(&everything)).collect();
+    let due = stream.next_bookmark.unwrap();
+    sleep_until(due - Duration::from_millis(10)).await;
+    fixture.changed(&[101], 100, 101).await;
+    assert_eq!(next(&mut stream).await.unwrap(), ["MODIFIED 101"]);
+    let (events, ()) = tokio::join!(biased; next(&mut stream), fixture.changed(&[102], 101, 110));
+    assert_eq!(events.unwrap(), ["MODIFIED 102", "BOOKMARK 102"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_hub_drops_events_a_minute_after_all_watches_have_read_them() {
     let fixture = Fixture::listed().await;
     let (mut prompt, mut late) =
