@@ -14,6 +14,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"weir.dev/tests/real/client"
@@ -100,6 +101,18 @@ func TestClientsDecodeListsAndStreamingLists(t *testing.T) {
 					t.Fatalf("event %d is %.200q, want %.200q", n, got, want)
 				}
 			}
+
+			// Only a watch that ends has a trailer. On a slow machine it may end too early.
+			wait.Eventually(t, "a streaming list is read to its end", waitTimeout, func() error {
+				got, err := io.ReadAll(decode(t, command, front.URL+streaming+"&timeoutSeconds=1"))
+				if err != nil {
+					t.Fatal(err)
+				}
+				if !bytes.Contains(got, []byte("initial-events-end")) {
+					return fmt.Errorf("the initial events have no end after %d bytes", len(got))
+				}
+				return nil
+			})
 		})
 	}
 }
@@ -127,6 +140,7 @@ func relayCompressed(t *testing.T, weir *client.Client) http.HandlerFunc {
 }
 
 // decode returns the output of the command for the URL, or without a command the body that Go's client decodes.
+// If the command fails, so does the last read.
 func decode(t *testing.T, command []string, url string) io.Reader {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), scenarioTimeout)
@@ -140,15 +154,14 @@ func decode(t *testing.T, command []string, url string) io.Reader {
 		return response.Body
 	}
 	program := exec.CommandContext(ctx, command[0], append(command[1:], url)...)
-	program.Stderr = os.Stderr
-	out, err := program.StdoutPipe()
-	if err == nil {
-		err = program.Start()
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = program.Wait() }) // the end of the test kills a watch
+	out, in := io.Pipe()
+	program.Stdout, program.Stderr = in, os.Stderr
+	var running sync.WaitGroup
+	running.Go(func() { in.CloseWithError(program.Run()) })
+	t.Cleanup(func() {
+		out.Close()
+		running.Wait() // the end of the test kills a watch
+	})
 	return out
 }
 
