@@ -170,6 +170,7 @@ async fn replicas_restarted_one_after_the_other_cost_upstream_nothing() {
         node.ready().await;
         node.pods().await;
     }
+    world.compare(&[&nodes[0], &nodes[1]]).await;
     world.write(200);
     world.compare(&[&nodes[0], &nodes[1]]).await;
     let mut lists = 0;
@@ -195,6 +196,8 @@ async fn an_unreachable_donor_is_skipped() {
     let world = World::start(15).await;
     let node = world.node(World::ports(1).remove(0), World::config(SlotSet::ALL, &[])).await;
     let donor = node.pods().await;
+    // Writes before the first list would not be in the log.
+    world.compare(&[&node]).await;
     world.write(200);
     world.compare(&[&node]).await;
     let (history, window) = donor.cell.history_and_window().unwrap();
@@ -221,6 +224,7 @@ async fn a_replica_supplies_the_log_that_upstream_has_lost() {
     let node = world.node(ports.next().unwrap(), World::config(SlotSet::ALL, &all)).await;
     let replica = world.node(ports.next().unwrap(), World::config(SlotSet::ALL, &all[1..])).await;
     let original = replica.pods().await;
+    world.compare(&[&replica]).await;
     world.write(100);
     world.compare(&[&replica]).await;
     // This copy has no feed, so it falls behind from here on.
