@@ -8,6 +8,7 @@
 mod api_service;
 mod connection;
 pub mod consistency;
+mod definition;
 pub mod discovery;
 mod error;
 mod facts;

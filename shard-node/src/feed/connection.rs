@@ -3,16 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use weir_core::message::ListId;
 use weir_core::mirror::MirrorSpec;
 use weir_core::{Object, ResourceVersion};
 use weir_upstream::Connection;
 
+use super::discovery::{self, Definition};
 use super::error::{ReadError, with_timeout};
 use super::facts;
 use super::handle::FeedHandle;
 use super::list::{ListPager, ListingError, PAGE_SIZE, Page};
 use super::page_retry::PageRetry;
+use super::request::RequestError;
 use super::ring::Ring;
 
 /// An upstream connection together with the feed that reads it.
@@ -23,6 +26,8 @@ pub(super) struct FeedConnection {
     pub(super) feed: Arc<FeedHandle>,
     /// The timeout for a response, or for a list page of the initial size.
     pub(super) timeout: Duration,
+    /// The definition that a list of custom objects must still have at its end.
+    pub(super) definition: Option<Definition>,
 }
 
 /// A summary of a completed list.
@@ -42,7 +47,7 @@ impl FeedConnection {
         list: ListId,
         mut on_object: impl FnMut(&Object),
     ) -> Result<ListSummary, ReadError> {
-        let Self { connection, spec, feed, timeout } = self;
+        let Self { connection, spec, feed, timeout, definition } = self;
         let size = feed.page_size.get();
         let mut pager = ListPager::start(&connection, &spec, list, size);
         pager.page_bytes = Some(&feed.page_bytes);
@@ -59,11 +64,20 @@ impl FeedConnection {
             if chunks.first().is_some_and(|chunk| chunk.seq == 0) {
                 feed.counters().lists.inc();
             }
-            // The last chunk makes the mirror ready, so the facts come first.
+            // The last chunk makes the mirror ready, so the facts and the check of the definition come first.
             while pager.continue_token.is_none() {
-                let facts = facts::from_list(retry.connection(), &spec, &envelope, warnings.clone());
+                let facts = async {
+                    let facts =
+                        facts::from_list(retry.connection(), &spec, &envelope, warnings.clone()).await?;
+                    let current =
+                        definition.as_ref().map(|_| discovery::definition(retry.connection(), &spec));
+                    Ok::<_, RequestError>((facts, OptionFuture::from(current).await.transpose()?.flatten()))
+                };
                 let facts = with_timeout(timeout, facts).await?.map_err(ListingError::from);
-                if let Some(facts) = retry.check(facts).await? {
+                if let Some((facts, current)) = retry.check(facts).await? {
+                    if current != definition {
+                        return Err(ReadError::Redefined);
+                    }
                     feed.set_facts(facts);
                     break;
                 }

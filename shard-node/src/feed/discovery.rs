@@ -80,16 +80,20 @@ struct ApiResource {
 
 #[derive(Deserialize)]
 struct Crd {
-    #[serde(default)]
-    metadata: CrdMetadata,
     spec: CrdSpec,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
+#[derive(Deserialize)]
 struct CrdMetadata {
+    metadata: Definition,
+}
+
+/// Identifies the spec of a CustomResourceDefinition.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub(super) struct Definition {
     uid: String,
-    generation: u64,
+    pub(super) generation: u64,
 }
 
 #[derive(Deserialize)]
@@ -240,20 +244,27 @@ pub(super) async fn release(
     };
     let crd = match spec.form {
         JsonForm::BuiltIn => None,
-        JsonForm::Custom => get_crd(connection, &spec.id.resource).await?,
+        JsonForm::Custom => definition(connection, spec).await?,
     };
-    let generation = crd.map(|Crd { metadata, .. }| format!(" {}/{}", metadata.uid, metadata.generation));
+    let generation = crd.map(|Definition { uid, generation }| format!(" {uid}/{generation}"));
     Ok(Some(Release::named(&format!("{git_version}{}", generation.unwrap_or_default()))))
 }
 
-async fn get_crd(
+/// The definition that etcd has now; `None` if there is none.
+pub(super) async fn definition(
     connection: &Connection,
-    resource: &GroupVersionResource,
-) -> Result<Option<Crd>, RequestError> {
-    let path = RequestTarget::from_escaped_path("/apis/apiextensions.k8s.io/v1/customresourcedefinitions")
+    spec: &MirrorSpec,
+) -> Result<Option<Definition>, RequestError> {
+    let path = crd_path(&spec.id.resource);
+    let response = request::get_as(connection, &path, request::ACCEPT_METADATA).await;
+    let Some(response) = request::ignore_not_found(response)? else { return Ok(None) };
+    Ok(Some(request::decode_json::<CrdMetadata>(&path, response).await?.metadata))
+}
+
+fn crd_path(resource: &GroupVersionResource) -> String {
+    RequestTarget::from_escaped_path("/apis/apiextensions.k8s.io/v1/customresourcedefinitions")
         .with_segment(&resource.group_resource().to_string())
-        .to_string();
-    request::ignore_not_found(request::get_json(connection, &path).await)
+        .to_string()
 }
 
 /// The selectable fields of a custom resource; `None` for a built-in one.
@@ -265,7 +276,8 @@ async fn custom_fields(
     if !resource.group.contains('.') {
         return Ok(None);
     }
-    Ok(get_crd(connection, resource).await?.map(|crd| {
+    let crd = request::ignore_not_found(request::get_json(connection, &crd_path(resource)).await)?;
+    Ok(crd.map(|crd: Crd| {
         let version = crd.spec.versions.into_iter().find(|version| *version.name == *resource.version);
         let fields = version.map(|version| version.selectable_fields).unwrap_or_default();
         CustomFields { is_namespaced, json_paths: fields.into_iter().map(|field| field.json_path).collect() }

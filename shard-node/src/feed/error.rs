@@ -33,6 +33,8 @@ pub(super) enum ReadError {
     RevisionRegressed { revision: ResourceVersion, frontier: ResourceVersion },
     #[error("the resource's definition has changed since the feed started")]
     ResourceChanged,
+    #[error("the resource's definition has changed during a list")]
+    Redefined,
     #[error("upstream no longer serves the resource")]
     NotServed,
 }

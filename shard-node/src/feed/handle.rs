@@ -19,6 +19,7 @@ use weir_proto::liveness::FeedReport;
 use weir_upstream::Connection;
 
 use super::consistency::Consistency;
+use super::definition::DefinitionCheck;
 use super::freshness::ProbeClient;
 use super::freshness::scope::{Detail, ScopeContent};
 use super::health::FeedHealth;
@@ -63,6 +64,7 @@ pub struct FeedHandle {
     counters: FeedCounters,
     pub(super) health: FeedHealth,
     consistency: Consistency,
+    pub(super) definition: Arc<DefinitionCheck>,
     /// Counts the statements with events, so it stays constant while the resource is quiet.
     pub(super) event_batches: AtomicU64,
     /// Counts the statements since the main watch opened, including bookmarks that do not advance the position.
@@ -94,6 +96,7 @@ impl FeedHandle {
             counters: FeedCounters::default(),
             health: FeedHealth::default(),
             consistency: Consistency::default(),
+            definition: Arc::default(),
             event_batches: AtomicU64::new(0),
             statements: AtomicU64::new(0),
             breaks: AtomicU64::new(0),
@@ -211,7 +214,7 @@ impl FeedHandle {
     /// Probes the feed's own instance for its newest revision, after this call starts; see
     /// [`ProbeClient::newest`].
     pub async fn newest(&self, catch_up: bool) -> Option<ResourceVersion> {
-        self.consistency.when_verified(|| self.probes.newest(catch_up)).await
+        self.prove(|| self.probes.newest(catch_up)).await
     }
 
     /// Lists the current content of a scope upstream; see [`ProbeClient::scope`].
@@ -226,14 +229,19 @@ impl FeedHandle {
         detail: Detail,
         expected_objects: Option<usize>,
     ) -> Option<Arc<ScopeContent>> {
-        self.consistency
-            .when_verified(|| self.probes.sized_scope(scope.clone(), detail, expected_objects))
-            .await
+        self.prove(|| self.probes.sized_scope(scope.clone(), detail, expected_objects)).await
     }
 
     /// The revision of a tick that was sent after this call started; see [`ProbeClient::tick`].
     pub async fn tick(&self) -> Option<ResourceVersion> {
-        self.consistency.when_verified(|| self.probes.tick()).await
+        self.prove(|| self.probes.tick()).await
+    }
+
+    /// The result of a probe, unless the history is in doubt or a custom resource's definition has changed.
+    async fn prove<T, F: Future<Output = Option<T>>>(&self, probe: impl Fn() -> F) -> Option<T> {
+        let ticket = self.definition.request();
+        let response = self.consistency.when_verified(probe).await?;
+        self.definition.is_confirmed(ticket).await.then_some(response)
     }
 
     /// Whether a tick is likely to succeed; see [`ProbeClient::can_tick`].

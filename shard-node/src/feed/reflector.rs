@@ -6,6 +6,7 @@
 //! `consistency`.
 
 mod continuity;
+mod definitions;
 mod releases;
 mod timeouts;
 
@@ -17,7 +18,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 use weir_core::message::{Change, ListId};
-use weir_core::mirror::{JsonForm, MirrorSpec};
+use weir_core::mirror::MirrorSpec;
 use weir_core::release::Release;
 use weir_core::statement::Statement;
 use weir_core::{History, ResourceVersion};
@@ -26,9 +27,10 @@ use weir_daemon::internal::Retried;
 use weir_upstream::{Connection, Role, Upstream};
 
 use self::continuity::{Contact, Continuity};
+use self::definitions::{KnownDefinition, check_spec};
 pub use self::timeouts::ReflectorTimeouts;
 use super::connection::{FeedConnection, ListSummary};
-use super::discovery::{self, DescribeError};
+use super::definition::ConfirmedWatch;
 use super::error::{ReadError, ResourceStatus, with_timeout};
 use super::facts;
 use super::freshness::Prober;
@@ -67,6 +69,7 @@ pub struct Reflector {
     started: Instant,
     /// The apiserver release behind the connection, if upstream reports it.
     release: Option<Release>,
+    definition: Option<KnownDefinition>,
 }
 
 /// The next step after a main watch has ended.
@@ -88,6 +91,7 @@ impl Reflector {
         prober: Prober,
         first_instance: usize,
     ) -> Self {
+        feed.definition.enable_for(&spec);
         let plan = FeedPlan::new(upstream.instances().len(), first_instance);
         Self {
             upstream,
@@ -104,6 +108,7 @@ impl Reflector {
             retry_after: BTreeMap::new(),
             started: Instant::now(),
             release: None,
+            definition: None,
         }
     }
 
@@ -238,6 +243,7 @@ impl Reflector {
             spec: self.spec.clone(),
             feed: self.feed.clone(),
             timeout: self.timeouts.answer,
+            definition: None,
         });
         let aggregated = api_service::until_aggregated(connection.clone(), self.spec.clone());
         let read = Box::pin(self.read_connection(&mut side_requests, &connection, instance));
@@ -255,7 +261,12 @@ impl Reflector {
         instance: InstanceIndex,
     ) -> Result<(), ReadError> {
         loop {
-            match self.next_step().await {
+            let step = self.next_step().await;
+            if self.learn_definition(side_requests).await? {
+                continue;
+            }
+            side_requests.context.definition = self.known_definition();
+            match step {
                 FeedStep::List { .. } => {
                     if self.plan.retry_behind_balancer() {
                         return Ok(());
@@ -287,6 +298,10 @@ impl Reflector {
     fn start_history(&mut self, history: History) {
         info!(resource = %self.spec.id.resource, %history, "starting a new history of upstream");
         self.feed.counters().restores.inc();
+        self.drop_content(history);
+    }
+
+    fn drop_content(&mut self, history: History) {
         self.feed.update_ring(|ring| ring.start_history(history));
         self.plan.on_restored();
         self.evidence.clear();
@@ -330,30 +345,41 @@ impl Reflector {
         after: ResourceVersion,
     ) -> Result<AfterWatch, ReadError> {
         let spec = self.spec.clone();
-        let opening = FeedWatch::open(connection, &spec, after, self.timeouts.watch_seconds(spec.form));
-        let mut main = match with_timeout(self.timeouts.answer, opening).await? {
+        let seconds = self.timeouts.watch_seconds(spec.form);
+        // Upstream's clock may be a little faster.
+        let regular_end = Instant::now() + Duration::from_secs(seconds.saturating_sub(1).into());
+        let opening = FeedWatch::open(connection, &spec, after, seconds);
+        let main = match with_timeout(self.timeouts.answer, opening).await? {
             Ok(watch) => watch,
             Err(error) => return self.on_watch_error(instance, after, error),
         };
-        debug!(resource = %self.spec.id.resource, instance = instance.0, %after, "watching");
         let feed = self.feed.clone();
         let _open = feed.health.on_watch_opened().with_connection(connection.clone());
-        self.feed.counters().watches.inc();
-        self.feed.statements.store(0, Ordering::Relaxed);
-        self.plan.on_served();
-        self.feed.set_connection(connection);
-        self.feed.set_source(Some(main.source()));
-        self.feed.update_ring(|ring| ring.begin(after));
+        self.on_watch_opened(connection, instance, after);
         self.check_contact(side_requests, connection, after).await;
+        let mut main = ConfirmedWatch::new(main, feed.definition.clone());
+        let mut redefined =
+            Box::pin(feed.definition.until_changed(connection, &spec, self.known_definition()));
         let error = loop {
             let frontier = self.plan.position().unwrap_or(after);
             // Not biased, so that a busy main watch and late subscribers cannot starve each other.
             tokio::select! {
                 result = main.next() => match result {
                     Ok(Some(statement)) => self.on_statement(instance, statement),
-                    Ok(None) => return Ok(AfterWatch::Continue),
-                    Err(error) => return self.on_watch_error(instance, frontier, error),
+                    ended => {
+                        if Instant::now() < regular_end {
+                            self.on_early_end(ended.is_ok());
+                        }
+                        return ended.map(|_| AfterWatch::Continue).or_else(|error| self.on_watch_error(instance, frontier, error));
+                    }
                 },
+                result = &mut redefined => {
+                    if let Err(error) = result {
+                        break error;
+                    }
+                    self.on_redefined(side_requests, main.inner).await;
+                    return Ok(AfterWatch::Continue);
+                }
                 outcome = side_requests.next() => match outcome {
                     Ok(SideOutcome::Statement(statement)) => self.on_statement(instance, statement),
                     Ok(SideOutcome::NewHistory(history)) => {
@@ -369,10 +395,26 @@ impl Reflector {
                 },
             }
         };
+        self.on_early_end(false);
         if error.is_connection_closed() {
-            self.continuity.hand_over(main, side_requests.late_list.take());
+            self.continuity.hand_over(main.inner, side_requests.late_list.take());
         }
         Err(error)
+    }
+
+    fn on_watch_opened(
+        &mut self,
+        connection: &Arc<Connection>,
+        instance: InstanceIndex,
+        after: ResourceVersion,
+    ) {
+        debug!(resource = %self.spec.id.resource, instance = instance.0, %after, "watching");
+        self.feed.counters().watches.inc();
+        self.feed.statements.store(0, Ordering::Relaxed);
+        self.plan.on_served();
+        self.feed.set_connection(connection);
+        self.feed.set_source(Some(connection.id()));
+        self.feed.update_ring(|ring| ring.begin(after));
     }
 
     /// Withholds proofs if contact with upstream broke before the watch that was just opened.
@@ -427,20 +469,6 @@ impl Reflector {
         info!(%resource, instance = instance.0, %after, error, "cannot resume the watch at this instance");
         self.plan.on_expired(instance, after);
         Ok(AfterWatch::Continue)
-    }
-}
-
-/// Fails if the resource no longer matches its spec. Only CRDs can change, and upstream then ends all open
-/// watches. A change during a list ends none, so the first watch needs this check too.
-async fn check_spec(connection: &Connection, spec: &MirrorSpec) -> Result<(), ReadError> {
-    if spec.form == JsonForm::BuiltIn {
-        return Ok(());
-    }
-    match discovery::describe(connection, &spec.id).await {
-        Ok(current) if current.is_same(spec) => Ok(()),
-        Err(DescribeError::Request(error)) => Err(error.into()),
-        Err(DescribeError::Unknown(_)) => Err(ReadError::NotServed),
-        Ok(_) | Err(_) => Err(ReadError::ResourceChanged),
     }
 }
 

@@ -16,7 +16,7 @@ use weir_upstream::{Connection, Purpose, SendError};
 const MAX_SMALL_BODY_BYTES: usize = MAX_OBJECT_BYTES + (1 << 20);
 
 /// The `Accept` value for one object's metadata, in JSON.
-const ACCEPT_METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1";
+pub(super) const ACCEPT_METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1";
 
 /// The reason why an upstream request failed.
 #[derive(Debug, thiserror::Error)]

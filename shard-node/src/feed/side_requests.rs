@@ -17,6 +17,7 @@ use weir_core::{History, ResourceVersion};
 use weir_daemon::internal::Retried;
 
 use super::connection::{FeedConnection, ListSummary};
+use super::definition::ConfirmedWatch;
 use super::error::{ReadError, with_timeout};
 use super::freshness::{CATCH_UP_TIMEOUT_SECONDS, ProbeResponse};
 use super::handle::FeedHandle;
@@ -47,8 +48,8 @@ pub(super) struct SideRequests {
 
 /// The watch of a catch-up or a backfill.
 enum SideWatch {
-    Opening(InFlight<FeedWatch>),
-    Open(FeedWatch),
+    Opening(InFlight<ConfirmedWatch>),
+    Open(Box<ConfirmedWatch>),
 }
 
 /// A watch that brings late subscribers up to the main watch. Its timeout is short, because on a quiet
@@ -113,10 +114,10 @@ impl SideRequests {
     }
 
     fn open_watch(&self, after: ResourceVersion) -> SideWatch {
-        let FeedConnection { connection, spec, timeout, .. } = self.context.clone();
+        let FeedConnection { connection, spec, timeout, feed, .. } = self.context.clone();
         SideWatch::Opening(Box::pin(async move {
-            Ok(with_timeout(timeout, FeedWatch::open(&connection, &spec, after, CATCH_UP_TIMEOUT_SECONDS))
-                .await??)
+            let opening = FeedWatch::open(&connection, &spec, after, CATCH_UP_TIMEOUT_SECONDS);
+            Ok(ConfirmedWatch::new(with_timeout(timeout, opening).await??, feed.definition.clone()))
         }))
     }
 
@@ -310,7 +311,7 @@ impl SideWatch {
     async fn next(&mut self) -> Result<Option<Statement<Change>>, ReadError> {
         loop {
             match self {
-                Self::Opening(opening) => *self = Self::Open(opening.await?),
+                Self::Opening(opening) => *self = Self::Open(Box::new(opening.await?)),
                 Self::Open(watch) => return Ok(watch.next().await?),
             }
         }

@@ -6,5 +6,5 @@ use super::FeedHandle;
 
 /// Like [`FeedHandle::newest`], without the pause in which a loaded feed gathers callers.
 pub async fn newest_promptly(feed: &FeedHandle) -> Option<ResourceVersion> {
-    feed.consistency.when_verified(|| feed.probes.newest_promptly()).await
+    feed.prove(|| feed.probes.newest_promptly()).await
 }

@@ -90,7 +90,7 @@ impl Reflector {
         Ok(true)
     }
 
-    async fn learn_release(&mut self, connection: &Connection) -> Result<(), ReadError> {
+    pub(super) async fn learn_release(&mut self, connection: &Connection) -> Result<(), ReadError> {
         let release =
             with_timeout(self.timeouts.answer, discovery::release(connection, &self.spec)).await??;
         self.release = release.or(self.release);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use weir_core::mirror::JsonForm;
 
 /// A custom resource's watch lasts this many times as long, because each renewal repeats discovery, which
-/// takes five more requests. Upstream ends the watch at once if the definition changes.
+/// takes six more requests. Upstream ends the watch at once if the definition changes.
 const CUSTOM_WATCH_FACTOR: u64 = 3;
 
 /// The timeouts of a feed's upstream requests.

@@ -55,6 +55,21 @@ impl Ring {
         self.reassign_where(|_, subscriber| matches!(subscriber.stage, Stage::List(_)), Self::assign_stage);
     }
 
+    /// Makes the subscribers' content count as that of an unknown release, so that it needs a digest.
+    pub(crate) fn doubt_release(&mut self) {
+        if self.serializer.release.is_none() {
+            return;
+        }
+        self.serializer.digest = None;
+        self.lists.clear();
+        self.reassign_where(|_, subscriber| matches!(subscriber.stage, Stage::List(_)), Self::assign_stage);
+        for subscriber in self.subscribers.values_mut() {
+            if subscriber.reached.is_some() && subscriber.writer != ContentRelease::Others {
+                subscriber.writer = ContentRelease::Release(Release::named("in doubt"));
+            }
+        }
+    }
+
     /// The release that serialized the ring's content, if known.
     pub(crate) fn release(&self) -> Option<Release> {
         self.serializer.release
