@@ -1,9 +1,13 @@
 //! Passes a request through to upstream.
 
+use std::future::ready;
+
+use futures_util::StreamExt;
 use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING};
 use http::request::Parts;
-use http::{Request, Response};
+use http::{Request, Response, StatusCode, Version};
 use http_body::Body;
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use weir_core::Status;
 
@@ -41,6 +45,7 @@ impl Proxy {
             // The watch must move or end between two events, and compression hides their boundaries.
             parts.headers.remove(ACCEPT_ENCODING);
         }
+        let is_http2 = parts.version == Version::HTTP_2;
         let request = Request::from_parts(parts, body);
         // A fallback read should be as reliable as one served from the mirror.
         let response = match list.is_some() {
@@ -63,6 +68,9 @@ impl Proxy {
             }
             None => ProxyBody::Passed(Box::new((body, permit))),
         };
+        if is_watch && is_http2 && parts.status == StatusCode::OK {
+            return Response::from_parts(parts, end_on_error(body));
+        }
         Response::from_parts(parts, body)
     }
 
@@ -86,4 +94,10 @@ impl Proxy {
             rejection
         }
     }
+}
+
+/// Ends a watch whose upstream connection breaks. A direct client reads EOF there and resumes, whereas a reset
+/// stream makes client-go list again. Over HTTP/1.1 an error closes the connection, which is that EOF.
+fn end_on_error(body: ProxyBody) -> ProxyBody {
+    ProxyBody::stream(body.into_data_stream().take_while(|data| ready(data.is_ok())))
 }
