@@ -186,12 +186,12 @@ impl ClientPort {
     /// Binds `address`. Port 0 picks a free port. Must be called within a tokio runtime.
     pub fn bind(address: SocketAddr, tls: ClientTls) -> Result<Self, ListenError> {
         let bind = if tls.0.is_loopback_only { Listener::bind } else { Listener::bind_anywhere };
-        Ok(Self { listener: bind(address, SocketOptions::default())?, tls: Some(tls) })
+        Ok(Self { listener: bind(address, SocketOptions::for_clients())?, tls: Some(tls) })
     }
 
     /// Binds a loopback address for HTTP/2 without TLS.
     pub fn bind_plain(address: SocketAddr) -> Result<Self, ListenError> {
-        Ok(Self { listener: Listener::bind(address, SocketOptions::default())?, tls: None })
+        Ok(Self { listener: Listener::bind(address, SocketOptions::for_clients())?, tls: None })
     }
 
     /// The bound address, including the assigned port.

@@ -85,6 +85,11 @@ impl Default for SocketOptions {
 }
 
 impl SocketOptions {
+    /// The options towards clients. `TCP_USER_TIMEOUT` would also drop a live client whose window stays closed.
+    pub(crate) fn for_clients() -> Self {
+        Self { unacknowledged: Duration::ZERO, ..Self::default() }
+    }
+
     /// The options between weir's processes: the defaults with a larger send buffer. 1 MiB per 2 ms round
     /// trip is 500 MiB/s, unless `net.core.wmem_max` caps it. There are few peers, so the memory cost is
     /// small.

@@ -10,7 +10,6 @@ mod idle;
 mod linger;
 mod observed;
 mod parse_error;
-mod ping_timer;
 mod socket;
 mod tcp;
 mod window_updates;
@@ -50,10 +49,9 @@ use self::idle::{ConnectionActivity, Timeout, Timeouts};
 use self::linger::{HTTP1_LINGER, LingeringClose};
 use self::observed::ObservedBody;
 use self::parse_error::ExplainParseError;
-use self::ping_timer::PingTimer;
 use self::socket::{ByteStream, Socket, Transport};
 use self::write_buffer::{LargeFrames, WriteBuffer};
-use self::write_timeout::WriteTimeout;
+use self::write_timeout::{PauseLimit, WriteTimeout};
 use crate::auth::certificate::ConnectionUser;
 use crate::buckets::ConnectedAt;
 use crate::drain::Drain;
@@ -70,7 +68,7 @@ pub const HEADER_TIMEOUT: Duration = Duration::from_secs(32);
 /// racing a new request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The write timeout: how long a client may leave available response data unread. Upstream allows this long
-/// for a whole list, and almost no time for a watch.
+/// for a whole list. Watches and logs may pause for longer.
 pub const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of HTTP/1.1 request headers. Impersonation sends one per group.
 const MAX_HEADERS: usize = 1_024;
@@ -78,9 +76,6 @@ const MAX_HEADERS: usize = 1_024;
 const MAX_HEADER_BYTES: u32 = (1 << 20) + 320;
 /// The HTTP/2 send buffer per stream, in bytes.
 const STREAM_BUFFER: usize = 64 << 10;
-/// The HTTP/2 keepalive ping interval and timeout.
-const PING_INTERVAL: Duration = Duration::from_secs(30);
-const PING_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The client-facing HTTP server.
 #[derive(Clone)]
@@ -91,6 +86,7 @@ pub struct Server {
     metrics: ConnectionMetrics,
     timeouts: Timeouts,
     goaway_chance: f64,
+    pauses: PauseLimit,
 }
 
 /// The per-connection context that is attached to each request.
@@ -109,7 +105,15 @@ impl Server {
     pub fn new(proxy: Arc<Proxy>, lifecycle: Lifecycle) -> Self {
         let (limits, metrics) = (ConnectionLimits::default(), ConnectionMetrics::default());
         let timeouts = Timeouts { header: HEADER_TIMEOUT, idle: IDLE_TIMEOUT, write: WRITE_TIMEOUT };
-        Self { proxy, lifecycle, limits, metrics, timeouts, goaway_chance: 0.0 }
+        Self {
+            proxy,
+            lifecycle,
+            limits,
+            metrics,
+            timeouts,
+            goaway_chance: 0.0,
+            pauses: PauseLimit::default(),
+        }
     }
 
     /// Sets the connection limits.
@@ -181,6 +185,10 @@ impl Server {
         self.proxy.drain()
     }
 
+    fn write_timeout(&self, activity: ConnectionActivity, address: IpAddr) -> WriteTimeout {
+        WriteTimeout::new(activity, self.metrics.write_timeouts.clone(), self.pauses.clone(), address)
+    }
+
     async fn connection(
         self,
         stream: TcpStream,
@@ -228,7 +236,7 @@ impl Server {
     async fn http1(self, stream: impl ByteStream, context: ConnectionContext) -> Result<(), BoxError> {
         let activity = ConnectionActivity::new();
         let stream = ExplainParseError::new(activity.track_reads(stream), activity.clone());
-        let write_timeout = WriteTimeout::new(activity, self.metrics.write_timeouts.clone());
+        let write_timeout = self.write_timeout(activity, context.address);
         let responses = write_timeout.clone();
         let service = service_fn(move |request: Request<Incoming>| {
             let is_last = should_send_goaway(self.goaway_chance);
@@ -251,7 +259,7 @@ impl Server {
         buffer: WriteBuffer<impl ByteStream>,
         context: ConnectionContext,
     ) -> Result<(), BoxError> {
-        let write_timeout = WriteTimeout::new(ConnectionActivity::new(), self.metrics.write_timeouts.clone());
+        let write_timeout = self.write_timeout(ConnectionActivity::new(), context.address);
         let goaway = Arc::new(AtomicBool::new(false));
         let (responses, send_goaway) = (write_timeout.clone(), goaway.clone());
         let service = service_fn(move |request: Request<Incoming>| {
@@ -269,12 +277,9 @@ impl Server {
         let streams = StreamExecutor::default();
         let mut builder = hyper::server::conn::http2::Builder::new(streams.clone());
         builder
-            .timer(PingTimer::default())
             .max_concurrent_streams(MAX_STREAMS)
             .max_header_list_size(MAX_HEADER_BYTES)
-            .max_send_buf_size(STREAM_BUFFER)
-            .keep_alive_interval(PING_INTERVAL)
-            .keep_alive_timeout(PING_TIMEOUT);
+            .max_send_buf_size(STREAM_BUFFER);
         let connection = builder.serve_connection(TokioIo::new(buffer.clone()), service);
         let connection = pin!(streams.drive(connection, buffer));
         self.drive(connection, &write_timeout, Some(&*goaway), |both| {
@@ -337,7 +342,11 @@ impl ConnectionContext {
         Box::pin(async move {
             let (mut response, observation) = self.handle(request).await;
             adjust(&mut response);
-            Ok(response.map(|body| ObservedBody { body: write_timeout.track(body, in_flight), observation }))
+            let long_running = response.extensions_mut().remove();
+            Ok(response.map(|body| ObservedBody {
+                body: write_timeout.track(body, long_running, in_flight),
+                observation,
+            }))
         })
     }
 

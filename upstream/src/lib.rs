@@ -75,6 +75,13 @@ pub mod internal {
     pub use crate::upstream::discovery::{connect_by_service_name, load_and_discover};
     pub use crate::upstream::probe::is_reachable;
 
+    /// Whether a request is a watch, or relays a stream such as a log.
+    pub fn is_long_running(method: &http::Method, uri: &http::Uri) -> bool {
+        use crate::pool::TrafficClass;
+        let class = uri.path_and_query().map(|path| TrafficClass::classify(method, path));
+        matches!(class, Some(TrafficClass::Streams | TrafficClass::Relayed))
+    }
+
     /// The headers that this upstream adds to every response.
     pub fn server_headers(upstream: &crate::Upstream) -> &ServerHeaders {
         upstream.server_headers()

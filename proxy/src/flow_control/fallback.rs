@@ -6,7 +6,7 @@
 
 use std::hash::{BuildHasher, RandomState};
 use std::num::NonZeroUsize;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, Weak};
 use std::time::Duration;
 
 use lru::LruCache;
@@ -81,7 +81,7 @@ pub struct FallbackPermit {
     _permit: LimiterPermit,
     /// The additional permit of a large list, or of one that has waited.
     _additional: Option<LimiterPermit>,
-    initial_events: Option<Box<Self>>,
+    initial_events: Option<Arc<Self>>,
 }
 
 impl ListSize {
@@ -105,12 +105,17 @@ impl FallbackPermit {
 
     /// Adds the list permit for a watch's initial events.
     pub(crate) fn with_initial_events(self, list: Self) -> Self {
-        Self { initial_events: Some(Box::new(list)), ..self }
+        Self { initial_events: Some(Arc::new(list)), ..self }
     }
 
     /// Splits off the permit for the initial events, so that it can be released first.
-    pub(crate) fn take_initial_events(&mut self) -> Option<Self> {
-        self.initial_events.take().map(|list| *list)
+    pub(crate) fn take_initial_events(&mut self) -> Option<Arc<Self>> {
+        self.initial_events.take()
+    }
+
+    /// The permit for the initial events, for as long as it is held.
+    pub(crate) fn initial_events(&self) -> Weak<Self> {
+        self.initial_events.as_ref().map(Arc::downgrade).unwrap_or_default()
     }
 }
 

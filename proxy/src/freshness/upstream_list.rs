@@ -43,7 +43,8 @@ pub struct UpstreamList {
     at: ResourceVersion,
     ready: VecDeque<Arc<Object>>,
     next: Option<String>,
-    _permit: FallbackPermit,
+    /// `None` if the first page was the last.
+    pub(crate) permit: Option<Arc<FallbackPermit>>,
 }
 
 /// A failure to read a page.
@@ -62,7 +63,8 @@ impl UpstreamListSource {
     pub async fn open(self, limit: Option<usize>, permit: FallbackPermit) -> Result<UpstreamList, BoxError> {
         let (ready, envelope) = self.page(limit.unwrap_or(PAGE_SIZE), None).await?;
         let next = envelope.continue_token.filter(|_| limit.is_none());
-        Ok(UpstreamList { source: self, at: envelope.resource_version, ready, next, _permit: permit })
+        let permit = next.is_some().then(|| Arc::new(permit));
+        Ok(UpstreamList { source: self, at: envelope.resource_version, ready, next, permit })
     }
 
     async fn page(

@@ -10,6 +10,7 @@ use http_body::Body;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use weir_core::Status;
+use weir_upstream::internal::is_long_running;
 
 use super::Proxy;
 use super::handover::Handover;
@@ -17,7 +18,7 @@ use super::upstream_watch::{Framing, UpstreamWatch};
 use crate::flow_control::fallback::{FallbackPermit, LARGE_RESPONSE_BYTES, ListKey};
 use crate::passthrough::PassReason;
 use crate::request::{ReadRequest, remove_shard_selector};
-use crate::response::body::ProxyBody;
+use crate::response::body::{LongRunning, ProxyBody};
 use crate::response::status;
 
 impl Proxy {
@@ -45,6 +46,7 @@ impl Proxy {
             // The watch must move or end between two events, and compression hides their boundaries.
             parts.headers.remove(ACCEPT_ENCODING);
         }
+        let is_long_running = is_long_running(&parts.method, &parts.uri);
         let is_http2 = parts.version == Version::HTTP_2;
         let request = Request::from_parts(parts, body);
         // A fallback read should be as reliable as one served from the mirror.
@@ -52,7 +54,11 @@ impl Proxy {
             true => self.passthrough.forward_read(request, reason).await,
             false => self.passthrough.forward(request, reason).await,
         };
-        let (parts, body) = response.into_parts();
+        let (mut parts, body) = response.into_parts();
+        if is_long_running && parts.status.is_success() {
+            let list_permit = permit.as_ref().map(FallbackPermit::initial_events).unwrap_or_default();
+            parts.extensions.insert(LongRunning { list_permit });
+        }
         if let Some(key) = list {
             let is_compressed = parts.headers.contains_key(CONTENT_ENCODING);
             let bytes = if is_compressed { LARGE_RESPONSE_BYTES } else { body.size_hint().lower() };

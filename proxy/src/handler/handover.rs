@@ -68,7 +68,7 @@ struct Relay {
     upstream: UpstreamWatch<PassedBody>,
     position: Position,
     /// The list permit, until the initial events have been sent.
-    initial_events: Option<FallbackPermit>,
+    initial_events: Option<Arc<FallbackPermit>>,
     /// The bytes sent to the client, in total and by the last attempt.
     sent: u64,
     sent_at_last_attempt: Option<u64>,

@@ -121,7 +121,7 @@ impl MirrorRead<'_> {
             Ok(object) => {
                 let body = list::object(self.mirror.spec(), &object, self.format);
                 let (body, is_compressed) = self.compress(body).await;
-                Ok(self.respond(body, is_compressed, None, proof))
+                Ok(Outcome::Respond(self.respond(body, is_compressed, None, proof)))
             }
             Err(reason) => self.fall_back(reason),
         }
@@ -157,7 +157,7 @@ impl MirrorRead<'_> {
         is_compressed: bool,
         shard: Option<&str>,
         proof: Option<Proof>,
-    ) -> Outcome {
+    ) -> Box<Response<ProxyBody>> {
         let mut body = body.with_guards(|| self.body_guards());
         if is_compressed && self.context.request.is_watch() {
             // Outside the guards, so that a watch whose grant is revoked still ends with a trailer.
@@ -174,7 +174,7 @@ impl MirrorRead<'_> {
         if is_compressed {
             gzip::set_headers(response.headers_mut());
         }
-        Outcome::Respond(Box::new(response))
+        Box::new(response)
     }
 
     /// The warning that gives the age of a mirror which is not being updated.

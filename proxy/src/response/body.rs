@@ -5,6 +5,7 @@ mod guarded;
 mod segments;
 
 use std::pin::Pin;
+use std::sync::Weak;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
@@ -48,6 +49,20 @@ pub struct BodyGuards {
     pub standing: Option<WatchGrant>,
     /// The audit context, which logs the end of the response when dropped.
     pub audit: Option<Box<AuditContext>>,
+}
+
+/// The extension of a response that lasts as long as its client likes, such as a watch or a log.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LongRunning {
+    /// The permit for initial events from upstream, for which other reads may be waiting.
+    pub(crate) list_permit: Weak<FallbackPermit>,
+}
+
+impl LongRunning {
+    /// Whether the client delays no other by not reading.
+    pub(crate) fn may_pause(&self) -> bool {
+        self.list_permit.strong_count() == 0
+    }
 }
 
 impl ProxyBody {

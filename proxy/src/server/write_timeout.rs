@@ -3,32 +3,46 @@
 //! Such a response holds shared permits: for upstream requests, the fallback limiter and open lists or
 //! watches. It is aborted once it has had data available for the timeout without being polled.
 //!
+//! A [`LongRunning`] response holds its permits whether it is read or not, and upstream never times it out. Only its
+//! unread data is scarce, so a bounded number of them may pause for any time.
+//!
 //! hyper polls a body only when the client has made room, so a timer inside the body would never fire. The
 //! connection checks its responses from outside instead. A response with no data available is never aborted,
 //! because another response may be what blocks the connection.
 
 use std::future::poll_fn;
+use std::hash::BuildHasher;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use fnv::FnvHashMap;
+use fnv::{FnvBuildHasher, FnvHashMap};
 use http_body::{Body, Frame, SizeHint};
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, sleep_until};
 use tracing::debug;
+use weir_daemon::limiter::{ConcurrencyLimiter, ConcurrencyLimits, LimiterPermit};
 use weir_upstream::BoxError;
 
 use super::idle::{ConnectionActivity, InFlightGuard};
 use crate::buckets::round_up;
-use crate::response::body::{NextFrame, ProxyBody, Segments};
+use crate::response::body::{LongRunning, NextFrame, ProxyBody, Segments};
 
 /// The number of checks per timeout period. Each is up to a second late, to share a wake-up.
 const CHECKS_PER_TIMEOUT: u32 = 4;
+
+/// The responses of a process that may stay unread beyond the timeout: 256 × about 512 KiB = 128 MiB. One address
+/// may have half of them. Further ones are aborted.
+const MAX_PAUSED: usize = 256;
+
+/// The limit on paused responses, which all connections share.
+#[derive(Clone)]
+pub(super) struct PauseLimit(ConcurrencyLimiter);
 
 /// The in-flight responses of one connection. Clones share the state.
 #[derive(Clone)]
@@ -40,6 +54,8 @@ struct Shared {
     /// Each streamed response holds a reference, except while hyper waits for its data.
     needs_checks: Arc<()>,
     aborted: Counter,
+    pauses: PauseLimit,
+    address: IpAddr,
 }
 
 /// Holds at most one entry per in-flight request.
@@ -78,6 +94,9 @@ struct TrackedBody {
     /// A frame fetched by a check that hyper has not polled for yet. Boxed because it is rare.
     ready: Option<Box<NextFrame>>,
     progress: ReadProgress,
+    long_running: Option<LongRunning>,
+    /// Held from the timeout until the next poll.
+    pause: Option<Box<LimiterPermit>>,
 }
 
 /// The client's read progress.
@@ -98,10 +117,28 @@ enum ReadProgress {
 #[error("the client stopped reading the response")]
 struct WriteTimedOut;
 
+impl Default for PauseLimit {
+    fn default() -> Self {
+        Self(ConcurrencyLimiter::new(ConcurrencyLimits::total(MAX_PAUSED).per_client(MAX_PAUSED / 2)))
+    }
+}
+
 impl WriteTimeout {
     /// Creates an empty set for a connection. `aborted` counts aborted responses.
-    pub(super) fn new(activity: ConnectionActivity, aborted: Counter) -> Self {
-        Self(Arc::new(Shared { activity, registry: Mutex::default(), needs_checks: Arc::default(), aborted }))
+    pub(super) fn new(
+        activity: ConnectionActivity,
+        aborted: Counter,
+        pauses: PauseLimit,
+        address: IpAddr,
+    ) -> Self {
+        Self(Arc::new(Shared {
+            activity,
+            registry: Mutex::default(),
+            needs_checks: Arc::default(),
+            aborted,
+            pauses,
+            address,
+        }))
     }
 
     /// The connection's in-flight requests.
@@ -110,12 +147,17 @@ impl WriteTimeout {
     }
 
     /// Wraps a response body, subjecting a streamed one to the write timeout.
-    pub(super) fn track(&self, body: ProxyBody, request: InFlightGuard) -> TimedBody {
+    pub(super) fn track(
+        &self,
+        body: ProxyBody,
+        long_running: Option<LongRunning>,
+        request: InFlightGuard,
+    ) -> TimedBody {
         if let ProxyBody::Full(bytes) = body {
             let bytes = bytes.filter(|bytes| !bytes.is_empty());
             return TimedBody { kind: BodyKind::Complete(bytes), _request: request };
         }
-        let tracked = Arc::new(Mutex::new(TrackedBody::new(body)));
+        let tracked = Arc::new(Mutex::new(TrackedBody::new(body, long_running)));
         let mut registry = self.0.registry.lock();
         let id = registry.next;
         registry.next += 1;
@@ -148,10 +190,12 @@ impl WriteTimeout {
     fn check(&self, limit: Duration) -> usize {
         let bodies: Vec<_> = self.0.registry.lock().bodies.values().cloned().collect();
         let mut aborted = 0;
+        let pause =
+            || self.0.pauses.0.try_acquire(Some(FnvBuildHasher::default().hash_one(self.0.address))).ok();
         for tracked in bodies {
             // A locked response is being polled.
             let Some(mut locked) = tracked.try_lock() else { continue };
-            let body = locked.check(limit);
+            let body = locked.check(limit, pause);
             aborted += usize::from(locked.progress == ReadProgress::Aborted);
             drop(locked);
             if body.is_some() {
@@ -170,9 +214,15 @@ impl Drop for Registration {
 }
 
 impl TrackedBody {
-    fn new(body: ProxyBody) -> Self {
+    fn new(body: ProxyBody, long_running: Option<LongRunning>) -> Self {
         // hyper does not poll for the first frame while the client's window is closed.
-        Self { body: Some(body), ready: None, progress: ReadProgress::Delivered(Instant::now()) }
+        Self {
+            body: Some(body),
+            ready: None,
+            progress: ReadProgress::Delivered(Instant::now()),
+            long_running,
+            pause: None,
+        }
     }
 
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<NextFrame> {
@@ -181,6 +231,7 @@ impl TrackedBody {
             Some(ready) => Poll::Ready(*ready),
             None => Pin::new(body).poll_frame(context),
         };
+        self.pause = None;
         self.progress = match frame {
             Poll::Ready(_) => ReadProgress::Delivered(Instant::now()),
             Poll::Pending => ReadProgress::Pending,
@@ -190,7 +241,7 @@ impl TrackedBody {
 
     /// Checks for unread data, and returns the body if it has timed out. Polls only a body that hyper is not
     /// waiting on, so that hyper's waker is never replaced.
-    fn check(&mut self, limit: Duration) -> Option<ProxyBody> {
+    fn check(&mut self, limit: Duration, pause: impl Fn() -> Option<LimiterPermit>) -> Option<ProxyBody> {
         let now = Instant::now();
         match (self.progress, &mut self.body) {
             (ReadProgress::Delivered(at), Some(body))
@@ -202,7 +253,13 @@ impl TrackedBody {
                 }
                 None
             }
-            (ReadProgress::Unread(at), _) if now.duration_since(at) >= limit => {
+            (ReadProgress::Unread(at), _) if now.duration_since(at) >= limit && self.pause.is_none() => {
+                if self.long_running.as_ref().is_some_and(LongRunning::may_pause)
+                    && let Some(permit) = pause()
+                {
+                    self.pause = Some(Box::new(permit));
+                    return None;
+                }
                 (self.ready, self.progress) = (None, ReadProgress::Aborted);
                 self.body.take()
             }

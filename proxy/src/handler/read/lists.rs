@@ -120,7 +120,7 @@ impl MirrorRead<'_> {
             Some(cache) => list.compress(cache).await,
             None => self.compress(list.body()).await,
         };
-        Ok(self.respond(body, is_compressed, meta.shard.as_deref(), proof))
+        Ok(Outcome::Respond(self.respond(body, is_compressed, meta.shard.as_deref(), proof)))
     }
 
     /// Estimates a list's cost to upstream from the mirror's content.

@@ -1,5 +1,6 @@
 //! Serves watches: waits for a reloading mirror, and reads the initial events upstream if necessary.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
@@ -16,7 +17,8 @@ use crate::handler::RequestContext;
 use crate::handler::outcome::Outcome;
 use crate::handler::watch::{WatchOutcome, WatchRequest};
 use crate::passthrough::PassReason;
-use crate::response::body::ProxyBody;
+use crate::response::body::{LongRunning, ProxyBody};
+use crate::response::initial::InitialEvents;
 use crate::response::watch;
 
 /// The retry interval of a watch that waits for an emptied mirror to reload.
@@ -51,6 +53,7 @@ impl MirrorRead<'_> {
         {
             outcome = Box::pin(self.start(scope, &request)).await?;
         }
+        let long_running = long_running(&outcome);
         let mut is_compressed = false;
         let (body, proof) = match outcome {
             WatchOutcome::Answer(mut plan, proof) => {
@@ -74,7 +77,9 @@ impl MirrorRead<'_> {
             WatchOutcome::Pass(reason) => return self.fall_back(reason),
         };
         let shard = interest.shard.as_ref().map(ToString::to_string);
-        Ok(self.respond(body, is_compressed, shard.as_deref(), proof))
+        let mut response = self.respond(body, is_compressed, shard.as_deref(), proof);
+        response.extensions_mut().insert(long_running);
+        Ok(Outcome::Respond(response))
     }
 
     /// Whether another attempt may succeed. The wait leaves upstream half of the client's `timeout`.
@@ -142,4 +147,14 @@ impl MirrorRead<'_> {
             selectors: selectors.into_iter().filter_map(|(name, value)| Some((name, value?))).collect(),
         }
     }
+}
+
+fn long_running(outcome: &WatchOutcome) -> LongRunning {
+    if let WatchOutcome::Answer(plan, _) = outcome
+        && let Some(InitialEvents::Upstream(list)) = &plan.initial
+        && let Some(permit) = &list.permit
+    {
+        return LongRunning { list_permit: Arc::downgrade(permit) };
+    }
+    LongRunning::default()
 }

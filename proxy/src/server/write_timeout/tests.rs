@@ -7,6 +7,7 @@ use tokio::sync::mpsc;
 use tokio::time::{advance, timeout};
 
 use super::*;
+use crate::flow_control::fallback::{FallbackLimiter, ListSize};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -22,17 +23,26 @@ fn track_response(
     write_timeout: &WriteTimeout,
     activity: &ConnectionActivity,
 ) -> (TimedBody, mpsc::Sender<&'static [u8]>) {
+    track(write_timeout, activity, None)
+}
+
+fn track(
+    write_timeout: &WriteTimeout,
+    activity: &ConnectionActivity,
+    long_running: Option<LongRunning>,
+) -> (TimedBody, mpsc::Sender<&'static [u8]>) {
     let (bytes, source) = mpsc::channel(8);
     let stream = futures_util::stream::unfold(source, |mut source| async move {
         let bytes = source.recv().await?;
         Some((Ok::<_, BoxError>(Segments::from(Bytes::from_static(bytes))), source))
     });
-    (write_timeout.track(ProxyBody::stream(stream), activity.begin()), bytes)
+    (write_timeout.track(ProxyBody::stream(stream), long_running, activity.begin()), bytes)
 }
 
 fn fixture() -> Fixture {
     let activity = ConnectionActivity::new();
-    let write_timeout = WriteTimeout::new(activity.clone(), Counter::default());
+    let write_timeout =
+        WriteTimeout::new(activity.clone(), Counter::default(), PauseLimit::default(), [127, 0, 0, 1].into());
     let (timed_body, bytes) = track_response(&write_timeout, &activity);
     Fixture { activity, write_timeout, timed_body, bytes }
 }
@@ -147,4 +157,35 @@ async fn a_connection_lives_for_as_long_as_one_of_its_requests_does() {
     assert!(!are_all_aborted(&write_timeout, 10 * TIMEOUT).await, "one request has no response yet");
     drop(pending_request);
     assert!(are_all_aborted(&write_timeout, TIMEOUT).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bounded_number_of_long_running_responses_may_pause() {
+    let Fixture { write_timeout, activity, timed_body: _idle, bytes: _sender } = fixture();
+    let unread = |_| {
+        let (body, bytes) = track(&write_timeout, &activity, Some(LongRunning::default()));
+        bytes.try_send(b"event").unwrap();
+        (body, bytes)
+    };
+    let mut responses: Vec<_> = (0..=MAX_PAUSED / 2).map(unread).collect();
+    assert!(!are_all_aborted(&write_timeout, 100 * TIMEOUT).await);
+    assert_eq!(write_timeout.0.aborted.get(), 1, "the one beyond the address's share");
+    for (body, _) in responses.iter_mut().filter(|(_, bytes)| !bytes.is_closed()) {
+        assert_eq!(text(body).await, "event");
+    }
+    assert_eq!(write_timeout.0.pauses.0.in_flight(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_may_not_pause_while_it_holds_a_list_permit() {
+    for holds_permit in [true, false] {
+        let Fixture { write_timeout, activity, timed_body: _idle, bytes: _sender } = fixture();
+        let permit = Arc::new(FallbackLimiter::new().list(ListSize::Large, None).unwrap());
+        let long_running = LongRunning { list_permit: Arc::downgrade(&permit) };
+        let _permit = holds_permit.then_some(permit);
+        let (_body, bytes) = track(&write_timeout, &activity, Some(long_running));
+        bytes.try_send(b"event").unwrap();
+        assert!(!are_all_aborted(&write_timeout, 10 * TIMEOUT).await);
+        assert_eq!(bytes.is_closed(), holds_permit);
+    }
 }
