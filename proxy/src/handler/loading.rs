@@ -95,12 +95,9 @@ impl Proxy {
         let intent = request.valid_options().and_then(|options| options.watch_intent().ok());
         if let Some(WatchIntent::After(after)) = intent {
             let state = self.mirrors.state(id)?.borrow().clone();
-            match state {
-                // After a restore, upstream would accept the revision and skip events.
-                MirrorState::Ready(mirror) if !mirror.may_resume(after) => return None,
-                // weir has restarted and is not ready yet. Its clients will relist from the mirror.
-                MirrorState::Loading if self.mirrors.is_pinned(id) => return None,
-                _ => {}
+            // After a restore, upstream would accept the revision and skip events.
+            if matches!(state, MirrorState::Ready(mirror) if !mirror.may_resume(after)) {
+                return None;
             }
         }
         let limiter = &self.flow_control.fallback;

@@ -191,16 +191,10 @@ impl Proxy {
 
     /// Passes through a watch that has missed changes below its mirror's floor. `None` if it gets 410 instead.
     ///
-    /// After a restart or a move to new shards, many watchers resume below the floor at once. They get 410
-    /// and relist from the mirror, which costs the apiserver nothing. But a mirror that starts on demand is
-    /// younger than the passed-through list that precedes its first watch, and a client such as
-    /// `kubectl get --watch` fails on 410. So those watches go upstream until they reach the floor.
-    pub(super) fn fall_back_below_floor(
-        &self,
-        context: RequestContext<'_>,
-        id: &MirrorId,
-    ) -> Option<Outcome> {
-        if self.mirrors.is_pinned(id) || context.request.has_shard_selector() {
+    /// Upstream's watch cache reaches further back than a young mirror, and clients such as `kubectl get --watch`
+    /// fail on 410. Only the rest of a large herd gets it, and relists from the mirror at no cost to upstream.
+    pub(super) fn fall_back_below_floor(&self, context: RequestContext<'_>) -> Option<Outcome> {
+        if context.request.has_shard_selector() {
             return None;
         }
         let permit = self.flow_control.fallback.brief_watch(context.guard.client())?;

@@ -66,8 +66,7 @@ impl MirrorRead<'_> {
             WatchOutcome::Over => (ProxyBody::none(), None),
             WatchOutcome::Failed(status) => (watch::error(self.mirror.spec(), &status), None),
             WatchOutcome::Pass(PassReason::TooOld) => {
-                if let Some(outcome) = self.proxy.fall_back_below_floor(self.context, &self.mirror.spec().id)
-                {
+                if let Some(outcome) = self.proxy.fall_back_below_floor(self.context) {
                     return Ok(outcome);
                 }
                 let from = options.resource_version.parse().unwrap_or_default();
