@@ -46,6 +46,8 @@ pub(crate) async fn serve_clients(
     replicas: Option<LocalReplicaOptions>,
 ) -> Result<SocketAddr, CliError> {
     let lifecycle = &process.lifecycle;
+    // The other half is for the watches that no mirror would serve, such as those of Secrets.
+    weir_upstream::internal::grow_stream_pools(&upstream, listen.limits.fallback_watches.saturating_mul(2));
     let audit_sinks = open_audit_sinks(process, listen).await?;
     let port = bind(process, listen, &upstream)?;
     let h2c = listen.listen_h2c.map(bind_h2c).transpose()?;
@@ -84,10 +86,10 @@ pub(crate) async fn serve_clients(
     let observer = observer(process, listen, &authorizer);
     let proxy = Proxy::new(mirrors, authorizer, passthrough, drain.clone()).with_observer(observer);
     let proxy = proxy.with_resource_names(Arc::new(PrefixNames::new(upstream.clone(), lifecycle.clone())));
-    let mut proxy = weir_proxy::internal::with_universal_names(proxy, PrefixNames::is_universal);
-    if let Some(grace) = listen.load_grace {
-        proxy = weir_proxy::handler::internal::with_load_grace(proxy, grace);
-    }
+    let proxy = with_fallback_options(
+        weir_proxy::internal::with_universal_names(proxy, PrefixNames::is_universal),
+        listen,
+    );
     let proxy =
         Arc::new(proxy.with_memory_pressure(memory_pressure).with_client_limits(limiter).with_audit(audit));
     let server = Server::new(proxy, lifecycle.clone())
@@ -99,6 +101,15 @@ pub(crate) async fn serve_clients(
     }
     process.readiness.started();
     Ok(address)
+}
+
+/// Applies the flags that decide which reads of mirrored resources go upstream.
+fn with_fallback_options(mut proxy: Proxy, listen: &ListenArguments) -> Proxy {
+    use weir_proxy::handler::internal;
+    if let Some(grace) = listen.load_grace {
+        proxy = internal::with_load_grace(proxy, grace);
+    }
+    internal::with_fallback_watches(proxy, listen.limits.fallback_watches)
 }
 
 /// Loads the mirrors of `--mirror`, `--preload` and `--siblings`.

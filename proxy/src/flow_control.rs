@@ -28,7 +28,7 @@ pub(crate) use self::users::User;
 use crate::request::{ReadKind, ReadRequest};
 
 /// The limiters that a read passes, in their order.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct FlowControl {
     /// Rate and concurrency limits per client, applied before authorization.
     pub(crate) clients: ClientLimiter,
@@ -39,6 +39,17 @@ pub(crate) struct FlowControl {
     pub(crate) memory: MemoryPressure,
     /// Limits the authorized reads that pass through because their mirror cannot serve them.
     pub(crate) fallback: FallbackLimiter,
+}
+
+impl Default for FlowControl {
+    fn default() -> Self {
+        Self {
+            clients: ClientLimiter::default(),
+            unreviewed: FallbackLimiter::new(),
+            memory: MemoryPressure::default(),
+            fallback: FallbackLimiter::with_watches(fallback::DEFAULT_FALLBACK_WATCHES),
+        }
+    }
 }
 
 impl FlowControl {

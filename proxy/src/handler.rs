@@ -68,6 +68,16 @@ pub struct Proxy {
 pub mod internal {
     pub use super::proved_get::get_proved;
     use super::{Duration, Proxy};
+    use crate::flow_control::fallback::{self, FallbackLimiter};
+
+    /// The default of [`with_fallback_watches`].
+    pub const DEFAULT_FALLBACK_WATCHES: usize = fallback::DEFAULT_FALLBACK_WATCHES;
+
+    /// Sets how many watches may be open upstream because their mirror cannot serve them.
+    pub fn with_fallback_watches(mut proxy: Proxy, watches: usize) -> Proxy {
+        proxy.flow_control.fallback = FallbackLimiter::with_watches(watches);
+        proxy
+    }
 
     /// Sets how long a read waits for a loading mirror before it also waits for a fallback permit.
     pub fn with_load_grace(proxy: Proxy, load_grace: Duration) -> Proxy {

@@ -44,12 +44,12 @@ pub(crate) struct ShardCheck {
 }
 
 impl Instance {
-    pub(crate) fn new(endpoint: Endpoint) -> Self {
+    pub(crate) fn new(endpoint: Endpoint, streams: usize) -> Self {
         Self {
             endpoint,
-            client_pool: Pool::new(TlsIdentity::Anonymous),
-            front_proxy_pool: Pool::new(TlsIdentity::FrontProxy),
-            own_pool: Pool::new(TlsIdentity::Own),
+            client_pool: Pool::new(TlsIdentity::Anonymous, streams),
+            front_proxy_pool: Pool::new(TlsIdentity::FrontProxy, streams),
+            own_pool: Pool::new(TlsIdentity::Own, streams),
             shard_check: ArcSwap::default(),
             shard_check_turn: Semaphore::new(1),
         }

@@ -75,6 +75,11 @@ pub mod internal {
     pub use crate::upstream::discovery::{connect_by_service_name, load_and_discover};
     pub use crate::upstream::probe::is_reachable;
 
+    /// Lets each instance carry at least so many streams. Call it once, before the first stream.
+    pub fn grow_stream_pools(upstream: &crate::Upstream, streams: usize) {
+        upstream.grow_stream_pools(streams);
+    }
+
     /// Whether a request is a watch, or relays a stream such as a log.
     pub fn is_long_running(method: &http::Method, uri: &http::Uri) -> bool {
         use crate::pool::TrafficClass;

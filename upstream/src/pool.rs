@@ -38,7 +38,7 @@ use crate::{
 /// an instance is skipped like an unreachable one.
 const MAX_WRITES: usize = 3_072;
 const MAX_REVIEWS: usize = 1_024;
-const MAX_STREAMED: usize = 8_192;
+pub(crate) const MAX_STREAMED: usize = 8_192;
 const MAX_READS: usize = 4_096;
 
 /// The concurrency limit for unauthenticated clients, which is separate so that they cannot crowd out others.
@@ -130,8 +130,8 @@ struct StreamSlot {
 }
 
 impl Pool {
-    /// Creates an empty pool whose connections use `identity`.
-    pub(crate) fn new(identity: TlsIdentity) -> Self {
+    /// Creates an empty pool whose connections use `identity`, for up to `streams` watches and logs.
+    pub(crate) fn new(identity: TlsIdentity, streams: usize) -> Self {
         let sub_pool = |total| {
             let limits = ConcurrencyLimits::total(total).per_client(total / PER_CLIENT_DIVISOR);
             SubPool::new(identity, ConcurrencyLimiter::new(limits))
@@ -139,7 +139,7 @@ impl Pool {
         let accepted = ClassPools {
             writes: sub_pool(MAX_WRITES),
             reviews: sub_pool(MAX_REVIEWS),
-            streams: sub_pool(MAX_STREAMED),
+            streams: sub_pool(streams),
             reads: sub_pool(MAX_READS),
         };
         let [writes, reviews, streams, reads] =

@@ -33,7 +33,7 @@ use crate::{
     kubeconfig::{Origin, Settings},
     loopback_token::LoopbackToken,
     metrics::{Purpose, RequestCounts},
-    pool::{CredentialCache, CredentialState, Pool},
+    pool::{CredentialCache, CredentialState, MAX_STREAMED, Pool},
     replay_body::ReplayBudget,
     resolve::Target,
     server_headers::ServerHeaders,
@@ -72,6 +72,8 @@ struct Shared {
     loopback_token: OnceLock<LoopbackToken>,
     instance_events: OnceLock<broadcast::Sender<InstanceEvent>>,
     replay_budget: ReplayBudget,
+    /// The size of each pool for streams, if it is above the default.
+    max_streams: OnceLock<usize>,
     requests: Arc<RequestCounts>,
     server_headers: Arc<ServerHeaders>,
     lifecycle: Lifecycle,
@@ -117,6 +119,7 @@ impl Upstream {
             loopback_token: OnceLock::new(),
             instance_events: OnceLock::new(),
             replay_budget: ReplayBudget::default(),
+            max_streams: OnceLock::new(),
             requests: Arc::default(),
             server_headers: Arc::default(),
             lifecycle: lifecycle.clone(),
@@ -140,6 +143,13 @@ impl Upstream {
     /// The instances known now, in a stable order. Never empty.
     pub fn instances(&self) -> Arc<Vec<Arc<Instance>>> {
         self.0.instances.load_full()
+    }
+
+    pub(crate) fn grow_stream_pools(&self, streams: usize) {
+        if streams > MAX_STREAMED && self.0.max_streams.set(streams).is_ok() {
+            let renew = |instance: &Arc<Instance>| self.0.new_instance(instance.endpoint.target.clone());
+            self.0.instances.rcu(|instances| instances.iter().map(renew).collect::<Vec<_>>());
+        }
     }
 
     /// Registers the counter of requests.
@@ -330,7 +340,7 @@ impl Shared {
             Arc::clone(&self.server_headers),
             self.lifecycle.clone(),
         );
-        Arc::new(Instance::new(endpoint))
+        Arc::new(Instance::new(endpoint, self.max_streams.get().copied().unwrap_or(MAX_STREAMED)))
     }
 }
 

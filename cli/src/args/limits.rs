@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use weir_proxy::flow_control::{ClientLimiter, ClientLimits};
+use weir_proxy::handler::internal::DEFAULT_FALLBACK_WATCHES;
 use weir_proxy::server::accept::ConnectionLimits;
 
 use crate::args::{heading, parse};
@@ -29,6 +30,11 @@ pub(crate) struct LimitArguments {
     #[arg(long, value_name = "DURATION", default_value = "100ms", value_parser = event_delay)]
     #[arg(help_heading = heading::FLOW_CONTROL)]
     pub(crate) max_event_delay: Duration,
+    /// Most watches that are open at the apiserver because their mirror cannot serve them; further ones get 429.
+    /// Lower it if the apiserver cannot carry the clients of this process, and raise it for a large fleet.
+    #[arg(long, value_name = "COUNT", default_value_t = DEFAULT_FALLBACK_WATCHES)]
+    #[arg(help_heading = heading::FLOW_CONTROL)]
+    pub(crate) fallback_watches: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -59,8 +65,8 @@ impl LimitArguments {
     }
 
     /// These options as arguments for a child process.
-    pub(crate) fn child_arguments(&self) -> [[String; 2]; 3] {
-        let Self { client_limits, goaway_chance, max_event_delay } = self;
+    pub(crate) fn child_arguments(&self) -> [[String; 2]; 4] {
+        let Self { client_limits, goaway_chance, max_event_delay, fallback_watches } = self;
         let limits = match client_limits {
             Switch::On => "on",
             Switch::Off => "off",
@@ -69,6 +75,7 @@ impl LimitArguments {
             ["--client-limits".to_owned(), limits.to_owned()],
             ["--goaway-chance".to_owned(), goaway_chance.to_string()],
             ["--max-event-delay".to_owned(), format!("{}ns", max_event_delay.as_nanos())],
+            ["--fallback-watches".to_owned(), fallback_watches.to_string()],
         ]
     }
 }
@@ -93,8 +100,12 @@ mod tests {
     #[test]
     fn client_limits_cap_one_address_at_half_the_connections() {
         let per_address = |client_limits, connections| {
-            let limits =
-                LimitArguments { client_limits, goaway_chance: 0.0, max_event_delay: Duration::ZERO };
+            let limits = LimitArguments {
+                client_limits,
+                goaway_chance: 0.0,
+                max_event_delay: Duration::ZERO,
+                fallback_watches: 0,
+            };
             limits
                 .connection_limits(ConnectionLimits { connections, ..ConnectionLimits::default() })
                 .of_one_address

@@ -36,7 +36,7 @@ Examples:
     --server-name weir.weir.svc -o json";
 
 /// The flags of `weir serve` that no check depends on. They are accepted, but left out of the help.
-const UNCHECKED: [&str; 25] = [
+const UNCHECKED: [&str; 26] = [
     "access_log",
     "admin",
     "audit_log_maxbackup",
@@ -44,6 +44,7 @@ const UNCHECKED: [&str; 25] = [
     "client_limits",
     "core_dumps",
     "drain",
+    "fallback_watches",
     "goaway_chance",
     "idle",
     "listen_h2c",

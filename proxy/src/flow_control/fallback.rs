@@ -24,18 +24,19 @@ const MAX_LARGE_LISTS: usize = 1;
 /// Concurrent single-object lists, limited separately. Upstream serves one like a get, but may wait up to 100
 /// ms for a progress notification from storage.
 const MAX_OBJECT_READS: usize = 256;
-/// Concurrent watches that stay upstream for as long as a fault lasts.
+/// Concurrent watches whose caller has not been reviewed. They never move to a mirror.
 const MAX_WATCHES: usize = 50;
-/// Concurrent watches of a mirror that is loading or too young for them. They move to it soon, and their initial
-/// events need a list permit.
+/// The default for the concurrent watches of authorized callers: half of an upstream pool for streams.
+pub(crate) const DEFAULT_FALLBACK_WATCHES: usize = 4_096;
+/// How many of those may belong to a mirror that is loading or too young for them. The others are soon served by it.
 const MAX_BRIEF_WATCHES: usize = 512;
 /// Lists that wait for a permit: an eighth of those that clients may have in flight. Further ones are rejected.
 const MAX_QUEUED_LISTS: usize = 1_024;
 
 /// The size at which a response counts as large. Upstream compresses none that is smaller.
 pub(crate) const LARGE_RESPONSE_BYTES: u64 = 128 << 10;
-/// Requests that are remembered as large, at about 50 bytes each. Beyond it, the oldest is evicted.
-const MAX_KNOWN_LARGE: NonZeroUsize = NonZeroUsize::new(1_024).expect("not zero");
+/// Requests that are remembered with their size, at about 50 bytes each. Beyond it, the oldest is evicted.
+const MAX_KNOWN_SIZES: NonZeroUsize = NonZeroUsize::new(1_024).expect("not zero");
 
 static KEY_HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
@@ -72,14 +73,14 @@ pub struct FallbackLimiter {
     queue: ConcurrencyLimiter,
     /// Small lists that come from the queue. They leave a permit to the reads that do not wait.
     dequeued: ConcurrencyLimiter,
-    known_large: Arc<Mutex<LruCache<ListKey, ()>>>,
+    known_sizes: Arc<Mutex<LruCache<ListKey, ListSize>>>,
 }
 
 /// A fallback limiter permit, held until the response ends.
 #[derive(Debug)]
 pub struct FallbackPermit {
     _permit: LimiterPermit,
-    /// The additional permit of a large list, or of one that has waited.
+    /// The additional permit of a large list, of one that has waited, or of a brief watch.
     _additional: Option<LimiterPermit>,
     initial_events: Option<Arc<Self>>,
 }
@@ -122,6 +123,11 @@ impl FallbackPermit {
 impl FallbackLimiter {
     /// Creates a limiter with all permits free.
     pub fn new() -> Self {
+        Self::with_watches(MAX_WATCHES)
+    }
+
+    /// Like [`Self::new`], for so many open watches.
+    pub(crate) fn with_watches(watches: usize) -> Self {
         let share = |permits: usize| permits - permits / RESERVED_FRACTION;
         let limits = |permits| ConcurrencyLimits::total(permits).per_client(share(permits));
         let pool = |permits: usize, hold_time| {
@@ -132,11 +138,11 @@ impl FallbackLimiter {
             objects: pool(MAX_OBJECT_READS, LIST_HOLD_TIME),
             lists: pool(MAX_LISTS, LIST_HOLD_TIME),
             large: pool(MAX_LARGE_LISTS, LIST_HOLD_TIME),
-            watches: pool(MAX_WATCHES, WATCH_HOLD_TIME),
+            watches: pool(watches, WATCH_HOLD_TIME),
             brief_watches: ConcurrencyLimiter::new(limits(MAX_BRIEF_WATCHES)),
             queue: ConcurrencyLimiter::new(limits(MAX_QUEUED_LISTS)),
             dequeued: ConcurrencyLimiter::new(ConcurrencyLimits::total(share(MAX_LISTS))),
-            known_large: Arc::new(Mutex::new(LruCache::sparse(MAX_KNOWN_LARGE))),
+            known_sizes: Arc::new(Mutex::new(LruCache::sparse(MAX_KNOWN_SIZES))),
         }
     }
 
@@ -167,7 +173,7 @@ impl FallbackLimiter {
     /// sets the timeout.
     pub(crate) async fn wait_for_list(
         &self,
-        size: ListSize,
+        mut size: ListSize,
         key: ListKey,
         guard: &RequestGuard,
     ) -> FallbackPermit {
@@ -177,23 +183,29 @@ impl FallbackLimiter {
         if size == ListSize::Object {
             return FallbackPermit::new(self.objects.acquire(client).await, None);
         }
-        if size == ListSize::Small {
-            let dequeued = self.dequeued.acquire(user).await;
+        // Only an eviction lets a known size fall, so this ends by the third turn.
+        loop {
+            let pool = if size == ListSize::Large { &self.large } else { &self.dequeued };
+            let additional = pool.acquire(user).await;
             let permit = self.lists.acquire(client).await;
             // Checked last, because the lists ahead of this one reveal its size.
-            if !self.known_large.lock().contains(&key) {
-                return FallbackPermit::new(permit, Some(dequeued));
+            match self.known_sizes.lock().peek(&key) {
+                Some(known) if *known != size => size = *known,
+                Some(_) | None => return FallbackPermit::new(permit, Some(additional)),
             }
         }
-        let large = self.large.acquire(user).await;
-        FallbackPermit::new(self.lists.acquire(client).await, Some(large))
     }
 
-    /// Records the size of upstream's response. Call it before releasing the permit.
+    /// Records a lower bound of the size of upstream's response. Call it before releasing the permit.
     pub(crate) fn record_size(&self, key: ListKey, bytes: u64) {
         if bytes >= LARGE_RESPONSE_BYTES {
-            self.known_large.lock().put(key, ());
+            self.known_sizes.lock().put(key, ListSize::Large);
         }
+    }
+
+    /// Records that the last size was that of a complete response, which is therefore small unless one was large.
+    pub(crate) fn record_complete(&self, key: ListKey) {
+        self.known_sizes.lock().get_or_insert(key, || ListSize::Small);
     }
 
     /// Takes a permit for a watch whose mirror has failed.
@@ -203,18 +215,13 @@ impl FallbackLimiter {
 
     /// Takes a permit for a watch that will soon move to its mirror.
     pub(crate) fn brief_watch(&self, client: Option<u64>) -> Option<FallbackPermit> {
-        Some(FallbackPermit::new(self.brief_watches.try_acquire(client).ok()?, None))
+        let brief = self.brief_watches.try_acquire(client).ok()?;
+        Some(FallbackPermit::new(self.watches.try_acquire(client).ok()?, Some(brief)))
     }
 
-    /// Rejects a list that cannot wait any longer.
+    /// Rejects a read that cannot wait any longer. Its Retry-After follows those of earlier rejections.
     pub(crate) fn reject_list(&self) -> Rejection {
         Rejection::FallbackFull(self.lists.next_retry_after())
-    }
-
-    /// Rejects a watch that timed out waiting for its mirror. Its Retry-After follows those of earlier
-    /// rejections.
-    pub(crate) fn reject_watch(&self) -> Rejection {
-        Rejection::FallbackFull(self.watches.next_retry_after())
     }
 }
 
@@ -312,7 +319,7 @@ mod tests {
 
     #[test]
     fn the_queue_and_the_brief_watches_are_bounded() {
-        let limiter = FallbackLimiter::new();
+        let limiter = FallbackLimiter::with_watches(DEFAULT_FALLBACK_WATCHES);
         let queued: Vec<_> =
             (0..25_000).filter_map(|client| limiter.admit_to_queue(Some(client)).ok()).collect();
         let watches: Vec<_> = (0..25_000).filter_map(|client| limiter.brief_watch(Some(client))).collect();
@@ -320,12 +327,20 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn retries_of_timed_out_watches_are_spread() {
-        let limiter = FallbackLimiter::new();
-        let delays: Vec<_> = (0..200).map(|_| refused(Err(limiter.reject_watch()))).collect();
-        assert!(delays.is_sorted());
-        // Five per second: fifty permits, held for ten seconds each.
-        assert_eq!((delays[0], delays[4], delays[5], delays[99], delays[199]), (1, 1, 2, 20, 30));
+    async fn informers_of_a_whole_resource_go_one_at_a_time_until_it_is_known_to_be_small() {
+        for (bytes, turns) in [(LARGE_RESPONSE_BYTES - 1, 3), (LARGE_RESPONSE_BYTES, 15)] {
+            let limiter = FallbackLimiter::new();
+            let started = tokio::time::Instant::now();
+            let informer = async |_| {
+                let _permit =
+                    limiter.wait_for_list(ListSize::Large, ListKey(1), &RequestGuard::unlimited()).await;
+                tokio::time::sleep(LIST_HOLD_TIME).await;
+                limiter.record_size(ListKey(1), bytes);
+                limiter.record_complete(ListKey(1));
+            };
+            futures_util::future::join_all((0..15).map(informer)).await;
+            assert_eq!(started.elapsed(), LIST_HOLD_TIME * turns, "{bytes} bytes");
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -230,7 +230,11 @@ impl Relay {
 
     fn end_initial_events(&mut self) {
         if let Some(_permit) = self.initial_events.take() {
-            self.handover.limiter.record_size(ListKey::of(&self.handover.request), self.sent);
+            let key = ListKey::of(&self.handover.request);
+            self.handover.limiter.record_size(key, self.sent);
+            if self.position.revision().is_some() {
+                self.handover.limiter.record_complete(key);
+            }
         }
     }
 }

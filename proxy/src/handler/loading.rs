@@ -58,7 +58,7 @@ impl Proxy {
                 let Some(permit) = self.watch_permit(context, id).await else { return pending().await };
                 permit
             };
-            return timeout_at(context.wait_deadline(), permit).await.map_err(|_| limiter.reject_watch());
+            return timeout_at(context.wait_deadline(), permit).await.map_err(|_| limiter.reject_list());
         }
         let size = ListSize::guess(request);
         // Upstream is printing the same rows for the feed.
@@ -91,21 +91,36 @@ impl Proxy {
         if request.has_shard_selector() {
             return None;
         }
-        // Upstream rejects invalid options at no cost.
-        let intent = request.valid_options().and_then(|options| options.watch_intent().ok());
-        if let Some(WatchIntent::After(after)) = intent {
+        if let Some(WatchIntent::After(after)) = context.watch_intent() {
             let state = self.mirrors.state(id)?.borrow().clone();
             // After a restore, upstream would accept the revision and skip events.
             if matches!(state, MirrorState::Ready(mirror) if !mirror.may_resume(after)) {
                 return None;
             }
         }
+        let permit = self.flow_control.fallback.brief_watch(guard.client())?;
+        Some(self.add_list_permit(context, permit).await)
+    }
+
+    /// Queues the initial events of a watch whose mirror has failed, and which has its `watch` permit.
+    pub(super) async fn queue_watch(
+        &self,
+        context: RequestContext<'_>,
+        watch: FallbackPermit,
+    ) -> Result<FallbackPermit, Rejection> {
         let limiter = &self.flow_control.fallback;
-        let permit = limiter.brief_watch(guard.client())?;
-        let Some(WatchIntent::State { .. }) = intent else { return Some(permit) };
+        let permit = self.add_list_permit(context, watch);
+        timeout_at(context.wait_deadline(), permit).await.map_err(|_| limiter.reject_list())
+    }
+
+    /// Waits for a list permit if the watch has initial events. The caller sets the timeout.
+    async fn add_list_permit(&self, context: RequestContext<'_>, watch: FallbackPermit) -> FallbackPermit {
+        let RequestContext { request, guard, .. } = context;
+        let Some(WatchIntent::State { .. }) = context.watch_intent() else { return watch };
         let size = if request.reads_everything() { ListSize::Large } else { ListSize::guess(request) };
-        let list = limiter.wait_for_list(size, ListKey::of(request), guard).await;
-        Some(permit.with_initial_events(list))
+        watch.with_initial_events(
+            self.flow_control.fallback.wait_for_list(size, ListKey::of(request), guard).await,
+        )
     }
 }
 
@@ -114,6 +129,11 @@ impl RequestContext<'_> {
     pub(super) fn time_left(&self) -> Duration {
         let timeout = request_timeout(&self.request.query, Duration::MAX).unwrap_or(Duration::MAX);
         timeout.saturating_sub(self.received.elapsed())
+    }
+
+    /// `None` if the options are invalid, which upstream rejects at no cost.
+    fn watch_intent(&self) -> Option<WatchIntent> {
+        self.request.valid_options()?.watch_intent().ok()
     }
 
     fn wait_deadline(&self) -> Instant {

@@ -174,7 +174,7 @@ impl Proxy {
         Ok(Outcome::Delegate(reason, permit.transpose()?))
     }
 
-    /// Like [`Self::fall_back`], but a list that is not known to be large waits for its permit.
+    /// Like [`Self::fall_back`], but initial events, and a list that is not known to be large, wait for a permit.
     pub(super) async fn fall_back_or_queue(
         &self,
         context: RequestContext<'_>,
@@ -183,6 +183,12 @@ impl Proxy {
     ) -> Result<Outcome, Rejection> {
         match self.fall_back(context, reason, Some(size)) {
             Err(_) if !context.request.is_watch() && size != ListSize::Large => {}
+            Ok(Outcome::Delegate(_, Some(watch))) if context.request.is_watch() => {
+                return Ok(Outcome::Delegate(
+                    reason,
+                    Some(Box::pin(self.queue_watch(context, watch)).await?),
+                ));
+            }
             outcome => return outcome,
         }
         let permit = Box::pin(self.queue_list(context, size, Duration::ZERO)).await?;

@@ -10,6 +10,7 @@ use weir_core::selector::FieldSelector;
 
 use super::MirrorRead;
 use crate::flow_control::Rejection;
+use crate::flow_control::fallback::ListSize;
 use crate::freshness::ProofFallback;
 use crate::freshness::scope::ReadScope;
 use crate::freshness::upstream_list::UpstreamListSource;
@@ -73,7 +74,11 @@ impl MirrorRead<'_> {
                 let floor = self.mirror.window().map(|window| window.floor).unwrap_or_default();
                 (watch::error(self.mirror.spec(), &Status::watch_too_old(from, floor)), None)
             }
-            WatchOutcome::Pass(reason) => return self.fall_back(reason),
+            WatchOutcome::Pass(reason) => {
+                return Ok(
+                    Box::pin(self.proxy.fall_back_or_queue(self.context, reason, ListSize::Small)).await?
+                );
+            }
         };
         let shard = interest.shard.as_ref().map(ToString::to_string);
         let mut response = self.respond(body, is_compressed, shard.as_deref(), proof);
