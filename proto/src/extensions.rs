@@ -21,6 +21,8 @@ const EXPECTED_OBJECTS: &str = "weir-expected-objects";
 const VERIFIED: &str = "weir-verified";
 /// On a `Prove` for a revision: the feed does not pause for further callers.
 const PROMPT: &str = "weir-prompt";
+/// On any response to a `Prove` with `VERIFIED`: the node refuses the mirror for lack of memory.
+const OUT_OF_MEMORY: &str = "weir-out-of-memory";
 /// On `Subscribe`: the caller reads only the statements that the feed has fetched for its other subscribers.
 const PASSIVE: &str = "weir-passive";
 /// On the response to `Session`: the node parses shard selectors with `object.metadata.controllerUID`.
@@ -128,7 +130,10 @@ pub fn accepts_controller_uid<T>(response: &Response<T>) -> bool {
 
 #[doc(hidden)]
 pub mod internal {
-    use super::{HISTORY, History, PROMPT, Request, Response, number, request_with_flag, wire};
+    use super::{
+        HISTORY, History, MetadataMap, OUT_OF_MEMORY, PROMPT, Request, Response, number, request_with_flag,
+        wire,
+    };
 
     /// A `Prove` for a revision whose probe is sent promptly.
     pub fn prompt_request(prove: wire::Prove) -> Request<wire::Prove> {
@@ -138,6 +143,16 @@ pub mod internal {
     /// Whether a `Prove` asks for a prompt probe.
     pub fn is_prompt(request: &Request<wire::Prove>) -> bool {
         request.metadata().contains_key(PROMPT)
+    }
+
+    /// Marks a response or an error as that of a node which has no memory for the mirror.
+    pub fn set_out_of_memory(metadata: &mut MetadataMap) {
+        metadata.insert(OUT_OF_MEMORY, 1.into());
+    }
+
+    /// Whether a response or an error has that mark.
+    pub fn is_out_of_memory(metadata: &MetadataMap) -> bool {
+        metadata.contains_key(OUT_OF_MEMORY)
     }
 
     /// Names the history that a proof belongs to.

@@ -186,6 +186,11 @@ impl FeedRegistry {
         }
     }
 
+    /// Whether this node refuses a mirror for lack of memory.
+    pub(crate) fn lacks_memory(&self, id: &MirrorId) -> bool {
+        self.replicas.as_ref().is_some_and(|replicas| replicas.lacks_memory(id))
+    }
+
     /// Whether the apiserver responds to other requests; see [`UpstreamProbe::responds`].
     pub(crate) fn upstream_responds(&self) -> Option<bool> {
         self.probe.responds()

@@ -169,8 +169,7 @@ impl Host {
         if !self.policy.allows(&id.resource) {
             return Err(Refusal::Excluded.into());
         }
-        if self.memory_pressure.refuses(RequestClass::Lists) && !self.is_started(id) && !self.policy.pins(id)
-        {
+        if self.is_too_full_for(id) {
             warn!(resource = %id, "memory limit reached, not mirrored");
             return Err(Refusal::MemoryLimit.into());
         }
@@ -189,6 +188,11 @@ impl Host {
             }
         }
         Err(UnmirroredReason::NotServed)
+    }
+
+    /// Whether the memory limit keeps a mirror from starting.
+    fn is_too_full_for(&self, id: &MirrorId) -> bool {
+        self.memory_pressure.refuses(RequestClass::Lists) && !self.is_started(id) && !self.policy.pins(id)
     }
 
     /// Returns a mirror if it is running and its resource has been described.

@@ -12,7 +12,7 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::watch;
-use tonic::Request;
+use tonic::{Request, Response, Status};
 use tracing::debug;
 use weir_core::interest::Scope;
 use weir_core::mirror::MirrorFacts;
@@ -266,6 +266,20 @@ impl RemoteFeed {
         join_all(self.reachable().iter().map(|peer| send_prove(peer, Request::new((&prove).into()), None)))
             .await;
     }
+}
+
+/// Whether a node refuses a mirror for lack of memory, which its session reports as a missing permission.
+pub(super) async fn any_node_lacks_memory(peers: &Peers, id: &MirrorId) -> bool {
+    let ask = |peer: Arc<Peer>| async move {
+        let Ok(mut client) = peer.feed().await else { return false };
+        let result = client.prove(extensions::verified_request((&Prove::revision(id.clone())).into())).await;
+        extensions::internal::is_out_of_memory(
+            result.as_ref().map_or_else(Status::metadata, Response::metadata),
+        )
+    };
+    let responses: FuturesUnordered<_> =
+        peers.all().into_iter().filter(|peer| peer.slots().is_some()).map(ask).collect();
+    tokio::time::timeout(PROVE_RPC_TIMEOUT, responses.any(std::future::ready)).await == Ok(true)
 }
 
 /// Sends a proof request to one node. `None` if it fails, or if the node names another history.

@@ -26,7 +26,7 @@ use weir_shard_node::feed_registry::configured;
 use super::Mirror;
 use super::compaction::CompactionEstimate;
 use super::consistency::ConsistencyChecker;
-use super::feed::{Feed, RemoteFeed};
+use super::feed::{Feed, RemoteFeed, any_node_lacks_memory};
 use super::nodes::NodeTracker;
 use super::registry::{Backing, Entry, MirrorState, Mirrors, Refusal, StartError};
 use super::watchdog::{ReportSource, Watchdog};
@@ -57,7 +57,15 @@ impl Mirrors {
                 );
                 warn!(resource = %entry.id, error = &error as &dyn std::error::Error, remedy, "not mirrored");
             }
-            entry.refuse(if is_forbidden && was_forbidden { Refusal::Forbidden } else { error.refusal() });
+            entry.refuse(match (error.refusal(), &self.backing) {
+                _ if is_forbidden && was_forbidden => Refusal::Forbidden,
+                (Refusal::ByNodes, Backing::Nodes(peers))
+                    if any_node_lacks_memory(peers, &entry.id).await =>
+                {
+                    Refusal::MemoryLimit
+                }
+                (refusal, _) => refusal,
+            });
             if entry.is_configured.load(Ordering::Relaxed) {
                 Retried::MirrorStart.failed(&entry.id, &error);
             } else if error.refusal() == Refusal::Transient && !is_forbidden {

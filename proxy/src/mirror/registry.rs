@@ -147,9 +147,9 @@ pub(super) enum Refusal {
     Transient,
     /// Upstream has refused weir's own identity twice in a row.
     Forbidden,
-    /// The mirror exceeds this process's memory limit.
+    /// The mirror exceeds the memory limit of this process or of a shard node.
     MemoryLimit,
-    /// The shard nodes lack a permission, memory or the name in `--mirror`. The protocol does not say which.
+    /// The shard nodes lack a permission or the name in `--mirror`, or are too old to report a lack of memory.
     ByNodes,
 }
 
@@ -370,7 +370,7 @@ impl Mirrors {
         refusal.is_some_and(|refusal| refusal != Refusal::Unsupported)
     }
 
-    /// Whether a mirror was last refused because it exceeds this process's memory limit.
+    /// Whether a mirror was last refused because it exceeds a memory limit.
     pub(crate) fn exceeds_memory(&self, id: &MirrorId) -> bool {
         self.running.get(id).is_some_and(|entry| *entry.refusal.lock() == Some(Refusal::MemoryLimit))
     }

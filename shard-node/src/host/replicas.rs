@@ -29,6 +29,12 @@ impl Replicas for NodeReplicas {
         }
         requests
     }
+
+    fn lacks_memory(&self, id: &weir_core::MirrorId) -> bool {
+        self.0
+            .upgrade()
+            .is_some_and(|host| host.is_too_full_for(id) || host.mirrors.abandoned_until(id).is_some())
+    }
 }
 
 /// Requests the checksum of another node, once it has reached the revision.

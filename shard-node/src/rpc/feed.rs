@@ -94,17 +94,23 @@ impl wire::feed_server::Feed for FeedService {
         let prove = Prove::try_from(request.into_inner())?;
         let running = self.0.feeds.running(&prove.mirror);
         let running =
-            running.ok_or_else(|| Status::failed_precondition("this node runs no feed of the mirror"))?;
+            running.ok_or_else(|| Status::failed_precondition("this node runs no feed of the mirror"));
+        if asks_if_verified {
+            let mut result = running.and_then(|running| confirm_verified(&running.handle));
+            if self.0.feeds.lacks_memory(&prove.mirror) {
+                extensions::internal::set_out_of_memory(
+                    result.as_mut().map_or_else(Status::metadata_mut, Response::metadata_mut),
+                );
+            }
+            return result;
+        }
+        let running = running?;
         if wants_comparison {
             return compare(&running.handle).await;
         }
-        let mut response = if asks_if_verified {
-            confirm_verified(&running.handle)?
-        } else {
-            let proof = prove_at(&running.handle, &prove, expected_objects, is_prompt).await;
-            let proof = proof.ok_or_else(|| Status::unavailable("the feed cannot prove freshness now"))?;
-            Response::new((&proof).into())
-        };
+        let proof = prove_at(&running.handle, &prove, expected_objects, is_prompt).await;
+        let proof = proof.ok_or_else(|| Status::unavailable("the feed cannot prove freshness now"))?;
+        let mut response = Response::new((&proof).into());
         // Read last, since a probe may wait through a restore.
         extensions::internal::set_history(&mut response, running.handle.history());
         Ok(response)
@@ -126,7 +132,9 @@ fn confirm_verified(feed: &FeedHandle) -> Result<Response<wire::Proof>, Status> 
     if !feed.is_verified() {
         return Err(Status::unavailable("the feed has not verified its history since a break in contact"));
     }
-    Ok(without_proof(feed, feed.position().unwrap_or_default()))
+    let mut response = without_proof(feed, feed.position().unwrap_or_default());
+    extensions::internal::set_history(&mut response, feed.history());
+    Ok(response)
 }
 
 /// A response to `Prove` whose revision is no proof of freshness.

@@ -39,6 +39,11 @@ pub(crate) trait Replicas: Debug + Send + Sync {
     /// One future per replica. It waits for a replica that lags, and yields `None` if the replica is
     /// unreachable or cannot serve the revision.
     fn checksums(&self, query: &ChecksumQuery) -> Vec<BoxFuture<'static, Option<ReplicaChecksum>>>;
+
+    /// Whether this node refuses its replica of a mirror for lack of memory.
+    fn lacks_memory(&self, _: &MirrorId) -> bool {
+        false
+    }
 }
 
 /// The checksums of the replicas that respond in time. `None` unless they cover every slot.
