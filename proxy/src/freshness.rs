@@ -10,7 +10,6 @@
 
 mod comparison;
 pub(crate) mod driver;
-pub mod prefetch;
 pub(crate) mod schedule;
 pub(crate) mod scope;
 pub mod upstream_list;
@@ -29,6 +28,13 @@ use crate::mirror::epoch::Epoch;
 use crate::mirror::feed::Probe;
 use crate::mirror::proofs::{Proof, ProofOutcome};
 use crate::passthrough::PassReason;
+
+/// The type of the `ahead` field of list and watch requests.
+pub mod prefetch {
+    /// Has no effect: a proof starts once its read is authorized.
+    #[derive(Debug, Default)]
+    pub struct PrefetchedProof(());
+}
 
 /// The outcome when a shard has no content in the read's history.
 const LOADING: NotFresh = NotFresh::Pass(PassReason::Loading);
@@ -99,7 +105,7 @@ pub async fn wait_until_fresh(
 }
 
 /// Like [`wait_until_fresh`], with the state's history.
-async fn prove(
+pub(crate) async fn prove(
     mirror: &Mirror,
     scope: &Scope,
     freshness: Freshness,

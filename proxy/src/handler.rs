@@ -40,7 +40,6 @@ use crate::auth::{Authorizer, Identity, Permit, certificate};
 use crate::drain::Drain;
 use crate::flow_control::cpu::accounting::{Attribution, ResponseSource};
 use crate::flow_control::{ClientLimiter, FlowControl, RequestGuard, User};
-use crate::freshness::prefetch::{self, PrefetchedProof};
 use crate::mirror::registry::Mirrors;
 use crate::observe::{Observation, Observer};
 use crate::passthrough::{CheckedSelector, PassReason, Passthrough};
@@ -266,32 +265,26 @@ impl Proxy {
             return Ok(Outcome::Delegate(PassReason::NotMirrored, None));
         }
         let received = self.audit.covers(&request.resource).then(SystemTime::now);
-        let (decision, proof) = prefetch::authorize(&self.authorizer, &self.mirrors, parts, request).await;
-        let permit = match decision {
+        let permit = match self.authorizer.authorize(parts, &request.info).await {
             Ok(permit) => permit,
             Err(reason) => return Ok(self.route_unauthorized(context, reason)?),
         };
         context.guard.set_user(permit.user_name().map(User::named));
-        let Some(received) = received else { return self.serve(context, &permit, &proof).await };
+        let Some(received) = received else { return self.serve(context, &permit).await };
         let Some(audit) = Box::pin(self.audit_context(context, &permit, received)).await else {
             return Ok(Outcome::Delegate(PassReason::Audit, None));
         };
-        let outcome = self.serve(context, &permit, &proof).await;
+        let outcome = self.serve(context, &permit).await;
         Ok(outcome.unwrap_or_else(|status| Outcome::error(parts, &status)).with_audit(audit))
     }
 
     /// Serves an authorized read from its mirror, unless the read is routed upstream.
-    async fn serve(
-        &self,
-        context: RequestContext<'_>,
-        permit: &Permit,
-        proof: &PrefetchedProof,
-    ) -> Result<Outcome, Status> {
+    async fn serve(&self, context: RequestContext<'_>, permit: &Permit) -> Result<Outcome, Status> {
         self.flow_control.check_memory(context.request)?;
         let outcome = match self.route(context).await? {
             Route::Mirror { mirror, in_use, format } => {
                 self.authorizer.record_served(&context.request.resource);
-                MirrorRead { proxy: self, context, permit, proof, mirror, in_use, format }.serve().await?
+                MirrorRead { proxy: self, context, permit, mirror, in_use, format }.serve().await?
             }
             Route::Upstream(outcome) => outcome,
         };

@@ -11,7 +11,6 @@ use tokio::time::{Instant, timeout};
 use super::outcome::Outcome;
 use super::{Proxy, RequestContext};
 use crate::flow_control::{RequestGuard, identity_of};
-use crate::freshness::prefetch::PrefetchedProof;
 use crate::hub::activity::Activity;
 use crate::mirror::Mirror;
 use crate::mirror::registry::MirrorState;
@@ -51,7 +50,7 @@ impl Proxy {
         let permit = self.authorizer.authorize_without_review(parts, &request.info).await?;
         let guard = RequestGuard::unlimited();
         let context = RequestContext { parts, request, guard: &guard, received: Instant::now() };
-        let outcome = self.serve(context, &permit, &PrefetchedProof::default()).await.ok()?;
+        let outcome = self.serve(context, &permit).await.ok()?;
         matches!(&outcome, Outcome::Respond(response) if response.status().is_success()).then_some(outcome)
     }
 }

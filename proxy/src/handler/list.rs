@@ -44,7 +44,7 @@ pub struct ListRequest<'a> {
     pub namespace: Option<&'a str>,
     /// Whether the list can match more than one object.
     pub reach: ListScope,
-    /// The prefetched freshness proof, if any.
+    /// Has no effect.
     pub ahead: &'a PrefetchedProof,
     /// The fallback if the mirror cannot prove freshness in time.
     pub otherwise: ProofFallback,
@@ -110,7 +110,7 @@ impl ListRequest<'_> {
 
     /// The newest state, once it is fresh enough.
     async fn newest(&self, freshness: Freshness) -> Result<Proved, ListOutcome> {
-        Ok(self.ahead.prove(self.mirror, &self.interest.scope, freshness, self.otherwise).await?)
+        Ok(freshness::prove(self.mirror, &self.interest.scope, freshness, self.otherwise).await?)
     }
 
     /// Waits for the mirror to reach `at`.

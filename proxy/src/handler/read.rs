@@ -18,7 +18,6 @@ use super::{Proxy, RequestContext, get};
 use crate::auth::Permit;
 use crate::flow_control::Rejection;
 use crate::flow_control::fallback::{FallbackPermit, ListSize};
-use crate::freshness::prefetch::PrefetchedProof;
 use crate::freshness::scope::resolve_scope;
 use crate::mirror::Mirror;
 use crate::mirror::proofs::Proof;
@@ -37,8 +36,6 @@ pub(super) struct MirrorRead<'a> {
     pub(super) proxy: &'a Proxy,
     pub(super) context: RequestContext<'a>,
     pub(super) permit: &'a Permit,
-    /// The proof that was prefetched during authorization.
-    pub(super) proof: &'a PrefetchedProof,
     pub(super) mirror: Arc<Mirror>,
     pub(super) in_use: UsageGuard,
     pub(super) format: ResponseFormat,

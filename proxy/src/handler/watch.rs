@@ -47,7 +47,7 @@ pub struct WatchRequest<'a> {
     pub interest: &'a Arc<Interest>,
     /// The request's options.
     pub options: &'a ListOptions,
-    /// The prefetched freshness proof, if any.
+    /// Has no effect.
     pub ahead: &'a PrefetchedProof,
     /// Ends the watch at shutdown.
     pub drain: &'a Drain,
@@ -103,7 +103,7 @@ impl WatchRequest<'_> {
             WatchIntent::After(after) => return resume(self.mirror, &self.interest.scope, after).await,
             WatchIntent::State { freshness, .. } | WatchIntent::Changes { freshness } => freshness,
         };
-        let fresh = self.ahead.prove(self.mirror, &self.interest.scope, freshness, fallback).await;
+        let fresh = freshness::prove(self.mirror, &self.interest.scope, freshness, fallback).await;
         fresh.map_err(|not_fresh| match not_fresh {
             NotFresh::Pass(reason) => WatchOutcome::Pass(reason),
             NotFresh::Refuse(status) => WatchOutcome::Failed(*status),

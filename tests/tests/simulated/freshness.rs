@@ -14,7 +14,7 @@ use crate::fleet::FeedInstant;
 use crate::oracle::Selection;
 use crate::scale::pick;
 use crate::stream::Event;
-use crate::world::{BOB, World};
+use crate::world::World;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cs01_a_consistent_list_includes_acknowledged_writes() {
@@ -212,42 +212,6 @@ async fn a_rejected_probe_falls_back_to_other_proofs() {
     }
     let refused = world.since(mark).into_iter().map(|line| line.code).filter(|code| codes.contains(code));
     assert_eq!(refused.collect::<Vec<_>>(), codes, "a rejected probe must not be retried");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_proof_is_prefetched_during_authorization_only_for_known_clients() {
-    let world = World::start(94).await;
-    let maps = world.collection("configmaps");
-    world.wait_for_sync(&maps).await;
-    let path = |namespace| Selection::all(&maps).in_namespace(namespace).named("settings-0").path("");
-    let new_user = world.client.with_token(BOB);
-    let _open =
-        world.client.watch(&Selection::all(&maps).path("watch=1&resourceVersion=0")).await.assert_mirrored();
-    // Stall all access reviews.
-    for instance in [0, 1] {
-        world.sim.instance(instance).throttle_only(RequestFilter::verb("create"), Some(1));
-    }
-    let mark = world.mark();
-    let upstream_requests = |namespace: &str| {
-        let namespace = format!("/{namespace}/");
-        world.since(mark).iter().filter(|line| line.verb == "list" && line.uri.contains(&namespace)).count()
-    };
-    let is_reviewed = |user: &str| {
-        world.since(mark).iter().any(|line| line.uri.contains("accessreviews") && line.user == user)
-    };
-    let (new_user_path, client_path) = (path("team-0"), path("team-1"));
-    let all = async {
-        world.until("the new user's review starts", || is_reviewed("bob")).await;
-        tokio::select! {
-            _ = world.client.get(&client_path) => panic!("served before authorization"),
-            () = world.until("a probe runs during the review", || upstream_requests("team-1") > 0) => {}
-        }
-    };
-    tokio::select! {
-        _ = new_user.get(&new_user_path) => panic!("served before authorization"),
-        () = all => {}
-    }
-    assert_eq!(upstream_requests("team-0"), 0);
 }
 
 #[tokio::test]

@@ -14,6 +14,7 @@ use weir_core::{RequestTarget, Status};
 use super::MirrorRead;
 use crate::flow_control::fallback::{FallbackPermit, ListSize};
 use crate::freshness::ProofFallback;
+use crate::freshness::prefetch::PrefetchedProof;
 use crate::freshness::scope::ReadScope;
 use crate::handler::list::{ListOutcome, ListRequest, exact_revision};
 use crate::handler::outcome::Outcome;
@@ -93,7 +94,7 @@ impl MirrorRead<'_> {
             interest: scope.interest.clone(),
             namespace: scope.namespace.as_deref(),
             reach: scope.reach,
-            ahead: self.proof,
+            ahead: &PrefetchedProof::default(),
             otherwise: fallback,
         };
         let representation = Representation::of(&self.mirror.spec().id);

@@ -12,6 +12,7 @@ use super::MirrorRead;
 use crate::flow_control::Rejection;
 use crate::flow_control::fallback::ListSize;
 use crate::freshness::ProofFallback;
+use crate::freshness::prefetch::PrefetchedProof;
 use crate::freshness::scope::ReadScope;
 use crate::freshness::upstream_list::UpstreamListSource;
 use crate::handler::RequestContext;
@@ -36,7 +37,7 @@ impl MirrorRead<'_> {
             mirror: &self.mirror,
             interest,
             options,
-            ahead: self.proof,
+            ahead: &PrefetchedProof::default(),
             drain: &self.proxy.drain,
         };
         let mut outcome = self.start(scope, &request).await?;
