@@ -109,6 +109,7 @@ fn with_fallback_options(mut proxy: Proxy, listen: &ListenArguments) -> Proxy {
     if let Some(grace) = listen.load_grace {
         proxy = internal::with_load_grace(proxy, grace);
     }
+    let proxy = internal::with_direct_reads(proxy, listen.limits.direct_reads);
     internal::with_fallback_watches(proxy, listen.limits.fallback_watches)
 }
 

@@ -5,6 +5,7 @@
 mod clients;
 mod config;
 pub(crate) mod cpu;
+mod direct;
 pub mod fallback;
 mod guard;
 mod in_flight;
@@ -21,6 +22,7 @@ use weir_daemon::memory_pressure::{MemoryPressure, RequestClass};
 pub use self::clients::ClientLimiter;
 pub(crate) use self::clients::identity_of;
 pub use self::config::{ClientLimits, InFlightLimits, RateLimit};
+pub(crate) use self::direct::DirectReads;
 use self::fallback::FallbackLimiter;
 pub(crate) use self::guard::{ByteCharge, RequestGuard};
 pub(crate) use self::rejection::Rejection;
@@ -37,6 +39,8 @@ pub(crate) struct FlowControl {
     pub(crate) unreviewed: FallbackLimiter,
     /// Says whether the process is at its memory limit.
     pub(crate) memory: MemoryPressure,
+    /// Limits the small reads that go upstream instead of waiting for a proof.
+    pub(crate) direct: DirectReads,
     /// Limits the authorized reads that pass through because their mirror cannot serve them.
     pub(crate) fallback: FallbackLimiter,
 }
@@ -47,6 +51,7 @@ impl Default for FlowControl {
             clients: ClientLimiter::default(),
             unreviewed: FallbackLimiter::new(),
             memory: MemoryPressure::default(),
+            direct: DirectReads::new(0),
             fallback: FallbackLimiter::with_watches(fallback::DEFAULT_FALLBACK_WATCHES),
         }
     }

@@ -39,7 +39,7 @@ use crate::auth::user_names::Credential;
 use crate::auth::{Authorizer, Identity, Permit, certificate};
 use crate::drain::Drain;
 use crate::flow_control::cpu::accounting::{Attribution, ResponseSource};
-use crate::flow_control::{ClientLimiter, FlowControl, RequestGuard, User};
+use crate::flow_control::{ClientLimiter, DirectReads, FlowControl, RequestGuard, User};
 use crate::mirror::registry::Mirrors;
 use crate::observe::{Observation, Observer};
 use crate::passthrough::{CheckedSelector, PassReason, Passthrough};
@@ -66,7 +66,7 @@ pub struct Proxy {
 #[doc(hidden)]
 pub mod internal {
     pub use super::proved_get::get_proved;
-    use super::{Duration, Proxy};
+    use super::{DirectReads, Duration, Proxy};
     use crate::flow_control::fallback::{self, FallbackLimiter};
 
     /// The default of [`with_fallback_watches`].
@@ -75,6 +75,12 @@ pub mod internal {
     /// Sets how many watches may be open upstream because their mirror cannot serve them.
     pub fn with_fallback_watches(mut proxy: Proxy, watches: usize) -> Proxy {
         proxy.flow_control.fallback = FallbackLimiter::with_watches(watches);
+        proxy
+    }
+
+    /// Sets how many small reads a second go upstream instead of waiting for a proof. Without it, none does.
+    pub fn with_direct_reads(mut proxy: Proxy, per_second: u32) -> Proxy {
+        proxy.flow_control.direct = DirectReads::new(per_second.into());
         proxy
     }
 
@@ -150,6 +156,10 @@ impl Proxy {
     /// The handle that drains clients at shutdown.
     pub fn drain(&self) -> &Drain {
         &self.drain
+    }
+
+    pub(crate) fn direct_reads(&self) -> &DirectReads {
+        &self.flow_control.direct
     }
 
     pub(crate) fn clients(&self) -> &ClientLimiter {

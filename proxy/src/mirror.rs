@@ -11,6 +11,7 @@ mod demand;
 pub(crate) mod epoch;
 mod families;
 pub mod feed;
+pub(crate) mod fleets;
 mod get_sharing;
 mod lifecycle;
 pub mod local_replicas;
@@ -39,6 +40,7 @@ use self::compaction::CompactionEstimate;
 use self::consistency::UpstreamSample;
 use self::epoch::Epoch;
 use self::feed::Feed;
+use self::fleets::Fleets;
 use self::get_sharing::GetSharing;
 use self::point_reads::PointReads;
 use self::proofs::Proofs;
@@ -58,6 +60,7 @@ pub struct Mirror {
     compaction: CompactionEstimate,
     point_reads: PointReads,
     get_sharing: GetSharing,
+    fleets: Fleets,
     /// Set before the mirror is ready, if its feed is in this process.
     gap: OnceLock<Gap>,
     /// The latest mismatch for the consistency check to examine.
@@ -82,6 +85,7 @@ impl Mirror {
             compaction,
             point_reads: PointReads::default(),
             get_sharing: GetSharing::default(),
+            fleets: Fleets::default(),
             gap: OnceLock::new(),
             mismatch: watch::Sender::new(None),
         }
@@ -130,6 +134,11 @@ impl Mirror {
     /// The state that decides whether consistent gets share probes.
     pub(crate) fn get_sharing(&self) -> &GetSharing {
         &self.get_sharing
+    }
+
+    /// The recent readers that needed a proof.
+    pub(crate) fn fleets(&self) -> &Fleets {
+        &self.fleets
     }
 
     /// The proof metrics and timeout.

@@ -141,9 +141,10 @@ impl Server {
         Self { goaway_chance, ..self }
     }
 
-    /// Registers the connection metrics.
+    /// Registers the metrics of connections and of direct reads.
     pub fn register(&self, registry: &mut Registry) {
         self.metrics.register(registry);
+        self.proxy.direct_reads().register(registry);
     }
 
     /// Accepts connections until the drain closes the listener, and returns at shutdown. A shutdown without a

@@ -1,4 +1,4 @@
-//! Flow control options: per-client limits, the pacing of events, and GOAWAY for rebalancing clients onto new proxies.
+//! Flow control options: limits on clients and on reads at the apiserver, the pacing of events, and GOAWAY.
 
 use std::time::Duration;
 
@@ -30,6 +30,17 @@ pub(crate) struct LimitArguments {
     #[arg(long, value_name = "DURATION", default_value = "100ms", value_parser = event_delay)]
     #[arg(help_heading = heading::FLOW_CONTROL)]
     pub(crate) max_event_delay: Duration,
+    /// Small consistent reads per second that go to the apiserver at once, instead of waiting for a proof that
+    /// the mirror is fresh. With 0, all of them wait.
+    #[arg(
+        long,
+        value_name = "RATE",
+        default_value = "100",
+        env = "WEIR_DIRECT_READS",
+        hide_env_values = true
+    )]
+    #[arg(help_heading = heading::FLOW_CONTROL)]
+    pub(crate) direct_reads: u32,
     /// Most watches that are open at the apiserver because their mirror cannot serve them; further ones get 429.
     /// Lower it if the apiserver cannot carry the clients of this process, and raise it for a large fleet.
     #[arg(long, value_name = "COUNT", default_value_t = DEFAULT_FALLBACK_WATCHES)]
@@ -65,8 +76,8 @@ impl LimitArguments {
     }
 
     /// These options as arguments for a child process.
-    pub(crate) fn child_arguments(&self) -> [[String; 2]; 4] {
-        let Self { client_limits, goaway_chance, max_event_delay, fallback_watches } = self;
+    pub(crate) fn child_arguments(&self) -> [[String; 2]; 5] {
+        let Self { client_limits, goaway_chance, max_event_delay, direct_reads, fallback_watches } = self;
         let limits = match client_limits {
             Switch::On => "on",
             Switch::Off => "off",
@@ -75,6 +86,7 @@ impl LimitArguments {
             ["--client-limits".to_owned(), limits.to_owned()],
             ["--goaway-chance".to_owned(), goaway_chance.to_string()],
             ["--max-event-delay".to_owned(), format!("{}ns", max_event_delay.as_nanos())],
+            ["--direct-reads".to_owned(), direct_reads.to_string()],
             ["--fallback-watches".to_owned(), fallback_watches.to_string()],
         ]
     }
@@ -104,6 +116,7 @@ mod tests {
                 client_limits,
                 goaway_chance: 0.0,
                 max_event_delay: Duration::ZERO,
+                direct_reads: 0,
                 fallback_watches: 0,
             };
             limits

@@ -36,13 +36,14 @@ Examples:
     --server-name weir.weir.svc -o json";
 
 /// The flags of `weir serve` that no check depends on. They are accepted, but left out of the help.
-const UNCHECKED: [&str; 26] = [
+const UNCHECKED: [&str; 27] = [
     "access_log",
     "admin",
     "audit_log_maxbackup",
     "audit_log_maxsize",
     "client_limits",
     "core_dumps",
+    "direct_reads",
     "drain",
     "fallback_watches",
     "goaway_chance",

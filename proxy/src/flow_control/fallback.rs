@@ -100,7 +100,7 @@ impl ListKey {
 }
 
 impl FallbackPermit {
-    fn new(permit: LimiterPermit, additional: Option<LimiterPermit>) -> Self {
+    pub(super) fn new(permit: LimiterPermit, additional: Option<LimiterPermit>) -> Self {
         Self { _permit: permit, _additional: additional, initial_events: None }
     }
 

@@ -13,7 +13,7 @@ pub(super) const WAITING_PERIOD: Duration = Duration::from_secs(35);
 static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
 /// A keyed hash of a user name that upstream has given.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct User(pub(super) u64);
 
 /// The users that each limit of the whole process has refused lately.

@@ -1,4 +1,4 @@
-//! Reads a watch's initial events from upstream when the mirror cannot prove freshness.
+//! Reads a watch's initial events from upstream in place of a proof of freshness.
 //!
 //! The list is paginated, comes from one snapshot and uses the client's credentials. The watch then continues
 //! in the mirror from the list's revision, so no watch stays open at upstream.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use weir_core::continue_token::{ContinueToken, KeySpelling, TokenVersion};
 use weir_core::interest::{FieldTarget, FieldTerm, Interest, Scope};
 use weir_core::message::{ShardReadError, SnapshotStart};
-use weir_core::mirror::Format;
+use weir_core::mirror::{Format, MirrorSpec};
 use weir_core::options::{Freshness, ListAt, ListIntent, ListScope, PageLimit};
 use weir_core::selector::LabelSelector;
 use weir_core::{ObjectKey, ResourceVersion, Status};
@@ -62,6 +62,20 @@ pub fn exact_revision(at: &ListAt) -> Option<ResourceVersion> {
     }
 }
 
+/// The term that upstream looks up in an index: the node of pods, and only for the latest state.
+pub(super) fn indexed_term<'a>(
+    spec: &MirrorSpec,
+    interest: &'a Interest,
+    at: &ListAt,
+) -> Option<&'a FieldTerm> {
+    let is_pods = spec.id.resource.group.is_empty() && &*spec.id.resource.resource == "pods";
+    if !is_pods || !matches!(at, ListAt::Latest(_)) {
+        return None;
+    }
+    let node = spec.schema.table().fields().iter().position(|field| field.label == "spec.nodeName")?;
+    interest.fields.iter().find(|term| term.target == FieldTarget::Field(node) && !term.is_negated)
+}
+
 impl From<NotFresh> for ListOutcome {
     fn from(not_fresh: NotFresh) -> Self {
         match not_fresh {
@@ -80,7 +94,10 @@ impl ListRequest<'_> {
         };
         let read = match intent.limit {
             None => self.unpaginated(&at, start).await,
-            Some(limit) => self.page(&at, start, limit, self.indexed_term(&intent.at)).await,
+            Some(limit) => {
+                self.page(&at, start, limit, indexed_term(self.mirror.spec(), &self.interest, &intent.at))
+                    .await
+            }
         };
         read.map_or_else(
             |error| self.outside_window(error, at.fresh.content),
@@ -166,17 +183,6 @@ impl ListRequest<'_> {
         // A protobuf message is prefixed with its length.
         let counted = shards.count_from(&self.interest, at.fresh.content, start.as_ref(), usize::MAX).await?;
         Ok((meta, ListItems::Counted { first, rest: snapshot, bytes: counted.list_bytes }))
-    }
-
-    /// The term that upstream looks up in an index: the node of pods, and only for the latest state.
-    fn indexed_term(&self, at: &ListAt) -> Option<&FieldTerm> {
-        let spec = self.mirror.spec();
-        let is_pods = spec.id.resource.group.is_empty() && &*spec.id.resource.resource == "pods";
-        if !is_pods || !matches!(at, ListAt::Latest(_)) {
-            return None;
-        }
-        let node = spec.schema.table().fields().iter().position(|field| field.label == "spec.nodeName")?;
-        self.interest.fields.iter().find(|term| term.target == FieldTarget::Field(node) && !term.is_negated)
     }
 
     /// A page of at most `limit` objects. It has a continue token if further objects of the scope match `indexed`,

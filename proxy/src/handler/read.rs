@@ -1,5 +1,6 @@
 //! Serves an authorized read from a ready mirror, and builds its response.
 
+mod direct;
 mod lists;
 mod watches;
 

@@ -7,6 +7,7 @@
 //! | before authorization | [`Proxy::has_no_mirror`] | the resource is not mirrored |
 //! | without a permit | [`Proxy::route_unauthorized`] | always, for upstream's own decision |
 //! | with a permit | [`Proxy::route`] | no mirror has its encoding, is worth starting, or is ready |
+//! | before a proof | `MirrorRead::direct_permit` | it is small, not of a fleet, and within the budget |
 //! | in the mirror | [`Proxy::fall_back`] | the mirror cannot serve its revision exactly |
 //!
 //! [`Proxy::route_sharded_read`] has the last word on a shard selector, which upstream might ignore.

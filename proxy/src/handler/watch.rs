@@ -58,8 +58,7 @@ impl WatchRequest<'_> {
     pub async fn start(&self, fallback: ProofFallback) -> Result<WatchOutcome, Status> {
         let intent = self.options.watch_intent()?;
         let Some(timeout) = self.timeout() else { return Ok(WatchOutcome::Over) };
-        let has_columns = Representation::of(&self.mirror.spec().id).has_columns();
-        if has_columns && self.mirror.facts().is_none_or(|facts| facts.lists_say_more) {
+        if self.has_unknown_columns() {
             return Ok(WatchOutcome::Pass(PassReason::Encoding));
         }
         let has_initial_events = matches!(intent, WatchIntent::State { .. });
@@ -81,6 +80,12 @@ impl WatchRequest<'_> {
         };
         let plan = self.plan(initial, has_end_bookmark, follower, timeout);
         Ok(WatchOutcome::Answer(Box::new(plan), at.proof))
+    }
+
+    /// Whether it is a watch of a Table that only upstream can print.
+    pub(super) fn has_unknown_columns(&self) -> bool {
+        Representation::of(&self.mirror.spec().id).has_columns()
+            && self.mirror.facts().is_none_or(|facts| facts.lists_say_more)
     }
 
     /// Waits until it is known what a watch from below the mirror's first list has missed. `None` at once for any

@@ -38,8 +38,7 @@ pub enum Proof {
     CatchUp,
     /// The mirror reached the revision after a tick was requested.
     Tick,
-    /// The proof timed out, so a watch's initial events came from an upstream list and it continues in the
-    /// mirror.
+    /// A watch's initial events came from an upstream list, and it continues in the mirror.
     List,
 }
 

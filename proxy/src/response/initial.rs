@@ -12,7 +12,7 @@ use crate::shards::snapshot::Snapshot;
 pub enum InitialEvents {
     /// A snapshot of the mirror.
     Mirror(Box<Snapshot>),
-    /// An upstream list, used when the mirror could not prove freshness in time.
+    /// An upstream list, in place of a proof of freshness.
     Upstream(Box<UpstreamList>),
 }
 

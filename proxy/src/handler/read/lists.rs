@@ -30,6 +30,9 @@ impl MirrorRead<'_> {
     /// Serves a list. If the proof times out and the fallback limiter is full, retries the mirror for 3 s.
     pub(super) async fn list(&self, scope: &ReadScope, options: &ListOptions) -> Result<Outcome, Status> {
         let intent = options.list_intent(scope.reach)?;
+        if let Some(permit) = self.direct_permit(scope, &intent).await {
+            return Ok(Outcome::Delegate(PassReason::Freshness, Some(permit)));
+        }
         let is_sharded = scope.interest.shard.is_some();
         if !is_sharded && let Some(permit) = self.check_compaction(&intent).await {
             return Ok(Outcome::Delegate(PassReason::TooOld, Some(permit)));

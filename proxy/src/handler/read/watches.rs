@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use weir_core::Status;
-use weir_core::options::{Freshness, ListAt, ListIntent, ListOptions};
+use weir_core::options::{Freshness, ListAt, ListIntent, ListOptions, PageLimit, WatchIntent};
 use weir_core::selector::FieldSelector;
 
 use super::MirrorRead;
@@ -18,6 +18,7 @@ use crate::freshness::upstream_list::UpstreamListSource;
 use crate::handler::RequestContext;
 use crate::handler::outcome::Outcome;
 use crate::handler::watch::{WatchOutcome, WatchRequest};
+use crate::mirror::proofs::PROOF_TIMEOUT;
 use crate::passthrough::PassReason;
 use crate::response::body::{LongRunning, ProxyBody};
 use crate::response::initial::InitialEvents;
@@ -40,7 +41,10 @@ impl MirrorRead<'_> {
             ahead: &PrefetchedProof::default(),
             drain: &self.proxy.drain,
         };
-        let mut outcome = self.start(scope, &request).await?;
+        let mut outcome = match self.start_directly(scope, &request).await {
+            Some(outcome) => outcome,
+            None => self.start(scope, &request).await?,
+        };
         if self.is_reloading(&outcome) {
             outcome = tokio::select! {
                 biased;
@@ -85,6 +89,30 @@ impl MirrorRead<'_> {
         let mut response = self.respond(body, is_compressed, shard.as_deref(), proof);
         response.extensions_mut().insert(long_running);
         Ok(Outcome::Respond(response))
+    }
+
+    /// Starts a watch from a direct list. `None` if it needs none, may not have one, or upstream refuses the list,
+    /// as for a caller who may only watch.
+    async fn start_directly(&self, scope: &ReadScope, request: &WatchRequest<'_>) -> Option<WatchOutcome> {
+        let (freshness, limit) = match request.options.watch_intent().ok()? {
+            WatchIntent::State { freshness, .. } => (freshness, None),
+            WatchIntent::Changes { freshness } => (freshness, PageLimit::new(1)),
+            WatchIntent::After(_) => return None,
+        };
+        if request.has_unknown_columns() {
+            return None;
+        }
+        let permit = self.direct_permit(scope, &ListIntent { at: ListAt::Latest(freshness), limit }).await?;
+        let started = Box::pin(request.start_from_upstream(self.upstream_list(scope), permit));
+        let outcome = timeout(PROOF_TIMEOUT, started).await.ok()?.ok()??;
+        match (&outcome, freshness) {
+            (WatchOutcome::Answer(plan, _), Freshness::NotOlderThan(wanted))
+                if plan.follower.cursor() < wanted =>
+            {
+                None
+            }
+            _ => Some(outcome),
+        }
     }
 
     /// Whether another attempt may succeed. The wait leaves upstream half of the client's `timeout`.

@@ -1,0 +1,101 @@
+//! Decides whether a list or a watch's initial events are read upstream at once, instead of waiting for a proof.
+//!
+//! A proof pays if the result is large, or if many reads share it. For any other read it costs upstream as much
+//! as the read itself, and the client up to a second.
+
+use std::hash::{BuildHasher, RandomState};
+use std::sync::{Arc, LazyLock};
+
+use http::header::USER_AGENT;
+use tokio::time::Instant;
+use weir_core::ResourceVersion;
+use weir_core::interest::{Interest, Scope};
+use weir_core::options::{Freshness, ListAt, ListIntent};
+
+use super::MirrorRead;
+use crate::flow_control::fallback::FallbackPermit;
+use crate::flow_control::{User, identity_of};
+use crate::freshness::scope::ReadScope;
+use crate::handler::list::{exact_revision, indexed_term};
+use crate::mirror::fleets::Reader;
+use crate::passthrough::PeerAddress;
+
+/// The largest result that is small.
+const MAX_OBJECTS: usize = 200;
+const MAX_BYTES: u64 = 2 << 20;
+/// The start of the user name of every kubelet.
+const KUBELET: &str = "system:node:";
+
+static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+
+impl MirrorRead<'_> {
+    /// The permit to send this list upstream. `None` if the mirror serves it, with or without a proof.
+    pub(super) async fn direct_permit(&self, scope: &ReadScope, list: &ListIntent) -> Option<FallbackPermit> {
+        let budget = &self.proxy.flow_control.direct;
+        if !budget.is_enabled() || scope.interest.shard.is_some() || !self.needs_proof(&list.at) {
+            return None;
+        }
+        let user = self.user();
+        let reader = Reader { group: HASHER.hash_one(user), member: self.member() };
+        if self.mirror.fleets().record(reader, Instant::now()) || !budget.has_room(user, Instant::now()) {
+            return None;
+        }
+        let scanned = Box::pin(self.scanned_if_small(scope, list, self.mirror.newest()?)).await?;
+        let verb = if self.context.request.is_watch() { "watch" } else { "list" };
+        budget.admit(user, verb, scanned, Instant::now())
+    }
+
+    fn needs_proof(&self, at: &ListAt) -> bool {
+        let is_ahead = |wanted| self.mirror.newest() < Some(wanted);
+        match at {
+            ListAt::Latest(Freshness::Any) => false,
+            ListAt::Latest(Freshness::Consistent) => true,
+            ListAt::Latest(Freshness::NotOlderThan(wanted)) | ListAt::Stored(wanted) => is_ahead(*wanted),
+            ListAt::Exact(_) | ListAt::Continue(_) => exact_revision(at).is_none_or(is_ahead),
+        }
+    }
+
+    /// The caller's user. Kubelets count as one, and so do the unknown users of one program.
+    fn user(&self) -> User {
+        let parts = self.context.parts;
+        let program =
+            || parts.headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default();
+        match self.permit.user_name() {
+            Some(name) => User::named(if name.starts_with(KUBELET) { KUBELET } else { name }),
+            None => User::named(&format!("\0{}", program())),
+        }
+    }
+
+    /// Tells a fleet's members apart. Connections would not: a script opens one for each request.
+    fn member(&self) -> u64 {
+        let address = self.context.parts.extensions.get().map(|PeerAddress(address)| address);
+        HASHER.hash_one((identity_of(self.context.parts).credential, address))
+    }
+
+    /// The number of objects that upstream scans for a list. `None` unless its result is small.
+    async fn scanned_if_small(
+        &self,
+        scope: &ReadScope,
+        list: &ListIntent,
+        at: ResourceVersion,
+    ) -> Option<usize> {
+        let interest = &scope.interest;
+        if interest.scope.is_one_object(self.mirror.spec().is_namespaced) {
+            return Some(1);
+        }
+        let shards = self.mirror.shards();
+        let limit = list.limit.and_then(|limit| usize::try_from(limit.get()).ok()).unwrap_or(usize::MAX);
+        let matches = shards.count_from(interest, at, None, limit.min(MAX_OBJECTS + 1)).await.ok()?;
+        let objects = matches.objects.min(limit);
+        if objects > MAX_OBJECTS
+            || matches.list_bytes / matches.objects.max(1) as u64 * objects as u64 > MAX_BYTES
+        {
+            return None;
+        }
+        if interest.has_no_selector() || indexed_term(self.mirror.spec(), interest, &list.at).is_some() {
+            return Some(objects);
+        }
+        let everything = Arc::new(Interest::all_of(Scope { namespace: scope.namespace.clone(), name: None }));
+        Some(shards.count_from(&everything, at, None, usize::MAX).await.ok()?.objects)
+    }
+}

@@ -1,0 +1,83 @@
+//! Recognizes fleets among the readers of one mirror.
+//!
+//! A fleet's members each read rarely, so they lose little by waiting for a shared proof, and together they save
+//! upstream much. A controller's worker reads often, and loses that wait every time.
+
+use std::num::NonZeroUsize;
+use std::time::Duration;
+
+use lru::LruCache;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use weir_daemon::limiter::TokenBucket;
+
+/// A group is a fleet while this many of its members have read within `PERIOD`.
+const MIN_MEMBERS: NonZeroUsize = NonZeroUsize::new(32).expect("not zero");
+const PERIOD: Duration = Duration::from_secs(30);
+/// A member reads rarely at up to one read in so many seconds, beyond a burst. A worker that waits a second for
+/// each proof exceeds that.
+const SECONDS_PER_READ: u64 = 2;
+const READ_BURST: u64 = 10;
+/// 128 groups × 32 members × 64 bytes, and 1,024 rates × 100 bytes: 360 KB at most. The least recent are evicted.
+const MAX_GROUPS: NonZeroUsize = NonZeroUsize::new(128).expect("not zero");
+const MAX_RATES: NonZeroUsize = NonZeroUsize::new(1_024).expect("not zero");
+
+/// The hashes that identify a reader.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Reader {
+    /// Equal for the members of one fleet.
+    pub(crate) group: u64,
+    pub(crate) member: u64,
+}
+
+/// The recent readers of a mirror that needed a proof.
+#[derive(Debug)]
+pub(crate) struct Fleets(Mutex<Readers>);
+
+#[derive(Debug)]
+struct Readers {
+    /// The time of the last read of each group's most recent members.
+    groups: LruCache<u64, LruCache<u64, Instant>>,
+    rates: LruCache<u64, TokenBucket>,
+}
+
+impl Default for Fleets {
+    fn default() -> Self {
+        Self(Mutex::new(Readers { groups: LruCache::sparse(MAX_GROUPS), rates: LruCache::sparse(MAX_RATES) }))
+    }
+}
+
+impl Fleets {
+    /// Records a read, and returns whether it is one of a fleet.
+    pub(crate) fn record(&self, Reader { group, member }: Reader, now: Instant) -> bool {
+        let Readers { groups, rates } = &mut *self.0.lock();
+        let rate =
+            rates.get_or_insert_mut(member, || TokenBucket::new(1, READ_BURST * SECONDS_PER_READ, now));
+        if !rate.take_up_to(SECONDS_PER_READ, now) {
+            return false;
+        }
+        let members = groups.get_or_insert_mut(group, || LruCache::sparse(MIN_MEMBERS));
+        members.put(member, now);
+        members.len() == MIN_MEMBERS.get() && members.peek_lru().is_some_and(|(_, at)| now < *at + PERIOD)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fleet_is_many_recent_members_of_one_group_that_each_read_rarely() {
+        let fleets = Fleets::default();
+        let start = Instant::now();
+        let read = |group, member, second| {
+            fleets.record(Reader { group, member }, start + Duration::from_secs(second))
+        };
+        assert_eq!((0..100).filter(|member| !read(1, *member, 0)).count(), 31);
+        assert!(!read(2, 100, 0), "another group");
+        assert_eq!((0..100).filter(|_| read(1, 200, 0)).count(), 10, "a worker");
+        assert_eq!((0..29).filter(|second| read(1, 201, *second)).count(), 19, "a worker that waits");
+        assert!(read(1, 0, 29));
+        assert!(!read(1, 0, 30), "the others have stopped");
+    }
+}
