@@ -14,11 +14,17 @@ use crate::mirror::epoch::Epoch;
 use crate::mirror::feed::{Detail, Probe, ScopeContent};
 use crate::mirror::proofs::Proof;
 
+/// Reads of many namespaces share one proof of the whole resource once their own lists cost upstream as much as a
+/// list of so many objects. That is from about 40 lists a second.
+const CROWD_OBJECTS: usize = 1_400;
+
 /// The comparison of one read.
 pub(super) struct Comparison<'a> {
     mirror: &'a Mirror,
     epoch: &'a Epoch,
     read: &'a Scope,
+    /// The objects to compare: a single object, or else the read's whole namespace or collection.
+    part: Scope,
     /// The scope to list upstream if it is small enough.
     preferred: Scope,
     probed: OnceCell<Option<ProbedScope>>,
@@ -33,7 +39,16 @@ struct ProbedScope {
 
 impl<'a> Comparison<'a> {
     pub(super) async fn new(mirror: &'a Mirror, epoch: &'a Epoch, read: &'a Scope) -> Self {
-        Self { mirror, epoch, read, preferred: probe_scope(mirror, read).await, probed: OnceCell::new() }
+        let name = read.name.clone().filter(|_| read.is_one_object(mirror.spec().is_namespaced));
+        let part = Scope { namespace: read.namespace.clone(), name };
+        Self {
+            mirror,
+            epoch,
+            read,
+            part,
+            preferred: probe_scope(mirror, read).await,
+            probed: OnceCell::new(),
+        }
     }
 
     pub(super) fn reads_one_name(&self) -> bool {
@@ -48,14 +63,14 @@ impl<'a> Comparison<'a> {
     pub(super) async fn probe(&self) -> Option<Probe> {
         let probed = self.probed.get_or_init(|| comparable(self.mirror, self.read, &self.preferred)).await;
         let ProbedScope { scope, objects } = probed.as_ref()?;
-        let part = self.part().clone();
+        let part = self.part.clone();
         Some(Probe::Scope { scope: scope.clone(), part, detail: Detail::Metadata, objects: *objects })
     }
 
     /// Waits until the mirror matches upstream's content or reaches its revision. A difference proves nothing,
     /// because the missing events are normally in flight; if not, the consistency check detects it.
     pub(super) async fn wait_for(&self, upstream: &Arc<ScopeContent>) -> Fresh {
-        let part = consistency::everything_in(self.part().clone());
+        let part = consistency::everything_in(self.part.clone());
         // A key has one UID at a time: if that UID's shard has the object, no other shard does.
         let slot =
             upstream.entries().first().filter(|_| self.is_one_object()).map(|entry| Slot::of_uid(&entry.uid));
@@ -64,7 +79,7 @@ impl<'a> Comparison<'a> {
             history: self.epoch.history,
             scope: part.scope.clone(),
             held: upstream.clone(),
-            within: probed.filter(|probed| *probed != self.part()).cloned(),
+            within: probed.filter(|probed| **probed != self.part).cloned(),
         });
         let label = upstream.revision();
         let matched = |content| Fresh { content, label, slot, proof: Some(Proof::Comparison) };
@@ -95,11 +110,6 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// The objects to compare: a single object, or else the read's whole namespace or collection.
-    fn part(&self) -> &Scope {
-        if self.is_one_object() { self.read } else { &self.preferred }
-    }
-
     fn is_one_object(&self) -> bool {
         self.read.is_one_object(self.mirror.spec().is_namespaced)
     }
@@ -110,7 +120,8 @@ impl<'a> Comparison<'a> {
 async fn probe_scope(mirror: &Mirror, scope: &Scope) -> Scope {
     let namespace = Scope { namespace: scope.namespace.clone(), name: None };
     if !scope.is_one_object(mirror.spec().is_namespaced) {
-        return namespace;
+        let is_crowd = mirror.point_reads().record_read(scope.namespace.as_ref()) >= Some(CROWD_OBJECTS);
+        return if is_crowd { Scope::default() } else { namespace };
     }
     let reads = mirror.point_reads();
     let may_probe_by_name = reads.try_probe_by_name(scope.namespace.as_ref());
@@ -130,9 +141,8 @@ async fn comparable(mirror: &Mirror, scope: &Scope, probed: &Scope) -> Option<Pr
     if probed.name.is_some() {
         return Some(ProbedScope { scope: probed.clone(), objects: None });
     }
-    // A scope wider than the namespace was found small enough when it was chosen.
     if probed.namespace != scope.namespace {
-        return Some(ProbedScope { scope: probed.clone(), objects: collection_size(mirror).await });
+        return Some(ProbedScope { scope: probed.clone(), objects: Some(collection_size(mirror).await?) });
     }
     if let Some(objects) = count(mirror, probed, MAX_COMPARED_SCOPE).await {
         return Some(ProbedScope { scope: probed.clone(), objects: Some(objects) });

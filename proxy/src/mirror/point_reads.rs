@@ -1,4 +1,4 @@
-//! Chooses the scope of freshness probes for single-object reads.
+//! Chooses the scope of freshness probes for reads of single objects and of namespaces.
 //!
 //! A probe by name is the cheapest. But a namespace with many readers is better listed once for all of them,
 //! and with readers in many namespaces one list of the whole resource is cheaper still.

@@ -450,7 +450,6 @@ impl Reflector {
         if self.plan.position().is_some_and(|position| to <= position) {
             return;
         }
-        self.prober.set_last_bookmark(statement.events().is_empty().then(Instant::now));
         self.feed.update_ring(|ring| ring.push(statement));
         self.plan.on_progress(instance, to);
     }

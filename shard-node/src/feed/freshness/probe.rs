@@ -8,7 +8,7 @@ use weir_core::ResourceVersion;
 use weir_core::mirror::MirrorSpec;
 use weir_upstream::Connection;
 
-use super::scope::{self, ScopeContent};
+use super::scope;
 use super::tick::Tick;
 use super::waiters::{ProbeRequest, ProbeTopic};
 use crate::feed::request::RequestError;
@@ -25,8 +25,6 @@ pub struct ProbeResponse {
     /// Whether the feed is behind the revision and a caller requested a catch-up.
     pub catches_up: bool,
     pub(crate) rejection: Option<ProbeRejection>,
-    /// The complete content of the scope, for a scope probe.
-    pub(crate) content: Option<Arc<ScopeContent>>,
 }
 
 /// Upstream's rejection of a probe.
@@ -58,7 +56,7 @@ impl Probe {
         let empty = self.response(None);
         let is_scope_probe = matches!(self.topic, ProbeTopic::Scope(..));
         let result = match self.topic {
-            ProbeTopic::Newest | ProbeTopic::Prompt | ProbeTopic::Confirmation => self.newest(requests).await,
+            ProbeTopic::Newest => self.newest(requests).await,
             ProbeTopic::Scope(..) => self.scope(requests).await,
             ProbeTopic::Tick => return Ok(self.tick(requests).await),
         };
@@ -85,7 +83,7 @@ impl Probe {
         }
         let content = Arc::new(content);
         requests.into_iter().for_each(|request| request.send_content(&content));
-        Ok(ProbeResponse { content: Some(content), ..response })
+        Ok(response)
     }
 
     /// Writes a tick. A failure affects only its callers, not the connection.
@@ -109,7 +107,7 @@ impl Probe {
         let mut catches_up = false;
         for request in requests {
             catches_up |= matches!(request, ProbeRequest::Newest { catch_up: true, .. });
-            if let ProbeRequest::Newest { reply, .. } | ProbeRequest::Prompt { reply } = request {
+            if let ProbeRequest::Newest { reply, .. } = request {
                 let _ = reply.send(revision);
             }
         }
@@ -124,7 +122,6 @@ impl Probe {
             frontier: self.frontier,
             catches_up: false,
             rejection: None,
-            content: None,
         }
     }
 }

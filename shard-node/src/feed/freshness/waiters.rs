@@ -1,7 +1,6 @@
 //! The callers that wait for a freshness probe, grouped by topic, with the oldest topic first.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -14,15 +13,10 @@ use super::scope::{Detail, ScopeContent};
 pub(crate) const MAX_WAITERS: usize = 4_096;
 
 /// The subject of a probe. At most one probe per topic is in flight.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum ProbeTopic {
-    #[default]
     Newest,
-    /// The newest revision, for callers that cannot wait for the pauses of `Newest`.
-    Prompt,
     Scope(Scope, Detail),
-    /// The newest revision, to confirm scopes cached in `cache`. Their callers keep waiting meanwhile.
-    Confirmation,
     Tick,
 }
 
@@ -32,9 +26,7 @@ pub(crate) enum ProbeRequest {
     Newest {
         reply: oneshot::Sender<ResourceVersion>,
         catch_up: bool,
-    },
-    Prompt {
-        reply: oneshot::Sender<ResourceVersion>,
+        is_patient: bool,
     },
     Scope {
         reply: oneshot::Sender<Arc<ScopeContent>>,
@@ -55,23 +47,17 @@ pub(crate) struct Waiters(Vec<TopicWaiters>);
 #[derive(Debug)]
 struct TopicWaiters {
     topic: ProbeTopic,
-    /// The callers that were already waiting when the last confirmation was sent.
-    marked: Vec<Waiter>,
-    unmarked: Vec<Waiter>,
+    arrivals: Arrivals,
+    requests: Vec<ProbeRequest>,
 }
 
-/// One waiting caller.
-#[derive(Debug)]
-struct Waiter {
-    request: ProbeRequest,
-    arrived_at: Instant,
-}
-
-impl ProbeTopic {
-    /// Whether the topic is a single named object.
-    pub(crate) fn is_named(&self) -> bool {
-        matches!(self, Self::Scope(scope, _) if scope.name.is_some())
-    }
+/// When the callers of a topic arrived.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Arrivals {
+    pub(crate) first: Instant,
+    pub(crate) last: Instant,
+    /// Whether all of them may wait for further callers.
+    pub(crate) are_patient: bool,
 }
 
 impl ProbeRequest {
@@ -86,22 +72,30 @@ impl ProbeRequest {
     pub(crate) fn expected_objects(&self) -> Option<usize> {
         match self {
             Self::Scope { expected_objects, .. } => *expected_objects,
-            Self::Newest { .. } | Self::Prompt { .. } | Self::Tick { .. } => None,
+            Self::Newest { .. } | Self::Tick { .. } => None,
         }
     }
 
     fn topic(&self) -> ProbeTopic {
         match self {
             Self::Newest { .. } => ProbeTopic::Newest,
-            Self::Prompt { .. } => ProbeTopic::Prompt,
             Self::Scope { scope, detail, .. } => ProbeTopic::Scope(scope.clone(), *detail),
             Self::Tick { .. } => ProbeTopic::Tick,
         }
     }
 
+    /// Few callers want the same single object, and ticks have a rate of their own.
+    fn is_patient(&self) -> bool {
+        match self {
+            Self::Newest { is_patient, .. } => *is_patient,
+            Self::Scope { scope, .. } => scope.name.is_none(),
+            Self::Tick { .. } => false,
+        }
+    }
+
     fn is_cancelled(&self) -> bool {
         match self {
-            Self::Newest { reply, .. } | Self::Prompt { reply } | Self::Tick { reply } => reply.is_closed(),
+            Self::Newest { reply, .. } | Self::Tick { reply } => reply.is_closed(),
             Self::Scope { reply, .. } => reply.is_closed(),
         }
     }
@@ -109,77 +103,47 @@ impl ProbeRequest {
 
 impl Waiters {
     /// Adds a caller. At the limit, evicts the callers that have gone, and rejects this one if there are
-    /// none. Returns the caller's topic if no other caller was waiting for it.
-    pub(crate) fn push(&mut self, request: ProbeRequest) -> Option<&ProbeTopic> {
+    /// none.
+    pub(crate) fn push(&mut self, request: ProbeRequest) {
         if self.len() >= MAX_WAITERS {
-            for TopicWaiters { marked, unmarked, .. } in &mut self.0 {
-                marked.retain(|waiter| !waiter.request.is_cancelled());
-                unmarked.retain(|waiter| !waiter.request.is_cancelled());
-            }
-            self.0.retain(|group| group.len() > 0);
+            self.0.iter_mut().for_each(|group| group.requests.retain(|request| !request.is_cancelled()));
+            self.0.retain(|group| !group.requests.is_empty());
             if self.len() >= MAX_WAITERS {
-                return None;
+                return;
             }
         }
         let topic = request.topic();
-        let waiter = Waiter { request, arrived_at: Instant::now() };
-        if let Some(group) = self.0.iter_mut().find(|group| group.topic == topic) {
-            group.unmarked.push(waiter);
-            return None;
+        let now = Instant::now();
+        let Some(group) = self.0.iter_mut().find(|group| group.topic == topic) else {
+            let arrivals = Arrivals { first: now, last: now, are_patient: request.is_patient() };
+            return self.0.push(TopicWaiters { topic, arrivals, requests: vec![request] });
+        };
+        // If the earlier callers have gone, this one shares the probe with nobody.
+        if group.requests.iter().any(|earlier| !earlier.is_cancelled()) {
+            group.arrivals.last = now;
         }
-        self.0.push(TopicWaiters { topic, marked: Vec::new(), unmarked: vec![waiter] });
-        self.0.last().map(|group| &group.topic)
+        group.arrivals.are_patient &= request.is_patient();
+        group.requests.push(request);
     }
 
     fn len(&self) -> usize {
-        self.0.iter().map(TopicWaiters::len).sum()
+        self.0.iter().map(|group| group.requests.len()).sum()
     }
 
     /// The topics that have callers.
-    pub(crate) fn topics(&self) -> impl Iterator<Item = &ProbeTopic> {
-        self.0.iter().map(|group| &group.topic)
-    }
-
-    /// The time between the arrivals of the first and the last caller that are still waiting for a topic.
-    pub(crate) fn arrival_spread(&self, topic: &ProbeTopic) -> Duration {
-        let groups = self.0.iter().filter(|group| group.topic == *topic);
-        let waiters = groups.flat_map(|group| group.marked.iter().chain(&group.unmarked));
-        let mut waiters = waiters.filter(|waiter| !waiter.request.is_cancelled());
-        let first = waiters.next();
-        first
-            .zip(waiters.next_back())
-            .map_or(Duration::ZERO, |(first, last)| last.arrived_at - first.arrived_at)
+    pub(crate) fn topics(&self) -> impl Iterator<Item = (&ProbeTopic, Arrivals)> {
+        self.0.iter().map(|group| (&group.topic, group.arrivals))
     }
 
     /// Takes the callers that are still waiting for a topic.
     pub(crate) fn take(&mut self, topic: &ProbeTopic) -> Vec<ProbeRequest> {
         let taken = self.0.extract_if(.., |group| group.topic == *topic);
-        let waiters = taken.flat_map(|group| group.marked.into_iter().chain(group.unmarked));
-        waiters.map(|waiter| waiter.request).filter(|request| !request.is_cancelled()).collect()
-    }
-
-    /// Marks all current callers.
-    pub(crate) fn mark(&mut self) {
-        self.0.iter_mut().for_each(|group| group.marked.append(&mut group.unmarked));
-    }
-
-    /// Takes the marked callers of a topic.
-    pub(crate) fn take_marked(&mut self, topic: &ProbeTopic) -> Vec<ProbeRequest> {
-        let group = self.0.iter_mut().find(|group| group.topic == *topic);
-        let marked = group.map(|group| std::mem::take(&mut group.marked));
-        self.0.retain(|group| group.len() > 0);
-        marked.into_iter().flatten().map(|waiter| waiter.request).collect()
+        taken.flat_map(|group| group.requests).filter(|request| !request.is_cancelled()).collect()
     }
 
     /// Rejects all callers by dropping their senders.
     pub(crate) fn clear(&mut self) {
         self.0.clear();
-    }
-}
-
-impl TopicWaiters {
-    fn len(&self) -> usize {
-        self.marked.len() + self.unmarked.len()
     }
 }
 
@@ -189,7 +153,7 @@ mod tests {
 
     fn newest() -> (ProbeRequest, oneshot::Receiver<ResourceVersion>) {
         let (reply, response) = oneshot::channel();
-        (ProbeRequest::Newest { reply, catch_up: false }, response)
+        (ProbeRequest::Newest { reply, catch_up: false, is_patient: true }, response)
     }
 
     fn scope(name: &str) -> (ProbeRequest, oneshot::Receiver<Arc<ScopeContent>>) {
@@ -208,11 +172,11 @@ mod tests {
         for request in [first, second, third, fourth] {
             waiters.push(request);
         }
-        let topics: Vec<ProbeTopic> = waiters.topics().cloned().collect();
+        let topics: Vec<ProbeTopic> = waiters.topics().map(|(topic, _)| topic.clone()).collect();
         assert_eq!(topics.len(), 3);
-        assert!(topics[0].is_named() && topics[1] == ProbeTopic::Newest);
+        assert!(matches!(topics[0], ProbeTopic::Scope(..)) && topics[1] == ProbeTopic::Newest);
         assert_eq!(waiters.take(&topics[0]).len(), 2);
-        assert_eq!(waiters.topics().cloned().collect::<Vec<_>>(), topics[1..]);
+        assert_eq!(waiters.topics().map(|(topic, _)| topic.clone()).collect::<Vec<_>>(), topics[1..]);
         assert!(waiters.take(&topics[0]).is_empty());
     }
 
@@ -234,39 +198,6 @@ mod tests {
         waiters.push(request);
         assert_eq!(waiters.take(&ProbeTopic::Newest).len(), MAX_WAITERS);
         drop((responses, response));
-    }
-
-    #[test]
-    fn g22_a_confirmation_does_not_serve_callers_that_arrived_after_it_was_sent() {
-        let mut waiters = Waiters::default();
-        let (early, mut early_response) = scope("a");
-        let (late, mut late_response) = scope("a");
-        let topic = early.topic();
-        let content = Arc::new(ScopeContent::whole(ResourceVersion::new(7), Vec::new()));
-        waiters.push(early);
-        waiters.mark();
-        waiters.push(late);
-        waiters.take_marked(&topic).into_iter().for_each(|request| request.send_content(&content));
-        assert!(early_response.try_recv().is_ok() && late_response.try_recv().is_err());
-        waiters.mark();
-        assert_eq!(waiters.take(&topic).len(), 1, "a marked caller still gets the next list");
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn the_arrival_spread_leaves_out_departed_callers() {
-        let gap = Duration::from_millis(30);
-        let mut waiters = Waiters::default();
-        let mut responses = Vec::new();
-        for _ in 0..3 {
-            let (request, response) = newest();
-            waiters.push(request);
-            responses.push(response);
-            tokio::time::advance(gap).await;
-        }
-        for gaps in [2, 1, 0] {
-            assert_eq!(waiters.arrival_spread(&ProbeTopic::Newest), gap * gaps);
-            drop(responses.remove(0));
-        }
     }
 
     #[test]

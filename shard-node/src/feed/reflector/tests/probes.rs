@@ -1,13 +1,12 @@
 //! Tests of freshness probes: their limits, their sharing, and rejections by upstream.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 use weir_core::interest::Scope;
 use weir_sim::RequestFilter;
 
-use super::fixture::{FeedFixture, TIMEOUT};
+use super::fixture::FeedFixture;
 use super::{FIRST, ResumePosition};
 use crate::feed::freshness::scope::Detail;
 use crate::feed::subscription::Subscription;
@@ -68,21 +67,6 @@ async fn an_instance_that_fails_every_probe_is_left() {
 }
 
 #[tokio::test]
-async fn cs01_a_cached_scope_is_reused_only_while_nothing_is_written() {
-    let (fixture, _subscriber) = connected_feed(43).await;
-    let probe =
-        async || fixture.feed.scope(Scope::default(), Detail::Metadata).await.expect("a small collection");
-    let confirmed = async { while !Arc::ptr_eq(&probe().await, &probe().await) {} };
-    tokio::time::timeout(TIMEOUT, confirmed)
-        .await
-        .expect("a caller right after a list is served from the cache");
-    for _ in 0..5 {
-        fixture.write(1);
-        assert!(probe().await.revision() >= fixture.last_write());
-    }
-}
-
-#[tokio::test]
 async fn a_scope_that_is_larger_than_expected_is_listed_again_with_the_full_limit() {
     let (fixture, _subscriber) = connected_feed(44).await;
     let scope = Scope { namespace: Some("team-0".into()), name: None };
@@ -93,8 +77,6 @@ async fn a_scope_that_is_larger_than_expected_is_listed_again_with_the_full_limi
         (Some(usize::MAX), &["1000"]),
         (None, &["1000"]),
     ] {
-        // A write keeps the previous list from being reused.
-        fixture.write_others(1);
         fixture.sim.take_requests();
         let content = fixture.feed.sized_scope(scope.clone(), Detail::Metadata, expected_objects).await;
         assert!(content.is_some_and(|content| content.is_whole() && content.entries().len() >= 20));

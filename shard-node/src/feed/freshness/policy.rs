@@ -1,0 +1,169 @@
+//! Decides when a probe is sent. It has no clock and sends nothing.
+//!
+//! An idle topic is probed at once. A loaded one waits for its least patient caller, so that the callers who arrive
+//! meanwhile share the probe. A wait that gathers nobody earns further probes without one: a client that reads
+//! sequentially would only be slowed down.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use weir_daemon::limiter::TokenBucket;
+
+use super::waiters::{Arrivals, ProbeTopic};
+
+/// How long a list waits for other callers. A topic that is not wanted for twice as long is idle.
+const PATIENCE: Duration = Duration::from_millis(200);
+/// The most probes of a topic, however impatient its callers are.
+const PROBES_PER_SECOND: u64 = 30;
+/// The probes in quick succession that make a topic loaded.
+const BURST: u64 = 10;
+/// The most probes that one useless wait earns. Each further useless wait earns four times as many as the last.
+const MAX_EARNED: u64 = 128;
+/// The number of topics, at about 200 bytes each, at which the idle ones are evicted.
+const MAX_TOPICS: usize = 1_024;
+
+/// The recent probes of each topic.
+#[derive(Debug, Default)]
+pub(super) struct ProbePolicy(HashMap<ProbeTopic, Load>);
+
+#[derive(Debug)]
+struct Load {
+    responded_at: Instant,
+    /// The end of a wait for the rate, or of a `Retry-After`.
+    not_before: Instant,
+    rate: TokenBucket,
+    /// The probes that are still sent without waiting for other callers.
+    credit: u64,
+    /// The credit that the last wait earned.
+    earned: u64,
+}
+
+impl ProbePolicy {
+    /// The time at which a topic without a probe in flight is due.
+    pub(super) fn due(&self, topic: &ProbeTopic, arrivals: Arrivals) -> Instant {
+        let Some(load) = self.0.get(topic) else { return arrivals.first };
+        if load.credit == 0 && load.may_share(arrivals) {
+            return load.not_before.max(arrivals.first.max(load.responded_at) + PATIENCE);
+        }
+        load.not_before
+    }
+
+    /// Records that a probe is sent for these callers.
+    pub(super) fn on_sent(&mut self, topic: &ProbeTopic, arrivals: Arrivals, now: Instant) {
+        if self.0.len() >= MAX_TOPICS {
+            self.0.retain(|_, load| !load.is_idle(now));
+        }
+        let load = self.0.entry(topic.clone()).or_insert_with(|| Load::new(now));
+        if load.is_idle(arrivals.first) {
+            *load = Load::new(now);
+        }
+        if load.may_share(arrivals) && load.credit > 0 {
+            load.credit -= 1;
+        } else if load.may_share(arrivals) {
+            let has_gathered = arrivals.last - arrivals.first >= PATIENCE / 4;
+            load.earned = if has_gathered { 0 } else { (4 * load.earned).clamp(2, MAX_EARNED) };
+            load.credit = load.earned;
+        }
+        load.rate.take(1, now);
+        load.not_before = now + load.rate.delay(now).unwrap_or_default();
+    }
+
+    /// Records a probe's response, with its `Retry-After` if it was rejected.
+    pub(super) fn on_response(&mut self, topic: &ProbeTopic, retry_after: Option<Duration>, now: Instant) {
+        let load = self.0.entry(topic.clone()).or_insert_with(|| Load::new(now));
+        load.responded_at = now;
+        if let Some(retry_after) = retry_after {
+            load.not_before = now + retry_after.max(PATIENCE);
+        }
+    }
+}
+
+impl Load {
+    fn new(now: Instant) -> Self {
+        let rate = TokenBucket::new(PROBES_PER_SECOND, BURST, now);
+        Self { responded_at: now, not_before: now, rate, credit: BURST, earned: 0 }
+    }
+
+    fn is_idle(&self, now: Instant) -> bool {
+        now >= self.not_before.max(self.responded_at + 2 * PATIENCE)
+    }
+
+    /// Whether the callers are patient, and follow the last probe so closely that more are likely.
+    fn may_share(&self, arrivals: Arrivals) -> bool {
+        arrivals.are_patient && arrivals.first < self.responded_at + PATIENCE
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TOPIC: ProbeTopic = ProbeTopic::Newest;
+
+    /// Runs for 20 s with an upstream that responds after `latency` ms. A caller arrives every `gap` ms, or, if
+    /// `is_sequential`, so long after the last response. Returns for how many ms each probe was held.
+    fn holds(gap: u64, latency: u64, are_patient: bool, is_sequential: bool) -> Vec<u64> {
+        let mut policy = ProbePolicy::default();
+        let start = Instant::now();
+        let mut waiting: Option<Arrivals> = None;
+        let mut response_at = None;
+        let mut next_caller = 0;
+        let mut held = 0;
+        let mut holds = Vec::new();
+        for millis in 0..20_000 {
+            let now = start + Duration::from_millis(millis);
+            if response_at.take_if(|at| *at == millis).is_some() {
+                policy.on_response(&TOPIC, None, now);
+                next_caller = if is_sequential { millis + gap } else { next_caller };
+            }
+            if millis == next_caller {
+                waiting.get_or_insert(Arrivals { first: now, last: now, are_patient }).last = now;
+                next_caller += if is_sequential { 0 } else { gap };
+            }
+            match waiting.filter(|_| response_at.is_none()) {
+                Some(arrivals) if policy.due(&TOPIC, arrivals) <= now => {
+                    policy.on_sent(&TOPIC, arrivals, now);
+                    waiting = None;
+                    response_at = Some(millis + latency);
+                    holds.push(std::mem::take(&mut held));
+                }
+                Some(_) => held += 1,
+                None => {}
+            }
+        }
+        holds
+    }
+
+    #[test]
+    fn a_crowd_waits_for_its_patience_however_slow_upstream_is() {
+        for (gap, latency) in [(2, 3), (40, 3), (10, 500)] {
+            let holds = holds(gap, latency, true, false);
+            assert_eq!(holds[..10], [0; 10]);
+            assert!(holds[10..].iter().all(|held| *held == 200), "{holds:?}");
+        }
+    }
+
+    #[test]
+    fn a_sparse_caller_never_waits_and_a_sequential_one_rarely() {
+        assert!(holds(250, 3, true, false).iter().all(|held| *held == 0));
+        let holds = holds(40, 3, true, true);
+        assert_eq!(holds.iter().filter(|held| **held > 0).count(), 6, "{holds:?}");
+    }
+
+    #[test]
+    fn impatient_callers_wait_only_for_the_rate() {
+        let holds = holds(1, 1, false, false);
+        assert!((600..=610).contains(&holds.len()) && holds.iter().all(|held| *held <= 33), "{holds:?}");
+    }
+
+    #[test]
+    fn a_rejected_topic_waits_for_its_retry_after() {
+        let mut policy = ProbePolicy::default();
+        let now = Instant::now();
+        policy.on_response(&TOPIC, Some(Duration::from_secs(5)), now);
+        let arrivals = Arrivals { first: now, last: now, are_patient: false };
+        assert_eq!(policy.due(&TOPIC, arrivals), now + Duration::from_secs(5));
+        assert_eq!(policy.due(&ProbeTopic::Tick, arrivals), now);
+    }
+}
