@@ -3,6 +3,7 @@
 //! It first takes back its own earlier change and then decides anew. So it is idempotent, it replaces the stale
 //! values of a restored pod, and it gives up a pod to which a later webhook has added a container that would break.
 
+mod cni;
 mod proxy_variables;
 #[cfg(test)]
 mod tests;
@@ -142,6 +143,9 @@ fn check_placement(pod: &Value, namespace: &str, install: &Install) -> Result<()
     }
     if !has_own_label && pod["spec"]["hostNetwork"] == true {
         return Err("it uses hostNetwork and does not have the label itself");
+    }
+    if !has_own_label && cni::is_writable(&pod["spec"]) {
+        return Err("it can write to the node's CNI directories and does not have the label itself");
     }
     if runs_windows(&pod["spec"]) { Err("it runs on Windows") } else { Ok(()) }
 }

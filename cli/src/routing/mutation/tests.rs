@@ -310,3 +310,34 @@ fn no_value_of_the_wrong_type_causes_a_panic() {
     }
     assert!(not_understood > 0);
 }
+
+#[test]
+fn a_pod_that_can_write_to_cni_directories_needs_its_own_label() {
+    let install = install();
+    let context = context(&install);
+    let host = |path: &str| mounting(pod(), "/host", json!({"hostPath": {"path": path}}));
+    let set = |path, field: &str, value| {
+        with(host(path), &format!("spec containers 1 volumeMounts 0 {field}"), value)
+    };
+    let paths = "/ /etc //opt/./ /var/lib /etc/cni/net.d/a.conf /etc/kubernetes /var/run/multus /data/k3s/etc/cni \
+        /home/kubernetes/bin /var/lib/rancher/k3s/data/current/bin/ /var/snap/microk8s/71/args /run/istio-cni";
+    let init = json!({"name": "own", "mountPath": "/host"});
+    for plugin in paths.split(' ').map(host).chain([
+        set("/data", "subPath", json!("net.d")),
+        set("/etc", "subPathExpr", json!("$(DIRECTORY)")),
+        set("/data", "mountPath", json!("/host/opt/cni/bin")),
+        with(set("/opt/cni", "readOnly", json!(true)), "spec initContainers 0 volumeMounts -", init),
+    ]) {
+        assert_left_alone(&plugin, &context, "CNI");
+        assert_eq!(apply(labelled(plugin, "preferred"), &context).0, ROUTED_PREFERRED);
+    }
+    let paths = "/var/log /var/log/calico/cni /var/lib/docker/containers /var/lib/vector /run/promtail \
+        /etc/machine-id /opt/picnic /var/lib/rancher/rke2/agent/logs /var/snap/microk8s/common/var/log";
+    for other in paths.split(' ').map(host).chain([
+        set("/", "readOnly", json!(true)),
+        set("/var", "subPath", json!("log")),
+        mounting(pod(), "/etc/cni/net.d", json!({"emptyDir": {}})),
+    ]) {
+        assert_eq!(apply(other.clone(), &context).0, ROUTED_PREFERRED, "{other}");
+    }
+}
