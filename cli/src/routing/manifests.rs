@@ -1,11 +1,11 @@
 //! Reads manifests, finds their pod templates, and writes them again.
 
+mod reader;
 #[cfg(test)]
 mod tests;
 mod yaml;
 
 use serde_json::Value;
-use serde_saphyr::DuplicateKeyPolicy;
 use weir_upstream::internal::decode_text;
 
 use super::LABEL;
@@ -64,8 +64,9 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Vec<Document>, ManifestError> {
     for (index, line) in text.split_inclusive('\n').enumerate() {
         // Files that were concatenated have a byte order mark each.
         let line = line.trim_start_matches('\u{feff}');
-        let rest =
-            line.strip_prefix("---").filter(|rest| rest.chars().next().is_none_or(char::is_whitespace));
+        let rest = line
+            .strip_prefix("---")
+            .filter(|rest| rest.chars().next().is_none_or(|next| next.is_whitespace() || next == '#'));
         match (rest.map(str::trim_start), parts.last_mut()) {
             (Some(rest), _) => parts.push((index + 1 + usize::from(rest.is_empty()), rest.to_owned())),
             (None, Some((_, part))) => part.push_str(line),
@@ -77,14 +78,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Vec<Document>, ManifestError> {
 }
 
 fn parse_yaml(line: usize, text: String) -> Result<Document, ManifestError> {
-    // As in kubectl, `defaultMode: 0644` is octal. A snippet could quote a Secret.
-    let options = serde_saphyr::options! {
-        duplicate_keys: DuplicateKeyPolicy::LastWins,
-        legacy_octal_numbers: true,
-        with_snippet: false,
-    };
-    let value: Value = serde_saphyr::from_str_with_options(&text, options)
-        .map_err(|error| ManifestError::Syntax(line, error.to_string()))?;
+    let value = reader::from_str(&text).map_err(|error| ManifestError::Syntax(line, error.to_string()))?;
     if !value.is_null() && !has_kind(&value) {
         return Err(ManifestError::NotAnObject(line));
     }

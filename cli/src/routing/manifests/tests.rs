@@ -104,3 +104,66 @@ fn written_yaml_reads_back_as_the_same_value() {
         assert!(read.len() == 1 && read[0].value == value, "{written}");
     }
 }
+
+/// The values are those that `kubectl label --local --output json` 1.33 prints.
+#[test]
+fn yaml_means_what_it_means_to_kubectl() {
+    let cases = [
+        (
+            "[12e4567, infinity, nan, -inf, .iNf, -.nan]",
+            json!(["12e4567", "infinity", "nan", "-inf", ".iNf", "-.nan"]),
+        ),
+        ("[tRUE, nULL, oN, y, Off, ~]", json!(["tRUE", "nULL", "oN", true, false, null])),
+        ("[0644, 0o17, 0X1f, -0b11, 1__0_, 089, +1, -0]", json!([420, 15, 31, -3, 10, 89, 1, 0])),
+        (
+            "[0-5, 0x, 0x-1, _1, ._5, 1e, --1, 1:30]",
+            json!(["0-5", "0x", "0x-1", "_1", "._5", "1e", "--1", "1:30"]),
+        ),
+        ("[1e3, 1., .5, 1_0.5, 2001-01-01, =, <<]", json!([1000, 1, 0.5, 10.5, "2001-01-01", "=", "<<"])),
+        ("[!!str 1, !!int \"1\", !own 1, !!binary aGk=]", json!(["1", 1, "1", "hi"])),
+        ("{on: a, 010: b, 1.0: c, 1.50: d}", json!({"1": "c", "1.5": "d", "8": "b", "true": "a"})),
+        ("{a: 1, <<: [{a: 2, b: 2}, {b: 3, c: 3}], c: 4}", json!({"a": 2, "b": 2, "c": 4})),
+        ("{\"<<\": {a: 1}, b: 1, b: 2}", json!({"<<": {"a": 1}, "b": 2})),
+        ("[&a {b: &c 1}, *a, *c, &c 2, *c]", json!([{"b": 1}, {"b": 1}, 1, 2, 2])),
+        ("[é, -, a, -]", json!(["é", "-", "a", "-"])),
+        ("\"é\\'b\\\\'\\'\"", json!("é'b\\''")),
+        ("\"a\"#b", json!("a")),
+        ("[a]#b", json!(["a"])),
+        ("|#b\n  a", json!("a\n")),
+        ("|\n  a", json!("a\n")),
+        ("\n  a:\tb", json!({"a": "b"})),
+        ("[\na,\n]", json!(["a"])),
+        ("\"a\nb\"", json!("a b")),
+        ("{a: -}", json!({"a": "-"})),
+        ("{a:1}", json!({"a:1": null})),
+        ("a\n...\nb: c", json!("a")),
+        ("a\n---#b\n", json!("a")),
+        ("|\n\nw: 1", json!("")),
+        ("|\n", json!("")),
+        ("\n  - &a b\n  - *a: c", json!(["b", {"b": "c"}])),
+        ("[a,\n\tb]", json!(["a", "b"])),
+        ("\"a\n\tb\"", json!("a b")),
+        ("[a\nb]", json!(["a b"])),
+        ("! 1", json!("1")),
+    ];
+    let difference = |(text, expected): (&str, Value)| match parse(format!("kind: A\nv: {text}").as_bytes()) {
+        Ok(read) if read[0].value["v"] == expected => None,
+        read => Some(format!("{text:?}: {read:?}\n")),
+    };
+    let differences: String = cases.into_iter().filter_map(difference).collect();
+    assert!(differences.is_empty(), "{differences}");
+}
+
+#[test]
+fn yaml_without_a_json_value_of_bounded_size_is_refused() {
+    let large = format!("[&a {}, {}]", "x".repeat(1 << 16), "*a,".repeat(1 << 12));
+    for text in [".inf", "&a [*a]", "{~: a}", "{<<: 1}", "!!int a", r#""\q\'""#, &large] {
+        assert!(parse(format!("kind: A\nv: {text}").as_bytes()).is_err(), "{text:.20}");
+    }
+}
+
+#[test]
+fn one_anchor_may_have_many_aliases() {
+    let read = parse(format!("kind: A\nv: [&a 1, {}]", "*a,".repeat(500)).as_bytes()).unwrap();
+    assert_eq!(read[0].value["v"][500], 1);
+}
