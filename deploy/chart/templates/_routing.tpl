@@ -18,11 +18,14 @@
 
 {{/* The MutatingWebhookConfiguration. Takes a dict with root and ca. If ca is empty, cert-manager fills it in. */}}
 {{- define "weir.webhooks" -}}
+{{- $installed := lookup "admissionregistration.k8s.io/v1" "MutatingWebhookConfiguration" "" (include "weir.clusterName" (list .root "weir")) -}}
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration
 {{ include "weir.clusterMetadata" (list .root "weir" "routing") }}
-  {{- if not .ca }}
   annotations:
+    # Keeps AKS from editing the selectors.
+    admissions.enforcer/disabled: "true"
+  {{- if not .ca }}
     cert-manager.io/inject-ca-from: {{ .root.Release.Namespace }}/weir-serving-tls
   {{- end }}
 # The path tells weir the namespace's label, so it need not read namespaces. A pod matches one webhook at most.
@@ -37,6 +40,12 @@ webhooks:
     namespaceSelector:
       matchLabels:
         weir.dev/route: {{ . }}
+      {{- /* A platform that has added exclusions owns the whole selector, and any other value is a conflict. */}}
+      {{- range $installed.webhooks }}
+      {{- if and (hasPrefix $mode .name) .namespaceSelector.matchExpressions }}
+      matchExpressions: {{ toJson .namespaceSelector.matchExpressions }}
+      {{- end }}
+      {{- end }}
     {{- end }}
     rules:
       - apiGroups: [""]
