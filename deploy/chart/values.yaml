@@ -88,10 +88,13 @@ onDemand:
 routing:
   # auto: on, unless you provide the serving certificate or its issuer, or port 443 would be added to a NodePort or
   # LoadBalancer Service. true: on in those cases too. Under `helm template`, see certificates.renderOnce.
+  # Turning it off stops the routing of new pods. Those that are routed already keep using weir.
   enabled: auto
   # Turn it off if the cluster bans webhooks. `weir route` then changes manifests, and the fallback still works.
   webhook: true
   clusterDomain: cluster.local
+  # The one revision of the release that may lock out running routed pods. The chart's refusal names the number.
+  allowLockoutInRevision: 0
 
 # Connects to each address in the EndpointSlices of default/kubernetes (--discover-apiservers), not to its cluster IP.
 # --upstream in extraArgs takes precedence.

@@ -78,15 +78,22 @@ webhooks:
 {{- if and (include "weir.hasWebhook" .) (not (include "weir.knownCA" .)) }}
 {{- fail (printf "routing.enabled=true needs weir's CA, and there is no Secret %s with the key ca.crt. Give the CA with --set-file kubeconfig.caBundle=FILE." $secret) }}
 {{- end }}
-{{- $chain := lookup "v1" "Secret" .Release.Namespace $secret | dig "data" "tls.crt" "" | b64dec }}
-{{- /* Helm cannot parse a certificate, but its names are plain text in the DER encoding. */}}
-{{- with regexFind "(?s)-----BEGIN CERTIFICATE-----.*?-----END" $chain }}
-{{- $encoded := regexReplaceAll "-----BEGIN CERTIFICATE-----|-----END|\\s" . "" | b64dec }}
-{{- $names := include "weir.routedNames" $ | fromJsonArray }}
-{{- range $names }}
-{{- if not (contains (printf "%c%s" (len .) .) $encoded) }}
+{{- $names := include "weir.routedNames" . | fromJsonArray }}
+{{- with lookup "v1" "Secret" .Release.Namespace $secret | dig "data" "tls.crt" "" }}
+{{- with include "weir.missingName" (list . $names) }}
 {{- fail (printf "routing.enabled=true: the certificate in the Secret %s lacks the name %s. It needs %s." $secret . (join ", " $names)) }}
 {{- end }}
 {{- end }}
+{{- end }}
+
+{{/*
+The first name that a certificate lacks, or nothing. Helm cannot parse a certificate, but its names are plain text in the DER
+encoding. Takes (list CHAIN NAMES), with the chain in base64 as a Secret has it.
+*/}}
+{{- define "weir.missingName" -}}
+{{- $leaf := first . | b64dec | regexFind "(?s)-----BEGIN CERTIFICATE-----.*?-----END" }}
+{{- $encoded := regexReplaceAll "-----BEGIN CERTIFICATE-----|-----END|\\s" $leaf "" | b64dec }}
+{{- range last . }}
+{{- if not (contains (printf "%c%s" (len .) .) $encoded) }}{{ . }}{{ break }}{{ end }}
 {{- end }}
 {{- end }}

@@ -26,6 +26,17 @@ outlasts a render, since a routed pod keeps its copy for life.
 {{- end }}
 {{- end }}
 
+{{/* Routed pods outlive routing.enabled, so all but the webhook stays until the user deletes their Service. */}}
+{{- define "weir.servesRoutedPods" -}}
+{{- if or (include "weir.routes" .) (lookup "v1" "Service" .Release.Namespace "weir-preferred") }}true{{ end }}
+{{- end }}
+
+{{/* Whether the Service `weir` has the port of `required` pods. It is never published outside the cluster unasked. */}}
+{{- define "weir.hasPort443" -}}
+{{- $isKept := and (eq .Values.service.type "ClusterIP") (include "weir.servesRoutedPods" .) }}
+{{- if or (eq (int .Values.service.port) 443) $isKept (include "weir.routes" .) }}true{{ end }}
+{{- end }}
+
 {{- define "weir.hasWebhook" -}}
 {{- if and (include "weir.routes" .) (ne (toString (.Values.routing).webhook) "false") }}true{{ end }}
 {{- end }}

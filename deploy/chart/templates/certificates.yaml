@@ -7,6 +7,7 @@
 {{- $ca = $authority.pem }}
 {{- end }}
 {{- end }}
+{{- include "weir.refuseLockout" (dict "root" . "pem" $ca) }}
 
 {{- if include "weir.hasWebhook" . }}
 {{- $trusted := $ca }}

@@ -10,7 +10,7 @@
   "--tls-private-key-file=/etc/weir/serving/tls.key"
   (printf "--drain=%ds" (int $own.drainSeconds))
   (printf "--siblings=weir-siblings.%s.svc:9090" .Release.Namespace) }}
-{{- if include "weir.routes" . }}
+{{- if include "weir.servesRoutedPods" . }}
 {{- $args = append $args (printf "--route-service=%s/weir" .Release.Namespace) }}
 {{- end }}
 {{- if include "weir.hasWebhook" . }}

@@ -4,6 +4,9 @@ apiVersion: v1
 kind: Namespace
 metadata:
   name: {{ .Release.Namespace | quote }}
+  # Its Services would go with it, and routed pods hold their addresses.
+  annotations:
+    helm.sh/resource-policy: keep
   labels:
     app.kubernetes.io/name: weir
     pod-security.kubernetes.io/enforce: restricted

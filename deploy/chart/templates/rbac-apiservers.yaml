@@ -1,4 +1,4 @@
-{{- if or (include "weir.routes" .) (include "weir.discovers" .) }}
+{{- if or (include "weir.servesRoutedPods" .) (include "weir.discovers" .) }}
 {{- $server := include "weir.server" . }}
 {{- $role := list . "weir-apiservers" $server }}
 {{- $components := include "weir.discovers" . | empty | ternary (list $server) (list $server (include "weir.reader" .) | uniq) }}

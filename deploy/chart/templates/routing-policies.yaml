@@ -1,4 +1,4 @@
-{{- if include "weir.routes" . }}
+{{- if include "weir.servesRoutedPods" . }}
 {{- $fallback := list . "weir-fallback" "routing" }}
 {{- $bundle := list . "weir-ca-bundle" "routing" }}
 # Without this policy, weir's account could attach its EndpointSlice to any Service of the namespace, or take traffic from

@@ -1,4 +1,4 @@
-{{- if include "weir.routes" . }}
+{{- if include "weir.servesRoutedPods" . }}
 {{- $role := list . "weir-routing" (include "weir.server" .) }}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole

@@ -1,10 +1,14 @@
 {{- $component := include "weir.server" . }}
-{{- if include "weir.routes" . }}
+{{- if include "weir.servesRoutedPods" . }}
 # For pods with weir.dev/route=preferred. weir adds an EndpointSlice with the apiservers, which kube-proxy uses while no pod
 # is ready. That slice is not in the chart, since an upgrade would reset it.
 apiVersion: v1
 kind: Service
 {{ include "weir.metadata" (list . "weir-preferred" $component) }}
+  # Running pods hold its address, also after a rollback, an uninstall, or a render that cannot read the cluster.
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false
 spec:
   {{- with include "weir.trafficDistribution" . }}
   {{ . }}

@@ -24,7 +24,7 @@ spec:
       {{- with .Values.service.nodePort }}
       nodePort: {{ . }}
       {{- end }}
-    {{- if and (include "weir.routes" .) (ne (int .Values.service.port) 443) }}
+    {{- if and (ne (int .Values.service.port) 443) (include "weir.hasPort443" .) }}
     - name: routed
       port: 443
       targetPort: https

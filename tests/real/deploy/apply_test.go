@@ -48,6 +48,14 @@ func (p *plane) assertPodsAdmitted(t *testing.T, m manifests) {
 	}
 }
 
+// defineCustomResources may run in several tests at once.
+func (p *plane) defineCustomResources(t *testing.T) {
+	t.Helper()
+	definitions := inCheckout(t, "tests/real/deploy/testdata/definitions.yaml")
+	p.mustRun(t, "", "kubectl", "apply", "--server-side", "--filename", definitions)
+	p.mustRun(t, "", "kubectl", "wait", "--for=condition=Established", "--timeout", patience.String(), "--filename", definitions)
+}
+
 func TestPlainManifestsAreAccepted(t *testing.T) {
 	m, p := plain(t), must(installed())(t)
 	p.assertAccepted(t, m)
@@ -60,9 +68,7 @@ func TestChartIsAccepted(t *testing.T) {
 	p := must(started())(t)
 	restricted := named[corev1.Namespace](t, render(t, namespace, "--set=namespace.create=true"), namespace)
 	p.mustRun(t, string(must(json.Marshal(restricted))(t)), "kubectl", "apply", "--filename=-")
-	definitions := inCheckout(t, "tests/real/deploy/testdata/definitions.yaml")
-	p.mustRun(t, "", "kubectl", "apply", "--filename", definitions)
-	p.mustRun(t, "", "kubectl", "wait", "--for=condition=Established", "--timeout", patience.String(), "--filename", definitions)
+	p.defineCustomResources(t)
 
 	// The apiserver warns of the zone preference's older name.
 	const current = "--kube-version=1.34.0"

@@ -69,7 +69,7 @@ func TestClients(t *testing.T) {
 	})
 
 	// Open connections outlive the Service, so only a new process needs the pod's second address.
-	sh(t, "helm uninstall weir --namespace weir --wait")
+	sh(t, "helm uninstall weir --namespace weir --wait; kubectl --namespace weir delete service weir-preferred")
 	for _, l := range languages {
 		if l.triesSecondAddress {
 			t.Run("uninstalled/"+l.name, func(t *testing.T) {

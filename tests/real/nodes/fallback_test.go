@@ -47,7 +47,7 @@ func testUninstalled(t *testing.T, _ release) {
 	preferred := workload{name: "preferred", namespaceLabel: "preferred"}.served(t)
 	sh(t, "helm uninstall weir --namespace weir")
 	awaitSettled(t)
-	// The Service goes while weir drains, which cuts connections, so informers may list again.
+	// weir loses its permissions while it drains, so informers may list again.
 	preferred.awaitCurrent(t)
 	preferred.awaitLine(t, " 200 apiserver\n")
 	workload{name: "late", namespaceLabel: "preferred"}.start(t).assertDirect(t)
