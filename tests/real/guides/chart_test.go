@@ -35,7 +35,16 @@ func TestTheGuidesInTheCluster(t *testing.T) {
 	followLabeling(t, r)
 	weir = followPointingAPod(t, r, weir)
 	followPointingBack(t, r, weir)
+	followRunbook(t, r)
 	followUpgrades(t, r)
+}
+
+func followRunbook(t *testing.T, r *reader) {
+	const replicas = "kubectl --namespace weir get deployment/weir --output 'jsonpath=replicas={.spec.replicas}'"
+	r.run(runbook, "--replicas 0")
+	assertContains(t, r.sh(replicas), "replicas=0")
+	r.run(runbook, "helm upgrade")
+	assertContains(t, r.sh(replicas), "replicas=2")
 }
 
 // followLabeling creates no pod, since the apiserver cannot reach the webhook's Service. The package deploy does.
@@ -91,7 +100,7 @@ func followPointingBack(t *testing.T, r *reader, weir *pods.Pod) {
 
 // followUpgrades does not start the sharded topology, which the package deploy does.
 func followUpgrades(t *testing.T, r *reader) {
-	const installed = "kubectl get clusterroles,configmaps,deployments,statefulsets --all-namespaces --selector app.kubernetes.io/name=weir"
+	const installed = "kubectl get clusterroles,configmaps,deployments,services,statefulsets --all-namespaces --selector app.kubernetes.io/name=weir"
 	r.run(install, "mirror=")
 	assertContains(t, strings.Join(template(t, "weir", "weir").Spec.Containers[0].Args, " "), "--mirror=pods,endpointslices")
 
@@ -104,6 +113,8 @@ func followUpgrades(t *testing.T, r *reader) {
 	}
 
 	r.run(install, "helm uninstall")
+	assertContains(t, r.sh(installed), "service/weir-preferred ")
+	r.run(install, "delete service")
 	assertContains(t, r.sh(installed), "No resources found")
 }
 

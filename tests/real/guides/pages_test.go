@@ -35,7 +35,7 @@ var (
 	readmePages = []string{readme}
 	hostPages   = []string{inFront, monitoring, doctor, shardedWatches, authentication, deploying, kubelets}
 	benchPages  = []string{benchmarking}
-	chartPages  = []string{install, pointingPods, directClients}
+	chartPages  = []string{install, pointingPods, directClients, runbook}
 )
 
 func TestEveryGuideWithCommandsHasATest(t *testing.T) {
@@ -80,6 +80,9 @@ func TestTheRunbookHasOneParagraphForEachAlert(t *testing.T) {
 		headings = append(headings, heading)
 		if body = strings.TrimSpace(body); body == "" || strings.Contains(body, "\n\n") {
 			t.Errorf("the section %s is not one paragraph", heading)
+		}
+		if !strings.Contains(body, "`preferred`") || !strings.Contains(body, "`required`") {
+			t.Errorf("the section %s does not say what `preferred` and `required` pods see", heading)
 		}
 	}
 	slices.Sort(alerts)
