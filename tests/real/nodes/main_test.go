@@ -41,6 +41,9 @@ func run(m *testing.M) (err error) {
 	if checkout, err = manual.Checkout(); err != nil {
 		return err
 	}
+	if err := provideReleasedBinary(); err != nil {
+		return err
+	}
 	switch choice := os.Getenv("WEIR_CLUSTER"); {
 	case choice != "" && choice != "kubeconfig":
 		return fmt.Errorf(`WEIR_CLUSTER is %q, want "" or "kubeconfig"`, choice)
