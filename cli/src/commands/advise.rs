@@ -2,7 +2,9 @@
 
 mod clients;
 mod event;
+mod files;
 mod format;
+mod gke;
 mod input;
 mod json;
 mod progress;
@@ -12,19 +14,13 @@ mod tally;
 mod tests;
 mod text;
 
-use std::fs::File;
 use std::io::{IsTerminal, stdin};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
 
-use self::input::InputError;
-use self::progress::Progress;
-use self::report::Report;
-use self::tally::Tally;
 use crate::error::CliError;
 use crate::output::{self, OutputFormat};
-use crate::report::text::Text;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -39,8 +35,8 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct AdviseArguments {
-    /// Audit logs in JSON, plain or gzip, also as exported by CloudWatch or Azure Monitor. Without one, or for
-    /// `-`, standard input is read.
+    /// Audit logs in JSON, plain or gzip, or folders of them, also as exported by EKS, AKS, GKE or a log store.
+    /// Without one, or for `-`, standard input is read.
     #[arg(value_name = "AUDIT_LOG")]
     logs: Vec<PathBuf>,
     /// Output format.
@@ -56,33 +52,10 @@ pub(crate) fn advise(mut arguments: AdviseArguments) -> Result<(), CliError> {
         }
         arguments.logs.push(PathBuf::from("-"));
     }
-    let mut tally = Tally::default();
-    let mut first_unreadable = None;
-    for path in &arguments.logs {
-        let name = if is_stdin(path) { "standard input".to_owned() } else { path.display().to_string() };
-        let name = Text::from(name);
-        let line = read(path, &mut tally).map_err(|error| CliError::usage(name.as_str(), error))?;
-        if let Some(line) = line {
-            first_unreadable.get_or_insert_with(|| format!("line {line} of {name}"));
-        }
-    }
-    let report = Report::new(&tally, first_unreadable);
+    let report = files::report(&arguments.logs)?;
     let printed = match arguments.output {
         OutputFormat::Text => text::render(&report),
         OutputFormat::Json => output::json(&report),
     };
     output::print(&printed).map(drop)
-}
-
-fn is_stdin(path: &Path) -> bool {
-    path == Path::new("-")
-}
-
-fn read(path: &Path, tally: &mut Tally) -> Result<Option<u64>, InputError> {
-    if is_stdin(path) {
-        return input::read(Progress::new(stdin(), 0), tally);
-    }
-    let file = File::open(path)?;
-    let size = file.metadata()?.len();
-    input::read(Progress::new(file, size), tally)
 }

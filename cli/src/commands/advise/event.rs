@@ -12,12 +12,15 @@ pub(super) const VERBS: [&str; 3] = ["get", "list", "watch"];
 /// The fields of an audit event that the forecast uses. Absent ones are empty or 0.
 #[derive(Debug, Default)]
 pub(super) struct Event {
+    pub(super) id: String,
+    pub(super) received: String,
     pub(super) uri: String,
     pub(super) verb: String,
     pub(super) stage: String,
     pub(super) user: String,
     pub(super) is_impersonated: bool,
     pub(super) code: u16,
+    pub(super) is_from_gke: bool,
 }
 
 /// The source of a read's response if its mirror were running.
@@ -38,6 +41,10 @@ pub(super) struct Forecast {
 }
 
 impl Event {
+    pub(super) fn has_request(&self) -> bool {
+        !self.uri.is_empty() && !self.verb.is_empty()
+    }
+
     /// `None` unless the request is a get, list or watch of objects.
     pub(super) fn forecast(&self) -> Option<Forecast> {
         let verb = VERBS.into_iter().find(|verb| *verb == self.verb)?;
@@ -46,6 +53,8 @@ impl Event {
             return passed(PassReason::NotARead);
         };
         match ReadRequest::parse(&request.into_parts().0) {
+            // The status is the only trace of a WebSocket, since events have no headers.
+            Ok(_) if self.code == 101 => passed(PassReason::Upgrade),
             Ok(read) => {
                 let resource = read.resource.group_resource();
                 let outcome = self.route(&read, &resource);

@@ -16,7 +16,7 @@ pub(super) fn describe(head: &[u8]) -> &'static str {
         _ if head.starts_with(GZIP) => "gzip within gzip; decompress it once",
         _ if head.starts_with(b"PAR1") => "Parquet; export the events as JSON",
         _ if text.contains("protoPayload") => {
-            "an export of Google Cloud Logging, which lacks the requests' URIs; use the apiserver's own log"
+            "an export of Google Cloud Logging, but not the JSON of the service k8s.io; export that"
         }
         _ if first_line.contains(" AUDIT: id=") => "the legacy audit format; set --audit-log-format=json",
         _ if head.contains(&0) => "binary data; use the JSON of --audit-log-path",

@@ -7,11 +7,10 @@ use std::cell::Cell;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
 use flate2::read::MultiGzDecoder;
-use serde::de::DeserializeSeed;
 use serde_json::Deserializer;
 
 use super::format;
-use super::json::Walk;
+use super::json::{Walk, without_prefix};
 use super::tally::Tally;
 
 /// The bytes from which the format is told.
@@ -38,10 +37,10 @@ pub(super) fn read<'a>(source: impl Read + 'a, tally: &mut Tally) -> Result<Opti
         source = Box::new(MultiGzDecoder::new(Cursor::new(head).chain(source)));
         head = peek(&mut source)?;
     }
-    let events = tally.events;
+    let events = tally.events + tally.repeated;
     let reader = BufReader::with_capacity(BUFFER_BYTES, Cursor::new(head.clone()).chain(source));
     let first_unreadable = read_lines(reader, tally)?;
-    if tally.events == events && first_unreadable.is_some() {
+    if tally.events + tally.repeated == events && first_unreadable.is_some() {
         return Err(InputError::Format(format::describe(&head)));
     }
     Ok(first_unreadable)
@@ -105,15 +104,6 @@ fn next_line(reader: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<bool> 
     Ok(true)
 }
 
-/// Strips a byte order mark, and the time that CloudWatch puts before each event.
-fn without_prefix(line: &[u8]) -> &[u8] {
-    let text = line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line).trim_ascii_start();
-    if text.first().is_some_and(u8::is_ascii_digit) {
-        return &text[text.iter().position(|&byte| byte == b'{').unwrap_or(0)..];
-    }
-    text
-}
-
 /// Whether the line begins a value that continues on the next, and is not an event that was cut off.
 fn opens_value(text: &[u8]) -> bool {
     let is_bracket = |byte: Option<&u8>| matches!(byte, Some(b'{' | b'['));
@@ -134,7 +124,7 @@ fn read_line(text: &[u8], tally: &mut Tally) -> bool {
 fn read_values<'a>(mut json: Deserializer<impl serde_json::de::Read<'a>>, tally: &mut Tally) -> bool {
     let item_bytes = Cell::new(0);
     let mut is_readable = true;
-    while let Ok(is_found) = Walk::new(tally, &item_bytes).deserialize(&mut json) {
+    while let Ok(is_found) = Walk::new(tally, &item_bytes).read(&mut json) {
         is_readable &= is_found;
         if json.end().is_ok() {
             return is_readable;
@@ -149,7 +139,7 @@ fn read_stream(mut text: &[u8], reader: impl BufRead, tally: &mut Tally) -> io::
     let mut rest = Rest { reader, item_bytes: &item_bytes, newlines: 0, is_in_line: !text.ends_with(b"\n") };
     while !text.trim_ascii_start().is_empty() {
         let mut json = Deserializer::from_reader(Read::chain(&mut text, &mut rest));
-        let result = Walk::new(tally, &item_bytes).deserialize(&mut json);
+        let result = Walk::new(tally, &item_bytes).read(&mut json);
         match result {
             Ok(is_found) => tally.unreadable += u64::from(!is_found),
             Err(error) if error.is_io() => return Err(error.into()),

@@ -7,9 +7,8 @@ use serde::Serialize;
 use weir_core::GroupResource;
 use weir_proxy::passthrough::PassReason;
 
-use super::clients;
 use super::event::{Outcome, VERBS};
-use super::tally::{KUBELETS, MAX_ROWS, OTHERS, Tally};
+use super::tally::{KUBELETS, MAX_REMEMBERED, MAX_ROWS, OTHERS, Tally};
 use crate::names::mirrored_on_demand;
 use crate::report::text::Text;
 use crate::routing::install::is_label;
@@ -37,7 +36,7 @@ pub(super) struct Client {
     pub(super) user: Text,
     #[serde(flatten)]
     pub(super) counts: Counts,
-    /// The command that routes it, or the reason why it should stay direct.
+    /// The command or shell comment on how to route it, or the reason why it should stay direct.
     pub(super) advice: String,
 }
 
@@ -127,15 +126,15 @@ impl Report {
         report.kubelets = users.remove(KUBELETS).unwrap_or_default();
         users.remove(OTHERS);
         for (user, counts) in users {
-            report.add_client(user, counts);
+            report.add_client(user, counts, tally.accounts.advice(user));
         }
         report.route.sort_by_key(|client| Reverse((client.counts.served, client.counts.reads)));
         report.direct.sort_by_key(|client| Reverse(client.counts.reads));
         report
     }
 
-    fn add_client(&mut self, user: &str, counts: Counts) {
-        let (list, advice) = match clients::route_command(user) {
+    fn add_client(&mut self, user: &str, counts: Counts, advice: Result<String, &str>) {
+        let (list, advice) = match advice {
             Ok(command) if counts.served_with_preload > 0 => (&mut self.route, command),
             Ok(_) => (&mut self.direct, "mirrors would serve none of its reads".to_owned()),
             Err(reason) => (&mut self.direct, reason.to_owned()),
@@ -192,6 +191,16 @@ fn warnings(tally: &Tally) -> Vec<String> {
     if tally.rows().any(|(row, _)| row.user == OTHERS) {
         let limit = format!("more than {MAX_ROWS} combinations of user, verb and resource");
         warnings.push(format!("The log has {limit}. The further ones count only in the totals."));
+    }
+    if tally.repeated > 0 {
+        warnings.push(format!("Copies of events, which are not counted: {}.", tally.repeated));
+    }
+    if tally.events > MAX_REMEMBERED as u64 {
+        warnings.push(format!("Copies are recognized only for the first {MAX_REMEMBERED} events."));
+    }
+    if tally.has_gke_events {
+        let effect = "All gets count as passed, and WebSocket watches as served.";
+        warnings.push(format!("GKE logs no query and no HTTP status. {effect}"));
     }
     warnings
 }

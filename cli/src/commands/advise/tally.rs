@@ -1,7 +1,9 @@
 //! Counts the reads of audit logs by user and forecast, in bounded memory.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
+use std::hash::BuildHasher;
 
+use super::clients::Accounts;
 use super::event::{Event, Forecast};
 
 /// The one user as which all kubelets are counted.
@@ -12,6 +14,8 @@ pub(super) const OTHERS: &str = "(others)";
 /// A row has about 250 bytes, and 2 KiB at most. Further reads are counted without their user and resource.
 pub(super) const MAX_ROWS: usize = 100_000;
 const MAX_USER_CHARACTERS: usize = 256;
+/// The hashes of this many events fill 2^22 slots of 9 bytes, or 36 MiB. A copy of a later event counts again.
+pub(super) const MAX_REMEMBERED: usize = 3_500_000;
 
 /// Reads that the report does not tell apart.
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -21,7 +25,7 @@ pub(super) struct Row {
 }
 
 /// The events of a row by stage. A watch has both stages, unless the policy or an end of the log cuts one off.
-/// So the larger count is that of the requests, in any order of lines and without a table of audit IDs.
+/// So the larger count is that of the requests, in any order of lines and for a log of any length.
 #[derive(Debug, Default)]
 struct Stages {
     started: u64,
@@ -33,12 +37,23 @@ pub(super) struct Tally {
     pub(super) events: u64,
     /// The lines, and the items of lists, that are not audit events.
     pub(super) unreadable: u64,
+    /// The copies of events, as in exports that overlap. They are not among `events`.
+    pub(super) repeated: u64,
+    pub(super) has_gke_events: bool,
+    pub(super) accounts: Accounts,
+    seen: HashSet<u64>,
     rows: HashMap<Row, Stages>,
 }
 
 impl Tally {
     pub(super) fn add(&mut self, event: &Event) {
+        if !self.remember(event) {
+            self.repeated += 1;
+            return;
+        }
         self.events += 1;
+        self.has_gke_events |= event.is_from_gke;
+        self.accounts.add(&event.user);
         // This stage has neither the status nor the impersonated user.
         if event.stage == "RequestReceived" {
             return;
@@ -56,6 +71,17 @@ impl Tally {
         } else {
             stages.completed += 1;
         }
+    }
+
+    /// Returns false for a copy of an earlier event.
+    fn remember(&mut self, event: &Event) -> bool {
+        if event.id.is_empty() {
+            return true;
+        }
+        // The ID alone is not enough: a client can choose it, with the header `Audit-ID`.
+        let Event { id, received, stage, user, verb, uri, .. } = event;
+        let hash = self.seen.hasher().hash_one([id, received, stage, user, verb, uri]);
+        if self.seen.len() < MAX_REMEMBERED { self.seen.insert(hash) } else { !self.seen.contains(&hash) }
     }
 
     /// Each row with its number of requests.

@@ -1,22 +1,24 @@
 //! Tests of `weir advise` from the bytes of a log to its report.
 
+use std::fs;
 use std::io::Write;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::{Value, json};
 
+use super::clients::{Accounts, MAX_ACCOUNTS};
 use super::event::Event;
 use super::report::Report;
 use super::tally::{MAX_ROWS, Tally};
-use super::{clients, input, text};
+use super::{files, input, text};
 
 const SHOP: &str = "system:serviceaccount:shop:reader";
 const PODS: &str = "/api/v1/pods";
 
 fn event(user: &str, verb: &str, uri: &str) -> Value {
     json!({
-        "kind": "Event", "auditID": "1", "stage": "ResponseComplete", "requestURI": uri, "verb": verb,
+        "kind": "Event", "stage": "ResponseComplete", "requestURI": uri, "verb": verb,
         "user": {"username": user}, "responseStatus": {"code": 200},
     })
 }
@@ -81,6 +83,76 @@ fn every_form_of_a_log_gives_the_same_report() {
 }
 
 #[test]
+fn an_event_counts_once_behind_any_prefix_and_in_any_envelope() {
+    let one = watch(SHOP, PODS);
+    let line = one.to_string();
+    let prefixes = ["cp1", "[pod/api/log]", "{}", r#"10:00 {job="audit", a="b"}"#, "Jan 5 cp1 api[7]:"];
+    let envelopes = [
+        json!({"data": {"result": [{"stream": {}, "values": [["17", line]]}], "stats": {"rate": 0.5}}}),
+        json!({"results": [[{"field": "@ptr", "value": "x"}, {"field": "@message", "value": line}]]}),
+        json!({"timed_out": false, "hits": {"hits": [{"_source": one, "sort": [-1, 2]}]}}),
+        json!({"result": {"_raw": format!("cp1 {line}"), "user": "root", "tags": ["a"]}}),
+        json!({"message": json!({"log": line}).to_string()}),
+        json!({"audit": one, "event": {"original": line}}),
+        json!({"_source": one, "fields": {"message": [line]}}),
+        json!({"labels": {"verb": "get", "requestURI": PODS}, "line": line}),
+        with(one.clone(), "log", json!(line)),
+        with(one.clone(), "requestObject", json!({"items": [one, one]})),
+    ];
+    let expected = text::render(&read(line.as_bytes()));
+    let wrapped = envelopes.iter().flat_map(|value| [format!("{value}"), format!("{value:#}")]);
+    for form in wrapped.chain(prefixes.map(|prefix| format!("{prefix} {line}"))) {
+        assert_eq!(text::render(&read(form.as_bytes())), expected, "{form}");
+    }
+    assert_eq!(read(br#"{"events": [], "nextToken": "t"}"#).unreadable, 0);
+}
+
+#[test]
+fn a_folder_is_read_without_its_copies_and_other_files() {
+    let folder = std::env::temp_dir().join(format!("weir-advise-{}", std::process::id()));
+    let first = with(watch(SHOP, PODS), "auditID", json!("a"));
+    let same_id = with(first.clone(), "requestReceivedTimestamp", json!("2026-01-05T10:00:00Z"));
+    let paths = [folder.clone(), folder.join("audit.log")];
+    fs::create_dir_all(folder.join("old")).unwrap();
+    assert!(files::report(&[folder.join("old")]).is_err());
+    fs::write(folder.join("notes"), "text").unwrap();
+    assert!(files::report(&paths[..1]).is_err());
+    fs::write(&paths[1], format!("{first}\n{same_id}\n{}", watch(SHOP, PODS))).unwrap();
+    fs::write(folder.join("old/audit.gz"), gzip(&format!("{first}\ndamaged"))).unwrap();
+    let report = files::report(&paths).unwrap();
+    fs::remove_dir_all(folder).unwrap();
+    assert_eq!((report.events, report.total.reads, report.unreadable), (3, 3, 1));
+    assert!(report.warnings.last().unwrap().starts_with("Skipped files: 1."));
+}
+
+#[test]
+fn entries_of_gke_are_forecast() {
+    let entry = |method: &str, resource: &str, code: u8| {
+        json!({"protoPayload": {
+            "serviceName": "k8s.io", "methodName": method, "resourceName": resource, "status": {"code": code},
+            "authenticationInfo": {"principalEmail": SHOP},
+        }})
+    };
+    let sites = entry("com.example.v1.sites.watch", "example.com/v1/sites", 0);
+    let log = json!([
+        with(sites.clone(), "operation", json!({"id": "a", "first": true})),
+        with(sites, "operation", json!({"id": "a", "last": true})),
+        entry("io.k8s.core.v1.pods.watch", "core/v1/namespaces/shop/pods/a", 0),
+        entry("io.k8s.core.v1.pods.list", "core/v1/namespaces/shop/pods", 0),
+        entry("io.k8s.core.v1.pods.list", "core/v1/pods", 7),
+        entry("io.k8s.core.v1.pods.get", "core/v1/namespaces/shop/pods/a", 0),
+        entry("io.k8s.core.v1.pods.log.get", "core/v1/namespaces/shop/pods/a/log", 0),
+        entry("io.k8s.get", "apis/apps/v1", 0),
+        {"protoPayload": {"serviceName": "storage.googleapis.com", "methodName": "storage.objects.list"}},
+    ]);
+    let report = read(format!("{log:#}").as_bytes());
+    assert_eq!((report.events, report.unreadable, report.route[0].counts.served), (8, 1, 3));
+    assert_eq!(json!(report.passed), json!({"freshness": 1, "no permit": 1}));
+    assert!(report.values.on_demand.extra_resources.contains("sites.example.com"));
+    assert!(report.warnings[0].starts_with("GKE"));
+}
+
+#[test]
 fn a_damaged_line_is_counted_and_costs_only_itself() {
     let one = watch(SHOP, PODS);
     let pretty = format!("{one:#}");
@@ -138,6 +210,7 @@ fn a_read_is_passed_for_the_reason_that_weir_would_give() {
         (event(SHOP, "list", PODS), None),
         (get(""), Some("freshness")),
         (failed(get("?resourceVersion=0"), 404), Some("not found here")),
+        (failed(watch(SHOP, PODS), 101), Some("upgrade")),
         (failed(watch(SHOP, PODS), 403), Some("no permit")),
         (with(watch(SHOP, PODS), "impersonatedUser", json!({"username": "a"})), Some("no permit")),
         (event(SHOP, "list", "/api/v1/services"), Some("lone request")),
@@ -176,12 +249,30 @@ fn the_report_ranks_workloads_and_names_their_resources() {
 
 #[test]
 fn clients_that_weir_depends_on_get_no_command() {
-    for account in
-        ["kube-system:job-controller", "calico-system:node", "weir:default", "argocd:server", "a;b:c"]
-    {
-        assert!(clients::route_command(&format!("system:serviceaccount:{account}")).is_err(), "{account}");
+    let advice = |account| Accounts::default().advice(&format!("system:serviceaccount:{account}"));
+    let direct = "kube-system:job-controller calico-system:node weir:default infra:prod-weir argocd:server a;b:c \
+        a:b;c mesh:istio-cni openshift-sdn:default net:kube-router cd:helm-controller auth:pinniped-concierge";
+    for account in direct.split(' ') {
+        assert!(advice(account).is_err(), "{account}");
     }
-    assert!(clients::route_command("system:serviceaccount:influx:default").is_ok());
+    assert!(advice("influx:default").is_ok());
+}
+
+#[test]
+fn a_namespace_with_a_direct_client_is_not_labelled() {
+    let plugin = "system:serviceaccount:shop:linkerd-cni";
+    let received = with(watch(plugin, PODS), "stage", json!("RequestReceived"));
+    for neighbor in [watch(plugin, PODS), event(plugin, "create", PODS), received] {
+        let advice = &report_of(&[watch(SHOP, PODS), neighbor]).route[0].advice;
+        assert!(advice.starts_with('#') && advice.contains("run as reader: linkerd-cni in shop"), "{advice}");
+    }
+    let mut accounts = Accounts::default();
+    assert!(accounts.advice("system:serviceaccount:istio-system:istiod").unwrap().starts_with('#'));
+    for number in 0..MAX_ACCOUNTS {
+        accounts.add(&format!("system:serviceaccount:weir:{number}"));
+    }
+    accounts.add(plugin);
+    assert!(accounts.advice(SHOP).unwrap().starts_with('#'));
 }
 
 #[test]

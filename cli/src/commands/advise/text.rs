@@ -11,12 +11,13 @@ use crate::output::{align, percent};
 /// The rows of a table of clients. JSON has all.
 const SHOWN_CLIENTS: usize = 20;
 
-const EXPLANATIONS: [(PassReason, &str); 8] = [
+const EXPLANATIONS: [(PassReason, &str); 9] = [
     (PassReason::Freshness, "gets without a resourceVersion"),
     (PassReason::NotMirrored, "Secrets, leases, events, metrics, and resources that do not exist"),
     (PassReason::Lone, "resources that nobody watches or lists twice"),
     (PassReason::NoPermit, "denied, anonymous or impersonated"),
     (PassReason::NotFound, "gets of objects that do not exist"),
+    (PassReason::Upgrade, "watches over WebSocket"),
     (PassReason::TooOld, "compacted resourceVersions"),
     (PassReason::Options, "very long paths or field selectors"),
     (PassReason::NotARead, "invalid URIs"),
@@ -34,7 +35,7 @@ pub(super) fn render(report: &Report) -> String {
     }
     add_shares(&mut lines, report);
     let title =
-        "Route these workloads first, and restart their pods. The label applies to a whole namespace:";
+        "Route these workloads first, and restart their pods. A namespace's label applies to all its pods:";
     add_clients(&mut lines, title, "COMMAND", &report.route);
     if report.kubelets.reads > 0 {
         let advice = "see docs/guides/kubelets.md; nodes that may run weir stay direct".to_owned();

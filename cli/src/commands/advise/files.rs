@@ -1,0 +1,87 @@
+//! Reads the files and folders that the arguments name, each file once.
+
+use std::collections::HashSet;
+use std::fs::File;
+use std::io::{self, stdin};
+use std::path::{Path, PathBuf};
+
+use super::input::{self, InputError};
+use super::progress::Progress;
+use super::report::Report;
+use super::tally::Tally;
+use crate::error::CliError;
+use crate::report::text::Text;
+
+#[derive(Default)]
+struct Files {
+    tally: Tally,
+    /// Canonical paths, which also end a loop of links.
+    seen: HashSet<PathBuf>,
+    first_unreadable: Option<String>,
+    /// The files in folders that are not audit logs, each with its format.
+    skipped: Vec<String>,
+}
+
+pub(super) fn report(paths: &[PathBuf]) -> Result<Report, CliError> {
+    let mut files = Files::default();
+    for path in paths {
+        files.add(path, false)?;
+    }
+    let mut report = Report::new(&files.tally, files.first_unreadable);
+    if let Some(first) = files.skipped.first() {
+        if report.events == 0 {
+            return Err(CliError::Usage(first.clone()));
+        }
+        report.warnings.push(format!("Skipped files: {}. The first is {first}.", files.skipped.len()));
+    }
+    Ok(report)
+}
+
+impl Files {
+    fn add(&mut self, path: &Path, is_in_folder: bool) -> Result<(), CliError> {
+        if !self.seen.insert(path.canonicalize().unwrap_or_else(|_| path.to_owned())) {
+            return Ok(());
+        }
+        let is_stdin = path == Path::new("-");
+        let name =
+            Text::from(if is_stdin { "standard input".to_owned() } else { path.display().to_string() });
+        let unreadable = self.tally.unreadable;
+        let result = if is_stdin {
+            input::read(Progress::new(stdin(), 0), &mut self.tally)
+        } else if path.is_dir() {
+            let entries = entries(path).map_err(|error| CliError::usage(name.as_str(), error))?;
+            if entries.is_empty() && !is_in_folder {
+                return Err(CliError::Usage(format!("{name}: the folder has no files")));
+            }
+            return entries.iter().try_for_each(|entry| self.add(entry, true));
+        } else {
+            read(path, &mut self.tally)
+        };
+        match result {
+            Ok(None) => {}
+            Ok(Some(line)) => {
+                self.first_unreadable.get_or_insert_with(|| format!("line {line} of {name}"));
+            }
+            Err(error @ InputError::Format(_)) if is_in_folder => {
+                self.tally.unreadable = unreadable;
+                self.skipped.push(format!("{name}: {error}"));
+            }
+            Err(error) => return Err(CliError::usage(name.as_str(), error)),
+        }
+        Ok(())
+    }
+}
+
+/// Leaves out pipes and devices, which may never end.
+fn entries(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut paths = folder.read_dir()?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    paths.retain(|path| path.is_file() || path.is_dir());
+    paths.sort();
+    Ok(paths)
+}
+
+fn read(path: &Path, tally: &mut Tally) -> Result<Option<u64>, InputError> {
+    let file = File::open(path)?;
+    let size = file.metadata()?.len();
+    input::read(Progress::new(file, size), tally)
+}
