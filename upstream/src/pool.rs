@@ -44,8 +44,8 @@ const MAX_READS: usize = 4_096;
 /// The concurrency limit for unauthenticated clients, which is separate so that they cannot crowd out others.
 const MAX_UNAUTHENTICATED: usize = 1_024;
 
-/// One client may use a quarter of each limit. Otherwise a client that never reads its responses could hold every
-/// permit indefinitely.
+/// One client may use a quarter of each limit, or half of the streams. Otherwise a client that never reads its
+/// responses could hold every permit indefinitely.
 const PER_CLIENT_DIVISOR: usize = 4;
 
 /// The timeout for waiting on a concurrent connection attempt: two connect timeouts.
@@ -139,7 +139,11 @@ impl Pool {
         let accepted = ClassPools {
             writes: sub_pool(MAX_WRITES),
             reviews: sub_pool(MAX_REVIEWS),
-            streams: sub_pool(streams),
+            // More than one client's fallback watches, so that they cannot crowd out its other streams.
+            streams: SubPool::new(
+                identity,
+                ConcurrencyLimiter::new(ConcurrencyLimits::total(streams).per_client(streams / 2)),
+            ),
             reads: sub_pool(MAX_READS),
         };
         let [writes, reviews, streams, reads] =

@@ -3,12 +3,14 @@
 //! The client has every change up to the revision of the last event that upstream sent. Once the mirror can
 //! resume from there, weir closes the upstream watch and does so, as the client itself could.
 
+mod initial;
 mod position;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use futures_util::{TryStreamExt, stream};
 use http::request::Parts;
 use http_body_util::BodyExt;
@@ -20,6 +22,7 @@ use weir_daemon::backoff::Backoff;
 use weir_upstream::BoxError;
 use weir_upstream::internal::ServerClock;
 
+use self::initial::InitialPermit;
 use self::position::Position;
 use super::upstream_watch::UpstreamWatch;
 use super::watch::{WatchOutcome, WatchRequest};
@@ -68,10 +71,9 @@ struct Relay {
     upstream: UpstreamWatch<PassedBody>,
     position: Position,
     /// The list permit, until the initial events have been sent.
-    initial_events: Option<Arc<FallbackPermit>>,
-    /// The bytes sent to the client, in total and by the last attempt.
+    initial_events: Option<InitialPermit>,
+    /// The bytes sent to the client.
     sent: u64,
-    sent_at_last_attempt: Option<u64>,
     backoff: Backoff,
     next_attempt: Instant,
 }
@@ -125,13 +127,14 @@ impl Handover {
     /// Builds the response body.
     pub(super) fn body(mut self, mut upstream: UpstreamWatch<PassedBody>) -> ProxyBody {
         let standing = self.grant.take();
+        let is_marked = self.options.allow_watch_bookmarks && self.request.query.has("sendInitialEvents");
+        let list_permit = upstream.permit.as_mut().and_then(FallbackPermit::take_initial_events);
         let relay = Box::new(Relay {
             position: Position::new(upstream.format(), self.intent, self.hides_bookmarks),
-            initial_events: upstream.permit.as_mut().and_then(FallbackPermit::take_initial_events),
+            initial_events: list_permit.map(|permit| InitialPermit::new(permit, is_marked, Instant::now())),
             handover: self,
             upstream,
             sent: 0,
-            sent_at_last_attempt: None,
             backoff: Backoff::new(MIN_RETRY_DELAY, MAX_RETRY_DELAY),
             next_attempt: Instant::now() + MIN_RETRY_DELAY,
         });
@@ -200,17 +203,19 @@ impl Handover {
 impl Relay {
     /// `None` once upstream or a drain has ended the watch.
     async fn next(&mut self) -> Result<Option<Step>, BoxError> {
+        if self.initial_events.as_mut().is_some_and(|permit| permit.on_polled(Instant::now())) {
+            self.release_list_permit(false);
+        }
         loop {
+            let quiet_at = self.initial_events.as_ref().and_then(|permit| permit.quiet_at);
             tokio::select! {
                 biased;
                 () = sleep_until(self.next_attempt) => {}
                 data = self.upstream.next() => return data?.map(|data| self.relay(&data)).transpose(),
-            }
-            // Unless upstream has to mark the end of the initial events, only silence may show it.
-            let is_marked = self.handover.options.allow_watch_bookmarks
-                && self.handover.request.query.has("sendInitialEvents");
-            if !is_marked && self.sent_at_last_attempt.replace(self.sent) == Some(self.sent) {
-                self.end_initial_events();
+                Some(()) = OptionFuture::from(quiet_at.map(sleep_until)) => {
+                    self.release_list_permit(true);
+                    continue;
+                }
             }
             if let Some(rest) = self.handover.resume(&self.position, self.sent > 0).await {
                 return Ok(Some(Step::Moved(rest)));
@@ -223,16 +228,18 @@ impl Relay {
         let events = self.position.advance(data)?;
         self.sent += events.len() as u64;
         if self.position.revision().is_some() {
-            self.end_initial_events();
+            self.release_list_permit(true);
+        } else if let Some(permit) = &mut self.initial_events {
+            permit.on_sent(data.len(), Instant::now());
         }
         Ok(Step::Events(events))
     }
 
-    fn end_initial_events(&mut self) {
+    fn release_list_permit(&mut self, is_complete: bool) {
         if let Some(_permit) = self.initial_events.take() {
             let key = ListKey::of(&self.handover.request);
             self.handover.limiter.record_size(key, self.sent);
-            if self.position.revision().is_some() {
+            if is_complete {
                 self.handover.limiter.record_complete(key);
             }
         }

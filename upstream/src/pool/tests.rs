@@ -61,7 +61,7 @@ fn from_client(client: ClientIdentity, mut request: Request<RequestBody>) -> Req
 }
 
 #[tokio::test]
-async fn no_client_gets_more_than_a_quarter_of_a_class() {
+async fn no_client_gets_more_than_its_share_of_a_class() {
     let lifecycle = Lifecycle::new();
     let server = TestServer::start(&lifecycle, ServerProtocol::Plain, |_| async { Ok(text("x")) }).await;
     let upstream = anonymous_upstream(&lifecycle, vec![server.url()]).await;
@@ -78,7 +78,7 @@ async fn no_client_gets_more_than_a_quarter_of_a_class() {
     let ClassPools { reads, streams, .. } = &instance.client_pool.accepted;
     let read_permits = unread(reads, greedy);
     let stream_permits = unread(streams, greedy);
-    assert_eq!((read_permits.len(), stream_permits.len()), (MAX_READS / 4, MAX_STREAMED / 4));
+    assert_eq!((read_permits.len(), stream_permits.len()), (MAX_READS / 4, MAX_STREAMED / 2));
     let error = forward(greedy, Method::GET, "/").await.unwrap_err();
     assert!(matches!(error, ForwardError::Unreachable(ConnectError::Share { .. })), "{error}");
     let tunnel =
@@ -90,6 +90,8 @@ async fn no_client_gets_more_than_a_quarter_of_a_class() {
     forward(greedy, Method::GET, "/").await.unwrap();
     drop(response);
     assert_eq!((reads.limiter.in_flight(), streams.limiter.in_flight()), (0, 0));
+    upstream.grow_stream_pools(2 * MAX_STREAMED);
+    assert_eq!(unread(&upstream.instances()[0].client_pool.accepted.streams, greedy).len(), MAX_STREAMED);
 }
 
 #[tokio::test]
