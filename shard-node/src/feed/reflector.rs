@@ -156,6 +156,7 @@ impl Reflector {
             self.feed.set_source(None);
             let Err(error) = read else { continue };
             self.feed.health.on_failure(&error);
+            self.on_lost_watch();
             self.prober.refuse();
             self.retry_after.insert(instance, Instant::now() + error.retry_after());
             let backoff = self.plan.on_failed(instance);
@@ -366,12 +367,12 @@ impl Reflector {
             tokio::select! {
                 result = main.next() => match result {
                     Ok(Some(statement)) => self.on_statement(instance, statement),
-                    ended => {
-                        if Instant::now() < regular_end {
-                            self.on_early_end(ended.is_ok());
-                        }
-                        return ended.map(|_| AfterWatch::Continue).or_else(|error| self.on_watch_error(instance, frontier, error));
+                    Ok(None) if Instant::now() >= regular_end => return Ok(AfterWatch::Continue),
+                    Ok(None) => {
+                        self.on_early_end(side_requests);
+                        return Ok(AfterWatch::Continue);
                     }
+                    Err(error) => return self.on_watch_error(instance, frontier, error),
                 },
                 result = &mut redefined => {
                     if let Err(error) = result {
@@ -395,7 +396,6 @@ impl Reflector {
                 },
             }
         };
-        self.on_early_end(false);
         if error.is_connection_closed() {
             self.continuity.hand_over(main.inner, side_requests.late_list.take());
         }
@@ -466,6 +466,7 @@ impl Reflector {
         let error: &dyn std::error::Error = &error;
         let resource = &self.spec.id.resource;
         info!(%resource, instance = instance.0, %after, error, "cannot resume the watch at this instance");
+        self.on_lost_watch();
         self.plan.on_expired(instance, after);
         Ok(AfterWatch::Continue)
     }

@@ -19,7 +19,7 @@ use crate::feed::watch::FeedWatch;
 /// How long the feed waits for upstream to end a watch under the old schema. It usually takes a second, and
 /// Kubernetes itself gives its instances 5 s to learn of a definition.
 const TEARDOWN_TIMEOUT: Duration = Duration::from_secs(5);
-/// For how long after learning a definition the feed suspects that a broken watch had the previous schema.
+/// For how long after learning a definition the feed suspects that an instance still has the previous one.
 const SUSPECTED_LAG: Duration = Duration::from_secs(60);
 
 /// The definition under which the feed reads.
@@ -69,15 +69,28 @@ impl Reflector {
         }
     }
 
-    /// A watch has ended before its timeout. Its instance may have had the old schema under the new generation, and
-    /// ends such a watch cleanly when it catches up. So the content is compared before the next watch.
-    pub(super) fn on_early_end(&self, is_clean: bool) {
-        let may_have_lagged = |known: &KnownDefinition| {
-            known.definition.generation > 1 && (is_clean || known.learned_at.elapsed() < SUSPECTED_LAG)
-        };
-        if self.definition.as_ref().is_some_and(may_have_lagged) {
+    /// Upstream has ended a watch cleanly before its timeout, as an instance does that had the old schema under the
+    /// new generation. Soon after a change that is the likely cause. Later, a comparison decides.
+    pub(super) fn on_early_end(&mut self, side_requests: &mut SideRequests) {
+        if self.may_lag(SUSPECTED_LAG) {
+            self.drop_old_schema(side_requests);
+        } else if self.may_lag(Duration::MAX) {
             self.feed.update_ring(Ring::doubt_release);
         }
+    }
+
+    /// A watch has failed, so its instance cannot show that it lagged. The content is compared before the next one.
+    pub(super) fn on_lost_watch(&self) {
+        if self.may_lag(SUSPECTED_LAG) {
+            self.feed.update_ring(Ring::doubt_release);
+        }
+    }
+
+    /// Whether the definition has had another schema, and was learned within `period`.
+    fn may_lag(&self, period: Duration) -> bool {
+        self.definition
+            .as_ref()
+            .is_some_and(|known| known.definition.generation > 1 && known.learned_at.elapsed() < period)
     }
 
     fn drop_old_schema(&mut self, side_requests: &mut SideRequests) {
