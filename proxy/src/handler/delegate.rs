@@ -57,7 +57,7 @@ impl Proxy {
         let (mut parts, body) = response.into_parts();
         if is_long_running && parts.status.is_success() {
             let list_permit = permit.as_ref().map(FallbackPermit::initial_events).unwrap_or_default();
-            parts.extensions.insert(LongRunning { list_permit });
+            parts.extensions.insert(LongRunning { is_watch, list_permit });
         }
         if let Some(key) = list {
             let is_compressed = parts.headers.contains_key(CONTENT_ENCODING);

@@ -7,6 +7,7 @@ mod segments;
 use std::pin::Pin;
 use std::sync::Weak;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::Stream;
@@ -54,14 +55,18 @@ pub struct BodyGuards {
 /// The extension of a response that lasts as long as its client likes, such as a watch or a log.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LongRunning {
+    pub(crate) is_watch: bool,
     /// The permit for initial events from upstream, for which other reads may be waiting.
     pub(crate) list_permit: Weak<FallbackPermit>,
 }
 
 impl LongRunning {
-    /// Whether the client delays no other by not reading.
-    pub(crate) fn may_pause(&self) -> bool {
-        self.list_permit.strong_count() == 0
+    /// A watch's own deadline goes unnoticed while it is not read. By default, none lasts longer than this.
+    const MAX_WATCH_PAUSE: Duration = Duration::from_secs(3_600);
+
+    /// Whether the response may stay unread for this long.
+    pub(crate) fn may_pause(&self, time: Duration) -> bool {
+        self.list_permit.strong_count() == 0 && (!self.is_watch || time < Self::MAX_WATCH_PAUSE)
     }
 }
 

@@ -4,7 +4,7 @@
 //! watches. It is aborted once it has had data available for the timeout without being polled.
 //!
 //! A [`LongRunning`] response holds its permits whether it is read or not, and upstream never times it out. Only its
-//! unread data is scarce, so a bounded number of them may pause for any time.
+//! unread data is scarce, so a bounded number of them may pause for longer.
 //!
 //! hyper polls a body only when the client has made room, so a timer inside the body would never fire. The
 //! connection checks its responses from outside instead. A response with no data available is never aborted,
@@ -253,11 +253,12 @@ impl TrackedBody {
                 }
                 None
             }
-            (ReadProgress::Unread(at), _) if now.duration_since(at) >= limit && self.pause.is_none() => {
-                if self.long_running.as_ref().is_some_and(LongRunning::may_pause)
-                    && let Some(permit) = pause()
-                {
-                    self.pause = Some(Box::new(permit));
+            (ReadProgress::Unread(at), _) if now.duration_since(at) >= limit => {
+                let held = self.pause.take();
+                if self.long_running.as_ref().is_some_and(|response| response.may_pause(now - at)) {
+                    self.pause = held.or_else(|| pause().map(Box::new));
+                }
+                if self.pause.is_some() {
                     return None;
                 }
                 (self.ready, self.progress) = (None, ReadProgress::Aborted);

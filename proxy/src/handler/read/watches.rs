@@ -187,7 +187,7 @@ fn long_running(outcome: &WatchOutcome) -> LongRunning {
         && let Some(InitialEvents::Upstream(list)) = &plan.initial
         && let Some(permit) = &list.permit
     {
-        return LongRunning { list_permit: Arc::downgrade(permit) };
+        return LongRunning { is_watch: true, list_permit: Arc::downgrade(permit) };
     }
-    LongRunning::default()
+    LongRunning { is_watch: true, ..LongRunning::default() }
 }
