@@ -208,7 +208,8 @@ pub(crate) async fn prove_exact(mirror: &Mirror, wanted: ResourceVersion) -> Res
 pub async fn is_reached_upstream(mirror: &Mirror, wanted: ResourceVersion) -> Option<bool> {
     let epoch = mirror.epoch()?;
     if epoch.highest_proved() < wanted {
-        let probe = mirror.feed().probe(Probe::Revision { catch_up: false }, Some(epoch.history));
+        // Prompt, because the watch after every direct list comes here.
+        let probe = mirror.feed().probe(Probe::Prompt, Some(epoch.history));
         epoch.record_proved(timeout(REVISION_TIMEOUT, Box::pin(probe)).await.ok()??.revision);
     }
     Some(epoch.highest_proved() >= wanted)

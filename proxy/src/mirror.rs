@@ -59,6 +59,7 @@ pub struct Mirror {
     remaining_counts: RemainingCounts,
     compaction: CompactionEstimate,
     point_reads: PointReads,
+    namespace_reads: PointReads,
     get_sharing: GetSharing,
     fleets: Fleets,
     /// Set before the mirror is ready, if its feed is in this process.
@@ -84,6 +85,7 @@ impl Mirror {
             remaining_counts: RemainingCounts::default(),
             compaction,
             point_reads: PointReads::default(),
+            namespace_reads: PointReads::default(),
             get_sharing: GetSharing::default(),
             fleets: Fleets::default(),
             gap: OnceLock::new(),
@@ -129,6 +131,11 @@ impl Mirror {
     /// The rate limiter for single-object probes.
     pub fn point_reads(&self) -> &PointReads {
         &self.point_reads
+    }
+
+    /// The recent reads of namespaces, counted apart so that kubelets make no list part of a crowd.
+    pub(crate) fn namespace_reads(&self) -> &PointReads {
+        &self.namespace_reads
     }
 
     /// The state that decides whether consistent gets share probes.

@@ -120,7 +120,7 @@ impl<'a> Comparison<'a> {
 async fn probe_scope(mirror: &Mirror, scope: &Scope) -> Scope {
     let namespace = Scope { namespace: scope.namespace.clone(), name: None };
     if !scope.is_one_object(mirror.spec().is_namespaced) {
-        let is_crowd = mirror.point_reads().record_read(scope.namespace.as_ref()) >= Some(CROWD_OBJECTS);
+        let is_crowd = mirror.namespace_reads().record_read(scope.namespace.as_ref()) >= Some(CROWD_OBJECTS);
         return if is_crowd { Scope::default() } else { namespace };
     }
     let reads = mirror.point_reads();
