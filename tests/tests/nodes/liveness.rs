@@ -69,6 +69,7 @@ async fn without_a_node_for_a_shard_watches_end_and_reads_pass_through() {
     let (world, watch) = start(223).await;
     join_all(world.fleet.of_shard(0).into_iter().map(|node| world.fleet.kill(node))).await;
     assert_passes_through(&world, watch, "passed; mirror is loading").await;
+    world.sync_informers("passed; mirror is loading").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -36,6 +36,8 @@ mod scenarios {
     pub(crate) mod client_limits;
     pub(crate) mod clock;
     pub(crate) mod connection_limits;
+    pub(crate) mod definitions;
+    pub(crate) mod direct_reads;
     pub(crate) mod encodings;
     pub(crate) mod fault_plans;
     pub(crate) mod faults;

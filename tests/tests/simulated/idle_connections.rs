@@ -129,35 +129,38 @@ async fn cl01_a_feed_fails_over_from_a_vanished_instance() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn cl01_a_passed_through_watch_is_aborted_when_its_instance_vanishes() {
+async fn cl01_a_passed_through_watch_ends_when_its_instance_vanishes() {
     let world = World::with(404, |settings| settings.has_relays = true).await;
     let mut streams = both(&world, &format!("{PASSED}?watch=1&resourceVersion={}", world.head())).await;
     (0..2).for_each(|instance| world.cut(instance));
     let started_at = Instant::now();
-    for stream in &mut streams {
-        assert_eq!(next_within(stream, 2 * DETECTION_TIMEOUT).await, Event::Break);
+    // HTTP/1.1 closes the connection. In HTTP/2, only the end of the stream lets a client resume.
+    for (stream, end) in streams.iter_mut().zip([Event::Break, Event::End]) {
+        assert_eq!(next_within(stream, 2 * DETECTION_TIMEOUT).await, end);
     }
     assert!(started_at.elapsed() <= DETECTION_TIMEOUT, "found after {:?}", started_at.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
-async fn cl01_the_resources_of_a_vanished_client_are_released() {
+async fn cl01_a_silent_client_keeps_its_watches_until_their_timeout() {
     let world = World::start(405).await;
     let maps = world.collection("configmaps");
     let relays = Relays::new(world.tasks.clone());
     let client = world.client.via(relays.to(world.client.address()));
-    let query = format!("watch=1&resourceVersion={}&timeoutSeconds=3000", world.head());
+    let query = format!("watch=1&resourceVersion={}&timeoutSeconds=150", world.head());
     let mut streams = [
         client.watch(&Selection::all(&maps).path(&query)).await.assert_mirrored(),
         client.watch(&format!("{PASSED}?{query}")).await,
     ];
     assert_eq!(world.interests(&maps), 1);
     relays.cut();
+    sleep(Duration::from_secs(120)).await;
+    assert_eq!(world.interests(&maps), 1, "its process may only be stopped");
     sleep(Duration::from_secs(60)).await;
-    assert_eq!(world.interests(&maps), 0, "a minute later");
+    assert_eq!(world.interests(&maps), 0, "after the timeout");
     relays.heal();
     for stream in &mut streams {
-        assert_eq!(next_within(stream, DETECTION_TIMEOUT).await, Event::Break, "the stream must be aborted");
+        assert_eq!(next_within(stream, DETECTION_TIMEOUT).await, Event::End);
     }
 }
 

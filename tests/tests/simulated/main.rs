@@ -21,6 +21,10 @@ mod compression;
 #[cfg(test)]
 mod connection_limits;
 #[cfg(test)]
+mod definitions;
+#[cfg(test)]
+mod direct_reads;
+#[cfg(test)]
 mod encodings;
 #[cfg(test)]
 mod fault_plans;

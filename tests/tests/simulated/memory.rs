@@ -85,7 +85,7 @@ async fn idle_mirrors_stop_at_the_limit() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_the_mirror_that_outgrows_the_limit_passes_through() {
-    let world = World::start(145).await;
+    let world = World::with(145, |settings| settings.fallback_watches = 240).await;
     let maps = world.collection("configmaps");
     let limit = used_bytes(&world) + 100_000;
     let from_now = format!("watch=1&resourceVersion={}", world.head());
@@ -100,11 +100,11 @@ async fn only_the_mirror_that_outgrows_the_limit_passes_through() {
     // More watches than the fallback limiter has permits.
     let path = Selection::all(&maps).path(&from_now);
     let mark = world.mark();
-    let responses = futures_util::future::join_all((0..60).map(|_| world.client.open(&path))).await;
+    let responses = futures_util::future::join_all((0..250).map(|_| world.client.open(&path))).await;
     let rejected = responses.iter().filter(|response| response.code == 429).count();
     let is_passed = |line: &&RequestLine| line.uri.ends_with(&from_now);
     let passed = world.since(mark).iter().filter(is_passed).count();
-    assert!((1..=50).contains(&passed) && passed + rejected == 60, "{passed} passed, {rejected} rejected");
+    assert!((1..=240).contains(&passed) && passed + rejected == 250, "{passed} passed, {rejected} rejected");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

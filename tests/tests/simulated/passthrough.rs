@@ -16,7 +16,7 @@ async fn cl02_the_end_of_a_passed_through_watch_propagates() {
         for instance in [0, 1].map(|instance| world.sim.instance(instance)) {
             if is_clean { instance.end_streams() } else { instance.cut_streams() }
         }
-        assert_eq!(stream.read_to_end().await, [if is_clean { Event::End } else { Event::Break }]);
+        assert_eq!(stream.read_to_end().await, [Event::End], "a client resumes after either");
     }
 }
 

@@ -290,3 +290,31 @@ async fn the_write_timeout_aborts_unread_responses_but_not_idle_watches() {
     world.touch_node();
     idle.change().await;
 }
+
+#[tokio::test]
+async fn a_watch_outlasts_the_write_timeout_from_a_mirror_and_from_upstream() {
+    discount_load();
+    for mirrored in ["configmaps", "nodes"] {
+        let world = World::with(58, |settings| {
+            settings.mirrors = vec![mirrored];
+            settings.write_timeout = Duration::from_millis(400);
+        })
+        .await;
+        for number in 0..40 {
+            world.create("team-0", &format!("large-{number}"));
+            write_large(&world, &format!("large-{number}"), 1);
+        }
+        let path = "/api/v1/namespaces/team-0/configmaps";
+        let mut paused = world.client.with_small_window().watch(&format!("{path}?watch=1")).await;
+        assert_eq!(paused.is_mirrored(), mirrored == "configmaps");
+        // Two lists in turn show that the timeout has passed for the watch too.
+        for aborted in [1.0, 2.0] {
+            let _unread = world.client.with_small_window().open(path).await;
+            world
+                .until("a list times out", || world.metric("weir_client_answers_unread_total") >= aborted)
+                .await;
+        }
+        let last = world.create("team-0", "last");
+        while paused.change().await.version.rv != last {}
+    }
+}

@@ -1,5 +1,5 @@
-//! Reads from below the floor: lists pass through while the apiserver can serve them, and watches get 410
-//! unless the mirror started on demand.
+//! Reads from below the floor: they pass through while the apiserver can serve them. Watches beyond the fallback
+//! limiter get 410.
 
 use std::time::Duration;
 
@@ -31,8 +31,13 @@ async fn advance_floor(world: &World, pods: &Collection, before: ResourceVersion
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn wr07_every_resume_below_the_floor_gets_410_and_relists_from_the_mirror() {
-    let (world, pods) = short(101).await;
+async fn wr07_the_rest_of_a_herd_below_the_floor_gets_410_and_relists_from_the_mirror() {
+    let world = World::with(101, |settings| {
+        settings.use_small_window();
+        settings.fallback_watches = 0;
+    })
+    .await;
+    let pods = world.collection("pods");
     let before = world.head();
     advance_floor(&world, &pods, before).await;
     let all = Selection::all(&pods).tier("front");
@@ -47,7 +52,6 @@ async fn wr07_every_resume_below_the_floor_gets_410_and_relists_from_the_mirror(
         let at = pods.items(&list).0.at();
         world.client.watch(&selection.path(&format!("watch=1&resourceVersion={at}"))).await.assert_mirrored()
     };
-    // More than the fallback limiter has permits.
     join_all([&all; 60].into_iter().chain([&part]).map(resume)).await;
     world.assert_no_passthrough(mark);
 }

@@ -6,6 +6,7 @@
 mod audit;
 mod changes;
 mod cluster;
+mod informers;
 mod memory;
 mod pki;
 mod requests;
@@ -68,6 +69,10 @@ pub(crate) struct Settings {
     pub(crate) proof_timeout: Option<Duration>,
     /// How long a read waits for a loading mirror alone. Long, so that a slow machine does not change who responds.
     pub(crate) load_grace: Duration,
+    /// The budget of direct reads. None by default, so that consistent reads take proofs.
+    pub(crate) direct_reads: u32,
+    /// The most watches that fall back to upstream.
+    pub(crate) fallback_watches: usize,
     /// Upstream's assumed compaction interval.
     pub(crate) compaction_interval: Duration,
     /// The namespace of tick objects; `None` disables ticks.
@@ -162,6 +167,8 @@ impl Settings {
             idle: IDLE_TIMEOUT,
             proof_timeout: None,
             load_grace: Duration::from_secs(9),
+            direct_reads: 0,
+            fallback_watches: weir_proxy::handler::internal::DEFAULT_FALLBACK_WATCHES,
             compaction_interval: COMPACTION_INTERVAL,
             tick_namespace: None,
             limits: ClientLimits::default(),
@@ -218,6 +225,8 @@ impl Settings {
         let passthrough = Passthrough::new(upstream, lifecycle.clone());
         let proxy = Proxy::new(mirrors.clone(), authorizer.clone(), passthrough, Drain::new());
         let proxy = weir_proxy::handler::internal::with_load_grace(proxy, self.load_grace);
+        let proxy = weir_proxy::handler::internal::with_direct_reads(proxy, self.direct_reads);
+        let proxy = weir_proxy::handler::internal::with_fallback_watches(proxy, self.fallback_watches);
         let proxy = match self.resource_names.clone() {
             Some(names) => proxy.with_resource_names(names),
             None => proxy,

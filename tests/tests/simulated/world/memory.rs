@@ -94,6 +94,8 @@ impl World {
         assert_eq!(watch.answered_by(), "passed; not mirrored");
         let list = self.client.get(&maps.path("resourceVersion=0")).await;
         assert_eq!((list.code, list.answered_by()), (200, "passed; not mirrored"));
+        self.sync_informers("passed; not mirrored").await;
+        self.assert_large_informers_take_turns().await;
         self.client.get("/api/v1/pods?resourceVersion=0").await.assert_mirrored();
         self.client.watch("/api/v1/pods?watch=1&resourceVersion=0").await.assert_mirrored();
     }

@@ -1,0 +1,69 @@
+//! Which consistent reads go upstream at once, and which take a proof.
+
+use tokio::time::Instant;
+use weir_sim::User;
+
+use crate::clock::discount_load;
+use crate::world::World;
+
+const MAPS: &str = "/api/v1/namespaces/team-0/configmaps";
+const DIRECT: &str = "passed; freshness";
+
+async fn start(seed: u64, direct_reads: u32) -> World {
+    discount_load();
+    World::with(seed, |settings| {
+        settings.mirrors = vec!["configmaps"];
+        settings.direct_reads = direct_reads;
+        settings.sim.users.extend((0..40).map(|member| (format!("member-{member}"), User::admin("agent"))));
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_fleet_takes_proofs_and_another_program_does_not() {
+    let world = start(711, 10_000).await;
+    for member in 0..40 {
+        let list = world.client.with_token(&format!("member-{member}")).get(MAPS).await;
+        assert_eq!((list.code, list.is_mirrored()), (200, member >= 31), "member {member}");
+    }
+    assert_eq!(world.client.with_header("user-agent", "operator").get(MAPS).await.answered_by(), DIRECT);
+    assert_eq!(world.metric(r#"weir_direct_reads_total{verb="list"}"#), 32.0);
+}
+
+#[tokio::test]
+async fn reads_beyond_the_budget_take_proofs() {
+    let world = start(712, 2).await;
+    let started = Instant::now();
+    let mut direct = 0;
+    for _ in 0..20 {
+        let list = world.client.get(MAPS).await;
+        assert_eq!(list.code, 200);
+        direct += u128::from(!list.is_mirrored());
+    }
+    assert!((1..=2 + started.elapsed().as_millis() / 500).contains(&direct), "{direct}");
+}
+
+#[tokio::test]
+async fn a_few_large_objects_are_no_small_result() {
+    let world = start(713, 100).await;
+    for name in ["a", "b", "c"] {
+        world.create("team-0", name);
+        world.patch("team-0", name, &format!(r#"{{"data":{{"text":"{}"}}}}"#, "x".repeat(800_000)));
+    }
+    world.wait_for_sync(&world.collection("configmaps")).await;
+    world.client.get(MAPS).await.assert_mirrored();
+    assert_eq!(world.client.get(&format!("{MAPS}?limit=1")).await.answered_by(), DIRECT);
+}
+
+#[tokio::test]
+async fn a_crowd_that_lists_many_namespaces_shares_lists_of_the_whole_resource() {
+    let world = start(714, 0).await;
+    world.touch_node();
+    let mark = world.mark();
+    let list = async |number| {
+        world.client.get(&format!("/api/v1/namespaces/n{number}/configmaps")).await.assert_mirrored()
+    };
+    futures_util::future::join_all((0..200).map(list)).await;
+    let lists = world.since(mark).iter().filter(|line| line.verb == "list").count();
+    assert!(lists < 150, "{lists}");
+}
