@@ -61,10 +61,13 @@ groups:
         annotations:
           summary: Many requests through weir fail.
           description: "{{ $value | humanizePercentage }} of the responses of {{ $labels.pod }} have a 5xx status."
-      # Gets are left out: one without a resourceVersion is always passed through for freshness.
+      # Gets are left out: one without a resourceVersion is always passed through for freshness. So are direct lists.
       - alert: WeirReadsFallingBack
         expr: |
-          sum by (namespace, pod) (rate(weir_requests_total{job="weir", verb=~"list|watch", source=~"freshness|mirror is loading"}[5m]))
+          sum by (namespace, pod) (
+            rate(weir_requests_total{job="weir", verb=~"list|watch", source=~"freshness|mirror is loading"}[5m])
+              or -rate(weir_direct_reads_total{job="weir", verb="list"}[5m])
+          )
             / sum by (namespace, pod) (rate(weir_requests_total{job="weir", verb=~"list|watch", source=~"mirror|freshness|mirror is loading"}[5m]))
             > 0.1
         for: 15m

@@ -129,7 +129,7 @@ tests:
           - {labels: '{alertname="WeirHighErrorRate", pod="a"}', value: 1}
       - {expr: *firing, eval_time: 25m, exp_samples: []}
 
-  # Pod a passes 12 %. Pod b passes 8 %, and reads that no mirror would serve.
+  # Pod a passes 12 %. Pod b passes 8 %, direct lists, and reads that no mirror would serve.
   - name: WeirReadsFallingBack
     interval: 1m
     input_series:
@@ -143,9 +143,11 @@ tests:
       - series: 'weir_requests_total{job="weir", namespace="weir", pod="a", verb="list", source="not mirrored"}'
         values: 0+900x40
       - series: 'weir_requests_total{job="weir", namespace="weir", pod="b", verb="list", source="mirror"}'
-        values: 0+92x40
+        values: 0+42x40
+      - series: 'weir_direct_reads_total{job="weir", namespace="weir", pod="b", verb="list"}'
+        values: 0+50x40
       - series: 'weir_requests_total{job="weir", namespace="weir", pod="b", verb="list", source="freshness"}'
-        values: 0+8x40
+        values: 0+58x40
       - series: 'weir_requests_total{job="weir", namespace="weir", pod="b", verb="get", source="freshness"}'
         values: 0+900x40
       - series: 'weir_requests_total{job="weir", namespace="weir", pod="b", verb="list", source="not mirrored"}'
