@@ -23,6 +23,7 @@ func TestMain(m *testing.M) {
 }
 
 func start(ctx context.Context) (*cluster.Cluster, error) {
+	cluster.UseDirectReads()
 	var err error
 	plane, err = cluster.Start(ctx, cluster.Options{Lagging: true, Plain: modes.IsPlain()})
 	return plane, err

@@ -33,7 +33,7 @@ func TestTheBenchmarkingGuide(t *testing.T) {
 	if strings.Contains(out.String(), ": failed ") {
 		t.Errorf("requests failed:\n%s", &out)
 	}
-	assertContains(t, out.String(), "pods: 60 created", "lap 2", "requests that a mirror answered", "A / B",
-		"pods: 60 deleted", "nodes: 10 deleted", "namespaces: 2 deleted")
+	assertContains(t, out.String(), "pods: 240 created", "lap 2", "requests that a mirror answered", "A / B",
+		"pods: 240 deleted", "nodes: 10 deleted", "namespaces: 2 deleted")
 	assertContains(t, readFile(t, r.path("report.html")), "<table>", `<g class="a">`, `<g class="b">`)
 }

@@ -22,6 +22,7 @@ var (
 func TestMain(m *testing.M) { os.Exit(cluster.Run(m, start)) }
 
 func start(ctx context.Context) (*cluster.Cluster, error) {
+	cluster.UseDirectReads()
 	var err error
 	if plane, err = cluster.Start(ctx, cluster.Options{SingleAPIServer: true, NoWeir: true}); err != nil {
 		return nil, err

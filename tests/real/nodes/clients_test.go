@@ -39,7 +39,7 @@ func TestClients(t *testing.T) {
 		t.Skip("the runtimes are mounted from this machine, and the audit log tells who answered")
 	}
 	// Without a mirror, weir would pass a client's first list through.
-	single.install(t, "deploy/chart --set 'preload={configmaps,namespaces,pods,serviceaccounts}'")
+	single.install(t, "deploy/chart --set 'preload={configmaps,namespaces,pods,serviceaccounts}' "+withoutDirectReads)
 	logWeirOnFailure(t)
 	single.ready(t)
 	running := startLanguages(t)

@@ -40,6 +40,7 @@ func TestKubelets(t *testing.T) {
 	t.Logf("without weir, a restart of %d kubelets and %d pods cause %v", ownNodes, kubeletPods, countByKind(direct))
 	forecast := forecastShare(t, direct)
 
+	cluster.UseDirectReads()
 	stop := startOnHost(t)
 	kubeletWork(t) // starts the mirrors
 	before := mirrorReads(t, "")

@@ -9,6 +9,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
+// withoutDirectReads lets a test assert that no list of a routed pod reaches the apiserver.
+const withoutDirectReads = "--set-string 'pods.extraEnv[0].name=WEIR_DIRECT_READS,pods.extraEnv[0].value=0'"
+
 // longLoadGrace lets mirrors answer the first reads on a busy machine too.
 const longLoadGrace = "--set 'pods.extraEnv[0].name=WEIR_LOAD_GRACE,pods.extraEnv[0].value=9s'"
 

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"os"
 	"os/exec"
 	"path"
 	"regexp"
@@ -68,6 +69,9 @@ func New(t testing.TB, c *cluster.Cluster, namespace, name string, template core
 
 	// A later entry replaces an earlier one, so the container's own KUBECONFIG wins, as over the in-cluster config.
 	p.Env = []string{"HOME=" + p.dir, "KUBECONFIG=" + inCluster}
+	if budget, isSet := os.LookupEnv(cluster.DirectReadsVariable); isSet {
+		p.Env = append(p.Env, cluster.DirectReadsVariable+"="+budget)
+	}
 	for name, value := range env {
 		p.Env = append(p.Env, name+"="+paths.Replace(value))
 	}

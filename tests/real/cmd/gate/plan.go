@@ -42,7 +42,7 @@ const (
 	serveTests = "^Test(MirrorAuditEvents|MetricsAccount|CS03_|EN01_|PG06_Pager|BW01_|WR02_|WR08_|AU13_Mirrors|SH05_ShardedWatches|WatchResumesFromBelow)"
 	// dataPath are the simulated scenarios in which it matters that the stores are on other nodes.
 	dataPath = "scenarios::lists:: scenarios::watches:: scenarios::shards:: scenarios::restores:: scenarios::windows:: " +
-		"scenarios::metadata:: scenarios::gets::"
+		"scenarios::metadata:: scenarios::gets:: scenarios::definitions::"
 	nodeTests    = "failed_mirrors:: hangs:: liveness:: local_replicas:: membership:: restarts:: split_histories::"
 	browserTests = "monitoring::the_page_ monitoring::a_proxy_and_a_shard_node_"
 	releaseTest  = "^TestRelease"
@@ -72,6 +72,7 @@ var gatePlans = []plan{
 	{name: "controllers/go", module: "controllers/go", dir: "...", seconds: 25, waits: true, threads: "8", needsWeir: true},
 	{name: "names", dir: "names", seconds: 28, waits: true, needsWeir: true},
 	{name: "groups", dir: "groups", seconds: 29, waits: true},
+	{name: "ordinary", dir: "ordinary", seconds: 30, waits: true, needsWeir: true},
 	{name: "kubelet", dir: "kubelet", seconds: 55},
 	{name: "quickstart", dir: "quickstart", seconds: 20, skip: releaseTest, needsWeir: true},
 	{name: "guides", dir: "guides", seconds: 105, waits: true, needs: []*tool{helm, curl, openssl}, needsWeir: true},
