@@ -44,7 +44,7 @@ impl ProbePolicy {
     pub(super) fn due(&self, topic: &ProbeTopic, arrivals: Arrivals) -> Instant {
         let Some(load) = self.0.get(topic) else { return arrivals.first };
         if load.credit == 0 && load.may_share(arrivals) {
-            return load.not_before.max(arrivals.first.max(load.responded_at) + PATIENCE);
+            return load.not_before.max(arrivals.first + PATIENCE);
         }
         load.not_before
     }
@@ -136,11 +136,11 @@ mod tests {
     }
 
     #[test]
-    fn a_crowd_waits_for_its_patience_however_slow_upstream_is() {
-        for (gap, latency) in [(2, 3), (40, 3), (10, 500)] {
+    fn the_wait_for_a_probe_in_flight_counts_towards_the_patience() {
+        for (gap, latency, expected) in [(40, 3, 200), (10, 100, 110), (10, 500, 0)] {
             let holds = holds(gap, latency, true, false);
             assert_eq!(holds[..10], [0; 10]);
-            assert!(holds[10..].iter().all(|held| *held == 200), "{holds:?}");
+            assert!(holds[10..].iter().all(|held| *held == expected), "{holds:?}");
         }
     }
 
