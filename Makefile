@@ -1,5 +1,5 @@
 # What people run. CI calls the same words.
-.PHONY: dev build dist check test test-fast test-real test-one test-long test-cluster fuzz bench bench-offload bench-defaults bench-cpu bench-all bench-fresh bench-rights bench-controllers
+.PHONY: dev build dist check test test-fast test-real test-one test-long test-cluster fuzz bench bench-offload bench-waits bench-defaults bench-cpu bench-all bench-fresh bench-rights bench-controllers
 
 CARGO ?= cargo
 BENCH = WEIR_BIN=$(or $(WEIR_BIN),$(CURDIR)/target/release/weir) tests/real/bench/run.sh
@@ -44,7 +44,10 @@ test-cluster: ## the chart, the guides and routed pods on real kubelets; WEIR_CL
 fuzz: ## each target of fuzz/ for a minute, or for WEIR_FUZZ_SECONDS
 	fuzz/run.sh
 
-bench: bench-offload bench-defaults bench-cpu ## the three tables of docs/performance.md
+bench: bench-offload bench-waits bench-defaults bench-cpu ## the four tables of docs/performance.md
+
+bench-waits: build ## how long an ordinary client waits, directly and through weir; updates docs/performance.md
+	$(BENCH) waits
 
 bench-defaults: build ## CPU time and bytes for the requests of client-go; updates docs/performance.md
 	$(BENCH) defaults

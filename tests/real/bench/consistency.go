@@ -30,6 +30,7 @@ func runConsistency(ctx context.Context, s settings) error {
 		errLists = withMirrors(ctx, s, s.objects, (*testbed).measureLists)
 	}
 	if s.parts.MatchString("kubelets") {
+		cluster.UseDirectReads()
 		errWatchLists = withMirrors(ctx, s, s.mountable, (*testbed).measureWatchLists)
 	}
 	return errors.Join(errLists, errWatchLists)

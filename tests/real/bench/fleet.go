@@ -82,17 +82,18 @@ func (f *fleetSide) restart(ctx context.Context, members []fleetMember, firstTim
 	})
 }
 
-// warmUp restarts the clients of one node until weir serves all their informers from mirrors.
-func (f *fleetSide) warmUp(ctx context.Context, members []fleetMember) (err error) {
+// warmUp restarts the clients of one node until weir serves all their informers from mirrors. One node is no fleet,
+// so with direct reads it takes all rounds, in which the mirrors load.
+func (f *fleetSide) warmUp(ctx context.Context, members []fleetMember) error {
 	for range warmUpRounds {
 		if err := errors.Join(f.restart(ctx, members, usualTimeout), sleep(ctx, time.Second)); err != nil {
 			return err
 		}
-		if err = f.answers.Load().check("warm-up", isMirror, 1); err == nil {
+		if f.answers.Load().mirrorShare() == 1 {
 			break
 		}
 	}
-	return err
+	return f.answers.Load().check("warm-up", isMirrorOrDirectRead, 1)
 }
 
 // beginWindow resets the counts. It fails if an informer has given up, which would be missing from the window.
@@ -175,9 +176,7 @@ func (r fleetRun) measureStart(ctx context.Context, title string, firstTimeout f
 	answers := r.proxiedFleet.answers.Load()
 	row.void = errors.Join(r.directFleet.answers.Load().check("direct", isDirect, 1),
 		answers.check("weir", isMirror, minStartShare), checkCounted(row.direct, r.watches()))
-	if share := answers.mirrorShare(); share < minShare {
-		row.remark = fmt.Sprintf("%.0f %% from a mirror", 100*share)
-	}
+	row.remark = answers.shareRemark()
 	r.report.addWorkload(row)
 	return nil
 }
@@ -191,7 +190,8 @@ func (r fleetRun) measureSteady(ctx context.Context, title string, load func(con
 		end := time.Now().Add(window)
 		err := errors.Join(load(ctx, window), sleep(ctx, time.Until(end)))
 		void = errors.Join(void, r.directFleet.checkRenewals(r.watches(), window), r.proxiedFleet.checkRenewals(r.watches(), window))
-		void = errors.Join(void, checkSources(r.directFleet.answers.Load(), r.proxiedFleet.answers.Load(), false))
+		void = errors.Join(void, r.directFleet.answers.Load().check("direct", isDirect, 1),
+			r.proxiedFleet.answers.Load().check("weir", isMirrorOrDirectRead, minShare))
 		return err
 	})
 	if err != nil {
@@ -199,7 +199,7 @@ func (r fleetRun) measureSteady(ctx context.Context, title string, load func(con
 	}
 	r.report.addWorkload(offloadRow{
 		title: fmt.Sprintf("%s for %.0f s", title, window.Seconds()), direct: costs[0], proxied: costs[1], void: void,
-		goals: goals, load: loadSize{float64(len(r.members) / membersPerNode), "nodes"},
+		remark: r.proxiedFleet.answers.Load().shareRemark(), goals: goals, load: loadSize{float64(len(r.members) / membersPerNode), "nodes"},
 	})
 	return nil
 }

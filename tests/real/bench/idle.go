@@ -181,7 +181,7 @@ func (s *idleSide) checkClients() error {
 	case s.weir == nil:
 		return s.answers.check("direct", isDirect, 1)
 	}
-	return s.answers.check("weir", isMirror, 1)
+	return s.answers.check("weir", isMirrorOrDirectRead, 1)
 }
 
 func (s *idleSide) count(matches func(audit.Entry) bool) (count int) {

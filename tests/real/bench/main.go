@@ -17,6 +17,7 @@ import (
 
 var subcommands = map[string]func(context.Context, settings) error{
 	"offload":     runOffload,
+	"waits":       runWaits,
 	"defaults":    runDefaults,
 	"cpu":         runCPU,
 	"fleet":       runFleetCPU,
@@ -28,7 +29,7 @@ var subcommands = map[string]func(context.Context, settings) error{
 
 func main() {
 	if len(os.Args) < 2 || subcommands[os.Args[1]] == nil {
-		fmt.Fprintln(os.Stderr, "usage: bench offload|defaults|cpu|fleet|idle|consistency|overhead")
+		fmt.Fprintln(os.Stderr, "usage: bench offload|waits|defaults|cpu|fleet|idle|consistency|overhead")
 		os.Exit(2)
 	}
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

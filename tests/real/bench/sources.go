@@ -18,10 +18,23 @@ func isPassed(source string) bool { return strings.HasPrefix(source, "passed") }
 // isMirror excludes the source "list", whose initial events come from the apiserver.
 func isMirror(source string) bool { return !isDirect(source) && !isPassed(source) && source != "list" }
 
+// isMirrorOrDirectRead also accepts the sources of a small read that weir sends to the apiserver instead of proving it.
+func isMirrorOrDirectRead(source string) bool {
+	return isMirror(source) || source == "list" || source == "passed; freshness"
+}
+
 func (s *samples) mirrorShare() float64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return float64(countSources(s.sources, isMirror)) / float64(max(1, sum(s.sources)))
+}
+
+// shareRemark gives the mirrors' share of the responses, unless they served nearly all.
+func (s *samples) shareRemark() string {
+	if share := s.mirrorShare(); share < minShare {
+		return fmt.Sprintf("%.0f %% from a mirror", 100*share)
+	}
+	return ""
 }
 
 func countSources(sources map[string]int, expected func(string) bool) (count int) {
