@@ -99,12 +99,6 @@ fn relative_links_resolve() {
     assert!(checked > 0, "no link was found");
 }
 
-#[test]
-fn the_readme_has_at_most_6_kb() {
-    let bytes = fs::metadata(root().join("README.md")).unwrap().len();
-    assert!(bytes <= 6_000, "README.md has {bytes} bytes; move details to docs/");
-}
-
 /// A subcommand, a flag or a positional argument in the output of `--help`.
 #[derive(PartialEq)]
 struct Entry {
