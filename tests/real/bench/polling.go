@@ -153,6 +153,7 @@ func (p polling) measure(b *offloadTestbed, ctx context.Context, title string) e
 const maxProofWait = 3 * time.Second
 
 // warmUp connects the clients, and reads through weir until it has seen each token twice and its mirror serves.
+// Only in a third round does weir know the agents' user, and see that they are its fleet.
 func (p polling) warmUp(ctx context.Context, agents []agent, direct, proxied clientPool) error {
 	round := func(pool clientPool) (*samples, error) {
 		answers := newSamples()
@@ -167,7 +168,7 @@ func (p polling) warmUp(ctx context.Context, agents []agent, direct, proxied cli
 	}
 	for n := range warmUpRounds {
 		answers, err := round(proxied)
-		if err != nil || n > 0 && (p.passed || p.shared || answers.mirrorShare() == 1) {
+		if err != nil || n > 0 && (p.passed || p.shared) || n > 1 && answers.mirrorShare() == 1 {
 			return err
 		}
 		if err := sleep(ctx, time.Second); err != nil {
