@@ -87,10 +87,10 @@ func (p *plane) startReadmeProxy(t *testing.T, nodes []string) *client.Client {
 }
 
 // startWeir runs a command line in the shell until the test ends, and returns a client for the server in the file
-// of its --write-kubeconfig.
+// of its --write-kubeconfig. Every consistent read takes a proof.
 func (p *plane) startWeir(t *testing.T, args []string) *client.Client {
 	t.Helper()
-	process := must(cluster.StartProcess(args[1], t.TempDir(), p.shell.Command(args[0], args[1:]...)))(t)
+	process := must(cluster.StartProcess(args[1], t.TempDir(), p.shell.Command(args[0], append(args[1:], "--direct-reads=0")...)))(t)
 	t.Cleanup(process.Kill)
 	must(process.AwaitOutput(t.Context(), "(?m)^ready: "))(t)
 	config := must(clientcmd.LoadFromFile(filepath.Join(p.shell.Dir, flag(args, "write-kubeconfig"))))(t)
