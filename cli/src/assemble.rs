@@ -17,6 +17,7 @@ use weir_proxy::audited::AuditPolicy;
 use weir_proxy::auth::{Authorizer, PodReader, RbacReader, RecheckLimits, Rechecks};
 use weir_proxy::drain::Drain;
 use weir_proxy::handler::Proxy;
+use weir_proxy::internal::follow_serving;
 use weir_proxy::metrics::{MirrorMetrics, ReplicaMetrics};
 use weir_proxy::mirror::local_replicas::LocalReplicaOptions;
 use weir_proxy::mirror::registry::{Backing, Mirrors};
@@ -96,6 +97,11 @@ pub(crate) async fn serve_clients(
         .with_connection_limits(listen.limits.connection_limits(listen.tls.connection_limits()));
     let server = server.with_goaway_chance(listen.limits.goaway_chance);
     process.metrics.with_registry(|registry| server.register(registry));
+    if process.monitor.is_some() {
+        let checks =
+            follow_serving(&server, upstream.clone(), port.tls().cloned(), process.readiness.clone());
+        lifecycle.spawn_until_shutdown("serving checks", checks);
+    }
     for port in h2c.into_iter().chain([port]) {
         lifecycle.spawn_critical("listener", server.clone().run(port));
     }

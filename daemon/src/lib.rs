@@ -47,6 +47,7 @@ pub use compat::followed;
 pub mod internal {
     pub use crate::listener::slots::{Slot, Slots};
     pub use crate::peer::corked::poll_write_corked;
+    pub use crate::readiness::internal::{is_serving_probed, set_serving_checks};
     pub use crate::retries::{Retried, Streak};
     pub use crate::steps::{MissedSteps, aligned_interval, aligned_start};
 }

@@ -7,9 +7,13 @@ use std::{
     borrow::Cow,
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
+
+/// A probe of `/readyz?serving` that has not been repeated within this time has ended.
+const PROBE_EXPIRY: Duration = Duration::from_secs(30);
 
 /// The readiness conditions of a process. Clones share them.
 #[derive(Clone, Debug)]
@@ -44,6 +48,23 @@ struct State {
     /// Keyed by sequence number, in creation order.
     conditions: BTreeMap<u64, Check>,
     next_id: u64,
+    /// The checks that only `/readyz?serving` has, and its last request.
+    serving: Vec<Check>,
+    probed_at: Option<Instant>,
+}
+
+pub(crate) mod internal {
+    use super::{Check, PROBE_EXPIRY, Readiness};
+
+    /// Replaces the checks that `/readyz?serving` adds to those of `/readyz`.
+    pub fn set_serving_checks(readiness: &Readiness, checks: Vec<Check>) {
+        readiness.0.state().serving = checks;
+    }
+
+    /// Whether a kubelet or a load balancer follows `/readyz?serving`.
+    pub fn is_serving_probed(readiness: &Readiness) -> bool {
+        readiness.0.state().probed_at.is_some_and(|at| at.elapsed() < PROBE_EXPIRY)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +79,13 @@ enum Phase {
 impl Readiness {
     /// Creates an empty set in the starting phase, which is not ready.
     pub fn new() -> Self {
-        let state = State { phase: Phase::Starting, conditions: BTreeMap::new(), next_id: 0 };
+        let state = State {
+            phase: Phase::Starting,
+            conditions: BTreeMap::new(),
+            next_id: 0,
+            serving: Vec::new(),
+            probed_at: None,
+        };
         Self(Arc::new(Shared { state: Mutex::new(state), ready: watch::Sender::new(false) }))
     }
 
@@ -107,6 +134,13 @@ impl Readiness {
         let state = self.0.state();
         let phase = Check { name: state.phase.check_name().into(), holds: state.phase == Phase::Started };
         std::iter::once(phase).chain(state.conditions.values().cloned()).collect()
+    }
+
+    /// Records a request for `/readyz?serving`, and returns the checks that it adds.
+    pub(crate) fn probe_serving(&self) -> Vec<Check> {
+        let mut state = self.0.state();
+        state.probed_at = Some(Instant::now());
+        state.serving.clone()
     }
 }
 

@@ -58,6 +58,7 @@ pub mod internal {
     pub use crate::freshness::schedule::{Action, Lag, Schedule, Situation, Step};
     pub use crate::handler::sharded::with_universal_names;
     pub use crate::mirror::startup::{load_on_demand, load_preloads, with_preloads};
+    pub use crate::server::serving::follow_serving;
 
     /// Sets the longest time for which a busy hub delays an event.
     pub fn set_max_event_delay(mirrors: &mut crate::mirror::registry::Mirrors, delay: std::time::Duration) {

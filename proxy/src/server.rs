@@ -9,7 +9,9 @@ mod http2;
 mod idle;
 mod linger;
 mod observed;
+mod open;
 mod parse_error;
+pub(crate) mod serving;
 mod socket;
 mod tcp;
 mod window_updates;
@@ -48,6 +50,7 @@ use self::http2::{MAX_STREAMS, StreamExecutor};
 use self::idle::{ConnectionActivity, Timeout, Timeouts};
 use self::linger::{HTTP1_LINGER, LingeringClose};
 use self::observed::ObservedBody;
+use self::open::OpenConnections;
 use self::parse_error::ExplainParseError;
 use self::socket::{ByteStream, Socket, Transport};
 use self::write_buffer::{LargeFrames, WriteBuffer};
@@ -87,6 +90,7 @@ pub struct Server {
     timeouts: Timeouts,
     goaway_chance: f64,
     pauses: PauseLimit,
+    connections: OpenConnections,
 }
 
 /// The per-connection context that is attached to each request.
@@ -113,6 +117,7 @@ impl Server {
             timeouts,
             goaway_chance: 0.0,
             pauses: PauseLimit::default(),
+            connections: OpenConnections::default(),
         }
     }
 
@@ -301,6 +306,7 @@ impl Server {
         shut_down: fn(Pin<&mut C>),
     ) -> Result<(), E> {
         let activity = write_timeout.activity();
+        let mut registration = self.connections.register(activity.clone());
         // The flag needs no waker: it is set while the connection is polled, and read directly afterwards.
         let goaway = poll_fn(|_| match goaway {
             Some(flag) if flag.load(Ordering::Relaxed) => Poll::Ready(()),
@@ -313,6 +319,7 @@ impl Server {
             served = connection.as_mut() => return served,
             () = write_timeout.all_aborted(self.timeouts.write) => return Ok(()),
             timeout = activity.expired(self.timeouts) => if timeout == Timeout::Header { return Ok(()) },
+            _ = &mut registration.ended => return Ok(()),
             () = goaway => {}
             () = drain_signal(self.drain()) => {}
         }
@@ -321,6 +328,7 @@ impl Server {
             biased;
             served = connection => served,
             () = write_timeout.all_aborted(self.timeouts.write) => Ok(()),
+            _ = &mut registration.ended => Ok(()),
             // The write timeout replaces the idle timeout, so that the client can read the last response.
             _ = activity.expired(Timeouts { idle: self.timeouts.write, ..self.timeouts }) => Ok(()),
         }

@@ -87,6 +87,10 @@ impl Endpoint {
         lock(&self.responsiveness).is_silent(Instant::now())
     }
 
+    pub(crate) fn last_response(&self) -> Option<Instant> {
+        lock(&self.responsiveness).last_response()
+    }
+
     pub(crate) fn start_probe(&self) -> bool {
         lock(&self.responsiveness).start_probe(Instant::now())
     }

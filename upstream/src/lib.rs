@@ -73,7 +73,7 @@ pub mod internal {
     pub use crate::name_check::serves_name;
     pub use crate::server_headers::{ServerClock, ServerHeaders};
     pub use crate::upstream::discovery::{connect_by_service_name, load_and_discover};
-    pub use crate::upstream::probe::is_reachable;
+    pub use crate::upstream::probe::{is_reachable, last_response};
 
     /// Lets each instance carry at least so many streams. Call it once, before the first stream.
     pub fn grow_stream_pools(upstream: &crate::Upstream, streams: usize) {

@@ -28,18 +28,9 @@ const LOOPBACK_ONLY: &str = "users and selectors are served only to a loopback p
 #[derive(Clone, Copy, Debug)]
 enum Page<'a> {
     Live,
-    Ready { detail: Detail },
+    Ready,
     Metrics,
     Route(&'a AdminRoute),
-}
-
-/// The verbosity of `/readyz`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Detail {
-    /// `ok`, or the names of the failing checks.
-    Short,
-    /// Every check, in kube-apiserver's format.
-    Verbose,
 }
 
 /// A page, which counts against the limit until it is sent.
@@ -69,25 +60,26 @@ pub(super) async fn handle(
     }
     match page {
         Page::Live => text(StatusCode::OK, "ok".to_owned()),
-        Page::Ready { detail } => ready(&state.readiness, detail),
+        Page::Ready => ready(&state.readiness, request.uri().query().unwrap_or_default()),
         Page::Metrics => metrics(state, Format::negotiate(request.headers())).await,
         Page::Route(route) if route.admits(peer, request.headers()) => document(state, route).await,
         Page::Route(_) => text(StatusCode::FORBIDDEN, LOOPBACK_ONLY.to_owned()),
     }
 }
 
-fn ready(readiness: &Readiness, detail: Detail) -> Response<Full<Bytes>> {
-    let checks = readiness.checks();
+/// `ok` or the names of the failing checks; with `verbose`, every check in kube-apiserver's format.
+fn ready(readiness: &Readiness, query: &str) -> Response<Full<Bytes>> {
+    let has = |parameter: &str| query.split('&').any(|pair| pair.split('=').next() == Some(parameter));
+    let mut checks = readiness.checks();
+    if has("serving") {
+        checks.extend(readiness.probe_serving());
+    }
     let is_ready = checks.iter().all(|check| check.holds);
     let status = if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    text(
-        status,
-        match detail {
-            Detail::Short if is_ready => "ok".to_owned(),
-            Detail::Short => failing_names(&checks),
-            Detail::Verbose => verbose(&checks, is_ready),
-        },
-    )
+    if has("verbose") {
+        return text(status, verbose(&checks, is_ready));
+    }
+    text(status, if is_ready { "ok".to_owned() } else { failing_names(&checks) })
 }
 
 fn failing_names(checks: &[Check]) -> String {
@@ -154,17 +146,9 @@ impl<'a> Page<'a> {
     fn parse(uri: &http::Uri, routes: &'a [AdminRoute]) -> Option<Self> {
         match uri.path() {
             "/livez" => Some(Self::Live),
-            "/readyz" => Some(Self::Ready { detail: Detail::parse(uri.query().unwrap_or_default()) }),
+            "/readyz" => Some(Self::Ready),
             "/metrics" => Some(Self::Metrics),
             path => routes.iter().find(|route| route.path == path).map(Self::Route),
         }
-    }
-}
-
-impl Detail {
-    /// Verbose if the query has a `verbose` parameter, whatever its value.
-    fn parse(query: &str) -> Self {
-        let is_verbose = query.split('&').any(|pair| pair.split('=').next() == Some("verbose"));
-        if is_verbose { Self::Verbose } else { Self::Short }
     }
 }

@@ -33,6 +33,10 @@ impl Responsiveness {
         *self = Self { last_response: Some(now), probes: None };
     }
 
+    pub(crate) fn last_response(&self) -> Option<Instant> {
+        self.last_response
+    }
+
     /// Returns whether a probe is due, and if so counts it as sent.
     pub(crate) fn start_probe(&mut self, now: Instant) -> bool {
         let probes = self.unexpired_probes(now);

@@ -49,6 +49,11 @@ pub async fn is_reachable(upstream: &Upstream) -> bool {
     probes.any(|response| std::future::ready(response.is_some())).await
 }
 
+/// When any instance last responded to a request.
+pub fn last_response(upstream: &Upstream) -> Option<tokio::time::Instant> {
+    upstream.instances().iter().filter_map(|instance| instance.endpoint.last_response()).max()
+}
+
 /// Whether an apiserver responds at the instance in time.
 pub(super) async fn responds(instance: &Instance) -> bool {
     matches!(tokio::time::timeout(PROBE_TIMEOUT, probe(&instance.endpoint, Role::Feed)).await, Ok(Some(())))

@@ -1,0 +1,186 @@
+//! Decides `/readyz?serving`, and sends the clients of a process that is cut off elsewhere.
+//!
+//! A process cannot tell whether it is cut off or the apiserver is down. Its Service can: during an outage no kubelet
+//! reports the pod as unready, so clients whose connections end come back to weir.
+
+use std::time::{Duration, SystemTime};
+
+use tokio::time::{Instant, timeout};
+use tracing::{info, warn};
+use weir_daemon::Readiness;
+use weir_daemon::clients::ClientTls;
+use weir_daemon::internal::{aligned_interval, is_serving_probed, set_serving_checks};
+use weir_daemon::readiness::Check;
+use weir_daemon::tls::Certificate;
+use weir_upstream::Upstream;
+use weir_upstream::internal::{is_reachable, last_response};
+
+use super::Server;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The time without a response before the apiservers are probed, and of failed probes before the process is unready.
+/// It also covers the time that a kubelet and kube-proxy need to take an unready pod out of its Service.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// How long a probe may take, and a client to connect again.
+const CONNECT_TIME: Duration = Duration::from_secs(3);
+/// How many connections end in each round. In an outage, each comes back to this one of three pods with a chance of
+/// a third, so the last round is reached by mistake once in 190,000 times.
+const ROUNDS: [usize; 5] = [2, 4, 8, 16, usize::MAX];
+
+/// Sets the checks of `/readyz?serving` now. The future keeps them current and never ends.
+pub fn follow_serving(
+    server: &Server,
+    upstream: Upstream,
+    tls: Option<ClientTls>,
+    readiness: Readiness,
+) -> impl Future<Output = ()> + use<> {
+    let connections = server.connections.clone();
+    let mut contact = Contact { last_response: last_response(&upstream), failing_since: None };
+    set_serving_checks(&readiness, checks(&contact, tls.as_ref()));
+    async move {
+        let mut shedding: Option<Shedding> = None;
+        let mut ticks = aligned_interval(CHECK_INTERVAL);
+        loop {
+            ticks.tick().await;
+            let is_probed = is_serving_probed(&readiness);
+            contact.record_response(last_response(&upstream));
+            if contact.is_probe_due(Instant::now(), is_probed || upstream.is_suspect()) {
+                contact.failing_since.get_or_insert_with(Instant::now);
+                // The instance records a response, to this probe or to any other request.
+                let _ = timeout(CONNECT_TIME, Box::pin(is_reachable(&upstream))).await;
+                contact.record_response(last_response(&upstream));
+            }
+            set_serving_checks(&readiness, checks(&contact, tls.as_ref()));
+            let now = Instant::now();
+            if !(is_probed && contact.is_lost(now)) {
+                shedding = None;
+                continue;
+            }
+            let shedding = shedding.get_or_insert_with(|| {
+                warn!("no apiserver responds; /readyz?serving fails until one does");
+                Shedding::new(connections.arrivals(), now)
+            });
+            let ended = shedding.due(connections.arrivals(), now).map_or(0, |count| connections.end(count));
+            if ended > 0 {
+                info!(connections = ended, "ended connections, so that their clients can go elsewhere");
+            }
+        }
+    }
+}
+
+fn checks(contact: &Contact, tls: Option<&ClientTls>) -> Vec<Check> {
+    let is_reachable = contact.last_response.is_some() && !contact.is_lost(Instant::now());
+    let chain = tls.map(ClientTls::serving_chain).unwrap_or_default();
+    let leaf = chain.first().and_then(|leaf| Certificate::parse(leaf));
+    let is_valid =
+        leaf.is_none_or(|leaf| (leaf.not_before()..=leaf.not_after()).contains(&SystemTime::now()));
+    vec![
+        Check { name: "apiserver reachable".into(), holds: is_reachable },
+        Check { name: "serving certificate valid".into(), holds: is_valid },
+    ]
+}
+
+/// The contact with the apiservers.
+struct Contact {
+    last_response: Option<Instant>,
+    /// The first probe after the last response.
+    failing_since: Option<Instant>,
+}
+
+impl Contact {
+    fn record_response(&mut self, last_response: Option<Instant>) {
+        if last_response > self.last_response {
+            *self = Self { last_response, failing_since: None };
+        }
+    }
+
+    /// Probes that have begun continue until there is a response.
+    fn is_probe_due(&self, now: Instant, may_begin: bool) -> bool {
+        self.failing_since.is_some()
+            || (may_begin && self.last_response.is_none_or(|at| now - at >= PATIENCE))
+    }
+
+    fn is_lost(&self, now: Instant) -> bool {
+        self.failing_since.is_some_and(|since| now - since >= PATIENCE)
+    }
+}
+
+/// Ends more and more connections while no new one arrives.
+struct Shedding {
+    arrivals: u64,
+    /// The time without an arrival before the first round. It doubles whenever clients have come back.
+    quiet: Duration,
+    rounds: usize,
+    next_round: Instant,
+}
+
+impl Shedding {
+    fn new(arrivals: u64, now: Instant) -> Self {
+        Self { arrivals, quiet: PATIENCE, rounds: 0, next_round: now + PATIENCE }
+    }
+
+    /// The number of connections to end now.
+    fn due(&mut self, arrivals: u64, now: Instant) -> Option<usize> {
+        if arrivals != self.arrivals {
+            let quiet = if self.rounds > 0 { (2 * self.quiet).min(32 * PATIENCE) } else { self.quiet };
+            *self = Self { arrivals, quiet, rounds: 0, next_round: now + quiet };
+        }
+        if now < self.next_round {
+            return None;
+        }
+        let count = *ROUNDS.get(self.rounds)?;
+        self.rounds += 1;
+        self.next_round = now + CONNECT_TIME;
+        Some(count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The second and the size of each round in ten minutes. `arrive` gets the second and the last one's round.
+    fn rounds(arrive: impl Fn(u64, Option<usize>) -> bool) -> Vec<(u64, usize)> {
+        let start = Instant::now();
+        let mut shedding = Shedding::new(0, start);
+        let mut arrivals = 0;
+        let mut ended = None;
+        let step = |second| {
+            arrivals += u64::from(arrive(second, ended));
+            ended = shedding.due(arrivals, start + Duration::from_secs(second));
+            Some((second, ended?))
+        };
+        (0..600).filter_map(step).collect()
+    }
+
+    #[test]
+    fn all_connections_end_once_the_service_sends_no_new_ones() {
+        assert_eq!(rounds(|second, _| second <= 6), [(16, 2), (19, 4), (22, 8), (25, 16), (28, usize::MAX)]);
+    }
+
+    #[test]
+    fn few_connections_end_while_their_clients_come_back() {
+        assert_eq!(rounds(|_, ended| ended.is_some()), [(10, 2), (31, 2), (72, 2), (153, 2), (314, 2)]);
+        assert_eq!(rounds(|second, _| second % 5 == 0), []);
+    }
+
+    #[test]
+    fn contact_is_lost_by_failed_probes_and_not_by_silence() {
+        let start = Instant::now();
+        let mut contact = Contact { last_response: Some(start), failing_since: None };
+        assert!(!contact.is_probe_due(start + PATIENCE / 2, true));
+        let later = start + 100 * PATIENCE;
+        assert!(
+            !contact.is_lost(later)
+                && !contact.is_probe_due(later, false)
+                && contact.is_probe_due(later, true)
+        );
+        contact.failing_since = Some(later);
+        contact.record_response(Some(start));
+        contact.record_response(None);
+        assert!(!contact.is_lost(later + PATIENCE / 2) && contact.is_lost(later + PATIENCE));
+        assert!(contact.is_probe_due(later, false));
+        contact.record_response(Some(later + PATIENCE));
+        assert!(!contact.is_lost(later + PATIENCE));
+    }
+}
