@@ -5,6 +5,7 @@
 //! instead, unless it has a token. Call [`PresentedChain::verify`] for every request, because certificates expire
 //! and CAs rotate while connections stay open.
 
+pub(crate) mod ignored;
 mod presented;
 #[cfg(test)]
 mod tests;
@@ -65,9 +66,9 @@ enum ServingCertificate {
     Reloadable(Reloadable<CertifiedKey, TlsError>),
 }
 
-/// Whether the listener requests client certificates.
+/// Whether client certificates authenticate.
 enum ClientAuth {
-    Disabled(Arc<ServerConfig>),
+    Disabled { config: Arc<ServerConfig>, asking: Arc<ServerConfig> },
     Enabled(Reloadable<ClientCa, TlsError>),
 }
 
@@ -92,7 +93,10 @@ impl ClientTls {
         let (serving, ca_pem) = ServingCertificate::new(certificate)?;
         let serving = Arc::new(serving);
         let client_auth = match client_ca {
-            None => ClientAuth::Disabled(server_config(serving.clone(), None)?),
+            None => ClientAuth::Disabled {
+                config: server_config(serving.clone(), None)?,
+                asking: server_config(serving.clone(), Some(Arc::new(ignored::IgnoreCertificate)))?,
+            },
             Some(path) => ClientAuth::Enabled(load_client_ca(&serving, path)?),
         };
         Ok(Self(Arc::new(Inner { serving, client_auth, ca_pem, is_loopback_only })))
@@ -129,7 +133,7 @@ impl ClientTls {
     /// The current configuration, for the next handshake.
     pub fn config(&self) -> Arc<ServerConfig> {
         match &self.0.client_auth {
-            ClientAuth::Disabled(config) => config.clone(),
+            ClientAuth::Disabled { config, .. } => config.clone(),
             ClientAuth::Enabled(client_ca) => client_ca.current().config.clone(),
         }
     }
@@ -144,7 +148,7 @@ impl ClientTls {
 
     fn client_ca(&self) -> Option<Arc<ClientCa>> {
         match &self.0.client_auth {
-            ClientAuth::Disabled(_) => None,
+            ClientAuth::Disabled { .. } => None,
             ClientAuth::Enabled(client_ca) => Some(client_ca.current()),
         }
     }

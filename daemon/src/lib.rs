@@ -45,6 +45,7 @@ pub use compat::followed;
 
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::clients::ignored::config_asking_for_certificate;
     pub use crate::listener::slots::{Slot, Slots};
     pub use crate::peer::corked::poll_write_corked;
     pub use crate::readiness::internal::{is_serving_probed, set_serving_checks};

@@ -7,6 +7,7 @@
 pub mod accept;
 mod http2;
 mod idle;
+mod ignored_certificate;
 mod linger;
 mod observed;
 mod open;
@@ -99,9 +100,18 @@ struct ConnectionContext {
     proxy: Arc<Proxy>,
     address: IpAddr,
     connected_at: ConnectedAt,
-    chain: Option<(Arc<PresentedChain>, ConnectionUser)>,
+    certificate: ClientCertificate,
     permits: ConnectionPermits,
     client: ConnectionClient,
+}
+
+/// The certificate that a client sent in its handshake.
+#[derive(Clone)]
+enum ClientCertificate {
+    None,
+    /// There is no client CA.
+    Ignored,
+    Presented(Arc<PresentedChain>, ConnectionUser),
 }
 
 impl Server {
@@ -206,7 +216,7 @@ impl Server {
         let _drain_guard = self.drain().client();
         // Boxed, or the task would hold the handshake's state for the connection's lifetime.
         let opening = Box::pin(open(stream, permit, &acceptor, tls.as_ref()));
-        let (transport, chain, permit) = match opening.await {
+        let (transport, certificate, permit) = match opening.await {
             Ok(opened) => opened,
             Err(error) => return debug!(error = &error as &dyn std::error::Error, "TLS handshake failed"),
         };
@@ -217,7 +227,7 @@ impl Server {
             proxy: self.proxy.clone(),
             address,
             connected_at,
-            chain: chain.map(|chain| (chain, ConnectionUser::default())),
+            certificate,
             permits,
             client: client.clone(),
         };
@@ -349,7 +359,11 @@ impl ConnectionContext {
     ) -> BoxFuture<'static, Result<Response<ObservedBody>, Infallible>> {
         let in_flight = write_timeout.activity().begin();
         Box::pin(async move {
+            let is_certificate_ignored = matches!(self.certificate, ClientCertificate::Ignored);
             let (mut response, observation) = self.handle(request).await;
+            if is_certificate_ignored {
+                Box::pin(ignored_certificate::explain(&mut response)).await;
+            }
             adjust(&mut response);
             let long_running = response.extensions_mut().remove();
             Ok(response.map(|body| ObservedBody {
@@ -364,7 +378,7 @@ impl ConnectionContext {
         request.extensions_mut().insert(self.connected_at);
         request.extensions_mut().insert(self.permits);
         request.extensions_mut().insert(self.client.clone());
-        if let Some((chain, user)) = self.chain {
+        if let ClientCertificate::Presented(chain, user) = self.certificate {
             request.extensions_mut().insert(chain);
             request.extensions_mut().insert(user);
         }
@@ -380,14 +394,21 @@ async fn open(
     permit: HandshakePermit,
     acceptor: &Acceptor,
     tls: Option<&ClientTls>,
-) -> Result<(Transport, Option<Arc<PresentedChain>>, ConnectionPermit), HandshakeError> {
-    let Some(tls) = tls else { return Ok((Transport::Plain(stream.into()), None, permit.connection)) };
+) -> Result<(Transport, ClientCertificate, ConnectionPermit), HandshakeError> {
+    let Some(tls) = tls else {
+        return Ok((Transport::Plain(stream.into()), ClientCertificate::None, permit.connection));
+    };
     let (stream, permit) = acceptor.handshake(stream, permit, tls).await?;
     let (_, session) = stream.get_ref();
-    let chain = tls.presented(session.peer_certificates()).map(Arc::new);
+    let chain = session.peer_certificates();
+    let certificate = match tls.presented(chain) {
+        Some(chain) => ClientCertificate::Presented(Arc::new(chain), ConnectionUser::default()),
+        None if chain.is_some_and(|chain| !chain.is_empty()) => ClientCertificate::Ignored,
+        None => ClientCertificate::None,
+    };
     let transport =
         if session.alpn_protocol() == Some(b"h2") { Transport::CorkedTls } else { Transport::Tls };
-    Ok((transport(Box::new(stream)), chain, permit))
+    Ok((transport(Box::new(stream)), certificate, permit))
 }
 
 fn should_send_goaway(chance: f64) -> bool {

@@ -3,10 +3,19 @@
 package inputs
 
 import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
 	"crypto/tls"
+	"crypto/x509"
 	"net/http"
 	"regexp"
+	"strings"
 	"testing"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes/scheme"
 
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
@@ -61,4 +70,60 @@ func TestUnusualCertificatesAuthenticateAsAtTheAPIServer(t *testing.T) {
 		}
 	}
 	w.await(w.log, `rejected a client certificate.*operator.*it expired at .*; renew it`)
+}
+
+func selfSigned(curve elliptic.Curve, notAfter time.Time) (tls.Certificate, error) {
+	key, err := ecdsa.GenerateKey(curve, rand.Reader)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	template := &x509.Certificate{NotBefore: time.Now().Add(-time.Hour), NotAfter: notAfter, DNSNames: []string{"localhost"}}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, err
+}
+
+func TestAnIgnoredCertificateIsExplained(t *testing.T) {
+	t.Parallel()
+	const remedy = "weir.dev/route=off"
+	h := newHome(t)
+	h.write(defaultPath, kubeconfig(direct(), withToken))
+	endpoint := h.serve("localhost:0").endpoint()
+	plain := client.New(endpoint, cluster.AdminToken, "inputs")
+	defer plain.Close()
+	if warning := plain.Get(t, listPath).Header.Get("Warning"); warning != "" {
+		t.Errorf("a client without a certificate is warned: %s", warning)
+	}
+	trusted, err := plane.Certificate(master)
+	check(t, err)
+	unverifiable, err := selfSigned(elliptic.P521(), time.Now().Add(time.Hour))
+	check(t, err)
+	for _, pair := range []tls.Certificate{trusted, unverifiable} {
+		allowed := client.NewWithCertificate(endpoint, pair, cluster.AdminToken, "inputs")
+		defer allowed.Close()
+		awaitMirror(t, allowed)
+		for _, path := range []string{listPath, "/version"} {
+			if warning := allowed.Get(t, path).Header.Get("Warning"); !strings.Contains(warning, remedy) {
+				t.Errorf("%s has the warning %q", path, warning)
+			}
+		}
+	}
+	for _, token := range []string{"", cluster.BobToken, "of-nobody"} {
+		through := client.NewWithCertificate(endpoint, trusted, token, "inputs")
+		defer through.Close()
+		upstream := client.New(plane.A.Direct(), token, "inputs")
+		defer upstream.Close()
+		for _, accept := range []string{"application/json", "application/vnd.kubernetes.protobuf"} {
+			denial := func(c *client.Client) (status metav1.Status) {
+				body := c.WithAccept(accept).Must(t, client.Request{Path: listPath}).Body
+				_, _, err := scheme.Codecs.UniversalDeserializer().Decode(body, nil, &status)
+				check(t, err)
+				return status
+			}
+			got, want := denial(through), denial(upstream)
+			added, hasOriginal := strings.CutPrefix(got.Message, want.Message)
+			if got.Code != want.Code || got.Reason != want.Reason || !hasOriginal || !strings.Contains(added, remedy) {
+				t.Errorf("token %q, %s: weir says %+v, and the apiserver %+v", token, accept, got, want)
+			}
+		}
+	}
 }

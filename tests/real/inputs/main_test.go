@@ -87,12 +87,16 @@ type weir struct {
 
 // serve starts weir with the apiserver's serving certificate.
 func (h *home) serve(listen string, flags ...string) weir {
-	w := weir{h.t, filepath.Join(h.dir, "output"), filepath.Join(h.dir, "log")}
 	arguments := []string{
-		"serve", "--listen", listen, "--mirror", "namespaces", "--until-stdin-ends",
+		"serve", "--listen", listen, "--mirror", "namespaces",
 		"--tls-cert-file", pkiFile("server.crt"), "--tls-private-key-file", pkiFile("server.key"),
 	}
-	command := plane.WeirCommand(h.t.Context(), append(arguments, flags...)...)
+	return h.start(append(arguments, flags...)...)
+}
+
+func (h *home) start(arguments ...string) weir {
+	w := weir{h.t, filepath.Join(h.dir, "output"), filepath.Join(h.dir, "log")}
+	command := plane.WeirCommand(h.t.Context(), append(arguments, "--until-stdin-ends")...)
 	output, err := os.Create(w.output)
 	check(h.t, err)
 	defer output.Close()

@@ -1,0 +1,68 @@
+//! Asks clients for a certificate that nothing verifies, so that they can be told that it is ignored.
+
+use std::sync::Arc;
+
+use rustls::{
+    DigitallySignedStruct, DistinguishedName, Error, ServerConfig, SignatureScheme,
+    client::danger::HandshakeSignatureValid,
+    server::danger::{ClientCertVerified, ClientCertVerifier},
+};
+use rustls_pki_types::{CertificateDer, UnixTime};
+
+use super::{ClientAuth, ClientTls};
+use crate::tls::signature;
+
+/// Like [`ClientTls::config`], but asks for a certificate even without a client CA. That certificate proves nothing,
+/// and [`ClientTls::presented`] never returns it.
+pub fn config_asking_for_certificate(tls: &ClientTls) -> Arc<ServerConfig> {
+    match &tls.0.client_auth {
+        ClientAuth::Disabled { asking, .. } => asking.clone(),
+        ClientAuth::Enabled(_) => tls.config(),
+    }
+}
+
+/// Fails no handshake, whatever the certificate and its key.
+#[derive(Debug)]
+pub(super) struct IgnoreCertificate;
+
+impl ClientCertVerifier for IgnoreCertificate {
+    fn client_auth_mandatory(&self) -> bool {
+        false
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        Ok(ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    /// client-go gives up the handshake if no scheme fits its key.
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        [signature::schemes(), vec![SignatureScheme::ECDSA_NISTP521_SHA512, SignatureScheme::ED448]].concat()
+    }
+}
