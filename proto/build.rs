@@ -6,8 +6,13 @@
 use std::path::PathBuf;
 use std::{env, error, fs};
 
-const FILES: [&str; 4] =
-    ["weir/v1/common.proto", "weir/v1/feed.proto", "weir/v1/liveness.proto", "weir/v1/shard.proto"];
+const FILES: [&str; 5] = [
+    "weir/v1/common.proto",
+    "weir/v1/entries.proto",
+    "weir/v1/feed.proto",
+    "weir/v1/liveness.proto",
+    "weir/v1/shard.proto",
+];
 
 /// The messages that are encoded once and sent to many peers.
 const SHARED: [&str; 2] = ["FeedAnswer", "FromNode"];

@@ -157,6 +157,9 @@ fn new_mirrors(
     let mut mirrors =
         weir_proxy::internal::with_preloads(mirrors, policy.preloads).with_idle_timeout(listen.common.idle);
     weir_proxy::internal::set_max_event_delay(&mut mirrors, listen.limits.max_event_delay);
+    if let Some(limit) = memory::effective_limit(listen.common.memory_limit) {
+        weir_proxy::internal::size_cache(&mut mirrors, limit);
+    }
     if let Some(timeout) = listen.proof_limit {
         mirrors = mirrors.with_proof_timeout(timeout);
     }

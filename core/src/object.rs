@@ -5,6 +5,7 @@
 //! the response is written.
 
 mod controller;
+pub(crate) mod entry;
 pub mod list_reader;
 pub(crate) mod message;
 mod schema;
@@ -39,6 +40,8 @@ pub struct Object {
     namespace_hash: u64,
     /// Computed on first use, because few mirrors are ever read by controller.
     controller_hash: OnceLock<u64>,
+    /// The digest of `bytes`, computed when a compressed list first needs it.
+    digest: OnceLock<u64>,
     uid: Span,
     rv_digits: Span,
     labels: Box<[(Span, Span)]>,
@@ -161,6 +164,7 @@ impl Object {
             uid_hash: fnv1a64(scanned.uid.value.as_bytes()),
             namespace_hash: fnv1a64(key.namespace().as_bytes()),
             controller_hash: OnceLock::new(),
+            digest: OnceLock::new(),
             uid: shift.apply(scanned.uid.span),
             rv_digits: shift.apply(digits.span),
             labels: scanned.labels.iter().map(|(k, v)| (shift.apply(k.span), shift.apply(v.span))).collect(),
@@ -253,6 +257,7 @@ impl Object {
             uid_hash: self.uid_hash,
             namespace_hash: self.namespace_hash,
             controller_hash: self.controller_hash.clone(),
+            digest: OnceLock::new(),
             uid: shifted(&self.uid),
             rv_digits: digits,
             labels: self.labels.iter().map(|(k, v)| (shifted(k), shifted(v))).collect(),

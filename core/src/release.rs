@@ -113,7 +113,7 @@ impl fmt::Debug for MirrorDigest {
 
 /// Hashes eight bytes per step, which is faster than FNV-1a on a whole mirror. Each step is invertible, so
 /// inputs that differ in a single word never collide.
-fn digest(bytes: &[u8]) -> u64 {
+pub(crate) fn digest(bytes: &[u8]) -> u64 {
     const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
     let mix = |digest: u64, word: u64| {
         let mixed = (digest ^ word).wrapping_mul(FACTOR);

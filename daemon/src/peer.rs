@@ -12,7 +12,7 @@ mod dialer;
 mod preface;
 pub mod reports;
 mod server;
-mod snapshot_client;
+pub(crate) mod snapshot_client;
 mod snapshot_service;
 mod tls;
 

@@ -9,7 +9,7 @@ use prost::Message;
 use crate::buf_list::BufList;
 use crate::error::ProtocolError;
 
-const PREFIX_BYTES: usize = 5;
+pub(crate) const PREFIX_BYTES: usize = 5;
 
 /// Splits the data of a stream into messages. The `bytes` fields of a message share the data.
 #[derive(Debug)]
@@ -53,13 +53,20 @@ impl MessageBuffer {
 
     /// Removes the next message, if it is complete. After an error, the stream cannot be read further.
     pub fn pop<M: Message + Default>(&mut self) -> Result<Option<M>, ProtocolError> {
+        let Some(length) = self.pop_length()? else { return Ok(None) };
+        Ok(Some(M::decode((&mut self.data).take(length))?))
+    }
+
+    /// Like [`Self::pop`], without decoding.
+    pub(crate) fn pop_bytes(&mut self) -> Result<Option<Bytes>, ProtocolError> {
+        Ok(self.pop_length()?.map(|length| self.data.copy_to_bytes(length)))
+    }
+
+    fn pop_length(&mut self) -> Result<Option<usize>, ProtocolError> {
         if self.length.is_none() && self.data.remaining() >= PREFIX_BYTES {
             self.length = Some(self.read_prefix()?);
         }
-        let Some(length) = self.length.take_if(|length| *length <= self.data.remaining()) else {
-            return Ok(None);
-        };
-        Ok(Some(M::decode((&mut self.data).take(length))?))
+        Ok(self.length.take_if(|length| *length <= self.data.remaining()))
     }
 
     fn read_prefix(&mut self) -> Result<usize, ProtocolError> {

@@ -46,3 +46,10 @@ pub use interest::{NamedInterest, NamedTarget, NamedTerm};
 pub use parts::MirrorRange;
 
 pub use crate::compat::root::*;
+
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::read::entries::{
+        EntriesResponse, EntryChunk, encode_entries, encode_entries_request, pop_list,
+    };
+}

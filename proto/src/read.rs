@@ -3,6 +3,7 @@
 
 mod chunk;
 mod count;
+pub(crate) mod entries;
 mod list;
 mod log;
 mod window;

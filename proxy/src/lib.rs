@@ -60,6 +60,11 @@ pub mod internal {
     pub use crate::mirror::startup::{load_on_demand, load_preloads, with_preloads};
     pub use crate::server::serving::follow_serving;
 
+    /// Sizes the cache of compressed segments for the process's memory limit.
+    pub fn size_cache(mirrors: &mut crate::mirror::registry::Mirrors, memory_limit: u64) {
+        mirrors.body_cache.size_for(memory_limit);
+    }
+
     /// Sets the longest time for which a busy hub delays an event.
     pub fn set_max_event_delay(mirrors: &mut crate::mirror::registry::Mirrors, delay: std::time::Duration) {
         mirrors.max_event_delay = delay;

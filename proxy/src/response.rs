@@ -7,6 +7,7 @@ pub mod list;
 pub(crate) mod prefixed;
 pub mod pretty;
 mod segmenter;
+mod shared;
 pub mod status;
 mod table;
 pub mod watch;

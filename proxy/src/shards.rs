@@ -3,6 +3,7 @@
 //! Each shard is read from one replica, a local one if possible, with failover to the others. Reads are all or
 //! nothing: if any shard is unavailable the read fails, so a result is never silently incomplete.
 
+pub(crate) mod item;
 pub mod snapshot;
 
 use std::collections::BTreeMap;
@@ -24,6 +25,7 @@ use weir_shard_node::shard::cell::ShardCell;
 use crate::link::Link;
 use crate::merge::{NodeIndex, ShardIndex};
 use crate::peers::peer::remote::ReplicaStatus;
+use item::Transfer;
 use snapshot::Snapshot;
 
 /// The shards of one mirror, which partition the slot space, and the nodes that hold them.
@@ -33,6 +35,7 @@ pub struct Shards {
     /// If set, the shards count as empty in any other history.
     only_history: Option<History>,
     are_local: bool,
+    transfer: Transfer,
 }
 
 #[derive(Debug)]
@@ -59,12 +62,17 @@ impl Shards {
             read_locally: AtomicU64::new(0),
             read_from_nodes: AtomicU64::new(0),
         });
-        Self { inner, only_history: None, are_local: false }
+        Self { inner, only_history: None, are_local: false, transfer: Transfer::Objects }
     }
 
     /// A view of these shards whose reads fail unless `history` is the latest.
     pub(crate) fn in_history(&self, history: History) -> Self {
         Self { only_history: Some(history), ..self.clone() }
+    }
+
+    /// A view of these shards whose snapshots use `transfer`.
+    pub(crate) fn with_transfer(&self, transfer: Transfer) -> Self {
+        Self { transfer, ..self.clone() }
     }
 
     /// Creates one shard per local node.

@@ -18,10 +18,11 @@ use tokio_util::sync::CancellationToken;
 use tonic::Code;
 use tonic::metadata::GRPC_CONTENT_TYPE;
 use weir_core::object::ObjectSchema;
-use weir_proto::framing::{self, MessageBuffer};
+use weir_proto::ProtocolError;
+use weir_proto::framing::MessageBuffer;
+use weir_proto::internal::{EntriesResponse, encode_entries_request};
 use weir_proto::limits::{MAX_RESPONSE_BYTES, MAX_SNAPSHOT_STREAMS, SNAPSHOT_WINDOW_BYTES};
 use weir_proto::read::{List, ListResponse};
-use weir_proto::{ProtocolError, wire};
 
 use super::dialer::{DialError, Dialer, ORIGIN};
 use super::snapshot_service::PATH;
@@ -115,7 +116,11 @@ impl SnapshotClient {
     /// Requests a list. `None` if the node lacks the service or all streams are in use; the caller then uses
     /// `Shard.List`.
     pub async fn list(&self, list: &List) -> Result<Option<ListStream>, SnapshotError> {
-        let request = framing::encode(&wire::List::from(list));
+        self.request(list, 0).await
+    }
+
+    async fn request(&self, list: &List, max_entries: usize) -> Result<Option<ListStream>, SnapshotError> {
+        let request = encode_entries_request(list, max_entries);
         let idle = self.0.idle.lock().pop();
         let stream = match idle {
             Some(mut stream) => {
@@ -130,6 +135,16 @@ impl SnapshotClient {
             remaining: list.max_objects,
         }))
     }
+}
+
+/// Like [`SnapshotClient::list`], but asks for up to `max_entries` entries, unless that is 0. [`next_entries`] reads the
+/// response.
+pub async fn request_entries(
+    client: &SnapshotClient,
+    list: &List,
+    max_entries: usize,
+) -> Result<Option<ListStream>, SnapshotError> {
+    client.request(list, max_entries).await
 }
 
 impl Pool {
@@ -174,27 +189,36 @@ impl ListStream {
     /// [identity](ObjectSchema::identity) schema and share the receive buffer, so they must not be kept for
     /// long. Cancel safe.
     pub async fn message(&mut self) -> Result<Option<ListResponse>, SnapshotError> {
-        let Some(stream) = &mut self.stream else { return Ok(None) };
-        let response = ListResponse::read_shared(stream.message().await?, &self.pool.schema)?;
-        let is_last = match &response {
-            ListResponse::Unanswered(_) => true,
-            ListResponse::Chunk(chunk) => {
-                let remaining = self.remaining.checked_sub(chunk.objects.len());
-                self.remaining = remaining.ok_or(ProtocolError::Invalid("chunk.objects"))?;
-                chunk.next.is_none() || self.remaining == 0
-            }
-        };
-        if let Some(stream) = self.stream.take_if(|_| is_last).filter(|stream| stream.buffer.is_empty()) {
-            self.pool.idle.lock().push(stream);
+        match next_entries(self).await? {
+            Some(EntriesResponse::List(response)) => Ok(Some(response)),
+            Some(EntriesResponse::Entries(_)) => Err(ProtocolError::Invalid("list_answer.entries").into()),
+            None => Ok(None),
         }
-        Ok(Some(response))
     }
 }
 
+/// Like [`ListStream::message`], but accepts entries.
+pub async fn next_entries(list: &mut ListStream) -> Result<Option<EntriesResponse>, SnapshotError> {
+    let Some(stream) = &mut list.stream else { return Ok(None) };
+    let response = stream.message(&list.pool.schema).await?;
+    let is_last = match &response {
+        EntriesResponse::Entries(_) | EntriesResponse::List(ListResponse::Unanswered(_)) => true,
+        EntriesResponse::List(ListResponse::Chunk(chunk)) => {
+            let remaining = list.remaining.checked_sub(chunk.objects.len());
+            list.remaining = remaining.ok_or(ProtocolError::Invalid("chunk.objects"))?;
+            chunk.next.is_none() || list.remaining == 0
+        }
+    };
+    if let Some(stream) = list.stream.take_if(|_| is_last).filter(|stream| stream.buffer.is_empty()) {
+        list.pool.idle.lock().push(stream);
+    }
+    Ok(Some(response))
+}
+
 impl Stream {
-    async fn message(&mut self) -> Result<wire::ListAnswer, SnapshotError> {
+    async fn message(&mut self, schema: &ObjectSchema) -> Result<EntriesResponse, SnapshotError> {
         loop {
-            if let Some(message) = self.buffer.pop()? {
+            if let Some(message) = EntriesResponse::pop(&mut self.buffer, schema)? {
                 return Ok(message);
             }
             let Some(data) = self.responses.data().await.transpose()? else {

@@ -18,6 +18,8 @@ use crate::mirror::proofs::Proof;
 use crate::mirror::remaining::PageStart;
 use crate::passthrough::PassReason;
 use crate::response::list::{ListItems, ListMeta};
+use crate::shards::item::Transfer;
+use crate::shards::snapshot::Snapshot;
 
 /// A protobuf list with fewer objects is read up front instead of being counted first.
 const MIN_COUNTED_ITEMS: usize = 64;
@@ -88,19 +90,23 @@ impl From<NotFresh> for ListOutcome {
 impl ListRequest<'_> {
     /// Serves the list.
     pub async fn serve(&self, intent: &ListIntent) -> ListOutcome {
+        self.serve_with(intent, Transfer::Objects).await
+    }
+
+    pub(super) async fn serve_with(&self, intent: &ListIntent, transfer: Transfer) -> ListOutcome {
         let (at, start) = match self.resolve_start(&intent.at).await {
             Ok(start) => start,
             Err(other) => return other,
         };
-        let read = match intent.limit {
-            None => self.unpaginated(&at, start).await,
-            Some(limit) => {
-                self.page(&at, start, limit, indexed_term(self.mirror.spec(), &self.interest, &intent.at))
-                    .await
-            }
+        let read = async {
+            let shards = at.epoch.shards.with_transfer(transfer);
+            let snapshot = shards.snapshot(&self.interest, at.fresh.content, start.clone()).await?;
+            let Some(limit) = intent.limit else { return self.unpaginated(&at, start, snapshot).await };
+            let indexed = indexed_term(self.mirror.spec(), &self.interest, &intent.at);
+            self.page(&at, start, snapshot, limit, indexed).await
         };
-        read.map_or_else(
-            |error| self.outside_window(error, at.fresh.content),
+        read.await.map_or_else(
+            |error| ListOutcome::Pass(self.outside_window(error, at.fresh.content)),
             |(meta, items)| ListOutcome::Answer(meta, items, at.fresh.proof),
         )
     }
@@ -168,21 +174,22 @@ impl ListRequest<'_> {
         &self,
         at: &Proved,
         start: Option<SnapshotStart>,
+        mut snapshot: Snapshot,
     ) -> Result<(ListMeta, ListItems), ShardReadError> {
         let meta = self.meta(at.fresh.label);
         let shards = &at.epoch.shards;
-        let mut snapshot = shards.snapshot(&self.interest, at.fresh.content, start.clone()).await?;
         if self.mirror.spec().id.encoding.format == Format::Json {
             return Ok((meta, ListItems::Rest(snapshot)));
         }
         let is_buffered = snapshot.is_buffered();
-        let first = snapshot.next(if is_buffered { usize::MAX } else { MIN_COUNTED_ITEMS }).await?;
+        let first = snapshot.next_items(if is_buffered { usize::MAX } else { MIN_COUNTED_ITEMS }).await?;
         if is_buffered || first.len() < MIN_COUNTED_ITEMS {
-            return Ok((meta, ListItems::Page(first)));
+            return Ok((meta, ListItems::only(first, snapshot)?));
         }
         // A protobuf message is prefixed with its length.
         let counted = shards.count_from(&self.interest, at.fresh.content, start.as_ref(), usize::MAX).await?;
-        Ok((meta, ListItems::Counted { first, rest: snapshot, bytes: counted.list_bytes }))
+        snapshot.put_back(first);
+        Ok((meta, ListItems::Counted { first: Vec::new(), rest: snapshot, bytes: counted.list_bytes }))
     }
 
     /// A page of at most `limit` objects. It has a continue token if further objects of the scope match `indexed`,
@@ -191,17 +198,17 @@ impl ListRequest<'_> {
         &self,
         at: &Proved,
         start: Option<SnapshotStart>,
+        mut page: Snapshot,
         limit: PageLimit,
         indexed: Option<&FieldTerm>,
     ) -> Result<(ListMeta, ListItems), ShardReadError> {
         let limit = usize::try_from(limit.get()).unwrap_or(usize::MAX);
-        let mut page = at.epoch.shards.snapshot(&self.interest, at.fresh.content, start.clone()).await?;
-        let objects = page.next(limit).await?;
+        let objects = page.next_items(limit).await?;
         let mut meta = self.meta(at.fresh.label);
         // For a single object, upstream looks up one key and returns no continue token.
         let last = objects.get(limit - 1).filter(|_| self.reach != ListScope::Object);
         let Some(last) = last.map(|object| object.key().clone()) else {
-            return Ok((meta, ListItems::Page(objects)));
+            return Ok((meta, ListItems::only(objects, page)?));
         };
         let remaining = match self.interest.has_no_selector() {
             true => self.remaining(at, start.as_ref(), limit, &last).await?,
@@ -212,7 +219,7 @@ impl ListRequest<'_> {
             meta.continue_token = ContinueToken::after(key, at.fresh.label).encode(KeySpelling::Slash);
             meta.remaining = self.interest.has_no_selector().then_some(remaining);
         }
-        Ok((meta, ListItems::Page(objects)))
+        Ok((meta, ListItems::only(objects, page)?))
     }
 
     /// Computes `remainingItemCount` for a list without selectors: the count from the page's start, minus the
@@ -272,13 +279,13 @@ impl ListRequest<'_> {
         ListMeta { at, continue_token: String::new(), remaining: None, shard }
     }
 
-    /// Passes through a list that is outside the mirror's window, since upstream may be able to serve it.
-    fn outside_window(&self, error: ShardReadError, at: ResourceVersion) -> ListOutcome {
+    /// The reason to pass through a list that is outside the mirror's window, since upstream may be able to serve it.
+    pub(super) fn outside_window(&self, error: ShardReadError, at: ResourceVersion) -> PassReason {
         tracing::debug!(%error, %at, resource = %self.mirror.spec().id.resource, "list is outside the window");
-        ListOutcome::Pass(match error {
+        match error {
             ShardReadError::TooOld { .. } => PassReason::TooOld,
             ShardReadError::NotReached { .. } => PassReason::NotReached,
             ShardReadError::NotMine | ShardReadError::Empty => PassReason::Loading,
-        })
+        }
     }
 }

@@ -22,6 +22,7 @@ use crate::mirror::proofs::Proof;
 use crate::passthrough::PassReason;
 use crate::response::initial::InitialEvents;
 use crate::response::watch::{EventEncoder, WatchPlan};
+use crate::shards::item::Transfer;
 
 /// The minimum duration of a watch without `timeoutSeconds`. The maximum is twice that.
 const MIN_DEFAULT_TIMEOUT: Duration = Duration::from_secs(1_800);
@@ -56,6 +57,14 @@ pub struct WatchRequest<'a> {
 impl WatchRequest<'_> {
     /// Starts the watch. `fallback` is the fallback if the mirror cannot prove freshness in time.
     pub async fn start(&self, fallback: ProofFallback) -> Result<WatchOutcome, Status> {
+        self.start_with(fallback, Transfer::Objects).await
+    }
+
+    pub(super) async fn start_with(
+        &self,
+        fallback: ProofFallback,
+        transfer: Transfer,
+    ) -> Result<WatchOutcome, Status> {
         let intent = self.options.watch_intent()?;
         let Some(timeout) = self.timeout() else { return Ok(WatchOutcome::Over) };
         if self.has_unknown_columns() {
@@ -71,8 +80,9 @@ impl WatchRequest<'_> {
         let Some(follower) = self.follow(&epoch, at.label) else {
             return Ok(WatchOutcome::Pass(PassReason::Loading));
         };
+        let shards = epoch.shards.with_transfer(transfer);
         let initial = match has_initial_events {
-            true => match epoch.shards.snapshot_in(self.interest, at.content, at.slot).await {
+            true => match shards.snapshot_in(self.interest, at.content, at.slot).await {
                 Ok(snapshot) => Some(snapshot.into()),
                 Err(_) => return Ok(WatchOutcome::Pass(PassReason::Loading)),
             },

@@ -62,11 +62,16 @@ impl Default for BodyCache {
             u32::try_from(bytes).unwrap_or(u32::MAX).max(key.weight())
         };
         let bodies = Cache::builder().weigher(weight).max_capacity(MAX_BYTES).time_to_idle(BODY_IDLE_TIMEOUT);
-        Self(Caches { segments: SegmentCache::default(), bodies: bodies.build() })
+        Self(Caches { segments: SegmentCache::for_limit(0), bodies: bodies.build() })
     }
 }
 
 impl BodyCache {
+    /// Replaces the cache of segments with one that suits the process's memory limit.
+    pub(crate) fn size_for(&mut self, memory_limit: u64) {
+        self.0.segments = SegmentCache::for_limit(memory_limit);
+    }
+
     pub(crate) fn segments(&self) -> &SegmentCache {
         &self.0.segments
     }

@@ -115,7 +115,7 @@ pub struct Mirrors {
     pub(super) delivery_metrics: DeliveryMetrics,
     /// The metrics of local feeds, if any.
     pub(super) feed_metrics: FeedMetrics,
-    body_cache: BodyCache,
+    pub(crate) body_cache: BodyCache,
     pub(super) running: Supervised<Started>,
     demand: ListDemand,
     pub(super) families: KnownFamilies,

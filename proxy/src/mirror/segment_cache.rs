@@ -1,23 +1,24 @@
 //! The compressed segments of lists, which all responses share.
 //!
-//! A segment is recognized by the identity of its objects in memory, and objects are immutable. So neither a
-//! restore nor a release that serializes differently can make an entry wrong.
+//! A segment is recognized by the fingerprints of its objects. They cover the bytes, so neither a restore nor a release
+//! that serializes differently can make an entry wrong.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
 use moka::future::Cache;
+use weir_core::internal::Fingerprint;
 use weir_core::{MirrorId, Object};
 
-/// The capacity in bytes: about 2 GB of pods, at one fifteenth of their size.
-const MAX_BYTES: u64 = 128 << 20;
+use crate::shards::item::Item;
+
+/// The least capacity in bytes: about 2 GB of pods, at one fifteenth of their size.
+const MIN_BYTES: u64 = 128 << 20;
 /// How long an unused segment is cached.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
-/// The memory that a weak reference keeps allocated after its object is gone, and the reference itself.
-const BYTES_PER_OBJECT: usize = size_of::<Object>() + 3 * size_of::<usize>();
 /// The cache's own memory for an entry, roughly.
 const BYTES_PER_ENTRY: usize = 256;
 
@@ -53,22 +54,25 @@ struct Key {
 
 #[derive(Debug)]
 struct Entry {
-    /// A weak reference keeps the address from being used again, but not the object's content.
-    objects: Box<[Weak<Object>]>,
+    objects: Box<[Fingerprint]>,
     compressed: Bytes,
 }
 
-impl Default for SegmentCache {
-    fn default() -> Self {
+impl SegmentCache {
+    /// A cache of a quarter of the process's memory limit. Once it is full, it admits only segments that are read more
+    /// often than those it has, so a list that is too long for it keeps a part of its segments.
+    pub(super) fn for_limit(memory_limit: u64) -> Self {
+        Self::with_capacity(MIN_BYTES.max(memory_limit / 4))
+    }
+
+    fn with_capacity(bytes: u64) -> Self {
         let weight = |_: &Key, entry: &Arc<Entry>| {
-            let bytes = BYTES_PER_ENTRY + entry.objects.len() * BYTES_PER_OBJECT + entry.compressed.len();
+            let bytes = BYTES_PER_ENTRY + size_of_val(&*entry.objects) + entry.compressed.len();
             u32::try_from(bytes).unwrap_or(u32::MAX)
         };
-        Self(Cache::builder().weigher(weight).max_capacity(MAX_BYTES).time_to_idle(IDLE_TIMEOUT).build())
+        Self(Cache::builder().weigher(weight).max_capacity(bytes).time_to_idle(IDLE_TIMEOUT).build())
     }
-}
 
-impl SegmentCache {
     pub(crate) fn of(&self, id: &MirrorId) -> MirrorSegments {
         let mut mirror = DefaultHasher::new();
         id.hash(&mut mirror);
@@ -88,6 +92,23 @@ impl SegmentCache {
 }
 
 impl MirrorSegments {
+    /// The compressed form of `items`, if it is cached.
+    pub(crate) async fn get(&self, framing: Framing, items: &[Item]) -> Option<Bytes> {
+        let key = self.key(framing, items.iter().map(Item::uid_hash));
+        let entry = self.cache.0.get(&key).await?;
+        items
+            .iter()
+            .map(Item::fingerprint)
+            .eq(entry.objects.iter().copied())
+            .then(|| entry.compressed.clone())
+    }
+
+    fn key(&self, framing: Framing, uid_hashes: impl Iterator<Item = u64>) -> Key {
+        let mut members = self.mirror.clone();
+        uid_hashes.for_each(|hash| members.write_u64(hash));
+        Key { framing, members: members.finish() }
+    }
+
     /// Returns the compressed form of `objects`. Concurrent callers wait for one call of `compress`.
     pub(crate) async fn get_or_compress(
         &self,
@@ -95,30 +116,13 @@ impl MirrorSegments {
         objects: &[Arc<Object>],
         mut compress: impl FnMut() -> Bytes,
     ) -> Bytes {
-        // No store holds an object that was read from a shard node or from upstream, so it never comes again.
-        if objects.iter().any(|object| Arc::strong_count(object) == 1) {
-            return compress();
-        }
-        let mut members = self.mirror.clone();
-        objects.iter().for_each(|object| members.write_u64(object.uid_hash()));
-        let key = Key { framing, members: members.finish() };
-        // The future below is large and has to be boxed, which a hit can do without.
-        if let Some(entry) = self.cache.0.get(&key).await.filter(|cached| cached.holds(objects)) {
-            return entry.compressed.clone();
-        }
-        let make = async {
-            Arc::new(Entry { objects: objects.iter().map(Arc::downgrade).collect(), compressed: compress() })
-        };
-        let entry = self.cache.0.entry(key).or_insert_with_if(make, |cached| !cached.holds(objects));
-        let entry = Box::pin(entry).await.into_value();
+        let objects: Box<[_]> = objects.iter().map(|object| Fingerprint::of(object)).collect();
+        let key = self.key(framing, objects.iter().map(|object| object.uid_hash));
+        let make = async { Arc::new(Entry { objects: objects.clone(), compressed: compress() }) };
+        let entry = self.cache.0.entry(key).or_insert_with_if(make, |cached| cached.objects != objects);
+        let entry = entry.await.into_value();
         // A concurrent caller may have made the entry at another revision.
-        if entry.holds(objects) { entry.compressed.clone() } else { compress() }
-    }
-}
-
-impl Entry {
-    fn holds(&self, objects: &[Arc<Object>]) -> bool {
-        self.objects.iter().map(Weak::as_ptr).eq(objects.iter().map(Arc::as_ptr))
+        if entry.objects == objects { entry.compressed.clone() } else { compress() }
     }
 }
 
@@ -138,7 +142,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_segment_is_shared_only_for_the_same_objects_and_framing() {
-        let cache = SegmentCache::default();
+        let cache = SegmentCache::for_limit(0);
         let segments = cache.of(&MirrorId::json("", "v1", "configmaps"));
         let calls = AtomicUsize::new(0);
         let read = async |framing, stored: &Arc<Object>| {
@@ -147,6 +151,8 @@ mod tests {
                 stored.bytes().clone()
             };
             let objects = [stored.clone()];
+            let cached = segments.get(framing, &[Item::Object(stored.clone())]).await;
+            assert!(cached.is_none_or(|block| block == stored.bytes()));
             assert_eq!(segments.get_or_compress(framing, &objects, compress).await, stored.bytes());
             calls.swap(0, Ordering::Relaxed)
         };
@@ -163,7 +169,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_caller_waits_for_a_compression_that_is_running() {
-        let segments = SegmentCache::default().of(&MirrorId::json("", "v1", "configmaps"));
+        let segments = SegmentCache::for_limit(0).of(&MirrorId::json("", "v1", "configmaps"));
         let stored = object("x");
         let objects = [stored.clone()];
         let mut second = Box::pin(segments.get_or_compress(Framing::Items, &objects, || "second".into()));
@@ -176,10 +182,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn objects_that_no_store_holds_are_not_cached() {
-        let cache = SegmentCache::default();
+    async fn a_list_that_exceeds_the_cache_keeps_a_part_of_its_segments() {
+        let cache = SegmentCache::with_capacity(1_000 * 10_000);
         let segments = cache.of(&MirrorId::json("", "v1", "configmaps"));
-        let compressed = segments.get_or_compress(Framing::Items, &[object("x")], || "x".into()).await;
-        assert_eq!((compressed, cache.bytes()), ("x".into(), 0));
+        let block = Bytes::from(vec![0; 10_000]);
+        let mut hits = [0; 6];
+        for hits in &mut hits {
+            for uid in 0..1_500 {
+                let json = format!(r#"{{"metadata":{{"name":"a","uid":"{uid}","resourceVersion":"7"}}}}"#);
+                let object = Arc::new(Object::parse(json.as_bytes(), &ObjectSchema::bare()).unwrap());
+                match segments.get(Framing::Items, &[Item::Object(object.clone())]).await {
+                    Some(_) => *hits += 1,
+                    None => drop(segments.get_or_compress(Framing::Items, &[object], || block.clone()).await),
+                }
+            }
+        }
+        assert!(hits[1..].iter().all(|hits| (500..1_500).contains(hits)), "{hits:?}");
     }
 }

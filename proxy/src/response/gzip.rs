@@ -7,13 +7,11 @@
 pub(super) mod block;
 
 use std::ops::Range;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, HeaderMap, HeaderValue, VARY};
-use weir_core::Object;
 use weir_core::accept::{GZIP_ABOVE_BYTES, accepts_gzip};
 use weir_upstream::BoxError;
 
@@ -21,14 +19,13 @@ use self::block::Checksum;
 use super::body::{BodyGuards, DataStream, ProxyBody, Segments};
 use crate::auth::WatchGrant;
 use crate::flow_control::cpu::coop;
-use crate::mirror::segment_cache::{Framing, MirrorSegments};
 
 /// The member header as Go writes it: no name, no time, fastest level, unknown OS.
 const MEMBER_HEADER: &[u8] = b"\x1f\x8b\x08\0\0\0\0\0\x04\xff";
 /// An empty stored block that is marked as the last one.
 const FINAL_BLOCK: &[u8] = b"\x01\0\0\xff\xff";
 /// The size from which it pays to compress a chunk, even for one client.
-const MIN_COMPRESSED: usize = 4 << 10;
+pub(super) const MIN_COMPRESSED: usize = 4 << 10;
 /// A chunk of this size takes the blocks that are ready behind it, to fill its HTTP/2 frames and TLS records. Smaller
 /// ones are mostly events, which nothing follows.
 const JOINED_BYTES: Range<usize> = 2 << 10..56 << 10;
@@ -96,27 +93,6 @@ pub(super) async fn own_block(plain: &Segments) -> Segments {
     }
     let block = block::compressed(plain);
     coop::spend_on_compressing(plain.len()).await;
-    block.into()
-}
-
-/// The block of a segment that every response encodes alike. `encode` runs only if it is not cached.
-pub(super) async fn shared_block(
-    cache: &MirrorSegments,
-    framing: Framing,
-    objects: &[Arc<Object>],
-    mut encode: impl FnMut() -> Segments,
-) -> Segments {
-    if objects.iter().map(|object| object.bytes().len()).sum::<usize>() < MIN_COMPRESSED {
-        return own_block(&encode()).await;
-    }
-    let mut compressed_bytes = 0;
-    let compress = || {
-        let plain = encode();
-        compressed_bytes = plain.len();
-        block::compressed(&plain)
-    };
-    let block = cache.get_or_compress(framing, objects, compress).await;
-    coop::spend_on_compressing(compressed_bytes).await;
     block.into()
 }
 

@@ -20,9 +20,10 @@ use weir_upstream::internal::ServerClock;
 use super::body::{ProxyBody, Segments};
 use super::gzip;
 use super::pretty::Indenter;
-use super::segmenter::Segmenter;
+use super::shared::{ItemSource, SharedSegments};
 use crate::mirror::segment_cache::{Framing, MirrorSegments};
 use crate::request::ResponseFormat;
+use crate::shards::item::{Item, items_of, objects_of};
 use crate::shards::snapshot::{Snapshot, batch_of};
 
 /// Objects up to this size are copied into one buffer, which is cheaper than a streamed body.
@@ -71,7 +72,7 @@ struct Envelope {
 pub(crate) struct ListStream {
     items: ListItems,
     /// Set if the chunks are the blocks of a gzip member.
-    segments: Option<(Segmenter, MirrorSegments)>,
+    segments: Option<SharedSegments>,
     has_sent_items: bool,
     head: Option<Bytes>,
     tail: Option<Bytes>,
@@ -118,6 +119,17 @@ pub fn object(spec: &MirrorSpec, object: &Object, format: ResponseFormat) -> Pro
 }
 
 impl ListItems {
+    /// A list of only these items, which were taken from `snapshot`.
+    pub(crate) fn only(items: Vec<Item>, mut snapshot: Snapshot) -> Result<Self, ShardReadError> {
+        if !items.iter().any(Item::is_entry) {
+            return objects_of(items).map(Self::Page);
+        }
+        let bytes = items.iter().map(Item::list_bytes).sum();
+        snapshot.put_back(items);
+        snapshot.truncate();
+        Ok(Self::Counted { first: Vec::new(), rest: snapshot, bytes })
+    }
+
     /// The items' protobuf size in bytes, if known.
     fn bytes(&self) -> Option<u64> {
         match self {
@@ -133,6 +145,25 @@ impl ListItems {
             Self::Page(objects) => Ok(take_batch(objects)),
             Self::Counted { first, .. } if !first.is_empty() => Ok(take_batch(first)),
             Self::Rest(snapshot) | Self::Counted { rest: snapshot, .. } => snapshot.next_batch().await,
+        }
+    }
+}
+
+impl ItemSource for ListItems {
+    type Error = ShardReadError;
+
+    async fn next_items(&mut self) -> Result<Vec<Item>, ShardReadError> {
+        match self {
+            Self::Page(objects) => Ok(items_of(take_batch(objects))),
+            Self::Counted { first, .. } if !first.is_empty() => Ok(items_of(take_batch(first))),
+            Self::Rest(snapshot) | Self::Counted { rest: snapshot, .. } => snapshot.next_item_batch().await,
+        }
+    }
+
+    fn snapshot(&self) -> Option<&Snapshot> {
+        match self {
+            Self::Page(_) => None,
+            Self::Rest(snapshot) | Self::Counted { rest: snapshot, .. } => Some(snapshot),
         }
     }
 }
@@ -177,32 +208,31 @@ impl ListStream {
 
     /// Like [`gzip::compress`], but shares segments with other responses. Not for Tables or indented JSON,
     /// whose bytes depend on more than the objects.
-    pub(crate) async fn compress(mut self, cache: MirrorSegments) -> (ProxyBody, bool) {
-        let mut first: Vec<Arc<Object>> = Vec::new();
-        while first.iter().map(|object| object.bytes().len()).sum::<usize>() <= GZIP_ABOVE_BYTES {
-            match self.items.next().await {
+    ///
+    /// A page is read whole, so that a failure comes while it can still be passed through.
+    pub(crate) async fn compress(
+        mut self,
+        cache: MirrorSegments,
+        is_page: bool,
+    ) -> Result<(ProxyBody, bool), ShardReadError> {
+        let mut first = Vec::new();
+        while first.iter().map(Item::length).sum::<usize>() <= GZIP_ABOVE_BYTES {
+            let batch = self.items.next_items().await?;
+            if batch.is_empty() {
+                let objects = match self.items.snapshot() {
+                    Some(snapshot) => snapshot.objects(first).await?,
+                    None => objects_of(first)?,
+                };
                 // The envelope decides whether so few objects are compressed.
-                Ok(batch) if batch.is_empty() => {
-                    return gzip::compress(Self { items: ListItems::Page(first), ..self }.body()).await;
-                }
-                Ok(batch) => first.extend(batch),
-                Err(error) => return (ProxyBody::stream(stream::iter([Err(error.into())])), false),
+                return Ok(gzip::compress(Self { items: ListItems::Page(objects), ..self }.body()).await);
             }
+            first.extend(batch);
         }
-        let mut segmenter = Segmenter::default();
-        segmenter.push(first);
-        (gzip::member(Self { segments: Some((segmenter, cache)), ..self }.body()), true)
-    }
-
-    /// The next batch or segment of objects. Empty at the end.
-    async fn next_objects(&mut self) -> Result<Vec<Arc<Object>>, ShardReadError> {
-        let Some((segmenter, _)) = &mut self.segments else { return self.items.next().await };
-        loop {
-            match segmenter.take() {
-                Some(segment) => return Ok(segment),
-                None => segmenter.push(self.items.next().await?),
-            }
-        }
+        let framing = if self.json.is_some() { Framing::FirstItems } else { Framing::Items };
+        let mut segments = SharedSegments::new(cache, framing, first);
+        let has_entries = is_page && self.items.snapshot().is_some();
+        while has_entries && segments.read_ahead(&mut self.items).await? {}
+        Ok((gzip::member(Self { segments: Some(segments), ..self }.body()), true))
     }
 
     /// The next chunk, or `None` at the end.
@@ -211,29 +241,29 @@ impl ListStream {
         if let Some(head) = self.head.take_if(|_| self.segments.is_some()) {
             return Ok(Some(gzip::block::stored(&head.into())));
         }
-        let objects = self.next_objects().await?;
-        if objects.is_empty() {
-            return self.end();
-        }
-        if let Some(declared_bytes) = &mut self.declared_bytes {
-            let bytes = objects.iter().map(|object| list_item_bytes(object)).sum();
-            *declared_bytes = declared_bytes.checked_sub(bytes).ok_or(ListBodyError::LengthMismatch)?;
-        }
-        let is_first = !std::mem::replace(&mut self.has_sent_items, true);
-        let framing = if is_first && self.json.is_some() { Framing::FirstItems } else { Framing::Items };
-        let mut encode = || {
+        let mut encode = |objects: &[Arc<Object>]| {
             let mut chunk = self.head.take().map(Segments::from).unwrap_or_default();
             let Some(json) = &mut self.json else {
-                protobuf::push_items(&objects, &mut chunk);
+                protobuf::push_items(objects, &mut chunk);
                 return chunk;
             };
-            json.push(&objects, is_first, &mut chunk);
+            json.push(objects, !self.has_sent_items, &mut chunk);
             json.finish(chunk)
         };
-        Ok(Some(match &self.segments {
-            Some((_, cache)) => gzip::shared_block(cache, framing, &objects, encode).await,
-            None => encode(),
-        }))
+        let chunk = if let Some(segments) = &mut self.segments {
+            let Some(segment) = segments.next(&mut self.items).await? else { return self.end() };
+            count_down(&mut self.declared_bytes, segment.items.iter().map(Item::list_bytes))?;
+            segments.block(segment, encode).await?
+        } else {
+            let objects = self.items.next().await?;
+            if objects.is_empty() {
+                return self.end();
+            }
+            count_down(&mut self.declared_bytes, objects.iter().map(|object| list_item_bytes(object)))?;
+            encode(&objects)
+        };
+        self.has_sent_items = true;
+        Ok(Some(chunk))
     }
 
     /// The chunk after the items, or `None` if it has been sent.
@@ -252,6 +282,14 @@ impl ListStream {
         }
         Ok(Some(if self.segments.is_some() { gzip::block::stored(&chunk) } else { chunk }))
     }
+}
+
+/// Subtracts the sizes of items from the bytes that the list has declared, if any.
+fn count_down(declared: &mut Option<u64>, sizes: impl Iterator<Item = u64>) -> Result<(), ListBodyError> {
+    if let Some(declared) = declared {
+        *declared = declared.checked_sub(sizes.sum()).ok_or(ListBodyError::LengthMismatch)?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -5,9 +5,8 @@
 //! A fixed threshold for the hash would give uneven segments, and most changes would hit a large one.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
-use weir_core::Object;
+use crate::shards::item::Item;
 
 /// The distance up to which objects are neighbors. It is a segment's least size and half of its mean size, which is
 /// 14 pods of 7 KB. Smaller segments compress worse, and a change spoils more of larger ones.
@@ -27,7 +26,7 @@ pub(super) struct Segmenter {
 
 #[derive(Debug)]
 struct Pending {
-    object: Arc<Object>,
+    object: Item,
     /// The low bits of the uid's hash, since a shard selector fixes the high ones.
     hash: u32,
     /// The position of the object's end in the sequence, in bytes.
@@ -36,16 +35,16 @@ struct Pending {
 
 impl Segmenter {
     /// Adds the next batch. An empty one ends the sequence.
-    pub(super) fn push(&mut self, batch: Vec<Arc<Object>>) {
+    pub(super) fn push(&mut self, batch: Vec<Item>) {
         self.has_ended = batch.is_empty();
         self.pending.extend(batch.into_iter().map(|object| {
-            self.added += object.bytes().len() as u64;
+            self.added += object.length() as u64;
             Pending { hash: object.uid_hash() as u32, end: self.added, object }
         }));
     }
 
     /// The next segment, which is empty at the end. `None` if it needs another batch.
-    pub(super) fn take(&mut self) -> Option<Vec<Arc<Object>>> {
+    pub(super) fn take(&mut self) -> Option<Vec<Item>> {
         let with_all_neighbors =
             self.pending.partition_point(|one| self.has_ended || one.end + NEIGHBOR_BYTES <= self.added);
         let last = (0..with_all_neighbors).find(|index| self.ends_segment(*index));
@@ -71,9 +70,13 @@ impl Segmenter {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use weir_core::Object;
     use weir_core::object::ObjectSchema;
 
     use super::*;
+    use crate::shards::item::items_of;
 
     fn objects(uid: impl Fn(usize) -> String) -> Vec<Arc<Object>> {
         let padding = "x".repeat(7_000);
@@ -92,7 +95,7 @@ mod tests {
         let mut segments = Vec::new();
         loop {
             match segmenter.take() {
-                None => segmenter.push(batches.next().unwrap_or_default().to_vec()),
+                None => segmenter.push(items_of(batches.next().unwrap_or_default().to_vec())),
                 Some(segment) if segment.is_empty() => return segments,
                 Some(segment) => segments.push(segment.iter().map(|one| one.key().name().into()).collect()),
             }

@@ -19,9 +19,9 @@ use weir_upstream::BoxError;
 
 use self::times::WatchTimes;
 use super::body::{ProxyBody, Segments};
-use super::gzip::{block, own_block, shared_block};
+use super::gzip::{block, own_block};
 use super::initial::InitialEvents;
-use super::segmenter::Segmenter;
+use super::shared::SharedSegments;
 use crate::buckets::ConnectedAt;
 use crate::drain::DrainDeadline;
 use crate::flow_control::{ByteCharge, RequestGuard};
@@ -66,14 +66,8 @@ struct WatchStream {
     /// The byte charge for initial events, while they are being sent.
     charge: Option<Box<ByteCharge>>,
     coding: Coding,
-    /// Set while a compressed watch sends its initial events.
-    segments: Option<Box<InitialSegments>>,
-}
-
-/// The state of initial events that are compressed by segment.
-struct InitialSegments {
-    segmenter: Segmenter,
-    cache: MirrorSegments,
+    /// Set while a compressed watch sends initial events that others can share.
+    segments: Option<Box<SharedSegments>>,
 }
 
 /// Builds the response body for a watch.
@@ -92,7 +86,8 @@ pub(crate) fn client_watch(
     let mut stream = WatchStream::new(plan, connected_at);
     if let Some(cache) = cache {
         stream.coding = Coding::Gzip;
-        stream.segments = Some(Box::new(InitialSegments { segmenter: Segmenter::default(), cache }));
+        let segments = || Box::new(SharedSegments::new(cache, Framing::InitialEvents, Vec::new()));
+        stream.segments = stream.plan.frames.is_shareable().then(segments);
     }
     stream.charge = stream.plan.initial.as_ref().and_then(|_| guard.start_byte_charge()).map(Box::new);
     stream.guard = Some(guard.clone());
@@ -239,32 +234,35 @@ impl WatchStream {
     /// interrupts them only at its final deadline.
     async fn next_initial_chunk(&mut self) -> Result<Option<Segments>, BoxError> {
         let Some(initial) = &mut self.plan.initial else { return Ok(None) };
-        let segmenter = self.segments.as_mut().map(|segments| &mut segments.segmenter);
-        let objects = tokio::select! {
-            biased;
-            () = self.plan.turn.wait_final() => return Ok(None),
-            objects = next_objects(initial, segmenter) => objects?,
-        };
-        if objects.is_empty() {
-            return Ok(Some(self.end_initial_events()));
-        }
-        if let Some(charge) = &mut self.charge {
-            charge.add(objects.iter().map(|object| object.bytes().len()).sum());
-        }
-        let frames = &mut self.plan.frames;
-        let is_shareable = frames.is_shareable();
-        let mut encode = || {
+        let mut encode = |objects: &[Arc<Object>]| {
             let mut chunk = Segments::default();
-            frames.push(objects.iter().map(|object| (EventKind::Added, &**object)), &mut chunk);
+            self.plan.frames.push(objects.iter().map(|object| (EventKind::Added, &**object)), &mut chunk);
             chunk
         };
-        Ok(Some(match &self.segments {
-            Some(segments) if is_shareable => {
-                shared_block(&segments.cache, Framing::InitialEvents, &objects, encode).await
+        // The size of the next objects, and their chunk.
+        let next = async {
+            if let Some(segments) = &mut self.segments {
+                let Some(segment) = segments.next(initial).await? else { return Ok(None) };
+                return Ok(Some((segment.length(), segments.block(segment, encode).await?)));
             }
-            Some(_) => own_block(&encode()).await,
-            None => encode(),
-        }))
+            let objects = initial.next().await?;
+            let chunk = match self.coding {
+                _ if objects.is_empty() => return Ok(None),
+                Coding::Identity => encode(&objects),
+                Coding::Gzip => own_block(&encode(&objects)).await,
+            };
+            Ok::<_, BoxError>(Some((objects.iter().map(|object| object.bytes().len()).sum(), chunk)))
+        };
+        let next = tokio::select! {
+            biased;
+            () = self.plan.turn.wait_final() => return Ok(None),
+            next = next => next?,
+        };
+        let Some((bytes, chunk)) = next else { return Ok(Some(self.end_initial_events())) };
+        if let Some(charge) = &mut self.charge {
+            charge.add(bytes);
+        }
+        Ok(Some(chunk))
     }
 
     /// Frees the state of the initial events, and returns the bookmark that marks their end, if any.
@@ -309,20 +307,6 @@ impl WatchStream {
         let floor = self.plan.follower.floor();
         let status = Status::watch_too_old(self.plan.follower.cursor(), floor);
         self.plan.frames.error(&status).into()
-    }
-}
-
-/// The next batch of initial events, or the next segment. Empty at the end.
-async fn next_objects(
-    initial: &mut InitialEvents,
-    segmenter: Option<&mut Segmenter>,
-) -> Result<Vec<Arc<Object>>, BoxError> {
-    let Some(segmenter) = segmenter else { return initial.next().await };
-    loop {
-        match segmenter.take() {
-            Some(segment) => return Ok(segment),
-            None => segmenter.push(initial.next().await?),
-        }
     }
 }
 

@@ -4,15 +4,22 @@
 use std::sync::{Arc, Weak};
 
 use weir_core::message::{ShardReadError, SnapshotChunk, SnapshotRequest, SnapshotStart};
+use weir_proto::internal::encode_entries;
+use weir_proto::limits::SNAPSHOT_WINDOW_BYTES;
 use weir_proto::read::ListResponse;
-use weir_proto::wire;
+use weir_proto::{BufList, wire};
 
-use super::batch::batch_len_of;
+use super::batch::{batch_len_of, encoded_size};
 use super::sender::{ResponseSender, SendError};
 use crate::shard::cell::ShardCell;
 
 /// The most objects taken from the store at once, and so the most that a stalled reader keeps alive.
 const CHUNK_OBJECTS: usize = 512;
+
+/// The most entries in a message, at about 80 bytes each.
+const MAX_ENTRIES: usize = 4_096;
+/// A message of entries ends after objects of this size, which take a few milliseconds to digest.
+const MAX_DIGESTED_BYTES: usize = 8 << 20;
 
 /// The response to one `List`.
 pub(super) struct ListReader {
@@ -42,6 +49,32 @@ pub(super) async fn stream(
         let Some(response) = response else { return Ok(()) };
         sender.send((&response).into()).await?;
     }
+}
+
+/// The only message of the response to a request for entries. It has the objects themselves if they are few and end the
+/// snapshot, which saves a round trip.
+pub(super) async fn read_entries(
+    cell: &Arc<ShardCell>,
+    request: SnapshotRequest,
+    max_entries: usize,
+) -> BufList {
+    let max_objects = request.max_objects;
+    let request = SnapshotRequest { max_objects: max_entries.min(MAX_ENTRIES), ..request };
+    let mut reader = ListReader::new(cell, request, MAX_DIGESTED_BYTES);
+    let mut read = SnapshotChunk { objects: Vec::new(), next: None };
+    let mut bytes = 0;
+    while bytes < MAX_DIGESTED_BYTES
+        && let Some(response) = reader.message().await
+    {
+        let ListResponse::Chunk(chunk) = response else { return response.encode_shared() };
+        bytes += chunk.objects.iter().map(|object| encoded_size(object)).sum::<usize>();
+        read.objects.extend(chunk.objects);
+        read.next = chunk.next;
+    }
+    if read.next.is_none() && read.objects.len() <= max_objects && bytes <= SNAPSHOT_WINDOW_BYTES as usize {
+        return ListResponse::Chunk(read).encode_shared();
+    }
+    encode_entries(&read).into()
 }
 
 impl ListReader {

@@ -11,13 +11,14 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use tonic::Status;
 use weir_daemon::peer::{EncodedMessages, SnapshotService};
+use weir_proto::BufList;
 use weir_proto::framing::MessageBuffer;
+use weir_proto::internal::pop_list;
 use weir_proto::limits::{MAX_MESSAGE_BYTES, SNAPSHOT_BATCH_BYTES};
 use weir_proto::read::{List, ListResponse};
-use weir_proto::{BufList, wire};
 
 use super::access::{self, Method};
-use super::list::ListReader;
+use super::list::{ListReader, read_entries};
 use super::sender::SendError;
 use super::{ShardService, ShardServiceState};
 
@@ -52,32 +53,35 @@ impl Call {
             () = service.lifecycle.token().cancelled() => return Err(SendError::ShuttingDown.into()),
             response = self.response() => response?,
         };
-        Ok(response.map(|response| (response.encode_shared(), self)))
+        Ok(response.map(|response| (response, self)))
     }
 
-    async fn response(&mut self) -> Result<Option<ListResponse>, Status> {
+    async fn response(&mut self) -> Result<Option<BufList>, Status> {
         loop {
             if let Some(reader) = &mut self.reader
                 && let Some(response) = reader.message().await
             {
-                return Ok(Some(response));
+                return Ok(Some(response.encode_shared()));
             }
             self.reader = None;
-            let Some(list) = self.request().await? else { return Ok(None) };
+            let Some((list, max_entries)) = self.request().await? else { return Ok(None) };
             self.service.metrics.lists.inc();
             let hosted = match self.service.find(&list.range.mirror, &list.range.slots) {
                 Ok(hosted) => hosted,
-                Err(reason) => return Ok(Some(ListResponse::Unanswered(reason))),
+                Err(reason) => return Ok(Some(ListResponse::Unanswered(reason).encode_shared())),
             };
             let request = list.resolve(hosted.spec.schema.table())?;
+            if max_entries > 0 {
+                return Ok(Some(read_entries(&hosted.cell, request, max_entries).await));
+            }
             self.reader = Some(ListReader::new(&hosted.cell, request, SNAPSHOT_BATCH_BYTES));
         }
     }
 
-    async fn request(&mut self) -> Result<Option<List>, Status> {
+    async fn request(&mut self) -> Result<Option<(List, usize)>, Status> {
         loop {
-            if let Some(list) = self.buffer.pop::<wire::List>()? {
-                return Ok(Some(List::try_from(list)?));
+            if let Some(request) = pop_list(&mut self.buffer)? {
+                return Ok(Some(request));
             }
             let Some(frame) = self.requests.frame().await else {
                 let truncated = || Status::invalid_argument("the last request is incomplete");

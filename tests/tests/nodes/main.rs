@@ -8,6 +8,8 @@
 use scenarios::{client, clock, fault_plans, faults, oracle, relay, scale, stream, upgrades, watcher, world};
 
 #[cfg(test)]
+mod entries;
+#[cfg(test)]
 mod failed_mirrors;
 #[cfg(test)]
 mod fleet;
@@ -35,6 +37,7 @@ mod scenarios {
     pub(crate) mod client;
     pub(crate) mod client_limits;
     pub(crate) mod clock;
+    pub(crate) mod compression;
     pub(crate) mod connection_limits;
     pub(crate) mod definitions;
     pub(crate) mod direct_reads;

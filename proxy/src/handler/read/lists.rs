@@ -20,7 +20,10 @@ use crate::handler::list::{ListOutcome, ListRequest, exact_revision};
 use crate::handler::outcome::Outcome;
 use crate::passthrough::PassReason;
 use crate::response::list::ListStream;
+use crate::shards::item::Transfer;
 
+/// A page of up to so many objects travels whole from shard nodes, which takes one round trip.
+const SHORT_PAGE_OBJECTS: u64 = 64;
 /// The number of objects at which a list is large for the fallback limiter.
 const LARGE_LIST_OBJECTS: usize = 1_000;
 /// The wait for upstream to say whether it has compacted a revision. The mirror then serves the list.
@@ -112,16 +115,21 @@ impl MirrorRead<'_> {
         if facts.lists_say_more && scope.interest.shard.is_none() {
             return Ok(Outcome::Delegate(PassReason::SaysMore, None));
         }
-        let (meta, items, proof) = match request.serve(intent).await {
+        let cache = self.gzip_segments().filter(|_| representation.is_repeatable() && !self.format.is_pretty);
+        let is_long = intent.limit.is_none_or(|limit| limit.get() > SHORT_PAGE_OBJECTS);
+        let transfer = if cache.is_some() && is_long { Transfer::Entries } else { Transfer::Objects };
+        let (meta, items, proof) = match request.serve_with(intent, transfer).await {
             ListOutcome::Answer(meta, items, proof) => (meta, items, proof),
             ListOutcome::Pass(reason) => return Ok(Outcome::Delegate(reason, None)),
             ListOutcome::Refuse(status) => return Err(status),
         };
         let clock = self.proxy.passthrough.clock();
         let list = ListStream::new(self.mirror.spec(), &facts, &meta, items, self.format, clock);
-        let is_shareable = representation.is_repeatable() && !self.format.is_pretty;
-        let (body, is_compressed) = match self.gzip_segments().filter(|_| is_shareable) {
-            Some(cache) => list.compress(cache).await,
+        let (body, is_compressed) = match cache {
+            Some(cache) => match list.compress(cache, intent.limit.is_some()).await {
+                Ok(compressed) => compressed,
+                Err(error) => return Ok(Outcome::Delegate(request.outside_window(error, meta.at), None)),
+            },
             None => self.compress(list.body()).await,
         };
         Ok(Outcome::Respond(self.respond(body, is_compressed, meta.shard.as_deref(), proof)))

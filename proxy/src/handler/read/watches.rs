@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use weir_core::Status;
+use weir_core::internal::Representation;
 use weir_core::options::{Freshness, ListAt, ListIntent, ListOptions, PageLimit, WatchIntent};
 use weir_core::selector::FieldSelector;
 
@@ -22,7 +23,8 @@ use crate::mirror::proofs::PROOF_TIMEOUT;
 use crate::passthrough::PassReason;
 use crate::response::body::{LongRunning, ProxyBody};
 use crate::response::initial::InitialEvents;
-use crate::response::watch;
+use crate::response::{gzip, watch};
+use crate::shards::item::Transfer;
 
 /// The retry interval of a watch that waits for an emptied mirror to reload.
 const RELOAD_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -146,7 +148,12 @@ impl MirrorRead<'_> {
     /// Starts a watch. If the mirror cannot prove freshness, only the initial events are read upstream, so that
     /// the watch does not stay there for hours. If that fails too, the proof gets a longer timeout.
     async fn start(&self, scope: &ReadScope, request: &WatchRequest<'_>) -> Result<WatchOutcome, Status> {
-        match request.start(ProofFallback::UpstreamIfSmall).await? {
+        let shares_segments = request.options.streams_list()
+            && request.options.allow_watch_bookmarks
+            && gzip::is_accepted(&self.context.parts.headers)
+            && Representation::of(&self.mirror.spec().id).is_repeatable();
+        let transfer = if shares_segments { Transfer::Entries } else { Transfer::Objects };
+        match request.start_with(ProofFallback::UpstreamIfSmall, transfer).await? {
             WatchOutcome::Pass(PassReason::Freshness) => {}
             outcome => return Ok(outcome),
         }
@@ -160,7 +167,7 @@ impl MirrorRead<'_> {
             }
             Err(rejection) => rejection,
         };
-        match request.start(ProofFallback::Nobody).await? {
+        match request.start_with(ProofFallback::Nobody, transfer).await? {
             outcome @ WatchOutcome::Answer(..) => Ok(outcome),
             _ => Err(rejection.into()),
         }

@@ -1,6 +1,6 @@
 //! A mirror's replica on one remote node. Buffers the session's messages for the mirror's fan-out.
 
-mod rpc;
+pub(crate) mod rpc;
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};

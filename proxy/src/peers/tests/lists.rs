@@ -14,6 +14,7 @@ use super::*;
 use crate::link::Link;
 use crate::merge::NodeIndex;
 use crate::shards::Shards;
+use crate::shards::item::Transfer;
 use crate::shards::snapshot::Snapshot;
 
 /// One shard, whose replicas are at revision 10.
@@ -76,6 +77,15 @@ async fn small_lists_take_one_request_each_on_one_stream() {
 async fn a_long_list_is_streamed_after_its_first_chunk() {
     let node = Content::new(1_000);
     let fixture = Fixture::new(std::slice::from_ref(&node)).await;
+    node.assert_is_all(&fixture.list().await.unwrap());
+    assert_eq!(node.received(), [Received::Stream, Received::Read(64), Received::Read(usize::MAX)]);
+}
+
+#[tokio::test]
+async fn a_node_that_knows_no_entries_streams_its_objects() {
+    let node = Content::new(1_000);
+    let mut fixture = Fixture::new(std::slice::from_ref(&node)).await;
+    fixture.shards = fixture.shards.with_transfer(Transfer::Entries);
     node.assert_is_all(&fixture.list().await.unwrap());
     assert_eq!(node.received(), [Received::Stream, Received::Read(64), Received::Read(usize::MAX)]);
 }

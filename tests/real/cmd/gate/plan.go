@@ -42,8 +42,8 @@ const (
 	serveTests = "^Test(MirrorAuditEvents|MetricsAccount|CS03_|EN01_|PG06_Pager|BW01_|WR02_|WR08_|AU13_Mirrors|SH05_ShardedWatches|WatchResumesFromBelow)"
 	// dataPath are the simulated scenarios in which it matters that the stores are on other nodes.
 	dataPath = "scenarios::lists:: scenarios::watches:: scenarios::shards:: scenarios::restores:: scenarios::windows:: " +
-		"scenarios::metadata:: scenarios::gets:: scenarios::definitions::"
-	nodeTests    = "failed_mirrors:: hangs:: liveness:: local_replicas:: membership:: restarts:: split_histories::"
+		"scenarios::metadata:: scenarios::gets:: scenarios::definitions:: scenarios::compression::"
+	nodeTests    = "entries:: failed_mirrors:: hangs:: liveness:: local_replicas:: membership:: restarts:: split_histories::"
 	browserTests = "monitoring::the_page_ monitoring::a_proxy_and_a_shard_node_"
 	releaseTest  = "^TestRelease"
 	upgradeTest  = "^TestUpgradeAndBack$"

@@ -13,7 +13,9 @@ use weir_core::message::{
 use weir_core::mirror::MirrorSpec;
 use weir_core::object::ObjectSchema;
 use weir_core::statement::Statement;
+use weir_daemon::internal::{next_entries, request_entries};
 use weir_daemon::peer::ListStream;
+use weir_proto::internal::{EntriesResponse, EntryChunk};
 use weir_proto::read::{Count, CountResponse, List, ListResponse, Log, LogResponse};
 use weir_proto::{ProtocolError, wire};
 use weir_upstream::BoxError;
@@ -27,21 +29,48 @@ const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 /// The node's own result, or an error of the transport or the encoding.
 type RpcResult<T> = Result<Result<T, ShardReadError>, BoxError>;
 
+/// A chunk of a snapshot.
+pub(crate) enum Chunk {
+    Entries(EntryChunk),
+    Objects(SnapshotChunk),
+    /// No stream was available, so the node was not asked for entries.
+    Unstreamed(SnapshotChunk),
+}
+
 impl RemoteMirror {
     /// Reads up to `request.max_objects` objects in one round trip.
     pub(crate) async fn snapshot(&self, request: &SnapshotRequest) -> Result<SnapshotChunk, ShardReadError> {
+        match self.entries(request, 0).await? {
+            Chunk::Objects(chunk) | Chunk::Unstreamed(chunk) => Ok(chunk),
+            Chunk::Entries(_) => Err(ShardReadError::Empty),
+        }
+    }
+
+    /// Reads up to `max_entries` entries in one round trip, or else up to `request.max_objects` objects.
+    pub(crate) async fn entries(
+        &self,
+        request: &SnapshotRequest,
+        max_entries: usize,
+    ) -> Result<Chunk, ShardReadError> {
         self.call(|peer, spec| async move {
             let list = List::of(&self.id, request, spec.schema.table())?;
-            let Some(mut stream) = peer.snapshots().list(&list).await? else {
-                return Box::pin(list_by_call(&peer, &list)).await;
+            let Some(mut stream) = request_entries(&peer.snapshots(), &list, max_entries).await? else {
+                return Ok(Box::pin(list_by_call(&peer, &list)).await?.map(Chunk::Unstreamed));
             };
             let mut snapshot = SnapshotChunk { objects: Vec::new(), next: None };
-            while let Some(response) = stream.message().await? {
-                if let Err(error) = append(&mut snapshot, response) {
+            while let Some(response) = next_entries(&mut stream).await? {
+                let appended = match response {
+                    EntriesResponse::List(response) => append(&mut snapshot, response),
+                    EntriesResponse::Entries(chunk) if snapshot.objects.is_empty() => {
+                        return Ok(Ok(Chunk::Entries(chunk)));
+                    }
+                    EntriesResponse::Entries(_) => return Err(ProtocolError::Invalid("entries").into()),
+                };
+                if let Err(error) = appended {
                     return Ok(Err(error));
                 }
             }
-            Ok(Ok(snapshot))
+            Ok(Ok(Chunk::Objects(snapshot)))
         })
         .await
     }

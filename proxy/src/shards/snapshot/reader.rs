@@ -1,0 +1,266 @@
+//! Reads one shard's part of a snapshot, from any of its replicas.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use weir_core::message::{ShardReadError, SnapshotChunk, SnapshotRequest, SnapshotStart};
+use weir_core::{Object, SlotSet};
+use weir_daemon::peer::ListStream;
+
+use crate::link::Link;
+use crate::peers::peer::remote::RemoteMirror;
+use crate::peers::peer::remote::rpc::Chunk;
+use crate::shards::Shards;
+use crate::shards::item::{Item, Transfer};
+
+/// Objects per chunk from a local node, as references.
+pub(super) const LOCAL_CHUNK_OBJECTS: usize = 512;
+/// The target size in bytes of a chunk from a remote node that gives no stream.
+const REMOTE_CHUNK_BYTES: usize = 256 << 10;
+/// Limits a request for a page to about 4 MiB, since it has one timeout.
+const MAX_CHUNKS_PER_REQUEST: usize = 16;
+/// The most objects in the first chunk from a remote node. A list that fits takes one round trip.
+pub(super) const FIRST_REMOTE_CHUNK_OBJECTS: usize = 64;
+/// Entries per chunk, which take about `REMOTE_CHUNK_BYTES` here.
+const CHUNK_ENTRIES: usize = 2_048;
+
+#[derive(Debug)]
+pub(super) struct ShardReader {
+    /// The shard's slots.
+    shard: SlotSet,
+    /// The slots to read.
+    pub(super) slots: SlotSet,
+    /// The current replica, kept until it fails.
+    link: Option<Link>,
+    /// The rest of the snapshot, while `link` streams it.
+    stream: Option<Box<ListStream>>,
+    transfer: Transfer,
+    /// The number of objects that make about `REMOTE_CHUNK_BYTES`.
+    max_objects: usize,
+    pub(super) buffered: VecDeque<Item>,
+    /// The bytes that the current batch has taken from `buffered`.
+    taken_bytes: usize,
+    next: Cursor,
+}
+
+/// The start of a reader's unread objects.
+#[derive(Debug)]
+enum Cursor {
+    From(Option<SnapshotStart>),
+    End,
+}
+
+/// The part of a shard's remaining objects that the caller is expected to take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Demand {
+    Objects(usize),
+    All,
+}
+
+impl ShardReader {
+    pub(super) fn new(
+        shard: SlotSet,
+        slots: SlotSet,
+        from: Option<SnapshotStart>,
+        transfer: Transfer,
+    ) -> Self {
+        Self {
+            shard,
+            slots,
+            link: None,
+            stream: None,
+            transfer,
+            max_objects: FIRST_REMOTE_CHUNK_OBJECTS,
+            buffered: VecDeque::new(),
+            taken_bytes: 0,
+            next: Cursor::From(from),
+        }
+    }
+
+    pub(super) fn first_key(&self) -> Option<&str> {
+        self.buffered.front().map(|item| item.key().as_str())
+    }
+
+    pub(super) fn pop(&mut self) -> Option<Item> {
+        let item = self.buffered.pop_front()?;
+        self.taken_bytes += item.length();
+        Some(item)
+    }
+
+    /// Counts the objects that were taken since the last call, fetched or not.
+    pub(super) fn record_taken(&mut self, shards: &Shards) {
+        if let Some(link) = self.link.as_ref().filter(|_| self.taken_bytes > 0) {
+            shards.record_read(link, std::mem::take(&mut self.taken_bytes));
+        }
+    }
+
+    pub(super) fn has_read_all(&self) -> bool {
+        matches!(self.next, Cursor::End)
+    }
+
+    pub(super) fn needs_chunk(&self) -> bool {
+        self.buffered.is_empty() && !self.has_read_all()
+    }
+
+    /// Drops the rest of the shard.
+    pub(super) fn end(&mut self) {
+        self.buffered = VecDeque::new();
+        self.next = Cursor::End;
+    }
+
+    /// Reads chunks until one contains an object or the shard is exhausted.
+    pub(super) async fn fill(
+        &mut self,
+        shards: &Shards,
+        mut request: SnapshotRequest,
+        demand: Demand,
+    ) -> Result<(), ShardReadError> {
+        request.slots = self.slots;
+        while self.buffered.is_empty() {
+            let Cursor::From(from) = &self.next else { return Ok(()) };
+            request.from.clone_from(from);
+            let chunk = self.read(shards, &request, demand).await?;
+            self.push(chunk);
+            if self.needs_chunk() {
+                // Local reads never yield, and there may be hundreds of empty chunks.
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(())
+    }
+
+    fn push(&mut self, chunk: Chunk) {
+        if let Chunk::Objects(_) = chunk {
+            // If more follow, the node is local or knows no entries, and then a stream is faster.
+            self.transfer = Transfer::Objects;
+        }
+        let next = match chunk {
+            Chunk::Entries(chunk) => {
+                self.buffered.extend(chunk.entries.into_iter().map(Box::new).map(Item::Entry));
+                chunk.next
+            }
+            Chunk::Objects(chunk) | Chunk::Unstreamed(chunk) => {
+                self.buffered.extend(chunk.objects.into_iter().map(Item::Object));
+                chunk.next
+            }
+        };
+        self.next = next.map_or(Cursor::End, |key| Cursor::From(Some(SnapshotStart::Behind(key))));
+        let bytes: usize = self.buffered.iter().map(Item::length).sum();
+        let fitting = (REMOTE_CHUNK_BYTES * self.buffered.len()).checked_div(bytes);
+        self.max_objects = fitting.map_or(self.max_objects, |fitting| fitting.clamp(1, LOCAL_CHUNK_OBJECTS));
+    }
+
+    /// Reads a chunk from the current replica, or else from any.
+    async fn read(
+        &mut self,
+        shards: &Shards,
+        request: &SnapshotRequest,
+        demand: Demand,
+    ) -> Result<Chunk, ShardReadError> {
+        if let Some(link) = self.link.clone() {
+            if let Ok(chunk) = self.read_from(&link, request, demand).await {
+                return Ok(chunk);
+            }
+            self.link = None;
+            self.stream = None;
+        }
+        let reader = &*self;
+        let read = |link| async move { Ok((reader.read_once(&link, request, demand).await?, link)) };
+        let (chunk, link) = shards.read_any(&self.shard, request.at, read).await?;
+        self.link = Some(link);
+        Ok(chunk)
+    }
+
+    /// Continues at the current replica. A remote one streams the rest if the caller wants all of its objects.
+    async fn read_from(
+        &mut self,
+        link: &Link,
+        request: &SnapshotRequest,
+        demand: Demand,
+    ) -> Result<Chunk, ShardReadError> {
+        if let Link::Remote(mirror) = link
+            && self.transfer == Transfer::Objects
+            && (demand == Demand::All || self.stream.is_some())
+            && let Some(chunk) = Box::pin(self.read_stream(mirror, request)).await?
+        {
+            return Ok(Chunk::Objects(chunk));
+        }
+        self.read_once(link, request, demand).await
+    }
+
+    /// Reads a chunk from the stream, which it opens if necessary. `None` if no stream is available.
+    async fn read_stream(
+        &mut self,
+        mirror: &RemoteMirror,
+        request: &SnapshotRequest,
+    ) -> Result<Option<SnapshotChunk>, ShardReadError> {
+        if self.stream.is_none() {
+            let rest = SnapshotRequest { max_objects: usize::MAX, ..request.clone() };
+            self.stream = mirror.stream_snapshot(&rest).await?.map(Box::new);
+        }
+        let Some(stream) = &mut self.stream else { return Ok(None) };
+        mirror.next_chunk(stream).await.map(Some)
+    }
+
+    /// Reads a chunk with one request.
+    async fn read_once(
+        &self,
+        link: &Link,
+        request: &SnapshotRequest,
+        demand: Demand,
+    ) -> Result<Chunk, ShardReadError> {
+        let Link::Remote(mirror) = link else { return link.snapshot(request).await.map(Chunk::Objects) };
+        let (max_objects, max_entries) = match demand {
+            Demand::Objects(objects) => (objects.min(MAX_CHUNKS_PER_REQUEST * self.max_objects), objects),
+            Demand::All => (self.max_objects, CHUNK_ENTRIES),
+        };
+        let request = SnapshotRequest { max_objects, ..request.clone() };
+        let max_entries = if self.transfer == Transfer::Entries { max_entries } else { 0 };
+        Box::pin(mirror.entries(&request, max_entries)).await
+    }
+
+    /// Replaces consecutive items of this shard with their objects.
+    ///
+    /// Another replica may have other bytes for a version, from another release of the apiserver. Those are valid too,
+    /// and are cached under their own fingerprint.
+    pub(super) async fn fetch(
+        &self,
+        shards: &Shards,
+        mut request: SnapshotRequest,
+        items: &mut [&mut Item],
+    ) -> Result<(), ShardReadError> {
+        let Some(first) = items.first() else { return Ok(()) };
+        request.slots = self.slots;
+        request.from = Some(SnapshotStart::At(first.key().as_str().into()));
+        let read = |link| read_objects(link, request.clone(), items);
+        let objects = if let Some(link) = self.link.clone()
+            && let Ok(objects) = read(link).await
+        {
+            objects
+        } else {
+            shards.read_any(&self.shard, request.at, read).await?
+        };
+        for (item, object) in items.iter_mut().zip(objects) {
+            **item = Item::Object(object);
+        }
+        Ok(())
+    }
+}
+
+/// Reads the objects of `items` from one replica. Fails unless it has exactly their versions.
+async fn read_objects(
+    link: Link,
+    mut request: SnapshotRequest,
+    items: &[&mut Item],
+) -> Result<Vec<Arc<Object>>, ShardReadError> {
+    let mut objects = Vec::with_capacity(items.len());
+    while objects.len() < items.len() && request.from.is_some() {
+        request.max_objects = items.len() - objects.len();
+        let chunk = link.snapshot(&request).await?;
+        objects.extend(chunk.objects);
+        request.from = chunk.next.map(SnapshotStart::Behind);
+    }
+    let expected = items.iter().map(|item| (item.key(), item.uid_hash(), item.fingerprint().rv));
+    let is_exact = objects.iter().map(|object| (object.key(), object.uid_hash(), object.rv())).eq(expected);
+    if is_exact { Ok(objects) } else { Err(ShardReadError::Empty) }
+}
