@@ -14,6 +14,19 @@ pub fn fnv1a64(bytes: &[u8]) -> u64 {
     hasher.finish()
 }
 
+/// Hashes eight bytes per step, which is faster than FNV-1a on a whole mirror. Each step is invertible, so
+/// inputs that differ in a single word never collide.
+pub(crate) fn digest(bytes: &[u8]) -> u64 {
+    const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
+    let mix = |digest: u64, word: u64| {
+        let mixed = (digest ^ word).wrapping_mul(FACTOR);
+        mixed ^ (mixed >> 32)
+    };
+    let (words, rest) = bytes.as_chunks::<8>();
+    let digest = words.iter().fold(bytes.len() as u64, |digest, word| mix(digest, u64::from_le_bytes(*word)));
+    rest.iter().fold(digest, |digest, byte| mix(digest, u64::from(*byte)))
+}
+
 /// A half-open range of hashes. The end may be 2^64, so that the range can include `u64::MAX`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct HashRange {

@@ -7,7 +7,7 @@
 use std::fmt;
 use std::num::NonZeroU64;
 
-use crate::hash::fnv1a64;
+use crate::hash::{digest, fnv1a64};
 use crate::object::Object;
 use crate::resource_version::ResourceVersion;
 use crate::slot::{Slot, SlotSet};
@@ -109,19 +109,6 @@ impl fmt::Debug for MirrorDigest {
         let all = self.sums.iter().fold(0, |all: u64, sum| all.rotate_left(1) ^ sum);
         write!(f, "MirrorDigest({all:016x} at {})", self.at)
     }
-}
-
-/// Hashes eight bytes per step, which is faster than FNV-1a on a whole mirror. Each step is invertible, so
-/// inputs that differ in a single word never collide.
-pub(crate) fn digest(bytes: &[u8]) -> u64 {
-    const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
-    let mix = |digest: u64, word: u64| {
-        let mixed = (digest ^ word).wrapping_mul(FACTOR);
-        mixed ^ (mixed >> 32)
-    };
-    let (words, rest) = bytes.as_chunks::<8>();
-    let digest = words.iter().fold(bytes.len() as u64, |digest, word| mix(digest, u64::from_le_bytes(*word)));
-    rest.iter().fold(digest, |digest, byte| mix(digest, u64::from(*byte)))
 }
 
 pub use crate::compat::release::*;

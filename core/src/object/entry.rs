@@ -1,7 +1,7 @@
 //! Stands in for an object whose bytes are on another node.
 
 use super::{Object, ObjectKey};
-use crate::release::digest;
+use crate::hash::digest;
 use crate::resource_version::ResourceVersion;
 
 /// Identifies the bytes of one version of one object.
