@@ -23,6 +23,7 @@
 
 mod buf_list;
 mod compat;
+mod demand;
 pub mod encoded;
 mod error;
 pub mod extensions;
@@ -49,6 +50,7 @@ pub use crate::compat::root::*;
 
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::demand::{DEMAND_INTERVAL, Demand, DemandReport};
     pub use crate::read::entries::{
         EntriesResponse, EntryChunk, encode_entries, encode_entries_request, pop_list,
     };

@@ -14,6 +14,7 @@ mod loading;
 pub(crate) mod outcome;
 mod proved_get;
 mod read;
+mod reader;
 mod route;
 pub(crate) mod sharded;
 mod upstream_watch;

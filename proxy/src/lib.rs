@@ -40,6 +40,7 @@ pub mod mirror;
 pub mod observe;
 pub mod passthrough;
 pub mod peers;
+mod readers;
 pub mod request;
 pub mod response;
 #[cfg(test)]

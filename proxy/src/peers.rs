@@ -3,6 +3,7 @@
 //! Membership changes at run time. A live session is kept even after its node leaves the member list, because
 //! its responses are still valid.
 
+mod demand;
 pub mod liveness;
 mod names;
 pub mod peer;
@@ -26,6 +27,7 @@ use weir_proto::liveness::FeedReport;
 
 use self::liveness::LivenessCheck;
 use self::peer::Peer;
+use crate::readers::Readers;
 
 /// The number of steps between retries of mirrors that nodes rejected.
 const REATTACH_STEPS: u32 = 10;
@@ -45,6 +47,7 @@ pub struct Peers {
     condition: Mutex<Option<Condition>>,
     /// Counts membership changes.
     changed: watch::Sender<u64>,
+    pub(crate) readers: Arc<Readers>,
 }
 
 #[derive(Debug, Default)]
@@ -70,6 +73,7 @@ impl Peers {
             state: Mutex::default(),
             condition: Mutex::default(),
             changed: watch::Sender::new(0),
+            readers: Arc::default(),
         }
     }
 
@@ -136,7 +140,7 @@ impl Peers {
         self.changed.subscribe()
     }
 
-    /// Follows the member list and disconnects hung nodes. Runs until dropped.
+    /// Follows the member list, disconnects hung nodes and reports the demand for mirrors. Runs until dropped.
     pub async fn run(self: Arc<Self>, members: Members) {
         let mut addresses = members.addresses();
         let mut liveness = LivenessCheck::default();
@@ -144,9 +148,11 @@ impl Peers {
         let mut steps = tokio::time::interval(LIVENESS_INTERVAL);
         steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
         self.set_members(&addresses.borrow_and_update().clone());
+        let mut reports = Box::pin(self.report_demand());
         loop {
             tokio::select! {
                 biased;
+                never = &mut reports => match never {},
                 Ok(()) = addresses.changed() => self.set_members(&addresses.borrow_and_update().clone()),
                 _ = steps.tick() => {
                     count = count.wrapping_add(1);

@@ -154,6 +154,15 @@ impl ReadRequest {
             && ["labelSelector", "fieldSelector", "continue"].into_iter().all(is_unset)
     }
 
+    /// Whether a list or watch selects by a field other than the name and the namespace.
+    pub(crate) fn selects_beyond_metadata(&self) -> bool {
+        let is_metadata = |label: &str| matches!(label, "metadata.name" | "metadata.namespace");
+        self.kind() != ReadKind::Get
+            && self.valid_options().is_some_and(|options| {
+                !options.field_selector.requirements().iter().all(|term| is_metadata(&term.label))
+            })
+    }
+
     /// Whether a get must be consistent.
     pub fn needs_proof(&self) -> bool {
         GetIntent::of(&self.query) == GetIntent::Point(Freshness::Consistent)

@@ -35,6 +35,7 @@ use self::replicas::NodeReplicas;
 use crate::feed::freshness::tick::TickNamespace;
 use crate::feed_registry::FeedRegistry;
 use crate::follower::{FeedFollower, FollowMetrics, FollowTimeouts, FollowerParts, FollowerState};
+use crate::memory::demand::ReportedDemand;
 use crate::mirror_status::LastContact;
 use crate::peers::PeerNodes;
 use crate::policy::{Preload, ProcessPolicy};
@@ -97,6 +98,7 @@ pub struct Host {
     mirrors: Supervised<Started>,
     next_number: AtomicU32,
     memory_pressure: MemoryPressure,
+    pub(crate) demand: ReportedDemand,
 }
 
 /// A mirror that has been started.
@@ -134,6 +136,7 @@ impl Host {
             started: Instant::now(),
             next_number: AtomicU32::new(1),
             memory_pressure: MemoryPressure::default(),
+            demand: ReportedDemand::default(),
         })
     }
 

@@ -3,9 +3,9 @@
 //! 1. cached responses;
 //! 2. events older than 75 s, the oldest of all mirrors first;
 //! 3. unused mirrors;
-//! 4. mirrors that are loading a list, the largest first;
+//! 4. mirrors that are loading a list, and have no room beside those in greater demand;
 //! 5. younger events;
-//! 6. loaded mirrors, the largest first.
+//! 6. loaded mirrors that have no such room.
 //!
 //! The mirrors of steps 4 and 6 are abandoned: their reads pass through until a backoff has ended. If that is not enough,
 //! as in a proxy whose hubs exceed the limit, new lists are refused, and then new watches.
@@ -13,15 +13,17 @@
 //! The limit applies to accounted bytes, which fall as soon as something is freed, and not to the allocator's.
 
 mod abandoned;
-mod footprint;
+pub(crate) mod demand;
+pub(crate) mod footprint;
 mod metrics;
+mod ranking;
 #[cfg(test)]
 mod tests;
 
-use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 use weir_core::MirrorId;
@@ -31,6 +33,7 @@ use weir_daemon::memory_pressure::MemoryPressure;
 pub use self::abandoned::AbandonedMirrors;
 pub use self::footprint::Footprint;
 pub use self::metrics::MemoryMetrics;
+use self::ranking::Ranking;
 use crate::list_growth::LIST_GROWTH;
 use crate::shard::cell::ShardCell;
 use crate::store::{StoreStats, TREE_BYTES};
@@ -99,6 +102,7 @@ pub struct MemoryLimiter<H> {
     holder: Arc<H>,
     pressure: MemoryPressure,
     metrics: MemoryMetrics,
+    ranking: Mutex<Ranking>,
     /// The epoch of the stores' clock.
     started: Instant,
 }
@@ -121,7 +125,7 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
         metrics: MemoryMetrics,
     ) -> Self {
         metrics.limit.set(i64::try_from(limit).unwrap_or(i64::MAX));
-        Self { limit, holder, pressure, metrics, started }
+        Self { limit, holder, pressure, metrics, ranking: Mutex::default(), started }
     }
 
     /// Checks the limit every `check_interval`, and more often while a list is loading. Runs until dropped.
@@ -173,7 +177,7 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
             ReclaimStep::IdleMirrors => self.holder.end_idle(wanted),
             ReclaimStep::LoadingMirrors => self.abandon(|mirror| mirror.loading > 0, wanted),
             ReclaimStep::YoungWindows => self.trim_windows(cells, &YOUNG_TRIM_AGES, wanted),
-            ReclaimStep::LoadedMirrors => self.abandon(|mirror| mirror.total() > 0, wanted),
+            ReclaimStep::LoadedMirrors => self.abandon(|_| true, wanted),
         }
     }
 
@@ -181,16 +185,18 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
         self.holder.footprints().iter().map(|mirror| mirror.loading).sum()
     }
 
-    /// Abandons the largest candidates until `wanted` bytes are freed. Returns the bytes freed.
+    /// Abandons those candidates that have no room, the least wanted first, until `wanted` bytes are freed. Returns the bytes freed.
     fn abandon(&self, is_candidate: fn(&Footprint) -> bool, wanted: usize) -> usize {
-        let mut mirrors = self.holder.footprints();
+        let mut ranking = self.ranking.lock();
+        let mut mirrors = ranking.losers(self.holder.footprints(), wanted, self.limit);
         mirrors.retain(is_candidate);
-        mirrors.sort_by_key(|mirror| Reverse(mirror.total()));
+        mirrors.reverse();
         free_until(wanted, mirrors, |mirror| {
             error!(
                 resource = %mirror.id, bytes = mirror.total(), limit = self.limit,
                 "mirror does not fit in the memory limit and is passed through; raise --memory-limit or add shards"
             );
+            ranking.record_abandoned(&mirror);
             self.holder.abandon(&mirror.id);
             mirror.total()
         })

@@ -30,7 +30,11 @@ impl ProcessPolicy {
 
     /// Whether a mirror runs even while it is unused.
     pub fn pins(&self, id: &MirrorId) -> bool {
-        self.mirror.pins(id) || self.preloads_of(&id.resource).any(|preload| preload.encoding == id.encoding)
+        self.mirror.pins(id) || self.is_preloaded(id)
+    }
+
+    pub(crate) fn is_preloaded(&self, id: &MirrorId) -> bool {
+        self.preloads_of(&id.resource).any(|preload| preload.encoding == id.encoding)
     }
 
     fn preloads_of(&self, resource: &GroupVersionResource) -> impl Iterator<Item = &Preload> {

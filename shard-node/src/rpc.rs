@@ -31,6 +31,7 @@ use weir_core::statement::SourceId;
 use weir_core::{MirrorId, SlotSet};
 use weir_daemon::Lifecycle;
 use weir_daemon::peer::Caller;
+use weir_proto::internal::DemandReport;
 use weir_proto::limits::BATCH_BYTES;
 use weir_proto::read::{
     Count, CountResponse, List, ListResponse, Log, LogResponse, MirrorWindow, WindowRequest, Windows,
@@ -146,6 +147,9 @@ impl Shard for ShardService {
         access::authorize(request.extensions(), Method::Read)?;
         if let Some(nodes) = self.0.mirrors.nodes() {
             nodes.on_window_request(&request);
+        }
+        if let Some(report) = DemandReport::of(&request) {
+            self.0.mirrors.record_demand(report);
         }
         let WindowRequest(requested) = request.into_inner().try_into()?;
         let windows = self.0.windows(&requested);

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderValue, Response};
-use weir_core::internal::Representation;
 use weir_core::mirror::Health;
 use weir_core::options::{Freshness, GetIntent, ListOptions, PathForm, WatchListGate, request_timeout};
 use weir_core::shard_selector::ShardSelector;
@@ -96,10 +95,6 @@ impl MirrorRead<'_> {
             return Err(shard_selector_not_acceptable(
                 "a shard node is too old for controllerUID; upgrade all nodes, or select by object.metadata.uid",
             ));
-        }
-        if !Representation::of(&self.mirror.spec().id).has_fields() && scope.interest.uses_selectable_fields()
-        {
-            return self.fall_back(PassReason::Encoding);
         }
         if options.is_watch(path) {
             self.watch(&scope, &options).await

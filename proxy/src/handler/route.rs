@@ -95,9 +95,13 @@ impl Proxy {
         let Some(MirrorChoice { id, format }) = request.choose_mirror(parts, family) else {
             return pass(PassReason::Encoding);
         };
+        if !Representation::of(&id).has_fields() && request.selects_beyond_metadata() {
+            return pass(PassReason::Encoding);
+        }
         if !self.is_worth_a_mirror(request, &id) {
             return pass(PassReason::Lone);
         }
+        context.record_reader(&self.mirrors.readers, &id);
         if self.mirrors.has_unavailable_shard() {
             return fall_back(PassReason::Loading).await;
         }
@@ -152,6 +156,7 @@ impl Proxy {
         }
         match request.kind() {
             ReadKind::Get => false,
+            ReadKind::List | ReadKind::Watch if request.valid_options().is_none() => false,
             ReadKind::List => request.query.has("continue") || self.mirrors.record_list(id),
             ReadKind::Watch => true,
         }

@@ -7,10 +7,11 @@ use std::sync::Arc;
 
 use weir_core::MirrorId;
 use weir_shard_node::assembly::Assembly;
+use weir_shard_node::internal::with_demand;
 use weir_shard_node::memory::{Footprint, MemoryHolder};
 use weir_shard_node::shard::cell::ShardCell;
 
-use super::registry::{Backing, Mirrors};
+use super::registry::{Backing, Entry, Mirrors};
 
 impl MemoryHolder for Mirrors {
     fn cells(&self) -> Vec<Arc<ShardCell>> {
@@ -36,12 +37,16 @@ impl MemoryHolder for Mirrors {
         }
         self.running.end_idle(wanted, |entry| {
             let assembly = entry.assembly.get()?;
-            (!self.is_pinned(&entry.id) && entry.ready().is_some()).then(|| assembly.footprint().stored())
+            let is_wanted = self.is_pinned(&entry.id) || self.readers.is_polled(&entry.id);
+            (!is_wanted && entry.ready().is_some()).then(|| assembly.footprint().stored())
         })
     }
 
     fn footprints(&self) -> Vec<Footprint> {
-        self.assemblies().iter().map(|assembly| assembly.footprint()).collect()
+        let footprint = |entry: &Arc<Entry>| {
+            Some(with_demand(entry.assembly.get()?.footprint(), self.readers.of(&entry.id), &self.policy))
+        };
+        self.running.all().iter().filter_map(footprint).collect()
     }
 
     fn abandon(&self, id: &MirrorId) {

@@ -39,6 +39,7 @@ use super::usage::UsageGuard;
 use crate::hub::delivery::DeliveryMetrics;
 use crate::hub::fanout::MAX_EVENT_DELAY;
 use crate::peers::Peers;
+use crate::readers::Readers;
 
 /// The idle timeout of a mirror that was started on demand. It exceeds the interval of clients that poll with
 /// lists.
@@ -118,6 +119,7 @@ pub struct Mirrors {
     pub(crate) body_cache: BodyCache,
     pub(super) running: Supervised<Started>,
     demand: ListDemand,
+    pub(crate) readers: Arc<Readers>,
     pub(super) families: KnownFamilies,
     pub(super) local_replicas: Option<Arc<LocalReplicas>>,
 }
@@ -230,6 +232,10 @@ impl Mirrors {
         backing: Backing,
     ) -> Self {
         Self {
+            readers: match &backing {
+                Backing::Local { .. } => Arc::default(),
+                Backing::Nodes(peers) => peers.readers.clone(),
+            },
             probe: UpstreamProbe::new(upstream.clone(), lifecycle.clone()),
             running: Supervised::new("mirror", lifecycle.clone()),
             upstream,

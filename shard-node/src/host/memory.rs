@@ -6,6 +6,7 @@ use std::sync::Arc;
 use weir_core::MirrorId;
 
 use super::Host;
+use crate::memory::footprint::with_demand;
 use crate::memory::{Footprint, MemoryHolder};
 use crate::shard::cell::ShardCell;
 
@@ -44,7 +45,7 @@ impl MemoryHolder for Host {
             let footprint = footprints.entry(id.clone()).or_insert_with(|| Footprint::new(id.clone()));
             footprint.add_loading(feed.handle.list_bytes());
         }
-        footprints.into_values().collect()
+        footprints.into_iter().map(|(id, one)| with_demand(one, self.demand.of(&id), &self.policy)).collect()
     }
 
     fn abandon(&self, id: &MirrorId) {

@@ -1,7 +1,9 @@
 //! The memory that one mirror takes in this process.
 
 use weir_core::MirrorId;
+use weir_proto::internal::Demand;
 
+use crate::policy::ProcessPolicy;
 use crate::shard::cell::ShardCell;
 
 /// The accounted bytes of one mirror.
@@ -9,15 +11,22 @@ use crate::shard::cell::ShardCell;
 pub struct Footprint {
     pub(super) id: MirrorId,
     /// Bytes in its stores.
-    stored: usize,
+    pub(super) stored: usize,
     /// Bytes of lists that are being read.
     pub(super) loading: usize,
+    pub(super) demand: Demand,
+}
+
+/// Adds the demand by which a mirror is ranked.
+pub fn with_demand(footprint: Footprint, mut demand: Demand, policy: &ProcessPolicy) -> Footprint {
+    demand.is_essential |= policy.is_preloaded(&footprint.id);
+    Footprint { demand, ..footprint }
 }
 
 impl Footprint {
     /// An empty footprint.
     pub fn new(id: MirrorId) -> Self {
-        Self { id, stored: 0, loading: 0 }
+        Self { id, stored: 0, loading: 0, demand: Demand::default() }
     }
 
     /// Adds one of the mirror's shards.

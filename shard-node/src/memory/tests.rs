@@ -264,7 +264,7 @@ async fn a_loading_mirror_is_abandoned_between_two_checks_and_costs_the_others_n
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_largest_loaded_mirror_is_abandoned_before_any_request_is_refused() {
+async fn a_loaded_mirror_is_abandoned_before_any_request_is_refused() {
     let large = empty_cell();
     list_into(&large, 60_000, true);
     let mirrors = Arc::new(UsedMirrors(Mutex::new(vec![("small", cell(&[])), ("large", large)])));

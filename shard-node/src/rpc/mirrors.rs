@@ -6,6 +6,7 @@ pub(super) mod fixed;
 use std::sync::Arc;
 
 use weir_core::{MirrorId, SlotSet};
+use weir_proto::internal::DemandReport;
 use weir_proto::session::UnmirroredReason;
 
 #[cfg(test)]
@@ -81,6 +82,14 @@ impl ServedMirrors {
             MirrorSource::Host(host) => Some(host.nodes()),
             #[cfg(test)]
             MirrorSource::Fixed(_) => None,
+        }
+    }
+
+    pub(super) fn record_demand(&self, report: DemandReport) {
+        match &self.0 {
+            MirrorSource::Host(host) => host.demand.record(report),
+            #[cfg(test)]
+            MirrorSource::Fixed(_) => {}
         }
     }
 

@@ -100,3 +100,27 @@ async fn a_mirror_that_does_not_fit_on_the_nodes_is_abandoned_while_it_loads() {
     world.assert_only_config_maps_pass_through().await;
     assert_eq!(world.feed_lists(&world.collection("configmaps"), mark), []);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_node_gives_up_the_mirror_that_is_in_less_demand_at_the_proxy() {
+    let world = World::with(234, |settings| settings.mirrors = Vec::new()).await;
+    let _watches = world.watch_pods_once_and_config_maps_often().await;
+    let ids = ["pods", "configmaps"].map(|name| world.collection(name).mirror_id());
+    for node in 0..world.fleet.len() {
+        let host = world.fleet.host(node);
+        let is_informed = || {
+            host.cells().iter().filter(|cell| cell.window().is_some()).count() == 2
+                && format!("{:?}", host.footprints()).contains("readers: 8")
+        };
+        world.until("the node has both mirrors, and knows their demand", is_informed).await;
+    }
+    // One replica of each shard, so that the proxy keeps its sessions.
+    for shard in 0..world.fleet.peers.shards() {
+        let host = world.fleet.host(world.fleet.of_shard(shard)[0]);
+        let limit = host.cells().iter().map(|cell| cell.stats().accounted()).sum::<usize>() - 1;
+        let pressure = host.memory_pressure().clone();
+        MemoryLimiter::for_holder(limit, host.clone(), host.started(), pressure, MemoryMetrics::default())
+            .check();
+        assert_eq!(ids.each_ref().map(|id| host.is_started(id)), [false, true], "shard {shard}");
+    }
+}

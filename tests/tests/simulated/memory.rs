@@ -117,3 +117,12 @@ async fn a_mirror_that_does_not_fit_is_abandoned_while_it_loads() {
     world.assert_only_config_maps_pass_through().await;
     assert_eq!(world.feed_lists(&world.collection("configmaps"), mark), []);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_mirror_in_less_demand_goes_although_it_is_smaller() {
+    let world = World::with(147, |settings| settings.mirrors = Vec::new()).await;
+    let _watches = world.watch_pods_once_and_config_maps_often().await;
+    let log_bytes: usize = world.mirrors.cells().iter().map(|cell| cell.stats().log_bytes).sum();
+    world.check_memory(used_bytes(&world) - log_bytes - 1, 0);
+    assert_eq!(["pods", "configmaps"].map(|name| has_mirror(&world, &world.collection(name))), [false, true]);
+}

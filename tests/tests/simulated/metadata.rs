@@ -134,3 +134,18 @@ async fn a_field_selector_outside_metadata_passes_through() {
     let refused = weir.get(&format!("{pods}?resourceVersion=0&fieldSelector=spec.nothing%3D1")).await;
     refused.assert_status(400, "BadRequest");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reads_that_no_mirror_could_serve_start_none() {
+    let world = World::with(135, |settings| settings.mirrors = Vec::new()).await;
+    let path = "/api/v1/pods?resourceVersion=0&fieldSelector=spec.nodeName%3Dnode-0";
+    for _ in 0..3 {
+        assert_eq!(both(&world, LIST).0.get(path).await.answered_by(), "passed; encoding");
+        assert_eq!(
+            both(&world, ONE).0.watch(&format!("{path}&watch=1")).await.answered_by(),
+            "passed; encoding"
+        );
+        world.client.get("/api/v1/pods?watch=1&labelSelector=%21%21").await.assert_status(400, "BadRequest");
+    }
+    assert!(world.mirrors.status().is_empty());
+}

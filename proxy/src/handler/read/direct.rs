@@ -3,8 +3,8 @@
 //! A proof pays if the result is large, or if many reads share it. For any other read it costs upstream as much
 //! as the read itself, and the client up to a second.
 
-use std::hash::{BuildHasher, RandomState};
-use std::sync::{Arc, LazyLock};
+use std::hash::BuildHasher;
+use std::sync::Arc;
 
 use http::header::USER_AGENT;
 use tokio::time::Instant;
@@ -13,20 +13,18 @@ use weir_core::interest::{Interest, Scope};
 use weir_core::options::{Freshness, ListAt, ListIntent};
 
 use super::MirrorRead;
+use crate::flow_control::User;
 use crate::flow_control::fallback::FallbackPermit;
-use crate::flow_control::{User, identity_of};
 use crate::freshness::scope::ReadScope;
 use crate::handler::list::{exact_revision, indexed_term};
+use crate::handler::reader::HASHER;
 use crate::mirror::fleets::Reader;
-use crate::passthrough::PeerAddress;
 
 /// The largest result that is small.
 const MAX_OBJECTS: usize = 200;
 const MAX_BYTES: u64 = 2 << 20;
 /// The start of the user name of every kubelet.
 const KUBELET: &str = "system:node:";
-
-static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
 impl MirrorRead<'_> {
     /// The permit to send this list upstream. `None` if the mirror serves it, with or without a proof.
@@ -36,7 +34,7 @@ impl MirrorRead<'_> {
             return None;
         }
         let user = self.user();
-        let reader = Reader { group: HASHER.hash_one(user), member: self.member() };
+        let reader = Reader { group: HASHER.hash_one(user), member: self.context.member() };
         if self.mirror.fleets().record(reader, Instant::now()) || !budget.has_room(user, Instant::now()) {
             return None;
         }
@@ -64,12 +62,6 @@ impl MirrorRead<'_> {
             Some(name) => User::named(if name.starts_with(KUBELET) { KUBELET } else { name }),
             None => User::named(&format!("\0{}", program())),
         }
-    }
-
-    /// Tells a fleet's members apart. Connections would not: a script opens one for each request.
-    fn member(&self) -> u64 {
-        let address = self.context.parts.extensions.get().map(|PeerAddress(address)| address);
-        HASHER.hash_one((identity_of(self.context.parts).credential, address))
     }
 
     /// The number of objects that upstream scans for a list. `None` unless its result is small.

@@ -12,6 +12,7 @@ use weir_sim::RequestFilter;
 
 use super::World;
 use crate::oracle::{HashRange, Selection};
+use crate::stream::WatchStream;
 
 /// A process with one byte that cannot be freed.
 struct Unfreeable;
@@ -57,6 +58,19 @@ impl World {
             self.create("team-0", &name);
             self.patch("team-0", &name, &patch);
         }
+    }
+
+    /// Starts both mirrors. That of config maps is the larger one.
+    pub(crate) async fn watch_pods_once_and_config_maps_often(&self) -> Vec<WatchStream> {
+        self.enlarge_config_maps();
+        let mut watches =
+            vec![self.client.watch("/api/v1/pods?watch=1&resourceVersion=0").await.assert_mirrored()];
+        for name in 0..4 {
+            let path =
+                format!("/api/v1/configmaps?watch=1&resourceVersion=0&fieldSelector=metadata.name%3D{name}");
+            watches.push(self.client.watch(&path).await.assert_mirrored());
+        }
+        watches
     }
 
     /// Starts the mirror of config maps with a watch, and runs `check_limits` until that watch is passed through. The list is

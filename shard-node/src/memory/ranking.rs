@@ -1,0 +1,116 @@
+//! Chooses the mirrors to abandon. They get the memory in the order of their rank, and one that does not fit in the rest
+//! goes. Sizes differ between nodes, so they hardly enter the rank.
+
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use weir_core::MirrorId;
+
+use super::footprint::Footprint;
+
+/// A loaded mirror below this part of the limit outranks larger ones: ending its watches would free almost nothing.
+const SMALL_DIVISOR: usize = 100;
+/// How long an abandoned mirror is expected to need as much memory again.
+const SIZE_EXPIRY: Duration = Duration::from_secs(24 * 3_600);
+
+#[derive(Debug, Default)]
+pub(super) struct Ranking {
+    /// The sizes at which mirrors were abandoned. Without them, a mirror that never fits would push out those below
+    /// it at each attempt to load.
+    sizes: HashMap<MirrorId, (usize, Instant)>,
+}
+
+impl Ranking {
+    /// The mirrors that have to go to free `wanted` bytes.
+    pub(super) fn losers(
+        &mut self,
+        mut mirrors: Vec<Footprint>,
+        wanted: usize,
+        limit: usize,
+    ) -> Vec<Footprint> {
+        self.sizes.retain(|_, (_, at)| at.elapsed() < SIZE_EXPIRY);
+        mirrors.retain(|mirror| mirror.total() > 0);
+        mirrors.sort_by_cached_key(|mirror| {
+            let is_loaded = mirror.loading == 0;
+            let is_small = is_loaded && mirror.total() < limit / SMALL_DIVISOR;
+            // Powers of two, so that a few readers more or less seldom change the order.
+            let readers = mirror.demand.readers.checked_ilog2();
+            Reverse((mirror.demand.is_essential, is_small, readers, is_loaded, mirror.id.clone()))
+        });
+        let mut room = mirrors.iter().map(Footprint::total).sum::<usize>().saturating_sub(wanted);
+        mirrors.retain(|mirror| {
+            let earlier = self.sizes.get(&mirror.id).filter(|_| mirror.loading > 0);
+            let fits = mirror.total() <= room && earlier.is_none_or(|(bytes, _)| *bytes <= room);
+            room -= if fits { mirror.total() } else { 0 };
+            !fits
+        });
+        mirrors
+    }
+
+    pub(super) fn record_abandoned(&mut self, mirror: &Footprint) {
+        if self.sizes.get(&mirror.id).is_none_or(|(bytes, _)| *bytes < mirror.total()) {
+            self.sizes.insert(mirror.id.clone(), (mirror.total(), Instant::now()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use weir_proto::internal::Demand;
+
+    use super::*;
+
+    const LIMIT: usize = 1_000;
+
+    fn loaded(name: &str, stored: usize, readers: u32) -> Footprint {
+        Footprint {
+            id: MirrorId::json("", "v1", name),
+            stored,
+            loading: 0,
+            demand: Demand { readers, is_essential: false },
+        }
+    }
+
+    fn loading(name: &str, loading: usize, readers: u32) -> Footprint {
+        Footprint { loading, ..loaded(name, 0, readers) }
+    }
+
+    fn abandon(ranking: &mut Ranking, mirrors: &[Footprint]) -> Vec<String> {
+        let excess = mirrors.iter().map(Footprint::total).sum::<usize>() - LIMIT;
+        let losers = ranking.losers(mirrors.to_vec(), excess, LIMIT);
+        losers.iter().for_each(|mirror| ranking.record_abandoned(mirror));
+        losers.iter().map(|mirror| mirror.id.resource.resource.to_string()).collect()
+    }
+
+    #[test]
+    fn the_least_wanted_mirror_that_makes_room_goes() {
+        let essential =
+            Footprint { demand: Demand { readers: 0, is_essential: true }, ..loaded("a", 600, 0) };
+        for (case, mirrors) in [
+            ("a fleet's mirror loads", vec![loaded("goes", 300, 1), loading("pods", 701, 500)]),
+            ("a fleet's mirror is larger", vec![loaded("goes", 300, 1), loaded("pods", 701, 500)]),
+            ("about the same demand", vec![loaded("a", 700, 100), loading("goes", 301, 110)]),
+            ("a tie, on one node", vec![loaded("goes", 499, 5), loaded("pods", 502, 5)]),
+            ("that tie on another", vec![loaded("goes", 502, 5), loaded("pods", 499, 5)]),
+            ("it alone is too large", vec![loaded("a", 300, 1), loaded("goes", 1_001, 500)]),
+            ("a small mirror stays", vec![loaded("a", 5, 0), loaded("goes", 300, 2), loaded("pods", 696, 9)]),
+            ("an essential mirror stays", vec![essential, loaded("goes", 500, 500)]),
+        ] {
+            assert_eq!(abandon(&mut Ranking::default(), &mirrors), ["goes"], "{case}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_mirror_that_has_not_fit_alone_pushes_out_no_other_for_a_day() {
+        let mut ranking = Ranking::default();
+        assert_eq!(abandon(&mut ranking, &[loading("pods", 1_001, 500)]), ["pods"]);
+        let retry = [loaded("nodes", 300, 1), loading("pods", 701, 500)];
+        for _ in 0..2 {
+            assert_eq!(abandon(&mut ranking, &retry), ["pods"]);
+            tokio::time::advance(SIZE_EXPIRY / 2).await;
+        }
+        assert_eq!(abandon(&mut ranking, &retry), ["nodes"]);
+    }
+}
