@@ -1,5 +1,5 @@
 # What people run. CI calls the same words.
-.PHONY: dev build dist check test test-fast test-real test-one test-long test-cluster fuzz bench bench-offload bench-waits bench-defaults bench-cpu bench-all bench-fresh bench-rights bench-controllers
+.PHONY: dev build dist check test test-fast test-real test-one test-long test-cluster fuzz bench bench-offload bench-waits bench-defaults bench-cpu bench-largest bench-all bench-fresh bench-rights bench-controllers
 
 CARGO ?= cargo
 BENCH = WEIR_BIN=$(or $(WEIR_BIN),$(CURDIR)/target/release/weir) tests/real/bench/run.sh
@@ -58,7 +58,10 @@ bench-cpu: build ## CPU time per response without gzip, against the floor; updat
 bench-offload: build ## the real kube-apiserver's CPU time and requests, without and with weir; updates docs/performance.md
 	$(BENCH) offload
 
-bench-all: bench bench-fresh bench-rights bench-controllers ## every benchmark, including those in Rust
+bench-largest: build ## 150,000 pods over the chart's default shards; needs 20 GiB; updates docs/performance.md
+	$(BENCH) largest
+
+bench-all: bench bench-largest bench-fresh bench-rights bench-controllers ## every benchmark, including those in Rust
 	$(CARGO) bench --quiet -p weir-bench
 	tests/with-build-cache.sh $(CARGO) test --quiet --workspace --lib decision_time -- --ignored --nocapture
 	tests/with-build-cache.sh $(CARGO) test --quiet --workspace --bin weir webhook_time -- --ignored --nocapture

@@ -127,7 +127,7 @@ func (b *testbed) compareSides(ctx context.Context, heading string) error {
 		}
 	}
 	fmt.Fprintf(os.Stderr, "filled in %s\n", time.Since(start).Round(time.Second))
-	targets, err := b.startTargets(ctx, floorSide, relaySide)
+	targets, err := b.startTargets(ctx, nil, floorSide, relaySide)
 	defer stopTargets(targets)
 	if err != nil {
 		return err

@@ -50,14 +50,15 @@ type tally struct {
 	*target
 	served cpuSpan
 	// unwatched has as many writes as served, but no deliveries. It is empty in rows that do not subtract the writes.
-	unwatched   cpuSpan
-	responses   int // lists, or events times their watchers
-	wireBytes   int // of all responses, in the rows that count them
-	delays      latencies
-	writeTimes  latencies // of the writes behind the delays
-	resumed     int       // watches that the server ended
-	idleCores   float64
-	readsBefore replicaReads
+	unwatched     cpuSpan
+	responses     int // lists, or events times their watchers
+	wireBytes     int // of all responses, in the rows that count them
+	loopbackBytes int // of the whole machine during those responses
+	delays        latencies
+	writeTimes    latencies // of the writes behind the delays
+	resumed       int       // watches that the server ended
+	idleCores     float64
+	readsBefore   replicaReads
 	// void is the first reason why the figure does not count.
 	void error
 }

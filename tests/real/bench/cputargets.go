@@ -47,7 +47,7 @@ func (s settings) selects(name string) bool {
 
 // startTargets starts the selected sides, in the order apiserver, weirs, floors. The measured apiserver is a second one,
 // so that it handles neither the writes nor weir's feeds.
-func (b *testbed) startTargets(ctx context.Context, floors ...string) ([]*target, error) {
+func (b *testbed) startTargets(ctx context.Context, custom []string, floors ...string) ([]*target, error) {
 	second, err := b.AddInstance(ctx, "measured")
 	if err != nil {
 		return nil, err
@@ -55,7 +55,7 @@ func (b *testbed) startTargets(ctx context.Context, floors ...string) ([]*target
 	targets := []*target{{server: server{apiserverSide, second.Direct(), []int{second.Process().PID()}}}}
 	for _, name := range []string{serveSide, replicaSide, shardsSide, serveBeforeSide, shardsBeforeSide} {
 		if b.selects(name) {
-			targets = append(targets, b.startWeirTarget(ctx, name, []string{"pods", "configmaps"}))
+			targets = append(targets, b.startWeirTarget(ctx, name, append([]string{"pods", "configmaps"}, custom...)))
 		}
 	}
 	for _, name := range floors {
@@ -155,11 +155,14 @@ func (t *target) hasReplicaMetrics() bool {
 }
 
 // awaitMirror waits until weir serves a resource in an encoding from a mirror, and from the local replica if the
-// side has one.
+// side has one. The resource is one of the core group, or a path.
 func (t *target) awaitMirror(ctx context.Context, resource, accept string) error {
 	c := newClient(t.endpoint, cluster.AdminToken).WithAccept(accept)
 	defer c.Close()
-	all := "/api/v1/" + resource + "?resourceVersion=1&resourceVersionMatch=NotOlderThan"
+	if !strings.HasPrefix(resource, "/") {
+		resource = "/api/v1/" + resource
+	}
+	all := resource + "?resourceVersion=1&resourceVersionMatch=NotOlderThan"
 	list := func(path string) error {
 		header, err := get(ctx, c, path, nil)
 		if err != nil {

@@ -10,10 +10,8 @@ import (
 	"hash/crc32"
 	"io"
 	"math/rand/v2"
+	"os"
 	"slices"
-
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/watch"
 
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
@@ -51,7 +49,7 @@ func (r *rowRun) writeLikePod(ctx context.Context, number int) (string, error) {
 }
 
 func (l defaultList) measure(ctx context.Context, r *rowRun) error {
-	r.awaitMirrors(ctx, "pods", l.accept)
+	r.awaitMirrors(ctx, l.collection, l.accept)
 	clients := map[*tally]*client.Client{}
 	for _, t := range r.live() {
 		if t.floor == nil {
@@ -99,10 +97,12 @@ func (l defaultList) round(ctx context.Context, r *rowRun, clients map[*tally]*c
 		var got uint32
 		sent.Reset()
 		settle([]*tally{t}, settleLimit)
+		t.loopbackBytes -= loopbackBytes()
 		t.fail(meterSides([]*tally{t}, whileServing, func() (err error) {
 			got, err = l.read(ctx, t, clients[t], version, &sent)
 			return err
 		}))
+		t.loopbackBytes += loopbackBytes()
 		t.responses++
 		t.wireBytes += sent.Len()
 		if t.weir == nil || t.void != nil {
@@ -139,29 +139,22 @@ func (l defaultList) read(ctx context.Context, t *tally, c *client.Client, versi
 		return 0, err
 	}
 	if l.mode == streamingList {
-		return readInitialEvents(body)
+		_, sum, err := newEventReader(body, l.accept).readInitial()
+		return sum, err
 	}
 	var page bytes.Buffer
 	if _, err := page.ReadFrom(body); err != nil {
 		return 0, err
 	}
 	items, err := listItems(page.Bytes(), l.accept)
+	// A custom resource has the list's own resourceVersion behind its items.
+	items, _, _ = bytes.Cut(items, []byte(`"kind":"WorkloadList"`))
 	return crc32.ChecksumIEEE(items), err
 }
 
-// readInitialEvents reads a streaming list in protobuf up to its end bookmark, and returns the sum of the objects' checksums.
-func readInitialEvents(body io.Reader) (sum uint32, err error) {
-	for {
-		frame, err := client.ReadFrame(body)
-		switch {
-		case err != nil:
-			return 0, err
-		case frame.Type == string(watch.Added):
-			sum += crc32.ChecksumIEEE(frame.Object)
-		case bytes.Contains(frame.Object, []byte(metav1.InitialEventsAnnotationKey)):
-			return sum, nil
-		default:
-			return 0, fmt.Errorf("%s among the initial events", frame.Type)
-		}
-	}
+// loopbackBytes returns the bytes that all processes have sent over loopback, with their TCP headers.
+func loopbackBytes() (sent int) {
+	text, _ := os.ReadFile("/sys/class/net/lo/statistics/tx_bytes")
+	_, _ = fmt.Sscan(string(text), &sent) // 0 leaves the figure out
+	return sent
 }

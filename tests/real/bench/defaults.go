@@ -88,12 +88,15 @@ func (d *defaultsRun) run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	d.targets, err = d.startTargets(ctx, floorSide)
+	if err := d.defineWorkloads(ctx); err != nil {
+		return err
+	}
+	d.targets, err = d.startTargets(ctx, []string{workloadsName}, floorSide)
 	defer stopTargets(d.targets)
 	if err != nil {
 		return err
 	}
-	d.figures = newTable(d.out, "", "CPU time for each", apiserverSide, floorSide, serveSide, replicaSide, shardsSide, "KB: apiserver", "weir")
+	d.figures = newTable(d.out, "", "CPU time for each", apiserverSide, floorSide, serveSide, replicaSide, shardsSide, "KB: apiserver", "weir", "from shards")
 	errs := []error{d.measure(ctx, likePodRows(), nil), d.measure(ctx, pacedRows, d.createEndpointMaps)}
 	sentences := []string{cache}
 	for _, t := range d.targets {
@@ -102,7 +105,7 @@ func (d *defaultsRun) run(ctx context.Context) (err error) {
 			sentences, errs = append(sentences, sentence), append(errs, err)
 		}
 	}
-	errs = append(errs, d.measure(ctx, variedPodRows(), d.createVariedPods))
+	errs = append(errs, d.measure(ctx, variedPodRows(), d.createVariedPods), d.measure(ctx, customRows(), d.createWorkloads))
 	for _, r := range d.runs {
 		if delays := r.delaySentence(); delays != "" {
 			sentences = append(sentences, delays)
@@ -129,7 +132,7 @@ func (d *defaultsRun) measure(ctx context.Context, rows []cpuRow, prepare func(c
 		r := d.runRow(ctx, row, d.targets)
 		direct, own := r.wireBytesEach(apiserverSide), r.wireBytesEach(serveSide)
 		d.figures.add(r.title, r.figure(apiserverSide), r.figure(floorSide), r.figure(serveSide), r.figure(replicaSide),
-			r.figure(shardsSide), kilobytes(direct), kilobytes(own))
+			r.figure(shardsSide), kilobytes(direct), kilobytes(own), kilobytes(r.shardBytesEach()))
 		fmt.Fprintf(os.Stderr, "    bytes: %.2fx the apiserver's (≤ %g): %s\n", own/direct, maxBytesRatio, verdict(own > 0 && own <= maxBytesRatio*direct))
 		r.explainDelays(os.Stderr)
 		d.runs, voids = append(d.runs, r), append(voids, r.err())
@@ -203,6 +206,14 @@ func (d *defaultsRun) underFleet(ctx context.Context, t *target) (string, error)
 func (r *rowRun) wireBytesEach(side string) float64 {
 	if t := r.tally(side); t != nil && t.void == nil {
 		return float64(t.wireBytes) / float64(t.responses)
+	}
+	return 0
+}
+
+// shardBytesEach returns the bytes between the shard nodes and the proxy for one list, or 0 if they were not measured.
+func (r *rowRun) shardBytesEach() float64 {
+	if t := r.tally(shardsSide); t != nil && t.void == nil {
+		return max(0, float64(t.loopbackBytes-t.wireBytes)/float64(t.responses))
 	}
 	return 0
 }

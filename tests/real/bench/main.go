@@ -21,6 +21,7 @@ var subcommands = map[string]func(context.Context, settings) error{
 	"defaults":    runDefaults,
 	"cpu":         runCPU,
 	"fleet":       runFleetCPU,
+	"largest":     runLargest,
 	"idle":        runIdleCPU,
 	"consistency": runConsistency,
 	"overhead":    runOverhead,
@@ -29,7 +30,7 @@ var subcommands = map[string]func(context.Context, settings) error{
 
 func main() {
 	if len(os.Args) < 2 || subcommands[os.Args[1]] == nil {
-		fmt.Fprintln(os.Stderr, "usage: bench offload|waits|defaults|cpu|fleet|idle|consistency|overhead")
+		fmt.Fprintln(os.Stderr, "usage: bench offload|waits|defaults|cpu|fleet|largest|idle|consistency|overhead")
 		os.Exit(2)
 	}
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

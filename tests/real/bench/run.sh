@@ -19,6 +19,7 @@
 #   VERSUS_PROFILES=DIR        receives each side's top entries from perf, for each row that has bounds
 #   WEIR_FLOOR_BIN=FILE        by default the weir-floor beside WEIR_BIN
 # run.sh fleet: weir's own CPU time under the fleet of offload, and that of VERSUS_BEFORE beside it; takes VERSUS_PROFILES
+# run.sh largest: 150,000 pods over the chart's default shards; takes BENCH_PERCENT and VERSUS_DOCUMENT, and needs 20 GiB
 # run.sh idle: CPU time of 4 and of 16 shard nodes and a proxy, without clients or writes; about a minute
 # run.sh consistency (the default): consistent lists, and kubelets' WatchLists
 #   BENCH_SECONDS=8            measuring time of each list variant

@@ -31,6 +31,10 @@ var words = strings.Fields("account audit billing cache cart catalog edge event 
 // texts draws the parts of a pod.
 type texts struct{ *rand.Rand }
 
+func newTexts(number int, stream uint64) texts {
+	return texts{rand.New(rand.NewPCG(uint64(number), stream))}
+}
+
 func (t texts) words(count int, separator string) string {
 	drawn := make([]string, count)
 	for n := range drawn {
@@ -49,7 +53,7 @@ func (t texts) hex(digits int) (text string) {
 // variedPod returns the same pod for the same number. The pods of a workload share their spec, and are listed together.
 func variedPod(number int) corev1.Pod {
 	workload := number % variedWorkloads
-	shared, own := texts{rand.New(rand.NewPCG(uint64(workload), 1))}, texts{rand.New(rand.NewPCG(uint64(number), 2))}
+	shared, own := newTexts(workload, 1), newTexts(number, 2)
 	app, hash := shared.words(2, "-"), shared.hex(9)
 	pod := newPod(fmt.Sprintf("%s-%s-%s", app, hash, own.hex(7)), fmt.Sprintf("node-%d", own.IntN(offloadNodes)))
 	pod.Labels = map[string]string{"app": app, "pod-template-hash": hash, "team": shared.words(1, "")}
@@ -92,12 +96,16 @@ func (t texts) container(number int) corev1.Container {
 	return container
 }
 
-// createVariedPods writes each pod and then its status, so that the apiserver records the fields of two managers.
 func (b *testbed) createVariedPods(ctx context.Context) error {
+	return b.createSomeVariedPods(ctx, b.pods)
+}
+
+// createSomeVariedPods writes each pod and then its status, so that the apiserver records the fields of two managers.
+func (b *testbed) createSomeVariedPods(ctx context.Context, count int) error {
 	if err := b.create(ctx, "/api/v1/namespaces", corev1.Namespace{ObjectMeta: named(variedNamespace)}); err != nil {
 		return err
 	}
-	return b.createEach(b.pods, func(admin *client.Client, n int) error {
+	return b.createEach(count, func(admin *client.Client, n int) error {
 		pod := variedPod(n)
 		status, err := json.Marshal(map[string]any{"status": pod.Status})
 		if err == nil {

@@ -21,6 +21,9 @@ type etcdServer struct {
 // Etcd is the running etcd.
 func (c *Cluster) Etcd() *Process { return c.etcd.process }
 
+// EtcdURL is where that etcd listens.
+func (c *Cluster) EtcdURL() string { return c.etcd.url }
+
 func (s *etcdServer) start(ctx context.Context, c *Cluster) error {
 	var err error
 	for range 3 {

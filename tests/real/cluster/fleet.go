@@ -3,6 +3,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -23,10 +24,13 @@ type Topology struct {
 	Relays bool
 	// KnowsNode reports whether observer is configured with node's address. If nil, every process gets all nodes.
 	KnowsNode func(observer, node *Member) bool
+	// Arguments are extra flags for every process, and ProxyArguments for the proxies.
+	Arguments, ProxyArguments []string
+	// StartTimeout replaces the usual wait for readiness.
+	StartTimeout time.Duration
 
-	binary         string // "" for WeirBinary
-	proxyArguments []string
-	// isMeasured leaves --local-replica-memory to proxyArguments or weir's default, whatever the test mode.
+	binary string // "" for WeirBinary
+	// isMeasured leaves --local-replica-memory to ProxyArguments or weir's default, whatever the test mode.
 	isMeasured bool
 }
 
@@ -165,7 +169,7 @@ func (f *Fleet) arguments(m *Member) []string {
 			"--drain", fleetDrain.String())
 		args = append(args, f.cluster.pki.certificateArguments()...)
 		args = append(args, f.cluster.options.Arguments...)
-		args = append(args, f.topology.proxyArguments...)
+		args = append(args, f.topology.ProxyArguments...)
 		args = append(args, f.replicaArguments(m)...)
 	} else {
 		args = append(args, "--shard", f.shardFlag(m), "--advertise", m.advertised())
@@ -175,7 +179,7 @@ func (f *Fleet) arguments(m *Member) []string {
 			args = append(args, "--node", f.shardFlag(node)+"="+node.advertised())
 		}
 	}
-	return args
+	return append(args, f.topology.Arguments...)
 }
 
 // shardFlag formats a node's shard as INDEX/COUNT for the command line.
@@ -198,7 +202,7 @@ func (f *Fleet) Replicas(shard int) []*Member {
 func (f *Fleet) AwaitReady(ctx context.Context) error {
 	group, sub := errgroup.WithContext(ctx)
 	for _, member := range f.Members() {
-		group.Go(func() error { return member.AwaitReady(sub, weirStartTimeout) })
+		group.Go(func() error { return member.AwaitReady(sub, cmp.Or(f.topology.StartTimeout, weirStartTimeout)) })
 	}
 	return group.Wait()
 }

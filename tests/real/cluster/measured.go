@@ -27,6 +27,12 @@ func (c *Cluster) StartMeasuredTopology(ctx context.Context, topology string, mi
 	return nil, fmt.Errorf("the topology %q is neither empty nor processes", topology)
 }
 
+// StartMeasuredFleet is StartTopology with weir's default for local replicas, whatever the test mode.
+func (c *Cluster) StartMeasuredFleet(ctx context.Context, topology Topology) (*Weir, error) {
+	topology.isMeasured = true
+	return c.StartTopology(ctx, "weir", topology, nil)
+}
+
 // Variant is one of several weirs that a benchmark compares.
 type Variant struct {
 	// Binary is "" for the binary under test.
@@ -40,7 +46,7 @@ type Variant struct {
 // StartVariant starts a weir that reads through the apiservers' relays, has an admin port, and writes no audit log.
 func (c *Cluster) StartVariant(ctx context.Context, name string, v Variant, mirrors []string) (*Weir, error) {
 	if v.Shards > 0 {
-		topology := Topology{Shards: v.Shards, Replicas: 1, Proxies: 1, binary: v.Binary, proxyArguments: v.Arguments, isMeasured: true}
+		topology := Topology{Shards: v.Shards, Replicas: 1, Proxies: 1, binary: v.Binary, ProxyArguments: v.Arguments, isMeasured: true}
 		return c.StartTopology(ctx, name, topology, mirrors)
 	}
 	port, err := stablePort()

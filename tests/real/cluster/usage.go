@@ -25,12 +25,17 @@ func CPUTime(pid int) (time.Duration, error) {
 }
 
 // ResidentBytes returns a process's resident set size in bytes.
-func ResidentBytes(pid int) (int64, error) {
+func ResidentBytes(pid int) (int64, error) { return statusBytes(pid, "VmRSS:") }
+
+// PeakResidentBytes returns the largest resident set size that a process has had.
+func PeakResidentBytes(pid int) (int64, error) { return statusBytes(pid, "VmHWM:") }
+
+func statusBytes(pid int, field string) (int64, error) {
 	raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
 		return 0, err
 	}
-	_, after, found := bytes.Cut(raw, []byte("VmRSS:"))
+	_, after, found := bytes.Cut(raw, []byte(field))
 	fields := bytes.Fields(after)
 	if !found || len(fields) == 0 {
 		return 0, fmt.Errorf("no resident memory in %q", raw)

@@ -1,0 +1,48 @@
+// The rows of the defaults subcommand for a custom resource, whose objects have the content of the varied pods.
+
+package main
+
+import (
+	"context"
+	"encoding/json"
+
+	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/wait"
+)
+
+const (
+	workloadsName = "workloads.bench.weir.test"
+	workloadsPath = "/apis/bench.weir.test/v1/workloads"
+)
+
+func customRows() []cpuRow {
+	change := func(r *rowRun, ctx context.Context, number int) (string, error) {
+		return r.annotate(ctx, workloadsPath+"/"+variedPod(number).Name)
+	}
+	return []cpuRow{
+		{"custom resource: JSON list", defaultList{workloadsPath, change, jsonMediaType, gzipList}, savings(0)},
+		{"custom resource: streaming list", defaultList{workloadsPath, change, jsonMediaType, streamingList}, savings(0)},
+	}
+}
+
+func (b *testbed) defineWorkloads(ctx context.Context) error {
+	definition := json.RawMessage(`{"metadata":{"name":"` + workloadsName + `"},"spec":{"group":"bench.weir.test","scope":"Cluster",
+		"names":{"plural":"workloads","kind":"Workload"},"versions":[{"name":"v1","served":true,"storage":true,
+		"schema":{"openAPIV3Schema":{"type":"object","x-kubernetes-preserve-unknown-fields":true}}}]}}`)
+	if err := b.create(ctx, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition); err != nil {
+		return err
+	}
+	admin := newClient(b.upstream.endpoint, cluster.AdminToken)
+	defer admin.Close()
+	return wait.Within(loadTimeout, func() error { _, err := get(ctx, admin, workloadsPath, nil); return err })
+}
+
+func (b *testbed) createWorkloads(ctx context.Context) error {
+	return b.createEach(b.pods, func(admin *client.Client, n int) error {
+		workload := variedPod(n)
+		workload.APIVersion, workload.Kind = "bench.weir.test/v1", "Workload"
+		_, err := post(ctx, admin, workloadsPath, workload)
+		return err
+	})
+}
