@@ -5,7 +5,8 @@
 //! The files are reloaded when they change. Open connections are not reverified, so neither rotating nor
 //! revoking a certificate closes them. To close them, restart the processes.
 
-use std::{io, path::PathBuf, sync::Arc};
+use std::sync::{Arc, OnceLock};
+use std::{io, path::PathBuf};
 
 use rustls::{
     ClientConfig, ServerConfig,
@@ -88,7 +89,18 @@ impl PeerTls {
     pub fn from_files(files: PeerFiles) -> Result<Self, PeerTlsError> {
         let PeerFiles { ca, certificate, key } = files.clone();
         let file_set = FileSet { name: "peers", paths: vec![ca, certificate, key] };
-        Ok(Self(Reloadable::read(file_set, move |contents| PeerConfig::build(&files, contents))?))
+        let first_role = OnceLock::new();
+        Ok(Self(Reloadable::read(file_set, move |contents| {
+            let config = PeerConfig::build(&files, contents)?;
+            let first = *first_role.get_or_init(|| config.role);
+            // While the number of shards changes, old and new nodes mount the same Secret. With the new
+            // certificate, the feeds would refuse an old node its slots.
+            if matches!(first, Caller::Shard { .. }) && config.role != first {
+                let reason = format!("the certificate is for {}, not for {first}", config.role);
+                return Err(PeerTlsError::Pair(rustls::Error::General(reason)));
+            }
+            Ok(config)
+        })?))
     }
 
     /// The role in this process's own certificate.

@@ -124,6 +124,16 @@ async fn invalid_files_warn_once_and_keep_the_previous_certificates() {
     assert_eq!((tls.role(), lines.warnings()), (Caller::Shard { index: 0, count: 2 }, 5));
 }
 
+#[tokio::test]
+async fn a_node_keeps_its_certificate_when_the_files_name_another_shard() {
+    let ca = PeerCa::generate().unwrap();
+    let directory = TempDirectory::new();
+    let tls = PeerTls::from_files(directory.write_files(ca.pem(), &ca.shard(0, 2).unwrap())).unwrap();
+    directory.write_files(ca.pem(), &ca.shard(0, 3).unwrap());
+    tls.reloader().poll().await;
+    assert_eq!(tls.role(), Caller::Shard { index: 0, count: 2 });
+}
+
 #[tokio::test(start_paused = true)]
 async fn files_are_polled_until_shutdown() {
     let ca = PeerCa::generate().unwrap();
