@@ -5,7 +5,7 @@
 //! be silent indefinitely. Dead peers are detected at the connection level.
 
 mod as_user;
-mod as_weir;
+pub(crate) mod as_weir;
 mod retry;
 mod review;
 mod sharded;

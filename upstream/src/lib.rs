@@ -68,6 +68,7 @@ pub use crate::compat::root::*;
 pub mod internal {
     pub use crate::egress::no_proxy::is_in_network;
     pub use crate::error::Retired;
+    pub use crate::forward::as_weir::upgrade_as_weir;
     pub use crate::identity::is_respelled_jwt;
     pub use crate::kubeconfig::{decode_text, read_kubeconfig};
     pub use crate::name_check::serves_name;

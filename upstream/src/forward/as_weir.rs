@@ -3,14 +3,24 @@
 #[cfg(test)]
 mod tests;
 
-use http::{HeaderMap, header};
+use http::{HeaderMap, Request, Response, header};
 
-use super::PoolKind;
+use super::{ForwardedBody, PoolKind};
 use crate::{
     credentials::CredentialStore,
     error::{ConnectError, ForwardError},
-    upstream::Upstream,
+    request::RequestBody,
+    upstream::{Affinity, Upstream},
 };
+
+/// Like [`Upstream::upgrade`], for a request of weir's own.
+pub async fn upgrade_as_weir(
+    upstream: &Upstream,
+    mut request: Request<RequestBody>,
+) -> Result<Response<ForwardedBody>, ForwardError> {
+    upstream.credentials().apply(request.headers_mut()).await.map_err(ForwardError::Unreachable)?;
+    upstream.upgrade_over(PoolKind::Own, request, Affinity::default()).await
+}
 
 impl Upstream {
     /// Chooses the credentials for a client's request, and replaces the loopback token with weir's headers.
