@@ -9,6 +9,7 @@ use http_body_util::{BodyExt, Empty, Limited};
 use hyper::body::Bytes;
 use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use weir_daemon::members::NodeAddress;
 use weir_upstream::BoxError;
@@ -17,7 +18,7 @@ use crate::error::CliError;
 use crate::output::OutputFormat;
 
 /// The admin server closes a connection after the same time.
-const TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest report has 100 clients × 8 operations × 4 texts of 256 bytes × 7 for escapes = 6 MB.
 const MAX_BODY_BYTES: usize = 16 << 20;
 
@@ -68,7 +69,7 @@ pub(crate) async fn fetch<T: DeserializeOwned>(address: &NodeAddress, path: &str
     let exchange = async {
         let stream = TcpStream::connect(address.as_str()).await;
         let stream = stream.map_err(|error| FetchError::Connect(address.clone(), error))?;
-        get(stream, address, path).await.map_err(|error| FetchError::Http(address.clone(), error))
+        get(stream, address.as_str(), path).await.map_err(|error| FetchError::Http(address.clone(), error))
     };
     let response = tokio::time::timeout(TIMEOUT, exchange).await;
     let response = response.map_err(|_| FetchError::Timeout(address.clone()))??;
@@ -80,8 +81,13 @@ pub(crate) async fn fetch<T: DeserializeOwned>(address: &NodeAddress, path: &str
     }
 }
 
-async fn get(stream: TcpStream, address: &NodeAddress, path: &str) -> Result<Response<Bytes>, BoxError> {
-    let request = Request::get(path).header(header::HOST, address.as_str()).body(Empty::<Bytes>::new())?;
+/// Sends one request on a connection to an admin port.
+pub(crate) async fn get(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    host: &str,
+    path: &str,
+) -> Result<Response<Bytes>, BoxError> {
+    let request = Request::get(path).header(header::HOST, host).body(Empty::<Bytes>::new())?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     // Dropping the sender at the end of this block lets the connection finish.
     let exchange = async move {

@@ -250,7 +250,7 @@ fn observer(process: &Process, listen: &ListenArguments, authorizer: &Authorizer
     if listen.access_log {
         sinks.push(Arc::new(AccessLog));
     }
-    sinks.extend(process.monitor.iter().map(|monitor| monitor.request_sink()));
+    sinks.extend(process.monitor.iter().flat_map(|monitor| monitor.request_sinks()));
     let observer = Observer::new(sinks);
     observer.add_resources(names::built_in_resources());
     if let Some(monitor) = &process.monitor {

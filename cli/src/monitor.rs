@@ -2,6 +2,7 @@
 //!
 //! The page in `monitor/page` is plain HTML, CSS and JavaScript. It polls `/status`, `/history` and `/top`.
 
+mod addresses;
 mod clients;
 mod history;
 mod mirrors;
@@ -12,6 +13,7 @@ use std::cmp::Reverse;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use jiff::Timestamp;
 use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::time::MissedTickBehavior;
@@ -22,6 +24,7 @@ use weir_proxy::auth::Authorizer;
 use weir_proxy::observe::{Observer, RequestSink};
 use weir_upstream::{Purpose, Upstream};
 
+use self::addresses::ClientAddresses;
 use self::clients::TopClients;
 use self::history::{History, Sample};
 pub(crate) use self::mirrors::MirrorOwner;
@@ -48,6 +51,7 @@ pub(crate) struct Monitor {
     readiness: Readiness,
     started: Instant,
     clients: Arc<TopClients>,
+    addresses: Arc<ClientAddresses>,
     history: Mutex<History>,
     mirrors: OnceLock<(MirrorOwner, Upstream)>,
     handler: OnceLock<(Observer, Authorizer)>,
@@ -62,6 +66,7 @@ impl Monitor {
             readiness,
             started,
             clients: Arc::new(TopClients::new(started)),
+            addresses: Arc::default(),
             history: Mutex::new(History::new()),
             mirrors: OnceLock::new(),
             handler: OnceLock::new(),
@@ -82,14 +87,15 @@ impl Monitor {
         let reports = [
             self.json_route("/status", Self::status),
             self.json_route("/history", Self::history),
+            self.json_route("/addresses", |monitor| monitor.addresses.report(Timestamp::now().as_second())),
             self.json_route("/top", Self::top).loopback_only(),
         ];
         files.into_iter().chain(reports).collect()
     }
 
-    /// The sink that the observer must have for `/top`.
-    pub(crate) fn request_sink(&self) -> Arc<dyn RequestSink> {
-        self.clients.clone()
+    /// The sinks that the observer must have for `/top` and `/addresses`.
+    pub(crate) fn request_sinks(&self) -> [Arc<dyn RequestSink>; 2] {
+        [self.clients.clone(), self.addresses.clone()]
     }
 
     /// Attaches the process's mirrors and their upstream.
@@ -174,6 +180,7 @@ impl Monitor {
     }
 
     fn flush(&self) {
+        self.addresses.expire(Timestamp::now().as_second());
         if let Some((observer, _)) = self.handler.get() {
             observer.flush();
         }

@@ -1,5 +1,6 @@
-//! The JSON documents on the admin port. `monitor` writes them; `weir status`, `weir top` and the page read them.
+//! The JSON documents on the admin port. `monitor` writes them; the page and the commands read them.
 
+pub(crate) mod addresses;
 pub(crate) mod status;
 pub(crate) mod text;
 pub(crate) mod top;

@@ -2,9 +2,12 @@
 
 mod apiserver;
 mod certificates;
+mod cluster;
 mod front_proxy;
 mod local_authorization;
+mod objects;
 mod permissions;
+mod port_forward;
 mod report;
 mod requests;
 mod resources;
@@ -17,6 +20,7 @@ use weir_daemon::reload::ReloadMetrics;
 use weir_upstream::Upstream;
 
 use self::certificates::Files;
+use self::cluster::Cluster;
 use self::permissions::Needs;
 use self::report::{Check, Report};
 use self::routing::Routing;
@@ -121,6 +125,8 @@ pub(crate) async fn doctor(arguments: DoctorArguments) -> Result<(), CliError> {
         && let Some(session) = Box::pin(apiserver::check(upstream, &mut report)).await
     {
         let scope = Box::pin(resources::check(upstream, &listen, serves_clients, &mut report)).await;
+        let cluster = Cluster { upstream, session: &session, is_in_cluster };
+        let is_weir = is_in_cluster || role != ProcessRole::Serve || !scope.has_built_in;
         let authorizers = listen.authorization.upstream_authorizers;
         let has_client_ca = listen.tls.client_ca_file.is_some();
         let needs = Needs { scope, role, authorizers, has_client_ca, discovers_apiservers, tick: feeds.tick };
@@ -128,7 +134,7 @@ pub(crate) async fn doctor(arguments: DoctorArguments) -> Result<(), CliError> {
         if serves_clients {
             certificate_checks.extend(Box::pin(front_proxy::check(upstream, &session, &listen.tls)).await);
             local_checks.push(Box::pin(local_authorization::check(upstream, authorizers)).await);
-            let routing = Routing { upstream, connection: &session.connection, is_in_cluster };
+            let routing = Routing { cluster: &cluster, is_weir };
             routing_checks = Box::pin(routing.check()).await;
         }
     }

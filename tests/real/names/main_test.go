@@ -120,7 +120,7 @@ type running struct {
 // clients gets the extra flags.
 func startWeir(t *testing.T, sharded bool, token, mirror string, extra ...string) running {
 	t.Helper()
-	common := []string{"--kubeconfig", kubeconfig(t, token), "--listen", "127.0.0.1:0", "--mirror", mirror}
+	common := []string{"--kubeconfig", kubeconfig(t, token), "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--mirror", mirror}
 	front := append([]string{"--tls-cert-file", pki("server.crt"), "--tls-private-key-file", pki("server.key")}, extra...)
 	var reader *cluster.Process
 	var address string
@@ -157,6 +157,15 @@ func startProcess(t *testing.T, command string, common []string, own ...string) 
 		t.Fatalf("weir %s: %v\n%s", command, err, process.Tail())
 	}
 	return process, ready[1]
+}
+
+func adminAddress(t *testing.T, process *cluster.Process) string {
+	t.Helper()
+	found, err := process.AwaitOutput(t.Context(), `(?m)^admin: http://(\S+)\n`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return found[1]
 }
 
 func (r running) answeredBy(t *testing.T, path string) string {

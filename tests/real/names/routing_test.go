@@ -10,6 +10,7 @@ import (
 	"os"
 	"slices"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -98,4 +99,29 @@ func TestDoctorSaysWhichPodsAreRouted(t *testing.T) {
 		t.Errorf("%+v", complaints)
 	}
 	doctor(t, kubeconfig(t, cluster.BobToken), "--mirror", "po").expect(t, "success", "routing is not checked", "403")
+	doctor(t, kubeconfig(t, cluster.BobToken)).expect(t, "warning", "routed pods can be checked", "administrator's kubeconfig")
+}
+
+func TestDoctorNamesPodsThatHaveNotComeBack(t *testing.T) {
+	r := newRelease(t, "comeback")
+	server := startWeir(t, false, cluster.AdminToken, "cm")
+	r.addWeir(t, "serve", adminAddress(t, server.reader))
+	const ofWeir = `"app.kubernetes.io/name": "weir"`
+	createUntilEnd(t, r.path("services"), "weir-preferred", ofWeir, `"spec": {"selector": {%s}, "ports": [{"port": 443}]}`, ofWeir)
+	var service corev1.Service
+	if err := json.Unmarshal(admin.Get(t, r.path("services/weir-preferred")).Body, &service); err != nil {
+		t.Fatal(err)
+	}
+	spec := fmt.Sprintf(`"containers": [{"name": "weir", "image": "c"}], "hostAliases": [{"ip": %q, "hostnames": ["kubernetes.default.svc"]}]`, service.Spec.ClusterIP)
+	r.addPod(t, "old", `"weir.dev/route": "preferred"`, spec, "127.0.0.1", time.Hour)
+	r.addPod(t, "new", `"weir.dev/route": "preferred"`, spec, "192.0.2.1", 0)
+	config := kubeconfig(t, cluster.AdminToken)
+	diagnose := func() diagnosis { return doctor(t, config, "--mirror", "po", "--upstream-authorizers", "none") }
+
+	diagnose().expect(t, "warning", "Pod comeback/old has come back", "no watch or recent request")
+	watch := server.MustWatch(t, r.path("configmaps?watch=1"))
+	defer watch.Close()
+	diagnose().expect(t, "success", "preferred pods have come back", "")
+	server.reader.Kill()
+	diagnose().expect(t, "warning", "preferred pods have come back", "connection refused")
 }

@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use crate::routing::install::is_label;
 use crate::routing::items;
 
 pub(super) fn text(value: &Value) -> &str {
@@ -18,6 +19,11 @@ pub(super) fn namespace(object: &Value) -> &str {
 
 pub(super) fn labels(object: &Value) -> &Value {
     &object["metadata"]["labels"]
+}
+
+/// Whether the text is a DNS name, and so is safe in a command that the doctor suggests.
+pub(super) fn is_name(text: &str) -> bool {
+    text.split('.').all(is_label)
 }
 
 /// Whether a pod has not ended and is not being deleted.

@@ -80,7 +80,8 @@ async fn send(connection: &Connection, request: Request<Bytes>) -> Result<Value,
     read(Box::pin(connection.send(request))).await
 }
 
-async fn read<B: Body<Error = hyper::Error>, E: Into<RequestError>>(
+/// The JSON body of a successful response.
+pub(super) async fn read<B: Body<Error = hyper::Error>, E: Into<RequestError>>(
     response: impl Future<Output = Result<Response<B>, E>>,
 ) -> Result<Value, RequestError> {
     let exchange = async {

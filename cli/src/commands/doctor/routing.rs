@@ -1,8 +1,8 @@
 //! Reads what the checks of routing need from the cluster. The modules below judge it.
 
+mod comeback;
 mod egress;
 mod fallback;
-mod objects;
 mod workloads;
 
 use std::collections::BTreeSet;
@@ -11,38 +11,24 @@ use futures_util::future::join_all;
 use http::StatusCode;
 use serde_json::Value;
 use weir_upstream::internal::connect_by_service_name;
-use weir_upstream::{Connection, Upstream};
 
+use self::comeback::Comeback;
 use self::egress::Destination;
-use self::objects::{labels, some_of, text};
 use self::workloads::Workloads;
+use super::cluster::{AS_ADMINISTRATOR, Cluster, OF_WEIR, ReadError};
+use super::objects::{self, labels, some_of, text};
 use super::report::{Check, Outcome, causes};
-use super::requests::{self, RequestError};
 use crate::routing::install::{Install, InstallError, Settings};
-use crate::routing::{LABEL, Mode, OFF, client, items};
+use crate::routing::{LABEL, Mode, OFF, items};
 
+const PREFERRED: &str = "weir-preferred";
 const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces";
-/// Pods are judged page by page, since the doctor may share the memory of weir's container.
-const PAGE_SIZE: usize = 200;
-
-#[derive(Debug, thiserror::Error)]
-enum ReadError {
-    #[error(transparent)]
-    Install(#[from] InstallError),
-    #[error("cannot read {path}")]
-    Request {
-        path: String,
-        #[source]
-        source: RequestError,
-    },
-}
 
 /// One run of the checks.
 pub(super) struct Routing<'a> {
-    pub(super) upstream: &'a Upstream,
-    pub(super) connection: &'a Connection,
-    /// Whether the doctor runs in a pod, and so must reach what routed pods reach.
-    pub(super) is_in_cluster: bool,
+    pub(super) cluster: &'a Cluster<'a>,
+    /// Whether the doctor has weir's identity, which needs none of these reads for itself.
+    pub(super) is_weir: bool,
 }
 
 impl Routing<'_> {
@@ -50,25 +36,39 @@ impl Routing<'_> {
     pub(super) async fn check(&self) -> Vec<Check> {
         let mut checks = Vec::new();
         let Err(error) = Box::pin(self.check_install(&mut checks)).await else { return checks };
-        checks.push(match error.status() {
-            // weir needs none of these permissions for itself.
-            Some(StatusCode::FORBIDDEN) => Check::new("routing is not checked further")
-                .found(Outcome::Success, causes(&error))
-                .with_remedy("run the doctor with an administrator's kubeconfig"),
-            _ => Check::new("routing can be checked").found(Outcome::Warning, causes(&error)),
-        });
+        let cause = causes(&error);
+        let warning = Check::new("routed pods can be checked")
+            .found(Outcome::Warning, format!("pods that fell back to the apiserver go unnoticed: {cause}"));
+        let check = if error.status() != Some(StatusCode::FORBIDDEN) {
+            warning
+        } else if self.is_weir && checks.is_empty() && !self.sees_own_fallback().await {
+            Check::new("routing is not checked further")
+                .found(Outcome::Success, cause)
+                .with_remedy(AS_ADMINISTRATOR)
+        } else {
+            warning.with_remedy(AS_ADMINISTRATOR)
+        };
+        checks.push(check);
         checks
     }
 
+    /// Every process that serves routed pods may get this Service.
+    async fn sees_own_fallback(&self) -> bool {
+        let Some(namespace) = self.cluster.own_namespace() else { return false };
+        self.cluster.get(format!("/api/v1/namespaces/{namespace}/services/{PREFERRED}")).await.is_ok()
+    }
+
     async fn check_install(&self, checks: &mut Vec<Check>) -> Result<(), ReadError> {
-        let mut installs = match Settings::find(self.connection).await {
+        let mut installs = match Settings::find(&self.cluster.session.connection).await {
             Err(error) if error.is_not_found() => return Ok(()),
             found => found.map_err(InstallError::from)?,
         };
-        let namespaces = self.list("/api/v1/namespaces", LABEL).await?;
+        let namespaces = self.cluster.list("/api/v1/namespaces", LABEL).await?;
         checks.extend(check_installs(&installs, &namespaces));
-        let Some(settings) = installs.pop().filter(|_| installs.is_empty()) else { return Ok(()) };
-        let install = Box::pin(Install::load(self.connection, settings)).await?;
+        let Some(settings) = installs.pop().filter(|_| installs.is_empty()) else {
+            return Box::pin(self.check_without_webhook(&namespaces, checks)).await;
+        };
+        let install = Box::pin(Install::load(&self.cluster.session.connection, settings)).await?;
         checks.extend(check_values(&namespaces));
         checks.extend(Box::pin(self.check_fallback(&install)).await?);
         Box::pin(self.check_pods(&install, &namespaces, checks)).await
@@ -77,21 +77,22 @@ impl Routing<'_> {
     async fn check_fallback(&self, install: &Install) -> Result<Vec<Check>, ReadError> {
         let service = install.settings.service.preferred();
         let name = format!("{}-apiserver", service.name);
-        let slice = match self.get(format!("{SLICES}/{}/endpointslices/{name}", service.namespace)).await {
-            Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => None,
-            slice => Some(slice?),
-        };
+        let slice =
+            match self.cluster.get(format!("{SLICES}/{}/endpointslices/{name}", service.namespace)).await {
+                Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => None,
+                slice => Some(slice?),
+            };
         let path = format!("{SLICES}/default/endpointslices");
-        let slices = self.list(&path, "kubernetes.io/service-name%3Dkubernetes").await?;
+        let slices = self.cluster.list(&path, "kubernetes.io/service-name%3Dkubernetes").await?;
         let apiservers = fallback::apiserver_addresses(&slices, install.preferred.is_ipv4());
         let held = slice.as_ref().map(fallback::fallback_addresses).unwrap_or_default();
         // A stale address may belong to another host by now.
         let handshakes = held.intersection(&apiservers).map(|&address| async move {
-            (address, Box::pin(connect_by_service_name(self.upstream, address)).await)
+            (address, Box::pin(connect_by_service_name(self.cluster.upstream, address)).await)
         });
         let handshakes = join_all(handshakes).await;
         let mut checks = vec![fallback::check_slice(&name, slice.as_ref(), &apiservers)];
-        checks.extend(fallback::check_handshakes(&handshakes, self.is_in_cluster));
+        checks.extend(fallback::check_handshakes(&handshakes, self.cluster.is_in_cluster));
         Ok(checks)
     }
 
@@ -102,77 +103,100 @@ impl Routing<'_> {
         checks: &mut Vec<Check>,
     ) -> Result<(), ReadError> {
         let name = &install.settings.service;
-        let service = self.get(name.preferred().path()).await?;
-        let own_path = format!("/api/v1/namespaces/{}/pods", name.namespace);
-        let mut own_pods = self.list(&own_path, &selector_of(&service)).await?;
-        own_pods.retain(|pod| objects::is_active(pod) && objects::is_ready(pod));
+        let service = self.cluster.get(name.preferred().path()).await?;
+        let own_pods = self.ready_pods(&service).await?;
         checks.push(check_ready(&own_pods));
 
         // weir may list namespaces, but not get them.
         let by_name = format!("kubernetes.io/metadata.name%3D{}", name.namespace);
-        let namespace = self.list("/api/v1/namespaces", &by_name).await?.pop().unwrap_or_default();
+        let namespace = self.cluster.list("/api/v1/namespaces", &by_name).await?.pop().unwrap_or_default();
         let port = items(&service["spec"]["ports"]).iter().find(|port| port["name"] == "https");
         let target_port = port.map_or(&Value::Null, |port| &port["targetPort"]);
         let destinations: Vec<_> =
             own_pods.iter().map(|pod| Destination { namespace: &namespace, pod, target_port }).collect();
-        let policies = self.list("/apis/networking.k8s.io/v1/networkpolicies", "").await?;
+        let policies = self.cluster.list("/apis/networking.k8s.io/v1/networkpolicies", "").await?;
         let mut workloads = Workloads::new(install, &policies, &destinations);
+        let mut comeback = self.start_comeback(&service, &own_pods).await;
+        let add = |pod: &Value, namespace_mode| {
+            workloads.add(pod, namespace_mode);
+            if let Some(comeback) = &mut comeback {
+                comeback.add(pod);
+            }
+        };
+        self.for_each_labelled_pod(namespaces, add).await?;
+        checks.extend(workloads.checks());
+        if let Some(comeback) = comeback {
+            checks.extend(self.check_comeback(comeback, &own_pods).await);
+        }
+        Ok(())
+    }
+
+    /// Pods also fall back if `weir route` has routed them, or if routing has been turned off since.
+    async fn check_without_webhook(
+        &self,
+        namespaces: &[Value],
+        checks: &mut Vec<Check>,
+    ) -> Result<(), ReadError> {
+        let services = self.cluster.list("/api/v1/services", OF_WEIR).await?;
+        for service in services.iter().filter(|service| objects::name(service) == PREFERRED) {
+            let own_pods = self.ready_pods(service).await?;
+            checks.push(check_ready(&own_pods));
+            let Some(mut comeback) = self.start_comeback(service, &own_pods).await else { continue };
+            self.for_each_labelled_pod(namespaces, |pod, _| comeback.add(pod)).await?;
+            checks.extend(self.check_comeback(comeback, &own_pods).await);
+        }
+        Ok(())
+    }
+
+    async fn start_comeback(&self, service: &Value, own_pods: &[Value]) -> Option<Comeback> {
+        let path = format!("/apis/apps/v1/namespaces/{}/deployments", objects::namespace(service));
+        // Without them a rollout counts as an outage, which hides no pod.
+        let deployments = self.cluster.list(&path, OF_WEIR).await.unwrap_or_default();
+        Comeback::new(service, own_pods, &deployments)
+    }
+
+    async fn check_comeback(&self, mut comeback: Comeback, own_pods: &[Value]) -> Vec<Check> {
+        for pod in own_pods {
+            if !comeback.has_candidates() {
+                break;
+            }
+            match self.cluster.report(pod, "/addresses").await {
+                Ok(report) => comeback.remove_clients(&report),
+                Err(error) => {
+                    let check = Check::new(comeback::DESCRIPTION).found(Outcome::Warning, causes(&error));
+                    return vec![check.with_remedy(self.cluster.admin_port_remedy())];
+                }
+            }
+        }
+        comeback.checks()
+    }
+
+    async fn ready_pods(&self, service: &Value) -> Result<Vec<Value>, ReadError> {
+        let path = format!("/api/v1/namespaces/{}/pods", objects::namespace(service));
+        let mut pods = self.cluster.list(&path, &selector_of(service)).await?;
+        pods.retain(|pod| objects::is_active(pod) && objects::is_ready(pod));
+        Ok(pods)
+    }
+
+    /// Visits each pod that has the label or whose namespace has it, with the mode of its namespace.
+    async fn for_each_labelled_pod(
+        &self,
+        namespaces: &[Value],
+        mut visit: impl FnMut(&Value, Option<Mode>),
+    ) -> Result<(), ReadError> {
         let mut visited = BTreeSet::new();
         for namespace in namespaces {
             let Some(mode) = Mode::parse(text(&labels(namespace)[LABEL])) else { continue };
             let path = format!("/api/v1/namespaces/{}/pods", objects::name(namespace));
-            self.for_each(&path, "", |pod| workloads.add(pod, Some(mode))).await?;
+            self.cluster.for_each(&path, "", |pod| visit(pod, Some(mode))).await?;
             visited.insert(objects::name(namespace));
         }
-        let add_if_new = |pod: &Value| {
+        let visit_if_new = |pod: &Value| {
             if !visited.contains(objects::namespace(pod)) {
-                workloads.add(pod, None);
+                visit(pod, None);
             }
         };
-        self.for_each("/api/v1/pods", LABEL, add_if_new).await?;
-        checks.extend(workloads.checks());
-        Ok(())
-    }
-
-    async fn get(&self, path: String) -> Result<Value, ReadError> {
-        let result = Box::pin(requests::get(self.connection, &path)).await;
-        result.map_err(|source| ReadError::Request { path, source })
-    }
-
-    async fn list(&self, path: &str, selector: &str) -> Result<Vec<Value>, ReadError> {
-        let mut all = Vec::new();
-        self.for_each(path, selector, |object| all.push(object.clone())).await?;
-        Ok(all)
-    }
-
-    /// Neither a label nor a continue token has a character that a query must escape.
-    async fn for_each(
-        &self,
-        path: &str,
-        selector: &str,
-        mut visit: impl FnMut(&Value),
-    ) -> Result<(), ReadError> {
-        let mut token = String::new();
-        loop {
-            let url = format!("{path}?labelSelector={selector}&limit={PAGE_SIZE}&continue={token}");
-            let page = Box::pin(requests::get(self.connection, &url)).await;
-            let page = page.map_err(|source| ReadError::Request { path: path.to_owned(), source })?;
-            items(&page["items"]).iter().for_each(&mut visit);
-            text(&page["metadata"]["continue"]).clone_into(&mut token);
-            if token.is_empty() {
-                return Ok(());
-            }
-        }
-    }
-}
-
-impl ReadError {
-    fn status(&self) -> Option<StatusCode> {
-        match self {
-            Self::Install(InstallError::Request(client::RequestError::Status { status, .. }))
-            | Self::Request { source: RequestError::Status { status, .. }, .. } => Some(*status),
-            _ => None,
-        }
+        self.cluster.for_each("/api/v1/pods", LABEL, visit_if_new).await
     }
 }
 

@@ -5,7 +5,7 @@
 use serde_json::Value;
 use weir_upstream::internal::is_in_network;
 
-use super::objects::{self, labels, selects, text};
+use crate::commands::doctor::objects::{self, labels, selects, text};
 use crate::routing::items;
 
 /// A pod of weir as the destination of a connection.

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use serde_json::Value;
 use weir_upstream::ConnectError;
 
-use super::objects::{some_of, text};
+use crate::commands::doctor::objects::{some_of, text};
 use crate::commands::doctor::report::{Check, Outcome, causes};
 use crate::routing::items;
 

@@ -6,8 +6,8 @@ use std::fmt::{self, Display, Formatter};
 use serde_json::Value;
 
 use super::egress::{self, Destination};
-use super::objects::{self, labels, some_of, text};
 use crate::commands::doctor::certificates;
+use crate::commands::doctor::objects::{self, labels, some_of, text};
 use crate::commands::doctor::report::{Check, Outcome};
 use crate::routing::install::Install;
 use crate::routing::mutation::{self, Context, NO_TOKEN};
@@ -18,7 +18,15 @@ pub(super) struct Workloads<'a> {
     install: &'a Install,
     policies: &'a [Value],
     destinations: &'a [Destination<'a>],
-    by_name: BTreeMap<String, Workload<'a>>,
+    by_name: BTreeMap<WorkloadName, Workload<'a>>,
+}
+
+/// A pod's controller, or the pod itself.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct WorkloadName {
+    pub(super) kind: String,
+    pub(super) namespace: String,
+    pub(super) name: String,
 }
 
 #[derive(Default)]
@@ -55,7 +63,7 @@ impl<'a> Workloads<'a> {
             return;
         }
         let state = State::of(pod, namespace_mode, self.install);
-        let workload = self.by_name.entry(workload_of(pod)).or_default();
+        let workload = self.by_name.entry(WorkloadName::of(pod)).or_default();
         if !matches!(state, State::Off | State::LeftAlone(_)) {
             workload.blocked_by.extend(egress::blocking(pod, self.policies, self.destinations));
         }
@@ -89,7 +97,7 @@ impl<'a> Workloads<'a> {
 }
 
 impl Workload<'_> {
-    fn check(&self, name: &str) -> Check {
+    fn check(&self, name: &WorkloadName) -> Check {
         let groups =
             self.pods.iter().map(|(state, pods)| format!("{} {state} ({})", pods.len(), some_of(pods)));
         let detail = groups.collect::<Vec<_>>().join("; ");
@@ -174,16 +182,29 @@ impl Display for State {
     }
 }
 
-/// The pod's controller, or the pod itself. A Deployment names its ReplicaSets after itself and the template's hash.
-fn workload_of(pod: &Value) -> String {
-    let namespace = objects::namespace(pod);
-    let owner = items(&pod["metadata"]["ownerReferences"]).iter().find(|owner| owner["controller"] == true);
-    let Some(owner) = owner else { return format!("Pod {namespace}/{}", objects::name(pod)) };
-    let name = text(&owner["name"]);
-    let hash = text(&labels(pod)["pod-template-hash"]);
-    match (text(&owner["kind"]), name.strip_suffix(&format!("-{hash}"))) {
-        ("ReplicaSet", Some(deployment)) => format!("Deployment {namespace}/{deployment}"),
-        (kind, _) => format!("{kind} {namespace}/{name}"),
+impl WorkloadName {
+    /// A Deployment names its ReplicaSets after itself and the template's hash.
+    pub(super) fn of(pod: &Value) -> Self {
+        let named = |kind: &str, name: &str| Self {
+            kind: kind.to_owned(),
+            namespace: objects::namespace(pod).to_owned(),
+            name: name.to_owned(),
+        };
+        let owner =
+            items(&pod["metadata"]["ownerReferences"]).iter().find(|owner| owner["controller"] == true);
+        let Some(owner) = owner else { return named("Pod", objects::name(pod)) };
+        let name = text(&owner["name"]);
+        let hash = text(&labels(pod)["pod-template-hash"]);
+        match (text(&owner["kind"]), name.strip_suffix(&format!("-{hash}"))) {
+            ("ReplicaSet", Some(deployment)) => named("Deployment", deployment),
+            (kind, _) => named(kind, name),
+        }
+    }
+}
+
+impl Display for WorkloadName {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}/{}", self.kind, self.namespace, self.name)
     }
 }
 

@@ -1,0 +1,136 @@
+//! Reads objects from the cluster, and reports from the admin ports of weir's pods.
+
+use std::net::IpAddr;
+
+use http::StatusCode;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tokio::net::TcpStream;
+use weir_upstream::{BoxError, Upstream};
+
+use super::objects::{self, text};
+use super::port_forward;
+use super::requests::{self, RequestError, Session};
+use crate::admin_client;
+use crate::routing::install::InstallError;
+use crate::routing::{client, items};
+
+/// The label selector of the chart's objects.
+pub(super) const OF_WEIR: &str = "app.kubernetes.io/name%3Dweir";
+pub(super) const AS_ADMINISTRATOR: &str = "run `weir doctor` with an administrator's kubeconfig";
+/// Pods are judged page by page, since the doctor may share the memory of weir's container.
+const PAGE_SIZE: usize = 200;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ReadError {
+    #[error(transparent)]
+    Install(#[from] InstallError),
+    #[error("cannot read {path}")]
+    Request {
+        path: String,
+        #[source]
+        source: RequestError,
+    },
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("cannot read {path} on the admin port of {pod}")]
+pub(super) struct AdminPortError {
+    pod: String,
+    path: &'static str,
+    source: BoxError,
+}
+
+/// The cluster as the doctor's identity sees it.
+pub(super) struct Cluster<'a> {
+    pub(super) upstream: &'a Upstream,
+    pub(super) session: &'a Session,
+    /// Whether the doctor runs in a pod, and so reaches other pods.
+    pub(super) is_in_cluster: bool,
+}
+
+impl Cluster<'_> {
+    /// The namespace of the doctor's service account, if it has one.
+    pub(super) fn own_namespace(&self) -> Option<&str> {
+        self.session.user.strip_prefix("system:serviceaccount:")?.split(':').next()
+    }
+
+    /// Gets a report from a pod of weir: directly in the cluster, and otherwise by a port-forward.
+    pub(super) async fn report<T: DeserializeOwned>(
+        &self,
+        pod: &Value,
+        path: &'static str,
+    ) -> Result<T, AdminPortError> {
+        let name = objects::name(pod);
+        let exchange = async {
+            let port = admin_port(pod).ok_or("the pod has no port named admin")?;
+            let response = if self.is_in_cluster {
+                let address: IpAddr = text(&pod["status"]["podIP"]).parse()?;
+                admin_client::get(TcpStream::connect((address, port)).await?, name, path).await?
+            } else {
+                let pod_path = format!("/api/v1/namespaces/{}/pods/{name}", objects::namespace(pod));
+                let get = async |stream| admin_client::get(stream, name, path).await;
+                port_forward::with_connection(self.upstream, &pod_path, port, get).await?
+            };
+            let report = serde_json::from_slice(response.body());
+            report.map_err(|_| BoxError::from("it has no such report, so it may run an older release"))
+        };
+        let result = tokio::time::timeout(admin_client::TIMEOUT, Box::pin(exchange)).await;
+        let result = result.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        result.map_err(|source| AdminPortError { pod: name.to_owned(), path, source })
+    }
+
+    /// The remedy for an [`AdminPortError`].
+    pub(super) fn admin_port_remedy(&self) -> &'static str {
+        match self.is_in_cluster {
+            true => AS_ADMINISTRATOR,
+            false => "check that `kubectl port-forward` reaches that pod with this kubeconfig",
+        }
+    }
+
+    pub(super) async fn get(&self, path: String) -> Result<Value, ReadError> {
+        let result = Box::pin(requests::get(&self.session.connection, &path)).await;
+        result.map_err(|source| ReadError::Request { path, source })
+    }
+
+    pub(super) async fn list(&self, path: &str, selector: &str) -> Result<Vec<Value>, ReadError> {
+        let mut all = Vec::new();
+        self.for_each(path, selector, |object| all.push(object.clone())).await?;
+        Ok(all)
+    }
+
+    /// Neither a label nor a continue token has a character that a query must escape.
+    pub(super) async fn for_each(
+        &self,
+        path: &str,
+        selector: &str,
+        mut visit: impl FnMut(&Value),
+    ) -> Result<(), ReadError> {
+        let mut token = String::new();
+        loop {
+            let url = format!("{path}?labelSelector={selector}&limit={PAGE_SIZE}&continue={token}");
+            let page = Box::pin(requests::get(&self.session.connection, &url)).await;
+            let page = page.map_err(|source| ReadError::Request { path: path.to_owned(), source })?;
+            items(&page["items"]).iter().for_each(&mut visit);
+            text(&page["metadata"]["continue"]).clone_into(&mut token);
+            if token.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+}
+
+impl ReadError {
+    pub(super) fn status(&self) -> Option<StatusCode> {
+        match self {
+            Self::Install(InstallError::Request(client::RequestError::Status { status, .. }))
+            | Self::Request { source: RequestError::Status { status, .. }, .. } => Some(*status),
+            _ => None,
+        }
+    }
+}
+
+fn admin_port(pod: &Value) -> Option<u16> {
+    let mut ports = items(&pod["spec"]["containers"]).iter().flat_map(|container| items(&container["ports"]));
+    ports.find(|port| port["name"] == "admin")?["containerPort"].as_u64()?.try_into().ok()
+}
