@@ -100,7 +100,7 @@ pub(crate) async fn get(
 }
 
 /// Accepts the value of a server's `--admin`, and the URL that it prints. A wildcard address stands for loopback.
-fn parse_address(text: &str) -> Result<NodeAddress, String> {
+pub(crate) fn parse_address(text: &str) -> Result<NodeAddress, String> {
     let text = text.strip_prefix("http://").unwrap_or(text).trim_end_matches('/');
     let address = match text.parse::<SocketAddr>() {
         Ok(address) if address.ip() == Ipv4Addr::UNSPECIFIED => format!("127.0.0.1:{}", address.port()),

@@ -204,6 +204,7 @@ pub(crate) fn peer_tls(
         )));
     }
     tls.spawn_reloader(&process.lifecycle, &process.reloads);
+    process.certificates.add_peers(&tls);
     Ok(Some(tls))
 }
 
@@ -241,6 +242,8 @@ fn client_tls(
         info!("client certificate authentication is disabled: no front-proxy certificate is configured");
     }
     tls.spawn_reloader(lifecycle, reloads);
+    process.certificates.add_listener(&tls);
+    process.certificates.add_upstream(upstream);
     Ok(tls)
 }
 
@@ -277,6 +280,7 @@ async fn open_audit_sinks(process: &Process, listen: &ListenArguments) -> Result
         let server = Upstream::load(UpstreamOptions { origin, urls: Vec::new() }, lifecycle).await;
         let server = server.map_err(|error| CliError::usage("--audit-webhook-config-file", error))?;
         client_kubeconfig::protect(listen, server.source_files())?;
+        process.certificates.add_audit_webhook(&server);
         let (sink, source) = Sink::new("webhook");
         sinks.push(sink);
         lifecycle.spawn("audit webhook", Webhook::new(server).run(source, lifecycle.token().clone()));

@@ -28,6 +28,7 @@ use self::addresses::ClientAddresses;
 use self::clients::TopClients;
 use self::history::{History, Sample};
 pub(crate) use self::mirrors::MirrorOwner;
+use crate::process::certificates::Certificates;
 use crate::report::status::{LocalAuthorization, OwnRequests, Requests, Retry, StatusReport};
 use crate::report::top::TopReport;
 
@@ -49,6 +50,7 @@ const FILES: [(&str, &str, &str); 5] = [
 pub(crate) struct Monitor {
     role: &'static str,
     readiness: Readiness,
+    certificates: Certificates,
     started: Instant,
     clients: Arc<TopClients>,
     addresses: Arc<ClientAddresses>,
@@ -59,11 +61,17 @@ pub(crate) struct Monitor {
 
 impl Monitor {
     /// Creates a monitor and spawns the tasks that sample it.
-    pub(crate) fn start(role: &'static str, readiness: Readiness, lifecycle: &Lifecycle) -> Arc<Self> {
+    pub(crate) fn start(
+        role: &'static str,
+        readiness: Readiness,
+        certificates: Certificates,
+        lifecycle: &Lifecycle,
+    ) -> Arc<Self> {
         let started = Instant::now();
         let monitor = Arc::new(Self {
             role,
             readiness,
+            certificates,
             started,
             clients: Arc::new(TopClients::new(started)),
             addresses: Arc::default(),
@@ -144,6 +152,7 @@ impl Monitor {
             uptime_seconds: self.started.elapsed().as_secs(),
             own_requests: self.own_requests(),
             retries: retries(),
+            certificates: Some(self.certificates.periods()),
             ..StatusReport::default()
         };
         if let Some((owner, _)) = self.mirrors.get() {

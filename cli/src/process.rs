@@ -1,5 +1,6 @@
 //! Process setup shared by the commands: the runtime, signals, the admin server and shutdown.
 
+pub(crate) mod certificates;
 mod heap;
 pub(crate) mod memory;
 mod mirrors;
@@ -17,6 +18,7 @@ use weir_daemon::reload::ReloadMetrics;
 use weir_daemon::{Lifecycle, Signals, StopCause};
 use weir_proxy::drain::Drain;
 
+use self::certificates::Certificates;
 use self::heap::HeapMetric;
 use crate::args::common::CommonArguments;
 use crate::error::CliError;
@@ -36,6 +38,7 @@ pub(crate) struct Process {
     pub(crate) metrics: Metrics,
     /// Results of certificate reloads.
     pub(crate) reloads: ReloadMetrics,
+    pub(crate) certificates: Certificates,
     admin: Option<Admin>,
     /// The source of the admin server's reports, if there is an admin server.
     pub(crate) monitor: Option<Arc<Monitor>>,
@@ -78,11 +81,12 @@ impl Process {
             lifecycle.spawn("standard input", until_stdin_ends(lifecycle.clone()));
         }
         let (readiness, metrics) = (Readiness::new(), Metrics::new(role, &lifecycle));
+        let certificates = Certificates::default();
         let (admin, monitor) = match common.admin {
             Some(address) => {
                 let port = AdminPort::bind_anywhere(address);
                 let port = port.map_err(|error| CliError::usage("--admin", error))?;
-                let monitor = Monitor::start(role, readiness.clone(), &lifecycle);
+                let monitor = Monitor::start(role, readiness.clone(), certificates.clone(), &lifecycle);
                 let admin = Admin::start_with_routes(
                     port,
                     readiness.clone(),
@@ -99,9 +103,10 @@ impl Process {
         let reloads = ReloadMetrics::default();
         metrics.with_registry(|registry| {
             registry.register_collector(Box::new(HeapMetric));
+            registry.register_collector(Box::new(certificates.clone()));
             reloads.register(registry);
         });
-        Ok(Self { lifecycle, signals, readiness, metrics, reloads, admin, monitor, clients })
+        Ok(Self { lifecycle, signals, readiness, metrics, reloads, certificates, admin, monitor, clients })
     }
 
     /// Runs the startup future. Returns `None` if shutdown begins first.

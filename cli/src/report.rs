@@ -4,3 +4,4 @@ pub(crate) mod addresses;
 pub(crate) mod status;
 pub(crate) mod text;
 pub(crate) mod top;
+pub(crate) mod validity;

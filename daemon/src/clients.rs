@@ -214,6 +214,18 @@ impl ClientPort {
     }
 }
 
+pub(crate) mod internal {
+    use super::{ClientAuth, ClientTls};
+
+    /// The client CAs in use. Empty if there are none.
+    pub fn client_ca_pem(tls: &ClientTls) -> Vec<u8> {
+        match &tls.0.client_auth {
+            ClientAuth::Disabled { .. } => Vec::new(),
+            ClientAuth::Enabled(client_ca) => client_ca.content(0),
+        }
+    }
+}
+
 /// Such a certificate, as every X.509 version 1 certificate is, suits only clients that skip verification.
 fn warn_if_nameless(pair: &CertifiedKey) {
     let leaf = pair.cert.first().and_then(|leaf| Certificate::parse(leaf));

@@ -46,9 +46,11 @@ pub use compat::followed;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::clients::ignored::config_asking_for_certificate;
+    pub use crate::clients::internal::client_ca_pem;
     pub use crate::listener::slots::{Slot, Slots};
     pub use crate::peer::corked::poll_write_corked;
     pub use crate::peer::snapshot_client::{next_entries, request_entries};
+    pub use crate::peer::tls::{peer_ca_pem, peer_certificate_pem};
     pub use crate::readiness::internal::{is_serving_probed, set_serving_checks};
     pub use crate::retries::{Retried, Streak};
     pub use crate::steps::{MissedSteps, aligned_interval, aligned_start};

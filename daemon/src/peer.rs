@@ -14,7 +14,7 @@ pub mod reports;
 mod server;
 pub(crate) mod snapshot_client;
 mod snapshot_service;
-mod tls;
+pub(crate) mod tls;
 
 use std::time::Duration;
 

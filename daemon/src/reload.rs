@@ -116,6 +116,11 @@ where
         Arc::clone(&self.0.current.load().value)
     }
 
+    /// The content from which the current value was built, of the file at this position in the set.
+    pub(crate) fn content(&self, position: usize) -> Vec<u8> {
+        self.0.current.load().contents.0[position].1.clone()
+    }
+
     /// Spawns the task that reloads the files until shutdown. Unreadable or invalid files cause one warning,
     /// and the previous value stays in use.
     pub fn spawn_reloader(&self, lifecycle: &Lifecycle, metrics: &ReloadMetrics) {

@@ -66,6 +66,7 @@ pub use crate::compat::root::*;
 /// Items for weir's own crates. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::credentials::in_use::{ca_pem, configured_client_chain, front_proxy_chain};
     pub use crate::egress::no_proxy::is_in_network;
     pub use crate::error::Retired;
     pub use crate::forward::as_weir::upgrade_as_weir;

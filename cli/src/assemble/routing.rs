@@ -43,6 +43,13 @@ pub(crate) async fn start_routing(
         print_line(&format!("webhook: https://{}", port.local_address()));
         let server = Webhook::new(state.subscribe(), lifecycle.clone());
         lifecycle.spawn_critical("webhook", server.run(port, tls.clone()));
+        let certificates = &process.certificates;
+        certificates.add_chain("webhook", tls.clone(), ClientTls::serving_chain);
+        // From the file, since there is no bundle once this CA has expired.
+        certificates
+            .add_bundle("routing-ca", ca_file.clone(), |path| std::fs::read(path).unwrap_or_default());
+        certificates
+            .add_bundle("routing-bundle", state.subscribe(), |state| state.borrow().ca_bundle().into());
         delay_readiness(process, state.subscribe());
         webhook = Some(WebhookInputs { ca_file, cluster_domain: arguments.route_cluster_domain, tls });
     }

@@ -12,6 +12,7 @@ mod report;
 mod requests;
 mod resources;
 mod routing;
+mod running;
 
 use clap::{Arg, Args, ValueEnum};
 use rustls_pki_types::ServerName;
@@ -40,9 +41,8 @@ Examples:
     --server-name weir.weir.svc -o json";
 
 /// The flags of `weir serve` that no check depends on. They are accepted, but left out of the help.
-const UNCHECKED: [&str; 27] = [
+const UNCHECKED: [&str; 26] = [
     "access_log",
-    "admin",
     "audit_log_maxbackup",
     "audit_log_maxsize",
     "client_limits",
@@ -72,7 +72,7 @@ const UNCHECKED: [&str; 27] = [
 
 /// Arguments of `weir doctor`.
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES, mut_args = hide_if_unchecked)]
+#[command(after_help = EXAMPLES, mut_args = adapt_help)]
 pub(crate) struct DoctorArguments {
     #[command(flatten)]
     serve: ServeArguments,
@@ -118,29 +118,36 @@ pub(crate) async fn doctor(arguments: DoctorArguments) -> Result<(), CliError> {
     report.add("configuration", configuration);
 
     let own = upstream.as_ref().and_then(Upstream::client_certificate);
-    let mut certificate_checks = Files { own, tls: &listen.tls, peers, server_names: &server_name }.check();
+    let upstream_ca = upstream.as_ref().map(weir_upstream::internal::ca_pem).unwrap_or_default();
+    let mut certificate_checks =
+        Files { own, upstream_ca, tls: &listen.tls, peers, server_names: &server_name }.check();
     let mut local_checks = Vec::new();
     let mut routing_checks = Vec::new();
-    if let Some(upstream) = &upstream
-        && let Some(session) = Box::pin(apiserver::check(upstream, &mut report)).await
-    {
+    let session = match &upstream {
+        Some(upstream) => Box::pin(apiserver::check(upstream, &mut report)).await,
+        None => None,
+    };
+    let cluster = upstream.as_ref().zip(session.as_ref());
+    let cluster = cluster.map(|(upstream, session)| Cluster { upstream, session, is_in_cluster });
+    if let Some(cluster @ &Cluster { upstream, session, .. }) = cluster.as_ref() {
         let scope = Box::pin(resources::check(upstream, &listen, serves_clients, &mut report)).await;
-        let cluster = Cluster { upstream, session: &session, is_in_cluster };
         let is_weir = is_in_cluster || role != ProcessRole::Serve || !scope.has_built_in;
         let authorizers = listen.authorization.upstream_authorizers;
         let has_client_ca = listen.tls.client_ca_file.is_some();
         let needs = Needs { scope, role, authorizers, has_client_ca, discovers_apiservers, tick: feeds.tick };
-        report.add("permissions", Box::pin(needs.check(&session)).await);
+        report.add("permissions", Box::pin(needs.check(session)).await);
         if serves_clients {
-            certificate_checks.extend(Box::pin(front_proxy::check(upstream, &session, &listen.tls)).await);
+            certificate_checks.extend(Box::pin(front_proxy::check(upstream, session, &listen.tls)).await);
             local_checks.push(Box::pin(local_authorization::check(upstream, authorizers)).await);
-            let routing = Routing { cluster: &cluster, is_weir };
+            let routing = Routing { cluster, is_weir };
             routing_checks = Box::pin(routing.check()).await;
         }
     }
     report.add("certificates", certificate_checks);
     report.add("local-authorization", local_checks);
     report.add("routing", routing_checks);
+    report
+        .add("running", Box::pin(running::check(cluster.as_ref(), listen.common.admin, is_in_cluster)).await);
 
     output::print(&match format {
         OutputFormat::Text => report.to_string(),
@@ -157,7 +164,10 @@ fn enable_front_proxy(upstream: &Upstream, tls: &TlsArguments, lifecycle: &Lifec
     Some(Check::of_result("the front-proxy certificate and key can be loaded", &enabled))
 }
 
-fn hide_if_unchecked(flag: Arg) -> Arg {
+fn adapt_help(flag: Arg) -> Arg {
+    if flag.get_id() == "admin" {
+        return flag.help("Admin address of a running weir to check, in place of the chart's pods");
+    }
     if UNCHECKED.contains(&flag.get_id().as_str()) { flag.hide(true) } else { flag }
 }
 

@@ -87,6 +87,7 @@ pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), CliError> {
     let port = PeerPort::bind(listen, tls.clone()).map_err(|error| CliError::usage("--listen", error))?;
     let address = port.local_address();
     let upstream = upstream.load(&lifecycle).await?;
+    process.certificates.add_upstream(&upstream);
     let names = process.start(Box::pin(resolve_names(&upstream, &common))).await?;
     let Some((mirrored, preloaded)) = names else { return process.run().await };
     crate::version_check::spawn(&upstream, &lifecycle);

@@ -1,8 +1,11 @@
 //! The document at `/status`. Every peer may read it, so it has no users and no selectors.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::text::Text;
+use super::validity::Validity;
 
 /// The state of one process. Counts begin at its start.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -33,6 +36,8 @@ pub(crate) struct StatusReport {
     pub(crate) passed: Vec<Passed>,
     /// `None` if the process does not serve clients.
     pub(crate) local_authorization: Option<LocalAuthorization>,
+    /// The certificates and CAs in use, named as in the metrics. `None` from an older release.
+    pub(crate) certificates: Option<BTreeMap<Text, Validity>>,
 }
 
 /// The requests of all clients.

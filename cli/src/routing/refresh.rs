@@ -70,6 +70,11 @@ impl State {
         self.install.is_ok() && self.has_fallback
     }
 
+    /// The CAs that a new pod is given. Empty while no pod can be routed.
+    pub(crate) fn ca_bundle(&self) -> &str {
+        self.install.as_ref().map_or("", |install| &install.ca_bundle)
+    }
+
     /// A failure to read changes nothing: the addresses and CAs are most likely the same.
     fn update(&mut self, loaded: &Result<Install, RefreshError>) {
         match loaded {

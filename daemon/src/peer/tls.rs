@@ -171,6 +171,16 @@ impl PeerConfig {
     }
 }
 
+/// The peer CAs in use.
+pub fn peer_ca_pem(tls: &PeerTls) -> Vec<u8> {
+    tls.0.content(0)
+}
+
+/// The peer certificate in use.
+pub fn peer_certificate_pem(tls: &PeerTls) -> Vec<u8> {
+    tls.0.content(1)
+}
+
 fn server_config(
     verifier: Arc<Verifier>,
     chain: Vec<CertificateDer<'static>>,

@@ -112,6 +112,17 @@ groups:
         annotations:
           summary: New certificate files are unusable.
           description: "{{ $labels.pod }} keeps using the previous contents of its files ({{ $labels.files }})."
+      # Issuers of short-lived certificates renew them before the last fifth of their lifetime.
+      - alert: WeirCertificateExpiring
+        expr: |
+          weir_certificate_expiration_timestamp_seconds{job="weir"} - time()
+            < clamp_max(weir_certificate_lifetime_seconds{job="weir"} / 5, 30 * 86400)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A certificate or CA of weir expires soon, or has expired.
+          description: The {{ $labels.certificate }} certificate of {{ $labels.pod }} has {{ $value | humanizeDuration }} left.
       - alert: WeirLocalAuthorizationWrong
         expr: weir_local_cross_checks_total{job="weir", result="denied"} > 0
         labels:

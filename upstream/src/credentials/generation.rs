@@ -54,6 +54,8 @@ pub(super) struct Credentials {
     pub(super) anonymous_http1: Arc<ClientConfig>,
     /// The fingerprint of a connection without a client certificate.
     pub(super) trust: Fingerprint,
+    /// The configured CAs. Empty if they verify nothing.
+    pub(super) ca_pem: Vec<u8>,
     /// The user as defined in the kubeconfig.
     pub(super) user: AuthInfo,
     /// The client certificate of `own` and its intermediates. Empty if there is none.
@@ -99,6 +101,7 @@ impl Credentials {
         }
         let mut anonymous_http1 = anonymous.clone();
         anonymous_http1.alpn_protocols = vec![b"http/1.1".to_vec()];
+        let ca = settings.ca.as_ref().filter(|_| !settings.is_insecure);
         Ok(Self {
             generation: previous.map_or(0, |previous| previous.generation + 1),
             own: Arc::new(own),
@@ -107,6 +110,7 @@ impl Credentials {
             trust: Fingerprint::default()
                 .with(settings.is_insecure)
                 .with(settings.ca.as_ref().map(|ca| &ca.bytes)),
+            ca_pem: ca.map(|ca| ca.bytes.clone()).unwrap_or_default(),
             user: settings.user.clone(),
             chain,
             has_header_credential: user.token.is_some()

@@ -4,12 +4,10 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use jiff::Timestamp;
-use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName};
 use weir_daemon::clients::{ClientTls, ListenerCertificate};
 use weir_daemon::listener::ListenError;
 use weir_daemon::peer::{Caller, PeerFiles, PeerTls};
-use weir_daemon::tls::Certificate;
 use weir_daemon::tls::internal::{host_names, is_valid_for};
 
 use super::ProcessRole;
@@ -17,24 +15,22 @@ use super::report::{Check, Outcome};
 use crate::args::listen::ListenArguments;
 use crate::args::tls::TlsArguments;
 use crate::error::CliError;
+pub(super) use crate::report::validity::parse;
+use crate::report::validity::{Validity, unix_time};
 
 /// A certificate gets a warning in the last fifth of its validity, but for no longer than this. Issuers of
-/// short-lived certificates renew them before that fifth.
+/// short-lived certificates renew them before that fifth. The chart's alert has the same rule.
 const MAX_WARNING_PERIOD: Duration = Duration::from_secs(30 * 86_400);
 
 /// The certificates of a process.
 pub(super) struct Files<'a> {
     /// weir's client certificate for upstream.
     pub(super) own: Option<CertificateDer<'static>>,
+    /// The CAs that verify upstream, in PEM.
+    pub(super) upstream_ca: Vec<u8>,
     pub(super) tls: &'a TlsArguments,
     pub(super) peers: Option<PeerFiles>,
     pub(super) server_names: &'a [ServerName<'static>],
-}
-
-#[derive(Clone, Copy)]
-struct Validity {
-    not_before: SystemTime,
-    not_after: SystemTime,
 }
 
 impl Files<'_> {
@@ -50,14 +46,16 @@ impl Files<'_> {
         let peer = self.peers.as_ref().map(|files| read(&files.certificate)).unwrap_or_default();
         let peer_cas = self.peers.as_ref().map(|files| read(&files.ca)).unwrap_or_default();
         let periods = [
-            ("weir's client certificate", Validity::of_chain(self.own.as_slice())),
-            ("--tls-cert-file", Validity::of_chain(&serving)),
+            ("weir's client certificate", Validity::of_chain(self.own.as_slice(), now)),
+            ("the apiserver's CA", Validity::of_bundle(&parse(&self.upstream_ca), now)),
+            ("--tls-cert-file", Validity::of_chain(&serving, now)),
             ("--client-ca-file", Validity::of_bundle(&client_cas, now)),
-            ("--proxy-client-cert-file", Validity::of_chain(&front_proxy)),
-            ("--peer-cert", Validity::of_chain(&peer)),
+            ("--proxy-client-cert-file", Validity::of_chain(&front_proxy, now)),
+            ("--peer-cert", Validity::of_chain(&peer, now)),
             ("--peer-ca", Validity::of_bundle(&peer_cas, now)),
         ];
-        let checks = periods.into_iter().filter_map(|(subject, period)| Some(period?.check(subject, now)));
+        let checks =
+            periods.into_iter().filter_map(|(subject, period)| Some(check_period(period?, subject, now)));
         checks.chain(serving.first().map(|leaf| check_names(leaf, self.server_names))).collect()
     }
 }
@@ -102,10 +100,6 @@ pub(super) fn read(path: &Path) -> Vec<CertificateDer<'static>> {
     parse(&std::fs::read(path).unwrap_or_default())
 }
 
-pub(super) fn parse(pem: &[u8]) -> Vec<CertificateDer<'static>> {
-    CertificateDer::pem_slice_iter(pem).map_while(Result::ok).collect()
-}
-
 fn check_names(leaf: &CertificateDer<'_>, wanted: &[ServerName<'static>]) -> Check {
     let check = Check::new("--tls-cert-file has the names that clients use");
     let names = host_names(leaf);
@@ -125,52 +119,32 @@ fn check_names(leaf: &CertificateDer<'_>, wanted: &[ServerName<'static>]) -> Che
     check.found(Outcome::Error, detail).with_remedy("issue it with those as subject alternative names")
 }
 
-impl Validity {
-    fn of(der: &CertificateDer<'_>) -> Option<Self> {
-        let certificate = Certificate::parse(der)?;
-        Some(Self { not_before: certificate.not_before(), not_after: certificate.not_after() })
+pub(super) fn check_period(period: Validity, subject: &str, now: SystemTime) -> Check {
+    let Validity { not_before, not_after } = period;
+    let now = unix_time(now);
+    let check = Check::new(format!("{subject} is within its validity period"));
+    if now < not_before {
+        let detail = format!("it is not valid before {}", date(not_before));
+        return check
+            .found(Outcome::Error, detail)
+            .with_remedy("check the clocks of this host and the issuer");
     }
-
-    /// A chain is valid while all of its certificates are.
-    fn of_chain(chain: &[CertificateDer<'_>]) -> Option<Self> {
-        chain.iter().filter_map(Self::of).reduce(|one, other| Self {
-            not_before: one.not_before.max(other.not_before),
-            not_after: one.not_after.min(other.not_after),
-        })
-    }
-
-    /// During a rotation a bundle also holds an old or a future CA, so the best one counts.
-    fn of_bundle(bundle: &[CertificateDer<'_>], now: SystemTime) -> Option<Self> {
-        let rank = |ca: &Self| ((ca.not_before..=ca.not_after).contains(&now), ca.not_after);
-        bundle.iter().filter_map(Self::of).max_by_key(rank)
-    }
-
-    fn check(self, subject: &str, now: SystemTime) -> Check {
-        let Self { not_before, not_after } = self;
-        let check = Check::new(format!("{subject} is within its validity period"));
-        if now < not_before {
-            let detail = format!("it is not valid before {}", date(not_before));
-            return check
-                .found(Outcome::Error, detail)
-                .with_remedy("check the clocks of this host and the issuer");
-        }
-        let Ok(left) = not_after.duration_since(now) else {
-            return check
-                .found(Outcome::Error, format!("it expired at {}", date(not_after)))
-                .with_remedy("renew it");
-        };
-        let lifetime = not_after.duration_since(not_before).unwrap_or_default();
-        let detail = format!("it expires at {}", date(not_after));
-        match left < MAX_WARNING_PERIOD.min(lifetime / 5) {
-            true => check.found(Outcome::Warning, detail).with_remedy("renew it"),
-            false => check.found(Outcome::Success, detail),
-        }
+    let Some(left) = not_after.checked_sub(now) else {
+        return check
+            .found(Outcome::Error, format!("it expired at {}", date(not_after)))
+            .with_remedy("renew it");
+    };
+    let detail = format!("it expires at {}", date(not_after));
+    match left < MAX_WARNING_PERIOD.as_secs().min(period.lifetime() / 5) {
+        true => check.found(Outcome::Warning, detail).with_remedy("renew it"),
+        false => check.found(Outcome::Success, detail),
     }
 }
 
 /// A certificate without an end has the last second of 9999, which is beyond a [`Timestamp`].
-fn date(time: SystemTime) -> String {
-    Timestamp::try_from(time).map_or_else(|_| "the end of 9999".to_owned(), |time| time.to_string())
+fn date(unix_time: u64) -> String {
+    Timestamp::from_second(unix_time.cast_signed())
+        .map_or_else(|_| "the end of 9999".to_owned(), |time| time.to_string())
 }
 
 #[cfg(test)]
@@ -193,22 +167,38 @@ mod tests {
 
     #[test]
     fn a_certificate_gets_a_warning_shortly_before_its_end() {
-        let year = Validity::of(&certificate(&[], [2030, 2031])).unwrap();
+        let year = Validity::of_chain(&[certificate(&[], [2030, 2031])], at("2030-01-01")).unwrap();
         let days = ["2029-12-31", "2030-11-30", "2030-12-03", "2031-01-02"];
         let expected = [Outcome::Error, Outcome::Success, Outcome::Warning, Outcome::Error];
-        assert_eq!(days.map(|day| year.check("it", at(day)).result), expected);
-        assert!(year.check("it", at("2031-01-02")).to_string().contains("expired at 2031-01-01T00:00:00Z"));
-        let ten_days = Validity { not_before: at("2030-01-01"), not_after: at("2030-01-11") };
-        let outcomes = ["2030-01-08", "2030-01-10"].map(|day| ten_days.check("it", at(day)).result);
+        assert_eq!(days.map(|day| check_period(year, "it", at(day)).result), expected);
+        assert!(
+            check_period(year, "it", at("2031-01-02"))
+                .to_string()
+                .contains("expired at 2031-01-01T00:00:00Z")
+        );
+        let ten_days =
+            Validity { not_before: unix_time(at("2030-01-01")), not_after: unix_time(at("2030-01-11")) };
+        let outcomes = ["2030-01-08", "2030-01-10"].map(|day| check_period(ten_days, "it", at(day)).result);
         assert_eq!(outcomes, [Outcome::Success, Outcome::Warning]);
     }
 
     #[test]
-    fn one_expired_certificate_ends_a_chain_but_not_a_bundle() {
-        let both = [certificate(&[], [2020, 2040]), certificate(&[], [2020, 2025])];
-        let now = at("2030-01-01");
-        assert_eq!(Validity::of_chain(&both).unwrap().check("it", now).result, Outcome::Error);
-        assert_eq!(Validity::of_bundle(&both, now).unwrap().check("it", now).result, Outcome::Success);
+    fn a_chain_needs_every_certificate_and_a_bundle_warns_of_its_next_ca() {
+        use Outcome::{Error, Success, Warning};
+        let both = [certificate(&[], [2024, 2040]), certificate(&[], [2020, 2025])];
+        for (day, expected) in [
+            ("2023-01-01", [Error, Success]),
+            ("2024-12-20", [Warning, Warning]),
+            ("2030-01-01", [Error, Success]),
+            ("2041-01-01", [Error, Error]),
+        ] {
+            let periods = [Validity::of_chain(&both, at(day)), Validity::of_bundle(&both, at(day))];
+            assert_eq!(
+                periods.map(|period| check_period(period.unwrap(), "it", at(day)).result),
+                expected,
+                "{day}"
+            );
+        }
     }
 
     #[test]

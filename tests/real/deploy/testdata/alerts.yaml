@@ -347,3 +347,25 @@ tests:
         exp_samples:
           - {labels: '{alertname="WeirKeepsRetrying", pod="a"}', value: 2}
       - {expr: *firing, eval_time: 17m, exp_samples: []}
+
+  # After ten minutes, pod a has 30 days of a year left, and pod b a fifth of a day. Both are then renewed.
+  - name: WeirCertificateExpiring
+    interval: 1m
+    input_series:
+      - *serving
+      - series: 'weir_certificate_expiration_timestamp_seconds{job="weir", namespace="weir", pod="a", certificate="serving"}'
+        values: 2592600x20 31536000x9
+      - series: 'weir_certificate_lifetime_seconds{job="weir", namespace="weir", pod="a", certificate="serving"}'
+        values: 31536000x30
+      - series: 'weir_certificate_expiration_timestamp_seconds{job="weir", namespace="weir", pod="b", certificate="serving"}'
+        values: 17880x20 86400x9
+      - series: 'weir_certificate_lifetime_seconds{job="weir", namespace="weir", pod="b", certificate="serving"}'
+        values: 86400x30
+    promql_expr_test:
+      - {expr: *firing, eval_time: 14m, exp_samples: []}
+      - expr: *firing
+        eval_time: 18m
+        exp_samples:
+          - {labels: '{alertname="WeirCertificateExpiring", pod="a"}', value: 1}
+          - {labels: '{alertname="WeirCertificateExpiring", pod="b"}', value: 1}
+      - {expr: *firing, eval_time: 23m, exp_samples: []}

@@ -1,0 +1,126 @@
+//! Finds the running processes of weir, and checks their status reports.
+
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::time::SystemTime;
+
+use futures_util::{StreamExt, stream};
+use serde_json::Value;
+
+use super::certificates::check_period;
+use super::cluster::{AS_ADMINISTRATOR, Cluster, OF_WEIR, ReadError};
+use super::objects::{self, labels, some_of, text};
+use super::report::{Check, Outcome, causes};
+use crate::admin_client;
+use crate::report::status::StatusReport;
+
+const CHART_ADMIN_PORT: u16 = 9090;
+const CONCURRENT_READS: usize = 8;
+const READABLE: &str = "every process of weir can be checked";
+
+/// A process that has answered.
+struct Process {
+    name: String,
+    status: StatusReport,
+}
+
+/// Checks the process at `admin`, or else the chart's pods. A pod that cannot list those checks its own process.
+pub(super) async fn check(
+    cluster: Option<&Cluster<'_>>,
+    admin: Option<SocketAddr>,
+    is_in_cluster: bool,
+) -> Vec<Check> {
+    if let Some(cluster) = cluster.filter(|_| admin.is_none()) {
+        match Box::pin(check_pods(cluster)).await {
+            Ok(checks) => return checks,
+            // The checks of routing report a missing permission.
+            Err(error) if is_in_cluster || error.status() == Some(http::StatusCode::FORBIDDEN) => {}
+            Err(error) => return vec![Check::new(READABLE).found(Outcome::Warning, causes(&error))],
+        }
+    }
+    let own = is_in_cluster.then_some((Ipv4Addr::LOCALHOST, CHART_ADMIN_PORT).into());
+    let address = admin.or(own).and_then(|address| admin_client::parse_address(&address.to_string()).ok());
+    let Some(address) = address else { return Vec::new() };
+    let status: StatusReport = match admin_client::fetch(&address, "/status").await {
+        Ok(status) => status,
+        // The command line may not have been started yet.
+        Err(admin_client::FetchError::Connect(..)) if admin.is_some() => return Vec::new(),
+        Err(error) => return vec![Check::new(READABLE).found(Outcome::Warning, error)],
+    };
+    let lacks_nodes = status.role.as_str() == "proxy";
+    let mut checks = check_processes(&[Process { name: address.to_string(), status }]);
+    if lacks_nodes {
+        let check = Check::new(READABLE).found(
+            Outcome::Warning,
+            "a proxy does not know the certificates and the memory of the shard nodes",
+        );
+        checks.push(check.with_remedy(if is_in_cluster {
+            AS_ADMINISTRATOR
+        } else {
+            "run the doctor with the --admin of each"
+        }));
+    }
+    checks
+}
+
+/// A namespace holds one release.
+async fn check_pods(cluster: &Cluster<'_>) -> Result<Vec<Check>, ReadError> {
+    let path = match cluster.own_namespace().filter(|_| cluster.is_in_cluster) {
+        Some(namespace) => format!("/api/v1/namespaces/{namespace}/pods"),
+        None => "/api/v1/pods".to_owned(),
+    };
+    let mut pods = cluster.list(&path, OF_WEIR).await?;
+    pods.retain(runs_weir);
+    let mut checks = Vec::new();
+    for pods in pods.chunk_by(|one, next| objects::namespace(one) == objects::namespace(next)) {
+        let namespace = objects::namespace(&pods[0]);
+        let reports = stream::iter(pods).map(|pod| cluster.report(pod, "/status")).buffered(CONCURRENT_READS);
+        let mut processes = Vec::new();
+        let mut failures = Vec::new();
+        for (pod, report) in pods.iter().zip(reports.collect::<Vec<_>>().await) {
+            match report {
+                Ok(status) => {
+                    processes.push(Process { name: format!("{namespace}/{}", objects::name(pod)), status })
+                }
+                Err(error) => failures.push(causes(&error)),
+            }
+        }
+        checks.extend(check_processes(&processes));
+        if !failures.is_empty() {
+            let check = Check::new(READABLE).found(Outcome::Warning, some_of(&failures));
+            checks.push(check.with_remedy(cluster.admin_port_remedy()));
+        }
+    }
+    Ok(checks)
+}
+
+fn runs_weir(pod: &Value) -> bool {
+    matches!(text(&labels(pod)["app.kubernetes.io/component"]), "serve" | "proxy" | "shard")
+        && pod["status"]["phase"] == "Running"
+        && objects::is_active(pod)
+}
+
+fn check_processes(processes: &[Process]) -> Vec<Check> {
+    let mut checks = check_certificates(processes, SystemTime::now());
+    let old = processes.iter().filter(|process| process.status.certificates.is_none());
+    let old: Vec<_> = old.map(|process| &process.name).collect();
+    if !old.is_empty() {
+        let detail = format!("the release of {} does not report certificates and memory", some_of(&old));
+        checks.push(Check::new(READABLE).found(Outcome::Warning, detail).with_remedy("upgrade weir"));
+    }
+    checks
+}
+
+/// One check for each certificate, which the processes with the same dates share.
+fn check_certificates(processes: &[Process], now: SystemTime) -> Vec<Check> {
+    let mut users: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for process in processes {
+        for certificate in process.status.certificates.iter().flatten() {
+            users.entry(certificate).or_default().push(&process.name);
+        }
+    }
+    let checks = users.into_iter().map(|((name, period), users)| {
+        check_period(*period, &format!("the {name} certificate of {}", some_of(&users)), now)
+    });
+    checks.collect()
+}
