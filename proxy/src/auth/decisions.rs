@@ -2,10 +2,10 @@
 //! one review.
 //!
 //! Keys are keyed hashes, so credentials cannot be read from the cache or made to collide. A failed review is
-//! not a decision. While upstream is unreachable, decisions stay valid for a few minutes, so that an
-//! apiserver outage does not stop reads.
+//! not a decision. While upstream is unreachable, the `last` decision stands in for a few minutes, so that
+//! an apiserver outage does not stop reads.
 
-mod local_allows;
+mod last;
 mod metrics;
 mod revoked;
 
@@ -19,7 +19,7 @@ use moka::ops::compute::{CompResult, Op};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use self::local_allows::LocalAllows;
+use self::last::{Allow, Decision, LastDecisions};
 pub use self::metrics::DecisionMetrics;
 pub(super) use self::metrics::DecisionSource;
 use self::revoked::RevokedCallers;
@@ -88,35 +88,22 @@ pub struct Verdict {
 /// The decision cache. Clones share it.
 #[derive(Clone, Debug)]
 pub struct DecisionCache {
-    cache: Cache<DecisionKey, CacheEntry>,
-    /// An entry in `cache` takes precedence.
-    local_allows: Arc<Mutex<LocalAllows>>,
+    /// The reviews of the last seconds.
+    cache: Cache<DecisionKey, Review>,
+    last: Arc<Mutex<LastDecisions>>,
     hashers: [RandomState; 2],
     limits: DecisionLimits,
     metrics: DecisionMetrics,
     revoked: RevokedCallers,
 }
 
-/// A cache entry.
+/// A completed review.
 #[derive(Clone, Debug)]
-struct CacheEntry {
-    /// The last decision, which failed reviews leave in place.
-    decision: Option<Decision>,
-    /// For an allow, when its review was sent, since a 401 may have overtaken the response.
-    allow_sent_at: Option<Instant>,
-    /// Upstream's reason, if it is needed for auditing.
-    reason: Option<Arc<str>>,
-    last_outcome: ReviewOutcome,
-    last_review_at: Instant,
-    /// The local authorizer made the decision. It is used only if the next review finds upstream unreachable.
-    is_local: bool,
-}
-
-/// An allow or a denial by upstream.
-#[derive(Clone, Copy, Debug)]
-struct Decision {
-    is_allowed: bool,
+struct Review {
+    outcome: ReviewOutcome,
     at: Instant,
+    /// A failed review is cached without one, and gets the last decision when it is read.
+    decision: Option<Decision>,
 }
 
 impl Default for DecisionLimits {
@@ -149,17 +136,16 @@ impl CallerKey {
 impl DecisionCache {
     /// Creates an empty cache.
     pub fn new(limits: DecisionLimits, metrics: DecisionMetrics) -> Self {
-        let builder = Cache::builder().weigher(|_: &DecisionKey, entry: &CacheEntry| entry.weight());
-        let cache = builder.max_capacity(MAX_DECISIONS).time_to_live(limits.outage).build();
-        let revoked = RevokedCallers::new();
-        let local_allows = Arc::new(Mutex::new(LocalAllows::new(limits.outage, Instant::now())));
+        let builder = Cache::builder().weigher(|_: &DecisionKey, review: &Review| review.weight());
+        // Concurrent requests share a review whatever the limits.
+        let lifetime = limits.allowed.max(limits.denied).max(limits.unanswered).max(Duration::from_secs(1));
         Self {
-            cache,
-            local_allows,
+            cache: builder.max_capacity(MAX_DECISIONS).time_to_live(lifetime.min(limits.outage)).build(),
+            last: Arc::new(Mutex::new(LastDecisions::new(limits.outage))),
             hashers: [RandomState::new(), RandomState::new()],
             limits,
             metrics,
-            revoked,
+            revoked: RevokedCallers::new(),
         }
     }
 
@@ -198,7 +184,7 @@ impl DecisionCache {
 
     /// Drops a decision.
     pub(super) async fn evict(&self, key: DecisionKey) {
-        self.local_allows.lock().remove(key);
+        self.last.lock().remove(key);
         self.cache.invalidate(&key).await;
     }
 
@@ -224,57 +210,61 @@ impl DecisionCache {
         caller: impl FnOnce() -> CallerKey + Send,
     ) -> Option<Verdict> {
         let revoked_at = self.revoked.revoked_at(caller);
-        let entry = self.cache.get(&key).await.filter(|entry| !entry.is_revoked(revoked_at))?;
-        entry
-            .current_verdict(&self.limits)
-            .inspect(|verdict| self.metrics.count(entry.source(verdict.reviewed)))
+        let review = self.with_decision(key, self.cache.get(&key).await?);
+        let verdict = review.current_verdict(&self.limits).filter(|_| !review.is_revoked(revoked_at))?;
+        self.metrics.count(review.source(verdict.reviewed));
+        Some(verdict)
     }
 
-    /// Whether the key was reviewed or allowed locally within the outage grace period.
+    /// Gives a failed review the last decision.
+    fn with_decision(&self, key: DecisionKey, review: Review) -> Review {
+        let decision = review.decision.or_else(|| self.last.lock().get(key, Instant::now()).cloned());
+        Review { decision, ..review }
+    }
+
+    /// Whether the key has a decision for an outage, or has just been reviewed.
     pub(super) fn has(&self, key: DecisionKey) -> bool {
-        self.cache.contains_key(&key) || self.local_allow(key).is_some()
+        self.cache.contains_key(&key) || self.last.lock().get(key, Instant::now()).is_some()
     }
 
     /// Whether a recent review makes another one unnecessary.
     pub(super) async fn has_verdict(&self, key: DecisionKey) -> bool {
-        self.cache.get(&key).await.is_some_and(|entry| entry.current_verdict(&self.limits).is_some())
+        self.cache.get(&key).await.is_some_and(|review| review.current_verdict(&self.limits).is_some())
     }
 
-    /// Keeps an allow of the local authorizer for an outage. It does not replace a denial by upstream, since the
-    /// authorizer's inputs may lag behind that.
-    pub(super) async fn record_local_allow(&self, key: DecisionKey, at: Instant) {
-        // Inserted first: a concurrent denial either is seen below or removes it.
-        let has_room = self.local_allows.lock().insert(key, at);
-        if has_room && !self.cache.contains_key(&key) {
-            return;
-        }
-        let replace_entry = async {
-            match self.cache.get(&key).await {
-                Some(entry) if entry.is_denial() => self.local_allows.lock().remove(key),
-                _ if has_room => self.cache.invalidate(&key).await,
-                _ => self.cache.insert(key, CacheEntry::local(at)).await,
+    /// Keeps an allow of the local authorizer for an outage.
+    pub(super) fn record_local_allow(&self, key: DecisionKey, at: Instant) {
+        self.last.lock().record_local_allow(key, at);
+    }
+
+    /// Caches the result of a reauthorization. Its reason is kept only if the read is new or already had one.
+    pub(super) async fn update(&self, key: DecisionKey, result: ReviewResult, sent_at: Instant) {
+        let update = async |_| {
+            let needs_reason =
+                self.last.lock().get(key, Instant::now()).is_none_or(|last| last.reason().is_some());
+            let reason = result.reason.filter(|_| needs_reason);
+            Op::Put(self.complete(key, ReviewResult { reason, ..result }, sent_at))
+        };
+        self.cache.entry(key).and_compute_with(update).await;
+    }
+
+    /// Records the decision of a review, if it has one. The caller holds the lock of the key's cache entry.
+    fn complete(&self, key: DecisionKey, result: ReviewResult, sent_at: Instant) -> Review {
+        let ReviewResult { reviewed: outcome, reason } = result;
+        let at = Instant::now();
+        let mut last = self.last.lock();
+        let allow = match outcome {
+            ReviewOutcome::Undecided | ReviewOutcome::Unreachable => {
+                return Review { outcome, at, decision: None };
+            }
+            ReviewOutcome::Denied | ReviewOutcome::DeniedNow => None,
+            ReviewOutcome::Allowed => {
+                Some(Allow { sent_at, reason: reason.or_else(|| last.get(key, at)?.reason().cloned()) })
             }
         };
-        Box::pin(replace_entry).await;
-    }
-
-    /// A local allow, as the decision that a failed review leaves in place.
-    fn local_allow(&self, key: DecisionKey) -> Option<CacheEntry> {
-        self.local_allows.lock().get(key, Instant::now()).map(CacheEntry::local)
-    }
-
-    /// Caches the result of a reauthorization. Its reason is kept only if the entry is new or already had
-    /// one.
-    pub(super) async fn update(&self, key: DecisionKey, result: ReviewResult, sent_at: Instant) {
-        let update = self.cache.entry(key).and_compute_with(async |slot| {
-            let previous = slot.map(moka::Entry::into_value).or_else(|| self.local_allow(key));
-            let needs_reason = previous.as_ref().is_none_or(|entry| entry.reason.is_some());
-            let reason = result.reason.filter(|_| needs_reason);
-            Op::Put(CacheEntry::updated(previous, ReviewResult { reason, ..result }, sent_at))
-        });
-        if update.await.into_entry().is_some_and(|entry| entry.value().is_denial()) {
-            self.local_allows.lock().remove(key);
-        }
+        let decision = Decision { at, allow };
+        last.record(key, decision.clone());
+        Review { outcome, at, decision: Some(decision) }
     }
 
     /// Runs the review, unless a concurrent one completes while this caller waits for the entry's lock.
@@ -288,16 +278,15 @@ impl DecisionCache {
         let update = self.cache.entry(key).and_compute_with(async |slot| {
             let revoked_at = self.revoked.revoked_at(&caller);
             let sent_at = Instant::now();
-            let previous = slot.map(moka::Entry::into_value).filter(|entry| !entry.is_revoked(revoked_at));
-            let is_current = |entry: &CacheEntry| {
-                entry.last_review_at > arrived_at || entry.current_verdict(&self.limits).is_some()
+            let is_current = |previous: Review| {
+                !previous.is_revoked(revoked_at)
+                    && (previous.at > arrived_at || previous.current_verdict(&self.limits).is_some())
             };
-            if previous.as_ref().is_some_and(is_current) {
+            if slot.is_some_and(|slot| is_current(self.with_decision(key, slot.into_value()))) {
                 return Op::Nop;
             }
-            let previous =
-                previous.or_else(|| self.local_allow(key).filter(|entry| !entry.is_revoked(revoked_at)));
-            Op::Put(CacheEntry::updated(previous, review.await, sent_at))
+            self.last.lock().remove_revoked(key, revoked_at, sent_at);
+            Op::Put(self.complete(key, review.await, sent_at))
         });
         let (entry, is_shared) = match update.await {
             CompResult::Inserted(entry) | CompResult::ReplacedWith(entry) => (entry.into_value(), false),
@@ -305,16 +294,13 @@ impl DecisionCache {
             // Unreachable: a missing entry is always inserted.
             CompResult::StillNone(_) => return Verdict::without_reason(ReviewOutcome::Undecided, arrived_at),
         };
-        if entry.is_denial() {
-            self.local_allows.lock().remove(key);
-        }
+        let entry = self.with_decision(key, entry);
         self.metrics.count(if is_shared { DecisionSource::Shared } else { DecisionSource::Reviewed });
-        let at = entry.last_review_at;
+        let at = entry.at;
         if entry.is_revoked(self.revoked.revoked_at(&caller)) {
             return Verdict::without_reason(ReviewOutcome::DeniedNow, at);
         }
-        let verdict =
-            entry.current_verdict(&self.limits).unwrap_or_else(|| entry.verdict(entry.last_outcome, at));
+        let verdict = entry.current_verdict(&self.limits).unwrap_or_else(|| entry.verdict(entry.outcome, at));
         match entry.source(verdict.reviewed) {
             DecisionSource::Cached => {}
             // The review failed. This is counted in addition to `Reviewed` or `Shared`.
@@ -330,77 +316,39 @@ impl Verdict {
     }
 }
 
-impl CacheEntry {
-    fn local(at: Instant) -> Self {
-        Self {
-            decision: Some(Decision { is_allowed: true, at }),
-            allow_sent_at: Some(at),
-            reason: None,
-            last_outcome: ReviewOutcome::Allowed,
-            last_review_at: at,
-            is_local: true,
-        }
-    }
-
-    fn is_denial(&self) -> bool {
-        self.decision.is_some_and(|decision| !decision.is_allowed)
-    }
-
-    fn updated(
-        previous: Option<Self>,
-        ReviewResult { reviewed: outcome, reason }: ReviewResult,
-        sent_at: Instant,
-    ) -> Self {
-        let now = Instant::now();
-        let is_allowed = outcome == ReviewOutcome::Allowed;
-        let is_decided = !matches!(outcome, ReviewOutcome::Undecided | ReviewOutcome::Unreachable);
-        match previous {
-            Some(previous) if !is_decided => {
-                Self { last_outcome: outcome, last_review_at: now, is_local: false, ..previous }
-            }
-            previous => Self {
-                decision: is_decided.then_some(Decision { is_allowed, at: now }),
-                allow_sent_at: is_allowed.then_some(sent_at),
-                // An allow keeps the previous reason if its review did not record one.
-                reason: reason.or(previous.and_then(|entry| entry.reason)).filter(|_| is_allowed),
-                last_outcome: outcome,
-                last_review_at: now,
-                is_local: false,
-            },
-        }
+impl Review {
+    fn reason(&self) -> Option<&Arc<str>> {
+        self.decision.as_ref()?.reason()
     }
 
     /// A reason names a binding and a role, whose names a tenant chooses.
     fn weight(&self) -> u32 {
-        let reason_bytes = self.reason.as_deref().map_or(0, str::len);
+        let reason_bytes = self.reason().map_or(0, |reason| reason.len());
         (1 + reason_bytes / ENTRY_BYTES).try_into().unwrap_or(u32::MAX)
     }
 
-    /// Whether the entry holds an allow from before the caller's last 401, regardless of failed reviews
-    /// since.
     fn is_revoked(&self, revoked_at: Option<Instant>) -> bool {
-        self.allow_sent_at.zip(revoked_at).is_some_and(|(sent_at, revoked_at)| sent_at <= revoked_at)
+        self.decision.as_ref().is_some_and(|decision| decision.is_revoked(revoked_at))
     }
 
     /// Builds a verdict, with the reason only for an allow.
     fn verdict(&self, outcome: ReviewOutcome, at: Instant) -> Verdict {
-        let reason = self.reason.clone().filter(|_| outcome == ReviewOutcome::Allowed);
+        let reason = self.reason().cloned().filter(|_| outcome == ReviewOutcome::Allowed);
         Verdict { reviewed: outcome, at, reason }
     }
 
     /// The current verdict. `None` if a new review is needed.
     fn current_verdict(&self, limits: &DecisionLimits) -> Option<Verdict> {
         let decision_within = |allow_ttl, deny_ttl| {
-            let Decision { is_allowed, at } = self.decision?;
-            let (outcome, ttl) = match is_allowed {
-                true => (ReviewOutcome::Allowed, allow_ttl),
-                false => (ReviewOutcome::Denied, deny_ttl),
+            let Decision { allow, at } = self.decision.as_ref()?;
+            let (outcome, ttl) = match allow {
+                Some(_) => (ReviewOutcome::Allowed, allow_ttl),
+                None => (ReviewOutcome::Denied, deny_ttl),
             };
-            (at.elapsed() < ttl).then(|| self.verdict(outcome, at))
+            (at.elapsed() < ttl).then(|| self.verdict(outcome, *at))
         };
-        let at = self.last_review_at;
-        match self.last_outcome {
-            _ if self.is_local => None,
+        let at = self.at;
+        match self.outcome {
             ReviewOutcome::Allowed | ReviewOutcome::Denied => decision_within(limits.allowed, limits.denied),
             ReviewOutcome::DeniedNow => None,
             _ if at.elapsed() >= limits.unanswered => None,
@@ -412,9 +360,9 @@ impl CacheEntry {
         }
     }
 
-    /// The metric label for a verdict served from this entry.
+    /// The metric label for a verdict served from this review.
     fn source(&self, outcome: ReviewOutcome) -> DecisionSource {
-        match (self.last_outcome, outcome) {
+        match (self.outcome, outcome) {
             (ReviewOutcome::Unreachable, ReviewOutcome::Unreachable) => DecisionSource::Unreachable,
             (ReviewOutcome::Unreachable, _) => DecisionSource::Grace,
             (ReviewOutcome::Undecided, _) => DecisionSource::Undecided,
