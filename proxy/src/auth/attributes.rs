@@ -1,19 +1,69 @@
-//! The attributes of a read that the local authorizer evaluates.
+//! The attributes of a read in one allocation, since every round reads those of all open watches.
 
 use weir_core::request_info::{RequestInfo, Verb};
 use weir_core::selector::{FieldSelector, LabelSelector};
 
-/// The most text in one read's attributes. Each valid name has at most 253 bytes.
-const MAX_BYTES: u16 = 2_048;
+use super::review::{ResourceAttributes, texts};
+
+/// The most text that the local authorizer evaluates. Each valid name has at most 253 bytes.
+const MAX_BYTES: usize = 2_048;
+
+/// The texts of [`ResourceAttributes`], and then the selected node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct StoredAttributes {
+    text: Box<str>,
+    /// The start of each attribute in `text`, and the end of the last. A URL has at most 64 KiB.
+    bounds: [u32; 11],
+}
 
 /// A get, list or watch of a resource, as the RBAC and Node authorizers see it. Absent attributes are empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Attributes {
     pub(super) verb: &'static str,
-    /// The other attributes in one allocation, since every round reads those of all open watches.
-    text: Box<str>,
-    /// The start of each attribute in `text`, and the end of the last.
-    bounds: [u16; 6],
+    stored: StoredAttributes,
+}
+
+/// The attributes of an open watch.
+#[derive(Debug)]
+pub(super) enum WatchAttributes {
+    Reviewed(StoredAttributes),
+    /// The local authorizer may decide.
+    Local(Attributes),
+}
+
+impl StoredAttributes {
+    fn new(info: &RequestInfo, selected_node: &str) -> Self {
+        let mut all = [selected_node; 10];
+        all[..9].copy_from_slice(&texts(info));
+        let mut bounds = [0; 11];
+        for (index, text) in all.iter().enumerate() {
+            bounds[index + 1] = bounds[index] + text.len() as u32;
+        }
+        Self { text: all.concat().into(), bounds }
+    }
+
+    fn get(&self, index: usize) -> &str {
+        &self.text[self.bounds[index] as usize..self.bounds[index + 1] as usize]
+    }
+}
+
+impl WatchAttributes {
+    pub(super) fn of(info: &RequestInfo) -> Self {
+        Self::Reviewed(StoredAttributes::new(info, ""))
+    }
+
+    pub(super) fn local(&self) -> Option<&Attributes> {
+        if let Self::Local(read) = self { Some(read) } else { None }
+    }
+
+    pub(super) fn get(&self) -> ResourceAttributes<'_> {
+        let (Self::Reviewed(stored) | Self::Local(Attributes { stored, .. })) = self;
+        ResourceAttributes::from_texts(std::array::from_fn(|index| stored.get(index)))
+    }
+
+    pub(super) fn namespace(&self) -> &str {
+        self.get().namespace
+    }
 }
 
 impl Attributes {
@@ -32,38 +82,30 @@ impl Attributes {
         let fields = FieldSelector::parse(info.field_selector.as_deref().unwrap_or_default()).ok()?;
         let selected_node = fields.exact("spec.nodeName").unwrap_or_default();
         let texts = [&*info.group, &*info.resource, &*info.namespace, &*info.name, selected_node];
-        let mut bounds = [0; 6];
-        for (index, text) in texts.iter().enumerate() {
-            let end = u16::try_from(usize::from(bounds[index]) + text.len());
-            bounds[index + 1] = end.ok().filter(|end| *end <= MAX_BYTES)?;
-        }
-        Some(Self { verb, text: texts.concat().into(), bounds })
+        let bytes: usize = texts.map(str::len).iter().sum();
+        (bytes <= MAX_BYTES).then(|| Self { verb, stored: StoredAttributes::new(info, selected_node) })
     }
 
     pub(super) fn group(&self) -> &str {
-        self.get(0)
+        self.stored.get(2)
     }
 
     pub(super) fn resource(&self) -> &str {
-        self.get(1)
+        self.stored.get(4)
     }
 
     pub(super) fn namespace(&self) -> &str {
-        self.get(2)
+        self.stored.get(0)
     }
 
     /// The name in the path, or in a `metadata.name=` selector.
     pub(super) fn name(&self) -> &str {
-        self.get(3)
+        self.stored.get(6)
     }
 
     /// The value of a `spec.nodeName=` selector. A get and a `/watch/` path have none.
     pub(super) fn selected_node(&self) -> &str {
-        self.get(4)
-    }
-
-    fn get(&self, index: usize) -> &str {
-        &self.text[self.bounds[index].into()..self.bounds[index + 1].into()]
+        self.stored.get(9)
     }
 
     /// The attributes of a GET of `target`, a path with an optional query.

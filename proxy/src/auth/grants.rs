@@ -31,9 +31,9 @@ pub(super) use self::change::{RbacChange, Subject};
 pub(super) use self::local::{Credential, Evaluation, LocalGrant};
 pub(super) use self::metrics::RecheckMetrics;
 use self::state::{CallerGrants, Due, SharedReview, State};
+use super::attributes::WatchAttributes;
 use super::caller::Caller;
 use super::decisions::{CallerKey, DecisionKey, ReviewOutcome};
-use super::review::StoredAttributes;
 
 /// The time for upstream's authorizer to see an RBAC change. Earlier decisions may be outdated.
 pub(super) const RBAC_SETTLE_TIME: Duration = Duration::from_secs(3);
@@ -152,8 +152,7 @@ impl WatchGrants {
             let is_affected_by_change = due.has_urgent_repeat();
             let shared = SharedReview {
                 caller_key,
-                attributes: StoredAttributes::of(info),
-                read: None,
+                attributes: WatchAttributes::of(info),
                 allowed_at,
                 due,
                 is_affected_by_change,

@@ -48,7 +48,7 @@ struct ReviewUser<'a> {
 #[derive(Clone, Copy, Hash, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct ResourceAttributes<'a> {
-    namespace: &'a str,
+    pub(super) namespace: &'a str,
     verb: &'a str,
     group: &'a str,
     version: &'a str,
@@ -65,13 +65,6 @@ pub(super) struct ResourceAttributes<'a> {
 #[serde(rename_all = "camelCase")]
 struct Selector<'a> {
     raw_selector: &'a str,
-}
-
-/// The [`ResourceAttributes`] of an open watch, in one allocation.
-#[derive(Debug)]
-pub(super) struct StoredAttributes {
-    text: Box<str>,
-    lengths: [usize; 9],
 }
 
 #[derive(Deserialize)]
@@ -110,7 +103,7 @@ impl<'a> ResourceAttributes<'a> {
         Self::from_texts(texts(info))
     }
 
-    fn from_texts(texts: [&'a str; 9]) -> Self {
+    pub(super) fn from_texts(texts: [&'a str; 9]) -> Self {
         let [namespace, verb, group, version, resource, subresource, name, fields, labels] = texts;
         // Upstream rejects an empty selector in a review.
         let [field_selector, label_selector] =
@@ -119,27 +112,8 @@ impl<'a> ResourceAttributes<'a> {
     }
 }
 
-impl StoredAttributes {
-    pub(super) fn of(info: &RequestInfo) -> Self {
-        let texts = texts(info);
-        Self { text: texts.concat().into(), lengths: texts.map(str::len) }
-    }
-
-    pub(super) fn get(&self) -> ResourceAttributes<'_> {
-        let mut end = 0;
-        ResourceAttributes::from_texts(self.lengths.map(|length| {
-            end += length;
-            &self.text[end - length..end]
-        }))
-    }
-
-    pub(super) fn namespace(&self) -> &str {
-        self.get().namespace
-    }
-}
-
 /// A request's attributes, in the order of the fields of [`ResourceAttributes`].
-fn texts(info: &RequestInfo) -> [&str; 9] {
+pub(super) fn texts(info: &RequestInfo) -> [&str; 9] {
     let RequestInfo { namespace, verb, group, version, resource, subresource, name, .. } = info;
     let [fields, labels] =
         [&info.field_selector, &info.label_selector].map(|raw| raw.as_deref().unwrap_or_default());
@@ -211,10 +185,11 @@ mod tests {
     use weir_core::query::Query;
 
     use super::*;
+    use crate::auth::attributes::WatchAttributes;
 
     fn attributes(path: &str, query: &str) -> Value {
         let info = RequestInfo::parse("GET", path, &Query::parse(query)).unwrap();
-        serde_json::from_slice::<Value>(&AccessReview::body(StoredAttributes::of(&info).get(), None)).unwrap()
+        serde_json::from_slice::<Value>(&AccessReview::body(WatchAttributes::of(&info).get(), None)).unwrap()
             ["spec"]["resourceAttributes"]
             .clone()
     }

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use super::WatchGrants;
 use super::state::{Due, State};
-use crate::auth::attributes::Attributes;
+use crate::auth::attributes::{Attributes, WatchAttributes};
 use crate::auth::caller::Caller;
 use crate::auth::decisions::{CallerKey, DecisionKey};
 use crate::auth::identity::{Authentication, Identity};
@@ -41,7 +41,7 @@ impl WatchGrants {
     /// Makes a grant eligible for local decisions.
     pub(in crate::auth) fn set_attributes(&self, key: DecisionKey, read: Attributes) {
         if let Some(shared) = self.state.lock().reviews.get_mut(&key) {
-            shared.read.get_or_insert(read);
+            shared.attributes = WatchAttributes::Local(read);
         }
     }
 
@@ -73,7 +73,7 @@ impl WatchGrants {
     ) -> Vec<CallerKey> {
         let state = self.state.lock();
         let is_in_scope = |key: &DecisionKey| {
-            let read = || state.reviews.get(key)?.read.as_ref();
+            let read = || state.reviews.get(key)?.attributes.local();
             namespace.is_none_or(|namespace| read().is_some_and(|read| read.namespace() == namespace))
         };
         let callers = state.callers.iter().filter(|(_, grants)| {
@@ -99,7 +99,7 @@ impl WatchGrants {
         let mut reads = Vec::with_capacity(keys.len());
         // A grant without attributes has never been local.
         keys.retain(|key| {
-            let read = state.reviews.get(key).and_then(|shared| shared.read.as_ref());
+            let read = state.reviews.get(key).and_then(|shared| shared.attributes.local());
             reads.extend(read);
             read.is_some()
         });
@@ -176,7 +176,7 @@ impl WatchGrants {
             state.reviews.get(key).is_some_and(|shared| {
                 has_ended(
                     grants.identity.as_deref(),
-                    shared.read.as_ref(),
+                    shared.attributes.local(),
                     shared.attributes.namespace(),
                     state.allowed_at(shared),
                 )

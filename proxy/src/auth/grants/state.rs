@@ -10,12 +10,11 @@ use tokio::time::Instant;
 
 use super::queue::FairQueue;
 use super::{DueReview, RbacChange, Step};
-use crate::auth::attributes::Attributes;
+use crate::auth::attributes::WatchAttributes;
 use crate::auth::caller::Caller;
 use crate::auth::decisions::{CallerKey, DecisionKey};
 use crate::auth::identity::{Authentication, Identity};
 use crate::auth::inputs_version::InputsVersion;
-use crate::auth::review::StoredAttributes;
 
 /// The delays before each urgent review after an RBAC change. It is repeated because each apiserver's
 /// authorizer may see the change slightly later than weir.
@@ -44,9 +43,7 @@ pub(super) struct State {
 #[derive(Debug)]
 pub(super) struct SharedReview {
     pub(super) caller_key: CallerKey,
-    pub(super) attributes: StoredAttributes,
-    /// The attributes, if the local authorizer may decide.
-    pub(super) read: Option<Attributes>,
+    pub(super) attributes: WatchAttributes,
     /// When it was last reviewed or evaluated with an allow; see [`State::allowed_at`].
     pub(super) allowed_at: Instant,
     pub(super) due: Due,
