@@ -2,9 +2,9 @@
 
 #![no_main]
 
-#[path = "../../proxy/src/auth/bound_token.rs"]
+#[path = "../../proxy/src/auth/identity/bound_token.rs"]
 mod bound_token;
-#[path = "../../proxy/src/auth/bound_token/check.rs"]
+#[path = "../../proxy/src/auth/identity/bound_token/check.rs"]
 mod check;
 
 use bound_token::{BoundToken, MAX_LIFETIME};

@@ -1,32 +1,33 @@
 //! Authorization of reads. [`authorize`] asks the local authorizer, or else sends upstream an access review
 //! for the caller, and returns a [`Permit`]. Handlers require a permit, so no path serves data unchecked.
 //!
+//! Read the modules in this order. Each imports only those above it.
+//!
+//! | module | holds |
+//! |---|---|
+//! | [`decisions`] | recent reviews, the last decisions for an outage, and 401s |
+//! | `identity`, [`certificate`] | the user of a token or of a client certificate |
+//! | `review`, `caller` | a read's attributes, its access review, and the credential that sends it |
+//! | `chain` | the authorizers of upstream that weir may evaluate |
+//! | `grants` | the open watches, and when each is reauthorized |
+//! | `local` | the local authorizer, with its indexes of RBAC objects and pods |
+//! | `tasks` | the background work |
+//! | `steps` | a local decision, the end of an outage's grace, and user names for logs |
+//!
 //! [`authorize`]: Authorizer::authorize
 
-mod attributes;
-mod bound_token;
 mod caller;
 pub mod certificate;
 mod chain;
-mod cross_check;
 pub mod decisions;
-mod grace;
 mod grants;
 mod identity;
-mod inputs_version;
 mod local;
-mod local_reads;
-mod pod_reader;
-mod pods;
-mod rbac;
-mod reader;
-mod recheck;
 mod review;
-mod review_limit;
+mod steps;
+mod tasks;
 #[cfg(test)]
 mod tests;
-pub(crate) mod user_names;
-pub(crate) mod verdict;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,23 +45,25 @@ use weir_upstream::{ClientIdentity, ReviewResponse, Upstream};
 
 use crate::audited::AuditPolicy;
 
-use self::attributes::Attributes;
 use self::caller::Caller;
 pub use self::chain::{InvalidUpstreamAuthorizers, UpstreamAuthorizers};
-use self::cross_check::CrossChecks;
 use self::decisions::{CallerKey, DecisionCache, DecisionKey, DecisionSource, ReviewOutcome, ReviewResult};
 pub use self::decisions::{DecisionLimits, DecisionMetrics};
 pub use self::grants::{RecheckLimits, WatchGrant};
 use self::grants::{RecheckMetrics, RevocationCause, WatchGrants};
 pub use self::identity::Identity;
 use self::identity::{Authentication, IDENTITY_TTL, IdentityCache, LookupFailed};
+pub(crate) use self::local::verdict;
+pub use self::local::verdict::LocalVerdict;
 use self::local::{LocalAuthorizer, WATCH_LIMIT};
-pub use self::pod_reader::PodReader;
-pub use self::reader::RbacReader;
-pub use self::recheck::Rechecks;
 use self::review::ResourceAttributes;
-use self::review_limit::{ReviewLimiter, ReviewPermit};
-pub use self::verdict::LocalVerdict;
+use self::review::attributes::Attributes;
+use self::review::limit::{ReviewLimiter, ReviewPermit};
+pub(crate) use self::steps::user_names::Credential;
+use self::tasks::cross_check::CrossChecks;
+pub use self::tasks::pod_reader::PodReader;
+pub use self::tasks::rbac_reader::RbacReader;
+pub use self::tasks::recheck::Rechecks;
 
 /// The minimum interval between warnings that weir may not create SubjectAccessReviews. Every request with a
 /// client certificate would trigger one.

@@ -8,6 +8,7 @@
 //! Watches that the local authorizer allows need no review. At most their token is authenticated in the round.
 
 mod change;
+pub(super) mod inputs_version;
 mod local;
 mod metrics;
 mod queue;
@@ -31,9 +32,9 @@ pub(super) use self::change::{RbacChange, Subject};
 pub(super) use self::local::{Credential, Evaluation, LocalGrant};
 pub(super) use self::metrics::RecheckMetrics;
 use self::state::{CallerGrants, Due, SharedReview, State};
-use super::attributes::WatchAttributes;
 use super::caller::Caller;
 use super::decisions::{CallerKey, DecisionKey, ReviewOutcome};
+use super::review::attributes::WatchAttributes;
 
 /// The time for upstream's authorizer to see an RBAC change. Earlier decisions may be outdated.
 pub(super) const RBAC_SETTLE_TIME: Duration = Duration::from_secs(3);

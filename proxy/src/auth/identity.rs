@@ -3,6 +3,8 @@
 //! The local authorizer decides by a current identity. An older one still determines which watches an RBAC
 //! change affects, whose denials are not cached, and the user in the audit log.
 
+pub(super) mod bound_token;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -13,7 +15,7 @@ use moka::future::Cache;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::bound_token::{self, BoundToken};
+use self::bound_token::BoundToken;
 use super::decisions::CallerKey;
 
 /// The cache's capacity: 50,000 pod-bound tokens of about 2 KB. An evicted caller is looked up again.

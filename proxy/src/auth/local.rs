@@ -8,9 +8,12 @@ mod freshness;
 mod inputs;
 mod metrics;
 mod node;
+pub(super) mod pods;
+pub(super) mod rbac;
 mod revocations;
 #[cfg(test)]
 mod tests;
+pub(crate) mod verdict;
 mod version;
 
 use std::collections::HashSet;
@@ -28,14 +31,14 @@ pub(super) use self::freshness::{Freshness, Probe, REQUEST_LIMIT, WATCH_LIMIT};
 pub(super) use self::inputs::{Input, InputState, Inputs};
 use self::metrics::LocalMetrics;
 use self::node::NodeAccess;
+use self::pods::{Pod, PodIndex};
+use self::rbac::{RbacKey, RbacObject};
 use self::revocations::Revocations;
 pub(super) use self::revocations::Revoked;
-use super::attributes::Attributes;
 use super::chain::{Chain, Reason, UpstreamAuthorizers};
 use super::grants::RbacChange;
 use super::identity::{Authentication, Identity};
-use super::pods::{Pod, PodIndex};
-use super::rbac::{RbacKey, RbacObject};
+use super::review::attributes::Attributes;
 
 /// The group that every kube-apiserver allows before it asks its chain.
 const PRIVILEGED_GROUP: &str = "system:masters";

@@ -4,6 +4,9 @@
 //! Selectors are sent raw: upstream parses them with the same code as in a request, and its version
 //! determines whether they matter.
 
+pub(super) mod attributes;
+pub(super) mod limit;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -185,7 +188,7 @@ mod tests {
     use weir_core::query::Query;
 
     use super::*;
-    use crate::auth::attributes::WatchAttributes;
+    use crate::auth::review::attributes::WatchAttributes;
 
     fn attributes(path: &str, query: &str) -> Value {
         let info = RequestInfo::parse("GET", path, &Query::parse(query)).unwrap();

@@ -19,9 +19,10 @@ use weir_daemon::Lifecycle;
 use weir_upstream::{Origin, UpstreamOptions};
 
 use super::grants::{RbacChange, Subject};
+use super::identity::bound_token;
 use super::local::Input;
-use super::pods::Pod;
-use super::rbac::RbacKind;
+use super::local::pods::Pod;
+use super::local::rbac::RbacKind;
 use super::*;
 
 const ALLOWED: Script = Script::Respond(201, r#"{"status":{"allowed":true,"userInfo":{"username":"bob"}}}"#);

@@ -216,7 +216,7 @@ mod tests {
             node.on_feed(FeedMessage::List(list), Default::default()).unwrap();
             let shards = Shards::local(vec![node]);
             let interest = Arc::new(Interest::everything());
-            let open = || shards.snapshot_in(&interest, at, Some(weir_core::Slot::of_uid("another")));
+            let open = || shards.snapshot_in(&interest, at, Some(Slot::of_uid("another")));
             assert_eq!(open().now_or_never().is_none(), yields, "{count} objects");
             assert!(open().await.unwrap().next_batch().await.unwrap().is_empty());
         }

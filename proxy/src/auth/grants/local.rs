@@ -6,11 +6,11 @@ use tokio::time::Instant;
 
 use super::WatchGrants;
 use super::state::{Due, State};
-use crate::auth::attributes::{Attributes, WatchAttributes};
 use crate::auth::caller::Caller;
 use crate::auth::decisions::{CallerKey, DecisionKey};
+use crate::auth::grants::inputs_version::InputsVersion;
 use crate::auth::identity::{Authentication, Identity};
-use crate::auth::inputs_version::InputsVersion;
+use crate::auth::review::attributes::{Attributes, WatchAttributes};
 
 /// How far weir can tell by itself that a caller's credential is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,11 +10,11 @@ use tokio::time::Instant;
 
 use super::queue::FairQueue;
 use super::{DueReview, RbacChange, Step};
-use crate::auth::attributes::WatchAttributes;
 use crate::auth::caller::Caller;
 use crate::auth::decisions::{CallerKey, DecisionKey};
+use crate::auth::grants::inputs_version::InputsVersion;
 use crate::auth::identity::{Authentication, Identity};
-use crate::auth::inputs_version::InputsVersion;
+use crate::auth::review::attributes::WatchAttributes;
 
 /// The delays before each urgent review after an RBAC change. It is repeated because each apiserver's
 /// authorizer may see the change slightly later than weir.

@@ -6,11 +6,11 @@ use std::task::Waker;
 use http::HeaderValue;
 
 use super::*;
-use crate::auth::attributes::Attributes;
 use crate::auth::chain::{Chain, UpstreamAuthorizers};
 use crate::auth::decisions::{DecisionCache, DecisionLimits, DecisionMetrics};
+use crate::auth::grants::inputs_version::InputsVersion;
 use crate::auth::identity::{Authentication, Identity};
-use crate::auth::inputs_version::InputsVersion;
+use crate::auth::review::attributes::Attributes;
 
 const SECOND: Duration = Duration::from_secs(1);
 

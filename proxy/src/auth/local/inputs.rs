@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use weir_core::ObjectKey;
 
 use super::freshness::Freshness;
-use crate::auth::rbac::{RbacIndex, RbacKind};
+use crate::auth::local::rbac::{RbacIndex, RbacKind};
 
 /// 200,000 × ~150 bytes = 30 MB. Beyond it none is indexed, and pod-bound tokens count as other tokens.
 const MAX_ACCOUNTS: usize = 200_000;

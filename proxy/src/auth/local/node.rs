@@ -1,8 +1,8 @@
 //! The part of the Node authorizer that covers a kubelet's informers and pods. All its other reads are reviewed.
 
-use crate::auth::attributes::Attributes;
 use crate::auth::identity::Identity;
-use crate::auth::pods::Related;
+use crate::auth::local::pods::Related;
+use crate::auth::review::attributes::Attributes;
 
 /// The Node authorizer's result for a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

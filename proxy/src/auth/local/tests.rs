@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 use weir_core::{ObjectKey, ResourceVersion};
 
 use super::*;
-use crate::auth::bound_token::BoundToken;
-use crate::auth::pods::Pod;
-use crate::auth::rbac::RbacKind::{self, ClusterRole, ClusterRoleBinding, Role, RoleBinding};
+use crate::auth::identity::bound_token::BoundToken;
+use crate::auth::local::pods::Pod;
+use crate::auth::local::rbac::RbacKind::{self, ClusterRole, ClusterRoleBinding, Role, RoleBinding};
 
 const PODS: &str = "/api/v1/namespaces/harbor/pods";
 const SECOND: Duration = Duration::from_secs(1);

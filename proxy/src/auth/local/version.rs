@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use tokio::time::Instant;
 
 use super::{LocalAuthorizer, WATCH_LIMIT, node};
+use crate::auth::grants::inputs_version::InputsVersion;
 use crate::auth::identity::Identity;
-use crate::auth::inputs_version::InputsVersion;
 
 impl LocalAuthorizer {
     /// `None` if one of the user's inputs is not watched, or too old for open watches. Call it before

@@ -1,7 +1,7 @@
 //! Says whether local authorization is on, and why not, in words for an operator.
 
-use super::chain::{Chain, Reason};
-use super::local::InputState;
+use crate::auth::chain::{Chain, Reason};
+use crate::auth::local::InputState;
 
 /// The remedy where only the operator can know the apiserver's authorizers.
 const NAME_THEM: &str = "if the apiserver's authorizers begin with Node and RBAC, and no webhook precedes them, \
@@ -16,7 +16,7 @@ pub struct LocalVerdict {
 }
 
 impl LocalVerdict {
-    pub(super) fn new(chain: Chain, rbac: InputState) -> Self {
+    pub(in crate::auth) fn new(chain: Chain, rbac: InputState) -> Self {
         Self { chain, rbac }
     }
 

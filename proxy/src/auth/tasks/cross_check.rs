@@ -12,13 +12,13 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 use tracing::error;
 
-use super::Authorizer;
-use super::attributes::Attributes;
-use super::caller::Caller;
-use super::chain::{Chain, Reason};
-use super::identity::Identity;
-use super::local::{Basis, Probe};
-use super::review;
+use crate::auth::Authorizer;
+use crate::auth::caller::Caller;
+use crate::auth::chain::{Chain, Reason};
+use crate::auth::identity::Identity;
+use crate::auth::local::{Basis, Probe};
+use crate::auth::review;
+use crate::auth::review::attributes::Attributes;
 
 /// One local decision in this many is sampled.
 const SAMPLE_ONE_IN: u32 = 100;
@@ -29,25 +29,25 @@ const SETTLE_TIME: Duration = Duration::from_secs(3);
 
 /// The sample that waits for its review. A newer one replaces it.
 #[derive(Debug, Default)]
-pub(super) struct CrossChecks {
+pub(in crate::auth) struct CrossChecks {
     pending: Mutex<Option<Sample>>,
     offered: Notify,
 }
 
 /// A read that weir has allowed.
 #[derive(Debug)]
-pub(super) struct Sample {
-    pub(super) caller: Caller,
+pub(in crate::auth) struct Sample {
+    pub(in crate::auth) caller: Caller,
     /// The review's request body.
-    pub(super) review: Bytes,
-    pub(super) user: Arc<Identity>,
-    pub(super) read: Attributes,
-    pub(super) basis: Basis,
+    pub(in crate::auth) review: Bytes,
+    pub(in crate::auth) user: Arc<Identity>,
+    pub(in crate::auth) read: Attributes,
+    pub(in crate::auth) basis: Basis,
 }
 
 impl CrossChecks {
     /// Offers a local decision, and builds its sample if it is chosen.
-    pub(super) fn offer(&self, sample: impl FnOnce() -> Sample) {
+    pub(in crate::auth) fn offer(&self, sample: impl FnOnce() -> Sample) {
         if rand::random_ratio(1, SAMPLE_ONE_IN) {
             *self.pending.lock() = Some(sample());
             self.offered.notify_one();
@@ -57,7 +57,7 @@ impl CrossChecks {
 
 impl Authorizer {
     /// Reviews the samples. Runs until dropped.
-    pub(super) async fn run_cross_checks(&self) {
+    pub(in crate::auth) async fn run_cross_checks(&self) {
         loop {
             self.cross_checks.offered.notified().await;
             let sample = self.cross_checks.pending.lock().take();

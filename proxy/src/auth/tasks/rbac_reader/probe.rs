@@ -14,8 +14,8 @@ use weir_daemon::internal::Retried;
 use weir_upstream::Connection;
 
 use super::{Event, JSON, Lines, RbacReader, ReadError, collection, fetch, get, prefix, watch_path};
+use crate::auth::local::rbac::Metadata;
 use crate::auth::local::{Input, Probe};
-use crate::auth::rbac::Metadata;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay after a failure.

@@ -7,15 +7,15 @@ use tokio::time::Instant;
 use weir_core::GroupVersionResource;
 use weir_core::request_info::{RequestInfo, Verb};
 
-use super::attributes::Attributes;
-use super::caller::Caller;
-use super::chain::UpstreamAuthorizers;
-use super::cross_check::Sample;
-use super::decisions::{CallerKey, DecisionKey};
-use super::grants::{Credential, Evaluation, LocalGrant, RbacChange};
-use super::identity::{Authentication, IDENTITY_TTL};
-use super::local::{REQUEST_LIMIT, Readiness, WATCH_LIMIT};
-use super::{Authorizer, NoPermit, Permit};
+use crate::auth::caller::Caller;
+use crate::auth::chain::UpstreamAuthorizers;
+use crate::auth::decisions::{CallerKey, DecisionKey};
+use crate::auth::grants::{Credential, Evaluation, LocalGrant, RbacChange};
+use crate::auth::identity::{Authentication, IDENTITY_TTL};
+use crate::auth::local::{REQUEST_LIMIT, Readiness, WATCH_LIMIT};
+use crate::auth::review::attributes::Attributes;
+use crate::auth::tasks::cross_check::Sample;
+use crate::auth::{Authorizer, NoPermit, Permit};
 
 impl Authorizer {
     /// Records that a mirror of this resource is running. Some of upstream's rules exist only with their resource.
@@ -24,7 +24,7 @@ impl Authorizer {
     }
 
     /// The attributes of a read that may be decided locally. An audit event needs upstream's reason.
-    pub(super) fn local_attributes(&self, info: &RequestInfo) -> Option<Attributes> {
+    pub(in crate::auth) fn local_attributes(&self, info: &RequestInfo) -> Option<Attributes> {
         let is_audited =
             || self.audit_policy.as_ref().is_some_and(|policy| policy.covers(&info.group_version_resource()));
         if self.local.configured() == UpstreamAuthorizers::None || is_audited() {
@@ -51,7 +51,7 @@ impl Authorizer {
     }
 
     /// Authorizes a request without an access review. `None` if it needs one.
-    pub(super) async fn authorize_locally(
+    pub(in crate::auth) async fn authorize_locally(
         &self,
         key: DecisionKey,
         caller_key: CallerKey,
@@ -144,7 +144,7 @@ impl Authorizer {
 
     /// The known authentication of a reviewed watch. Inputs that are too old for a new request may still keep
     /// the watch out of the periodic round from its start.
-    pub(super) async fn known_for_watch(
+    pub(in crate::auth) async fn known_for_watch(
         &self,
         caller: &Caller,
         info: &RequestInfo,
@@ -167,7 +167,11 @@ impl Authorizer {
     }
 
     /// Evaluates a caller's open watches, or `only` one of them. Returns those that need no review.
-    pub(super) fn reevaluate(&self, caller_key: CallerKey, only: Option<DecisionKey>) -> Vec<LocalGrant> {
+    pub(in crate::auth) fn reevaluate(
+        &self,
+        caller_key: CallerKey,
+        only: Option<DecisionKey>,
+    ) -> Vec<LocalGrant> {
         let now = Instant::now();
         self.grants.reevaluate(
             caller_key,
@@ -183,7 +187,7 @@ impl Authorizer {
 
     /// Confirms a caller's open watches if its credential is valid and their inputs are unchanged. Returns
     /// false if they have to be evaluated.
-    pub(super) fn confirm_unchanged(&self, caller_key: CallerKey) -> bool {
+    pub(in crate::auth) fn confirm_unchanged(&self, caller_key: CallerKey) -> bool {
         let now = Instant::now();
         self.grants.confirm_unchanged(caller_key, now, |caller, authentication| {
             self.local.probe_for_watches(now);
@@ -204,7 +208,7 @@ impl Authorizer {
     }
 
     /// Handles an RBAC change that the inputs already hold. Returns the number of reviews that became urgent.
-    pub(super) fn on_rbac_change(&self, change: &RbacChange) -> usize {
+    pub(in crate::auth) fn on_rbac_change(&self, change: &RbacChange) -> usize {
         for caller_key in self.grants.callers(change.namespace.as_deref(), |user| change.affects(user)) {
             self.reevaluate(caller_key, None);
         }

@@ -19,7 +19,7 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The review limiter. Clones share the permits.
 #[derive(Clone, Debug)]
-pub(super) struct ReviewLimiter {
+pub(in crate::auth) struct ReviewLimiter {
     /// For credentials that upstream has not accepted yet. Keyed by address, since tokens can be made up.
     unverified: ConcurrencyLimiter,
     /// For all reviews. Keyed by credential if that is verified.
@@ -27,20 +27,20 @@ pub(super) struct ReviewLimiter {
 }
 
 /// The permits of one review, released on drop.
-pub(super) struct ReviewPermit {
+pub(in crate::auth) struct ReviewPermit {
     _unverified: Option<LimiterPermit>,
     _all: LimiterPermit,
 }
 
 impl ReviewLimiter {
-    pub(super) fn new() -> Self {
+    pub(in crate::auth) fn new() -> Self {
         let limiter =
             |total| ConcurrencyLimiter::new(ConcurrencyLimits::total(total).per_client(MAX_PER_CLIENT));
         Self { unverified: limiter(MAX_UNVERIFIED), all: limiter(MAX_IN_FLIGHT) }
     }
 
     /// Waits for a permit. `None` on timeout. Without a `client`, only the total limit applies.
-    pub(super) async fn acquire(
+    pub(in crate::auth) async fn acquire(
         &self,
         client: Option<&ClientIdentity>,
         is_verified: bool,

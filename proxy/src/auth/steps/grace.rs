@@ -6,12 +6,13 @@ use serde::Deserialize;
 use tokio::time::Instant;
 use weir_core::request_info::RequestInfo;
 
-use super::attributes::Attributes;
-use super::caller::Caller;
-use super::decisions::CallerKey;
-use super::grants::RevocationCause;
-use super::local::Revoked;
-use super::{Authorizer, bound_token};
+use crate::auth::Authorizer;
+use crate::auth::caller::Caller;
+use crate::auth::decisions::CallerKey;
+use crate::auth::grants::RevocationCause;
+use crate::auth::identity::bound_token;
+use crate::auth::local::Revoked;
+use crate::auth::review::attributes::Attributes;
 
 /// The claims of a JWT that can end it. They are only ever a reason to refuse, so no signature is needed.
 #[derive(Default, Deserialize)]
@@ -44,12 +45,12 @@ impl Claims {
 
 impl Authorizer {
     /// Whether a cached allow stands in for a review that upstream cannot give.
-    pub(super) fn is_in_grace(&self, allowed_at: Instant) -> bool {
+    pub(in crate::auth) fn is_in_grace(&self, allowed_at: Instant) -> bool {
         allowed_at.elapsed() >= self.decisions.limits().allowed || self.upstream.is_suspect()
     }
 
     /// Whether weir knows a reason why upstream might not repeat an allow.
-    pub(super) async fn has_grace_ended(
+    pub(in crate::auth) async fn has_grace_ended(
         &self,
         caller: &Caller,
         info: &RequestInfo,
@@ -69,7 +70,7 @@ impl Authorizer {
     }
 
     /// Applies the same rule to a caller's open watches, which upstream cannot review. A 401 has ended them already.
-    pub(super) fn end_watches_without_grace(&self, caller_key: CallerKey, caller: &Caller) {
+    pub(in crate::auth) fn end_watches_without_grace(&self, caller_key: CallerKey, caller: &Caller) {
         let claims = Claims::of(caller);
         let ended = self.grants.revoke_if(caller_key, |user, read, namespace, allowed_at| {
             self.has_token_ended(&claims, allowed_at)
@@ -80,7 +81,7 @@ impl Authorizer {
 
     /// Has the pod index loaded for a kubelet or a pod-bound token that is only ever reviewed, or the removal of its
     /// pod would go unseen.
-    pub(super) fn follow_pod_of(&self, caller: &Caller) {
+    pub(in crate::auth) fn follow_pod_of(&self, caller: &Caller) {
         let depends_on_pods = || match caller {
             Caller::User(user) => user.identity().is_node(),
             Caller::Token(_) => Claims::of(caller).bindings.pod.is_some(),

@@ -22,9 +22,9 @@ use weir_core::{ObjectKey, ResourceVersion};
 
 use self::rules::Rules;
 use self::subjects::SubjectIndex;
-use super::attributes::Attributes;
-use super::grants::{RbacChange, Subject};
-use super::identity::Identity;
+use crate::auth::grants::{RbacChange, Subject};
+use crate::auth::identity::Identity;
+use crate::auth::review::attributes::Attributes;
 
 /// The index's capacity: 100,000 objects of 1.5 KB; typical clusters have thousands. Beyond it a resource is
 /// not indexed: every read is reviewed, and revocations wait for the periodic reauthorization.
@@ -44,7 +44,7 @@ static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
 /// The four RBAC resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) enum RbacKind {
+pub(in crate::auth) enum RbacKind {
     Role,
     RoleBinding,
     ClusterRole,
@@ -53,17 +53,17 @@ pub(super) enum RbacKind {
 
 /// The key of an RBAC object. The namespace is empty at cluster scope.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct RbacKey {
-    pub(super) kind: RbacKind,
-    pub(super) namespace: Box<str>,
-    pub(super) name: Box<str>,
+pub(in crate::auth) struct RbacKey {
+    pub(in crate::auth) kind: RbacKind,
+    pub(in crate::auth) namespace: Box<str>,
+    pub(in crate::auth) name: Box<str>,
 }
 
 /// The fields of an RBAC object or service account that weir uses.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct RbacObject<'a> {
-    pub(super) metadata: Metadata,
+pub(in crate::auth) struct RbacObject<'a> {
+    pub(in crate::auth) metadata: Metadata,
     #[serde(default)]
     subjects: Option<Vec<RawSubject>>,
     #[serde(default)]
@@ -75,15 +75,15 @@ pub(super) struct RbacObject<'a> {
 /// The metadata of an object or list.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(super) struct Metadata {
-    pub(super) name: Box<str>,
-    pub(super) namespace: Box<str>,
-    pub(super) uid: Box<str>,
-    pub(super) deletion_timestamp: Option<IgnoredAny>,
+pub(in crate::auth) struct Metadata {
+    pub(in crate::auth) name: Box<str>,
+    pub(in crate::auth) namespace: Box<str>,
+    pub(in crate::auth) uid: Box<str>,
+    pub(in crate::auth) deletion_timestamp: Option<IgnoredAny>,
     resource_version: Box<str>,
     /// A list's continue token.
     #[serde(rename = "continue")]
-    pub(super) continue_token: Option<Box<str>>,
+    pub(in crate::auth) continue_token: Option<Box<str>>,
 }
 
 #[derive(Debug, Default, Hash, Deserialize)]
@@ -103,7 +103,7 @@ struct RoleRef {
 
 /// A role or binding in the form that the index holds.
 #[derive(Debug)]
-pub(super) struct RbacEntry {
+pub(in crate::auth) struct RbacEntry {
     key: RbacKey,
     content: Content,
 }
@@ -116,7 +116,7 @@ enum Content {
 
 /// The index of roles and bindings.
 #[derive(Debug, Default)]
-pub(super) struct RbacIndex {
+pub(in crate::auth) struct RbacIndex {
     bindings: HashMap<RbacKey, Binding>,
     roles: HashMap<RbacKey, Role>,
     by_subject: SubjectIndex,
@@ -151,11 +151,11 @@ struct Binding {
 
 impl RbacKind {
     /// All four resources.
-    pub(super) const ALL: [Self; 4] =
+    pub(in crate::auth) const ALL: [Self; 4] =
         [Self::Role, Self::RoleBinding, Self::ClusterRole, Self::ClusterRoleBinding];
 
     /// The plural resource name.
-    pub(super) fn resource(self) -> &'static str {
+    pub(in crate::auth) fn resource(self) -> &'static str {
         match self {
             Self::Role => "roles",
             Self::RoleBinding => "rolebindings",
@@ -174,19 +174,19 @@ impl RbacKind {
 
 impl Metadata {
     /// `None` if the resourceVersion is not a number.
-    pub(super) fn revision(&self) -> Option<ResourceVersion> {
+    pub(in crate::auth) fn revision(&self) -> Option<ResourceVersion> {
         self.resource_version.parse().ok()
     }
 
     /// The object's namespace and name.
-    pub(super) fn key(&self) -> ObjectKey {
+    pub(in crate::auth) fn key(&self) -> ObjectKey {
         ObjectKey::new(&self.namespace, &self.name)
     }
 }
 
 impl RbacObject<'_> {
     /// Does the part of an update whose time grows with the object's size.
-    pub(super) fn into_entry(self, kind: RbacKind) -> RbacEntry {
+    pub(in crate::auth) fn into_entry(self, kind: RbacKind) -> RbacEntry {
         let key = RbacKey::new(kind, &self.metadata.key());
         let content = if kind.is_role() {
             let rules = self.rules.map(RawValue::get).unwrap_or_default();
@@ -242,7 +242,7 @@ impl RawSubject {
 
 impl RbacIndex {
     /// Whether a binding allows the read. If so, returns the version of the later of the binding and its role.
-    pub(super) fn allows(&self, user: &Identity, read: &Attributes) -> Option<u64> {
+    pub(in crate::auth) fn allows(&self, user: &Identity, read: &Attributes) -> Option<u64> {
         let mut budget = MAX_DECISION_BYTES;
         for (key, bound) in self.by_subject.roles(user, read.namespace()) {
             budget = budget.checked_sub(OBJECT_BYTES + key.bytes())?;
@@ -256,7 +256,7 @@ impl RbacIndex {
     }
 
     /// Adds or updates an object. Returns the subjects that may have lost permissions.
-    pub(super) fn set(&mut self, RbacEntry { key, content }: RbacEntry) -> Option<RbacChange> {
+    pub(in crate::auth) fn set(&mut self, RbacEntry { key, content }: RbacEntry) -> Option<RbacChange> {
         self.version += 1;
         match content {
             Content::Role(role) => self.set_role(&key, role),
@@ -311,7 +311,7 @@ impl RbacIndex {
     }
 
     /// Removes an object. Returns the subjects that may have lost permissions.
-    pub(super) fn delete(&mut self, key: &RbacKey) -> Option<RbacChange> {
+    pub(in crate::auth) fn delete(&mut self, key: &RbacKey) -> Option<RbacChange> {
         self.version += 1;
         if key.kind.is_role() {
             self.remove_role(key)?;
@@ -322,18 +322,18 @@ impl RbacIndex {
     }
 
     /// A number that changes with each update and removal.
-    pub(super) fn version(&self) -> u64 {
+    pub(in crate::auth) fn version(&self) -> u64 {
         self.version
     }
 
     /// The keys of all objects of `kind`.
-    pub(super) fn keys(&self, kind: RbacKind) -> impl Iterator<Item = ObjectKey> {
+    pub(in crate::auth) fn keys(&self, kind: RbacKind) -> impl Iterator<Item = ObjectKey> {
         let keys = self.roles.keys().chain(self.bindings.keys()).filter(move |key| key.kind == kind);
         keys.map(|key| ObjectKey::new(&key.namespace, &key.name))
     }
 
     /// Whether the index exceeds its capacity.
-    pub(super) fn is_full(&self) -> bool {
+    pub(in crate::auth) fn is_full(&self) -> bool {
         self.bytes > MAX_BYTES
     }
 
@@ -360,7 +360,7 @@ impl RbacIndex {
 }
 
 impl RbacKey {
-    pub(super) fn new(kind: RbacKind, key: &ObjectKey) -> Self {
+    pub(in crate::auth) fn new(kind: RbacKind, key: &ObjectKey) -> Self {
         Self { kind, namespace: key.namespace().into(), name: key.name().into() }
     }
 

@@ -3,14 +3,14 @@
 use weir_core::request_info::{RequestInfo, Verb};
 use weir_core::selector::{FieldSelector, LabelSelector};
 
-use super::review::{ResourceAttributes, texts};
+use crate::auth::review::{ResourceAttributes, texts};
 
 /// The most text that the local authorizer evaluates. Each valid name has at most 253 bytes.
 const MAX_BYTES: usize = 2_048;
 
 /// The texts of [`ResourceAttributes`], and then the selected node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct StoredAttributes {
+pub(in crate::auth) struct StoredAttributes {
     text: Box<str>,
     /// The start of each attribute in `text`, and the end of the last. A URL has at most 64 KiB.
     bounds: [u32; 11],
@@ -18,14 +18,14 @@ pub(super) struct StoredAttributes {
 
 /// A get, list or watch of a resource, as the RBAC and Node authorizers see it. Absent attributes are empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Attributes {
-    pub(super) verb: &'static str,
+pub(in crate::auth) struct Attributes {
+    pub(in crate::auth) verb: &'static str,
     stored: StoredAttributes,
 }
 
 /// The attributes of an open watch.
 #[derive(Debug)]
-pub(super) enum WatchAttributes {
+pub(in crate::auth) enum WatchAttributes {
     Reviewed(StoredAttributes),
     /// The local authorizer may decide.
     Local(Attributes),
@@ -48,27 +48,27 @@ impl StoredAttributes {
 }
 
 impl WatchAttributes {
-    pub(super) fn of(info: &RequestInfo) -> Self {
+    pub(in crate::auth) fn of(info: &RequestInfo) -> Self {
         Self::Reviewed(StoredAttributes::new(info, ""))
     }
 
-    pub(super) fn local(&self) -> Option<&Attributes> {
+    pub(in crate::auth) fn local(&self) -> Option<&Attributes> {
         if let Self::Local(read) = self { Some(read) } else { None }
     }
 
-    pub(super) fn get(&self) -> ResourceAttributes<'_> {
+    pub(in crate::auth) fn get(&self) -> ResourceAttributes<'_> {
         let (Self::Reviewed(stored) | Self::Local(Attributes { stored, .. })) = self;
         ResourceAttributes::from_texts(std::array::from_fn(|index| stored.get(index)))
     }
 
-    pub(super) fn namespace(&self) -> &str {
+    pub(in crate::auth) fn namespace(&self) -> &str {
         self.get().namespace
     }
 }
 
 impl Attributes {
     /// `None` for any other request, a subresource, an invalid selector and overlong names. Those are reviewed.
-    pub(super) fn of(info: &RequestInfo) -> Option<Self> {
+    pub(in crate::auth) fn of(info: &RequestInfo) -> Option<Self> {
         let verb = match info.verb {
             Verb::Get => "get",
             Verb::List => "list",
@@ -86,31 +86,31 @@ impl Attributes {
         (bytes <= MAX_BYTES).then(|| Self { verb, stored: StoredAttributes::new(info, selected_node) })
     }
 
-    pub(super) fn group(&self) -> &str {
+    pub(in crate::auth) fn group(&self) -> &str {
         self.stored.get(2)
     }
 
-    pub(super) fn resource(&self) -> &str {
+    pub(in crate::auth) fn resource(&self) -> &str {
         self.stored.get(4)
     }
 
-    pub(super) fn namespace(&self) -> &str {
+    pub(in crate::auth) fn namespace(&self) -> &str {
         self.stored.get(0)
     }
 
     /// The name in the path, or in a `metadata.name=` selector.
-    pub(super) fn name(&self) -> &str {
+    pub(in crate::auth) fn name(&self) -> &str {
         self.stored.get(6)
     }
 
     /// The value of a `spec.nodeName=` selector. A get and a `/watch/` path have none.
-    pub(super) fn selected_node(&self) -> &str {
+    pub(in crate::auth) fn selected_node(&self) -> &str {
         self.stored.get(9)
     }
 
     /// The attributes of a GET of `target`, a path with an optional query.
     #[cfg(test)]
-    pub(super) fn parse(target: &str) -> Option<Self> {
+    pub(in crate::auth) fn parse(target: &str) -> Option<Self> {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         Self::of(&RequestInfo::parse("GET", path, &weir_core::query::Query::parse(query)).unwrap())
     }

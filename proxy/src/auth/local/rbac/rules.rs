@@ -4,7 +4,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::MAX_DECISION_BYTES;
-use crate::auth::attributes::Attributes;
+use crate::auth::review::attributes::Attributes;
 
 /// The estimated overhead of one value of a rule.
 const VALUE_BYTES: usize = 40;

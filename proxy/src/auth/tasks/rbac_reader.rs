@@ -31,11 +31,11 @@ use weir_daemon::backoff::Backoff;
 use weir_daemon::internal::Retried;
 use weir_upstream::{BoxError, ConnectError, Connection, Role, SendError, Upstream};
 
-use super::Authorizer;
-use super::chain::{Chain, Reason, UpstreamAuthorizers};
-use super::grants::RbacChange;
-use super::local::{Freshness, Input, InputState, LocalAuthorizer};
-use super::rbac::{Metadata, RbacKind, RbacObject};
+use crate::auth::Authorizer;
+use crate::auth::chain::{Chain, Reason, UpstreamAuthorizers};
+use crate::auth::grants::RbacChange;
+use crate::auth::local::rbac::{Metadata, RbacKind, RbacObject};
+use crate::auth::local::{Freshness, Input, InputState, LocalAuthorizer};
 
 const JSON: &str = "application/json";
 /// Objects per list page.

@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use http::request::Parts;
 
-use super::caller::Caller;
-use super::certificate::has_protocol_token;
-use super::identity::IDENTITY_TTL;
-use super::{Authorizer, Identity, NoPermit};
+use crate::auth::caller::Caller;
+use crate::auth::certificate::has_protocol_token;
+use crate::auth::identity::IDENTITY_TTL;
+use crate::auth::{Authorizer, Identity, NoPermit};
 
 /// The credential of a request, kept until its response.
 #[derive(Debug)]

@@ -15,10 +15,10 @@ use weir_core::{GroupVersionResource, Object};
 use weir_daemon::backoff::Backoff;
 use weir_daemon::internal::Retried;
 
-use super::Authorizer;
-use super::identity::IdentityCache;
-use super::local::{LocalAuthorizer, Probe, Revoked};
-use super::pods::{Pod, PodIndex};
+use crate::auth::Authorizer;
+use crate::auth::identity::IdentityCache;
+use crate::auth::local::pods::{Pod, PodIndex};
+use crate::auth::local::{LocalAuthorizer, Probe, Revoked};
 use crate::hub::follow::{HubFollower, Next};
 use crate::mirror::Mirror;
 use crate::mirror::registry::{IDLE_TIMEOUT, MirrorState, Mirrors};

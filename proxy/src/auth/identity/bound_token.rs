@@ -18,17 +18,17 @@ use weir_core::internal::bearer_token;
 
 /// The longest time for which one authentication counts. It bounds the delay for causes that weir cannot
 /// see, such as a removed signing key.
-pub(super) const MAX_LIFETIME: Duration = Duration::from_secs(600);
+pub(crate) const MAX_LIFETIME: Duration = Duration::from_secs(600);
 
 /// A token that stays valid while its service account and its pod exist.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct BoundToken {
-    pub(super) account: ObjectKey,
-    pub(super) account_uid: String,
-    pub(super) pod: ObjectKey,
-    pub(super) pod_uid: String,
+pub(crate) struct BoundToken {
+    pub(crate) account: ObjectKey,
+    pub(crate) account_uid: String,
+    pub(crate) pod: ObjectKey,
+    pub(crate) pod_uid: String,
     /// When upstream has to authenticate the token again.
-    pub(super) expires_at: Instant,
+    pub(crate) expires_at: Instant,
 }
 
 #[derive(Deserialize)]
@@ -61,7 +61,7 @@ struct Reference {
 impl BoundToken {
     /// Reads the token in an `Authorization` header that was sent upstream at `sent_at`, which is `wall_time`
     /// on the system clock. `None` unless it is an unexpired JWT that is bound to a pod.
-    pub(super) fn parse(header: &HeaderValue, sent_at: Instant, wall_time: SystemTime) -> Option<Self> {
+    pub(crate) fn parse(header: &HeaderValue, sent_at: Instant, wall_time: SystemTime) -> Option<Self> {
         let Claims { exp, private } = claims(header)?;
         let since_epoch = wall_time.duration_since(SystemTime::UNIX_EPOCH).ok()?;
         let remaining = Duration::from_secs(exp).checked_sub(since_epoch)?;
@@ -76,13 +76,13 @@ impl BoundToken {
     }
 
     /// The user name of the token's service account.
-    pub(super) fn username(&self) -> String {
+    pub(crate) fn username(&self) -> String {
         format!("system:serviceaccount:{}:{}", self.account.namespace(), self.account.name())
     }
 }
 
 /// The claims of the JWT in an `Authorization` header.
-pub(super) fn claims<T: DeserializeOwned>(header: &HeaderValue) -> Option<T> {
+pub(crate) fn claims<T: DeserializeOwned>(header: &HeaderValue) -> Option<T> {
     let token = bearer_token(header.as_bytes())?;
     let [_, payload, _] = token.splitn(4, |byte| *byte == b'.').collect::<Vec<_>>()[..] else { return None };
     serde_json::from_slice(&URL_SAFE_NO_PAD.decode(payload).ok()?).ok()
@@ -90,7 +90,7 @@ pub(super) fn claims<T: DeserializeOwned>(header: &HeaderValue) -> Option<T> {
 
 /// The header of a token for the account `harbor/agent` and the pod `harbor/crane`, with `more` private claims.
 #[cfg(test)]
-pub(super) fn test_header(exp: u64, more: &str) -> HeaderValue {
+pub(crate) fn test_header(exp: u64, more: &str) -> HeaderValue {
     let claims = format!(
         r#"{{"exp":{exp},"kubernetes.io":{{"namespace":"harbor","serviceaccount":{{"name":"agent","uid":"a1"}},
         "pod":{{"name":"crane","uid":"p1"}}{more}}}}}"#

@@ -20,7 +20,7 @@ static NEXT_VERSION: AtomicU64 = AtomicU64::new(1);
 /// About 250 bytes a pod and 200 for each reference on a node: 70 MB for 150,000 pods with one each. The
 /// index has no bound of its own, since it follows a mirror that the memory limit bounds.
 #[derive(Debug, Default)]
-pub(super) struct PodIndex {
+pub(in crate::auth) struct PodIndex {
     pods: HashMap<ObjectKey, Pod>,
     references: HashMap<ObjectOnNode, References>,
     /// The last update on each node, by a short hash of its name: at most 65,536 entries of 16 bytes.
@@ -29,12 +29,12 @@ pub(super) struct PodIndex {
 
 /// The facts about one pod.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Pod {
-    pub(super) uid: Box<str>,
-    pub(super) is_terminating: bool,
+pub(in crate::auth) struct Pod {
+    pub(in crate::auth) uid: Box<str>,
+    pub(in crate::auth) is_terminating: bool,
     /// A kubelet creates mirror pods itself, so they give it no access to other objects.
     is_mirror_pod: bool,
-    pub(super) node: Box<str>,
+    pub(in crate::auth) node: Box<str>,
     /// The objects in its image pull secrets, its volumes, and the environment of its containers and init containers.
     /// Those of ephemeral containers and the Secrets of storage drivers are left to a review.
     references: Vec<(Related, Box<str>)>,
@@ -42,7 +42,7 @@ pub(super) struct Pod {
 
 /// The kinds of objects that a kubelet may read because of a pod on its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) enum Related {
+pub(in crate::auth) enum Related {
     ConfigMap,
     Secret,
     /// The pod itself, even a mirror pod.
@@ -67,7 +67,7 @@ struct References {
 
 impl PodIndex {
     /// Adds or replaces a pod, or removes it if `pod` is `None`.
-    pub(super) fn update(&mut self, key: &ObjectKey, pod: Option<Pod>) {
+    pub(in crate::auth) fn update(&mut self, key: &ObjectKey, pod: Option<Pod>) {
         if self.pods.get(key) == pod.as_ref() {
             return;
         }
@@ -93,17 +93,23 @@ impl PodIndex {
     }
 
     /// A number that changes with the pods on `node`.
-    pub(super) fn version_of(&self, node: &str) -> u64 {
+    pub(in crate::auth) fn version_of(&self, node: &str) -> u64 {
         self.versions.get(&short_hash(node)).copied().unwrap_or_default()
     }
 
     /// Whether the pod exists with this UID and is not terminating.
-    pub(super) fn has(&self, key: &ObjectKey, uid: &str) -> bool {
+    pub(in crate::auth) fn has(&self, key: &ObjectKey, uid: &str) -> bool {
         self.pods.get(key).is_some_and(|pod| *pod.uid == *uid && !pod.is_terminating)
     }
 
     /// A number that stays equal while pods relate an object to `node`. `None` if none does.
-    pub(super) fn relation(&self, node: &str, kind: Related, namespace: &str, name: &str) -> Option<u64> {
+    pub(in crate::auth) fn relation(
+        &self,
+        node: &str,
+        kind: Related,
+        namespace: &str,
+        name: &str,
+    ) -> Option<u64> {
         if kind == Related::Pod {
             let pod = self.pods.get(&ObjectKey::new(namespace, name)).filter(|pod| *pod.node == *node)?;
             return Some(self.pods.hasher().hash_one(&pod.uid));
@@ -128,7 +134,7 @@ impl ObjectOnNode {
 
 impl Pod {
     /// Keeps only as many references as the index takes.
-    pub(super) fn bounded(mut self) -> Self {
+    pub(in crate::auth) fn bounded(mut self) -> Self {
         self.references.retain(|(_, name)| name.len() <= MAX_NAME_BYTES);
         self.references.sort_unstable();
         self.references.dedup();

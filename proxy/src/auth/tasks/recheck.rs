@@ -3,7 +3,7 @@
 //!
 //! [`WatchGrants`] acts on the results; nothing here decides access. A review that fails, or that upstream
 //! cannot decide, is retried on schedule and ends no watch before the re-check limit, unless upstream is unreachable
-//! and the watch's [grace](super::grace) has ended.
+//! and the watch's grace has ended.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -16,11 +16,11 @@ use futures_util::{FutureExt, StreamExt};
 use tokio::time::{Instant, MissedTickBehavior, sleep_until};
 use weir_daemon::limiter::TokenBucket;
 
-use super::Authorizer;
-use super::caller::Caller;
-use super::decisions::{CallerKey, ReviewOutcome, ReviewResult};
-use super::grants::{DueReview, RevocationCause, Step, WatchGrants};
-use super::identity::IDENTITY_TTL;
+use crate::auth::caller::Caller;
+use crate::auth::decisions::{CallerKey, ReviewOutcome, ReviewResult};
+use crate::auth::grants::{DueReview, RevocationCause, Step, WatchGrants};
+use crate::auth::identity::IDENTITY_TTL;
+use crate::auth::{Authorizer, review};
 
 /// The maximum reviews in flight. More would only queue at a slow upstream.
 const MAX_IN_FLIGHT: usize = 32;
@@ -148,9 +148,7 @@ impl Rechecks {
         let sent_at = Instant::now();
         let response = self.authorizer.send_review_unless_hung(&caller, review).await;
         let outcome = match &response {
-            Ok(response) => {
-                super::review::recheck_outcome(response, self.grants().is_affected_by_change(key))
-            }
+            Ok(response) => review::recheck_outcome(response, self.grants().is_affected_by_change(key)),
             Err(outcome) => *outcome,
         };
         self.authorizer.recheck_metrics.count_review(outcome);
@@ -159,8 +157,7 @@ impl Rechecks {
             self.authorizer.follow_pod_of(&caller);
         }
         let is_auditing = self.authorizer.audit_policy.is_some();
-        let reason =
-            response.ok().filter(|_| is_auditing).and_then(|response| super::review::reason(&response));
+        let reason = response.ok().filter(|_| is_auditing).and_then(|response| review::reason(&response));
         // A denial only invalidates the cache entry, so that new requests get their own review.
         let cached = if outcome == ReviewOutcome::Denied { ReviewOutcome::DeniedNow } else { outcome };
         self.authorizer.decisions.update(key, ReviewResult { reviewed: cached, reason }, sent_at).await;
