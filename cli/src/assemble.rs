@@ -16,8 +16,7 @@ use weir_proxy::audit::{Audit, Sink};
 use weir_proxy::audited::AuditPolicy;
 use weir_proxy::auth::{Authorizer, PodReader, RbacReader, RecheckLimits, Rechecks};
 use weir_proxy::drain::Drain;
-use weir_proxy::handler::Proxy;
-use weir_proxy::internal::follow_serving;
+use weir_proxy::internal::{MirrorOptions, ProxyOptions, follow_serving};
 use weir_proxy::metrics::{MirrorMetrics, ReplicaMetrics};
 use weir_proxy::mirror::local_replicas::LocalReplicaOptions;
 use weir_proxy::mirror::registry::{Backing, Mirrors};
@@ -85,12 +84,9 @@ pub(crate) async fn serve_clients(
     crate::version_check::spawn(&upstream, lifecycle);
     let authorizer = start_authorizer(process, listen, &upstream, &mirrors, audited);
     let observer = observer(process, listen, &authorizer);
-    let proxy = Proxy::new(mirrors, authorizer, passthrough, drain.clone()).with_observer(observer);
+    let proxy =
+        proxy_options(listen).build(mirrors, authorizer, passthrough, drain.clone()).with_observer(observer);
     let proxy = proxy.with_resource_names(Arc::new(PrefixNames::new(upstream.clone(), lifecycle.clone())));
-    let proxy = with_fallback_options(
-        weir_proxy::internal::with_universal_names(proxy, PrefixNames::is_universal),
-        listen,
-    );
     let proxy =
         Arc::new(proxy.with_memory_pressure(memory_pressure).with_client_limits(limiter).with_audit(audit));
     let server = Server::new(proxy, lifecycle.clone())
@@ -109,14 +105,13 @@ pub(crate) async fn serve_clients(
     Ok(address)
 }
 
-/// Applies the flags that decide which reads of mirrored resources go upstream.
-fn with_fallback_options(mut proxy: Proxy, listen: &ListenArguments) -> Proxy {
-    use weir_proxy::handler::internal;
-    if let Some(grace) = listen.load_grace {
-        proxy = internal::with_load_grace(proxy, grace);
+fn proxy_options(listen: &ListenArguments) -> ProxyOptions {
+    ProxyOptions {
+        fallback_watches: listen.limits.fallback_watches,
+        direct_reads: listen.limits.direct_reads,
+        load_grace: listen.load_grace.unwrap_or(ProxyOptions::default().load_grace),
+        is_universal_name: PrefixNames::is_universal,
     }
-    let proxy = internal::with_direct_reads(proxy, listen.limits.direct_reads);
-    internal::with_fallback_watches(proxy, listen.limits.fallback_watches)
 }
 
 /// Loads the mirrors of `--mirror`, `--preload` and `--siblings`.
@@ -152,17 +147,15 @@ fn new_mirrors(
     backing: Backing,
     replicas: Option<LocalReplicaOptions>,
 ) -> Arc<Mirrors> {
-    let mirrors =
-        Mirrors::with_backing(upstream.clone(), process.lifecycle.clone(), policy.mirror, backing.clone());
-    let mut mirrors =
-        weir_proxy::internal::with_preloads(mirrors, policy.preloads).with_idle_timeout(listen.common.idle);
-    weir_proxy::internal::set_max_event_delay(&mut mirrors, listen.limits.max_event_delay);
-    if let Some(limit) = memory::effective_limit(listen.common.memory_limit) {
-        weir_proxy::internal::size_cache(&mut mirrors, limit);
-    }
-    if let Some(timeout) = listen.proof_limit {
-        mirrors = mirrors.with_proof_timeout(timeout);
-    }
+    let options = MirrorOptions {
+        policy,
+        idle_timeout: listen.common.idle,
+        proof_timeout: listen.proof_limit,
+        max_event_delay: listen.limits.max_event_delay,
+        memory_limit: memory::effective_limit(listen.common.memory_limit),
+        ..MirrorOptions::default()
+    };
+    let mut mirrors = options.build(upstream.clone(), process.lifecycle.clone(), backing.clone());
     if let Some(replicas) = replicas {
         mirrors = mirrors.with_local_replicas(replicas);
     }

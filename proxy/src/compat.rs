@@ -2,6 +2,7 @@
 
 #![expect(deprecated, reason = "old paths lead to old functions")]
 
+pub(crate) mod bodies;
 pub(crate) mod functions;
 
 weir_core::internal::renamed_items! {

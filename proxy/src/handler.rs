@@ -11,12 +11,13 @@ pub mod get;
 mod handover;
 pub mod list;
 mod loading;
+pub(crate) mod options;
 pub(crate) mod outcome;
-mod proved_get;
+pub(crate) mod proved_get;
 mod read;
 mod reader;
 mod route;
-pub(crate) mod sharded;
+mod sharded;
 mod upstream_watch;
 pub mod watch;
 
@@ -31,6 +32,7 @@ use weir_core::Status;
 use weir_daemon::memory_pressure::MemoryPressure;
 
 use self::handover::Handover;
+use self::options::ProxyOptions;
 use self::outcome::Outcome;
 use self::read::MirrorRead;
 use self::route::Route;
@@ -62,34 +64,6 @@ pub struct Proxy {
     load_grace: Duration,
 }
 
-/// Items for weir's other crates, without any promise of compatibility.
-#[doc(hidden)]
-pub mod internal {
-    pub use super::proved_get::get_proved;
-    use super::{DirectReads, Duration, Proxy};
-    use crate::flow_control::fallback::{self, FallbackLimiter};
-
-    /// The default of [`with_fallback_watches`].
-    pub const DEFAULT_FALLBACK_WATCHES: usize = fallback::DEFAULT_FALLBACK_WATCHES;
-
-    /// Sets how many watches may be open upstream because their mirror cannot serve them.
-    pub fn with_fallback_watches(mut proxy: Proxy, watches: usize) -> Proxy {
-        proxy.flow_control.fallback = FallbackLimiter::with_watches(watches);
-        proxy
-    }
-
-    /// Sets how many small reads a second go upstream instead of waiting for a proof. Without it, none does.
-    pub fn with_direct_reads(mut proxy: Proxy, per_second: u32) -> Proxy {
-        proxy.flow_control.direct = DirectReads::new(per_second.into());
-        proxy
-    }
-
-    /// Sets how long a read waits for a loading mirror before it also waits for a fallback permit.
-    pub fn with_load_grace(proxy: Proxy, load_grace: Duration) -> Proxy {
-        Proxy { load_grace, ..proxy }
-    }
-}
-
 /// A read that has passed the client limits.
 #[derive(Clone, Copy)]
 struct RequestContext<'a> {
@@ -107,18 +81,7 @@ impl Proxy {
         passthrough: Passthrough,
         drain: Drain,
     ) -> Self {
-        Self {
-            passthrough: passthrough.with_drain(drain.clone()),
-            flow_control: FlowControl::default(),
-            audit: Audit::none(),
-            observer: Observer::default(),
-            resource_names: None,
-            is_universal_name: |_| false,
-            load_grace: loading::LOAD_GRACE,
-            mirrors,
-            authorizer,
-            drain,
-        }
+        ProxyOptions::default().build(mirrors, authorizer, passthrough, drain)
     }
 
     /// Sets the signal that rejects new lists and watches at the memory limit.

@@ -57,17 +57,9 @@ pub use compat::http;
 pub mod internal {
     pub use crate::auth::verdict::is_ruled_out_by_cluster;
     pub use crate::freshness::schedule::{Action, Lag, Schedule, Situation, Step};
-    pub use crate::handler::sharded::with_universal_names;
-    pub use crate::mirror::startup::{load_on_demand, load_preloads, with_preloads};
+    pub use crate::handler::options::ProxyOptions;
+    pub use crate::handler::proved_get::get_proved;
+    pub use crate::mirror::options::MirrorOptions;
+    pub use crate::mirror::startup::{load_on_demand, load_preloads};
     pub use crate::server::serving::follow_serving;
-
-    /// Sizes the cache of compressed segments for the process's memory limit.
-    pub fn size_cache(mirrors: &mut crate::mirror::registry::Mirrors, memory_limit: u64) {
-        mirrors.body_cache.size_for(memory_limit);
-    }
-
-    /// Sets the longest time for which a busy hub delays an event.
-    pub fn set_max_event_delay(mirrors: &mut crate::mirror::registry::Mirrors, delay: std::time::Duration) {
-        mirrors.max_event_delay = delay;
-    }
 }

@@ -17,6 +17,7 @@ mod lifecycle;
 pub mod local_replicas;
 mod memory;
 mod nodes;
+pub(crate) mod options;
 pub mod point_reads;
 pub mod proofs;
 pub mod registry;

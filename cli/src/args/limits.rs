@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use weir_proxy::flow_control::{ClientLimiter, ClientLimits};
-use weir_proxy::handler::internal::DEFAULT_FALLBACK_WATCHES;
+use weir_proxy::internal::ProxyOptions;
 use weir_proxy::server::accept::ConnectionLimits;
 
 use crate::args::{heading, parse};
@@ -43,7 +43,7 @@ pub(crate) struct LimitArguments {
     pub(crate) direct_reads: u32,
     /// Most watches that are open at the apiserver because their mirror cannot serve them; further ones get 429.
     /// Lower it if the apiserver cannot carry the clients of this process, and raise it for a large fleet.
-    #[arg(long, value_name = "COUNT", default_value_t = DEFAULT_FALLBACK_WATCHES)]
+    #[arg(long, value_name = "COUNT", default_value_t = ProxyOptions::default().fallback_watches)]
     #[arg(help_heading = heading::FLOW_CONTROL)]
     pub(crate) fallback_watches: usize,
 }

@@ -26,11 +26,6 @@ use crate::shard_prefix::{Collection, Naming, ShardPrefix};
 #[derive(Clone, Copy, Debug)]
 struct FilteredByPrefix;
 
-/// Sets which lower-case names mean the same in every cluster, so that they may be resolved for anyone.
-pub fn with_universal_names(proxy: Proxy, is_universal_name: fn(&str) -> bool) -> Proxy {
-    Proxy { is_universal_name, ..proxy }
-}
-
 impl Proxy {
     /// Like [`Self::admit_and_serve`], for a request whose prefix has been removed.
     pub(super) async fn serve_under_prefix(

@@ -107,7 +107,7 @@ impl Mirrors {
                 Backing::Nodes(peers) => self.serve_remote(entry, peers).await,
             }
         };
-        let idle_timeout = (!self.is_pinned(id)).then_some(self.idle_timeout);
+        let idle_timeout = (!self.is_pinned(id)).then_some(self.options.idle_timeout);
         let result = entry.run(idle_timeout, Box::pin(serve)).await;
         entry.health.send_replace(Health::Live);
         if let Backing::Nodes(peers) = &self.backing {
@@ -188,15 +188,18 @@ impl Mirrors {
         entry.state.send_replace(MirrorState::Loading);
         let resource = entry.id.group_resource();
         fanout.measure_delivery_lag(self.delivery_metrics.of(&resource));
-        fanout.set_max_event_delay(self.max_event_delay);
+        fanout.set_max_event_delay(self.options.max_event_delay);
         let mut proofs = self.proof_metrics.of(&resource);
-        if let Some(timeout) = self.proof_timeout {
+        if let Some(timeout) = self.options.proof_timeout {
             proofs = proofs.with_timeout(timeout);
         }
-        let compaction = CompactionEstimate::new(self.compaction_interval);
+        let compaction = CompactionEstimate::new(self.options.compaction_interval);
         let mirror = Arc::new(Mirror::new(spec, feed, fanout, proofs, compaction));
-        let checker =
-            ConsistencyChecker::new(mirror.clone(), self.check_interval, self.check_metrics.of(&resource));
+        let checker = ConsistencyChecker::new(
+            mirror.clone(),
+            self.options.check_interval,
+            self.check_metrics.of(&resource),
+        );
         let ready = async {
             let mut facts = mirror.feed().facts();
             // Cannot fail: the senders outlive this future.

@@ -44,7 +44,11 @@ impl MemoryHolder for Mirrors {
 
     fn footprints(&self) -> Vec<Footprint> {
         let footprint = |entry: &Arc<Entry>| {
-            Some(with_demand(entry.assembly.get()?.footprint(), self.readers.of(&entry.id), &self.policy))
+            Some(with_demand(
+                entry.assembly.get()?.footprint(),
+                self.readers.of(&entry.id),
+                &self.options.policy,
+            ))
         };
         self.running.all().iter().filter_map(footprint).collect()
     }

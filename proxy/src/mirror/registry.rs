@@ -21,29 +21,24 @@ use weir_shard_node::feed::freshness::tick::TickNamespace;
 use weir_shard_node::feed::metrics::FeedMetrics;
 use weir_shard_node::feed_registry::configured::{self, StartupRetries};
 use weir_shard_node::feed_registry::starting::{self, DiscoveryError};
-use weir_shard_node::internal::{ProcessPolicy, Running, Supervised};
+use weir_shard_node::internal::{Running, Supervised};
 use weir_shard_node::liveness::probe::UpstreamProbe;
 use weir_shard_node::mirror_status::LastContact;
 use weir_upstream::Upstream;
 
 use super::Mirror;
 use super::body_cache::BodyCache;
-use super::compaction::COMPACTION_INTERVAL;
-use super::consistency::CHECK_INTERVAL;
 use super::consistency::counts::CheckMetrics;
 use super::demand::ListDemand;
 use super::families::KnownFamilies;
 use super::local_replicas::{LocalReplicaOptions, LocalReplicas};
+pub use super::options::IDLE_TIMEOUT;
+use super::options::MirrorOptions;
 use super::proofs::ProofMetrics;
 use super::usage::UsageGuard;
 use crate::hub::delivery::DeliveryMetrics;
-use crate::hub::fanout::MAX_EVENT_DELAY;
 use crate::peers::Peers;
 use crate::readers::Readers;
-
-/// The idle timeout of a mirror that was started on demand. It exceeds the interval of clients that poll with
-/// lists.
-pub const IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// The location of the mirrors' shards.
 #[derive(Clone, Debug)]
@@ -102,21 +97,16 @@ pub struct Mirrors {
     pub(super) upstream: Upstream,
     pub(super) probe: Arc<UpstreamProbe>,
     pub(super) lifecycle: Lifecycle,
-    pub(super) policy: ProcessPolicy,
+    pub(super) options: MirrorOptions,
     pub(super) backing: Backing,
     /// The epoch of the local shards' clock.
     started: Instant,
-    pub(super) idle_timeout: Duration,
-    pub(super) proof_timeout: Option<Duration>,
-    pub(crate) max_event_delay: Duration,
-    pub(super) check_interval: Duration,
-    pub(super) compaction_interval: Duration,
     pub(super) proof_metrics: ProofMetrics,
     pub(super) check_metrics: CheckMetrics,
     pub(super) delivery_metrics: DeliveryMetrics,
     /// The metrics of local feeds, if any.
     pub(super) feed_metrics: FeedMetrics,
-    pub(crate) body_cache: BodyCache,
+    body_cache: BodyCache,
     pub(super) running: Supervised<Started>,
     demand: ListDemand,
     pub(crate) readers: Arc<Readers>,
@@ -223,15 +213,10 @@ impl StartError {
     }
 }
 
-impl Mirrors {
+impl MirrorOptions {
     /// Creates an empty registry.
-    pub fn with_backing(
-        upstream: Upstream,
-        lifecycle: Lifecycle,
-        policy: MirrorPolicy,
-        backing: Backing,
-    ) -> Self {
-        Self {
+    pub fn build(self, upstream: Upstream, lifecycle: Lifecycle, backing: Backing) -> Mirrors {
+        Mirrors {
             readers: match &backing {
                 Backing::Local { .. } => Arc::default(),
                 Backing::Nodes(peers) => peers.readers.clone(),
@@ -240,47 +225,55 @@ impl Mirrors {
             running: Supervised::new("mirror", lifecycle.clone()),
             upstream,
             lifecycle,
-            policy: policy.into(),
             backing,
             started: Instant::now(),
-            idle_timeout: IDLE_TIMEOUT,
-            proof_timeout: None,
-            max_event_delay: MAX_EVENT_DELAY,
-            check_interval: CHECK_INTERVAL,
-            compaction_interval: COMPACTION_INTERVAL,
             proof_metrics: ProofMetrics::default(),
             check_metrics: CheckMetrics::default(),
             delivery_metrics: DeliveryMetrics::default(),
             feed_metrics: FeedMetrics::default(),
-            body_cache: BodyCache::default(),
+            body_cache: BodyCache::for_limit(self.memory_limit.unwrap_or(0)),
             demand: ListDemand::default(),
             families: KnownFamilies::default(),
             local_replicas: None,
+            options: self,
         }
+    }
+}
+
+impl Mirrors {
+    /// Creates an empty registry.
+    pub fn with_backing(
+        upstream: Upstream,
+        lifecycle: Lifecycle,
+        policy: MirrorPolicy,
+        backing: Backing,
+    ) -> Self {
+        MirrorOptions { policy: policy.into(), ..MirrorOptions::default() }
+            .build(upstream, lifecycle, backing)
     }
 
     /// Sets the interval of consistency checks.
     #[must_use]
     pub fn with_check_interval(self, check_interval: Duration) -> Self {
-        Self { check_interval, ..self }
+        Self { options: MirrorOptions { check_interval, ..self.options }, ..self }
     }
 
     /// Sets the proof timeout, after which a request is passed through. The default is 3 s.
     #[must_use]
     pub fn with_proof_timeout(self, proof_timeout: Duration) -> Self {
-        Self { proof_timeout: Some(proof_timeout), ..self }
+        Self { options: MirrorOptions { proof_timeout: Some(proof_timeout), ..self.options }, ..self }
     }
 
     /// Sets upstream's compaction interval.
     #[must_use]
     pub fn with_compaction_interval(self, compaction_interval: Duration) -> Self {
-        Self { compaction_interval, ..self }
+        Self { options: MirrorOptions { compaction_interval, ..self.options }, ..self }
     }
 
     /// Sets the idle timeout.
     #[must_use]
     pub fn with_idle_timeout(self, idle_timeout: Duration) -> Self {
-        Self { idle_timeout, ..self }
+        Self { options: MirrorOptions { idle_timeout, ..self.options }, ..self }
     }
 
     /// Lets a proxy of shard nodes keep local replicas, while [`Self::run_local_replicas`] runs.
@@ -327,7 +320,7 @@ impl Mirrors {
 
     /// Whether a mirror is exempt from the idle timeout.
     pub(crate) fn is_pinned(&self, id: &MirrorId) -> bool {
-        self.policy.pins(id)
+        self.options.policy.pins(id)
     }
 
     /// Whether a shard is unavailable, in which case no mirror can serve.
@@ -348,7 +341,7 @@ impl Mirrors {
 
     /// Whether the resource may be mirrored.
     pub fn allows(&self, resource: &GroupVersionResource) -> bool {
-        self.policy.allows(resource)
+        self.options.policy.allows(resource)
     }
 
     /// Whether the resource is built in or custom. `None` until the start of a mirror has shown it.
@@ -358,7 +351,7 @@ impl Mirrors {
 
     /// Whether the mirror has been started or its resource is configured.
     pub fn is_started(&self, id: &MirrorId) -> bool {
-        self.running.get(id).is_some() || self.policy.mirror.named.contains(&id.group_resource())
+        self.running.get(id).is_some() || self.options.policy.mirror.named.contains(&id.group_resource())
     }
 
     /// Whether the mirror's last start failed. Calling this counts as use, which keeps the retries going.
@@ -421,7 +414,8 @@ impl Mirrors {
     /// Starts the configured mirrors at upstream's preferred versions. Waits until each is ready, exceeds the
     /// memory limit, or has been forbidden to weir for 5 s.
     pub async fn start_configured(self: &Arc<Self>) -> Result<(), StartError> {
-        let named: Vec<_> = self.policy.mirror.named.iter().cloned().map(NamedResource::from).collect();
+        let named: Vec<_> =
+            self.options.policy.mirror.named.iter().cloned().map(NamedResource::from).collect();
         self.start_with(&named).await
     }
 

@@ -5,22 +5,15 @@ use std::sync::Arc;
 use futures_util::future::{join_all, try_join_all};
 use tokio::sync::Semaphore;
 use weir_core::MirrorId;
-use weir_shard_node::internal::Preload;
 
 use super::registry::{MirrorState, Mirrors, StartError};
 
 /// The mirrors of siblings that load at a time. Each is a whole list at the apiserver, and no client waits for it.
 const MAX_CONCURRENT_LOADS: usize = 8;
 
-/// Adds mirrors that are allowed and kept whatever the policy names. [`load_preloads`] starts them.
-pub fn with_preloads(mut mirrors: Mirrors, preloads: Vec<Preload>) -> Mirrors {
-    mirrors.policy.preloads = preloads;
-    mirrors
-}
-
 /// Like [`Mirrors::start_with`], for the preloads.
 pub async fn load_preloads(mirrors: &Arc<Mirrors>) -> Result<(), StartError> {
-    let preloads = mirrors.policy.preloads.iter();
+    let preloads = mirrors.options.policy.preloads.iter();
     let loads = preloads.map(|preload| mirrors.load(std::slice::from_ref(&preload.named), preload.encoding));
     try_join_all(loads).await.map(drop)
 }

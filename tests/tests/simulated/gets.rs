@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use weir_core::ObjectKey;
-use weir_proxy::handler::internal::get_proved;
+use weir_proxy::internal::get_proved;
 use weir_proxy::passthrough::PassReason;
 
 use crate::world::World;

@@ -24,10 +24,11 @@ use weir_daemon::clients::{ClientPort, ClientTls, ListenerCertificate};
 use weir_daemon::memory_pressure::MemoryPressure;
 use weir_daemon::reload::ReloadMetrics;
 use weir_daemon::{Lifecycle, StopCause};
-use weir_proxy::auth::{Authorizer, RbacReader, RecheckLimits, Rechecks};
+use weir_proxy::auth::{Authorizer, RbacReader, RecheckLimits, Rechecks, UpstreamAuthorizers};
 use weir_proxy::drain::Drain;
 use weir_proxy::flow_control::{ClientLimiter, ClientLimits};
 use weir_proxy::handler::Proxy;
+use weir_proxy::internal::{MirrorOptions, ProxyOptions};
 use weir_proxy::mirror::Mirror;
 use weir_proxy::mirror::compaction::COMPACTION_INTERVAL;
 use weir_proxy::mirror::consistency::CHECK_INTERVAL;
@@ -38,7 +39,7 @@ use weir_proxy::server::accept::ConnectionLimits;
 use weir_proxy::server::{HEADER_TIMEOUT, Server as ProxyServer, WRITE_TIMEOUT};
 use weir_proxy::shard_prefix::ResourceNames;
 use weir_shard_node::feed::freshness::tick::TickNamespace;
-use weir_shard_node::internal::Preload;
+use weir_shard_node::internal::{Preload, ProcessPolicy};
 use weir_sim::{Churn, ChurnShape, ClusterConfig, PolicyRule, RequestLine, Sim, SimConfig, User};
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
@@ -91,6 +92,8 @@ pub(crate) struct Settings {
     pub(crate) goaway_chance: f64,
     /// Whether weir reaches upstream through relays, which [`World::cut`] needs.
     pub(crate) has_relays: bool,
+    /// The authorizers that weir evaluates itself.
+    pub(crate) authorizers: UpstreamAuthorizers,
     /// The timing of authorization re-checks.
     pub(crate) recheck_limits: RecheckLimits,
     /// The most re-checks per second.
@@ -168,7 +171,7 @@ impl Settings {
             proof_timeout: None,
             load_grace: Duration::from_secs(9),
             direct_reads: 0,
-            fallback_watches: weir_proxy::handler::internal::DEFAULT_FALLBACK_WATCHES,
+            fallback_watches: ProxyOptions::default().fallback_watches,
             compaction_interval: COMPACTION_INTERVAL,
             tick_namespace: None,
             limits: ClientLimits::default(),
@@ -179,6 +182,7 @@ impl Settings {
             goaway_chance: 0.0,
             has_relays: false,
             recheck_limits: RecheckLimits::default(),
+            authorizers: UpstreamAuthorizers::None,
             recheck_qps: 20,
             audited: None,
             webhook: None,
@@ -193,14 +197,15 @@ impl Settings {
         MirrorPolicy { named: self.mirrors.iter().map(|name| GroupResource::parse(name)).collect() }
     }
 
-    /// Applies the timeouts and intervals to the proxy's mirrors.
-    fn configure(&self, mirrors: Mirrors) -> Mirrors {
-        let mirrors = weir_proxy::internal::with_preloads(mirrors, self.preloads.clone());
-        let mut mirrors = mirrors.with_idle_timeout(self.idle).with_check_interval(self.check_interval);
-        if let Some(proof_timeout) = self.proof_timeout {
-            mirrors = mirrors.with_proof_timeout(proof_timeout);
+    fn mirror_options(&self) -> MirrorOptions {
+        MirrorOptions {
+            policy: ProcessPolicy { mirror: self.policy(), preloads: self.preloads.clone() },
+            idle_timeout: self.idle,
+            proof_timeout: self.proof_timeout,
+            check_interval: self.check_interval,
+            compaction_interval: self.compaction_interval,
+            ..MirrorOptions::default()
         }
-        mirrors.with_compaction_interval(self.compaction_interval)
     }
 
     /// The tick namespace, parsed.
@@ -218,15 +223,16 @@ impl Settings {
     ) -> (Server, Metrics) {
         let ProxyParts { mirrors, memory_pressure, clients, upstream } = parts;
         let (audit, audited) = self.audit(directory, lifecycle);
-        let authorizer = Authorizer::new(upstream.clone()).with_audit_policy(audited);
+        let authorizer = Authorizer::new(upstream.clone())
+            .with_audit_policy(audited)
+            .with_upstream_authorizers(self.authorizers);
         let authorizer =
             spawn_rechecks(authorizer, self.recheck_limits, self.recheck_qps, &upstream, lifecycle);
         let metrics = Metrics::new("tests", lifecycle);
         let passthrough = Passthrough::new(upstream, lifecycle.clone());
-        let proxy = Proxy::new(mirrors.clone(), authorizer.clone(), passthrough, Drain::new());
-        let proxy = weir_proxy::handler::internal::with_load_grace(proxy, self.load_grace);
-        let proxy = weir_proxy::handler::internal::with_direct_reads(proxy, self.direct_reads);
-        let proxy = weir_proxy::handler::internal::with_fallback_watches(proxy, self.fallback_watches);
+        let Self { load_grace, direct_reads, fallback_watches, .. } = *self;
+        let options = ProxyOptions { fallback_watches, direct_reads, load_grace, ..ProxyOptions::default() };
+        let proxy = options.build(mirrors.clone(), authorizer.clone(), passthrough, Drain::new());
         let proxy = match self.resource_names.clone() {
             Some(names) => proxy.with_resource_names(names),
             None => proxy,
@@ -310,8 +316,7 @@ impl World {
             upstream.enable_front_proxy(pki.front_proxy(), &lifecycle, &ReloadMetrics::default()).unwrap();
         }
         let (fleet, backing) = Fleet::start(&settings, &options, &lifecycle).await;
-        let mirrors = Mirrors::with_backing(upstream.clone(), lifecycle.clone(), settings.policy(), backing);
-        let mirrors = settings.configure(mirrors);
+        let mirrors = settings.mirror_options().build(upstream.clone(), lifecycle.clone(), backing);
         let mirrors = timeout(TIMEOUT, Box::pin(fleet.start_mirrors(mirrors, &lifecycle))).await;
         let mirrors = mirrors.expect("mirrors ready in time");
         let (memory_pressure, clients) = (MemoryPressure::default(), ClientLimiter::new(settings.limits));

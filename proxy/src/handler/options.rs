@@ -1,0 +1,65 @@
+//! The settings of the request handler.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Proxy;
+use super::loading::LOAD_GRACE;
+use crate::audit::Audit;
+use crate::auth::Authorizer;
+use crate::drain::Drain;
+use crate::flow_control::fallback::{DEFAULT_FALLBACK_WATCHES, FallbackLimiter};
+use crate::flow_control::{DirectReads, FlowControl};
+use crate::mirror::registry::Mirrors;
+use crate::observe::Observer;
+use crate::passthrough::Passthrough;
+
+/// The settings of a [`Proxy`].
+#[derive(Clone, Copy, Debug)]
+pub struct ProxyOptions {
+    /// How many watches may be open upstream because their mirror cannot serve them.
+    pub fallback_watches: usize,
+    /// How many small reads a second go upstream instead of waiting for a proof.
+    pub direct_reads: u32,
+    /// How long a read waits for a loading mirror before it also waits for a fallback permit.
+    pub load_grace: Duration,
+    /// Whether a lower-case name means the same in every cluster, so that it may be resolved for anyone.
+    pub is_universal_name: fn(&str) -> bool,
+}
+
+impl Default for ProxyOptions {
+    fn default() -> Self {
+        Self {
+            fallback_watches: DEFAULT_FALLBACK_WATCHES,
+            direct_reads: 0,
+            load_grace: LOAD_GRACE,
+            is_universal_name: |_| false,
+        }
+    }
+}
+
+impl ProxyOptions {
+    /// Like [`Proxy::new`], with these settings.
+    pub fn build(
+        self,
+        mirrors: Arc<Mirrors>,
+        authorizer: Authorizer,
+        passthrough: Passthrough,
+        drain: Drain,
+    ) -> Proxy {
+        let fallback = FallbackLimiter::with_watches(self.fallback_watches);
+        let direct = DirectReads::new(self.direct_reads.into());
+        Proxy {
+            passthrough: passthrough.with_drain(drain.clone()),
+            flow_control: FlowControl { fallback, direct, ..FlowControl::default() },
+            audit: Audit::none(),
+            observer: Observer::default(),
+            resource_names: None,
+            is_universal_name: self.is_universal_name,
+            load_grace: self.load_grace,
+            mirrors,
+            authorizer,
+            drain,
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! The settings of a process's mirrors.
+
+use std::time::Duration;
+
+use weir_shard_node::internal::ProcessPolicy;
+
+use super::compaction::COMPACTION_INTERVAL;
+use super::consistency::CHECK_INTERVAL;
+use crate::hub::fanout::MAX_EVENT_DELAY;
+
+/// The idle timeout of a mirror that was started on demand. It exceeds the interval of clients that poll with
+/// lists.
+pub const IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+
+/// The settings of the registry of mirrors.
+#[derive(Debug)]
+pub struct MirrorOptions {
+    /// The mirrors that may run, and those that always do.
+    pub policy: ProcessPolicy,
+    /// How long any other mirror runs unused.
+    pub idle_timeout: Duration,
+    /// Replaces the default time after which a read without a proof is passed through.
+    pub proof_timeout: Option<Duration>,
+    /// The longest time for which a busy hub delays an event.
+    pub max_event_delay: Duration,
+    /// The interval of consistency checks.
+    pub check_interval: Duration,
+    /// Upstream's compaction interval.
+    pub compaction_interval: Duration,
+    /// The process's limit in bytes, which sizes the cache of compressed segments.
+    pub memory_limit: Option<u64>,
+}
+
+impl Default for MirrorOptions {
+    fn default() -> Self {
+        Self {
+            policy: ProcessPolicy::default(),
+            idle_timeout: IDLE_TIMEOUT,
+            proof_timeout: None,
+            max_event_delay: MAX_EVENT_DELAY,
+            check_interval: CHECK_INTERVAL,
+            compaction_interval: COMPACTION_INTERVAL,
+            memory_limit: None,
+        }
+    }
+}
