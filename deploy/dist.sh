@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds a release from the last commit: deploy/dist.sh [DIRECTORY]. The default is target/dist. It writes the
-# archive with the binary, the packaged chart, and SHA256SUMS. WEIR_PGO=0 skips the profile-guided optimization.
+# archive with the binary, the packaged chart, and SHA256SUMS. WEIR_PGO=1 adds profile-guided optimization, on Linux.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
 out=$(realpath -m "${1:-$root/target/dist}")
@@ -32,24 +32,24 @@ build_with() {
   CARGO_ENCODED_RUSTFLAGS=$(IFS=$'\x1f'; echo "${flags[*]}") build
 }
 
-if [[ ${WEIR_PGO:-} != 0 && $host = *-linux-* ]] && profdata=$(tests/tools/llvm-profdata.sh); then
+if [ "${WEIR_PGO:-}" = 1 ]; then
+  profdata=$(tests/tools/llvm-profdata.sh)
   build_with -Cprofile-generate
   if ! tests/real/bench/train.sh "$work/bin/weir" "$work/profiles"; then
-    echo "dist.sh: the training failed. It needs an idle machine; WEIR_PGO=0 builds without it." >&2
+    echo "dist.sh: the training failed. It needs an idle machine." >&2
     exit 1
   fi
   "$profdata" merge --output "$target/weir.profdata" "$work/profiles"
   build_with "-Cprofile-use=$target/weir.profdata"
   # The compiler silently ignores a profile whose symbols have other hashes.
   if ! "$profdata" show --covered "$target/weir.profdata" | grep -Ff <(nm "$work/bin/weir" | grep -o '[^ ]*weir_proxy[^ ]*') > /dev/null; then
-    echo "dist.sh: the profile matches none of the binary's symbols, or it has none. WEIR_PGO=0 builds without it." >&2
+    echo "dist.sh: the profile matches none of the binary's symbols, or it has none." >&2
     exit 1
   fi
   optimization="with profile-guided optimization"
 else
   build
   optimization="without profile-guided optimization"
-  [ "${WEIR_PGO:-}" = 0 ] || optimization+=", which needs Linux and \`rustup component add llvm-tools\`"
 fi
 # cargo install has moved the binary away, and a profiler needs one with symbols.
 cp "$work/bin/weir" "$target/$host/release/weir"

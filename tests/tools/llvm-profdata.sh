@@ -8,7 +8,7 @@ if [ ! -x "$program" ]; then
   prefix=${WEIR_TOOLS:-$HOME/.cache/weir-tools}/llvm-$version
   program=$prefix/bin/llvm-profdata
   if [ ! -x "$program" ]; then
-    conda=$(command -v "${WEIR_CONDA:-micromamba}")
+    conda=$(command -v "${WEIR_CONDA:-micromamba}") || { echo "llvm-profdata is missing; run: rustup component add llvm-tools" >&2; exit 1; }
     "$conda" create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge "llvm-tools=$version" >&2
   fi
 fi

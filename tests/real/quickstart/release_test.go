@@ -4,6 +4,7 @@ package quickstart
 
 import (
 	"debug/elf"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -32,14 +33,18 @@ func TestReleaseRunsOutsideTheCheckout(t *testing.T) {
 	}
 	version := string(regexp.MustCompile(`(?m)^version = "(.*)"`).FindSubmatch(readFile(t, filepath.Join(checkout, "Cargo.toml")))[1])
 	out := run(filepath.Join(checkout, "deploy/dist.sh"), h.dir)
-	if !strings.Contains(out, "built with profile-guided optimization") || strings.Contains(out, "hash mismatch") {
-		t.Errorf("the release does not use a profile of its own code:\n%s", out)
+	builds := 1
+	if os.Getenv("WEIR_PGO") == "1" {
+		builds = 2
+	}
+	if strings.Contains(out, "built with profile-guided optimization") != (builds == 2) || strings.Contains(out, "hash mismatch") {
+		t.Errorf("the release must use a profile only with WEIR_PGO=1, and then one of its own code:\n%s", out)
 	}
 	if strings.Contains(out, "did not exit within") {
 		t.Errorf("the training lost the profile of a process:\n%s", out)
 	}
-	if len(regexp.MustCompile(`Compiling.* weir-core `).FindAllString(out, -1)) != 2 {
-		t.Errorf("the release reuses an earlier build:\n%s", out)
+	if len(regexp.MustCompile(`Compiling.* weir-core `).FindAllString(out, -1)) != builds {
+		t.Errorf("the release was not compiled %d times:\n%s", builds, out)
 	}
 	verified := regexp.MustCompile(`(?m)^(.*): OK$`).FindAllStringSubmatch(run("sha256sum", "--check", "SHA256SUMS"), -1)
 	if len(verified) != 2 {
