@@ -14,9 +14,9 @@ import sys
 from pathlib import Path
 
 # Oldest first. Growth is measured against the last one.
-RELEASES = ["c7176aa0"]
+RELEASES = ["c7176aa0", "87495e91"]
 # The public items that were added on purpose since the last release.
-ADDITIONS = ["weir_sharding::Member::run_controller"]
+ADDITIONS = []
 ROOT = Path(__file__).resolve().parent.parent
 UNSTABLE_TRAITS = {"Freeze", "UnsafeUnpin", "StructuralPartialEq", "TrivialClone"}
 
@@ -43,7 +43,20 @@ def document(commit):
     output = target / "released-api" / (commit or hashlib.sha256(bytes(ROOT)).hexdigest()[:16])
     source = output / "source" if commit else ROOT
     output.mkdir(parents=True, exist_ok=True)
+    # A released commit is documented once for each version of rustdoc.
+    stamp = output / "rustdoc"
+    rustdoc = subprocess.check_output(["rustdoc", "--version"], text=True)
+    if not (commit and stamp.exists() and stamp.read_text() == rustdoc):
+        run_rustdoc(commit, source, target, output)
+        stamp.write_text(rustdoc)
+    return Api([json.loads(path.read_text()) for path in output.glob("*.json")])
+
+
+def run_rustdoc(commit: "str | None", source: Path, target: Path, output: Path) -> None:
+    """Writes the JSON of each library in `source` to `output`. A commit is unpacked there first."""
     if commit:
+        if subprocess.run(["git", "-C", ROOT, "cat-file", "-e", commit], check=False).returncode:
+            subprocess.run(["git", "-C", ROOT, "fetch", "--unshallow"], check=True)
         archive = subprocess.check_output(["git", "-C", ROOT, "archive", commit])
         source.mkdir(exist_ok=True)
         subprocess.run(["tar", "-xC", source], input=archive, check=True)
@@ -54,7 +67,6 @@ def document(commit):
     env = os.environ | {"CARGO_TARGET_DIR": str(target), "RUSTC_WORKSPACE_WRAPPER": str(wrapper)}
     # With the examples, dependencies have the same features as in the tests.
     subprocess.run(["cargo", "check", "--quiet", "--workspace", "--lib", "--examples"], cwd=source, env=env, check=True)
-    return Api([json.loads(path.read_text()) for path in output.glob("*.json")])
 
 
 class Item:

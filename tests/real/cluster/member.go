@@ -21,6 +21,8 @@ type Member struct {
 	Name  string // node-SHARD-REPLICA or proxy-NUMBER; also its link name in the relays
 	Proxy bool
 	Shard int // nodes only
+	// Binary, if set, replaces the fleet's at the next start.
+	Binary string
 
 	fleet  *Fleet
 	listen string
@@ -37,7 +39,7 @@ const drainTimeout = 20 * time.Second
 
 // Start starts the member's process without waiting for readiness.
 func (m *Member) Start() error {
-	binary := cmp.Or(m.fleet.topology.binary, WeirBinary())
+	binary := cmp.Or(m.Binary, m.fleet.topology.binary, WeirBinary())
 	process, err := m.fleet.cluster.spawn(command{name: m.fleet.name + "-" + m.Name, binary: binary, args: m.args})
 	if err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -57,7 +58,9 @@ func TestOV05_ColdStartCausesNoThunderingHerd(t *testing.T) {
 }
 
 func coldStart(t *testing.T, topology cluster.Topology) {
-	t.Setenv("WEIR_LOAD_GRACE", "1s") // weir's default
+	// The first call restores the variable afterwards, and the second gives weir its default.
+	t.Setenv("WEIR_LOAD_GRACE", "")
+	os.Unsetenv("WEIR_LOAD_GRACE")
 	number, ns := modes.Count(t, "WEIR_NEWCOMERS", shortClientCount, longClientCount), createNamespace(t, "cold")
 	for _, k := range coldResources {
 		for i := range objectSetSize {

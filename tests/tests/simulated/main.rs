@@ -92,6 +92,8 @@ mod shard_prefix;
 #[cfg(test)]
 mod shards;
 #[cfg(test)]
+mod shared_gets;
+#[cfg(test)]
 mod slow_clients;
 #[cfg(test)]
 mod stream;

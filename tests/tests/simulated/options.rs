@@ -181,15 +181,16 @@ fn without_floor(body: &str) -> String {
     format!("{before}too old resource version: 1 ({}", after.trim_start_matches(|c: char| c.is_ascii_digit()))
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn ct02_a_watch_ends_after_timeout_seconds() {
+    crate::clock::discount_load();
     let (world, maps) = quiet(95).await;
     let started_at = tokio::time::Instant::now();
     let path = format!("{}?watch=1&resourceVersion={}&timeoutSeconds=2", maps.path(None), world.head());
     let rest = world.client.watch(&path).await.assert_mirrored().read_to_end().await;
     let lasted = started_at.elapsed().as_secs_f64();
     assert_eq!(rest, [Event::End]);
-    assert!(lasted >= 1.99, "{lasted} s");
+    assert!((1.99..3.0).contains(&lasted), "{lasted} s");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

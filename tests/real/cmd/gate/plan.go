@@ -62,7 +62,7 @@ var gatePlans = []plan{
 	{name: "suite", dir: "suite", seconds: 37, only: serveTests, needs: []*tool{prometheus}},
 	{name: "corpus", dir: "corpus", seconds: 85, waits: true, skip: "^TestSurface$"},
 	{name: "faults", dir: "faults", seconds: 30, only: "^TestRF03_RandomFaults", needsWeir: true},
-	{name: "fresh", dir: "fresh", seconds: 44, only: "^Test(CS01_BW03_|StaleReads|DS04_|LargeQuiet|FirstWatch)"},
+	{name: "fresh", dir: "fresh", seconds: 44, only: "^Test(CS01_BW03_|StaleReads|DS04_|LargeQuiet|FirstWatch|OV05_Cold)"},
 	{name: "rights", dir: "rights", seconds: 87, waits: true},
 	{name: "localauth", dir: "localauth", seconds: 88, waits: true, needsWeir: true},
 	{name: "e2e", dir: "e2e", seconds: 60, waits: true},
@@ -79,6 +79,7 @@ var gatePlans = []plan{
 	{name: "inputs", dir: "inputs", seconds: 20, needsWeir: true},
 	{name: "deploy", dir: "deploy", seconds: 79, needs: []*tool{helm, prometheus}},
 
+	{name: "released-api", seconds: 60, command: []string{"tests/released_api.py"}, needs: []*tool{git, python}},
 	{name: docTests, rust: docTests, seconds: 15},
 	{name: "rust/tests/simulated", rust: "rust/tests/simulated", seconds: 130},
 	{name: "rust/tests/nodes", rust: "rust/tests/nodes", seconds: 120, threads: fleetThreads, only: nodeTests + " " + dataPath},
@@ -123,13 +124,13 @@ var longPlans = []plan{
 	{name: "cluster", dir: "cluster", seconds: 82},
 	{name: "faulty", dir: "faulty", seconds: 445, needs: []*tool{python}},
 	{name: "nodes", dir: "nodes", seconds: 1282, needs: []*tool{helm, realNodes}, needsWeir: true},
-	{name: "release", dir: "quickstart", seconds: 2200, only: releaseTest, needs: []*tool{git, helm, llvmProfdata}, needsWeir: true},
+	{name: "released", dir: "released", needs: []*tool{git}, needsWeir: true},
+	{name: "release", dir: "quickstart", seconds: 900, only: releaseTest, needs: []*tool{git, helm}, needsWeir: true},
 
 	{name: "rust/tests/simulated", rust: "rust/tests/simulated", seconds: 413, env: []string{"WEIR_SEEDS=60"}},
 	{name: "rust/tests/nodes", rust: "rust/tests/nodes", seconds: 171, threads: fleetThreads, env: []string{noReplicas}},
 	{name: "rust/tests/nodes-replicas", rust: "rust/tests/nodes", seconds: 236, threads: fleetThreads, env: []string{allReplicas}},
 	{name: "rust/tests/explorer", rust: "rust/tests/explorer", seconds: 202, env: []string{"WEIR_SEEDS=20000"}},
-	{name: "released-api", seconds: 156, command: []string{"tests/released_api.py"}, needs: []*tool{git, python}},
 	// The targets include sources by path, so a change elsewhere can break them.
 	{name: "fuzz-targets", seconds: 73, command: []string{"cargo", "check", "--quiet", "--manifest-path", "fuzz/Cargo.toml"}, needs: []*tool{cxx}},
 }

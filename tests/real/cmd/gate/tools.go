@@ -44,11 +44,6 @@ var (
 		hint:   "install micromamba, or export WEIR_CONDA=conda",
 		pinned: []string{"tests/real/install-oldest.sh"},
 	}
-	llvmProfdata = &tool{
-		name: "llvm-profdata", probe: `rustup component list --installed | grep llvm-tools || command -v "${WEIR_CONDA:-micromamba}"`,
-		hint:   "rustup component add llvm-tools",
-		pinned: []string{"tests/tools/llvm-profdata.sh"},
-	}
 	realNodes = &tool{
 		name: "a cluster with real nodes",
 		probe: `[ -n "$WEIR_CLUSTER" ] || { [ "$(id -u)" = 0 ] && unshare --user true &&
