@@ -1,13 +1,11 @@
 //! Runs the schedule of a proof: sends each step to the feed, waits until the mirror satisfies any response, and
 //! verifies that the mirror's content is of that response's history.
 
-use std::future::poll_fn;
-use std::pin::Pin;
-use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use futures_util::future::OptionFuture;
-use smallvec::SmallVec;
+use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use weir_core::ResourceVersion;
 use weir_core::interest::Scope;
@@ -25,9 +23,6 @@ use crate::mirror::proofs::{Proof, ProofGuard};
 const TICK_RESPONSE_GRACE: Duration = Duration::from_millis(5);
 /// A proof whose history cannot be verified is repeated once, since the feed may only have changed connections.
 const ATTEMPTS: usize = 2;
-
-/// The futures of started steps. `FuturesUnordered` would allocate for each, and wake its task after polling all.
-type Steps<F> = SmallVec<[Pin<Box<F>>; 2]>;
 
 /// The proof of one read.
 struct Driver<'a> {
@@ -71,20 +66,6 @@ pub(crate) async fn prove_promptly(mirror: &Mirror, epoch: &Epoch) -> Option<Res
     (before >= Some(fresh.content) || driver.verify(fresh.content, &response).await).then_some(fresh.content)
 }
 
-/// Removes the first future that completes, and returns its output. `None` if there is no future.
-async fn next_done<F: Future>(steps: &mut Steps<F>) -> Option<F::Output> {
-    poll_fn(|context| {
-        for index in 0..steps.len() {
-            if let Poll::Ready(output) = steps[index].as_mut().poll(context) {
-                steps.remove(index);
-                return Poll::Ready(Some(output));
-            }
-        }
-        if steps.is_empty() { Poll::Ready(None) } else { Poll::Pending }
-    })
-    .await
-}
-
 impl Driver<'_> {
     async fn schedule(&self, newest: Option<ResourceVersion>) -> Schedule {
         let comparison = self.comparison.as_ref();
@@ -112,14 +93,14 @@ impl Driver<'_> {
     async fn run(&self, before: Option<ResourceVersion>) -> Option<(Fresh, Option<ProbeResponse>)> {
         let mut schedule = self.schedule(before).await;
         let started = Instant::now();
-        let mut requests = Steps::new();
-        let mut waits = Steps::new();
-        waits.extend(self.wanted.map(|wanted| Box::pin(self.wait_for(wanted, None))));
+        let mut requests = FuturesUnordered::new();
+        let mut waits = FuturesUnordered::new();
+        waits.extend(self.wanted.map(|wanted| self.wait_for(wanted, None)));
         let (fresh, response) = loop {
             schedule.situation.is_shared |= self.guard.as_ref().is_some_and(ProofGuard::has_concurrent_reads);
             let due = match schedule.poll(started.elapsed()) {
                 Action::Start(step) => {
-                    requests.push(Box::pin(async move { (step, self.send(step).await) }));
+                    requests.push(async move { (step, self.send(step).await) });
                     continue;
                 }
                 Action::Wait(due) => due.map(|due| sleep_until(started + due)),
@@ -127,13 +108,13 @@ impl Driver<'_> {
             };
             tokio::select! {
                 biased;
-                Some(result) = next_done(&mut waits) => if let Some(result) = result {
+                Some(result) = waits.next() => if let Some(result) = result {
                     break result;
                 },
-                Some((step, response)) = next_done(&mut requests) => match response {
+                Some((step, response)) = requests.next() => match response {
                     Some(response) => {
                         schedule.on_response(step, started.elapsed());
-                        waits.push(Box::pin(self.wait_for(response.revision, Some(response))));
+                        waits.push(self.wait_for(response.revision, Some(response)));
                     }
                     None => schedule.on_failure(step),
                 },
@@ -149,7 +130,7 @@ impl Driver<'_> {
         }
         let deadline = Instant::now() + TICK_RESPONSE_GRACE;
         while schedule.awaits_tick()
-            && let Ok(Some((step, response))) = timeout_at(deadline, next_done(&mut requests)).await
+            && let Ok(Some((step, response))) = timeout_at(deadline, requests.next()).await
         {
             match (step, response) {
                 (Step::Tick, Some(_)) => schedule.on_response(step, started.elapsed()),

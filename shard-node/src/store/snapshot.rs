@@ -2,11 +2,9 @@
 //! window separately, so writers never wait for a whole list.
 
 use std::collections::BTreeSet;
-use std::hint::black_box;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
-use smallvec::SmallVec;
 use weir_core::interest::Interest;
 use weir_core::internal::key_prefix;
 use weir_core::message::{ShardReadError, SnapshotChunk, SnapshotRequest, SnapshotStart};
@@ -164,7 +162,7 @@ fn read_matching<'a>(
 ) -> SnapshotChunk {
     // An empty chunk would have no key to continue after.
     let max_objects = request.max_objects.max(1);
-    let mut objects: SmallVec<[_; 32]> = SmallVec::new();
+    let mut objects = Vec::new();
     let mut last: Option<&ObjectKey> = None;
     let mut next = None;
     for (scanned, (key, chain)) in versions.enumerate() {
@@ -173,21 +171,9 @@ fn read_matching<'a>(
             break;
         }
         last = Some(key);
-        objects.extend(chain.at(request.at).filter(|object| is_match(object)));
+        objects.extend(chain.at(request.at).filter(|object| is_match(object)).cloned());
     }
-    prefetch(&objects);
-    SnapshotChunk { objects: objects.into_iter().cloned().collect(), next }
-}
-
-/// Loads the parts of the objects that a list reads into the CPU's cache. Such short loops overlap their cache
-/// misses, whereas counting a reference or merging by key waits for each.
-fn prefetch(objects: &[&Arc<Object>]) {
-    for object in objects {
-        black_box((Arc::strong_count(object), object.bytes().len(), object.uid_hash()));
-    }
-    for key in objects.iter().map(|object| object.key().as_str().as_bytes()) {
-        black_box((key.first().copied(), key.last().copied()));
-    }
+    SnapshotChunk { objects, next }
 }
 
 /// An empty `String` points to no mapped page, which makes a vectorized `memcmp` slow even for zero bytes.
