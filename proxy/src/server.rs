@@ -234,7 +234,9 @@ impl Server {
         // An HTTP/2 client sends window updates until it has read the last response, of which the sockets may hold
         // megabytes. So it gets as long for those bytes as for any others.
         let linger = if matches!(transport, Transport::Tls(_)) { HTTP1_LINGER } else { self.timeouts.write };
-        let stream = |transport| LingeringClose::new(coop::count_writes(Socket::new(transport)), linger);
+        let rests = self.metrics.rests.clone();
+        let stream =
+            |transport| LingeringClose::new(coop::count_writes(Socket::new(transport, rests)), linger);
         let serving = match transport {
             Transport::Tls(_) => self.http1(stream(transport), context).boxed(),
             Transport::CorkedTls(_) => {

@@ -113,6 +113,7 @@ pub struct ConnectionMetrics {
     failed: Family<FailureLabels, Counter>,
     /// Responses aborted by the write timeout.
     pub(super) write_timeouts: Counter,
+    pub(super) rests: Counter,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -306,6 +307,8 @@ impl ConnectionMetrics {
         registry.register("client_handshakes_failed", failed, self.failed.clone());
         let write_timeouts = "Responses aborted because the client stopped reading";
         registry.register("client_answers_unread", write_timeouts, self.write_timeouts.clone());
+        let rests = "Times that a flood of HTTP/2 window updates had a connection read every 10 ms";
+        registry.register("client_connection_rests", rests, self.rests.clone());
     }
 }
 

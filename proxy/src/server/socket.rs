@@ -1,16 +1,22 @@
-//! A connection to a client, with or without TLS.
+//! A connection to a client, with or without TLS. It rests while its client floods it with window updates.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
+use prometheus_client::metrics::counter::Counter;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Sleep, sleep};
 use tokio_rustls::server::TlsStream;
 use weir_daemon::internal::poll_write_corked;
 
 use super::tcp::Tcp;
 use super::window_updates::WindowUpdates;
 use super::write_buffer::MAX_BUFFERED;
+
+/// The length of a rest, and so the longest that it delays a request.
+const REST: Duration = Duration::from_millis(10);
 
 /// A bidirectional byte stream.
 pub(super) trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
@@ -22,6 +28,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> ByteStream for S {}
 pub(super) struct Socket {
     transport: Transport,
     updates: WindowUpdates,
+    /// The end of the current rest.
+    rest: Option<Pin<Box<Sleep>>>,
+    rests: Counter,
     has_read_to_end: bool,
 }
 
@@ -37,11 +46,11 @@ pub(super) enum Transport {
 }
 
 impl Socket {
-    pub(super) fn new(mut transport: Transport) -> Self {
+    pub(super) fn new(mut transport: Transport, rests: Counter) -> Self {
         if let Transport::CorkedTls(tls) = &mut transport {
             tls.get_mut().1.set_buffer_limit(Some(MAX_BUFFERED));
         }
-        Self { transport, updates: WindowUpdates::default(), has_read_to_end: false }
+        Self { transport, updates: WindowUpdates::default(), rest: None, rests, has_read_to_end: false }
     }
 
     fn stream(&mut self) -> Pin<&mut dyn ByteStream> {
@@ -59,14 +68,24 @@ impl AsyncRead for Socket {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let start = buffer.filled().len();
-        ready!(self.stream().poll_read(context, buffer))?;
-        self.has_read_to_end |= buffer.filled().len() == start && buffer.remaining() > 0;
-        if let Self { transport: Transport::CorkedTls(tls), updates, .. } = &mut *self
-            && updates.is_flood(&buffer.filled()[start..])
-        {
-            tls.get_mut().0.rest(context);
+        let read = self.stream().poll_read(context, buffer)?;
+        self.has_read_to_end |= read.is_ready() && buffer.filled().len() == start && buffer.remaining() > 0;
+        let Self { transport: Transport::CorkedTls(tls), updates, rest, rests, .. } = &mut *self else {
+            return read.map(Ok);
+        };
+        let tcp = tls.get_mut().0;
+        if updates.is_flood(&buffer.filled()[start..]) {
+            tcp.rest(context)?;
+            if rest.replace(Box::pin(sleep(REST))).is_none() {
+                rests.inc();
+            }
+        } else if let Some(end) = rest.as_mut().filter(|_| read.is_pending()) {
+            ready!(end.as_mut().poll(context));
+            *rest = None;
+            // This wakes the task, whose next read waits for the socket again.
+            tcp.registered(context)?;
         }
-        Poll::Ready(Ok(()))
+        read.map(Ok)
     }
 }
 
@@ -81,11 +100,7 @@ impl AsyncWrite for Socket {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         match &mut self.transport {
-            Transport::CorkedTls(tls) => {
-                let written = ready!(poll_write_corked(tls, context, slices))?;
-                self.updates.on_write(written);
-                Poll::Ready(Ok(written))
-            }
+            Transport::CorkedTls(tls) => poll_write_corked(tls, context, slices),
             Transport::Tls(tls) => Pin::new(tls).poll_write_vectored(context, slices),
             Transport::Plain(tcp) => Pin::new(tcp).poll_write_vectored(context, slices),
         }

@@ -1,27 +1,19 @@
 //! A client's TCP stream, and the runtime that its packets wake.
 //!
-//! That is the runtime that polls it, so that a heavy client does not wake the main one. While the stream rests,
-//! its packets wake none.
+//! That is the runtime that polls it, so that a heavy client does not wake the main one. While the stream
+//! rests, its packets wake none.
 
-use std::io::ErrorKind::WouldBlock;
+use std::io::ErrorKind::{NotConnected, WouldBlock};
 use std::io::{self, IoSlice, Read, Write};
-use std::net::Shutdown;
-use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::task::coop;
-use tokio::time::{Instant, Sleep, sleep};
-use tracing::debug;
 
 use crate::flow_control::cpu::background;
-
-/// The length of a rest, and so the longest that it delays a request.
-const REST: Duration = Duration::from_millis(10);
 
 /// A TCP stream to a client.
 #[derive(Debug)]
@@ -33,7 +25,9 @@ pub(super) struct Tcp {
 #[derive(Debug)]
 enum State {
     Registered(TcpStream),
-    Resting { stream: std::net::TcpStream, end: Pin<Box<Sleep>>, has_read: bool },
+    Resting(std::net::TcpStream),
+    /// A change of state has failed.
+    Closed,
 }
 
 impl From<TcpStream> for Tcp {
@@ -43,63 +37,37 @@ impl From<TcpStream> for Tcp {
 }
 
 impl Tcp {
-    /// Lets no packet wake the task for [`REST`] from now. Reads and writes still work whenever the task runs, and a
-    /// write that has to wait ends the rest. One task must poll both directions.
-    pub(super) fn rest(&mut self, context: &Context<'_>) {
-        match &mut self.state {
-            State::Resting { end, .. } => end.as_mut().reset(Instant::now() + REST),
-            State::Registered(_) => {
-                let resting = self.duplicate().map(|stream| State::Resting {
-                    stream,
-                    end: Box::pin(sleep(REST)),
-                    has_read: false,
-                });
-                self.change_to(resting, context);
-            }
+    /// Lets no packet wake the task until [`Self::registered`], or until a write has to wait. Reads and writes still work
+    /// whenever the task runs. One task must poll both directions.
+    pub(super) fn rest(&mut self, context: &Context<'_>) -> io::Result<()> {
+        if let State::Registered(_) = self.state {
+            self.state = State::Resting(self.take(context)?);
         }
+        Ok(())
     }
 
     /// Ends a rest, and moves the stream to this thread's runtime if necessary.
-    fn poll_registered(&mut self, context: &mut Context<'_>) -> Poll<Pin<&mut TcpStream>> {
+    pub(super) fn registered(&mut self, context: &Context<'_>) -> io::Result<Pin<&mut TcpStream>> {
         background::with_runtime(|background| {
-            if self.is_in_background != background.is_some() || matches!(self.state, State::Resting { .. }) {
+            if self.is_in_background != background.is_some() || matches!(self.state, State::Resting(_)) {
                 self.is_in_background = background.is_some();
                 let _entered = background.map(Handle::enter);
-                self.change_to(
-                    self.duplicate().and_then(TcpStream::from_std).map(State::Registered),
-                    context,
-                );
+                self.state = State::Registered(TcpStream::from_std(self.take(context)?)?);
             }
-        });
-        match &mut self.state {
-            State::Registered(stream) => Poll::Ready(Pin::new(stream)),
-            // Without a spare file descriptor, the timer stands in for the runtime.
-            State::Resting { end, .. } => {
-                while end.as_mut().poll(context).is_ready() {
-                    end.as_mut().reset(Instant::now() + REST);
-                }
-                Poll::Pending
-            }
-        }
+            io::Result::Ok(())
+        })?;
+        let State::Registered(stream) = &mut self.state else { return Err(NotConnected.into()) };
+        Ok(Pin::new(stream))
     }
 
-    fn change_to(&mut self, state: io::Result<State>, context: &Context<'_>) {
-        match state {
-            Ok(state) => {
-                self.state = state;
-                // The old state may have had a waker for the other direction.
-                context.waker().wake_by_ref();
-            }
-            Err(error) => debug!(%error, "cannot change a socket's registration"),
+    fn take(&mut self, context: &Context<'_>) -> io::Result<std::net::TcpStream> {
+        // The old state may have had a waker for the other direction.
+        context.waker().wake_by_ref();
+        match std::mem::replace(&mut self.state, State::Closed) {
+            State::Registered(stream) => stream.into_std(),
+            State::Resting(stream) => Ok(stream),
+            State::Closed => Err(NotConnected.into()),
         }
-    }
-
-    fn duplicate(&self) -> io::Result<std::net::TcpStream> {
-        let descriptor = match &self.state {
-            State::Registered(stream) => stream.as_fd(),
-            State::Resting { stream, .. } => stream.as_fd(),
-        };
-        Ok(descriptor.try_clone_to_owned()?.into())
     }
 }
 
@@ -109,23 +77,17 @@ impl AsyncRead for Tcp {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if let State::Resting { stream, end, has_read } = &mut self.state {
-            let budget = ready!(coop::poll_proceed(context));
-            match stream.read(buffer.initialize_unfilled()) {
-                Err(error) if error.kind() == WouldBlock => ready!(end.as_mut().poll(context)),
-                result => {
-                    budget.made_progress();
-                    *has_read = true;
-                    return Poll::Ready(result.map(|read| buffer.advance(read)));
-                }
-            }
-            // TLS reads until it would block, so its caller has yet to see the bytes that may renew the rest.
-            if std::mem::take(has_read) {
-                context.waker().wake_by_ref();
-                return Poll::Pending;
+        let State::Resting(stream) = &mut self.state else {
+            return self.registered(context)?.poll_read(context, buffer);
+        };
+        let budget = ready!(coop::poll_proceed(context));
+        match stream.read(buffer.initialize_unfilled()) {
+            Err(error) if error.kind() == WouldBlock => Poll::Pending,
+            result => {
+                budget.made_progress();
+                Poll::Ready(result.map(|read| buffer.advance(read)))
             }
         }
-        ready!(self.poll_registered(context)).poll_read(context, buffer)
     }
 }
 
@@ -139,14 +101,14 @@ impl AsyncWrite for Tcp {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        if let State::Resting { stream, .. } = &mut self.state {
+        if let State::Resting(stream) = &mut self.state {
             ready!(coop::poll_proceed(context)).made_progress();
             match stream.write_vectored(slices) {
                 Err(error) if error.kind() == WouldBlock => {}
                 result => return Poll::Ready(result),
             }
         }
-        ready!(self.poll_registered(context)).poll_write_vectored(context, slices)
+        self.registered(context)?.poll_write_vectored(context, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -158,10 +120,7 @@ impl AsyncWrite for Tcp {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.state {
-            State::Registered(stream) => Pin::new(stream).poll_shutdown(context),
-            State::Resting { stream, .. } => Poll::Ready(stream.shutdown(Shutdown::Write)),
-        }
+        self.registered(context)?.poll_shutdown(context)
     }
 }
 
@@ -181,26 +140,12 @@ mod tests {
         let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let mut server = Tcp::from(listener.accept().await.unwrap().0);
         poll_fn(|context| {
-            server.rest(context);
+            server.rest(context).unwrap();
             Poll::Ready(())
         })
         .await;
-        assert!(matches!(server.state, State::Resting { .. }));
+        assert!(matches!(server.state, State::Resting(_)));
         (client, server)
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn bytes_are_read_during_a_rest_and_after_it() {
-        let (mut client, mut server) = resting().await;
-        let send = async {
-            client.write_u8(1).await?;
-            sleep(5 * REST).await;
-            client.write_u8(2).await?;
-            client.shutdown().await
-        };
-        let mut read = Vec::new();
-        tokio::try_join!(send, server.read_to_end(&mut read)).unwrap();
-        assert_eq!(read, [1, 2]);
     }
 
     #[tokio::test]

@@ -15,8 +15,6 @@ const MAX_SMALL_INCREMENT: u32 = 8 << 10;
 const UPDATES_PER_SECOND: u64 = 400;
 /// The updates at once that are no flood yet. Go sends 128 for 256 KiB, so smaller responses delay no request.
 const BURST: u64 = 127;
-/// The bytes sent for each of Go's updates: it has one for the stream and one for the connection.
-const BYTES_PER_UPDATE: usize = 2 << 10;
 
 /// The smallest window, of a stream and of the connection, that lasts through a rest of the socket.
 const MIN_WINDOW: u32 = 4 << 20;
@@ -28,26 +26,18 @@ pub(super) struct WindowUpdates {
     /// `None` until the first frames have been read.
     has_large_windows: Option<bool>,
     received: TokenBucket,
-    /// Those that Go would send for the bytes written.
-    expected: TokenBucket,
 }
 
 impl Default for WindowUpdates {
     fn default() -> Self {
-        let bucket = || TokenBucket::new(UPDATES_PER_SECOND, BURST, Instant::now());
-        Self { has_large_windows: None, received: bucket(), expected: bucket() }
+        Self {
+            has_large_windows: None,
+            received: TokenBucket::new(UPDATES_PER_SECOND, BURST, Instant::now()),
+        }
     }
 }
 
 impl WindowUpdates {
-    /// Counts written bytes. If they are enough for a flood, it is recognized by its first updates.
-    pub(super) fn on_write(&mut self, bytes: usize) {
-        let updates = (bytes / BYTES_PER_UPDATE) as u64;
-        if updates > 0 && !self.expected.take_up_to(updates, Instant::now()) {
-            self.received.take_up_to(BURST, Instant::now());
-        }
-    }
-
     /// Takes the bytes of one read, and returns whether they are part of a flood. This is a guess, since a read need
     /// not start with a frame.
     pub(super) fn is_flood(&mut self, read: &[u8]) -> bool {
@@ -121,23 +111,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn after_a_large_response_the_first_small_update_is_a_flood() {
-        let is_flood_after = |records: usize, increment: u32| {
-            let mut updates = of_go();
-            (0..records).for_each(|_| updates.on_write(16 << 10));
-            updates.is_flood(&[FRAME_START, &[0; 4], &increment.to_be_bytes()].concat())
-        };
-        assert!(is_flood_after(16, 4 << 10));
-        assert!(!is_flood_after(15, 4 << 10), "240 KiB");
-        assert!(!is_flood_after(16, 32 << 10), "a client that depends on its updates");
-    }
-
-    #[tokio::test(start_paused = true)]
     async fn a_slow_response_causes_no_flood_however_large() {
         let update = [FRAME_START, &[0; 4], &4096_u32.to_be_bytes()].concat();
         let mut updates = of_go();
         for record in 0..100 {
-            updates.on_write(16 << 10);
             assert!(!updates.is_flood(&update.repeat(8)), "record {record}");
             tokio::time::advance(Duration::from_millis(25)).await;
         }

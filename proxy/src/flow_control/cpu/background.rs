@@ -65,8 +65,8 @@ pub(crate) fn yield_after(cpu_time: Duration) {
 }
 
 /// Calls `call` with the background runtime if this is one of its threads, and with `None` otherwise.
-pub(crate) fn with_runtime(call: impl FnOnce(Option<&Handle>)) {
-    RUNTIME.with_borrow(|runtime| call(runtime.as_ref()));
+pub(crate) fn with_runtime<T>(call: impl FnOnce(Option<&Handle>) -> T) -> T {
+    RUNTIME.with_borrow(|runtime| call(runtime.as_ref()))
 }
 
 fn start() -> Option<Runtime> {
