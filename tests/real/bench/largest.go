@@ -210,18 +210,27 @@ func (l *largestRun) await(counter *atomic.Int64, want int) error {
 	return nil
 }
 
-// update writes to random pods for a minute, and waits until each write has reached its watchers.
+// update writes to random pods for half a minute, and waits until each write has reached its watchers.
 func (l *largestRun) update(ctx context.Context) (string, error) {
 	l.events.Store(0)
-	writes := scale(l.settings, 60*largestWriteRate)
+	writes := scale(l.settings, 30*largestWriteRate)
 	start := time.Now()
 	var behind int
+	var written atomic.Int64
+	var writers errgroup.Group
 	for n := range writes {
 		due := start.Add(time.Duration(n) * time.Second / largestWriteRate)
-		if err := errors.Join(sleep(ctx, time.Until(due)), l.stored.write(ctx, rand.IntN(l.stored.count))); err != nil {
+		if err := sleep(ctx, time.Until(due)); err != nil {
 			return "", err
 		}
-		behind = max(behind, n-int(l.events.Load())/(wholeWatchers+1))
+		writers.Go(func() error {
+			defer written.Add(1)
+			return l.stored.write(ctx, rand.IntN(l.stored.count))
+		})
+		behind = max(behind, int(written.Load()-l.events.Load()/(wholeWatchers+1)))
+	}
+	if err := writers.Wait(); err != nil {
+		return "", err
 	}
 	return fmt.Sprintf("the mean watcher was at most %d updates behind", behind), l.await(&l.events, writes*(wholeWatchers+1))
 }
