@@ -152,7 +152,7 @@ spec:
         failureThreshold: 3
       readinessProbe:
         httpGet:
-          path: /readyz
+          path: /readyz{{ if not $isShard }}?serving{{ end }}
           port: admin
         periodSeconds: 2
         timeoutSeconds: 2

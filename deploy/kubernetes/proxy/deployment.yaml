@@ -117,7 +117,7 @@ spec:
             failureThreshold: 3
           readinessProbe:
             httpGet:
-              path: /readyz
+              path: /readyz?serving
               port: admin
             periodSeconds: 2
             timeoutSeconds: 2

@@ -99,7 +99,11 @@ func checkRollout(t *testing.T, m manifests) {
 func checkProbes(t *testing.T, m manifests) {
 	for _, w := range m.workloads(t) {
 		c := w.container()
-		for probe, path := range map[*corev1.Probe]string{c.StartupProbe: "/livez", c.LivenessProbe: "/livez", c.ReadinessProbe: "/readyz"} {
+		readiness := "/readyz?serving"
+		if w.isShard() {
+			readiness = "/readyz"
+		}
+		for probe, path := range map[*corev1.Probe]string{c.StartupProbe: "/livez", c.LivenessProbe: "/livez", c.ReadinessProbe: readiness} {
 			if probe == nil || probe.HTTPGet.Path != path || probe.HTTPGet.Port.String() != "admin" {
 				t.Errorf("%s probes %v, not %s of the admin port", w.Name, probe, path)
 			}
