@@ -81,7 +81,8 @@ onDemand:
     - volumeattachments.storage.k8s.io
     - volumeattributesclasses.storage.k8s.io
     - storageversionmigrations.storagemigration.k8s.io
-  # Added to the list above: your custom resources, and those of alpha and beta APIs that you enabled.
+  # Added to the list above: your custom resources, and those of alpha and beta APIs that you enabled. "*.GROUP" stands for
+  # all custom resources of one group, such as "*.cert-manager.io".
   extraResources: []
 
 # The label weir.dev/route, which sends new pods to weir.

@@ -24,6 +24,25 @@ and known, the names to suggest.
 {{- end }}
 {{- end }}
 
+{{/*
+Fails unless *.GROUP names a group of custom resources. In a built-in group, a role's * would also cover what weir must not
+read, and whatever Kubernetes adds. The suffix k8s.io does not tell: the Gateway API has it too. Takes a dict with key and name.
+*/}}
+{{- define "weir.validateGroup" -}}
+{{- $group := trimPrefix "*." .name }}
+{{- $builtIn := list
+  "admissionregistration" "apiextensions" "apiregistration" "authentication" "authorization" "certificates" "coordination"
+  "discovery" "events" "flowcontrol.apiserver" "internal.apiserver" "lifecycle" "networking" "node" "rbac.authorization"
+  "resource" "scheduling" "storage" "storagemigration" }}
+{{- if ne .key "onDemand.extraResources" }}
+{{- fail (printf "%s: only onDemand.extraResources takes a whole group. Name each resource of %q." .key .name) }}
+{{- else if or (regexMatch "^[a-z]*$" $group) (has (trimSuffix ".k8s.io" $group) $builtIn) }}
+{{- fail (printf "%s: %q is not a group of custom resources. Name each built-in resource, such as deployments.apps." .key .name) }}
+{{- else if or (not (regexMatch "^[-a-z0-9]+(\\.[-a-z0-9]+)+$" $group)) (regexMatch "^v[0-9]+((alpha|beta)[0-9]+)?\\." $group) }}
+{{- fail (printf "%s: %q does not name one group. Write it in lower case and without a version, such as *.cert-manager.io." .key .name) }}
+{{- end }}
+{{- end }}
+
 {{/* Fails if extraArgs repeats a flag of the chart, which weir would refuse. Takes a dict with component, args and extra. */}}
 {{- define "weir.validateExtraArgs" -}}
 {{- range $extra := .extra }}

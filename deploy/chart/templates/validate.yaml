@@ -3,7 +3,8 @@
   "onDemand.resources" .Values.onDemand.resources "onDemand.extraResources" .Values.onDemand.extraResources }}
 {{- range $key, $names := $lists }}
 {{- range $names }}
-{{- include "weir.validateResource" (dict "key" $key "name" . "known" (without $.Values.onDemand.resources .)) }}
+{{- $validate := hasPrefix "*." . | ternary "weir.validateGroup" "weir.validateResource" }}
+{{- include $validate (dict "key" $key "name" . "known" (without $.Values.onDemand.resources .)) }}
 {{- if has . (list "events" "events.events.k8s.io") }}
 {{- fail (printf "%s: weir never mirrors events. Remove %s." $key .) }}
 {{- end }}

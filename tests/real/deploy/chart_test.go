@@ -67,6 +67,12 @@ func TestMistakesInValuesAreExplained(t *testing.T) {
 		"mirror={events}":                        "weir never mirrors events",
 		"onDemand.extraResources={secrets}":      "Name it in `preload`",
 		"mirror={pods},onDemand.extraResources={podtemplates}":     "Move its resources to `mirror`",
+		"onDemand.extraResources={*.}":                             "Name each built-in resource",
+		"onDemand.extraResources={*.apps}":                         "Name each built-in resource",
+		"onDemand.extraResources={*.coordination.k8s.io}":          "Name each built-in resource",
+		"onDemand.extraResources={*.*}":                            "does not name one group",
+		"onDemand.extraResources={*.v1.cilium.io}":                 "does not name one group",
+		"mirror={*.cilium.io}":                                     "only onDemand.extraResources takes",
 		"serve.extraArgs={--drain=1s}":                             "the chart already sets --drain=30s",
 		"certificates.issuerRef.name=ours":                         "Set certificates.source=certManager",
 		"certificates.extraIPs={weir.test}":                        "/certificates/extraIPs",
@@ -92,6 +98,19 @@ func TestMistakesInValuesAreExplained(t *testing.T) {
 				t.Errorf("the error lacks %q: %v", message, err)
 			}
 		})
+	}
+}
+
+func TestAGroupOfCustomResourcesIsGranted(t *testing.T) {
+	m := render(t, namespace, "--set=onDemand.extraResources={*.cilium.io,*.gateway.networking.k8s.io}")
+	var whole []string
+	for _, rule := range named[rbacv1.ClusterRole](t, m, "weir-mirrored").Rules {
+		if slices.Contains(rule.Resources, "*") {
+			whole = append(whole, rule.APIGroups...)
+		}
+	}
+	if !slices.Equal(whole, []string{"cilium.io", "gateway.networking.k8s.io"}) {
+		t.Errorf("weir may read all of %q", whole)
 	}
 }
 
