@@ -5,6 +5,9 @@
 //! for every chunk of both, so a window that moves meanwhile causes a retry, never a gap. Nothing is
 //! installed until the copy is complete.
 //!
+//! After a change of the shard count, a node may have no replica. It then joins copies from the nodes that share
+//! its slots: a list would start its window above the positions of the open watches.
+//!
 //! A node whose position upstream no longer serves catches up from a replica's log in the same way.
 
 mod copy;
@@ -61,6 +64,36 @@ pub(crate) fn donors_among(
     donors
 }
 
+/// Donors of one history and serialization, each with the slots to copy from it. Together they hold a shard.
+pub(crate) type Parts = Vec<(Donor, SlotSet)>;
+
+/// Finds the ways to copy these slots, best first: each replica, or else several nodes together.
+pub(crate) async fn find_parts(nodes: &PeerNodes, mirror: &MirrorId, slots: SlotSet) -> Vec<Parts> {
+    let nodes = nodes.all_windows(std::slice::from_ref(mirror)).await;
+    let replicas = donors_among(&nodes, mirror, &slots);
+    if replicas.is_empty() {
+        return Vec::from_iter(split_among(&nodes, mirror, slots));
+    }
+    replicas.into_iter().map(|replica| vec![(replica, slots)]).collect()
+}
+
+fn split_among(nodes: &[(NodeAddress, Windows)], mirror: &MirrorId, mut missing: SlotSet) -> Option<Parts> {
+    let donors = donors_among(nodes, mirror, &SlotSet::EMPTY);
+    let newest = donors.first()?;
+    let mut parts = Parts::new();
+    for donor in
+        donors.iter().filter(|donor| (donor.history, donor.writer) == (newest.history, newest.writer))
+    {
+        let (_, windows) = nodes.iter().find(|(address, _)| *address == donor.address)?;
+        let part = missing.intersection(&windows.slots);
+        if !part.is_empty() {
+            parts.push((donor.clone(), part));
+            missing = missing.intersection(&SlotSet::from_bits(&part.to_bits().map(|byte| !byte)));
+        }
+    }
+    missing.is_empty().then_some(parts)
+}
+
 /// Copies the first donor that can be copied, and returns false if none can. `started` is the epoch of the
 /// store's clock.
 pub async fn copy_replica(
@@ -70,9 +103,23 @@ pub async fn copy_replica(
     cell: &ShardCell,
     started: Instant,
 ) -> bool {
-    for donor in donors {
-        let client = DonorClient { nodes, donor, spec, slots: cell.slots() };
-        match client.fetch_all().await {
+    let ways: Vec<_> = donors.iter().map(|donor| vec![(donor.clone(), cell.slots())]).collect();
+    copy_parts(nodes, &ways, spec, cell, started).await
+}
+
+/// Like [`copy_replica`], for the result of [`find_parts`].
+pub(crate) async fn copy_parts(
+    nodes: &PeerNodes,
+    ways: &[Parts],
+    spec: &MirrorSpec,
+    cell: &ShardCell,
+    started: Instant,
+) -> bool {
+    for parts in ways {
+        let Some((donor, _)) = parts.first() else { continue };
+        let clients: Vec<_> =
+            parts.iter().map(|(donor, slots)| DonorClient { nodes, donor, spec, slots: *slots }).collect();
+        match copy::fetch_all(&clients).await {
             Ok(copy) => {
                 let objects = copy.object_count();
                 let events = copy.event_count();

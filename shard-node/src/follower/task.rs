@@ -27,7 +27,7 @@ use crate::feed_registry::FeedRegistry;
 use crate::follower::local::resume_position;
 use crate::peers::PeerNodes;
 use crate::shard::cell::ShardCell;
-use crate::warm::{self, Donor};
+use crate::warm::{self, Donor, Parts};
 
 /// The retry interval while no feed accepts a subscription.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -124,29 +124,31 @@ impl FeedFollower {
         // Members that are not resolved in time can be found later.
         let _ = timeout(self.timeouts.first_choice, self.nodes.wait_for_members()).await;
         let donors = self.donors().await;
-        let Some(Donor { history, window, .. }) = donors.first() else { return Ok(()) };
+        let Some((Donor { history, window, .. }, _)) = donors.first().and_then(|parts| parts.first()) else {
+            return Ok(());
+        };
         let stream = self.subscribe(None, ResumePosition::at(*history, window.frontier)).await?;
         let spec = stream.spec.clone();
         self.publish_spec(&spec);
         drop(stream);
-        if warm::copy_replica(&self.nodes, &donors, &spec, &self.cell, self.started).await {
+        if warm::copy_parts(&self.nodes, &donors, &spec, &self.cell, self.started).await {
             self.metrics.warm_starts.inc();
             self.state.has_content.send_replace(true);
         }
         Ok(())
     }
 
-    async fn donors(&self) -> Vec<Donor> {
+    async fn donors(&self) -> Vec<Parts> {
         if self.cell.window().is_some() {
             return Vec::new();
         }
         let slots = self.cell.slots();
-        let donors = warm::donors(&self.nodes, &self.mirror, &slots).await;
+        let donors = warm::find_parts(&self.nodes, &self.mirror, slots).await;
         if !donors.is_empty() {
             return donors;
         }
         // Retry once in case a replica was too busy to respond: the alternative is an upstream list.
-        warm::donors(&self.nodes, &self.mirror, &slots).await
+        warm::find_parts(&self.nodes, &self.mirror, slots).await
     }
 
     /// Reads a feed, and those that it hands over to, until one is left. Returns the node to try first next.

@@ -1,8 +1,9 @@
-//! Copies the snapshot and log of one replica.
+//! Copies the snapshot and log of one replica, or of several nodes that each hold a part of the slots.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use tokio::time::timeout;
 use tonic::{Status, Streaming};
 use weir_core::interest::Interest;
@@ -86,22 +87,29 @@ fn start_revision(window: Window, divisor: u64) -> ResourceVersion {
     ResourceVersion::new(floor.get() + (frontier.get() - floor.get()) / divisor)
 }
 
-impl DonorClient<'_> {
-    /// Copies the donor's content.
-    pub(super) async fn fetch_all(&self) -> Result<ReplicaCopy, CopyError> {
-        let mut last_error = CopyError::Changed;
-        for divisor in START_DIVISORS {
-            let window = self.window().await?;
-            match self.copy_from(start_revision(window, divisor)).await {
-                Err(CopyError::Unanswered(error @ ShardReadError::TooOld { .. })) => {
-                    last_error = error.into();
-                }
-                copied => return copied,
+/// Copies the content of donors with disjoint slots, for the revisions that all of them have.
+pub(super) async fn fetch_all(parts: &[DonorClient<'_>]) -> Result<ReplicaCopy, CopyError> {
+    let mut last_error = CopyError::Changed;
+    for divisor in START_DIVISORS {
+        let windows = try_join_all(parts.iter().map(DonorClient::window)).await?;
+        let common = windows
+            .into_iter()
+            .reduce(|a, b| Window { floor: a.floor.max(b.floor), frontier: a.frontier.min(b.frontier) });
+        let common = common.filter(|common| common.floor <= common.frontier).ok_or(CopyError::Changed)?;
+        let at = start_revision(common, divisor);
+        match try_join_all(parts.iter().map(|part| part.copy_from(at))).await {
+            Err(CopyError::Unanswered(error @ ShardReadError::TooOld { .. })) => last_error = error.into(),
+            copies => {
+                let mut copies = copies?.into_iter();
+                let first = copies.next().ok_or(CopyError::Changed)?;
+                return copies.try_fold(first, ReplicaCopy::join);
             }
         }
-        Err(last_error)
     }
+    Err(last_error)
+}
 
+impl DonorClient<'_> {
     /// Copies the donor's log after a position, without a snapshot.
     pub(super) async fn fetch_log(&self, after: ResourceVersion) -> Result<ReplicaCopy, CopyError> {
         let copy = ReplicaCopy { history: self.donor.history, at: after, pages: Vec::new(), log: Vec::new() };
@@ -223,6 +231,22 @@ impl ReplicaCopy {
         self.log.last().map_or(self.at, Statement::to)
     }
 
+    /// Joins copies of disjoint slots that start at the same revision. The log ends where the shorter one does.
+    fn join(self, other: Self) -> Result<Self, CopyError> {
+        let (mut joined, longer) =
+            if self.frontier() <= other.frontier() { (self, other) } else { (other, self) };
+        joined.pages.extend(longer.pages);
+        if let Some(last) = joined.log.last() {
+            let changes = joined.log.iter().chain(&longer.log).flat_map(Statement::events);
+            let mut changes: Vec<_> = changes.filter(|change| change.rv <= last.to()).cloned().collect();
+            changes.sort_by_key(|change| change.rv);
+            // Two changes at one revision come from different histories.
+            let whole = Statement::new(last.source(), joined.at, last.to(), changes);
+            joined.log = vec![whole.map_err(|_| CopyError::Changed)?];
+        }
+        Ok(joined)
+    }
+
     /// Applies the copy to a shard as feed messages, without yielding, so that the shard is at the snapshot's
     /// old revision only briefly. Returns the resulting window.
     pub(super) fn install(self, cell: &ShardCell, now: StoreTime) -> Option<Window> {
@@ -241,5 +265,24 @@ impl ReplicaCopy {
             }
         }
         cell.window()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use weir_core::statement::SourceId;
+
+    use super::*;
+
+    #[test]
+    fn a_joined_copy_claims_no_revision_that_a_part_lacks() {
+        let at = ResourceVersion::new(1);
+        let up_to = |to: Option<u64>| {
+            let log = to.map(|to| Statement::nothing(SourceId(1), at, ResourceVersion::new(to)));
+            ReplicaCopy { history: History::default(), at, pages: Vec::new(), log: Vec::from_iter(log) }
+        };
+        for (first, second, frontier) in [(Some(5), Some(9), 5), (Some(9), Some(5), 5), (Some(9), None, 1)] {
+            assert_eq!(up_to(first).join(up_to(second)).unwrap().frontier().get(), frontier);
+        }
     }
 }

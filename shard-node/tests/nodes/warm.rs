@@ -93,6 +93,38 @@ async fn a_copy_serves_the_same_results_as_its_donor() {
     until("the facts arrive", || copied.facts.borrow().is_some()).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_of_another_shard_count_joins_copies_of_several_donors() {
+    let world = World::start(17).await;
+    let mut ports = World::ports(3).into_iter();
+    let all: Vec<_> = ports.as_slice().iter().map(PeerPort::local_address).collect();
+    let lower = world.node(ports.next().unwrap(), World::config(SlotSet::of_shard(0, 2), &all)).await;
+    let upper = world.node(ports.next().unwrap(), World::config(SlotSet::of_shard(1, 2), &all)).await;
+    for node in [&lower, &upper] {
+        node.ready().await;
+        node.pods().await;
+    }
+    world.compare(&[&lower, &upper]).await;
+    world.write(1_000);
+    world.compare(&[&lower, &upper]).await;
+    let slots = SlotSet::of_shard(1, 3);
+    let middle = world.node(ports.next().unwrap(), World::config(slots, &all)).await;
+    middle.ready().await;
+    let copied = middle.pods().await;
+    world.compare(&[&middle, &lower, &upper]).await;
+    assert_eq!(middle.metrics.follow.warm_starts.get(), 1);
+
+    let window = copied.cell.window().unwrap();
+    let mut events = log(&*lower.pods().await, window.floor, window.frontier);
+    events.extend(log(&*upper.pods().await, window.floor, window.frontier));
+    events.retain(|event| slots.contains(event.object.slot()));
+    events.sort_by_key(|event| event.rv);
+    assert!(events.len() > 100, "{}", events.len());
+    assert_eq!(summarize(&log(&copied, window.floor, window.frontier)), summarize(&events));
+    world.write(200);
+    world.compare(&[&middle, &lower, &upper]).await;
+}
+
 /// Compares a copy of some of the donor's slots.
 fn assert_same_slots(copy: &HostedMirror, donor: &HostedMirror, slots: SlotSet) {
     let end = copy.cell.window().unwrap().frontier;
