@@ -144,6 +144,14 @@ shard:
   memory: 2Gi
   extraArgs: []
 
+# A change of `topology` or shard.count keeps the old pods until the next upgrade. `helm upgrade` finds them itself. With
+# `helm template` or Argo CD, set one of these together with the change, and remove it once the new pods have rolled out.
+transition:
+  # The other topology keeps running, and keeps the clients.
+  keepTopology: false
+  # The old shard.count.
+  keepShardCount: 0
+
 # Settings of all pods.
 pods:
   # The family of the pods' addresses: IPv4 or IPv6.

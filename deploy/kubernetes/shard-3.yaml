@@ -35,6 +35,9 @@ spec:
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
+    # While the number of shards changes, the first replica keeps the old one for the proxies that have it.
+    rollingUpdate:
+      partition: 0
   # A restarted pod has a new address, which all peers must find before the next replica restarts. The cluster's DNS may
   # cache a response for 30 s, and weir resolves the name every 5 s.
   minReadySeconds: 45

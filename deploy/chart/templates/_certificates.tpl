@@ -17,14 +17,14 @@ weir-serving-ca:
     dnsNames: {{ concat $names .Values.certificates.extraDNSNames | uniq | toJson }}
     ipAddresses: {{ concat (list "127.0.0.1" .Values.service.clusterIP) .Values.certificates.extraIPs | compact | uniq | toJson }}
 {{- end }}
-{{- if and (ne .Values.certificates.source "existing") (eq .Values.topology "sharded") }}
+{{- if and (ne .Values.certificates.source "existing") (include "weir.shardCounts" . | fromJsonArray) }}
 weir-peer-ca:
   weir-proxy-tls:
     dnsNames: [proxy.weir.internal]
     ipAddresses: []
-  {{- range until (int .Values.shard.count) }}
-  weir-shard-{{ . }}-tls:
-    dnsNames: [shard.weir.internal, {{ . }}-of-{{ $.Values.shard.count }}.shard.weir.internal]
+  {{- range $index, $count := include "weir.shardCounts" . | fromJsonArray }}
+  weir-shard-{{ $index }}-tls:
+    dnsNames: [shard.weir.internal, {{ $index }}-of-{{ $count }}.shard.weir.internal]
     ipAddresses: []
   {{- end }}
 {{- end }}

@@ -5,10 +5,10 @@
 {{ eq .Values.pods.ipFamily "IPv6" | ternary "[::]" "0.0.0.0" }}
 {{- end }}
 
-{{/* The flags with which shard nodes and proxies find and trust each other, as a YAML list. */}}
+{{/* The flags with which shard nodes and proxies find and trust each other, as a YAML list. Takes (list $ SHARD_COUNT). */}}
 {{- define "weir.peerArguments" -}}
-- --nodes-dns=weir-shards.{{ .Release.Namespace }}.svc:7443
-- --shards={{ .Values.shard.count }}
+- --nodes-dns=weir-shards.{{ (first .).Release.Namespace }}.svc:7443
+- --shards={{ last . }}
 - --peer-ca=/etc/weir/peer/ca.crt
 - --peer-cert=/etc/weir/peer/tls.crt
 - --peer-key=/etc/weir/peer/tls.key

@@ -9,24 +9,34 @@ kind: ServiceAccount
 automountServiceAccountToken: false
 {{- end }}
 
-{{/* The roleRef and subjects that give a ClusterRole to a component. Takes (list $ ROLE COMPONENT). */}}
+{{/* The roleRef and subjects that give a ClusterRole to components. Takes (list $ ROLE COMPONENTS). */}}
 {{- define "weir.grant" -}}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
   name: {{ include "weir.clusterName" (initial .) }}
 subjects:
+  {{- range last . }}
   - kind: ServiceAccount
-    name: {{ include "weir.name" (last .) }}
-    namespace: {{ (first .).Release.Namespace | quote }}
+    name: {{ include "weir.name" . }}
+    namespace: {{ (first $).Release.Namespace | quote }}
+  {{- end }}
 {{- end }}
 
-{{/* Takes (list $ ROLE COMPONENT). */}}
+{{/* Takes (list $ ROLE COMPONENTS). */}}
 {{- define "weir.clusterRoleBinding" -}}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
-{{ include "weir.clusterMetadata" . }}
+{{ include "weir.clusterMetadata" (last . | last | append (initial .)) }}
 {{ include "weir.grant" . }}
+{{- end }}
+
+{{/* A CEL expression for a request by one of some components. Takes (list $ COMPONENTS). */}}
+{{- define "weir.isRequestBy" -}}
+{{- range $index, $component := last . }}
+{{- if $index }} || {{ end -}}
+request.userInfo.username == "system:serviceaccount:{{ (first $).Release.Namespace }}:{{ include "weir.name" $component }}"
+{{- end }}
 {{- end }}
 
 {{/* What every process reads before it mirrors a resource. */}}

@@ -1,4 +1,6 @@
-{{- $component := include "weir.server" . }}
+{{- $serving := include "weir.serving" . }}
+{{- range $component := list (include "weir.server" .) $serving | uniq }}
+{{- with $ }}
 {{- $own := get .Values $component }}
 {{- $selector := include "weir.labels" $component }}
 {{- $metadata := include "weir.metadata" (list . (include "weir.name" $component) $component) }}
@@ -21,7 +23,7 @@
 {{- end }}
 {{- if eq $component "proxy" }}
 {{- $_ := set $secrets "peer" "weir-proxy-tls" }}
-{{- $args = concat $args (include "weir.peerArguments" . | fromYamlArray) }}
+{{- $args = concat $args (include "weir.peerArguments" (list . .Values.shard.count) | fromYamlArray) }}
 {{- with toString .Values.localReplicas.memory }}
 {{- $args = append $args (print "--local-replica-memory=" .) }}
 {{- end }}
@@ -36,8 +38,12 @@
 {{- $authorizers := .Values.localAuthorization.enabled | ternary .Values.localAuthorization.authorizers "none" }}
 {{- if ne $authorizers "auto" }}
 {{- $args = append $args (print "--upstream-authorizers=" $authorizers) }}
-{{- end -}}
-
+{{- end }}
+{{- /* These pods have no clients before the next upgrade, and must keep the mirrors of their siblings until then. */}}
+{{- if and (ne $component $serving) (not (regexMatch "(^| )--idle[= ]" (join " " $own.extraArgs))) }}
+{{- $args = append $args "--idle=720h" }}
+{{- end }}
+---
 apiVersion: apps/v1
 kind: Deployment
 {{ $metadata }}
@@ -59,3 +65,5 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 {{ $metadata }}
 {{ include "weir.budget" $selector }}
+{{- end }}
+{{- end }}

@@ -1,4 +1,5 @@
 {{- if .Values.flowSchema.enabled }}
+{{- $transition := include "weir.transition" . | fromYaml }}
 # Puts weir's own requests into the priority level of the kubelets, whose reads and heartbeats depend on them. Requests that
 # weir forwards, and reviews made with a caller's token, keep the caller's level.
 apiVersion: flowcontrol.apiserver.k8s.io/v1
@@ -17,7 +18,7 @@ spec:
     type: ByUser
   rules:
     - subjects:
-        {{- range list (include "weir.reader" .) (include "weir.server" .) | uniq }}
+        {{- range concat $transition.readers $transition.servers | uniq }}
         - kind: ServiceAccount
           serviceAccount:
             name: {{ include "weir.name" . }}

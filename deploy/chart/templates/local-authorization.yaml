@@ -15,5 +15,5 @@ rules:
     resources: ["serviceaccounts"]
     verbs: ["list", "watch"]
 ---
-{{ include "weir.clusterRoleBinding" $role }}
+{{ include "weir.clusterRoleBinding" (list . "weir-local-authorization" (include "weir.transition" . | fromYaml).servers) }}
 {{- end }}

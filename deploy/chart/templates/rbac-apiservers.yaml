@@ -1,7 +1,7 @@
 {{- if or (include "weir.servesRoutedPods" .) (include "weir.discovers" .) }}
-{{- $server := include "weir.server" . }}
-{{- $role := list . "weir-apiservers" $server }}
-{{- $components := include "weir.discovers" . | empty | ternary (list $server) (list $server (include "weir.reader" .) | uniq) }}
+{{- $transition := include "weir.transition" . | fromYaml }}
+{{- $role := list . "weir-apiservers" (include "weir.server" .) }}
+{{- $components := include "weir.discovers" . | empty | ternary $transition.servers (concat $transition.servers $transition.readers | uniq) }}
 # Lets weir find the apiservers. It is bound in the namespace default only.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -21,10 +21,5 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 {{ include "weir.clusterMetadata" $role }}
   namespace: default
-{{ include "weir.grant" $role }}
-  {{- range rest $components }}
-  - kind: ServiceAccount
-    name: {{ include "weir.name" . }}
-    namespace: {{ $.Release.Namespace | quote }}
-  {{- end }}
+{{ include "weir.grant" (list . "weir-apiservers" $components) }}
 {{- end }}

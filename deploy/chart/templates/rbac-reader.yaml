@@ -1,6 +1,9 @@
-{{- $component := include "weir.reader" . -}}
-{{ include "weir.serviceAccount" (list . $component) }}
+{{- $component := include "weir.reader" . }}
+{{- $readers := (include "weir.transition" . | fromYaml).readers }}
+{{- range $readers }}
+{{ include "weir.serviceAccount" (list $ .) }}
 ---
+{{- end }}
 # What weir needs in order to mirror any resource.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -17,7 +20,7 @@ rules:
     resourceNames: ["kube-system"]
     verbs: ["get"]
 ---
-{{ include "weir.clusterRoleBinding" (list . "weir-shard" $component) }}
+{{ include "weir.clusterRoleBinding" (list . "weir-shard" $readers) }}
 ---
 {{- $groups := dict }}
 {{- $mirrored := .Values.mirror | default (concat .Values.onDemand.resources .Values.onDemand.extraResources) }}
@@ -38,4 +41,4 @@ rules:
     verbs: ["list", "watch"]
   {{- end }}
 ---
-{{ include "weir.clusterRoleBinding" (list . "weir-mirrored" $component) }}
+{{ include "weir.clusterRoleBinding" (list . "weir-mirrored" $readers) }}

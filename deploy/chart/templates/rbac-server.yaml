@@ -1,6 +1,11 @@
 {{- $component := include "weir.server" . -}}
-{{- if eq $component "proxy" }}
-{{ include "weir.serviceAccount" (list . $component) }}
+{{- $servers := (include "weir.transition" . | fromYaml).servers }}
+{{- $extraArgs := list }}
+{{- range $servers }}
+{{- $extraArgs = concat $extraArgs (get $.Values .).extraArgs }}
+{{- end }}
+{{- if has "proxy" $servers }}
+{{ include "weir.serviceAccount" (list . "proxy") }}
 ---
 {{- end }}
 # What weir needs in order to serve clients. Callers with tokens are reviewed with their own tokens.
@@ -9,7 +14,7 @@ kind: ClusterRole
 {{ include "weir.clusterMetadata" (list . "weir-proxy" $component) }}
 rules:
   {{- include "weir.discoveryRules" . | nindent 2 }}
-  {{- if or .Values.clientCertificates.secretName (contains "--client-ca-file" (join " " (get .Values $component).extraArgs)) }}
+  {{- if or .Values.clientCertificates.secretName (contains "--client-ca-file" (join " " $extraArgs)) }}
   # Authorizes users with client certificates.
   - apiGroups: ["authorization.k8s.io"]
     resources: ["subjectaccessreviews"]
@@ -20,4 +25,4 @@ rules:
     resources: ["roles", "rolebindings", "clusterroles", "clusterrolebindings"]
     verbs: ["list", "watch"]
 ---
-{{ include "weir.clusterRoleBinding" (list . "weir-proxy" $component) }}
+{{ include "weir.clusterRoleBinding" (list . "weir-proxy" $servers) }}

@@ -20,7 +20,7 @@ spec:
         operations: ["CREATE", "UPDATE"]
   matchConditions:
     - name: by-weir
-      expression: request.userInfo.username == "system:serviceaccount:{{ .Release.Namespace }}:{{ include "weir.name" (include "weir.server" .) }}"
+      expression: {{ include "weir.isRequestBy" (list . (include "weir.transition" . | fromYaml).servers) }}
   variables:
     - name: labels
       expression: object.metadata.?labels.orValue({})

@@ -25,5 +25,5 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 {{ include "weir.metadata" $role }}
-{{ include "weir.grant" $role }}
+{{ include "weir.grant" (list . "weir-routing" (include "weir.transition" . | fromYaml).servers) }}
 {{- end }}

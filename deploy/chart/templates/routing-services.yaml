@@ -1,4 +1,4 @@
-{{- $component := include "weir.server" . }}
+{{- $component := include "weir.serving" . }}
 {{- if include "weir.servesRoutedPods" . }}
 # For pods with weir.dev/route=preferred. weir adds an EndpointSlice with the apiservers, which kube-proxy uses while no pod
 # is ready. That slice is not in the chart, since an upgrade would reset it.

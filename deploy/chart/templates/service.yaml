@@ -1,4 +1,4 @@
-{{- $component := include "weir.server" . -}}
+{{- $component := include "weir.serving" . -}}
 # Clients connect to {{ include "weir.url" . }}.
 apiVersion: v1
 kind: Service
@@ -43,10 +43,12 @@ spec:
       port: 9090
       targetPort: admin
 {{- if .Values.networkPolicy.enabled }}
+{{- $servers := (include "weir.transition" . | fromYaml).servers }}
+{{- range $component := $servers }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
-{{ include "weir.metadata" (list . (eq $component "proxy" | ternary "weir-proxies" "weir") $component) }}
+{{ include "weir.metadata" (list $ (eq $component "proxy" | ternary "weir-proxies" "weir") $component) }}
 spec:
   podSelector:
     matchLabels:
@@ -56,22 +58,25 @@ spec:
     - ports:
         - port: https
           protocol: TCP
-      {{- with .Values.networkPolicy.clientsFrom }}
+      {{- with $.Values.networkPolicy.clientsFrom }}
       from:
         {{- toYaml . | nindent 8 }}
       {{- end }}
-    {{- if include "weir.hasWebhook" . }}
+    {{- if include "weir.hasWebhook" $ }}
     # From anywhere, since no selector matches the apiservers.
     - ports:
         - port: webhook
           protocol: TCP
     {{- end }}
     - from:
+        {{- range $servers }}
         - podSelector:
             matchLabels:
-              {{- include "weir.labels" $component | nindent 14 }}
+              {{- include "weir.labels" . | nindent 14 }}
+        {{- end }}
       ports:
         - port: admin
           protocol: TCP
-    {{- include "weir.adminIngress" . | nindent 4 }}
+    {{- include "weir.adminIngress" $ | nindent 4 }}
+{{- end }}
 {{- end }}

@@ -1,4 +1,4 @@
-{{- if and (eq .Values.topology "sharded") .Values.networkPolicy.enabled }}
+{{- if and (include "weir.shardCounts" . | fromJsonArray) .Values.networkPolicy.enabled }}
 # Only weir's own pods reach the peer port, where they also need a peer certificate.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

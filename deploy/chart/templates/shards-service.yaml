@@ -1,4 +1,4 @@
-{{- if eq .Values.topology "sharded" }}
+{{- if include "weir.shardCounts" . | fromJsonArray }}
 # Resolves to the pods of all shards. Each process asks the nodes that it finds which shard they hold.
 apiVersion: v1
 kind: Service

@@ -1,15 +1,15 @@
-{{- if eq .Values.topology "sharded" }}
-{{- range $index := until (int .Values.shard.count) }}
+{{- $oldShards := int (include "weir.transition" . | fromYaml).oldShards }}
+{{- range $index, $count := include "weir.shardCounts" . | fromJsonArray }}
 {{- $name := printf "weir-shard-%d" $index }}
 {{- $label := printf "weir.dev/shard: \"%d\"" $index }}
 {{- $selector := printf "%s\n%s" (include "weir.labels" "shard") $label }}
 {{- $metadata := printf "%s\n    %s" (include "weir.metadata" (list $ $name "shard")) $label }}
 {{- $secrets := dict "peer" (print $name "-tls") }}
 {{- $args := list "shard"
-  (printf "--shard=%d/%d" $index (int $.Values.shard.count))
+  (printf "--shard=%d/%d" $index (int $count))
   (printf "--listen=%s:7443" (include "weir.anyAddress" $))
   (printf "--advertise=%s:7443" (eq $.Values.pods.ipFamily "IPv6" | ternary "[$(POD_IP)]" "$(POD_IP)")) }}
-{{- $args = concat $args (include "weir.peerArguments" $ | fromYamlArray) }}
+{{- $args = concat $args (include "weir.peerArguments" (list $ $count) | fromYamlArray) }}
 ---
 # Each pod is a replica of the shard. It holds the shard's part of every mirror.
 apiVersion: apps/v1
@@ -22,6 +22,9 @@ spec:
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
+    # While the number of shards changes, the first replica keeps the old one for the proxies that have it.
+    rollingUpdate:
+      partition: {{ lt $index $oldShards | ternary 1 0 }}
   # A restarted pod has a new address, which all peers must find before the next replica restarts. The cluster's DNS may
   # cache a response for 30 s, and weir resolves the name every 5 s.
   minReadySeconds: 45
@@ -35,5 +38,4 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 {{ $metadata }}
 {{ include "weir.budget" $selector }}
-{{- end }}
 {{- end }}

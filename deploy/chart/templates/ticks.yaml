@@ -1,5 +1,6 @@
 {{- if .Values.ticks.enabled }}
 {{- $tick := list . "weir-tick" (include "weir.reader" .) }}
+{{- $readers := (include "weir.transition" . | fromYaml).readers }}
 # Lets weir patch the objects named weir-tick in its own namespace, and nothing else. For ticks of another resource, add
 # such an object, and the resource to this role.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -18,7 +19,7 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 {{ include "weir.metadata" $tick }}
-{{ include "weir.grant" $tick }}
+{{ include "weir.grant" (list . "weir-tick" $readers) }}
 ---
 # RBAC cannot limit a patch to one field. Without this policy, weir's account could add the EndpointSlice to any Service
 # of the namespace, or claim any address with the Service's externalIPs.
@@ -40,7 +41,7 @@ spec:
         operations: ["UPDATE"]
   matchConditions:
     - name: by-weir
-      expression: request.userInfo.username == "system:serviceaccount:{{ .Release.Namespace }}:{{ include "weir.name" (last $tick) }}"
+      expression: {{ include "weir.isRequestBy" (list . $readers) }}
   variables:
     # Each comparison is made in both directions, so that it also finds a field that was removed.
     - name: both

@@ -42,6 +42,10 @@
 {{- end }}
 {{- end }}
 
+{{- if and (.Values.transition).keepShardCount (or (ne .Values.topology "sharded") (lt (int .Values.shard.replicas) 2)) }}
+{{- fail "transition.keepShardCount keeps one replica of each shard. It needs topology=sharded, and shard.replicas of 2 or more." }}
+{{- end }}
+
 {{- if has (include "weir.containerPort" .) (list "9090" "9443") }}
 {{- fail "service.containerPort: 9090 is the admin port, and 9443 the webhook's. Choose another." }}
 {{- end }}

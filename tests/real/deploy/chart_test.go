@@ -178,7 +178,6 @@ func TestPartsCanBeTurnedOff(t *testing.T) {
 	}
 }
 
-// TestReleasesInTwoNamespacesShareNoObject matters for changing the number of shards, which needs a second release.
 func TestReleasesInTwoNamespacesShareNoObject(t *testing.T) {
 	taken := map[string]bool{}
 	for _, object := range render(t, namespace, sharded, "--set=ticks.enabled=true").objects {

@@ -121,7 +121,7 @@ func TestUpgradesKeepTheWayToWeir(t *testing.T) {
 		t.Errorf("more or less than the webhook is gone:\n%s", m.text)
 	}
 	notes := r.mustRun(t, "", "helm", "get", "notes", "weir", "--namespace", r.namespace)
-	if !strings.Contains(notes, "delete service weir-preferred") || !strings.Contains(notes, "The topology has changed") {
+	if !strings.Contains(notes, "delete service weir-preferred") {
 		t.Errorf("the notes are:\n%s", notes)
 	}
 

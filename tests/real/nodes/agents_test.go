@@ -120,7 +120,8 @@ func (a *agents) createNamespace(t *testing.T, route string) {
 	t.Cleanup(func() {
 		if t.Failed() {
 			out, _ := shell.Run("kubectl logs --selector app=agent --prefix --tail 25 --namespace " + a.namespace)
-			t.Log(out)
+			aliases, _ := shell.Run("kubectl get pods --output 'custom-columns=POD:.metadata.name,ALIASES:.spec.hostAliases[*].ip' --namespace " + a.namespace)
+			t.Log(out, aliases)
 		}
 		ctx := context.Background()
 		check(t, admin.CoreV1().Namespaces().Delete(ctx, a.namespace, metav1.DeleteOptions{}))

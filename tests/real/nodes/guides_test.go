@@ -38,7 +38,7 @@ func TestGuides(t *testing.T) {
 	follow(t, routingGuide, "patch deployment/reader")
 	awaitReader(t, "mirror")
 
-	for _, change := range []string{"mirror=", "topology=sharded", "--reset-then-reuse-values"} {
+	for _, change := range []string{"mirror=", "topology=sharded", "rollout status deployment/weir-proxy", "--reset-then-reuse-values"} {
 		follow(t, installGuide, change)
 		awaitSettled(t)
 		sh(t, "kubectl --namespace shop rollout restart deployment/reader")

@@ -7,12 +7,18 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"weir.dev/tests/real/wait"
 )
 
 const imageValues = "--set image.repository=" + registry + "/weir --set image.tag=local"
+
+// proxySync is several times the least interval at which kube-proxy writes its rules.
+const proxySync = 3 * time.Second
 
 // release is the chart in one topology.
 type release struct {
@@ -70,7 +76,11 @@ func awaitSettled(t *testing.T) {
 			wanted += int(*d.Spec.Replicas)
 		}
 		for _, s := range sets.Items {
-			if s.Status.ObservedGeneration != s.Generation || s.Status.UpdatedReplicas != *s.Spec.Replicas {
+			updated := *s.Spec.Replicas
+			if rolling := s.Spec.UpdateStrategy.RollingUpdate; rolling != nil {
+				updated -= *rolling.Partition
+			}
+			if s.Status.ObservedGeneration != s.Generation || s.Status.UpdatedReplicas < updated {
 				return fmt.Errorf("%s is not up to date", s.Name)
 			}
 			wanted += int(*s.Spec.Replicas)
@@ -97,6 +107,8 @@ func awaitWebhook(t *testing.T) {
 		}
 		return err
 	})
+	// That shows only one node's kube-proxy. On a node that lags, a preferred pod would fall back for good.
+	wait.Sleep(t.Context(), proxySync)
 }
 
 // ready brings the release back to two ready servers that route pods.

@@ -35,13 +35,19 @@ func assertUndisturbed(t *testing.T, isAbrupt bool, event func()) {
 			}
 			continue
 		}
-		a.assertReads(t, resumeFromMirror)
-		if ownDir == "" {
-			continue
-		}
-		if reads := a.upstreamReads(t, began); reads != (readCounts{}) {
-			t.Errorf("%s: the apiserver got %+v", a.namespace, reads)
-		}
+		a.assertOnlyResumed(t, began)
+	}
+}
+
+// assertOnlyResumed asserts that watches have resumed at mirrors, and that no read has reached the apiserver since a time.
+func (a *agents) assertOnlyResumed(t *testing.T, began time.Time) {
+	t.Helper()
+	a.assertReads(t, resumeFromMirror)
+	if ownDir == "" {
+		return
+	}
+	if reads := a.upstreamReads(t, began); reads != (readCounts{}) {
+		t.Errorf("%s: the apiserver got %+v", a.namespace, reads)
 	}
 }
 
