@@ -31,6 +31,22 @@ echo 'multi on' > /etc/host.conf
 ip route add default dev lan
 echo 1 > /proc/sys/net/ipv4/ip_forward
 
+# The tests change the firewall, and lack this script's paths.
+echo "LD_LIBRARY_PATH=$LD_LIBRARY_PATH exec $(command -v nft)" '"$@"' > nft.sh
+
+# restartable PROGRAM ARGUMENTS...: a line in the pipe PROGRAM.stop ends it, and one in PROGRAM.stopped starts it again.
+restartable() {
+  mkfifo "$1".{stop,stopped}
+  while true; do
+    "$@" >> "$1.log" 2>&1 &
+    read -r < "$1.stop"
+    kill -KILL $!
+    wait $! || true
+    echo > "$1.stopped"
+  done
+}
+export -f restartable
+
 phase() { kubeadm init phase "$@" --apiserver-advertise-address $host --kubernetes-version "$(kubeadm version --output short | cut -d- -f1)"; }
 phase certs all
 for user in super-admin controller-manager scheduler; do phase kubeconfig $user; done
@@ -45,7 +61,7 @@ rules:
   - {level: Metadata, verbs: [get, list, watch], userGroups: ["system:nodes"]}
 Y
 ./etcd --data-dir etcd-data --unsafe-no-fsync --log-level error > etcd.log 2>&1 &
-kube-apiserver --etcd-servers http://127.0.0.1:2379 --bind-address $host --advertise-address $host --service-cluster-ip-range 10.96.0.0/16 \
+restartable kube-apiserver --etcd-servers http://127.0.0.1:2379 --bind-address $host --advertise-address $host --service-cluster-ip-range 10.96.0.0/16 \
   --authorization-mode Node,RBAC --enable-admission-plugins NodeRestriction \
   --tls-cert-file $pki/apiserver.crt --tls-private-key-file $pki/apiserver.key --client-ca-file $pki/ca.crt \
   --kubelet-client-certificate $pki/apiserver-kubelet-client.crt --kubelet-client-key $pki/apiserver-kubelet-client.key \
@@ -54,9 +70,9 @@ kube-apiserver --etcd-servers http://127.0.0.1:2379 --bind-address $host --adver
   --requestheader-client-ca-file $pki/front-proxy-ca.crt --requestheader-allowed-names front-proxy-client \
   --requestheader-username-headers X-Remote-User --requestheader-group-headers X-Remote-Group \
   --requestheader-extra-headers-prefix X-Remote-Extra- \
-  --audit-policy-file audit.yaml --audit-log-path audit.log --audit-log-maxsize 10000 > apiserver.log 2>&1 &
+  --audit-policy-file audit.yaml --audit-log-path audit.log --audit-log-maxsize 10000 &
 until kubectl get --raw /readyz > /dev/null 2>&1; do
-  ((SECONDS < 600)) || { tail apiserver.log; exit 1; }
+  ((SECONDS < 600)) || { tail kube-apiserver.log; exit 1; }
   sleep 1
 done
 kubectl create clusterrolebinding kubelet-api --clusterrole system:kubelet-api-admin --user kube-apiserver-kubelet-client

@@ -59,17 +59,6 @@ for _ in $(seq 60); do
   sleep 1
 done
 
-# restartable PROGRAM ARGUMENTS...: a line in the pipe PROGRAM.stop ends it, and one in PROGRAM.stopped starts it again.
-restartable() {
-  mkfifo "$1".{stop,stopped}
-  while true; do
-    "$@" >> "$1.log" 2>&1 &
-    read -r < "$1.stop"
-    kill -KILL $!
-    wait $! || true
-    echo > "$1.stopped"
-  done
-}
 restartable kube-proxy --kubeconfig kube-proxy.conf --proxy-mode nftables --cluster-cidr 10.244.0.0/16 --conntrack-max-per-core 0 \
   --conntrack-tcp-timeout-established 0 --conntrack-tcp-timeout-close-wait 0 &
 restartable kubelet --config kubelet.yaml --kubeconfig kubelet.conf --node-ip "192.0.2.1$n" &
