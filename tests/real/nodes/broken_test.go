@@ -105,8 +105,9 @@ func testOutageOfTheAPIServer(t *testing.T, r release) {
 		awaitProbe(t, servers, "/readyz", http.StatusOK)
 		wait.Sleep(t.Context(), longOutage)
 	})
-	// A new pod shows that the kubelets report again, and so have published any old status.
+	// These show that the kubelets have published any old status, and that kube-proxy follows the endpoints again.
 	runPods(t, ownNodes)
+	assertNewServiceWorks(t)
 	r.ready(t)
 	a.assertStayed(t)
 }

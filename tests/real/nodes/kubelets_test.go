@@ -120,7 +120,7 @@ func runPods(t *testing.T, count int) {
 			n, registry)
 	}
 	kubectl := "kubectl --namespace " + namespace
-	sh(t, fmt.Sprintf("kubectl create namespace %s; %s wait --for create serviceaccount/default", namespace, kubectl))
+	sh(t, fmt.Sprintf("kubectl create namespace %s; %s wait --timeout 5m --for create serviceaccount/default", namespace, kubectl))
 	sh(t, fmt.Sprintf("%s create --filename - <<< '%s'", kubectl, manifest.String()))
 	await(t, "the pods of "+namespace, func() error {
 		for _, pod := range podsOf(t, namespace) {
