@@ -56,6 +56,7 @@ pub mod internal {
     pub use crate::feed::handle::prompt::newest_promptly;
     pub use crate::host::starting::host_with_preloads;
     pub use crate::memory::footprint::with_demand;
+    pub use crate::memory::metrics::abandonments;
     pub use crate::policy::{Preload, ProcessPolicy};
     pub use crate::supervised::usage::{MirrorUsage, UsageGuard};
     pub use crate::supervised::{Running, Supervised};

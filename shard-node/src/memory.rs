@@ -15,7 +15,7 @@
 mod abandoned;
 pub(crate) mod demand;
 pub(crate) mod footprint;
-mod metrics;
+pub(crate) mod metrics;
 mod ranking;
 #[cfg(test)]
 mod tests;

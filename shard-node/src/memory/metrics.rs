@@ -58,3 +58,8 @@ impl MemoryMetrics {
         }
     }
 }
+
+/// How often mirrors were abandoned at the memory limit.
+pub fn abandonments(metrics: &MemoryMetrics) -> u64 {
+    metrics.abandoned.get()
+}
