@@ -29,7 +29,8 @@ use self::clients::TopClients;
 use self::history::{History, Sample};
 pub(crate) use self::mirrors::MirrorOwner;
 use crate::process::certificates::Certificates;
-use crate::report::status::{LocalAuthorization, OwnRequests, Requests, Retry, StatusReport};
+use crate::report::status::{LocalAuthorization, Memory, OwnRequests, Requests, Retry, StatusReport};
+use crate::report::text::Text;
 use crate::report::top::TopReport;
 
 /// How often the bytes of open watches are collected without a reader, so that they count in the period in
@@ -49,6 +50,7 @@ const FILES: [(&str, &str, &str); 5] = [
 /// other components are attached as they come into being.
 pub(crate) struct Monitor {
     role: &'static str,
+    mirror_flag: Vec<Text>,
     readiness: Readiness,
     certificates: Certificates,
     started: Instant,
@@ -56,6 +58,7 @@ pub(crate) struct Monitor {
     addresses: Arc<ClientAddresses>,
     history: Mutex<History>,
     mirrors: OnceLock<(MirrorOwner, Upstream)>,
+    memory: OnceLock<Box<dyn Fn() -> Memory + Send + Sync>>,
     handler: OnceLock<(Observer, Authorizer)>,
 }
 
@@ -63,6 +66,7 @@ impl Monitor {
     /// Creates a monitor and spawns the tasks that sample it.
     pub(crate) fn start(
         role: &'static str,
+        mirror_flag: &[String],
         readiness: Readiness,
         certificates: Certificates,
         lifecycle: &Lifecycle,
@@ -70,6 +74,7 @@ impl Monitor {
         let started = Instant::now();
         let monitor = Arc::new(Self {
             role,
+            mirror_flag: crate::names::non_empty(mirror_flag).map(Into::into).collect(),
             readiness,
             certificates,
             started,
@@ -77,6 +82,7 @@ impl Monitor {
             addresses: Arc::default(),
             history: Mutex::new(History::new()),
             mirrors: OnceLock::new(),
+            memory: OnceLock::new(),
             handler: OnceLock::new(),
         });
         let record = |monitor: &Self| {
@@ -116,6 +122,11 @@ impl Monitor {
         self.handler.get_or_init(|| (observer, authorizer));
     }
 
+    /// Attaches the measurement of memory, in a process with a limit.
+    pub(crate) fn attach_memory(&self, measure: impl Fn() -> Memory + Send + Sync + 'static) {
+        self.memory.get_or_init(|| Box::new(measure));
+    }
+
     fn json_route<T: Serialize + 'static>(
         self: &Arc<Self>,
         path: &'static str,
@@ -152,6 +163,8 @@ impl Monitor {
             uptime_seconds: self.started.elapsed().as_secs(),
             own_requests: self.own_requests(),
             retries: retries(),
+            memory: self.memory.get().map(|measure| measure()),
+            mirror_flag: Some(self.mirror_flag.clone()),
             certificates: Some(self.certificates.periods()),
             ..StatusReport::default()
         };

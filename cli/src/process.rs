@@ -86,7 +86,8 @@ impl Process {
             Some(address) => {
                 let port = AdminPort::bind_anywhere(address);
                 let port = port.map_err(|error| CliError::usage("--admin", error))?;
-                let monitor = Monitor::start(role, readiness.clone(), certificates.clone(), &lifecycle);
+                let monitor =
+                    Monitor::start(role, &common.mirror, readiness.clone(), certificates.clone(), &lifecycle);
                 let admin = Admin::start_with_routes(
                     port,
                     readiness.clone(),

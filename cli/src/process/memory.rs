@@ -9,9 +9,10 @@ use weir_daemon::memory_pressure::MemoryPressure;
 use weir_shard_node::memory::{CHECK_INTERVAL, MemoryHolder, MemoryLimiter, MemoryMetrics};
 
 use super::Process;
+use crate::report::status::Memory;
 
 /// Percentage of the cgroup limit available to mirrors.
-const CGROUP_PERCENT: u64 = 80;
+pub(crate) const CGROUP_PERCENT: u64 = 80;
 
 /// The memory limit of this process: `--memory-limit`, or else a percentage of the cgroup's limit.
 pub(crate) fn effective_limit(flag: Option<u64>) -> Option<u64> {
@@ -35,6 +36,19 @@ pub(crate) fn enforce_limit<H: MemoryHolder + Send + Sync + 'static>(
     let Some(limit) = effective_limit(flag) else { return };
     let metrics = MemoryMetrics::default();
     process.metrics.with_registry(|registry| metrics.register(registry));
+    if let Some(monitor) = &process.monitor {
+        let holder = holder.clone();
+        let metrics = metrics.clone();
+        monitor.attach_memory(move || {
+            let stores = holder.cells().into_iter().map(|cell| cell.stats());
+            Memory {
+                limit_bytes: limit,
+                is_from_flag: flag.is_some(),
+                object_bytes: stores.map(|store| (store.accounted() - store.log_bytes) as u64).sum(),
+                abandonments: weir_shard_node::internal::abandonments(&metrics),
+            }
+        });
+    }
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     tracing::info!(limit, "memory limit");
     let limiter = MemoryLimiter::for_holder(limit, holder, started, memory_pressure.clone(), metrics);

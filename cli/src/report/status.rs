@@ -38,6 +38,23 @@ pub(crate) struct StatusReport {
     pub(crate) local_authorization: Option<LocalAuthorization>,
     /// The certificates and CAs in use, named as in the metrics. `None` from an older release.
     pub(crate) certificates: Option<BTreeMap<Text, Validity>>,
+    /// `None` without a memory limit.
+    pub(crate) memory: Option<Memory>,
+    /// The names in `--mirror`. `None` from an older release.
+    pub(crate) mirror_flag: Option<Vec<Text>>,
+}
+
+/// How the mirrors fit in the memory limit.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Memory {
+    pub(crate) limit_bytes: u64,
+    /// Whether the limit is `--memory-limit`, and not a share of the container's.
+    pub(crate) is_from_flag: bool,
+    /// The current objects and their indexes, which only the end of a mirror frees.
+    pub(crate) object_bytes: u64,
+    /// How often mirrors were abandoned at the limit.
+    pub(crate) abandonments: u64,
 }
 
 /// The requests of all clients.

@@ -89,8 +89,9 @@ impl Check {
         Self { result, detail: Some(printable(&detail)), ..self }
     }
 
+    /// A remedy is never cut, since it may be a command.
     pub(super) fn with_remedy(self, remedy: impl Display) -> Self {
-        Self { remedy: Some(printable(&remedy)), ..self }
+        Self { remedy: Some(escape(remedy.to_string().chars())), ..self }
     }
 
     pub(super) fn with_rule(self, rule: PolicyRule) -> Self {
@@ -140,10 +141,14 @@ pub(super) fn causes(error: &(dyn Error + 'static)) -> String {
     causes.join(": ")
 }
 
-/// Escapes control characters, with which a server could forge a line or drive the terminal.
 fn printable(text: &impl Display) -> String {
+    escape(text.to_string().chars().take(MAX_CHARACTERS))
+}
+
+/// Escapes control characters, with which a server could forge a line or drive the terminal.
+fn escape(text: impl Iterator<Item = char>) -> String {
     let mut escaped = String::new();
-    for character in text.to_string().chars().take(MAX_CHARACTERS) {
+    for character in text {
         match character.is_control() {
             true => escaped.extend(character.escape_default()),
             false => escaped.push(character),

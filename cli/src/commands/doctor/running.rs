@@ -1,5 +1,9 @@
 //! Finds the running processes of weir, and checks their status reports.
 
+mod custom_resources;
+mod memory;
+mod release;
+
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::SystemTime;
@@ -7,6 +11,7 @@ use std::time::SystemTime;
 use futures_util::{StreamExt, stream};
 use serde_json::Value;
 
+use self::release::Release;
 use super::certificates::check_period;
 use super::cluster::{AS_ADMINISTRATOR, Cluster, OF_WEIR, ReadError};
 use super::objects::{self, labels, some_of, text};
@@ -48,7 +53,8 @@ pub(super) async fn check(
         Err(error) => return vec![Check::new(READABLE).found(Outcome::Warning, error)],
     };
     let lacks_nodes = status.role.as_str() == "proxy";
-    let mut checks = check_processes(&[Process { name: address.to_string(), status }]);
+    let processes = [Process { name: address.to_string(), status }];
+    let mut checks = check_processes(&processes, cluster, cluster.and_then(Cluster::own_namespace)).await;
     if lacks_nodes {
         let check = Check::new(READABLE).found(
             Outcome::Warning,
@@ -80,12 +86,12 @@ async fn check_pods(cluster: &Cluster<'_>) -> Result<Vec<Check>, ReadError> {
         for (pod, report) in pods.iter().zip(reports.collect::<Vec<_>>().await) {
             match report {
                 Ok(status) => {
-                    processes.push(Process { name: format!("{namespace}/{}", objects::name(pod)), status })
+                    processes.push(Process { name: format!("{namespace}/{}", objects::name(pod)), status });
                 }
                 Err(error) => failures.push(causes(&error)),
             }
         }
-        checks.extend(check_processes(&processes));
+        checks.extend(check_processes(&processes, Some(cluster), Some(namespace)).await);
         if !failures.is_empty() {
             let check = Check::new(READABLE).found(Outcome::Warning, some_of(&failures));
             checks.push(check.with_remedy(cluster.admin_port_remedy()));
@@ -100,8 +106,20 @@ fn runs_weir(pod: &Value) -> bool {
         && objects::is_active(pod)
 }
 
-fn check_processes(processes: &[Process]) -> Vec<Check> {
+async fn check_processes(
+    processes: &[Process],
+    cluster: Option<&Cluster<'_>>,
+    namespace: Option<&str>,
+) -> Vec<Check> {
     let mut checks = check_certificates(processes, SystemTime::now());
+    let release = match cluster.zip(namespace) {
+        Some((cluster, namespace)) => Release::find(cluster, namespace).await,
+        None => None,
+    };
+    checks.extend(memory::check(processes, release.as_ref()));
+    if let Some(cluster) = cluster {
+        checks.extend(custom_resources::check(cluster, processes, release.as_ref()).await);
+    }
     let old = processes.iter().filter(|process| process.status.certificates.is_none());
     let old: Vec<_> = old.map(|process| &process.name).collect();
     if !old.is_empty() {

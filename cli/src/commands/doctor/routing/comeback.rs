@@ -104,17 +104,13 @@ impl Comeback {
 
 /// The apiserver validates the names of pods, but not those of their owners.
 fn restart(workload: &WorkloadName, pods: &[&str]) -> String {
-    const MAX_LISTED: usize = 7;
     let WorkloadName { kind, namespace, name } = workload;
     match kind.as_str() {
         "Deployment" | "StatefulSet" | "DaemonSet" if objects::is_name(name) => {
             format!("kubectl --namespace {namespace} rollout restart {}/{name}", kind.to_lowercase())
         }
         "Pod" => "delete the pod and create it again, since it has no controller".to_owned(),
-        _ => format!(
-            "kubectl --namespace {namespace} delete pod {}",
-            pods[..pods.len().min(MAX_LISTED)].join(" ")
-        ),
+        _ => format!("kubectl --namespace {namespace} delete pod {}", pods.join(" ")),
     }
 }
 
