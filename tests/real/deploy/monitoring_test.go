@@ -250,6 +250,12 @@ func assertMetricsExported(t *testing.T, s processes, weir *client.Client) {
 	rules := append(alerts(t, m).Rules, panels(t, m).Rules...)
 	wait.Eventually(t, "every metric is exported", patience, func() error {
 		must(weir.Write(t.Context(), http.MethodPost, path, []byte(`{"metadata":{"generateName":"event-"}}`)))(t)
+		metrics := scrape(t, s.server)
+		for _, name := range []string{"serving", "webhook", "routing-ca", "routing-bundle"} {
+			if !strings.Contains(metrics, fmt.Sprintf("weir_certificate_expiration_timestamp_seconds{certificate=%q}", name)) {
+				return fmt.Errorf("the %s certificate has no gauge", name)
+			}
+		}
 		exported := exportedLabels(t, s)
 		for _, rule := range rules {
 			if err := checkExported(rule, exported); err != nil {

@@ -4,6 +4,7 @@ package names
 
 import (
 	"encoding/json"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -48,11 +49,18 @@ func doctor(t *testing.T, config string, flags ...string) diagnosis {
 // expect asserts that a check with this result has these words in its description, and in its detail or remedy.
 func (d diagnosis) expect(t *testing.T, result, description, words string) {
 	t.Helper()
+	if err := d.find(result, description, words); err != nil {
+		t.Error(err)
+	}
+}
+
+func (d diagnosis) find(result, description, words string) error {
 	if !slices.ContainsFunc(d, func(c check) bool {
 		return c.Result == result && strings.Contains(c.Description, description) && strings.Contains(c.Detail+" "+c.Remedy, words)
 	}) {
-		t.Errorf("no %s %q with %q in %+v", result, description, words, d)
+		return fmt.Errorf("no %s %q with %q in %+v", result, description, words, d)
 	}
+	return nil
 }
 
 func (d diagnosis) expectOnlySuccess(t *testing.T) {
