@@ -1,4 +1,4 @@
-# The image of weir, for every role: docker build --file deploy/Dockerfile --tag weir:0.2.0 .
+# The image of weir, for every role: docker build --file deploy/Dockerfile --tag weir:0.3.0 .
 # (from the root of the checkout). Nothing but the binary, a C library and the system's certificates; no shell.
 FROM docker.io/library/rust:1.95-slim-bookworm AS build
 # The allocator is built with make; the C compiler is in the base.
