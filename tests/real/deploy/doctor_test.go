@@ -12,6 +12,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/pods"
 	"weir.dev/tests/real/wait"
 )
@@ -30,8 +31,8 @@ func TestDoctorsCommandAddsACustomResourceAndKeepsTheOthers(t *testing.T) {
 	s := p.start(t, m)
 	weir := adminAt(t, forward(t, s.server, named[corev1.Secret](t, m, "weir-serving-tls").Data["ca.crt"]))
 	wait.Eventually(t, "sluices are served", patience, func() error {
-		if status := weir.Get(t, "/apis/weir.test/v1/sluices").Status; status != http.StatusOK {
-			return fmt.Errorf("the status is %d", status)
+		if response, err := weir.Send(t.Context(), client.Request{Path: "/apis/weir.test/v1/sluices"}); err != nil || response.Status != http.StatusOK {
+			return fmt.Errorf("status %d, %v", response.Status, err)
 		}
 		return nil
 	})
