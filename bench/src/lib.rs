@@ -22,5 +22,19 @@ pub mod harness;
 pub mod load;
 pub mod memory;
 
+/// Items for weir's own crates. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::load::fill::clean::clean_fleet;
+    pub use crate::load::fleet::FleetSettings;
+    pub use crate::load::meter::{MeterOptions, attach_meter};
+    pub use crate::load::profile::{Profile, ProfileError};
+    pub use crate::load::report::document::Document;
+    pub use crate::load::report::require::Requirement;
+    pub use crate::load::report::summary::DECISIVE_ROUNDS;
+    pub use crate::load::target::origin::{OriginError, load_origin};
+    pub use crate::load::workload::Workload;
+}
+
 #[doc(hidden)]
 pub use compat::{functions::mirrored, root::*};

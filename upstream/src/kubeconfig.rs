@@ -11,8 +11,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use kube::{Config, config::KubeconfigError};
-use rustls_pki_types::{CertificateDer, pem::PemObject as _};
+use kube::config::KubeconfigError;
 
 pub use self::file::decode_text;
 pub(crate) use self::settings::{Pem, Settings};
@@ -76,29 +75,6 @@ impl Origin {
         }
         false
     }
-}
-
-/// Reads a context for a client that makes its own connections. It never uses a pod's service account, and a
-/// server that is given without a scheme gets none.
-pub fn read_kubeconfig(path: Option<&Path>, context: Option<String>) -> Result<Config, Box<KubeconfigError>> {
-    let fail =
-        |cause| Box::new(KubeconfigError::ReadConfig(cause, path.map(Path::to_owned).unwrap_or_default()));
-    let settings = match read_files(&candidates(path), path.is_some(), context) {
-        Ok((_, settings)) => settings,
-        Err(LoadError::Kubeconfig { source, .. }) => return Err(source),
-        Err(other) => return Err(fail(io::Error::other(other))),
-    };
-    let bare = settings.server.authority().filter(|_| settings.lacks_scheme).cloned();
-    let mut config = Config::new(bare.map_or(settings.server, Into::into));
-    if let Some(ca) = settings.ca {
-        let roots: Result<_, _> =
-            CertificateDer::pem_slice_iter(&ca.bytes).map(|root| root.map(|der| der.to_vec())).collect();
-        config.root_cert = Some(roots.map_err(|error| fail(io::Error::other(error)))?);
-    }
-    config.accept_invalid_certs = settings.is_insecure;
-    config.tls_server_name = settings.tls_server_name;
-    config.auth_info = settings.user;
-    Ok(config)
 }
 
 /// The kubeconfigs to merge, in order of precedence.

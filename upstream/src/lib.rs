@@ -22,6 +22,7 @@
 //!
 //! Modules named `internal` serve weir's own crates. They are not offered, and may change in any release.
 
+mod access;
 mod compat;
 mod connection;
 mod credentials;
@@ -66,12 +67,13 @@ pub use crate::compat::root::*;
 /// Items for weir's own crates. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::access::{ServerAccess, ServerRoute};
     pub use crate::credentials::in_use::{ca_pem, configured_client_chain, front_proxy_chain};
     pub use crate::egress::no_proxy::is_in_network;
     pub use crate::error::Retired;
     pub use crate::forward::as_weir::upgrade_as_weir;
     pub use crate::identity::is_respelled_jwt;
-    pub use crate::kubeconfig::{decode_text, read_kubeconfig};
+    pub use crate::kubeconfig::decode_text;
     pub use crate::name_check::serves_name;
     pub use crate::server_headers::{ServerClock, ServerHeaders};
     pub use crate::upstream::discovery::{connect_by_service_name, load_and_discover};

@@ -36,7 +36,7 @@ pub enum Violation {
         last: ResourceVersion,
     },
     /// An object twice among the initial events.
-    #[error("the initial events of a watch contain {key} twice")]
+    #[error("a list, or the initial events of a watch, contain {key} twice")]
     Repeated {
         /// The object.
         key: ObjectKey,
@@ -86,7 +86,7 @@ pub enum Violation {
         rv: ResourceVersion,
     },
     /// A list that misses an acknowledged write.
-    #[error("a list is at {at}, but {known} was acknowledged before the request")]
+    #[error("a response is at {at}, but {known} was acknowledged before the request")]
     Stale {
         /// The revision of the list.
         at: ResourceVersion,

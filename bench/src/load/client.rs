@@ -7,14 +7,16 @@
 mod body;
 pub(crate) mod dial;
 mod error;
+mod gunzip;
+pub(super) mod retry;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{ACCEPT, ACCEPT_ENCODING, AUTHORIZATION, CONTENT_TYPE, HOST, USER_AGENT};
-use http::{HeaderValue, Method, Request, Response};
+use http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_TYPE, HOST, RETRY_AFTER, USER_AGENT};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::client::conn::TrySendError;
@@ -22,10 +24,12 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 use weir_daemon::Lifecycle;
+use weir_upstream::internal::ServerAccess;
 
 pub use self::body::ResponseBody;
 use self::dial::{Http1Sender, Http2Sender};
 pub use self::error::RequestError;
+use self::retry::FailedAttempt;
 use super::target::Target;
 
 /// HTTP version of a connection.
@@ -78,11 +82,18 @@ struct Shared {
     target: Target,
     options: ClientOptions,
     lifecycle: Lifecycle,
-    multiplexed: Vec<Mutex<Option<Http2Sender>>>,
+    multiplexed: Vec<Http2Slot>,
     next_connection: AtomicUsize,
     idle: Mutex<Vec<Http1Sender>>,
     permits: Arc<Semaphore>,
     disconnected: CancellationToken,
+}
+
+/// The place of one HTTP/2 connection.
+struct Http2Slot {
+    sender: Mutex<Option<Http2Sender>>,
+    /// Lets concurrent requests share one handshake.
+    dialing: Semaphore,
 }
 
 /// An HTTP/1.1 connection in use by one request. It returns to the pool once the body is fully read.
@@ -106,6 +117,10 @@ pub mod media_types {
     pub const JSON: &str = "application/json";
     /// Protobuf, which controllers use for built-in kinds.
     pub const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
+    /// Protobuf where the resource has it, as client-go asks.
+    pub(crate) const PROTOBUF_OR_JSON: &str = "application/vnd.kubernetes.protobuf,application/json";
+    /// A Table, as kubectl asks.
+    pub(crate) const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json";
     /// A metadata-only list in JSON.
     pub const METADATA: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
     /// A metadata-only list in protobuf.
@@ -172,7 +187,9 @@ impl LoadClient {
             target,
             options,
             lifecycle,
-            multiplexed: (0..connections).map(|_| Mutex::new(None)).collect(),
+            multiplexed: (0..connections)
+                .map(|_| Http2Slot { sender: Mutex::new(None), dialing: Semaphore::new(1) })
+                .collect(),
             next_connection: AtomicUsize::new(0),
             idle: Mutex::new(Vec::new()),
             permits: Arc::new(Semaphore::new(connections)),
@@ -192,23 +209,35 @@ impl LoadClient {
 
     /// Sends a request and waits for the response headers. A non-2xx status is an error.
     pub async fn send(&self, request: &ApiRequest) -> Result<ApiResponse, RequestError> {
-        let result = tokio::time::timeout(RESPONSE_TIMEOUT, self.respond(request)).await;
+        self.attempt(request).await.map_err(|failed| failed.error)
+    }
+
+    /// Like [`Self::send`], but a failure has the server's `Retry-After`.
+    pub(super) async fn attempt(&self, request: &ApiRequest) -> Result<ApiResponse, FailedAttempt> {
+        if self.0.lifecycle.is_stopping() {
+            return Err(RequestError::Ended.into());
+        }
+        let result =
+            tokio::time::timeout(RESPONSE_TIMEOUT, Box::pin(self.respond_with_reload(request))).await;
         let (response, pooled) = result.map_err(|_| RequestError::Late(RESPONSE_TIMEOUT))??;
         let status = response.status();
         let by = response.headers().get("weir-answered-by").and_then(|by| by.to_str().ok());
         let answered_by = by.unwrap_or_default().to_owned();
+        let seconds = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
         let mut body = ResponseBody::new(response, pooled);
         if status.is_success() {
             return Ok(ApiResponse { answered_by, body });
         }
         let message = body.up_to(MAX_ERROR_BODY_BYTES).await?;
         let message = super::decode::status_message(&message);
-        Err(RequestError::Refused {
+        let error = RequestError::Refused {
             method: request.method.clone(),
             path: request.path.clone(),
             status,
             message,
-        })
+        };
+        let retry_after = seconds.filter(|_| !error.is_final()).map(Duration::from_secs);
+        Err(FailedAttempt { error, retry_after })
     }
 
     /// Sends a request and reads the whole body.
@@ -218,11 +247,25 @@ impl LoadClient {
         Ok(body)
     }
 
-    async fn respond(
-        &self,
-        request: &ApiRequest,
-    ) -> Result<(Response<Incoming>, Option<PooledConnection>), RequestError> {
-        let mut message = self.build(request)?;
+    /// Repeats a request once if a 401 leads to newer credentials. These may have another certificate.
+    async fn respond_with_reload(&self, request: &ApiRequest) -> Result<Responded, RequestError> {
+        let Some(access) = self.0.target.own_access() else { return self.respond(request).await };
+        let generation = access.generation();
+        let first = self.respond(request).await?;
+        if first.0.status() != StatusCode::UNAUTHORIZED || !access.reload(generation).await {
+            return Ok(first);
+        }
+        drop(first);
+        self.0.idle.lock().clear();
+        self.0.multiplexed.iter().for_each(|slot| *slot.sender.lock() = None);
+        self.respond(request).await
+    }
+
+    async fn respond(&self, request: &ApiRequest) -> Result<Responded, RequestError> {
+        let target = &self.0.target;
+        let unavailable = |source| RequestError::Connect { authority: target.authority().to_owned(), source };
+        let identity = target.headers().await.map_err(unavailable)?;
+        let mut message = self.build(request, &identity)?;
         let mut attempts = 1;
         loop {
             let (sent, pooled) = self.try_send(message).await?;
@@ -231,7 +274,8 @@ impl LoadClient {
                 Err(unsent) => unsent,
             };
             // A GET is idempotent, so it is retried even if it may have been sent.
-            let rebuild = || if request.method == Method::GET { self.build(request).ok() } else { None };
+            let rebuild =
+                || if request.method == Method::GET { self.build(request, &identity).ok() } else { None };
             match unsent.take_message().or_else(rebuild) {
                 Some(retry) if attempts < MAX_ATTEMPTS => message = retry,
                 _ => return Err(RequestError::Connection(unsent.into_error())),
@@ -259,17 +303,13 @@ impl LoadClient {
         let shared = &self.0;
         let index = shared.next_connection.fetch_add(1, Ordering::Relaxed) % shared.multiplexed.len();
         let slot = &shared.multiplexed[index];
-        let usable = slot.lock().as_ref().filter(|sender| !sender.is_closed()).cloned();
+        let _dialing = slot.dialing.acquire().await;
+        let usable = slot.sender.lock().as_ref().filter(|sender| !sender.is_closed()).cloned();
         if let Some(sender) = usable {
             return Ok(sender);
         }
-        let sender = dial::http2(&shared.target, &shared.lifecycle, &shared.disconnected).await?;
-        let mut slot = slot.lock();
-        // If another task replaced the connection first, use that one and drop ours.
-        if let Some(first) = slot.as_ref().filter(|sender| !sender.is_closed()) {
-            return Ok(first.clone());
-        }
-        *slot = Some(sender.clone());
+        let sender = Box::pin(dial::http2(&shared.target, &shared.lifecycle, &shared.disconnected)).await?;
+        *slot.sender.lock() = Some(sender.clone());
         Ok(sender)
     }
 
@@ -288,17 +328,24 @@ impl LoadClient {
         Ok(PooledConnection { client: self.clone(), sender, _permit: permit })
     }
 
-    fn build(&self, request: &ApiRequest) -> Result<Request<Full<Bytes>>, RequestError> {
+    fn build(
+        &self,
+        request: &ApiRequest,
+        identity: &HeaderMap,
+    ) -> Result<Request<Full<Bytes>>, RequestError> {
         let Shared { target, options, .. } = &*self.0;
         let path = format!("{}{}", target.prefix, request.path);
-        let scheme = if target.tls.is_some() { "https" } else { "http" };
-        let mut builder = match options.wire {
-            HttpVersion::Http1 => Request::builder().uri(path).header(HOST, target.authority()),
-            HttpVersion::Http2 => Request::builder().uri(format!("{scheme}://{}{path}", target.authority())),
-        };
+        let for_proxy = target.access().and_then(ServerAccess::forward_proxy_headers);
+        let is_absolute = options.wire == HttpVersion::Http2 || for_proxy.is_some();
+        let uri =
+            if is_absolute { format!("{}://{}{path}", target.scheme(), target.authority()) } else { path };
+        let mut builder = Request::builder().uri(uri);
+        if options.wire == HttpVersion::Http1 {
+            builder = builder.header(HOST, target.authority());
+        }
         builder = builder.method(&request.method).header(ACCEPT, request.accept).header(USER_AGENT, AGENT);
-        if let Some(authorization) = &target.authorization {
-            builder = builder.header(AUTHORIZATION, authorization);
+        for (name, value) in identity.iter().chain(for_proxy.iter().flatten()) {
+            builder = builder.header(name, value);
         }
         if options.encoding == Encoding::Gzip {
             builder = builder.header(ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
@@ -311,6 +358,9 @@ impl LoadClient {
         builder.body(Full::new(body)).map_err(|_| RequestError::Path(request.path.clone()))
     }
 }
+
+/// A response, and its connection if that is HTTP/1.1.
+type Responded = (Response<Incoming>, Option<PooledConnection>);
 
 /// Result of one attempt: a response, or an error that returns the request if it was not sent.
 type Attempt = (Result<Response<Incoming>, TrySendError<Request<Full<Bytes>>>>, Option<PooledConnection>);

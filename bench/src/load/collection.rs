@@ -10,6 +10,12 @@ use weir_core::{HashRange, ObjectKey};
 /// Prefix of the generator's namespaces and cluster-scoped objects.
 pub const PREFIX: &str = "weir-bench-";
 
+/// The label selector for everything that the generator creates, as a query parameter.
+pub(crate) const OWN_OBJECTS: &str = "labelSelector=app.kubernetes.io%2Fmanaged-by%3Dweir-bench";
+
+/// The query parameters that turn a watch into a streaming list.
+pub(crate) const INITIAL_EVENTS: &str = "sendInitialEvents=true&resourceVersionMatch=NotOlderThan";
+
 /// Number of values of the `tier` label, so that selecting one matches 1 % of the objects.
 pub const TIERS: usize = 100;
 
@@ -158,8 +164,20 @@ impl FromStr for ResourceKind {
 }
 
 impl Scope {
-    /// The list or watch path, with selectors. It ends in `?` if there are none.
+    /// The list or watch path, with selectors. It ends in `?` if there are none. Of the Secrets of all namespaces, it
+    /// selects only the generator's.
     pub fn path(&self, kind: ResourceKind) -> String {
+        let path = self.unrestricted_path(kind);
+        match (kind, self) {
+            (ResourceKind::Secrets, Self::All | Self::Shard(_)) => with_query(&path, OWN_OBJECTS),
+            (ResourceKind::Secrets, Self::Tier(_)) => {
+                path.replace("labelSelector=", &format!("{OWN_OBJECTS}%2C"))
+            }
+            _ => path,
+        }
+    }
+
+    fn unrestricted_path(&self, kind: ResourceKind) -> String {
         let all = kind.collection("");
         match self {
             Self::All => format!("{all}?"),

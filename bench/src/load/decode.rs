@@ -4,11 +4,13 @@
 mod events;
 mod json;
 mod protobuf;
+mod stream;
 
 use serde::Deserialize;
 use weir_core::{ObjectKey, ResourceVersion};
 
 pub use self::events::{Event, EventCache, EventKind, LineBuffer};
+pub(crate) use self::stream::{EventStream, SizedEvent};
 
 /// A list, or a page of one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -66,8 +68,26 @@ impl DecodedList {
     /// Decodes a JSON or protobuf list. Protobuf is recognized by its four-byte magic prefix.
     pub fn parse(body: &[u8]) -> Result<Self, DecodeError> {
         match body.strip_prefix(protobuf::MAGIC) {
-            Some(rest) => protobuf::list(rest),
-            None => json::list(body),
+            Some(rest) => protobuf::list(rest, revision),
+            None => json::list(body, revision),
+        }
+    }
+
+    /// Decodes a list or a Table of any resource.
+    pub(crate) fn parse_any(body: &[u8]) -> Result<Self, DecodeError> {
+        match body.strip_prefix(protobuf::MAGIC) {
+            Some(rest) => protobuf::list(rest, revision_or_zero),
+            None => json::list(body, revision_or_zero),
+        }
+    }
+}
+
+impl DecodedItem {
+    /// Decodes one JSON or protobuf object of any resource.
+    pub(crate) fn parse_any(body: &[u8]) -> Result<Self, DecodeError> {
+        match body.strip_prefix(protobuf::MAGIC) {
+            Some(rest) => protobuf::item(protobuf::unwrap(rest)?, revision_or_zero),
+            None => json::item(&serde_json::from_slice(body)?, revision_or_zero),
         }
     }
 }
@@ -84,19 +104,40 @@ impl DecodedObject {
     }
 }
 
+type ParseRevision = fn(&str) -> Result<ResourceVersion, DecodeError>;
+
+/// Aggregated APIs need not have numeric revisions.
+fn revision_or_zero(text: &str) -> Result<ResourceVersion, DecodeError> {
+    Ok(text.parse().unwrap_or_default())
+}
+
 fn revision(text: &str) -> Result<ResourceVersion, DecodeError> {
     text.parse().map_err(|_| DecodeError::Revision(text.to_owned()))
 }
 
 /// The message of a `Status` body, or the first 200 characters of any other body.
 pub(crate) fn status_message(body: &[u8]) -> String {
-    #[derive(Deserialize)]
-    struct Status {
-        message: String,
-    }
-    match serde_json::from_slice::<Status>(body) {
-        Ok(status) => status.message,
-        Err(_) => String::from_utf8_lossy(body).chars().take(200).collect(),
+    Status::parse(body).message
+}
+
+/// The body of an error response, or the object of an ERROR event.
+#[derive(Deserialize)]
+struct Status {
+    #[serde(default)]
+    code: u16,
+    message: String,
+}
+
+impl Status {
+    fn parse(body: &[u8]) -> Self {
+        let status = match body.strip_prefix(protobuf::MAGIC) {
+            Some(rest) => protobuf::status(rest).ok(),
+            None => serde_json::from_slice(body).ok(),
+        };
+        status.unwrap_or_else(|| Self {
+            code: 0,
+            message: String::from_utf8_lossy(body).trim().chars().take(200).collect(),
+        })
     }
 }
 

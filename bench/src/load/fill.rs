@@ -3,17 +3,15 @@
 //!
 //! A fill is not a measurement: it is closed-loop, with a fixed number of requests in flight.
 
-mod clean;
+pub(crate) mod clean;
 mod objects;
 mod sizing;
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
 use http::StatusCode;
-use tokio::sync::mpsc;
 use tokio::time::Instant;
 use weir_core::ObjectKey;
 
@@ -52,7 +50,7 @@ pub struct FillSummary {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum CreateOutcome {
+pub(super) enum CreateOutcome {
     Created,
     Existed,
 }
@@ -65,13 +63,16 @@ const MAX_ATTEMPTS: usize = 30;
 pub(super) const NODE_BYTES: usize = 6_000;
 
 /// The label on everything that a fill creates: its key and its value.
-const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
-const MANAGER: &str = "weir-bench";
+pub(super) const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
+pub(super) const MANAGER: &str = "weir-bench";
 
 /// Creates the missing objects and their namespaces. Pods also get their nodes, which the summary leaves out:
 /// the pod garbage collector deletes a pod whose node does not exist.
 pub async fn fill(endpoint: &Endpoint, settings: FillSettings) -> Result<FillSummary, RunError> {
-    let client = endpoint.writing_client();
+    endpoint.until_stopped(Box::pin(fill_with(endpoint.writing_client(), settings))).await
+}
+
+async fn fill_with(client: LoadClient, settings: FillSettings) -> Result<FillSummary, RunError> {
     let started = Instant::now();
     if settings.kind.is_namespaced() {
         for number in 0..settings.namespaces.min(settings.count) {
@@ -81,14 +82,17 @@ pub async fn fill(endpoint: &Endpoint, settings: FillSettings) -> Result<FillSum
     if settings.kind == ResourceKind::Pods {
         let count = settings.nodes.max(1).min(settings.count);
         let nodes = FillSettings { kind: ResourceKind::Nodes, count, size: NODE_BYTES, ..settings };
-        create_objects(endpoint, &client, nodes).await?;
+        create_objects(&client, nodes, 0..count).await?;
     }
-    let settings = FillSettings { size: sizing::size_to_send(&client, settings).await?, ..settings };
-    let summary = create_objects(endpoint, &client, settings).await?;
+    let summary = create_objects(&client, settings, 0..settings.count).await?;
     Ok(FillSummary { took: started.elapsed(), ..summary })
 }
 
-async fn create_namespace(client: &LoadClient, kind: ResourceKind, name: &str) -> Result<(), RunError> {
+pub(super) async fn create_namespace(
+    client: &LoadClient,
+    kind: ResourceKind,
+    name: &str,
+) -> Result<(), RunError> {
     let request = ApiRequest::create("/api/v1/namespaces", objects::namespace(name));
     create(client, &request).await.map_err(|source| request_error("create a namespace", source))?;
     if kind == ResourceKind::Pods {
@@ -100,38 +104,22 @@ async fn create_namespace(client: &LoadClient, kind: ResourceKind, name: &str) -
     Ok(())
 }
 
-async fn create_objects(
-    endpoint: &Endpoint,
+pub(super) async fn create_objects(
     client: &LoadClient,
     settings: FillSettings,
+    numbers: impl Iterator<Item = usize>,
 ) -> Result<FillSummary, RunError> {
-    let (outcomes, mut results) = mpsc::channel(settings.under_way.max(1));
-    let next = Arc::new(AtomicUsize::new(0));
-    for _ in 0..settings.under_way.max(1) {
-        let client = client.clone();
-        let outcomes = outcomes.clone();
-        let next = next.clone();
-        endpoint.lifecycle.spawn("fill", async move {
-            loop {
-                let number = next.fetch_add(1, Ordering::Relaxed);
-                // The receiver is dropped after the first error.
-                if number >= settings.count
-                    || outcomes.send(create_object(&client, settings, number).await).await.is_err()
-                {
-                    return;
-                }
-            }
-        });
-    }
-    drop(outcomes);
+    let settings = FillSettings { size: sizing::size_to_send(client, settings).await?, ..settings };
+    let creations = stream::iter(numbers).map(|number| create_object(client, settings, number));
+    let mut results = creations.buffer_unordered(settings.under_way.max(1));
     let mut summary = FillSummary::default();
-    while let Some(outcome) = results.recv().await {
+    while let Some(outcome) = results.next().await {
         match outcome? {
             CreateOutcome::Created => summary.created += 1,
             CreateOutcome::Existed => summary.existed += 1,
         }
     }
-    if endpoint.lifecycle.is_stopping() { Err(RunError::Stopped) } else { Ok(summary) }
+    Ok(summary)
 }
 
 /// Creates one object. The apiserver ignores status on create, so a pod's status is patched afterward.
@@ -155,14 +143,17 @@ async fn create_object(
     Ok(outcome)
 }
 
-async fn create(client: &LoadClient, request: &ApiRequest) -> Result<CreateOutcome, RequestError> {
+pub(super) async fn create(client: &LoadClient, request: &ApiRequest) -> Result<CreateOutcome, RequestError> {
     match send_with_retries(client, request).await {
         Err(RequestError::Refused { status: StatusCode::CONFLICT, .. }) => Ok(CreateOutcome::Existed),
         result => result.map(|_| CreateOutcome::Created),
     }
 }
 
-async fn send_with_retries(client: &LoadClient, request: &ApiRequest) -> Result<Bytes, RequestError> {
+pub(super) async fn send_with_retries(
+    client: &LoadClient,
+    request: &ApiRequest,
+) -> Result<Bytes, RequestError> {
     let mut attempts = 1;
     loop {
         match client.fetch(request).await {
@@ -177,7 +168,7 @@ async fn send_with_retries(client: &LoadClient, request: &ApiRequest) -> Result<
     }
 }
 
-fn request_error(operation: &'static str, source: RequestError) -> RunError {
+pub(super) fn request_error(operation: &'static str, source: RequestError) -> RunError {
     RunError::Request { what: operation, source }
 }
 
@@ -191,7 +182,7 @@ pub fn node(number: usize) -> String {
     format!("{}{number:05}", ResourceKind::Nodes.name_prefix())
 }
 
-fn key(settings: FillSettings, number: usize) -> ObjectKey {
+pub(super) fn key(settings: FillSettings, number: usize) -> ObjectKey {
     match settings.kind {
         ResourceKind::Nodes => ObjectKey::new("", &node(number)),
         kind if !kind.is_namespaced() => ObjectKey::new("", &format!("{}{number:07}", kind.name_prefix())),

@@ -3,18 +3,20 @@
 //! write before each list defeats any response cache in the server.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use weir_core::ResourceVersion;
 
 use super::check::{ExpectedState, Freshness, Violation};
-use super::client::{ApiRequest, LoadClient, RequestError};
+use super::client::{ApiRequest, LoadClient};
 use super::collection::{ResourceKind, Scope, quote, shard_scopes, with_query};
 use super::decode::DecodedList;
+use super::latency::Latency;
+use super::meter::Window;
 use super::report::{Figure, Row};
-use super::run::{Endpoint, Outcome, RunError, Tally};
+use super::run::{Endpoint, Outcome, ReadError, RunError, Sources, Tally, keep_if_stopped};
 use super::schedule::Plan;
 use super::writer::Writer;
 
@@ -29,8 +31,8 @@ struct Lister {
     writer: Writer,
     settings: ListSettings,
     scopes: Vec<Scope>,
-    mirrored: AtomicU64,
-    pages: AtomicU64,
+    sources: Mutex<Sources>,
+    writes: Mutex<Latency>,
 }
 
 /// The raw response pages of one list.
@@ -57,39 +59,37 @@ impl ListSettings {
         plan: Plan,
     ) -> Result<Row, RunError> {
         let scopes = writer.with_expected(|expected| self.scopes(expected))?;
+        endpoint.require_support(self.kind, &scopes[0]).await?;
         let lister = Arc::new(Lister {
             endpoint: endpoint.clone(),
             writer,
             client,
             settings: *self,
             scopes,
-            mirrored: AtomicU64::new(0),
-            pages: AtomicU64::new(0),
+            sources: Mutex::default(),
+            writes: Mutex::default(),
         });
         // Warm up: open a connection and fill the server's authorization cache.
         lister.clone().list(0, Instant::now()).await?;
-        let before = endpoint.usage_snapshot()?;
+        *lister.sources.lock() = Sources::default();
+        *lister.writes.lock() = Latency::new();
+        let window = Window::open(endpoint).await?;
         let schedule = plan.begin(Instant::now());
         let mut tally = Tally::new(schedule.started_at());
-        let mirrored = lister.mirrored.load(Ordering::Relaxed);
-        let pages = lister.pages.load(Ordering::Relaxed);
         let request = |number, since| lister.clone().list(number, since);
-        endpoint.run_schedule(schedule, request, |outcome| tally.record(outcome)).await?;
-        let seconds = schedule.started_at().elapsed().as_secs_f64();
-        let mut row = endpoint.row(&tally, &before)?;
+        keep_if_stopped(endpoint.run_schedule(schedule, request, |outcome| tally.record(outcome)).await)?;
+        tally.sources = *lister.sources.lock();
+        let mut row = window.close(&tally).await?;
         row.what = self.to_string();
         row.unit = "lists";
         row.planned_rate = Some(plan.rate.per_second());
         row.set_achieved(tally.achieved(&schedule));
-        row.seconds = seconds;
         row.checked = tally.count();
-        let pages = lister.pages.load(Ordering::Relaxed) - pages;
         if self.is_paged() {
-            row.figures.push(Figure { what: "requests", value: pages as f64 });
+            row.figures.push(Figure { what: "requests", value: tally.sources.total() as f64 });
         }
-        let mirrored = lister.mirrored.load(Ordering::Relaxed) - mirrored;
-        if mirrored > 0 {
-            row.figures.push(Figure { what: "requests that a mirror answered", value: mirrored as f64 });
+        if self.between == BeforeList::Write {
+            row.figures.extend(Figure::of_writes(&lister.writes.lock()));
         }
         Ok(row)
     }
@@ -141,21 +141,20 @@ impl ListSettings {
 }
 
 impl Lister {
-    async fn list(self: Arc<Self>, number: u64, mut since: Instant) -> Result<Outcome, RunError> {
+    async fn list(self: Arc<Self>, number: u64, since: Instant) -> Result<Outcome, RunError> {
         if self.settings.between == BeforeList::Write {
             if let Err(error) = self.writer.write(number, since).await {
                 return Ok(Outcome::Failed(error));
             }
-            // Exclude the write from the list's latency.
-            since = Instant::now();
+            // The list's latency includes the write, which would otherwise absorb a stall of the server.
+            self.writes.lock().record(since.elapsed());
         }
         let scope = &self.scopes[usize::try_from(number).unwrap_or_default() % self.scopes.len()];
         let newest = self.writer.with_expected(ExpectedState::newest);
         let path = self.settings.path(scope, newest);
         let raw = match self.fetch(&path).await {
             Ok(raw) => raw,
-            Err(FetchError::Request(error)) => return Ok(Outcome::Failed(error)),
-            Err(FetchError::Run(error)) => return Err(error),
+            Err(error) => return error.into_failure(&self.endpoint, &path).map(Outcome::Failed),
         };
         let at = Instant::now();
         let RawPages { pages, bytes, wire_bytes } = raw;
@@ -172,7 +171,7 @@ impl Lister {
     }
 
     /// Fetches all pages of a list sequentially.
-    async fn fetch(&self, path: &str) -> Result<RawPages, FetchError> {
+    async fn fetch(&self, path: &str) -> Result<RawPages, ReadError> {
         let mut raw = RawPages { pages: Vec::new(), bytes: 0, wire_bytes: 0 };
         // Later pages have no `resourceVersion`: the continue token carries it.
         let continued = path.split("&resourceVersion=").next().unwrap_or(path);
@@ -184,16 +183,12 @@ impl Lister {
             };
             let request = ApiRequest { accept: self.settings.form.accept(), ..ApiRequest::get(page) };
             let response = self.client.send(&request).await?;
-            if response.answered_by.starts_with("mirror") {
-                self.mirrored.fetch_add(1, Ordering::Relaxed);
-            }
-            self.pages.fetch_add(1, Ordering::Relaxed);
+            self.sources.lock().record(&response.answered_by);
             let (body, wire_bytes) = response.body.read_to_end().await?;
             raw.bytes += body.len() as u64;
             raw.wire_bytes += wire_bytes;
             if self.settings.is_paged() {
-                let read = DecodedList::parse(&body);
-                next = read.map_err(|source| FetchError::Run(self.endpoint.decode_error(path, source)))?.next;
+                next = DecodedList::parse(&body)?.next;
             }
             raw.pages.push(body);
             if next.is_empty() {
@@ -218,18 +213,6 @@ impl Lister {
             }
         }
         Ok(list.unwrap_or_default())
-    }
-}
-
-/// Failure to fetch a list: a request error is counted, a run error is fatal.
-enum FetchError {
-    Request(RequestError),
-    Run(RunError),
-}
-
-impl From<RequestError> for FetchError {
-    fn from(error: RequestError) -> Self {
-        Self::Request(error)
     }
 }
 

@@ -1,7 +1,10 @@
 //! Results of a run, rendered as a table, HTML or JSON.
 
 pub mod compare;
+pub(crate) mod document;
 mod html;
+pub(crate) mod require;
+pub(crate) mod summary;
 mod table;
 
 use serde::Serialize;
@@ -9,7 +12,7 @@ use serde::Serialize;
 use self::compare::Comparison;
 pub use self::html::html;
 pub use self::table::{comparisons, table};
-use super::latency::Percentiles;
+use super::latency::{Latency, Percentiles};
 use super::schedule::AchievedFraction;
 use super::servers::{Sample, Usage};
 
@@ -44,7 +47,7 @@ pub struct Row {
     pub planned_rate: Option<f64>,
     /// Achieved fraction of the schedule.
     pub held: AchievedFraction,
-    /// Whether `held` is below 95 %, in which case the results are not valid for the planned rate.
+    /// Whether `held` is below 95 % or the generator stalled, in which case the results are not valid for the planned rate.
     pub void: bool,
     /// Number of units completed.
     pub count: u64,
@@ -64,8 +67,8 @@ pub struct Row {
     pub servers: Vec<Usage>,
     /// CPU seconds that the other endpoint of a comparison spent on the writes during this measurement.
     pub other_cpu_seconds: f64,
-    /// CPU seconds to subtract from the servers' usage: the cost of the same writes while the other endpoint
-    /// was measured.
+    /// CPU seconds to subtract from the servers' usage: their idle cost, or that of the same writes while the other
+    /// endpoint was measured.
     pub background_cpu_seconds: f64,
     /// CPU seconds used by the generator.
     pub own_cpu_seconds: f64,
@@ -110,6 +113,38 @@ pub struct Figure {
     pub value: f64,
 }
 
+/// A stall of the generator from which a row can be void.
+const MIN_STALL_MILLIS: f64 = 250.0;
+
+/// Three ticks of the CPU clock in `/proc`. Less is not a measurement.
+const MIN_CPU_SECONDS: f64 = 0.03;
+
+impl Figure {
+    pub(crate) const RESPONSES: &str = "responses";
+    pub(crate) const LATENESS: &str = "generator late by ms";
+    pub(crate) const SERVER_CPU: &str = "apiserver CPU s";
+    pub(crate) const SERVER_IDLE_CPU: &str = "apiserver idle CPU s";
+    pub(crate) const SERVER_MEMORY: &str = "apiserver RSS MB";
+    pub(crate) const SERVER_REQUESTS: &str = "apiserver requests";
+    pub(crate) const SERVER_REJECTIONS: &str = "apiserver rejections";
+    pub(crate) const ETCD_REQUESTS: &str = "apiserver etcd requests";
+
+    pub(crate) fn of_writes(latency: &Latency) -> [Self; 3] {
+        let Percentiles { count, p50, p99, .. } = latency.percentiles();
+        [("writes", count as f64), ("write p50 ms", p50), ("write p99 ms", p99)]
+            .map(|(what, value)| Self { what, value })
+    }
+
+    /// Whether it belongs into the notes below the table. The server's cost has a table of its own.
+    fn is_noteworthy(&self) -> bool {
+        match self.what {
+            Self::RESPONSES => false,
+            Self::LATENESS => self.value >= 50.0,
+            name => !name.starts_with("apiserver "),
+        }
+    }
+}
+
 impl Report {
     /// Creates an empty report that starts now.
     pub fn begin(command: Vec<String>) -> Self {
@@ -135,10 +170,29 @@ impl Row {
     /// Sets the achieved fraction of the schedule, and `void` accordingly.
     pub fn set_achieved(&mut self, achieved: AchievedFraction) {
         self.held = achieved;
-        self.void = achieved.is_void();
+        self.void = achieved.is_void() || self.generator_stall().is_some();
     }
 
-    /// CPU seconds of all server processes, less the background cost of writes.
+    pub(crate) fn figure(&self, name: &str) -> Option<f64> {
+        self.figures.iter().find(|figure| figure.what == name).map(|figure| figure.value)
+    }
+
+    /// The milliseconds of a stall that can explain the 99th percentile: it is half as long, and 1 % of the time.
+    fn generator_stall(&self) -> Option<f64> {
+        let limit = MIN_STALL_MILLIS.max(self.latency.p99 / 2.0).max(self.seconds * 1e3 / 100.0);
+        self.figure(Figure::LATENESS).filter(|late| *late >= limit)
+    }
+
+    /// False for a row that breaks down another, and so has no cost of its own.
+    fn has_own_window(&self) -> bool {
+        self.figure(Figure::LATENESS).is_some()
+    }
+
+    fn has_measurable_cpu(&self) -> bool {
+        self.cpu_seconds() >= MIN_CPU_SECONDS
+    }
+
+    /// CPU seconds of all server processes, less the background cost.
     pub fn cpu_seconds(&self) -> f64 {
         let used: f64 = self.servers.iter().map(|usage| usage.cpu_seconds).sum();
         (used - self.background_cpu_seconds).max(0.0)

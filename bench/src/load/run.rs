@@ -1,6 +1,9 @@
 //! Shared by all scenarios: the endpoint under test, request pacing and run errors.
 
+mod read_error;
+mod sources;
 mod tally;
+mod timeline;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,13 +12,15 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 use weir_daemon::Lifecycle;
 
+pub(crate) use self::read_error::ReadError;
+pub(crate) use self::sources::Sources;
 pub use self::tally::{Outcome, Tally};
 use super::check::{ExpectedState, Violation};
 use super::client::{ApiRequest, ClientOptions, LoadClient, RequestError};
-use super::collection::ResourceKind;
+use super::collection::{OWN_OBJECTS, ResourceKind, Scope, with_query};
 use super::decode::{DecodeError, DecodedObject};
 use super::report::Row;
-use super::schedule::{AchievedFraction, Schedule};
+use super::schedule::Schedule;
 use super::servers::{ProcessError, ServerPid, UsageSnapshot};
 use super::target::{Target, TargetError};
 use super::writer::Writer;
@@ -109,6 +114,14 @@ pub enum RunError {
     Stopped,
 }
 
+/// Limits on the requests of a schedule.
+#[derive(Clone, Copy)]
+pub(super) struct SendLimits {
+    pub(super) in_flight: usize,
+    /// The time after which none is sent.
+    pub(super) until: Option<Instant>,
+}
+
 /// Maximum number of requests in flight. Further requests wait, and their latency still counts from their
 /// scheduled time.
 const MAX_IN_FLIGHT: usize = 4_096;
@@ -141,17 +154,10 @@ impl Endpoint {
         let mut servers = after.since(before);
         let others = servers.split_off(self.pids.len());
         Ok(Row {
-            count: tally.count(),
-            latency: tally.latency.percentiles(),
-            curve: tally.latency.curve(),
-            bytes: tally.bytes,
-            wire_bytes: tally.wire_bytes,
             servers,
             other_cpu_seconds: others.iter().map(|usage| usage.cpu_seconds).sum(),
             own_cpu_seconds: after.own_since(before),
-            failures: tally.failures(),
-            timeline: tally.seconds(),
-            ..Row::empty(&self.name, AchievedFraction(1.0))
+            ..tally.row(&self.name)
         })
     }
 
@@ -166,12 +172,12 @@ impl Endpoint {
         if tokens.is_empty() {
             return Ok(vec![self.target.clone()]);
         }
+        self.target.meter.subject.lock().clients = Some(format!("{} tokens", tokens.len()));
         tokens.iter().map(|token| Ok(self.target.with_token(token)?)).collect()
     }
 
     /// Creates `count` clients that share no connections, each with capacity for `watches` watches. They
-    /// connect up front: otherwise concurrent watches would each dial, and the server would pay for
-    /// handshakes that no real client makes.
+    /// connect up front, so that their handshakes are not measured.
     pub async fn separate_clients(
         &self,
         count: usize,
@@ -212,12 +218,40 @@ impl Endpoint {
         client: &LoadClient,
         kind: ResourceKind,
     ) -> Result<ExpectedState, RunError> {
-        let request = ApiRequest::get(kind.collection(""));
+        let request = ApiRequest::get(format!("{}?{OWN_OBJECTS}", kind.collection("")));
         let body = client.fetch(&request).await;
         let body = body.map_err(|source| RunError::Request { what: "list the existing objects", source })?;
         let (rv, objects) =
             DecodedObject::parse_list(&body).map_err(|source| self.decode_error(&request.path, source))?;
-        Ok(ExpectedState::new(kind, rv, objects))
+        let expected = ExpectedState::new(kind, rv, objects);
+        self.target.meter.record_objects(kind.plural(), expected.len());
+        Ok(expected)
+    }
+
+    /// Fails if the scope is a shard, and the server does not confirm its selector. It may then ignore it.
+    pub(super) async fn require_support(&self, kind: ResourceKind, scope: &Scope) -> Result<(), RunError> {
+        let Scope::Shard(_) = scope else { return Ok(()) };
+        let request = ApiRequest::get(with_query(&scope.path(kind), "limit=1"));
+        let body = self.client().fetch(&request).await;
+        let body = body.map_err(|source| RunError::Request { what: "list a shard", source })?;
+        let list: serde_json::Value =
+            serde_json::from_slice(&body).map_err(|error| self.decode_error(&request.path, error.into()))?;
+        if list["metadata"]["shardInfo"].is_null() {
+            return Err(RunError::Unfit(format!(
+                "{} ignores shardSelector: use weir, or an apiserver with the feature gate ShardedListAndWatch",
+                self.name
+            )));
+        }
+        Ok(())
+    }
+
+    /// Runs `work`, unless the run is interrupted. Errors that the interruption causes are not reported.
+    pub(super) async fn until_stopped<T>(
+        &self,
+        work: impl Future<Output = Result<T, RunError>>,
+    ) -> Result<T, RunError> {
+        let result = self.lifecycle.token().run_until_cancelled(work).await;
+        result.filter(|_| !self.lifecycle.is_stopping()).unwrap_or(Err(RunError::Stopped))
     }
 
     /// The error for an incorrect response to a request for `path`.
@@ -235,6 +269,21 @@ impl Endpoint {
     pub async fn run_schedule<T, F>(
         &self,
         schedule: Schedule,
+        request: impl FnMut(u64, Instant) -> F,
+        record: impl FnMut(T),
+    ) -> Result<(), RunError>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, RunError>> + Send + 'static,
+    {
+        self.run_within(schedule, SendLimits { in_flight: MAX_IN_FLIGHT, until: None }, request, record).await
+    }
+
+    /// Like [`Self::run_schedule`], with other limits.
+    pub(super) async fn run_within<T, F>(
+        &self,
+        schedule: Schedule,
+        limits: SendLimits,
         mut request: impl FnMut(u64, Instant) -> F,
         mut record: impl FnMut(T),
     ) -> Result<(), RunError>
@@ -243,10 +292,13 @@ impl Endpoint {
         F: Future<Output = Result<T, RunError>> + Send + 'static,
     {
         let (outcomes, mut results) = mpsc::channel(MAX_IN_FLIGHT);
-        let in_flight = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
+        let in_flight = Arc::new(Semaphore::new(limits.in_flight));
         let mut number = 0;
         let mut outcomes = Some(outcomes);
         loop {
+            if number >= schedule.len() || limits.until.is_some_and(|until| until <= Instant::now()) {
+                outcomes = None;
+            }
             let due = schedule.due(number);
             let next_permit = async {
                 tokio::time::sleep_until(due).await;
@@ -262,7 +314,7 @@ impl Endpoint {
                 permit = next_permit, if outcomes.is_some() => {
                     let pending = request(number, latency_start(due));
                     let sender = outcomes.clone();
-                    self.lifecycle.spawn("request", async move {
+                    self.lifecycle.spawn_until_shutdown("request", async move {
                         let outcome = pending.await;
                         drop(permit);
                         if let Some(outcomes) = sender {
@@ -271,13 +323,15 @@ impl Endpoint {
                         }
                     });
                     number += 1;
-                    if number == schedule.len() {
-                        outcomes = None;
-                    }
                 }
             }
         }
     }
+}
+
+/// Treats an interruption as the end of the load, so that the row keeps what was measured.
+pub(super) fn keep_if_stopped(load: Result<(), RunError>) -> Result<(), RunError> {
+    if matches!(load, Err(RunError::Stopped)) { Ok(()) } else { load }
 }
 
 /// Start time for a request's latency: now, or its scheduled time if the generator is more than

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 /// Maximum number of requests in one run. It is less than ten minutes at 100,000 per second, a rate that
 /// could not be sustained anyway.
-const MAX_REQUESTS: u64 = 50_000_000;
+pub(super) const MAX_REQUESTS: u64 = 50_000_000;
 
 /// Minimum achieved fraction of the schedule for a row to be valid at its planned rate.
 const MIN_ACHIEVED: f64 = 0.95;
@@ -23,7 +23,7 @@ pub struct Rate(f64);
 
 /// Error for an invalid rate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the rate must be above 0 and at most 1,000,000 per second")]
+#[error("the rate must be from 0.000001 to 1,000,000 per second")]
 pub struct InvalidRate;
 
 /// A plan with a start time.
@@ -54,9 +54,11 @@ pub struct Plan {
 pub struct AchievedFraction(pub f64);
 
 impl Rate {
-    /// Creates a rate, which must be above 0 and at most 1,000,000.
+    pub(crate) const MAX: Self = Self(1e6);
+
+    /// Creates a rate, which must be from 0.000001 to 1,000,000.
     pub fn new(per_second: f64) -> Result<Self, InvalidRate> {
-        let is_rate = per_second > 0.0 && per_second <= 1e6;
+        let is_rate = (1e-6..=1e6).contains(&per_second);
         if is_rate { Ok(Self(per_second)) } else { Err(InvalidRate) }
     }
 
@@ -133,8 +135,18 @@ impl Schedule {
 
     /// The achieved fraction, given the responses' arrival times since the start and the minimum latency.
     pub fn achieved(&self, mut arrivals: Vec<Duration>, fastest: Duration) -> AchievedFraction {
-        let completed = arrivals.len() as f64 / self.len.max(1) as f64;
-        AchievedFraction(completed * pace(&mut arrivals, fastest, |count| self.time_for(count as u64)))
+        arrivals.sort_unstable();
+        let count = arrivals.len() as u64;
+        let last =
+            without_stragglers(count).checked_sub(1).map_or(Duration::ZERO, |index| arrivals[index as usize]);
+        self.achieved_by(count, last.saturating_sub(fastest))
+    }
+
+    /// The achieved fraction if `count` requests succeeded, all but the stragglers within `needed`.
+    pub(super) fn achieved_by(&self, count: u64, needed: Duration) -> AchievedFraction {
+        // Failed requests had their time too.
+        let planned = self.time_for(without_stragglers(count) + self.len.saturating_sub(count));
+        AchievedFraction(count as f64 / self.len.max(1) as f64 * pace(planned, needed))
     }
 }
 
@@ -145,15 +157,15 @@ impl AchievedFraction {
     }
 }
 
-/// Ratio of the achieved to the planned rate, capped at 1. `planned(n)` is the time allotted to `n`
-/// responses. The last 1 % are ignored, because a straggler at the end says nothing about the rate.
-pub(super) fn pace(arrivals: &mut [Duration], fastest: Duration, planned: impl Fn(usize) -> Duration) -> f64 {
+/// The responses that count for the rate. The last 1 % do not, because a straggler says nothing about it.
+pub(super) fn without_stragglers(count: u64) -> u64 {
+    (count * 99).div_ceil(100)
+}
+
+/// Ratio of the achieved to the planned rate, capped at 1.
+pub(super) fn pace(planned: Duration, needed: Duration) -> f64 {
     const MIN_DURATION: Duration = Duration::from_millis(1);
-    arrivals.sort_unstable();
-    let counted = (arrivals.len() * 99).div_ceil(100);
-    let Some(last) = counted.checked_sub(1).map(|last| arrivals[last]) else { return 0.0 };
-    let needed = last.saturating_sub(fastest).max(MIN_DURATION);
-    (planned(counted).max(MIN_DURATION).as_secs_f64() / needed.as_secs_f64()).min(1.0)
+    planned.max(MIN_DURATION).div_duration_f64(needed.max(MIN_DURATION)).min(1.0)
 }
 
 pub use crate::compat::load_schedule::*;
@@ -214,10 +226,17 @@ mod tests {
         assert!(schedule.achieved(Vec::new(), Duration::ZERO).is_void());
     }
 
+    #[tokio::test]
+    async fn a_failed_request_counts_once() {
+        let schedule = schedule(1);
+        let arrivals = (0..200).step_by(2).map(|n| schedule.due(n) - schedule.started_at()).collect();
+        assert_eq!(schedule.achieved(arrivals, Duration::ZERO), AchievedFraction(0.5));
+    }
+
     #[test]
     fn a_rate_is_positive() {
         assert_eq!("2.5".parse::<Rate>().unwrap().per_second(), 2.5);
-        for text in ["0", "-1", "inf", "NaN", "", "1e9", "ten"] {
+        for text in ["0", "-1", "inf", "NaN", "", "1e9", "1e-300", "ten"] {
             assert_eq!(text.parse::<Rate>(), Err(InvalidRate), "{text}");
         }
     }

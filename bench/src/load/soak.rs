@@ -42,7 +42,7 @@ impl SoakSettings {
         let writers = self.controllers.writers(endpoint).await?;
         let mix = WriteMix::new(writers.iter().map(WriteFlow::all_objects))?;
         let listed = writers.first().expect("a mix has at least one writer");
-        let watchers = self.controllers.open(endpoint, &writers).await?;
+        let watchers = self.controllers.open(&endpoint.unmetered(), &writers).await?.measured_at(endpoint);
         let name = format!("soak of {}", self.controllers);
         let (mut row, lists) = tokio::try_join!(
             Box::pin(watchers.deliveries(&name, mix, plan)),
@@ -60,7 +60,14 @@ impl SoakSettings {
             version: ListConsistency::Consistent,
             between: BeforeList::Nothing,
         };
-        lists.run_with(endpoint, endpoint.client(), writer.clone(), Plan { rate: self.lists, ..plan }).await
+        lists
+            .run_with(
+                &endpoint.unmetered(),
+                endpoint.client(),
+                writer.clone(),
+                Plan { rate: self.lists, ..plan },
+            )
+            .await
     }
 }
 

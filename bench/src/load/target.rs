@@ -3,26 +3,33 @@
 //! A benchmark can overload a server, so non-loopback targets are rejected unless the user opts in.
 //! Connections use the same resolved addresses that were checked.
 
+pub(crate) mod origin;
+
+use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use http::header::AUTHORIZATION;
 use http::uri::Scheme;
-use http::{HeaderValue, Uri};
+use http::{HeaderMap, HeaderValue, Uri};
 use kube::Config;
 use kube::client::ConfigExt as _;
-use kube::config::{AuthInfo, KubeconfigError};
+use kube::config::KubeconfigError;
 use rustls::ClientConfig;
 use rustls::client::Resumption;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, ServerName};
-use secrecy::ExposeSecret as _;
-use weir_upstream::internal::read_kubeconfig;
+use weir_upstream::Origin;
+use weir_upstream::internal::ServerAccess;
+
+use super::meter::Meter;
 
 /// How a target is specified.
 #[derive(Clone, Debug)]
 pub enum TargetSource {
-    /// A kubeconfig. The default is `$KUBECONFIG`, then `~/.kube/config`.
+    /// A kubeconfig. The default is `$KUBECONFIG`, then `~/.kube/config`, then the pod's service account.
     Kubeconfig {
         /// The file.
         path: Option<PathBuf>,
@@ -52,15 +59,36 @@ pub enum AllowedTargets {
 /// A resolved API endpoint with credentials.
 #[derive(Clone)]
 pub struct Target {
+    /// Empty if a proxy resolves the name.
     pub(super) addresses: Arc<[SocketAddr]>,
     authority: String,
     /// The path of the endpoint's URL, which precedes every API path.
     pub(super) prefix: String,
-    pub(super) tls: Option<Arc<TlsSettings>>,
-    pub(super) authorization: Option<HeaderValue>,
+    server: Server,
+    identity: Identity,
+    /// Reads the server's cost around each measurement.
+    pub(super) meter: Arc<Meter>,
+}
+
+/// The source of a target's connection settings.
+#[derive(Clone)]
+enum Server {
+    Plain,
+    Tls(Arc<TlsSettings>),
+    Kubeconfig(Arc<ServerAccess>),
+}
+
+/// The credentials of a target's requests.
+#[derive(Clone)]
+enum Identity {
+    /// Those of the kubeconfig, if there is one.
+    Own,
+    Token(Arc<HeaderValue>),
+    Certificate(Arc<SingleCertAndKey>),
 }
 
 /// TLS configuration and server name.
+#[derive(Clone)]
 pub(crate) struct TlsSettings {
     pub(crate) config: ClientConfig,
     pub(crate) name: ServerName<'static>,
@@ -91,9 +119,9 @@ pub enum TargetError {
         path: PathBuf,
         /// The underlying error.
         #[source]
-        source: std::io::Error,
+        source: io::Error,
     },
-    /// The user has unsupported credentials: an exec plugin, an auth provider or a password.
+    /// Never returned: every kind of credentials is supported.
     #[error("unsupported kubeconfig credentials: use a token or a client certificate")]
     Credentials,
     /// The token is not a valid header value.
@@ -109,7 +137,7 @@ pub enum TargetError {
         host: String,
         /// The underlying error.
         #[source]
-        source: std::io::Error,
+        source: io::Error,
     },
     /// The target is not on loopback, and the user has not opted in.
     #[error("{0} is not a loopback address: pass --i-own-this-cluster to send load to it")]
@@ -119,64 +147,108 @@ pub enum TargetError {
 impl Target {
     /// Loads and resolves a target without connecting to it. Rejects addresses outside `allowed`.
     pub async fn load(source: &TargetSource, allowed: AllowedTargets) -> Result<Self, TargetError> {
-        // kube uses the process's default crypto provider, so install ours first.
-        weir_daemon::tls::provider();
-        let config = source.read()?;
-        let url = &config.cluster_url;
-        let host = url.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
-        let is_tls = match url.scheme() {
-            Some(scheme) if *scheme == Scheme::HTTPS => true,
-            Some(scheme) if *scheme == Scheme::HTTP => false,
-            _ => return Err(TargetError::Url(url.clone())),
-        };
-        let port = url.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
-        let addresses = resolve(&host, port).await?;
-        if allowed == AllowedTargets::Loopback && !addresses.iter().all(|address| address.ip().is_loopback())
-        {
-            return Err(TargetError::NotLoopback(host));
+        match source.clone() {
+            TargetSource::Kubeconfig { path, context } => {
+                let loaded = origin::load_origin(&Origin::Kubeconfig { path, context }, allowed).await;
+                loaded.map_err(origin::OriginError::into_target_error)
+            }
+            TargetSource::Server { url, token, ca_file } => {
+                let addresses = allowed_addresses(&url, allowed).await?;
+                let is_tls = url.scheme() == Some(&Scheme::HTTPS);
+                let server = if is_tls { tls_server(&url, ca_file.as_deref())? } else { Server::Plain };
+                let target = Self::new(&url, addresses, server);
+                token.map_or_else(|| Ok(target.clone()), |token| target.with_token(&token))
+            }
         }
-        let authorization = authorization(&config.auth_info)?;
-        let tls = if is_tls { Some(Arc::new(tls_settings(&config, &host)?)) } else { None };
+    }
+
+    fn new(url: &Uri, addresses: Arc<[SocketAddr]>, server: Server) -> Self {
         let authority = url.authority().map(ToString::to_string).unwrap_or_default();
         let prefix = url.path().trim_end_matches('/').to_owned();
-        Ok(Self { addresses, authority, prefix, tls, authorization })
+        Self { addresses, authority, prefix, server, identity: Identity::Own, meter: Arc::default() }
     }
 
     /// A TLS server of the harness, without credentials.
     pub(crate) fn from_address(address: SocketAddr, ca_file: &Path) -> Result<Self, TargetError> {
-        weir_daemon::tls::provider();
-        let mut config = Config::new(Uri::default());
-        config.root_cert = Some(read_ca(ca_file)?);
-        let tls = Some(Arc::new(tls_settings(&config, &address.ip().to_string())?));
-        let authority = address.to_string();
-        Ok(Self { addresses: [address].into(), authority, prefix: String::new(), tls, authorization: None })
+        let url = format!("https://{address}").parse().unwrap_or_default();
+        Ok(Self::new(&url, [address].into(), tls_server(&url, Some(ca_file))?))
     }
 
-    /// Returns this endpoint with another bearer token.
+    /// Returns this endpoint with a bearer token as its only credential.
     pub fn with_token(&self, token: &str) -> Result<Self, TargetError> {
-        Ok(Self { authorization: Some(bearer(token)?), ..self.clone() })
+        Ok(Self { identity: Identity::Token(bearer(token)?.into()), ..self.clone() })
+    }
+
+    /// Returns this endpoint with a client certificate as its only credential.
+    pub(super) fn with_certificate(&self, pair: CertifiedKey) -> Self {
+        Self { identity: Identity::Certificate(Arc::new(pair.into())), ..self.clone() }
     }
 
     /// Host and port as the URL has them.
     pub fn authority(&self) -> &str {
         &self.authority
     }
-}
 
-impl TargetSource {
-    fn read(&self) -> Result<Config, TargetError> {
-        match self.clone() {
-            Self::Kubeconfig { path, context } => {
-                read_kubeconfig(path.as_deref(), context).map_err(TargetError::Kubeconfig)
-            }
-            Self::Server { url, token, ca_file } => {
-                let mut config = Config::new(url);
-                config.root_cert = ca_file.map(|path| read_ca(&path)).transpose()?;
-                config.auth_info.token = token.map(Into::into);
-                Ok(config)
-            }
+    pub(super) fn access(&self) -> Option<&ServerAccess> {
+        if let Server::Kubeconfig(access) = &self.server { Some(access) } else { None }
+    }
+
+    /// The kubeconfig's credentials, if requests use them.
+    pub(super) fn own_access(&self) -> Option<&ServerAccess> {
+        self.access().filter(|_| matches!(self.identity, Identity::Own))
+    }
+
+    pub(super) fn scheme(&self) -> &'static str {
+        match &self.server {
+            Server::Plain => "http",
+            Server::Kubeconfig(access) if access.server_name().is_none() => "http",
+            Server::Tls(_) | Server::Kubeconfig(_) => "https",
         }
     }
+
+    /// The settings for a new connection; `None` for plain HTTP.
+    pub(super) fn tls(&self) -> Option<TlsSettings> {
+        let mut tls = match &self.server {
+            Server::Plain => return None,
+            Server::Tls(tls) => TlsSettings::clone(tls),
+            Server::Kubeconfig(access) => {
+                let config = self.own_access().map_or_else(|| access.anonymous_tls(), ServerAccess::own_tls);
+                TlsSettings { config: ClientConfig::clone(&config), name: access.server_name()? }
+            }
+        };
+        if let Identity::Certificate(pair) = &self.identity {
+            tls.config.client_auth_cert_resolver = pair.clone();
+        }
+        Some(tls)
+    }
+
+    /// The headers that identify the client.
+    pub(super) async fn headers(&self) -> io::Result<HeaderMap> {
+        match (&self.identity, self.own_access()) {
+            (Identity::Token(token), _) => {
+                Ok(HeaderMap::from_iter([(AUTHORIZATION, HeaderValue::clone(token))]))
+            }
+            (_, Some(access)) => access.own_headers().await,
+            (_, None) => Ok(HeaderMap::new()),
+        }
+    }
+}
+
+fn host(url: &Uri) -> &str {
+    url.host().unwrap_or_default().trim_matches(['[', ']'])
+}
+
+async fn allowed_addresses(url: &Uri, allowed: AllowedTargets) -> Result<Arc<[SocketAddr]>, TargetError> {
+    let default_port = match url.scheme_str() {
+        Some("https") => 443,
+        Some("http") => 80,
+        _ => return Err(TargetError::Url(url.clone())),
+    };
+    let addresses = resolve(host(url), url.port_u16().unwrap_or(default_port)).await?;
+    if allowed == AllowedTargets::Loopback && !addresses.iter().all(|address| address.ip().is_loopback()) {
+        return Err(TargetError::NotLoopback(host(url).to_owned()));
+    }
+    Ok(addresses)
 }
 
 async fn resolve(host: &str, port: u16) -> Result<Arc<[SocketAddr]>, TargetError> {
@@ -191,33 +263,23 @@ fn read_ca(path: &Path) -> Result<Vec<Vec<u8>>, TargetError> {
     certificates.map(|certificate| Ok(certificate.map_err(fail)?.to_vec())).collect()
 }
 
-/// The `Authorization` header for all requests. As in client-go, a token file takes precedence over a token.
-fn authorization(user: &AuthInfo) -> Result<Option<HeaderValue>, TargetError> {
-    if user.exec.is_some() || user.auth_provider.is_some() || user.username.is_some() {
-        return Err(TargetError::Credentials);
-    }
-    if let Some(path) = &user.token_file {
-        let text = std::fs::read_to_string(path)
-            .map_err(|source| TargetError::TokenFile { path: path.into(), source })?;
-        return bearer(text.trim()).map(Some);
-    }
-    user.token.as_ref().map(|token| bearer(token.expose_secret())).transpose()
-}
-
 fn bearer(token: &str) -> Result<HeaderValue, TargetError> {
     let mut value = HeaderValue::from_str(&format!("Bearer {token}")).map_err(|_| TargetError::Token)?;
     value.set_sensitive(true);
     Ok(value)
 }
 
-fn tls_settings(config: &Config, host: &str) -> Result<TlsSettings, TargetError> {
+fn tls_server(url: &Uri, ca_file: Option<&Path>) -> Result<Server, TargetError> {
+    // kube uses the process's default crypto provider, so install ours first.
+    weir_daemon::tls::provider();
+    let mut config = Config::new(url.clone());
+    config.root_cert = ca_file.map(read_ca).transpose()?;
     let certificates = |source| TargetError::Certificates(Box::new(source));
     let mut tls = config.rustls_client_config().map_err(certificates)?;
     // Force a full handshake per connection, as for a newly started client.
     tls.resumption = Resumption::disabled();
-    let name = config.tls_server_name.clone().unwrap_or_else(|| host.to_owned());
-    let name = ServerName::try_from(name).map_err(|_| TargetError::Url(config.cluster_url.clone()))?;
-    Ok(TlsSettings { config: tls, name })
+    let name = ServerName::try_from(host(url).to_owned()).map_err(|_| TargetError::Url(url.clone()))?;
+    Ok(Server::Tls(Arc::new(TlsSettings { config: tls, name })))
 }
 
 pub use crate::compat::load_target::*;

@@ -7,30 +7,27 @@
 mod mix;
 mod spec;
 mod stats;
+mod supervisor;
 mod watcher;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::sync::mpsc;
-use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
+use futures_util::{FutureExt as _, StreamExt as _, stream};
+use tokio::time::{Instant, timeout};
 
 pub use self::mix::{WriteFlow, WriteMix};
+pub(crate) use self::spec::FixedCollection;
 pub use self::spec::{SyncMode, WatchSpec};
-use self::stats::WatchStats;
-use self::watcher::{FinishedWatcher, Watcher};
+pub(crate) use self::supervisor::{Supervisor, WatchHandle, WatchStyle};
+pub(crate) use self::watcher::watch_timeout;
+use super::meter::Window;
 use super::report::{Figure, Row};
-use super::run::{Endpoint, RunError, Tally};
-use super::schedule::{AchievedFraction, Plan, Schedule};
-use super::writer::Clock;
+use super::run::{Endpoint, RunError, keep_if_stopped};
+use super::schedule::{AchievedFraction, Plan};
 
 /// Timeout for opening all watches, long enough to read the initial state of a large collection.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(300);
-
-/// Timeout for deliveries after the last write. Events that take longer count as missing.
-const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum number of watches being opened concurrently.
 const MAX_CONCURRENT_OPENS: usize = 64;
@@ -38,12 +35,12 @@ const MAX_CONCURRENT_OPENS: usize = 64;
 /// The watchers of a measurement. Dropping it stops them.
 pub struct WatcherGroup {
     endpoint: Endpoint,
-    watches: Vec<WatchSpec>,
-    stats: Arc<WatchStats>,
-    done: CancellationToken,
-    ended: mpsc::Receiver<Result<FinishedWatcher, RunError>>,
+    supervisor: Arc<Supervisor>,
+    watchers: Vec<WatchHandle>,
     /// Results of the opening phase.
-    opening: Row,
+    pub(super) opening: Row,
+    /// Events that were checked in the opening phase.
+    initial_events: u64,
 }
 
 impl WatcherGroup {
@@ -53,140 +50,90 @@ impl WatcherGroup {
         watches: Vec<WatchSpec>,
         begin: SyncMode,
     ) -> Result<Self, RunError> {
-        let before = endpoint.usage_snapshot()?;
-        let stats = Arc::new(WatchStats::new(Clock::start(), watches.len(), MAX_CONCURRENT_OPENS));
-        let (outcomes, ended) = mpsc::channel(MAX_CONCURRENT_OPENS);
-        let done = CancellationToken::new();
-        for (number, watch) in watches.iter().enumerate() {
-            let watcher = Watcher::new(endpoint, &stats, number, watch, begin);
-            let outcomes = outcomes.clone();
-            let done = done.clone();
-            endpoint.lifecycle.spawn("watcher", async move {
-                // The receiver is dropped after an error.
-                let _ = outcomes.send(watcher.run(&done).await).await;
-            });
-        }
-        let opening = Row::empty(&endpoint.name, AchievedFraction(1.0));
-        let mut watchers = Self { endpoint: endpoint.clone(), watches, stats, done, ended, opening };
-        let stats = watchers.stats.clone();
-        let synced = stats.wait_for_open(watchers.watches.len() as u64);
-        if watchers.supervise(OPEN_TIMEOUT, synced).await?.is_none() {
-            return Err(RunError::Unfit("timed out opening the watches".to_owned()));
-        }
-        watchers.opening = endpoint.row(&stats.take_openings(), &before)?;
-        Ok(watchers)
+        Self::open_within(endpoint, watches, begin, MAX_CONCURRENT_OPENS, OPEN_TIMEOUT).await
     }
 
-    /// Returns the rows for the initial sync and for deliveries. Neither is reported until all watches are
-    /// verified.
-    pub async fn rows(self, name: &str, mix: WriteMix, plan: Plan) -> Result<Vec<Row>, RunError> {
-        let opening = Row {
-            what: format!("{name}, sync"),
-            unit: "informers",
-            checked: self.opening.count,
-            seconds: self.opening.latency.max / 1e3,
-            // There were no writes yet, so there is nothing to subtract from the other endpoint's CPU time.
-            other_cpu_seconds: 0.0,
-            ..self.opening.clone()
+    /// Like [`Self::open`], with other limits.
+    pub(super) async fn open_within(
+        endpoint: &Endpoint,
+        watches: Vec<WatchSpec>,
+        begin: SyncMode,
+        concurrency: usize,
+        limit: Duration,
+    ) -> Result<Self, RunError> {
+        let window = Window::open(endpoint).await?;
+        let supervisor = Supervisor::new(endpoint, begin);
+        let count = watches.len();
+        let since = Instant::now();
+        let mut watchers = Vec::new();
+        let starts = stream::iter(watches).map(|watch| supervisor.start(watch, WatchStyle::Plain, since));
+        let synced = async {
+            let all = timeout(limit, starts.buffer_unordered(concurrency.max(1)).collect()).await;
+            watchers = all.map_err(|_| supervisor.stats.lock().sync_timeout(count, limit))?;
+            Ok(())
         };
+        keep_if_stopped(supervisor.supervise(synced).await)?;
+        let mut stats = supervisor.stats.lock().take();
+        let opening = Row { checked: stats.reads.count(), ..stats.sync_row(window, count).await? };
+        Ok(Self { endpoint: endpoint.clone(), supervisor, watchers, opening, initial_events: stats.checked })
+    }
+
+    /// Measures the deliveries with the meter of `endpoint`.
+    pub(super) fn measured_at(mut self, endpoint: &Endpoint) -> Self {
+        self.endpoint = endpoint.clone();
+        self
+    }
+
+    /// Returns the rows for the initial sync and for deliveries. Neither is reported if a watch was incorrect.
+    pub async fn rows(mut self, name: &str, mix: WriteMix, plan: Plan) -> Result<Vec<Row>, RunError> {
+        // There were no writes yet, so there is nothing to subtract from the other endpoint's CPU time.
+        let opening = Row { what: format!("{name}, sync"), other_cpu_seconds: 0.0, ..self.opening.clone() };
+        if self.endpoint.lifecycle.is_stopping() {
+            return Ok(vec![opening]);
+        }
+        self.opening.failures.clear();
         Ok(vec![opening, self.deliveries(name, mix, plan).await?])
     }
 
     /// Runs the writes, waits for their delivery, then stops and verifies all watches.
-    pub async fn deliveries(mut self, name: &str, mix: WriteMix, plan: Plan) -> Result<Row, RunError> {
-        let before = self.endpoint.usage_snapshot()?;
-        let (schedule, writes) = self.write(mix, plan).await?;
-        let expected = self.wait_for_deliveries().await?;
-        let seconds = schedule.started_at().elapsed().as_secs_f64();
-        let deliveries = self.stats.tally(schedule.started_at());
-        let mut row = self.endpoint.row(&deliveries, &before)?;
-        row.checked = self.finish().await?;
+    pub async fn deliveries(mut self, name: &str, mut mix: WriteMix, plan: Plan) -> Result<Row, RunError> {
+        let Self { endpoint, supervisor, watchers, .. } = &self;
+        let window = Window::open(endpoint).await?;
+        supervisor.stats.lock().begin();
+        let schedule = plan.begin(Instant::now());
+        let load = async {
+            let record = |outcome| supervisor.stats.lock().writes.record(outcome);
+            endpoint.run_schedule(schedule, |number, since| mix.write(number, since), record).await?;
+            supervisor.catch_up(watchers).await
+        };
+        keep_if_stopped(supervisor.supervise(load).await)?;
+        let mut stats = supervisor.stats.lock().take();
+        let mut row = stats.delivery_row(window).await?;
+        let expected: usize = watchers.iter().map(|watcher| watcher.0.spec.expected_writes()).sum();
+        self.finish().await?;
         row.what = name.to_owned();
-        row.unit = "deliveries";
-        row.seconds = seconds;
-        row.planned_rate = Some(plan.rate.per_second() * expected as f64 / schedule.len() as f64);
+        row.checked += self.initial_events;
+        row.planned_rate =
+            Some(plan.rate.per_second() * expected as f64 / stats.writes.count().max(1) as f64);
         // The achieved fraction is the lower of the writes' and the deliveries'.
-        let delivered = deliveries.count() as f64 / expected.max(1) as f64;
-        let pace = deliveries.pace(schedule.time_for(schedule.len()));
-        row.set_achieved(AchievedFraction(writes.achieved(&schedule).0.min(delivered * pace)));
-        row.failures = writes.failures();
-        let write_latency = writes.latency.percentiles();
-        row.figures = vec![
-            Figure { what: "writes", value: writes.count() as f64 },
-            Figure { what: "write p50 ms", value: write_latency.p50 },
-            Figure { what: "write p99 ms", value: write_latency.p99 },
-            Figure { what: "watches open after s", value: self.opening.latency.max / 1e3 },
-            Figure { what: "streams resumed", value: self.stats.resumed.load(Ordering::Relaxed) as f64 },
-        ];
+        let delivered = row.count as f64 / expected.max(1) as f64;
+        let pace = stats.deliveries.pace(schedule.time_for(schedule.len()));
+        row.set_achieved(AchievedFraction(stats.writes.achieved(&schedule).0.min(delivered * pace)));
+        row.failures.append(&mut self.opening.failures);
+        row.figures.push(Figure { what: "watches open after s", value: self.opening.seconds });
         Ok(row)
     }
 
-    async fn write(&mut self, mut mix: WriteMix, plan: Plan) -> Result<(Schedule, Tally), RunError> {
-        let schedule = plan.begin(Instant::now());
-        let mut tally = Tally::new(schedule.started_at());
-        let write = |number, since| mix.write(number, since);
-        let writes = self.endpoint.run_schedule(schedule, write, |outcome| tally.record(outcome));
-        tokio::select! {
-            biased;
-            ended = self.ended.recv() => return Err(early_exit_error(ended)),
-            written = writes => written?,
-        }
-        Ok((schedule, tally))
-    }
-
-    /// Waits until each watcher has received its last matching write. Returns the expected number of
-    /// deliveries.
-    async fn wait_for_deliveries(&mut self) -> Result<u64, RunError> {
-        let (targets, counts): (Vec<_>, Vec<_>) = self.watches.iter().map(WatchSpec::expected_writes).unzip();
-        let stats = self.stats.clone();
-        if self.supervise(DELIVERY_TIMEOUT, stats.wait_for_revisions(&targets)).await?.is_none() {
-            let endpoint = self.endpoint.name.clone();
-            let watchers = self.stats.lagging(&targets);
-            return Err(RunError::Silent { endpoint, watchers, limit: DELIVERY_TIMEOUT });
-        }
-        Ok(counts.iter().sum())
-    }
-
-    /// Awaits `future`, returning `None` after `timeout`. Fails if a watcher exits first.
-    async fn supervise<T>(
-        &mut self,
-        timeout: Duration,
-        future: impl Future<Output = T>,
-    ) -> Result<Option<T>, RunError> {
-        tokio::select! {
-            biased;
-            ended = self.ended.recv() => Err(early_exit_error(ended)),
-            () = self.endpoint.lifecycle.token().cancelled() => Err(RunError::Stopped),
-            output = tokio::time::timeout(timeout, future) => Ok(output.ok()),
-        }
-    }
-
-    /// Stops and verifies all watches. Returns the number of events checked.
-    async fn finish(&mut self) -> Result<u64, RunError> {
-        self.done.cancel();
-        let mut checked = 0;
-        for _ in 0..self.watches.len() {
-            let Some(ended) = self.ended.recv().await else { break };
-            let FinishedWatcher { number, check, path, events } = ended?;
-            let verified = self.watches[number].writer.verify(|expected| check.finish(expected)).await;
-            verified.map_err(|violation| self.endpoint.violation_error(&path, violation))?;
-            checked += events;
-        }
-        Ok(checked)
+    /// Stops and verifies all watches.
+    pub(super) async fn finish(&mut self) -> Result<(), RunError> {
+        let verified = WatchHandle::finish_all(std::mem::take(&mut self.watchers));
+        keep_if_stopped(self.supervisor.supervise(verified.map(Ok)).await)
     }
 }
 
 impl Drop for WatcherGroup {
     fn drop(&mut self) {
-        self.done.cancel();
-    }
-}
-
-/// The error for a watcher that exited before it was stopped.
-fn early_exit_error(ended: Option<Result<FinishedWatcher, RunError>>) -> RunError {
-    match ended {
-        Some(Err(error)) => error,
-        Some(Ok(_)) | None => RunError::Stopped,
+        self.watchers.clear();
     }
 }
 

@@ -47,10 +47,12 @@ impl WatchSettings {
     pub async fn run(&self, endpoint: &Endpoint, plan: Plan) -> Result<Row, RunError> {
         let writer = endpoint.writer(self.kind).await?;
         let scopes = writer.with_expected(|expected| self.scopes(expected))?;
+        endpoint.require_support(self.kind, &scopes[0]).await?;
         let client = endpoint.client_with(endpoint.manner.wire.connections_for(self.count));
         let scopes = scopes.into_iter().cycle().take(self.count);
         let watches = scopes.map(|scope| WatchSpec::new(&client, &writer, scope)).collect();
-        let watchers = WatcherGroup::open(endpoint, watches, self.begin).await?;
+        let watchers =
+            WatcherGroup::open(&endpoint.unmetered(), watches, self.begin).await?.measured_at(endpoint);
         watchers.deliveries(&self.to_string(), WriteMix::new([WriteFlow::all_objects(&writer)])?, plan).await
     }
 

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use bytes::Bytes;
 use http::StatusCode;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -117,9 +118,33 @@ impl Writer {
         Ok(rv)
     }
 
+    /// Creates, patches or deletes a pod that is not among the listed objects.
+    pub(super) async fn write_transient(
+        &self,
+        request: &ApiRequest,
+    ) -> Result<ResourceVersion, RequestError> {
+        let _guard = self.0.begin();
+        let body = self.0.client.fetch(request).await?;
+        let object =
+            DecodedObject::parse(&body).map_err(|error| RequestError::Unreadable(Box::new(error)))?;
+        let rv = object.rv;
+        self.0.expected.lock().record_transient(object);
+        Ok(rv)
+    }
+
+    /// Number of writes started so far.
+    pub(super) fn started(&self) -> u64 {
+        self.0.in_flight.lock().next
+    }
+
+    /// Whether the first `count` writes have finished.
+    pub(super) fn has_finished(&self, count: u64) -> bool {
+        *self.0.lowest.borrow() >= count
+    }
+
     /// Waits until every write started so far has finished.
     pub async fn settled(&self) {
-        let next = self.0.in_flight.lock().next;
+        let next = self.started();
         // Cannot fail: `self` owns the sender.
         let _ = self.0.lowest.subscribe().wait_for(|lowest| *lowest >= next).await;
     }
@@ -139,8 +164,13 @@ impl Writer {
         loop {
             match self.with_expected(&check) {
                 Err(Violation::Lacking { key, .. } | Violation::OutOfScope { key })
-                    if self.was_replaced(&key).await =>
+                    if !self.with_expected(|expected| expected.excluded.contains(&key))
+                        && self.was_replaced(&key).await =>
                 {
+                    self.0.expected.lock().exclude(&key);
+                }
+                // Another client has created it, or removed the generator's label.
+                Err(Violation::Invented { key, .. }) if self.get(&key).await.is_ok() => {
                     self.0.expected.lock().exclude(&key);
                 }
                 verified => return verified,
@@ -148,9 +178,13 @@ impl Writer {
         }
     }
 
+    async fn get(&self, key: &ObjectKey) -> Result<Bytes, RequestError> {
+        Box::pin(self.0.client.fetch(&ApiRequest::get(self.0.kind.object(key)))).await
+    }
+
     /// Whether an object was deleted or its selectable attributes changed.
     async fn was_replaced(&self, key: &ObjectKey) -> bool {
-        match self.0.client.fetch(&ApiRequest::get(self.0.kind.object(key))).await {
+        match self.get(key).await {
             Ok(body) => DecodedObject::parse(&body)
                 .is_ok_and(|object| self.with_expected(|expected| expected.differs(&object))),
             Err(error) => {

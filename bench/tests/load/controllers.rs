@@ -8,7 +8,7 @@ use weir_bench::load::measure::{Endpoints, Scenario};
 use weir_bench::load::report::Report;
 use weir_bench::load::run::RunError;
 use weir_bench::load::watchers::{SyncMode, WatchSpec, WatcherGroup, WriteFlow, WriteMix};
-use weir_sim::User;
+use weir_sim::{RequestFilter, User};
 
 use crate::common::{Fixture, plan};
 
@@ -37,7 +37,7 @@ async fn informers_sync_in_the_given_mode_and_receive_every_write() {
         let count_requests =
             |part| requests.iter().filter(|line| line.user == "other" && line.uri.contains(part)).count();
         assert_eq!(
-            (count_requests("?resourceVersion=0"), count_requests("sendInitialEvents")),
+            (count_requests("resourceVersion=0"), count_requests("sendInitialEvents")),
             (lists, 6 - lists)
         );
     }
@@ -81,4 +81,27 @@ async fn sync_and_deliveries_are_compared_separately() {
     assert_eq!(counts, [6, 6, 12, 12, 6, 6, 12, 12]);
     let compared: Vec<_> = report.comparisons.iter().map(|comparison| &*comparison.what).collect();
     assert_eq!(compared, ["3 controllers of pods+secrets list, sync", "3 controllers of pods+secrets list"]);
+}
+
+#[tokio::test]
+async fn rejected_watches_are_failures_of_the_sync() {
+    let fixture = Fixture::filled_with(&KINDS, 10).await;
+    fixture.sim.instance(0).refuse(RequestFilter::verb("watch"), 4, 429);
+    let rows = three_controllers(SyncMode::WatchList).run(&fixture.endpoint, plan(2)).await.unwrap();
+    assert_eq!((rows[0].count, rows[0].failed(), rows[1].failed()), (6, 4, 0));
+}
+
+#[tokio::test]
+async fn only_the_generators_secrets_are_requested() {
+    let fixture = Fixture::filled_with(&KINDS, 10).await;
+    fixture.sim.take_requests();
+    three_controllers(SyncMode::List).run(&fixture.endpoint, plan(2)).await.unwrap();
+    let uris = fixture.sim.take_requests().into_iter().map(|line| line.uri);
+    let mut uris: Vec<_> = uris.filter(|uri| uri.contains("/api/v1/secrets")).collect();
+    uris.extend(
+        [Scope::Tier("a".to_owned()), Scope::Shard(nth_range(0, 2))]
+            .map(|scope| scope.path(ResourceKind::Secrets)),
+    );
+    assert_eq!(uris.len(), 1 + 2 * 3 + 2);
+    assert!(uris.iter().all(|uri| uri.contains("managed-by%3Dweir-bench")), "{uris:?}");
 }

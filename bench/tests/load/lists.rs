@@ -1,6 +1,5 @@
 //! Tests of the list scenario: every shape, and detection of incorrect responses.
 
-use weir_bench::load::check::Violation;
 use weir_bench::load::client::HttpVersion;
 use weir_bench::load::collection::ResourceKind;
 use weir_bench::load::fill::fill;
@@ -8,7 +7,7 @@ use weir_bench::load::lists::{BeforeList, ListConsistency, ListEncoding, ListSet
 use weir_bench::load::run::RunError;
 use weir_sim::RequestFilter;
 
-use crate::common::{Fixture, plan, settings};
+use crate::common::{Fixture, figure, plan, settings};
 
 const FULL: ListSettings = ListSettings {
     kind: ResourceKind::Pods,
@@ -68,12 +67,11 @@ async fn stale_list_passes_with_resource_version_zero() {
 }
 
 #[tokio::test]
-async fn ignored_shard_selector_fails_the_run() {
+async fn ignored_shard_selector_does_not_fit_the_scenario() {
     let fixture = Fixture::filled(ResourceKind::Pods, 10).await;
     let sharded = ListSettings { shape: ListShape::Sharded(4), ..FULL };
     let result = sharded.run(&fixture.endpoint, plan(8)).await;
-    let Err(RunError::Wrong { wrong: violation, .. }) = result else { panic!("{result:?}") };
-    assert!(matches!(*violation, Violation::OutOfScope { .. }), "{violation}");
+    assert!(matches!(result, Err(RunError::Unfit(_))), "{result:?}");
 }
 
 #[tokio::test]
@@ -100,4 +98,18 @@ async fn empty_collection_is_an_error() {
     let fixture = Fixture::start().await;
     let result = FULL.run(&fixture.endpoint, plan(1)).await;
     assert!(matches!(result, Err(RunError::Empty(ResourceKind::Pods))), "{result:?}");
+}
+
+#[tokio::test]
+async fn a_plan_of_no_requests_sends_none() {
+    let fixture = Fixture::filled(ResourceKind::Pods, 1).await;
+    assert_eq!(FULL.run(&fixture.endpoint, plan(0)).await.unwrap().count, 0);
+}
+
+#[tokio::test]
+async fn a_slow_write_counts_against_its_list() {
+    let fixture = Fixture::filled(ResourceKind::Pods, 1).await;
+    fixture.sim.instance(0).throttle_only(RequestFilter::verb("patch"), Some(10_000));
+    let row = FULL.run(&fixture.endpoint, plan(1)).await.unwrap();
+    assert!(row.latency.max >= figure(&row, "write p99 ms"), "{row:?}");
 }

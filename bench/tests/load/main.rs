@@ -12,6 +12,8 @@ mod kubelets;
 #[cfg(test)]
 mod lists;
 #[cfg(test)]
+mod profile;
+#[cfg(test)]
 mod soak;
 #[cfg(test)]
 mod storm;

@@ -18,7 +18,8 @@ async fn soak(endpoints: Endpoints) -> Result<Report, RunError> {
     let soak =
         Scenario::Soak(SoakSettings { controllers: three_controllers(SyncMode::WatchList), lists, lap });
     let mut report = Report::begin(Vec::new());
-    soak.run(&endpoints, plan(18), &mut report).await?;
+    // Callers may spawn a run, so it must be `Send`.
+    futures_util::FutureExt::boxed(soak.run(&endpoints, plan(18), &mut report)).await?;
     Ok(report)
 }
 

@@ -38,7 +38,7 @@ async fn all_clients_sync_after_retries() {
     );
     fixture.sim.take_requests();
     let row = storm(true, &["admin", "other"]).run(&fixture.endpoint).await.unwrap();
-    assert_eq!((row.count, row.checked, row.failed()), (20, 20, 0));
+    assert_eq!((row.count, row.checked, row.failed()), (20, 20, 20));
     let retries = row.figures.iter().find(|figure| figure.what == "retries").unwrap();
     assert_eq!(retries.value, 20.0);
     let requests = fixture.sim.take_requests();

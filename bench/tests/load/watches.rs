@@ -72,9 +72,29 @@ async fn lost_event_fails_the_run() {
 }
 
 #[tokio::test]
-async fn ignored_shard_selector_fails_the_run() {
+async fn ignored_shard_selector_does_not_fit_the_scenario() {
     let fixture = Fixture::filled(ResourceKind::Pods, 10).await;
     let shards = WatchSettings { watched: WatchScope::Shard(2), ..WHOLE };
     let result = shards.run(&fixture.endpoint, plan(10)).await;
+    assert!(matches!(result, Err(RunError::Unfit(_))), "{result:?}");
+}
+
+#[tokio::test]
+async fn an_expired_watch_gets_a_new_initial_state() {
+    let fixture = Fixture::filled(ResourceKind::Pods, 10).await;
+    fixture.sim.instance(0).fail_watches(fixture.sim.resource("pods").unwrap(), 1, 410, 0);
+    fixture.sim.take_requests();
+    let row = WatchSettings { begin: SyncMode::List, ..WHOLE }.run(&fixture.endpoint, plan(5)).await.unwrap();
+    assert!(row.failed() == 1 && row.failures[0].what.starts_with("410"), "{:?}", row.failures);
+    let requests = fixture.sim.take_requests();
+    assert_eq!(requests.iter().filter(|line| line.uri.contains("pods?resourceVersion=")).count(), 6 + 1);
+}
+
+#[tokio::test]
+async fn a_long_run_ends_soon_after_a_lost_event() {
+    let fixture = Fixture::filled(ResourceKind::Pods, 10).await;
+    fixture.sim.instance(0).lose_next(fixture.sim.resource("pods").unwrap());
+    let result = WatchSettings { count: 1, ..WHOLE }.run(&fixture.endpoint, plan(10_000)).await;
     assert!(matches!(result, Err(RunError::Wrong { .. })), "{result:?}");
+    assert!(fixture.sim.log().len() < 10_000);
 }

@@ -1,32 +1,35 @@
 //! `weir bench`: the load generator for any Kubernetes API endpoint. An incorrect response or an aborted run
-//! exits with code 1, a usage error with code 2, and a run with failed requests or a void row with code 3. The
-//! rows measured until then are always printed.
+//! exits with code 1, a usage error with code 2, a run with failed requests or a void row with code 3, and one
+//! that misses a `--require` with code 4. The rows measured until then are always printed.
 
 mod arguments;
 mod clean;
 mod controllers;
+mod cost;
 mod fill;
+mod fleet;
 mod kubelets;
 mod lists;
+mod output;
 mod progress;
+mod run;
 mod soak;
 mod storm;
 mod watches;
 
-use std::path::{Path, PathBuf};
-
 use clap::{Args, Subcommand};
-use weir_bench::load::measure::{Endpoints, Scenario};
-use weir_bench::load::report::{Report, Row, comparisons, html, table};
+use weir_bench::internal::{DECISIVE_ROUNDS, Workload};
+use weir_bench::load::measure::Endpoints;
+use weir_bench::load::report::Report;
 use weir_bench::load::run::RunError;
-use weir_bench::load::schedule::Plan;
 use weir_daemon::telemetry::{self, LogFormat};
 use weir_daemon::{Lifecycle, Signals, StopCause};
 
 use self::arguments::TargetArguments;
+use self::cost::CostArguments;
+use self::output::OutputArguments;
 use self::progress::Progress;
 use crate::error::CliError;
-use crate::process::{print_line, write_atomically};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -34,8 +37,11 @@ Examples:
   weir bench fill --kubeconfig test.kubeconfig --kind pods --count 1000
   weir bench lists --kubeconfig weir.kubeconfig --form json,protobuf --rate 2
 
-  # Compare weir with the apiserver.
-  weir bench watches --compare weir.kubeconfig test.kubeconfig
+  # What do 100 nodes cost the apiserver, through weir and directly?
+  weir bench fleet --nodes 100 --compare weir.kubeconfig test.kubeconfig --writes b
+
+  # Run a load profile of kperf, and fail if it is slow.
+  weir bench run profile.yaml --require 'p99<1s'
 
   # Delete everything that was created.
   weir bench clean --kubeconfig test.kubeconfig";
@@ -46,18 +52,20 @@ Examples:
 pub(crate) struct BenchArguments {
     #[command(flatten)]
     target: TargetArguments,
-    /// Also write the results to this file as JSON.
-    #[arg(long, value_name = "FILE", global = true)]
-    json: Option<PathBuf>,
-    /// Also write a self-contained HTML report with plots to this file.
-    #[arg(long, value_name = "FILE", global = true)]
-    html: Option<PathBuf>,
+    #[command(flatten)]
+    cost: CostArguments,
+    #[command(flatten)]
+    output: OutputArguments,
     #[command(subcommand)]
     command: BenchCommand,
 }
 
 #[derive(Debug, Subcommand)]
 enum BenchCommand {
+    /// Measure what kubelets and node agents cost the apiserver as they start, run and restart. Creates its own objects.
+    Fleet(fleet::FleetArguments),
+    /// Run a load profile of kperf: phases of weighted requests for any resource.
+    Run(run::RunArguments),
     /// Create realistic objects in weir-bench-* namespaces. Existing objects are left unchanged.
     Fill(fill::FillArguments),
     /// Delete the objects, nodes and namespaces that weir bench has created.
@@ -99,65 +107,31 @@ pub(crate) async fn bench(arguments: BenchArguments) -> Result<(), CliError> {
 }
 
 async fn measure(arguments: BenchArguments, lifecycle: &Lifecycle) -> Result<(), CliError> {
-    let BenchArguments { target, json, html: page, command } = arguments;
-    let endpoints = target.endpoints(lifecycle).await?;
-    let mut report = Report::begin(without_token(std::env::args()));
-    let measured = command.run(&endpoints, &mut report).await;
-    if !report.rows.is_empty() {
-        print_line(&table(&report.rows));
-    }
-    if !report.comparisons.is_empty() {
-        print_line(&comparisons(&report.comparisons));
-    }
-    if let Some(path) = json {
-        let text = serde_json::to_string_pretty(&report);
-        let text = text.map_err(|error| CliError::failed("serialize the report", error))?;
-        write("--json", &path, &text)?;
-    }
-    if let Some(path) = page {
-        write("--html", &path, &html(&report))?;
-    }
-    measured.and_then(|()| check_validity(&report.rows))
-}
-
-/// The command line for a report, which people pass on, without the value of `--token`.
-fn without_token(arguments: impl Iterator<Item = String>) -> Vec<String> {
-    let mut shown: Vec<String> = Vec::new();
-    for argument in arguments {
-        if shown.last().is_some_and(|last| last == "--token") {
-            shown.push("REDACTED".to_owned());
-        } else if argument.starts_with("--token=") {
-            shown.push("--token=REDACTED".to_owned());
-        } else {
-            shown.push(argument);
-        }
-    }
-    shown
-}
-
-/// Fails if a request failed or a row is void.
-fn check_validity(rows: &[Row]) -> Result<(), CliError> {
-    let failed: u64 = rows.iter().map(Row::failed).sum();
-    let void = rows.iter().filter(|row| row.void).count();
-    let reason = match (failed, void) {
-        (0, 0) => return Ok(()),
-        (0, _) => format!("the planned rate was missed in {void} of {} rows", rows.len()),
-        _ => format!("{failed} of the requests failed, with the errors below the table"),
+    let BenchArguments { target, cost, output, command } = arguments;
+    let workloads = command.workloads()?;
+    output.check_files()?;
+    // A fleet's round takes minutes.
+    let rounds = if matches!(command, BenchCommand::Fleet(_)) { 1 } else { DECISIVE_ROUNDS };
+    // A credential plugin may wait for a login.
+    let loaded = lifecycle.token().run_until_cancelled(Box::pin(target.endpoints(rounds, lifecycle))).await;
+    let mut endpoints = loaded.ok_or_else(|| classify_error(RunError::Stopped))??;
+    let mut report = Report::begin(output::without_token(std::env::args()));
+    // Compared endpoints serve the same objects, so filling or cleaning one is enough.
+    let (Endpoints::One(first) | Endpoints::Two { a: first, .. }) = &endpoints;
+    let measured = match command {
+        BenchCommand::Fill(arguments) => arguments.run(first).await,
+        BenchCommand::Clean(arguments) => arguments.run(first).await,
+        _ => Box::pin(run_all(&workloads, &cost, &mut endpoints, &mut report)).await.map_err(classify_error),
     };
-    Err(CliError::InvalidResults(format!("{reason}; lower --rate or use fewer objects")))
-}
-
-fn write(option: &str, path: &Path, text: &str) -> Result<(), CliError> {
-    write_atomically(path, text).map_err(|error| CliError::usage(option, error))
+    output.conclude(&report, &endpoints, measured)
 }
 
 impl BenchCommand {
-    async fn run(self, endpoints: &Endpoints, report: &mut Report) -> Result<(), CliError> {
-        // Compared endpoints serve the same objects, so filling or cleaning one is enough.
-        let (Endpoints::One(first) | Endpoints::Two { a: first, .. }) = endpoints;
-        let (scenarios, plan) = match self {
-            Self::Fill(arguments) => return arguments.run(first).await,
-            Self::Clean(arguments) => return arguments.run(first).await,
+    fn workloads(&self) -> Result<Vec<Workload>, CliError> {
+        let (scenarios, plans) = match self {
+            Self::Fill(_) | Self::Clean(_) => return Ok(Vec::new()),
+            Self::Fleet(arguments) => return Ok(vec![arguments.workload()]),
+            Self::Run(arguments) => return Ok(vec![arguments.workload()?]),
             Self::Lists(arguments) => arguments.scenarios(),
             Self::Watches(arguments) => arguments.scenarios(),
             Self::Storm(arguments) => arguments.scenarios()?,
@@ -165,20 +139,37 @@ impl BenchCommand {
             Self::Kubelets(arguments) => arguments.scenarios()?,
             Self::Soak(arguments) => arguments.scenarios()?,
         };
-        run(&scenarios, plan, endpoints, report).await
+        let steps = scenarios
+            .iter()
+            .flat_map(|scenario| plans.iter().map(|plan| Workload::Planned(scenario.clone(), *plan)));
+        Ok(steps.collect())
     }
 }
 
-async fn run(
-    scenarios: &[Scenario],
-    plan: Plan,
-    endpoints: &Endpoints,
+async fn run_all(
+    workloads: &[Workload],
+    cost: &CostArguments,
+    endpoints: &mut Endpoints,
     report: &mut Report,
-) -> Result<(), CliError> {
+) -> Result<(), RunError> {
+    cost.attach_meters(endpoints, workloads).await?;
     let sides = if matches!(endpoints, Endpoints::One(_)) { 1 } else { 2 };
-    for (done, scenario) in scenarios.iter().enumerate() {
-        let progress = Progress { done, total: scenarios.len(), planned: plan.duration * sides };
-        progress.show_while(scenario.run(endpoints, plan, report)).await.map_err(classify_error)?;
+    let rate =
+        |workload: &Workload| if let Workload::Planned(_, plan) = workload { Some(plan.rate) } else { None };
+    let has_steps = workloads.iter().any(|workload| rate(workload) != rate(&workloads[0]));
+    for (done, workload) in workloads.iter().enumerate() {
+        let progress = Progress { done, total: workloads.len(), planned: workload.planned() * sides };
+        let mut part = Report::begin(Vec::new());
+        let measured = progress.show_while(Box::pin(workload.run(endpoints, &mut part))).await;
+        if let Some(rate) = rate(workload).filter(|_| has_steps) {
+            let compared = part.comparisons.iter_mut().map(|comparison| &mut comparison.what);
+            for name in part.rows.iter_mut().map(|row| &mut row.what).chain(compared) {
+                *name = format!("at {}/s, {name}", rate.per_second());
+            }
+        }
+        report.rows.append(&mut part.rows);
+        report.comparisons.append(&mut part.comparisons);
+        measured?;
     }
     Ok(())
 }
@@ -190,33 +181,5 @@ fn classify_error(error: RunError) -> CliError {
             CliError::usage("weir bench", error)
         }
         _ => CliError::failed("bench", error),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use weir_bench::load::report::Failure;
-    use weir_bench::load::schedule::AchievedFraction;
-
-    use super::*;
-
-    #[test]
-    fn one_failed_request_or_void_row_invalidates_the_run() {
-        let row = |achieved| Row::empty("e", AchievedFraction(achieved));
-        let failures = vec![Failure { what: "429".to_owned(), count: 1 }];
-        assert!(check_validity(&[row(1.0), row(0.96)]).is_ok());
-        for (invalid, reason) in
-            [(row(0.9), "missed in 1 of 2 rows"), (Row { failures, ..row(1.0) }, "1 of the requests failed")]
-        {
-            let error = check_validity(&[row(1.0), invalid]).unwrap_err();
-            assert!(error.to_string().contains(reason), "{error}");
-        }
-    }
-
-    #[test]
-    fn reports_do_not_contain_the_token() {
-        let arguments = ["weir", "--token", "secret", "--token=secret", "--tokens", "file"];
-        let shown = without_token(arguments.into_iter().map(str::to_owned));
-        assert_eq!(shown.join(" "), "weir --token REDACTED --token=REDACTED --tokens file");
     }
 }

@@ -76,7 +76,7 @@ fn rows_are_printed_and_written() {
 }
 
 #[test]
-fn a_void_run_exits_with_code_3_and_clean_deletes_the_objects() {
+fn void_and_slow_runs_have_their_exit_codes_and_clean_deletes_the_objects() {
     let mut weir = Running::start("bench-void", &["--pods", "10", "--changes", "1"]);
     weir.ready();
     let kubeconfig = weir.directory.join("kubeconfig");
@@ -89,6 +89,11 @@ fn a_void_run_exits_with_code_3_and_clean_deletes_the_objects() {
     assert_eq!(void.status.code(), Some(3), "{}", text(&void.stderr));
     assert!(text(&void.stderr).contains("the results are not valid"), "{}", text(&void.stderr));
     assert!(text(&void.stdout).contains("VOID"), "{}", text(&void.stdout));
+
+    let steps = run("lists --rate 50,100 --count 2 --require p99<1h --require 100/s:max<1us");
+    let stderr = text(&steps.stderr);
+    assert_eq!((steps.status.code(), stderr.matches("is not met").count()), (Some(4), 1), "{stderr}");
+    assert!(text(&steps.stdout).contains("| at 50/s, pods full"), "{}", text(&steps.stdout));
 
     let kept = text(&run("clean --keep-namespaces").stdout);
     assert!(kept.contains("pods: 3 deleted") && kept.contains("nodes: 2 deleted"), "{kept}");
@@ -133,7 +138,13 @@ fn usage_errors_are_explained() {
         (&["lists", "--shape", "some"], "full, paged:N"),
         (&["soak", "--lap", "0s"], "longer than zero"),
         (&["--server", "http://127.0.0.1:1", "controllers", "--kind", "pods,pods"], "pods is listed twice"),
-        (&["lists", "--rate", "0"], "the rate must be above 0"),
+        (&["lists", "--rate", "0"], "the rate must be from"),
+        (&["lists", "--rate", "1,1e-300"], "the rate must be from"),
+        (&["lists", "--count", "0"], "--count"),
+        (&["lists", "--require", "p99"], "such as 'p99<1s'"),
+        (&["lists", "--json", "/nonexistent/x"], "--json: cannot write"),
+        (&["lists", "--html", "/"], "is a directory"),
+        (&["run", "/nonexistent/profile"], "/nonexistent/profile: "),
     ] {
         let output = bench(arguments).output().unwrap();
         let stderr = text(&output.stderr);

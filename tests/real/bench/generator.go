@@ -66,7 +66,7 @@ func (b *testbed) withWrites(ctx context.Context, resource string, load func() e
 	defer stop(nil)
 	writer.Go(func() {
 		// The scenario needs a watcher. One that selects a single object costs next to nothing.
-		stop(b.generate(writing, "watches --watchers 1 --of name --rate 100 --duration 24h", "--kind", resource, "--kubeconfig", b.upstream))
+		stop(b.generate(writing, "watches --watchers 1 --of name --rate 100 --duration 24h --no-metrics", "--kind", resource, "--kubeconfig", b.upstream))
 	})
 	// The generator lists its objects before it writes.
 	before := initial

@@ -16,7 +16,9 @@ pub struct ExpectedState {
     listed_at: ResourceVersion,
     newest: ResourceVersion,
     objects: BTreeMap<ObjectKey, ObjectHistory>,
-    pub(super) excluded: BTreeSet<ObjectKey>,
+    /// The sorted keys on each node, so that a check of one node does not visit all pods.
+    by_node: BTreeMap<String, Vec<ObjectKey>>,
+    pub(crate) excluded: BTreeSet<ObjectKey>,
     writes: BTreeMap<ResourceVersion, AcknowledgedWrite>,
 }
 
@@ -52,11 +54,17 @@ impl ExpectedState {
             let attributes = Arc::new(Attributes { uid_hash: fnv1a64(uid.as_bytes()), node, tier });
             (key, ObjectHistory { attributes, versions: vec![rv] })
         });
+        let objects: BTreeMap<_, _> = objects.collect();
+        let mut by_node = BTreeMap::<_, Vec<_>>::new();
+        for (key, history) in &objects {
+            by_node.entry(history.attributes.node.clone()).or_default().push(key.clone());
+        }
         Self {
             kind,
             listed_at: from,
             newest: from,
-            objects: objects.collect(),
+            objects,
+            by_node,
             excluded: BTreeSet::new(),
             writes: BTreeMap::new(),
         }
@@ -71,6 +79,14 @@ impl ExpectedState {
             history.attributes.clone()
         });
         self.writes.insert(rv, AcknowledgedWrite { key: key.clone(), attributes });
+    }
+
+    /// Records a write to an object that comes and goes. Watches must deliver it, and lists may have it.
+    pub(crate) fn record_transient(&mut self, object: DecodedObject) {
+        let DecodedObject { key, rv, uid, node, tier } = object;
+        self.newest = self.newest.max(rv);
+        let attributes = Some(Arc::new(Attributes { uid_hash: fnv1a64(uid.as_bytes()), node, tier }));
+        self.writes.insert(rv, AcknowledgedWrite { key, attributes });
     }
 
     /// Excludes an object from verification, because another client deleted or changed it.
@@ -166,8 +182,15 @@ impl ExpectedState {
     pub(super) fn within<'a>(
         &'a self,
         scope: &'a Scope,
-    ) -> impl Iterator<Item = (&'a ObjectKey, &'a ObjectHistory)> + 'a {
-        self.objects.iter().filter(move |(key, history)| history.attributes.is_in(scope, key))
+    ) -> Box<dyn Iterator<Item = (&'a ObjectKey, &'a ObjectHistory)> + 'a> {
+        let entry = |key: &ObjectKey| self.objects.get_key_value(key);
+        match scope {
+            Scope::Name(key) => Box::new(entry(key).into_iter()),
+            Scope::Node(node) => Box::new(self.by_node.get(node).into_iter().flatten().filter_map(entry)),
+            _ => Box::new(
+                self.objects.iter().filter(move |(key, history)| history.attributes.is_in(scope, key)),
+            ),
+        }
     }
 }
 

@@ -123,6 +123,21 @@ impl WatchCheck {
         Ok(())
     }
 
+    /// The initial state, once it is complete.
+    pub(crate) fn initial(&self) -> Option<&DecodedList> {
+        self.initial.as_ref()
+    }
+
+    /// Number of changes that are kept for [`Self::finish`].
+    pub(crate) fn unverified(&self) -> usize {
+        self.seen.len()
+    }
+
+    /// Returns everything so far as a check of its own, and goes on from `next`.
+    pub(crate) fn split_off(&mut self, next: WatchStart) -> Self {
+        std::mem::replace(self, Self::new(self.scope.clone(), next))
+    }
+
     /// Verifies the received events against all writes up to the last revision. Call it once all writes are
     /// acknowledged.
     pub fn finish(&self, expected: &ExpectedState) -> Result<(), Violation> {

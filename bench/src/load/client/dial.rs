@@ -9,6 +9,7 @@ use http_body_util::Full;
 use hyper::client::conn::{http1, http2};
 use hyper::rt::{Read, Write};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_util::sync::CancellationToken;
@@ -41,7 +42,8 @@ pub(crate) async fn http1(
 ) -> Result<Http1Sender, RequestError> {
     let stream = connect(target, b"http/1.1").await?;
     let (sender, connection) = http1::handshake(stream).await.map_err(RequestError::Connection)?;
-    lifecycle.spawn("connection", drive_until(disconnected, async move { drop(connection.await) }));
+    lifecycle
+        .spawn_until_shutdown("connection", drive_until(disconnected, async move { drop(connection.await) }));
     Ok(sender)
 }
 
@@ -81,20 +83,27 @@ fn drive_until(
 
 async fn connect(target: &Target, protocol: &[u8]) -> Result<Box<dyn Stream>, RequestError> {
     let connected = tokio::time::timeout(CONNECT_TIMEOUT, async {
+        if let Some(access) = target.access().filter(|_| target.addresses.is_empty()) {
+            return encrypt(access.socket().await?, target, protocol).await;
+        }
         let stream = TcpStream::connect(&*target.addresses).await?;
         stream.set_nodelay(true)?;
-        match &target.tls {
-            Some(tls) => encrypt(stream, tls, protocol).await,
-            None => Ok(Box::new(TokioIo::new(stream)) as Box<dyn Stream>),
-        }
+        encrypt(stream, target, protocol).await
     });
-    let connected = connected.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+    let connected = Box::pin(connected).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
     connected.map_err(|source| RequestError::Connect { authority: target.authority().to_owned(), source })
 }
 
-async fn encrypt(stream: TcpStream, tls: &TlsSettings, protocol: &[u8]) -> io::Result<Box<dyn Stream>> {
-    let mut config = tls.config.clone();
+/// Adds TLS, if the target has it.
+async fn encrypt(
+    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    target: &Target,
+    protocol: &[u8],
+) -> io::Result<Box<dyn Stream>> {
+    let Some(TlsSettings { mut config, name }) = target.tls() else {
+        return Ok(Box::new(TokioIo::new(stream)));
+    };
     config.alpn_protocols = vec![protocol.to_vec()];
-    let stream = TlsConnector::from(Arc::new(config)).connect(tls.name.clone(), stream).await?;
+    let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await?;
     Ok(Box::new(TokioIo::new(stream)))
 }

@@ -54,6 +54,11 @@ pub enum RequestError {
 }
 
 impl RequestError {
+    /// The status, if the server sent one.
+    pub(crate) fn status(&self) -> Option<StatusCode> {
+        if let Self::Refused { status, .. } = self { Some(*status) } else { None }
+    }
+
     /// Whether the error is permanent: a 4xx status other than 429.
     pub fn is_final(&self) -> bool {
         match self {

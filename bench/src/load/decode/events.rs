@@ -2,7 +2,8 @@
 //! recent lines are cached and compared instead of parsed again. Every watcher's bytes are still checked in
 //! full.
 
-use std::collections::{HashMap, VecDeque};
+use std::borrow::Cow;
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -10,7 +11,7 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 use weir_core::{ObjectKey, ResourceVersion};
 
-use super::{DecodeError, revision, status_message};
+use super::{DecodeError, Status, revision};
 use crate::load::collection::{DUE_ANNOTATION, NUMBER_ANNOTATION};
 
 /// The fields of a watch event that are verified.
@@ -71,16 +72,22 @@ struct RawEvent<'a> {
 
 #[derive(Deserialize)]
 struct RawObject {
-    metadata: RawMetadata,
+    metadata: RawMetadata<'static>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct RawMetadata {
-    name: String,
-    namespace: String,
-    resource_version: String,
-    annotations: HashMap<String, String>,
+pub(super) struct RawMetadata<'a> {
+    pub(super) name: Cow<'a, str>,
+    pub(super) namespace: Cow<'a, str>,
+    pub(super) resource_version: Cow<'a, str>,
+    pub(super) annotations: BTreeMap<Cow<'a, str>, Cow<'a, str>>,
+}
+
+/// One message of a watch.
+pub(super) enum Frame {
+    Event(Event),
+    Error(Status),
 }
 
 /// Size of the cache: 64 events of 7 KB are half a megabyte.
@@ -91,29 +98,45 @@ const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 impl Event {
     /// Decodes one line.
     pub fn parse(line: &[u8]) -> Result<Self, DecodeError> {
+        Ok(match Frame::from_json(line)? {
+            Frame::Event(event) => event,
+            Frame::Error(status) => {
+                let kind = EventKind::Error(status.message);
+                Self { kind, key: None, rv: ResourceVersion::ZERO, due_nanos: None, number: None }
+            }
+        })
+    }
+}
+
+impl Frame {
+    pub(super) fn from_json(line: &[u8]) -> Result<Self, DecodeError> {
         let RawEvent { kind, object } = serde_json::from_slice(line)?;
         if kind == "ERROR" {
-            let message = status_message(object.get().as_bytes());
-            let kind = EventKind::Error(message);
-            return Ok(Self { kind, key: None, rv: ResourceVersion::ZERO, due_nanos: None, number: None });
+            return Ok(Self::Error(Status::parse(object.get().as_bytes())));
         }
         let RawObject { metadata } = serde_json::from_str(object.get())?;
-        let kind = match kind.as_str() {
+        metadata.into_event(&kind).map(Self::Event)
+    }
+}
+
+impl RawMetadata<'_> {
+    pub(super) fn into_event(self, kind: &str) -> Result<Event, DecodeError> {
+        let kind = match kind {
             "ADDED" => EventKind::Added,
             "MODIFIED" => EventKind::Modified,
             "DELETED" => EventKind::Deleted,
             "BOOKMARK" => {
-                let ends_initial = metadata.annotations.contains_key(INITIAL_EVENTS_END);
+                let ends_initial = self.annotations.contains_key(INITIAL_EVENTS_END);
                 EventKind::Bookmark { ends_initial }
             }
-            _ => return Err(DecodeError::EventType(kind)),
+            _ => return Err(DecodeError::EventType(kind.to_owned())),
         };
         let is_bookmark = matches!(kind, EventKind::Bookmark { .. });
-        let key = (!is_bookmark).then(|| ObjectKey::new(&metadata.namespace, &metadata.name));
-        let annotated = |name| metadata.annotations.get(name).and_then(|number| number.parse().ok());
+        let key = (!is_bookmark).then(|| ObjectKey::new(&self.namespace, &self.name));
+        let annotated = |name: &str| self.annotations.get(name).and_then(|number| number.parse().ok());
         let due_nanos = annotated(DUE_ANNOTATION);
         let number = annotated(NUMBER_ANNOTATION);
-        Ok(Self { kind, key, rv: revision(&metadata.resource_version)?, due_nanos, number })
+        Ok(Event { kind, key, rv: revision(&self.resource_version)?, due_nanos, number })
     }
 }
 
@@ -148,17 +171,21 @@ impl EventCache {
         if let Some((_, event)) = self.0.lock().lines.iter().find(|(cached, _)| cached == line) {
             return Ok(event.clone());
         }
-        let mut event = Event::parse(line)?;
+        let event = self.attribute(Event::parse(line)?);
         let mut state = self.0.lock();
-        if let (Some(due), Some(number)) = (event.due_nanos, event.number)
-            && *state.writes.entry((due, number)).or_insert(event.rv) != event.rv
-        {
-            event.due_nanos = None;
-        }
-        let event = Arc::new(event);
         state.lines.truncate(MAX_CACHED_LINES - 1);
         // Copy the line, because a slice would keep its whole buffer alive.
         state.lines.push_front((Bytes::copy_from_slice(line), event.clone()));
         Ok(event)
+    }
+
+    /// Clears the scheduled time of an event that only inherited it.
+    pub(super) fn attribute(&self, mut event: Event) -> Arc<Event> {
+        if let (Some(due), Some(number)) = (event.due_nanos, event.number)
+            && *self.0.lock().writes.entry((due, number)).or_insert(event.rv) != event.rv
+        {
+            event.due_nanos = None;
+        }
+        Arc::new(event)
     }
 }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use serde::Deserialize;
 use weir_core::{ObjectKey, ResourceVersion};
 
-use super::{DecodeError, DecodedItem, DecodedList, DecodedObject, revision};
+use super::{DecodeError, DecodedItem, DecodedList, DecodedObject, ParseRevision, revision};
 
 #[derive(Deserialize)]
 struct RawList<'a, T> {
@@ -13,19 +13,27 @@ struct RawList<'a, T> {
     metadata: RawListMetadata<'a>,
     #[serde(default = "Option::default")]
     items: Option<Vec<T>>,
+    /// A Table has these instead of items.
+    #[serde(default = "Option::default")]
+    rows: Option<Vec<RawRow<T>>>,
+}
+
+#[derive(Deserialize)]
+struct RawRow<T> {
+    object: T,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct RawListMetadata<'a> {
-    #[serde(borrow)]
+    #[serde(borrow, default)]
     resource_version: Cow<'a, str>,
     #[serde(borrow, default, rename = "continue")]
     next: Cow<'a, str>,
 }
 
 #[derive(Deserialize)]
-struct RawItem<'a> {
+pub(super) struct RawItem<'a> {
     #[serde(borrow)]
     metadata: RawMetadata<'a>,
 }
@@ -37,7 +45,7 @@ struct RawMetadata<'a> {
     name: Cow<'a, str>,
     #[serde(borrow, default)]
     namespace: Cow<'a, str>,
-    #[serde(borrow)]
+    #[serde(borrow, default)]
     resource_version: Cow<'a, str>,
 }
 
@@ -73,18 +81,21 @@ struct RawSpec {
     node_name: String,
 }
 
-pub(super) fn list(body: &[u8]) -> Result<DecodedList, DecodeError> {
-    let RawList { metadata, items } = serde_json::from_slice::<RawList<'_, RawItem<'_>>>(body)?;
-    let items = items.unwrap_or_default().into_iter().map(|RawItem { metadata }| {
-        let key = ObjectKey::new(&metadata.namespace, &metadata.name);
-        Ok(DecodedItem { key, rv: revision(&metadata.resource_version)? })
-    });
+pub(super) fn item(raw: &RawItem<'_>, revision: ParseRevision) -> Result<DecodedItem, DecodeError> {
+    let RawMetadata { name, namespace, resource_version } = &raw.metadata;
+    Ok(DecodedItem { key: ObjectKey::new(namespace, name), rv: revision(resource_version)? })
+}
+
+pub(super) fn list(body: &[u8], revision: ParseRevision) -> Result<DecodedList, DecodeError> {
+    let RawList { metadata, items, rows } = serde_json::from_slice::<RawList<'_, RawItem<'_>>>(body)?;
+    let rows = rows.iter().flatten().map(|row| &row.object);
+    let items = items.iter().flatten().chain(rows).map(|raw| item(raw, revision));
     let items = items.collect::<Result<_, DecodeError>>()?;
     Ok(DecodedList { rv: revision(&metadata.resource_version)?, next: metadata.next.into_owned(), items })
 }
 
 pub(super) fn objects(body: &[u8]) -> Result<(ResourceVersion, Vec<DecodedObject>), DecodeError> {
-    let RawList { metadata, items } = serde_json::from_slice::<RawList<'_, RawObject>>(body)?;
+    let RawList { metadata, items, .. } = serde_json::from_slice::<RawList<'_, RawObject>>(body)?;
     let items = items.unwrap_or_default().into_iter().map(convert_object).collect::<Result<_, _>>()?;
     Ok((revision(&metadata.resource_version)?, items))
 }

@@ -8,10 +8,11 @@ use http::StatusCode;
 use tokio::time::{Instant, sleep};
 use weir_core::ObjectKey;
 
-use super::{MANAGED_BY, MANAGER, request_error, send_with_retries};
+use super::{request_error, send_with_retries};
 use crate::load::client::{ApiRequest, LoadClient, RequestError, media_types};
-use crate::load::collection::{PREFIX, ResourceKind, quote};
+use crate::load::collection::{OWN_OBJECTS, PREFIX, ResourceKind, quote};
 use crate::load::decode::DecodedList;
+use crate::load::fleet::{FLEET_RESOURCES, PASSING_POD};
 use crate::load::run::{Endpoint, RunError};
 
 const NAMESPACES: &str = "/api/v1/namespaces";
@@ -24,36 +25,54 @@ const NAMESPACE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Deletes the filled objects of one resource, and returns their number.
 pub async fn clean(endpoint: &Endpoint, kind: ResourceKind) -> Result<usize, RunError> {
     let client = endpoint.writing_client();
-    until_stopped(endpoint, async {
+    let work = async {
         let mut keys = labelled(endpoint, &client, &kind.collection("")).await?;
-        keys.retain(|key| kind.is_own(key));
+        keys.retain(|key| {
+            kind.is_own(key) || (key.namespace().starts_with(PREFIX) && key.name().starts_with(PASSING_POD))
+        });
         // No kubelet will confirm a graceful termination.
         let paths = keys.iter().map(|key| format!("{}?gracePeriodSeconds=0", kind.object(key)));
         delete_all(&client, paths.collect()).await?;
         Ok(keys.len())
-    })
-    .await
+    };
+    endpoint.until_stopped(Box::pin(work)).await
 }
 
 /// Deletes the namespaces that fills have created, with everything in them. Waits until they are gone, because
 /// nothing can be filled into a terminating namespace, and returns their number.
 pub async fn clean_namespaces(endpoint: &Endpoint) -> Result<usize, RunError> {
     let client = endpoint.writing_client();
-    until_stopped(endpoint, async {
+    let work = async {
         let paths = namespace_paths(endpoint, &client).await?;
         let count = paths.len();
         delete_all(&client, paths).await?;
         wait_for_namespaces(endpoint, &client).await?;
         Ok(count)
-    })
-    .await
+    };
+    endpoint.until_stopped(Box::pin(work)).await
 }
 
-async fn until_stopped(
-    endpoint: &Endpoint,
-    work: impl Future<Output = Result<usize, RunError>>,
-) -> Result<usize, RunError> {
-    endpoint.lifecycle.token().run_until_cancelled(Box::pin(work)).await.unwrap_or(Err(RunError::Stopped))
+/// Deletes the roles, bindings, certificate requests and endpoint slices of a fleet, and returns their number. A user who
+/// may not list one of these resources cannot have run a fleet with it.
+pub async fn clean_fleet(endpoint: &Endpoint) -> Result<usize, RunError> {
+    let client = endpoint.writing_client();
+    let work = async {
+        let mut paths = Vec::new();
+        for resource in FLEET_RESOURCES {
+            let keys = match labelled(endpoint, &client, &resource.collection("")).await {
+                Err(RunError::Request { source, .. }) if source.status() == Some(StatusCode::FORBIDDEN) => {
+                    continue;
+                }
+                keys => keys?,
+            };
+            let own = keys.iter().filter(|key| key.as_str().starts_with(PREFIX));
+            paths.extend(own.map(|key| format!("{}/{}", resource.collection(key.namespace()), key.name())));
+        }
+        let count = paths.len();
+        delete_all(&client, paths).await?;
+        Ok(count)
+    };
+    endpoint.until_stopped(Box::pin(work)).await
 }
 
 async fn wait_for_namespaces(endpoint: &Endpoint, client: &LoadClient) -> Result<(), RunError> {
@@ -85,13 +104,12 @@ async fn namespace_paths(endpoint: &Endpoint, client: &LoadClient) -> Result<Vec
 }
 
 /// The keys of a collection's objects that have a fill's label; none if the resource is not served.
-async fn labelled(
+pub(crate) async fn labelled(
     endpoint: &Endpoint,
     client: &LoadClient,
     collection: &str,
 ) -> Result<Vec<ObjectKey>, RunError> {
-    let selector = quote(&format!("{MANAGED_BY}={MANAGER}"));
-    let first = format!("{collection}?labelSelector={selector}&limit={PAGE_SIZE}");
+    let first = format!("{collection}?{OWN_OBJECTS}&limit={PAGE_SIZE}");
     let mut request = ApiRequest { accept: media_types::METADATA, ..ApiRequest::get(first.clone()) };
     let mut keys = Vec::new();
     loop {

@@ -5,6 +5,8 @@
 //! The objects must survive a controller manager, and must not disturb the cluster's own workloads.
 
 use bytes::Bytes;
+use rand::rngs::SmallRng;
+use rand::{Rng as _, SeedableRng as _, distr::Alphanumeric};
 use serde_json::{Value, json};
 use weir_core::ObjectKey;
 
@@ -50,7 +52,7 @@ impl ObjectBodies {
         metadata["annotations"][DUE_ANNOTATION] = "0".repeat(19).into();
         metadata["annotations"][NUMBER_ANNOTATION] = "0".into();
         let missing = settings.size.saturating_sub(length(&object) + status.as_ref().map_or(0, length));
-        pad(&mut object, settings.kind, missing);
+        pad(&mut object, settings.kind, missing, SmallRng::seed_from_u64(number as u64));
         let bytes = |value: Value| Bytes::from(value.to_string());
         Self { object: bytes(object), status: status.map(bytes) }
     }
@@ -76,7 +78,7 @@ fn length(value: &Value) -> usize {
 }
 
 /// Pads an object by about `missing` bytes, in the field that usually dominates its kind's size.
-fn pad(object: &mut Value, kind: ResourceKind, missing: usize) {
+fn pad(object: &mut Value, kind: ResourceKind, missing: usize, random: SmallRng) {
     match kind {
         ResourceKind::Pods => {
             let setting = |number: usize| {
@@ -88,16 +90,32 @@ fn pad(object: &mut Value, kind: ResourceKind, missing: usize) {
             object["spec"]["containers"][0]["env"] = settings.into();
         }
         // Already base64: it is valid as long as its length is a multiple of four.
-        ResourceKind::Secrets => object["data"]["value"] = "d2Vp".repeat(missing / 4).into(),
-        ResourceKind::ConfigMaps => object["data"]["value"] = "weir ".repeat(missing / 5).into(),
+        ResourceKind::Secrets => {
+            let text: String =
+                random.sample_iter(Alphanumeric).take(missing / 4 * 4).map(char::from).collect();
+            object["data"]["value"] = text.into();
+        }
+        ResourceKind::ConfigMaps => object["data"]["value"] = settings_text(missing, random).into(),
         ResourceKind::Services
         | ResourceKind::Nodes
         | ResourceKind::Leases
         | ResourceKind::CsiDrivers
         | ResourceKind::RuntimeClasses => {
-            object["metadata"]["annotations"]["example.com/notes"] = "weir ".repeat(missing / 5).into();
+            object["metadata"]["annotations"]["example.com/notes"] = settings_text(missing, random).into();
         }
     }
+}
+
+/// Text that compresses about as well as a configuration file.
+fn settings_text(bytes: usize, mut random: SmallRng) -> String {
+    const WORDS: [&str; 8] = ["cache", "client", "endpoint", "limit", "queue", "region", "server", "timeout"];
+    let mut text = String::new();
+    while text.len() < bytes {
+        let key = [(); 3].map(|()| WORDS[random.random_range(0..WORDS.len())]).join(".");
+        text += &format!("{key}={:x} ", random.random::<u32>());
+    }
+    text.truncate(bytes);
+    text
 }
 
 /// A node that no pod is scheduled on. Without a capacity it does not even fit a pod that tolerates every

@@ -32,3 +32,14 @@ fn objects_are_deterministic_and_spread_by_index() {
     assert_eq!(pod["metadata"]["labels"]["tier"], "tier-009");
     assert!(pod["metadata"]["managedFields"][0].is_object());
 }
+
+#[test]
+fn padding_does_not_compress_to_nothing() {
+    for kind in [ResourceKind::ConfigMaps, ResourceKind::Secrets, ResourceKind::Nodes] {
+        let settings = settings(kind, 100_000);
+        let object = ObjectBodies::new(settings, &key(settings, 7), 7).object;
+        let mut gzip = flate2::read::GzEncoder::new(&*object, flate2::Compression::default());
+        let compressed = std::io::copy(&mut gzip, &mut std::io::sink()).unwrap();
+        assert!(compressed > 20_000, "{kind}: {compressed}");
+    }
+}

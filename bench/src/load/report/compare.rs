@@ -3,7 +3,7 @@
 
 use serde::Serialize;
 
-use super::Row;
+use super::{Figure, MIN_CPU_SECONDS, Row};
 
 /// Comparison of two endpoints in one measurement.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -40,12 +40,14 @@ pub struct Ratio {
 /// Extracts a metric from a row; `None` if it was not measured.
 type Metric = fn(&Row) -> Option<f64>;
 
-const METRICS: [(&str, Metric); 5] = [
+const METRICS: [(&str, Metric); 7] = [
     ("p50 ms", |row| Some(row.latency.p50)),
     ("p99 ms", |row| Some(row.latency.p99)),
-    ("CPU ms each", Row::cpu_each),
-    ("MB per CPU s", |row| (row.cpu_seconds() > 0.0).then(|| row.bytes as f64 / 1e6 / row.cpu_seconds())),
+    ("CPU ms each", |row| row.cpu_each().filter(|_| row.has_measurable_cpu())),
+    ("MB per CPU s", |row| row.has_measurable_cpu().then(|| row.bytes as f64 / 1e6 / row.cpu_seconds())),
     ("RSS MB", |row| (row.rss_bytes() > 0).then(|| row.rss_bytes() as f64 / 1e6)),
+    (Figure::SERVER_CPU, |row| row.figure(Figure::SERVER_CPU).filter(|seconds| *seconds >= MIN_CPU_SECONDS)),
+    (Figure::SERVER_REQUESTS, |row| row.figure(Figure::SERVER_REQUESTS)),
 ];
 
 impl Comparison {
@@ -82,7 +84,7 @@ impl Ratio {
     }
 }
 
-fn median(mut values: Vec<f64>) -> f64 {
+pub(super) fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     let half = values.len() / 2;
     let is_odd = values.len() % 2 == 1;
@@ -116,6 +118,12 @@ mod tests {
         let cpu = comparison.ratios.iter().find(|ratio| ratio.figure == "CPU ms each").unwrap();
         assert_eq!((cpu.median, cpu.lowest, cpu.highest), (0.5, 0.25, 1.0));
         assert!(!comparison.void);
+    }
+
+    #[test]
+    fn a_clock_tick_gives_no_cpu_ratio() {
+        let comparison = Comparison::of(&[(row(1.0, 0.01), row(1.0, 1.0))]).unwrap();
+        assert!(comparison.ratios.iter().all(|ratio| !ratio.figure.contains("CPU")));
     }
 
     #[test]

@@ -7,7 +7,9 @@ use std::fmt::Write as _;
 use jiff::Timestamp;
 
 use self::plot::{Axis, Line, Tick};
-use super::table::{comparison_cells, notes, row_cells};
+use super::document::Document;
+use super::summary::{cost_cells, verdict_cells};
+use super::table::{notes, row_cells};
 use super::{Report, Row, TimelinePoint};
 use crate::load::servers::Sample;
 
@@ -27,13 +29,33 @@ struct Section<'a> {
 
 /// Renders the report as an HTML page.
 pub fn html(report: &Report) -> String {
+    page(&Document::new(report, &[], &[], None))
+}
+
+pub(super) fn page(document: &Document<'_>) -> String {
+    let report = document.report;
     let Report { version, began, processors, command, rows, comparisons } = report;
     let mut page = HEAD.to_owned();
+    page += &paragraphs(
+        "answer invalid",
+        document.error.iter().map(|error| format!("The run ended early: {error}")),
+    );
+    page += &paragraphs("answer", document.answers());
+    page += &paragraphs("invalid", document.misses());
+    let costs = cost_cells(rows);
+    if !costs.is_empty() {
+        page += &table(&costs, |index| costs[index + 1][0].ends_with("VOID"));
+        page +=
+            "<p>The idle CPU time has been subtracted. A result that is small beside it is mostly noise.</p>";
+    }
+    page += &paragraphs("note", document.notes());
+    page += "<h2>Setup</h2>";
+    page += &paragraphs("subject", document.subjects());
     let _ = write!(page, "<p>{}; weir {version}; {processors} CPUs.</p>", date(*began));
     let _ = write!(page, "<pre>{}</pre>", escape(&command.join(" ")));
     if let Some(first) = comparisons.first() {
         let _ = write!(page, "<h2>{} compared with {}</h2>", escape(&first.a), escape(&first.b));
-        page += &table(&comparison_cells(comparisons), |_| false);
+        page += &table(&verdict_cells(report), |_| false);
     }
     page += "<h2>Measurements</h2>";
     page += &table(&row_cells(rows), |index| is_invalid(&rows[index]));
@@ -41,6 +63,14 @@ pub fn html(report: &Report) -> String {
         page += &section.render();
     }
     page + "</html>\n"
+}
+
+fn paragraphs(class: &str, texts: impl IntoIterator<Item = String>) -> String {
+    texts
+        .into_iter()
+        .map(|text| format!(r#"<p class="{class}">{}</p>"#, escape(&text)))
+        .collect::<Vec<_>>()
+        .concat()
 }
 
 fn date(seconds: u64) -> String {
@@ -163,9 +193,9 @@ fn time_axis(title: &str, lines: &[Line]) -> Axis {
     Axis::linear(title, lines.iter().flat_map(|line| &line.points).map(|point| point.0))
 }
 
-/// A plot with its caption; nothing if it has no points.
+/// A plot with its caption; nothing if no line has two points.
 fn figure(caption: &str, lines: &[Line], x: &Axis, unit: &str) -> String {
-    if lines.iter().all(|line| line.points.is_empty()) {
+    if lines.iter().all(|line| line.points.len() < 2) {
         return String::new();
     }
     let y = Axis::linear(&escape(unit), lines.iter().flat_map(|line| &line.points).map(|point| point.1));

@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
-use super::Row;
 use super::compare::{Comparison, Ratio};
+use super::{MIN_CPU_SECONDS, Row};
 
 const ROW_HEADERS: [&str; 13] = [
     "endpoint",
@@ -59,7 +59,7 @@ pub(super) fn comparison_cells(all: &[Comparison]) -> Vec<Vec<String>> {
 }
 
 /// Aligns the cells of a table whose first line is the header.
-fn aligned(lines: &[Vec<String>]) -> String {
+pub(super) fn aligned(lines: &[Vec<String>]) -> String {
     let columns = lines.first().map_or(0, Vec::len);
     let widths: Vec<_> = (0..columns)
         .map(|column| lines.iter().map(|cells| cells[column].chars().count()).max().unwrap_or_default())
@@ -87,14 +87,18 @@ fn cells(row: &Row) -> Vec<String> {
         milliseconds(row.latency.p99),
         milliseconds(row.latency.max),
         format!("{:.1}", row.bytes as f64 / 1e6),
-        row.cpu_each().map_or_else(|| "-".to_owned(), |each| format!("{each:.4}")),
+        match row.cpu_each() {
+            None => "-".to_owned(),
+            Some(each) if row.has_measurable_cpu() => format!("{each:.4}"),
+            Some(_) => format!("< {:.4}", MIN_CPU_SECONDS * 1e3 / row.count as f64),
+        },
         if row.servers.is_empty() { "-".to_owned() } else { format!("{:.0}", row.rss_bytes() as f64 / 1e6) },
         format!("{:.2}", row.own_cpu_seconds),
         row.failed().to_string(),
     ]
 }
 
-fn milliseconds(value: f64) -> String {
+pub(super) fn milliseconds(value: f64) -> String {
     if value < 10.0 && value.fract() != 0.0 { format!("{value:.2}") } else { format!("{value:.0}") }
 }
 
@@ -109,12 +113,18 @@ fn line(text: &mut String, cells: &[String], widths: &[usize]) {
 pub(super) fn notes(row: &Row) -> Vec<String> {
     let name = format!("{}, {}", row.endpoint, row.what);
     let mut notes = Vec::new();
-    if row.void {
+    if let Some(stall) = row.generator_stall() {
+        notes.push(format!("VOID: {name}: the generator itself did not run for {stall:.0} ms, which the latencies include; give it more CPU"));
+    } else if row.void {
         notes.push(format!(
             "VOID: {name}: the planned rate was not achieved, so the results do not apply to it"
         ));
     }
-    let figures = row.figures.iter().map(|figure| format!("{} {}", figure.what, milliseconds(figure.value)));
+    let figures = row
+        .figures
+        .iter()
+        .filter(|figure| figure.is_noteworthy())
+        .map(|figure| format!("{} {}", figure.what, milliseconds(figure.value)));
     let figures: Vec<_> = figures.collect();
     if !figures.is_empty() {
         notes.push(format!("{name}: {}", figures.join("; ")));

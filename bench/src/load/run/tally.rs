@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use hdrhistogram::Histogram;
 use tokio::time::Instant;
 
+use super::sources::Sources;
+use super::timeline::Timeline;
 use crate::load::client::RequestError;
-use crate::load::latency::{Latency, Percentiles};
-use crate::load::report::{Failure, TimelinePoint};
+use crate::load::latency::Latency;
+use crate::load::report::{Failure, Row, TimelinePoint};
 use crate::load::schedule::{self, AchievedFraction, Schedule};
 
 /// Outcome of one request.
@@ -38,13 +41,18 @@ pub struct Tally {
     pub bytes: u64,
     /// Bytes on the wire.
     pub wire_bytes: u64,
-    arrivals: Vec<Duration>,
+    pub(crate) sources: Sources,
+    /// Microseconds from the start to each response.
+    arrivals: Histogram<u64>,
     failures: BTreeMap<String, u64>,
-    seconds: BTreeMap<u64, Latency>,
+    seconds: Timeline,
 }
 
 /// Maximum number of distinct error messages. Further ones are counted as "others".
 const MAX_FAILURE_MESSAGES: usize = 8;
+
+/// Over a year.
+const MAX_ARRIVAL_MICROS: u64 = 1 << 45;
 
 impl Tally {
     /// Creates an empty tally whose timeline starts at `started_at`.
@@ -54,9 +62,11 @@ impl Tally {
             latency: Latency::new(),
             bytes: 0,
             wire_bytes: 0,
-            arrivals: Vec::new(),
+            sources: Sources::default(),
+            arrivals: Histogram::new_with_max(MAX_ARRIVAL_MICROS, 3)
+                .expect("the bound and the digits are valid"),
             failures: BTreeMap::new(),
-            seconds: BTreeMap::new(),
+            seconds: Timeline::default(),
         }
     }
 
@@ -76,8 +86,8 @@ impl Tally {
     pub fn record_response(&mut self, latency: Duration, at: Instant) {
         self.latency.record(latency);
         let offset = at.saturating_duration_since(self.started_at);
-        self.arrivals.push(offset);
-        self.seconds.entry(offset.as_secs()).or_default().record(latency);
+        self.arrivals.saturating_record(offset.as_micros() as u64);
+        self.seconds.record(offset.as_secs(), latency);
     }
 
     /// Merges a tally that began no later than this one, shifting its times to this one's timeline.
@@ -86,11 +96,15 @@ impl Tally {
         self.bytes += other.bytes;
         self.wire_bytes += other.wire_bytes;
         let earlier = self.started_at.saturating_duration_since(other.started_at);
-        self.arrivals.extend(other.arrivals.iter().map(|arrival| arrival.saturating_sub(earlier)));
-        for (second, latency) in &other.seconds {
-            let second = second.saturating_sub(earlier.as_secs());
-            self.seconds.entry(second).or_default().add(latency);
+        for step in other.arrivals.iter_recorded() {
+            let arrival = step.value_iterated_to().saturating_sub(earlier.as_micros() as u64);
+            self.arrivals.saturating_record_n(arrival, step.count_at_value());
         }
+        self.seconds.add(&other.seconds, earlier.as_secs());
+        self.add_failures(other);
+    }
+
+    pub(crate) fn add_failures(&mut self, other: &Self) {
         for (message, count) in &other.failures {
             *self.failures.entry(message.clone()).or_default() += count;
         }
@@ -106,7 +120,7 @@ impl Tally {
 
     /// Number of successful responses.
     pub fn count(&self) -> u64 {
-        self.arrivals.len() as u64
+        self.arrivals.len()
     }
 
     /// Failures, grouped by error message.
@@ -117,22 +131,48 @@ impl Tally {
 
     /// The achieved fraction of `schedule`.
     pub fn achieved(&self, schedule: &Schedule) -> AchievedFraction {
-        schedule.achieved(self.arrivals.clone(), self.latency.fastest())
+        schedule.achieved_by(self.count(), self.needed())
     }
 
     /// Ratio of the achieved rate to that of responses spread evenly over `planned`, capped at 1.
     pub fn pace(&self, planned: Duration) -> f64 {
-        let share = |count: usize| planned.mul_f64(count as f64 / self.arrivals.len().max(1) as f64);
-        schedule::pace(&mut self.arrivals.clone(), self.latency.fastest(), share)
+        if self.count() == 0 {
+            return 0.0;
+        }
+        let share = schedule::without_stragglers(self.count()) as f64 / self.count() as f64;
+        schedule::pace(planned.mul_f64(share), self.needed())
+    }
+
+    /// The time until all but the stragglers had arrived, less the latency that every request has.
+    fn needed(&self) -> Duration {
+        Duration::from_micros(self.arrivals.value_at_quantile(0.99)).saturating_sub(self.latency.fastest())
+    }
+
+    /// A row with these outcomes, and no costs.
+    pub(crate) fn row(&self, endpoint: &str) -> Row {
+        Row {
+            count: self.count(),
+            latency: self.latency.percentiles(),
+            curve: self.latency.curve(),
+            bytes: self.bytes,
+            wire_bytes: self.wire_bytes,
+            failures: self.failures(),
+            timeline: self.seconds(),
+            ..Row::empty(endpoint, AchievedFraction(1.0))
+        }
     }
 
     /// Latencies per second.
     pub fn seconds(&self) -> Vec<TimelinePoint> {
-        let seconds = self.seconds.iter().map(|(second, latency)| {
-            let Percentiles { count, p50, p99, .. } = latency.percentiles();
-            TimelinePoint { second: *second, count, p50, p99 }
-        });
-        seconds.collect()
+        self.seconds.points()
+    }
+}
+
+impl Outcome {
+    /// A response that has just arrived.
+    pub(crate) fn answered(since: Instant, bytes: u64, wire_bytes: u64) -> Self {
+        let at = Instant::now();
+        Self::Answered { latency: at.saturating_duration_since(since), at, bytes, wire_bytes }
     }
 }
 

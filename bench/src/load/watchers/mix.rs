@@ -54,7 +54,7 @@ impl WriteMix {
     }
 
     /// Performs the next write, from the flow that is furthest behind its share.
-    pub(super) fn write(
+    pub(crate) fn write(
         &mut self,
         number: u64,
         since: Instant,
@@ -67,16 +67,8 @@ impl WriteMix {
         let patch = flow.patch;
         *written += 1;
         async move {
-            if let Err(error) = writer.patch_object(&key, patch, number, since).await {
-                return Ok(Outcome::Failed(error));
-            }
-            let at = Instant::now();
-            Ok(Outcome::Answered {
-                latency: at.saturating_duration_since(since),
-                at,
-                bytes: 0,
-                wire_bytes: 0,
-            })
+            let written = writer.patch_object(&key, patch, number, since).await;
+            Ok(written.map_or_else(Outcome::Failed, |_| Outcome::answered(since, 0, 0)))
         }
     }
 }

@@ -3,9 +3,11 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 
-use weir_core::ResourceVersion;
+use weir_core::{ObjectKey, ResourceVersion};
 
+use crate::load::check::{ExpectedState, Violation, WatchCheck};
 use crate::load::client::LoadClient;
 use crate::load::collection::Scope;
 use crate::load::lists::UnknownValue;
@@ -14,8 +16,20 @@ use crate::load::writer::Writer;
 /// A watch to open.
 pub struct WatchSpec {
     pub(super) client: LoadClient,
-    pub(super) writer: Writer,
+    expectation: Expectation,
     pub(super) scope: Scope,
+}
+
+enum Expectation {
+    Written(Writer),
+    Fixed(Arc<FixedCollection>),
+}
+
+/// A collection of any resource that the generator does not write during a run.
+pub(crate) struct FixedCollection {
+    pub(crate) path: &'static str,
+    /// The objects that its initial state must have.
+    pub(crate) keys: Vec<ObjectKey>,
 }
 
 /// How watchers start.
@@ -32,15 +46,61 @@ pub enum SyncMode {
 impl WatchSpec {
     /// A watch by `client` of `scope` in the writer's collection.
     pub fn new(client: &LoadClient, writer: &Writer, scope: Scope) -> Self {
-        Self { client: client.clone(), writer: writer.clone(), scope }
+        Self { client: client.clone(), expectation: Expectation::Written(writer.clone()), scope }
     }
 
-    /// The revision of the last write that the watch must deliver, and the number of such writes.
-    pub(super) fn expected_writes(&self) -> (ResourceVersion, u64) {
-        self.writer.with_expected(|expected| {
-            let writes = expected.all_writes().filter(|(_, write)| write.is_in(&self.scope));
-            writes.fold((ResourceVersion::ZERO, 0), |(_, count), (rv, _)| (rv, count + 1))
+    pub(crate) fn fixed(client: &LoadClient, collection: &Arc<FixedCollection>) -> Self {
+        Self {
+            client: client.clone(),
+            expectation: Expectation::Fixed(collection.clone()),
+            scope: Scope::All,
+        }
+    }
+
+    pub(super) fn writer(&self) -> Option<&Writer> {
+        if let Expectation::Written(writer) = &self.expectation { Some(writer) } else { None }
+    }
+
+    pub(super) fn path(&self) -> String {
+        match &self.expectation {
+            Expectation::Written(writer) => self.scope.path(writer.with_expected(ExpectedState::kind)),
+            Expectation::Fixed(collection) => format!("{}?", collection.path),
+        }
+    }
+
+    fn read<T: Default>(&self, read: impl FnOnce(&ExpectedState) -> T) -> T {
+        self.writer().map(|writer| writer.with_expected(read)).unwrap_or_default()
+    }
+
+    /// The newest revision that is known to exist.
+    pub(super) fn newest(&self) -> ResourceVersion {
+        self.read(ExpectedState::newest)
+    }
+
+    /// The revision of the last write after `after` that the watch must deliver, or zero.
+    pub(super) fn last_write(&self, after: ResourceVersion) -> ResourceVersion {
+        self.read(|expected| {
+            let last = expected.writes(after, expected.newest()).rfind(|(_, write)| write.is_in(&self.scope));
+            last.map(|(rv, _)| rv).unwrap_or_default()
         })
+    }
+
+    /// Number of writes that the watch must deliver.
+    pub(super) fn expected_writes(&self) -> usize {
+        self.read(|expected| expected.all_writes().filter(|(_, write)| write.is_in(&self.scope)).count())
+    }
+
+    /// Verifies a part of the watch. All writes that had started by its end must have finished.
+    pub(super) async fn verify(&self, check: &WatchCheck) -> Result<(), Violation> {
+        match (&self.expectation, check.initial()) {
+            (Expectation::Written(writer), _) => writer.verify(|expected| check.finish(expected)).await,
+            (Expectation::Fixed(collection), Some(list)) => {
+                let missing =
+                    collection.keys.iter().find(|key| list.items.iter().all(|item| item.key != **key));
+                missing.map_or(Ok(()), |key| Err(Violation::Lacking { at: list.rv, key: key.clone() }))
+            }
+            (Expectation::Fixed(_), None) => Ok(()),
+        }
     }
 }
 

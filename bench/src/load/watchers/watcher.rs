@@ -1,180 +1,253 @@
-//! One watcher: reads a watch stream and resumes it when it ends.
+//! One watcher. Like an informer of client-go, it resumes a stream that ends, backs off after a failure, and gets a
+//! new initial state after 410. It verifies its events in parts, so that its memory does not grow.
 
-use std::ops::ControlFlow;
-use std::sync::Arc;
+use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio_util::sync::CancellationToken;
+use http::StatusCode;
+use tokio::time::{Instant, sleep};
+use weir_core::ResourceVersion;
 
-use super::spec::{SyncMode, WatchSpec};
-use super::stats::WatchStats;
-use crate::load::check::{WatchCheck, WatchStart};
-use crate::load::client::{ApiRequest, LoadClient, RequestError, ResponseBody};
-use crate::load::collection::with_query;
-use crate::load::decode::{DecodedList, EventKind, LineBuffer};
-use crate::load::run::{Endpoint, RunError};
+use super::spec::SyncMode;
+use super::supervisor::{Supervisor, WatchProgress, WatchStyle};
+use crate::load::check::{Violation, WatchCheck, WatchStart};
+use crate::load::client::retry::{CLIENT_GO_RETRIES, ReflectorBackoff};
+use crate::load::client::{ApiRequest, RequestError, ResponseBody, media_types};
+use crate::load::collection::{INITIAL_EVENTS, with_query};
+use crate::load::decode::{DecodedList, EventKind, EventStream, SizedEvent};
+use crate::load::run::{Outcome, ReadError, RunError};
+use crate::load::writer::Writer;
+
+/// Consecutive backoffs after which the run ends. They take over two minutes.
+const MAX_BACKOFFS: u32 = 8;
+/// Backoffs after a 403 in a fleet. Authorizers learn of a new pod or role a moment after its client.
+const MAX_FORBIDDEN_BACKOFFS: u32 = 3;
+/// A stream that ends sooner, without an event, has failed.
+const MIN_STREAM_DURATION: Duration = Duration::from_secs(1);
+/// Number of events that are verified together.
+const EVENTS_PER_PART: usize = 64;
+
+/// A random `timeoutSeconds` in client-go's range.
+pub(crate) fn watch_timeout() -> Duration {
+    Duration::from_secs(rand::random_range(300..600))
+}
 
 /// A watch client.
-pub(super) struct Watcher {
-    endpoint: Endpoint,
-    client: LoadClient,
-    stats: Arc<WatchStats>,
-    path: String,
-    begin: SyncMode,
+pub(super) struct Watcher<'a> {
+    supervisor: &'a Supervisor,
+    progress: &'a WatchProgress,
+    style: WatchStyle,
     check: WatchCheck,
-    number: usize,
-    /// Whether it has been counted as open.
-    is_open: bool,
-    /// Bytes read, after decompression.
+    parts: VecDeque<Part>,
+    /// `None` once the watcher has been in sync.
+    syncing: Option<InitialSync>,
+    backoffs: u32,
+}
+
+/// Events that wait for the acknowledgement of their writes.
+struct Part {
+    check: WatchCheck,
+    started_writes: u64,
+}
+
+struct InitialSync {
+    since: Instant,
     bytes: u64,
-    /// Wire size of its initial list.
-    listed_wire_bytes: u64,
+    wire_bytes: u64,
 }
 
-/// A watcher's final state, for verification.
-pub(super) struct FinishedWatcher {
-    pub(super) number: usize,
-    pub(super) check: WatchCheck,
-    pub(super) path: String,
-    pub(super) events: u64,
-}
-
-/// Maximum number of consecutive retries without an event.
-const MAX_RETRIES: usize = 20;
-
-/// Backoff before a watcher reconnects.
-const RECONNECT_BACKOFF: Duration = Duration::from_millis(200);
-
-impl Watcher {
-    /// Creates a watcher without sending a request.
+impl<'a> Watcher<'a> {
     pub(super) fn new(
-        endpoint: &Endpoint,
-        stats: &Arc<WatchStats>,
-        number: usize,
-        watch: &WatchSpec,
-        begin: SyncMode,
+        supervisor: &'a Supervisor,
+        progress: &'a WatchProgress,
+        style: WatchStyle,
+        since: Instant,
     ) -> Self {
-        let (kind, newest) = watch.writer.with_expected(|expected| (expected.kind(), expected.newest()));
-        let from = match begin {
-            SyncMode::Now => WatchStart::After(newest),
+        let from = match supervisor.begin {
+            SyncMode::Now => WatchStart::After(progress.spec.newest()),
             SyncMode::List | SyncMode::WatchList => WatchStart::Initial,
         };
-        Self {
-            endpoint: endpoint.clone(),
-            client: watch.client.clone(),
-            stats: stats.clone(),
-            path: watch.scope.path(kind),
-            begin,
-            check: WatchCheck::new(watch.scope.clone(), from),
-            number,
-            is_open: false,
-            bytes: 0,
-            listed_wire_bytes: 0,
-        }
+        let check = WatchCheck::new(progress.spec.scope.clone(), from);
+        let syncing = Some(InitialSync { since, bytes: 0, wire_bytes: 0 });
+        Self { supervisor, progress, style, check, parts: VecDeque::new(), syncing, backoffs: 0 }
     }
 
-    /// Watches until `done` is cancelled.
-    pub(super) async fn run(mut self, done: &CancellationToken) -> Result<FinishedWatcher, RunError> {
-        let mut events = 0;
-        let mut retries = 0;
-        let mut has_connected = false;
+    /// Watches until it is stopped, and then verifies the remaining events.
+    pub(super) async fn run(&mut self) -> Result<(), RunError> {
+        let progress = self.progress;
+        let error = match progress.stop.run_until_cancelled(Box::pin(self.follow())).await {
+            Some(error) => error,
+            None => match self.finish().await {
+                Ok(()) => return Ok(()),
+                Err(violation) => violation.into(),
+            },
+        };
+        let source = error.into_failure(&self.supervisor.endpoint, &progress.spec.path())?;
+        Err(RunError::Request { what: "watch", source })
+    }
+
+    async fn finish(&mut self) -> Result<(), Violation> {
+        self.end_part(WatchStart::Initial);
+        if let Some(writer) = self.progress.spec.writer() {
+            writer.settled().await;
+        }
+        self.verify_parts().await
+    }
+
+    /// Opens one stream after the other, until an error ends the run.
+    async fn follow(&mut self) -> ReadError {
+        let mut backoff = ReflectorBackoff::default();
         loop {
-            let before = events;
-            match self.connect().await? {
-                Ok(body) => {
-                    if has_connected {
-                        self.stats.resumed.fetch_add(1, Ordering::Relaxed);
-                    }
-                    has_connected = true;
-                    self.mark_open(&body);
-                    if self.read(body, &mut events, done).await?.is_break() {
-                        let Self { number, check, path, .. } = self;
-                        return Ok(FinishedWatcher { number, check, path, events });
-                    }
-                }
-                Err(source) if source.is_final() || retries == MAX_RETRIES => {
-                    return Err(RunError::Request { what: "watch", source });
-                }
-                Err(_) => {}
-            }
-            retries = if events > before { 0 } else { retries + 1 };
-            tokio::time::sleep(RECONNECT_BACKOFF).await;
-        }
-    }
-
-    /// Opens the next stream, after the initial list if one is needed. The inner error is a failed request.
-    async fn connect(&mut self) -> Result<Result<ResponseBody, RequestError>, RunError> {
-        let _permit = self.stats.opening.clone().acquire_owned().await;
-        if self.begin == SyncMode::List && !self.check.is_live() {
-            let request = ApiRequest::get(with_query(&self.path, "resourceVersion=0"));
-            let listed = async { self.client.send(&request).await?.body.read_to_end().await };
-            let (body, wire_bytes) = match listed.await {
-                Ok(listed) => listed,
-                Err(error) => return Ok(Err(error)),
+            let ended = self.watch().await;
+            self.progress.is_connected.store(false, Ordering::Relaxed);
+            let error = match ended {
+                Ok(()) => continue,
+                Err(ReadError::Request(error)) if self.backoffs < self.max_backoffs(&error) => error,
+                Err(error) => return error,
             };
-            let list = DecodedList::parse(&body)
-                .map_err(|source| self.endpoint.decode_error(&request.path, source))?;
-            self.check.record_list(list);
-            self.bytes = body.len() as u64;
-            self.listed_wire_bytes = wire_bytes;
+            self.supervisor.stats.lock().record_retry(&error);
+            if !self.check.is_live() || error.status() == Some(StatusCode::GONE) {
+                self.end_part(WatchStart::Initial);
+            }
+            self.backoffs += 1;
+            sleep(backoff.next(Instant::now(), rand::random())).await;
         }
-        let request = ApiRequest::get(with_query(&self.path, &self.query()));
-        Ok(self.client.send(&request).await.map(|response| response.body))
     }
 
-    /// Counts the watcher as open once it has its initial state.
-    fn mark_open(&mut self, body: &ResponseBody) {
-        if !self.is_open && self.check.is_live() {
-            self.is_open = true;
-            self.stats.record_sync(self.bytes, self.listed_wire_bytes + body.wire_bytes());
+    fn max_backoffs(&self, error: &RequestError) -> u32 {
+        match error.status() {
+            Some(StatusCode::GONE) => MAX_BACKOFFS,
+            Some(StatusCode::FORBIDDEN) if self.style != WatchStyle::Plain => MAX_FORBIDDEN_BACKOFFS,
+            _ if error.is_final() => 0,
+            _ => MAX_BACKOFFS,
         }
+    }
+
+    /// Reads one stream to its end, after the initial list if one is needed.
+    async fn watch(&mut self) -> Result<(), ReadError> {
+        if !self.check.is_live() && self.supervisor.begin != SyncMode::WatchList {
+            Box::pin(self.list()).await?;
+        }
+        let known = self.progress.spec.newest();
+        let query = self.query();
+        let mut stream = EventStream::new(Box::pin(self.send(query)).await?);
+        let opened = Instant::now();
+        let from = self.check.last();
+        self.progress.is_connected.store(true, Ordering::Relaxed);
+        self.supervisor.stats.lock().resumed += u64::from(self.syncing.is_none());
+        loop {
+            self.advance().await?;
+            let Some(event) = stream.next(&self.supervisor.event_cache).await? else { break };
+            self.record(&event, known)?;
+        }
+        let was_empty = self.check.last() == from && opened.elapsed() < MIN_STREAM_DURATION;
+        if was_empty || !self.check.is_live() { Err(RequestError::Ended.into()) } else { Ok(()) }
+    }
+
+    async fn list(&mut self) -> Result<(), ReadError> {
+        // After a 410, a cache could return the expired revision again.
+        let query = if self.syncing.is_some() { "resourceVersion=0" } else { "resourceVersion=" };
+        let (body, wire_bytes) = self.send(query.to_owned()).await?.read_to_end().await?;
+        self.check.record_list(DecodedList::parse(&body)?);
+        self.count_sync_bytes(body.len() as u64, wire_bytes);
+        Ok(())
+    }
+
+    async fn send(&self, query: String) -> Result<ResponseBody, RequestError> {
+        let spec = &self.progress.spec;
+        let stats = &self.supervisor.stats;
+        let accept =
+            if self.style == WatchStyle::Plain { media_types::JSON } else { media_types::PROTOBUF_OR_JSON };
+        let request = ApiRequest { accept, ..ApiRequest::get(with_query(&spec.path(), &query)) };
+        let on_retry = |error: &RequestError| stats.lock().record_retry(error);
+        let response = spec.client.send_patiently(&request, CLIENT_GO_RETRIES, on_retry).await?;
+        stats.lock().sources.record(&response.answered_by);
+        Ok(response.body)
     }
 
     /// Query string for the next watch request.
     fn query(&self) -> String {
-        let watch = "watch=true&allowWatchBookmarks=true";
-        if self.check.is_live() {
-            return format!("{watch}&resourceVersion={}", self.check.last());
+        let mut watch = "watch=true&allowWatchBookmarks=true".to_owned();
+        if let WatchStyle::ClientGo { first_timeout } = self.style {
+            let timeout =
+                if self.syncing.is_some() && self.backoffs == 0 { first_timeout } else { watch_timeout() };
+            watch = format!("{watch}&timeoutSeconds={}", timeout.as_secs());
         }
-        format!("{watch}&sendInitialEvents=true&resourceVersionMatch=NotOlderThan")
+        if self.check.is_live() {
+            format!("{watch}&resourceVersion={}", self.check.last())
+        } else {
+            format!("{watch}&{INITIAL_EVENTS}")
+        }
     }
 
-    /// Reads a stream until it ends (`Continue`) or the watcher is stopped (`Break`).
-    async fn read(
-        &mut self,
-        mut body: ResponseBody,
-        events: &mut u64,
-        done: &CancellationToken,
-    ) -> Result<ControlFlow<()>, RunError> {
-        let mut lines = LineBuffer::default();
-        loop {
-            let chunk = tokio::select! {
-                biased;
-                () = done.cancelled() => return Ok(ControlFlow::Break(())),
-                () = self.endpoint.lifecycle.token().cancelled() => return Err(RunError::Stopped),
-                chunk = body.next() => chunk,
-            };
-            // A broken connection counts as a normal end, and a partial last line is discarded.
-            let Ok(Some(chunk)) = chunk else {
-                self.check.restart();
-                return Ok(ControlFlow::Continue(()));
-            };
-            self.bytes += chunk.len() as u64;
-            lines.push(&chunk);
-            for line in lines.by_ref() {
-                let event = self.stats.event_cache.read(&line);
-                let event = event.map_err(|source| self.endpoint.decode_error(&self.path, source))?;
-                if let EventKind::Error(message) = &event.kind {
-                    let message = format!("{} ended after {}: {message}", self.path, self.check.last());
-                    return Err(RunError::Unfit(message));
-                }
-                let recorded = self.check.record(&event);
-                recorded.map_err(|violation| self.endpoint.violation_error(&self.path, violation))?;
-                self.mark_open(&body);
-                *events += 1;
-                self.stats.record(self.number, &event, line.len());
+    /// Checks and counts an event. A streaming list must reach `known`, which existed before its request.
+    fn record(&mut self, sized: &SizedEvent, known: ResourceVersion) -> Result<(), Violation> {
+        let SizedEvent { ref event, bytes, wire_bytes } = *sized;
+        let was_live = self.check.is_live();
+        self.check.record(event)?;
+        if self.check.is_live() {
+            self.backoffs = 0;
+            if !was_live && event.rv < known {
+                return Err(Violation::Stale { at: event.rv, known });
             }
         }
+        self.count_sync_bytes(bytes, wire_bytes);
+        let clock = self.supervisor.clock;
+        // Only this measurement's writes count as deliveries.
+        let due = event.due_nanos.filter(|due| event.kind == EventKind::Modified && clock.is_later(*due));
+        let mut stats = self.supervisor.stats.lock();
+        stats.checked += 1;
+        if let Some(due) = due {
+            stats.deliveries.record(Outcome::Answered {
+                latency: clock.since(due),
+                at: Instant::now(),
+                bytes,
+                wire_bytes,
+            });
+        }
+        Ok(())
+    }
+
+    fn count_sync_bytes(&mut self, bytes: u64, wire_bytes: u64) {
+        if let Some(sync) = &mut self.syncing {
+            sync.bytes += bytes;
+            sync.wire_bytes += wire_bytes;
+        }
+    }
+
+    /// Publishes the watcher's progress, and verifies what can be verified without waiting.
+    async fn advance(&mut self) -> Result<(), Violation> {
+        if !self.check.is_live() {
+            return Ok(());
+        }
+        self.progress.reached.store(self.check.last().get(), Ordering::Relaxed);
+        if let Some(InitialSync { since, bytes, wire_bytes }) = self.syncing.take() {
+            self.supervisor.stats.lock().reads.record(Outcome::answered(since, bytes, wire_bytes));
+            self.progress.synced.cancel();
+        }
+        if self.check.initial().is_some() || self.check.unverified() >= EVENTS_PER_PART {
+            self.end_part(WatchStart::After(self.check.last()));
+        }
+        self.verify_parts().await
+    }
+
+    fn end_part(&mut self, next: WatchStart) {
+        let check = self.check.split_off(next);
+        if check.is_live() {
+            let started_writes = self.progress.spec.writer().map_or(0, Writer::started);
+            self.parts.push_back(Part { check, started_writes });
+        }
+    }
+
+    async fn verify_parts(&mut self) -> Result<(), Violation> {
+        let spec = &self.progress.spec;
+        while let Some(part) = self.parts.front()
+            && spec.writer().is_none_or(|writer| writer.has_finished(part.started_writes))
+        {
+            Box::pin(spec.verify(&part.check)).await?;
+            self.parts.pop_front();
+        }
+        Ok(())
     }
 }

@@ -1,6 +1,6 @@
 //! Options shared by the `weir bench` subcommands: target, connections and load.
 
-use std::num::{NonZeroU32, NonZeroUsize};
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use http::Uri;
+use weir_bench::internal::load_origin;
 use weir_bench::load::client::{ClientOptions, Encoding, HttpVersion};
 use weir_bench::load::measure::Endpoints;
 use weir_bench::load::run::{Endpoint, WriteTarget};
@@ -15,6 +16,7 @@ use weir_bench::load::schedule::{Plan, Rate};
 use weir_bench::load::servers::ServerPid;
 use weir_bench::load::target::{AllowedTargets, Target, TargetSource};
 use weir_daemon::Lifecycle;
+use weir_upstream::Origin;
 
 use crate::args::parse;
 use crate::error::CliError;
@@ -23,12 +25,16 @@ use crate::error::CliError;
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Target")]
 pub(super) struct TargetArguments {
-    /// Kubeconfig with the endpoint and credentials. Defaults to $KUBECONFIG, then ~/.kube/config.
+    /// Kubeconfig with the endpoint and credentials. Defaults to $KUBECONFIG, then ~/.kube/config, then the pod's
+    /// service account.
     #[arg(long, value_name = "FILE", global = true, conflicts_with = "server")]
     kubeconfig: Option<PathBuf>,
     /// Kubeconfig context to use instead of the current one.
     #[arg(long, value_name = "NAME", global = true, conflicts_with = "server")]
     context: Option<String>,
+    /// Use the pod's service account, even if there is a kubeconfig.
+    #[arg(long, global = true, conflicts_with_all = ["kubeconfig", "context", "server", "compare"])]
+    in_cluster: bool,
     /// URL of the endpoint, instead of a kubeconfig, such as https://127.0.0.1:6443.
     #[arg(long, value_name = "URL", global = true)]
     server: Option<Uri>,
@@ -56,16 +62,17 @@ pub(super) struct TargetArguments {
     /// Kubeconfigs of two endpoints to measure alternately. Prints the ratios of A to B.
     #[arg(long, value_names = ["A", "B"], num_args = 2, global = true, conflicts_with_all = ["kubeconfig", "server", "context"])]
     compare: Vec<PathBuf>,
-    /// Send all writes to this compared endpoint. The CPU time that each endpoint spends on the writes while
-    /// the other is measured is subtracted from its results.
+    /// Send all writes to this compared endpoint. Except in fleet and run, the CPU time that each --pid uses while
+    /// the other endpoint is measured is subtracted from its results.
     #[arg(long, value_name = "a|b", global = true, requires = "compare")]
     writes: Option<Side>,
-    /// Send all writes to a third endpoint, given by this kubeconfig. No CPU time is subtracted.
-    #[arg(long, value_name = "FILE", global = true, requires = "compare", conflicts_with = "writes")]
+    /// Send all writes to another endpoint, given by this kubeconfig.
+    #[arg(long, value_name = "FILE", global = true, conflicts_with = "writes")]
     writes_to: Option<PathBuf>,
-    /// Number of alternating rounds for --compare. --duration is divided among them.
-    #[arg(long, value_name = "N", global = true, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
-    rounds: u32,
+    /// Number of alternating rounds for --compare. --duration is divided among them. Defaults to 8, the fewest
+    /// that give a verdict, or to 1 for fleet.
+    #[arg(long, value_name = "N", global = true, value_parser = clap::value_parser!(u32).range(1..=100))]
+    rounds: Option<u32>,
 }
 
 /// A server process and the compared endpoint that it belongs to.
@@ -92,14 +99,15 @@ struct InvalidPid;
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Load")]
 pub(super) struct PlanArguments {
-    /// Requests per second, sent on a fixed schedule whether or not earlier ones have completed.
-    #[arg(long, value_name = "N", default_value = "10")]
-    pub(super) rate: Rate,
+    /// Requests per second, sent on a fixed schedule whether or not earlier ones have completed. Several rates
+    /// are measured in sequence.
+    #[arg(long, value_name = "N,…", value_delimiter = ',', default_value = "10")]
+    rate: Vec<Rate>,
     /// Duration of each measurement.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse::duration)]
     pub(super) duration: Duration,
     /// Maximum number of requests per measurement.
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) count: Option<u64>,
 }
 
@@ -114,62 +122,70 @@ pub(super) struct TokenArguments {
 
 impl TargetArguments {
     /// Loads the endpoint, or both compared endpoints, with their server processes.
-    pub(super) async fn endpoints(self, lifecycle: &Lifecycle) -> Result<Endpoints, CliError> {
+    pub(super) async fn endpoints(
+        self,
+        default_rounds: u32,
+        lifecycle: &Lifecycle,
+    ) -> Result<Endpoints, CliError> {
         let is_compared = !self.compare.is_empty();
         if self.pid.iter().any(|pid| (pid.side == Side::Only) == is_compared) {
             return Err(CliError::Usage(
                 "--pid: use a:PID or b:PID with --compare, and a plain PID otherwise".to_owned(),
             ));
         }
-        if let [a, b] = &*self.compare {
-            return self.compared(a, b, lifecycle).await;
+        let mut writes = None;
+        if let Some(path) = &self.writes_to {
+            let target = self.load("--writes-to", kubeconfig(path)).await?;
+            writes = Some(Arc::new(WriteTarget { target, pids: Vec::new() }));
         }
-        let (option, source) = match &self.server {
-            Some(url) => {
-                let token = self.token.clone();
-                let ca_file = self.ca.clone();
-                ("--server", TargetSource::Server { url: url.clone(), token, ca_file })
-            }
-            None => {
-                let path = self.kubeconfig.clone();
-                let context = self.context.clone();
-                ("--kubeconfig", TargetSource::Kubeconfig { path, context })
-            }
+        let endpoint = |target, side| {
+            self.endpoint(target, side, lifecycle)
+                .map(|endpoint| Endpoint { writes: writes.clone(), ..endpoint })
         };
-        Ok(Endpoints::One(self.endpoint(option, source, Side::Only, lifecycle).await?))
-    }
-
-    async fn compared(&self, a: &Path, b: &Path, lifecycle: &Lifecycle) -> Result<Endpoints, CliError> {
-        let source = |path: &Path| TargetSource::Kubeconfig { path: Some(path.to_owned()), context: None };
-        let mut a = self.endpoint("--compare", source(a), Side::A, lifecycle).await?;
-        let mut b = self.endpoint("--compare", source(b), Side::B, lifecycle).await?;
+        let [a, b] = &*self.compare else {
+            return endpoint(self.only_target().await?, Side::Only).map(Endpoints::One);
+        };
+        let mut a = endpoint(self.load("--compare", kubeconfig(a)).await?, Side::A)?;
+        let mut b = endpoint(self.load("--compare", kubeconfig(b)).await?, Side::B)?;
         a.name = format!("A {}", a.name);
         b.name = format!("B {}", b.name);
-        let writes = |target: &Target, pids: &[ServerPid]| {
-            Some(Arc::new(WriteTarget { target: target.clone(), pids: pids.to_vec() }))
-        };
         if let Some(side) = self.writes {
             let target = if side == Side::A { &a.target } else { &b.target };
-            a.writes = writes(target, &b.pids);
-            b.writes = writes(target, &a.pids);
+            let writes = |pids: &[ServerPid]| {
+                Some(Arc::new(WriteTarget { target: target.clone(), pids: pids.to_vec() }))
+            };
+            a.writes = writes(&b.pids);
+            b.writes = writes(&a.pids);
         }
-        if let Some(path) = &self.writes_to {
-            let third = self.endpoint("--writes-to", source(path), Side::Only, lifecycle).await?;
-            a.writes = writes(&third.target, &[]);
-            b.writes = writes(&third.target, &[]);
-        }
-        Ok(Endpoints::Two { a, b, rounds: self.rounds })
+        Ok(Endpoints::Two { a, b, rounds: self.rounds.unwrap_or(default_rounds) })
     }
 
-    async fn endpoint(
-        &self,
-        option: &str,
-        source: TargetSource,
-        side: Side,
-        lifecycle: &Lifecycle,
-    ) -> Result<Endpoint, CliError> {
-        let allowed =
-            if self.i_own_this_cluster { AllowedTargets::Anywhere } else { AllowedTargets::Loopback };
+    async fn only_target(&self) -> Result<Target, CliError> {
+        if let Some(url) = self.server.clone() {
+            let source = TargetSource::Server { url, token: self.token.clone(), ca_file: self.ca.clone() };
+            return Target::load(&source, self.allowed())
+                .await
+                .map_err(|error| CliError::usage("--server", error));
+        }
+        if self.in_cluster {
+            return self.load("--in-cluster", Origin::InCluster).await;
+        }
+        self.load(
+            "--kubeconfig",
+            Origin::Kubeconfig { path: self.kubeconfig.clone(), context: self.context.clone() },
+        )
+        .await
+    }
+
+    async fn load(&self, option: &str, origin: Origin) -> Result<Target, CliError> {
+        load_origin(&origin, self.allowed()).await.map_err(|error| CliError::usage(option, error))
+    }
+
+    fn allowed(&self) -> AllowedTargets {
+        if self.i_own_this_cluster { AllowedTargets::Anywhere } else { AllowedTargets::Loopback }
+    }
+
+    fn endpoint(&self, target: Target, side: Side, lifecycle: &Lifecycle) -> Result<Endpoint, CliError> {
         let options = ClientOptions {
             wire: if self.http1 { HttpVersion::Http1 } else { HttpVersion::Http2 },
             connections: self.connections.get(),
@@ -180,10 +196,13 @@ impl TargetArguments {
         for pid in &pids {
             pid.usage().map_err(|error| CliError::usage("--pid", error))?;
         }
-        let target = Target::load(&source, allowed).await.map_err(|error| CliError::usage(option, error))?;
         let name = target.authority().to_owned();
         Ok(Endpoint { name, target, pids, writes: None, manner: options, lifecycle: lifecycle.clone() })
     }
+}
+
+fn kubeconfig(path: &Path) -> Origin {
+    Origin::Kubeconfig { path: Some(path.to_owned()), context: None }
 }
 
 impl FromStr for PidArgument {
@@ -201,9 +220,9 @@ impl FromStr for PidArgument {
 }
 
 impl PlanArguments {
-    /// The plan for these options, without bursts.
-    pub(super) fn plan(&self) -> Plan {
-        Plan { rate: self.rate, duration: self.duration, most: self.count, burst: NonZeroU32::MIN }
+    /// A plan for each rate, without bursts.
+    pub(super) fn plans(&self) -> Vec<Plan> {
+        self.rate.iter().map(|rate| Plan { most: self.count, ..Plan::steady(*rate, self.duration) }).collect()
     }
 }
 

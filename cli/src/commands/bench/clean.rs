@@ -1,6 +1,7 @@
 //! `weir bench clean`: deletes the objects that `weir bench` has created.
 
 use clap::Args;
+use weir_bench::internal::clean_fleet;
 use weir_bench::load::collection::ResourceKind;
 use weir_bench::load::fill::{clean, clean_namespaces};
 use weir_bench::load::run::{Endpoint, RunError};
@@ -28,6 +29,7 @@ impl CleanArguments {
                 first_error.get_or_insert(error);
             }
         };
+        record("roles, bindings and other objects of fleets", clean_fleet(endpoint).await);
         for kind in ResourceKind::ALL {
             record(kind.plural(), clean(endpoint, kind).await);
         }

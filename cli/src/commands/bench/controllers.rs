@@ -36,7 +36,7 @@ pub(super) struct ControllerArguments {
 
 impl ControllerArguments {
     /// One measurement per `--begin` mode.
-    pub(super) fn scenarios(&self) -> Result<(Vec<Scenario>, Plan), CliError> {
+    pub(super) fn scenarios(&self) -> Result<(Vec<Scenario>, Vec<Plan>), CliError> {
         self.scenarios_with(Scenario::Controllers)
     }
 
@@ -44,7 +44,7 @@ impl ControllerArguments {
     pub(super) fn scenarios_with(
         &self,
         scenario: impl Fn(ControllerSettings) -> Scenario,
-    ) -> Result<(Vec<Scenario>, Plan), CliError> {
+    ) -> Result<(Vec<Scenario>, Vec<Plan>), CliError> {
         let kinds = &self.kind;
         if let Some(duplicate) = (0..kinds.len()).find(|index| kinds[..*index].contains(&kinds[*index])) {
             return Err(CliError::Usage(format!("--kind: {} is listed twice", kinds[duplicate])));
@@ -53,6 +53,6 @@ impl ControllerArguments {
         let tokens = self.tokens.read()?;
         let settings =
             |begin| ControllerSettings { count, kinds: kinds.clone(), begin, tokens: tokens.clone() };
-        Ok((self.begin.iter().copied().map(settings).map(scenario).collect(), self.plan.plan()))
+        Ok((self.begin.iter().copied().map(settings).map(scenario).collect(), self.plan.plans()))
     }
 }

@@ -43,7 +43,7 @@ pub(super) struct KubeletArguments {
 
 impl KubeletArguments {
     /// One measurement per `--begin` mode.
-    pub(super) fn scenarios(&self) -> Result<(Vec<Scenario>, Plan), CliError> {
+    pub(super) fn scenarios(&self) -> Result<(Vec<Scenario>, Vec<Plan>), CliError> {
         let tokens = self.tokens.read()?;
         let settings = |begin| KubeletSettings {
             count: self.nodes as usize,
@@ -54,6 +54,6 @@ impl KubeletArguments {
             changes: self.change_rate,
             tokens: tokens.clone(),
         };
-        Ok((self.begin.iter().copied().map(settings).map(Scenario::Kubelets).collect(), self.plan.plan()))
+        Ok((self.begin.iter().copied().map(settings).map(Scenario::Kubelets).collect(), self.plan.plans()))
     }
 }

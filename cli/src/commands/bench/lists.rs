@@ -24,7 +24,7 @@ pub(super) struct ListArguments {
     #[arg(long, value_name = "FRESHNESS,…", value_delimiter = ',', default_value = "consistent")]
     freshness: Vec<ListConsistency>,
     /// Update an object before each list, which defeats response caching. A consistent list must contain the
-    /// update.
+    /// update, and its latency includes it.
     #[arg(long)]
     write_between: bool,
     #[command(flatten)]
@@ -33,8 +33,8 @@ pub(super) struct ListArguments {
 
 impl ListArguments {
     /// A measurement for each row.
-    pub(super) fn scenarios(&self) -> (Vec<Scenario>, Plan) {
-        (self.rows().into_iter().map(Scenario::Lists).collect(), self.plan.plan())
+    pub(super) fn scenarios(&self) -> (Vec<Scenario>, Vec<Plan>) {
+        (self.rows().into_iter().map(Scenario::Lists).collect(), self.plan.plans())
     }
 
     fn rows(&self) -> Vec<ListSettings> {

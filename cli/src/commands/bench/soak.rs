@@ -27,7 +27,7 @@ pub(super) struct SoakArguments {
 
 impl SoakArguments {
     /// One soak test per `--begin` mode.
-    pub(super) fn scenarios(&self) -> Result<(Vec<Scenario>, Plan), CliError> {
+    pub(super) fn scenarios(&self) -> Result<(Vec<Scenario>, Vec<Plan>), CliError> {
         let lists = self.list_rate;
         let lap = self.lap;
         self.controllers

@@ -39,12 +39,13 @@ pub(super) struct StormArguments {
 
 impl StormArguments {
     /// The one measurement; a storm has no schedule.
-    pub(super) fn scenarios(self) -> Result<(Vec<Scenario>, Plan), CliError> {
+    pub(super) fn scenarios(&self) -> Result<(Vec<Scenario>, Vec<Plan>), CliError> {
         let tokens = self.tokens.read()?;
-        let Self { kind, clients, by_node, limit, audit_log, .. } = self;
+        let Self { kind, clients, by_node, limit, .. } = *self;
+        let audit_log = self.audit_log.clone();
         let settings = StormSettings { kind, clients: clients as usize, by_node, tokens, limit, audit_log };
         let rate = Rate::new(f64::from(clients)).map_err(|error| CliError::usage("--clients", error))?;
         let plan = Plan { rate, duration: limit, most: None, burst: NonZeroU32::MIN };
-        Ok((vec![Scenario::Storm(settings)], plan))
+        Ok((vec![Scenario::Storm(settings)], vec![plan]))
     }
 }

@@ -36,13 +36,13 @@ pub(super) struct WatchArguments {
 
 impl WatchArguments {
     /// A measurement for each row.
-    pub(super) fn scenarios(&self) -> (Vec<Scenario>, Plan) {
-        let plan = Plan { burst: self.burst, ..self.plan.plan() };
+    pub(super) fn scenarios(&self) -> (Vec<Scenario>, Vec<Plan>) {
+        let plans = self.plan.plans().into_iter().map(|plan| Plan { burst: self.burst, ..plan });
         let begin = if self.watch_list { SyncMode::WatchList } else { SyncMode::Now };
         let kind = self.kind;
         let count = self.watchers as usize;
         let row =
             |watched: &WatchScope| Scenario::Watches(WatchSettings { kind, count, watched: *watched, begin });
-        (self.of.iter().map(row).collect(), plan)
+        (self.of.iter().map(row).collect(), plans.collect())
     }
 }

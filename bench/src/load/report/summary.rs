@@ -1,0 +1,182 @@
+//! The answer of a run: what the load cost the apiserver, how long its clients waited, and whether two endpoints differ.
+
+use serde::Serialize;
+
+use super::compare::{Comparison, Ratio, median};
+use super::table::{comparison_cells, milliseconds};
+use super::{Figure, Report, Row};
+
+/// Rounds that must all agree before endpoints are said to differ. By chance, that happens once in 128 for each metric.
+pub const DECISIVE_ROUNDS: u32 = 8;
+/// The smallest median ratio that counts as a difference.
+const MIN_RATIO: f64 = 1.05;
+
+const COST_HEADERS: [&str; 10] = [
+    "scenario",
+    "endpoint",
+    "apiserver CPU s",
+    "idle CPU s",
+    "requests",
+    "rejected",
+    "etcd requests",
+    "RSS MB",
+    "wait p50 ms",
+    "wait p99 ms",
+];
+
+/// Whether two endpoints differ in one metric.
+#[derive(Debug, Serialize)]
+pub(super) struct Verdict {
+    what: String,
+    figure: &'static str,
+    verdict: &'static str,
+}
+
+/// Rows of one endpoint that are reported together.
+struct Rounds<'a>(Vec<&'a Row>);
+
+/// One verdict for each ratio of the report.
+pub(super) fn verdicts(report: &Report) -> Vec<Verdict> {
+    let of_comparison = |comparison: &Comparison| -> Vec<_> {
+        let is_round = |row: &&Row| {
+            row.endpoint == comparison.a && row.what.split(", lap ").next() == Some(&comparison.what)
+        };
+        let rounds = report.rows.iter().filter(is_round).count();
+        let judged = |ratio: &Ratio| Verdict {
+            what: comparison.what.clone(),
+            figure: ratio.figure,
+            verdict: verdict(ratio, rounds),
+        };
+        comparison.ratios.iter().map(judged).collect()
+    };
+    report.comparisons.iter().flat_map(of_comparison).collect()
+}
+
+fn verdict(ratio: &Ratio, rounds: usize) -> &'static str {
+    match ratio {
+        _ if rounds < DECISIVE_ROUNDS as usize => "too few rounds",
+        Ratio { lowest, median, .. } if *lowest > 1.0 && *median >= MIN_RATIO => "A is higher",
+        Ratio { highest, median, .. } if *highest < 1.0 && *median <= 1.0 / MIN_RATIO => "A is lower",
+        _ => "no difference",
+    }
+}
+
+/// The table of the ratios, with their verdicts.
+pub(super) fn verdict_cells(report: &Report) -> Vec<Vec<String>> {
+    let column = std::iter::once("verdict").chain(verdicts(report).into_iter().map(|judged| judged.verdict));
+    comparison_cells(&report.comparisons)
+        .into_iter()
+        .zip(column)
+        .map(|(line, last)| [line, vec![last.to_owned()]].concat())
+        .collect()
+}
+
+/// The table of the apiserver's cost, over all rounds. It is empty if the cost is unknown.
+pub(super) fn cost_cells(rows: &[Row]) -> Vec<Vec<String>> {
+    let lines: Vec<_> = groups(rows, |row| row.what.as_str()).iter().filter_map(Rounds::cells).collect();
+    if lines.is_empty() { lines } else { [vec![COST_HEADERS.map(str::to_owned).to_vec()], lines].concat() }
+}
+
+/// A sentence on all rows of an endpoint, without a subject.
+pub(super) fn answer(rows: &[Row], endpoint: &str) -> Option<String> {
+    let all = groups(rows, |_| "").into_iter().find(|rounds| rounds.0[0].endpoint == endpoint)?;
+    let scenarios =
+        groups(rows, |row| row.what.as_str()).into_iter().filter(|rounds| rounds.0[0].endpoint == endpoint);
+    let slowest = scenarios.max_by(|a, b| a.p99().total_cmp(&b.p99()))?;
+    let cost = match (all.sum(Figure::SERVER_CPU), all.sum(Figure::SERVER_REQUESTS)) {
+        (Some(cpu), Some(requests)) => {
+            format!("the load cost the apiserver {cpu:.2} s of CPU time and {requests:.0} requests")
+        }
+        _ => "the apiserver's cost is unknown".to_owned(),
+    };
+    let failed = match all.0.iter().map(|row| row.failed()).sum::<u64>() {
+        0 => String::new(),
+        count => format!(" {count} requests failed."),
+    };
+    Some(format!(
+        "{cost}. The longest wait at the 99th percentile was {} ms ({}).{failed}",
+        milliseconds(slowest.p99()),
+        slowest.0[0].what
+    ))
+}
+
+/// Groups the rows by endpoint and `key`.
+fn groups(rows: &[Row], key: fn(&Row) -> &str) -> Vec<Rounds<'_>> {
+    let mut groups: Vec<Rounds<'_>> = Vec::new();
+    for row in rows.iter().filter(|row| row.has_own_window()) {
+        match groups
+            .iter_mut()
+            .find(|group| group.0[0].endpoint == row.endpoint && key(group.0[0]) == key(row))
+        {
+            Some(group) => group.0.push(row),
+            None => groups.push(Rounds(vec![row])),
+        }
+    }
+    groups
+}
+
+impl Rounds<'_> {
+    fn sum(&self, figure: &str) -> Option<f64> {
+        self.0.iter().map(|row| row.figure(figure)).sum()
+    }
+
+    fn p99(&self) -> f64 {
+        median(self.0.iter().map(|row| row.latency.p99).collect())
+    }
+
+    fn cells(&self) -> Option<Vec<String>> {
+        let Row { what, endpoint, .. } = self.0[0];
+        Some(vec![
+            if self.0.iter().any(|row| row.void) { format!("{what} VOID") } else { what.clone() },
+            endpoint.clone(),
+            format!("{:.2}", self.sum(Figure::SERVER_CPU)?),
+            format!("{:.2}", self.sum(Figure::SERVER_IDLE_CPU)?),
+            format!("{:.0}", self.sum(Figure::SERVER_REQUESTS)?),
+            format!("{:.0}", self.sum(Figure::SERVER_REJECTIONS)?),
+            format!("{:.0}", self.sum(Figure::ETCD_REQUESTS)?),
+            format!(
+                "{:.0}",
+                self.0.iter().filter_map(|row| row.figure(Figure::SERVER_MEMORY)).fold(0.0, f64::max)
+            ),
+            milliseconds(median(self.0.iter().map(|row| row.latency.p50).collect())),
+            milliseconds(self.p99()),
+        ])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::SmallRng;
+    use rand::{Rng as _, SeedableRng as _};
+
+    use super::*;
+    use crate::load::latency::Percentiles;
+
+    /// In how many of 1,000 runs a metric differs, if A is slower by `factor` and all latencies vary by half.
+    fn differences(factor: f64, rounds: u32) -> usize {
+        let mut random = SmallRng::seed_from_u64(1);
+        let mut row = |endpoint: &str, factor: f64| {
+            let [p50, p99] = [(); 2].map(|()| factor * random.random_range(1.0..1.5));
+            Row {
+                endpoint: endpoint.to_owned(),
+                latency: Percentiles { p50, p99, ..Percentiles::default() },
+                ..Row::default()
+            }
+        };
+        let mut report = Report::begin(Vec::new());
+        let differs = |_: &u32| {
+            let pairs: Vec<_> = (0..rounds).map(|_| (row("A", factor), row("B", 1.0))).collect();
+            report.comparisons = Comparison::of(&pairs).into_iter().collect();
+            report.rows = pairs.into_iter().flat_map(<[Row; 2]>::from).collect();
+            verdicts(&report).iter().any(|judged| judged.verdict.starts_with("A is"))
+        };
+        (0..1_000).filter(differs).count()
+    }
+
+    #[test]
+    fn noise_is_rarely_a_difference_and_a_real_one_is_found() {
+        assert!(differences(1.0, DECISIVE_ROUNDS) < 30);
+        assert_eq!(differences(1.0, 3), 0);
+        assert_eq!([0.5, 2.0].map(|factor| differences(factor, DECISIVE_ROUNDS)), [1_000; 2]);
+    }
+}

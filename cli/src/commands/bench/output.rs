@@ -1,0 +1,147 @@
+//! The reports of `weir bench`, and the exit code that they lead to.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use weir_bench::internal::{Document, Requirement};
+use weir_bench::load::measure::Endpoints;
+use weir_bench::load::report::{Report, Row};
+
+use crate::error::CliError;
+use crate::process::{print_line, write_atomically};
+
+/// Where the results go, and what they must meet.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Results")]
+pub(super) struct OutputArguments {
+    /// Also write the results to this file as JSON.
+    #[arg(long, value_name = "FILE", global = true)]
+    json: Option<PathBuf>,
+    /// Also write a self-contained HTML report with plots to this file.
+    #[arg(long, value_name = "FILE", global = true)]
+    html: Option<PathBuf>,
+    /// Exit with code 4 unless every row meets this bound, such as 'p99<1s'; repeatable. The metrics are p50, p90, p99,
+    /// p999 and max, and the apiserver's cpu, requests, rejected and rss-mb. 'steady:p99<1s' applies only to rows that
+    /// contain "steady".
+    #[arg(long, value_name = "BOUND", global = true)]
+    require: Vec<Requirement>,
+}
+
+impl OutputArguments {
+    /// Fails if a report could not be written, without touching an earlier one.
+    pub(super) fn check_files(&self) -> Result<(), CliError> {
+        for (option, path) in [("--json", &self.json), ("--html", &self.html)] {
+            let Some(path) = path else { continue };
+            if path.is_dir() {
+                return Err(CliError::Usage(format!("{option}: {} is a directory", path.display())));
+            }
+            let probe = path.with_file_name(format!(".weir-bench-{:016x}", rand::random::<u64>()));
+            let probed = write_atomically(&probe, "").and_then(|()| std::fs::remove_file(&probe));
+            probed.map_err(|error| unwritable(option, path, &error))?;
+        }
+        Ok(())
+    }
+
+    /// Prints and writes the report, also of a run that has failed.
+    pub(super) fn conclude(
+        &self,
+        report: &Report,
+        endpoints: &Endpoints,
+        measured: Result<(), CliError>,
+    ) -> Result<(), CliError> {
+        let endpoints = match endpoints {
+            Endpoints::One(endpoint) => vec![endpoint],
+            Endpoints::Two { a, b, .. } => vec![a, b],
+        };
+        let error = measured.as_ref().err().map(|error| match error {
+            CliError::Failed { source, .. } => format!("{source:#}"),
+            other => other.to_string(),
+        });
+        let document = Document::new(report, &endpoints, &self.require, error);
+        if !report.rows.is_empty() {
+            print_line(&document.text());
+        }
+        if let Some(path) = &self.json {
+            let text = serde_json::to_string_pretty(&document);
+            let text = text.map_err(|error| CliError::failed("serialize the report", error))?;
+            write_atomically(path, &text).map_err(|error| unwritable("--json", path, &error))?;
+        }
+        if let Some(path) = &self.html {
+            write_atomically(path, &document.html()).map_err(|error| unwritable("--html", path, &error))?;
+        }
+        measured?;
+        match document.misses().as_slice() {
+            [] => check_validity(&report.rows),
+            misses => exit_unmet(misses),
+        }
+    }
+}
+
+#[expect(
+    clippy::disallowed_methods,
+    clippy::print_stderr,
+    reason = "the reports are written, and no task has work left"
+)]
+fn exit_unmet(misses: &[String]) -> ! {
+    eprintln!("weir: {}", misses.join("\n"));
+    std::process::exit(4)
+}
+
+fn unwritable(option: &str, path: &Path, error: &std::io::Error) -> CliError {
+    CliError::Usage(format!("{option}: cannot write {}: {error}", path.display()))
+}
+
+/// The command line for a report, which people pass on, without the value of `--token`.
+pub(super) fn without_token(arguments: impl Iterator<Item = String>) -> Vec<String> {
+    let mut shown: Vec<String> = Vec::new();
+    for argument in arguments {
+        if shown.last().is_some_and(|last| last == "--token") {
+            shown.push("REDACTED".to_owned());
+        } else if argument.starts_with("--token=") {
+            shown.push("--token=REDACTED".to_owned());
+        } else {
+            shown.push(argument);
+        }
+    }
+    shown
+}
+
+/// Fails if a request failed or a row is void.
+fn check_validity(rows: &[Row]) -> Result<(), CliError> {
+    let failed: u64 = rows.iter().map(Row::failed).sum();
+    let void = rows.iter().filter(|row| row.void).count();
+    let reason = match (failed, void) {
+        (0, 0) => return Ok(()),
+        (0, _) => format!("{void} of {} rows are void", rows.len()),
+        _ => format!("{failed} of the requests failed, with the errors below the table"),
+    };
+    Err(CliError::InvalidResults(format!("{reason}; try less load")))
+}
+
+#[cfg(test)]
+mod tests {
+    use weir_bench::load::report::Failure;
+    use weir_bench::load::schedule::AchievedFraction;
+
+    use super::*;
+
+    #[test]
+    fn one_failed_request_or_void_row_invalidates_the_run() {
+        let row = |achieved| Row::empty("e", AchievedFraction(achieved));
+        let failures = vec![Failure { what: "429".to_owned(), count: 1 }];
+        assert!(check_validity(&[row(1.0), row(0.96)]).is_ok());
+        for (invalid, reason) in
+            [(row(0.9), "1 of 2 rows are void"), (Row { failures, ..row(1.0) }, "1 of the requests failed")]
+        {
+            let error = check_validity(&[row(1.0), invalid]).unwrap_err();
+            assert!(error.to_string().contains(reason), "{error}");
+        }
+    }
+
+    #[test]
+    fn reports_do_not_contain_the_token() {
+        let arguments = ["weir", "--token", "secret", "--token=secret", "--tokens", "file"];
+        let shown = without_token(arguments.into_iter().map(str::to_owned));
+        assert_eq!(shown.join(" "), "weir --token REDACTED --token=REDACTED --tokens file");
+    }
+}

@@ -1,0 +1,37 @@
+//! `weir bench run`: a row for each phase of a load profile.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use weir_bench::internal::{Profile, Workload};
+
+use super::arguments::TokenArguments;
+use crate::error::CliError;
+
+/// Arguments of `weir bench run`.
+#[derive(Debug, Args)]
+pub(super) struct RunArguments {
+    /// Load profile in kperf's format, as YAML or JSON.
+    #[arg(value_name = "FILE")]
+    profile: PathBuf,
+    /// Allow the profile's patch and put requests. They change objects that weir bench did not create.
+    #[arg(long)]
+    allow_writes: bool,
+    #[command(flatten)]
+    tokens: TokenArguments,
+}
+
+impl RunArguments {
+    pub(super) fn workload(&self) -> Result<Workload, CliError> {
+        let name = self.profile.display().to_string();
+        let bytes = std::fs::read(&self.profile).map_err(|error| CliError::usage(&name, error))?;
+        let mut profile = Profile::parse(&bytes).map_err(|error| CliError::usage(&name, error))?;
+        if let Some(write) = profile.first_write().filter(|_| !self.allow_writes) {
+            return Err(CliError::Usage(format!(
+                "{name}: {write} changes existing objects; pass --allow-writes to send it"
+            )));
+        }
+        profile.tokens = self.tokens.read()?;
+        Ok(Workload::Profile(profile))
+    }
+}
