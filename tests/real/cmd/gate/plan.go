@@ -76,6 +76,7 @@ var gatePlans = []plan{
 	{name: "kubelet", dir: "kubelet", seconds: 55},
 	{name: "quickstart", dir: "quickstart", seconds: 20, skip: releaseTest, needsWeir: true},
 	{name: "guides", dir: "guides", seconds: 105, waits: true, needs: []*tool{helm, curl, openssl}, needsWeir: true},
+	{name: "generator", dir: "generator", seconds: 30, waits: true, needsWeir: true},
 	{name: "inputs", dir: "inputs", seconds: 20, needsWeir: true},
 	{name: "deploy", dir: "deploy", seconds: 79, needs: []*tool{helm, prometheus}},
 
