@@ -247,11 +247,9 @@ func settle(sides []*tally, limit time.Duration) []time.Duration {
 func readClocks(sides []*tally) []time.Duration {
 	clocks := make([]time.Duration, len(sides))
 	for n, t := range sides {
-		for _, pid := range t.pids {
-			used, err := cluster.CPUTime(pid)
-			clocks[n] += used
-			t.fail(err)
-		}
+		used, err := cpuClock(t.pids...)
+		clocks[n] = used
+		t.fail(err)
 	}
 	return clocks
 }

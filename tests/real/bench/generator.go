@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os/exec"
 	"strings"
 	"sync"
@@ -14,6 +15,7 @@ import (
 
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/generator"
 )
 
 // invalidResults is the exit code of `weir bench` after a complete run with a void row or failed requests.
@@ -26,18 +28,63 @@ type server struct {
 	pids     []int
 }
 
-// generate runs `weir bench` with a space-separated scenario and further arguments. A server among the
-// arguments stands for its kubeconfig.
-func (b *testbed) generate(ctx context.Context, scenario string, arguments ...any) error {
+// words returns a space-separated scenario and further arguments. A server among these stands for its kubeconfig.
+func (b *testbed) words(scenario string, arguments []any) ([]string, error) {
 	args := strings.Fields(scenario)
 	for _, argument := range arguments {
 		if s, ok := argument.(server); ok {
 			var err error
 			if argument, err = b.WriteKubeconfig("bench-"+s.name, s.endpoint, cluster.AdminToken); err != nil {
-				return err
+				return nil, err
 			}
 		}
 		args = append(args, fmt.Sprint(argument))
+	}
+	return args, nil
+}
+
+// startGenerator starts a `weir bench` whose measurements the caller meters.
+func (b *testbed) startGenerator(ctx context.Context, s *side, scenario string, arguments ...any) (*generator.Run, error) {
+	target := server{name: "direct", endpoint: s.endpoint()}
+	if s.weir != nil {
+		target.name = "proxied"
+	}
+	args, err := b.words(scenario, append(arguments, "--no-metrics", "--kubeconfig", target, "--writes-to", b.upstream))
+	if err != nil {
+		return nil, err
+	}
+	return generator.Start(ctx, b.generator, b.Dir, args...)
+}
+
+// answersOf returns who answered the requests of a row. Failures count unless all were retried.
+func answersOf(row generator.Row) *samples {
+	mirrored, listed := row.Figure("requests that a mirror answered"), row.Figure("of them after a direct list")
+	passed, unproven := row.Figure("requests that weir passed through"), row.Figure("of them for freshness")
+	answers := newSamples()
+	answers.sources = map[string]int{
+		"apiserver": row.Figure("responses") - mirrored - passed,
+		"mirror":    mirrored - listed, "list": listed, "passed": passed - unproven, "passed; freshness": unproven,
+	}
+	maps.DeleteFunc(answers.sources, func(_ string, count int) bool { return count == 0 })
+	if row.Failed() > row.Figure("retries") {
+		for _, failure := range row.Failures {
+			answers.failures[failure.What] = failure.Count
+		}
+	}
+	return answers
+}
+
+// noteGenerator reports the generator's own work for a row.
+func (r *offloadReport) noteGenerator(title string, direct, proxied generator.Row) {
+	r.addNote(fmt.Sprintf("%s: the generator took %.2f s of CPU time and repeated %d requests direct, and %.2f s and %d through weir.",
+		title, direct.OwnCPU, direct.Figure("retries"), proxied.OwnCPU, proxied.Figure("retries")))
+}
+
+// generate runs `weir bench` to its end.
+func (b *testbed) generate(ctx context.Context, scenario string, arguments ...any) error {
+	args, err := b.words(scenario, arguments)
+	if err != nil {
+		return err
 	}
 	command := exec.CommandContext(ctx, b.generator, append([]string{"bench"}, args...)...)
 	if output, err := command.CombinedOutput(); err != nil && command.ProcessState.ExitCode() != invalidResults {

@@ -41,18 +41,9 @@ func runIdleCPU(ctx context.Context, _ settings) error {
 
 // restingShare returns the share of one core that the processes use together.
 func restingShare(ctx context.Context, pids []int) (float64, error) {
-	var totals [2]time.Duration
-	for i, wait := range []time.Duration{restSettling, restPeriod} {
-		if err := sleep(ctx, wait); err != nil {
-			return 0, err
-		}
-		for _, pid := range pids {
-			used, err := cluster.CPUTime(pid)
-			if err != nil {
-				return 0, err
-			}
-			totals[i] += used
-		}
+	if err := sleep(ctx, restSettling); err != nil {
+		return 0, err
 	}
-	return (totals[1] - totals[0]).Seconds() / restPeriod.Seconds(), nil
+	used, elapsed, err := meterCPU([][]int{pids}, func() error { return sleep(ctx, restPeriod) })
+	return used[0].Seconds() / elapsed.Seconds(), err
 }

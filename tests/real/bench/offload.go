@@ -36,8 +36,6 @@ type offloadTestbed struct {
 	// idleCores is the reference's CPU use in each measurement.
 	idleCores []float64
 	agents    []agent
-	// filledForFleet is set once fillForFleet has run.
-	filledForFleet bool
 }
 
 // workload measures one or more rows.
@@ -51,9 +49,9 @@ type workload struct {
 var workloads = []workload{
 	{"whole consistent lists, busy pods", wholeLists(busy).measure},
 	{"whole consistent lists, quiet pods", wholeLists(quiet).measure},
-	{"agents list their node's pods, `resourceVersion=0`", nodeLists(quiet, "&resourceVersion=0", requestsAtMost(10)).measure},
-	{"agents list their node's pods, consistent, busy", nodeLists(busy, "", requestsAtMost(3)).measure},
-	{"agents list their node's pods, consistent, quiet", nodeLists(quiet, "", requestsAtMost(3)).measure},
+	{"agents list their node's pods, `resourceVersion=0`", nodeLists(quiet, "staleList", requestsAtMost(10)).measure},
+	{"agents list their node's pods, consistent, busy", nodeLists(busy, "quorumList", requestsAtMost(3)).measure},
+	{"agents list their node's pods, consistent, quiet", nodeLists(quiet, "quorumList", requestsAtMost(3)).measure},
 	{"agents get their own pod, quiet, passed through", passedGets.measure},
 	{"agents get their own pod 300 times a second, busy", sharedGets.measure},
 	{"an idle watch for each agent", (*offloadTestbed).idleAgents},

@@ -82,21 +82,6 @@ func TestARowIsVoidUnlessTheExpectedServerAnswered(t *testing.T) {
 	}
 }
 
-func TestStaggeredTimeoutsRenewAtTheMeanRate(t *testing.T) {
-	const informers = 25_000
-	for _, from := range []time.Duration{minFirstTimeout, 2 * time.Minute} {
-		renewed := 0
-		for n := range informers {
-			if timeout := staggeredTimeout(n); timeout >= from && timeout < from+time.Minute {
-				renewed++
-			}
-		}
-		if want := int(informers * time.Minute / meanWatchTimeout); renewed < want*99/100 || renewed > want*101/100 {
-			t.Errorf("%d renewals in the minute after %s, want %d", renewed, from, want)
-		}
-	}
-}
-
 func TestAnIdleRowCountsItsOwnReadsAndReviews(t *testing.T) {
 	start := time.Now()
 	for _, c := range []struct {

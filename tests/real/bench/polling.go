@@ -1,34 +1,41 @@
-// The offload workloads of agents that repeat a read, or hold an idle watch.
+// The offload workloads of agents that repeat a read, as profiles for `weir bench run`, or that hold an idle watch.
 
 package main
 
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
+	"math"
+	"os"
+	"path/filepath"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/generator"
 )
 
 const (
 	tableMediaType = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json"
 	// warmUpRounds bounds the wait for a mirror that starts on demand.
 	warmUpRounds = 10
+	// introductions is the number of reads after which weir knows an agent's user, and sees that the agents are its fleet.
+	introductions = 3
 )
 
 // polling is a read that agents repeat. Their requests are spread evenly over the period.
 type polling struct {
 	pace writePace
-	path func(agent) string
-	// accept is the media type, or "" for protobuf. Every request accepts gzip.
-	accept string
-	period time.Duration
+	// request returns an agent's entry in the profile.
+	request func(agent) fields
+	// contentType is that of the profile, or "" for protobuf.
+	contentType string
+	period      time.Duration
 	// single is set if only one agent reads.
 	single bool
 	// passed is set if weir has to pass the read through.
@@ -38,29 +45,38 @@ type polling struct {
 	goals  []goal
 }
 
+type fields = map[string]any
+
+func podRequest(kind string, request fields) fields {
+	request["version"], request["resource"] = "v1", "pods"
+	return fields{"shares": 1, kind: request}
+}
+
+func ownPod(a agent) fields {
+	return podRequest("quorumGet", fields{"namespace": "default", "name": a.pod})
+}
+
 func wholeLists(p writePace) polling {
-	path := func(agent) string { return "/api/v1/pods" }
-	return polling{pace: p, path: path, period: 4 * time.Second, single: true, goals: []goal{cpuAtMost(10)}}
+	request := func(agent) fields { return podRequest("quorumList", fields{}) }
+	return polling{pace: p, request: request, period: 4 * time.Second, single: true, goals: []goal{cpuAtMost(10)}}
 }
 
 func tables(g goal) polling {
 	p := wholeLists(quiet)
-	p.accept = tableMediaType
+	p.contentType = "table"
 	p.goals = []goal{g}
 	return p
 }
 
-func nodeLists(p writePace, query string, requests goal) polling {
-	path := func(a agent) string { return podsOfNode(a.node) + query }
-	return polling{pace: p, path: path, period: 10 * time.Second, goals: []goal{cpuAtMost(10), requests}}
+func nodeLists(p writePace, kind string, requests goal) polling {
+	request := func(a agent) fields { return podRequest(kind, fields{"fieldSelector": "spec.nodeName=" + a.node}) }
+	return polling{pace: p, request: request, period: 10 * time.Second, goals: []goal{cpuAtMost(10), requests}}
 }
 
 // sharedGets are 300 gets a second at the default size, which kubelets send at 100 pod starts a second.
-var sharedGets = polling{pace: starting, path: agent.podPath, period: offloadNodes * time.Second / 300, shared: true, goals: []goal{cpuAtMost(5)}}
+var sharedGets = polling{pace: starting, request: ownPod, period: offloadNodes * time.Second / 300, shared: true, goals: []goal{cpuAtMost(5)}}
 
-var passedGets = polling{pace: quiet, path: agent.podPath, period: 2 * time.Second, passed: true, goals: []goal{cpuNearDirect}}
-
-func (p polling) header() http.Header { return withGzip(cmp.Or(p.accept, client.Protobuf)) }
+var passedGets = polling{pace: quiet, request: ownPod, period: 2 * time.Second, passed: true, goals: []goal{cpuNearDirect}}
 
 // agentClients returns a client for each agent.
 func agentClients(s *side, agents []agent) clientPool {
@@ -80,71 +96,112 @@ func (p polling) turns() [][]int {
 	return [][]int{{0, 1}}
 }
 
+// round returns a phase in which each agent reads once. Requests and connections take turns, so each agent sends its own.
+func (p polling) round(agents []agent) fields {
+	var requests []fields
+	for _, a := range agents {
+		requests = append(requests, p.request(a))
+	}
+	return fields{"total": len(agents), "conns": len(agents), "client": 64, "contentType": cmp.Or(p.contentType, "protobuf"), "requests": requests}
+}
+
+// startProfile runs all phases but the last, which is then ready to be measured.
+func (b *offloadTestbed) startProfile(ctx context.Context, s *side, agents []agent, phases ...fields) (*generator.Run, error) {
+	var tokens []byte
+	for _, a := range agents {
+		tokens = fmt.Appendln(tokens, a.token)
+	}
+	profile, err := json.Marshal(fields{"version": 1, "specs": phases})
+	profileFile, tokenFile := filepath.Join(b.Dir, "profile.json"), filepath.Join(b.Dir, "agent-tokens")
+	if err := errors.Join(err, os.WriteFile(profileFile, profile, 0o600), os.WriteFile(tokenFile, tokens, 0o600)); err != nil {
+		return nil, err
+	}
+	run, err := b.startGenerator(ctx, s, "run", profileFile, "--tokens", tokenFile)
+	if err != nil {
+		return nil, err
+	}
+	err = run.Prepare()
+	for n := 1; n < len(phases) && err == nil; n++ {
+		err = cmp.Or(run.Measure(), sleep(ctx, time.Second), run.Prepare())
+	}
+	return run, err
+}
+
+func lastRow(run *generator.Run) (generator.Row, error) {
+	report := run.Finish()
+	if err := report.Err(); err != nil {
+		return generator.Row{}, err
+	}
+	return report.Rows[len(report.Rows)-1], nil
+}
+
+// warmUp reads through weir until it knows the agents and its mirror serves. If it never does, the row is void.
+func (p polling) warmUp(ctx context.Context, b *offloadTestbed, agents []agent) error {
+	if p.shared {
+		// weir authenticates no token for a get.
+		p = nodeLists(p.pace, "staleList", goal{})
+	}
+	for n := 1; n <= warmUpRounds && !p.passed; n++ {
+		run, err := b.startProfile(ctx, b.proxied, agents, p.round(agents))
+		if err != nil {
+			return err
+		}
+		row, err := lastRow(run)
+		if err != nil || n >= introductions && answersOf(row).mirrorShare() == 1 {
+			return err
+		}
+		if err := sleep(ctx, time.Second); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // measure sends the same requests to both sides.
 func (p polling) measure(b *offloadTestbed, ctx context.Context, title string) error {
+	ctx, stopGenerators := context.WithCancel(ctx)
+	defer stopGenerators()
 	agents := b.agents
 	if p.single {
 		agents = agents[:1]
 	}
-	pools := []clientPool{agentClients(b.direct, agents), agentClients(b.proxied, agents)}
-	defer pools[0].close()
-	defer pools[1].close()
-	window := b.window(workloadWindow)
-	var schedule []time.Duration
-	for offset := time.Duration(0); offset < window; offset += p.period / time.Duration(len(agents)) {
-		schedule = append(schedule, offset)
-	}
-	answers := []*samples{newSamples(), newSamples()}
+	window, interval := b.window(workloadWindow), p.period/time.Duration(len(agents))
+	measured := p.round(agents)
+	measured["rate"], measured["total"], measured["client"] = 1/interval.Seconds(), math.Ceil(window.Seconds()/interval.Seconds()), 4_096
+	var runs [2]*generator.Run
 	load := func(sides []int) error {
 		var group errgroup.Group
 		group.Go(func() error { return sleep(ctx, window) })
 		for _, side := range sides {
-			pool := pools[side]
-			group.Go(func() error {
-				// Two large responses at the same moment would compete for the cores and their caches.
-				if err := sleep(ctx, time.Duration(side)*p.period/time.Duration(2*len(agents))); err != nil {
-					return err
-				}
-				return sendOpenLoop(ctx, schedule, func(n int, due time.Time) {
-					header, err := get(ctx, pool[n%len(agents)], p.path(agents[n%len(agents)]), p.header())
-					answers[side].record(due, header, err)
-				})
-			})
+			// Two large responses at the same moment would compete for the cores and their caches.
+			group.Go(func() error { return cmp.Or(sleep(ctx, time.Duration(side)*interval/2), runs[side].Measure()) })
 		}
 		return group.Wait()
 	}
-	return b.withPace(ctx, p.pace, func() error {
-		if p.shared {
-			// weir authenticates no token for a get.
-			if err := nodeLists(p.pace, "&resourceVersion=0", goal{}).warmUp(ctx, agents, pools[0], pools[1]); err != nil {
+	return b.withPace(ctx, p.pace, func() (err error) {
+		if err := p.warmUp(ctx, b, agents); err != nil {
+			return err
+		}
+		for n, s := range b.sides() {
+			if runs[n], err = b.startProfile(ctx, s, agents, p.round(agents), measured); err != nil {
 				return err
 			}
 		}
-		if err := p.warmUp(ctx, agents, pools[0], pools[1]); err != nil {
-			return err
-		}
-		costs := make([]cost, len(pools))
+		costs := make([]cost, len(runs))
 		for _, sides := range p.turns() {
-			measured, err := b.measureSides(ctx, b.sides()[sides[0]:][:len(sides)], func() error { return load(sides) })
+			turn, err := b.measureSides(ctx, b.sides()[sides[0]:][:len(sides)], func() error { return load(sides) })
 			if err != nil {
 				return err
 			}
-			copy(costs[sides[0]:], measured)
+			copy(costs[sides[0]:], turn)
 		}
-		row := offloadRow{title: title, direct: costs[0], proxied: costs[1], goals: p.goals}
-		row.void = errors.Join(checkSources(answers[0], answers[1], p.passed), checkCounted(costs[0], len(schedule)))
-		if p.shared {
-			row.void = errors.Join(answers[0].check("direct", isDirect, 1), answers[1].check("weir", isMirror, minStartShare))
-			row.remark = fmt.Sprintf("%.0f %% from a mirror; 99th percentile %s ms direct, %s ms with weir",
-				100*answers[1].mirrorShare(), millis(answers[0].latency.p99()), millis(answers[1].latency.p99()))
+		direct, errDirect := lastRow(runs[0])
+		proxied, errProxied := lastRow(runs[1])
+		if err := errors.Join(errDirect, errProxied); err != nil {
+			return err
 		}
-		if costs[0].elapsed > window+window/4+maxProofWait {
-			row.void = errors.Join(row.void, errors.New("the rate was not sustained"))
-		}
-		if !p.passed {
-			row.load = loadSize{float64(len(schedule)) / window.Minutes(), "reads a minute"}
-		}
-		b.report.addWorkload(row)
+		b.report.addWorkload(p.judged(offloadRow{title: title, direct: costs[0], proxied: costs[1], goals: p.goals}, direct, proxied, window))
+		b.report.noteGenerator(title, direct, proxied)
 		return nil
 	})
 }
@@ -152,31 +209,21 @@ func (p polling) measure(b *offloadTestbed, ctx context.Context, title string) e
 // maxProofWait is the longest that weir holds back a consistent read.
 const maxProofWait = 3 * time.Second
 
-// warmUp connects the clients, and reads through weir until it has seen each token twice and its mirror serves.
-// Only in a third round does weir know the agents' user, and see that they are its fleet.
-func (p polling) warmUp(ctx context.Context, agents []agent, direct, proxied clientPool) error {
-	round := func(pool clientPool) (*samples, error) {
-		answers := newSamples()
-		return answers, inParallel(len(agents), 64, func(n int) error {
-			header, err := get(ctx, pool[n], p.path(agents[n]), p.header())
-			answers.record(time.Now(), header, err)
-			return err
-		})
+// judged completes a row with the generator's results.
+func (p polling) judged(row offloadRow, direct, proxied generator.Row, window time.Duration) offloadRow {
+	row.void = errors.Join(checkSources(answersOf(direct), answersOf(proxied), p.passed), checkCounted(row.direct, direct.Count))
+	if p.shared {
+		row.void = errors.Join(answersOf(direct).check("direct", isDirect, 1), answersOf(proxied).check("weir", isMirror, minStartShare))
+		row.remark = fmt.Sprintf("%.0f %% from a mirror; 99th percentile %.1f ms direct, %.1f ms with weir",
+			100*answersOf(proxied).mirrorShare(), direct.Latency.P99, proxied.Latency.P99)
 	}
-	if _, err := round(direct); err != nil {
-		return err
+	if row.direct.elapsed > window+window/4+maxProofWait {
+		row.void = errors.Join(row.void, errors.New("the rate was not sustained"))
 	}
-	for n := range warmUpRounds {
-		answers, err := round(proxied)
-		if err != nil || n > 0 && (p.passed || p.shared) || n > 1 && answers.mirrorShare() == 1 {
-			return err
-		}
-		if err := sleep(ctx, time.Second); err != nil {
-			return err
-		}
+	if !p.passed {
+		row.load = loadSize{float64(direct.Count) / window.Minutes(), "reads a minute"}
 	}
-	// The row shows who answered instead, and is void.
-	return nil
+	return row
 }
 
 // largeTable compares weir's own CPU time with the apiserver's. The added pods are spread over the fleet's nodes.

@@ -49,18 +49,29 @@ type cost struct {
 	// cpu is the apiserver's CPU time.
 	cpu     time.Duration
 	weirCPU time.Duration
+	// These are the resident memory of the apiserver and of weir at the end.
+	gibibytes, weirGibibytes float64
 	// requests counts the requests that reached the apiserver, except its own.
 	requests int
 	// completed counts the requests that ended, the apiserver's own included, by verb and resource.
 	completed map[string]int
 }
 
-// cpuTimes returns the CPU time of the apiserver and of weir since they started.
-func (s *side) cpuTimes() (apiserver, weir time.Duration, err error) {
-	if apiserver, err = cluster.CPUTime(s.apiserver.Process().PID()); err == nil && s.weir != nil {
-		weir, err = cluster.CPUTime(s.weir.Process().PID())
+// pids returns the processes of the apiserver and those of weir.
+func (s *side) pids() [][]int {
+	groups := [][]int{{s.apiserver.Process().PID()}, nil}
+	if s.weir != nil {
+		groups[1] = s.weir.PIDs()
 	}
-	return apiserver, weir, err
+	return groups
+}
+
+func residentGibibytes(pids []int) (total float64) {
+	for _, pid := range pids {
+		bytes, _ := cluster.ResidentBytes(pid) // the CPU meter reports a process that has exited
+		total += float64(bytes) / (1 << 30)
+	}
+	return total
 }
 
 // measureSides runs load and returns the cost of each side, less the CPU time that the reference used meanwhile.
@@ -93,27 +104,19 @@ func measureGross(ctx context.Context, sides []*side, load func() error) ([]cost
 		return nil, err
 	}
 	costs := make([]cost, len(sides))
-	var errs []error
-	addCPU := func(sign time.Duration) {
-		for n, s := range sides {
-			apiserver, weir, err := s.cpuTimes()
-			costs[n].cpu += sign * apiserver
-			costs[n].weirCPU += sign * weir
-			errs = append(errs, err)
-		}
+	var groups [][]int
+	for _, s := range sides {
+		groups = append(groups, s.pids()...)
 	}
-	addCPU(-1)
-	start := time.Now()
-	errs = append(errs, load())
-	elapsed := time.Since(start)
-	addCPU(+1)
+	used, elapsed, errLoad := meterCPU(groups, load)
 	after, err := scrape(ctx, sides)
-	if err := errors.Join(append(errs, err)...); err != nil {
+	if err := errors.Join(errLoad, err); err != nil {
 		return nil, err
 	}
 	for n := range sides {
 		c := &costs[n]
-		c.elapsed = elapsed
+		c.elapsed, c.cpu, c.weirCPU = elapsed, used[2*n], used[2*n+1]
+		c.gibibytes, c.weirGibibytes = residentGibibytes(groups[2*n]), residentGibibytes(groups[2*n+1])
 		c.requests = max(0, requestsBetween(before[n].Metrics, after[n].Metrics)-1-after[n].preceding)
 		c.completed = completedBetween(before[n].Metrics, after[n].Metrics)
 	}

@@ -81,21 +81,34 @@ func (b *testbed) meter(weir *cluster.Weir, load func() error) (usage, error) {
 	for _, instance := range b.Instances {
 		pids[apiserverCPU] = append(pids[apiserverCPU], instance.Process().PID())
 	}
-	var used usage
+	used, elapsed, err := meterCPU(pids[:], load)
+	return usage{[components]time.Duration(used), elapsed}, err
+}
+
+// meterCPU runs load, and returns the CPU time that each group of processes used meanwhile.
+func meterCPU(groups [][]int, load func() error) (used []time.Duration, elapsed time.Duration, err error) {
+	used = make([]time.Duration, len(groups))
 	var errs []error
 	add := func(sign time.Duration) {
-		for c, group := range pids {
-			for _, pid := range group {
-				cpu, err := cluster.CPUTime(pid)
-				used.cpu[c] += sign * cpu
-				errs = append(errs, err)
-			}
+		for n, group := range groups {
+			cpu, err := cpuClock(group...)
+			used[n] += sign * cpu
+			errs = append(errs, err)
 		}
 	}
 	add(-1)
 	start := time.Now()
 	errs = append(errs, load())
-	used.elapsed = time.Since(start)
+	elapsed = time.Since(start)
 	add(+1)
-	return used, errors.Join(errs...)
+	return used, elapsed, errors.Join(errs...)
+}
+
+// cpuClock returns the CPU time of the processes since they started.
+func cpuClock(pids ...int) (total time.Duration, err error) {
+	for _, pid := range pids {
+		cpu, errClock := cluster.CPUTime(pid)
+		total, err = total+cpu, errors.Join(err, errClock)
+	}
+	return total, err
 }
