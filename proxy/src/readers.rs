@@ -1,10 +1,11 @@
 //! Counts the readers of each mirror, including those that are passed through. They rank it at the memory limit.
 //!
-//! A client that lists is one reader, however often it does. A watch counts for two until its timeout, since losing the
-//! mirror would end it.
+//! A client that lists is one reader, however often it does. An open watch counts for two, since losing the
+//! mirror would end it. So does a client between two watches.
 
 use std::collections::{BTreeMap, HashMap};
 use std::num::NonZeroUsize;
+use std::sync::Arc;
 use std::time::Duration;
 
 use lru::LruCache;
@@ -13,8 +14,8 @@ use tokio::time::Instant;
 use weir_core::MirrorId;
 use weir_proto::internal::Demand;
 
-/// How long a list counts. It exceeds the interval of most clients that poll.
-const LIST_EXPIRY: Duration = Duration::from_secs(120);
+/// How long a client counts after a request. It exceeds the interval of most clients that poll.
+const EXPIRY: Duration = Duration::from_secs(120);
 /// Beyond it, the mirror that was read least recently counts as unread. A report of them all fits in a header of 8 KB.
 const MAX_MIRRORS: NonZeroUsize = NonZeroUsize::new(1_024).expect("not zero");
 /// Further listers or watchers of a mirror are not counted. So many of both take 200 KB.
@@ -22,10 +23,10 @@ const MAX_READERS: usize = 3_500;
 /// How often expired readers are removed.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Read {
-    List,
-    Watch { timeout: Duration, has_shard_selector: bool },
+/// Counts a watch until it is dropped.
+#[derive(Debug)]
+pub(crate) struct OpenWatch {
+    _count: Arc<()>,
 }
 
 /// The readers of all mirrors of a proxy.
@@ -38,12 +39,14 @@ struct State {
     swept_at: Instant,
 }
 
-/// Until when each reader counts.
+/// Until when each client counts, and a reference for each open watch.
 #[derive(Debug, Default)]
 struct OfMirror {
     listers: HashMap<u64, Instant>,
     watchers: HashMap<u64, Instant>,
     shard_selector: Option<Instant>,
+    open: Arc<()>,
+    open_with_shard_selector: Arc<()>,
 }
 
 impl Default for Readers {
@@ -53,22 +56,19 @@ impl Default for Readers {
 }
 
 impl Readers {
-    /// Records a read. `reader` is a hash that its repetitions share.
-    pub(crate) fn record(&self, id: &MirrorId, reader: u64, read: Read) {
-        let now = Instant::now();
+    pub(crate) fn record_list(&self, id: &MirrorId, client: u64) {
+        record(&mut self.0.lock().current().get_or_insert_mut_ref(id, OfMirror::default).listers, client);
+    }
+
+    pub(crate) fn record_watch(&self, id: &MirrorId, client: u64, has_shard_selector: bool) -> OpenWatch {
         let mut state = self.0.lock();
         let mirror = state.current().get_or_insert_mut_ref(id, OfMirror::default);
-        let (readers, until) = match read {
-            Read::List => (&mut mirror.listers, now + LIST_EXPIRY),
-            Read::Watch { timeout, has_shard_selector } => {
-                let until = now + timeout + LIST_EXPIRY;
-                mirror.shard_selector = mirror.shard_selector.max(has_shard_selector.then_some(until));
-                (&mut mirror.watchers, until)
-            }
-        };
-        if readers.len() < MAX_READERS || readers.contains_key(&reader) {
-            readers.insert(reader, until);
+        record(&mut mirror.watchers, client);
+        if !has_shard_selector {
+            return OpenWatch { _count: mirror.open.clone() };
         }
+        mirror.shard_selector = Some(Instant::now() + EXPIRY);
+        OpenWatch { _count: mirror.open_with_shard_selector.clone() }
     }
 
     /// Whether several clients poll a mirror, which is then in use between their lists too.
@@ -85,6 +85,12 @@ impl Readers {
         let mut state = self.0.lock();
         let mirrors = state.current().iter().filter(|(_, mirror)| mirror.demand() != Demand::default());
         mirrors.map(|(id, mirror)| (id.clone(), mirror.demand())).collect()
+    }
+}
+
+fn record(clients: &mut HashMap<u64, Instant>, client: u64) {
+    if clients.len() < MAX_READERS || clients.contains_key(&client) {
+        clients.insert(client, Instant::now() + EXPIRY);
     }
 }
 
@@ -107,8 +113,10 @@ impl State {
 
 impl OfMirror {
     fn demand(&self) -> Demand {
-        let readers = (self.listers.len() + 2 * self.watchers.len()) as u32;
-        Demand { readers, is_essential: self.shard_selector.is_some() }
+        let [plain, sharded] =
+            [&self.open, &self.open_with_shard_selector].map(|count| Arc::strong_count(count) - 1);
+        let readers = (self.listers.len() + 2 * self.watchers.len().max(plain + sharded)) as u32;
+        Demand { readers, is_essential: sharded > 0 || self.shard_selector.is_some() }
     }
 }
 
@@ -117,20 +125,21 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_reader_counts_once_and_a_watch_until_its_timeout() {
+    async fn a_client_counts_once_and_a_watch_while_it_is_open() {
         let readers = Readers::default();
         let pods = MirrorId::json("", "v1", "pods");
-        let timeout = Duration::from_secs(600);
         for _ in 0..100 {
-            readers.record(&pods, 1, Read::List);
-            readers.record(&pods, 2, Read::Watch { timeout, has_shard_selector: true });
+            readers.record_list(&pods, 1);
+            drop(readers.record_watch(&pods, 2, true));
         }
-        assert_eq!((readers.of(&pods).readers, readers.is_polled(&pods)), (3, false));
-        readers.record(&pods, 3, Read::List);
+        assert_eq!(readers.of(&pods), Demand { readers: 3, is_essential: true });
+        assert!(!readers.is_polled(&pods));
+        readers.record_list(&pods, 3);
         assert!(readers.is_polled(&pods));
-        tokio::time::advance(timeout).await;
-        assert_eq!(readers.all()[&pods], Demand { readers: 2, is_essential: true });
-        tokio::time::advance(LIST_EXPIRY).await;
+        let open = [true, false].map(|has_shard_selector| readers.record_watch(&pods, 2, has_shard_selector));
+        tokio::time::advance(EXPIRY).await;
+        assert_eq!(readers.all()[&pods], Demand { readers: 4, is_essential: true });
+        drop(open);
         assert!(readers.all().is_empty());
     }
 }

@@ -16,15 +16,16 @@ use super::in_flight::InFlight;
 use super::rejection::Rejection;
 use super::usage::Shared;
 use super::users::User;
+use crate::readers::OpenWatch;
 use crate::request::ReadKind;
 
 /// Keyed at random, so that no client can make two interests count as one.
 static INTEREST_HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
-/// The guard of an admitted request. Its permits are released when the last clone is dropped. It is empty if
+/// The guard of an admitted request. Its permits are released when the last clone is dropped. It has none if
 /// limits are disabled.
 #[derive(Clone, Debug)]
-pub(crate) struct RequestGuard(Option<Arc<Admitted>>);
+pub(crate) struct RequestGuard(Option<Arc<Admitted>>, OnceLock<Arc<OpenWatch>>);
 
 #[derive(Debug)]
 struct Admitted {
@@ -69,11 +70,16 @@ impl RequestGuard {
         permits: Option<InFlightPermits>,
         may_be_large: bool,
     ) -> Self {
-        Self(Some(Arc::new(Admitted { client, shared, permits, may_be_large })))
+        Self(Some(Arc::new(Admitted { client, shared, permits, may_be_large })), OnceLock::new())
     }
 
     pub(crate) fn unlimited() -> Self {
-        Self(None)
+        Self(None, OnceLock::new())
+    }
+
+    /// Counts a watch among its mirror's readers until the response ends.
+    pub(crate) fn hold(&self, watch: OpenWatch) {
+        let _ = self.1.set(Arc::new(watch));
     }
 
     /// Counts the request towards its user, who may become known only after the admission.
@@ -95,7 +101,7 @@ impl RequestGuard {
 
     /// Whether the guard must live as long as the response.
     pub(crate) fn holds_permits(&self) -> bool {
-        self.permits().is_some()
+        self.permits().is_some() || self.1.get().is_some()
     }
 
     /// Whether the response may be a whole collection, and is therefore charged by its bytes.

@@ -2,18 +2,13 @@
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
-use std::time::Duration;
 
 use weir_core::MirrorId;
 
 use super::RequestContext;
 use crate::flow_control::identity_of;
 use crate::passthrough::PeerAddress;
-use crate::readers::{Read, Readers};
-
-/// The longest duration of a watch without `timeoutSeconds`.
-const DEFAULT_WATCH_SECONDS: u32 = 3_600;
-const MAX_WATCH_SECONDS: u32 = 24 * 3_600;
+use crate::readers::Readers;
 
 pub(super) static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
@@ -24,17 +19,14 @@ impl RequestContext<'_> {
         HASHER.hash_one((identity_of(self.parts).credential, address))
     }
 
-    /// Counts the read towards the demand for its mirror. A client's watches count apart if they select other objects.
+    /// Counts the read towards the demand for its mirror.
     pub(super) fn record_reader(&self, readers: &Readers, id: &MirrorId) {
         let request = self.request;
         if !request.is_watch() {
-            return readers.record(id, self.member(), Read::List);
+            return readers.record_list(id, self.member());
         }
-        let seconds = request.query.get("timeoutSeconds").and_then(|text| text.parse::<u32>().ok());
-        let seconds = seconds.filter(|seconds| *seconds > 0).unwrap_or(DEFAULT_WATCH_SECONDS);
-        let timeout = Duration::from_secs(seconds.min(MAX_WATCH_SECONDS).into());
-        let selectors = ["fieldSelector", "labelSelector"].map(|name| request.query.get(name));
-        let reader = HASHER.hash_one((self.member(), &request.info.path, selectors));
-        readers.record(id, reader, Read::Watch { timeout, has_shard_selector: request.has_shard_selector() });
+        let has_shard_selector = request.has_shard_selector()
+            && request.valid_options().is_some_and(|options| options.shard_selector().is_ok());
+        self.guard.hold(readers.record_watch(id, self.member(), has_shard_selector));
     }
 }
