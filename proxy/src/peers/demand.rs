@@ -18,18 +18,23 @@ impl Peers {
     pub(super) async fn report_demand(&self) -> Infallible {
         let mut report = DemandReport { proxy: rand::random(), mirrors: self.readers.all() };
         let mut sent_at = Instant::now();
+        let mut receivers = 0;
         let mut checks = aligned_interval(CHECK_INTERVAL);
         loop {
             checks.tick().await;
             let mirrors = self.readers.all();
-            if mirrors.is_empty() || (mirrors == report.mirrors && sent_at.elapsed() < DEMAND_INTERVAL) {
+            let peers = self.all();
+            let peers: Vec<_> = peers.iter().filter(|peer| peer.is_up()).collect();
+            // A node that has just started loads all its mirrors.
+            let has_same_peers = std::mem::replace(&mut receivers, peers.len()) == peers.len();
+            if mirrors.is_empty()
+                || (has_same_peers && mirrors == report.mirrors && sent_at.elapsed() < DEMAND_INTERVAL)
+            {
                 continue;
             }
             report.mirrors = mirrors;
             sent_at = Instant::now();
-            let peers = self.all();
-            let calls: Vec<_> =
-                peers.iter().filter(|peer| peer.is_up()).map(|peer| send(peer, &report)).collect();
+            let calls: Vec<_> = peers.iter().map(|peer| send(peer, &report)).collect();
             // The next report replaces one that is lost.
             let _ = timeout(DEMAND_INTERVAL / 2, join_all(calls)).await;
         }

@@ -50,8 +50,10 @@ impl Ranking {
     }
 
     pub(super) fn record_abandoned(&mut self, mirror: &Footprint) {
-        if self.sizes.get(&mirror.id).is_none_or(|(bytes, _)| *bytes < mirror.total()) {
-            self.sizes.insert(mirror.id.clone(), (mirror.total(), Instant::now()));
+        // A relist holds the objects twice, which a first load does not.
+        let needed = mirror.stored.max(mirror.loading);
+        if self.sizes.get(&mirror.id).is_none_or(|(bytes, _)| *bytes < needed) {
+            self.sizes.insert(mirror.id.clone(), (needed, Instant::now()));
         }
     }
 }
@@ -100,6 +102,16 @@ mod tests {
         ] {
             assert_eq!(abandon(&mut Ranking::default(), &mirrors), ["goes"], "{case}");
         }
+    }
+
+    #[test]
+    fn the_peak_of_a_relist_does_not_count_against_the_next_load() {
+        let mut ranking = Ranking::default();
+        assert_eq!(
+            abandon(&mut ranking, &[Footprint { loading: 451, ..loaded("pods", 550, 500) }]),
+            ["pods"]
+        );
+        assert_eq!(abandon(&mut ranking, &[loaded("table", 500, 1), loading("pods", 501, 500)]), ["table"]);
     }
 
     #[tokio::test(start_paused = true)]
