@@ -62,7 +62,7 @@ pub trait MemoryHolder {
     fn cells(&self) -> Vec<Arc<ShardCell>>;
     /// Accounted bytes outside the shards.
     fn other_bytes(&self) -> usize;
-    /// Drops cached responses. Returns the bytes freed.
+    /// Drops some or all cached responses. Returns the bytes freed.
     fn drop_answers(&self) -> usize;
     /// Stops unused mirrors, least recently used first, until `wanted` bytes are freed. Returns the bytes
     /// freed.
@@ -172,13 +172,24 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
 
     fn reclaim(&self, step: ReclaimStep, cells: &[Arc<ShardCell>], wanted: usize) -> usize {
         match step {
-            ReclaimStep::CachedResponses => self.holder.drop_answers(),
+            ReclaimStep::CachedResponses => self.drop_responses(wanted),
             ReclaimStep::Windows => self.trim_windows(cells, &TRIM_AGES, wanted),
             ReclaimStep::IdleMirrors => self.holder.end_idle(wanted),
             ReclaimStep::LoadingMirrors => self.abandon(|mirror| mirror.loading > 0, wanted),
             ReclaimStep::YoungWindows => self.trim_windows(cells, &YOUNG_TRIM_AGES, wanted),
             ReclaimStep::LoadedMirrors => self.abandon(|_| true, wanted),
         }
+    }
+
+    fn drop_responses(&self, wanted: usize) -> usize {
+        let mut freed = 0;
+        while freed < wanted {
+            match self.holder.drop_answers() {
+                0 => break,
+                bytes => freed += bytes,
+            }
+        }
+        freed
     }
 
     fn loading_bytes(&self) -> usize {

@@ -28,7 +28,10 @@ impl MemoryHolder for Mirrors {
     }
 
     fn drop_answers(&self) -> usize {
-        self.body_cache().drop_all()
+        match self.body_cache().segments().shrink() {
+            0 => self.body_cache().drop_all(),
+            freed => freed,
+        }
     }
 
     fn end_idle(&self, wanted: usize) -> usize {

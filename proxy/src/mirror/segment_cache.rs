@@ -86,6 +86,15 @@ impl SegmentCache {
         usize::try_from(self.0.weighted_size()).unwrap_or(usize::MAX)
     }
 
+    /// Evicts an eighth of the segments, so that lists keep the rest at the memory limit. Returns the bytes freed.
+    pub(super) fn shrink(&self) -> usize {
+        let before = self.bytes();
+        for (key, _) in self.0.iter().take(self.0.entry_count() as usize / 8) {
+            let _ = self.0.invalidate(&*key).now_or_never();
+        }
+        before.saturating_sub(self.bytes())
+    }
+
     pub(super) fn clear(&self) {
         self.0.invalidate_all();
     }
@@ -198,5 +207,8 @@ mod tests {
             }
         }
         assert!(hits[1..].iter().all(|hits| (500..1_500).contains(hits)), "{hits:?}");
+        let full = cache.bytes();
+        let freed = cache.shrink();
+        assert!((full / 10..full / 5).contains(&freed), "{freed} of {full}");
     }
 }
