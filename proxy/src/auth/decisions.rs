@@ -232,9 +232,18 @@ impl DecisionCache {
         self.cache.get(&key).await.is_some_and(|review| review.current_verdict(&self.limits).is_some())
     }
 
-    /// Keeps an allow of the local authorizer for an outage.
-    pub(super) fn record_local_allow(&self, key: DecisionKey, at: Instant) {
+    /// Keeps an allow of the local authorizer for an outage. It ends a cached allow, which would otherwise outlast a
+    /// revocation that the local authorizer has seen.
+    pub(super) async fn record_local_allow(&self, key: DecisionKey, at: Instant) {
         self.last.lock().record_local_allow(key, at);
+        if self.cache.contains_key(&key) {
+            let end_allow = async {
+                if self.cache.get(&key).await.is_some_and(|review| review.outcome == ReviewOutcome::Allowed) {
+                    self.cache.invalidate(&key).await;
+                }
+            };
+            Box::pin(end_allow).await;
+        }
     }
 
     /// Caches the result of a reauthorization. Its reason is kept only if the read is new or already had one.

@@ -269,14 +269,22 @@ async fn a_review_in_flight_during_a_401_allows_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_read_that_is_no_longer_allowed_locally_is_reviewed_again() {
+    let fixture = Fixture::new();
+    fixture.decide(ReviewOutcome::Allowed).await;
+    fixture.cache.record_local_allow(fixture.key(), Instant::now()).await;
+    assert_eq!(fixture.decide(ReviewOutcome::Denied).await, ReviewOutcome::Denied);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_local_allow_does_not_replace_a_denial() {
     let fixture = Fixture::new();
     let is_allowed = async || fixture.decide(ReviewOutcome::Unreachable).await == ReviewOutcome::Allowed;
-    fixture.cache.record_local_allow(fixture.key(), Instant::now());
+    fixture.cache.record_local_allow(fixture.key(), Instant::now()).await;
     assert!(is_allowed().await);
     fixture.cache.update(fixture.key(), result(ReviewOutcome::Denied, None), Instant::now()).await;
     advance(2 * SECOND).await;
-    fixture.cache.record_local_allow(fixture.key(), Instant::now());
+    fixture.cache.record_local_allow(fixture.key(), Instant::now()).await;
     assert!(!is_allowed().await);
     fixture.cache.cache.invalidate_all();
     assert!(!is_allowed().await, "nor does it outlast the denial");
@@ -290,7 +298,7 @@ async fn a_local_allow_serves_only_in_an_outage_and_ends_like_any_other() {
             fixture.decide(ReviewOutcome::Allowed).await;
             advance(200 * SECOND).await;
         }
-        fixture.cache.record_local_allow(fixture.key(), Instant::now());
+        fixture.cache.record_local_allow(fixture.key(), Instant::now()).await;
         assert!(fixture.cache.has(fixture.key()) && !fixture.cache.has_verdict(fixture.key()).await);
         advance(200 * SECOND).await;
         match event {
@@ -317,9 +325,9 @@ async fn a_local_allow_serves_only_in_an_outage_and_ends_like_any_other() {
 async fn a_flood_of_local_allows_leaves_a_new_caller_its_grace() {
     let fixture = Fixture::new();
     for number in 0..last::MAX_WEIGHT {
-        fixture.cache.record_local_allow(DecisionKey([number as u64, 0]), Instant::now());
+        fixture.cache.record_local_allow(DecisionKey([number as u64, 0]), Instant::now()).await;
     }
-    fixture.cache.record_local_allow(fixture.key(), Instant::now());
+    fixture.cache.record_local_allow(fixture.key(), Instant::now()).await;
     assert!(!fixture.cache.has_verdict(fixture.key()).await);
     assert_eq!(fixture.decide(ReviewOutcome::Unreachable).await, ReviewOutcome::Allowed);
 }

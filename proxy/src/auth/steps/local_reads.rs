@@ -82,7 +82,7 @@ impl Authorizer {
             return Ok(None);
         };
         self.local.metrics.allowed.inc();
-        self.decisions.record_local_allow(key, now);
+        self.decisions.record_local_allow(key, now).await;
         self.cross_checks.offer(|| Sample {
             caller: caller.to_stored(),
             review: caller.review(info),

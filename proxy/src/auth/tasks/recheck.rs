@@ -74,7 +74,7 @@ impl Rechecks {
             for caller_key in self.grants().callers(None, |_| true) {
                 if round.is_multiple_of(record_every) {
                     for grant in self.authorizer.reevaluate(caller_key, None) {
-                        self.authorizer.decisions.record_local_allow(grant.key, grant.allowed_at);
+                        self.authorizer.decisions.record_local_allow(grant.key, grant.allowed_at).await;
                     }
                 } else if !self.authorizer.confirm_unchanged(caller_key) {
                     self.authorizer.reevaluate(caller_key, None);
