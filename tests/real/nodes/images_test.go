@@ -55,7 +55,7 @@ func loadImages(dir string) error {
 	defer os.Remove(archive)
 	for _, image := range []image{
 		{name: weirImage, aliases: []string{weirImage + "-2"}, program: cluster.WeirBinary(), as: "weir"},
-		{name: registry + "/weir:" + routingCommit, program: os.Getenv(releasedBinaryEnv), as: "weir"},
+		{name: registry + "/weir:" + cluster.ReleasedCommit, program: os.Getenv(cluster.ReleasedBinaryEnv), as: "weir"},
 		{name: agentImage, program: agent, as: "agent"},
 		{name: kubectlImage, program: kubectl, as: "kubectl"},
 	} {

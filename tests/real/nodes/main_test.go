@@ -41,7 +41,8 @@ func run(m *testing.M) (err error) {
 	if checkout, err = manual.Checkout(); err != nil {
 		return err
 	}
-	if err := provideReleasedBinary(); err != nil {
+	// The cluster's network has no route out, so the build comes first.
+	if err := cluster.ProvideReleasedBinary(checkout); err != nil {
 		return err
 	}
 	switch choice := os.Getenv("WEIR_CLUSTER"); {

@@ -3,58 +3,19 @@
 package nodes
 
 import (
-	"fmt"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"testing"
 
+	"weir.dev/tests/real/cluster"
 	"weir.dev/tests/real/wait"
 )
 
-const (
-	// routingCommit is the first release that routes pods.
-	routingCommit = "87495e91"
-	routingChart  = "tests/real/deploy/testdata/chart-" + routingCommit + ".tgz"
-	// releasedBinaryEnv names a binary of routingCommit, by its absolute path.
-	releasedBinaryEnv = "WEIR_RELEASED_BIN"
-)
-
-// buildCommit builds the commit $1 as the file $2. A shared target directory would lose the binary under test.
-const buildCommit = `
-	source=$(mktemp -d)
-	trap 'rm -rf "$source"' EXIT
-	git archive "$1" | tar -xC "$source"
-	cd "$source"
-	cargo build --quiet --locked --package weir-cli --target-dir target
-	install -D target/debug/weir "$2.$$"
-	mv "$2.$$" "$2"`
-
-// provideReleasedBinary sets releasedBinaryEnv if it is empty. It cannot run in the cluster's network, which has no route out.
-func provideReleasedBinary() error {
-	if os.Getenv(releasedBinaryEnv) != "" {
-		return nil
-	}
-	cache, err := os.UserCacheDir()
-	if err != nil {
-		return err
-	}
-	binary := filepath.Join(cache, "weir-released", routingCommit, "weir")
-	if _, err := os.Stat(binary); err != nil {
-		build := exec.Command("bash", "-euo", "pipefail", "-c", buildCommit, "bash", routingCommit, binary)
-		build.Dir = checkout
-		if out, err := build.CombinedOutput(); err != nil {
-			return fmt.Errorf("cannot build the commit %s; fetch it, or name its binary in %s: %w\n%s", routingCommit, releasedBinaryEnv, err, out)
-		}
-	}
-	return os.Setenv(releasedBinaryEnv, binary)
-}
+const routingChart = "tests/real/deploy/testdata/chart-" + cluster.ReleasedCommit + ".tgz"
 
 func TestUpgradesKeepRoutedPodsOnWeir(t *testing.T) {
 	for _, r := range []release{single, sharded} {
 		t.Run(r.topology, func(t *testing.T) {
 			// With another port, only routing gives required pods their port 443.
-			r.values += " --set service.port=6443 --set-string image.tag=" + routingCommit
+			r.values += " --set service.port=6443 --set-string image.tag=" + cluster.ReleasedCommit
 			r.install(t, checkout+"/"+routingChart+" "+longLoadGrace)
 			logWeirOnFailure(t)
 			awaitWebhook(t)
