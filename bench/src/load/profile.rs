@@ -19,6 +19,9 @@ use super::report::Row;
 use super::run::{Endpoint, Outcome, RunError, SendLimits, Tally, keep_if_stopped};
 use super::schedule::{AchievedFraction, Plan, Rate};
 
+/// How long after a phase's duration its late requests are still sent.
+const OVERTIME: Duration = Duration::from_secs(2);
+
 /// A valid load profile. Its numbers are those of all runners together.
 pub struct Profile {
     phases: Vec<Phase>,
@@ -103,7 +106,8 @@ impl Phase {
         let window = Window::open(&sender.endpoint).await?;
         let start = Instant::now();
         let schedule = self.plan().part(rounds).begin(start);
-        let until = self.duration.filter(|_| self.rate.is_none()).map(|duration| start + duration / rounds);
+        let overtime = self.rate.map_or(Duration::ZERO, |_| OVERTIME);
+        let until = self.duration.map(|duration| start + duration / rounds + overtime);
         let mut sent = vec![0; self.requests.len()];
         let send = |number: u64, due| {
             let request = self.next_request(&mut sent);
@@ -116,10 +120,12 @@ impl Phase {
             self.requests.iter().map(|request| (request.label.clone(), Tally::new(start))).collect();
         let mut all = Tally::new(start);
         let record = |(outcome, request): (Outcome, Arc<ProfileRequest>)| {
-            if let (Some(kind), &Outcome::Answered { latency, at, bytes, wire_bytes }) =
-                (kinds.get_mut(&request.label), &outcome)
-            {
-                kind.record(Outcome::Answered { latency, at, bytes, wire_bytes });
+            match (kinds.get_mut(&request.label), &outcome) {
+                (Some(kind), &Outcome::Answered { latency, at, bytes, wire_bytes }) => {
+                    kind.record(Outcome::Answered { latency, at, bytes, wire_bytes });
+                }
+                (Some(kind), Outcome::Failed(error)) => kind.record_failure(error),
+                (None, _) => {}
             }
             all.record(outcome);
         };

@@ -43,7 +43,7 @@ loadProfile:
 ";
     let rows = run(&fixture, text).await;
     let counts: Vec<_> = rows.iter().map(|row| (row.count, row.failed())).collect();
-    assert_eq!(counts, [(16, 0), (4, 0), (12, 0), (4, 2), (0, 0), (2, 0), (2, 0)]);
+    assert_eq!(counts, [(16, 0), (4, 0), (12, 0), (4, 2), (0, 2), (2, 0), (2, 0)]);
     assert_eq!((rows[0].planned_rate, rows[3].planned_rate), (Some(200.0), None));
     let requests = fixture.sim.take_requests();
     for (uri, count) in [
@@ -76,6 +76,13 @@ async fn a_phase_without_a_rate_ends_with_its_duration() {
     let text = format!("version: 1\nspec: {{duration: 1, disableHTTP2: true, requests: [{LIST}]}}");
     let rows = run(&Fixture::start().await, &text).await;
     assert!((1..1_000_000).contains(&rows[0].count) && rows[0].failed() == 0, "{rows:?}");
+}
+
+#[tokio::test]
+async fn a_phase_that_cannot_reach_its_rate_ends_with_its_duration() {
+    let text = format!("version: 1\nspec: {{rate: 1000000, duration: 1, requests: [{LIST}]}}");
+    let rows = run(&Fixture::start().await, &text).await;
+    assert!(rows[0].count < 1_000_000 && rows[0].void, "{rows:?}");
 }
 
 #[test]

@@ -108,12 +108,15 @@ pub(super) fn without_token(arguments: impl Iterator<Item = String>) -> Vec<Stri
 
 /// Fails if a request failed or a row is void.
 fn check_validity(rows: &[Row]) -> Result<(), CliError> {
-    let failed: u64 = rows.iter().map(Row::failed).sum();
+    let failed = rows.iter().filter(|row| row.failed() > 0).count();
     let void = rows.iter().filter(|row| row.void).count();
     let reason = match (failed, void) {
         (0, 0) => return Ok(()),
         (0, _) => format!("{void} of {} rows are void", rows.len()),
-        _ => format!("{failed} of the requests failed, with the errors below the table"),
+        _ => format!(
+            "in {failed} of {} rows, some of the requests failed, with the errors below the table",
+            rows.len()
+        ),
     };
     Err(CliError::InvalidResults(format!("{reason}; try less load")))
 }
@@ -130,9 +133,10 @@ mod tests {
         let row = |achieved| Row::empty("e", AchievedFraction(achieved));
         let failures = vec![Failure { what: "429".to_owned(), count: 1 }];
         assert!(check_validity(&[row(1.0), row(0.96)]).is_ok());
-        for (invalid, reason) in
-            [(row(0.9), "1 of 2 rows are void"), (Row { failures, ..row(1.0) }, "1 of the requests failed")]
-        {
+        for (invalid, reason) in [
+            (row(0.9), "1 of 2 rows are void"),
+            (Row { failures, ..row(1.0) }, "in 1 of 2 rows, some of the requests failed"),
+        ] {
             let error = check_validity(&[row(1.0), invalid]).unwrap_err();
             assert!(error.to_string().contains(reason), "{error}");
         }
