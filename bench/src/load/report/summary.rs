@@ -80,9 +80,7 @@ pub(super) fn cost_cells(rows: &[Row]) -> Vec<Vec<String>> {
 /// A sentence on all rows of an endpoint, without a subject.
 pub(super) fn answer(rows: &[Row], endpoint: &str) -> Option<String> {
     let all = groups(rows, |_| "").into_iter().find(|rounds| rounds.0[0].endpoint == endpoint)?;
-    let scenarios =
-        groups(rows, |row| row.what.as_str()).into_iter().filter(|rounds| rounds.0[0].endpoint == endpoint);
-    let slowest = scenarios.max_by(|a, b| a.p99().total_cmp(&b.p99()))?;
+    let slowest = all.0.iter().max_by(|a, b| a.latency.p99.total_cmp(&b.latency.p99))?;
     let cost = match (all.sum(Figure::SERVER_CPU), all.sum(Figure::SERVER_REQUESTS)) {
         (Some(cpu), Some(requests)) => {
             format!("the load cost the apiserver {cpu:.2} s of CPU time and {requests:.0} requests")
@@ -93,10 +91,15 @@ pub(super) fn answer(rows: &[Row], endpoint: &str) -> Option<String> {
         0 => String::new(),
         count => format!(" {count} requests failed."),
     };
+    let most = groups(rows, |_| "").iter().map(|rounds| rounds.0.len()).max()?;
+    let incomplete = match all.0.iter().filter(|row| !row.void).count() {
+        valid if valid < most => format!(" Only {valid} of {most} measurements had their whole load."),
+        _ => String::new(),
+    };
     Some(format!(
-        "{cost}. The longest wait at the 99th percentile was {} ms ({}).{failed}",
-        milliseconds(slowest.p99()),
-        slowest.0[0].what
+        "{cost}. The longest wait at the 99th percentile was {} ms ({}).{failed}{incomplete}",
+        milliseconds(slowest.latency.p99),
+        slowest.what
     ))
 }
 
@@ -171,6 +174,23 @@ mod tests {
             verdicts(&report).iter().any(|judged| judged.verdict.starts_with("A is"))
         };
         (0..1_000).filter(differs).count()
+    }
+
+    #[test]
+    fn the_answer_hides_no_stall_and_no_missing_load() {
+        let row = |(endpoint, p99, void): (&str, f64, bool)| Row {
+            endpoint: endpoint.to_owned(),
+            latency: Percentiles { p99, ..Percentiles::default() },
+            figures: vec![Figure { what: Figure::LATENESS, value: 0.0 }],
+            void,
+            ..Row::default()
+        };
+        let rows =
+            [("A", 1.0, false), ("A", 900.0, false), ("A", 1.0, false), ("B", 1.0, true), ("B", 1.0, false)]
+                .map(row);
+        let [a, b] = ["A", "B"].map(|endpoint| answer(&rows, endpoint).unwrap());
+        assert!(a.contains("was 900") && !a.contains("Only"), "{a}");
+        assert!(b.contains("Only 1 of 3"), "{b}");
     }
 
     #[test]
