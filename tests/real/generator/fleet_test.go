@@ -13,6 +13,8 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+
+	"weir.dev/tests/real/cluster"
 )
 
 const smallFleet = "fleet --nodes=2 --pods-per-node=2 --duration=1s --write-rate=4 --pod-starts=5"
@@ -91,4 +93,15 @@ func TestAFleetNoticesMissingObjects(t *testing.T) {
 			t.Errorf("%s: %+v", resource, report)
 		}
 	}
+}
+
+func TestAFleetRefusesAProxyThatReplacesItsCredentials(t *testing.T) {
+	expectOutput(t, start(t, intercepted(t, func(_ http.ResponseWriter, r *http.Request) bool {
+		r.Header.Set("Authorization", "Bearer "+cluster.AdminToken)
+		return false
+	}), smallFleet+" --no-metrics").Finish(), "would all act as admin")
+}
+
+func TestCleanNamesWhatItCouldNotCheck(t *testing.T) {
+	expectOutput(t, start(t, kubeconfig(t, direct(t), "token: "+cluster.BobToken), "clean").Finish(), "clusterrolebindings: not checked")
 }

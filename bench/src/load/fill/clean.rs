@@ -52,15 +52,16 @@ pub async fn clean_namespaces(endpoint: &Endpoint) -> Result<usize, RunError> {
     endpoint.until_stopped(Box::pin(work)).await
 }
 
-/// Deletes the roles, bindings, certificate requests and endpoint slices of a fleet, and returns their number. A user who
-/// may not list one of these resources cannot have run a fleet with it.
-pub async fn clean_fleet(endpoint: &Endpoint) -> Result<usize, RunError> {
+/// Deletes the roles, bindings, certificate requests and endpoint slices of a fleet, and returns their number.
+/// `forbidden` gets each collection that the user may not list, which a fill does not need.
+pub async fn clean_fleet(endpoint: &Endpoint, forbidden: fn(&str)) -> Result<usize, RunError> {
     let client = endpoint.writing_client();
     let work = async {
         let mut paths = Vec::new();
         for resource in FLEET_RESOURCES {
             let keys = match labelled(endpoint, &client, &resource.collection("")).await {
                 Err(RunError::Request { source, .. }) if source.status() == Some(StatusCode::FORBIDDEN) => {
+                    forbidden(&resource.collection(""));
                     continue;
                 }
                 keys => keys?,

@@ -18,6 +18,7 @@ use super::layout::{MEMBERS_PER_NODE, Member, SIGNING_REQUESTS};
 use super::objects::{CONCURRENCY, creation};
 use crate::load::client::{ApiRequest, LoadClient};
 use crate::load::fill;
+use crate::load::meter::Subject;
 use crate::load::run::{Endpoint, RunError};
 use crate::load::target::Target;
 
@@ -39,11 +40,18 @@ pub(super) async fn issue(endpoint: &Endpoint, settings: FleetSettings) -> Resul
         format!("{members} pod-bound tokens")
     });
     let issuer = Issuer { endpoint, client: endpoint.writing_client(), settings };
-    stream::iter(0..members)
+    let targets: Vec<_> = stream::iter(0..members)
         .map(|number| issuer.target(Member::nth(number)))
         .buffered(CONCURRENCY)
         .try_collect()
-        .await
+        .await?;
+    let user = Subject::identify(&super::members::client(endpoint, &targets[0])).await?.user;
+    if let Some(user) = user.filter(|user| endpoint.target.meter.subject.lock().user.as_ref() == Some(user)) {
+        return Err(RunError::Unfit(format!(
+            "the fleet's clients would all act as {user}; use an endpoint that does not replace credentials, as `kubectl proxy` does"
+        )));
+    }
+    Ok(targets)
 }
 
 impl Issuer<'_> {

@@ -37,6 +37,15 @@ pub(super) async fn create_missing(endpoint: &Endpoint, fleet: FleetSettings) ->
     let setup = Setup { endpoint, client: endpoint.writing_client(), nodes };
     // The roles come first, because a user is most likely to lack the permission for them.
     setup.create("create the fleet's roles", roles()).await?;
+    let earlier = setup.existing(ResourceKind::Pods).await?.len();
+    if earlier != nodes * (fleet.pods_per_node + MEMBERS_PER_NODE) {
+        endpoint.target.meter.note(if earlier == 0 {
+            "the fleet's objects are new, so the cost includes any controller's work on them; a second run does not, and \
+             they stay until `weir bench clean`"
+        } else {
+            "pods of an earlier fill or fleet were kept, so nodes may not have --pods-per-node; `weir bench clean` deletes them"
+        });
+    }
     for number in 0..NAMESPACES {
         fill::create_namespace(&setup.client, ResourceKind::Pods, &fill::namespace(number)).await?;
     }

@@ -25,7 +25,7 @@ pub(crate) struct Subject {
 
 impl Subject {
     /// Asks the server for its version, and who the client is.
-    pub(super) async fn identify(client: &LoadClient) -> Result<Self, RunError> {
+    pub(crate) async fn identify(client: &LoadClient) -> Result<Self, RunError> {
         let mut subject = Self::default();
         let version = subject.ask(client, &ApiRequest::get("/version")).await?;
         subject.server_version = version["gitVersion"].as_str().map(str::to_owned);

@@ -29,7 +29,8 @@ impl CleanArguments {
                 first_error.get_or_insert(error);
             }
         };
-        record("roles, bindings and other objects of fleets", clean_fleet(endpoint).await);
+        let forbidden = |path: &str| print_line(&format!("{path}: not checked, since you may not list it"));
+        record("roles, bindings and other objects of fleets", clean_fleet(endpoint, forbidden).await);
         for kind in ResourceKind::ALL {
             record(kind.plural(), clean(endpoint, kind).await);
         }
