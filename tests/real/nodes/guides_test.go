@@ -109,3 +109,12 @@ func awaitReader(t *testing.T, source string) {
 		t.Fatalf("want the source %q:\n%s", source, out)
 	}
 }
+
+func TestTheBenchmarkRunsAsAJob(t *testing.T) {
+	t.Cleanup(func() {
+		sh(t, "kubectl delete namespace/benchmark clusterrolebinding/benchmark; weir bench clean --i-own-this-cluster")
+	})
+	script := block(t, "docs/guides/benchmarking.md", "kind: Job")
+	small := strings.NewReplacer("IMAGE", weirImage, "--nodes=100", "--nodes=1, --duration=1s", "p99<1s", "p99<60s", `cpu: "1"`, "cpu: 10m")
+	assertContains(t, sh(t, small.Replace(script)), "system:serviceaccount:benchmark:default", "fleet of 1 nodes, restart")
+}
