@@ -16,7 +16,9 @@ What this revision keeps, as YAML. The cluster is read once, so that all files a
   {{- $ready := dict $new 0 $old 0 }}
   {{- range $pods }}
     {{- $hasOld = or $hasOld (eq .component $old) }}
-    {{- if .isReady }}{{ $_ := set $ready .component (get $ready .component | add1) }}{{ end }}
+    {{- /* Clients must not move to proxies that this upgrade replaces together with their shard nodes. */}}
+    {{- $isOutdated := and (eq $new "proxy") (eq .component $new) (ne (int .count) (int $.Values.shard.count)) }}
+    {{- if and .isReady (not $isOutdated) }}{{ $_ := set $ready .component (get $ready .component | add1) }}{{ end }}
   {{- end }}
   {{- $keepsOld := (.Values.transition).keepTopology }}
   {{- if and (not $keepsOld) (get $ready $old) (lt (get $ready $new) (int (get .Values $new).replicas)) }}

@@ -50,6 +50,7 @@ func TestOldPodsStayUntilTheirSuccessorsServe(t *testing.T) {
 	for _, c := range []struct{ name, pods, set, want string }{
 		{"a proxy is missing", "serve-0 proxy-0/1", "shard.count=1", "serve: weir-proxy weir 0/1+0"},
 		{"all proxies are ready", "serve-0 proxy-0/1 proxy-1/1", "shard.count=1", "proxy: weir-proxy 0/1+0"},
+		{"the count changes too", "serve-0 proxy-0/1 proxy-1/1 shard-0-0/1", "shard.count=2", "serve: weir-proxy weir 0/2+1 1/2+0"},
 		{"an old proxy runs", "proxy-0/1 proxy-1/2" + halfway, "shard.count=2", "proxy: weir-proxy 0/2+1 1/2+0"},
 		{"a new shard is missing", "proxy-0/2 shard-0-0/1 shard-0-1/2", "shard.count=2", "proxy: weir-proxy 0/2+1 1/2+0"},
 		{"a stuck change is undone", "proxy-0/1" + halfway, "shard.count=1", "proxy: weir-proxy 0/1+0"},
