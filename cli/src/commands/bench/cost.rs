@@ -23,7 +23,7 @@ pub(super) struct CostArguments {
     /// Do not read the apiserver's /metrics before and after each measurement.
     #[arg(long, global = true)]
     no_metrics: bool,
-    /// Idle period before the load, whose cost is subtracted. Defaults to a quarter of a measurement, from 500ms to 20s.
+    /// Idle period before the load, whose cost is subtracted. Defaults to a tenth of a measurement, from 500ms to 20s.
     #[arg(long, value_name = "DURATION", global = true, value_parser = parse::duration)]
     idle: Option<Duration>,
     /// For an external meter or profiler: print "begin" before each measurement and "end" after it, and each time wait
@@ -40,7 +40,7 @@ impl CostArguments {
         workloads: &[Workload],
     ) -> Result<(), RunError> {
         let longest = workloads.iter().map(Workload::planned).max().unwrap_or_default();
-        let idle = self.idle.unwrap_or((longest / 4).clamp(MIN_IDLE, MAX_IDLE));
+        let idle = self.idle.unwrap_or((longest / 10).clamp(MIN_IDLE, MAX_IDLE));
         let options =
             MeterOptions { scrapes: !self.no_metrics, idle, step: if self.step { Some(step) } else { None } };
         match endpoints {
