@@ -48,6 +48,7 @@ impl FeedConnection {
         mut on_object: impl FnMut(&Object),
     ) -> Result<ListSummary, ReadError> {
         let Self { connection, spec, feed, timeout, definition } = self;
+        let _listing = feed.health.on_list();
         let size = feed.page_size.get();
         let mut pager = ListPager::start(&connection, &spec, list, size);
         pager.page_bytes = Some(&feed.page_bytes);

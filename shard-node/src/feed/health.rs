@@ -27,6 +27,8 @@ const MAX_ERROR_CHARS: usize = 512;
 #[derive(Debug, Default)]
 pub(super) struct FeedHealth {
     state: Mutex<HealthState>,
+    /// Has a further reference while a list is being read.
+    lists: Arc<()>,
 }
 
 /// Marks the main watch as open until it is dropped.
@@ -70,6 +72,14 @@ impl FeedHealth {
         }
     }
 
+    /// A list begins, and lasts until the result is dropped.
+    pub(super) fn on_list(&self) -> Arc<()> {
+        if self.state.lock().error.is_none() {
+            self.on_page();
+        }
+        self.lists.clone()
+    }
+
     /// A page of a list arrived.
     pub(super) fn on_page(&self) {
         self.state.lock().last_page = Some(Instant::now());
@@ -90,9 +100,15 @@ impl FeedHealth {
             let phase = if silence < PING_TIMEOUT { FeedPhase::Working } else { FeedPhase::Connecting };
             return FeedReport { phase, since_working: Some(silence), ..FeedReport::default() };
         }
-        let phase = state.phase_without_working_watch();
+        let (phase, error) = match state.phase_without_working_watch() {
+            // Its subscribers stay: each feed that they tried would give a slow apiserver one more list.
+            FeedPhase::Connecting if Arc::strong_count(&self.lists) > 1 => {
+                (FeedPhase::Listing, Some("the apiserver is slow to send a page of the list".to_owned()))
+            }
+            phase => (phase, state.error.clone()),
+        };
         let since_working = state.worked_until.map(|until| until.elapsed());
-        FeedReport { phase, since_working, error: state.error.clone(), ..FeedReport::default() }
+        FeedReport { phase, since_working, error, ..FeedReport::default() }
     }
 }
 
@@ -155,6 +171,23 @@ mod tests {
         assert_eq!(health.report().since_working, Some(SECOND));
         health.on_event();
         assert_eq!(health.report().phase, FeedPhase::Working);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_list_keeps_its_subscribers_until_it_fails() {
+        let health = FeedHealth::default();
+        let mut liveness = crate::liveness::Liveness::default();
+        let mut should_leave = || liveness.should_leave(SECOND, &health.report(), Some(true));
+        let list = health.on_list();
+        for _ in 0..50 {
+            advance(SECOND).await;
+            assert!(!should_leave());
+        }
+        assert!(health.report().error.is_some(), "reads no longer wait for it");
+        drop(list);
+        health.on_failure(&std::io::Error::other("timeout"));
+        let _retry = health.on_list();
+        assert!(should_leave());
     }
 
     #[tokio::test(start_paused = true)]
