@@ -156,6 +156,13 @@ impl<'a> ListPager<'a> {
         Self { is_exact: true, at: Some(at), ..self }
     }
 
+    /// Enlarges the pages of a long list, and returns their size. For each page, the apiserver's cache walks over all
+    /// remaining objects.
+    pub(super) fn grow(&mut self, objects_read: usize) -> usize {
+        self.size = self.size.max((objects_read / PAGE_GROWTH_FACTOR).min(PAGE_GROWTH_FACTOR * PAGE_SIZE));
+        self.size
+    }
+
     /// Fetches the next page. Its last chunk shows whether the list is complete.
     pub async fn next_page(&mut self) -> Result<Page, ListingError> {
         self.next_page_on(self.connection).await
