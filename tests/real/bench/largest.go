@@ -74,8 +74,13 @@ func runLargest(ctx context.Context, s settings) error {
 func (l *largestRun) run(ctx context.Context) error {
 	admin := newClient(l.upstream.endpoint, cluster.AdminToken)
 	defer admin.Close()
-	// A consistent list waits for the apiserver's cache.
-	if err := wait.Within(largestTimeout, func() error { _, err := get(ctx, admin, "/api/v1/pods?limit=1", nil); return err }); err != nil {
+	// This list fails until the apiserver's cache has the pods.
+	last, err := l.stored.etcd.Get(ctx, "/registry/pods/")
+	if err != nil {
+		return err
+	}
+	cached := fmt.Sprint("/api/v1/namespaces/default/pods?resourceVersion=", last.Header.Revision)
+	if err := wait.Within(largestTimeout, func() error { _, err := get(ctx, admin, cached, nil); return err }); err != nil {
 		return err
 	}
 	figures := newTable(l.out, "", "phase", "seconds", "CPU s: shard nodes", "proxies", "apiserver", "")
