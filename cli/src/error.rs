@@ -23,6 +23,9 @@ pub(crate) enum CliError {
     /// A benchmark ran to its end, but requests failed or the planned rate was missed.
     #[error("the results are not valid: {0}")]
     InvalidResults(String),
+    /// A benchmark missed a `--require`.
+    #[error("{0}")]
+    Unmet(String),
     /// A failure that the command has described in its output.
     #[error("the command failed")]
     Reported,
@@ -45,6 +48,7 @@ impl CliError {
         match self {
             Self::Usage(_) => ExitCode::from(2),
             Self::InvalidResults(_) => ExitCode::from(3),
+            Self::Unmet(_) => ExitCode::from(4),
             Self::Failed { .. } | Self::Stopped(_) | Self::Reported => ExitCode::FAILURE,
         }
     }
@@ -54,7 +58,9 @@ impl CliError {
 #[expect(clippy::print_stderr, reason = "fatal errors are for the user, not for the log")]
 pub(crate) fn report(error: &CliError) {
     match error {
-        CliError::Usage(_) | CliError::Stopped(_) | CliError::InvalidResults(_) => eprintln!("weir: {error}"),
+        CliError::Usage(_) | CliError::Stopped(_) | CliError::InvalidResults(_) | CliError::Unmet(_) => {
+            eprintln!("weir: {error}");
+        }
         CliError::Failed { operation, source } => eprintln!("weir: {operation}: {source:#}"),
         CliError::Reported => {}
     }

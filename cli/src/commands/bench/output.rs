@@ -72,19 +72,9 @@ impl OutputArguments {
         measured?;
         match document.misses().as_slice() {
             [] => check_validity(&report.rows),
-            misses => exit_unmet(misses),
+            misses => Err(CliError::Unmet(misses.join("\n"))),
         }
     }
-}
-
-#[expect(
-    clippy::disallowed_methods,
-    clippy::print_stderr,
-    reason = "the reports are written, and no task has work left"
-)]
-fn exit_unmet(misses: &[String]) -> ! {
-    eprintln!("weir: {}", misses.join("\n"));
-    std::process::exit(4)
 }
 
 fn unwritable(option: &str, path: &Path, error: &std::io::Error) -> CliError {
