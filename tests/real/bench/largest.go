@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"net/http"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -28,6 +29,8 @@ const (
 	wholeWatchers = 20
 	// largestWriteRate updates each pod every ten minutes.
 	largestWriteRate = 250
+	// maxOpening limits the clients that await a response. With more, this process stalls its own handshakes.
+	maxOpening = 200
 	// largestTimeout limits each wait.
 	largestTimeout = 10 * time.Minute
 )
@@ -42,6 +45,8 @@ type largestRun struct {
 	watching context.Context
 	// events counts the changes that the watches have received, and rejections their 429s.
 	events, rejections atomic.Int64
+	// opening has an element for each client that awaits a response.
+	opening chan struct{}
 	// peaks is the peak resident memory of each member.
 	peaks map[*cluster.Member]int64
 }
@@ -63,7 +68,7 @@ func runLargest(ctx context.Context, s settings) error {
 		b.out = io.MultiWriter(b.out, &output)
 		fmt.Fprintf(b.out, "%s; %s pods of %.1f KB, %s watchers of a node each and %d of all pods.\n",
 			heading, thousands(stored.count), float64(stored.jsonBytes)/1e3, thousands(nodes), wholeWatchers)
-		return (&largestRun{testbed: b, stored: stored, peaks: map[*cluster.Member]int64{}}).run(ctx)
+		return (&largestRun{testbed: b, stored: stored, opening: make(chan struct{}, maxOpening), peaks: map[*cluster.Member]int64{}}).run(ctx)
 	})
 	if err != nil || s.document == "" {
 		return err
@@ -173,10 +178,15 @@ func (l *largestRun) watch(ctx context.Context, n int, synced *atomic.Int64) err
 	}
 	c := newClient(l.weir.Endpoint(n), fmt.Sprint("watcher-", n))
 	defer c.Close()
-	response, err := open(ctx, c, path, withGzip(accept))
+	send := func() (*http.Response, error) {
+		l.opening <- struct{}{}
+		defer func() { <-l.opening }()
+		return open(ctx, c, path, withGzip(accept))
+	}
+	response, err := send()
 	for err == statusError("429 Too Many Requests") && sleep(ctx, time.Second+rand.N(time.Second)) == nil {
 		l.rejections.Add(1)
-		response, err = open(ctx, c, path, withGzip(accept))
+		response, err = send()
 	}
 	if err != nil {
 		return err
