@@ -5,6 +5,7 @@ package ordinary
 import (
 	"bytes"
 	"compress/gzip"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -44,9 +45,13 @@ func TestOnlyChangedSegmentsLeaveTheShards(t *testing.T) {
 	// compare waits until the plain list has the text, and returns the part of its size that the compressed one took from the shards.
 	compare := func(text string, count int) (share float64) {
 		wait.Eventually(t, "the mirror has "+text, waitTimeout, func() error {
-			plain := through.Must(t, client.Request{Path: path + "?resourceVersion=0"})
+			plain, errPlain := through.Send(t.Context(), client.Request{Path: path + "?resourceVersion=0"})
 			before := fromShards()
-			compressed := through.Must(t, client.Request{Path: path + "?resourceVersion=0", Header: http.Header{"Accept-Encoding": {"gzip"}}})
+			compressed, errCompressed := through.Send(t.Context(), client.Request{Path: path + "?resourceVersion=0", Header: http.Header{"Accept-Encoding": {"gzip"}}})
+			// The mirror of the earlier definition takes its unfinished lists with it.
+			if err := errors.Join(errPlain, errCompressed); err != nil {
+				return err
+			}
 			share = float64(fromShards()-before) / float64(len(plain.Body))
 			if found := bytes.Count(plain.Body, []byte(text)); found != count || !client.FromMirror(plain.Header) || !client.FromMirror(compressed.Header) {
 				return fmt.Errorf("%d objects have it, from %q", found, plain.Header.Get(client.AnsweredByHeader))
