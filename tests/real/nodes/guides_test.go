@@ -116,5 +116,5 @@ func TestTheBenchmarkRunsAsAJob(t *testing.T) {
 	})
 	script := block(t, "docs/guides/benchmarking.md", "kind: Job")
 	small := strings.NewReplacer("IMAGE", weirImage, "--nodes=100", "--nodes=1, --duration=1s", "p99<1s", "p99<60s", `cpu: "1"`, "cpu: 10m")
-	assertContains(t, sh(t, small.Replace(script)), "system:serviceaccount:benchmark:default", "fleet of 1 nodes, restart")
+	assertContains(t, sh(t, small.Replace(script)), "the load cost the apiserver", "fleet of 1 nodes, restart")
 }

@@ -55,6 +55,8 @@ async fn cached_list_bodies_are_evicted_first() {
     shared().await;
     let (mirrored, cached) = (used_bytes(&world), world.mirrors.body_cache().bytes());
     world.check_memory(mirrored + cached - 1, 400);
+    assert!((1..cached).contains(&world.mirrors.body_cache().bytes()), "only a part goes");
+    world.check_memory(mirrored, 400);
     assert_eq!(
         (world.mirrors.body_cache().bytes(), used_bytes(&world)),
         (0, mirrored),
