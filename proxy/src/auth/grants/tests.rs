@@ -341,7 +341,7 @@ impl Fixture {
     /// Registers a watch of bob's that may be decided locally.
     fn local_watch(&self, namespace: &str) -> WatchGrant {
         let grant = self.watch("bob", namespace);
-        let read = Attributes::parse(&format!("/api/v1/namespaces/{namespace}/pods?watch=1")).unwrap();
+        let read = Attributes::parse(&format!("/api/v1/watch/namespaces/{namespace}/pods/bob")).unwrap();
         self.grants.set_attributes(grant.key, read);
         self.identify("bob", "bob", "devs");
         grant
