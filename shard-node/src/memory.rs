@@ -20,6 +20,7 @@ mod ranking;
 #[cfg(test)]
 mod tests;
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -102,7 +103,8 @@ pub struct MemoryLimiter<H> {
     holder: Arc<H>,
     pressure: MemoryPressure,
     metrics: MemoryMetrics,
-    ranking: Mutex<Ranking>,
+    /// The released type is unwind safe.
+    ranking: AssertUnwindSafe<Mutex<Ranking>>,
     /// The epoch of the stores' clock.
     started: Instant,
 }
@@ -125,7 +127,7 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
         metrics: MemoryMetrics,
     ) -> Self {
         metrics.limit.set(i64::try_from(limit).unwrap_or(i64::MAX));
-        Self { limit, holder, pressure, metrics, ranking: Mutex::default(), started }
+        Self { limit, holder, pressure, metrics, ranking: AssertUnwindSafe::default(), started }
     }
 
     /// Checks the limit every `check_interval`, and more often while a list is loading. Runs until dropped.
