@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use moka::future::Cache;
+use moka::policy::EvictionPolicy;
 use weir_core::internal::Fingerprint;
 use weir_core::{MirrorId, Object};
 
@@ -19,6 +20,8 @@ use crate::shards::item::Item;
 const MIN_BYTES: u64 = 128 << 20;
 /// How long an unused segment is cached.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+/// A full cache takes one new segment in so many.
+const ADMISSION_ODDS: u32 = 32;
 /// The cache's own memory for an entry, roughly.
 const BYTES_PER_ENTRY: usize = 256;
 
@@ -59,8 +62,7 @@ struct Entry {
 }
 
 impl SegmentCache {
-    /// A cache of a quarter of the process's memory limit. Once it is full, it admits only segments that are read more
-    /// often than those it has, so a list that is too long for it keeps a part of its segments.
+    /// A cache of a quarter of the process's memory limit.
     pub(super) fn for_limit(memory_limit: u64) -> Self {
         Self::with_capacity(MIN_BYTES.max(memory_limit / 4))
     }
@@ -70,7 +72,16 @@ impl SegmentCache {
             let bytes = BYTES_PER_ENTRY + size_of_val(&*entry.objects) + entry.compressed.len();
             u32::try_from(bytes).unwrap_or(u32::MAX)
         };
-        Self(Cache::builder().weigher(weight).max_capacity(bytes).time_to_idle(IDLE_TIMEOUT).build())
+        let builder = Cache::builder().eviction_policy(EvictionPolicy::lru());
+        Self(builder.weigher(weight).max_capacity(bytes).time_to_idle(IDLE_TIMEOUT).build())
+    }
+
+    /// Whether to cache a segment. If a full cache took them all, a long list would evict each one before its next use.
+    fn admits(&self, key: &Key) -> bool {
+        // The size lags behind the last insertions.
+        let has_room =
+            self.0.policy().max_capacity().is_none_or(|bytes| self.0.weighted_size() < bytes - bytes / 8);
+        has_room || self.0.contains_key(key) || rand::random_ratio(1, ADMISSION_ODDS)
     }
 
     pub(crate) fn of(&self, id: &MirrorId) -> MirrorSegments {
@@ -127,6 +138,9 @@ impl MirrorSegments {
     ) -> Bytes {
         let objects: Box<[_]> = objects.iter().map(|object| Fingerprint::of(object)).collect();
         let key = self.key(framing, objects.iter().map(|object| object.uid_hash));
+        if !self.cache.admits(&key) {
+            return compress();
+        }
         let make = async { Arc::new(Entry { objects: objects.clone(), compressed: compress() }) };
         let entry = self.cache.0.entry(key).or_insert_with_if(make, |cached| cached.objects != objects);
         let entry = entry.await.into_value();
