@@ -27,11 +27,12 @@ pub mod memory;
 pub mod internal {
     pub use crate::load::fill::clean::clean_fleet;
     pub use crate::load::fleet::FleetSettings;
-    pub use crate::load::meter::{MeterOptions, attach_meter};
+    pub use crate::load::meter::attach_meter;
     pub use crate::load::profile::{Profile, ProfileError};
     pub use crate::load::report::document::Document;
     pub use crate::load::report::require::Requirement;
     pub use crate::load::report::summary::DECISIVE_ROUNDS;
+    pub use crate::load::target::meter::MeterOptions;
     pub use crate::load::target::origin::{OriginError, load_origin};
     pub use crate::load::workload::Workload;
 }

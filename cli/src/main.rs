@@ -6,6 +6,7 @@ mod admin_client;
 mod allocator;
 mod args;
 mod assemble;
+mod certificates;
 mod client_kubeconfig;
 mod commands;
 mod error;

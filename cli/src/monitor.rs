@@ -28,7 +28,7 @@ use self::addresses::ClientAddresses;
 use self::clients::TopClients;
 use self::history::{History, Sample};
 pub(crate) use self::mirrors::MirrorOwner;
-use crate::process::certificates::Certificates;
+use crate::certificates::Certificates;
 use crate::report::status::{LocalAuthorization, Memory, OwnRequests, Requests, Retry, StatusReport};
 use crate::report::text::Text;
 use crate::report::top::TopReport;

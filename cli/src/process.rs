@@ -1,6 +1,5 @@
 //! Process setup shared by the commands: the runtime, signals, the admin server and shutdown.
 
-pub(crate) mod certificates;
 mod heap;
 pub(crate) mod memory;
 mod mirrors;
@@ -18,9 +17,9 @@ use weir_daemon::reload::ReloadMetrics;
 use weir_daemon::{Lifecycle, Signals, StopCause};
 use weir_proxy::drain::Drain;
 
-use self::certificates::Certificates;
 use self::heap::HeapMetric;
 use crate::args::common::CommonArguments;
+use crate::certificates::Certificates;
 use crate::error::CliError;
 use crate::monitor::Monitor;
 

@@ -4,13 +4,13 @@
 mod events;
 mod json;
 mod protobuf;
-mod stream;
 
 use serde::Deserialize;
 use weir_core::{ObjectKey, ResourceVersion};
 
+pub(super) use self::events::Frame;
 pub use self::events::{Event, EventCache, EventKind, LineBuffer};
-pub(crate) use self::stream::{EventStream, SizedEvent};
+pub(super) use self::protobuf::frame as protobuf_frame;
 
 /// A list, or a page of one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -122,10 +122,10 @@ pub(crate) fn status_message(body: &[u8]) -> String {
 
 /// The body of an error response, or the object of an ERROR event.
 #[derive(Deserialize)]
-struct Status {
+pub(crate) struct Status {
     #[serde(default)]
-    code: u16,
-    message: String,
+    pub(super) code: u16,
+    pub(super) message: String,
 }
 
 impl Status {

@@ -5,6 +5,7 @@
 
 pub(crate) mod clean;
 mod objects;
+pub(super) mod resources;
 mod sizing;
 
 use std::time::Duration;

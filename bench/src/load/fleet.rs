@@ -15,7 +15,6 @@ use futures_util::{StreamExt as _, stream};
 use http::StatusCode;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-pub(super) use self::layout::{FLEET_RESOURCES, PASSING_POD};
 use self::layout::{MEMBERS_PER_NODE, Member};
 use self::members::Collections;
 use self::pods::PodLife;

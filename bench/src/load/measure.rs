@@ -3,13 +3,12 @@
 use super::controllers::ControllerSettings;
 use super::kubelets::KubeletSettings;
 use super::lists::ListSettings;
-use super::report::{Report, Row};
+use super::report::Row;
 use super::run::{Endpoint, RunError};
 use super::schedule::Plan;
 use super::soak::SoakSettings;
 use super::storm::StormSettings;
 use super::watches::WatchSettings;
-use super::workload::Workload;
 
 /// A scenario and its settings.
 #[derive(Clone, Debug)]
@@ -45,11 +44,6 @@ pub enum Endpoints {
 }
 
 impl Scenario {
-    /// Runs the scenario and adds its results to `report`. Completed rounds are kept if a later one fails.
-    pub async fn run(&self, endpoints: &Endpoints, plan: Plan, report: &mut Report) -> Result<(), RunError> {
-        Workload::Planned(self.clone(), plan).run(endpoints, report).await
-    }
-
     pub(super) async fn rows(&self, endpoint: &Endpoint, plan: Plan) -> Result<Vec<Row>, RunError> {
         Ok(match self {
             Self::Lists(settings) => vec![Box::pin(settings.run(endpoint, plan)).await?],

@@ -1,50 +1,23 @@
 //! Measures what a load costs the server, less its idle cost, and collects the facts that a report names.
 
 mod lateness;
-mod metrics;
 mod subject;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use self::lateness::Lateness;
-use self::metrics::{IdleCost, Scrape, ScrapeError};
-pub(crate) use self::subject::Subject;
-use super::client::{ClientOptions, Encoding, LoadClient};
+use super::client::{ApiRequest, ClientOptions, Encoding, LoadClient};
+use super::report::subject::Subject;
 use super::report::{Figure, Row};
 use super::run::{Endpoint, RunError, Tally};
+use super::server_cost::{IdleCost, Scrape, ScrapeError};
 use super::servers::UsageSnapshot;
-
-/// What to measure besides the responses.
-#[derive(Clone, Copy, Default)]
-pub struct MeterOptions {
-    /// Whether to read the server's `/metrics`.
-    pub scrapes: bool,
-    /// The length of the idle period. With zero, no idle cost is subtracted.
-    pub idle: Duration,
-    /// Is awaited with `begin` before each measurement, and with `end` after it.
-    pub step: Option<fn(&'static str) -> BoxFuture<'static, ()>>,
-}
-
-/// The meter of one endpoint. The default sends no requests.
-#[derive(Default)]
-pub(crate) struct Meter {
-    options: MeterOptions,
-    scraper: Option<Scraper>,
-    /// The cores that the endpoint's local processes used while idle.
-    idle_cores: f64,
-    pub(crate) subject: Mutex<Subject>,
-}
-
-struct Scraper {
-    /// It has one connection, which a load balancer keeps at one instance.
-    client: LoadClient,
-    idle: IdleCost,
-}
+use super::target::meter::{Meter, MeterOptions, Scraper};
 
 /// A measurement that has begun.
 pub(crate) struct Window<'a> {
@@ -77,34 +50,22 @@ impl Meter {
         let client = LoadClient::new(endpoint.target.clone(), manner, endpoint.lifecycle.clone());
         let subject = Mutex::new(Subject::identify(&client).await?);
         let mut meter = Self { options, subject, ..Self::default() };
-        let twice = async || Ok([Scrape::read(&client).await?, Scrape::read(&client).await?]);
+        let twice = async || Ok([read_metrics(client.clone()).await?, read_metrics(client.clone()).await?]);
         let scrapes = if options.scrapes { meter.or_note(twice().await) } else { None };
         if !options.idle.is_zero() && (scrapes.is_some() || !endpoint.pids.is_empty()) {
             meter.idle_cores = idle_cores(endpoint, options.idle).await?;
         }
         let Some([first, second]) = scrapes else { return Ok(meter) };
         let idle = async {
-            let third = if options.idle.is_zero() { None } else { Some(Scrape::read(&client).await?) };
-            if !Scrape::read(&endpoint.client()).await?.is_same_instance(&first) {
+            let third = if options.idle.is_zero() { None } else { Some(read_metrics(client.clone()).await?) };
+            if !read_metrics(endpoint.client()).await?.is_same_instance(&first) {
                 meter.note("connections reach different apiservers, and the cost is that of only one");
             }
             IdleCost::new(&first, &second, third.as_ref())
         };
         let idle = meter.or_note(idle.await);
-        Ok(Self { scraper: idle.map(|idle| Scraper { client, idle }), ..meter })
-    }
-
-    /// Adds a sentence to the report, once.
-    pub(crate) fn note(&self, text: &str) {
-        self.subject.lock().notes.insert(text.to_owned());
-    }
-
-    /// Records that the load reads at least so many objects of a resource.
-    pub(crate) fn record_objects(&self, resource: &str, count: usize) {
-        let mut subject = self.subject.lock();
-        if subject.objects.get(resource).is_none_or(|known| *known < count) {
-            subject.objects.insert(resource.to_owned(), count);
-        }
+        let read = Box::new(move || read_metrics(client.clone()).boxed());
+        Ok(Self { scraper: idle.map(|idle| Scraper { read, idle }), ..meter })
     }
 
     fn or_note<T>(&self, result: Result<T, ScrapeError>) -> Option<T> {
@@ -151,9 +112,16 @@ impl<'a> Window<'a> {
     }
 }
 
+async fn read_metrics(client: LoadClient) -> Result<Scrape, ScrapeError> {
+    let at = Instant::now();
+    let body = client.fetch(&ApiRequest { accept: "text/plain", ..ApiRequest::get("/metrics") }).await;
+    let body = body.map_err(|error| ScrapeError::Request(error.to_string()))?;
+    Scrape::parse(&String::from_utf8_lossy(&body), at)
+}
+
 async fn scrape(endpoint: &Endpoint) -> Option<Scrape> {
     let meter = &endpoint.target.meter;
-    let read = Box::pin(Scrape::read(&meter.scraper.as_ref()?.client));
+    let read = (meter.scraper.as_ref()?.read)();
     meter.or_note(endpoint.lifecycle.token().run_until_cancelled(read).await?)
 }
 

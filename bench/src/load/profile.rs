@@ -1,6 +1,7 @@
 //! Profile workload: phases of weighted requests for any resource, from a load profile of kperf.
 
 mod file;
+mod mapping;
 mod request;
 mod sender;
 
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-pub use self::file::ProfileError;
+pub use self::mapping::ProfileError;
 use self::request::ProfileRequest;
 use self::sender::Sender;
 use super::client::{ClientOptions, Encoding, HttpVersion, LoadClient};

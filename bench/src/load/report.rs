@@ -4,6 +4,7 @@ pub mod compare;
 pub(crate) mod document;
 mod html;
 pub(crate) mod require;
+pub(super) mod subject;
 pub(crate) mod summary;
 mod table;
 

@@ -3,6 +3,7 @@
 //! A benchmark can overload a server, so non-loopback targets are rejected unless the user opts in.
 //! Connections use the same resolved addresses that were checked.
 
+pub(crate) mod meter;
 pub(crate) mod origin;
 
 use std::io;
@@ -24,7 +25,7 @@ use rustls_pki_types::{CertificateDer, ServerName};
 use weir_upstream::Origin;
 use weir_upstream::internal::ServerAccess;
 
-use super::meter::Meter;
+use self::meter::Meter;
 
 /// How a target is specified.
 #[derive(Clone, Debug)]

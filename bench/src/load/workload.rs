@@ -27,6 +27,13 @@ pub enum Workload {
     Profile(Profile),
 }
 
+impl Scenario {
+    /// Runs the scenario and adds its results to `report`. Completed rounds are kept if a later one fails.
+    pub async fn run(&self, endpoints: &Endpoints, plan: Plan, report: &mut Report) -> Result<(), RunError> {
+        Workload::Planned(self.clone(), plan).run(endpoints, report).await
+    }
+}
+
 impl Workload {
     /// The time that the load takes at one endpoint, as far as it is known in advance.
     pub fn planned(&self) -> Duration {

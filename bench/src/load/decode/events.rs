@@ -85,7 +85,7 @@ pub(super) struct RawMetadata<'a> {
 }
 
 /// One message of a watch.
-pub(super) enum Frame {
+pub(crate) enum Frame {
     Event(Event),
     Error(Status),
 }
@@ -109,7 +109,7 @@ impl Event {
 }
 
 impl Frame {
-    pub(super) fn from_json(line: &[u8]) -> Result<Self, DecodeError> {
+    pub(crate) fn from_json(line: &[u8]) -> Result<Self, DecodeError> {
         let RawEvent { kind, object } = serde_json::from_slice(line)?;
         if kind == "ERROR" {
             return Ok(Self::Error(Status::parse(object.get().as_bytes())));
@@ -180,7 +180,7 @@ impl EventCache {
     }
 
     /// Clears the scheduled time of an event that only inherited it.
-    pub(super) fn attribute(&self, mut event: Event) -> Arc<Event> {
+    pub(crate) fn attribute(&self, mut event: Event) -> Arc<Event> {
         if let (Some(due), Some(number)) = (event.due_nanos, event.number)
             && *self.0.lock().writes.entry((due, number)).or_insert(event.rv) != event.rv
         {

@@ -63,7 +63,7 @@ pub(super) fn item(object: &[u8], revision: ParseRevision) -> Result<DecodedItem
 }
 
 /// Decodes a watch event, without its length prefix.
-pub(super) fn frame(event: &[u8]) -> Result<Frame, DecodeError> {
+pub(crate) fn frame(event: &[u8]) -> Result<Frame, DecodeError> {
     let kind = string(event, EVENT_TYPE)?;
     let object = find(find(event, EVENT_OBJECT)?, EXTENSION_RAW)?;
     let envelope = object.strip_prefix(MAGIC).ok_or(DecodeError::Protobuf("an event has no object"))?;

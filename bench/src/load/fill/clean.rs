@@ -8,11 +8,11 @@ use http::StatusCode;
 use tokio::time::{Instant, sleep};
 use weir_core::ObjectKey;
 
+use super::resources::{FLEET_RESOURCES, PASSING_POD};
 use super::{request_error, send_with_retries};
 use crate::load::client::{ApiRequest, LoadClient, RequestError, media_types};
 use crate::load::collection::{OWN_OBJECTS, PREFIX, ResourceKind, quote};
 use crate::load::decode::DecodedList;
-use crate::load::fleet::{FLEET_RESOURCES, PASSING_POD};
 use crate::load::run::{Endpoint, RunError};
 
 const NAMESPACES: &str = "/api/v1/namespaces";

@@ -14,11 +14,12 @@ use tokio::time::{sleep, timeout};
 use weir_daemon::tls::parse_key_pair;
 
 use super::FleetSettings;
-use super::layout::{MEMBERS_PER_NODE, Member, SIGNING_REQUESTS};
+use super::layout::{MEMBERS_PER_NODE, Member};
 use super::objects::{CONCURRENCY, creation};
 use crate::load::client::{ApiRequest, LoadClient};
 use crate::load::fill;
-use crate::load::meter::Subject;
+use crate::load::fill::resources::SIGNING_REQUESTS;
+use crate::load::report::subject::Subject;
 use crate::load::run::{Endpoint, RunError};
 use crate::load::target::Target;
 

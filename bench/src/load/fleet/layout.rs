@@ -19,44 +19,12 @@ pub(super) const MEMBERS_PER_NODE: usize = ACCOUNTS.len();
 const AGENT_WATCHES: usize = 5;
 const KUBELET_WATCHES: usize = 5 + 2 * MOUNTS;
 
-/// Name prefix of the pods that start and end.
-pub(crate) const PASSING_POD: &str = "passing-";
-
-/// A resource outside the core group.
-#[derive(Clone, Copy)]
-pub(crate) struct Resource {
-    group: &'static str,
-    plural: &'static str,
-}
-
-const RBAC: &str = "rbac.authorization.k8s.io";
-pub(super) const CLUSTER_ROLES: Resource = Resource { group: RBAC, plural: "clusterroles" };
-pub(super) const CLUSTER_BINDINGS: Resource = Resource { group: RBAC, plural: "clusterrolebindings" };
-pub(super) const BINDINGS: Resource = Resource { group: RBAC, plural: "rolebindings" };
-pub(super) const SLICES: Resource = Resource { group: "discovery.k8s.io", plural: "endpointslices" };
-pub(super) const SIGNING_REQUESTS: Resource =
-    Resource { group: "certificates.k8s.io", plural: "certificatesigningrequests" };
-/// The resources that a fleet creates besides those of a fill.
-pub(crate) const FLEET_RESOURCES: [Resource; 5] =
-    [CLUSTER_BINDINGS, BINDINGS, CLUSTER_ROLES, SLICES, SIGNING_REQUESTS];
-
 /// A kubelet or an agent.
 #[derive(Clone, Copy)]
 pub(super) struct Member {
     pub(super) node: usize,
     /// An index of `ACCOUNTS`.
     role: usize,
-}
-
-impl Resource {
-    /// The path of the collection, in one namespace or in all.
-    pub(crate) fn collection(self, namespace: &str) -> String {
-        let Self { group, plural } = self;
-        match namespace {
-            "" => format!("/apis/{group}/v1/{plural}"),
-            namespace => format!("/apis/{group}/v1/namespaces/{namespace}/{plural}"),
-        }
-    }
 }
 
 impl Member {

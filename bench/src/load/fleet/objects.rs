@@ -12,6 +12,7 @@ use super::layout::{self, ACCOUNTS, MEMBERS_PER_NODE, MOUNTED_KINDS, MOUNTS, Mem
 use crate::load::client::{ApiRequest, LoadClient};
 use crate::load::collection::ResourceKind;
 use crate::load::fill::clean::labelled;
+use crate::load::fill::resources;
 use crate::load::fill::{self, FillSettings, MANAGED_BY, MANAGER, NODE_BYTES};
 use crate::load::run::{Endpoint, RunError};
 
@@ -120,8 +121,9 @@ fn roles() -> Vec<ApiRequest> {
         read("storage.k8s.io", &["csidrivers"]),
         read("node.k8s.io", &["runtimeclasses"]),
     ];
-    let role =
-        |name, rules: &[Value]| creation(layout::CLUSTER_ROLES.collection(""), name, json!({"rules": rules}));
+    let role = |name, rules: &[Value]| {
+        creation(resources::CLUSTER_ROLES.collection(""), name, json!({"rules": rules}))
+    };
     vec![role(FLEET_ROLE, &everywhere), role(MOUNTS_ROLE, &[read("", &["configmaps", "secrets"])])]
 }
 
@@ -135,8 +137,8 @@ fn accounts(number: usize) -> Vec<ApiRequest> {
         json!({"roleRef": {"kind": "ClusterRole", "name": role}, "subjects": accounts.iter().map(subject).collect::<Vec<_>>()})
     };
     let bindings = [
-        creation(layout::CLUSTER_BINDINGS.collection(""), &namespace, binding(FLEET_ROLE, all)),
-        creation(layout::BINDINGS.collection(&namespace), MOUNTS_ROLE, binding(MOUNTS_ROLE, kubelet)),
+        creation(resources::CLUSTER_BINDINGS.collection(""), &namespace, binding(FLEET_ROLE, all)),
+        creation(resources::BINDINGS.collection(&namespace), MOUNTS_ROLE, binding(MOUNTS_ROLE, kubelet)),
     ];
     let accounts = all
         .iter()
@@ -150,7 +152,7 @@ fn slice(number: usize) -> ApiRequest {
     let endpoints: Vec<_> =
         (1..=10).map(|host| json!({"addresses": [format!("198.19.{number}.{host}")]})).collect();
     creation(
-        layout::SLICES.collection(key.namespace()),
+        resources::SLICES.collection(key.namespace()),
         key.name(),
         json!({"addressType": "IPv4", "endpoints": endpoints}),
     )

@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 use weir_core::{ObjectKey, ResourceVersion};
 
-use super::layout::{MEMBERS_PER_NODE, MOUNTS, Member, PASSING_POD, node_namespace};
+use super::layout::{MEMBERS_PER_NODE, MOUNTS, Member, node_namespace};
 use super::members::Collections;
 use super::objects;
 use crate::load::check::Violation;
@@ -16,6 +16,7 @@ use crate::load::client::retry::CLIENT_GO_RETRIES;
 use crate::load::client::{ApiRequest, LoadClient, RequestError, media_types};
 use crate::load::collection::ResourceKind;
 use crate::load::decode::DecodedItem;
+use crate::load::fill::resources::PASSING_POD;
 use crate::load::run::{Outcome, ReadError, RunError};
 use crate::load::watchers::{Supervisor, WatchHandle, WatchStyle, watch_timeout};
 

@@ -1,27 +1,13 @@
-//! The server, the identity and the data of a run.
+//! Learns the subject of a run from its server, and passes it to the report.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::load::client::{ApiRequest, LoadClient, RequestError};
-use crate::load::run::RunError;
-
-/// The facts about one endpoint. Those that the server does not tell are `None`.
-#[derive(Clone, Debug, Default, Serialize)]
-pub(crate) struct Subject {
-    pub(crate) name: String,
-    pub(crate) server_version: Option<String>,
-    pub(crate) through_weir: bool,
-    pub(crate) user: Option<String>,
-    pub(crate) groups: Vec<String>,
-    /// The credentials of the reading clients, unless they are the user's.
-    pub(crate) clients: Option<String>,
-    /// The objects that the load reads, by resource.
-    pub(crate) objects: BTreeMap<String, usize>,
-    pub(crate) notes: BTreeSet<String>,
-}
+use crate::load::report::Report;
+use crate::load::report::document::Document;
+use crate::load::report::require::Requirement;
+use crate::load::report::subject::Subject;
+use crate::load::run::{Endpoint, RunError};
 
 impl Subject {
     /// Asks the server for its version, and who the client is.
@@ -55,14 +41,17 @@ impl Subject {
         let (body, _) = response.body.read_to_end().await.unwrap_or_default();
         Ok(serde_json::from_slice(&body).unwrap_or_default())
     }
+}
 
-    /// The facts for a report on the endpoint `name`.
-    pub(crate) fn reported_as(&self, name: &str) -> Self {
-        let mut subject = Self { name: name.to_owned(), ..self.clone() };
-        if self.clients.is_none() && self.groups.iter().any(|group| group == "system:masters") {
-            let note = "the user is in system:masters, which is exempt from flow control; other users may be queued or rejected";
-            subject.notes.insert(note.to_owned());
-        }
-        subject
+impl<'a> Document<'a> {
+    /// Judges a report on these endpoints.
+    pub fn new(
+        report: &'a Report,
+        endpoints: &[&Endpoint],
+        requirements: &[Requirement],
+        error: Option<String>,
+    ) -> Self {
+        let subject = |endpoint: &&Endpoint| endpoint.target.meter.subject.lock().reported_as(&endpoint.name);
+        Self::of_subjects(report, endpoints.iter().map(subject).collect(), requirements, error)
     }
 }

@@ -5,7 +5,7 @@ use http::Method;
 use rand::distr::{Alphanumeric, SampleString as _};
 use serde_json::{Value, json};
 
-use super::file::{Mapping, ProfileError};
+use super::mapping::{Mapping, ProfileError};
 use crate::load::client::{ApiRequest, media_types};
 use crate::load::collection::{INITIAL_EVENTS, quote};
 

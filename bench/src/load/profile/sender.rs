@@ -12,7 +12,8 @@ use super::request::{ProfileRequest, Verb};
 use crate::load::check::{Violation, WatchCheck, WatchStart};
 use crate::load::client::{ApiRequest, LoadClient, RequestError, ResponseBody};
 use crate::load::collection::Scope;
-use crate::load::decode::{DecodedItem, DecodedList, EventCache, EventStream};
+use crate::load::decode::{DecodedItem, DecodedList, EventCache};
+use crate::load::event_stream::EventStream;
 use crate::load::run::{Endpoint, Outcome, ReadError, RunError, Tally};
 
 /// kperf's timeout for a request with its retries.

@@ -2,12 +2,11 @@
 
 use serde::Serialize;
 
+use super::Report;
 use super::require::{Finding, Requirement};
+use super::subject::Subject;
 use super::summary::{Verdict, answer, cost_cells, verdict_cells, verdicts};
 use super::table::{aligned, table};
-use super::{Report, html};
-use crate::load::meter::Subject;
-use crate::load::run::Endpoint;
 
 /// Everything that `weir bench` prints and writes.
 #[derive(Debug, Serialize)]
@@ -22,17 +21,16 @@ pub struct Document<'a> {
 
 impl<'a> Document<'a> {
     /// Judges a report.
-    pub fn new(
+    pub(crate) fn of_subjects(
         report: &'a Report,
-        endpoints: &[&Endpoint],
+        endpoints: Vec<Subject>,
         requirements: &[Requirement],
         error: Option<String>,
     ) -> Self {
-        let subject = |endpoint: &&Endpoint| endpoint.target.meter.subject.lock().reported_as(&endpoint.name);
         Self {
             report,
             error,
-            endpoints: endpoints.iter().map(subject).collect(),
+            endpoints,
             verdicts: verdicts(report),
             requirements: requirements.iter().map(|requirement| requirement.check(&report.rows)).collect(),
         }
@@ -45,11 +43,6 @@ impl<'a> Document<'a> {
         let parts =
             [table(&self.report.rows), aligned(&ratios), aligned(&cost_cells(&self.report.rows)), sentences];
         parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n")
-    }
-
-    /// A self-contained page, with the answer first.
-    pub fn html(&self) -> String {
-        html::page(self)
     }
 
     /// A sentence for each row that misses a requirement.

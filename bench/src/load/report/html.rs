@@ -29,10 +29,17 @@ struct Section<'a> {
 
 /// Renders the report as an HTML page.
 pub fn html(report: &Report) -> String {
-    page(&Document::new(report, &[], &[], None))
+    page(&Document::of_subjects(report, Vec::new(), &[], None))
 }
 
-pub(super) fn page(document: &Document<'_>) -> String {
+impl Document<'_> {
+    /// A self-contained page, with the answer first.
+    pub fn html(&self) -> String {
+        page(self)
+    }
+}
+
+fn page(document: &Document<'_>) -> String {
     let report = document.report;
     let Report { version, began, processors, command, rows, comparisons } = report;
     let mut page = HEAD.to_owned();

@@ -1,4 +1,4 @@
-//! Starts watchers, waits for their progress, and reports the first one that fails.
+//! Waits for the progress of watchers, and reports the first one that fails.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,7 +11,6 @@ use weir_core::ResourceVersion;
 
 use super::spec::{SyncMode, WatchSpec};
 use super::stats::PhaseStats;
-use super::watcher::Watcher;
 use crate::load::decode::EventCache;
 use crate::load::run::{Endpoint, RunError};
 use crate::load::writer::Clock;
@@ -27,8 +26,8 @@ pub(crate) struct Supervisor {
     pub(super) begin: SyncMode,
     pub(super) event_cache: EventCache,
     pub(super) clock: Clock,
-    error: Mutex<Option<RunError>>,
-    failed: CancellationToken,
+    pub(super) error: Mutex<Option<RunError>>,
+    pub(super) failed: CancellationToken,
 }
 
 /// The requests of a watcher.
@@ -47,7 +46,7 @@ pub(super) struct WatchProgress {
     pub(super) is_connected: AtomicBool,
     pub(super) synced: CancellationToken,
     pub(super) stop: CancellationToken,
-    verified: CancellationToken,
+    pub(super) verified: CancellationToken,
 }
 
 /// A running watcher. Dropping it stops the watcher.
@@ -64,37 +63,6 @@ impl Supervisor {
             error: Mutex::default(),
             failed: CancellationToken::new(),
         })
-    }
-
-    /// Starts a watcher, and waits until it is in sync. That latency counts from `since`.
-    pub(crate) async fn start(
-        self: &Arc<Self>,
-        spec: WatchSpec,
-        style: WatchStyle,
-        since: Instant,
-    ) -> WatchHandle {
-        let progress = Arc::new(WatchProgress {
-            spec,
-            reached: AtomicU64::new(0),
-            is_connected: AtomicBool::new(false),
-            synced: CancellationToken::new(),
-            stop: CancellationToken::new(),
-            verified: CancellationToken::new(),
-        });
-        let handle = WatchHandle(progress.clone());
-        let supervisor = self.clone();
-        let task = Box::pin(async move {
-            match Watcher::new(&supervisor, &progress, style, since).run().await {
-                Ok(()) => progress.verified.cancel(),
-                Err(error) => {
-                    supervisor.error.lock().get_or_insert(error);
-                    supervisor.failed.cancel();
-                }
-            }
-        });
-        self.endpoint.lifecycle.spawn_until_shutdown("watcher", task);
-        handle.0.synced.cancelled().await;
-        handle
     }
 
     /// Runs `work`, unless a watcher fails or the run is interrupted. Every wait for a watcher belongs in here.

@@ -2,20 +2,23 @@
 //! new initial state after 410. It verifies its events in parts, so that its memory does not grow.
 
 use std::collections::VecDeque;
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use http::StatusCode;
 use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
 use weir_core::ResourceVersion;
 
-use super::spec::SyncMode;
-use super::supervisor::{Supervisor, WatchProgress, WatchStyle};
+use super::spec::{SyncMode, WatchSpec};
+use super::supervisor::{Supervisor, WatchHandle, WatchProgress, WatchStyle};
 use crate::load::check::{Violation, WatchCheck, WatchStart};
 use crate::load::client::retry::{CLIENT_GO_RETRIES, ReflectorBackoff};
 use crate::load::client::{ApiRequest, RequestError, ResponseBody, media_types};
 use crate::load::collection::{INITIAL_EVENTS, with_query};
-use crate::load::decode::{DecodedList, EventKind, EventStream, SizedEvent};
+use crate::load::decode::{DecodedList, EventKind};
+use crate::load::event_stream::{EventStream, SizedEvent};
 use crate::load::run::{Outcome, ReadError, RunError};
 use crate::load::writer::Writer;
 
@@ -55,6 +58,39 @@ struct InitialSync {
     since: Instant,
     bytes: u64,
     wire_bytes: u64,
+}
+
+impl Supervisor {
+    /// Starts a watcher, and waits until it is in sync. That latency counts from `since`.
+    pub(crate) async fn start(
+        self: &Arc<Self>,
+        spec: WatchSpec,
+        style: WatchStyle,
+        since: Instant,
+    ) -> WatchHandle {
+        let progress = Arc::new(WatchProgress {
+            spec,
+            reached: AtomicU64::new(0),
+            is_connected: AtomicBool::new(false),
+            synced: CancellationToken::new(),
+            stop: CancellationToken::new(),
+            verified: CancellationToken::new(),
+        });
+        let handle = WatchHandle(progress.clone());
+        let supervisor = self.clone();
+        let task = Box::pin(async move {
+            match Watcher::new(&supervisor, &progress, style, since).run().await {
+                Ok(()) => progress.verified.cancel(),
+                Err(error) => {
+                    supervisor.error.lock().get_or_insert(error);
+                    supervisor.failed.cancel();
+                }
+            }
+        });
+        self.endpoint.lifecycle.spawn_until_shutdown("watcher", task);
+        handle.0.synced.cancelled().await;
+        handle
+    }
 }
 
 impl<'a> Watcher<'a> {

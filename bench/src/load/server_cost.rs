@@ -2,14 +2,13 @@
 
 use tokio::time::Instant;
 
-use crate::load::client::{ApiRequest, LoadClient, RequestError};
-use crate::load::report::Figure;
+use super::report::Figure;
 
 /// The reason why a cost is unknown.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ScrapeError {
     #[error("cannot read /metrics: {0}")]
-    Request(#[from] RequestError),
+    Request(String),
     #[error("/metrics has no process_cpu_seconds_total")]
     NoProcess,
     #[error(
@@ -46,13 +45,7 @@ pub(super) struct IdleCost {
 }
 
 impl Scrape {
-    pub(super) async fn read(client: &LoadClient) -> Result<Self, ScrapeError> {
-        let at = Instant::now();
-        let body = client.fetch(&ApiRequest { accept: "text/plain", ..ApiRequest::get("/metrics") }).await?;
-        Self::parse(&String::from_utf8_lossy(&body), at)
-    }
-
-    fn parse(text: &str, at: Instant) -> Result<Self, ScrapeError> {
+    pub(super) fn parse(text: &str, at: Instant) -> Result<Self, ScrapeError> {
         let mut scrape = Self { at, instance: 0.0, resident_bytes: 0.0, counters: Counters::default() };
         for line in text.lines() {
             let Some(end) = memchr::memchr2(b'{', b' ', line.as_bytes()) else { continue };

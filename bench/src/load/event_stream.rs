@@ -5,10 +5,9 @@ use std::sync::Arc;
 use bytes::{Buf as _, Bytes, BytesMut};
 use http::{Method, StatusCode};
 
-use super::events::Frame;
-use super::{Event, EventCache, EventKind, Status, protobuf};
-use crate::load::client::{RequestError, ResponseBody};
-use crate::load::run::ReadError;
+use super::client::{RequestError, ResponseBody};
+use super::decode::{Event, EventCache, EventKind, Frame, Status, protobuf_frame};
+use super::run::ReadError;
 
 /// The events of one response.
 pub(crate) struct EventStream {
@@ -63,7 +62,7 @@ impl EventStream {
 
     fn decode(&self, message: &Bytes, cache: &EventCache) -> Result<Arc<Event>, ReadError> {
         let frame = if self.body.is_protobuf {
-            protobuf::frame(message)?
+            protobuf_frame(message)?
         } else {
             let event = cache.read(message)?;
             let EventKind::Error(_) = event.kind else { return Ok(event) };

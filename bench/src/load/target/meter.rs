@@ -1,0 +1,51 @@
+//! What the measurements of one target share.
+
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+
+use crate::load::report::subject::Subject;
+use crate::load::server_cost::{IdleCost, Scrape, ScrapeError};
+
+/// What to measure besides the responses.
+#[derive(Clone, Copy, Default)]
+pub struct MeterOptions {
+    /// Whether to read the server's `/metrics`.
+    pub scrapes: bool,
+    /// The length of the idle period. With zero, no idle cost is subtracted.
+    pub idle: Duration,
+    /// Is awaited with `begin` before each measurement, and with `end` after it.
+    pub step: Option<fn(&'static str) -> BoxFuture<'static, ()>>,
+}
+
+/// The meter of one endpoint. The default sends no requests.
+#[derive(Default)]
+pub(crate) struct Meter {
+    pub(in crate::load) options: MeterOptions,
+    pub(in crate::load) scraper: Option<Scraper>,
+    /// The cores that the endpoint's local processes used while idle.
+    pub(in crate::load) idle_cores: f64,
+    pub(crate) subject: Mutex<Subject>,
+}
+
+pub(in crate::load) struct Scraper {
+    /// It has one connection, which a load balancer keeps at one instance.
+    pub(in crate::load) read: Box<dyn Fn() -> BoxFuture<'static, Result<Scrape, ScrapeError>> + Send + Sync>,
+    pub(in crate::load) idle: IdleCost,
+}
+
+impl Meter {
+    /// Adds a sentence to the report, once.
+    pub(crate) fn note(&self, text: &str) {
+        self.subject.lock().notes.insert(text.to_owned());
+    }
+
+    /// Records that the load reads at least so many objects of a resource.
+    pub(crate) fn record_objects(&self, resource: &str, count: usize) {
+        let mut subject = self.subject.lock();
+        if subject.objects.get(resource).is_none_or(|known| *known < count) {
+            subject.objects.insert(resource.to_owned(), count);
+        }
+    }
+}
