@@ -9,7 +9,6 @@ mod http2;
 mod idle;
 mod ignored_certificate;
 mod linger;
-mod observed;
 mod open;
 mod parse_error;
 pub(crate) mod serving;
@@ -32,7 +31,8 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::header::CONNECTION;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
-use hyper::body::Incoming;
+use http_body_util::{BodyExt, combinators::InspectFrame};
+use hyper::body::{Frame, Incoming};
 use hyper::server::conn::http1::{self, UpgradeableConnection};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -49,13 +49,12 @@ use self::accept::{
 };
 use self::http2::{MAX_STREAMS, StreamExecutor};
 use self::idle::{ConnectionActivity, Timeout, Timeouts};
-use self::linger::{HTTP1_LINGER, LingeringClose};
-use self::observed::ObservedBody;
+use self::linger::HTTP1_LINGER;
 use self::open::OpenConnections;
 use self::parse_error::ExplainParseError;
 use self::socket::{ByteStream, Socket, Transport};
 use self::write_buffer::{LargeFrames, WriteBuffer};
-use self::write_timeout::{PauseLimit, WriteTimeout};
+use self::write_timeout::{PauseLimit, TimedBody, WriteTimeout};
 use crate::auth::certificate::ConnectionUser;
 use crate::buckets::ConnectedAt;
 use crate::drain::Drain;
@@ -64,7 +63,7 @@ use crate::flow_control::cpu::coop;
 use crate::handler::Proxy;
 use crate::observe::Observation;
 use crate::passthrough::{ConnectionPermits, PeerAddress};
-use crate::response::body::ProxyBody;
+use crate::response::body::{ProxyBody, Segments};
 
 /// The timeout for request headers, including the wait for the first request. Equal to kube-apiserver's.
 pub const HEADER_TIMEOUT: Duration = Duration::from_secs(32);
@@ -235,8 +234,7 @@ impl Server {
         // megabytes. So it gets as long for those bytes as for any others.
         let linger = if matches!(transport, Transport::Tls(_)) { HTTP1_LINGER } else { self.timeouts.write };
         let rests = self.metrics.rests.clone();
-        let stream =
-            |transport| LingeringClose::new(coop::count_writes(Socket::new(transport, rests)), linger);
+        let stream = |transport| coop::count_writes(Socket::new(transport, linger, rests));
         let serving = match transport {
             Transport::Tls(_) => self.http1(stream(transport), context).boxed(),
             Transport::CorkedTls(_) => {
@@ -347,6 +345,9 @@ impl Server {
     }
 }
 
+/// A response whose body counts its bytes, and ends the request's observation when it is dropped.
+type Observed<Count> = Result<Response<InspectFrame<TimedBody, Count>>, Infallible>;
+
 impl ConnectionContext {
     /// Counts a request as in flight and handles it. `adjust` makes the changes that the HTTP version needs.
     ///
@@ -358,7 +359,7 @@ impl ConnectionContext {
         request: Request<Incoming>,
         write_timeout: WriteTimeout,
         adjust: impl FnOnce(&mut Response<ProxyBody>) + Send + 'static,
-    ) -> BoxFuture<'static, Result<Response<ObservedBody>, Infallible>> {
+    ) -> BoxFuture<'static, Observed<impl FnMut(&Frame<Segments>) + Send + 'static>> {
         let in_flight = write_timeout.activity().begin();
         Box::pin(async move {
             let is_certificate_ignored = matches!(self.certificate, ClientCertificate::Ignored);
@@ -368,10 +369,10 @@ impl ConnectionContext {
             }
             adjust(&mut response);
             let long_running = response.extensions_mut().remove();
-            Ok(response.map(|body| ObservedBody {
-                body: write_timeout.track(body, long_running, in_flight),
-                observation,
-            }))
+            let count = move |frame: &Frame<Segments>| {
+                observation.add_bytes(frame.data_ref().map_or(0, Segments::len));
+            };
+            Ok(response.map(|body| write_timeout.track(body, long_running, in_flight).inspect_frame(count)))
         })
     }
 

@@ -16,59 +16,26 @@ use tokio::time::{Sleep, sleep};
 /// notice the shutdown for a long time.
 pub(super) const HTTP1_LINGER: Duration = Duration::from_secs(2);
 
-/// A byte stream whose shutdown waits for the peer to close.
+/// A shutdown that waits for the peer to close.
 #[derive(Debug)]
-pub(super) struct LingeringClose<S> {
-    stream: S,
+pub(super) struct LingeringClose {
     /// How long to keep reading after shutting down the write side.
     timeout: Duration,
     /// The linger timer, set once the write side is shut down.
     timer: Option<Pin<Box<Sleep>>>,
 }
 
-impl<S> LingeringClose<S> {
-    pub(super) fn new(stream: S, timeout: Duration) -> Self {
-        Self { stream, timeout, timer: None }
+impl LingeringClose {
+    pub(super) fn new(timeout: Duration) -> Self {
+        Self { timeout, timer: None }
     }
-}
 
-impl<S: AsyncRead + Unpin> AsyncRead for LingeringClose<S> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
+    pub(super) fn poll(
+        &mut self,
+        stream: &mut (impl AsyncRead + AsyncWrite + Unpin + ?Sized),
         context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(context, buffer)
-    }
-}
-
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for LingeringClose<S> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Self { stream, timeout, timer } = self.get_mut();
+        let Self { timeout, timer } = self;
         if timer.is_none() {
             ready!(Pin::new(&mut *stream).poll_shutdown(context))?;
         }
@@ -94,19 +61,22 @@ mod tests {
 
     use super::*;
 
+    async fn close(mut stream: impl AsyncRead + AsyncWrite + Unpin) {
+        let mut close = LingeringClose::new(HTTP1_LINGER);
+        std::future::poll_fn(|context| close.poll(&mut stream, context)).await.unwrap();
+    }
+
     #[tokio::test]
     async fn a_client_that_keeps_writing_receives_the_last_bytes() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (client, accepted) =
             tokio::join!(TcpStream::connect(listener.local_addr().unwrap()), listener.accept());
-        let (mut client, mut server) =
-            (client.unwrap(), LingeringClose::new(accepted.unwrap().0, HTTP1_LINGER));
+        let (mut client, mut server) = (client.unwrap(), accepted.unwrap().0);
         client.write_all(b"never read").await.unwrap();
         let response = vec![b'x'; 100_000];
         let serving = async {
             server.write_all(&response).await.unwrap();
-            server.shutdown().await.unwrap();
-            drop(server);
+            close(server).await;
         };
         let reading = async {
             client.write_all(b"window").await.unwrap();
@@ -121,32 +91,20 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn lingering_times_out_if_the_client_never_closes() {
-        let (mut client, server) = duplex(64);
-        let mut server = LingeringClose::new(server, HTTP1_LINGER);
-        let started = Instant::now();
-        let writing = async {
-            while client.write_all(b"more").await.is_ok() {
-                sleep(HTTP1_LINGER / 10).await;
+        for pause in [HTTP1_LINGER / 10, HTTP1_LINGER * 10] {
+            let (mut client, server) = duplex(64);
+            let started = Instant::now();
+            let writing = async {
+                while client.write_all(b"more").await.is_ok() {
+                    sleep(pause).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                () = close(server) => {}
+                () = writing => {}
             }
-        };
-        tokio::select! {
-            biased;
-            ended = server.shutdown() => ended.unwrap(),
-            () = writing => {}
+            assert!((HTTP1_LINGER..2 * HTTP1_LINGER).contains(&started.elapsed()), "{:?}", started.elapsed());
         }
-        assert!(
-            started.elapsed() >= HTTP1_LINGER && started.elapsed() < 2 * HTTP1_LINGER,
-            "{:?}",
-            started.elapsed()
-        );
-        let (_silent, server) = duplex(64);
-        let mut server = LingeringClose::new(server, HTTP1_LINGER);
-        let started = Instant::now();
-        server.shutdown().await.unwrap();
-        assert!(
-            started.elapsed() >= HTTP1_LINGER && started.elapsed() < 2 * HTTP1_LINGER,
-            "{:?}",
-            started.elapsed()
-        );
     }
 }

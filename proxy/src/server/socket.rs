@@ -11,6 +11,7 @@ use tokio::time::{Sleep, sleep};
 use tokio_rustls::server::TlsStream;
 use weir_daemon::internal::poll_write_corked;
 
+use super::linger::LingeringClose;
 use super::tcp::Tcp;
 use super::window_updates::WindowUpdates;
 use super::write_buffer::MAX_BUFFERED;
@@ -32,6 +33,7 @@ pub(super) struct Socket {
     rest: Option<Pin<Box<Sleep>>>,
     rests: Counter,
     has_read_to_end: bool,
+    close: LingeringClose,
 }
 
 /// The transport of a connection.
@@ -46,17 +48,27 @@ pub(super) enum Transport {
 }
 
 impl Socket {
-    pub(super) fn new(mut transport: Transport, rests: Counter) -> Self {
+    pub(super) fn new(mut transport: Transport, linger: Duration, rests: Counter) -> Self {
         if let Transport::CorkedTls(tls) = &mut transport {
             tls.get_mut().1.set_buffer_limit(Some(MAX_BUFFERED));
         }
-        Self { transport, updates: WindowUpdates::default(), rest: None, rests, has_read_to_end: false }
+        let close = LingeringClose::new(linger);
+        Self {
+            transport,
+            updates: WindowUpdates::default(),
+            rest: None,
+            rests,
+            has_read_to_end: false,
+            close,
+        }
     }
+}
 
+impl Transport {
     fn stream(&mut self) -> Pin<&mut dyn ByteStream> {
-        match &mut self.transport {
-            Transport::Tls(tls) | Transport::CorkedTls(tls) => Pin::new(tls),
-            Transport::Plain(tcp) => Pin::new(tcp),
+        match self {
+            Self::Tls(tls) | Self::CorkedTls(tls) => Pin::new(tls),
+            Self::Plain(tcp) => Pin::new(tcp),
         }
     }
 }
@@ -68,7 +80,7 @@ impl AsyncRead for Socket {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let start = buffer.filled().len();
-        let read = self.stream().poll_read(context, buffer)?;
+        let read = self.transport.stream().poll_read(context, buffer)?;
         self.has_read_to_end |= read.is_ready() && buffer.filled().len() == start && buffer.remaining() > 0;
         let Self { transport: Transport::CorkedTls(tls), updates, rest, rests, .. } = &mut *self else {
             return read.map(Ok);
@@ -111,14 +123,15 @@ impl AsyncWrite for Socket {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.stream().poll_flush(context)
+        self.transport.stream().poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         // An HTTP/2 client closes both directions at once, so its kernel would only reject a close_notify.
         if self.has_read_to_end && matches!(self.transport, Transport::CorkedTls(_)) {
-            return self.stream().poll_flush(context);
+            return self.transport.stream().poll_flush(context);
         }
-        self.stream().poll_shutdown(context)
+        let Self { transport, close, .. } = &mut *self;
+        close.poll(transport.stream().get_mut(), context)
     }
 }

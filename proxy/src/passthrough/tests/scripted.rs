@@ -5,19 +5,17 @@ use std::{
     convert::Infallible,
     future::Future,
     net::SocketAddr,
-    pin::Pin,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
     },
-    task::{Context, Poll},
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
 use http::{Request, Response};
-use http_body::{Body, Frame};
-use http_body_util::{BodyExt, Full};
+use http_body::Frame;
+use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::{
     body::Incoming,
     client::conn::http2::SendRequest,
@@ -42,9 +40,6 @@ const DEADLINE: Duration = Duration::from_secs(10);
 /// The time within which closing one side must reach the other.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A body that the test feeds frame by frame. It ends when the sender is dropped or sends an error.
-struct ChannelBody(mpsc::Receiver<Result<Frame<Bytes>, BoxError>>);
-
 pub(super) type BodySender = mpsc::Sender<Result<Frame<Bytes>, BoxError>>;
 
 /// A scripted upstream.
@@ -56,21 +51,11 @@ pub(super) struct ScriptedUpstream {
 /// A client that writes and reads HTTP/1.1 by hand.
 pub(super) struct RawClient(TcpStream);
 
+/// A body that the test feeds frame by frame. It ends when the sender is dropped or sends an error.
 pub(super) fn channel_body() -> (BodySender, RequestBody) {
-    let (sender, receiver) = mpsc::channel(4);
-    (sender, ChannelBody(receiver).boxed_unsync())
-}
-
-impl Body for ChannelBody {
-    type Data = Bytes;
-    type Error = BoxError;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        self.0.poll_recv(context)
-    }
+    let (sender, mut receiver) = mpsc::channel(4);
+    let frames = futures_util::stream::poll_fn(move |context| receiver.poll_recv(context));
+    (sender, StreamBody::new(frames).boxed_unsync())
 }
 
 impl ScriptedUpstream {
