@@ -37,6 +37,14 @@ async fn subscribers_without_content_need_one_list() {
     assert!(fixture.feed.source().is_some() && fixture.feed.position() >= Some(at));
 }
 
+#[tokio::test]
+async fn the_pages_of_a_long_list_grow() {
+    let fixture = FeedFixture::start(8).await;
+    fixture.fill(10_000);
+    assert_eq!(read_to(&fixture.feed.open(EMPTY), fixture.last_write()).await.lists, 1);
+    assert_eq!(fixture.lists(), 18, "pages of 500 would be 21");
+}
+
 /// Upstream compacts to its newest revision while each page is in flight.
 #[tokio::test]
 async fn pg13_a_list_that_keeps_expiring_is_retried_with_larger_pages() {
