@@ -1,11 +1,9 @@
-// Watchers that check their events without decoding them, so that they leave the cores to the servers.
+// Checks that many watchers get the same events in order.
 
 package main
 
 import (
-	"bufio"
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -52,11 +50,13 @@ func (a *audience) follow(stream io.ReadCloser, required string) {
 
 // read returns the reason why it stopped.
 func (a *audience) read(stream io.Reader, required []byte) error {
-	lines := bufio.NewScanner(stream)
-	lines.Buffer(make([]byte, 16<<10), bufio.MaxScanTokenSize)
+	events := newEventReader(stream, jsonMediaType)
 	var last uint64
-	for lines.Scan() {
-		event := lines.Bytes()
+	for {
+		_, event, err := events.next()
+		if err != nil {
+			return fmt.Errorf("a watch ended: %w", err)
+		}
 		_, rest, _ := bytes.Cut(event, []byte(`"resourceVersion":"`))
 		digits, _, _ := bytes.Cut(rest, []byte(`"`))
 		version, err := strconv.ParseUint(string(digits), 10, 64)
@@ -72,7 +72,6 @@ func (a *audience) read(stream io.Reader, required []byte) error {
 			}
 		}
 	}
-	return fmt.Errorf("a watch ended: %w", cmp.Or(lines.Err(), io.EOF))
 }
 
 // await waits until this many watchers have received each line of events.

@@ -3,11 +3,9 @@
 package main
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"slices"
 	"time"
 
@@ -126,7 +124,7 @@ type watchRun struct {
 	// version is the resourceVersion from which all watches start.
 	version string
 	// reference has the events that the watchers must get. It watches the apiserver that takes the writes.
-	reference *bufio.Scanner
+	reference eventReader
 	audiences map[*tally]*audience
 	// streams ends all watches when it is done.
 	streams context.Context
@@ -143,13 +141,13 @@ func (r *rowRun) startWatchRun(ctx context.Context, resource string) (*watchRun,
 	}
 	streams, cancel := context.WithCancel(ctx)
 	// Only the filled objects have this label.
-	response, err := open(streams, r.writer, "/api/v1/"+resource+"?watch=1&labelSelector=tier&resourceVersion="+version, nil)
+	response, err := openWatch(streams, r.writer, "/api/v1/"+resource+"?watch=1&labelSelector=tier&resourceVersion="+version, nil, nil)
 	if err != nil {
 		cancel()
 		return nil, err
 	}
 	context.AfterFunc(streams, func() { response.Body.Close() })
-	return &watchRun{r, resource, version, bufio.NewScanner(response.Body), map[*tally]*audience{}, streams, cancel}, nil
+	return &watchRun{r, resource, version, response.eventReader, map[*tally]*audience{}, streams, cancel}, nil
 }
 
 // open starts a side's watchers, which are grouped by connection. The floor gets as many sockets.
@@ -237,10 +235,11 @@ func (w *watchRun) writeAll(ctx context.Context, objects []int) (events []byte, 
 		return nil, err
 	}
 	for range objects {
-		if !w.reference.Scan() {
-			return nil, fmt.Errorf("the reference watch ended: %w", cmp.Or(w.reference.Err(), io.EOF))
+		_, event, err := w.reference.next()
+		if err != nil {
+			return nil, fmt.Errorf("the reference watch ended: %w", err)
 		}
-		events = append(append(events, w.reference.Bytes()...), '\n')
+		events = append(append(events, event...), '\n')
 	}
 	return events, nil
 }

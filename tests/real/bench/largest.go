@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"net/http"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -43,8 +42,8 @@ type largestRun struct {
 	stopClients func() error
 	// watching is done once a watch has failed.
 	watching context.Context
-	// events counts the changes that the watches have received, and rejections their 429s.
-	events, rejections atomic.Int64
+	// events counts the changes that the watches have received, rejections their 429s, and passed their responses from upstream.
+	events, rejections, passed atomic.Int64
 	// opening has an element for each client that awaits a response.
 	opening chan struct{}
 	// peaks is the peak resident memory of each member.
@@ -104,7 +103,7 @@ func (l *largestRun) run(ctx context.Context) error {
 		remark, err := phase.run(ctx)
 		after, errAfter := l.cpuTimes()
 		if err := errors.Join(err, errBefore, errAfter); err != nil {
-			return fmt.Errorf("%s: %w", phase.title, err)
+			return errors.Join(fmt.Errorf("%s: %w", phase.title, err), l.reportMemory(ctx))
 		}
 		row := []any{phase.title, int(time.Since(start).Seconds())}
 		for role := range after {
@@ -121,7 +120,7 @@ func (l *largestRun) run(ctx context.Context) error {
 
 // cpuTimes returns the CPU time of each shard node, each proxy and the apiserver. It also records the peaks.
 func (l *largestRun) cpuTimes() (times [3]map[int]time.Duration, err error) {
-	cpu, err := cluster.CPUTime(l.A.Process().PID())
+	cpu, err := cpuClock(l.A.Process().PID())
 	times = [3]map[int]time.Duration{{}, {}, {0: cpu}}
 	if l.weir == nil {
 		return times, err
@@ -129,7 +128,7 @@ func (l *largestRun) cpuTimes() (times [3]map[int]time.Duration, err error) {
 	for role, members := range [][]*cluster.Member{l.weir.Fleet.Nodes, l.weir.Fleet.Proxies} {
 		for _, member := range members {
 			pid := member.Process().PID()
-			cpu, errCPU := cluster.CPUTime(pid)
+			cpu, errCPU := cpuClock(pid)
 			peak, errPeak := cluster.PeakResidentBytes(pid)
 			times[role][pid], l.peaks[member], err = cpu, max(l.peaks[member], peak), errors.Join(err, errCPU, errPeak)
 		}
@@ -165,7 +164,7 @@ func (l *largestRun) startClients(ctx context.Context) (string, error) {
 		})
 	}
 	err := l.await(&synced, clients)
-	return fmt.Sprintf("%s responses with 429", thousands(int(l.rejections.Swap(0)))), err
+	return fmt.Sprintf("%s responses with 429, %s passed through", thousands(int(l.rejections.Swap(0))), thousands(int(l.passed.Swap(0)))), err
 }
 
 // watch is one client with a streaming list. It must come from a mirror, have all its pods, and never end.
@@ -178,37 +177,44 @@ func (l *largestRun) watch(ctx context.Context, n int, synced *atomic.Int64) err
 	}
 	c := newClient(l.weir.Endpoint(n), fmt.Sprint("watcher-", n))
 	defer c.Close()
-	send := func() (*http.Response, error) {
-		l.opening <- struct{}{}
-		defer func() { <-l.opening }()
-		return open(ctx, c, path, withGzip(accept))
-	}
-	response, err := send()
-	for err == statusError("429 Too Many Requests") && sleep(ctx, time.Second+rand.N(time.Second)) == nil {
-		l.rejections.Add(1)
-		response, err = send()
-	}
+	response, err := l.openAtMirror(ctx, c, path, accept)
 	if err != nil {
 		return err
 	}
 	defer response.Body.Close()
-	body, err := decoded(response, nil)
-	if err != nil || !client.FromMirror(response.Header) {
-		return errors.Join(err, fmt.Errorf("answered by %q", response.Header.Get(client.AnsweredByHeader)))
-	}
-	events := newEventReader(body, accept)
-	if count, _, err := events.readInitial(); err != nil || count != pods {
+	if count, _, err := response.readInitial(); err != nil || count != pods {
 		return errors.Join(err, fmt.Errorf("%d initial events, want %d", count, pods))
 	}
 	synced.Add(1)
 	for {
-		switch kind, event, err := events.next(); {
+		switch kind, event, err := response.next(); {
 		case err != nil:
 			return err
 		case kind == "MODIFIED":
 			l.events.Add(1)
 		case kind != "BOOKMARK":
 			return fmt.Errorf("unexpected event %q", client.Excerpt(event))
+		}
+	}
+}
+
+// openAtMirror repeats a watch that is rejected or passed through, and counts those.
+func (l *largestRun) openAtMirror(ctx context.Context, c *client.Client, path, accept string) (watchResponse, error) {
+	for {
+		l.opening <- struct{}{}
+		response, err := openWatch(ctx, c, path, withGzip(accept), nil)
+		<-l.opening
+		switch {
+		case err == statusError("429 Too Many Requests"):
+			l.rejections.Add(1)
+		case err != nil || client.FromMirror(response.Header):
+			return response, err
+		default:
+			l.passed.Add(1)
+			response.Body.Close()
+		}
+		if err := sleep(ctx, time.Second+rand.N(time.Second)); err != nil {
+			return watchResponse{}, err
 		}
 	}
 }
@@ -274,6 +280,9 @@ func (l *largestRun) killNode(ctx context.Context) (string, error) {
 }
 
 func (l *largestRun) reportMemory(ctx context.Context) error {
+	if l.weir == nil {
+		return nil
+	}
 	figures := newTable(l.out, "", "MiB, of a container's 2,048", "peak resident: least", "most", "counted at the end: most", "mirrors given up")
 	for role, members := range [][]*cluster.Member{l.weir.Fleet.Nodes, l.weir.Fleet.Proxies} {
 		var peaks []int

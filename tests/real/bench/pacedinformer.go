@@ -3,11 +3,9 @@
 package main
 
 import (
-	"bufio"
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -20,10 +18,7 @@ import (
 	"weir.dev/tests/real/client"
 )
 
-const (
-	maxResumes    = 50 // of one informer
-	maxEventBytes = 4 << 10
-)
+const maxResumes = 50 // of one informer
 
 // pacedCounts are the totals of one side's informers.
 type pacedCounts struct {
@@ -73,30 +68,23 @@ func (i *pacedInformer) resume(ctx context.Context) error {
 
 // watch reads one response, and returns io.EOF at its clean end.
 func (i *pacedInformer) watch(ctx context.Context, query string, count func(bytes int)) error {
-	response, err := open(ctx, i.client, endpointMaps+"?"+query, withGzip(client.Protobuf))
+	response, err := openWatch(ctx, i.client, endpointMaps+"?"+query, withGzip(client.Protobuf), count)
 	if err != nil {
 		return err
 	}
 	defer response.Body.Close()
-	body, err := decoded(response, count)
-	if err := cmp.Or(i.side.checkSource(response.Header), err); err != nil {
+	if err := i.side.checkSource(response.Header); err != nil {
 		return err
 	}
-	for frames := bufio.NewReaderSize(body, maxEventBytes); ; {
-		length, err := frames.Peek(4)
-		if err != nil {
-			return err
-		}
-		frame, err := frames.Peek(4 + int(binary.BigEndian.Uint32(length)))
+	for {
+		_, frame, err := response.next()
 		if err != nil {
 			return err
 		}
 		i.record(frame)
-		_, _ = frames.Discard(len(frame)) // cannot fail after Peek
 	}
 }
 
-// record does not decode the event, because the clients share the servers' cores.
 func (i *pacedInformer) record(frame []byte) {
 	if i.lastEvent == nil {
 		if bytes.Contains(frame, []byte(metav1.InitialEventsAnnotationKey)) {

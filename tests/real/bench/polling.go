@@ -8,7 +8,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"math"
 	"os"
 	"path/filepath"
@@ -265,14 +264,13 @@ func (b *offloadTestbed) idleAgents(ctx context.Context, title string) error {
 
 // holdWatch opens a watch of services that outlasts any measurement. If it ends before ctx does, answers gets a failure.
 func holdWatch(ctx context.Context, c *client.Client, query string, answers *samples) error {
-	response, err := open(ctx, c, "/api/v1/services?watch=1&resourceVersion=0&allowWatchBookmarks=true&timeoutSeconds=3600"+query, nil)
+	response, err := openWatch(ctx, c, "/api/v1/services?watch=1&resourceVersion=0&allowWatchBookmarks=true&timeoutSeconds=3600"+query, nil, nil)
 	if err != nil {
 		return err
 	}
 	answers.record(time.Now(), response.Header, nil)
 	go func() {
-		defer response.Body.Close()
-		if _, _ = io.Copy(io.Discard, response.Body); ctx.Err() == nil {
+		if response.hold(); ctx.Err() == nil {
 			answers.record(time.Now(), nil, errors.New("the server ended the watch"))
 		}
 	}()

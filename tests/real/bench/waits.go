@@ -3,8 +3,6 @@
 package main
 
 import (
-	"bufio"
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -101,16 +99,13 @@ func (r waitRow) send(ctx context.Context, c *client.Client, n int) (http.Header
 	case "list":
 		return get(ctx, c, r.path, nil)
 	}
-	response, err := open(ctx, c, r.path+"watch=1&sendInitialEvents=true&allowWatchBookmarks=true&resourceVersionMatch=NotOlderThan&timeoutSeconds=30", nil)
+	response, err := openWatch(ctx, c, r.path+streamingQuery+"&timeoutSeconds=30", nil, nil)
 	if err != nil {
 		return nil, err
 	}
 	defer response.Body.Close()
-	for lines := bufio.NewReader(response.Body); ; {
-		if line, err := lines.ReadBytes('\n'); err != nil || bytes.HasPrefix(line, []byte(`{"type":"BOOKMARK"`)) {
-			return response.Header, err
-		}
-	}
+	_, _, err = response.readInitial()
+	return response.Header, err
 }
 
 // flood counts the requests that reach the apiserver while one client sends small lists beyond weir's budget.

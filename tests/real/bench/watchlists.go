@@ -4,12 +4,9 @@
 package main
 
 import (
-	"bufio"
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"runtime"
 	"runtime/debug"
 	"slices"
@@ -29,10 +26,8 @@ const (
 	maxNamespaceRate = 10
 	// namespacePrefix starts the namespaces that `weir bench fill` creates.
 	namespacePrefix = "weir-bench-"
-	watchListQuery  = "?watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true&fieldSelector=metadata.name%3D"
+	watchListQuery  = "?" + streamingQuery + "&fieldSelector=metadata.name%3D"
 )
-
-var initialEventsEnd = []byte(`"k8s.io/initial-events-end":"true"`)
 
 // watchListRun is a number of WatchLists that are opened at a fixed rate and kept open.
 type watchListRun struct {
@@ -154,19 +149,15 @@ func (r *watchListRun) watchList(streams context.Context, c *client.Client, path
 	ctx, cancel := context.WithCancelCause(streams)
 	timeout := time.AfterFunc(time.Until(due.Add(requestTimeout)), func() { cancel(errors.New("timed out before the initial events ended")) })
 	defer timeout.Stop()
-	response, err := open(ctx, c, path, nil)
+	response, err := openWatch(ctx, c, path, nil, nil)
 	if err != nil {
 		r.record(due, nil, err)
 		return
 	}
-	lines := bufio.NewReaderSize(response.Body, 8<<10)
-	for line := []byte{}; err == nil && !bytes.Contains(line, initialEventsEnd); {
-		line, err = lines.ReadSlice('\n')
-	}
+	_, _, err = response.readInitial()
 	r.record(due, response.Header, err)
 	readers.Go(func() {
-		defer response.Body.Close()
-		if _, _ = io.Copy(io.Discard, response.Body); err == nil && streams.Err() == nil {
+		if response.hold(); err == nil && streams.Err() == nil {
 			r.record(due, nil, errors.New("the server ended the stream"))
 		}
 	})
