@@ -26,6 +26,9 @@ func savings(factor float64) []bound {
 	return []bound{{serveSide, apiserverSide, factor}, {replicaSide, apiserverSide, factor}, {shardsSide, apiserverSide, 0}}
 }
 
+// cached adds the goal of a list whose segments are cached.
+func cached(factor float64) []bound { return append(savings(factor), bound{shardsSide, serveSide, 3}) }
+
 // likePodRows come first, because the first needs an empty cache and the others list all pods.
 func likePodRows() []cpuRow {
 	like := func(accept string, mode listMode) defaultList {
@@ -34,9 +37,9 @@ func likePodRows() []cpuRow {
 	return []cpuRow{
 		{"JSON list, no gzip", like(jsonMediaType, plainList), savings(13.7)},
 		{"first JSON list, nothing cached", like(jsonMediaType, firstList), savings(0)},
-		{"JSON list", like(jsonMediaType, gzipList), savings(50)},
-		{"protobuf list", like(client.Protobuf, gzipList), savings(30)},
-		{"streaming list", like(client.Protobuf, streamingList), savings(30)},
+		{"JSON list", like(jsonMediaType, gzipList), cached(50)},
+		{"protobuf list", like(client.Protobuf, gzipList), cached(30)},
+		{"streaming list", like(client.Protobuf, streamingList), cached(30)},
 	}
 }
 
@@ -113,6 +116,9 @@ func (d *defaultsRun) run(ctx context.Context) (err error) {
 	}
 	fmt.Fprintf(d.out, "\n%s\n", strings.Join(sentences, "\n"))
 	printBounds(os.Stdout, d.runs)
+	if d.before != "" {
+		printBefore(os.Stdout, d.runs)
+	}
 	return errors.Join(errs...)
 }
 

@@ -6,8 +6,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"time"
 
+	"weir.dev/tests/real/cluster"
 	"weir.dev/tests/real/generator"
 )
 
@@ -57,6 +59,10 @@ func (b *testbed) runFleet(ctx context.Context, s *side, measure func(phase flee
 		}
 		if err := measure(phase, run.Measure); err != nil {
 			return nil, err
+		}
+		// After the last phase, the generator may have ended.
+		if peak, err := cluster.PeakResidentBytes(run.Pid); err == nil {
+			fmt.Fprintf(os.Stderr, "%s: the generator's peak resident memory is %d MiB\n", phase.title, peak>>20)
 		}
 	}
 	report := run.Finish()
