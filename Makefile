@@ -44,7 +44,7 @@ test-cluster: ## the chart, the guides and routed pods on real kubelets; WEIR_CL
 fuzz: ## each target of fuzz/ for a minute, or for WEIR_FUZZ_SECONDS
 	fuzz/run.sh
 
-bench: bench-offload bench-waits bench-defaults bench-cpu ## the four tables of docs/performance.md
+bench: bench-offload bench-waits bench-defaults ## the first three tables of docs/performance.md
 
 bench-waits: build ## how long an ordinary client waits, directly and through weir; updates docs/performance.md
 	$(BENCH) waits
@@ -52,16 +52,17 @@ bench-waits: build ## how long an ordinary client waits, directly and through we
 bench-defaults: build ## CPU time and bytes for the requests of client-go; updates docs/performance.md
 	$(BENCH) defaults
 
-bench-cpu: build ## CPU time per response without gzip, against the floor; updates docs/performance.md
+bench-cpu: build ## CPU time per response without gzip, against the floor
 	$(BENCH) cpu
 
 bench-offload: build ## the real kube-apiserver's CPU time and requests, without and with weir; updates docs/performance.md
 	$(BENCH) offload
+	go -C tests/real/cmd/chart run .
 
 bench-largest: build ## 150,000 pods over the chart's default shards; needs 20 GiB; updates docs/performance.md
 	$(BENCH) largest
 
-bench-all: bench bench-largest bench-fresh bench-rights bench-controllers ## every benchmark, including those in Rust
+bench-all: bench bench-cpu bench-largest bench-fresh bench-rights bench-controllers ## every benchmark, including those in Rust
 	$(CARGO) bench --quiet -p weir-bench
 	tests/with-build-cache.sh $(CARGO) test --quiet --workspace --lib decision_time -- --ignored --nocapture
 	tests/with-build-cache.sh $(CARGO) test --quiet --workspace --bin weir webhook_time -- --ignored --nocapture

@@ -6,10 +6,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"slices"
-	"strings"
 	"time"
 
 	"weir.dev/tests/real/client"
@@ -78,20 +76,11 @@ func runCPU(ctx context.Context, s settings) error {
 	}
 	start := time.Now()
 	heading := fmt.Sprintf("`%s` on %s; ", cpuCommand, machine())
-	var output strings.Builder
-	var isComplete bool
-	err := withTestbed(ctx, s, options, func(b *testbed, ctx context.Context) error {
-		// The document gets what is written to b.out, so verdicts and notes go to os.Stdout.
-		b.out = io.MultiWriter(b.out, &output)
+	return withTestbed(ctx, s, options, func(b *testbed, ctx context.Context) error {
 		err := b.compareSides(ctx, heading)
 		fmt.Printf("\nAll of it took %s.\n", time.Since(start).Round(time.Second))
-		isComplete = err == nil || errors.Is(err, errVoid)
 		return err
 	})
-	if isComplete && s.document != "" {
-		err = errors.Join(err, publish(s.document, cpuCommand, output.String()))
-	}
-	return err
 }
 
 // checkComparison finds mistakes in the settings before the cluster is filled.

@@ -150,11 +150,10 @@ func TestThePerformancePageHasTheGeneratedSections(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var offload, cpu strings.Builder
+	var offload strings.Builder
 	newTable(&offload, "", publishedHeader...)
-	newFigureTable(&cpu)
 	for _, want := range []string{
-		"<!-- " + offloadCommand + " -->\n", offload.String(), "<!-- " + defaultsCommand + " -->\n", "<!-- " + cpuCommand + " -->\n", cpu.String(),
+		"<!-- " + offloadCommand + " -->\n", offload.String(), "<!-- " + defaultsCommand + " -->\n", "<!-- " + largestCommand + " -->\n",
 	} {
 		if !strings.Contains(string(page), want) {
 			t.Errorf("the page lacks %q", want)

@@ -7,7 +7,7 @@
 #   BENCH_PARTS='quiet|Table'  selects measurements by title (also VERSUS_ROWS); not for overhead
 #   BENCH_TOPOLOGY=processes   4 shard nodes and a proxy (also VERSUS_TOPOLOGY); only for consistency and waits
 #   BENCH_PERCENT=100          scales the durations and counts of offload, defaults, cpu, fleet and overhead, for a quick trial
-#   VERSUS_DOCUMENT=FILE       receives the figures of offload, waits, defaults or cpu, without verdicts, if all rows run at their default size
+#   VERSUS_DOCUMENT=FILE       receives the figures of offload, waits, defaults or largest, without verdicts, if all rows run at their default size
 # run.sh offload: the apiserver's CPU time and requests, without and with weir
 #   BENCH_MANAGER=FILE         a kube-controller-manager; by default the one that `WEIR_LONG=1 build.sh` has built, if any
 # run.sh waits: how long an ordinary client waits, directly and through weir; about 3 minutes
