@@ -33,13 +33,21 @@ func (b *testbed) defineWorkloads(ctx context.Context) error {
 	if err := b.create(ctx, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition); err != nil {
 		return err
 	}
-	admin := newClient(b.upstream.endpoint, cluster.AdminToken)
-	defer admin.Close()
-	return wait.Within(loadTimeout, func() error { _, err := get(ctx, admin, workloadsPath, nil); return err })
+	return awaitWorkloads(ctx, b.upstream)
 }
 
-func (b *testbed) createWorkloads(ctx context.Context) error {
-	return b.createEach(b.pods, func(admin *client.Client, n int) error {
+// awaitWorkloads waits for an apiserver's cache, which the first request starts. Until then, lists get 429.
+func awaitWorkloads(ctx context.Context, apiserver server) error {
+	admin := newClient(apiserver.endpoint, cluster.AdminToken)
+	defer admin.Close()
+	return wait.Within(loadTimeout, func() error { _, err := get(ctx, admin, workloadsPath+"?resourceVersion=0", nil); return err })
+}
+
+func (d *defaultsRun) createWorkloads(ctx context.Context) error {
+	if err := awaitWorkloads(ctx, d.targets[0].server); err != nil {
+		return err
+	}
+	return d.createEach(d.pods, func(admin *client.Client, n int) error {
 		workload := variedPod(n)
 		workload.APIVersion, workload.Kind = "bench.weir.test/v1", "Workload"
 		_, err := post(ctx, admin, workloadsPath, workload)
