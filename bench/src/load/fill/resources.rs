@@ -1,4 +1,4 @@
-//! What a fleet creates besides the objects of a fill, and `clean` deletes with them.
+//! The resources and names of the objects that only a fleet creates. `clean` deletes them too.
 
 /// Name prefix of the pods that start and end.
 pub(crate) const PASSING_POD: &str = "passing-";

@@ -1,4 +1,4 @@
-//! What the measurements of one target share.
+//! The options and state that all measurements of one target share.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use crate::load::report::subject::Subject;
 use crate::load::server_cost::{IdleCost, Scrape, ScrapeError};
 
-/// What to measure besides the responses.
+/// The options for measuring the server's cost.
 #[derive(Clone, Copy, Default)]
 pub struct MeterOptions {
     /// Whether to read the server's `/metrics`.
