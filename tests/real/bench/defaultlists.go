@@ -93,7 +93,13 @@ func (l defaultList) round(ctx context.Context, r *rowRun, clients map[*tally]*c
 	}
 	var want uint32
 	var sent bytes.Buffer
-	for n, t := range slices.DeleteFunc(r.live(), func(t *tally) bool { return t.floor != nil || t.weir == nil && !withAPIServer }) {
+	sides := slices.DeleteFunc(r.live(), func(t *tally) bool { return t.floor != nil || t.weir == nil && !withAPIServer })
+	// The apiserver is the reference and goes first. The others have no fixed place, since one side's work can slow the next.
+	if first := slices.IndexFunc(sides, func(t *tally) bool { return t.weir != nil }); first >= 0 {
+		weirs := sides[first:]
+		rand.Shuffle(len(weirs), func(a, b int) { weirs[a], weirs[b] = weirs[b], weirs[a] })
+	}
+	for n, t := range sides {
 		var got uint32
 		sent.Reset()
 		settle([]*tally{t}, settleLimit)
