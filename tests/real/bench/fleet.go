@@ -18,9 +18,6 @@ const (
 	steadyWindow = time.Minute
 	// meanWatchTimeout is that of client-go.
 	meanWatchTimeout = 450 * time.Second
-	// minStartShare is the share of a start's responses that mirrors must serve. A start takes all cores, so some
-	// proofs can be late. The fallback is then part of weir's cost, and the row gives its share.
-	minStartShare = 0.5
 )
 
 type fleetPhase struct {
@@ -72,7 +69,7 @@ func (b *testbed) runFleet(ctx context.Context, s *side, measure func(phase flee
 // checkWeir fails unless mirrors served the phase.
 func (p fleetPhase) checkWeir(row generator.Row) error {
 	if p.isStart {
-		return answersOf(row).check("weir", isMirror, minStartShare)
+		return answersOf(row).check("weir", isMirror, minMirrorShare)
 	}
 	// weir may pass the five gets of each pod through.
 	watches := 1 - float64(5*row.Figure("pods"))/float64(max(1, row.Figure("responses")))

@@ -82,6 +82,18 @@ func TestARowIsVoidUnlessTheExpectedServerAnswered(t *testing.T) {
 	}
 }
 
+func TestARowOfSmallReadsAcceptsSomeDirectReads(t *testing.T) {
+	for sources, void := range map[[3]string]bool{
+		{"mirror", "mirror", "passed; freshness"}:            false,
+		{"mirror", "passed; freshness", "passed; freshness"}: true,
+		{"mirror", "mirror", "passed; loading"}:              true,
+	} {
+		if err := checkSmallReads(answeredBy(""), answeredBy(sources[:]...)); (err != nil) != void {
+			t.Errorf("%q: %v", sources, err)
+		}
+	}
+}
+
 func TestAnIdleRowCountsItsOwnReadsAndReviews(t *testing.T) {
 	start := time.Now()
 	for _, c := range []struct {

@@ -41,7 +41,9 @@ type polling struct {
 	passed bool
 	// shared is set if weir passes the read through only when its probe is late.
 	shared bool
-	goals  []goal
+	// small is set if weir may send the read to the apiserver, as it does when it cannot tell that an agent is of the fleet.
+	small bool
+	goals []goal
 }
 
 type fields = map[string]any
@@ -69,7 +71,7 @@ func tables(g goal) polling {
 
 func nodeLists(p writePace, kind string, requests goal) polling {
 	request := func(a agent) fields { return podRequest(kind, fields{"fieldSelector": "spec.nodeName=" + a.node}) }
-	return polling{pace: p, request: request, period: 10 * time.Second, goals: []goal{cpuAtMost(10), requests}}
+	return polling{pace: p, request: request, period: 10 * time.Second, small: kind == "quorumList", goals: []goal{cpuAtMost(10), requests}}
 }
 
 // sharedGets are 300 gets a second at the default size, which kubelets send at 100 pod starts a second.
@@ -211,8 +213,12 @@ const maxProofWait = 3 * time.Second
 // judged completes a row with the generator's results.
 func (p polling) judged(row offloadRow, direct, proxied generator.Row, window time.Duration) offloadRow {
 	row.void = errors.Join(checkSources(answersOf(direct), answersOf(proxied), p.passed), checkCounted(row.direct, direct.Count))
+	if p.small {
+		row.void = errors.Join(checkSmallReads(answersOf(direct), answersOf(proxied)), checkCounted(row.direct, direct.Count))
+		row.remark = answersOf(proxied).shareRemark()
+	}
 	if p.shared {
-		row.void = errors.Join(answersOf(direct).check("direct", isDirect, 1), answersOf(proxied).check("weir", isMirror, minStartShare))
+		row.void = errors.Join(answersOf(direct).check("direct", isDirect, 1), answersOf(proxied).check("weir", isMirror, minMirrorShare))
 		row.remark = fmt.Sprintf("%.0f %% from a mirror; 99th percentile %.1f ms direct, %.1f ms with weir",
 			100*answersOf(proxied).mirrorShare(), direct.Latency.P99, proxied.Latency.P99)
 	}

@@ -11,6 +11,10 @@ import (
 // minShare is the share of weir's responses that must come from the expected source.
 const minShare = 0.99
 
+// minMirrorShare is the share that mirrors must serve where weir may ask the apiserver instead: a read is small, or its
+// proof is late because a start takes all cores. Those requests are part of weir's cost, and the row gives the share.
+const minMirrorShare = 0.5
+
 func isAny(string) bool           { return true }
 func isDirect(source string) bool { return source == "apiserver" }
 func isPassed(source string) bool { return strings.HasPrefix(source, "passed") }
@@ -69,6 +73,12 @@ func checkSources(direct, proxied *samples, passed bool) error {
 		expected = isPassed
 	}
 	return errors.Join(direct.check("direct", isDirect, 1), proxied.check("weir", expected, minShare))
+}
+
+// checkSmallReads is like checkSources, but accepts direct reads as long as mirrors serve most.
+func checkSmallReads(direct, proxied *samples) error {
+	return errors.Join(direct.check("direct", isDirect, 1),
+		proxied.check("weir", isMirrorOrDirectRead, minShare), proxied.check("weir", isMirror, minMirrorShare))
 }
 
 // checkCounted fails if the apiserver's metrics lack requests that the direct clients sent. The apiserver's own
