@@ -1,25 +1,25 @@
-//! Compares the schedule with its table in the manual.
+//! The times at which a proof starts its steps.
 
 use super::*;
 
-/// The latency of a probe in these tests, which the table calls "response".
+/// The latency of a probe in these tests, which the expected times call "response".
 const RESPONSE: Duration = Duration::from_secs(1);
 
 fn situation(lag: Lag) -> Situation {
     Situation { lag, is_by_name: false, is_shared: false, timeout: Duration::from_secs(3) }
 }
 
-/// The start times of probe, comparison, catch-up and tick if none completes the proof, as cells of the table.
-fn cells(situation: Situation, unavailable: &[Step]) -> String {
+/// The start times of probe, comparison, catch-up and tick in milliseconds, if none completes the proof.
+fn start_times(situation: Situation, unavailable: &[Step]) -> String {
     let mut schedule = Schedule::new(situation);
     unavailable.iter().for_each(|step| schedule.on_failure(*step));
-    let mut cells = ["-"; 4].map(String::from);
+    let mut times = ["-"; 4].map(String::from);
     let mut now = Duration::ZERO;
     loop {
         match schedule.poll(now) {
             Action::Start(step) => {
                 schedule.on_response(step, now + RESPONSE);
-                cells[step as usize] = match now.checked_sub(RESPONSE) {
+                times[step as usize] = match now.checked_sub(RESPONSE) {
                     Some(delay) => format!("response + {}", delay.as_millis()),
                     None => now.as_millis().to_string(),
                 };
@@ -28,29 +28,27 @@ fn cells(situation: Situation, unavailable: &[Step]) -> String {
             Action::Wait(None) | Action::GiveUp => break,
         }
     }
-    [Step::Probe, Step::Compare, Step::CatchUp, Step::Tick].map(|step| &*cells[step as usize]).join(" | ")
+    [Step::Probe, Step::Compare, Step::CatchUp, Step::Tick].map(|step| &*times[step as usize]).join(" | ")
 }
 
 #[test]
-fn the_manual_gives_the_schedule() {
-    let manual = include_str!("../../../../docs/design/consistency.md");
+fn each_situation_has_its_start_times() {
     let shared = |lag| Situation { is_shared: true, ..situation(lag) };
     let small = &[Step::Tick][..];
     let large = &[Step::Tick, Step::Compare][..];
-    for (name, situation, unavailable) in [
-        ("busy", situation(Lag::Busy), small),
-        ("busy, with concurrent reads", shared(Lag::Busy), small),
-        ("busy, too large to compare", situation(Lag::Busy), large),
-        ("quiet", situation(Lag::Quiet), small),
-        ("quiet and behind", situation(Lag::Behind), small),
-        ("quiet and behind, with concurrent reads", shared(Lag::Behind), small),
-        ("quiet, too large to compare", situation(Lag::Quiet), large),
-        ("quiet, too large to compare, with ticks", situation(Lag::Quiet), &[Step::Compare]),
-        ("one object, compared by name", Situation { is_by_name: true, ..situation(Lag::Busy) }, small),
-        ("the read names a later revision", situation(Lag::Requested), small),
+    for (situation, unavailable, expected) in [
+        (situation(Lag::Busy), small, "0 | 20 | response + 170 | -"),
+        (shared(Lag::Busy), small, "0 | response + 20 | response + 170 | -"),
+        (situation(Lag::Busy), large, "0 | - | response + 20 | -"),
+        (situation(Lag::Quiet), small, "0 | 4 | response + 154 | -"),
+        (situation(Lag::Behind), small, "- | 0 | 250 | -"),
+        (shared(Lag::Behind), small, "- | 0 | 750 | -"),
+        (situation(Lag::Quiet), large, "- | - | 0 | -"),
+        (situation(Lag::Quiet), &[Step::Compare], "0 | - | response + 254 | 10"),
+        (Situation { is_by_name: true, ..situation(Lag::Busy) }, small, "- | 0 | 250 | -"),
+        (situation(Lag::Requested), small, "- | 0 | 0 | -"),
     ] {
-        let row = format!("| {name} | {} |", cells(situation, unavailable));
-        assert!(manual.contains(&row), "the manual lacks {row}");
+        assert_eq!(start_times(situation, unavailable), expected, "{situation:?} without {unavailable:?}");
     }
 }
 
@@ -58,7 +56,7 @@ fn the_manual_gives_the_schedule() {
 fn a_short_timeout_leaves_time_for_the_second_step() {
     let timeout = Duration::from_millis(500);
     let situation = Situation { is_shared: true, timeout, ..situation(Lag::Behind) };
-    assert_eq!(cells(situation, &[Step::Tick]), "- | 0 | 350 | -");
+    assert_eq!(start_times(situation, &[Step::Tick]), "- | 0 | 350 | -");
 }
 
 #[test]
