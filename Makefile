@@ -1,5 +1,5 @@
 # What people run. CI calls the same words.
-.PHONY: dev build dist check test test-fast test-all test-rest test-real test-one test-long test-cluster fuzz bench bench-offload bench-waits bench-defaults bench-definitions bench-cpu bench-largest bench-all bench-fresh bench-rights bench-controllers
+.PHONY: dev build dist check test test-fast test-all test-rest test-real test-one test-long test-cluster fuzz bench bench-offload bench-waits bench-defaults bench-definitions bench-largest bench-all bench-controllers
 
 CARGO ?= cargo
 BENCH = WEIR_BIN=$(or $(WEIR_BIN),$(CURDIR)/target/release/weir) tests/real/bench/run.sh
@@ -60,9 +60,6 @@ bench-defaults: build ## CPU time and bytes for the requests of client-go; updat
 bench-definitions: build ## the apiserver's CPU time and the events' delay for a custom resource with a large CRD
 	$(BENCH) definitions
 
-bench-cpu: build ## CPU time per response without gzip, against the floor
-	$(BENCH) cpu
-
 bench-offload: build ## the real kube-apiserver's CPU time and requests, without and with weir; updates docs/performance.md
 	$(BENCH) offload
 	go -C tests/real/cmd/chart run .
@@ -70,16 +67,10 @@ bench-offload: build ## the real kube-apiserver's CPU time and requests, without
 bench-largest: build ## 150,000 pods over the chart's default shards; needs 20 GiB; updates docs/performance.md
 	$(BENCH) largest
 
-bench-all: bench bench-definitions bench-cpu bench-largest bench-fresh bench-rights bench-controllers ## every benchmark, including those in Rust
+bench-all: bench bench-definitions bench-largest bench-controllers ## every benchmark, including those in Rust
 	$(CARGO) bench --quiet -p weir-bench
 	tests/with-build-cache.sh $(CARGO) test --quiet --workspace --lib decision_time -- --ignored --nocapture
 	tests/with-build-cache.sh $(CARGO) test --quiet --workspace --bin weir webhook_time -- --ignored --nocapture
-
-bench-fresh: build ## consistent lists and WatchLists, compared with the real kube-apiserver; about 10 minutes
-	$(BENCH) consistency
-
-bench-rights: build ## the overhead of noisy clients
-	$(BENCH) overhead
 
 bench-controllers: build ## heap and received bytes of a sharded controller's replica at 1, 4 and 16 replicas
 	tests/with-build-cache.sh $(CARGO) build --profile test --quiet --workspace --example sharded_member

@@ -30,8 +30,6 @@ type agent struct {
 
 func (a agent) podPath() string { return "/api/v1/namespaces/default/pods/" + a.pod }
 
-func podsOfNode(node string) string { return "/api/v1/pods?fieldSelector=spec.nodeName%3D" + node }
-
 // nodeNames returns the names that `weir bench fill` gives to nodes.
 func nodeNames(count int) []string {
 	names := make([]string, count)
@@ -63,6 +61,19 @@ func (b *testbed) create(ctx context.Context, path string, object any) error {
 		_, err := post(ctx, admin, path, object)
 		return err
 	})
+}
+
+// list returns all objects of a resource of the core group.
+func (b *testbed) list(ctx context.Context, resource string) ([]client.Object, error) {
+	admin := newClient(b.upstream.endpoint, cluster.AdminToken)
+	defer admin.Close()
+	response, err := admin.Send(ctx, client.Request{Path: "/api/v1/" + resource})
+	if err != nil {
+		return nil, err
+	}
+	var list struct{ Items []client.Object }
+	err = json.Unmarshal(response.Body, &list)
+	return list.Items, err
 }
 
 // createEach calls create for each number below count, several at a time.

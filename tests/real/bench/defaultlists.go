@@ -12,6 +12,9 @@ import (
 	"math/rand/v2"
 	"os"
 	"slices"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protowire"
 
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
@@ -23,6 +26,9 @@ const (
 	listRounds    = 24
 	// apiserverEvery is the number of rounds for each list at the apiserver.
 	apiserverEvery = 3
+	// ingestPause lets a write reach every process, so that its cost falls outside the lists. A shard node reports
+	// its frontier after at most 25 ms.
+	ingestPause = 35 * time.Millisecond
 )
 
 type listMode int
@@ -156,6 +162,25 @@ func (l defaultList) read(ctx context.Context, t *tally, c *client.Client, versi
 	// A custom resource has the list's own resourceVersion behind its items.
 	items, _, _ = bytes.Cut(items, []byte(`"kind":"WorkloadList"`))
 	return crc32.ChecksumIEEE(items), err
+}
+
+// listItems returns the bytes of a list that follow its metadata. An empty list is an error.
+func listItems(page []byte, accept string) (items []byte, err error) {
+	if accept == client.Protobuf {
+		envelope, err := client.OpenEnvelope(page)
+		if err != nil {
+			return nil, err
+		}
+		if _, _, metadata := protowire.ConsumeField(envelope.Raw); metadata > 0 {
+			items = envelope.Raw[metadata:]
+		}
+	} else {
+		_, items, _ = bytes.Cut(page, []byte(`"items":[{`))
+	}
+	if len(items) == 0 {
+		return nil, fmt.Errorf("the list has no items: %q", client.Excerpt(page))
+	}
+	return items, nil
 }
 
 // loopbackBytes returns the bytes that all processes have sent over loopback, with their TCP headers.

@@ -94,7 +94,7 @@ func (d *defaultsRun) run(ctx context.Context) (err error) {
 	if err := d.defineWorkloads(ctx, openSchema); err != nil {
 		return err
 	}
-	d.targets, err = d.startTargets(ctx, []string{workloadsName}, floorSide)
+	d.targets, err = d.startTargets(ctx, workloadsName)
 	defer stopTargets(d.targets)
 	if err != nil {
 		return err
@@ -191,13 +191,13 @@ func (d *defaultsRun) underFleet(ctx context.Context, t *target) (string, error)
 	for _, a := range agents {
 		tokens = append(tokens, a.token)
 	}
-	other := clientPool{newClient(t.endpoint, cluster.AdminToken)}
-	defer other.close()
+	other := newClient(t.endpoint, cluster.AdminToken)
+	defer other.Close()
 	alone, err := timeSmallLists(ctx, other, scale(d.settings, duration))
 	if err != nil {
 		return "", err
 	}
-	stop, err := startNoise(ctx, t.endpoint, fleetNoise, tokens...)
+	stop, err := startNoise(ctx, t.endpoint, tokens)
 	if err != nil {
 		return "", err
 	}
@@ -205,7 +205,7 @@ func (d *defaultsRun) underFleet(ctx context.Context, t *target) (string, error)
 	served, rejected, errNoise := stop()
 	return fmt.Sprintf("While %d tokens of one account list all pods (%s lists, %s rejections), another user's small list takes "+
 		"%s ms at the 99th percentile, and %s ms alone.",
-		len(tokens), thousands(served), thousands(rejected), millis(during[0].p99()), millis(alone[0].p99())), errors.Join(err, errNoise)
+		len(tokens), thousands(served), thousands(rejected), millis(during.p99()), millis(alone.p99())), errors.Join(err, errNoise)
 }
 
 // wireBytesEach returns the size of one response as it was sent, or 0 if the side has no figure.

@@ -23,17 +23,13 @@ type floorProcess struct {
 	dialer   tls.Dialer
 }
 
-// startFloor starts the floor, or the relay if that is the side's name.
-func startFloor(ctx context.Context, binary, dir, name string) (*floorProcess, error) {
+func startFloor(ctx context.Context, binary, dir string) (*floorProcess, error) {
 	command := exec.Command(binary)
-	if name == relaySide {
-		command.Args = append(command.Args, "--relay")
-	}
 	commands, err := command.StdinPipe()
 	if err != nil {
 		return nil, err
 	}
-	process, err := cluster.StartProcess(name, dir, command)
+	process, err := cluster.StartProcess(floorSide, dir, command)
 	if err != nil {
 		return nil, err
 	}
@@ -80,11 +76,5 @@ func (f *floorProcess) load(payload []byte) error {
 // send writes the loaded bytes to count sockets.
 func (f *floorProcess) send(first, count int) error {
 	_, err := fmt.Fprintln(f.commands, "send", first, count)
-	return err
-}
-
-// forward is load and send in one write, which wakes the floor once.
-func (f *floorProcess) forward(payload []byte, first, count int) error {
-	_, err := fmt.Fprintf(f.commands, "load %d\n%ssend %d %d\n", len(payload), payload, first, count)
 	return err
 }

@@ -33,15 +33,6 @@ func (l latencies) quantile(q float64) time.Duration {
 
 func (l latencies) p50() time.Duration { return l.quantile(0.5) }
 func (l latencies) p99() time.Duration { return l.quantile(0.99) }
-func (l latencies) String() string     { return millis(l.p50()) + " / " + millis(l.p99()) }
-
-// time runs a request and records its latency.
-func (l *latencies) time(request func() error) error {
-	start := time.Now()
-	err := request()
-	*l = append(*l, time.Since(start))
-	return err
-}
 
 // samples are the outcomes of concurrent requests.
 type samples struct {
@@ -118,10 +109,13 @@ func get(ctx context.Context, c *client.Client, path string, header http.Header)
 	return response.Header, err
 }
 
-// timeGet records the latency of a GET request.
-func (l *latencies) timeGet(ctx context.Context, c *client.Client, path string) error {
-	return l.time(func() error {
-		_, err := get(ctx, c, path, nil)
-		return err
-	})
+// clientPool is a set of clients with a connection each, used round-robin.
+type clientPool []*client.Client
+
+func (p clientPool) pick(n int) *client.Client { return p[n%len(p)] }
+
+func (p clientPool) close() {
+	for _, c := range p {
+		c.Close()
+	}
 }

@@ -2,8 +2,8 @@
 // its subcommands and settings.
 //
 // All processes share one machine, so every comparison alternates between its variants or runs them at the
-// same time. A missed goal for latency, CPU time or memory is only reported. An incorrect response, a failed
-// request or too many upstream requests give exit code 1.
+// same time. A missed goal for latency, CPU time or memory is only reported. An incorrect response or a failed
+// request gives exit code 1.
 package main
 
 import (
@@ -20,18 +20,13 @@ var subcommands = map[string]func(context.Context, settings) error{
 	"waits":       runWaits,
 	"defaults":    runDefaults,
 	"definitions": runDefinitions,
-	"cpu":         runCPU,
-	"fleet":       runFleetCPU,
 	"largest":     runLargest,
-	"idle":        runIdleCPU,
-	"consistency": runConsistency,
-	"overhead":    runOverhead,
 	noiseCommand:  runNoise,
 }
 
 func main() {
 	if len(os.Args) < 2 || subcommands[os.Args[1]] == nil {
-		fmt.Fprintln(os.Stderr, "usage: bench offload|waits|defaults|definitions|cpu|fleet|largest|idle|consistency|overhead")
+		fmt.Fprintln(os.Stderr, "usage: bench offload|waits|defaults|definitions|largest")
 		os.Exit(2)
 	}
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

@@ -44,7 +44,7 @@ func endpointList() map[string]string {
 	text := fmt.Sprint(sentMark, time.Now().UnixNano())
 	for range 10 {
 		text += fmt.Sprintf("\n10.%d.%d.%d on node-%d is ready, for the pod %016x%016x",
-			rand.IntN(256), rand.IntN(256), rand.IntN(256), rand.IntN(manyNodes), rand.Uint64(), rand.Uint64())
+			rand.IntN(256), rand.IntN(256), rand.IntN(256), rand.IntN(5_000), rand.Uint64(), rand.Uint64())
 	}
 	return map[string]string{"endpoints": text}
 }

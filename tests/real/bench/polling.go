@@ -20,7 +20,6 @@ import (
 )
 
 const (
-	tableMediaType = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json"
 	// warmUpRounds bounds the wait for a mirror that starts on demand.
 	warmUpRounds = 10
 	// introductions is the number of reads after which weir knows an agent's user, and sees that the agents are its fleet.

@@ -58,17 +58,6 @@ func (r *rowRun) profile(ctx context.Context, load func() error) error {
 	return r.bed.saveProfile(ctx, r.title, r.live(), load)
 }
 
-// profileProcess runs load and saves the profile of one process for all that time.
-func (b *testbed) profileProcess(ctx context.Context, title string, pid int, load func() error) error {
-	t := &tally{target: &target{server: server{name: serveSide, pids: []int{pid}}}}
-	return b.saveProfile(ctx, title, []*tally{t}, func() error {
-		start := time.Now()
-		err := load()
-		t.served = []cpuInterval{{start: start, end: time.Now()}}
-		return err
-	})
-}
-
 // saveProfile runs load under perf, and saves the samples from the intervals in which the sides served.
 func (b *testbed) saveProfile(ctx context.Context, title string, sides []*tally, load func() error) error {
 	var pids []string

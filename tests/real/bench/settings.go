@@ -29,15 +29,6 @@ type settings struct {
 	before   string // path of a further weir to compare, or ""
 	profiles string // directory, or ""
 	document string
-
-	listDuration time.Duration
-	listRate     int
-	objects      int
-	watchLists   int
-	watchRate    int
-	names        int
-	mountable    int
-	apiservers   int
 }
 
 func readSettings() (settings, error) {
@@ -59,14 +50,6 @@ func readSettings() (settings, error) {
 		floor:             cmp.Or(os.Getenv("WEIR_FLOOR_BIN"), filepath.Join(filepath.Dir(cluster.WeirBinary()), "weir-floor")),
 		before:            os.Getenv("VERSUS_BEFORE"),
 		profiles:          os.Getenv("VERSUS_PROFILES"),
-		listDuration:      time.Duration(number("BENCH_SECONDS", 8)) * time.Second,
-		listRate:          number("BENCH_LISTS", 40),
-		objects:           number("BENCH_OBJECTS", 100_000),
-		watchLists:        number("BENCH_WATCHES", 10_000),
-		watchRate:         number("BENCH_RATE", 1_000),
-		names:             number("BENCH_NAMES", 1_000),
-		mountable:         number("BENCH_MOUNTABLE", 2_000),
-		apiservers:        number("BENCH_SERVERS", 1),
 	}
 	if s.topology != "" && s.topology != "processes" {
 		errs = append(errs, fmt.Errorf(`the topology is %q, want "" or "processes"`, s.topology))

@@ -15,7 +15,6 @@ const minShare = 0.99
 // proof is late because a start takes all cores. Those requests are part of weir's cost, and the row gives the share.
 const minMirrorShare = 0.5
 
-func isAny(string) bool           { return true }
 func isDirect(source string) bool { return source == "apiserver" }
 func isPassed(source string) bool { return strings.HasPrefix(source, "passed") }
 

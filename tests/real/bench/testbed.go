@@ -55,36 +55,6 @@ func machine() string {
 		find("/proc/cpuinfo", `model name\s*: (.+)`), find("/proc/sys/kernel/osrelease", `^(\d+\.\d+)`), find("/proc/loadavg", `^(\S+)`))
 }
 
-// component is a group of processes whose CPU time is added up.
-type component int
-
-const (
-	driverCPU component = iota
-	weirCPU
-	apiserverCPU
-	etcdCPU
-	components
-)
-
-// usage is the CPU time of each component over an interval.
-type usage struct {
-	cpu     [components]time.Duration
-	elapsed time.Duration
-}
-
-// cores returns the mean number of cores that a component used.
-func (u usage) cores(c component) float64 { return u.cpu[c].Seconds() / u.elapsed.Seconds() }
-
-// meter runs load and returns the CPU time that was used meanwhile.
-func (b *testbed) meter(weir *cluster.Weir, load func() error) (usage, error) {
-	pids := [components][]int{driverCPU: {os.Getpid()}, weirCPU: weir.PIDs(), etcdCPU: {b.Etcd().PID()}}
-	for _, instance := range b.Instances {
-		pids[apiserverCPU] = append(pids[apiserverCPU], instance.Process().PID())
-	}
-	used, elapsed, err := meterCPU(pids[:], load)
-	return usage{[components]time.Duration(used), elapsed}, err
-}
-
 // meterCPU runs load, and returns the CPU time that each group of processes used meanwhile.
 func meterCPU(groups [][]int, load func() error) (used []time.Duration, elapsed time.Duration, err error) {
 	used = make([]time.Duration, len(groups))

@@ -23,6 +23,8 @@ const (
 	// One client sends so many lists a second, for so many seconds.
 	floodRate    = 500
 	floodSeconds = 10
+	// unmirrored is written to advance the cluster's revision while the pods are quiet.
+	unmirrored = "leases"
 )
 
 // waitRow is a write, a list, or the start of an informer.

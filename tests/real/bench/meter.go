@@ -1,4 +1,4 @@
-// The run of one row of the cpu subcommand: its writes, and the CPU time that each side uses.
+// The run of one row of the defaults subcommand: its writes, and the CPU time that each side uses.
 
 package main
 
@@ -76,8 +76,6 @@ type rowRun struct {
 	bed     *testbed
 	writer  *client.Client
 	tallies []*tally
-	// bytesEach is the size of one response.
-	bytesEach int
 }
 
 func (b *testbed) newRowRun(row cpuRow, targets []*target) *rowRun {

@@ -1,4 +1,4 @@
-// The servers that the cpu subcommand compares, and the checks of who answered.
+// The servers that the defaults subcommand compares, and the checks of who answered.
 
 package main
 
@@ -7,7 +7,6 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"os/exec"
 	"strings"
 	"time"
 
@@ -20,11 +19,9 @@ import (
 const (
 	apiserverSide    = "apiserver"
 	floorSide        = "floor"
-	relaySide        = "relay"
 	serveSide        = "one process"
 	replicaSide      = "local replica"
 	shardsSide       = "over shards"
-	manyShardsSide   = "16 shards"
 	serveBeforeSide  = "before: one process"
 	shardsBeforeSide = "before: over shards"
 )
@@ -35,8 +32,8 @@ const loadTimeout = 90 * time.Second
 // target is the server of one side.
 type target struct {
 	server
-	weir  *cluster.Weir // nil for the apiserver and the floors
-	floor *floorProcess // nil unless it is the floor or the relay
+	weir  *cluster.Weir // nil for the apiserver and the floor
+	floor *floorProcess // nil unless it is the floor
 	// startErr voids the side in every row.
 	startErr error
 }
@@ -45,9 +42,9 @@ func (s settings) selects(name string) bool {
 	return s.sides.MatchString(name) && (s.before != "" || name != serveBeforeSide && name != shardsBeforeSide)
 }
 
-// startTargets starts the selected sides, in the order apiserver, weirs, floors. The measured apiserver is a second one,
+// startTargets starts the selected sides, in the order apiserver, weirs, floor. The measured apiserver is a second one,
 // so that it handles neither the writes nor weir's feeds.
-func (b *testbed) startTargets(ctx context.Context, custom []string, floors ...string) ([]*target, error) {
+func (b *testbed) startTargets(ctx context.Context, further ...string) ([]*target, error) {
 	second, err := b.AddInstance(ctx, "measured")
 	if err != nil {
 		return nil, err
@@ -55,20 +52,17 @@ func (b *testbed) startTargets(ctx context.Context, custom []string, floors ...s
 	targets := []*target{{server: server{apiserverSide, second.Direct(), []int{second.Process().PID()}}}}
 	for _, name := range []string{serveSide, replicaSide, shardsSide, serveBeforeSide, shardsBeforeSide} {
 		if b.selects(name) {
-			targets = append(targets, b.startWeirTarget(ctx, name, append([]string{"pods", "configmaps"}, custom...)))
+			targets = append(targets, b.startWeirTarget(ctx, name, append([]string{"pods", "configmaps"}, further...)))
 		}
 	}
-	for _, name := range floors {
-		if !b.selects(name) {
-			continue
-		}
-		floor, err := startFloor(ctx, b.floor, b.Dir, name)
-		if err != nil {
-			return targets, err
-		}
-		targets = append(targets, &target{server: server{name: name, pids: []int{floor.process.PID()}}, floor: floor})
+	if !b.selects(floorSide) {
+		return targets, nil
 	}
-	return targets, nil
+	floor, err := startFloor(ctx, b.floor, b.Dir)
+	if err != nil {
+		return targets, err
+	}
+	return append(targets, &target{server: server{name: floorSide, pids: []int{floor.process.PID()}}, floor: floor}), nil
 }
 
 func (b *testbed) startWeirTarget(ctx context.Context, name string, mirrors []string, arguments ...string) *target {
@@ -77,13 +71,9 @@ func (b *testbed) startWeirTarget(ctx context.Context, name string, mirrors []st
 		serveSide:        {},
 		replicaSide:      {Shards: 4, Arguments: []string{memory, "1Gi"}},
 		shardsSide:       {Shards: 4, Arguments: []string{memory, "0"}},
-		manyShardsSide:   {Shards: 16, Arguments: []string{memory, "0"}},
 		serveBeforeSide:  {Binary: b.before},
-		shardsBeforeSide: {Binary: b.before, Shards: 4},
+		shardsBeforeSide: {Binary: b.before, Shards: 4, Arguments: []string{memory, "0"}},
 	}[name]
-	if name == shardsBeforeSide && hasProxyFlag(ctx, b.before, memory) {
-		v.Arguments = []string{memory, "0"}
-	}
 	// A GOAWAY would add a handshake to a measured list.
 	v.Arguments = append(append(v.Arguments, "--goaway-chance", "0"), arguments...)
 	weir, err := b.StartVariant(ctx, fileName(name), v, mirrors)
@@ -91,11 +81,6 @@ func (b *testbed) startWeirTarget(ctx context.Context, name string, mirrors []st
 		return &target{server: server{name: name}, startErr: err}
 	}
 	return &target{server: server{name, weir.Endpoint(0), weir.PIDs()}, weir: weir}
-}
-
-func hasProxyFlag(ctx context.Context, binary, flag string) bool {
-	help, _ := exec.CommandContext(ctx, binary, "proxy", "--help").Output() // a broken binary fails when it is started
-	return strings.Contains(string(help), flag)
 }
 
 func stopTargets(targets []*target) {
@@ -151,7 +136,7 @@ func (r replicaReads) checkSince(earlier replicaReads, side string) error {
 
 // hasReplicaMetrics reports whether the side is a proxy of the binary under test.
 func (t *target) hasReplicaMetrics() bool {
-	return t.name == replicaSide || t.name == shardsSide || t.name == manyShardsSide
+	return t.name == replicaSide || t.name == shardsSide
 }
 
 // awaitMirror waits until weir serves a resource in an encoding from a mirror, and from the local replica if the

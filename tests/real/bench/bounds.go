@@ -1,4 +1,4 @@
-// The bounds of the cpu subcommand, and its tables.
+// The bounds of the defaults subcommand, and their tables.
 
 package main
 
@@ -17,18 +17,6 @@ type bound struct {
 	side, base string
 	factor     float64
 }
-
-var (
-	wholeListBounds = []bound{{serveSide, floorSide, 1.15}, {replicaSide, serveSide, 1.25}, {shardsSide, relaySide, 1.5}}
-	podListBounds   = append(slices.Clone(wholeListBounds), bound{shardsSide, apiserverSide, 6})
-	nodeListBounds  = []bound{
-		{serveSide, apiserverSide, 10}, {replicaSide, apiserverSide, 8}, {shardsSide, apiserverSide, 3}, {manyShardsSide, apiserverSide, 0},
-	}
-	tableBounds       = []bound{{serveSide, apiserverSide, 20}, {serveSide, floorSide, 0}}
-	fanOutBounds      = []bound{{serveSide, floorSide, 1.4}, {replicaSide, serveSide, 1.25}, {shardsSide, serveSide, 1.25}}
-	burstBounds       = []bound{{serveSide, floorSide, 1.2}, {replicaSide, floorSide, 1.2}, {shardsSide, floorSide, 1.2}}
-	nodeWatcherBounds = []bound{{serveSide, apiserverSide, 8}, {replicaSide, apiserverSide, 2}, {shardsSide, apiserverSide, 2}}
-)
 
 // judge formats a bound's ratio and verdict. It returns "" if one of the two sides was not measured.
 func (r *rowRun) judge(b bound) string {
@@ -70,40 +58,13 @@ func cpuTime(seconds float64) string {
 	return millis(time.Duration(seconds*1e9)) + " ms"
 }
 
-var figureSides = []string{apiserverSide, floorSide, relaySide, serveSide, replicaSide, shardsSide}
-
-func newFigureTable(out io.Writer) table {
-	header := []any{"CPU time for each list or delivered event", "KB"}
-	for _, name := range figureSides {
-		header = append(header, name)
-	}
-	return newTable(out, "", header...)
-}
-
-func (r *rowRun) addFigures(figures table) {
-	cells := []any{r.title, (r.bytesEach + 500) / 1_000}
-	for _, name := range figureSides {
-		cell := r.figure(name)
-		if name == shardsSide && r.tally(manyShardsSide) != nil {
-			cell += fmt.Sprintf(" (%s: %s)", manyShardsSide, r.figure(manyShardsSide))
-		}
-		cells = append(cells, cell)
-	}
-	figures.add(cells...)
-}
-
-// verdicts formats the bounds of some sides as one cell.
-func (r *rowRun) verdicts(sides ...string) string {
+// verdicts formats the bounds of a side as one cell.
+func (r *rowRun) verdicts(side string) string {
 	var all []string
 	for _, b := range r.bounds {
-		text := r.judge(b)
-		if text == "" || !slices.Contains(sides, b.side) {
-			continue
+		if text := r.judge(b); text != "" && b.side == side {
+			all = append(all, text)
 		}
-		if b.side != sides[0] {
-			text = b.side + ": " + text
-		}
-		all = append(all, text)
 	}
 	return cmp.Or(strings.Join(all, "; "), "-")
 }
@@ -112,7 +73,7 @@ func printBounds(out io.Writer, runs []*rowRun) {
 	t := newTable(out, "", "ratio (bound)", serveSide, replicaSide, shardsSide)
 	for _, r := range runs {
 		if len(r.bounds) > 0 {
-			t.add(r.title, r.verdicts(serveSide), r.verdicts(replicaSide), r.verdicts(shardsSide, manyShardsSide))
+			t.add(r.title, r.verdicts(serveSide), r.verdicts(replicaSide), r.verdicts(shardsSide))
 		}
 	}
 }

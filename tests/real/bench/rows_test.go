@@ -1,10 +1,8 @@
-// Tests of the cpu subcommand's figures, bounds and checks.
+// Tests of the defaults subcommand's figures, bounds and checks.
 
 package main
 
 import (
-	"errors"
-	"io"
 	"maps"
 	"net/http"
 	"strings"
@@ -17,7 +15,7 @@ import (
 
 // rowWith returns a row in which each side has used the given time for one response.
 func rowWith(bounds []bound, costs map[string]time.Duration) *rowRun {
-	r := &rowRun{cpuRow: cpuRow{title: "row", bounds: bounds}, bytesEach: 7_000}
+	r := &rowRun{cpuRow: cpuRow{title: "row", bounds: bounds}}
 	for name, cpu := range costs {
 		r.tallies = append(r.tallies, &tally{target: &target{server: server{name: name}}, served: cpuSpan{{cpu: cpu}}, responses: 1})
 	}
@@ -26,19 +24,15 @@ func rowWith(bounds []bound, costs map[string]time.Duration) *rowRun {
 
 func TestBoundsCompareEachSideWithItsBase(t *testing.T) {
 	const ms = time.Millisecond
-	r := rowWith(podListBounds, map[string]time.Duration{
-		apiserverSide: 200 * ms, floorSide: 10 * ms, relaySide: 30 * ms, serveSide: 11 * ms, replicaSide: 22 * ms, shardsSide: 40 * ms,
+	bounds := []bound{{serveSide, floorSide, 1.15}, {replicaSide, serveSide, 1.25}, {shardsSide, floorSide, 0}, {shardsSide, apiserverSide, 6}}
+	r := rowWith(bounds, map[string]time.Duration{
+		apiserverSide: 200 * ms, floorSide: 10 * ms, serveSide: 11 * ms, replicaSide: 22 * ms, shardsSide: 40 * ms,
 	})
 	var out strings.Builder
-	r.addFigures(table{&out})
 	printBounds(&out, []*rowRun{r})
-	for _, want := range []string{
-		"| row | 7 | 200 ms | 10.0 ms | 30.0 ms | 11.0 ms | 22.0 ms | 40.0 ms |\n",
-		"| row | 1.10x floor (≤ 1.15): holds | 2.00x one process (≤ 1.25): missed | 1.33x relay (≤ 1.5): holds; 5.0x less than the apiserver (≥ 6): missed |\n",
-	} {
-		if !strings.Contains(out.String(), want) {
-			t.Errorf("%s\nlacks %s", &out, want)
-		}
+	const want = "| row | 1.10x floor (≤ 1.15): holds | 2.00x one process (≤ 1.25): missed | 4.00x floor; 5.0x less than the apiserver (≥ 6): missed |\n"
+	if !strings.Contains(out.String(), want) {
+		t.Errorf("%s\nlacks %s", &out, want)
 	}
 	if err := r.err(); err != nil {
 		t.Errorf("a missed bound fails the run: %v", err)
@@ -46,7 +40,7 @@ func TestBoundsCompareEachSideWithItsBase(t *testing.T) {
 }
 
 func TestAVoidSideFailsTheRunAndHasNoVerdict(t *testing.T) {
-	r := rowWith(fanOutBounds, map[string]time.Duration{floorSide: 10_000, serveSide: 0, replicaSide: 12_000})
+	r := rowWith([]bound{{replicaSide, serveSide, 1.25}}, map[string]time.Duration{floorSide: 10_000, serveSide: 0, replicaSide: 12_000})
 	r.finish()
 	if r.err() == nil || r.figure(serveSide) != "void" || r.verdicts(replicaSide) != "void" || r.verdicts(shardsSide) != "-" {
 		t.Errorf("%v; %s; %s; %s", r.err(), r.figure(serveSide), r.verdicts(replicaSide), r.verdicts(shardsSide))
@@ -95,46 +89,6 @@ func TestListItemsLeaveOutTheListsMetadata(t *testing.T) {
 		if _, err := listItems([]byte(pages[1]), accept); err == nil {
 			t.Errorf("%s: an empty list was accepted", accept)
 		}
-	}
-}
-
-func TestTablesAreComparedWithoutTheirCells(t *testing.T) {
-	items, err := listItems([]byte(`{"rows":[{"cells":["5s"],"object":{a}},{"cells":["6s"],"object":{b}}]}`), tableMediaType)
-	if err != nil || string(items) != "a}},b}}]}" {
-		t.Errorf("got %q, %v", items, err)
-	}
-}
-
-func TestWatchersMustGetTheReferenceEventsInOrder(t *testing.T) {
-	const first, second = `{"resourceVersion":"1","node":"a"}` + "\n", `{"resourceVersion":"2","node":"a"}` + "\n"
-	check := func(stream, required string, end bool) error {
-		a := newAudience()
-		reader, writer := io.Pipe()
-		defer writer.Close()
-		a.follow(reader, required)
-		if _, err := io.WriteString(writer, stream); err != nil {
-			t.Fatal(err)
-		}
-		if end {
-			writer.Close()
-		}
-		return a.await(t.Context(), []byte(first+second), 1)
-	}
-	if err := check(first+second, `"a"`, false); err != nil {
-		t.Error(err)
-	}
-	for name, err := range map[string]error{
-		"reordered":    check(second+first, "", false),
-		"repeated":     check(first+first, "", false),
-		"changed":      check(first+strings.Replace(second, `"a"`, `"b"`, 1), "", false),
-		"another node": check(first+second, `"b"`, false),
-	} {
-		if err == nil {
-			t.Errorf("%s: accepted", name)
-		}
-	}
-	if err := check(first, "", true); !errors.Is(err, io.EOF) {
-		t.Errorf("a lost event: %v", err)
 	}
 }
 
