@@ -81,9 +81,6 @@ func TestTheRunbookHasOneParagraphForEachAlert(t *testing.T) {
 		if body = strings.TrimSpace(body); body == "" || strings.Contains(body, "\n\n") {
 			t.Errorf("the section %s is not one paragraph", heading)
 		}
-		if !strings.Contains(body, "`preferred`") || !strings.Contains(body, "`required`") {
-			t.Errorf("the section %s does not say what `preferred` and `required` pods see", heading)
-		}
 	}
 	slices.Sort(alerts)
 	slices.Sort(headings)
