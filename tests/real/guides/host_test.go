@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"hash/fnv"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -21,7 +22,23 @@ import (
 
 func TestTheReadmeQuickStart(t *testing.T) {
 	r := newReader(t, readmePages)
-	assertFromMirror(t, "pods", func() string { return r.runAll(readme) })
+	r.startServer("weir dev --listen :6543") // as `make dev` does
+	assertShowsResponse(t, readme, r.run(readme, "curl "))
+
+	r.run(readme, "weir serve")
+	assertFromMirror(t, "pods", func() string { return r.run(readme, "weir status") + r.run(readme, "/shards/") })
+}
+
+// assertShowsResponse compares the page's `http` block with what curl has printed.
+func assertShowsResponse(t *testing.T, page, response string) {
+	t.Helper()
+	_, shown, _ := strings.Cut(readPage(t, page), "```http\n")
+	shown, _, _ = strings.Cut(shown, "```")
+	varying := regexp.MustCompile(`(audit-id|date|"resourceVersion"): .*`)
+	words := func(text string) []string { return strings.Fields(varying.ReplaceAllString(text, "$1")) }
+	if !slices.Equal(words(shown), words(response)) {
+		t.Errorf("%s shows\n%s\nbut the response is\n%s", page, shown, response)
+	}
 }
 
 func TestTheGuidesOutsideTheCluster(t *testing.T) {
@@ -36,8 +53,8 @@ func TestTheGuidesOutsideTheCluster(t *testing.T) {
 // followTheTrial also follows the pages that expect the trial's weir to be running.
 func followTheTrial(t *testing.T, r *reader) {
 	r.run(inFront, "--write-kubeconfig")
-	assertFromMirror(t, "pods", func() string { return r.run(inFront, "--kubeconfig weir.kubeconfig") })
-	assertContains(t, r.sh("kubectl --kubeconfig weir.kubeconfig auth whoami"), "kubernetes-admin")
+	assertFromMirror(t, "pods", func() string { return r.run(inFront, "--kubeconfig ~/.kube/weir.kubeconfig") })
+	assertContains(t, r.sh("kubectl --kubeconfig ~/.kube/weir.kubeconfig auth whoami"), "kubernetes-admin")
 
 	assertContains(t, r.runAll(monitoring), "Mirrors", "pods", "kubectl/")
 
@@ -60,7 +77,7 @@ func followTheTrial(t *testing.T, r *reader) {
 func followAudit(t *testing.T, r *reader) {
 	r.run(authentication, "--audit-log-path")
 	assertFromMirror(t, "secrets", func() string {
-		return r.sh("kubectl --kubeconfig weir.kubeconfig get --raw '/api/v1/secrets?resourceVersion=0' -v=8")
+		return r.sh("kubectl --kubeconfig ~/.kube/weir.kubeconfig get --raw '/api/v1/secrets?resourceVersion=0' -v=8")
 	})
 	wait.Eventually(t, "the read in weir's audit log", patience, func() error {
 		log := readFile(t, r.path("audit.log"))
@@ -82,14 +99,14 @@ func followRunningForOthers(t *testing.T, r *reader) {
 	r.run(authentication, "openssl")
 	if out, err := r.try(`server=$(kubectl config view --minify --output 'jsonpath={.clusters[0].cluster.server}')
 		kubectl --kubeconfig /dev/null --server "$server" --certificate-authority /etc/kubernetes/pki/ca.crt \
-		--client-certificate tls.crt --client-key tls.key get --raw /api`); err == nil || !strings.Contains(out, "logged in") {
+		--client-certificate ~/.weir/tls.crt --client-key ~/.weir/tls.key get --raw /api`); err == nil || !strings.Contains(out, "logged in") {
 		t.Errorf("the apiserver must refuse the serving certificate from a client: %v\n%s", err, out)
 	}
 
 	assertContains(t, r.runAll(doctor), "No check failed.")
 
 	began := time.Now()
-	r.run(inFront, "weir serve --kubeconfig identity.kubeconfig")
+	r.run(inFront, "weir serve --kubeconfig ~/.weir/identity.kubeconfig")
 	assertFromMirror(t, "deployments", func() string { return r.run(inFront, "--server https://weir.example.com") })
 	auditLog.Fence(t, "weir-guides/identity")
 	feed := audit.Filter{User: "system:serviceaccount:kube-system:weir", Resource: "deployments", Since: began}

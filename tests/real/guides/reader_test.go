@@ -57,6 +57,7 @@ func newReader(t *testing.T, pages []string) *reader {
 		if t.Failed() {
 			return
 		}
+		r.assertNoCredentialInCheckout()
 		for _, page := range pages {
 			for _, block := range runnable(t, page) {
 				if !r.ran[block] {
@@ -66,6 +67,22 @@ func newReader(t *testing.T, pages []string) *reader {
 		}
 	})
 	return r
+}
+
+var credential = regexp.MustCompile(`PRIVATE KEY-----|"?kind"?: ?"?Config\b`)
+
+// assertNoCredentialInCheckout fails if a command has left a key or a kubeconfig in the working directory, where git or
+// an image build would take it.
+func (r *reader) assertNoCredentialInCheckout() {
+	files, err := os.ReadDir(r.shell.Dir)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	for _, file := range files {
+		if file.Type().IsRegular() && credential.MatchString(readFile(r.t, r.path(file.Name()))) {
+			r.t.Errorf("%s holds a credential. Write it to ~/.kube or ~/.weir", file.Name())
+		}
+	}
 }
 
 // writeKubeadmKubeconfig writes a kubeconfig with an embedded CA, client certificate and key.
