@@ -29,10 +29,10 @@ func TestTheReadmeQuickStart(t *testing.T) {
 	assertFromMirror(t, "pods", func() string { return r.run(readme, "weir status") + r.run(readme, "/shards/") })
 }
 
-// assertShowsResponse compares the page's `http` block with what curl has printed.
+// assertShowsResponse compares the page's first `text` block with what curl has printed.
 func assertShowsResponse(t *testing.T, page, response string) {
 	t.Helper()
-	_, shown, _ := strings.Cut(readPage(t, page), "```http\n")
+	_, shown, _ := strings.Cut(readPage(t, page), "```text\n")
 	shown, _, _ = strings.Cut(shown, "```")
 	varying := regexp.MustCompile(`(audit-id|date|"resourceVersion"): .*`)
 	words := func(text string) []string { return strings.Fields(varying.ReplaceAllString(text, "$1")) }
