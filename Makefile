@@ -1,7 +1,9 @@
 # What people run. CI calls the same words.
-.PHONY: dev build dist check test test-fast test-all test-rest test-real test-one test-long test-cluster fuzz bench bench-offload bench-waits bench-defaults bench-definitions bench-largest bench-all bench-controllers
+.PHONY: dev build image dist check test test-fast test-all test-rest test-real test-one test-long test-cluster fuzz bench bench-offload bench-waits bench-defaults bench-definitions bench-largest bench-all bench-controllers
 
 CARGO ?= cargo
+# Empty if the working tree differs from its commit.
+CLEAN_COMMIT = $(shell test -e .git && test -z "$$(git status --porcelain)" && git rev-parse HEAD)
 BENCH = WEIR_BIN=$(or $(WEIR_BIN),$(CURDIR)/target/release/weir) tests/real/bench/run.sh
 export VERSUS_DOCUMENT ?= $(CURDIR)/docs/performance.md
 
@@ -15,7 +17,11 @@ dev: ## weir in front of a simulated cluster
 build:
 	$(CARGO) build --release --bin weir --bin weir-floor
 
-dist: ## the last commit as a release, in target/dist: the archive, the chart and their checksums
+image: ## the container image, in target/weir-image.tar; IMAGE=NAME:TAG names it, and WEIR_BIN saves the build
+	$(if $(WEIR_BIN),,WEIR_COMMIT=$(CLEAN_COMMIT) $(CARGO) build --release --locked --package weir-cli)
+	deploy/image.sh "$(or $(WEIR_BIN),$(or $(CARGO_TARGET_DIR),target)/release/weir)" target/weir-image.tar "$(IMAGE)"
+
+dist: ## the last commit as a release, in target/dist: the archive, the chart, the image and their checksums
 	deploy/dist.sh
 
 check: ## formatting, lints and licences

@@ -100,7 +100,7 @@ func (w *Weir) PIDs() []int {
 	return all
 }
 
-// Shutdown stops weir without a drain. Unlike Kill, it lets an instrumented binary write its profile.
+// Shutdown stops weir without a drain, and waits until it has exited.
 func (w *Weir) Shutdown() {
 	for _, process := range w.processes() {
 		// The second signal ends the drain that the first begins.

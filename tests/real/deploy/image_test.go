@@ -41,17 +41,8 @@ func checkImage(t *testing.T, m manifests) {
 	}
 }
 
-func TestDockerfileBuildsTheCurrentImage(t *testing.T) {
-	for _, file := range []string{dockerfile, shardsPage} {
-		if got := find(t, file, `--tag (\S+) \.`); got != currentImage(t) {
-			t.Errorf("%s builds %s, not %s", file, got, currentImage(t))
-		}
-	}
-	built := find(t, dockerfile, `^FROM scratch AS binary\nCOPY --from=build \S+/target/release/weir (\S+)$`)
-	binary := find(t, dockerfile, `^COPY --from=binary `+built+` (\S+)$`)
-	if entry := find(t, dockerfile, `^ENTRYPOINT \["(.*)"\]$`); entry != binary {
-		t.Errorf("the image starts %s, and weir is at %s", entry, binary)
-	}
+// The long job "image" builds the Dockerfile, but with this machine's compiler in place of the base's.
+func TestTheDockerfileHasANewEnoughCompiler(t *testing.T) {
 	minor := func(version string) int { return must(strconv.Atoi(strings.TrimPrefix(version, "1.")))(t) }
 	compiler, needed := find(t, dockerfile, `^FROM \S*rust:(1\.\d+)-`), find(t, "Cargo.toml", `^rust-version = "(.*)"$`)
 	if minor(compiler) < minor(needed) {

@@ -90,8 +90,6 @@ func Start(ctx context.Context, binary, dir string, arguments ...string) (*Run, 
 	}
 	defer file.Close()
 	command := exec.CommandContext(ctx, binary, append([]string{"bench", "--step", "--json", file.Name()}, arguments...)...)
-	// An instrumented weir must not be trained on the load that it sends.
-	command.Env = append(os.Environ(), "LLVM_PROFILE_FILE="+os.DevNull)
 	var stderr bytes.Buffer
 	command.Stderr = &stderr
 	input, errInput := command.StdinPipe()

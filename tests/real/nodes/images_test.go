@@ -1,4 +1,4 @@
-// Container images of this machine's programs, made without a builder or a registry.
+// The nodes' container images: weir's from deploy/image.sh, and others of this machine's programs.
 
 package nodes
 
@@ -20,16 +20,16 @@ import (
 )
 
 const (
-	registry     = "weir.test"
-	weirImage    = registry + "/weir:local"
-	agentImage   = registry + "/agent:local"
-	kubectlImage = registry + "/kubectl:local"
+	registry      = "weir.test"
+	weirImage     = registry + "/weir:local"
+	releasedImage = registry + "/weir:" + cluster.ReleasedCommit
+	agentImage    = registry + "/agent:local"
+	kubectlImage  = registry + "/kubectl:local"
 )
 
-// image has one program with its shared libraries. Its user and the program's path are as in deploy/Dockerfile.
+// image has one program with its shared libraries. Its user and the program's directory are as in weir's image.
 type image struct {
 	name    string
-	aliases []string
 	program string
 	as      string
 	args    []string
@@ -53,17 +53,33 @@ func loadImages(dir string) error {
 	}
 	archive := filepath.Join(dir, "image.tar")
 	defer os.Remove(archive)
+	load := func(name string) error {
+		if out, err := shell.Run(fmt.Sprintf("archive=%q; %s", archive, script)); err != nil {
+			return fmt.Errorf("loading %s: %w\n%s", name, err, out)
+		}
+		return nil
+	}
+	for name, binary := range map[string]string{
+		weirImage:        cluster.WeirBinary(),
+		weirImage + "-2": cluster.WeirBinary(),
+		releasedImage:    os.Getenv(cluster.ReleasedBinaryEnv),
+	} {
+		if out, err := exec.Command(filepath.Join(checkout, "deploy/image.sh"), binary, archive, name).CombinedOutput(); err != nil {
+			return fmt.Errorf("building %s: %w\n%s", name, err, out)
+		}
+		if err := load(name); err != nil {
+			return err
+		}
+	}
 	for _, image := range []image{
-		{name: weirImage, aliases: []string{weirImage + "-2"}, program: cluster.WeirBinary(), as: "weir"},
-		{name: registry + "/weir:" + cluster.ReleasedCommit, program: os.Getenv(cluster.ReleasedBinaryEnv), as: "weir"},
 		{name: agentImage, program: agent, as: "agent"},
 		{name: kubectlImage, program: kubectl, as: "kubectl"},
 	} {
 		if err := image.write(archive); err != nil {
 			return err
 		}
-		if out, err := shell.Run(fmt.Sprintf("archive=%q; %s", archive, script)); err != nil {
-			return fmt.Errorf("loading %s: %w\n%s", image.name, err, out)
+		if err := load(image.name); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -106,7 +122,7 @@ func (i image) write(path string) error {
 		"rootfs":       map[string]any{"type": "layers", "diff_ids": []string{fmt.Sprintf("sha256:%x", sha256.Sum256(layer))}},
 	})
 	manifest, manifestErr := json.Marshal([]map[string]any{
-		{"Config": "config.json", "RepoTags": append([]string{i.name}, i.aliases...), "Layers": []string{"layer.tar"}},
+		{"Config": "config.json", "RepoTags": []string{i.name}, "Layers": []string{"layer.tar"}},
 	})
 	whole, wholeErr := archive(map[string][]byte{"layer.tar": layer, "config.json": config, "manifest.json": manifest})
 	return errors.Join(layerErr, configErr, manifestErr, wholeErr, os.WriteFile(path, whole, 0o644))
