@@ -11,7 +11,7 @@ import (
 
 const (
 	// ReleasedCommit is the last release.
-	ReleasedCommit = "87495e91"
+	ReleasedCommit = "38853051"
 	// ReleasedBinaryEnv names a binary of ReleasedCommit, by its absolute path.
 	ReleasedBinaryEnv = "WEIR_RELEASED_BIN"
 )

@@ -1,22 +1,23 @@
-// Upgrades under running routed pods, from a released chart and binary.
+// Upgrades under running routed pods, from the chart and the image of the last release.
 
 package nodes
 
 import (
+	"fmt"
 	"testing"
 
 	"weir.dev/tests/real/cluster"
 	"weir.dev/tests/real/wait"
 )
 
-const routingChart = "tests/real/deploy/testdata/chart-" + cluster.ReleasedCommit + ".tgz"
-
 func TestUpgradesKeepRoutedPodsOnWeir(t *testing.T) {
+	source := t.TempDir()
+	sh(t, fmt.Sprintf("git -C %q archive %s deploy/chart | tar -x -C %q", checkout, cluster.ReleasedCommit, source))
 	for _, r := range []release{single, sharded} {
 		t.Run(r.topology, func(t *testing.T) {
 			// With another port, only routing gives required pods their port 443.
 			r.values += " --set service.port=6443 --set-string image.tag=" + cluster.ReleasedCommit
-			r.install(t, checkout+"/"+routingChart+" "+longLoadGrace)
+			r.install(t, source+"/deploy/chart "+longLoadGrace)
 			logWeirOnFailure(t)
 			awaitWebhook(t)
 			preferred := workload{name: "preferred", namespaceLabel: "preferred"}.served(t)
