@@ -18,7 +18,7 @@ import (
 const (
 	defaultsCommand = "make bench-defaults"
 	// maxBytesRatio is the goal for weir's bytes on the wire, as a multiple of the apiserver's.
-	maxBytesRatio = 1.5
+	maxBytesRatio = 1.1
 )
 
 // savings returns the goal of a row for the sides that hold the objects, and asks for the ratio of the third.
@@ -54,7 +54,7 @@ func variedPodRows() []cpuRow {
 	}
 }
 
-var pacedRows = []cpuRow{{"an event to each of 400 connections", pacedFanOut{}, savings(5)}}
+var fanOutRows = []cpuRow{{"an EndpointSlice to each of 1,000 nodes", fanOut{}, append(savings(0), bound{serveSide, floorSide, 2})}}
 
 // defaultsRun collects the rows of a run.
 type defaultsRun struct {
@@ -94,13 +94,13 @@ func (d *defaultsRun) run(ctx context.Context) (err error) {
 	if err := d.defineWorkloads(ctx, openSchema); err != nil {
 		return err
 	}
-	d.targets, err = d.startTargets(ctx, workloadsName)
+	d.targets, err = d.startTargets(ctx, workloadsName, slicesName)
 	defer stopTargets(d.targets)
 	if err != nil {
 		return err
 	}
 	d.figures = newTable(d.out, "", "CPU time for each", apiserverSide, floorSide, serveSide, replicaSide, shardsSide, "KB: apiserver", "weir", "from shards")
-	errs := []error{d.measure(ctx, likePodRows(), nil), d.measure(ctx, pacedRows, d.createEndpointMaps)}
+	errs := []error{d.measure(ctx, likePodRows(), nil), d.measure(ctx, fanOutRows, d.createEndpointSlices)}
 	sentences := []string{cache}
 	for _, t := range d.targets {
 		if t.name == serveSide && t.startErr == nil && d.parts.MatchString("fleet") {

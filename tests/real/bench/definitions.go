@@ -43,7 +43,7 @@ func (b *testbed) measureDefinitions(ctx context.Context) error {
 	}
 	workload := map[string]any{"apiVersion": "bench.weir.test/v1", "kind": "Workload", "metadata": named("watched")}
 	configMap := map[string]any{"metadata": named("watched")}
-	if err := errors.Join(b.create(ctx, workloadsPath, workload), b.create(ctx, endpointMaps, configMap)); err != nil {
+	if err := errors.Join(b.create(ctx, workloadsPath, workload), b.create(ctx, writtenMaps, configMap)); err != nil {
 		return err
 	}
 	if err := b.awaitIdleAPIServer(ctx); err != nil {
@@ -108,7 +108,7 @@ func (d *definitionsRun) round(ctx context.Context) error {
 	if err := d.measureDelays(ctx, &d.customDelays, workloadsPath, proxied); err != nil {
 		return err
 	}
-	return d.measureDelays(ctx, &d.configMapDelays, endpointMaps, proxied)
+	return d.measureDelays(ctx, &d.configMapDelays, writtenMaps, proxied)
 }
 
 // addCPU adds the apiserver's CPU time during load to total. Garbage is collected first, as in measureGross.

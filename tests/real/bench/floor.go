@@ -12,6 +12,8 @@ import (
 	"net"
 	"os/exec"
 
+	"golang.org/x/sync/errgroup"
+
 	"weir.dev/tests/real/cluster"
 )
 
@@ -77,4 +79,16 @@ func (f *floorProcess) load(payload []byte) error {
 func (f *floorProcess) send(first, count int) error {
 	_, err := fmt.Fprintln(f.commands, "send", first, count)
 	return err
+}
+
+// receive starts to read so many bytes from each socket.
+func receive(sockets []net.Conn, bytes int) *errgroup.Group {
+	var group errgroup.Group
+	for _, socket := range sockets {
+		group.Go(func() error {
+			_, err := io.CopyN(io.Discard, socket, int64(bytes))
+			return err
+		})
+	}
+	return &group
 }

@@ -44,6 +44,10 @@ type largestRun struct {
 	watching context.Context
 	// events counts the changes that the watches have received, rejections their 429s, and passed their responses from upstream.
 	events, rejections, passed atomic.Int64
+	// nodeBytes and wholeBytes count what the watchers of one node, and of all pods, have received since their start.
+	nodeBytes, wholeBytes atomic.Int64
+	// restartBytes is their value at the end of the restart.
+	restartBytes struct{ nodes, whole int }
 	// opening has an element for each client that awaits a response.
 	opening chan struct{}
 	// peaks is the peak resident memory of each member.
@@ -51,6 +55,9 @@ type largestRun struct {
 }
 
 func runLargest(ctx context.Context, s settings) error {
+	if err := s.checkPrograms(); err != nil {
+		return err
+	}
 	nodes := scale(s, largestNodes)
 	options := cluster.Options{SingleAPIServer: true, Unseeded: true, AuditRules: `{"level":"None"}`}
 	for n := range nodes + wholeWatchers {
@@ -95,7 +102,7 @@ func (l *largestRun) run(ctx context.Context) error {
 		{"load both mirrors", l.load},
 		{"first start of the clients", l.startClients},
 		{fmt.Sprint(largestWriteRate, " updates a second"), l.update},
-		{"restart of all clients", l.startClients},
+		{"restart of all clients", l.restartClients},
 		{"the same updates; a feed's node is killed and started again", l.killNode},
 	} {
 		before, errBefore := l.cpuTimes()
@@ -115,7 +122,7 @@ func (l *largestRun) run(ctx context.Context) error {
 		}
 		figures.add(append(row, remark)...)
 	}
-	return errors.Join(l.reportMemory(ctx), l.stopClients())
+	return errors.Join(l.reportMemory(ctx), l.stopClients(), l.reportFloor(ctx))
 }
 
 // cpuTimes returns the CPU time of each shard node, each proxy and the apiserver. It also records the peaks.
@@ -139,17 +146,35 @@ func (l *largestRun) cpuTimes() (times [3]map[int]time.Duration, err error) {
 func (l *largestRun) load(ctx context.Context) (_ string, err error) {
 	// weir takes 80 % of a container's 2 GiB.
 	arguments := []string{"--preload", "pods:json,pods:protobuf", "--memory-limit", "1638Mi"}
-	l.weir, err = l.StartMeasuredFleet(ctx, cluster.Topology{Shards: 4, Replicas: 2, Proxies: 2, Arguments: arguments, StartTimeout: largestTimeout})
+	// This is the default, which holds neither mirror. It shrinks with the pods, so that a trial takes the same paths.
+	proxyArguments := []string{"--local-replica-memory", fmt.Sprint(scale(l.settings, 819), "Mi")}
+	l.weir, err = l.StartMeasuredFleet(ctx, cluster.Topology{
+		Shards: 4, Replicas: 2, Proxies: 2, Arguments: arguments, ProxyArguments: proxyArguments, StartTimeout: largestTimeout,
+	})
 	return "", err
 }
 
-// startClients replaces all clients at once, and waits for their initial events.
-func (l *largestRun) startClients(ctx context.Context) (string, error) {
-	if l.stopClients != nil {
-		if err := l.stopClients(); err != nil {
-			return "", err
-		}
+// restartClients replaces all clients at once.
+func (l *largestRun) restartClients(ctx context.Context) (remark string, err error) {
+	if err := l.stopClients(); err != nil {
+		return "", err
 	}
+	l.nodeBytes.Store(0)
+	l.wholeBytes.Store(0)
+	var proxies []int
+	for _, proxy := range l.weir.Fleet.Proxies {
+		proxies = append(proxies, proxy.Process().PID())
+	}
+	err = l.profileIfAsked(ctx, "restart of all clients", server{name: "the proxies", pids: proxies}, func() (err error) {
+		remark, err = l.startClients(ctx)
+		return err
+	})
+	l.restartBytes.nodes, l.restartBytes.whole = int(l.nodeBytes.Load()), int(l.wholeBytes.Load())
+	return remark, err
+}
+
+// startClients starts all clients at once, and waits for their initial events.
+func (l *largestRun) startClients(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	group, watching := errgroup.WithContext(ctx)
 	l.watching, l.stopClients = watching, func() error { cancel(); return group.Wait() }
@@ -170,14 +195,15 @@ func (l *largestRun) startClients(ctx context.Context) (string, error) {
 // watch is one client with a streaming list. It must come from a mirror, have all its pods, and never end.
 func (l *largestRun) watch(ctx context.Context, n int, synced *atomic.Int64) error {
 	path, accept, pods := "/api/v1/pods?"+streamingQuery, client.Protobuf, l.stored.count
+	received := &l.wholeBytes
 	if n < l.stored.nodes {
-		path, pods = fmt.Sprint(path, "&fieldSelector=spec.nodeName%3Dnode-", n), podsOfEachNode
+		path, pods, received = fmt.Sprint(path, "&fieldSelector=spec.nodeName%3Dnode-", n), podsOfEachNode, &l.nodeBytes
 	} else if n < l.stored.nodes+wholeWatchers/2 {
 		accept = jsonMediaType
 	}
 	c := newClient(l.weir.Endpoint(n), fmt.Sprint("watcher-", n))
 	defer c.Close()
-	response, err := l.openAtMirror(ctx, c, path, accept)
+	response, err := l.openAtMirror(ctx, c, path, accept, received)
 	if err != nil {
 		return err
 	}
@@ -199,10 +225,10 @@ func (l *largestRun) watch(ctx context.Context, n int, synced *atomic.Int64) err
 }
 
 // openAtMirror repeats a watch that is rejected or passed through, and counts those.
-func (l *largestRun) openAtMirror(ctx context.Context, c *client.Client, path, accept string) (watchResponse, error) {
+func (l *largestRun) openAtMirror(ctx context.Context, c *client.Client, path, accept string, received *atomic.Int64) (watchResponse, error) {
 	for {
 		l.opening <- struct{}{}
-		response, err := openWatch(ctx, c, path, withGzip(accept), nil)
+		response, err := openWatch(ctx, c, path, withGzip(accept), func(bytes int) { received.Add(int64(bytes)) })
 		<-l.opening
 		switch {
 		case err == statusError("429 Too Many Requests"):

@@ -14,6 +14,9 @@ import (
 	"sync"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
+	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
 )
 
@@ -120,7 +123,7 @@ func (b *offloadTestbed) prepare(ctx context.Context) (err error) {
 	return b.populate(ctx)
 }
 
-// populate creates the pods and agents.
+// populate creates the pods, the agents, and the config maps for background writes.
 func (b *offloadTestbed) populate(ctx context.Context) (err error) {
 	nodes := scale(b.settings, offloadNodes)
 	if err := b.createAgentRole(ctx); err != nil {
@@ -132,7 +135,10 @@ func (b *offloadTestbed) populate(ctx context.Context) (err error) {
 	if b.agents, err = b.createAgents(ctx, "agent", nodeNames(nodes)); err != nil {
 		return err
 	}
-	return b.createEndpointMaps(ctx)
+	return b.createEach(writtenMapCount, func(admin *client.Client, n int) error {
+		_, err := post(ctx, admin, writtenMaps, corev1.ConfigMap{ObjectMeta: named(fmt.Sprint("written-", n))})
+		return err
+	})
 }
 
 // replaceWeir starts a weir whose other settings are the defaults.

@@ -1,4 +1,4 @@
-// Flat CPU profiles of the sides of a row and of the fleet's weir, from perf.
+// Flat CPU profiles of the sides of a row and of the largest cluster's proxies, from perf.
 
 package main
 
@@ -56,6 +56,20 @@ func (r *rowRun) profile(ctx context.Context, load func() error) error {
 		}
 	}
 	return r.bed.saveProfile(ctx, r.title, r.live(), load)
+}
+
+// profileIfAsked runs load. With VERSUS_PROFILES it saves the server's profile for all that time.
+func (b *testbed) profileIfAsked(ctx context.Context, title string, s server, load func() error) error {
+	if b.profiles == "" {
+		return load()
+	}
+	t := &tally{target: &target{server: s}}
+	return b.saveProfile(ctx, title, []*tally{t}, func() error {
+		start := time.Now()
+		err := load()
+		t.served = []cpuInterval{{start: start, end: time.Now()}}
+		return err
+	})
 }
 
 // saveProfile runs load under perf, and saves the samples from the intervals in which the sides served.

@@ -17,6 +17,11 @@ import (
 	"weir.dev/tests/real/cluster"
 )
 
+const (
+	writtenMaps     = "/api/v1/namespaces/kube-public/configmaps"
+	writtenMapCount = 50
+)
+
 // writePace selects the background writes.
 type writePace int
 
@@ -197,7 +202,7 @@ func (b *offloadTestbed) withPace(ctx context.Context, p writePace, load func() 
 	interval := time.Second / map[writePace]time.Duration{quiet: 5, busy: 20, starting: 80}[p]
 	path := func(n int) string {
 		if p == quiet || p == starting && n%4 == 0 {
-			return fmt.Sprint(endpointMaps, "/endpoints-", n%endpointCount)
+			return fmt.Sprint(writtenMaps, "/written-", n%writtenMapCount)
 		}
 		return b.agents[n%len(b.agents)].podPath()
 	}

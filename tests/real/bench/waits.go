@@ -20,6 +20,11 @@ const (
 	waitsCommand = "make bench-waits"
 	waitsPods    = 3_000
 	waitsRounds  = 21
+	// readGap exceeds the 100 ms for which the apiserver delays a read right after another, to ask etcd for its progress.
+	readGap = 150 * time.Millisecond
+	// loneGap, twice, exceeds the 10 s in which weir compares a large collection once.
+	loneGap    = 5100 * time.Millisecond
+	loneRounds = 7
 	// One client sends so many lists a second, for so many seconds.
 	floodRate    = 500
 	floodSeconds = 10
@@ -28,7 +33,10 @@ const (
 )
 
 // waitRow is a write, a list, or the start of an informer.
-type waitRow struct{ title, verb, path string }
+type waitRow struct {
+	title, verb, path string
+	isLone            bool
+}
 
 func runWaits(ctx context.Context, s settings) error {
 	cluster.UseDirectReads()
@@ -58,12 +66,13 @@ func (b *testbed) measureWaits(ctx context.Context) error {
 	_, err = b.withWrites(ctx, unmirrored, func() error {
 		table := newTable(out, "", "median wait in ms", "direct", "with weir", "weir's source")
 		for _, row := range []waitRow{
-			{"a write", "patch", "/api/v1/namespaces/kube-public"},
-			{"a list of a namespace's 30 pods", "list", ofNamespace(len(pods) / 2)},
-			{"a list of all pods with `limit=1`", "list", "/api/v1/pods?limit=1"},
-			{"an informer of those 30 pods starts", "watch", ofNamespace(len(pods) / 2)},
-			{"a list of all pods with `limit=500`", "list", "/api/v1/pods?limit=500"},
-			{"an informer of all pods starts", "watch", "/api/v1/pods?"},
+			{"a write", "patch", "/api/v1/namespaces/kube-public", false},
+			{"a list of a namespace's 30 pods", "list", ofNamespace(len(pods) / 2), false},
+			{"a list of all pods with `limit=1`", "list", "/api/v1/pods?limit=1", false},
+			{"an informer of those 30 pods starts", "watch", ofNamespace(len(pods) / 2), false},
+			{"a list of all pods with `limit=500`, every 10 s", "list", "/api/v1/pods?limit=500", true},
+			{"that list, three times a second", "list", "/api/v1/pods?limit=500", false},
+			{"an informer of all pods starts", "watch", "/api/v1/pods?", false},
 		} {
 			if err := row.measure(ctx, sides, table); err != nil {
 				return err
@@ -80,9 +89,12 @@ func (b *testbed) measureWaits(ctx context.Context) error {
 // measure sends the request to both sides in turn.
 func (r waitRow) measure(ctx context.Context, sides clientPool, table table) error {
 	waits := [2]*samples{newSamples(), newSamples()}
-	for n := range 2 * waitsRounds {
-		// The apiserver asks etcd for its progress at most every 100 ms, so a read right after another waits for that.
-		if err := sleep(ctx, 150*time.Millisecond); err != nil {
+	rounds, gap := waitsRounds, readGap
+	if r.isLone {
+		rounds, gap = loneRounds, loneGap
+	}
+	for n := range 2 * rounds {
+		if err := sleep(ctx, gap); err != nil {
 			return err
 		}
 		start := time.Now()

@@ -27,7 +27,7 @@ type pacedCounts struct {
 	firstWatchEvents, firstWatchBytes atomic.Int64
 }
 
-// pacedInformer reads the config maps with a streaming list, and times their events.
+// pacedInformer reads the EndpointSlices with a streaming list, and times their events.
 type pacedInformer struct {
 	side   *target
 	client *client.Client
@@ -68,7 +68,7 @@ func (i *pacedInformer) resume(ctx context.Context) error {
 
 // watch reads one response, and returns io.EOF at its clean end.
 func (i *pacedInformer) watch(ctx context.Context, query string, count func(bytes int)) error {
-	response, err := openWatch(ctx, i.client, endpointMaps+"?"+query, withGzip(client.Protobuf), count)
+	response, err := openWatch(ctx, i.client, allSlices+"?"+kubeProxySelector+"&"+query, withGzip(client.Protobuf), count)
 	if err != nil {
 		return err
 	}

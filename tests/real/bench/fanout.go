@@ -1,21 +1,18 @@
-// The watch row of the defaults subcommand: informers on a connection each, and writes at a steady rate.
+// The watch row of the defaults subcommand: each node watches all EndpointSlices, which are written at a steady rate.
 
 package main
 
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net/http"
-	"slices"
 	"strings"
 	"sync"
 	"time"
-
-	corev1 "k8s.io/api/core/v1"
 
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
@@ -23,45 +20,24 @@ import (
 )
 
 const (
-	pacedWatchers = 400
+	fanOutNodes = 1_000
 	// The sides take turns several times, because a shared machine's speed changes within a minute.
 	pacedRounds   = 3
-	pacedWrites   = 250
-	writeInterval = 20 * time.Millisecond
-	endpointMaps  = "/api/v1/namespaces/kube-public/configmaps"
-	endpointCount = 50
+	pacedWrites   = 100
+	writeInterval = 50 * time.Millisecond
 	// maxDelay is the goal for the 99th percentile of weir's delays.
 	maxDelay = 150 * time.Millisecond
-	// sentMark precedes the time at which a write was sent, in nanoseconds and 19 digits.
-	sentMark = "sent at "
+	// weirPause is the time between two writes to a connection at this many watchers, the default of --max-event-delay.
+	weirPause = 100 * time.Millisecond
 )
 
-// pacedFanOut is a row in which the sides are watched in turn. The same writes without watchers show their own cost.
-type pacedFanOut struct{}
+// fanOut is a row in which the sides are watched in turn. The same writes without watchers show their own cost.
+type fanOut struct{}
 
-// endpointList returns a text that is as large as an EndpointSlice of 10 pods, and compresses about as badly.
-func endpointList() map[string]string {
-	text := fmt.Sprint(sentMark, time.Now().UnixNano())
-	for range 10 {
-		text += fmt.Sprintf("\n10.%d.%d.%d on node-%d is ready, for the pod %016x%016x",
-			rand.IntN(256), rand.IntN(256), rand.IntN(256), rand.IntN(5_000), rand.Uint64(), rand.Uint64())
-	}
-	return map[string]string{"endpoints": text}
-}
-
-func (b *testbed) createEndpointMaps(ctx context.Context) error {
-	return b.createEach(endpointCount, func(admin *client.Client, n int) error {
-		_, err := post(ctx, admin, endpointMaps, corev1.ConfigMap{ObjectMeta: named(fmt.Sprint("endpoints-", n)), Data: endpointList()})
-		return err
-	})
-}
-
-func (pacedFanOut) measure(ctx context.Context, r *rowRun) error {
-	// The floor does not pace its writes, so it is no lower bound here.
-	r.tallies = slices.DeleteFunc(r.tallies, func(t *tally) bool { return t.floor != nil })
-	r.awaitMirrors(ctx, "configmaps", client.Protobuf)
+func (fanOut) measure(ctx context.Context, r *rowRun) error {
+	r.awaitMirrors(ctx, allSlices, client.Protobuf)
 	// These reads also make the proxy keep its local replica while the other sides have their turns.
-	if err := r.pacedRound(ctx, 10); err != nil {
+	if err := r.pacedRound(ctx, 4); err != nil {
 		return err
 	}
 	return r.afterWarmUp(ctx, pacedRounds, func(rounds int) error {
@@ -76,10 +52,44 @@ func (pacedFanOut) measure(ctx context.Context, r *rowRun) error {
 
 func (r *rowRun) pacedRound(ctx context.Context, writes int) error {
 	for _, t := range r.live() {
-		t.fail(r.watchPacedWrites(ctx, t, writes))
+		if t.floor != nil {
+			t.fail(r.sendFromFloor(ctx, t, writes))
+		} else {
+			t.fail(r.watchPacedWrites(ctx, t, writes))
+		}
 	}
 	settle(r.live(), 10*settleLimit)
 	return meterSides(r.live(), whileUnwatched, func() error { return r.writePaced(ctx, writes, newSamples()) })
+}
+
+// sendFromFloor has the floor send as many bytes as one weir process did, to as many sockets and with the same pauses.
+func (r *rowRun) sendFromFloor(ctx context.Context, t *tally, writes int) error {
+	const eventsPerPause = int(weirPause / writeInterval)
+	size := int(r.wireBytesEach(serveSide)) * eventsPerPause
+	if size == 0 {
+		return fmt.Errorf("the floor needs the bytes of the side %q", serveSide)
+	}
+	ctx, disconnect := context.WithCancel(ctx)
+	defer disconnect()
+	sockets, err := t.floor.connect(ctx, scale(r.bed.settings, fanOutNodes))
+	if err != nil {
+		return err
+	}
+	if err := t.floor.load(make([]byte, size)); err != nil {
+		return err
+	}
+	pauses := writes / eventsPerPause
+	t.responses += writes * len(sockets)
+	settle([]*tally{t}, settleLimit)
+	return meterSides([]*tally{t}, whileServing, func() error {
+		received := receive(sockets, pauses*size)
+		for range pauses {
+			if err := errors.Join(t.floor.send(0, len(sockets)), sleep(ctx, weirPause)); err != nil {
+				return err
+			}
+		}
+		return received.Wait()
+	})
 }
 
 func (r *rowRun) writePaced(ctx context.Context, writes int, outcomes *samples) error {
@@ -89,8 +99,10 @@ func (r *rowRun) writePaced(ctx context.Context, writes int, outcomes *samples) 
 	}
 	err := sendOpenLoop(ctx, offsets, func(n int, _ time.Time) {
 		start := time.Now() // as for the delay of its event
-		patch := fmt.Appendf(nil, `{"data":{"endpoints":%q}}`, endpointList()["endpoints"])
-		_, err := r.writer.Write(ctx, http.MethodPatch, fmt.Sprint(endpointMaps, "/endpoints-", n%endpointCount), patch)
+		patch, err := json.Marshal(endpointSlice(n % sliceCount))
+		if err == nil {
+			_, err = r.writer.Write(ctx, http.MethodPatch, fmt.Sprint(writtenSlices, "/", sliceName(n%sliceCount)), patch)
+		}
 		outcomes.record(start, nil, err)
 	})
 	return errors.Join(err, outcomes.err("writes"))
@@ -103,7 +115,7 @@ func (r *rowRun) watchPacedWrites(ctx context.Context, t *tally, writes int) err
 	defer running.Wait()
 	defer stop()
 	var counts pacedCounts
-	informers := make([]pacedInformer, scale(r.bed.settings, pacedWatchers))
+	informers := make([]pacedInformer, scale(r.bed.settings, fanOutNodes))
 	ends := make([]error, len(informers))
 	err := inParallel(len(informers), 16, func(n int) error {
 		syncedOrEnded := make(chan error, 2)
