@@ -83,7 +83,7 @@ func startPlane() (*plane, error) {
 		return nil, err
 	}
 	// The apiserver's own certificate is for 127.0.0.1, so it can serve as weir's.
-	out, err := shell.Run("ln -s ../pki/server.crt serving.crt; ln -s ../pki/server.key serving.key; ln -s .kube/config config")
+	out, err := shell.Run("mkdir ~/.weir; ln -s ../../pki/server.crt ~/.weir/tls.crt; ln -s ../../pki/server.key ~/.weir/tls.key")
 	if err != nil {
 		return nil, fmt.Errorf("%w\n%s", err, out)
 	}
@@ -108,7 +108,7 @@ func after(before func() (*plane, error), page string, block int) func() (*plane
 		if out, err := p.shell.Run(blocks[block].Script); err != nil {
 			return nil, fmt.Errorf("%s: %w\n%s", blocks[block], err, out)
 		}
-		return p, nil
+		return p, p.shell.CheckNoCredentials()
 	})
 }
 

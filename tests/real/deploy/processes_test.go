@@ -82,7 +82,7 @@ func TestANodeIsFoundByName(t *testing.T) {
 func (p *plane) startReadmeProxy(t *testing.T, nodes []string) *client.Client {
 	t.Helper()
 	text := find(t, "deploy/README.md", `^    (weir proxy (?:.*\\\n)*.*)$`)
-	text = strings.NewReplacer("\\\n", " ", "127.0.0.1:6443", "127.0.0.1:0").Replace(text)
+	text = strings.NewReplacer("\\\n", " ", "127.0.0.1:6443", "127.0.0.1:0", "$HOME", p.shell.Dir).Replace(text)
 	return p.startWeir(t, withNodes(strings.Fields(text), nodes))
 }
 
@@ -93,7 +93,7 @@ func (p *plane) startWeir(t *testing.T, args []string) *client.Client {
 	process := must(cluster.StartProcess(args[1], t.TempDir(), p.shell.Command(args[0], append(args[1:], "--direct-reads=0")...)))(t)
 	t.Cleanup(process.Kill)
 	must(process.AwaitOutput(t.Context(), "(?m)^ready: "))(t)
-	config := must(clientcmd.LoadFromFile(filepath.Join(p.shell.Dir, flag(args, "write-kubeconfig"))))(t)
+	config := must(clientcmd.LoadFromFile(flag(args, "write-kubeconfig")))(t)
 	server := config.Clusters[config.Contexts[config.CurrentContext].Cluster]
 	return adminAt(t, client.Endpoint{Name: args[1], URL: server.Server, CA: server.CertificateAuthorityData})
 }
@@ -101,7 +101,7 @@ func (p *plane) startWeir(t *testing.T, args []string) *client.Client {
 // terminateShard sends SIGTERM as a kubelet does. The process must report not ready while a peer is connected, and exit
 // with 0 once the peer disconnects. Without that peer it could exit before being probed.
 func (p *plane) terminateShard(t *testing.T, pod *pods.Pod) {
-	peer, err := connect(pod, filepath.Join(p.shell.Dir, "certs"))
+	peer, err := connect(pod, filepath.Join(p.shell.Dir, ".weir/peers"))
 	if err != nil {
 		t.Errorf("%s: %v", pod.Name, err)
 		return

@@ -96,7 +96,7 @@ func startTicking(t *testing.T, p *plane) *client.Client {
 	t.Helper()
 	return p.startWeir(t, []string{
 		"weir", "serve", "--kubeconfig=" + must(p.WriteKubeconfig("ticking", p.B.Direct(), p.shardToken(t)))(t),
-		"--listen=127.0.0.1:0", "--write-kubeconfig=ticks.kubeconfig", "--tick=" + namespace,
+		"--listen=127.0.0.1:0", "--write-kubeconfig=" + t.TempDir() + "/ticks.kubeconfig", "--tick=" + namespace,
 		"--mirror=" + strings.Join(slices.Sorted(maps.Keys(tickResources)), ","),
 	})
 }

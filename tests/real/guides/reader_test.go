@@ -57,7 +57,9 @@ func newReader(t *testing.T, pages []string) *reader {
 		if t.Failed() {
 			return
 		}
-		r.assertNoCredentialInCheckout()
+		if err := shell.CheckNoCredentials(); err != nil {
+			t.Error(err)
+		}
 		for _, page := range pages {
 			for _, block := range runnable(t, page) {
 				if !r.ran[block] {
@@ -67,22 +69,6 @@ func newReader(t *testing.T, pages []string) *reader {
 		}
 	})
 	return r
-}
-
-var credential = regexp.MustCompile(`PRIVATE KEY-----|"?kind"?: ?"?Config\b`)
-
-// assertNoCredentialInCheckout fails if a command has left a key or a kubeconfig in the working directory, where git or
-// an image build would take it.
-func (r *reader) assertNoCredentialInCheckout() {
-	files, err := os.ReadDir(r.shell.Dir)
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	for _, file := range files {
-		if file.Type().IsRegular() && credential.MatchString(readFile(r.t, r.path(file.Name()))) {
-			r.t.Errorf("%s holds a credential. Write it to ~/.kube or ~/.weir", file.Name())
-		}
-	}
 }
 
 // writeKubeadmKubeconfig writes a kubeconfig with an embedded CA, client certificate and key.
@@ -168,6 +154,8 @@ func (r *reader) localize(script string) string {
 		":6543", ":"+r.listenPort,
 		":9090", ":"+r.adminPort,
 		"/etc/kubernetes", r.path("etc/kubernetes"),
+		// No kubelet makes a pod ready.
+		" --create-namespace --wait", " --create-namespace",
 	).Replace(script)
 }
 
