@@ -20,6 +20,10 @@ mkdir "$work/source"
 git -C "$root" archive "$commit" | tar -x -C "$work/source"
 cd "$work/source"
 
+# These fail, if at all, before the long build.
+deploy/licenses.sh "$work/licenses"
+"$(tests/tools/build.sh helm)/helm" package deploy/chart --destination "$work" > /dev/null
+
 # The README's way to install from a repository.
 CARGO_TARGET_DIR=$target WEIR_COMMIT=${commit:0:8} env -u RUSTC_WORKSPACE_WRAPPER \
   cargo install --force --locked --target "$host" --git "file://$root" --rev "$commit" weir-cli --root "$work"
@@ -35,12 +39,12 @@ strip -o "$package/weir" "$work/bin/weir"
 "$package/weir" completion zsh > "$package/completions/_weir"
 "$package/weir" completion fish > "$package/completions/weir.fish"
 cp LICENSE README.md "$package"
-deploy/licenses.sh "$package/licenses"
+mv "$work/licenses" "$package"
 
 mkdir -p "$out"
 files=("$name.tar.gz" "weir-$version.tgz")
 tar -c -z -f "$out/$name.tar.gz" -C "$work" --owner 0 --group 0 --sort name "$name"
-"$(tests/tools/build.sh helm)/helm" package deploy/chart --destination "$out" > /dev/null
+mv "$work/weir-$version.tgz" "$out"
 if [[ $host == *-linux-* ]]; then
   files+=("weir-image-$version-$host.tar")
   deploy/image.sh "$package/weir" "$out/${files[2]}"
