@@ -2,7 +2,7 @@
 topology: single
 
 image:
-  # Build the image from deploy/Dockerfile, and put your registry in front of this name.
+  # Build the image with `make image`, and put your registry in front of this name.
   repository: weir
   # The default is the chart's appVersion. TAG@sha256:DIGEST pins the image. Quote a tag such as 1.0.
   tag: ""
@@ -94,8 +94,22 @@ routing:
   # Turn it off if the cluster bans webhooks. `weir route` then changes manifests, and the fallback still works.
   webhook: true
   clusterDomain: cluster.local
-  # The one revision of the release that may lock out running routed pods. The chart's refusal names the number.
+  # The one revision of the release that may lock out routed pods or the forwarder's clients. The chart's refusal names the number.
   allowLockoutInRevision: 0
+
+# HAProxy on each node, through which kube-proxy reads from weir and falls back to the apiserver. Turning it on moves no
+# client, and turning it off leaves it running: see docs/guides/kube-proxy.md.
+forwarder:
+  # Also preloads the resources that kube-proxy reads. A first installation, or `helm template`, needs service.clusterIP.
+  enabled: false
+  # Any image with `haproxy` 2.6 or later on its PATH. Put your registry in front of this name.
+  image: haproxy:3.4
+  # Names of Secrets in kube-system.
+  pullSecrets: []
+  # The fallback, as https://HOST:PORT. The default is the server in the ConfigMap kube-system/kube-proxy.
+  apiserver: ""
+  # The PEM certificates with which clients verify the apiserver. The default is kube-system/kube-root-ca.crt.
+  clusterCA: ""
 
 # Connects to each address in the EndpointSlices of default/kubernetes (--discover-apiservers), not to its cluster IP.
 # --upstream in extraArgs takes precedence.
@@ -152,10 +166,12 @@ transition:
   # The old shard.count.
   keepShardCount: 0
 
-# Settings of all pods.
+# Settings of all pods but the forwarder's.
 pods:
   # The family of the pods' addresses: IPv4 or IPv6.
   ipFamily: IPv4
+  # Sets the user, the group and fsGroup to 65532. Turn it off where the platform assigns a user and fsGroup, as OpenShift does.
+  fixedUser: true
   labels: {}
   annotations: {}
   nodeSelector: {}

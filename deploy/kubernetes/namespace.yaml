@@ -7,6 +7,7 @@ metadata:
   # Its Services would go with it, and routed pods hold their addresses.
   annotations:
     helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false
   labels:
     app.kubernetes.io/name: weir
     pod-security.kubernetes.io/enforce: restricted

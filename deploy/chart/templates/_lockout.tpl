@@ -1,4 +1,4 @@
-{{/* Refuses a revision that takes away a CA, a name or a port that a running routed pod holds. */}}
+{{/* Refuses a revision that takes away a CA, a name or a port that a routed pod or a client of the forwarder holds. */}}
 
 {{/*
 Compares the next serving certificate with the installed one. Takes a dict with root and pem, the self-signed CAs if any, and
@@ -103,6 +103,34 @@ sets `next` in it to a dict:
       {{- end }}
     {{- end }}
     {{- end }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{/*
+Refuses a signing CA that a running client of the forwarder has not read: a restarted forwarder would keep it at a weir that it
+rejects. Takes a dict with root, pem, and ca, the CAs for the forwarder.
+*/}}
+{{- define "weir.refuseNodeLockout" -}}
+{{- $kubeconfig := lookup "v1" "ConfigMap" "kube-system" "weir-forwarder-kubeconfig" }}
+{{- if and $kubeconfig (ne (int (.root.Values.routing).allowLockoutInRevision) .root.Release.Revision) }}
+  {{- include "weir.compareCertificates" . }}
+  {{- $trusted := regexFind "certificate-authority-data: .*" $kubeconfig.data.kubeconfig | splitList " " | last | b64dec | nospace }}
+  {{- if or .next.changesCA (not (contains (nospace .ca) $trusted)) }}
+    {{- $isAnnounced := true }}
+    {{- range regexFindAll "BEGINCERTIFICATE-+[^-]+" (nospace .next.signers) -1 }}
+      {{- $isAnnounced = and $isAnnounced (contains . $trusted) }}
+    {{- end }}
+    {{- $written := "" }}
+    {{- range $kubeconfig.metadata.managedFields }}
+      {{- if and (hasKey .fieldsV1 "f:data") (gt .time $written) }}{{ $written = .time }}{{ end }}
+    {{- end }}
+    {{- range (lookup "v1" "Pod" "kube-system" "").items }}
+      {{- $isClient := and (toJson .spec.volumes | contains "\"weir-forwarder-kubeconfig\"") (not .metadata.deletionTimestamp) }}
+      {{- if and $isClient (or (not $isAnnounced) (and $.next.changesCA (lt .metadata.creationTimestamp $written))) }}
+        {{- fail (printf "This would lock out the forwarder's clients: kube-system/%s has not read the CA of the new certificate. Announce the CA and restart the clients, or move them back first: see docs/guides/kube-proxy.md. To go ahead regardless, add --set routing.allowLockoutInRevision=%d." .metadata.name $.root.Release.Revision) }}
+      {{- end }}
     {{- end }}
   {{- end }}
 {{- end }}

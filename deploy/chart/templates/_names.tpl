@@ -52,3 +52,9 @@ metadata:
 {{- define "weir.url" -}}
 https://weir.{{ .Release.Namespace }}.svc{{ if ne (int .Values.service.port) 443 }}:{{ .Values.service.port }}{{ end }}
 {{- end }}
+
+{{/* The annotations of an object that Helm and Argo CD must leave in place when the chart no longer has it. */}}
+{{- define "weir.keep" -}}
+helm.sh/resource-policy: keep
+argocd.argoproj.io/sync-options: Prune=false
+{{- end }}

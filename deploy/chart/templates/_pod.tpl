@@ -32,7 +32,7 @@ A pod template. Takes a dict:
 {{- with $values.mirror }}
 {{- $args = append $args (print "--mirror=" (join "," .)) }}
 {{- end }}
-{{- with $values.preload }}
+{{- with include "weir.preload" .root | fromJsonArray }}
 {{- $args = append $args (print "--preload=" (join "," .)) }}
 {{- end }}
 {{- if and (include "weir.discovers" .root) (not (regexMatch "(^| )--upstream[= ]" (join " " $own.extraArgs))) }}
@@ -97,10 +97,12 @@ spec:
   {{- end }}
   securityContext:
     runAsNonRoot: true
+    {{- if ne (toString $values.pods.fixedUser) "false" }}
     runAsUser: 65532
     runAsGroup: 65532
     # Makes the mounted keys readable.
     fsGroup: 65532
+    {{- end }}
     seccompProfile:
       type: RuntimeDefault
     {{- if lt $port 1024 }}

@@ -16,16 +16,33 @@
 {{- if and (include "weir.hasWebhook" .) .Values.kubeconfig.caBundle (not $isSelfSigned) }}true{{ end }}
 {{- end }}
 
-{{/* The MutatingWebhookConfiguration. Takes a dict with root and ca. If ca is empty, cert-manager fills it in. */}}
+{{/*
+The MutatingWebhookConfiguration. Takes a dict with root and ca. If ca is empty, cert-manager fills it in. Its injector then
+owns that field, which a server-side apply cannot take over, so a later ca goes through the injector too.
+*/}}
 {{- define "weir.webhooks" -}}
-{{- $installed := lookup "admissionregistration.k8s.io/v1" "MutatingWebhookConfiguration" "" (include "weir.clusterName" (list .root "weir")) -}}
+{{- $installed := lookup "admissionregistration.k8s.io/v1" "MutatingWebhookConfiguration" "" (include "weir.clusterName" (list .root "weir")) }}
+{{- $wasInjected := dig "metadata" "annotations" dict $installed | keys | join " " | contains "cert-manager.io/inject-ca-from" }}
+{{- $injectsCA := and .ca $wasInjected (eq .root.Values.certificates.source "certManager") }}
+{{- if $injectsCA -}}
+apiVersion: v1
+kind: Secret
+{{ include "weir.metadata" (list .root "weir-webhook-ca" "routing") }}
+  annotations:
+    cert-manager.io/allow-direct-injection: "true"
+data:
+  ca.crt: {{ print (trim .ca) "\n" | b64enc }}
+---
+{{ end -}}
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration
 {{ include "weir.clusterMetadata" (list .root "weir" "routing") }}
   annotations:
     # Keeps AKS from editing the selectors.
     admissions.enforcer/disabled: "true"
-  {{- if not .ca }}
+  {{- if $injectsCA }}
+    cert-manager.io/inject-ca-from-secret: {{ .root.Release.Namespace }}/weir-webhook-ca
+  {{- else if not .ca }}
     cert-manager.io/inject-ca-from: {{ .root.Release.Namespace }}/weir-serving-tls
   {{- end }}
 # The path tells weir the namespace's label, so it need not read namespaces. A pod matches one webhook at most.
@@ -59,7 +76,7 @@ webhooks:
         namespace: {{ $.root.Release.Namespace | quote }}
         port: 9443
         path: /route{{ with $mode }}/{{ . }}{{ end }}
-      {{- with $.ca }}
+      {{- with and (not $injectsCA) $.ca }}
       caBundle: {{ print (trim .) "\n" | b64enc }}
       {{- end }}
     admissionReviewVersions: ["v1"]

@@ -10,6 +10,12 @@ so a value that an earlier chart lacks has its default here too. A condition yie
 {{- end }}
 {{- end }}
 
+{{/* Whether the next render has the same CA. Helm keeps its own only if it can read the cluster. */}}
+{{- define "weir.hasLastingCA" -}}
+{{- $isHelmsCA := and (include "weir.hasOwnCA" .) (eq .Values.certificates.source "selfSigned") }}
+{{- if or (not $isHelmsCA) .Values.certificates.renderOnce (lookup "v1" "Namespace" "" "kube-system") }}true{{ end }}
+{{- end }}
+
 {{/*
 With auto, routing never adds its port 443 to a Service that is reachable from outside the cluster. And it needs a CA that
 outlasts a render, since a routed pod keeps its copy for life.
@@ -18,8 +24,7 @@ outlasts a render, since a routed pod keeps its copy for life.
 {{- $opensNoPort := or (eq .Values.service.type "ClusterIP") (eq (int .Values.service.port) 443) }}
 {{- $enabled := toString (.Values.routing).enabled }}
 {{- if or (eq $enabled "true") (and (ne $enabled "false") (include "weir.hasOwnCA" .) $opensNoPort) }}
-{{- $isHelmsCA := and (include "weir.hasOwnCA" .) (eq .Values.certificates.source "selfSigned") }}
-{{- if or (not $isHelmsCA) .Values.certificates.renderOnce (lookup "v1" "Namespace" "" "kube-system") }}true
+{{- if include "weir.hasLastingCA" . }}true
 {{- else if eq $enabled "true" }}
 {{- fail "certificates.source=selfSigned keeps its CAs by reading them from the cluster, which `helm template` and Argo CD cannot do. Every render would make new CAs and lock out the routed pods. Set certificates.source to certManager or existing, or use --dry-run=server. For output that is applied only once, set certificates.renderOnce=true." }}
 {{- end }}
@@ -59,10 +64,22 @@ outlasts a render, since a routed pod keeps its copy for life.
 {{- if kindIs "string" $tag }}{{ $tag | default .Chart.AppVersion }}{{ else }}{{ int64 $tag }}{{ end }}
 {{- end }}
 
-{{/* The resources of `preload` without their encodings, as a JSON list. */}}
+{{/* `preload`, and for the forwarder what kube-proxy reads, as a JSON list. */}}
+{{- define "weir.preload" -}}
+{{- $preload := .Values.preload | default list }}
+{{- if (.Values.forwarder).enabled }}
+{{- $preload = concat $preload (list "services:protobuf" "endpointslices.discovery.k8s.io:protobuf" "nodes:protobuf") }}
+{{- if .Capabilities.APIVersions.Has "networking.k8s.io/v1/ServiceCIDR" }}
+{{- $preload = append $preload "servicecidrs.networking.k8s.io:protobuf" }}
+{{- end }}
+{{- end }}
+{{- uniq $preload | toJson }}
+{{- end }}
+
+{{/* The preloaded resources without their encodings, as a JSON list. */}}
 {{- define "weir.preloaded" -}}
 {{- $names := list }}
-{{- range .Values.preload }}
+{{- range include "weir.preload" . | fromJsonArray }}
 {{- $names = append $names (splitList ":" . | first) }}
 {{- end }}
 {{- toJson $names }}

@@ -1,4 +1,4 @@
-{{- /* The webhooks and the kubeconfigs are in this file because a new self-signed CA is known only in the file that creates it. */}}
+{{- /* The webhooks, the forwarder and the kubeconfigs are here because a new self-signed CA is known only in the file that creates it. */}}
 {{- $ca := "" }}
 {{- range $name, $certificates := include "weir.certificates" . | fromYaml }}
 {{- $authority := dict "root" $ "name" $name "certificates" $certificates }}
@@ -16,6 +16,13 @@
 {{- end }}
 ---
 {{ include "weir.webhooks" (dict "root" . "ca" $trusted) }}
+{{- end }}
+
+{{- if (.Values.forwarder).enabled }}
+{{- $forwarder := dict "root" . "pem" $ca "ca" ($ca | default (include "weir.knownCA" .)) }}
+---
+{{ include "weir.forwarder" $forwarder }}
+{{- include "weir.refuseNodeLockout" $forwarder }}
 {{- end }}
 
 {{- $ca = .Values.kubeconfig.caBundle | default $ca | default (include "weir.knownCA" .) }}

@@ -6,7 +6,7 @@ metadata:
   name: {{ .Release.Namespace | quote }}
   # Its Services would go with it, and routed pods hold their addresses.
   annotations:
-    helm.sh/resource-policy: keep
+    {{- include "weir.keep" . | nindent 4 }}
   labels:
     app.kubernetes.io/name: weir
     pod-security.kubernetes.io/enforce: restricted

@@ -7,8 +7,7 @@ kind: Service
 {{ include "weir.metadata" (list . "weir-preferred" $component) }}
   # Running pods hold its address, also after a rollback, an uninstall, or a render that cannot read the cluster.
   annotations:
-    helm.sh/resource-policy: keep
-    argocd.argoproj.io/sync-options: Prune=false
+    {{- include "weir.keep" . | nindent 4 }}
 spec:
   {{- with include "weir.trafficDistribution" . }}
   {{ . }}

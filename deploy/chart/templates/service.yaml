@@ -1,9 +1,11 @@
-{{- $component := include "weir.serving" . -}}
+{{- $component := include "weir.serving" . }}
+{{- /* The forwarders hold its address. */}}
+{{- $keep := and (.Values.forwarder).enabled (include "weir.keep" . | fromYaml) | default dict -}}
 # Clients connect to {{ include "weir.url" . }}.
 apiVersion: v1
 kind: Service
 {{ include "weir.metadata" (list . "weir" $component) }}
-  {{- with .Values.service.annotations }}
+  {{- with merge (dict) .Values.service.annotations $keep }}
   annotations:
     {{- toYaml . | nindent 4 }}
   {{- end }}

@@ -50,9 +50,21 @@
 {{- fail "service.containerPort: 9090 is the admin port, and 9443 the webhook's. Choose another." }}
 {{- end }}
 
-{{- with .Values.kubeconfig.caBundle }}
-{{- if or (not (contains "-----BEGIN CERTIFICATE-----" .)) (contains "PRIVATE KEY" .) }}
-{{- fail "kubeconfig.caBundle must hold PEM certificates and no key. Give it with --set-file kubeconfig.caBundle=FILE." }}
+{{- range $key, $pem := dict "kubeconfig.caBundle" .Values.kubeconfig.caBundle "forwarder.clusterCA" (.Values.forwarder).clusterCA }}
+{{- if and $pem (or (not (contains "-----BEGIN CERTIFICATE-----" $pem)) (contains "PRIVATE KEY" $pem)) }}
+{{- fail (printf "%s must hold PEM certificates and no key. Give it with --set-file %s=FILE." $key $key) }}
+{{- end }}
+{{- end }}
+
+{{- if (.Values.forwarder).enabled }}
+{{- if not (include "weir.hasLastingCA" .) }}
+{{- fail "forwarder.enabled needs a CA that lasts, and with certificates.source=selfSigned each run of `helm template` or Argo CD makes a new one. Set certificates.source to certManager or existing. For output that is applied only once, set certificates.renderOnce=true." }}
+{{- end }}
+{{- $secret := include "weir.servingSecret" . }}
+{{- $chain := lookup "v1" "Secret" .Release.Namespace $secret | dig "data" "tls.crt" "" }}
+{{- $isProvided := or .Values.certificates.servingSecret (eq .Values.certificates.source "existing") }}
+{{- if and $isProvided $chain (include "weir.missingName" (list $chain (list "kubernetes.default.svc"))) }}
+{{- fail (printf "forwarder.enabled: the certificate in the Secret %s lacks the name kubernetes.default.svc." $secret) }}
 {{- end }}
 {{- end }}
 

@@ -122,16 +122,16 @@ func followTicks(t *testing.T, r *reader) {
 	r.awaitAllowed("kube-system:weir", "patch configmap/weir-tick --namespace weir-ticks")
 }
 
+// followKubelets has no forwarder. The package nodes runs the blocks that need one.
 func followKubelets(t *testing.T, r *reader) {
-	const kubelet = "kubectl --kubeconfig /etc/kubernetes/kubelet.conf "
+	const kubelet = "kubectl --kubeconfig /etc/kubernetes/kubelet.conf --server https://weir.example.com:6543 "
 	conf := r.path("etc/kubernetes/kubelet.conf")
 	writeKubeadmKubeconfig(t, conf, cluster.ClientCertificate{Name: "system:node:gate-1", Groups: []string{"system:nodes"}})
-	direct := readFile(t, conf)
 
 	r.run(kubelets, "weir serve")
-	r.run(kubelets, "set-cluster")
-	r.export("NODE", "gate-1")
-	assertFromMirror(t, "pods", func() string { return r.run(kubelets, "spec.nodeName") })
+	assertFromMirror(t, "pods", func() string {
+		return r.sh(kubelet + "-v=8 get --raw '/api/v1/pods?fieldSelector=spec.nodeName=gate-1&watch=1&resourceVersion=0&timeoutSeconds=1'")
+	})
 
 	// The heartbeat passes through as the node, and the pods of other nodes stay hidden.
 	assertContains(t, r.sh(kubelet+`create --raw /apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases -v=8 -f - <<< \
@@ -140,11 +140,5 @@ func followKubelets(t *testing.T, r *reader) {
 	out, err := r.try(kubelet + "get --raw '/api/v1/pods?fieldSelector=spec.nodeName=gate-2&resourceVersion=0'")
 	if err == nil || !strings.Contains(out, `User "system:node:gate-1" cannot list`) {
 		t.Errorf("the pods of another node: %v\n%s", err, out)
-	}
-
-	r.stopServer()
-	r.run(kubelets, "mv ")
-	if restored := readFile(t, conf); restored != direct {
-		t.Errorf("the kubelet's kubeconfig was not restored:\n%s", restored)
 	}
 }

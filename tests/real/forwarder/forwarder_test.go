@@ -1,0 +1,175 @@
+// Package forwarder runs the chart's haproxy.cfg between stand-in servers. haproxy must be on PATH. The package nodes runs it
+// as a pod, with weir and kube-proxy.
+package forwarder
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/manual"
+	"weir.dev/tests/real/wait"
+)
+
+type forwarder struct {
+	process *cluster.Process
+	socket  string
+}
+
+// start runs the configuration with shorter intervals, and with a name server of the test in place of this machine's.
+func start(t *testing.T, weir *server, weirCAs []byte, apiserver string, names *nameServer) forwarder {
+	t.Helper()
+	config, err := manual.Read("deploy/chart/files/haproxy.cfg")
+	check(t, err)
+	for old, replacement := range map[string]string{
+		"inter 20s fastinter 2s downinter 10s": "inter 50ms",
+		"timeout resolve 10s":                  "timeout resolve 50ms\n  hold valid 50ms\n  hold nx 50ms",
+		"parse-resolv-conf":                    "nameserver test " + names.LocalAddr().String(),
+	} {
+		if !strings.Contains(config, old) {
+			t.Fatalf("haproxy.cfg lacks %q", old)
+		}
+		config = strings.Replace(config, old, replacement, 1)
+	}
+	dir := t.TempDir()
+	check(t, os.WriteFile(filepath.Join(dir, "haproxy.cfg"), []byte(config), 0o600))
+	check(t, os.WriteFile(filepath.Join(dir, "ca.crt"), weirCAs, 0o600))
+
+	f := forwarder{socket: filepath.Join(dir, "s")}
+	command := exec.Command("haproxy", "-db", "-f", filepath.Join(dir, "haproxy.cfg"))
+	// RES_OPTIONS keeps the C library to /etc/hosts.
+	command.Env = []string{"LISTEN=" + f.socket, "WEIR=" + weir.address, "WEIR_CA=" + filepath.Join(dir, "ca.crt"),
+		"APISERVER=" + apiserver, "RES_OPTIONS=attempts:0"}
+	f.process, err = cluster.StartProcess("haproxy", dir, command)
+	check(t, err)
+	t.Cleanup(func() {
+		if f.process.Kill(); t.Failed() {
+			t.Log(f.process.Tail())
+		}
+	})
+	return f
+}
+
+// watch opens a response that does not end, and returns it with the name of its server. It accepts any certificate, so that
+// only the forwarder decides.
+func (f forwarder) watch(ctx context.Context) (string, io.ReadCloser, error) {
+	transport := &http.Transport{
+		DialContext:     func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", f.socket) },
+		TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
+	}
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://forwarder/watch", nil)
+	if err != nil {
+		return "", nil, err
+	}
+	response, err := transport.RoundTrip(request)
+	if err != nil {
+		return "", nil, err
+	}
+	return response.Header.Get("Server"), response.Body, nil
+}
+
+// awaitServer waits until a new connection leads to the server, and returns its open response.
+func (f forwarder) awaitServer(t *testing.T, wanted string) (body io.ReadCloser) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 2*wait.Timeout)
+	t.Cleanup(cancel)
+	wait.Eventually(t, "a connection to "+wanted, wait.Timeout, func() (err error) {
+		var name string
+		if name, body, err = f.watch(ctx); err == nil && name != wanted {
+			body.Close()
+			return fmt.Errorf("%s responds", name)
+		}
+		return err
+	})
+	return body
+}
+
+func assertEnded(t *testing.T, watch io.Reader) {
+	t.Helper()
+	if _, err := io.ReadAll(watch); os.IsTimeout(err) {
+		t.Fatal("the connection to the other server stays open")
+	}
+}
+
+func TestClientsLeaveAServerThatIsNoWorkingWeirAndReturn(t *testing.T) {
+	t.Parallel()
+	own, misnamed, foreign := newIdentity(t, apiserverName), newIdentity(t, "weir.test"), newIdentity(t, apiserverName)
+	weir, apiserver := listen(t, "weir", "127.0.0.1:0", own), listen(t, "apiserver", "127.0.0.1:0", foreign)
+	f := start(t, weir, append(own.chain, misnamed.chain...), apiserver.address, newNameServer(t))
+
+	// The apiserver's 401 and 500 show that weir reaches it.
+	for _, step := range []struct {
+		fault           string
+		broken, working behavior
+	}{
+		{"another CA", behavior{foreign, http.StatusOK}, behavior{own, http.StatusOK}},
+		{"another name", behavior{misnamed, http.StatusOK}, behavior{own, http.StatusUnauthorized}},
+		{"no apiserver", behavior{own, http.StatusServiceUnavailable}, behavior{own, http.StatusInternalServerError}},
+	} {
+		t.Log(step.fault)
+		watch := f.awaitServer(t, "weir")
+		weir.behavior.Store(&step.broken)
+		assertEnded(t, watch)
+		watch = f.awaitServer(t, "apiserver")
+		weir.behavior.Store(&step.working)
+		assertEnded(t, watch)
+	}
+	f.awaitServer(t, "weir")
+}
+
+func TestTheFallbackFollowsANameThatDidNotResolveAtTheStart(t *testing.T) {
+	t.Parallel()
+	identity, names := newIdentity(t, apiserverName), newNameServer(t)
+	weir, first := listen(t, "weir", "127.0.0.1:0", identity), listen(t, "first", "127.0.0.2:0", identity)
+	listen(t, "second", "127.0.0.3:"+first.port(), identity)
+	f := start(t, weir, identity.chain, "apiserver.test:"+first.port(), names)
+	f.awaitServer(t, "weir")
+
+	weir.behavior.Store(&behavior{identity, http.StatusServiceUnavailable})
+	names.address.Store(&[4]byte{127, 0, 0, 2})
+	f.awaitServer(t, "first")
+	names.address.Store(&[4]byte{127, 0, 0, 3})
+	f.awaitServer(t, "second")
+}
+
+func TestTheFallbackUsesTheHostsFileWhateverDNSSays(t *testing.T) {
+	t.Parallel()
+	identity, names := newIdentity(t, apiserverName), newNameServer(t)
+	weir, apiserver := listen(t, "weir", "127.0.0.1:0", identity), listen(t, "apiserver", "localhost:0", identity)
+	weir.behavior.Store(&behavior{identity, http.StatusServiceUnavailable})
+	// Nothing listens at this address.
+	names.address.Store(&[4]byte{127, 0, 0, 4})
+	f := start(t, weir, identity.chain, "localhost:"+apiserver.port(), names)
+	awaitLog := func(pattern string) {
+		t.Helper()
+		ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
+		defer cancel()
+		_, err := f.process.AwaitOutput(ctx, pattern)
+		check(t, err)
+	}
+	awaitLog(`api/apiserver .*is UP/READY`)
+	awaitLog(`api/weir is DOWN`)
+	// One attempt, since a client that retried would also find the address with the small weight by chance.
+	if name, _, err := f.watch(t.Context()); name != "apiserver" {
+		t.Errorf("with another address in DNS, %q responds: %v", name, err)
+	}
+	names.address.Store(nil)
+	awaitLog(`api/apiserver is going DOWN for maintenance`)
+	f.awaitServer(t, "apiserver")
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

@@ -1,0 +1,115 @@
+// The stand-ins for weir, the apiserver and DNS.
+
+package forwarder
+
+import (
+	"bytes"
+	"crypto/tls"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"sync/atomic"
+	"testing"
+
+	"k8s.io/client-go/util/cert"
+)
+
+const apiserverName = "kubernetes.default.svc"
+
+// identity is a certificate from a CA of its own, which is in the chain.
+type identity struct {
+	pair  tls.Certificate
+	chain []byte
+}
+
+func newIdentity(t *testing.T, name string) identity {
+	t.Helper()
+	chain, key, err := cert.GenerateSelfSignedCertKey(name, nil, nil)
+	check(t, err)
+	pair, err := tls.X509KeyPair(chain, key)
+	check(t, err)
+	return identity{pair, chain}
+}
+
+type behavior struct {
+	identity identity
+	livez    int
+}
+
+// server responds to /livez with a status, and to any other path with its name and a body that does not end.
+type server struct {
+	address  string
+	behavior atomic.Pointer[behavior]
+}
+
+func listen(t *testing.T, name, address string, identity identity) *server {
+	t.Helper()
+	s := &server{}
+	s.behavior.Store(&behavior{identity, http.StatusOK})
+	listener, err := tls.Listen("tcp", address, &tls.Config{
+		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return &s.behavior.Load().identity.pair, nil },
+	})
+	check(t, err)
+	s.address = listener.Addr().String()
+	running := &http.Server{ErrorLog: log.New(io.Discard, "", 0), Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/livez" {
+			w.WriteHeader(s.behavior.Load().livez)
+			return
+		}
+		w.Header().Set("Server", name)
+		w.(http.Flusher).Flush()
+		<-r.Context().Done()
+	})}
+	go running.Serve(listener)
+	t.Cleanup(func() { running.Close() })
+	return s
+}
+
+func (s *server) port() string {
+	_, port, _ := net.SplitHostPort(s.address)
+	return port
+}
+
+// nameServer gives every name one IPv4 address. While that is nil, no name exists.
+type nameServer struct {
+	net.PacketConn
+	address atomic.Pointer[[4]byte]
+}
+
+func newNameServer(t *testing.T) *nameServer {
+	t.Helper()
+	connection, err := net.ListenPacket("udp", "127.0.0.1:0")
+	check(t, err)
+	t.Cleanup(func() { connection.Close() })
+	s := &nameServer{PacketConn: connection}
+	go func() {
+		query := make([]byte, 512)
+		for {
+			length, peer, err := s.ReadFrom(query)
+			if err != nil {
+				return
+			}
+			// The client repeats a query whose response is lost.
+			_, _ = s.WriteTo(s.respond(query[:length]), peer)
+		}
+	}()
+	return s
+}
+
+// respond follows RFC 1035, section 4.1.
+func (s *nameServer) respond(query []byte) []byte {
+	const headerLength, typeA, nameError = 12, 1, 3
+	nameEnd := headerLength + bytes.IndexByte(query[headerLength:], 0) + 1
+	question := query[headerLength : nameEnd+4]
+	var code, answers byte
+	var answer []byte
+	if address := s.address.Load(); address == nil {
+		code = nameError
+	} else if query[nameEnd+1] == typeA {
+		// A pointer to the question's name, the type, the class IN, a TTL of 0, and the length of the address.
+		answers, answer = 1, append([]byte{0xc0, headerLength, 0, typeA, 0, 1, 0, 0, 0, 0, 0, 4}, address[:]...)
+	}
+	header := []byte{query[0], query[1], 0x81, 0x80 | code, 0, 1, 0, answers, 0, 0, 0, 0}
+	return append(append(header, question...), answer...)
+}
