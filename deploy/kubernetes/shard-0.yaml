@@ -89,7 +89,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: weir
-          image: "weir:0.3.0"
+          image: "weir:0.4.0"
           imagePullPolicy: IfNotPresent
           args:
             - shard
