@@ -110,9 +110,7 @@ func (d *defaultsRun) run(ctx context.Context) (err error) {
 	}
 	errs = append(errs, d.measure(ctx, variedPodRows(), d.createVariedPods), d.measure(ctx, customRows(), d.createWorkloads))
 	for _, r := range d.runs {
-		if delays := r.delaySentence(); delays != "" {
-			sentences = append(sentences, delays)
-		}
+		r.addDelays(d.out)
 	}
 	fmt.Fprintf(d.out, "\n%s\n", strings.Join(sentences, "\n"))
 	printBounds(os.Stdout, d.runs)
@@ -173,7 +171,7 @@ func (d *defaultsRun) cacheShare(ctx context.Context) (string, error) {
 		}
 	}
 	all, errAll := held()
-	return fmt.Sprintf("With lists and streaming lists of both encodings cached, the cache has %.0f %% of the mirrors' size.",
+	return fmt.Sprintf("The cache of compressed lists adds up to %.0f %% to the memory of the mirrors.",
 		100*(all-mirrors)/mirrors), errors.Join(append(errs, err, errAll)...)
 }
 
@@ -203,9 +201,9 @@ func (d *defaultsRun) underFleet(ctx context.Context, t *target) (string, error)
 	}
 	during, err := timeSmallLists(ctx, other, scale(d.settings, duration))
 	served, rejected, errNoise := stop()
-	return fmt.Sprintf("While %d tokens of one account list all pods (%s lists, %s rejections), another user's small list takes "+
-		"%s ms at the 99th percentile, and %s ms alone.",
-		len(tokens), thousands(served), thousands(rejected), millis(during.p99()), millis(alone.p99())), errors.Join(err, errNoise)
+	fmt.Fprintf(os.Stderr, "the crowd: %s lists, %s rejections\n", thousands(served), thousands(rejected))
+	return fmt.Sprintf("While %d clients list all pods, another user's small list takes %s ms at the 99th percentile, instead of %s ms.",
+		len(tokens), millis(during.p99()), millis(alone.p99())), errors.Join(err, errNoise)
 }
 
 // wireBytesEach returns the size of one response as it was sent, or 0 if the side has no figure.

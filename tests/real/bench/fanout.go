@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"strings"
 	"sync"
 	"time"
 
@@ -164,17 +163,23 @@ func (r *rowRun) explainDelays(out io.Writer) {
 	}
 }
 
-// delaySentence gives the published sides' delays of events, or "" for a row that has none.
-func (r *rowRun) delaySentence() string {
-	var sides []string
+// addDelays adds the 99th percentiles of a row that has events.
+func (r *rowRun) addDelays(out io.Writer) {
+	header := []any{"99th percentile, in ms"}
+	events, responses, ended := []any{"from a write's start to its event"}, []any{"to the write's response"}, []any{"watches that the server ended"}
 	for _, t := range r.live() {
 		if len(t.delays) > 0 && t.name != serveBeforeSide && t.name != shardsBeforeSide {
-			sides = append(sides, fmt.Sprintf("%s %s ms (%s)", t.name, millis(t.delays.p99()), millis(t.writeTimes.p99())))
+			header = append(header, t.name)
+			events = append(events, millis(t.delays.p99()))
+			responses = append(responses, millis(t.writeTimes.p99()))
+			ended = append(ended, t.resumed)
 		}
 	}
-	if len(sides) == 0 {
-		return ""
+	if len(header) == 1 {
+		return
 	}
-	return fmt.Sprintf("From the start of a write to its event (and to its response), at the 99th percentile: %s. "+
-		"The apiserver ended %s watches, which were resumed.", strings.Join(sides, ", "), thousands(r.tally(apiserverSide).resumed))
+	delays := newTable(out, "", header...)
+	delays.add(events...)
+	delays.add(responses...)
+	delays.add(ended...)
 }

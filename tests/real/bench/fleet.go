@@ -133,7 +133,7 @@ func (b *offloadTestbed) fleet(ctx context.Context, title string) error {
 		b.report.noteGenerator(row.title, direct.rows[n], proxied.rows[n])
 	}
 	last := len(fleetPhases) - 1
-	b.report.addFigure(fmt.Sprintf("Resident memory after the fleet's restart: the apiserver %.1f GiB direct and %.1f GiB with weir, weir %.1f GiB.",
+	b.report.addFigure(fmt.Sprintf("After the fleet's restart the apiserver held %.1f GiB of memory without weir, and %.1f GiB with it. weir held %.1f GiB.",
 		direct.costs[last].gibibytes, proxied.costs[last].gibibytes, proxied.costs[last].weirGibibytes))
 	return nil
 }

@@ -112,8 +112,8 @@ func watchFigures(goal string, limit float64) func(direct, proxied *idleSide, wi
 		caused := float64(proxied.count(func(e audit.Entry) bool { return isReview(e) || e.User.Username != proxied.user+ownSuffix }))
 		return idleFigures{
 			direct:  fmt.Sprintf("%.1f", direct.perMinute(window)),
-			proxied: fmt.Sprintf("%.1f, of which %.1f for the watches", proxied.perMinute(window), caused/window.Minutes()),
-			goal:    goal, met: caused <= math.Ceil(limit*window.Minutes()),
+			proxied: fmt.Sprintf("%.1f", proxied.perMinute(window)),
+			goal:    fmt.Sprintf("%s; the watches cause %.1f", goal, caused/window.Minutes()), met: caused <= math.Ceil(limit*window.Minutes()),
 		}
 	}
 }

@@ -35,7 +35,7 @@ func (l *largestRun) reportFloor(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("the floor: %w", err)
 	}
-	fmt.Fprintf(l.out, "\nThe restart sent %s MB. The floor takes %.1f CPU s for as many connections and bytes.\n",
+	fmt.Fprintf(l.out, "\nThe restart sent %s MB. For as many connections and bytes, the floor takes %.1f s of CPU time.\n",
 		thousands((sent.nodes+sent.whole)/1e6), used[0].Seconds())
 	return nil
 }

@@ -138,9 +138,10 @@ func TestFinishedRowsArePublishedDespiteAFailure(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const rows = "---|\n| lists | 4.00 | 0.25 | 10 | 20 | 0.00 |\n| fleet (void: no memory) | - | - | - | - | - |\n"
-	if want := rows + "\nA figure.\n" + endMarker; !strings.HasSuffix(string(text), want) {
-		t.Errorf("%s\ndoes not end with\n%s", text, want)
+	headline, further, _ := strings.Cut(string(text), "<details>")
+	if !strings.HasSuffix(headline, "---|\n| fleet (void: no memory) | - | - | - | - | - |\n\nA figure.\n\n") ||
+		!strings.HasSuffix(further, "---|\n| lists | 4.00 | 0.25 | 10 | 20 | 0.00 |\n\n</details>\n"+endMarker) {
+		t.Errorf("the page has:\n%s", text)
 	}
 	if report.finish(0) == nil {
 		t.Error("a void row did not fail the run")

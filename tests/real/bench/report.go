@@ -29,6 +29,9 @@ var offloadHeader = []any{
 
 var publishedHeader = []any{"workload", "apiserver CPU s: direct", "with weir", "its requests: direct", "with weir", "weir's own CPU s"}
 
+// headlines are parts of the titles of the eight rows that the document shows at once. It folds the others away.
+var headlines = []string{"whole consistent lists, quiet", "resourceVersion=0", "passed through", "kubectl get", "fleet"}
+
 // reportRow is the cells of a row.
 type reportRow struct {
 	title                                         string
@@ -49,6 +52,10 @@ func (r reportRow) cells() []any {
 // publishedCells returns the columns of publishedHeader.
 func (r reportRow) publishedCells() []any {
 	return dashIfEmpty(withRemark(r.title, r.remark), r.directCPU, r.proxiedCPU, r.directRequests, r.proxiedRequests, r.weirCPU)
+}
+
+func (r reportRow) isHeadline() bool {
+	return slices.ContainsFunc(headlines, func(part string) bool { return strings.Contains(r.title, part) })
 }
 
 func withRemark(text, remark string) string {
@@ -187,17 +194,22 @@ func (r *offloadReport) publish() {
 	if r.document == "" || len(r.rows) == 0 {
 		return
 	}
-	var text strings.Builder
+	var text, further strings.Builder
 	text.WriteString(r.heading)
-	results := newTable(&text, "", publishedHeader...)
+	headlineRows, furtherRows := newTable(&text, "", publishedHeader...), newTable(&further, "", publishedHeader...)
 	for _, position := range slices.Sorted(maps.Keys(r.rows)) {
 		for _, row := range r.rows[position] {
-			results.add(row.publishedCells()...)
+			if row.isHeadline() {
+				headlineRows.add(row.publishedCells()...)
+			} else {
+				furtherRows.add(row.publishedCells()...)
+			}
 		}
 	}
 	for _, sentence := range r.figures {
 		fmt.Fprintf(&text, "\n%s\n", sentence)
 	}
+	fmt.Fprintf(&text, "\n<details><summary>Further workloads, and idle clients</summary>\n%s\n</details>\n", &further)
 	if err := publish(r.document, offloadCommand, text.String()); err != nil {
 		r.errs = append(r.errs, err)
 		r.document = ""
