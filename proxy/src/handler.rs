@@ -4,9 +4,11 @@
 //! * `read` serves from a mirror, with [`get`], [`list`] and [`watch`]. `consistent_get` decides for its gets.
 //! * `fallback` decides on every read that no mirror serves.
 //! * `delegate` passes a request through, with `upstream_watch`. `handover` moves a watch back to its mirror.
+//! * `cause` says why exactly a request is passed through.
 //! * `sharded` applies a shard prefix, and knows which shard selectors only a mirror can serve.
 
 mod buffers;
+mod cause;
 mod consistent_get;
 mod delegate;
 mod fallback;

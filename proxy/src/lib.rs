@@ -61,6 +61,7 @@ pub mod internal {
     pub use crate::handler::proved_get::get_proved;
     pub use crate::mirror::options::MirrorOptions;
     pub use crate::mirror::startup::{load_on_demand, load_preloads};
+    pub use crate::observe::passed::{PassCause, PassedTotal};
     pub use crate::request::understood::require_understood;
     pub use crate::server::serving::follow_serving;
 }

@@ -6,6 +6,7 @@
 
 mod access_log;
 mod metrics;
+pub(crate) mod passed;
 mod record;
 #[cfg(test)]
 mod tests;
@@ -28,6 +29,7 @@ use weir_core::request_info::RequestInfo;
 pub use self::access_log::AccessLog;
 pub use self::metrics::RequestTotal;
 use self::metrics::{RequestKind, RequestMetrics, Series};
+use self::passed::PassedTotal;
 pub use self::record::{RequestRecord, RequestSink, Source, Stage};
 use crate::auth::Identity;
 
@@ -169,6 +171,13 @@ impl Observer {
     }
 }
 
+impl PassedTotal {
+    /// The totals of `observer` since the start.
+    pub fn all(observer: &Observer) -> Vec<Self> {
+        observer.0.metrics.passed_totals()
+    }
+}
+
 impl fmt::Debug for Shared {
     /// Leaves out the records, which name users.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -187,7 +196,9 @@ impl PendingRequest<'_> {
     /// Counts the request. The result has to live as long as the response's body.
     pub fn respond<B>(mut self, response: &Response<B>) -> Observation {
         let kind = self.kind.take().expect("only this function and drop take it");
-        self.open(&kind, Source::of(response), Some(response.status()))
+        let observation = self.open(&kind, Source::of(response), Some(response.status()));
+        observation.exchange.series.add_cause(response.extensions().get().copied());
+        observation
     }
 
     /// `status` is `None` for a canceled request.

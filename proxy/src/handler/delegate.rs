@@ -29,7 +29,7 @@ impl Proxy {
         body: Incoming,
         delegation: Delegation,
     ) -> Response<ProxyBody> {
-        let Delegation { reason, mut permit, mut handover, has_checked_selector } = delegation;
+        let Delegation { reason, cause, mut permit, mut handover, has_checked_selector } = delegation;
         if has_checked_selector {
             parts.extensions.insert(CheckedSelector);
         }
@@ -39,6 +39,7 @@ impl Proxy {
         {
             return status::error_response(&parts, &Status::bad_request("cannot parse the query"));
         }
+        let cause = cause.or_else(|| self.find_cause(reason, &parts, read.as_ref().ok()?));
         let is_watch = read.as_ref().is_ok_and(ReadRequest::is_watch);
         let list = read.ok().filter(|_| permit.is_some() && !is_watch).map(|request| ListKey::of(&request));
         if is_watch {
@@ -61,6 +62,9 @@ impl Proxy {
             false => self.passthrough.forward(request, reason).await,
         };
         let (mut parts, body) = response.into_parts();
+        if let Some(cause) = cause {
+            parts.extensions.insert(cause);
+        }
         if is_long_running && parts.status.is_success() {
             parts.extensions.insert(LongRunning { is_watch });
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use weir_core::Status;
 use weir_core::options::WatchIntent;
 
+use super::cause::known_cause;
 use super::handover::Handover;
 use super::outcome::{Delegation, Outcome};
 use super::verdict::{Access, Admission};
@@ -46,6 +47,7 @@ impl Proxy {
         if is_known_caller && self.resumes_wrong_history(context) {
             return Ok(Outcome::Respond(Box::new(status::failed_watch(&Status::watch_compacted()))));
         }
+        let cause = known_cause(access, &admission);
         let permit = match admission {
             Admission::Free => None,
             Admission::Limited(size) => {
@@ -53,12 +55,13 @@ impl Proxy {
                 let FlowControl { fallback, unaccepted, .. } = &self.flow_control;
                 Some(context.admit(if is_known_caller { fallback } else { unaccepted }, size).await?)
             }
-            Admission::Admitted(permit) => Some(permit),
+            Admission::Admitted(permit) | Admission::Direct(permit) => Some(permit),
         };
         let may_move = context.request.is_watch() && permit.is_some();
         let handover = may_move.then(|| Handover::new(self, context, access)).flatten();
         Ok(Outcome::Delegate(Delegation {
             reason,
+            cause,
             permit,
             handover,
             has_checked_selector: has_shard_selector,

@@ -8,6 +8,7 @@ use super::handover::Handover;
 use crate::audit::context::AuditContext;
 use crate::flow_control::RequestGuard;
 use crate::flow_control::fallback::FallbackPermit;
+use crate::observe::passed::PassCause;
 use crate::passthrough::PassReason;
 use crate::request::ReadRequest;
 use crate::response::body::ProxyBody;
@@ -28,6 +29,7 @@ pub(crate) enum Outcome {
 /// A request that is passed through.
 pub(crate) struct Delegation {
     pub(super) reason: PassReason,
+    pub(super) cause: Option<PassCause>,
     /// Held until the response ends or moves to a mirror.
     pub(super) permit: Option<FallbackPermit>,
     /// Moves a watch to its mirror later.
@@ -38,7 +40,7 @@ pub(crate) struct Delegation {
 
 impl Delegation {
     pub(super) fn new(reason: PassReason) -> Self {
-        Self { reason, permit: None, handover: None, has_checked_selector: false }
+        Self { reason, cause: None, permit: None, handover: None, has_checked_selector: false }
     }
 }
 

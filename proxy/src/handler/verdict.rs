@@ -23,6 +23,8 @@ pub(super) enum Admission {
     Limited(ListSize),
     /// The read has a permit already, for which it has waited beside its mirror.
     Admitted(FallbackPermit),
+    /// The read is small, and has a permit from the budget for direct reads.
+    Direct(FallbackPermit),
 }
 
 /// The result of weir's own authorization. Upstream authorizes a passed read in any case.
@@ -46,6 +48,10 @@ impl Verdict {
 
     pub(super) fn admitted(reason: PassReason, permit: FallbackPermit) -> Self {
         Self::Pass(reason, Admission::Admitted(permit))
+    }
+
+    pub(super) fn direct(permit: FallbackPermit) -> Self {
+        Self::Pass(PassReason::Freshness, Admission::Direct(permit))
     }
 
     /// For a read that a ready mirror has declined.

@@ -134,7 +134,7 @@ pub(super) struct Started {
 
 /// The reason why a mirror is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(crate) enum Refusal {
     /// The resource cannot be mirrored.
     Unsupported,
     /// Upstream does not serve the resource, but its definition may be installed at any moment.
@@ -353,6 +353,11 @@ impl Mirrors {
         self.options.policy.allows(resource)
     }
 
+    /// Whether `--mirror` names the only resources that may be mirrored.
+    pub(crate) fn has_allowlist(&self) -> bool {
+        !self.options.policy.mirror.named.is_empty()
+    }
+
     /// Whether the resource is built in or custom. `None` until the start of a mirror has shown it.
     pub(crate) fn family(&self, resource: &GroupVersionResource) -> Option<Family> {
         self.families.get(resource)
@@ -369,6 +374,13 @@ impl Mirrors {
             self.running.get(id).filter(|entry| matches!(*entry.state.borrow(), MirrorState::Refused));
         // Take and drop a usage guard, only to reset the idle time.
         refused.is_some_and(|entry| entry.usage.acquire().is_some())
+    }
+
+    /// The reason why a mirror is refused at present.
+    pub(crate) fn refusal(&self, id: &MirrorId) -> Option<Refusal> {
+        let entry =
+            self.running.get(id).filter(|entry| matches!(*entry.state.borrow(), MirrorState::Refused))?;
+        *entry.refusal.lock()
     }
 
     /// Whether a refused mirror has failed to start, as opposed to being of a resource that cannot be

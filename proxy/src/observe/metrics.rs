@@ -3,7 +3,7 @@
 //! A client chooses the method and the path, so neither becomes a label as it is. A verb is one of ten. A
 //! resource is `other` unless it is built in, or a request for it has succeeded and so shown that it exists.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,6 +16,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::histogram::Histogram;
 use weir_core::request_info::{RequestInfo, Verb};
 
+use super::passed::{PassCause, PassedTotal};
 use super::record::Source;
 
 /// The code of a request whose client left before the response, as in nginx.
@@ -78,6 +79,8 @@ pub(super) struct Series {
     source: Source,
     /// The requests by status code. Codes that HTTP does not define share the entry `None`.
     requests: Mutex<Vec<(Option<u16>, u64)>>,
+    /// The passed requests by cause.
+    causes: Mutex<BTreeMap<Option<PassCause>, u64>>,
     bytes: AtomicU64,
     durations: Histogram,
 }
@@ -142,6 +145,17 @@ impl RequestMetrics {
         self.all().iter().map(|series| series.total()).collect()
     }
 
+    pub(super) fn passed_totals(&self) -> Vec<PassedTotal> {
+        let mut totals = Vec::new();
+        for series in self.all() {
+            let Source::Passed(reason) = series.source else { continue };
+            for (&cause, &requests) in series.causes.lock().iter() {
+                totals.push(PassedTotal { resource: series.resource.clone(), reason, cause, requests });
+            }
+        }
+        totals
+    }
+
     pub(super) fn encode_requests(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
         for series in self.all() {
             let [verb, resource, source] = series.labels();
@@ -203,6 +217,7 @@ impl Table {
             resource: resource.into(),
             source,
             requests: Mutex::default(),
+            causes: Mutex::default(),
             bytes: AtomicU64::new(0),
             durations: Histogram::new(BUCKETS),
         });
@@ -219,6 +234,12 @@ impl Series {
 
     pub(super) fn add_duration(&self, duration: Duration) {
         self.durations.observe(duration.as_secs_f64());
+    }
+
+    pub(super) fn add_cause(&self, cause: Option<PassCause>) {
+        if let Source::Passed(_) = self.source {
+            *self.causes.lock().entry(cause).or_default() += 1;
+        }
     }
 
     fn add_request(&self, code: Option<u16>) {

@@ -36,7 +36,7 @@ impl MirrorRead<'_> {
         let request = self.context.request;
         let intent = options.list_intent(scope.reach)?;
         if let Some(permit) = self.direct_permit(scope, &intent).await {
-            return Ok(Verdict::admitted(PassReason::Freshness, permit));
+            return Ok(Verdict::direct(permit));
         }
         let is_sharded = scope.interest.shard.is_some();
         if !is_sharded && let Some(permit) = self.check_compaction(&intent).await {

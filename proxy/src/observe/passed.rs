@@ -1,0 +1,61 @@
+//! The passed requests by their exact cause, which is in no header and no metric.
+
+use std::sync::Arc;
+
+use crate::passthrough::PassReason;
+
+/// The cause of a [`PassReason`] that has several. A request that has none of these has the reason's usual cause.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PassCause {
+    /// The resource is Events.
+    NeverMirrored,
+    /// The resource is mirrored only if it is named.
+    ExcludedByDefault,
+    /// `--mirror` names other resources.
+    NotNamed,
+    /// The resource cannot be mirrored.
+    Unsupported,
+    /// Upstream does not serve the resource.
+    Absent,
+    /// The mirror's last start failed, and is retried.
+    StartFailed,
+    /// Upstream does not let weir read the resource.
+    Forbidden,
+    /// The shard nodes refuse the resource.
+    RefusedByNodes,
+    /// The mirror exceeds a memory limit.
+    TooLarge,
+    /// The process is at its memory limit.
+    MemoryPressure,
+    /// A shard has no node.
+    MissingShard,
+    /// No mirror holds the requested Table.
+    Table,
+    /// The query has a parameter that weir does not know.
+    UnknownParameter,
+    /// A get without a resourceVersion shared no probe.
+    ConsistentGet,
+    /// A small list went upstream instead of waiting for a proof.
+    DirectRead,
+    /// The mirror is stale.
+    StaleMirror,
+    /// The request has no credential that weir accepts.
+    NoCredential,
+    /// The request impersonates a user.
+    Impersonation,
+    /// The access review denied the read.
+    Denied,
+}
+
+/// The requests for one verb and resource that were passed through for one cause.
+#[derive(Clone, Debug)]
+pub struct PassedTotal {
+    /// The label `resource`.
+    pub resource: Arc<str>,
+    /// The reason in `Weir-Answered-By`.
+    pub reason: PassReason,
+    /// `None` for the reason's usual cause.
+    pub cause: Option<PassCause>,
+    /// Their number since the start.
+    pub requests: u64,
+}
