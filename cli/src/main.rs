@@ -32,12 +32,13 @@ Examples:
   weir dev
 
   # Put weir in front of the current context's cluster.
-  weir serve --mirror pods --write-kubeconfig weir.kubeconfig
-  kubectl --kubeconfig weir.kubeconfig get pods -A";
+  weir serve --mirror pods --write-kubeconfig ~/.kube/weir.kubeconfig
+  kubectl --kubeconfig ~/.kube/weir.kubeconfig get pods -A";
 
 /// A sharded watch cache and API proxy in front of kube-apiserver.
 #[derive(Debug, Parser)]
-#[command(name = "weir", version, propagate_version = true, max_term_width = 100, after_help = EXAMPLES)]
+#[command(name = "weir", version = env!("WEIR_VERSION"), propagate_version = true)]
+#[command(max_term_width = 100, after_help = EXAMPLES)]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -53,7 +54,7 @@ enum Command {
     Status(commands::status::StatusArguments),
     /// Show a running weir's most expensive clients and their selectors.
     Top(commands::top::TopArguments),
-    /// Check the apiserver, permissions and certificates for a command line of `weir serve`.
+    /// Check an installed chart, or a command line of `weir serve`.
     Doctor(Box<commands::doctor::DoctorArguments>),
     /// Forecast from an audit log which reads weir would serve, and which workloads to route.
     Advise(commands::advise::AdviseArguments),
