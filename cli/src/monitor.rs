@@ -3,9 +3,11 @@
 //! The page in `monitor/page` is plain HTML, CSS and JavaScript. It polls `/status`, `/history` and `/top`.
 
 mod addresses;
+mod causes;
 mod clients;
 mod history;
 mod mirrors;
+mod node_agents;
 mod requests;
 mod sketch;
 
@@ -21,6 +23,7 @@ use weir_daemon::admin::AdminRoute;
 use weir_daemon::internal::Retried;
 use weir_daemon::{Lifecycle, Readiness};
 use weir_proxy::auth::Authorizer;
+use weir_proxy::internal::PassedTotal;
 use weir_proxy::observe::{Observer, RequestSink};
 use weir_upstream::{Purpose, Upstream};
 
@@ -28,7 +31,9 @@ use self::addresses::ClientAddresses;
 use self::clients::TopClients;
 use self::history::{History, Sample};
 pub(crate) use self::mirrors::MirrorOwner;
+use self::node_agents::NodeAgents;
 use crate::certificates::Certificates;
+use crate::report::addresses::AddressReport;
 use crate::report::status::{
     Apiserver, LocalAuthorization, Memory, OwnRequests, Requests, Retry, StatusReport,
 };
@@ -58,6 +63,7 @@ pub(crate) struct Monitor {
     started: Instant,
     clients: Arc<TopClients>,
     addresses: Arc<ClientAddresses>,
+    node_agents: Arc<NodeAgents>,
     history: Mutex<History>,
     mirrors: OnceLock<(MirrorOwner, Upstream)>,
     memory: OnceLock<Box<dyn Fn() -> Memory + Send + Sync>>,
@@ -82,6 +88,7 @@ impl Monitor {
             started,
             clients: Arc::new(TopClients::new(started)),
             addresses: Arc::default(),
+            node_agents: Arc::default(),
             history: Mutex::new(History::new()),
             mirrors: OnceLock::new(),
             memory: OnceLock::new(),
@@ -103,15 +110,15 @@ impl Monitor {
         let reports = [
             self.json_route("/status", Self::status),
             self.json_route("/history", Self::history),
-            self.json_route("/addresses", |monitor| monitor.addresses.report(Timestamp::now().as_second())),
+            self.json_route("/addresses", Self::addresses),
             self.json_route("/top", Self::top).loopback_only(),
         ];
         files.into_iter().chain(reports).collect()
     }
 
     /// The sinks that the observer must have for `/top` and `/addresses`.
-    pub(crate) fn request_sinks(&self) -> [Arc<dyn RequestSink>; 2] {
-        [self.clients.clone(), self.addresses.clone()]
+    pub(crate) fn request_sinks(&self) -> [Arc<dyn RequestSink>; 3] {
+        [self.clients.clone(), self.addresses.clone(), self.node_agents.clone()]
     }
 
     /// Attaches the process's mirrors and their upstream.
@@ -185,7 +192,7 @@ impl Monitor {
             let own = report.own_requests.iter().map(|own| own.requests).sum();
             report.requests = Some(requests::sum(&totals, own));
             report.resources = requests::by_resource(&totals);
-            report.passed = requests::by_reason(&totals);
+            report.passed = requests::by_reason(&PassedTotal::all(observer));
             let local = authorizer.local_verdict();
             report.local_authorization = Some(LocalAuthorization {
                 enabled: local.is_on(),
@@ -200,6 +207,11 @@ impl Monitor {
     fn history(&self) -> Vec<Sample> {
         let current = self.sample();
         self.history.lock().until(current)
+    }
+
+    fn addresses(&self) -> AddressReport {
+        let last_seen = self.addresses.last_seen(Timestamp::now().as_second());
+        AddressReport { last_seen, node_agents: Some(self.node_agents.report()) }
     }
 
     fn top(&self) -> TopReport {

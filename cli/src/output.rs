@@ -39,6 +39,15 @@ pub(crate) fn align(lines: &[String]) -> String {
     String::from_utf8_lossy(&writer.into_inner().expect("writing to a Vec cannot fail")).into_owned()
 }
 
+/// The first `limit` names, and how many more there are.
+pub(crate) fn first_of<T: AsRef<str>>(names: &[T], limit: usize) -> String {
+    let listed: Vec<_> = names.iter().take(limit).map(AsRef::as_ref).collect();
+    match names.len() - listed.len() {
+        0 => listed.join(", "),
+        more => format!("{} and {more} more", listed.join(", ")),
+    }
+}
+
 /// A size such as `12.5 MiB`.
 pub(crate) fn bytes(bytes: u64) -> String {
     let power = bytes.max(1).ilog(1024);

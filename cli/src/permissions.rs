@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display, Formatter};
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use weir_core::GroupResource;
 use weir_shard_node::feed::freshness::tick;
 
@@ -49,8 +49,8 @@ pub(crate) enum Need {
 }
 
 /// An RBAC rule for either paths or the resources of one group. It displays as an item of a YAML list.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
 pub(crate) struct PolicyRule {
     #[serde(rename = "nonResourceURLs", skip_serializing_if = "Vec::is_empty")]
     pub(crate) paths: Vec<String>,

@@ -1,10 +1,12 @@
-//! `weir doctor`: checks whether weir would work with the given flags. It binds no port and changes nothing.
+//! `weir doctor`: checks an installed chart, or whether weir would work with the given flags. It binds no port and changes nothing.
 
 mod apiserver;
 mod certificates;
+mod chart;
 mod cluster;
 mod front_proxy;
 mod local_authorization;
+mod nodes;
 mod objects;
 mod permissions;
 mod port_forward;
@@ -22,9 +24,10 @@ use weir_daemon::reload::ReloadMetrics;
 use weir_upstream::Upstream;
 
 use self::certificates::Files;
+use self::chart::Chart;
 use self::cluster::Cluster;
 use self::permissions::Needs;
-use self::report::{Check, Report};
+use self::report::{Check, Outcome, Report};
 use self::routing::Routing;
 use super::serve::ServeArguments;
 use crate::args::common::PeerArguments;
@@ -34,6 +37,9 @@ use crate::output::{self, OutputFormat};
 
 const EXAMPLES: &str = "\
 Examples:
+  # Check an installed chart, with an administrator's kubeconfig.
+  weir doctor
+
   # Check a command line of weir serve. The doctor accepts all of its flags.
   weir doctor --kubeconfig weir-identity.kubeconfig --mirror pods,deployments
 
@@ -110,7 +116,7 @@ pub(crate) async fn doctor(arguments: DoctorArguments) -> Result<(), CliError> {
     let discovers_apiservers = upstream.discover_apiservers;
     let is_in_cluster = upstream.in_cluster;
     let loaded = Box::pin(upstream.load(&lifecycle)).await;
-    let mut configuration = vec![Check::of_result("weir's own credentials can be loaded", &loaded)];
+    let mut configuration = vec![Check::of_loading("weir's own credentials", &loaded)];
     let upstream = loaded.ok();
     configuration.extend(upstream.as_ref().and_then(|own| enable_front_proxy(own, &listen.tls, &lifecycle)));
     configuration.extend(serves_clients.then(|| certificates::check_listener(&listen)));
@@ -124,6 +130,8 @@ pub(crate) async fn doctor(arguments: DoctorArguments) -> Result<(), CliError> {
         Files { own, upstream_ca, tls: &listen.tls, peers, server_names: &server_name }.check();
     let mut local_checks = Vec::new();
     let mut routing_checks = Vec::new();
+    let mut chart = Chart::default();
+    let mut node_checks = Vec::new();
     let session = match &upstream {
         Some(upstream) => Box::pin(apiserver::check(upstream, &mut report)).await,
         None => None,
@@ -136,13 +144,17 @@ pub(crate) async fn doctor(arguments: DoctorArguments) -> Result<(), CliError> {
         let authorizers = listen.authorization.upstream_authorizers;
         let has_client_ca = listen.tls.client_ca_file.is_some();
         let needs = Needs { scope, role, authorizers, has_client_ca, discovers_apiservers, tick: feeds.tick };
-        report.add("permissions", Box::pin(needs.check(session)).await);
+        if listen.common.admin.is_none() && (is_in_cluster || !is_weir) {
+            chart = Chart::check(cluster).await;
+            node_checks = Box::pin(nodes::check(cluster)).await;
+        }
+        let permissions = Box::pin(needs.check(session)).await;
+        add_own_permissions(&mut report, permissions, chart.is_installed && !is_weir);
         if serves_clients {
             certificate_checks.extend(Box::pin(front_proxy::check(upstream, session, &listen.tls)).await);
             local_checks.push(Box::pin(local_authorization::check(upstream, authorizers)).await);
             local_checks.extend(Box::pin(webhooks::check(cluster)).await);
-            let routing = Routing { cluster, is_weir };
-            routing_checks = Box::pin(routing.check()).await;
+            routing_checks = Box::pin(Routing { cluster, is_weir }.check()).await;
         }
     }
     report.add("certificates", certificate_checks);
@@ -150,10 +162,23 @@ pub(crate) async fn doctor(arguments: DoctorArguments) -> Result<(), CliError> {
     report.add("routing", routing_checks);
     report
         .add("running", Box::pin(running::check(cluster.as_ref(), listen.common.admin, is_in_cluster)).await);
+    report.add("chart", chart.checks);
+    report.add("nodes", node_checks);
+    print(&report, format)
+}
 
+/// An administrator's permissions say nothing about those of a chart, so they are left out unless one is missing.
+fn add_own_permissions(report: &mut Report, checks: Vec<Check>, is_about_chart: bool) {
+    if !is_about_chart || checks.iter().any(|check| check.result != Outcome::Success) {
+        report.add("permissions", checks);
+    }
+}
+
+/// Prints the report, and fails if one of its checks did.
+fn print(report: &Report, format: OutputFormat) -> Result<(), CliError> {
     output::print(&match format {
         OutputFormat::Text => report.to_string(),
-        OutputFormat::Json => output::json(&report),
+        OutputFormat::Json => output::json(report),
     })?;
     if report.is_success() { Ok(()) } else { Err(CliError::Reported) }
 }
@@ -163,7 +188,7 @@ fn enable_front_proxy(upstream: &Upstream, tls: &TlsArguments, lifecycle: &Lifec
     let enabled = upstream.enable_front_proxy(tls.front_proxy()?, lifecycle, &ReloadMetrics::default());
     let flags = "--proxy-client-cert-file, --proxy-client-key-file";
     let enabled = enabled.map_err(|error| CliError::usage(flags, error));
-    Some(Check::of_result("the front-proxy certificate and key can be loaded", &enabled))
+    Some(Check::of_loading("the front-proxy certificate and key", &enabled))
 }
 
 fn adapt_help(flag: Arg) -> Arg {

@@ -5,7 +5,7 @@ use clap::Args;
 use crate::admin_client::ReportArguments;
 use crate::error::CliError;
 use crate::output::{self, OutputFormat, bytes, percent};
-use crate::report::status::StatusReport;
+use crate::report::status::{Cause, Passed, StatusReport};
 use crate::report::text::Text;
 
 const EXAMPLES: &str = "\
@@ -16,6 +16,9 @@ Examples:
   # Print the mirrors that are not ready.
   weir status --admin localhost:9091 -o json | jq '.mirrors[] | select(.state != \"ready\")'
 ";
+
+/// The most resources that are named for one cause. The page has the same limit.
+const MAX_RESOURCES: usize = 5;
 
 /// Arguments of `weir status`.
 #[derive(Debug, Args)]
@@ -146,9 +149,21 @@ fn reads(report: &StatusReport) -> Vec<String> {
 }
 
 fn passed(report: &StatusReport) -> Vec<String> {
-    let rows =
-        report.passed.iter().map(|row| format!("{}\t{}\t{}", row.reason, row.requests, row.explanation));
-    table("REASON\tREQUESTS\tEXPLANATION", rows)
+    let mut rows = Vec::new();
+    for Passed { reason, requests, explanation, causes } in &report.passed {
+        if causes.is_empty() {
+            rows.push(format!("{reason}\t{requests}\t{explanation}"));
+        }
+        for Cause { requests, explanation, remedy, resources } in causes {
+            rows.push(format!("{reason}\t{requests}\t{explanation}"));
+            if !resources.is_empty() {
+                let resources: Vec<_> = resources.iter().map(Text::as_str).collect();
+                rows.push(format!("\t\tResources: {}", output::first_of(&resources, MAX_RESOURCES)));
+            }
+            rows.extend(remedy.iter().map(|remedy| format!("\t\tRemedy: {remedy}")));
+        }
+    }
+    table("REASON\tREQUESTS\tEXPLANATION", rows.into_iter())
 }
 
 fn local_authorization(report: &StatusReport) -> Vec<String> {
@@ -181,13 +196,12 @@ fn join(texts: &[Text]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
-    #[test]
-    fn a_proxy_that_lacks_a_shard_is_rendered_in_aligned_sections() {
-        let report = json!({
+    fn report_of_a_proxy() -> Value {
+        json!({
             "version": "1.2.3", "role": "proxy", "ready": false, "failingChecks": ["not draining"],
             "uptimeSeconds": 125,
             "requests": {"total": 12, "reads": 8, "hits": 6, "passed": 6, "saved": -1},
@@ -208,9 +222,18 @@ mod tests {
                 "resource": "pods", "reads": 8, "hits": 6, "passed": 2,
                 "passedBecause": [{"reason": "freshness", "requests": 2}],
             }],
-            "passed": [{"reason": "freshness", "requests": 2, "explanation": "Late.\u{1b}[2J\t"}],
+            "passed": [{"reason": "freshness", "requests": 2, "explanation": "Late.\u{1b}[2J\t"}, {
+                "reason": "no permit", "requests": 3, "explanation": "Denied. Slow.", "causes": [
+                    {"requests": 2, "explanation": "Denied.", "resources": ["pods", "nodes"]},
+                    {"requests": 1, "explanation": "Slow.", "remedy": "Wait.", "resources": []},
+                ],
+            }],
             "localAuthorization": {"enabled": false, "authorizers": "none", "reason": "no", "remedy": "ask"},
-        });
+        })
+    }
+
+    #[test]
+    fn a_proxy_that_lacks_a_shard_is_rendered_in_aligned_sections() {
         let expected = r"weir 1.2.3 (proxy), not ready (failing: not draining), up 2m5s
 
 Requests
@@ -242,11 +265,15 @@ Reads
 Passed through
   REASON     REQUESTS  EXPLANATION
   freshness  2         Late.\u{1b}[2J\t
+  no permit  2         Denied.
+                       Resources: pods, nodes
+  no permit  1         Slow.
+                       Remedy: Wait.
 
 Local authorization
   Off, so each read costs an access review: no.
   Remedy: ask.
 ";
-        assert_eq!(render(&serde_json::from_value(report).unwrap()), expected);
+        assert_eq!(render(&serde_json::from_value(report_of_a_proxy()).unwrap()), expected);
     }
 }

@@ -7,8 +7,6 @@ use jiff::Timestamp;
 use parking_lot::Mutex;
 use weir_proxy::observe::{RequestRecord, RequestSink, Stage};
 
-use crate::report::addresses::AddressReport;
-
 /// 200,000 entries take 11 MB, and as much in a report. A further address is left out until others have expired.
 const MAX_ADDRESSES: usize = 200_000;
 const RETENTION_SECONDS: i64 = 3_600;
@@ -24,12 +22,9 @@ struct Activity {
 }
 
 impl ClientAddresses {
-    pub(super) fn report(&self, now: i64) -> AddressReport {
+    pub(super) fn last_seen(&self, now: i64) -> HashMap<IpAddr, i64> {
         let last_seen = |activity: &Activity| if activity.open > 0 { now } else { activity.last_request };
-        let addresses = self.0.lock();
-        AddressReport {
-            last_seen: addresses.iter().map(|(ip, activity)| (*ip, last_seen(activity))).collect(),
-        }
+        self.0.lock().iter().map(|(ip, activity)| (*ip, last_seen(activity))).collect()
     }
 
     pub(super) fn expire(&self, now: i64) {
@@ -75,7 +70,7 @@ mod tests {
         let addresses = ClientAddresses::default();
         let last_seen = |now| {
             addresses.expire(now);
-            addresses.report(now).last_seen.get(&IpAddr::from([192, 0, 2, 1])).copied()
+            addresses.last_seen(now).get(&IpAddr::from([192, 0, 2, 1])).copied()
         };
         let get = RequestRecord { address: "::ffff:192.0.2.1".parse().ok(), ..RequestRecord::default() };
         let watch = RequestRecord { address: get.address, is_long_running: true, ..RequestRecord::default() };

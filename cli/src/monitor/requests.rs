@@ -3,10 +3,12 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 
+use weir_proxy::internal::PassedTotal;
 use weir_proxy::observe::{RequestTotal, Source};
 use weir_proxy::passthrough::PassReason;
 
-use crate::report::status::{Passed, ReasonCount, Requests, Resource};
+use super::causes::{Explanation, explain};
+use crate::report::status::{Cause, Passed, ReasonCount, Requests, Resource};
 
 /// The sums of `totals`. `own` is the number of weir's own requests to the apiserver.
 pub(super) fn sum<'a>(totals: impl IntoIterator<Item = &'a RequestTotal>, own: u64) -> Requests {
@@ -42,13 +44,46 @@ pub(super) fn by_resource(totals: &[RequestTotal]) -> Vec<Resource> {
 }
 
 /// The passed requests by reason, most frequent first.
-pub(super) fn by_reason(totals: &[RequestTotal]) -> Vec<Passed> {
-    let reasons = count_reasons(totals).into_iter().map(|(reason, requests)| Passed {
-        reason: reason.reason().into(),
-        requests,
-        explanation: explain(reason).into(),
+pub(super) fn by_reason(totals: &[PassedTotal]) -> Vec<Passed> {
+    let reasons = rank(totals, |total| total.reason.reason()).into_iter().map(|(reason, totals)| {
+        let causes = rank(totals.iter().copied(), |total| total.cause);
+        let causes: Vec<_> = causes.iter().map(|(_, totals)| describe_cause(totals)).collect();
+        let explanations: Vec<_> = causes.iter().map(|cause| cause.explanation.as_str()).collect();
+        let explanation = explanations.join(" ").into();
+        Passed { reason: reason.into(), requests: count(&totals), explanation, causes }
     });
     reasons.collect()
+}
+
+/// `totals` have one reason and cause, and are not empty.
+fn describe_cause(totals: &[&PassedTotal]) -> Cause {
+    let Explanation { cause, remedy } = explain(totals[0].reason, totals[0].cause);
+    let reads = totals.iter().copied().filter(|total| Source::Passed(total.reason).is_read());
+    let resources = rank(reads, |total| total.resource.clone());
+    Cause {
+        requests: count(totals),
+        explanation: cause.into(),
+        remedy: remedy.map(Into::into),
+        resources: resources.into_iter().map(|(resource, _)| resource.as_ref().into()).collect(),
+    }
+}
+
+/// Groups `totals` by a key. The group with the most requests comes first.
+fn rank<'a, K: Ord>(
+    totals: impl IntoIterator<Item = &'a PassedTotal>,
+    key: impl Fn(&PassedTotal) -> K,
+) -> Vec<(K, Vec<&'a PassedTotal>)> {
+    let mut groups: BTreeMap<K, Vec<&PassedTotal>> = BTreeMap::new();
+    for total in totals {
+        groups.entry(key(total)).or_default().push(total);
+    }
+    let mut groups: Vec<_> = groups.into_iter().collect();
+    groups.sort_by_key(|(_, totals)| Reverse(count(totals)));
+    groups
+}
+
+fn count(totals: &[&PassedTotal]) -> u64 {
+    totals.iter().map(|total| total.requests).sum()
 }
 
 fn count_reasons<'a>(totals: impl IntoIterator<Item = &'a RequestTotal>) -> Vec<(PassReason, u64)> {
@@ -63,27 +98,10 @@ fn count_reasons<'a>(totals: impl IntoIterator<Item = &'a RequestTotal>) -> Vec<
     counts
 }
 
-fn explain(reason: PassReason) -> &'static str {
-    match reason {
-        PassReason::NotARead => "Writes, subresources and discovery always go to the apiserver.",
-        PassReason::Upgrade => "exec, attach and port-forward always go to the apiserver.",
-        PassReason::NotMirrored => "Not in --mirror, aggregated, too large, or weir may not read it.",
-        PassReason::Lone => "A get or a single list starts no mirror. --preload does.",
-        PassReason::Loading => "The mirror had no content yet, or a shard had no node.",
-        PassReason::Encoding => "No mirror holds YAML, or this kind of Table.",
-        PassReason::Options => "The path or a value in the field selector is over 1 KiB.",
-        PassReason::SaysMore => "The apiserver's lists have a field that weir does not know.",
-        PassReason::Freshness => "A get without a resourceVersion, a late proof, or a stale mirror.",
-        PassReason::TooOld => "The resourceVersion is older than the mirror's window.",
-        PassReason::NotReached => "The resourceVersion was ahead of the mirror.",
-        PassReason::NotFound => "The object is not in the mirror. Only the apiserver says 404.",
-        PassReason::NoPermit => "The client is denied, anonymous or impersonating.",
-        PassReason::Audit => "The read must be audited, and an audit sink was down.",
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use weir_proxy::internal::PassCause;
+
     use super::*;
 
     fn totals() -> Vec<RequestTotal> {
@@ -123,8 +141,30 @@ mod tests {
         let reasons: Vec<_> =
             resources[0].passed_because.iter().map(|row| (row.reason.as_str(), row.requests)).collect();
         assert_eq!(reasons, [("freshness", 5), ("encoding", 2)]);
-        let passed = by_reason(&totals());
+    }
+
+    #[test]
+    fn a_reason_is_explained_by_the_causes_that_occurred() {
+        let totals = [
+            ("events", PassReason::NotARead, None, 2),
+            ("events", PassReason::NotMirrored, Some(PassCause::NeverMirrored), 4),
+            ("leases", PassReason::NotMirrored, Some(PassCause::ExcludedByDefault), 2),
+            ("secrets", PassReason::NotMirrored, Some(PassCause::ExcludedByDefault), 3),
+        ];
+        let passed = by_reason(&totals.map(|(resource, reason, cause, requests)| PassedTotal {
+            resource: resource.into(),
+            reason,
+            cause,
+            requests,
+        }));
         let rows: Vec<_> = passed.iter().map(|row| (row.reason.as_str(), row.requests)).collect();
-        assert_eq!(rows, [("not a read of objects", 30), ("freshness", 5), ("encoding", 2)]);
+        assert_eq!(rows, [("not mirrored", 9), ("not a read of objects", 2)]);
+        let [excluded, events] = passed[0].causes.as_slice() else { panic!("{passed:?}") };
+        assert_eq!((excluded.requests, &excluded.resources), (5, &vec!["secrets".into(), "leases".into()]));
+        assert_eq!(
+            passed[0].explanation.as_str(),
+            format!("{} {}", excluded.explanation, events.explanation)
+        );
+        assert!(passed[1].causes[0].resources.is_empty(), "a write is passed whatever its resource");
     }
 }

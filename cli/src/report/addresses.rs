@@ -1,14 +1,18 @@
-//! The document at `/addresses`, by which `weir doctor` tells which pods use a process.
+//! The document at `/addresses`, by which `weir doctor` tells which pods and nodes use a process.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-/// The addresses of recent clients. Every peer may read it, so it says nothing of their requests.
-#[derive(Debug, Serialize, Deserialize)]
+use super::text::Text;
+
+/// The addresses of recent clients. Every peer may read it, so it has no users and no selectors.
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct AddressReport {
     /// The Unix time of each address's last request, or of the report if it has an open watch.
     pub(crate) last_seen: HashMap<IpAddr, i64>,
+    /// For each node agent, such as `kube-proxy`, the nodes on which it has an open watch. `None` from an older release.
+    pub(crate) node_agents: Option<BTreeMap<Text, BTreeSet<Text>>>,
 }

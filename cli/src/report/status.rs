@@ -161,7 +161,21 @@ pub(crate) struct Passed {
     /// As in `Weir-Answered-By`.
     pub(crate) reason: Text,
     pub(crate) requests: u64,
+    /// Those of all its causes.
     pub(crate) explanation: Text,
+    /// Most frequent first. Empty from an older release.
+    #[serde(default)]
+    pub(crate) causes: Vec<Cause>,
+}
+
+/// The requests of one reason that have the same cause.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Cause {
+    pub(crate) requests: u64,
+    pub(crate) explanation: Text,
+    pub(crate) remedy: Option<Text>,
+    /// Most frequent first. Empty unless the requests are reads.
+    pub(crate) resources: Vec<Text>,
 }
 
 /// Whether weir decides reads without an access review.

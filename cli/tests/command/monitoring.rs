@@ -182,7 +182,7 @@ async fn status_shows_what_is_served_and_passed_and_why() {
             "(serve), ready, up",
             "served by mirrors 4 hit ratio 57.1%",
             "configmaps 6 66.6% 1 encoding 1 secrets 1 0.0% 1 not mirrored 1",
-            "not mirrored 1 Not in --mirror",
+            "not mirrored 1 The resource is not in --mirror. Resources: secrets Remedy: Add it to --mirror.",
             "access review: --upstream-authorizers is none",
         ],
     );
@@ -193,6 +193,37 @@ async fn status_shows_what_is_served_and_passed_and_why() {
         let (code, body) = admin(address, path);
         assert_eq!(code, expected, "{path}");
         assert!(["operator", "app!=web", "canary"].iter().all(|text| !body.contains(text)), "{body}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn status_tells_apart_the_causes_of_one_reason() {
+    let cluster = Cluster::start("causes").await;
+    cluster.sim.with_users(|users| {
+        users.set(OPERATOR_TOKEN, User::admin(OPERATOR));
+        users.set(OPAQUE_TOKEN, User::named("carol"));
+    });
+    let kubeconfig = cluster.kubeconfig();
+    let mut flags = vec!["--kubeconfig", &kubeconfig, "--preload", "configmaps", "--direct-reads", "10"];
+    flags.extend(["--admin", "127.0.0.1:0", "--upstream-authorizers", "none"]);
+    let mut running = Running::run("serve", "causes", &flags);
+    let admin = running.line().strip_prefix("admin: ").unwrap().trim_end().to_owned();
+    running.ready();
+    let client = Client::of(&running).await;
+    for (token, path, answer, cause) in [
+        (
+            OPERATOR_TOKEN,
+            "secrets",
+            "200 passed; not mirrored",
+            "not mirrored by default. Resources: secrets",
+        ),
+        (OPERATOR_TOKEN, "configmaps", "200 passed; freshness", "freshness 1 A small consistent list"),
+        (OPERATOR_TOKEN, "configmaps/kept", "200 passed; freshness", "freshness 1 A get without"),
+        (OPERATOR_TOKEN, "configmaps?new=1", "200 passed; options", "options 1 The query has a parameter"),
+        (OPAQUE_TOKEN, "configmaps", "403 passed; no permit", "no permit 1 The apiserver does not allow"),
+    ] {
+        client.get(token, "curl/8", &format!("/api/v1/namespaces/default/{path}"), answer).await;
+        assert_has(&stdout(&["status", "--admin", &admin]), &[cause]);
     }
 }
 
@@ -229,8 +260,8 @@ async fn top_ranks_clients_with_their_selectors_and_asks_for_no_name() {
 async fn the_page_shows_the_reports_and_client_text_stays_text() {
     let served = Served::start("page").await;
     let page = browser::render(&served.admin, &served.running.directory);
-    let shown =
-        ["Hit ratio 57.1% of 7 reads", "configmaps v1 json", "0/2 local", "not mirrored 1 Not in --mirror"];
+    let cause = "not mirrored 1 The resource is not in --mirror. Resources: secrets Remedy: Add it";
+    let shown = ["Hit ratio 57.1% of 7 reads", "configmaps v1 json", "0/2 local", cause];
     assert_has(&page.text, &shown);
     assert_has(&page.text, &["% of reads", "requests per second", " ago"]);
     assert!(page.html.matches(r#"<path class="line series-"#).count() >= 4, "{}", page.html);

@@ -95,7 +95,7 @@ fn doctor_fails_for_an_unreachable_apiserver_and_still_checks_the_listener() {
     assert_eq!((code, log.as_str()), (Some(1), ""), "{report}");
     let failed: Vec<_> = report.lines().filter(|line| line.starts_with('×')).collect();
     assert!(
-        failed.len() == 2 && failed[0].contains("listener") && failed[1].ends_with("is reachable"),
+        failed.len() == 2 && failed[0].contains("listener has no") && failed[1].ends_with("is unreachable"),
         "{report}"
     );
     assert!(report.ends_with("\n2 of 3 checks failed.\n") && report.contains("--tls-cert-file"), "{report}");

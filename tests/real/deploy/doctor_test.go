@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/pods"
@@ -56,9 +57,48 @@ func TestDoctorsCommandAddsACustomResourceAndKeepsTheOthers(t *testing.T) {
 		return report
 	}
 	diagnose("doctor-1", s.shards[0], "√ the mirrors fit in the memory limit")
-	report := diagnose("doctor-2", s.server, "‼ every process of weir can be checked",
+	report := diagnose("doctor-2", s.server, "‼ a process of weir cannot be checked",
 		"'onDemand.extraResources={*.all.test,tanks.weir.test,sluices.weir.test}'")
 	command := regexp.MustCompile(`helm upgrade .*`).FindString(report)
 	p.mustRun(t, "", "sh", "-c", strings.Replace(command, "deploy/chart", chartDir, 1)+" --disable-openapi-validation")
 	diagnose("doctor-3", s.server, "√ weir may mirror the custom resources")
+}
+
+// The doctor reviews every release, so this test runs before the parallel ones install theirs.
+func TestDoctorFailsForABrokenInstallAndItsCommandRestoresTheBindings(t *testing.T) {
+	p := must(started())(t)
+	r := release{p, "broken"}
+	m := p.install(t, r.namespace, "--set=routing.enabled=false,mirror={pods},serve.replicas=1")
+	diagnose := func(parts ...string) (report string) {
+		t.Helper()
+		wait.Eventually(t, "the doctor reports it", patience, func() error {
+			var err error
+			report, err = p.run("", "weir", "doctor")
+			for _, part := range parts {
+				if err == nil || !strings.Contains(report, part) {
+					return fmt.Errorf("want a failure with %q, got %v:\n%s", part, err, report)
+				}
+			}
+			return nil
+		})
+		return report
+	}
+
+	template := m.server(t).Spec.Template
+	r.write(t, http.MethodPost, r.path("pods"), corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "weir-1", Labels: template.Labels}, Spec: template.Spec})
+	r.patch(t, r.path("pods/weir-1/status"), "application/merge-patch+json", `{"status": {"containerStatuses": [{"name": "weir",
+		"state": {"waiting": {"reason": "ImagePullBackOff", "message": "no such image"}}}]}}`)
+	p.mustRun(t, "", "kubectl", "delete", "clusterrolebinding/weir-mirrored-broken", "rolebinding/weir-apiservers-broken", "clusterrole/weir-shard-broken")
+	report := diagnose("× Deployment broken/weir has no ready pod\n    weir-1: ImagePullBackOff (no such image)\n",
+		"× the service account broken/weir lacks permissions\n    the ClusterRole weir-shard-broken does not exist; ",
+		"weir-mirrored-broken is not bound to it, so it may not list and watch pods", "weir-apiservers-broken is not bound")
+	if strings.Contains(report, "√ weir may ") {
+		t.Errorf("the report has the administrator's permissions:\n%s", report)
+	}
+
+	command := regexp.MustCompile(`helm upgrade .* --namespace broken .*`).FindString(report)
+	p.mustRun(t, "", "sh", "-c", strings.Replace(command, "deploy/chart", chartDir, 1)+
+		" --disable-openapi-validation --set=topology=sharded,shard.count=1,transition.keepTopology=true")
+	diagnose("√ the service account broken/weir has its permissions", "√ the service account broken/weir-shard has its permissions",
+		"‼ the change of topology is not complete\n    Deployment broken/weir and Deployment broken/weir-proxy both exist")
 }

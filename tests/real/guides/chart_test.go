@@ -28,7 +28,7 @@ func TestTheGuidesInTheCluster(t *testing.T) {
 	if image := weir.Container.Image; image != "weir.test/weir:local" {
 		t.Errorf("weir's image is %s", image)
 	}
-	assertDoctorPasses(t)
+	assertDoctorPasses(t, weir)
 
 	r.run(pointingPods, "create deployment reader")
 	r.sh("kubectl --namespace shop run witness --image weir.test/witness")
@@ -132,12 +132,13 @@ func assertServedByMirror(t *testing.T, workload corev1.PodTemplateSpec, weir *p
 	})
 }
 
-// assertDoctorPasses stands in for the guide's `kubectl exec`.
-func assertDoctorPasses(t *testing.T) {
+// assertDoctorPasses stands in for the guide's `kubectl exec`. This weir has no Pod object, so the doctor gets its address.
+func assertDoctorPasses(t *testing.T, weir *pods.Pod) {
 	t.Helper()
 	workload := template(t, "weir", "weir")
 	workload.Spec.Containers[0].Args = []string{"doctor", "--in-cluster"}
 	exec := pods.New(t, plane, "weir", "doctor", workload)
+	exec.Args = append(exec.Args, "--admin="+weir.Address("admin"))
 	exec.Start(t)
 	awaitOutput(t, exec.Process, `No check failed\.`)
 }

@@ -17,8 +17,8 @@ import (
 )
 
 type check struct {
-	Description, Result, Detail, Remedy string
-	Rule                                *rbacv1.PolicyRule
+	Description, Result, Problem, Detail, Remedy string
+	Rule                                         *rbacv1.PolicyRule
 }
 
 // diagnosis is the checks of one run.
@@ -38,6 +38,11 @@ func doctor(t *testing.T, config string, flags ...string) diagnosis {
 	var checks diagnosis
 	for _, category := range report.Categories {
 		checks = append(checks, category.Checks...)
+	}
+	for _, c := range checks {
+		if (c.Result == "success") != (c.Problem == "") || c.Problem == c.Description {
+			t.Errorf("exactly the warnings and failures must state a problem: %+v", c)
+		}
 	}
 	failed := slices.ContainsFunc(checks, func(c check) bool { return c.Result == "error" })
 	if report.Success == failed || code != map[bool]int{true: 1}[failed] {
@@ -146,6 +151,7 @@ func TestDoctorChecksOnlyWhatTheRoleNeeds(t *testing.T) {
 func TestDoctorNamesEachMistake(t *testing.T) {
 	t.Parallel()
 	config := kubeconfig(t, cluster.AdminToken)
+	doctor(t, config).expect(t, "success", "chart is not installed", "own identity")
 	doctor(t, kubeconfig(t, "expired")).expect(t, "error", "accepts weir's credentials", "401")
 	doctor(t, kubeconfig(t, cluster.BobToken), "--mirror", "po", "--upstream-authorizers", "RBAC").
 		expect(t, "warning", "local authorization is on", "may not list and watch roles")

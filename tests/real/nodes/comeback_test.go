@@ -19,12 +19,12 @@ func TestDoctorNamesPodsThatHaveNotComeBack(t *testing.T) {
 			r.ready(t)
 
 			restart := "kubectl --namespace " + stuck.namespace + " rollout restart deployment/agent"
-			assertContains(t, sh(t, "weir doctor"), "‼ Deployment "+stuck.namespace+"/agent has come back", restart)
+			assertContains(t, sh(t, "weir doctor"), "‼ Deployment "+stuck.namespace+"/agent has not come back", restart)
 			inPod := "kubectl --namespace weir exec deployment/" + r.deployment + " -- weir doctor --in-cluster"
 			if r == single {
 				assertContains(t, sh(t, inPod), restart)
 			} else {
-				assertContains(t, sh(t, inPod+" --role proxy"), "‼ routed pods can be checked", "administrator's kubeconfig")
+				assertContains(t, sh(t, inPod+" --role proxy"), "‼ routed pods cannot be checked", "administrator's kubeconfig")
 			}
 
 			sh(t, restart+" && "+strings.Replace(restart, "restart", "status", 1))

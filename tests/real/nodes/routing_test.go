@@ -77,7 +77,7 @@ func testDoctor(t *testing.T, r release) {
 		return out
 	}
 	if r == sharded {
-		assertContains(t, sh(t, doctor+" --role proxy"), "‼ routed pods can be checked", "No check failed.")
+		assertContains(t, sh(t, doctor+" --role proxy"), "‼ routed pods cannot be checked", "No check failed.")
 		// A proxy may not read pods, so the report of routing needs an administrator.
 		doctor = "weir doctor"
 	}

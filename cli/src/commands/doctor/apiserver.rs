@@ -28,8 +28,9 @@ pub(super) async fn check(upstream: &Upstream, report: &mut Report) -> Option<Se
                 first = first.or(session);
             }
             Err(error) => {
+                let problem = format!("{} is unreachable", instance.name());
                 let remedy = error.remedy().unwrap_or("check the kubeconfig's server and --upstream");
-                checks.push(reachable.found(unreachable, causes(&error)).with_remedy(remedy));
+                checks.push(reachable.fault(unreachable, problem, causes(&error)).with_remedy(remedy));
             }
         }
     }
@@ -42,11 +43,12 @@ async fn check_connection(connection: Connection, checks: &mut Vec<Check>) -> Op
     let user = match requests::own_user(&connection).await {
         Ok(user) => user["username"].as_str().unwrap_or_default().to_owned(),
         Err(error) => {
-            checks.push(accepts.found(Outcome::Error, causes(&error)).with_remedy(remedy(&error)));
+            let problem = format!("{} has not accepted weir's credentials", connection.instance().name());
+            checks.push(accepts.fail(problem, causes(&error)).with_remedy(remedy(&error)));
             return None;
         }
     };
-    checks.push(accepts.found(Outcome::Success, format!("weir is the user {user:?}")));
+    checks.push(accepts.found(format!("weir is the user {user:?}")));
     checks.push(check_release(&connection).await);
     Some(Session { connection, user })
 }
@@ -65,24 +67,30 @@ fn remedy(error: &RequestError) -> &'static str {
 }
 
 async fn check_release(connection: &Connection) -> Check {
-    let check = Check::new(format!("{} runs a supported release", connection.instance().name()));
+    let name = connection.instance().name();
+    let check = Check::new(format!("{name} runs a supported release"));
     let version = match requests::get(connection, "/version").await {
         Ok(version) => version["gitVersion"].as_str().unwrap_or_default().to_owned(),
         Err(error) => {
-            return check.found(Outcome::Warning, format!("cannot get /version: {}", causes(&error)));
+            return check.warn(
+                format!("the release of {name} is unknown"),
+                format!("cannot get /version: {}", causes(&error)),
+            );
         }
     };
     if is_untested(&version) {
         let [major, minor] = NEWEST_TESTED;
         let detail = format!("it runs {version}, and this weir was tested up to {major}.{minor}");
         return check
-            .found(Outcome::Warning, detail)
+            .warn(format!("{name} runs an untested release"), detail)
             .with_remedy("upgrade weir to a release that names this one");
     }
     if !is_unsupported(&version) {
-        return check.found(Outcome::Success, version);
+        return check.found(version);
     }
     let [major, minor] = OLDEST_SUPPORTED;
     let detail = format!("it runs {version}, where consistent reads of quiet resources may time out");
-    check.found(Outcome::Error, detail).with_remedy(format!("upgrade to Kubernetes {major}.{minor} or later"))
+    check
+        .fail(format!("{name} runs an unsupported release"), detail)
+        .with_remedy(format!("upgrade to Kubernetes {major}.{minor} or later"))
 }

@@ -11,7 +11,7 @@ use weir_daemon::peer::{Caller, PeerFiles, PeerTls};
 use weir_daemon::tls::internal::{host_names, is_valid_for};
 
 use super::ProcessRole;
-use super::report::{Check, Outcome};
+use super::report::{Check, causes};
 use crate::args::listen::ListenArguments;
 use crate::args::tls::TlsArguments;
 use crate::error::CliError;
@@ -72,7 +72,11 @@ pub(super) fn check_listener(listen: &ListenArguments) -> Check {
             CliError::usage("--tls-cert-file, --tls-private-key-file, --client-ca-file", error)
         }),
     };
-    Check::of_result("the listener has a usable certificate", &result)
+    let check = Check::new("the listener has a usable certificate");
+    match result {
+        Ok(_) => check,
+        Err(error) => check.fail("the listener has no usable certificate", causes(&error)),
+    }
 }
 
 /// Loads the peer files, whose certificate must be for `role`.
@@ -82,16 +86,18 @@ pub(super) fn check_peer_role(files: PeerFiles, role: ProcessRole) -> Check {
         Ok(tls) => tls.role(),
         Err(error) => {
             let error = CliError::usage("--peer-ca, --peer-cert, --peer-key", error);
-            return Check::new(description).found(Outcome::Error, error);
+            return Check::new(description).fail("the peer certificate cannot be loaded", error);
         }
     };
     let check = Check::new(description);
     let detail = format!("it is for {caller}");
     match (role, caller) {
         (ProcessRole::Proxy, Caller::Proxy) | (ProcessRole::Shard, Caller::Shard { .. }) => {
-            check.found(Outcome::Success, detail)
+            check.found(detail)
         }
-        _ => check.found(Outcome::Error, detail).with_remedy("correct --peer-cert or --role"),
+        _ => check
+            .fail("the peer certificate does not fit the role", detail)
+            .with_remedy("correct --peer-cert or --role"),
     }
 }
 
@@ -102,21 +108,20 @@ pub(super) fn read(path: &Path) -> Vec<CertificateDer<'static>> {
 
 fn check_names(leaf: &CertificateDer<'_>, wanted: &[ServerName<'static>]) -> Check {
     let check = Check::new("--tls-cert-file has the names that clients use");
+    let problem = "--tls-cert-file lacks the names that clients use";
     let names = host_names(leaf);
     if names.is_empty() {
         let detail = "it has no subject alternative name, and clients ignore the common name";
-        return check
-            .found(Outcome::Error, detail)
-            .with_remedy("issue it with weir's DNS names and addresses");
+        return check.fail(problem, detail).with_remedy("issue it with weir's DNS names and addresses");
     }
     let found = format!("its names are {}", names.join(", "));
     let missing = wanted.iter().filter(|name| !is_valid_for(leaf, name));
     let missing: Vec<_> = missing.map(ServerName::to_str).collect();
     if missing.is_empty() {
-        return check.found(Outcome::Success, found);
+        return check.found(found);
     }
     let detail = format!("it is not valid for {}; {found}", missing.join(", "));
-    check.found(Outcome::Error, detail).with_remedy("issue it with those as subject alternative names")
+    check.fail(problem, detail).with_remedy("issue it with those as subject alternative names")
 }
 
 pub(super) fn check_period(period: Validity, subject: &str, now: SystemTime) -> Check {
@@ -126,18 +131,18 @@ pub(super) fn check_period(period: Validity, subject: &str, now: SystemTime) -> 
     if now < not_before {
         let detail = format!("it is not valid before {}", date(not_before));
         return check
-            .found(Outcome::Error, detail)
+            .fail(format!("{subject} is not valid yet"), detail)
             .with_remedy("check the clocks of this host and the issuer");
     }
     let Some(left) = not_after.checked_sub(now) else {
         return check
-            .found(Outcome::Error, format!("it expired at {}", date(not_after)))
+            .fail(format!("{subject} has expired"), format!("it expired at {}", date(not_after)))
             .with_remedy("renew it");
     };
     let detail = format!("it expires at {}", date(not_after));
     match left < MAX_WARNING_PERIOD.as_secs().min(period.lifetime() / 5) {
-        true => check.found(Outcome::Warning, detail).with_remedy("renew it"),
-        false => check.found(Outcome::Success, detail),
+        true => check.warn(format!("{subject} expires soon"), detail).with_remedy("renew it"),
+        false => check.found(detail),
     }
 }
 
@@ -152,6 +157,7 @@ mod tests {
     use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 
     use super::*;
+    use crate::commands::doctor::report::Outcome;
 
     fn certificate(names: &[&str], [from, until]: [i32; 2]) -> CertificateDer<'static> {
         let names: Vec<String> = names.iter().copied().map(str::to_owned).collect();

@@ -18,6 +18,8 @@ use crate::routing::{client, items};
 /// The label selector of the chart's objects.
 pub(super) const OF_WEIR: &str = "app.kubernetes.io/name%3Dweir";
 pub(super) const AS_ADMINISTRATOR: &str = "run `weir doctor` with an administrator's kubeconfig";
+/// The admin ports that are read at a time.
+pub(super) const CONCURRENT_READS: usize = 8;
 /// Pods are judged page by page, since the doctor may share the memory of weir's container.
 const PAGE_SIZE: usize = 200;
 
@@ -31,6 +33,8 @@ pub(super) enum ReadError {
         #[source]
         source: RequestError,
     },
+    #[error("cannot review the permissions of a service account")]
+    Review(#[source] RequestError),
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -53,6 +57,11 @@ impl Cluster<'_> {
     /// The namespace of the doctor's service account, if it has one.
     pub(super) fn own_namespace(&self) -> Option<&str> {
         self.session.user.strip_prefix("system:serviceaccount:")?.split(':').next()
+    }
+
+    /// The namespace to which a doctor in a pod keeps, since it reaches only the pods of its own release.
+    pub(super) fn release_namespace(&self) -> Option<&str> {
+        self.own_namespace().filter(|_| self.is_in_cluster)
     }
 
     /// Gets a report from a pod of weir: directly in the cluster, and otherwise by a port-forward.
@@ -124,6 +133,7 @@ impl ReadError {
     pub(super) fn status(&self) -> Option<StatusCode> {
         match self {
             Self::Install(InstallError::Request(client::RequestError::Status { status, .. }))
+            | Self::Review(RequestError::Status { status, .. })
             | Self::Request { source: RequestError::Status { status, .. }, .. } => Some(*status),
             _ => None,
         }

@@ -5,7 +5,7 @@ use std::path::Path;
 use weir_upstream::{ConnectError, ForwardError, RemoteUser, Upstream};
 
 use super::certificates;
-use super::report::{Check, Outcome, causes};
+use super::report::{Check, causes};
 use super::requests::{self, RequestError, Session};
 use crate::args::tls::TlsArguments;
 
@@ -36,15 +36,15 @@ async fn check_forwarding(upstream: &Upstream) -> Check {
             check
         }
         Ok(_) => check
-            .found(Outcome::Error, "it takes the user's name from weir, but not the groups")
+            .fail("the apiserver ignores the groups that weir sends as a front proxy", "it takes the user's name from weir, but not the groups")
             .with_remedy("give weir the apiserver's --requestheader-group-headers"),
         Err(RequestError::Forward(ForwardError::Unreachable(error @ ConnectError::NotFrontProxy { .. }))) => {
-            check.found(Outcome::Error, error).with_remedy(
+            check.fail("the apiserver does not accept weir as a front proxy", error).with_remedy(
                 "use a certificate from the apiserver's --requestheader-client-ca-file with a common name in its \
                  --requestheader-allowed-names, and give weir its --requestheader-username-headers",
             )
         }
-        Err(error) => check.found(Outcome::Error, causes(&error)),
+        Err(error) => check.fail("a request as a front proxy failed", causes(&error)),
     }
 }
 
@@ -60,8 +60,8 @@ async fn check_client_cas(session: &Session, path: &Path) -> Option<Check> {
     Some(match own.iter().filter(|ca| !trusted.contains(ca)).count() {
         0 => check,
         others => check
-            .found(
-                Outcome::Error,
+            .fail(
+                "the apiserver does not trust every CA in --client-ca-file",
                 format!("it lacks {others} of {}, whose users weir would let in", own.len()),
             )
             .with_remedy("give weir the apiserver's own --client-ca-file"),

@@ -7,7 +7,7 @@ use weir_proxy::auth::{Authorizer, RbacReader, UpstreamAuthorizers};
 use weir_proxy::internal::is_ruled_out_by_cluster;
 use weir_upstream::Upstream;
 
-use super::report::{Check, Outcome};
+use super::report::Check;
 
 /// How long the reader gets for `/flagz` and the RBAC objects. It takes this long if an apiserver is down.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -31,16 +31,16 @@ pub(super) async fn check(upstream: &Upstream, authorizers: UpstreamAuthorizers)
         () = Box::pin(reader.run()) => authorizer.local_verdict(),
     };
     if verdict.is_disabled() {
-        return Check::new("local authorization is off").found(Outcome::Success, verdict.cause());
+        return Check::new("local authorization is off").found(verdict.cause());
     }
     let check = Check::new("local authorization is on");
     if verdict.is_on() {
-        return check.found(Outcome::Success, format!("{} ({})", verdict.cause(), verdict.authorizers()));
+        return check.found(format!("{} ({})", verdict.cause(), verdict.authorizers()));
     }
     let detail = format!("{}; every read costs an access review", verdict.cause());
     let check = match is_ruled_out_by_cluster(verdict) {
-        true => Check::new("local authorization is off").found(Outcome::Success, detail),
-        false => check.found(Outcome::Warning, detail),
+        true => Check::new("local authorization is off").found(detail),
+        false => check.warn("local authorization is off", detail),
     };
     match verdict.remedy() {
         Some(remedy) => check.with_remedy(remedy),

@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use crate::output::first_of;
 use crate::routing::install::is_label;
 use crate::routing::items;
 
@@ -19,6 +20,17 @@ pub(super) fn namespace(object: &Value) -> &str {
 
 pub(super) fn labels(object: &Value) -> &Value {
     &object["metadata"]["labels"]
+}
+
+/// The part of weir that an object belongs to, such as `proxy`.
+pub(super) fn component(object: &Value) -> &str {
+    text(&labels(object)["app.kubernetes.io/component"])
+}
+
+/// The command that upgrades the release of an object. `None` if Helm has not installed the chart itself.
+pub(super) fn helm_upgrade(object: &Value, namespace: &str) -> Option<String> {
+    let name = text(&object["metadata"]["annotations"]["meta.helm.sh/release-name"]);
+    is_name(name).then(|| format!("helm upgrade {name} deploy/chart --namespace {namespace} --reuse-values"))
 }
 
 /// Whether the text is a DNS name, and so is safe in a command that the doctor suggests.
@@ -53,12 +65,7 @@ pub(super) fn selects(selector: &Value, labels: &Value) -> bool {
 
 /// The first few names, and how many more there are.
 pub(super) fn some_of<T: AsRef<str>>(names: &[T]) -> String {
-    const MAX_LISTED: usize = 3;
-    let listed: Vec<_> = names.iter().take(MAX_LISTED).map(AsRef::as_ref).collect();
-    match names.len() - listed.len() {
-        0 => listed.join(", "),
-        more => format!("{} and {more} more", listed.join(", ")),
-    }
+    first_of(names, 3)
 }
 
 #[cfg(test)]

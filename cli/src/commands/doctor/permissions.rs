@@ -7,7 +7,7 @@ use weir_shard_node::feed::freshness::tick::{self, TickNamespace};
 
 use super::ProcessRole;
 use super::report::{Check, Outcome, causes};
-use super::requests::{self, RequestError, Session};
+use super::requests::{self, RequestError, ServiceAccount, Session};
 use crate::permissions::{
     Need, PolicyRule, Role, Rule, Scope, apiserver_discovery_rule, local_authorization_role,
 };
@@ -32,7 +32,7 @@ impl Needs {
         let mut checks = Vec::new();
         if let Err(error) = self.check_rules(session, &mut checks).await {
             let check = Check::new("the apiserver reviews weir's permissions");
-            checks.push(check.found(Outcome::Error, causes(&error)));
+            checks.push(check.fail("weir's permissions cannot be checked", causes(&error)));
         }
         checks
     }
@@ -46,10 +46,13 @@ impl Needs {
                     continue;
                 }
                 let check = Check::new(format!("weir may {}", describe(&policy)));
-                let denied = permissions(session, &policy, None).await?.denied;
+                let denied = permissions(session, None, &policy, None).await?.denied;
                 let remedy = format!("add this rule to the ClusterRole {name}, bound to {:?}", session.user);
                 checks.push(match merge(denied) {
-                    Some(rule) => check.found(outcome, reason).with_remedy(remedy).with_rule(rule),
+                    Some(rule) => {
+                        let problem = format!("weir may not {}", describe(&rule));
+                        check.fault(outcome, problem, reason).with_remedy(remedy).with_rule(rule)
+                    }
                     None => check,
                 });
                 seen.push(policy);
@@ -92,30 +95,43 @@ impl Needs {
 
     /// Ticks are granted by resource, so one is enough.
     async fn check_ticks(&self, session: &Session, namespace: &str) -> Result<Check, RequestError> {
-        let check = Check::new(format!("weir may patch {} in the namespace {namespace}", tick::NAME));
+        let action = format!("patch {} in the namespace {namespace}", tick::NAME);
+        let check = Check::new(format!("weir may {action}"));
         let rules = self.scope.tick_rules();
         let mut allowed = Vec::new();
         for rule in &rules {
-            let granted = permissions(session, rule, Some(namespace)).await?.allowed;
+            let granted = permissions(session, None, rule, Some(namespace)).await?.allowed;
             allowed.extend(granted.into_iter().flat_map(|permission| permission.resources));
         }
         let Some(rule) = rules.into_iter().next().filter(|_| allowed.is_empty()) else {
-            return Ok(check.found(Outcome::Success, allowed.join(", ")));
+            return Ok(check.found(allowed.join(", ")));
         };
         let remedy = format!("bind a rule like this in that namespace to {:?}", session.user);
-        Ok(check.found(Outcome::Warning, "no mirror can use --tick").with_remedy(remedy).with_rule(rule))
+        let check = check.warn(format!("weir may not {action}"), "no mirror can use --tick");
+        Ok(check.with_remedy(remedy).with_rule(rule))
     }
 }
 
 async fn check_apiserver_discovery(session: &Session) -> Result<Check, RequestError> {
     let rule = apiserver_discovery_rule();
-    let check = Check::new(format!("weir may {} in the namespace default", describe(&rule)));
-    if permissions(session, &rule, Some("default")).await?.denied.is_empty() {
+    let action = format!("{} in the namespace default", describe(&rule));
+    let check = Check::new(format!("weir may {action}"));
+    if permissions(session, None, &rule, Some("default")).await?.denied.is_empty() {
         return Ok(check);
     }
     let remedy = format!("bind this rule in that namespace to {:?}", session.user);
     let detail = "--discover-apiservers finds nothing, so weir uses the kubeconfig's server";
-    Ok(check.found(Outcome::Warning, detail).with_remedy(remedy).with_rule(rule))
+    Ok(check.warn(format!("weir may not {action}"), detail).with_remedy(remedy).with_rule(rule))
+}
+
+/// The part of a rule that the apiserver denies a service account.
+pub(super) async fn denied_to(
+    session: &Session,
+    account: ServiceAccount<'_>,
+    rule: &PolicyRule,
+    namespace: Option<&str>,
+) -> Result<Option<PolicyRule>, RequestError> {
+    Ok(merge(permissions(session, Some(account), rule, namespace).await?.denied))
 }
 
 /// The single permissions of a rule, by the apiserver's decision.
@@ -125,13 +141,16 @@ struct Decisions {
     denied: Vec<PolicyRule>,
 }
 
+/// Without an account, they are the doctor's own.
 async fn permissions(
     session: &Session,
+    account: Option<ServiceAccount<'_>>,
     rule: &PolicyRule,
     namespace: Option<&str>,
 ) -> Result<Decisions, RequestError> {
     let reviews = split(rule).into_iter().map(|permission| async move {
-        let is_allowed = requests::is_allowed(&session.connection, &spec(&permission, namespace)).await?;
+        let is_allowed =
+            requests::is_allowed(&session.connection, account, spec(&permission, namespace)).await?;
         Ok::<_, RequestError>((permission, is_allowed))
     });
     let results: Vec<_> = stream::iter(reviews).buffered(CONCURRENT_REVIEWS).try_collect().await?;
@@ -204,7 +223,7 @@ fn spec(permission: &PolicyRule, namespace: Option<&str>) -> Value {
 }
 
 /// A rule in words: `list and watch pods, services`.
-fn describe(rule: &PolicyRule) -> String {
+pub(super) fn describe(rule: &PolicyRule) -> String {
     let list = |words: &[String]| match words.split_at_checked(MAX_LISTED) {
         Some((first, others)) if !others.is_empty() => {
             format!("{} and {} more", first.join(", "), others.len())

@@ -30,6 +30,9 @@ pub(super) struct Check {
     /// The condition that the check tests.
     description: String,
     pub(super) result: Outcome,
+    /// What is wrong, unless the check passed. The text has it in place of the description.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    problem: Option<String>,
     /// The check's finding, such as the cause of a failure.
     #[serde(skip_serializing_if = "Option::is_none")]
     detail: Option<String>,
@@ -74,19 +77,34 @@ impl Check {
     /// A check that passed.
     pub(super) fn new(description: impl Display) -> Self {
         let description = printable(&description);
-        Self { description, result: Outcome::Success, detail: None, remedy: None, rule: None }
+        Self { description, result: Outcome::Success, problem: None, detail: None, remedy: None, rule: None }
     }
 
-    /// A check of a step of startup, whose error already names the remedy.
-    pub(super) fn of_result<T>(description: &str, result: &Result<T, CliError>) -> Self {
+    /// A check of files that startup loads, whose error already names the remedy.
+    pub(super) fn of_loading<T>(subject: &str, result: &Result<T, CliError>) -> Self {
+        let check = Self::new(format!("{subject} can be loaded"));
         match result {
-            Ok(_) => Self::new(description),
-            Err(error) => Self::new(description).found(Outcome::Error, causes(error)),
+            Ok(_) => check,
+            Err(error) => check.fail(format!("{subject} cannot be loaded"), causes(error)),
         }
     }
 
-    pub(super) fn found(self, result: Outcome, detail: impl Display) -> Self {
-        Self { result, detail: Some(printable(&detail)), ..self }
+    /// Adds the finding of a check that passed.
+    pub(super) fn found(self, detail: impl Display) -> Self {
+        Self { detail: Some(printable(&detail)), ..self }
+    }
+
+    pub(super) fn warn(self, problem: impl Display, detail: impl Display) -> Self {
+        self.fault(Outcome::Warning, problem, detail)
+    }
+
+    pub(super) fn fail(self, problem: impl Display, detail: impl Display) -> Self {
+        self.fault(Outcome::Error, problem, detail)
+    }
+
+    /// A warning or a failure. `problem` states what is wrong, and can be read without the description.
+    pub(super) fn fault(self, result: Outcome, problem: impl Display, detail: impl Display) -> Self {
+        Self { result, problem: Some(printable(&problem)), ..self.found(detail) }
     }
 
     /// A remedy is never cut, since it may be a command.
@@ -121,7 +139,7 @@ impl Display for Check {
             Outcome::Warning => '‼',
             Outcome::Error => '×',
         };
-        write!(f, "{mark} {}", self.description)?;
+        write!(f, "{mark} {}", self.problem.as_ref().unwrap_or(&self.description))?;
         match &self.detail {
             Some(detail) if self.result == Outcome::Success => writeln!(f, ": {detail}")?,
             Some(detail) => writeln!(f, "\n    {detail}")?,
@@ -166,16 +184,16 @@ mod tests {
     #[test]
     fn only_an_error_fails_the_report_and_a_detail_stays_on_its_line() {
         let mut report = Report::default();
-        let warning = Check::new("b").found(Outcome::Warning, "\u{1b}[2J\n√ forged").with_remedy("mend it");
-        report.add("first", vec![Check::new("a").found(Outcome::Success, "seen"), warning]);
+        let warning = Check::new("b").warn("not b", "\u{1b}[2J\n√ forged").with_remedy("mend it");
+        report.add("first", vec![Check::new("a").found("seen"), warning]);
         report.add("empty", Vec::new());
         assert!(report.is_success());
-        let text = "first\n-----\n√ a: seen\n‼ b\n    \\u{1b}[2J\\n√ forged\n    remedy: mend it\n\n";
+        let text = "first\n-----\n√ a: seen\n‼ not b\n    \\u{1b}[2J\\n√ forged\n    remedy: mend it\n\n";
         assert_eq!(report.to_string(), format!("{text}No check failed.\n"));
 
         let verbs = vec!["get".to_owned()];
         let rule = PolicyRule { paths: vec!["/flagz".to_owned()], verbs, ..PolicyRule::default() };
-        report.add("second", vec![Check::new("c").found(Outcome::Error, "denied").with_rule(rule)]);
+        report.add("second", vec![Check::new("c").fail("not c", "denied").with_rule(rule)]);
         report.add("third", vec![Check::new("d")]);
         assert!(!report.is_success() && report.to_string().ends_with("\n1 of 4 checks failed.\n"));
         assert!(
@@ -186,7 +204,7 @@ mod tests {
         let rule = json!({"nonResourceURLs": ["/flagz"], "verbs": ["get"]});
         assert_eq!(
             serde_json::to_value(&report).unwrap()["categories"][1]["checks"],
-            json!([{"description": "c", "result": "error", "detail": "denied", "rule": rule}])
+            json!([{"description": "c", "result": "error", "problem": "not c", "detail": "denied", "rule": rule}])
         );
     }
 }

@@ -13,13 +13,20 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// A page of 200 pods may have 160 KiB for each.
 const MAX_RESPONSE_BYTES: usize = 32 << 20;
 const SELF_SUBJECT_REVIEWS: &str = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
-const ACCESS_REVIEWS: &str = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
+const OWN_ACCESS_REVIEWS: &str = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
+const ACCESS_REVIEWS: &str = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
 
 /// A connection whose credentials the apiserver accepts.
 pub(super) struct Session {
     pub(super) connection: Connection,
     /// weir's user name.
     pub(super) user: String,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct ServiceAccount<'a> {
+    pub(super) namespace: &'a str,
+    pub(super) name: &'a str,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -57,11 +64,23 @@ pub(super) async fn forwarded_user(upstream: &Upstream, user: &RemoteUser) -> Re
     Ok(read(response).await?["status"]["userInfo"].clone())
 }
 
-/// Whether the apiserver allows weir what the spec of an access review describes.
-pub(super) async fn is_allowed(connection: &Connection, spec: &Value) -> Result<bool, RequestError> {
-    let review =
-        json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectAccessReview", "spec": spec});
-    Ok(send(connection, post(ACCESS_REVIEWS, &review)?).await?["status"]["allowed"] == true)
+/// Whether the apiserver allows an account, or else the doctor, what the spec of an access review describes.
+pub(super) async fn is_allowed(
+    connection: &Connection,
+    account: Option<ServiceAccount<'_>>,
+    mut spec: Value,
+) -> Result<bool, RequestError> {
+    let (path, kind) = match account {
+        None => (OWN_ACCESS_REVIEWS, "SelfSubjectAccessReview"),
+        Some(ServiceAccount { namespace, name }) => {
+            spec["user"] = json!(format!("system:serviceaccount:{namespace}:{name}"));
+            let of_namespace = format!("system:serviceaccounts:{namespace}");
+            spec["groups"] = json!(["system:authenticated", "system:serviceaccounts", of_namespace]);
+            (ACCESS_REVIEWS, "SubjectAccessReview")
+        }
+    };
+    let review = json!({"apiVersion": "authorization.k8s.io/v1", "kind": kind, "spec": spec});
+    Ok(send(connection, post(path, &review)?).await?["status"]["allowed"] == true)
 }
 
 fn user_review() -> http::Result<Request<Bytes>> {

@@ -37,7 +37,8 @@ pub(super) async fn check(
                 }
             }
             Err(unknown) => {
-                checks.push(Check::new(format!("{name} can be mirrored")).found(Outcome::Error, &unknown));
+                let check = Check::new(format!("{name} can be mirrored"));
+                checks.push(check.fail(format!("{name} cannot be mirrored"), &unknown));
                 mirrored.extend(unknown.assumed);
             }
         }
@@ -53,8 +54,9 @@ pub(super) async fn check(
 /// Discovers the resource as the start of its mirror does.
 async fn check_mirror(upstream: &Upstream, named: &NamedResource) -> Check {
     let check = Check::new(format!("{} can be mirrored", named.resource));
+    let problem = format!("{} cannot be mirrored", named.resource);
     if policy::is_never_mirrored(&named.resource) {
-        return check.found(Outcome::Warning, "weir cannot serve events exactly").with_remedy(REMOVE);
+        return check.warn(problem, "weir cannot serve events exactly").with_remedy(REMOVE);
     }
     let discovery = async {
         let resource = configured::version_to_load(upstream, named).await?;
@@ -63,7 +65,7 @@ async fn check_mirror(upstream: &Upstream, named: &NamedResource) -> Check {
         Ok::<_, DiscoveryError>(version)
     };
     let error = match discovery.await {
-        Ok(version) => return check.found(Outcome::Success, format!("version {version}")),
+        Ok(version) => return check.found(format!("version {version}")),
         Err(error) => error,
     };
     let remedy = if error.is_definitive() {
@@ -73,7 +75,7 @@ async fn check_mirror(upstream: &Upstream, named: &NamedResource) -> Check {
     } else {
         "check the apiserver's /readyz, and try again"
     };
-    check.found(Outcome::Error, causes(&error)).with_remedy(remedy)
+    check.fail(problem, causes(&error)).with_remedy(remedy)
 }
 
 /// One check for each unknown name, and one for the mirrored resources that are to be audited.
@@ -93,7 +95,8 @@ async fn check_audit(
             Ok(matches) => audited.extend(matches.into_iter().map(|found| found.named.resource)),
             Err(unknown) => {
                 let outcome = if unknown.assumed.is_some() { Outcome::Warning } else { Outcome::Error };
-                checks.push(Check::new(format!("{name} in --audit is a resource")).found(outcome, unknown));
+                let check = Check::new(format!("{name} in --audit is a resource"));
+                checks.push(check.fault(outcome, format!("{name} in --audit is no known resource"), unknown));
             }
         }
     }
@@ -103,7 +106,10 @@ async fn check_audit(
         checks.push(match arguments.has_sink() {
             true => check,
             false => check
-                .found(Outcome::Warning, "reads from a mirror are in no audit log")
+                .warn(
+                    format!("reads of {} are not audited", both.join(", ")),
+                    "reads from a mirror are in no audit log",
+                )
                 .with_remedy("set --audit-log-path or --audit-webhook-config-file"),
         });
     }

@@ -17,7 +17,7 @@ use self::egress::Destination;
 use self::workloads::Workloads;
 use super::cluster::{AS_ADMINISTRATOR, Cluster, OF_WEIR, ReadError};
 use super::objects::{self, labels, some_of, text};
-use super::report::{Check, Outcome, causes};
+use super::report::{Check, causes};
 use crate::routing::install::{Install, InstallError, Settings};
 use crate::routing::{LABEL, Mode, OFF, items};
 
@@ -37,14 +37,14 @@ impl Routing<'_> {
         let mut checks = Vec::new();
         let Err(error) = Box::pin(self.check_install(&mut checks)).await else { return checks };
         let cause = causes(&error);
-        let warning = Check::new("routed pods can be checked")
-            .found(Outcome::Warning, format!("pods that fell back to the apiserver go unnoticed: {cause}"));
+        let warning = Check::new("routed pods can be checked").warn(
+            "routed pods cannot be checked",
+            format!("pods that fell back to the apiserver go unnoticed: {cause}"),
+        );
         let check = if error.status() != Some(StatusCode::FORBIDDEN) {
             warning
         } else if self.is_weir && checks.is_empty() && !self.sees_own_fallback().await {
-            Check::new("routing is not checked further")
-                .found(Outcome::Success, cause)
-                .with_remedy(AS_ADMINISTRATOR)
+            Check::new("routing is not checked further").found(cause).with_remedy(AS_ADMINISTRATOR)
         } else {
             warning.with_remedy(AS_ADMINISTRATOR)
         };
@@ -163,7 +163,8 @@ impl Routing<'_> {
             match self.cluster.report(pod, "/addresses").await {
                 Ok(report) => comeback.remove_clients(&report),
                 Err(error) => {
-                    let check = Check::new(comeback::DESCRIPTION).found(Outcome::Warning, causes(&error));
+                    let check = Check::new(comeback::DESCRIPTION)
+                        .warn("the doctor cannot tell whether preferred pods have come back", causes(&error));
                     return vec![check.with_remedy(self.cluster.admin_port_remedy())];
                 }
             }
@@ -209,16 +210,19 @@ fn check_installs(installs: &[Settings], namespaces: &[Value]) -> Option<Check> 
     Some(match services.as_slice() {
         [] if asking.is_empty() => return None,
         [] => check
-            .found(
-                Outcome::Warning,
+            .warn(
+                "no install of weir routes pods",
                 format!("{LABEL} is set on {}, but weir has no webhook with a CA", some_of(&asking)),
             )
             .with_remedy(
                 "install the chart with routing.enabled=true, unless `weir route` changes your manifests",
             ),
-        [service] => check.found(Outcome::Success, format!("its Service is {service}")),
+        [service] => check.found(format!("its Service is {service}")),
         _ => check
-            .found(Outcome::Warning, format!("{} compete for the same pods", some_of(&services)))
+            .warn(
+                "several installs of weir route pods",
+                format!("{} compete for the same pods", some_of(&services)),
+            )
             .with_remedy("set routing.enabled=false in all installs but one"),
     })
 }
@@ -228,8 +232,12 @@ fn check_values(namespaces: &[Value]) -> impl Iterator<Item = Check> {
     namespaces.iter().filter_map(|namespace| {
         let value = text(&labels(namespace)[LABEL]);
         (value != OFF && Mode::parse(value).is_none()).then(|| {
-            Check::new(format!("the namespace {} has a valid label", objects::name(namespace)))
-                .found(Outcome::Warning, format!("{LABEL}={value} routes nothing"))
+            let name = objects::name(namespace);
+            Check::new(format!("the namespace {name} has a valid label"))
+                .warn(
+                    format!("the namespace {name} has an invalid label"),
+                    format!("{LABEL}={value} routes nothing"),
+                )
                 .with_remedy("set it to preferred, required or off")
         })
     })
@@ -240,9 +248,9 @@ fn check_ready(own_pods: &[Value]) -> Check {
     if own_pods.is_empty() {
         let detail =
             "preferred pods use the apiserver, required pods get no answer, and new pods are not routed";
-        return check.found(Outcome::Warning, detail).with_remedy("scale weir up, or read its log");
+        return check.warn("no pod of weir is ready", detail).with_remedy("scale weir up, or read its log");
     }
-    check.found(Outcome::Success, some_of(&own_pods.iter().map(objects::name).collect::<Vec<_>>()))
+    check.found(some_of(&own_pods.iter().map(objects::name).collect::<Vec<_>>()))
 }
 
 /// A Service's selector as the value of `labelSelector`.

@@ -5,6 +5,7 @@ mod memory;
 mod release;
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::SystemTime;
 
@@ -13,15 +14,13 @@ use serde_json::Value;
 
 use self::release::Release;
 use super::certificates::check_period;
-use super::cluster::{AS_ADMINISTRATOR, Cluster, OF_WEIR, ReadError};
-use super::objects::{self, labels, some_of, text};
-use super::report::{Check, Outcome, causes};
+use super::cluster::{AS_ADMINISTRATOR, CONCURRENT_READS, Cluster, OF_WEIR, ReadError};
+use super::objects::{self, component, some_of};
+use super::report::{Check, causes};
 use crate::admin_client;
 use crate::report::status::StatusReport;
 
 const CHART_ADMIN_PORT: u16 = 9090;
-const CONCURRENT_READS: usize = 8;
-const READABLE: &str = "every process of weir can be checked";
 
 /// A process that has answered.
 struct Process {
@@ -40,7 +39,7 @@ pub(super) async fn check(
             Ok(checks) => return checks,
             // The checks of routing report a missing permission.
             Err(error) if is_in_cluster || error.status() == Some(http::StatusCode::FORBIDDEN) => {}
-            Err(error) => return vec![Check::new(READABLE).found(Outcome::Warning, causes(&error))],
+            Err(error) => return vec![unchecked(causes(&error))],
         }
     }
     let own = is_in_cluster.then_some((Ipv4Addr::LOCALHOST, CHART_ADMIN_PORT).into());
@@ -50,16 +49,13 @@ pub(super) async fn check(
         Ok(status) => status,
         // The command line may not have been started yet.
         Err(admin_client::FetchError::Connect(..)) if admin.is_some() => return Vec::new(),
-        Err(error) => return vec![Check::new(READABLE).found(Outcome::Warning, error)],
+        Err(error) => return vec![unchecked(error)],
     };
     let lacks_nodes = status.role.as_str() == "proxy";
     let processes = [Process { name: address.to_string(), status }];
     let mut checks = check_processes(&processes, cluster, cluster.and_then(Cluster::own_namespace)).await;
     if lacks_nodes {
-        let check = Check::new(READABLE).found(
-            Outcome::Warning,
-            "a proxy does not know the certificates and the memory of the shard nodes",
-        );
+        let check = unchecked("a proxy does not know the certificates and the memory of the shard nodes");
         checks.push(check.with_remedy(if is_in_cluster {
             AS_ADMINISTRATOR
         } else {
@@ -71,7 +67,7 @@ pub(super) async fn check(
 
 /// A namespace holds one release.
 async fn check_pods(cluster: &Cluster<'_>) -> Result<Vec<Check>, ReadError> {
-    let path = match cluster.own_namespace().filter(|_| cluster.is_in_cluster) {
+    let path = match cluster.release_namespace() {
         Some(namespace) => format!("/api/v1/namespaces/{namespace}/pods"),
         None => "/api/v1/pods".to_owned(),
     };
@@ -93,15 +89,19 @@ async fn check_pods(cluster: &Cluster<'_>) -> Result<Vec<Check>, ReadError> {
         }
         checks.extend(check_processes(&processes, Some(cluster), Some(namespace)).await);
         if !failures.is_empty() {
-            let check = Check::new(READABLE).found(Outcome::Warning, some_of(&failures));
+            let check = unchecked(some_of(&failures));
             checks.push(check.with_remedy(cluster.admin_port_remedy()));
         }
     }
     Ok(checks)
 }
 
+fn unchecked(cause: impl Display) -> Check {
+    Check::new("every process of weir can be checked").warn("a process of weir cannot be checked", cause)
+}
+
 fn runs_weir(pod: &Value) -> bool {
-    matches!(text(&labels(pod)["app.kubernetes.io/component"]), "serve" | "proxy" | "shard")
+    matches!(component(pod), "serve" | "proxy" | "shard")
         && pod["status"]["phase"] == "Running"
         && objects::is_active(pod)
 }
@@ -124,7 +124,7 @@ async fn check_processes(
     let old: Vec<_> = old.map(|process| &process.name).collect();
     if !old.is_empty() {
         let detail = format!("the release of {} does not report certificates and memory", some_of(&old));
-        checks.push(Check::new(READABLE).found(Outcome::Warning, detail).with_remedy("upgrade weir"));
+        checks.push(unchecked(detail).with_remedy("upgrade weir"));
     }
     checks
 }

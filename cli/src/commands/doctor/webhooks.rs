@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::cluster::Cluster;
 use super::objects::{name, text};
-use super::report::{Check, Outcome};
+use super::report::Check;
 use crate::routing::items;
 
 const COLLECTIONS: [&str; 2] = [
@@ -43,7 +43,8 @@ pub(super) async fn check(cluster: &Cluster<'_>) -> Option<Check> {
         "{}; while one of them is slow, reviewed reads wait a second and are passed through",
         found.join(", ")
     );
-    let check = Check::new("no admission webhook is called for reviews").found(Outcome::Warning, detail);
+    let check = Check::new("no admission webhook is called for reviews")
+        .warn("admission webhooks are called for reviews", detail);
     Some(check.with_remedy(
         "exclude the groups authorization.k8s.io and authentication.k8s.io with matchConditions",
     ))

@@ -5,6 +5,7 @@ import { drawChart } from "./chart.js";
 /**
  * The reports, as cli/src/report and cli/src/monitor/history.rs define them.
  * @typedef {{objects: number | null, bytes: number | null}} Size
+ * @typedef {{requests: number, explanation: string, remedy: string | null, resources: string[]}} Cause
  * @typedef {object} Status
  * @property {string} version
  * @property {string} role
@@ -17,7 +18,7 @@ import { drawChart } from "./chart.js";
  * @property {(Size & {index: number, count: number, state: string, nodes: string[]})[]} shards
  * @property {string[]} unreachableNodes
  * @property {{resource: string, reads: number, hits: number, passed: number, passedBecause: {reason: string}[]}[]} resources
- * @property {{reason: string, requests: number, explanation: string}[]} passed
+ * @property {{reason: string, causes: Cause[]}[]} passed
  * @property {{enabled: boolean, authorizers: string, reason: string, remedy: string | null} | null} localAuthorization
  *
  * @typedef {{uptimeSeconds: number, reads: number, hits: number, passed: number, own: number}} Sample
@@ -31,6 +32,7 @@ const POLL_MILLISECONDS = 2500;
 const TIMEOUT_MILLISECONDS = 10000;
 const SHOWN_CLIENTS = 10;
 const SHOWN_OPERATIONS = 3;
+const SHOWN_RESOURCES = 5;
 
 /** @type {Record<string, string>} */
 const STATE_COLORS = { ready: "good", local: "good", available: "good", loading: "warning", outdated: "warning" };
@@ -99,8 +101,20 @@ function showStatus(status) {
   ]);
   show("#reads", table(["Resource", "#Reads", "#Hit ratio", "Passed because"], reads, "No reads yet."));
 
-  const passed = status.passed.map((row) => [row.reason, count(row.requests), element("small", "", row.explanation)]);
+  const passed = status.passed.flatMap(({ reason, causes }) => causes.map((cause) => [reason, count(cause.requests), explain(cause)]));
   show("#passed", table(["Reason", "#Requests", "Explanation"], passed, "Nothing has been passed through."));
+}
+
+/**
+ * @param {Cause} cause
+ * @returns {HTMLElement}
+ */
+function explain({ explanation, remedy, resources }) {
+  const lines = [explanation];
+  const more = resources.length > SHOWN_RESOURCES ? ` and ${resources.length - SHOWN_RESOURCES} more` : "";
+  if (resources.length > 0) lines.push(`Resources: ${resources.slice(0, SHOWN_RESOURCES).join(", ")}${more}`);
+  if (remedy) lines.push(`Remedy: ${remedy}`);
+  return element("small", "", ...lines.map((line) => element("div", "", line)));
 }
 
 /**

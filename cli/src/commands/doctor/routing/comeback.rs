@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::workloads::WorkloadName;
 use crate::commands::doctor::objects::{self, labels, selects, some_of, text};
-use crate::commands::doctor::report::{Check, Outcome};
+use crate::commands::doctor::report::Check;
 use crate::report::addresses::AddressReport;
 use crate::routing::items;
 
@@ -79,15 +79,15 @@ impl Comeback {
     pub(super) fn checks(&self) -> Vec<Check> {
         let since = self.ready_since;
         if !self.has_candidates() {
-            return vec![
-                Check::new(DESCRIPTION).found(Outcome::Success, format!("it has been ready since {since}")),
-            ];
+            return vec![Check::new(DESCRIPTION).found(format!("it has been ready since {since}"))];
         }
         let check = |(workload, pods): (&WorkloadName, &Vec<Candidate>)| {
             let names: Vec<_> = pods.iter().map(|pod| pod.name.as_str()).collect();
-            let evidence = match pods.iter().all(|pod| pod.addresses.is_empty()) {
-                true => "weir cannot tell pods on the host's network apart",
-                false => "weir has no watch or recent request from there",
+            let (verdict, evidence) = match pods.iter().all(|pod| pod.addresses.is_empty()) {
+                true => {
+                    ("may not have come back to weir", "weir cannot tell pods on the host's network apart")
+                }
+                false => ("has not come back to weir", "weir has no watch or recent request from there"),
             };
             let detail = format!(
                 "{} ran before weir became ready at {since}, and {evidence}; a client that fell back stays at the \
@@ -95,7 +95,7 @@ impl Comeback {
                 some_of(&names)
             );
             Check::new(format!("{workload} has come back to weir"))
-                .found(Outcome::Warning, detail)
+                .warn(format!("{workload} {verdict}"), detail)
                 .with_remedy(restart(workload, &names))
         };
         self.candidates.iter().map(check).collect()
@@ -194,8 +194,8 @@ mod tests {
             *changed.pointer_mut(field).unwrap() = value;
             let mut comeback = comeback(&[]);
             comeback.add(&changed);
-            comeback
-                .remove_clients(&AddressReport { last_seen: [([192, 0, 2, 1].into(), last_seen)].into() });
+            let last_seen = [([192, 0, 2, 1].into(), last_seen)].into();
+            comeback.remove_clients(&AddressReport { last_seen, node_agents: None });
             let text = comeback.checks()[0].to_string();
             assert!(text.contains(expected), "{field}: {text}");
         }

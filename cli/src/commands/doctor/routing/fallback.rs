@@ -7,7 +7,7 @@ use serde_json::Value;
 use weir_upstream::ConnectError;
 
 use crate::commands::doctor::objects::{some_of, text};
-use crate::commands::doctor::report::{Check, Outcome, causes};
+use crate::commands::doctor::report::{Check, causes};
 use crate::routing::items;
 
 const REPAIR: &str = "weir rewrites the slice while it runs; check that it is ready, and read its log";
@@ -37,18 +37,24 @@ fn addresses(slice: &Value, has_conditions: impl Fn(&Value) -> bool) -> BTreeSet
 pub(super) fn check_slice(name: &str, slice: Option<&Value>, apiservers: &BTreeSet<SocketAddr>) -> Check {
     let check = Check::new(format!("the EndpointSlice {name} holds the apiserver's endpoints"));
     let Some(slice) = slice else {
-        return check.found(Outcome::Warning, "it does not exist, so nothing falls back").with_remedy(REPAIR);
+        return check
+            .warn(format!("the EndpointSlice {name} does not exist"), "nothing falls back")
+            .with_remedy(REPAIR);
     };
     if items(&slice["endpoints"]).iter().any(|endpoint| endpoint["conditions"]["ready"] != false) {
         let detail = "an endpoint is ready, so connections go to the apiserver while weir runs";
-        return check.found(Outcome::Warning, detail).with_remedy(REPAIR);
+        return check
+            .warn(format!("the EndpointSlice {name} takes clients from weir"), detail)
+            .with_remedy(REPAIR);
     }
     let held = fallback_addresses(slice);
     if held == *apiservers && !held.is_empty() {
-        return check.found(Outcome::Success, list(&held));
+        return check.found(list(&held));
     }
     let detail = format!("it falls back to {}, and default/kubernetes has {}", list(&held), list(apiservers));
-    check.found(Outcome::Warning, detail).with_remedy(REPAIR)
+    check
+        .warn(format!("the EndpointSlice {name} does not match the apiserver's endpoints"), detail)
+        .with_remedy(REPAIR)
 }
 
 /// Outside the cluster, it is no fault that all addresses are out of reach.
@@ -61,13 +67,14 @@ pub(super) fn check_handshakes(
     let reaches_none = results.iter().all(|(_, result)| result.as_ref().is_err_and(is_unreachable));
     if reaches_none && !is_in_cluster && !results.is_empty() {
         let check = Check::new("the fallback's certificates are not checked")
-            .found(Outcome::Success, "its addresses cannot be reached from here");
+            .found("its addresses cannot be reached from here");
         return vec![check.with_remedy("run `weir doctor --in-cluster` in a pod of weir")];
     }
     let check = |(address, result): &(SocketAddr, Result<(), ConnectError>)| {
         let check = Check::new(format!("{address} answers for kubernetes.default.svc"));
         let Err(error) = result else { return check };
-        check.found(Outcome::Warning, causes(error)).with_remedy(match is_unreachable(error) {
+        let problem = format!("{address} does not answer for kubernetes.default.svc");
+        check.warn(problem, causes(error)).with_remedy(match is_unreachable(error) {
             true => "check that this apiserver runs, and that pods can reach it",
             false => "give the apiserver a certificate for that name from the cluster's CA",
         })
@@ -89,6 +96,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::commands::doctor::report::Outcome;
 
     fn slice(address: &str, conditions: &Value) -> Value {
         json!({

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::egress::{self, Destination};
 use crate::commands::doctor::certificates;
 use crate::commands::doctor::objects::{self, labels, some_of, text};
-use crate::commands::doctor::report::{Check, Outcome};
+use crate::commands::doctor::report::Check;
 use crate::routing::install::Install;
 use crate::routing::mutation::{self, Context, NO_TOKEN};
 use crate::routing::{API_NAME, CA_BUNDLE, LABEL, Mode, NOT_ROUTED, OFF, ROUTED, items};
@@ -83,8 +83,8 @@ impl<'a> Workloads<'a> {
             let namespace = objects::name(weir.namespace);
             checks.push(
                 Check::new(format!("{name} may connect to weir"))
-                    .found(
-                        Outcome::Warning,
+                    .warn(
+                        format!("{name} may not connect to weir"),
                         format!("no egress rule in the NetworkPolicies {policies} allows it"),
                     )
                     .with_remedy(format!(
@@ -104,9 +104,10 @@ impl Workload<'_> {
         let check = Check::new(format!("{name} is routed as labelled"));
         let remedies: BTreeSet<_> = self.pods.keys().filter_map(State::remedy).collect();
         if remedies.is_empty() {
-            return check.found(Outcome::Success, detail);
+            return check.found(detail);
         }
-        check.found(Outcome::Warning, detail).with_remedy(remedies.into_iter().collect::<Vec<_>>().join("; "))
+        let check = check.warn(format!("{name} is not routed as labelled"), detail);
+        check.with_remedy(remedies.into_iter().collect::<Vec<_>>().join("; "))
     }
 }
 
@@ -304,7 +305,7 @@ mod tests {
         let text = add(bare);
         assert!(
             text.contains(
-                "‼ Pod shop/e is routed as labelled\n    1 left alone because its CA is unreadable (e)"
+                "‼ Pod shop/e is not routed as labelled\n    1 left alone because its CA is unreadable (e)"
             ),
             "{text}"
         );

@@ -11,7 +11,7 @@ use super::Process;
 use super::release::Release;
 use crate::commands::doctor::cluster::Cluster;
 use crate::commands::doctor::objects::is_name;
-use crate::commands::doctor::report::{Check, Outcome, causes};
+use crate::commands::doctor::report::{Check, causes};
 use crate::names;
 use crate::report::status::{Resource, StatusReport};
 use crate::report::text::Text;
@@ -33,14 +33,18 @@ pub(super) async fn check(
             Ok(_) => missing.push(name),
             // It is built in, or belongs to an aggregated API server.
             Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => {}
-            Err(error) => return Some(check.found(Outcome::Warning, causes(&error))),
+            Err(error) => return Some(check.warn("the custom resources cannot be checked", causes(&error))),
         }
     }
     if missing.is_empty() {
         return Some(check);
     }
     let detail = format!("it passes every read of {} to the apiserver", missing.join(", "));
-    Some(check.found(Outcome::Warning, detail).with_remedy(remedy(&missing, mirror, release)))
+    Some(
+        check
+            .warn("clients read custom resources that weir may not mirror", detail)
+            .with_remedy(remedy(&missing, mirror, release)),
+    )
 }
 
 /// The resources with a group that were read, that no mirror has served, and that weir's role lacks.

@@ -2,7 +2,7 @@
 
 use super::Process;
 use super::release::Release;
-use crate::commands::doctor::report::{Check, Outcome};
+use crate::commands::doctor::report::Check;
 use crate::output::{bytes, percent};
 use crate::process::memory::CGROUP_PERCENT;
 use crate::report::status::Memory;
@@ -27,14 +27,16 @@ pub(super) fn check(processes: &[Process], release: Option<&Release>) -> Option<
         process.name
     );
     if needed_percent(&memory) < WARNING_PERCENT {
-        return Some(check.found(Outcome::Success, detail));
+        return Some(check.found(detail));
     }
+    let mut problem = "the mirrors are near the memory limit";
     if memory.abandonments > 0 {
+        problem = "the mirrors do not fit in the memory limit";
         detail += ", which has abandoned a mirror of unknown size, so check again after the remedy";
     }
     let shard = process.status.shards.first().filter(|_| process.status.role.as_str() == "shard");
     let remedy = remedy(&memory, shard.map(|shard| shard.count as u64), release);
-    Some(check.found(Outcome::Warning, detail).with_remedy(remedy))
+    Some(check.warn(problem, detail).with_remedy(remedy))
 }
 
 /// A process that has abandoned a mirror needed at least its whole limit.

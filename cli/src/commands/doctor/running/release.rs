@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use crate::commands::doctor::cluster::{Cluster, OF_WEIR};
-use crate::commands::doctor::objects::{self, is_name, text};
+use crate::commands::doctor::objects::{self, text};
 use crate::routing::items;
 
 pub(super) struct Release {
@@ -37,10 +37,7 @@ impl Release {
                 );
             }
         }
-        let name = text(&role["metadata"]["annotations"]["meta.helm.sh/release-name"]);
-        let upgrade = is_name(name)
-            .then(|| format!("helm upgrade {name} deploy/chart --namespace {namespace} --reuse-values"));
-        Self { upgrade, readable }
+        Self { upgrade: objects::helm_upgrade(role, namespace), readable }
     }
 
     /// The remedy that sets values, given in the syntax of `--set`.

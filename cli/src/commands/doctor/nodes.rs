@@ -1,0 +1,160 @@
+//! Counts the nodes with the chart's forwarder that read from weir, and names the others.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::{StreamExt, stream};
+use http::StatusCode;
+use serde_json::Value;
+
+use super::cluster::{CONCURRENT_READS, Cluster, OF_WEIR, ReadError};
+use super::objects::{self, component, some_of, text};
+use super::report::{Check, causes};
+use crate::output::first_of;
+use crate::report::addresses::AddressReport;
+use crate::report::text::Text;
+
+const DESCRIPTION: &str = "all nodes read from weir";
+const FORWARDERS: &str = "app.kubernetes.io/name%3Dweir,app.kubernetes.io/component%3Dforwarder";
+/// The DaemonSet's name. That of a release outside the namespace `weir` ends with the namespace.
+const DAEMON_SET: &str = "weir-forwarder";
+const MAX_NAMED: usize = 10;
+const REMEDY: &str = "point their kube-proxy at the forwarder, which `kubeadm upgrade` undoes. If it is there, the log of \
+                      the forwarder's pod in kube-system says why it avoids weir, as for a minute after an outage";
+
+/// What one release's forwarders and pods of weir show.
+#[derive(Default)]
+struct Survey {
+    /// The nodes with a forwarder, and whether that is ready.
+    forwarders: BTreeMap<String, bool>,
+    /// The nodes on which each agent reads from weir.
+    agents: BTreeMap<Text, BTreeSet<Text>>,
+    /// Why some pods of weir have not told their nodes.
+    failures: Vec<String>,
+}
+
+/// One check for each forwarder. There is none if the doctor may not look for one.
+pub(super) async fn check(cluster: &Cluster<'_>) -> Vec<Check> {
+    let unreadable =
+        |error: &ReadError| Check::new(DESCRIPTION).warn("the nodes cannot be checked", causes(error));
+    let daemon_sets = match cluster.list("/apis/apps/v1/namespaces/kube-system/daemonsets", FORWARDERS).await
+    {
+        Ok(daemon_sets) => daemon_sets,
+        Err(error) if error.status() == Some(StatusCode::FORBIDDEN) => return Vec::new(),
+        Err(error) => return vec![unreadable(&error)],
+    };
+    let mut checks = Vec::new();
+    for name in daemon_sets.iter().map(objects::name) {
+        let Some(suffix) = name.strip_prefix(DAEMON_SET) else { continue };
+        let namespace = suffix.strip_prefix('-').unwrap_or("weir");
+        if cluster.release_namespace().is_none_or(|own| own == namespace) {
+            let survey = Box::pin(Survey::take(cluster, name, namespace)).await;
+            let remedy = cluster.admin_port_remedy();
+            checks.push(survey.map_or_else(|error| unreadable(&error), |survey| survey.check(name, remedy)));
+        }
+    }
+    checks
+}
+
+impl Survey {
+    async fn take(cluster: &Cluster<'_>, daemon_set: &str, namespace: &str) -> Result<Self, ReadError> {
+        let mut survey = Self::default();
+        let add = |pod: &Value| {
+            let node = text(&pod["spec"]["nodeName"]);
+            if pod["metadata"]["ownerReferences"][0]["name"] == daemon_set && !node.is_empty() {
+                *survey.forwarders.entry(node.to_owned()).or_default() |= objects::is_ready(pod);
+            }
+        };
+        cluster.for_each("/api/v1/namespaces/kube-system/pods", FORWARDERS, add).await?;
+
+        let mut servers = cluster.list(&format!("/api/v1/namespaces/{namespace}/pods"), OF_WEIR).await?;
+        // A pod that drains still has its watches.
+        servers
+            .retain(|pod| matches!(component(pod), "serve" | "proxy") && pod["status"]["phase"] == "Running");
+        let reports = stream::iter(&servers).map(|pod| cluster.report::<AddressReport>(pod, "/addresses"));
+        let reports: Vec<_> = reports.buffered(CONCURRENT_READS).collect().await;
+        for (pod, report) in servers.iter().zip(reports) {
+            match report.map(|report| report.node_agents) {
+                Ok(Some(agents)) => {
+                    for (agent, nodes) in agents {
+                        survey.agents.entry(agent).or_default().extend(nodes);
+                    }
+                }
+                Ok(None) => survey.failures.push(format!("{} runs an older release", objects::name(pod))),
+                Err(error) => survey.failures.push(causes(&error)),
+            }
+        }
+        Ok(survey)
+    }
+
+    fn check(&self, daemon_set: &str, admin_port_remedy: &str) -> Check {
+        let check = Check::new(DESCRIPTION);
+        let total = self.forwarders.len();
+        if total == 0 {
+            return check
+                .warn("no node has a forwarder", format!("the DaemonSet {daemon_set} has no pods"))
+                .with_remedy(format!("kubectl --namespace kube-system describe daemonset {daemon_set}"));
+        }
+        let reading: BTreeSet<_> = self.agents.values().flatten().map(Text::as_str).collect();
+        let direct: Vec<_> = self.forwarders.keys().filter(|node| !reading.contains(node.as_str())).collect();
+        if direct.is_empty() {
+            return check.found(format!("{total} of {total} ({})", self.count_agents()));
+        }
+        let names = first_of(&direct, MAX_NAMED);
+        if !self.failures.is_empty() {
+            let problem =
+                format!("the doctor cannot tell whether {} of {total} nodes read from weir", direct.len());
+            let detail = format!("{}; the nodes are {names}", some_of(&self.failures));
+            return check.warn(problem, detail).with_remedy(admin_port_remedy);
+        }
+        let mut detail = format!("these do not: {names}");
+        let unready: Vec<_> = direct.iter().filter(|node| !self.forwarders[node.as_str()]).collect();
+        if !unready.is_empty() {
+            detail += &format!("; the forwarder is not ready on {}", some_of(&unready));
+        }
+        check
+            .warn(format!("{} of {total} nodes read from weir", total - direct.len()), detail)
+            .with_remedy(REMEDY)
+    }
+
+    /// Such as `kube-proxy on 2, kubelet on 1`.
+    fn count_agents(&self) -> String {
+        let counts = self.agents.iter().map(|(agent, nodes)| {
+            let nodes = nodes.iter().filter(|node| self.forwarders.contains_key(node.as_str()));
+            format!("{agent} on {}", nodes.count())
+        });
+        counts.collect::<Vec<_>>().join(", ")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_without_an_agent_at_weir_is_named_unless_a_pod_has_not_answered() {
+        let nodes = |count| (0..count).map(|index| format!("n{index:04}"));
+        let judge = |reading, failures: &[&str]| {
+            let survey = Survey {
+                forwarders: nodes(5_000).map(|node| (node.clone(), node != "n4999")).collect(),
+                agents: [("kube-proxy".into(), nodes(reading).map(Into::into).collect())].into(),
+                failures: failures.iter().map(ToString::to_string).collect(),
+            };
+            survey.check(DAEMON_SET, "look").to_string()
+        };
+        assert_eq!(
+            judge(5_001, &["refused"]),
+            "√ all nodes read from weir: 5000 of 5000 (kube-proxy on 5000)\n"
+        );
+        let most = judge(1, &[]);
+        assert!(
+            most.starts_with("‼ 1 of 5000 nodes read from weir\n    these do not: n0001, n0002,"),
+            "{most}"
+        );
+        assert!(most.contains("n0010 and 4989 more; the forwarder is not ready on n4999\n"), "{most}");
+        let unknown = judge(4_999, &["refused"]);
+        assert!(
+            unknown.contains("cannot tell whether 1 of 5000 nodes read from weir\n    refused;"),
+            "{unknown}"
+        );
+    }
+}
