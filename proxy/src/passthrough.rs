@@ -10,6 +10,7 @@
 mod body;
 mod configured;
 mod headers;
+mod locality;
 mod passed;
 mod refusal;
 mod tunnel;
@@ -228,6 +229,8 @@ impl Passthrough {
         let affinity = self.affinity(&request);
         let deletes_shard =
             request.method() == Method::DELETE && request.extensions().get::<CheckedSelector>().is_some();
+        let is_version = request.uri().path() == "/version";
+        let peer = request.extensions().get::<PeerAddress>().copied();
         let (request, user) = self.prepare(request);
         let result = match user {
             user if deletes_shard => {
@@ -242,6 +245,9 @@ impl Passthrough {
             status => status,
         })?;
         headers::remove_hop_by_hop(response.headers_mut());
+        if is_version {
+            Box::pin(locality::set_header(&self.upstream, peer, response.headers_mut())).await;
+        }
         let response = response.map(PassedBody::from);
         if response.status() != StatusCode::UNAUTHORIZED {
             return Ok(response);

@@ -100,6 +100,16 @@ pub mod internal {
         matches!(class, Some(TrafficClass::Streams | TrafficClass::Relayed))
     }
 
+    /// Whether weir reaches every instance on a loopback address, without a proxy. It may look up their names.
+    pub async fn is_loopback(upstream: &crate::Upstream) -> bool {
+        for instance in upstream.instances().iter() {
+            if !instance.endpoint.target.is_loopback().await {
+                return false;
+            }
+        }
+        true
+    }
+
     /// The headers that this upstream adds to every response.
     pub fn server_headers(upstream: &crate::Upstream) -> &ServerHeaders {
         upstream.server_headers()

@@ -70,6 +70,15 @@ impl Target {
         }
     }
 
+    /// Whether all its addresses are loopback addresses. Behind a proxy, even 127.0.0.1 may be another machine.
+    pub(crate) async fn is_loopback(&self) -> bool {
+        if self.proxy.is_some() {
+            return false;
+        }
+        let Ok(addresses) = self.resolve().await else { return false };
+        !addresses.is_empty() && addresses.iter().all(|address| address.ip().is_loopback())
+    }
+
     /// Splits the target into one per address. Keeps it whole if there is only one address, or a loopback
     /// address.
     pub(crate) fn split_by_address(self, addresses: &[SocketAddr]) -> Vec<Self> {

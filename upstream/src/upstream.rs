@@ -397,6 +397,15 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn an_upstream_is_on_loopback_only_if_all_its_instances_are() {
+        // Neither loading nor the check opens a connection.
+        let local = named(&["https://127.0.0.1:6443", "https://[::1]:6443"]).await;
+        let mixed = named(&["https://127.0.0.1:6443", "https://192.0.2.1:6443"]).await;
+        assert!(crate::internal::is_loopback(&local).await);
+        assert!(!crate::internal::is_loopback(&mixed).await);
+    }
+
+    #[tokio::test]
     async fn an_unchanged_address_keeps_its_instance_after_resolving_again() {
         let upstream = named(&["https://x"]).await;
         upstream.0.replace(targets("https://api.example", &["10.0.0.1:443", "10.0.0.2:443"]));
