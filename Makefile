@@ -74,7 +74,6 @@ bench-largest: build ## 150,000 pods over the chart's default shards; needs 20 G
 	$(BENCH) largest
 
 bench-all: bench bench-definitions bench-largest bench-controllers ## every benchmark, including those in Rust
-	$(CARGO) bench --quiet -p weir-bench
 	tests/with-build-cache.sh $(CARGO) test --quiet --workspace --lib decision_time -- --ignored --nocapture
 	tests/with-build-cache.sh $(CARGO) test --quiet --workspace --bin weir webhook_time -- --ignored --nocapture
 

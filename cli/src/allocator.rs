@@ -1,4 +1,4 @@
-//! The allocator and its options. The benchmark `bounds` includes this file, because RSS depends on both.
+//! The allocator and its options.
 
 /// jemalloc releases memory after bursts and keeps idle connections small; see docs/decisions.
 #[global_allocator]
