@@ -27,7 +27,8 @@ pub mod memory;
 pub mod internal {
     pub use crate::load::fill::clean::clean_fleet;
     pub use crate::load::fleet::FleetSettings;
-    pub use crate::load::meter::attach_meter;
+    pub use crate::load::guard::require_local_cluster;
+    pub use crate::load::meter::attach_meters;
     pub use crate::load::profile::{Profile, ProfileError};
     pub use crate::load::report::document::Document;
     pub use crate::load::report::require::Requirement;

@@ -4,6 +4,23 @@
 //! The load is open-loop: send times are fixed in advance and latency counts from them, which avoids
 //! coordinated omission when a server stalls ([`schedule`]). The expected state comes from the generator's
 //! own writes ([`check`]), not from another server.
+//!
+//! Read the modules in this order. Each imports only those above it.
+//!
+//! | module | holds |
+//! |---|---|
+//! | [`schedule`], [`latency`], [`servers`] | the due times of requests, a histogram, and the usage of local processes |
+//! | [`report`] | the rows of a run, their verdicts, and the tables, JSON and HTML |
+//! | `server_cost`, [`target`] | the apiserver's cost from its metrics; an endpoint's address and credentials |
+//! | [`collection`], [`decode`], [`client`] | the paths of resources, the decoder of responses, and the HTTP client |
+//! | [`check`], [`writer`] | the expected state with the checks against it, and the writes that change it |
+//! | [`run`] | the endpoint under test, the loop that sends a schedule, and the tally of outcomes |
+//! | `guard`, `meter`, `event_stream` | the refusal of a remote cluster behind a weir; the cost of one measurement; a watch's events |
+//! | [`fill`] | the creation and deletion of objects |
+//! | [`lists`], [`watchers`] | the list scenario, and the watch clients of all other scenarios |
+//! | [`watches`], [`storm`], [`controllers`], [`kubelets`], [`soak`] | one scenario each |
+//! | `fleet`, `profile` | `weir bench fleet` and `weir bench run` |
+//! | [`measure`], `workload` | the choice of a scenario, and its rounds at one or two endpoints |
 
 pub mod check;
 pub mod client;
@@ -13,6 +30,7 @@ pub mod decode;
 mod event_stream;
 pub mod fill;
 pub(crate) mod fleet;
+pub(crate) mod guard;
 pub mod kubelets;
 pub mod latency;
 pub mod lists;

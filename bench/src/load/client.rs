@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_TYPE, HOST, RETRY_AFTER, USER_AGENT};
+use http::response::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::Full;
 use hyper::body::Incoming;
@@ -89,7 +90,7 @@ struct Shared {
     disconnected: CancellationToken,
 }
 
-/// The place of one HTTP/2 connection.
+/// One HTTP/2 connection, which is dialed on first use and again after it closes.
 struct Http2Slot {
     sender: Mutex<Option<Http2Sender>>,
     /// Lets concurrent requests share one handshake.
@@ -217,9 +218,7 @@ impl LoadClient {
         if self.0.lifecycle.is_stopping() {
             return Err(RequestError::Ended.into());
         }
-        let result =
-            tokio::time::timeout(RESPONSE_TIMEOUT, Box::pin(self.respond_with_reload(request))).await;
-        let (response, pooled) = result.map_err(|_| RequestError::Late(RESPONSE_TIMEOUT))??;
+        let (response, pooled) = self.respond_in_time(request).await?;
         let status = response.status();
         let by = response.headers().get("weir-answered-by").and_then(|by| by.to_str().ok());
         let answered_by = by.unwrap_or_default().to_owned();
@@ -247,6 +246,18 @@ impl LoadClient {
         Ok(body)
     }
 
+    /// Sends a request, and returns the status and the headers of its response, even if that is an error.
+    pub(super) async fn response_head(&self, request: &ApiRequest) -> Result<Parts, RequestError> {
+        let (response, _connection) = self.respond_in_time(request).await?;
+        Ok(response.into_parts().0)
+    }
+
+    async fn respond_in_time(&self, request: &ApiRequest) -> Result<Responded, RequestError> {
+        let result =
+            tokio::time::timeout(RESPONSE_TIMEOUT, Box::pin(self.respond_with_reload(request))).await;
+        result.map_err(|_| RequestError::Late(RESPONSE_TIMEOUT))?
+    }
+
     /// Repeats a request once if a 401 leads to newer credentials. These may have another certificate.
     async fn respond_with_reload(&self, request: &ApiRequest) -> Result<Responded, RequestError> {
         let Some(access) = self.0.target.own_access() else { return self.respond(request).await };
@@ -257,7 +268,9 @@ impl LoadClient {
         }
         drop(first);
         self.0.idle.lock().clear();
-        self.0.multiplexed.iter().for_each(|slot| *slot.sender.lock() = None);
+        for slot in &self.0.multiplexed {
+            *slot.sender.lock() = None;
+        }
         self.respond(request).await
     }
 

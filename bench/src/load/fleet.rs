@@ -22,7 +22,7 @@ use super::client::LoadClient;
 use super::meter::Window;
 use super::report::{Figure, Row};
 use super::run::{Endpoint, RunError, keep_if_stopped};
-use super::schedule::{AchievedFraction, Plan, Rate};
+use super::schedule::{AchievedFraction, Plan, Rate, Round};
 use super::target::Target;
 use super::watchers::{Supervisor, SyncMode, WatchHandle, WatchStyle, watch_timeout};
 
@@ -70,9 +70,16 @@ impl FleetSettings {
     }
 
     /// Creates what is missing, and adds a row for each phase.
-    pub(super) async fn run(self, endpoint: &Endpoint, rows: &mut Vec<Row>) -> Result<(), RunError> {
+    pub(super) async fn run(
+        self,
+        endpoint: &Endpoint,
+        round: Round,
+        rows: &mut Vec<Row>,
+    ) -> Result<(), RunError> {
+        endpoint.announce(&round.describe("creating the fleet's objects"));
         Box::pin(objects::create_missing(endpoint, self)).await?;
         let collections = &Collections::read(endpoint).await?;
+        endpoint.announce("getting the clients' credentials");
         let targets = &credentials::issue(endpoint, self).await?;
         let fleet = |begin, targets| {
             let supervisor = Supervisor::new(endpoint, begin);
@@ -85,6 +92,7 @@ impl FleetSettings {
                 watchers: Vec::new(),
             }
         };
+        endpoint.announce("warming up with one node");
         let first_node = &targets[..MEMBERS_PER_NODE];
         let begin = match fleet(SyncMode::WatchList, first_node).warm_up().await {
             Err(RunError::Request { source, .. })
@@ -113,7 +121,7 @@ impl FleetSettings {
         }
     }
 
-    /// A second, or less in a short run.
+    /// The wait between two steps of a client: a second, or less in a short run.
     fn pause(self) -> Duration {
         (self.duration / 10).min(Duration::from_secs(1))
     }
@@ -132,10 +140,16 @@ impl Fleet<'_> {
             rows.push(Row { what: format!("fleet of {nodes} nodes, {phase}"), ..row });
             if supervisor.endpoint.lifecycle.is_stopping() { Err(RunError::Stopped) } else { Ok(()) }
         };
+        let announce = |step: &str| supervisor.endpoint.announce(step);
+        let seconds = self.settings.duration.as_secs_f64();
+        announce(&format!("phase 1 of 4, first start of {} watches", self.watches()));
         add("first start", self.measure_start(staggered_timeout).await?)?;
         sleep(MIN_FIRST_TIMEOUT.min(self.settings.duration)).await;
+        announce(&format!("phase 2 of 4, steady for {seconds:.0} s"));
         add("steady", self.measure_steady().await?)?;
+        announce(&format!("phase 3 of 4, pod starts for {seconds:.0} s"));
         add("pod starts", self.measure_pod_starts().await?)?;
+        announce("phase 4 of 4, restart");
         add("restart", self.measure_start(|_| watch_timeout()).await?)?;
         supervisor.supervise(self.stop()).await
     }
@@ -145,7 +159,8 @@ impl Fleet<'_> {
         let supervisor = self.supervisor.clone();
         for _ in 0..WARM_UP_ROUNDS {
             supervisor.supervise(self.restart(|_| watch_timeout())).await?;
-            if supervisor.stats.lock().take().sources.passed == 0 {
+            let stats = supervisor.stats.lock().take();
+            if stats.sources.passed == 0 {
                 break;
             }
             sleep(self.settings.pause()).await;
@@ -264,7 +279,9 @@ impl Fleet<'_> {
     async fn stop(&mut self) -> Result<(), RunError> {
         self.supervisor.catch_up(&self.watchers).await?;
         WatchHandle::finish_all(std::mem::take(&mut self.watchers)).await;
-        self.clients.drain(..).for_each(|client| client.disconnect());
+        for client in self.clients.drain(..) {
+            client.disconnect();
+        }
         Ok(())
     }
 }

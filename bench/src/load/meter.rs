@@ -3,6 +3,7 @@
 mod lateness;
 mod subject;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use super::report::subject::Subject;
 use super::report::{Figure, Row};
 use super::run::{Endpoint, RunError, Tally};
 use super::server_cost::{IdleCost, Scrape, ScrapeError};
-use super::servers::UsageSnapshot;
+use super::servers::{ServerPid, UsageSnapshot};
 use super::target::meter::{Meter, MeterOptions, Scraper};
 
 /// A measurement that has begun.
@@ -28,15 +29,29 @@ pub(crate) struct Window<'a> {
     lateness: Lateness,
 }
 
-/// Identifies the endpoint's server and measures its idle cost, for all later rows.
-pub async fn attach_meter(endpoint: &mut Endpoint, options: MeterOptions) -> Result<(), RunError> {
-    let meter = endpoint.until_stopped(Box::pin(Meter::calibrate(endpoint, options))).await?;
-    endpoint.target.meter = Arc::new(meter);
+/// The idle costs that are known so far. Compared endpoints often lead to one apiserver, and a separate correction for each
+/// would add their noise to the ratio.
+#[derive(Default)]
+struct IdleCosts {
+    apiservers: Vec<IdleCost>,
+    /// The cores that each local process used.
+    processes: BTreeMap<ServerPid, f64>,
+}
+
+/// Identifies each endpoint's server and measures its idle cost, for all later rows.
+pub async fn attach_meters(endpoints: Vec<&mut Endpoint>, options: &MeterOptions) -> Result<(), RunError> {
+    let mut idle = IdleCosts::default();
+    for endpoint in endpoints {
+        // The first meter has only the options, which the progress lines need.
+        endpoint.target.meter = Arc::new(Meter { options: options.clone(), ..Meter::default() });
+        let meter = endpoint.until_stopped(Box::pin(Meter::calibrate(endpoint, options, &mut idle))).await?;
+        endpoint.target.meter = Arc::new(meter);
+    }
     Ok(())
 }
 
 impl Endpoint {
-    /// This endpoint for a load that has no row of its own.
+    /// A copy without a meter, for a load that has no row of its own.
     pub(super) fn unmetered(&self) -> Self {
         let mut endpoint = self.clone();
         endpoint.target.meter = Arc::default();
@@ -45,25 +60,38 @@ impl Endpoint {
 }
 
 impl Meter {
-    async fn calibrate(endpoint: &Endpoint, options: MeterOptions) -> Result<Self, RunError> {
+    async fn calibrate(
+        endpoint: &Endpoint,
+        options: &MeterOptions,
+        known: &mut IdleCosts,
+    ) -> Result<Self, RunError> {
         let manner = ClientOptions { connections: 1, encoding: Encoding::Identity, ..endpoint.manner };
         let client = LoadClient::new(endpoint.target.clone(), manner, endpoint.lifecycle.clone());
         let subject = Mutex::new(Subject::identify(&client).await?);
-        let mut meter = Self { options, subject, ..Self::default() };
+        let mut meter = Self { options: options.clone(), subject, ..Self::default() };
         let twice = async || Ok([read_metrics(client.clone()).await?, read_metrics(client.clone()).await?]);
         let scrapes = if options.scrapes { meter.or_note(twice().await) } else { None };
-        if !options.idle.is_zero() && (scrapes.is_some() || !endpoint.pids.is_empty()) {
-            meter.idle_cores = idle_cores(endpoint, options.idle).await?;
+        let has_new_apiserver =
+            scrapes.as_ref().is_some_and(|[first, _]| known.of_apiserver(first).is_none());
+        let has_new_process = endpoint.pids.iter().any(|pid| !known.processes.contains_key(pid));
+        if !options.idle.is_zero() && (has_new_apiserver || has_new_process) {
+            known.wait_idle(endpoint, options.idle).await?;
         }
+        meter.idle_cores = known.cores_of(&endpoint.pids);
         let Some([first, second]) = scrapes else { return Ok(meter) };
         let idle = async {
-            let third = if options.idle.is_zero() { None } else { Some(read_metrics(client.clone()).await?) };
+            let idle = match known.of_apiserver(&first) {
+                Some(idle) => idle,
+                None if options.idle.is_zero() => IdleCost::new(&first, &second, None)?,
+                None => IdleCost::new(&first, &second, Some(&read_metrics(client.clone()).await?))?,
+            };
             if !read_metrics(endpoint.client()).await?.is_same_instance(&first) {
                 meter.note("connections reach different apiservers, and the cost is that of only one");
             }
-            IdleCost::new(&first, &second, third.as_ref())
+            Ok(idle)
         };
         let idle = meter.or_note(idle.await);
+        known.apiservers.extend(idle);
         let read = Box::new(move || read_metrics(client.clone()).boxed());
         Ok(Self { scraper: idle.map(|idle| Scraper { read, idle }), ..meter })
     }
@@ -73,12 +101,27 @@ impl Meter {
     }
 }
 
-async fn idle_cores(endpoint: &Endpoint, period: Duration) -> Result<f64, RunError> {
-    let before = UsageSnapshot::of(&endpoint.pids)?;
-    let started = Instant::now();
-    sleep(period).await;
-    let used = UsageSnapshot::of(&endpoint.pids)?.since(&before);
-    Ok(used.iter().fold(0.0, |sum, usage| sum + usage.cpu_seconds) / started.elapsed().as_secs_f64())
+impl IdleCosts {
+    fn of_apiserver(&self, scrape: &Scrape) -> Option<IdleCost> {
+        self.apiservers.iter().find(|idle| idle.applies_to(scrape)).copied()
+    }
+
+    fn cores_of(&self, pids: &[ServerPid]) -> f64 {
+        // Unlike `sum`, this gives a positive zero for no processes.
+        pids.iter().filter_map(|pid| self.processes.get(pid)).fold(0.0, |sum, cores| sum + cores)
+    }
+
+    /// Waits for the idle period, and records the usage of those of the endpoint's processes that are new.
+    async fn wait_idle(&mut self, endpoint: &Endpoint, period: Duration) -> Result<(), RunError> {
+        endpoint.announce(&format!("measuring the idle cost for {:.1} s", period.as_secs_f64()));
+        let before = UsageSnapshot::of(&endpoint.pids)?;
+        let started = Instant::now();
+        sleep(period).await;
+        for usage in UsageSnapshot::of(&endpoint.pids)?.since(&before) {
+            self.processes.entry(usage.pid).or_insert(usage.cpu_seconds / started.elapsed().as_secs_f64());
+        }
+        Ok(())
+    }
 }
 
 impl<'a> Window<'a> {
@@ -99,9 +142,8 @@ impl<'a> Window<'a> {
         row.figures.extend(tally.sources.figures());
         row.figures
             .push(Figure { what: Figure::LATENESS, value: self.lateness.longest().as_secs_f64() * 1e3 });
-        if let (Some(scraper), Some(before), Some(after)) =
-            (&meter.scraper, &self.scrape, scrape(self.endpoint).await)
-        {
+        let after = scrape(self.endpoint).await;
+        if let (Some(scraper), Some(before), Some(after)) = (&meter.scraper, &self.scrape, after) {
             row.figures.extend(meter.or_note(scraper.idle.cost(before, &after)).into_iter().flatten());
             if after.has_missed(before, tally.sources.direct) {
                 meter.note("the scraped apiserver counted only a part of the requests, so other instances bore the rest of the cost");

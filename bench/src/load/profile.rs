@@ -4,6 +4,7 @@ mod file;
 mod mapping;
 mod request;
 mod sender;
+mod turns;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,11 +15,12 @@ use tokio::time::Instant;
 pub use self::mapping::ProfileError;
 use self::request::ProfileRequest;
 use self::sender::Sender;
+pub(super) use self::turns::Turns;
 use super::client::{ClientOptions, Encoding, HttpVersion, LoadClient};
 use super::meter::Window;
 use super::report::Row;
 use super::run::{Endpoint, Outcome, RunError, SendLimits, Tally, keep_if_stopped};
-use super::schedule::{AchievedFraction, Plan, Rate};
+use super::schedule::{AchievedFraction, Plan, Rate, Round};
 
 /// How long after a phase's duration its late requests are still sent.
 const OVERTIME: Duration = Duration::from_secs(2);
@@ -44,7 +46,28 @@ struct Phase {
     requests: Vec<Arc<ProfileRequest>>,
 }
 
+/// The requests of one kind in one round.
+struct Kind {
+    sent: u64,
+    tally: Tally,
+}
+
 impl Profile {
+    /// Makes every phase send this many requests, whatever its duration.
+    pub fn set_total(&mut self, total: u64) {
+        for phase in &mut self.phases {
+            phase.total = Some(total);
+            phase.duration = None;
+        }
+    }
+
+    /// Sets the rate of every phase.
+    pub fn set_rate(&mut self, rate: Rate) {
+        for phase in &mut self.phases {
+            phase.rate = Some(rate);
+        }
+    }
+
     /// The name of the first request that writes.
     pub fn first_write(&self) -> Option<&str> {
         let mut requests = self.phases.iter().flat_map(|phase| &phase.requests);
@@ -59,20 +82,29 @@ impl Profile {
         planned.sum()
     }
 
-    /// Measures one of `rounds` equal parts of each phase.
+    /// The turns of each phase, for an endpoint that has not been measured yet.
+    pub(super) fn turns(&self) -> Vec<Turns> {
+        self.phases.iter().map(|phase| Turns::new(&phase.requests, self.connections)).collect()
+    }
+
+    /// Measures one round of each phase.
     pub(super) async fn run(
         &self,
         endpoint: &Endpoint,
-        rounds: u32,
+        round: Round,
+        turns: &mut [Turns],
         rows: &mut Vec<Row>,
     ) -> Result<(), RunError> {
+        endpoint.announce(&round.describe("connecting"));
         let clients = self.connect(endpoint).await?;
-        for (index, phase) in self.phases.iter().enumerate() {
+        for (index, (phase, turns)) in self.phases.iter().zip(turns).enumerate() {
             if endpoint.lifecycle.is_stopping() {
                 break;
             }
+            let name = format!("phase {}", index + 1);
+            endpoint.announce(&round.describe(&format!("{name} of {}", self.phases.len())));
             let sender = Sender::new(endpoint, self.accept, phase.retries);
-            rows.extend(phase.run(&format!("phase {}", index + 1), &sender, &clients, rounds).await?);
+            rows.extend(phase.run(&name, &sender, &clients, round, turns).await?);
         }
         Ok(())
     }
@@ -102,31 +134,29 @@ impl Phase {
         name: &str,
         sender: &Arc<Sender>,
         clients: &[LoadClient],
-        rounds: u32,
+        round: Round,
+        turns: &mut Turns,
     ) -> Result<Vec<Row>, RunError> {
         let window = Window::open(&sender.endpoint).await?;
         let start = Instant::now();
-        let schedule = self.plan().part(rounds).begin(start);
+        let schedule = self.plan().part(round.of).begin(start);
         let overtime = self.rate.map_or(Duration::ZERO, |_| OVERTIME);
-        let until = self.duration.map(|duration| start + duration / rounds + overtime);
-        let mut sent = vec![0; self.requests.len()];
-        let send = |number: u64, due| {
-            let request = self.next_request(&mut sent);
-            let client = clients[number as usize % clients.len()].clone();
+        let until = self.duration.map(|duration| start + duration / round.of + overtime);
+        let send = |_, due| {
+            let (request, connection) = turns.take();
+            let client = clients[connection].clone();
             let since = if self.rate.is_some() { due } else { Instant::now() };
             let sender = sender.clone();
             async move { Ok((sender.send(&client, &request, since).await?, request)) }
         };
-        let mut kinds: BTreeMap<_, _> =
-            self.requests.iter().map(|request| (request.label.clone(), Tally::new(start))).collect();
+        let mut kinds = BTreeMap::new();
+        for request in &self.requests {
+            kinds.entry(request.label.as_str()).or_insert_with(|| Kind { sent: 0, tally: Tally::new(start) });
+        }
         let mut all = Tally::new(start);
         let record = |(outcome, request): (Outcome, Arc<ProfileRequest>)| {
-            match (kinds.get_mut(&request.label), &outcome) {
-                (Some(kind), &Outcome::Answered { latency, at, bytes, wire_bytes }) => {
-                    kind.record(Outcome::Answered { latency, at, bytes, wire_bytes });
-                }
-                (Some(kind), Outcome::Failed(error)) => kind.record_failure(error),
-                (None, _) => {}
+            if let Some(kind) = kinds.get_mut(request.label.as_str()) {
+                kind.record(&outcome);
             }
             all.record(outcome);
         };
@@ -135,23 +165,45 @@ impl Phase {
         sender.add_attempts(&mut all);
         let mut row = Row { what: name.to_owned(), checked: all.count(), ..window.close(&all).await? };
         row.planned_rate = self.rate.map(Rate::per_second);
-        let answered = AchievedFraction(all.count() as f64 / sent.iter().sum::<u64>().max(1) as f64);
+        let answered = answered(&all, kinds.values().map(|kind| kind.sent).sum());
         row.set_achieved(if self.rate.is_some() { all.achieved(&schedule) } else { answered });
-        let parts = kinds.iter().filter(|_| kinds.len() > 1).map(|(label, tally)| Row {
-            what: format!("{name}, {label}"),
-            seconds: row.seconds,
-            held: row.held,
-            void: row.void,
-            ..tally.row(&row.endpoint)
-        });
-        Ok(std::iter::once(row.clone()).chain(parts).collect())
+        let mut rows = vec![row.clone()];
+        if kinds.len() > 1 {
+            for (label, kind) in &kinds {
+                // A kind that no round has sent gets a void row, so that no requirement is met without it.
+                if kind.sent > 0 || (round.is_last() && !turns.has_sent(label)) {
+                    rows.push(kind.row(label, &row));
+                }
+            }
+        }
+        Ok(rows)
+    }
+}
+
+impl Kind {
+    fn record(&mut self, outcome: &Outcome) {
+        self.sent += 1;
+        match *outcome {
+            Outcome::Answered { latency, at, bytes, wire_bytes } => {
+                self.tally.record(Outcome::Answered { latency, at, bytes, wire_bytes });
+            }
+            Outcome::Failed(ref error) => self.tally.record_failure(error),
+        }
     }
 
-    /// The request that is furthest behind its share. Unlike a random choice, this gives compared endpoints the same load.
-    fn next_request(&self, sent: &mut [u64]) -> Arc<ProfileRequest> {
-        let turn = |index: &usize| (sent[*index] as f64 + 0.5) / f64::from(self.requests[*index].shares);
-        let next = (0..sent.len()).min_by(|a, b| turn(a).total_cmp(&turn(b))).unwrap_or_default();
-        sent[next] += 1;
-        self.requests[next].clone()
+    fn row(&self, label: &str, phase: &Row) -> Row {
+        let held = AchievedFraction(answered(&self.tally, self.sent).0.min(phase.held.0));
+        Row {
+            what: format!("{}, {label}", phase.what),
+            seconds: phase.seconds,
+            held,
+            void: phase.void || held.is_void(),
+            ..self.tally.row(&phase.endpoint)
+        }
     }
+}
+
+/// The share of `sent` requests that succeeded; zero if there were none.
+fn answered(tally: &Tally, sent: u64) -> AchievedFraction {
+    AchievedFraction(tally.count() as f64 / sent.max(1) as f64)
 }

@@ -1,5 +1,6 @@
 //! Results of a run, rendered as a table, HTML or JSON.
 
+mod advice;
 pub mod compare;
 pub(crate) mod document;
 mod html;
@@ -120,6 +121,15 @@ const MIN_STALL_MILLIS: f64 = 250.0;
 /// Three ticks of the CPU clock in `/proc`. Less is not a measurement.
 const MIN_CPU_SECONDS: f64 = 0.03;
 
+impl Failure {
+    /// The end of the message of a failure after which the client sent its request again.
+    pub(crate) const RETRIED: &str = " (retried)";
+
+    fn is_retried(&self) -> bool {
+        self.what.ends_with(Self::RETRIED)
+    }
+}
+
 impl Figure {
     pub(crate) const RESPONSES: &str = "responses";
     pub(crate) const LATENESS: &str = "generator late by ms";
@@ -178,7 +188,8 @@ impl Row {
         self.figures.iter().find(|figure| figure.what == name).map(|figure| figure.value)
     }
 
-    /// The milliseconds of a stall that can explain the 99th percentile: it is half as long, and 1 % of the time.
+    /// The generator's longest stall in milliseconds, if it can explain the 99th percentile. That needs at least half of
+    /// that percentile, and 1 % of the row's duration.
     fn generator_stall(&self) -> Option<f64> {
         let limit = MIN_STALL_MILLIS.max(self.latency.p99 / 2.0).max(self.seconds * 1e3 / 100.0);
         self.figure(Figure::LATENESS).filter(|late| *late >= limit)
@@ -210,7 +221,12 @@ impl Row {
         is_known.then(|| self.cpu_seconds() * 1e3 / self.count as f64)
     }
 
-    /// Number of failed requests.
+    /// Number of failed requests that their clients did not send again.
+    fn given_up(&self) -> u64 {
+        self.failures.iter().filter(|failure| !failure.is_retried()).map(|failure| failure.count).sum()
+    }
+
+    /// Number of failed requests, including those that were retried.
     pub fn failed(&self) -> u64 {
         self.failures.iter().map(|failure| failure.count).sum()
     }

@@ -8,6 +8,7 @@ mod timeline;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 use weir_daemon::Lifecycle;
@@ -114,6 +115,17 @@ pub enum RunError {
     Stopped,
 }
 
+impl RunError {
+    /// The error for a failure of the first request to an endpoint.
+    pub(super) fn of_first_request(source: RequestError) -> Self {
+        let what = match source {
+            RequestError::Connection(_) => "connect (a server without HTTP/2 needs --http1)",
+            _ => "connect",
+        };
+        Self::Request { what, source }
+    }
+}
+
 /// Limits on the requests of a schedule.
 #[derive(Clone, Copy)]
 pub(super) struct SendLimits {
@@ -125,6 +137,9 @@ pub(super) struct SendLimits {
 /// Maximum number of requests in flight. Further requests wait, and their latency still counts from their
 /// scheduled time.
 const MAX_IN_FLIGHT: usize = 4_096;
+
+/// Connections that are opened at a time before a measurement.
+const CONCURRENT_HANDSHAKES: usize = 64;
 
 /// Scheduling slack that is not charged to the server: up to 1 ms for the timer and 1 ms for a busy runtime.
 const SCHEDULING_SLACK: Duration = Duration::from_millis(2);
@@ -185,14 +200,21 @@ impl Endpoint {
         tokens: &[String],
     ) -> Result<Vec<LoadClient>, RunError> {
         let options = ClientOptions { connections: self.manner.wire.connections_for(watches), ..self.manner };
-        let request = ApiRequest::get("/version");
-        let mut clients = Vec::new();
-        for target in self.targets(tokens)?.into_iter().cycle().take(count) {
-            let client = LoadClient::new(target, options, self.lifecycle.clone());
-            client.fetch(&request).await.map_err(|source| RunError::Request { what: "connect", source })?;
-            clients.push(client);
+        let targets = self.targets(tokens)?;
+        let connect = |number: usize| {
+            let client =
+                LoadClient::new(targets[number % targets.len()].clone(), options, self.lifecycle.clone());
+            async move { client.fetch(&ApiRequest::get("/version")).await.map(|_| client) }
+        };
+        let clients = stream::iter(0..count).map(connect).buffered(CONCURRENT_HANDSHAKES).try_collect().await;
+        clients.map_err(|source| RunError::Request { what: "connect", source })
+    }
+
+    /// Names the step that begins now, for the progress lines.
+    pub(super) fn announce(&self, step: &str) {
+        if let Some(progress) = &self.target.meter.options.progress {
+            progress.send_replace(format!("{}: {step}", self.name));
         }
-        Ok(clients)
     }
 
     /// A writer of the generator's own objects.
@@ -251,7 +273,10 @@ impl Endpoint {
         work: impl Future<Output = Result<T, RunError>>,
     ) -> Result<T, RunError> {
         let result = self.lifecycle.token().run_until_cancelled(work).await;
-        result.filter(|_| !self.lifecycle.is_stopping()).unwrap_or(Err(RunError::Stopped))
+        match result {
+            Some(result) if !self.lifecycle.is_stopping() => result,
+            _ => Err(RunError::Stopped),
+        }
     }
 
     /// The error for an incorrect response to a request for `path`.

@@ -53,6 +53,29 @@ pub struct Plan {
 #[serde(transparent)]
 pub struct AchievedFraction(pub f64);
 
+/// One of the equal parts into which a comparison or a soak test divides its load.
+#[derive(Clone, Copy)]
+pub(super) struct Round {
+    /// Counts from zero.
+    pub(super) index: u32,
+    pub(super) of: u32,
+}
+
+impl Round {
+    pub(super) fn is_last(self) -> bool {
+        self.index + 1 == self.of
+    }
+
+    /// Adds the round to the name of a step, unless it is the only one.
+    pub(super) fn describe(self, step: &str) -> String {
+        if self.of == 1 {
+            step.to_owned()
+        } else {
+            format!("round {} of {}, {step}", self.index + 1, self.of)
+        }
+    }
+}
+
 impl Rate {
     pub(crate) const MAX: Self = Self(1e6);
 
@@ -144,7 +167,7 @@ impl Schedule {
 
     /// The achieved fraction if `count` requests succeeded, all but the stragglers within `needed`.
     pub(super) fn achieved_by(&self, count: u64, needed: Duration) -> AchievedFraction {
-        // Failed requests had their time too.
+        // The plan also allotted time to the requests that failed.
         let planned = self.time_for(without_stragglers(count) + self.len.saturating_sub(count));
         AchievedFraction(count as f64 / self.len.max(1) as f64 * pace(planned, needed))
     }

@@ -37,6 +37,7 @@ pub(super) struct Scrape {
 }
 
 /// The cost of an instance without the load.
+#[derive(Clone, Copy)]
 pub(super) struct IdleCost {
     instance: f64,
     /// The CPU seconds of a scrape. One lies between any two readings.
@@ -53,7 +54,7 @@ impl Scrape {
                 "process_start_time_seconds" => (&mut scrape.instance, 1.0),
                 "process_resident_memory_bytes" => (&mut scrape.resident_bytes, 1.0),
                 "process_cpu_seconds_total" => (&mut scrape.counters[CPU], 1.0),
-                // A watch enters the first only when it ends. With the second, it counts when it opens.
+                // The counter has a watch only once it has ended, so the gauge of open ones is added.
                 "apiserver_request_total" | "apiserver_longrunning_requests" => {
                     (&mut scrape.counters[REQUESTS], 1.0)
                 }
@@ -73,7 +74,7 @@ impl Scrape {
         self.instance == other.instance
     }
 
-    /// Whether the instance has counted clearly fewer requests than were answered. It counts each a moment later.
+    /// Whether the instance has counted clearly fewer requests than were answered. Its counters lag a little.
     pub(super) fn has_missed(&self, before: &Self, answered: u64) -> bool {
         self.growth(before).is_ok_and(|growth| growth[REQUESTS] + 5.0 < 0.9 * answered as f64)
     }
@@ -102,9 +103,14 @@ impl IdleCost {
         Ok(Self { instance: first.instance, scrape_cpu, per_second })
     }
 
+    /// Whether the reading is from the instance that has this idle cost.
+    pub(super) fn applies_to(&self, scrape: &Scrape) -> bool {
+        scrape.instance == self.instance
+    }
+
     /// The figures of the load between two readings.
     pub(super) fn cost(&self, before: &Scrape, after: &Scrape) -> Result<Vec<Figure>, ScrapeError> {
-        if after.instance != self.instance {
+        if !self.applies_to(after) {
             return Err(ScrapeError::OtherInstance);
         }
         let growth = after.growth(before)?;

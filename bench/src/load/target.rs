@@ -158,7 +158,10 @@ impl Target {
                 let is_tls = url.scheme() == Some(&Scheme::HTTPS);
                 let server = if is_tls { tls_server(&url, ca_file.as_deref())? } else { Server::Plain };
                 let target = Self::new(&url, addresses, server);
-                token.map_or_else(|| Ok(target.clone()), |token| target.with_token(&token))
+                match token {
+                    Some(token) => target.with_token(&token),
+                    None => Ok(target),
+                }
             }
         }
     }
@@ -284,3 +287,18 @@ fn tls_server(url: &Uri, ca_file: Option<&Path>) -> Result<Server, TargetError> 
 }
 
 pub use crate::compat::load_target::*;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_address_of_another_machine_needs_consent() {
+        // Loading a target opens no connection.
+        let source =
+            TargetSource::Server { url: Uri::from_static("http://192.0.2.1"), token: None, ca_file: None };
+        let error = Target::load(&source, AllowedTargets::Loopback).await.map(drop).unwrap_err();
+        assert!(error.to_string().contains("pass --i-own-this-cluster"), "{error}");
+        assert!(Target::load(&source, AllowedTargets::Anywhere).await.is_ok());
+    }
+}

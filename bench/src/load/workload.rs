@@ -6,18 +6,18 @@ use tokio::time::{Instant, sleep};
 
 use super::fleet::FleetSettings;
 use super::measure::{Endpoints, Scenario};
-use super::profile::Profile;
+use super::profile::{Profile, Turns};
 use super::report::compare::Comparison;
 use super::report::{Report, Row};
 use super::run::{Endpoint, RunError};
-use super::schedule::Plan;
+use super::schedule::{Plan, Round};
 use super::servers::sample;
 use super::soak::annotate_iterations;
 
 /// The time that an interrupted workload gets to complete its row.
 const STOP_GRACE: Duration = Duration::from_secs(1);
 
-/// Anything that yields rows.
+/// A load to measure.
 pub enum Workload {
     /// A scenario at one rate.
     Planned(Scenario, Plan),
@@ -25,6 +25,13 @@ pub enum Workload {
     Fleet(FleetSettings),
     /// The phases of a load profile.
     Profile(Profile),
+}
+
+/// An endpoint, and the state that lasts from one of its rounds to the next.
+struct Side<'a> {
+    endpoint: &'a Endpoint,
+    /// One for each phase of a profile.
+    turns: Vec<Turns>,
 }
 
 impl Scenario {
@@ -71,16 +78,25 @@ impl Workload {
         rounds: u32,
         report: &mut Report,
     ) -> Result<(), RunError> {
-        // For each row of the measurement, the pairs of all rounds.
+        let (a, b) = match endpoints {
+            Endpoints::One(endpoint) => {
+                let mut side = self.side(endpoint);
+                for index in 0..rounds {
+                    self.measure(&mut side, Round { index, of: rounds }, &mut report.rows).await?;
+                }
+                return Ok(());
+            }
+            Endpoints::Two { a, b, .. } => (a, b),
+        };
+        let mut sides = [self.side(a), self.side(b)];
+        // For each scenario, the pairs of all rounds.
         let mut compared: Vec<Vec<(Row, Row)>> = Vec::new();
         let measured = async {
-            for round in 0..rounds {
-                match endpoints {
-                    Endpoints::One(endpoint) => self.measure(endpoint, rounds, &mut report.rows).await?,
-                    Endpoints::Two { a, b, .. } => {
-                        let pairs = self.pairs([a, b], round, rounds, &mut report.rows).await?;
-                        compared.resize_with(pairs.len(), Vec::new);
-                        compared.iter_mut().zip(pairs).for_each(|(all, pair)| all.push(pair));
+            for index in 0..rounds {
+                for pair in self.pairs(&mut sides, Round { index, of: rounds }, &mut report.rows).await? {
+                    match compared.iter_mut().find(|pairs| pairs[0].0.what == pair.0.what) {
+                        Some(pairs) => pairs.push(pair),
+                        None => compared.push(vec![pair]),
                     }
                 }
             }
@@ -91,46 +107,60 @@ impl Workload {
         measured
     }
 
-    /// Measures one round at both endpoints.
+    fn side<'a>(&self, endpoint: &'a Endpoint) -> Side<'a> {
+        let turns = if let Self::Profile(profile) = self { profile.turns() } else { Vec::new() };
+        Side { endpoint, turns }
+    }
+
+    /// Measures one round at both endpoints, and returns the rows of the scenarios that both have.
     async fn pairs(
         &self,
-        endpoints: [&Endpoint; 2],
-        round: u32,
-        rounds: u32,
+        sides: &mut [Side<'_>; 2],
+        round: Round,
         rows: &mut Vec<Row>,
     ) -> Result<Vec<(Row, Row)>, RunError> {
-        let mut sides = [Vec::new(), Vec::new()];
+        let mut measured = [Vec::new(), Vec::new()];
         // Alternate the order, because the endpoint that runs first warms the machine's caches.
-        for side in if round.is_multiple_of(2) { [0, 1] } else { [1, 0] } {
-            if let Err(error) = self.measure(endpoints[side], rounds, &mut sides[side]).await {
-                rows.extend(sides.into_iter().flatten());
+        for side in if round.index.is_multiple_of(2) { [0, 1] } else { [1, 0] } {
+            if let Err(error) = self.measure(&mut sides[side], round, &mut measured[side]).await {
+                rows.extend(measured.into_iter().flatten());
                 return Err(error);
             }
         }
-        let [rows_a, rows_b] = sides;
-        let mut pairs: Vec<_> = rows_a.into_iter().zip(rows_b).collect();
-        if let Self::Planned(..) = self {
-            // The cost of the writes includes the idle cost.
-            for (a, b) in &mut pairs {
+        let [rows_a, mut rows_b] = measured;
+        let mut pairs = Vec::new();
+        for mut a in rows_a {
+            // In a phase without a rate, only the faster endpoint may have reached a rare request.
+            let Some(index) = rows_b.iter().position(|b| b.what == a.what) else {
+                rows.push(a);
+                continue;
+            };
+            let mut b = rows_b.remove(index);
+            if let Self::Planned(..) = self {
+                // The cost of the writes includes the idle cost.
                 a.background_cpu_seconds = a.background_cpu_seconds.max(b.other_cpu_seconds);
                 b.background_cpu_seconds = b.background_cpu_seconds.max(a.other_cpu_seconds);
             }
+            rows.extend([a.clone(), b.clone()]);
+            pairs.push((a, b));
         }
-        rows.extend(pairs.iter().cloned().flat_map(<[Row; 2]>::from));
+        rows.append(&mut rows_b);
         Ok(pairs)
     }
 
-    /// Measures one of `rounds` equal parts.
-    async fn measure(&self, endpoint: &Endpoint, rounds: u32, rows: &mut Vec<Row>) -> Result<(), RunError> {
+    /// Measures one round at one endpoint.
+    async fn measure(&self, side: &mut Side<'_>, round: Round, rows: &mut Vec<Row>) -> Result<(), RunError> {
+        let endpoint = side.endpoint;
         let first = rows.len();
         let mut samples = Vec::new();
         let load = async {
             match self {
                 Self::Planned(scenario, plan) => {
-                    scenario.rows(endpoint, plan.part(rounds)).await.map(|new| rows.extend(new))
+                    endpoint.announce(&round.describe("measuring"));
+                    scenario.rows(endpoint, plan.part(round.of)).await.map(|new| rows.extend(new))
                 }
-                Self::Fleet(fleet) => Box::pin(fleet.part(rounds).run(endpoint, rows)).await,
-                Self::Profile(profile) => Box::pin(profile.run(endpoint, rounds, rows)).await,
+                Self::Fleet(fleet) => Box::pin(fleet.part(round.of).run(endpoint, round, rows)).await,
+                Self::Profile(profile) => Box::pin(profile.run(endpoint, round, &mut side.turns, rows)).await,
             }
         };
         let overdue = async {
@@ -142,7 +172,9 @@ impl Workload {
             () = overdue => Err(RunError::Stopped),
             Err(error) = sample(&endpoint.pids, &mut samples), if !endpoint.pids.is_empty() => Err(error.into()),
         };
-        rows[first..].iter_mut().for_each(|row| row.samples.clone_from(&samples));
+        for row in &mut rows[first..] {
+            row.samples.clone_from(&samples);
+        }
         if endpoint.lifecycle.is_stopping() { Err(RunError::Stopped) } else { measured }
     }
 }

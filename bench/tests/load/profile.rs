@@ -1,9 +1,10 @@
 //! Tests of load profiles: the requests that they stand for, and the errors that name a key.
 
-use weir_bench::internal::{Profile, Workload};
+use weir_bench::internal::{Document, Profile, Workload};
 use weir_bench::load::collection::ResourceKind;
 use weir_bench::load::measure::Endpoints;
 use weir_bench::load::report::{Report, Row};
+use weir_bench::load::run::Endpoint;
 use weir_sim::RequestFilter;
 
 use crate::common::Fixture;
@@ -23,6 +24,8 @@ async fn every_runner_sends_each_phase_in_its_shares() {
     fixture.sim.take_requests();
     let text = "
 count: 2
+nodeAffinity: {pool: [load]}
+serviceAccount: runner
 loadProfile:
   version: 1
   description: two phases
@@ -57,17 +60,49 @@ loadProfile:
     }
 }
 
+/// Compares the fixture with itself in eight rounds, with a list for every 99 gets.
+async fn compare_rare_lists(fixture: &Fixture, total: u64) -> Report {
+    let get = "{shares: 99, staleGet: {version: v1, resource: namespaces, name: default}}";
+    let text = format!("version: 1\nspec: {{total: {total}, requests: [{get}, {LIST}]}}");
+    let [a, b] = ["A", "B"].map(|name| Endpoint { name: name.to_owned(), ..fixture.endpoint.clone() });
+    let mut report = Report::begin(Vec::new());
+    let workload = Workload::Profile(Profile::parse(text.as_bytes()).unwrap());
+    workload.run(&Endpoints::Two { a, b, rounds: 8 }, &mut report).await.unwrap();
+    report
+}
+
+#[tokio::test]
+async fn a_comparison_sends_a_request_that_is_too_rare_for_one_round() {
+    let fixture = Fixture::start().await;
+    let report = compare_rare_lists(&fixture, 200).await;
+    let lists = report.rows.iter().filter(|row| row.what.ends_with("staleList pods"));
+    let lists: Vec<_> = lists.map(|row| (row.endpoint.as_str(), row.count)).collect();
+    assert_eq!(lists, [("A", 1), ("B", 1), ("A", 1), ("B", 1)]);
+    assert_eq!(fixture.sim.take_requests().iter().filter(|line| line.verb == "list").count(), 4);
+    assert_eq!(report.comparisons.len(), 3);
+}
+
+#[tokio::test]
+async fn a_request_that_was_never_sent_is_void_and_meets_no_requirement() {
+    let report = compare_rare_lists(&Fixture::start().await, 8).await;
+    let lists = report.rows.iter().filter(|row| row.what.ends_with("staleList pods"));
+    assert_eq!(lists.map(|row| (row.held.0, row.void)).collect::<Vec<_>>(), [(0.0, true); 2]);
+    let misses = Document::new(&report, &[], &["p99<1h".parse().unwrap()], None).misses();
+    assert!(misses.len() == 2 && misses[0].ends_with("staleList pods: not measured"), "{misses:?}");
+}
+
 #[tokio::test]
 async fn a_rejection_is_retried_only_if_the_profile_says_so() {
     let fixture = Fixture::start().await;
-    for retries in [0, 1] {
+    for (retries, answered) in [(-1, 0), (0, 0), (1, 1)] {
         fixture.sim.instance(0).not_ready(RequestFilter::verb("list"), 1);
         let rows = run(
             &fixture,
             &format!("version: 1\nspec: {{total: 1, maxRetries: {retries}, requests: [{LIST}]}}"),
         )
         .await;
-        assert_eq!((rows[0].count, rows[0].failed()), (retries, 1));
+        assert_eq!((rows[0].count, rows[0].failed()), (answered, 1));
+        assert_eq!(rows[0].failures[0].what.ends_with("(retried)"), answered == 1);
     }
 }
 
@@ -93,7 +128,7 @@ fn an_error_names_the_key() {
     for (text, key) in [
         ("version: 2".to_owned(), "version"),
         ("version: 1".to_owned(), "specs"),
-        ("loadProfile: {}\nnodeAffinity: {}".to_owned(), "nodeAffinity"),
+        ("loadProfile: {}\ncounts: 2".to_owned(), "counts"),
         (spec("rat: 1"), "spec.rat"),
         (spec("rate: -1"), "spec.rate"),
         (spec("total: many"), "spec.total"),

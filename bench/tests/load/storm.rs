@@ -41,6 +41,7 @@ async fn all_clients_sync_after_retries() {
     assert_eq!((row.count, row.checked, row.failed()), (20, 20, 20));
     let retries = row.figures.iter().find(|figure| figure.what == "retries").unwrap();
     assert_eq!(retries.value, 20.0);
+    assert!(row.failures.iter().all(|failure| failure.what.ends_with("(retried)")), "{:?}", row.failures);
     let requests = fixture.sim.take_requests();
     let watches = |user: &str| {
         requests.iter().filter(|line| line.verb == "watch" && line.code == 200 && line.user == user).count()

@@ -1,6 +1,6 @@
 //! `weir bench`: the load generator for any Kubernetes API endpoint. An incorrect response or an aborted run
-//! exits with code 1, a usage error with code 2, a run with failed requests or a void row with code 3, and one
-//! that misses a `--require` with code 4. The rows measured until then are always printed.
+//! exits with code 1, a usage error with code 2, a run with a void row or with a failed request that was not retried
+//! with code 3, and one that misses a `--require` with code 4. The rows measured until then are always printed.
 
 mod arguments;
 mod clean;
@@ -18,10 +18,10 @@ mod storm;
 mod watches;
 
 use clap::{Args, Subcommand};
-use weir_bench::internal::{DECISIVE_ROUNDS, Workload};
+use weir_bench::internal::{DECISIVE_ROUNDS, Workload, attach_meters, require_local_cluster};
 use weir_bench::load::measure::Endpoints;
 use weir_bench::load::report::Report;
-use weir_bench::load::run::RunError;
+use weir_bench::load::run::{Endpoint, RunError};
 use weir_daemon::telemetry::{self, LogFormat};
 use weir_daemon::{Lifecycle, Signals, StopCause};
 
@@ -34,17 +34,17 @@ use crate::error::CliError;
 const EXAMPLES: &str = "\
 Examples:
   # Create 1,000 pods in a test cluster, then list them through weir.
-  weir bench fill --kubeconfig test.kubeconfig --kind pods --count 1000
-  weir bench lists --kubeconfig weir.kubeconfig --form json,protobuf --rate 2
+  weir bench fill --kind pods --count 1000
+  weir bench lists --kubeconfig ~/.kube/weir.kubeconfig --form json,protobuf --rate 2
 
   # What do 100 nodes cost the apiserver, through weir and directly?
-  weir bench fleet --nodes 100 --compare weir.kubeconfig test.kubeconfig --writes b
+  weir bench fleet --nodes 100 --compare ~/.kube/weir.kubeconfig ~/.kube/config --writes b
 
   # Run a load profile of kperf, and fail if it is slow.
   weir bench run profile.yaml --require 'p99<1s'
 
   # Delete everything that was created.
-  weir bench clean --kubeconfig test.kubeconfig";
+  weir bench clean";
 
 /// Arguments of `weir bench`.
 #[derive(Debug, Args)]
@@ -112,18 +112,36 @@ async fn measure(arguments: BenchArguments, lifecycle: &Lifecycle) -> Result<(),
     output.check_files()?;
     // A fleet's round takes minutes.
     let rounds = if matches!(command, BenchCommand::Fleet(_)) { 1 } else { DECISIVE_ROUNDS };
+    let is_guarded = !target.i_own_this_cluster;
     // A credential plugin may wait for a login.
     let loaded = lifecycle.token().run_until_cancelled(Box::pin(target.endpoints(rounds, lifecycle))).await;
     let mut endpoints = loaded.ok_or_else(|| classify_error(RunError::Stopped))??;
     let mut report = Report::begin(output::without_token(std::env::args()));
-    // Compared endpoints serve the same objects, so filling or cleaning one is enough.
-    let (Endpoints::One(first) | Endpoints::Two { a: first, .. }) = &endpoints;
-    let measured = match command {
-        BenchCommand::Fill(arguments) => arguments.run(first).await,
-        BenchCommand::Clean(arguments) => arguments.run(first).await,
-        _ => Box::pin(run_all(&workloads, &cost, &mut endpoints, &mut report)).await.map_err(classify_error),
+    let measured = async {
+        if is_guarded {
+            for endpoint in sides(&mut endpoints) {
+                require_local_cluster(endpoint).await.map_err(classify_error)?;
+            }
+        }
+        // Compared endpoints serve the same objects, so filling or cleaning one is enough.
+        let (Endpoints::One(first) | Endpoints::Two { a: first, .. }) = &endpoints;
+        match command {
+            BenchCommand::Fill(arguments) => arguments.run(first).await,
+            BenchCommand::Clean(arguments) => arguments.run(first).await,
+            _ => Box::pin(run_all(&workloads, &cost, &mut endpoints, &mut report))
+                .await
+                .map_err(classify_error),
+        }
     };
+    let measured = measured.await;
     output.conclude(&report, &endpoints, measured)
+}
+
+fn sides(endpoints: &mut Endpoints) -> Vec<&mut Endpoint> {
+    match endpoints {
+        Endpoints::One(endpoint) => vec![endpoint],
+        Endpoints::Two { a, b, .. } => vec![a, b],
+    }
 }
 
 impl BenchCommand {
@@ -152,15 +170,17 @@ async fn run_all(
     endpoints: &mut Endpoints,
     report: &mut Report,
 ) -> Result<(), RunError> {
-    cost.attach_meters(endpoints, workloads).await?;
-    let sides = if matches!(endpoints, Endpoints::One(_)) { 1 } else { 2 };
+    let mut progress = Progress::new();
+    let options = cost.options(workloads, &progress);
+    progress.show_while("", attach_meters(sides(endpoints), &options)).await?;
     let rate =
         |workload: &Workload| if let Workload::Planned(_, plan) = workload { Some(plan.rate) } else { None };
     let has_steps = workloads.iter().any(|workload| rate(workload) != rate(&workloads[0]));
     for (done, workload) in workloads.iter().enumerate() {
-        let progress = Progress { done, total: workloads.len(), planned: workload.planned() * sides };
+        let total = workloads.len();
+        let prefix = if total > 1 { format!("load {} of {total}, ", done + 1) } else { String::new() };
         let mut part = Report::begin(Vec::new());
-        let measured = progress.show_while(Box::pin(workload.run(endpoints, &mut part))).await;
+        let measured = progress.show_while(&prefix, Box::pin(workload.run(endpoints, &mut part))).await;
         if let Some(rate) = rate(workload).filter(|_| has_steps) {
             let compared = part.comparisons.iter_mut().map(|comparison| &mut comparison.what);
             for name in part.rows.iter_mut().map(|row| &mut row.what).chain(compared) {

@@ -95,6 +95,16 @@ fn void_and_slow_runs_have_their_exit_codes_and_clean_deletes_the_objects() {
     assert_eq!((steps.status.code(), stderr.matches("is not met").count()), (Some(4), 1), "{stderr}");
     assert!(text(&steps.stdout).contains("| at 50/s, pods full"), "{}", text(&steps.stdout));
 
+    let profile = weir.directory.join("profile.yaml");
+    let get = "{shares: 1, staleGet: {version: v1, resource: pods, namespace: default, name: absent}}";
+    std::fs::write(&profile, format!("version: 1\nspec: {{rate: 0.001, duration: 9999, requests: [{get}]}}"))
+        .unwrap();
+    let missing = run(&format!("run {} --total 3 --rate 100", profile.display()));
+    let stderr = text(&missing.stderr);
+    assert_eq!(missing.status.code(), Some(3), "{stderr}");
+    assert!(stderr.contains("failed 3 times: 404 Not Found") && !stderr.contains("less load"), "{stderr}");
+    assert!(stderr.contains(": phase 1 of 1\n"), "no progress in {stderr}");
+
     let kept = text(&run("clean --keep-namespaces").stdout);
     assert!(kept.contains("pods: 3 deleted") && kept.contains("nodes: 2 deleted"), "{kept}");
     let cleaned = run("clean");
@@ -129,8 +139,7 @@ fn h2c_listener_serves_authenticated_clients_on_loopback_only() {
 fn usage_errors_are_explained() {
     let kubeconfig = "/nonexistent/kubeconfig";
     for (arguments, expected) in [
-        (&["--server", "https://192.0.2.1", "lists"][..], "--i-own-this-cluster"),
-        (&["--server", "ftp://127.0.0.1", "lists"], "is not a server URL"),
+        (&["--server", "ftp://127.0.0.1", "lists"][..], "is not a server URL"),
         (&["--kubeconfig", kubeconfig, "fill"], "--kubeconfig: "),
         (&["--kubeconfig", "/dev/null", "fill"], "it has no context"),
         (&["--server", "http://127.0.0.1:1", "--pid", "4294967295", "lists"], "--pid: cannot read"),

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"slices"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -70,10 +71,12 @@ func TestRejectedWatchesAreThoseThatTheAPIServerCounts(t *testing.T) {
 		report := complete(t, start(t, admin, "controllers --kind=pods --controllers=4 --count=1 --tokens "+write(t, cluster.BobToken)))
 		sync := report.Rows[0]
 		rejected := sync.Figure("apiserver rejections")
-		if sync.Failed() != rejected || rejected > 0 && report.ExitCode != 3 {
+		hasVoidRow := slices.ContainsFunc(report.Rows, func(row Row) bool { return row.Void })
+		if sync.Failed() != rejected || (report.ExitCode == 3) != hasVoidRow {
 			t.Fatalf("exit code %d after %d rejections:\n%s", report.ExitCode, rejected, report.Output)
 		}
 		if rejected > 0 {
+			expectOutput(t, report, fmt.Sprintf("Clients retried %d requests", rejected))
 			return
 		}
 	}
@@ -104,6 +107,49 @@ func TestUnusableMetricsAreExplained(t *testing.T) {
 		})
 		expectOutput(t, complete(t, start(t, server, "lists --count=1")), want, "cost is unknown")
 	}
+}
+
+func TestOneAPIServerGetsOneCorrectionForItsIdleCost(t *testing.T) {
+	var scrapes atomic.Int64
+	server := intercepted(t, func(w http.ResponseWriter, r *http.Request) bool {
+		if r.URL.Path == "/metrics" {
+			// Each scrape costs more than the last, so no two calibrations agree.
+			n := scrapes.Add(1)
+			fmt.Fprintln(w, "process_start_time_seconds 1\nprocess_cpu_seconds_total", n*n)
+		}
+		return r.URL.Path == "/metrics"
+	})
+	report := compare(t, server, server, "lists --count=1")
+	check(t, report.Err())
+	const idle = "apiserver idle CPU s"
+	if a, b := report.Rows[0].Figure(idle), report.Rows[1].Figure(idle); a != b || a == 0 {
+		t.Errorf("the corrections are %d s and %d s", a, b)
+	}
+}
+
+func TestAProfileOpensItsConnectionsConcurrently(t *testing.T) {
+	const conns = 8
+	var versions atomic.Int64
+	all := make(chan struct{})
+	server := intercepted(t, func(w http.ResponseWriter, r *http.Request) bool {
+		// The first request only identifies the server. Each later one opens a connection, and waits for all the others.
+		if r.URL.Path != "/version" {
+			return false
+		}
+		switch versions.Add(1) {
+		case 1:
+			return false
+		case 1 + conns:
+			close(all)
+		}
+		select {
+		case <-all:
+		case <-r.Context().Done():
+		}
+		return false
+	})
+	profile := write(t, fmt.Sprintf("{version: 1, spec: {total: 1, conns: %d, requests: [{shares: 1, staleList: {version: v1, resource: pods}}]}}", conns))
+	complete(t, start(t, server, "run --no-metrics --i-own-this-cluster "+profile))
 }
 
 // duringLoad calls act when the run sends its tenth write.

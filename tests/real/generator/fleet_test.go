@@ -29,6 +29,7 @@ func TestAFleetSendsWhatItReportsUnderItsOwnIdentities(t *testing.T) {
 	if rows := report.Rows; len(rows) != 4 || rows[0].Count != 50 || rows[1].Count == 0 || rows[2].Count != 14 || rows[3].Count != 50 {
 		t.Fatal(report.Output)
 	}
+	expectOutput(t, report, "phase 1 of 4, first start of 50 watches", "phase 4 of 4")
 	for _, row := range report.Rows {
 		expectCounted(t, row, row.Figure("responses")+row.Figure("writes"))
 	}

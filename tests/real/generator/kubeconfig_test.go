@@ -34,7 +34,8 @@ func TestTheLoadNeverFallsBackToTheAdministrator(t *testing.T) {
 	expectOutput(t, report, `User "bob" cannot watch`)
 }
 
-func TestAProxyIsUsedOnlyWithConsent(t *testing.T) {
+// proxied returns the administrator's kubeconfig with a proxy-url, and the number of tunnels so far. Each leads to the apiserver.
+func proxied(t *testing.T) (string, *atomic.Int64) {
 	var tunnels atomic.Int64
 	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		tunnels.Add(1)
@@ -49,8 +50,12 @@ func TestAProxyIsUsedOnlyWithConsent(t *testing.T) {
 		go func() { _, _ = io.Copy(client, server) }()
 		_, _ = io.Copy(server, client)
 	}))
-	defer proxy.Close()
-	file := kubeconfig(t, fmt.Sprintf("%s, proxy-url: %q", direct(t), proxy.URL), "token: "+cluster.AdminToken)
+	t.Cleanup(proxy.Close)
+	return kubeconfig(t, fmt.Sprintf("%s, proxy-url: %q", direct(t), proxy.URL), "token: "+cluster.AdminToken), &tunnels
+}
+
+func TestAProxyIsUsedOnlyWithConsent(t *testing.T) {
+	file, tunnels := proxied(t)
 	expectOutput(t, start(t, file, oneList).Finish(), "behind a proxy")
 	before := tunnels.Load()
 	complete(t, start(t, file, oneList+" --i-own-this-cluster"))

@@ -54,6 +54,14 @@ func start(t *testing.T, kubeconfig, words string) *Run {
 	return run
 }
 
+// compare runs one round at two endpoints.
+func compare(t *testing.T, a, b, words string) Report {
+	t.Helper()
+	run, err := Start(t.Context(), cluster.WeirBinary(), shared.Dir, append(strings.Fields(words), "--idle=0s", "--rounds=1", "--compare", a, b)...)
+	check(t, err)
+	return run.Finish()
+}
+
 // complete fails the test unless the run gets to its end.
 func complete(t *testing.T, run *Run) Report {
 	t.Helper()

@@ -50,7 +50,9 @@ impl ResponseBody {
         if let Some(pooled) = self.pooled.take() {
             pooled.release();
         }
-        if self.gunzip.take().is_some_and(|gunzip| !gunzip.is_complete()) {
+        if let Some(gunzip) = self.gunzip.take()
+            && !gunzip.is_complete()
+        {
             return Err(RequestError::Inflate(io::ErrorKind::UnexpectedEof.into()));
         }
         Ok(None)

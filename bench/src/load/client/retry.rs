@@ -56,7 +56,8 @@ impl LoadClient {
 impl ReflectorBackoff {
     /// The next wait. `jitter` is from 0 to 1.
     pub(crate) fn next(&mut self, now: Instant, jitter: f64) -> Duration {
-        let is_recent = self.last_used.replace(now).is_some_and(|last| now - last < BACKOFF_RESET);
+        let is_recent = self.last_used.is_some_and(|last| now - last < BACKOFF_RESET);
+        self.last_used = Some(now);
         self.step = if is_recent { (self.step * 2).min(MAX_BACKOFF) } else { FIRST_BACKOFF };
         self.step.mul_f64(1.0 + jitter)
     }

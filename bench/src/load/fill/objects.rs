@@ -124,8 +124,8 @@ fn inert_node() -> Value {
     let labels = json!({
         // These nodes never become ready. Counted as a disruption, they would stop evictions from real nodes.
         "node.kubernetes.io/exclude-disruption": "true",
-        // The node controller taints one node of a zone in 10 s, so these need a queue of their own. It reads
-        // this deprecated label, which unlike its successor is no domain of the usual spread constraints.
+        // The node controller taints only one node of a zone every 10 s, so in a real zone these nodes would delay
+        // the others. It still reads this deprecated zone label, which the usual spread constraints ignore.
         "failure-domain.beta.kubernetes.io/region": MANAGER,
         "node.kubernetes.io/exclude-from-external-load-balancers": "true",
     });

@@ -40,7 +40,8 @@ impl Member {
         ACCOUNTS[self.role]
     }
 
-    /// The pod that its token is bound to. A kubelet's has the mounts, and the agents' are those of two DaemonSets.
+    /// The pod that its token is bound to. A kubelet's pod has the mounts. The agents' pods share a namespace, like those
+    /// of DaemonSets.
     pub(super) fn pod(self) -> ObjectKey {
         let name = format!("{}{}-{:05}", ResourceKind::Pods.name_prefix(), self.account(), self.node);
         ObjectKey::new(&node_namespace(if self.is_kubelet() { self.node } else { 0 }), &name)

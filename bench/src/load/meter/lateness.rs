@@ -22,7 +22,8 @@ impl Lateness {
         let timer = Arc::new(Mutex::new(Timer { due: Instant::now(), longest: Duration::ZERO }));
         let weak = Arc::downgrade(&timer);
         lifecycle.spawn_until_shutdown("lateness", async move {
-            while weak.upgrade().map(|timer| timer.lock().fire()).is_some() {
+            while let Some(timer) = weak.upgrade() {
+                timer.lock().fire();
                 sleep(INTERVAL).await;
             }
         });
@@ -31,14 +32,16 @@ impl Lateness {
 
     /// The longest delay of the timer.
     pub(super) fn longest(self) -> Duration {
-        self.0.lock().fire()
+        let mut timer = self.0.lock();
+        // The timer may be overdue now.
+        timer.fire();
+        timer.longest
     }
 }
 
 impl Timer {
-    fn fire(&mut self) -> Duration {
+    fn fire(&mut self) {
         self.longest = self.longest.max(self.due.elapsed());
         self.due = Instant::now() + INTERVAL;
-        self.longest
     }
 }

@@ -1,4 +1,4 @@
-//! Learns the subject of a run from its server, and passes it to the report.
+//! Asks a server for its version and for the client's identity, and passes both to the report.
 
 use serde_json::{Value, json};
 
@@ -29,13 +29,7 @@ impl Subject {
         let response = match client.send(request).await {
             Ok(response) => response,
             Err(RequestError::Refused { .. }) => return Ok(Value::Null),
-            Err(source @ RequestError::Connection(_)) => {
-                return Err(RunError::Request {
-                    what: "connect (a server without HTTP/2 needs --http1)",
-                    source,
-                });
-            }
-            Err(source) => return Err(RunError::Request { what: "connect", source }),
+            Err(source) => return Err(RunError::of_first_request(source)),
         };
         self.through_weir |= !response.answered_by.is_empty();
         let (body, _) = response.body.read_to_end().await.unwrap_or_default();

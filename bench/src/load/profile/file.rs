@@ -16,6 +16,8 @@ const DEFAULT_TOTAL: u64 = 1_000;
 const MAX_CLIENTS: u64 = 50_000;
 /// The keys that the first spec sets for all.
 const CONNECTION_KEYS: [&str; 3] = ["conns", "contentType", "disableHTTP2"];
+/// The keys that only configure the pods of kperf's runners. They are ignored.
+const RUNNER_POD_KEYS: [&str; 3] = ["nodeAffinity", "serviceAccount", "ownerReference"];
 
 impl Profile {
     /// Parses a profile in YAML or JSON, with or without the `count` and `loadProfile` of a runner group.
@@ -25,7 +27,7 @@ impl Profile {
         let mut top = Mapping { path: String::new(), entries };
         let mut runners = 1;
         if let Some(profile) = top.child("loadProfile")? {
-            top.allow(&["count", "loadProfile"])?;
+            top.allow(&[&["count", "loadProfile"], &RUNNER_POD_KEYS[..]].concat())?;
             runners = top.count("count", 1, MAX_CLIENTS)?.unwrap_or(1) as u32;
             top = profile;
         }
@@ -88,5 +90,7 @@ fn parse_phase(spec: &mut Mapping, runners: u32, first: Option<&Phase>) -> Resul
     if requests.is_empty() {
         return Err(spec.error("requests", "expected a request with shares above 0"));
     }
-    Ok(Phase { rate, total, duration, in_flight, retries: spec.take("maxRetries")?, requests })
+    // As in kperf, a negative number means no retries.
+    let retries = spec.take::<i64>("maxRetries")?.clamp(0, u32::MAX.into()) as u32;
+    Ok(Phase { rate, total, duration, in_flight, retries, requests })
 }

@@ -54,9 +54,10 @@ impl ProfileRequest {
         for (kind, keys) in KINDS {
             let Some(fields) = entry.child(kind)? else { continue };
             fields.allow(&[&["group", "version", "resource", "namespace"], keys].concat())?;
-            if found.replace(Self::of_kind(kind, fields, shares)?).is_some() {
+            if found.is_some() {
                 return Err(entry.error(kind, "an entry can have only one request"));
             }
+            found = Some(Self::of_kind(kind, fields, shares)?);
         }
         found.ok_or_else(|| entry.error("shares", "expected a request beside it, such as staleList"))
     }
@@ -162,9 +163,8 @@ impl ProfileRequest {
 }
 
 fn required(fields: &mut Mapping, key: &str) -> Result<String, ProfileError> {
-    Some(fields.take::<String>(key)?)
-        .filter(|value| !value.is_empty())
-        .ok_or_else(|| fields.error(key, "is required"))
+    let value: String = fields.take(key)?;
+    if value.is_empty() { Err(fields.error(key, "is required")) } else { Ok(value) }
 }
 
 fn patch(fields: &mut Mapping) -> Result<Verb, ProfileError> {

@@ -90,7 +90,7 @@ impl Sender {
         verb: &Verb,
         since: Instant,
     ) -> Result<Received, ReadError> {
-        let on_retry = |error: &RequestError| self.attempts.lock().record_failure(error);
+        let on_retry = |error: &RequestError| self.attempts.lock().record_retry(error);
         let response = client.send_patiently(http, self.retries, on_retry).await?;
         if http.body.is_none() {
             self.attempts.lock().sources.record(&response.answered_by);

@@ -3,9 +3,12 @@
 use serde::Serialize;
 
 use super::Report;
+use super::advice::invalidity;
 use super::require::{Finding, Requirement};
 use super::subject::Subject;
-use super::summary::{Verdict, answer, cost_cells, verdict_cells, verdicts};
+use super::summary::{
+    DECISIVE_ROUNDS, Verdict, answer, cost_cells, cost_ratio, has_several_rounds, verdict_cells, verdicts,
+};
 use super::table::{aligned, table};
 
 /// Everything that `weir bench` prints and writes.
@@ -38,10 +41,13 @@ impl<'a> Document<'a> {
 
     /// The tables and notes for a terminal, with the answer last.
     pub fn text(&self) -> String {
-        let ratios = if self.verdicts.is_empty() { Vec::new() } else { verdict_cells(self.report) };
-        let sentences = [self.notes(), self.answers()].concat().join("\n");
+        let costs = cost_cells(&self.report.rows);
+        // The ratios of a single round would only repeat the table of the costs.
+        let has_ratios = !self.verdicts.is_empty() && (costs.is_empty() || has_several_rounds(self.report));
+        let ratios = if has_ratios { verdict_cells(self.report) } else { Vec::new() };
+        let notes: String = self.notes().into_iter().map(|note| note + "\n").collect();
         let parts =
-            [table(&self.report.rows), aligned(&ratios), aligned(&cost_cells(&self.report.rows)), sentences];
+            [table(&self.report.rows), aligned(&ratios), aligned(&costs), notes, self.answers().join("\n")];
         parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n")
     }
 
@@ -53,12 +59,42 @@ impl<'a> Document<'a> {
         misses.collect()
     }
 
+    /// The reason why the results are not valid, with its remedy; `None` if they are.
+    pub fn invalidity(&self) -> Option<String> {
+        invalidity(&self.report.rows)
+    }
+
+    /// A paragraph for each endpoint, and one that compares them.
     pub(super) fn answers(&self) -> Vec<String> {
-        let sentence = |subject: &Subject| {
-            let way = if subject.through_weir { "Through weir" } else { "Directly" };
-            Some(format!("{way} ({}), {}", subject.name, answer(&self.report.rows, &subject.name)?))
+        let paragraph = |subject: &Subject| {
+            Some(format!("{}, {}", self.title(&subject.name), answer(&self.report.rows, &subject.name)?))
         };
-        self.endpoints.iter().filter_map(sentence).collect()
+        self.endpoints.iter().filter_map(paragraph).chain(self.comparison()).collect()
+    }
+
+    fn comparison(&self) -> Option<String> {
+        let [a, b] = &*self.endpoints else { return None };
+        let (first, at_first, second, at_second) = match (a.through_weir, b.through_weir) {
+            (true, false) => (a, "Through weir", b, "directly"),
+            (false, true) => (b, "Through weir", a, "directly"),
+            _ => (a, "At A", b, "at B"),
+        };
+        let ratio = cost_ratio(&self.report.rows, &first.name, &second.name, at_second)?;
+        let caveat = if has_several_rounds(self.report) {
+            String::new()
+        } else {
+            format!(" This is one round; --rounds {DECISIVE_ROUNDS} tells a small difference from noise.")
+        };
+        Some(format!("{at_first}, {ratio}{caveat}"))
+    }
+
+    /// The name of an endpoint, and whether it is a weir if that is known.
+    pub(super) fn title(&self, endpoint: &str) -> String {
+        match self.endpoints.iter().find(|subject| subject.name == endpoint) {
+            Some(subject) if subject.through_weir => format!("Through weir ({endpoint})"),
+            Some(_) => format!("Directly ({endpoint})"),
+            None => endpoint.to_owned(),
+        }
     }
 
     pub(super) fn notes(&self) -> Vec<String> {
@@ -88,5 +124,75 @@ impl<'a> Document<'a> {
             )
         };
         self.endpoints.iter().map(paragraph).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::load::report::compare::Comparison;
+    use crate::load::report::{Failure, Figure, Row};
+    use crate::load::schedule::AchievedFraction;
+
+    /// One round in which the apiserver has a quarter of the cost at A that it has at B.
+    fn report(idle_cpu: f64) -> Report {
+        let row = |endpoint: &str, cpu: f64| {
+            let figures = [
+                (Figure::LATENESS, 0.0),
+                (Figure::SERVER_CPU, cpu),
+                (Figure::SERVER_IDLE_CPU, idle_cpu),
+                (Figure::SERVER_REQUESTS, 100.0 * cpu),
+                (Figure::SERVER_REJECTIONS, 0.0),
+                (Figure::ETCD_REQUESTS, 0.0),
+            ];
+            Row {
+                what: "<start>".to_owned(),
+                figures: figures.map(|(what, value)| Figure { what, value }).into(),
+                ..Row::empty(endpoint, AchievedFraction(1.0))
+            }
+        };
+        let a = row("A", 1.0);
+        let mut b = row("B", 4.0);
+        b.failures.push(Failure { what: "429 Too Many Requests: later (retried)".to_owned(), count: 7 });
+        let comparisons = Comparison::of(&[(a.clone(), b.clone())]).into_iter().collect();
+        Report { rows: vec![a, b], comparisons, ..Report::begin(Vec::new()) }
+    }
+
+    fn document(report: &Report) -> Document<'_> {
+        let subject =
+            |name: &str| Subject { name: name.to_owned(), through_weir: name == "A", ..Subject::default() };
+        Document::of_subjects(report, vec![subject("A"), subject("B")], &[], None)
+    }
+
+    #[test]
+    fn one_round_ends_with_the_ratio_of_the_costs() {
+        let text = document(&report(1.0)).text();
+        let last: Vec<_> = text.lines().rev().take(3).collect();
+        assert!(
+            last[0].starts_with("Through weir, the load cost the apiserver 25 % of the CPU time and 25 %"),
+            "{text}"
+        );
+        assert!(
+            last[1].ends_with(r#"retried 7 requests, for example after "429 Too Many Requests"."#),
+            "{text}"
+        );
+        assert!(last[2].starts_with("Through weir (A)") && !text.contains("too few rounds"), "{text}");
+    }
+
+    #[test]
+    fn noise_and_a_missing_load_get_no_ratio() {
+        assert!(document(&report(9.0)).text().contains("too small beside the idle cost"));
+        let mut partial = report(1.0);
+        partial.rows[0].set_achieved(AchievedFraction(0.5));
+        assert_eq!(document(&partial).comparison(), None);
+    }
+
+    #[test]
+    fn the_page_opens_with_bars_of_the_cost() {
+        let page = document(&report(1.0)).html();
+        let (opening, _) = page.split_once(r#"<p class="answer">"#).unwrap();
+        let widths = opening.split(r#"<rect width=""#).skip(1).map(|rest| rest.split('"').next().unwrap());
+        assert_eq!(widths.collect::<Vec<_>>(), ["110.0", "440.0", "110.0", "440.0"]);
+        assert!(opening.contains("&lt;start&gt;") && !page.contains("too few rounds"), "{page}");
     }
 }

@@ -1,16 +1,18 @@
 //! HTML report: one self-contained file with the tables, and plots that show all endpoints of a scenario.
 
+mod bars;
 mod plot;
 
 use std::fmt::Write as _;
 
 use jiff::Timestamp;
 
+use self::bars::Bar;
 use self::plot::{Axis, Line, Tick};
 use super::document::Document;
-use super::summary::{cost_cells, verdict_cells};
+use super::summary::{by_scenario, cost_cells, verdict_cells};
 use super::table::{notes, row_cells};
-use super::{Report, Row, TimelinePoint};
+use super::{Figure, Report, Row, TimelinePoint};
 use crate::load::servers::Sample;
 
 const HEAD: &str = concat!(
@@ -33,7 +35,7 @@ pub fn html(report: &Report) -> String {
 }
 
 impl Document<'_> {
-    /// A self-contained page, with the answer first.
+    /// A self-contained page, which opens with a chart of the apiserver's cost and with the answer.
     pub fn html(&self) -> String {
         page(self)
     }
@@ -47,6 +49,7 @@ fn page(document: &Document<'_>) -> String {
         "answer invalid",
         document.error.iter().map(|error| format!("The run ended early: {error}")),
     );
+    page += &cost_charts(document);
     page += &paragraphs("answer", document.answers());
     page += &paragraphs("invalid", document.misses());
     let costs = cost_cells(rows);
@@ -72,6 +75,45 @@ fn page(document: &Document<'_>) -> String {
     page + "</html>\n"
 }
 
+/// A bar for each scenario and endpoint whose cost is known.
+fn cost_charts(document: &Document<'_>) -> String {
+    let rows = &document.report.rows;
+    let Some(first) = rows.first() else { return String::new() };
+    let scenarios = by_scenario(rows);
+    let mut charts = String::new();
+    for (caption, figure, decimals) in [
+        ("CPU time of the apiserver, in seconds", Figure::SERVER_CPU, 2),
+        ("Requests at the apiserver", Figure::SERVER_REQUESTS, 0),
+    ] {
+        let mut bars = Vec::new();
+        for rounds in &scenarios {
+            let Some(value) = rounds.sum(figure) else { continue };
+            let row = rounds.first();
+            let label = format!("{value:.decimals$}{}", if rounds.is_void() { " VOID" } else { "" });
+            bars.push(Bar { group: escape(&row.what), class: color(row, &first.endpoint), value, label });
+        }
+        if bars.is_empty() {
+            return String::new();
+        }
+        let _ = write!(
+            charts,
+            "<figure><figcaption>{caption}</figcaption>{}</figure>",
+            bars::svg(caption, &bars)
+        );
+    }
+    let mut legend = String::new();
+    for row in [Some(first), rows.iter().find(|row| row.endpoint != first.endpoint)].into_iter().flatten() {
+        let title = escape(&document.title(&row.endpoint));
+        let _ = write!(legend, r#"<span class="{}">■ {title}</span>"#, color(row, &first.endpoint));
+    }
+    format!(r#"<p class="legend">{legend}</p><div class="plots costs">{charts}</div>"#)
+}
+
+/// The CSS class with the color of a row's endpoint.
+fn color(row: &Row, first_endpoint: &str) -> &'static str {
+    if row.endpoint == first_endpoint { "a" } else { "b" }
+}
+
 fn paragraphs(class: &str, texts: impl IntoIterator<Item = String>) -> String {
     texts
         .into_iter()
@@ -86,7 +128,7 @@ fn date(seconds: u64) -> String {
 }
 
 fn is_invalid(row: &Row) -> bool {
-    row.void || row.failed() > 0
+    row.void || row.given_up() > 0
 }
 
 /// Renders a table whose first line is the header. `is_marked` gets the index of each further line.
@@ -153,7 +195,7 @@ impl Section<'_> {
     }
 
     fn class(&self, row: &Row) -> &'static str {
-        if row.endpoint == self.first_endpoint { "a" } else { "b" }
+        color(row, self.first_endpoint)
     }
 
     /// The recorded percentiles are evenly spaced, which expands the tail.

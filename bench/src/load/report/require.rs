@@ -82,7 +82,8 @@ impl Requirement {
                 Metric::Latency(read) => ((row.count > 0).then(|| read(row)), "ms"),
                 Metric::Cost(figure) => (row.figure(figure), figure),
             };
-            if !name.contains(&self.rows) || (value.is_none() && !row.has_own_window()) {
+            let has_no_cost = matches!(self.metric, Metric::Cost(_)) && !row.has_own_window();
+            if !name.contains(&self.rows) || has_no_cost {
                 continue;
             }
             is_checked = true;

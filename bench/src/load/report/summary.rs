@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use super::compare::{Comparison, Ratio, median};
 use super::table::{comparison_cells, milliseconds};
-use super::{Figure, Report, Row};
+use super::{Failure, Figure, MIN_CPU_SECONDS, Report, Row};
 
 /// Rounds that must all agree before endpoints are said to differ. By chance, that happens once in 128 for each metric.
 pub const DECISIVE_ROUNDS: u32 = 8;
@@ -32,16 +32,15 @@ pub(super) struct Verdict {
     verdict: &'static str,
 }
 
+const TOO_FEW_ROUNDS: &str = "too few rounds";
+
 /// Rows of one endpoint that are reported together.
-struct Rounds<'a>(Vec<&'a Row>);
+pub(super) struct Rounds<'a>(Vec<&'a Row>);
 
 /// One verdict for each ratio of the report.
 pub(super) fn verdicts(report: &Report) -> Vec<Verdict> {
     let of_comparison = |comparison: &Comparison| -> Vec<_> {
-        let is_round = |row: &&Row| {
-            row.endpoint == comparison.a && row.what.split(", lap ").next() == Some(&comparison.what)
-        };
-        let rounds = report.rows.iter().filter(is_round).count();
+        let rounds = rounds(report, comparison);
         let judged = |ratio: &Ratio| Verdict {
             what: comparison.what.clone(),
             figure: ratio.figure,
@@ -52,34 +51,53 @@ pub(super) fn verdicts(report: &Report) -> Vec<Verdict> {
     report.comparisons.iter().flat_map(of_comparison).collect()
 }
 
+/// The number of rounds in which both endpoints have a row of the compared scenario.
+fn rounds(report: &Report, comparison: &Comparison) -> usize {
+    let rows_of = |endpoint: &str| {
+        let is_round = |row: &&Row| {
+            row.endpoint == endpoint && row.what.split(", lap ").next() == Some(&comparison.what)
+        };
+        report.rows.iter().filter(is_round).count()
+    };
+    rows_of(&comparison.a).min(rows_of(&comparison.b))
+}
+
+/// Whether any scenario was compared in more than one round.
+pub(super) fn has_several_rounds(report: &Report) -> bool {
+    report.comparisons.iter().any(|comparison| rounds(report, comparison) > 1)
+}
+
 fn verdict(ratio: &Ratio, rounds: usize) -> &'static str {
     match ratio {
-        _ if rounds < DECISIVE_ROUNDS as usize => "too few rounds",
+        _ if rounds < DECISIVE_ROUNDS as usize => TOO_FEW_ROUNDS,
         Ratio { lowest, median, .. } if *lowest > 1.0 && *median >= MIN_RATIO => "A is higher",
         Ratio { highest, median, .. } if *highest < 1.0 && *median <= 1.0 / MIN_RATIO => "A is lower",
         _ => "no difference",
     }
 }
 
-/// The table of the ratios, with their verdicts.
+/// The table of the ratios, with their verdicts if there were enough rounds for any.
 pub(super) fn verdict_cells(report: &Report) -> Vec<Vec<String>> {
-    let column = std::iter::once("verdict").chain(verdicts(report).into_iter().map(|judged| judged.verdict));
-    comparison_cells(&report.comparisons)
-        .into_iter()
-        .zip(column)
-        .map(|(line, last)| [line, vec![last.to_owned()]].concat())
-        .collect()
+    let mut lines = comparison_cells(&report.comparisons);
+    let verdicts = verdicts(report);
+    if verdicts.iter().any(|judged| judged.verdict != TOO_FEW_ROUNDS) {
+        let column = std::iter::once("verdict").chain(verdicts.iter().map(|judged| judged.verdict));
+        for (line, cell) in lines.iter_mut().zip(column) {
+            line.push(cell.to_owned());
+        }
+    }
+    lines
 }
 
 /// The table of the apiserver's cost, over all rounds. It is empty if the cost is unknown.
 pub(super) fn cost_cells(rows: &[Row]) -> Vec<Vec<String>> {
-    let lines: Vec<_> = groups(rows, |row| row.what.as_str()).iter().filter_map(Rounds::cells).collect();
+    let lines: Vec<_> = by_scenario(rows).iter().filter_map(Rounds::cells).collect();
     if lines.is_empty() { lines } else { [vec![COST_HEADERS.map(str::to_owned).to_vec()], lines].concat() }
 }
 
-/// A sentence on all rows of an endpoint, without a subject.
+/// The result of an endpoint over all its rows. The text continues a sentence that names the endpoint.
 pub(super) fn answer(rows: &[Row], endpoint: &str) -> Option<String> {
-    let all = groups(rows, |_| "").into_iter().find(|rounds| rounds.0[0].endpoint == endpoint)?;
+    let all = of_endpoint(rows, endpoint)?;
     let slowest = all.0.iter().max_by(|a, b| a.latency.p99.total_cmp(&b.latency.p99))?;
     let cost = match (all.sum(Figure::SERVER_CPU), all.sum(Figure::SERVER_REQUESTS)) {
         (Some(cpu), Some(requests)) => {
@@ -87,20 +105,54 @@ pub(super) fn answer(rows: &[Row], endpoint: &str) -> Option<String> {
         }
         _ => "the apiserver's cost is unknown".to_owned(),
     };
-    let failed = match all.0.iter().map(|row| row.failed()).sum::<u64>() {
+    let failed = match all.0.iter().map(|row| row.given_up()).sum::<u64>() {
         0 => String::new(),
         count => format!(" {count} requests failed."),
     };
+    let retried = all.retries();
     let most = groups(rows, |_| "").iter().map(|rounds| rounds.0.len()).max()?;
     let incomplete = match all.0.iter().filter(|row| !row.void).count() {
         valid if valid < most => format!(" Only {valid} of {most} measurements had their whole load."),
         _ => String::new(),
     };
     Some(format!(
-        "{cost}. The longest wait at the 99th percentile was {} ms ({}).{failed}{incomplete}",
+        "{cost}. The longest wait at the 99th percentile was {} ms ({}).{retried}{failed}{incomplete}",
         milliseconds(slowest.latency.p99),
         slowest.what
     ))
+}
+
+/// The apiserver's cost at endpoint `a` as a share of that at `b`. The text continues a sentence that names `a`, and
+/// `at_b` names `b`. There is none if a cost is unknown, or if an endpoint did not get its whole load.
+pub(super) fn cost_ratio(rows: &[Row], a: &str, b: &str, at_b: &str) -> Option<String> {
+    let a = of_endpoint(rows, a)?;
+    let b = of_endpoint(rows, b)?;
+    if a.0.len() != b.0.len() || a.0.iter().chain(&b.0).any(|row| row.held.is_void()) {
+        return None;
+    }
+    let percent = |figure: &str| Some(100.0 * a.sum(figure)? / b.sum(figure).filter(|sum| *sum > 0.0)?);
+    let requests = percent(Figure::SERVER_REQUESTS)?;
+    let noise = MIN_CPU_SECONDS.max(b.sum(Figure::SERVER_IDLE_CPU)? / 2.0);
+    Some(if b.sum(Figure::SERVER_CPU)? < noise {
+        format!(
+            "the load cost the apiserver {requests:.0} % of the requests that it cost {at_b}. \
+             The CPU time is too small beside the idle cost for a ratio; use more load."
+        )
+    } else {
+        let cpu = percent(Figure::SERVER_CPU)?;
+        format!(
+            "the load cost the apiserver {cpu:.0} % of the CPU time and {requests:.0} % of the requests that it cost {at_b}."
+        )
+    })
+}
+
+/// The rounds of each scenario and endpoint.
+pub(super) fn by_scenario(rows: &[Row]) -> Vec<Rounds<'_>> {
+    groups(rows, |row| row.what.as_str())
+}
+
+fn of_endpoint<'a>(rows: &'a [Row], endpoint: &str) -> Option<Rounds<'a>> {
+    groups(rows, |_| "").into_iter().find(|rounds| rounds.first().endpoint == endpoint)
 }
 
 /// Groups the rows by endpoint and `key`.
@@ -119,8 +171,26 @@ fn groups(rows: &[Row], key: fn(&Row) -> &str) -> Vec<Rounds<'_>> {
 }
 
 impl Rounds<'_> {
-    fn sum(&self, figure: &str) -> Option<f64> {
+    pub(super) fn first(&self) -> &Row {
+        self.0[0]
+    }
+
+    /// The sum of a figure; `None` if a round lacks it.
+    pub(super) fn sum(&self, figure: &str) -> Option<f64> {
         self.0.iter().map(|row| row.figure(figure)).sum()
+    }
+
+    pub(super) fn is_void(&self) -> bool {
+        self.0.iter().any(|row| row.void)
+    }
+
+    /// A sentence on the requests that clients sent again, if there are any.
+    fn retries(&self) -> String {
+        let retried = self.0.iter().flat_map(|row| &row.failures).filter(|failure| failure.is_retried());
+        let count: u64 = retried.clone().map(|failure| failure.count).sum();
+        let Some(frequent) = retried.max_by_key(|failure| failure.count) else { return String::new() };
+        let cause = frequent.what.trim_end_matches(Failure::RETRIED).split(':').next().unwrap_or_default();
+        format!(" Clients retried {count} requests, for example after {cause:?}.")
     }
 
     fn p99(&self) -> f64 {
@@ -130,7 +200,7 @@ impl Rounds<'_> {
     fn cells(&self) -> Option<Vec<String>> {
         let Row { what, endpoint, .. } = self.0[0];
         Some(vec![
-            if self.0.iter().any(|row| row.void) { format!("{what} VOID") } else { what.clone() },
+            if self.is_void() { format!("{what} VOID") } else { what.clone() },
             endpoint.clone(),
             format!("{:.2}", self.sum(Figure::SERVER_CPU)?),
             format!("{:.2}", self.sum(Figure::SERVER_IDLE_CPU)?),

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use super::advice::void_reason;
 use super::compare::{Comparison, Ratio};
 use super::{MIN_CPU_SECONDS, Row};
 
@@ -113,12 +114,8 @@ fn line(text: &mut String, cells: &[String], widths: &[usize]) {
 pub(super) fn notes(row: &Row) -> Vec<String> {
     let name = format!("{}, {}", row.endpoint, row.what);
     let mut notes = Vec::new();
-    if let Some(stall) = row.generator_stall() {
-        notes.push(format!("VOID: {name}: the generator itself did not run for {stall:.0} ms, which the latencies include; give it more CPU"));
-    } else if row.void {
-        notes.push(format!(
-            "VOID: {name}: the planned rate was not achieved, so the results do not apply to it"
-        ));
+    if row.void {
+        notes.push(format!("VOID: {name}: {}", void_reason(row)));
     }
     let figures = row
         .figures

@@ -112,9 +112,18 @@ impl Tally {
 
     /// Records a failure.
     pub fn record_failure(&mut self, error: &RequestError) {
-        let text = describe(error);
-        let is_known = self.failures.contains_key(&text) || self.failures.len() < MAX_FAILURE_MESSAGES;
-        let text = if is_known { text } else { "others".to_owned() };
+        self.count_failure(error, "");
+    }
+
+    /// Records a failure after which the client sends its request again.
+    pub(crate) fn record_retry(&mut self, error: &RequestError) {
+        self.count_failure(error, Failure::RETRIED);
+    }
+
+    fn count_failure(&mut self, error: &RequestError, suffix: &str) {
+        let text = describe(error) + suffix;
+        let has_room = self.failures.contains_key(&text) || self.failures.len() < MAX_FAILURE_MESSAGES;
+        let text = if has_room { text } else { format!("others{suffix}") };
         *self.failures.entry(text).or_default() += 1;
     }
 

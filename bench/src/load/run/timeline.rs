@@ -25,7 +25,7 @@ impl Timeline {
         }
     }
 
-    /// Merges a timeline that began so many seconds earlier.
+    /// Merges a timeline that began `earlier` seconds before this one.
     pub(super) fn add(&mut self, other: &Self, earlier: u64) {
         for point in other.points() {
             merge(&mut self.closed, TimelinePoint { second: point.second.saturating_sub(earlier), ..point });
@@ -46,7 +46,8 @@ fn point(second: u64, latency: &Latency) -> TimelinePoint {
     TimelinePoint { second, count, p50, p99 }
 }
 
-/// Two parts of one second get the median of the larger, and the higher tail.
+/// Adds a point. Percentiles cannot be merged exactly, so two points of one second keep the median of the one with more
+/// samples, and the higher 99th percentile.
 fn merge(points: &mut BTreeMap<u64, TimelinePoint>, new: TimelinePoint) {
     let old = points.entry(new.second).or_insert(TimelinePoint { count: 0, ..new });
     let p50 = if new.count > old.count { new.p50 } else { old.p50 };

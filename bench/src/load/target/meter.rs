@@ -4,19 +4,22 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use crate::load::report::subject::Subject;
 use crate::load::server_cost::{IdleCost, Scrape, ScrapeError};
 
 /// The options for measuring the server's cost.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Default)]
 pub struct MeterOptions {
     /// Whether to read the server's `/metrics`.
     pub scrapes: bool,
     /// The length of the idle period. With zero, no idle cost is subtracted.
     pub idle: Duration,
-    /// Is awaited with `begin` before each measurement, and with `end` after it.
+    /// A function that is awaited with `begin` before each measurement, and with `end` after it.
     pub step: Option<fn(&'static str) -> BoxFuture<'static, ()>>,
+    /// Gets the name of each step of the run as it begins.
+    pub progress: Option<watch::Sender<String>>,
 }
 
 /// The meter of one endpoint. The default sends no requests.
@@ -30,7 +33,7 @@ pub(crate) struct Meter {
 }
 
 pub(in crate::load) struct Scraper {
-    /// It has one connection, which a load balancer keeps at one instance.
+    /// Reads the metrics, always over one connection, which a load balancer keeps at one instance.
     pub(in crate::load) read: Box<dyn Fn() -> BoxFuture<'static, Result<Scrape, ScrapeError>> + Send + Sync>,
     pub(in crate::load) idle: IdleCost,
 }
@@ -41,7 +44,7 @@ impl Meter {
         self.subject.lock().notes.insert(text.to_owned());
     }
 
-    /// Records that the load reads at least so many objects of a resource.
+    /// Records that the load reads at least `count` objects of a resource.
     pub(crate) fn record_objects(&self, resource: &str, count: usize) {
         let mut subject = self.subject.lock();
         if subject.objects.get(resource).is_none_or(|known| *known < count) {

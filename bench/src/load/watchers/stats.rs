@@ -14,7 +14,7 @@ pub(crate) struct PhaseStats {
     /// The initial syncs, and a fleet's gets.
     pub(crate) reads: Tally,
     pub(crate) deliveries: Tally,
-    /// It also has the failures of all other requests.
+    /// The writes, and the failures of requests of every kind.
     pub(crate) writes: Tally,
     pub(crate) sources: Sources,
     /// Failed requests that were repeated.
@@ -44,7 +44,7 @@ impl PhaseStats {
 
     pub(crate) fn record_retry(&mut self, error: &RequestError) {
         self.retries += 1;
-        self.writes.record_failure(error);
+        self.writes.record_retry(error);
     }
 
     /// The error for a start of `count` watchers that took longer than `limit`.

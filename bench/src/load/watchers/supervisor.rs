@@ -11,6 +11,7 @@ use weir_core::ResourceVersion;
 
 use super::spec::{SyncMode, WatchSpec};
 use super::stats::PhaseStats;
+use crate::load::client::RequestError;
 use crate::load::decode::EventCache;
 use crate::load::run::{Endpoint, RunError};
 use crate::load::writer::Clock;
@@ -30,7 +31,7 @@ pub(crate) struct Supervisor {
     pub(super) failed: CancellationToken,
 }
 
-/// The requests of a watcher.
+/// The encoding and the timeouts of a watcher's requests.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WatchStyle {
     /// JSON, without a timeout.
@@ -78,8 +79,8 @@ impl Supervisor {
         self.endpoint.until_stopped(supervised).await
     }
 
-    /// Waits until each watcher has the last acknowledged write of its scope. One that cannot connect is no proof of a
-    /// lost event, and shows in the failures.
+    /// Waits until each watcher has the last acknowledged write of its scope. One that cannot connect in that time is no
+    /// proof of a lost event, and counts as a failed request.
     pub(crate) async fn catch_up(&self, watchers: &[WatchHandle]) -> Result<(), RunError> {
         let mut lagging: Vec<_> =
             watchers.iter().map(|watcher| (watcher, watcher.0.spec.last_write(watcher.reached()))).collect();
@@ -91,7 +92,12 @@ impl Supervisor {
             }
             sleep(POLL_INTERVAL).await;
         }
-        match lagging.iter().filter(|(watcher, _)| watcher.0.is_connected.load(Ordering::Relaxed)).count() {
+        let connected =
+            lagging.iter().filter(|(watcher, _)| watcher.0.is_connected.load(Ordering::Relaxed)).count();
+        for _ in connected..lagging.len() {
+            self.stats.lock().writes.record_failure(&RequestError::Late(DELIVERY_TIMEOUT));
+        }
+        match connected {
             0 => Ok(()),
             watchers => Err(RunError::Silent {
                 endpoint: self.endpoint.name.clone(),
@@ -109,7 +115,9 @@ impl WatchHandle {
 
     /// Stops the watchers, and waits until all their events are verified.
     pub(crate) async fn finish_all(watchers: Vec<Self>) {
-        watchers.iter().for_each(|watcher| watcher.0.stop.cancel());
+        for watcher in &watchers {
+            watcher.0.stop.cancel();
+        }
         for watcher in watchers {
             watcher.0.verified.cancelled().await;
         }

@@ -44,9 +44,10 @@ pub(super) struct TargetArguments {
     /// PEM file with the CA of --server. Defaults to the system's root certificates.
     #[arg(long, value_name = "FILE", global = true, requires = "server")]
     ca: Option<PathBuf>,
-    /// Allow an endpoint that is not on loopback. Use it only on your own cluster: the load can take it down.
+    /// Allow a cluster that is not on loopback, also one behind a weir that is. Use it only on your own cluster: the
+    /// load can take it down.
     #[arg(long, global = true)]
-    i_own_this_cluster: bool,
+    pub(super) i_own_this_cluster: bool,
     /// Number of connections. More are opened if the watches need them.
     #[arg(long, value_name = "N", global = true, default_value = "4")]
     connections: NonZeroUsize,

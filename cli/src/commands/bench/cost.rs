@@ -6,10 +6,9 @@ use clap::Args;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
-use weir_bench::internal::{MeterOptions, Workload, attach_meter};
-use weir_bench::load::measure::Endpoints;
-use weir_bench::load::run::RunError;
+use weir_bench::internal::{MeterOptions, Workload};
 
+use super::progress::Progress;
 use crate::args::parse;
 use crate::process::print_line;
 
@@ -33,22 +32,13 @@ pub(super) struct CostArguments {
 }
 
 impl CostArguments {
-    /// Endpoints take turns, because both may lead to one apiserver.
-    pub(super) async fn attach_meters(
-        &self,
-        endpoints: &mut Endpoints,
-        workloads: &[Workload],
-    ) -> Result<(), RunError> {
+    pub(super) fn options(&self, workloads: &[Workload], progress: &Progress) -> MeterOptions {
         let longest = workloads.iter().map(Workload::planned).max().unwrap_or_default();
-        let idle = self.idle.unwrap_or((longest / 10).clamp(MIN_IDLE, MAX_IDLE));
-        let options =
-            MeterOptions { scrapes: !self.no_metrics, idle, step: if self.step { Some(step) } else { None } };
-        match endpoints {
-            Endpoints::One(endpoint) => attach_meter(endpoint, options).await,
-            Endpoints::Two { a, b, .. } => {
-                attach_meter(a, options).await?;
-                attach_meter(b, options).await
-            }
+        MeterOptions {
+            scrapes: !self.no_metrics,
+            idle: self.idle.unwrap_or((longest / 10).clamp(MIN_IDLE, MAX_IDLE)),
+            step: if self.step { Some(step) } else { None },
+            progress: Some(progress.steps()),
         }
     }
 }

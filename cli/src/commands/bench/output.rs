@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use weir_bench::internal::{Document, Requirement};
 use weir_bench::load::measure::Endpoints;
-use weir_bench::load::report::{Report, Row};
+use weir_bench::load::report::Report;
 
 use crate::error::CliError;
 use crate::process::{print_line, write_atomically};
@@ -71,7 +71,7 @@ impl OutputArguments {
         }
         measured?;
         match document.misses().as_slice() {
-            [] => check_validity(&report.rows),
+            [] => document.invalidity().map_or(Ok(()), |reason| Err(CliError::InvalidResults(reason))),
             misses => Err(CliError::Unmet(misses.join("\n"))),
         }
     }
@@ -96,41 +96,9 @@ pub(super) fn without_token(arguments: impl Iterator<Item = String>) -> Vec<Stri
     shown
 }
 
-/// Fails if a request failed or a row is void.
-fn check_validity(rows: &[Row]) -> Result<(), CliError> {
-    let failed = rows.iter().filter(|row| row.failed() > 0).count();
-    let void = rows.iter().filter(|row| row.void).count();
-    let reason = match (failed, void) {
-        (0, 0) => return Ok(()),
-        (0, _) => format!("{void} of {} rows are void", rows.len()),
-        _ => format!(
-            "in {failed} of {} rows, some of the requests failed, with the errors below the table",
-            rows.len()
-        ),
-    };
-    Err(CliError::InvalidResults(format!("{reason}; try less load")))
-}
-
 #[cfg(test)]
 mod tests {
-    use weir_bench::load::report::Failure;
-    use weir_bench::load::schedule::AchievedFraction;
-
     use super::*;
-
-    #[test]
-    fn one_failed_request_or_void_row_invalidates_the_run() {
-        let row = |achieved| Row::empty("e", AchievedFraction(achieved));
-        let failures = vec![Failure { what: "429".to_owned(), count: 1 }];
-        assert!(check_validity(&[row(1.0), row(0.96)]).is_ok());
-        for (invalid, reason) in [
-            (row(0.9), "1 of 2 rows are void"),
-            (Row { failures, ..row(1.0) }, "in 1 of 2 rows, some of the requests failed"),
-        ] {
-            let error = check_validity(&[row(1.0), invalid]).unwrap_err();
-            assert!(error.to_string().contains(reason), "{error}");
-        }
-    }
 
     #[test]
     fn reports_do_not_contain_the_token() {

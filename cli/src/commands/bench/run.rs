@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use weir_bench::internal::{Profile, Workload};
+use weir_bench::load::schedule::Rate;
 
 use super::arguments::TokenArguments;
 use crate::error::CliError;
@@ -14,6 +15,12 @@ pub(super) struct RunArguments {
     /// Load profile in kperf's format, as YAML or JSON.
     #[arg(value_name = "FILE")]
     profile: PathBuf,
+    /// Requests in each phase, for all runners together, instead of the profile's total and duration.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=50_000_000))]
+    total: Option<u64>,
+    /// Requests per second in each phase, for all runners together, instead of the profile's rate.
+    #[arg(long, value_name = "N")]
+    rate: Option<Rate>,
     /// Allow the profile's patch and put requests. They change objects that weir bench did not create.
     #[arg(long)]
     allow_writes: bool,
@@ -30,6 +37,12 @@ impl RunArguments {
             return Err(CliError::Usage(format!(
                 "{name}: {write} changes existing objects; pass --allow-writes to send it"
             )));
+        }
+        if let Some(total) = self.total {
+            profile.set_total(total);
+        }
+        if let Some(rate) = self.rate {
+            profile.set_rate(rate);
         }
         profile.tokens = self.tokens.read()?;
         Ok(Workload::Profile(profile))
