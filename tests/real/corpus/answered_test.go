@@ -23,7 +23,7 @@ var readPath = regexp.MustCompile(`^/(?:api|apis/([^/]+))/(v[^/]+)(?:/watch)?(?:
 
 // checkSource describes a request that was forwarded although a mirror had to serve it, or returns "". A mirror
 // must serve lists, watches and gets with a resourceVersion whenever upstream returns objects of a mirrored
-// resource in a supported encoding and weir can authorize the client.
+// resource in a supported encoding and weir can authorize the client, unless the request has an unknown part.
 func (p *comparer) checkSource(ctx context.Context, r row, request compare.Request, pair responsePair) string {
 	by := pair.got.Header.Get(client.AnsweredByHeader)
 	if p.weir.Plain || client.FromMirror(pair.got.Header) || !p.isMirrored(r, request) {
@@ -34,6 +34,12 @@ func (p *comparer) checkSource(ctx context.Context, r row, request compare.Reque
 		return err.Error()
 	}
 	if served == noObjects {
+		return ""
+	}
+	if want := sourceIfUnknown(request); want != "" {
+		if by != want {
+			return fmt.Sprintf("answered by %q, want %q", by, want)
+		}
 		return ""
 	}
 	switch by {
@@ -47,43 +53,11 @@ func (p *comparer) checkSource(ctx context.Context, r row, request compare.Reque
 			return ""
 		}
 	case "passed; encoding":
-		if !served.hasMirror(request) || hasUnknownMedia(request) {
-			return ""
-		}
-	case "passed; options":
-		if hasUnknownParameter(request) {
+		if !served.hasMirror(request) {
 			return ""
 		}
 	}
 	return fmt.Sprintf("answered by %q, want the mirror", by)
-}
-
-var (
-	knownParameter = regexp.MustCompile(`^(?:allowWatchBookmarks|continue|(?:field|label|shard)Selector|includeObject|limit|pretty|resourceVersion(?:Match)?|sendInitialEvents|timeout(?:Seconds)?|watch)$`)
-	// knownMedia matches one clause of an Accept header, without its spaces. It leaves out types other than application.
-	knownMedia = regexp.MustCompile(`^application/(?:\*|json|yaml|vnd\.kubernetes\.protobuf)(?:;(?:(?:as|charset|g|pretty|q|stream|sv|v)=[^;]*|[^;=]*))*$`)
-)
-
-// hasUnknownParameter reports whether the query has a parameter to which a later release could give a meaning.
-func hasUnknownParameter(request compare.Request) bool {
-	_, rawQuery, _ := strings.Cut(request.Path, "?")
-	query, _ := url.ParseQuery(rawQuery) // the valid pairs are returned beside an error
-	for name := range query {
-		if !knownParameter.MatchString(name) {
-			return true
-		}
-	}
-	return false
-}
-
-// hasUnknownMedia is like hasUnknownParameter, for the media types and parameters of the Accept header.
-func hasUnknownMedia(request compare.Request) bool {
-	for clause := range strings.SplitSeq(strings.ReplaceAll(request.Header.Get("Accept"), " ", ""), ",") {
-		if strings.HasPrefix(clause, "application/") && !knownMedia.MatchString(clause) {
-			return true
-		}
-	}
-	return false
 }
 
 // TestWrongResponseSourceIsDetected checks checkSource on forwarded requests that a mirror must and need not serve.
@@ -93,13 +67,13 @@ func TestWrongResponseSourceIsDetected(t *testing.T) {
 	}
 	p := newComparer(t)
 	const pods, partialPods = "/api/v1/pods?resourceVersion=0", `{"kind":"PartialObjectMetadataList","apiVersion":"meta.k8s.io/v1"}`
-	const table = `{"kind":"Table","apiVersion":"meta.k8s.io/v1"}`
+	const table, wholePods = `{"kind":"Table","apiVersion":"meta.k8s.io/v1"}`, `{"kind":"PodList","apiVersion":"v1"}`
 	for _, c := range []struct {
 		path, media, accept, body string
 		reason                    string
 		isWrong                   bool
 	}{
-		{pods, "application/json", "", `{"kind":"PodList","apiVersion":"v1"}`, "encoding", true},
+		{pods, "application/json", "", wholePods, "encoding", true},
 		{pods, "application/json", partial, partialPods, "encoding", true},
 		{pods + "&fieldSelector=metadata.name%3Da", "application/json", partial, partialPods, "encoding", true},
 		{pods + "&fieldSelector=spec.nodeName%3Da", "application/json", partial, partialPods, "encoding", false},
@@ -109,6 +83,12 @@ func TestWrongResponseSourceIsDetected(t *testing.T) {
 		{"/api/v1/secrets?resourceVersion=0", "application/json", tables, table, "encoding", false},
 		{"/api/v1/namespaces/orchard/pods/web?resourceVersion=0", "application/json", tables, table, "encoding", false},
 		{pods, "application/json", "v1beta1", `{"kind":"PartialObjectMetadataList","apiVersion":"meta.k8s.io/v1beta1"}`, "encoding", false},
+		{pods, "application/json", "", wholePods, "options", true},
+		{pods + "&later=1", "application/json", "", wholePods, "options", false},
+		{pods + "&later=1", "application/json", "", wholePods, "loading", true},
+		{pods + "&later=1&shardSelector=x", "application/json", "", wholePods, "options", true},
+		{pods, "application/json", "application/json;later=1", wholePods, "encoding", false},
+		{pods, "application/json", "application/json;drop=metadata.managedFields", wholePods, "encoding", true},
 		{pods, protobuf, protobuf, "k8s\x00\x0a\x0d\x0a\x02v1\x12\x07PodList", "encoding", true},
 		{"/api/v1/pods?watch=1&timeoutSeconds=1", protobuf + ";stream=watch", protobuf, "", "loading", true},
 		{"/api/v1/pods?watch=1&timeoutSeconds=1", "application/json", partial, "", "encoding", true},

@@ -151,6 +151,10 @@ func (p *comparer) check(ctx context.Context, r row, request compare.Request, wa
 	if problem := diffFromNote(r, want); problem != "" {
 		return fmt.Errorf("%s\n%s", r, problem)
 	}
+	// No ruling excuses this.
+	if client.FromMirror(got.Header) && sourceIfUnknown(request) != "" {
+		return fmt.Errorf("%s\na mirror has served a request with an unknown part", r)
+	}
 	problems := compare.Differences(w, g)
 	if len(problems) > 0 && p.isIntendedDifference(r, w, g) {
 		return nil

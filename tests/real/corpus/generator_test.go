@@ -86,6 +86,7 @@ var (
 		"application/vnd.kubernetes.protobuf;as=PartialObjectMetadata;g=meta.k8s.io;v=v1", "application/yaml", "*/*", "application/*", "text/html", "application/json;stream=watch", "application/cbor",
 		"APPLICATION/JSON", "application/json;q=0.1,application/yaml", "application/json;as=Table;v=v9;g=meta.k8s.io,application/json", "application/json; charset=utf-8", ",", "",
 		"application/json;pretty=1", "application/yaml,application/json", "text/*,*/*;q=0.1", "application/json;q=0", "application/json;as=Foo", "application",
+		"application/json;later=1", "application/json;drop=metadata.managedFields",
 	}
 	shards = []string{
 		"shardRange(object.metadata.uid, '0x0000000000000000', '0x8000000000000000')", "shardRange(object.metadata.uid, '0x8000000000000000', '0x10000000000000000')",
