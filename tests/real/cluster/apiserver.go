@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/modes"
 )
 
 // Instance is one kube-apiserver behind a TCP relay. Its address changes on restart; the relay's is stable.
@@ -31,12 +32,13 @@ type Instance struct {
 	address string
 }
 
-// The binaries an instance can run: the current kube-apiserver, the previous release, and the oldest
-// supported release. The gate provides the last two only for the jobs that name them.
+// The binaries an instance can run: the current kube-apiserver, the previous release, the oldest supported
+// release, and the newest release. The gate provides the last three only for the jobs that name them.
 const (
 	Newer  = "kube-apiserver"
 	Older  = "kube-apiserver-older"
 	Oldest = "kube-apiserver-oldest"
+	Newest = "kube-apiserver-newest"
 )
 
 // startTimeout is the startup timeout for one process. An apiserver needs 20 s on a cold, busy machine.
@@ -54,12 +56,16 @@ func (c *Cluster) newInstance(name string, flags ...string) (*Instance, error) {
 	if err != nil {
 		return nil, err
 	}
+	program := Newer
+	if modes.IsNewest() {
+		program = Newest
+	}
 	return &Instance{
 		Name:    name,
 		Relay:   relay,
 		Audit:   filepath.Join(c.Dir, name+".audit"),
 		cluster: c,
-		program: Newer,
+		program: program,
 		flags:   flags,
 	}, nil
 }

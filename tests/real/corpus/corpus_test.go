@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"weir.dev/tests/real/compare"
+	"weir.dev/tests/real/modes"
 )
 
 // TestCorpus replays the recorded requests. It runs first, because it needs the objects as prepare left them.
@@ -27,13 +28,18 @@ func TestCorpus(t *testing.T) {
 
 var (
 	notedStatus = regexp.MustCompile(`^\[(?:on: )?(\d{3})\b`)
+	newerStatus = regexp.MustCompile(`\(since 1\.\d+: (\d{3})\)$`)
 	notedItems  = regexp.MustCompile(`^\[[^\]]* n=(\d+)`)
 )
 
 // diffFromNote describes how upstream's response differs from the row's recorded note, or returns "". A
 // difference means that prepare did not create the state that the row tests.
 func diffFromNote(r row, want compare.Response) string {
-	if noted := notedStatus.FindStringSubmatch(r.note); noted != nil && noted[1] != strconv.Itoa(want.Status) {
+	status := notedStatus
+	if modes.IsNewest() && newerStatus.MatchString(r.note) {
+		status = newerStatus
+	}
+	if noted := status.FindStringSubmatch(r.note); noted != nil && noted[1] != strconv.Itoa(want.Status) {
 		return fmt.Sprintf("upstream returns %d, recorded: %s", want.Status, r.note)
 	}
 	noted := notedItems.FindStringSubmatch(r.note)

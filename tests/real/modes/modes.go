@@ -66,6 +66,9 @@ func HasLocalReplicas(proxy int) bool {
 // IsOldest reports whether weir runs against the oldest supported Kubernetes release.
 func IsOldest() bool { return os.Getenv("WEIR_RELEASE") == "oldest" }
 
+// IsNewest reports whether weir runs against the newest Kubernetes release, which install-newest.sh builds.
+func IsNewest() bool { return os.Getenv("WEIR_RELEASE") == "newest" }
+
 // InconsistencyDetectorEnv makes client-go's reflectors compare their store with an Exact list and panic on a difference. client-go reads
 // it while it is loaded, so it has to be there before the process starts.
 const InconsistencyDetectorEnv = "KUBE_WATCHLIST_INCONSISTENCY_DETECTOR"

@@ -137,8 +137,8 @@ func compareLists(t *testing.T, f encoding, path string) {
 	for page, token, limit := exact+"&limit=7", "first", 14; token != ""; limit *= 2 {
 		weirResult, upstreamResult := getMirroredAs(t, weir, f.list, page), getAs(t, upstream, f.list, page)
 		_, token = f.listMeta(t, upstreamResult.Body)
-		if modes.IsOldest() {
-			// Kubernetes 1.31 serves these pages from etcd, whose continue tokens have no leading slash.
+		if modes.IsOldest() || modes.IsNewest() {
+			// The key in these releases' continue tokens has no leading slash.
 			weirResult.Body = compare.MaskList(weirResult.Header.Get("Content-Type"), weirResult.Body)
 			upstreamResult.Body = compare.MaskList(upstreamResult.Header.Get("Content-Type"), upstreamResult.Body)
 		}

@@ -34,8 +34,14 @@ func TestMain(m *testing.M) {
 }
 
 func startPlane(ctx context.Context) (*cluster.Cluster, error) {
+	var flags []string
+	if modes.IsNewest() {
+		// The feature is on by default since 1.38, and the tests also need apiservers that ignore a shard selector.
+		flags = []string{"--feature-gates", "ShardedListAndWatch=false"}
+	}
 	var err error
 	plane, err = cluster.Start(ctx, cluster.Options{
+		Flags:   flags,
 		Mirrors: mirroredResources, Topology: cluster.TopologyFromEnv(), Gated: true, Plain: modes.IsPlain(), Fault: os.Getenv("WEIR_FAULT"),
 	})
 	return plane, err

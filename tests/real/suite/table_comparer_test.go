@@ -130,8 +130,8 @@ func (c *tableComparer) take(stream *client.Stream, events int) [][]byte {
 func (c *tableComparer) assertBetween(path string, before, got, after []byte) {
 	c.t.Helper()
 	mask := func(body []byte) []byte {
-		if modes.IsOldest() {
-			body = tableToken.ReplaceAll(body, nil) // it spells the key in a token differently
+		if modes.IsOldest() || modes.IsNewest() {
+			body = tableToken.ReplaceAll(body, nil) // they spell the key in a token differently
 		}
 		return clockCell.ReplaceAll(body, []byte("${1}#${3}"))
 	}
