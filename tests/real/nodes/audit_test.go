@@ -5,8 +5,10 @@ package nodes
 import (
 	"bytes"
 	"encoding/json"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -20,6 +22,7 @@ type readCounts struct {
 
 // auditedRead is a get, list or watch of objects.
 type auditedRead struct {
+	AuditID                  string
 	Verb, Stage, RequestURI  string
 	SourceIPs                []string
 	RequestReceivedTimestamp time.Time
@@ -27,8 +30,35 @@ type auditedRead struct {
 	line                     []byte
 }
 
+// isList includes streaming lists.
+func (r auditedRead) isList() bool {
+	return r.Verb == "list" || strings.Contains(r.RequestURI, "sendInitialEvents=true")
+}
+
 // auditedReads returns the reads that began since a time, and whose events contain the text.
-func auditedReads(t *testing.T, text string, since time.Time) (reads []auditedRead) {
+func auditedReads(t *testing.T, text string, since time.Time) []auditedRead {
+	t.Helper()
+	return slices.DeleteFunc(auditEvents(t, text, since), func(read auditedRead) bool {
+		return read.Verb == "watch" && read.Stage != "ResponseStarted"
+	})
+}
+
+// openWatches returns those of these reads that have not ended.
+func openWatches(t *testing.T, text string, since time.Time) []auditedRead {
+	t.Helper()
+	open := map[string]auditedRead{}
+	for _, event := range auditEvents(t, text, since) {
+		if event.Stage == "ResponseStarted" {
+			open[event.AuditID] = event
+		} else {
+			delete(open, event.AuditID)
+		}
+	}
+	return slices.Collect(maps.Values(open))
+}
+
+// auditEvents has a second event for each watch that has ended.
+func auditEvents(t *testing.T, text string, since time.Time) (reads []auditedRead) {
 	t.Helper()
 	log, err := os.ReadFile(filepath.Join(ownDir, "audit.log"))
 	check(t, err)
@@ -39,7 +69,7 @@ func auditedReads(t *testing.T, text string, since time.Time) (reads []auditedRe
 		read := auditedRead{line: line}
 		check(t, json.Unmarshal(line, &read))
 		isOfObjects := read.ObjectRef.Resource != "" && read.ObjectRef.Subresource == ""
-		if isOfObjects && !read.RequestReceivedTimestamp.Before(since) && (read.Verb != "watch" || read.Stage == "ResponseStarted") {
+		if isOfObjects && !read.RequestReceivedTimestamp.Before(since) {
 			reads = append(reads, read)
 		}
 	}
@@ -50,7 +80,7 @@ func auditedReads(t *testing.T, text string, since time.Time) (reads []auditedRe
 func (a *agents) upstreamReads(t *testing.T, since time.Time) (reads readCounts) {
 	t.Helper()
 	for _, read := range auditedReads(t, `"system:serviceaccount:`+a.namespace+`:default"`, since) {
-		if read.Verb == "list" || strings.Contains(read.RequestURI, "sendInitialEvents=true") {
+		if read.isList() {
 			reads.lists++
 		} else {
 			reads.watches++

@@ -10,6 +10,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -33,6 +34,9 @@ type image struct {
 	program string
 	as      string
 	args    []string
+	// files are further files of this machine, by their paths in the image.
+	files  map[string]string
+	asRoot bool
 }
 
 var libraryPath = regexp.MustCompile(`(/\S+) \(0x`)
@@ -89,6 +93,7 @@ func loadImages(dir string) error {
 func (i image) write(path string) error {
 	entrypoint := "/usr/local/bin/" + i.as
 	sources := map[string]string{entrypoint: i.program}
+	maps.Copy(sources, i.files)
 	// ldd fails for a static program, which needs no library.
 	libraries, _ := exec.Command("ldd", i.program).Output()
 	for _, match := range libraryPath.FindAllStringSubmatch(string(libraries), -1) {
@@ -114,11 +119,15 @@ func (i image) write(path string) error {
 		}
 		files[target[1:]] = content
 	}
+	user := "65532:65532"
+	if i.asRoot {
+		user = "0:0"
+	}
 	layer, layerErr := archive(files)
 	config, configErr := json.Marshal(map[string]any{
 		"architecture": runtime.GOARCH,
 		"os":           "linux",
-		"config":       map[string]any{"User": "65532:65532", "Entrypoint": append([]string{entrypoint}, i.args...), "Env": []string{"PATH=/usr/local/bin"}},
+		"config":       map[string]any{"User": user, "Entrypoint": append([]string{entrypoint}, i.args...), "Env": []string{"PATH=/usr/local/bin"}},
 		"rootfs":       map[string]any{"type": "layers", "diff_ids": []string{fmt.Sprintf("sha256:%x", sha256.Sum256(layer))}},
 	})
 	manifest, manifestErr := json.Marshal([]map[string]any{

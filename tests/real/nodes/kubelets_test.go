@@ -1,10 +1,10 @@
-// Kubelets and kube-proxy behind a weir that runs outside the cluster. They use one name, which has weir's address
-// first and the apiserver's last, so the cluster has already come up from cold without weir.
+// Kubelets that reach a weir outside the cluster through the forwarder as a static pod.
 
 package nodes
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -21,31 +21,35 @@ import (
 	"testing"
 	"time"
 
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"weir.dev/tests/real/cluster"
 )
 
 const (
-	hostAdmin = "127.0.0.1:9090"
+	kubeletGuide = "docs/guides/kubelets.md"
+
+	hostAddress = "192.0.2.1:6543"
+	hostAdmin   = "127.0.0.1:9090"
 	// kubeletPods is the number of pods that start and end in a measurement.
 	kubeletPods = 20
 )
 
 func TestKubelets(t *testing.T) {
-	if ownDir == "" {
-		t.Skip("restarts the kubelets, and reads the audit log")
-	}
+	needOwnNetwork(t)
+	loadHAProxy(t)
 	direct := kubeletWork(t)
 	t.Logf("without weir, a restart of %d kubelets and %d pods cause %v", ownNodes, kubeletPods, countByKind(direct))
 	forecast := forecastShare(t, direct)
 
 	cluster.UseDirectReads()
 	stop := startOnHost(t)
+	moveKubelets(t, hostAddress, sh(t, "cat "+ownDir+"/etc/kubernetes/pki/ca.crt"))
 	kubeletWork(t) // starts the mirrors
-	before := mirrorReads(t, "")
+	before := mirrorReads(t)
 	passed := kubeletWork(t)
-	served := mirrorReads(t, "") - before
+	served := mirrorReads(t) - before
 	streams := 0
 	for _, read := range passed {
 		if read.Verb != "get" {
@@ -60,21 +64,46 @@ func TestKubelets(t *testing.T) {
 	if math.Abs(share-forecast) > 0.1 {
 		t.Error("the forecast is off by more than 10 points")
 	}
-	restartOnNodes(t, "kube-proxy")
-	await(t, "kube-proxy's watch", func() error {
-		return errorUnless(mirrorReads(t, "endpointslices") > 0, "no mirror has served it")
-	})
 
 	stop()
-	stopped := time.Now()
 	runPods(t, 2)
-	assertNewServiceWorks(t)
+	awaitHeartbeats(t)
+}
+
+// moveKubelets follows the guide on each node, and moves the kubelets back when the test ends.
+func moveKubelets(t *testing.T, address, ca string) {
+	t.Helper()
+	for _, node := range ownNodeList(t) {
+		sh(t, fmt.Sprintf("cp --recursive --no-preserve=mode %s/deploy %s", checkout, node.home()))
+		prelude := fmt.Sprintf("WEIR=%s WEIR_CA=weir-ca.crt NODE=%s; systemctl() { echo > $2.stop; cat $2.stopped; }\n", address, node.name)
+		direct := node.sh(t, "cat /etc/kubernetes/kubelet.conf")
+		node.sh(t, prelude+"echo '"+ca+"' > $WEIR_CA\n"+block(t, kubeletGuide, "set-cluster"))
+		t.Cleanup(func() {
+			node.sh(t, prelude+block(t, kubeletGuide, "rm -r"))
+			if restored := node.sh(t, "cat /etc/kubernetes/kubelet.conf"); restored != direct {
+				t.Errorf("the kubeconfig of %s was not restored", node.name)
+			}
+			await(t, "the end of the static pod", func() error {
+				_, err := admin.CoreV1().Pods("kube-system").Get(context.Background(), "weir-kubelet-forwarder-"+node.name, metav1.GetOptions{})
+				return errorUnless(apierrors.IsNotFound(err), "it is there: %v", err)
+			})
+		})
+		await(t, "a mirror's response on "+node.name, func() error {
+			_, err := node.run(prelude + block(t, kubeletGuide, "spec.nodeName"))
+			return err
+		})
+	}
+}
+
+func awaitHeartbeats(t *testing.T) {
+	t.Helper()
+	began := time.Now()
 	await(t, "the nodes' heartbeats", func() error {
 		leases, err := admin.CoordinationV1().Leases("kube-node-lease").List(t.Context(), metav1.ListOptions{})
 		check(t, err)
 		renewed := 0
 		for _, lease := range leases.Items {
-			if lease.Spec.RenewTime.After(stopped) {
+			if lease.Spec.RenewTime.After(began) {
 				renewed++
 			}
 		}
@@ -101,9 +130,14 @@ func kubeletWork(t *testing.T) []auditedRead {
 // restartOnNodes returns once node.sh has ended the program on each node.
 func restartOnNodes(t *testing.T, program string) {
 	t.Helper()
-	for n := 1; n <= ownNodes; n++ {
-		sh(t, fmt.Sprintf("cd %s/node%d; echo > %s.stop; cat %[3]s.stopped", ownDir, n, program))
-	}
+	stopOnNodes(t, program)()
+}
+
+// stopOnNodes ends a program of node.sh on each node, until start is called.
+func stopOnNodes(t *testing.T, program string) (start func()) {
+	t.Helper()
+	sh(t, fmt.Sprintf(`for pipe in %s/node*/%s.stop; do echo > "$pipe"; done`, ownDir, program))
+	return func() { sh(t, fmt.Sprintf("cat %s/node*/%s.stopped", ownDir, program)) }
 }
 
 // runPods starts pods with a Secret and a config map each, and deletes them once they are ready.
@@ -162,11 +196,11 @@ func forecastShare(t *testing.T, reads []auditedRead) float64 {
 	return report.Kubelets.ServedWithPreload / report.Kubelets.Reads
 }
 
-// startOnHost starts weir as docs/guides/kubelets.md does, at the first address of the kubelets' name.
+// startOnHost starts weir as the guide does. The apiserver's certificate has the name that it needs.
 func startOnHost(t *testing.T) (stop func()) {
 	t.Helper()
 	weir := exec.Command(cluster.WeirBinary(), "serve", "--kubeconfig", filepath.Join(ownDir, "admin.conf"),
-		"--listen", "192.0.2.2:6443", "--admin", hostAdmin, "--preload", "secrets:protobuf",
+		"--listen", hostAddress, "--admin", hostAdmin, "--preload", "secrets:protobuf",
 		"--tls-cert-file", "apiserver.crt", "--tls-private-key-file", "apiserver.key", "--client-ca-file", "ca.crt",
 		"--proxy-client-cert-file", "front-proxy-client.crt", "--proxy-client-key-file", "front-proxy-client.key")
 	var log bytes.Buffer
@@ -184,14 +218,14 @@ func startOnHost(t *testing.T) (stop func()) {
 		}
 	})
 	await(t, "weir", func() error {
-		_, err := fetch("/readyz")
+		_, err := fetch(hostAdmin, "/readyz")
 		return err
 	})
 	return stop
 }
 
-func fetch(path string) (string, error) {
-	response, err := http.Get("http://" + hostAdmin + path)
+func fetch(address, path string) (string, error) {
+	response, err := (&http.Client{Timeout: 10 * time.Second}).Get("http://" + address + path)
 	if err != nil {
 		return "", err
 	}
@@ -203,17 +237,16 @@ func fetch(path string) (string, error) {
 	return string(body), errorUnless(response.StatusCode == http.StatusOK, "%s: %s", response.Status, body)
 }
 
-var mirrorSeries = regexp.MustCompile(`(?m)^weir_requests_total\{(.*source="mirror".*)\} (\d+)$`)
+var mirrorSeries = regexp.MustCompile(`(?m)^weir_requests_total\{.*source="mirror".*\} (\d+)$`)
 
-// mirrorReads returns the number of reads that mirrors have served, of the resources whose names start so.
-func mirrorReads(t *testing.T, resource string) (total int) {
+// mirrorReads returns the number of reads that mirrors have served.
+func mirrorReads(t *testing.T) (total int) {
 	t.Helper()
-	metrics, err := fetch("/metrics")
+	metrics, err := fetch(hostAdmin, "/metrics")
 	check(t, err)
 	for _, series := range mirrorSeries.FindAllStringSubmatch(metrics, -1) {
-		if count, _ := strconv.Atoi(series[2]); strings.Contains(series[1], `resource="`+resource) {
-			total += count
-		}
+		count, _ := strconv.Atoi(series[1])
+		total += count
 	}
 	return total
 }

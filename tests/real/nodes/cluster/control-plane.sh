@@ -24,10 +24,8 @@ ip link set lo up
 ip link add lan type bridge
 ip address add $host/24 dev lan
 ip link set lan up
-# Kubelets and kube-proxy use a name whose first address is that of a weir, which only one test starts.
-ip address add 192.0.2.2/24 dev lan
-printf '%s\n' '127.0.0.1 localhost' '192.0.2.2 control' "$host control" > /etc/hosts
-echo 'multi on' > /etc/host.conf
+# The nodes know the apiserver by a name that DNS lacks, as in many clusters of kubeadm.
+printf '%s\n' '127.0.0.1 localhost' "$host control" > /etc/hosts
 ip route add default dev lan
 echo 1 > /proc/sys/net/ipv4/ip_forward
 
@@ -62,7 +60,7 @@ rules:
 Y
 ./etcd --data-dir etcd-data --unsafe-no-fsync --log-level error > etcd.log 2>&1 &
 restartable kube-apiserver --etcd-servers http://127.0.0.1:2379 --bind-address $host --advertise-address $host --service-cluster-ip-range 10.96.0.0/16 \
-  --authorization-mode Node,RBAC --enable-admission-plugins NodeRestriction \
+  --authorization-mode Node,RBAC --enable-admission-plugins NodeRestriction --allow-privileged \
   --tls-cert-file $pki/apiserver.crt --tls-private-key-file $pki/apiserver.key --client-ca-file $pki/ca.crt \
   --kubelet-client-certificate $pki/apiserver-kubelet-client.crt --kubelet-client-key $pki/apiserver-kubelet-client.key \
   --kubelet-preferred-address-types InternalIP --service-account-issuer https://kubernetes.default.svc.cluster.local \
@@ -94,9 +92,10 @@ C
 coredns -conf Corefile > coredns.log 2>&1 &
 
 for n in $(seq "$nodes"); do
-  mkdir "node$n"
-  phase kubeconfig kubelet --node-name "node$n" --kubeconfig-dir "$dir/node$n"
-  sed -i "s/$host:6443/control:6443/" "node$n/kubelet.conf"
+  mkdir -p "node$n"/kubernetes/{manifests,pki}
+  cp $pki/ca.crt "node$n/kubernetes/pki"
+  phase kubeconfig kubelet --node-name "node$n" --kubeconfig-dir "$dir/node$n/kubernetes"
+  sed -i "s/$host:6443/control:6443/" "node$n/kubernetes/kubelet.conf"
   sed "s/$host:6443/control:6443/" admin.conf > "node$n/kube-proxy.conf"
   ip netns add "node$n"
   ip link add "node$n" type veth peer name eth0 netns "node$n"

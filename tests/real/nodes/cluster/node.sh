@@ -10,6 +10,7 @@ mount --rbind "${tools:?}/.." tools
 mount --bind var /var
 mkdir -p "$(dirname "$tools")"
 mount --rbind tools "$(dirname "$tools")"
+mount --bind kubernetes /etc/kubernetes
 mount -t tmpfs none /run
 mount --make-rshared /
 ip link set lo up
@@ -50,6 +51,7 @@ imageGCHighThresholdPercent: 100
 clusterDNS: [192.0.2.1]
 clusterDomain: cluster.local
 resolvConf: ""
+staticPodPath: /etc/kubernetes/manifests
 volumePluginDir: /var/lib/volume-plugins
 authentication: {x509: {clientCAFile: /etc/kubernetes/pki/ca.crt}}
 Y
@@ -61,5 +63,5 @@ done
 
 restartable kube-proxy --kubeconfig kube-proxy.conf --proxy-mode nftables --cluster-cidr 10.244.0.0/16 --conntrack-max-per-core 0 \
   --conntrack-tcp-timeout-established 0 --conntrack-tcp-timeout-close-wait 0 &
-restartable kubelet --config kubelet.yaml --kubeconfig kubelet.conf --node-ip "192.0.2.1$n" &
+restartable kubelet --config kubelet.yaml --kubeconfig /etc/kubernetes/kubelet.conf --node-ip "192.0.2.1$n" &
 wait
