@@ -11,7 +11,7 @@ use weir_upstream::{Instance, Role, Upstream};
 /// Major and minor version. Older apiservers cannot serve consistent reads from their watch cache.
 pub(crate) const OLDEST_SUPPORTED: [u32; 2] = [1, 31];
 /// The newest release that the tests run against.
-pub(crate) const NEWEST_TESTED: [u32; 2] = [1, 37];
+pub(crate) const NEWEST_TESTED: [u32; 2] = [1, 38];
 /// An apiserver that starts together with weir gets five minutes to respond.
 const MAX_ATTEMPTS: u32 = 30;
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -78,7 +78,7 @@ mod tests {
         for old in ["v1.30.14", "v1.29.4-eks-036c24b", "v1.25.0+k3s1", "v1.9.3"] {
             assert!(is_unsupported(old), "{old}");
         }
-        for other in ["v1.31.0-gke.1", "v1.37.2", "v1.100.0", "v2.0.0", "", "devel"] {
+        for other in ["v1.31.0-gke.1", "v1.38.0-rc.0", "v1.100.0", "v2.0.0", "", "devel"] {
             assert!(!is_unsupported(other), "{other}");
             assert_eq!(is_untested(other), ["v1.100.0", "v2.0.0"].contains(&other), "{other}");
         }
