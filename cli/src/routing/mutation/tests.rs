@@ -138,6 +138,7 @@ fn a_pod_that_would_break_is_left_alone() {
     let affinity =
         "spec affinity nodeAffinity requiredDuringSchedulingIgnoredDuringExecution nodeSelectorTerms";
     let secret = json!({"secret": {"name": "s", "secretName": "s"}});
+    let trust_bundle = json!({"clusterTrustBundle": {"path": "ca.crt"}});
     let cases = [
         (labelled(pod(), "Preferred"), "none of"),
         (set("metadata annotations kubernetes.io/config.mirror", "hash".into()), "static pod"),
@@ -164,7 +165,8 @@ fn a_pod_that_would_break_is_left_alone() {
         ),
         (mounting(pod(), &format!("{DIRECTORY}/"), projected(&[token()])), "cannot replace"),
         (mounting(pod(), "/own", projected(&[token(), secret])), "cannot replace"),
-        (mounting(pod(), "/own", projected(&[token(), json!({"clusterTrustBundle": {}})])), "cannot replace"),
+        (mounting(pod(), "/own", projected(&[token(), trust_bundle.clone()])), "cannot replace"),
+        (set("spec volumes 0 projected sources 1", trust_bundle), "has a ClusterTrustBundle"),
         (mounting(pod(), "/own", root_ca()), "apart from a token"),
         (mounting(pod(), "/own", projected(&[root_ca()])), "apart from a token"),
         (set("spec containers 0 env", json!([from_root])), "from a variable"),

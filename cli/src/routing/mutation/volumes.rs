@@ -81,7 +81,9 @@ fn check_mount(volume: &Value, path: &str) -> Result<bool, String> {
         token.is_object() && token["audience"].as_str().is_none_or(str::is_empty)
     };
     if is_in_cluster_path(path) || (sources.iter().any(is_api_token) && sources.iter().any(may_hold_ca)) {
-        return Err(format!("weir cannot replace the {CA_FILE} of its volume {}", name_of(volume)));
+        let origin =
+            if sources.iter().any(is_trust_bundle) { ", which has a ClusterTrustBundle" } else { "" };
+        return Err(format!("weir cannot replace the {CA_FILE} of its volume {}{origin}", name_of(volume)));
     }
     Ok(false)
 }
@@ -106,8 +108,13 @@ fn is_in_cluster_path(path: &str) -> bool {
 fn may_hold_ca(source: &Value) -> bool {
     let is_ca = |file: &Value| file["path"] == CA_FILE;
     let mut files = ["configMap", "secret", "downwardAPI"].into_iter().filter_map(|kind| source.get(kind));
-    source["clusterTrustBundle"].is_object()
+    is_trust_bundle(source)
         || files.any(|files| items(&files["items"]).is_empty() || items(&files["items"]).iter().any(is_ca))
+}
+
+/// With the feature gate `KubeAPIServerWorkloadsTrust`, ServiceAccount admission gives every pod such a source.
+fn is_trust_bundle(source: &Value) -> bool {
+    source["clusterTrustBundle"].is_object()
 }
 
 /// Whether a volume, or a source of a projected one, is the cluster's bundle.
