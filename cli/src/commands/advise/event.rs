@@ -8,6 +8,8 @@ use weir_proxy::request::{ReadRequest, Target};
 
 /// The verbs of reads.
 pub(super) const VERBS: [&str; 3] = ["get", "list", "watch"];
+/// The largest page that a proxy reads upstream without a proof.
+const MAX_SMALL_LIMIT: u64 = 200;
 
 /// The fields of an audit event that the forecast uses. Absent ones are empty or 0.
 #[derive(Debug, Default)]
@@ -89,12 +91,34 @@ impl Event {
             404 if is_get => Some(PassReason::NotFound),
             404 | 405 => Some(PassReason::NotMirrored),
             410 => Some(PassReason::TooOld),
+            _ if is_small_consistent_list(read) && !self.is_of_a_fleet(read) => Some(PassReason::Freshness),
             _ => None,
         }
     }
+
+    /// Whether each node sends such a read. These share a proof, so a mirror serves them.
+    fn is_of_a_fleet(&self, read: &ReadRequest) -> bool {
+        let selects_a_node =
+            read.query.get("fieldSelector").is_some_and(|fields| fields.contains("spec.nodeName="));
+        selects_a_node || self.user.starts_with("system:node:")
+    }
 }
 
-/// In a cluster, discovery tells. A log does not, so these are the well-known cases.
+/// A log has no sizes, so a list counts as small if a namespace, a selector or a low limit narrows it.
+fn is_small_consistent_list(read: &ReadRequest) -> bool {
+    let Target::Collection { namespace, .. } = &read.target else { return false };
+    let is_set = |name| read.query.get(name).is_some_and(|value| !value.is_empty());
+    if read.is_watch() || is_set("resourceVersion") || is_set("continue") {
+        return false;
+    }
+    let limit = read.query.get("limit").and_then(|limit| limit.parse::<u64>().ok());
+    namespace.is_some()
+        || is_set("labelSelector")
+        || is_set("fieldSelector")
+        || limit.is_some_and(|limit| (1..=MAX_SMALL_LIMIT).contains(&limit))
+}
+
+/// Whether a resource is one of the well-known ones without the verb `watch`. An audit log has no discovery data.
 fn cannot_be_watched(resource: &GroupResource) -> bool {
     resource.group.ends_with("metrics.k8s.io") || &*resource.resource == "componentstatuses"
 }

@@ -13,11 +13,12 @@ use crate::names::mirrored_on_demand;
 use crate::report::text::Text;
 use crate::routing::install::is_label;
 
-const ASSUMPTIONS: [&str; 6] = [
+const ASSUMPTIONS: [&str; 7] = [
     "Audit events have no Accept header. Clients are taken to ask for JSON or protobuf, not Tables or YAML.",
     "They have no sizes either. Every read counts as one, although a large list costs far more than a get.",
     "Every client uses weir, and each resource that is watched, or listed twice, has a loaded mirror.",
     "Gets without a resourceVersion are passed through. In a large cluster a busy mirror serves many of them.",
+    "Consistent lists with a namespace, a selector or a low limit are passed through, unless each node sends one.",
     "Groups that are not built in hold custom resources, except the metrics APIs.",
     "The audit policy records all reads. Those that it omits are missing from every share.",
 ];

@@ -208,6 +208,13 @@ fn a_read_is_passed_for_the_reason_that_weir_would_give() {
     for (request, expected) in [
         (get("?resourceVersion=0"), None),
         (event(SHOP, "list", PODS), None),
+        (event(SHOP, "list", "/api/v1/pods?limit=500"), None),
+        (event(SHOP, "list", "/api/v1/pods?limit=1"), Some("freshness")),
+        (event(SHOP, "list", "/api/v1/pods?labelSelector=app%3Dcart"), Some("freshness")),
+        (event(SHOP, "list", "/api/v1/namespaces/shop/pods"), Some("freshness")),
+        (event(SHOP, "list", "/api/v1/namespaces/shop/pods?resourceVersion=0"), None),
+        (event(SHOP, "list", "/api/v1/pods?fieldSelector=spec.nodeName%3Da"), None),
+        (event("system:node:a", "list", "/api/v1/namespaces/shop/pods"), None),
         (get(""), Some("freshness")),
         (get("?resourceVersion=0&laterFilter=x"), Some("options")),
         (failed(get("?resourceVersion=0"), 404), Some("not found here")),

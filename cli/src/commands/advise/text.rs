@@ -37,7 +37,7 @@ pub(super) fn render(report: &Report) -> String {
         "Route these workloads first, and restart their pods. A namespace's label applies to all its pods:";
     add_clients(&mut lines, title, "COMMAND", &report.route);
     if report.kubelets.reads > 0 {
-        let advice = "see docs/guides/kubelets.md; nodes that may run weir stay direct".to_owned();
+        let advice = "through the forwarder on each node; see docs/guides/kubelets.md".to_owned();
         let kubelets = Client { user: KUBELETS.into(), counts: report.kubelets, advice };
         add_clients(&mut lines, "Kubelets are moved by their kubeconfig:", "HOW", &[kubelets]);
     }
