@@ -1,7 +1,7 @@
 //! Routes pods to weir: the change to a pod, the webhook that applies it, and the fallback to the apiserver.
 //!
 //! A routed pod calls [`API_NAME`], trusts the CAs of the cluster and of weir, and resolves the name to one of weir's
-//! Services. See docs/decisions/0032-routing-pods.md.
+//! Services. See docs/decisions.md.
 
 mod admission;
 pub(crate) mod client;

@@ -25,7 +25,7 @@ const DEFAULT_REPLICA_BYTES: u64 = 1 << 30;
 const EXAMPLES: &str = "\
 Examples:
   # Serve clients from two shard nodes on this machine.
-  weir proxy --node 0/2=127.0.0.1:7000 --node 1/2=127.0.0.1:7001 --write-kubeconfig weir.kubeconfig
+  weir proxy --node 0/2=127.0.0.1:7000 --node 1/2=127.0.0.1:7001 --write-kubeconfig ~/.kube/weir.kubeconfig
 
   # Run in a pod, and find the shard nodes through a headless Service.
   weir proxy --in-cluster --nodes-dns weir-shards.weir.svc:7443 --shards 2 \\

@@ -13,8 +13,8 @@ use crate::process::{Process, print_ready};
 const EXAMPLES: &str = "\
 Examples:
   # Try weir in front of the current context's cluster.
-  weir serve --mirror pods --write-kubeconfig weir.kubeconfig
-  kubectl --kubeconfig weir.kubeconfig get pods -A
+  weir serve --mirror pods --write-kubeconfig ~/.kube/weir.kubeconfig
+  kubectl --kubeconfig ~/.kube/weir.kubeconfig get pods -A
 
   # Serve other machines from a pod, with metrics and health checks.
   weir serve --in-cluster --listen 0.0.0.0:6443 --admin 0.0.0.0:9090 \\
