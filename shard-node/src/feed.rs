@@ -1,9 +1,21 @@
 //! The feed: lists and watches one mirror's resource on one upstream instance, and delivers it to shards.
 //!
-//! * [`ring`] buffers recent events, so that the upstream watch never waits for a subscriber.
-//! * [`plan`] decides which instance to read, and whether to list or watch.
-//! * [`reflector`] carries that out with [`list`] and [`watch`], and fetches for late subscribers.
-//! * [`verify`] checks on every new connection that upstream's history is unchanged.
+//! Read the modules in this order. The first five rows are the path of an event.
+//!
+//! | module | holds |
+//! |---|---|
+//! | [`ring`] | the recent events, so that the upstream watch never waits for a subscriber |
+//! | [`handle`], [`subscription`] | the state that the reflector shares with its subscribers |
+//! | [`plan`] | the choice of the instance to read, and whether to list or watch |
+//! | [`reflector`] | the loop that carries that out |
+//! | `connection`, [`request`], [`list`], `page_retry`, [`watch`], `error` | its requests to one instance |
+//! | [`discovery`], `facts` | what upstream says about the resource, and how it formats responses |
+//! | `definition`, `api_service`, `object_watch` | the CRD and the APIService of a custom resource, and their changes |
+//! | [`verify`], [`consistency`] | the checks for a restored etcd, and that the shards hold what upstream does |
+//! | [`freshness`] | the probes behind a consistent read |
+//! | `side_requests`, `gap` | further lists and watches, for a catch-up or a subscriber that is behind |
+//! | `idle`, `restarts` | the probes that keep a quiet feed's position recent |
+//! | `health`, [`metrics`] | the feed's status |
 
 mod api_service;
 mod connection;

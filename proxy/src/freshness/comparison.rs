@@ -135,13 +135,18 @@ impl<'a> Comparison<'a> {
 async fn probe_scope(mirror: &Mirror, scope: &Scope) -> Scope {
     let namespace = Scope { namespace: scope.namespace.clone(), name: None };
     if !scope.is_one_object(mirror.spec().is_namespaced) {
-        let is_crowd = mirror.namespace_reads().record_read(scope.namespace.as_ref()) >= Some(CROWD_OBJECTS);
+        let max_shared = mirror.namespace_reads().record_read(scope.namespace.as_ref());
+        let is_crowd = max_shared.is_some_and(|objects| objects >= CROWD_OBJECTS);
         return if is_crowd { Scope::default() } else { namespace };
     }
     let reads = mirror.point_reads();
     let may_probe_by_name = reads.try_probe_by_name(scope.namespace.as_ref());
-    let max_shared = reads.record_read(scope.namespace.as_ref());
-    if let Some(max_shared) = max_shared.max((!may_probe_by_name).then_some(MAX_COMPARED_SCOPE))
+    let mut max_shared = reads.record_read(scope.namespace.as_ref());
+    if !may_probe_by_name {
+        // The namespace would be listed otherwise, so a whole resource of a comparable size is no worse.
+        max_shared = Some(max_shared.unwrap_or(0).max(MAX_COMPARED_SCOPE));
+    }
+    if let Some(max_shared) = max_shared
         && let Some(objects) = collection_size(mirror).await
         && objects <= max_shared
     {

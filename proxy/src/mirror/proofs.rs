@@ -3,6 +3,7 @@
 //! probes.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -72,13 +73,13 @@ pub struct Proofs {
     metrics: ProofMetrics,
     resource: String,
     timeout: Duration,
-    /// Each read that is being proved holds a reference.
-    in_progress: Arc<()>,
+    /// The number of reads that are being proved.
+    in_progress: Arc<AtomicUsize>,
     last_large_comparison: Arc<Mutex<Option<Instant>>>,
 }
 
 /// Counts a read as being proved until dropped.
-pub(crate) struct ProofGuard(Arc<()>);
+pub(crate) struct ProofGuard(Arc<AtomicUsize>);
 
 impl Proof {
     /// The value in metric labels and in the `Weir-Answered-By` header.
@@ -155,6 +156,7 @@ impl Proofs {
 
     /// Registers a read that is being proved.
     pub(crate) fn start(&self) -> ProofGuard {
+        self.in_progress.fetch_add(1, Ordering::Relaxed);
         ProofGuard(self.in_progress.clone())
     }
 
@@ -179,8 +181,13 @@ impl Proofs {
 impl ProofGuard {
     /// Whether another read of the mirror is being proved.
     pub(crate) fn has_concurrent_reads(&self) -> bool {
-        // One reference is this guard's, and one is the mirror's.
-        Arc::strong_count(&self.0) > 2
+        self.0.load(Ordering::Relaxed) > 1
+    }
+}
+
+impl Drop for ProofGuard {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

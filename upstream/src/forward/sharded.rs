@@ -31,7 +31,8 @@ use crate::{
     upstream::{Affinity, Upstream},
 };
 
-/// weir lists the first of these that it may. Its own roles allow the first.
+/// The lists with which weir checks an instance under its own identity. It tries them in order until one is not forbidden.
+/// The chart's roles allow the first.
 const OWN_LISTS: [&str; 3] = [
     "/apis/rbac.authorization.k8s.io/v1/clusterroles",
     "/api/v1/namespaces/default/pods",

@@ -113,7 +113,9 @@ impl Hubs {
                 return Some(due);
             }
             self.deferred.pop_first();
-            self.open.get_mut(&id).into_iter().for_each(|open_hub| open_hub.wake(now));
+            if let Some(open_hub) = self.open.get_mut(&id) {
+                open_hub.wake(now);
+            }
         }
     }
 
