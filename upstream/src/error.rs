@@ -4,7 +4,7 @@
 use std::{error::Error, fmt, io, path::PathBuf};
 
 use kube::config::{InClusterError, KubeconfigError};
-use rustls::CertificateError;
+use rustls::{AlertDescription, CertificateError};
 
 /// The reason why the configuration cannot be loaded. With its sources, it names the cause and the remedy.
 #[derive(Debug)]
@@ -329,7 +329,9 @@ impl ForwardError {
 }
 
 fn tls_remedy(error: &rustls::Error) -> Option<&'static str> {
-    use CertificateError::{ExpiredContext, NotValidForNameContext, NotValidYetContext};
+    use CertificateError::{
+        BadSignature, ExpiredContext, NotValidForNameContext, NotValidYetContext, UnknownIssuer,
+    };
     match error {
         rustls::Error::InvalidCertificate(NotValidForNameContext { .. }) => {
             Some("set tls-server-name in the kubeconfig to a subjectAltName of the apiserver's certificate")
@@ -337,8 +339,17 @@ fn tls_remedy(error: &rustls::Error) -> Option<&'static str> {
         rustls::Error::InvalidCertificate(ExpiredContext { .. } | NotValidYetContext { .. }) => {
             Some("check the clock, or renew the apiserver's certificate")
         }
-        rustls::Error::InvalidCertificate(_) => Some(
+        rustls::Error::InvalidCertificate(UnknownIssuer | BadSignature) => Some(
             "set certificate-authority in the kubeconfig to the CA that signed the apiserver's certificate",
+        ),
+        rustls::Error::InvalidCertificate(_) => Some(
+            "renew the apiserver's certificate or its CA, which is invalid or has an unsupported algorithm; weir \
+             does not support ML-DSA or P-521 keys",
+        ),
+        // A server sends this alert if the client offers no algorithm that fits its key.
+        rustls::Error::AlertReceived(AlertDescription::HandshakeFailure) => Some(
+            "check the key of the apiserver's certificate, and its cipher suites; weir does not support ML-DSA or \
+             P-521 keys",
         ),
         rustls::Error::InvalidMessage(_) => {
             Some("the server does not speak TLS; check its port, or use http://")

@@ -13,6 +13,9 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use super::chain::{Chain, ChainError, Purpose, Roots};
 use super::{Certificate, TlsError, certificates, signature};
 
+/// The name in the self-signed certificate with which kube-apiserver serves its own clients.
+const APISERVER_LOOPBACK: &str = "apiserver-loopback-client";
+
 /// Fails the handshake unless the other side presents a valid chain.
 #[derive(Debug)]
 pub(crate) struct Verifier(pub(crate) Roots);
@@ -103,7 +106,14 @@ impl ServerCertVerifier for Verifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.verify(Chain { leaf, intermediates }, Purpose::Server, now)?;
+        self.verify(Chain { leaf, intermediates }, Purpose::Server, now).map_err(|error| {
+            // kube-apiserver falls back to that certificate if no offered algorithm fits the key of its serving
+            // certificate. Another CA would not help.
+            if host_names(leaf) == [APISERVER_LOOPBACK] {
+                return CertificateError::Other(OtherError(Arc::new(ChainError::UnsupportedAlgorithm)));
+            }
+            error
+        })?;
         if !is_valid_for(leaf, name) {
             let presented = host_names(leaf);
             return Err(

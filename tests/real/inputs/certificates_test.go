@@ -9,6 +9,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"net/http"
+	"net/http/httptest"
 	"regexp"
 	"strings"
 	"testing"
@@ -80,6 +81,47 @@ func selfSigned(curve elliptic.Curve, notAfter time.Time) (tls.Certificate, erro
 	template := &x509.Certificate{NotBefore: time.Now().Add(-time.Hour), NotAfter: notAfter, DNSNames: []string{"localhost"}}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, err
+}
+
+// P-521 stands for every kind of key that weir lacks. ML-DSA, which needs a newer Go, fails in the same ways.
+func TestAnUnsupportedKeyOfTheAPIServerIsExplained(t *testing.T) {
+	t.Parallel()
+	ca, err := selfSigned(elliptic.P521(), time.Now().Add(time.Hour))
+	check(t, err)
+	issuer, err := x509.ParseCertificate(ca.Certificate[0])
+	check(t, err)
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	check(t, err)
+	template := &x509.Certificate{NotBefore: issuer.NotBefore, NotAfter: issuer.NotAfter, DNSNames: []string{"localhost"}}
+	leaf, err := x509.CreateCertificate(rand.Reader, template, issuer, key.Public(), ca.PrivateKey)
+	check(t, err)
+	// kube-apiserver also has this certificate, and Go presents it to a client that sends no server name.
+	template.Subject.CommonName, template.DNSNames = "loopback", []string{"apiserver-loopback-client"}
+	loopback, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	check(t, err)
+	pair := func(der []byte) tls.Certificate { return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key} }
+	const byName, renew = ", tls-server-name: localhost", `UnsupportedAlgorithm.*renew the apiserver's certificate or its CA`
+	for _, c := range []struct {
+		name             string
+		pairs            []tls.Certificate
+		cluster, message string
+	}{
+		{"its own, by name", []tls.Certificate{ca, pair(loopback)}, byName, `HandshakeFailure.*check the key of the apiserver's certificate`},
+		{"its own, by address", []tls.Certificate{ca, pair(loopback)}, "", renew},
+		{"its CA's", []tls.Certificate{pair(leaf)}, byName, renew},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			apiserver := httptest.NewUnstartedServer(nil)
+			apiserver.TLS = &tls.Config{Certificates: c.pairs}
+			apiserver.StartTLS()
+			defer apiserver.Close()
+			h := newHome(t)
+			h.write(".kube/ca.crt", encode(ca.Certificate))
+			h.write(defaultPath, kubeconfig("server: '"+apiserver.URL+"', certificate-authority: ca.crt"+c.cluster, withToken))
+			w := h.serve("localhost:0")
+			w.await(w.log, "WARN.*"+c.message+".*does not support ML-DSA")
+		})
+	}
 }
 
 func TestAnIgnoredCertificateIsExplained(t *testing.T) {
