@@ -3,6 +3,8 @@
 //! A segment is recognized by the fingerprints of its objects. They cover the bytes, so neither a restore nor a release
 //! that serializes differently can make an entry wrong.
 
+pub(crate) mod fetches;
+
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +16,7 @@ use moka::policy::EvictionPolicy;
 use weir_core::internal::Fingerprint;
 use weir_core::{MirrorId, Object};
 
+use self::fetches::{Fetch, Fetches};
 use crate::shards::item::Item;
 
 /// The least capacity in bytes: about 2 GB of pods, at one fifteenth of their size.
@@ -27,7 +30,10 @@ const BYTES_PER_ENTRY: usize = 256;
 
 /// The segments of all mirrors in a process. Clones share the cache.
 #[derive(Clone, Debug)]
-pub(crate) struct SegmentCache(Cache<Key, Arc<Entry>>);
+pub(crate) struct SegmentCache {
+    entries: Cache<Key, Arc<Entry>>,
+    fetches: Fetches,
+}
 
 /// One mirror's part of the cache.
 #[derive(Clone, Debug)]
@@ -48,7 +54,7 @@ pub(crate) enum Framing {
 }
 
 /// Leaves out the objects' versions, so that an update replaces its segment and leaves no garbage.
-#[derive(Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Key {
     framing: Framing,
     /// A hash of the mirror and the uids. A collision costs a compression.
@@ -73,15 +79,19 @@ impl SegmentCache {
             u32::try_from(bytes).unwrap_or(u32::MAX)
         };
         let builder = Cache::builder().eviction_policy(EvictionPolicy::lru());
-        Self(builder.weigher(weight).max_capacity(bytes).time_to_idle(IDLE_TIMEOUT).build())
+        let entries = builder.weigher(weight).max_capacity(bytes).time_to_idle(IDLE_TIMEOUT).build();
+        Self { entries, fetches: Fetches::default() }
     }
 
     /// Whether to cache a segment. If a full cache took them all, a long list would evict each one before its next use.
     fn admits(&self, key: &Key) -> bool {
         // The size lags behind the last insertions.
-        let has_room =
-            self.0.policy().max_capacity().is_none_or(|bytes| self.0.weighted_size() < bytes - bytes / 8);
-        has_room || self.0.contains_key(key) || rand::random_ratio(1, ADMISSION_ODDS)
+        let has_room = self
+            .entries
+            .policy()
+            .max_capacity()
+            .is_none_or(|bytes| self.entries.weighted_size() < bytes - bytes / 8);
+        has_room || self.entries.contains_key(key) || rand::random_ratio(1, ADMISSION_ODDS)
     }
 
     pub(crate) fn of(&self, id: &MirrorId) -> MirrorSegments {
@@ -93,21 +103,21 @@ impl SegmentCache {
     /// The cached bytes.
     pub(crate) fn bytes(&self) -> usize {
         // Pending only if another caller is already applying the evictions.
-        let _ = self.0.run_pending_tasks().now_or_never();
-        usize::try_from(self.0.weighted_size()).unwrap_or(usize::MAX)
+        let _ = self.entries.run_pending_tasks().now_or_never();
+        usize::try_from(self.entries.weighted_size()).unwrap_or(usize::MAX)
     }
 
     /// Evicts an eighth of the segments, so that lists keep the rest at the memory limit. Returns the bytes freed.
     pub(super) fn shrink(&self) -> usize {
         let before = self.bytes();
-        for (key, _) in self.0.iter().take(self.0.entry_count() as usize / 8) {
-            let _ = self.0.invalidate(&*key).now_or_never();
+        for (key, _) in self.entries.iter().take(self.entries.entry_count() as usize / 8) {
+            let _ = self.entries.invalidate(&*key).now_or_never();
         }
         before.saturating_sub(self.bytes())
     }
 
     pub(super) fn clear(&self) {
-        self.0.invalidate_all();
+        self.entries.invalidate_all();
     }
 }
 
@@ -115,12 +125,17 @@ impl MirrorSegments {
     /// The compressed form of `items`, if it is cached.
     pub(crate) async fn get(&self, framing: Framing, items: &[Item]) -> Option<Bytes> {
         let key = self.key(framing, items.iter().map(Item::uid_hash));
-        let entry = self.cache.0.get(&key).await?;
+        let entry = self.cache.entries.get(&key).await?;
         items
             .iter()
             .map(Item::fingerprint)
             .eq(entry.objects.iter().copied())
             .then(|| entry.compressed.clone())
+    }
+
+    /// Decides who fetches the objects of `items`, which are not cached.
+    pub(crate) fn join_fetch(&self, framing: Framing, items: &[Item]) -> Fetch {
+        self.cache.fetches.join(self.key(framing, items.iter().map(Item::uid_hash)))
     }
 
     fn key(&self, framing: Framing, uid_hashes: impl Iterator<Item = u64>) -> Key {
@@ -142,7 +157,7 @@ impl MirrorSegments {
             return compress();
         }
         let make = async { Arc::new(Entry { objects: objects.clone(), compressed: compress() }) };
-        let entry = self.cache.0.entry(key).or_insert_with_if(make, |cached| cached.objects != objects);
+        let entry = self.cache.entries.entry(key).or_insert_with_if(make, |cached| cached.objects != objects);
         let entry = entry.await.into_value();
         // A concurrent caller may have made the entry at another revision.
         if entry.objects == objects { entry.compressed.clone() } else { compress() }

@@ -1,5 +1,5 @@
 //! Turns the items of a response into the compressed segments that all responses share. Only the objects of segments that
-//! are not cached are fetched from shard nodes.
+//! are not cached are fetched from shard nodes, once for the responses that need them at the same time.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,8 +12,9 @@ use super::body::Segments;
 use super::gzip::{MIN_COMPRESSED, block, own_block};
 use super::segmenter::Segmenter;
 use crate::flow_control::cpu::coop;
+use crate::mirror::segment_cache::fetches::{Fetch, OtherFetch, OwnFetch};
 use crate::mirror::segment_cache::{Framing, MirrorSegments};
-use crate::shards::item::{Item, objects_of};
+use crate::shards::item::{Item, items_of, objects_of};
 use crate::shards::snapshot::Snapshot;
 
 /// Missing segments that are neighbors are fetched together up to this size, which a slow client then holds.
@@ -45,6 +46,8 @@ pub(super) struct Segment {
     pub(super) items: Vec<Item>,
     framing: Framing,
     cached: Option<Bytes>,
+    /// Keeps the objects that this response has fetched on offer, until the segment is cached.
+    own_fetch: Option<OwnFetch>,
 }
 
 impl SharedSegments {
@@ -73,23 +76,55 @@ impl SharedSegments {
     /// Makes at least one more segment ready. Returns false if there is none.
     pub(super) async fn read_ahead<S: ItemSource>(&mut self, source: &mut S) -> Result<bool, S::Error> {
         let start = self.ready.len();
-        let mut missing = start..start;
         let mut missing_bytes = 0;
+        let mut other_fetch = None;
+        // A run of segments that this response fetches, and at most one behind it that it does not.
         while missing_bytes < MAX_FETCHED_BYTES
-            && missing.end == self.ready.len()
-            && let Some(segment) = self.cut(source).await?
+            && let Some(mut segment) = self.cut(source).await?
         {
-            if segment.cached.is_none() && segment.items.iter().any(Item::is_entry) {
-                missing.end += 1;
-                missing_bytes += segment.length();
+            if segment.lacks_objects() {
+                match self.cache.join_fetch(segment.framing, &segment.items) {
+                    Fetch::Own(fetch) => segment.own_fetch = Some(fetch),
+                    Fetch::Other(fetch) => other_fetch = Some(fetch),
+                }
             }
+            let is_own = segment.own_fetch.is_some();
+            missing_bytes += segment.length();
             self.ready.push_back(segment);
+            if !is_own {
+                break;
+            }
         }
-        if let Some(snapshot) = source.snapshot().filter(|_| !missing.is_empty()) {
-            let items = self.ready.range_mut(missing).flat_map(|segment| &mut segment.items).collect();
-            Box::pin(snapshot.fetch(items)).await?;
+        if let Some(snapshot) =
+            source.snapshot().filter(|_| self.ready.range(start..).any(Segment::lacks_objects))
+        {
+            Box::pin(self.fetch(snapshot, start, other_fetch)).await?;
         }
         Ok(self.ready.len() > start)
+    }
+
+    /// Gets the objects of the ready segments from `start` on. `other_fetch` is for the last one. It is awaited last, so
+    /// that no two responses wait for each other.
+    async fn fetch(
+        &mut self,
+        snapshot: &Snapshot,
+        start: usize,
+        other_fetch: Option<OtherFetch>,
+    ) -> Result<(), ShardReadError> {
+        let own = self.ready.range_mut(start..).filter(|segment| segment.own_fetch.is_some());
+        let items = own.flat_map(|segment| &mut segment.items).collect();
+        snapshot.fetch(items).await?;
+        for segment in self.ready.range(start..) {
+            if let Some(own_fetch) = &segment.own_fetch {
+                own_fetch.complete(&segment.items);
+            }
+        }
+        let (Some(other_fetch), Some(last)) = (other_fetch, self.ready.back_mut()) else { return Ok(()) };
+        match other_fetch.objects_of(&last.items).await {
+            Some(objects) => last.items = items_of(objects),
+            None => snapshot.fetch(last.items.iter_mut().collect()).await?,
+        }
+        Ok(())
     }
 
     async fn cut<S: ItemSource>(&mut self, source: &mut S) -> Result<Option<Segment>, S::Error> {
@@ -100,7 +135,7 @@ impl SharedSegments {
                 None => self.segmenter.push(source.next_items().await?),
             }
         };
-        let mut segment = Segment { items, framing: self.framing, cached: None };
+        let mut segment = Segment { items, framing: self.framing, cached: None, own_fetch: None };
         if self.framing == Framing::FirstItems {
             self.framing = Framing::Items;
         }
@@ -140,6 +175,10 @@ impl Segment {
     /// The size of its objects in bytes.
     pub(super) fn length(&self) -> usize {
         self.items.iter().map(Item::length).sum()
+    }
+
+    fn lacks_objects(&self) -> bool {
+        self.cached.is_none() && self.items.iter().any(Item::is_entry)
     }
 
     fn is_worth_sharing(&self) -> bool {
