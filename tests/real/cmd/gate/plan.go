@@ -36,6 +36,7 @@ type plan struct {
 const (
 	processes = "WEIR_TOPOLOGY=processes"
 	overNodes = "WEIR_TOPOLOGY=nodes"
+	newest    = "WEIR_RELEASE=newest"
 	// In the gate, every second proxy keeps local replicas.
 	noReplicas  = "WEIR_LOCAL_REPLICAS=none"
 	allReplicas = "WEIR_LOCAL_REPLICAS=all"
@@ -53,6 +54,7 @@ const (
 	nodeTests    = "nodes::"
 	browserTests = "monitoring::the_page_ monitoring::a_proxy_and_a_shard_node_"
 	releaseTest  = "^TestRelease"
+	imageTests   = "^TestImage"
 	upgradeTest  = "^TestUpgradeAndBack$"
 	busyTest     = "^TestLoadAloneCausesNoFailOver$"
 	// replicaOutages are the outages that reach a local replica otherwise than a shard.
@@ -83,11 +85,12 @@ var gatePlans = []plan{
 	{name: "ordinary", dir: "ordinary", seconds: 30, waits: true, needsWeir: true},
 	{name: "twin", dir: "twin", seconds: 57, waits: true, needsWeir: true},
 	{name: "kubelet", dir: "kubelet", seconds: 55},
-	{name: "quickstart", dir: "quickstart", seconds: 20, skip: releaseTest, needsWeir: true},
+	{name: "quickstart", dir: "quickstart", seconds: 20, skip: releaseTest + "|" + imageTests, needsWeir: true},
 	{name: "guides", dir: "guides", seconds: 105, waits: true, programs: []string{"controllers"}, needs: []*tool{helm, curl, openssl}, needsWeir: true},
 	{name: "generator", dir: "generator", seconds: 30, waits: true, needsWeir: true},
 	{name: "inputs", dir: "inputs", seconds: 20, needsWeir: true},
 	{name: "deploy", dir: "deploy", seconds: 79, needs: []*tool{helm, promtool}},
+	{name: "forwarder", dir: "forwarder", waits: true, needs: []*tool{haproxy}},
 
 	{name: "released-api", seconds: 60, command: []string{"tests/released_api.py"}, needs: []*tool{git, python}},
 	{name: docTests, rust: docTests, seconds: 15},
@@ -108,6 +111,10 @@ var longPlans = []plan{
 	{name: "suite-processes", dir: "suite", seconds: 478, env: []string{processes, noReplicas}, needs: []*tool{prometheus}, needsWeir: true},
 	{name: "suite-processes-replicas", dir: "suite", seconds: 428, env: []string{processes, allReplicas}, needs: []*tool{prometheus}, needsWeir: true},
 	{name: "suite-oldest", dir: "suite", seconds: 315, env: []string{"WEIR_RELEASE=oldest"}, needs: []*tool{prometheus, oldestAPIServer}},
+	// These three have no seconds, so that CI does not select them: a new release changes their result, and is a long build.
+	{name: "suite-newest", dir: "suite", env: []string{newest}, needs: []*tool{prometheus, newestAPIServer}},
+	{name: "corpus-newest", dir: "corpus", env: []string{newest}, needs: []*tool{newestAPIServer}},
+	{name: "localauth-newest", dir: "localauth", env: []string{newest}, skip: sharedGetsTest, needs: []*tool{newestAPIServer}, needsWeir: true},
 	{name: "corpus", dir: "corpus", seconds: 271},
 	{name: "corpus-processes", dir: "corpus", seconds: 60, env: []string{processes, noReplicas}, only: "^TestCorpus$", needsWeir: true},
 	{name: "corpus-processes-replicas", dir: "corpus", seconds: 65, env: []string{processes, allReplicas}, only: "^TestCorpus$", needsWeir: true},
@@ -135,9 +142,10 @@ var longPlans = []plan{
 	{name: "inputs", dir: "inputs", seconds: 69, needsWeir: true},
 	{name: "cluster", dir: "cluster", seconds: 82},
 	{name: "faulty", dir: "faulty", seconds: 445, needs: []*tool{python}},
-	{name: "nodes", dir: "nodes", seconds: 3400, needs: []*tool{helm, realNodes}, needsWeir: true},
+	{name: "nodes", dir: "nodes", seconds: 3400, needs: []*tool{helm, haproxy, realNodes}, needsWeir: true},
 	{name: "released", dir: "released", needs: []*tool{git}, needsWeir: true},
-	{name: "release", dir: "quickstart", seconds: 900, only: releaseTest, needs: []*tool{git, helm}, needsWeir: true},
+	{name: "release", dir: "quickstart", seconds: 900, only: releaseTest, needs: []*tool{git, helm, skopeo, buildah}, needsWeir: true},
+	{name: "image", dir: "quickstart", seconds: 122, only: imageTests, needs: []*tool{git, skopeo, buildah}, needsWeir: true},
 
 	{name: simulated, rust: simulated, seconds: 413, skip: nodeTests, env: []string{"WEIR_SEEDS=60"}},
 	{name: "rust/tests/nodes", rust: simulated, seconds: 171, threads: fleetThreads, skip: oneProcessTests, env: []string{overNodes, noReplicas}},

@@ -30,8 +30,11 @@ var (
 	promtool   = &tool{name: "promtool", pinned: []string{"tests/tools/build.sh", "promtool"}, isOnPath: true}
 	curl       = &tool{name: "curl", probe: "command -v curl", debian: "curl"}
 	openssl    = &tool{name: "OpenSSL", probe: "command -v openssl", debian: "openssl"}
+	haproxy    = &tool{name: "HAProxy", probe: "command -v haproxy", debian: "haproxy", hint: "install haproxy, and put its directory on PATH"}
 	node       = &tool{name: "Node.js", probe: "node --eval fetch", debian: "nodejs"}
 	git        = &tool{name: "git", probe: "command -v git", debian: "git"}
+	skopeo     = &tool{name: "skopeo", probe: "command -v skopeo", debian: "skopeo"}
+	buildah    = &tool{name: "buildah", probe: `[ "$(id -u)" = 0 ] && command -v buildah`, debian: "buildah", hint: "install buildah, and run as root"}
 	cxx        = &tool{name: "a C++ compiler", probe: "command -v c++", debian: "g++"}
 	browser    = &tool{
 		name: "Chromium", probe: "command -v chromium || command -v chromium-browser || command -v google-chrome", debian: "chromium",
@@ -45,6 +48,8 @@ var (
 		hint:   "install micromamba, or export WEIR_CONDA=conda",
 		pinned: []string{"tests/real/install-oldest.sh"},
 	}
+	newestAPIServer = &tool{name: "the newest kube-apiserver", pinned: []string{"tests/real/install-newest.sh"}}
+
 	realNodes = &tool{
 		name: "a cluster with real nodes",
 		probe: `[ -n "$WEIR_CLUSTER" ] || { [ "$(id -u)" = 0 ] && unshare --user true &&
