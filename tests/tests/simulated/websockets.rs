@@ -109,3 +109,26 @@ async fn a_client_that_leaves_frees_its_watch() {
     drop(socket);
     world.until("the watch has ended", || world.interests(&maps) == 0).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unread_watches_beyond_the_limit_of_an_address_lose_their_connection() {
+    const MAY_PAUSE: usize = 128;
+    let world = World::with(814, |settings| {
+        settings.add_readers(1);
+        settings.write_timeout = Duration::from_millis(500);
+    })
+    .await;
+    world.create("team-0", "large");
+    let mut unread = Vec::new();
+    for _ in 0..=MAY_PAUSE {
+        unread.push(Socket::open(&world, "mirror").await);
+    }
+    let connections = world.metric("weir_client_connections");
+    // More than two sockets can buffer.
+    for number in 0..35 {
+        let patch = format!(r#"{{"data":{{"large":"{number}{}"}}}}"#, "x".repeat(200_000));
+        world.patch("team-0", "large", &patch);
+    }
+    world.until("a connection has ended", || world.metric("weir_client_connections") < connections).await;
+    assert_eq!(world.metric("weir_client_answers_unread_total"), 1.0);
+}
