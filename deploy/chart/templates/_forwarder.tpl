@@ -99,6 +99,8 @@ data:
 apiVersion: apps/v1
 kind: DaemonSet
 {{ include "weir.forwarderMetadata" "weir-forwarder" }}
+    # For `weir doctor`, which asks weir's pods which nodes read from them.
+    weir.dev/namespace: {{ quote .root.Release.Namespace }}
 spec:
   # A restart ends the node's connections.
   minReadySeconds: 10

@@ -47,6 +47,14 @@ func variables(pod corev1.PodSpec) map[string]string {
 	return found
 }
 
+func TestTheForwarderNamesWeirsNamespaceForTheDoctor(t *testing.T) {
+	t.Parallel()
+	annotations := named[appsv1.DaemonSet](t, render(t, "elsewhere", withForwarder), "weir-forwarder").Annotations
+	if annotations["weir.dev/namespace"] != "elsewhere" {
+		t.Errorf("the annotations are %v", annotations)
+	}
+}
+
 func TestTheForwarderGetsItsAddresses(t *testing.T) {
 	t.Parallel()
 	for set, wanted := range map[string]string{

@@ -19,12 +19,16 @@ func TestDoctorNamesNodesThatDoNotReadFromWeir(t *testing.T) {
 	r.addWeir(t, "serve", adminAddress(t, server.reader))
 	const (
 		labels = `"app.kubernetes.io/name": "weir", "app.kubernetes.io/component": "forwarder"`
-		name   = "weir-forwarder-forwarded"
+		name   = "weir-forwarder"
 		spec   = `"containers": [{"name": "haproxy", "image": "haproxy"}]`
 		pods   = "/api/v1/namespaces/kube-system/pods"
 	)
 	createUntilEnd(t, "/apis/apps/v1/namespaces/kube-system/daemonsets", name, labels,
 		`"spec": {"selector": {"matchLabels": {%[1]s}}, "template": {"metadata": {"labels": {%[1]s}}, "spec": {%s}}}`, labels, spec)
+	annotation := []byte(`{"metadata": {"annotations": {"weir.dev/namespace": "forwarded"}}}`)
+	if _, err := admin.Write(t.Context(), http.MethodPatch, "/apis/apps/v1/namespaces/kube-system/daemonsets/"+name, annotation); err != nil {
+		t.Fatal(err)
+	}
 	for _, node := range []string{"one", "two"} {
 		post(t, pods, json.RawMessage(fmt.Sprintf(`{"metadata": {"name": %[1]q, "labels": {%[2]s},
 			"ownerReferences": [{"apiVersion": "apps/v1", "kind": "DaemonSet", "name": %[3]q, "uid": "1"}]},

@@ -15,8 +15,8 @@ use crate::report::text::Text;
 
 const DESCRIPTION: &str = "all nodes read from weir";
 const FORWARDERS: &str = "app.kubernetes.io/name%3Dweir,app.kubernetes.io/component%3Dforwarder";
-/// The DaemonSet's name. That of a release outside the namespace `weir` ends with the namespace.
-const DAEMON_SET: &str = "weir-forwarder";
+/// The DaemonSet's annotation with the namespace of its weir.
+const NAMESPACE_ANNOTATION: &str = "weir.dev/namespace";
 const MAX_NAMED: usize = 10;
 const REMEDY: &str = "point their kube-proxy at the forwarder, which `kubeadm upgrade` undoes. If it is there, the log of \
                       the forwarder's pod in kube-system says why it avoids weir, as for a minute after an outage";
@@ -43,9 +43,12 @@ pub(super) async fn check(cluster: &Cluster<'_>) -> Vec<Check> {
         Err(error) => return vec![unreadable(&error)],
     };
     let mut checks = Vec::new();
-    for name in daemon_sets.iter().map(objects::name) {
-        let Some(suffix) = name.strip_prefix(DAEMON_SET) else { continue };
-        let namespace = suffix.strip_prefix('-').unwrap_or("weir");
+    for daemon_set in &daemon_sets {
+        let name = objects::name(daemon_set);
+        let namespace = text(&daemon_set["metadata"]["annotations"][NAMESPACE_ANNOTATION]);
+        if !objects::is_name(namespace) {
+            continue;
+        }
         if cluster.release_namespace().is_none_or(|own| own == namespace) {
             let survey = Box::pin(Survey::take(cluster, name, namespace)).await;
             let remedy = cluster.admin_port_remedy();
@@ -139,7 +142,7 @@ mod tests {
                 agents: [("kube-proxy".into(), nodes(reading).map(Into::into).collect())].into(),
                 failures: failures.iter().map(ToString::to_string).collect(),
             };
-            survey.check(DAEMON_SET, "look").to_string()
+            survey.check("weir-forwarder", "look").to_string()
         };
         assert_eq!(
             judge(5_001, &["refused"]),
