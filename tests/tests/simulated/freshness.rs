@@ -6,14 +6,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 use weir_core::ResourceVersion;
-use weir_sim::{RequestFilter, RequestLine};
+use weir_sim::{RequestFilter, RequestLine, User};
 use weir_tests::checker::ObservedList;
 
 use crate::clock::discount_load;
 use crate::oracle::Selection;
 use crate::scale::pick;
 use crate::stream::Event;
-use crate::world::World;
+use crate::world::{WEIR, World};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cs01_a_consistent_list_includes_acknowledged_writes() {
@@ -151,6 +151,45 @@ async fn one_comparison_serves_all_pages_of_a_lone_list_and_the_next_list_waits_
     let requests = world.since(mark);
     let probes = requests.iter().filter(|line| line.verb == "list" && line.uri.contains("/configmaps"));
     assert_eq!(probes.count(), 1, "the first probe starts the catch-up: {requests:?}");
+}
+
+/// A quiet collection that only the large comparison covers, and upstream's revision, which its mirror has not reached.
+async fn start_with_a_large_collection(seed: u64) -> (World, ResourceVersion) {
+    discount_load();
+    let world = World::with(seed, |settings| settings.shape.config_maps = 1_001).await;
+    world.wait_for_sync(&world.collection("configmaps")).await;
+    let head = world.touch_node();
+    (world, head)
+}
+
+#[tokio::test]
+async fn a_lone_list_does_not_wait_for_a_slow_comparison() {
+    let (world, head) = start_with_a_large_collection(102).await;
+    let maps = world.collection("configmaps");
+    let feed = world.sim.instance(world.feed_instance(&maps).await);
+    feed.throttle_only(RequestFilter::both("list", maps.id), Some(10_000));
+    let list = world.client.get(&Selection::all(&maps).path("limit=1")).await;
+    assert_eq!((list.code, list.answered_by()), (200, "mirror; catch-up"));
+    assert!(maps.items(&list).0.at() >= head);
+}
+
+#[tokio::test]
+async fn a_lone_list_is_passed_if_its_comparison_is_forbidden() {
+    let (world, _) = start_with_a_large_collection(103).await;
+    world.sim.with_users(|users| users.set(WEIR, User::named("weir")));
+    let list = world.client.get("/api/v1/configmaps?limit=1").await;
+    assert_eq!((list.code, list.answered_by()), (200, "passed; freshness"));
+}
+
+#[tokio::test]
+async fn a_lone_list_gets_the_apiservers_own_rejection_if_that_rejects_all_lists() {
+    let (world, _) = start_with_a_large_collection(104).await;
+    let lists = RequestFilter::both("list", world.collection("configmaps").id);
+    for instance in 0..2 {
+        world.sim.instance(instance).refuse(lists.clone(), u32::MAX, 429);
+    }
+    let list = world.client.get("/api/v1/configmaps?limit=1").await;
+    assert_eq!((list.code, list.answered_by()), (429, "passed; freshness"));
 }
 
 #[tokio::test]
