@@ -6,6 +6,7 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use crate::client::{TIMEOUT, header};
+use crate::clock::discount_load;
 use crate::oracle::{Collection, HashRange, Selection};
 use crate::scale::pick;
 use crate::stream::Event;
@@ -145,8 +146,10 @@ async fn loading_pods(seed: u64) -> (World, Collection) {
     (world, pods)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_burst_of_small_reads_is_passed_through_while_the_mirror_loads() {
+    // A review that takes over a second would pass its read for another reason.
+    discount_load();
     for query in ["", "watch=1&resourceVersion=0", "watch=1&resourceVersion=HEAD"] {
         // A world for each burst, because a mirror without a first page is stale after 13 s.
         let (world, pods) = loading_pods(117).await;
