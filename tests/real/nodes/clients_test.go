@@ -56,6 +56,17 @@ func TestClients(t *testing.T) {
 		}
 	})
 
+	rolled := time.Now()
+	sh(t, "kubectl --namespace weir rollout restart deployment/weir")
+	awaitSettled(t)
+	each("rollout", func(t *testing.T, _ language, a *agents) {
+		a.awaitCurrent(t)
+		a.awaitCurrent(t)
+		if reads := a.upstreamReads(t, rolled); reads != (readCounts{}) {
+			t.Errorf("the client did not resume at a mirror: the apiserver got %+v; the client logged %q", reads, a.logs(t))
+		}
+	})
+
 	stopped := time.Now()
 	single.scale(t, 0)
 	each("fallback", func(t *testing.T, _ language, a *agents) {
