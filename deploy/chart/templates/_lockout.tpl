@@ -121,6 +121,8 @@ rejects. Takes a dict with root, pem, and ca, the CAs for the forwarder.
     {{- $isAnnounced := true }}
     {{- range regexFindAll "BEGINCERTIFICATE-+[^-]+" (nospace .next.signers) -1 }}
       {{- $isAnnounced = and $isAnnounced (contains . $trusted) }}
+    {{- else }}
+      {{- $isAnnounced = not $.next.changesCA }}
     {{- end }}
     {{- $written := "" }}
     {{- range $kubeconfig.metadata.managedFields }}

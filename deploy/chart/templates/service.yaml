@@ -1,11 +1,16 @@
 {{- $component := include "weir.serving" . }}
 {{- /* The forwarders hold its address. */}}
-{{- $keep := and (.Values.forwarder).enabled (include "weir.keep" . | fromYaml) | default dict -}}
+{{- $keep := and (.Values.forwarder).enabled (include "weir.keep" . | fromYaml) | default dict }}
+{{- $annotations := merge (dict) .Values.service.annotations $keep }}
+{{- $sync := "argocd.argoproj.io/sync-options" }}
+{{- if and $keep (not (get $annotations $sync | contains "Prune=false")) }}
+  {{- $_ := printf "%s,Prune=false" (get $annotations $sync) | set $annotations $sync }}
+{{- end -}}
 # Clients connect to {{ include "weir.url" . }}.
 apiVersion: v1
 kind: Service
 {{ include "weir.metadata" (list . "weir" $component) }}
-  {{- with merge (dict) .Values.service.annotations $keep }}
+  {{- with $annotations }}
   annotations:
     {{- toYaml . | nindent 4 }}
   {{- end }}

@@ -55,6 +55,14 @@ func TestTheForwarderNamesWeirsNamespaceForTheDoctor(t *testing.T) {
 	}
 }
 
+func TestAUsersSyncOptionDoesNotLetArgoCDPruneTheForwardersService(t *testing.T) {
+	t.Parallel()
+	m := render(t, namespace, withForwarder, `--set=service.annotations.argocd\.argoproj\.io/sync-options=Replace=true`)
+	if got := named[corev1.Service](t, m, "weir").Annotations["argocd.argoproj.io/sync-options"]; got != "Replace=true,Prune=false" {
+		t.Errorf("the options are %q", got)
+	}
+}
+
 func TestTheForwarderGetsItsAddresses(t *testing.T) {
 	t.Parallel()
 	for set, wanted := range map[string]string{
@@ -116,6 +124,8 @@ func TestTheForwarderTakesItsValuesFromTheClusterAndKeepsItsClientsCAs(t *testin
 	const unread = "has not read the CA"
 	const switched = "--set=certificates.servingCAs={weir-serving-ca-2,weir-serving-ca}"
 	r.replaceForwardersClient(t)
+	// The chart cannot tell which CA signs a certificate that does not exist yet.
+	r.try(t, unread, "--set=certificates.source=existing", "--set-file=kubeconfig.caBundle="+filepath.Join(r.Dir, "pki/ca.crt"))
 	r.install(t, r.namespace, reuse, "--set=certificates.servingCAs={weir-serving-ca,weir-serving-ca-2}")
 	r.try(t, unread, switched)
 	r.replaceForwardersClient(t)
