@@ -145,7 +145,8 @@ var longPlans = []plan{
 	{name: "nodes", dir: "nodes", seconds: 3400, needs: []*tool{helm, haproxy, realNodes}, needsWeir: true},
 	{name: "released", dir: "released", needs: []*tool{git}, needsWeir: true},
 	{name: "release", dir: "quickstart", seconds: 900, only: releaseTest, needs: []*tool{git, helm, skopeo, buildah}, needsWeir: true},
-	{name: "image", dir: "quickstart", seconds: 122, only: imageTests, needs: []*tool{git, skopeo, buildah}, needsWeir: true},
+	// It mounts, which not every machine of CI allows, so it has no seconds.
+	{name: "image", dir: "quickstart", only: imageTests, needs: []*tool{git, skopeo, buildah}, needsWeir: true},
 
 	{name: simulated, rust: simulated, seconds: 413, skip: nodeTests, env: []string{"WEIR_SEEDS=60"}},
 	{name: "rust/tests/nodes", rust: simulated, seconds: 171, threads: fleetThreads, skip: oneProcessTests, env: []string{overNodes, noReplicas}},
