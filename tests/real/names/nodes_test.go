@@ -25,6 +25,10 @@ func TestDoctorNamesNodesThatDoNotReadFromWeir(t *testing.T) {
 	)
 	createUntilEnd(t, "/apis/apps/v1/namespaces/kube-system/daemonsets", name, labels,
 		`"spec": {"selector": {"matchLabels": {%[1]s}}, "template": {"metadata": {"labels": {%[1]s}}, "spec": {%s}}}`, labels, spec)
+	config := kubeconfig(t, cluster.AdminToken)
+	const description = "all nodes read from weir"
+	doctor(t, config).expect(t, "warning", description, "lacks a valid annotation weir.dev/namespace")
+
 	annotation := []byte(`{"metadata": {"annotations": {"weir.dev/namespace": "forwarded"}}}`)
 	if _, err := admin.Write(t.Context(), http.MethodPatch, "/apis/apps/v1/namespaces/kube-system/daemonsets/"+name, annotation); err != nil {
 		t.Fatal(err)
@@ -44,14 +48,13 @@ func TestDoctorNamesNodesThatDoNotReadFromWeir(t *testing.T) {
 		t.Cleanup(program.Close)
 		program.MustWatch(t, "/api/v1/nodes?watch=1&fieldSelector=metadata.name%3D"+node)
 	}
-	config := kubeconfig(t, cluster.AdminToken)
-	const description = "all nodes read from weir"
 
 	watchOwnNode("kube-proxy/v1", "one")
 	watchOwnNode("routed-pod/v1", "two")
 	doctor(t, config).expect(t, "warning", description, "these do not: two; the forwarder is not ready on two")
 	watchOwnNode("kubelet/v1", "two")
-	doctor(t, config).expect(t, "success", description, "2 of 2 (kube-proxy on 1, kubelet on 1)")
+	watchOwnNode("kube-proxy/v1", "two")
+	doctor(t, config).expect(t, "success", description, "2 of 2 (kube-proxy on 2, kubelet on 1)")
 	server.reader.Kill()
 	doctor(t, config).expect(t, "warning", description, "connection refused")
 }

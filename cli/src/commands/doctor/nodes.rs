@@ -17,18 +17,20 @@ const DESCRIPTION: &str = "all nodes read from weir";
 const FORWARDERS: &str = "app.kubernetes.io/name%3Dweir,app.kubernetes.io/component%3Dforwarder";
 /// The DaemonSet's annotation with the namespace of its weir.
 const NAMESPACE_ANNOTATION: &str = "weir.dev/namespace";
+/// A kubelet has its own forwarder, a static pod. So it does not show that a node uses the DaemonSet's.
+const KUBELET: &str = "kubelet";
 const MAX_NAMED: usize = 10;
 const REMEDY: &str = "point their kube-proxy at the forwarder, which `kubeadm upgrade` undoes. If it is there, the log of \
                       the forwarder's pod in kube-system says why it avoids weir, as for a minute after an outage";
 
-/// What one release's forwarders and pods of weir show.
+/// The nodes of one release, according to its forwarders and its pods of weir.
 #[derive(Default)]
 struct Survey {
     /// The nodes with a forwarder, and whether that is ready.
     forwarders: BTreeMap<String, bool>,
     /// The nodes on which each agent reads from weir.
     agents: BTreeMap<Text, BTreeSet<Text>>,
-    /// Why some pods of weir have not told their nodes.
+    /// The cause for each pod of weir that has not reported its nodes.
     failures: Vec<String>,
 }
 
@@ -47,15 +49,23 @@ pub(super) async fn check(cluster: &Cluster<'_>) -> Vec<Check> {
         let name = objects::name(daemon_set);
         let namespace = text(&daemon_set["metadata"]["annotations"][NAMESPACE_ANNOTATION]);
         if !objects::is_name(namespace) {
-            continue;
-        }
-        if cluster.release_namespace().is_none_or(|own| own == namespace) {
+            checks.push(unannotated(name));
+        } else if cluster.release_namespace().is_none_or(|own| own == namespace) {
             let survey = Box::pin(Survey::take(cluster, name, namespace)).await;
             let remedy = cluster.admin_port_remedy();
             checks.push(survey.map_or_else(|error| unreadable(&error), |survey| survey.check(name, remedy)));
         }
     }
     checks
+}
+
+/// The warning for a DaemonSet that does not name the namespace of its weir.
+fn unannotated(daemon_set: &str) -> Check {
+    let detail = format!("the DaemonSet {daemon_set} lacks a valid annotation {NAMESPACE_ANNOTATION}");
+    let annotate = format!("kubectl --namespace kube-system annotate --overwrite daemonset {daemon_set}");
+    Check::new(DESCRIPTION)
+        .warn("the nodes cannot be checked", detail)
+        .with_remedy(format!("{annotate} {NAMESPACE_ANNOTATION}=NAMESPACE  # the namespace of weir"))
 }
 
 impl Survey {
@@ -97,7 +107,7 @@ impl Survey {
                 .warn("no node has a forwarder", format!("the DaemonSet {daemon_set} has no pods"))
                 .with_remedy(format!("kubectl --namespace kube-system describe daemonset {daemon_set}"));
         }
-        let reading: BTreeSet<_> = self.agents.values().flatten().map(Text::as_str).collect();
+        let reading = self.nodes_of(|agent| agent != KUBELET);
         let direct: Vec<_> = self.forwarders.keys().filter(|node| !reading.contains(node.as_str())).collect();
         if direct.is_empty() {
             return check.found(format!("{total} of {total} ({})", self.count_agents()));
@@ -110,6 +120,11 @@ impl Survey {
             return check.warn(problem, detail).with_remedy(admin_port_remedy);
         }
         let mut detail = format!("these do not: {names}");
+        let kubelets = self.nodes_of(|agent| agent == KUBELET);
+        let partly: Vec<_> = direct.iter().filter(|node| kubelets.contains(node.as_str())).collect();
+        if !partly.is_empty() {
+            detail += &format!("; only the kubelet does on {}", some_of(&partly));
+        }
         let unready: Vec<_> = direct.iter().filter(|node| !self.forwarders[node.as_str()]).collect();
         if !unready.is_empty() {
             detail += &format!("; the forwarder is not ready on {}", some_of(&unready));
@@ -119,7 +134,13 @@ impl Survey {
             .with_remedy(REMEDY)
     }
 
-    /// Such as `kube-proxy on 2, kubelet on 1`.
+    /// The nodes on which one of the wanted agents reads from weir.
+    fn nodes_of(&self, is_wanted: fn(&str) -> bool) -> BTreeSet<&str> {
+        let agents = self.agents.iter().filter(|(agent, _)| is_wanted(agent.as_str()));
+        agents.flat_map(|(_, nodes)| nodes).map(Text::as_str).collect()
+    }
+
+    /// The number of nodes of each agent, such as `kube-proxy on 2, kubelet on 1`.
     fn count_agents(&self) -> String {
         let counts = self.agents.iter().map(|(agent, nodes)| {
             let nodes = nodes.iter().filter(|node| self.forwarders.contains_key(node.as_str()));
@@ -131,6 +152,8 @@ impl Survey {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -159,5 +182,26 @@ mod tests {
             unknown.contains("cannot tell whether 1 of 5000 nodes read from weir\n    refused;"),
             "{unknown}"
         );
+    }
+
+    #[test]
+    fn a_kubelet_does_not_hide_a_kube_proxy_that_is_direct() {
+        let judge = |agents: Value| {
+            let survey = Survey {
+                forwarders: [("a".to_owned(), true), ("b".to_owned(), true)].into(),
+                agents: serde_json::from_value(agents).unwrap(),
+                failures: Vec::new(),
+            };
+            survey.check("weir-forwarder", "look").to_string()
+        };
+        for (agents, expected) in [
+            (json!({"kubelet": ["a", "b"]}), "these do not: a, b; only the kubelet does on a, b\n"),
+            (json!({"kubelet": ["a", "b"], "kube-proxy": ["a"]}), "not: b; only the kubelet does on b\n"),
+            (json!({"kubelet": ["a"], "kube-proxy": ["a", "b"]}), "2 of 2 (kube-proxy on 2, kubelet on 1)"),
+            (json!({"cilium-agent": ["a", "b"]}), "2 of 2 (cilium-agent on 2)"),
+        ] {
+            let text = judge(agents);
+            assert!(text.contains(expected), "{text}");
+        }
     }
 }
