@@ -14,7 +14,7 @@ use super::cluster::{AS_ADMINISTRATOR, Cluster, OF_WEIR, ReadError};
 use super::objects::{self, component, is_name, labels, text};
 use super::report::{Check, causes};
 
-/// The result of the checks.
+/// The checks of the chart's releases, and whether there is one.
 #[derive(Default)]
 pub(super) struct Chart {
     pub(super) is_installed: bool,

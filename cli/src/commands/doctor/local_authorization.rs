@@ -9,7 +9,7 @@ use weir_upstream::Upstream;
 
 use super::report::Check;
 
-/// How long the reader gets for `/flagz` and the RBAC objects. It takes this long if an apiserver is down.
+/// The timeout for reading `/flagz` and the RBAC objects. The check takes this long if an apiserver is down.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 

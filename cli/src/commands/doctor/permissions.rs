@@ -78,7 +78,7 @@ impl Needs {
         roles
     }
 
-    /// How a missing rule counts. `None` if these flags make no use of it.
+    /// The outcome for a missing rule. `None` if these flags make no use of the rule.
     fn outcome_without(&self, need: Need) -> Option<Outcome> {
         match need {
             Need::Always => Some(Outcome::Error),
@@ -141,7 +141,7 @@ struct Decisions {
     denied: Vec<PolicyRule>,
 }
 
-/// Without an account, they are the doctor's own.
+/// Reviews each permission of a rule for the account, or for the doctor if there is none.
 async fn permissions(
     session: &Session,
     account: Option<ServiceAccount<'_>>,

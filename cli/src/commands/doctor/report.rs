@@ -30,7 +30,7 @@ pub(super) struct Check {
     /// The condition that the check tests.
     description: String,
     pub(super) result: Outcome,
-    /// What is wrong, unless the check passed. The text has it in place of the description.
+    /// The fault, unless the check passed. The text output prints it in place of the description.
     #[serde(skip_serializing_if = "Option::is_none")]
     problem: Option<String>,
     /// The check's finding, such as the cause of a failure.

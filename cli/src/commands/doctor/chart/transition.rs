@@ -38,7 +38,7 @@ mod tests {
 
     use super::*;
 
-    fn workload((component, partition): (&str, u8)) -> Workload {
+    fn workload(component: &str, partition: u8) -> Workload {
         let labels = json!({
             "app.kubernetes.io/component": component,
             "helm.toolkit.fluxcd.io/name": "cache",
@@ -51,14 +51,16 @@ mod tests {
 
     #[test]
     fn old_pods_that_a_release_keeps_get_the_command_of_its_tool() {
+        let serve = || workload("serve", 0);
+        let proxy = || workload("proxy", 0);
+        let shard = || workload("shard", 0);
         for (workloads, expected) in [
-            (vec![("serve", 0)], None),
-            (vec![("proxy", 0), ("shard", 0)], None),
-            (vec![("serve", 0), ("proxy", 0), ("shard", 0)], Some("both exist")),
-            (vec![("serve", 0), ("shard", 0)], Some("the shard nodes still exist")),
-            (vec![("proxy", 0), ("shard", 1)], Some("the shard count is not complete")),
+            (vec![serve()], None),
+            (vec![proxy(), shard()], None),
+            (vec![serve(), proxy(), shard()], Some("both exist")),
+            (vec![serve(), shard()], Some("the shard nodes still exist")),
+            (vec![proxy(), workload("shard", 1)], Some("the shard count is not complete")),
         ] {
-            let workloads: Vec<_> = workloads.into_iter().map(workload).collect();
             let text = check(&workloads).map(|check| check.to_string());
             assert_eq!(text.is_some(), expected.is_some(), "{text:?}");
             if let Some((text, expected)) = text.zip(expected) {

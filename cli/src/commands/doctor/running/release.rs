@@ -1,4 +1,4 @@
-//! What the cluster shows of a Helm release. It comes from the ClusterRole `weir-mirrored`, which a proxy may list too.
+//! Reads the facts of a Helm release from the ClusterRole `weir-mirrored`, which a proxy may list too.
 
 use std::collections::BTreeSet;
 
