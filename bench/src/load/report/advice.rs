@@ -41,6 +41,8 @@ pub(super) fn void_reason(row: &Row) -> String {
         "the phase ended before the first request of this kind; raise its shares or --total"
     } else if row.given_up() > 0 && AchievedFraction(row.count as f64 / requests as f64).is_void() {
         "too many requests failed"
+    } else if !row.has_own_window() {
+        "its phase is void"
     } else {
         "the planned rate was not achieved, so the results do not apply to it; try less load"
     };
@@ -63,11 +65,18 @@ fn remedy(failure: &Failure) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::load::report::Figure;
 
     fn row(count: u64, achieved: f64, failures: &[(&str, u64)]) -> Row {
         let failures =
             failures.iter().map(|&(what, count)| Failure { what: what.to_owned(), count }).collect();
-        Row { count, failures, ..Row::empty("e", AchievedFraction(achieved)) }
+        let figures = vec![Figure { what: Figure::LATENESS, value: 0.0 }];
+        Row { count, failures, figures, ..Row::empty("e", AchievedFraction(achieved)) }
+    }
+
+    /// The void row of one kind of request in a phase.
+    fn breakdown(count: u64) -> Row {
+        Row { count, ..Row::empty("e", AchievedFraction(0.0)) }
     }
 
     #[test]
@@ -76,7 +85,8 @@ mod tests {
         assert_eq!(invalidity(&[row(9, 1.0, &[retried]), row(9, 0.96, &[])]), None);
         for (invalid, expected) in [
             (row(9, 0.9, &[retried]), "1 of 2 rows are void, first e, : the planned rate was not achieved"),
-            (row(0, 0.0, &[]), "raise its shares"),
+            (breakdown(0), "raise its shares"),
+            (breakdown(9), "its phase is void"),
             (
                 row(0, 0.0, &[retried, ("404 Not Found: absent", 2)]),
                 "404 Not Found: absent; create the object",

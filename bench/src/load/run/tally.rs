@@ -48,7 +48,7 @@ pub struct Tally {
     seconds: Timeline,
 }
 
-/// Maximum number of distinct error messages. Further ones are counted as "others".
+/// Maximum number of distinct error messages. Further ones are counted together, by their status.
 const MAX_FAILURE_MESSAGES: usize = 8;
 
 /// Over a year.
@@ -123,7 +123,12 @@ impl Tally {
     fn count_failure(&mut self, error: &RequestError, suffix: &str) {
         let text = describe(error) + suffix;
         let has_room = self.failures.contains_key(&text) || self.failures.len() < MAX_FAILURE_MESSAGES;
-        let text = if has_room { text } else { format!("others{suffix}") };
+        // Messages name their object, so one cause can have many. The advice needs its status.
+        let text = match error {
+            _ if has_room => text,
+            RequestError::Refused { status, .. } => format!("{status}: other messages{suffix}"),
+            _ => format!("others{suffix}"),
+        };
         *self.failures.entry(text).or_default() += 1;
     }
 
@@ -198,4 +203,26 @@ fn describe(error: &RequestError) -> String {
         cause = error.source();
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use http::{Method, StatusCode};
+
+    use super::*;
+
+    #[test]
+    fn failures_with_many_messages_keep_their_status() {
+        let mut tally = Tally::new(Instant::now());
+        for number in 0..MAX_FAILURE_MESSAGES + 5 {
+            tally.record_failure(&RequestError::Refused {
+                method: Method::PATCH,
+                path: String::new(),
+                status: StatusCode::NOT_FOUND,
+                message: format!("name-{number} not found"),
+            });
+        }
+        let most_frequent = tally.failures().into_iter().max_by_key(|failure| failure.count).unwrap();
+        assert_eq!((most_frequent.what.as_str(), most_frequent.count), ("404 Not Found: other messages", 5));
+    }
 }
