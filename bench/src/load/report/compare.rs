@@ -41,8 +41,9 @@ pub struct Ratio {
 type Metric = fn(&Row) -> Option<f64>;
 
 const METRICS: [(&str, Metric); 7] = [
-    ("p50 ms", |row| Some(row.latency.p50)),
-    ("p99 ms", |row| Some(row.latency.p99)),
+    // The latency of a row without responses is zero.
+    ("p50 ms", |row| (row.latency.p50 > 0.0).then_some(row.latency.p50)),
+    ("p99 ms", |row| (row.latency.p99 > 0.0).then_some(row.latency.p99)),
     ("CPU ms each", |row| row.cpu_each().filter(|_| row.has_measurable_cpu())),
     ("MB per CPU s", |row| row.has_measurable_cpu().then(|| row.bytes as f64 / 1e6 / row.cpu_seconds())),
     ("RSS MB", |row| (row.rss_bytes() > 0).then(|| row.rss_bytes() as f64 / 1e6)),
@@ -124,6 +125,12 @@ mod tests {
     fn a_clock_tick_gives_no_cpu_ratio() {
         let comparison = Comparison::of(&[(row(1.0, 0.01), row(1.0, 1.0))]).unwrap();
         assert!(comparison.ratios.iter().all(|ratio| !ratio.figure.contains("CPU")));
+    }
+
+    #[test]
+    fn an_endpoint_without_responses_is_not_faster() {
+        let failed = Row::empty("e", AchievedFraction(0.0));
+        assert!(Comparison::of(&[(failed, row(1.0, 1.0))]).unwrap().ratios.is_empty());
     }
 
     #[test]
