@@ -2,9 +2,9 @@
 
 mod file;
 mod mapping;
+mod picker;
 mod request;
 mod sender;
-mod turns;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,9 +13,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 pub use self::mapping::ProfileError;
+pub(super) use self::picker::RequestPicker;
 use self::request::ProfileRequest;
 use self::sender::Sender;
-pub(super) use self::turns::Turns;
 use super::client::{ClientOptions, Encoding, HttpVersion, LoadClient};
 use super::meter::Window;
 use super::report::Row;
@@ -46,8 +46,8 @@ struct Phase {
     requests: Vec<Arc<ProfileRequest>>,
 }
 
-/// The requests of one kind in one round.
-struct Kind {
+/// The outcomes of one kind of request in one round.
+struct RequestKindTally {
     sent: u64,
     tally: Tally,
 }
@@ -82,9 +82,9 @@ impl Profile {
         planned.sum()
     }
 
-    /// The turns of each phase, for an endpoint that has not been measured yet.
-    pub(super) fn turns(&self) -> Vec<Turns> {
-        self.phases.iter().map(|phase| Turns::new(&phase.requests, self.connections)).collect()
+    /// A picker for each phase, for an endpoint that has not been measured yet.
+    pub(super) fn pickers(&self) -> Vec<RequestPicker> {
+        self.phases.iter().map(|phase| RequestPicker::new(&phase.requests, self.connections)).collect()
     }
 
     /// Measures one round of each phase.
@@ -92,19 +92,19 @@ impl Profile {
         &self,
         endpoint: &Endpoint,
         round: Round,
-        turns: &mut [Turns],
+        pickers: &mut [RequestPicker],
         rows: &mut Vec<Row>,
     ) -> Result<(), RunError> {
         endpoint.announce(&round.describe("connecting"));
         let clients = self.connect(endpoint).await?;
-        for (index, (phase, turns)) in self.phases.iter().zip(turns).enumerate() {
+        for (index, (phase, picker)) in self.phases.iter().zip(pickers).enumerate() {
             if endpoint.lifecycle.is_stopping() {
                 break;
             }
             let name = format!("phase {}", index + 1);
             endpoint.announce(&round.describe(&format!("{name} of {}", self.phases.len())));
             let sender = Sender::new(endpoint, self.accept, phase.retries);
-            rows.extend(phase.run(&name, &sender, &clients, round, turns).await?);
+            rows.extend(phase.run(&name, &sender, &clients, round, picker).await?);
         }
         Ok(())
     }
@@ -135,7 +135,7 @@ impl Phase {
         sender: &Arc<Sender>,
         clients: &[LoadClient],
         round: Round,
-        turns: &mut Turns,
+        picker: &mut RequestPicker,
     ) -> Result<Vec<Row>, RunError> {
         let window = Window::open(&sender.endpoint).await?;
         let start = Instant::now();
@@ -143,7 +143,7 @@ impl Phase {
         let overtime = self.rate.map_or(Duration::ZERO, |_| OVERTIME);
         let until = self.duration.map(|duration| start + duration / round.of + overtime);
         let send = |_, due| {
-            let (request, connection) = turns.take();
+            let (request, connection) = picker.pick();
             let client = clients[connection].clone();
             let since = if self.rate.is_some() { due } else { Instant::now() };
             let sender = sender.clone();
@@ -151,7 +151,9 @@ impl Phase {
         };
         let mut kinds = BTreeMap::new();
         for request in &self.requests {
-            kinds.entry(request.label.as_str()).or_insert_with(|| Kind { sent: 0, tally: Tally::new(start) });
+            kinds
+                .entry(request.label.as_str())
+                .or_insert_with(|| RequestKindTally { sent: 0, tally: Tally::new(start) });
         }
         let mut all = Tally::new(start);
         let record = |(outcome, request): (Outcome, Arc<ProfileRequest>)| {
@@ -171,7 +173,7 @@ impl Phase {
         if kinds.len() > 1 {
             for (label, kind) in &kinds {
                 // A kind that no round has sent gets a void row, so that no requirement is met without it.
-                if kind.sent > 0 || (round.is_last() && !turns.has_sent(label)) {
+                if kind.sent > 0 || (round.is_last() && !picker.has_sent(label)) {
                     rows.push(kind.row(label, &row));
                 }
             }
@@ -180,7 +182,7 @@ impl Phase {
     }
 }
 
-impl Kind {
+impl RequestKindTally {
     fn record(&mut self, outcome: &Outcome) {
         self.sent += 1;
         match *outcome {

@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep};
 
 use super::fleet::FleetSettings;
 use super::measure::{Endpoints, Scenario};
-use super::profile::{Profile, Turns};
+use super::profile::{Profile, RequestPicker};
 use super::report::compare::Comparison;
 use super::report::{Report, Row};
 use super::run::{Endpoint, RunError};
@@ -31,7 +31,7 @@ pub enum Workload {
 struct Side<'a> {
     endpoint: &'a Endpoint,
     /// One for each phase of a profile.
-    turns: Vec<Turns>,
+    pickers: Vec<RequestPicker>,
 }
 
 impl Scenario {
@@ -108,8 +108,8 @@ impl Workload {
     }
 
     fn side<'a>(&self, endpoint: &'a Endpoint) -> Side<'a> {
-        let turns = if let Self::Profile(profile) = self { profile.turns() } else { Vec::new() };
-        Side { endpoint, turns }
+        let pickers = if let Self::Profile(profile) = self { profile.pickers() } else { Vec::new() };
+        Side { endpoint, pickers }
     }
 
     /// Measures one round at both endpoints, and returns the rows of the scenarios that both have.
@@ -160,7 +160,9 @@ impl Workload {
                     scenario.rows(endpoint, plan.part(round.of)).await.map(|new| rows.extend(new))
                 }
                 Self::Fleet(fleet) => Box::pin(fleet.part(round.of).run(endpoint, round, rows)).await,
-                Self::Profile(profile) => Box::pin(profile.run(endpoint, round, &mut side.turns, rows)).await,
+                Self::Profile(profile) => {
+                    Box::pin(profile.run(endpoint, round, &mut side.pickers, rows)).await
+                }
             }
         };
         let overdue = async {

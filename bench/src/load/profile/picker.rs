@@ -1,12 +1,14 @@
-//! Chooses the next request of a phase, and its connection. Unlike a random choice, this gives compared endpoints the same load.
+//! Picks the next request of a phase, and its connection, by weighted round-robin. Unlike a random choice,
+//! this gives compared endpoints the same load.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::request::ProfileRequest;
 
-/// The position of one endpoint in one phase. It lasts for all rounds, since one round may be too short for a rare request.
-pub(in crate::load) struct Turns {
+/// Picks the requests of one phase for one endpoint. It lasts for all rounds, since one round may be too
+/// short for a rare request.
+pub(in crate::load) struct RequestPicker {
     entries: Vec<Entry>,
     /// The next connection of each kind of request. Every kind uses all connections in turn.
     next_connection: BTreeMap<String, usize>,
@@ -18,7 +20,7 @@ struct Entry {
     sent: u64,
 }
 
-impl Turns {
+impl RequestPicker {
     /// `requests` must not be empty.
     pub(super) fn new(requests: &[Arc<ProfileRequest>], connections: usize) -> Self {
         let mut shares = BTreeMap::<String, u64>::new();
@@ -38,7 +40,7 @@ impl Turns {
     }
 
     /// Returns the request that is furthest behind its share, and the index of its connection.
-    pub(super) fn take(&mut self) -> (Arc<ProfileRequest>, usize) {
+    pub(super) fn pick(&mut self) -> (Arc<ProfileRequest>, usize) {
         let entry = self.entries.iter_mut().min_by(|a, b| a.next_due().total_cmp(&b.next_due()));
         let entry = entry.expect("a phase has a request");
         entry.sent += 1;
@@ -70,9 +72,9 @@ mod tests {
     /// The distinct pairs of a request's path and its connection, among the first `count` requests.
     fn pairs(requests: &str, connections: usize, count: usize) -> BTreeSet<(String, usize)> {
         let text = format!("version: 1\nspec: {{conns: {connections}, requests: [{requests}]}}");
-        let mut turns = Profile::parse(text.as_bytes()).unwrap().turns().remove(0);
-        let taken = (0..count).map(|_| turns.take());
-        taken.map(|(request, connection)| (request.http("", "").path, connection)).collect()
+        let mut picker = Profile::parse(text.as_bytes()).unwrap().pickers().remove(0);
+        let picked = (0..count).map(|_| picker.pick());
+        picked.map(|(request, connection)| (request.http("", "").path, connection)).collect()
     }
 
     #[test]
