@@ -28,14 +28,23 @@ func compareResponses(got, want client.Response) error {
 			return fmt.Errorf("header %s is %q, upstream %q", name, g, w)
 		}
 	}
-	if got.Status == http.StatusInternalServerError && !bytes.Contains(want.Body, []byte("allowWatchBookmarks")) {
-		// An authorizer's error quotes the URL, to which weir adds this for a watch that may move to its mirror.
+	if mayHaveGainedBookmarks(got, want) {
 		got.Body = bytes.Replace(got.Body, []byte("?allowWatchBookmarks=true&amp;"), []byte("?"), 1)
 	}
 	if g, w := maskVolatileFields(got), maskVolatileFields(want); !bytes.Equal(g, w) {
 		return fmt.Errorf("body differs\n got: %s\nwant: %s", client.Excerpt(g), client.Excerpt(w))
 	}
 	return nil
+}
+
+// quotedWatch matches the URL of a watch in an error, which escapes it for HTML.
+var quotedWatch = regexp.MustCompile(`/watch/|(?:\?|&amp;)watch=1`)
+
+// mayHaveGainedBookmarks reports whether the responses are an authorizer's error for a watch without bookmarks. The error
+// quotes the URL, and weir asks for bookmarks on a watch that it passes without a decision, to move it to its mirror later.
+func mayHaveGainedBookmarks(got, want client.Response) bool {
+	return got.Status == http.StatusInternalServerError && got.Header.Get(client.AnsweredByHeader) == "passed; no permit" &&
+		quotedWatch.Match(want.Body) && !bytes.Contains(want.Body, []byte("allowWatchBookmarks"))
 }
 
 var (

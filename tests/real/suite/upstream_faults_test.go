@@ -261,8 +261,11 @@ func TestCT04_HungAPIServerCausesNoWrongResponse(t *testing.T) {
 		})
 		for range 10 {
 			header := weir.Get(t, path+"?resourceVersion=0").Header
-			hasWaited = hasWaited || header.Get(client.AnsweredByHeader) == "passed; no permit"
-			if !hasWaited {
+			switch by := header.Get(client.AnsweredByHeader); {
+			case by == "passed; no permit":
+				hasWaited = true
+			case by == "passed; freshness" && hasWaited:
+			default:
 				assertMirror(t, path, header)
 			}
 		}

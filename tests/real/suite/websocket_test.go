@@ -205,6 +205,15 @@ func TestUG01_WebSocketWatchErrors(t *testing.T) {
 			t.Errorf("%s: status %d, upstream %d", description, codes[0], codes[1])
 		}
 	}
+
+	// This is a documented difference: upstream returns 500.
+	_, response, err := webSocket(t, endpoint(t), configMaps.collectionPath("lock")+"?watch=1&resourceVersion=abc", browserHeaders())
+	if !errors.Is(err, websocket.ErrBadHandshake) {
+		t.Fatalf("a malformed resourceVersion: %v", err)
+	}
+	if !plane.Weir.Plain && response.StatusCode != http.StatusBadRequest {
+		t.Errorf("a malformed resourceVersion: status %d, want 400", response.StatusCode)
+	}
 }
 
 // TestAU15_BearerTokenInWebSocketSubprotocol sends the token as a WebSocket subprotocol, as browsers must. It must be
