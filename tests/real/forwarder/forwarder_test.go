@@ -144,7 +144,12 @@ func TestTheFallbackFollowsANameThatDidNotResolveAtTheStart(t *testing.T) {
 func TestTheFallbackUsesTheHostsFileWhateverDNSSays(t *testing.T) {
 	t.Parallel()
 	identity, names := newIdentity(t, apiserverName), newNameServer(t)
-	weir, apiserver := listen(t, "weir", "127.0.0.1:0", identity), listen(t, "apiserver", "localhost:0", identity)
+	weir, apiserver := listen(t, "weir", "127.0.0.1:0", identity), listen(t, "apiserver", "127.0.0.1:0", identity)
+	// On a machine with IPv6, the C library may prefer ::1 for localhost.
+	if probe, err := net.Listen("tcp", "[::1]:0"); err == nil {
+		probe.Close()
+		listen(t, "apiserver", "[::1]:"+apiserver.port(), identity)
+	}
 	weir.behavior.Store(&behavior{identity, http.StatusServiceUnavailable})
 	// Nothing listens at this address.
 	names.address.Store(&[4]byte{127, 0, 0, 4})
