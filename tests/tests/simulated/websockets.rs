@@ -129,6 +129,12 @@ async fn unread_watches_beyond_the_limit_of_an_address_lose_their_connection() {
         let patch = format!(r#"{{"data":{{"large":"{number}{}"}}}}"#, "x".repeat(200_000));
         world.patch("team-0", "large", &patch);
     }
-    world.until("a connection has ended", || world.metric("weir_client_connections") < connections).await;
+    // A watch may take all of those events as one chunk, and its timeout starts only once another event waits.
+    let mut names = (0..).map(|number| format!("small-{number}"));
+    let has_ended = || {
+        world.create("team-0", &names.next().unwrap());
+        world.metric("weir_client_connections") < connections
+    };
+    world.until("a connection has ended", has_ended).await;
     assert_eq!(world.metric("weir_client_answers_unread_total"), 1.0);
 }
