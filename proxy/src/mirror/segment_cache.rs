@@ -69,7 +69,7 @@ struct Entry {
 
 impl SegmentCache {
     /// A cache of a quarter of the process's memory limit.
-    pub(super) fn for_limit(memory_limit: u64) -> Self {
+    pub(crate) fn for_limit(memory_limit: u64) -> Self {
         Self::with_capacity(MIN_BYTES.max(memory_limit / 4))
     }
 
@@ -133,7 +133,7 @@ impl MirrorSegments {
             .then(|| entry.compressed.clone())
     }
 
-    /// Decides who fetches the objects of `items`, which are not cached.
+    /// Joins the fetch of the uncached `items`, or starts one if no other response has.
     pub(crate) fn join_fetch(&self, framing: Framing, items: &[Item]) -> Fetch {
         self.cache.fetches.join(self.key(framing, items.iter().map(Item::uid_hash)))
     }

@@ -27,13 +27,13 @@ type Fetched = Option<Vec<Arc<Object>>>;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Fetches(Arc<Mutex<HashMap<Key, watch::Receiver<Fetched>>>>);
 
-/// Who fetches a segment.
+/// The fetch of a segment, by this response or by another.
 pub(crate) enum Fetch {
     Own(OwnFetch),
     Other(OtherFetch),
 }
 
-/// The duty to fetch a segment. Its objects are on offer until this is dropped.
+/// A fetch that this response has to make. Other responses can use its objects until it is dropped.
 pub(crate) struct OwnFetch {
     fetches: Fetches,
     key: Key,
