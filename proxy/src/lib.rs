@@ -57,7 +57,7 @@ pub use compat::http;
 pub mod internal {
     pub use crate::auth::verdict::is_ruled_out_by_cluster;
     pub use crate::freshness::schedule::{Action, Lag, Schedule, Situation, Step};
-    pub use crate::handler::options::ProxyOptions;
+    pub use crate::handler::options::{MAX_DIRECT_OBJECTS, ProxyOptions};
     pub use crate::handler::proved_get::get_proved;
     pub use crate::mirror::options::MirrorOptions;
     pub use crate::mirror::startup::{load_on_demand, load_preloads};

@@ -13,6 +13,9 @@ use crate::mirror::registry::Mirrors;
 use crate::observe::Observer;
 use crate::passthrough::Passthrough;
 
+/// The most objects of a small read, which goes upstream instead of waiting for a proof.
+pub const MAX_DIRECT_OBJECTS: usize = 200;
+
 /// The settings of a [`Proxy`].
 #[derive(Clone, Copy, Debug)]
 pub struct ProxyOptions {

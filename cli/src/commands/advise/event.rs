@@ -3,13 +3,12 @@
 use http::Request;
 use weir_core::GroupResource;
 use weir_core::policy::{MirrorPolicy, is_never_mirrored};
+use weir_proxy::internal::{MAX_DIRECT_OBJECTS, require_understood};
 use weir_proxy::passthrough::PassReason;
 use weir_proxy::request::{ReadRequest, Target};
 
 /// The verbs of reads.
 pub(super) const VERBS: [&str; 3] = ["get", "list", "watch"];
-/// The largest page that a proxy reads upstream without a proof.
-const MAX_SMALL_LIMIT: u64 = 200;
 
 /// The fields of an audit event that the forecast uses. Absent ones are empty or 0.
 #[derive(Debug, Default)]
@@ -57,7 +56,7 @@ impl Event {
         let (parts, ()) = request.into_parts();
         match ReadRequest::parse(&parts) {
             Ok(read) => {
-                if let Err(reason) = weir_proxy::internal::require_understood(&read, &parts) {
+                if let Err(reason) = require_understood(&read, &parts) {
                     return passed(reason);
                 }
                 let resource = read.resource.group_resource();
@@ -111,11 +110,11 @@ fn is_small_consistent_list(read: &ReadRequest) -> bool {
     if read.is_watch() || is_set("resourceVersion") || is_set("continue") {
         return false;
     }
-    let limit = read.query.get("limit").and_then(|limit| limit.parse::<u64>().ok());
+    let limit = read.query.get("limit").and_then(|limit| limit.parse::<usize>().ok());
     namespace.is_some()
         || is_set("labelSelector")
         || is_set("fieldSelector")
-        || limit.is_some_and(|limit| (1..=MAX_SMALL_LIMIT).contains(&limit))
+        || limit.is_some_and(|limit| (1..=MAX_DIRECT_OBJECTS).contains(&limit))
 }
 
 /// Whether a resource is one of the well-known ones without the verb `watch`. An audit log has no discovery data.

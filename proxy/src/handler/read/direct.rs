@@ -18,12 +18,12 @@ use crate::flow_control::fallback::FallbackPermit;
 use crate::freshness::compared_state;
 use crate::freshness::scope::ReadScope;
 use crate::handler::list::{exact_revision, indexed_term};
+use crate::handler::options::MAX_DIRECT_OBJECTS;
 use crate::handler::reader::HASHER;
 use crate::mirror::fleets::Reader;
 use crate::mirror::proofs::PROOF_TIMEOUT;
 
-/// The largest result that is small.
-const MAX_OBJECTS: usize = 200;
+/// The most bytes of a small result.
 const MAX_BYTES: u64 = 2 << 20;
 /// A list of more objects has so many small pages that a catch-up costs upstream less.
 const MAX_PAGED_OBJECTS: usize = 1_000;
@@ -103,9 +103,9 @@ impl MirrorRead<'_> {
         }
         let shards = self.mirror.shards();
         let limit = list.limit.and_then(|limit| usize::try_from(limit.get()).ok()).unwrap_or(usize::MAX);
-        let matches = shards.count_from(interest, at, None, limit.min(MAX_OBJECTS + 1)).await.ok()?;
+        let matches = shards.count_from(interest, at, None, limit.min(MAX_DIRECT_OBJECTS + 1)).await.ok()?;
         let objects = matches.objects.min(limit);
-        if objects > MAX_OBJECTS
+        if objects > MAX_DIRECT_OBJECTS
             || matches.list_bytes / matches.objects.max(1) as u64 * objects as u64 > MAX_BYTES
         {
             return None;
