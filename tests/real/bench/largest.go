@@ -42,8 +42,10 @@ type largestRun struct {
 	stopClients func() error
 	// watching is done once a watch has failed.
 	watching context.Context
-	// events counts the changes that the watches have received, rejections their 429s, and passed their responses from upstream.
-	events, rejections, passed atomic.Int64
+	// events counts the changes that the watches have received, and rejections their 429s.
+	events, rejections atomic.Int64
+	// passed has the responses from upstream since the clients' start.
+	passed *samples
 	// nodeBytes and wholeBytes count what the watchers of one node, and of all pods, have received since their start.
 	nodeBytes, wholeBytes atomic.Int64
 	// restartBytes is their value at the end of the restart.
@@ -178,6 +180,7 @@ func (l *largestRun) startClients(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	group, watching := errgroup.WithContext(ctx)
 	l.watching, l.stopClients = watching, func() error { cancel(); return group.Wait() }
+	l.passed = newSamples()
 	var synced atomic.Int64
 	clients := l.stored.nodes + wholeWatchers
 	for n := range clients {
@@ -189,7 +192,18 @@ func (l *largestRun) startClients(ctx context.Context) (string, error) {
 		})
 	}
 	err := l.await(&synced, clients)
-	return fmt.Sprintf("%s responses with 429, %s passed through", thousands(int(l.rejections.Swap(0))), thousands(int(l.passed.Swap(0)))), err
+	return fmt.Sprintf("%s responses with 429, %s", thousands(int(l.rejections.Swap(0))), l.passedRemark()), err
+}
+
+// passedRemark gives the number of watches that were passed through, and weir's reasons.
+func (l *largestRun) passedRemark() string {
+	l.passed.mu.Lock()
+	defer l.passed.mu.Unlock()
+	if len(l.passed.sources) == 0 {
+		return "none passed through"
+	}
+	reasons := strings.ReplaceAll(percentages(l.passed.sources), "passed; ", "")
+	return fmt.Sprintf("%s passed through (%s)", thousands(sum(l.passed.sources)), reasons)
 }
 
 // watch is one client with a streaming list. It must come from a mirror, have all its pods, and never end.
@@ -236,7 +250,7 @@ func (l *largestRun) openAtMirror(ctx context.Context, c *client.Client, path, a
 		case err != nil || client.FromMirror(response.Header):
 			return response, err
 		default:
-			l.passed.Add(1)
+			l.passed.record(time.Now(), response.Header, nil)
 			response.Body.Close()
 		}
 		if err := sleep(ctx, time.Second+rand.N(time.Second)); err != nil {
