@@ -10,6 +10,7 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/uuid"
 
 	"weir.dev/tests/real/modes"
 	"weir.dev/tests/real/sharding/history"
@@ -210,16 +211,17 @@ func (g *group) awaitFenced(m *member) {
 	}
 }
 
-// tenMembers spreads 10,000 uids over ten members: those of the objects and of the children.
+// tenMembers checks that each of ten members caches its share, and that their table spreads uids evenly.
 func tenMembers(g *group) {
 	g.grow(10)
-	g.settle(g.checkCaches, func(s snapshot) {
-		var uids []string
-		for i, object := range s.objects[:len(g.objects.permanent)] {
-			uids = append(uids, object.UID, string(s.children[i].UID))
-		}
-		g.checkBound("uids of the fullest of 10 members, over the mean", g.table().Imbalance(uids), 1.15)
-	})
+	g.settle(g.checkCaches)
+	// The bound depends on the number of uids, so they are not the run's objects, but new ones from the apiserver's generator. With
+	// 10,000, an even table exceeds it by chance once in 29,000 runs.
+	uids := make([]string, 10_000)
+	for i := range uids {
+		uids[i] = string(uuid.NewUUID())
+	}
+	g.checkBound("uids of the fullest of 10 members, over the mean", g.table().Imbalance(uids), 1.15)
 }
 
 // checkCaches checks that each member caches its share and no more, and that the alert's metric counts its slots.
