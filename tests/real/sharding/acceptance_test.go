@@ -105,7 +105,7 @@ func (g *group) verify() {
 		slowest = max(slowest, m.proxy.recorded().slowestLease)
 	}
 	g.logTimed("seconds of the slowest request for the Lease", slowest.Seconds())
-	afterRelease, afterCrash := h.Unserved(g.crashes)
+	afterRelease, afterCrash := h.Unserved(g.objects.permanent, g.crashes)
 	g.logTimed(fmt.Sprintf("seconds unserved, longest of %d released slots", afterRelease.Count), afterRelease.Longest.Seconds())
 	g.logTimed(fmt.Sprintf("seconds unserved, longest of %d slots of crashed members", afterCrash.Count), afterCrash.Longest.Seconds())
 	g.t.Logf("the slowest release was at %s, and its claim came %.1f s later",

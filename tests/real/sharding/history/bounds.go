@@ -31,9 +31,15 @@ func (g *Gaps) add(reconciles []Reconcile, since time.Time, next tenure) {
 }
 
 // Unserved measures from each release of a slot, and from the crash of each slot's owner, to the slot's next reconcile.
-// crashes has the time of the fault by member.
-func (h History) Unserved(crashes map[string]time.Time) (afterRelease, afterCrash Gaps) {
+// crashes has the time of the fault by member. Only the permanent objects count: a slot without one has nothing to reconcile
+// until an object is created in it.
+func (h History) Unserved(permanent []Object, crashes map[string]time.Time) (afterRelease, afterCrash Gaps) {
+	isPermanent := map[string]bool{}
+	for _, object := range permanent {
+		isPermanent[object.Name] = true
+	}
 	for slot, reconciles := range h.bySlot() {
+		reconciles = slices.DeleteFunc(reconciles, func(r Reconcile) bool { return !isPermanent[r.Name] })
 		tenures := h.tenures(slot)
 		for i := 1; i < len(tenures); i++ {
 			if ended := tenures[i-1]; !ended.released.IsZero() {

@@ -112,11 +112,15 @@ func TestLostChanges(t *testing.T) {
 func TestMeasurements(t *testing.T) {
 	h := handOver()
 	crashes := map[string]time.Time{"a": at(12)}
-	if release, crash := h.Unserved(crashes); release != (Gaps{1, 4 * time.Second, at(21), 2 * time.Second}) || crash.Count != 0 {
+	permanent := []Object{{Name: "x", UID: uid}}
+	if release, _ := h.Unserved([]Object{{Name: "y"}}, crashes); release.Count != 0 {
+		t.Errorf("without a permanent object in the slot: got %v", release)
+	}
+	if release, crash := h.Unserved(permanent, crashes); release != (Gaps{1, 4 * time.Second, at(21), 2 * time.Second}) || crash.Count != 0 {
 		t.Errorf("after a release: got %v and %v", release, crash)
 	}
 	h.Tables[2].Author = "b"
-	if release, crash := h.Unserved(crashes); crash != (Gaps{1, 13 * time.Second, at(12), 11 * time.Second}) || release.Count != 0 {
+	if release, crash := h.Unserved(permanent, crashes); crash != (Gaps{1, 13 * time.Second, at(12), 11 * time.Second}) || release.Count != 0 {
 		t.Errorf("after an eviction: got %v and %v", release, crash)
 	}
 	if got := h.MovesSince(at(10)); got != 1.0/Slots {
