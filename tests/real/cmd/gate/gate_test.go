@@ -15,7 +15,7 @@ func testReport(t *testing.T, s settings) (*report, *strings.Builder) {
 	out := &strings.Builder{}
 	r := newReport(out, s)
 	var err error
-	if r.expected, err = parseSkips("# comment\nshort suite TestSlow\n"); err != nil {
+	if r.expected, err = parseSkips("# comment\nshort suite TestSlow\nexisting nodes TestOwn\n"); err != nil {
 		t.Fatal(err)
 	}
 	return r, out
@@ -52,15 +52,17 @@ func TestFailureIsPrintedBeforeThePackageEnds(t *testing.T) {
 func TestOnlyExpectedSkipsPass(t *testing.T) {
 	for _, c := range []struct {
 		job, test string
-		long      bool
+		settings  settings
 		want      string
 	}{
-		{"suite", "TestSlow", false, "1 passed, 0 failed"},
-		{"suite", "TestSlow", true, "1 passed, 1 failed"},
-		{"suite", "TestSlower", false, "1 passed, 1 failed"},
-		{"corpus", "TestSlow", false, "1 passed, 1 failed"},
+		{"suite", "TestSlow", settings{}, "1 passed, 0 failed"},
+		{"suite", "TestSlow", settings{long: true}, "1 passed, 1 failed"},
+		{"suite", "TestSlower", settings{}, "1 passed, 1 failed"},
+		{"corpus", "TestSlow", settings{}, "1 passed, 1 failed"},
+		{"nodes", "TestOwn", settings{existingCluster: true}, "1 passed, 0 failed"},
+		{"nodes", "TestOwn", settings{}, "1 passed, 1 failed"},
 	} {
-		r, out := testReport(t, settings{long: c.long})
+		r, out := testReport(t, c.settings)
 		events := newGoEvents(r.begin(c.job))
 		events.read(event("pass", "TestA", ""))
 		events.read(event("skip", c.test, ""))

@@ -29,6 +29,8 @@ type settings struct {
 	hasAPT bool
 	// afterMakeTest leaves out the jobs that `make test` has just run.
 	afterMakeTest bool
+	// existingCluster makes the tests on real nodes use the cluster in KUBECONFIG.
+	existingCluster bool
 }
 
 // isWhole reports whether the run covers every job of its mode.
@@ -45,6 +47,7 @@ func (s settings) timeout() time.Duration {
 func main() {
 	s := settings{
 		target: os.Getenv("CARGO_TARGET_DIR"), long: modes.IsLong(), plain: modes.IsPlain(), ci: os.Getenv("CI") != "", hasAPT: hasAPT(),
+		existingCluster: os.Getenv("WEIR_CLUSTER") != "",
 	}
 	flag.StringVar(&s.root, "root", ".", "the checkout")
 	flag.StringVar(&s.job, "job", "", `run only this job; "real" selects all with the real apiserver, "by-commit" one long job`)

@@ -38,8 +38,8 @@ func parseSkips(text string) (expectedSkips, error) {
 		if len(fields) == 0 || strings.HasPrefix(fields[0], "#") {
 			continue
 		}
-		if len(fields) != 3 || !slices.Contains([]string{"short", "plain", "always"}, fields[0]) {
-			return nil, fmt.Errorf("%q: want short, plain or always, then a job and a test", line)
+		if len(fields) != 3 || !slices.Contains([]string{"short", "plain", "existing", "always"}, fields[0]) {
+			return nil, fmt.Errorf("%q: want short, plain, existing or always, then a job and a test", line)
 		}
 		job, err := regexp.Compile("^(?:" + fields[1] + ")$")
 		if err != nil {
@@ -55,8 +55,8 @@ func parseSkips(text string) (expectedSkips, error) {
 }
 
 func (skips expectedSkips) allow(s settings, job, test string) bool {
+	applies := map[string]bool{"short": !s.long, "plain": s.plain, "existing": s.existingCluster, "always": true}
 	return slices.ContainsFunc(skips, func(skip expectedSkip) bool {
-		applies := skip.mode == "always" || skip.mode == "short" && !s.long || skip.mode == "plain" && s.plain
-		return applies && skip.job.MatchString(job) && skip.test.MatchString(test)
+		return applies[skip.mode] && skip.job.MatchString(job) && skip.test.MatchString(test)
 	})
 }
