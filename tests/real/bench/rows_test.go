@@ -69,7 +69,9 @@ func TestOnlyTheExpectedSourceCounts(t *testing.T) {
 		}
 	}
 	earlier := replicaReads{local: 50, nodes: 50}
-	for reads, want := range map[replicaReads]string{{1_050, 50}: replicaSide, {50, 1_050}: shardsSide, {550, 550}: "", earlier: ""} {
+	for reads, want := range map[replicaReads]string{
+		{1_050, 50}: replicaSide, {2_250, 250}: replicaSide, {2_150, 350}: "", {50, 1_050}: shardsSide, {550, 550}: "", earlier: "",
+	} {
 		for _, name := range []string{replicaSide, shardsSide} {
 			if err := reads.checkSince(earlier, name); (err == nil) != (name == want) {
 				t.Errorf("%+v, %s: %v", reads, name, err)

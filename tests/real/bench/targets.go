@@ -125,10 +125,12 @@ func (t *target) replicaReads(ctx context.Context) (reads replicaReads, err erro
 	return reads, err
 }
 
-// checkSince fails unless the bytes read since earlier came from the place that the side's name promises.
+// checkSince fails unless the bytes read since earlier came from the place that the side's name promises. A list can arrive when
+// only the nodes have reached its revision, and a proxy with a local replica then reads from them. That is part of its cost, so two
+// of a row's 24 lists may.
 func (r replicaReads) checkSince(earlier replicaReads, side string) error {
 	local, nodes := r.local-earlier.local, r.nodes-earlier.nodes
-	if side == replicaSide && nodes < local/100 || side != replicaSide && local == 0 && nodes > 0 {
+	if side == replicaSide && nodes < local/10 || side != replicaSide && local == 0 && nodes > 0 {
 		return nil
 	}
 	return fmt.Errorf("the proxy read %.0f bytes from its local replica and %.0f from the nodes", local, nodes)
