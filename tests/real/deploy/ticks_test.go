@@ -38,8 +38,11 @@ func TestTickManifestGrantsSufficientPermissions(t *testing.T) {
 	weir := startTicking(t, p)
 	admin := p.Upstream(cluster.AdminToken, "weir-deploy/elsewhere")
 	defer admin.Close()
+	firstList := map[string]time.Time{}
 	for kind, path := range tickResources {
 		const rounds = 10
+		resource, _, _ := strings.Cut(kind, ".")
+		firstList[resource] = time.Now()
 		byTick := 0
 		for range rounds {
 			// Advance upstream's revision without writing to the resource.
@@ -56,7 +59,7 @@ func TestTickManifestGrantsSufficientPermissions(t *testing.T) {
 			t.Errorf("no list of %s was proved by a tick", kind)
 		}
 	}
-	assertTicks(t, p, startTime)
+	assertTicks(t, p, startTime, firstList)
 }
 
 // shardUser is the user of the shard nodes.
@@ -102,9 +105,10 @@ func startTicking(t *testing.T, p *plane) *client.Client {
 }
 
 // assertTicks asserts that the shards' identity wrote only the tick objects, at most five times per second
-// each, and was never denied.
-func assertTicks(t *testing.T, p *plane, since time.Time) {
+// each, and was never denied. firstList has a time before each resource's first list.
+func assertTicks(t *testing.T, p *plane, since time.Time, firstList map[string]time.Time) {
 	t.Helper()
+	const tickInterval = 200 * time.Millisecond
 	log := audit.NewLog(p.B)
 	entries, err := log.Select(audit.Filter{User: shardUser, Since: since})
 	if err != nil {
@@ -128,12 +132,12 @@ func assertTicks(t *testing.T, p *plane, since time.Time) {
 	if len(times) != len(tickResources) {
 		t.Errorf("ticks for %d resources, want %d", len(times), len(tickResources))
 	}
-	for kind, received := range times {
+	// A tick that arrives late is closer to the following ones, so time counts from the first list, which precedes them all.
+	for resource, received := range times {
 		slices.SortFunc(received, time.Time.Compare)
-		for i := range received[min(5, len(received)):] {
-			// Allow for jitter in requests sent 200 ms apart.
-			if apart := received[i+5].Sub(received[i]); apart < 900*time.Millisecond {
-				t.Errorf("%s: six ticks within %s", kind, apart)
+		for earlier, at := range received {
+			if elapsed := at.Sub(firstList[resource]); elapsed < time.Duration(earlier)*tickInterval {
+				t.Errorf("%s: %d ticks within %s of the first list", resource, earlier+1, elapsed)
 			}
 		}
 	}
