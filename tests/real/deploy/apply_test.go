@@ -4,6 +4,7 @@ package deploy
 
 import (
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"strings"
 	"testing"
@@ -53,7 +54,14 @@ func (p *plane) defineCustomResources(t *testing.T) {
 	t.Helper()
 	definitions := inCheckout(t, "tests/real/deploy/testdata/definitions.yaml")
 	p.mustRun(t, "", "kubectl", "apply", "--server-side", "--filename", definitions)
-	p.mustRun(t, "", "kubectl", "wait", "--for=condition=Established", "--timeout", patience.String(), "--filename", definitions)
+	// kubectl fails at once for a definition that has no conditions yet.
+	wait.Eventually(t, "the definitions are established", patience, func() error {
+		out, err := p.run("", "kubectl", "wait", "--for=condition=Established", "--timeout", patience.String(), "--filename", definitions)
+		if err != nil {
+			return fmt.Errorf("%w\n%s", err, out)
+		}
+		return nil
+	})
 }
 
 func TestPlainManifestsAreAccepted(t *testing.T) {
