@@ -154,6 +154,7 @@ func template(t *testing.T, namespace, name string) corev1.PodTemplateSpec {
 func startWeir(t *testing.T) *pods.Pod {
 	t.Helper()
 	weir := pods.New(t, plane, "weir", "weir", template(t, "weir", "weir"))
+	weir.Env = append(weir.Env, loadGrace())
 	weir.Start(t)
 	weir.AwaitReady(t)
 	return weir

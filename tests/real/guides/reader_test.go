@@ -167,7 +167,7 @@ func (r *reader) startServer(script string) {
 		script = strings.Replace(script, "weir serve ", "weir serve --listen :6543 ", 1)
 	}
 	var err error
-	if r.server, err = r.shell.Start("weir-"+rand.Text(), r.localize(script)); err != nil {
+	if r.server, err = r.shell.Start("weir-"+rand.Text(), "env "+loadGrace()+" "+r.localize(script)); err != nil {
 		r.t.Fatal(err)
 	}
 	r.listenPort = awaitOutput(r.t, r.server, `(?m)^ready: https://127\.0\.0\.1:(\d+)\n`)[1]
