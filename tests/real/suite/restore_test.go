@@ -147,7 +147,7 @@ func (d *restoreFixture) assertOldRevisionExpired(old uint64) {
 	}
 }
 
-// awaitMirrorOf is like awaitMirror, for a weir other than the shared one.
+// awaitMirrorOf is like awaitMirror, for any weir, and retries a list that was passed through.
 func awaitMirrorOf(t testing.TB, plain bool, c *client.Client, path string, rv uint64) client.List {
 	t.Helper()
 	var list client.List

@@ -236,14 +236,23 @@ func TestCT04_FeedsFailOverFromHungAPIServer(t *testing.T) {
 func TestCT04_HungAPIServerCausesNoWrongResponse(t *testing.T) {
 	all := startTrackedWatches(t)
 	feedFromA(t, all)
+	// A new user's authorization begins with these reads, so the first ones after the freeze need no review.
+	user := cluster.ClientCertificate{Name: "reader-while-hung", Groups: []string{"system:masters"}}
+	reader := clientsWithCertificate(t, user, "").weir
+	for _, f := range all {
+		awaitMirrorOf(t, plane.Weir.Plain, reader, f.kind.collectionPath(f.ns), f.from)
+	}
 	if err := plane.A.Process().Stop(); err != nil {
 		t.Fatal(err)
 	}
 	defer plane.A.Process().Continue()
+	for _, f := range all {
+		getMirrored(t, reader, f.kind.collectionPath(f.ns)+"?resourceVersion=0")
+	}
 	const written = 3
 	last := touch(t, all, written)
 	var requested sync.WaitGroup
-	// If the caller's authorization expires just now, its review can go to the frozen instance. The read is then passed
+	// If the reader's authorization expires later on, its review can go to the frozen instance. The read is then passed
 	// after the grace period, by which time the mirror may be stale.
 	hasWaited := false
 	for i, f := range all {
@@ -260,7 +269,7 @@ func TestCT04_HungAPIServerCausesNoWrongResponse(t *testing.T) {
 			}
 		})
 		for range 10 {
-			header := weir.Get(t, path+"?resourceVersion=0").Header
+			header := reader.Get(t, path+"?resourceVersion=0").Header
 			switch by := header.Get(client.AnsweredByHeader); {
 			case by == "passed; no permit":
 				hasWaited = true
