@@ -92,8 +92,13 @@ func TestKubectlOutputMatchesUpstream(t *testing.T) {
 		t.Run(args, func(t *testing.T) {
 			t.Parallel()
 			words := strings.Fields(args)
-			got := stripDurations(kubectl{t, weir.kubeconfig}.run("", words...))
-			want := stripDurations(kubectl{t, upstream.kubeconfig}.run("", words...))
+			output := func(at kubectl) string { return stripDurations(kubectl{t, at.kubeconfig}.run("", words...)) }
+			want := output(upstream)
+			got := output(weir)
+			if got != want {
+				// Other tests create one CRD and one Depot, so weir shows upstream's state from before or from after.
+				want = output(upstream)
+			}
 			if got != want {
 				g, w := diffExcerpts([]byte(got), []byte(want))
 				t.Errorf("through weir:\n%s\nat upstream:\n%s", g, w)
@@ -125,7 +130,12 @@ func TestKubectlWritesThroughWeir(t *testing.T) {
 	ns := createNamespace(t)
 	k := kubectlFor(t, endpoint(t))
 	const manifest = `{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"applied","labels":{"step":"%d"}},"data":{"a":"%[1]d"}}`
+	createFirstObject(t, configMaps, ns)
 	lines := k.follow("get", "configmaps", "-n", ns, "--watch", "--output-watch-events", "--no-headers")
+	// Once kubectl has listed, its watch will see all the following writes.
+	if line, err := readLine(lines); err != nil || !strings.Contains(line, "beginning") {
+		t.Fatalf("the list of the watch is %q (%v)", line, err)
+	}
 
 	k.run(fmt.Sprintf(manifest, 1), "apply", "-n", ns, "-f", "-")
 	k.run(fmt.Sprintf(manifest, 2), "apply", "-n", ns, "-f", "-")
