@@ -277,7 +277,8 @@ func TestRL04_NewCRDIsServedImmediately(t *testing.T) {
 		t.Fatal(err)
 	}
 	write(t, upstream, http.MethodPost, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", body)
-	for _, c := range []*client.Client{upstream, weir} { // wait for upstream first, so that its delay does not count against weir
+	// Wait for both apiservers first: weir may pass the write to either, and their delay does not count against it.
+	for _, c := range []*client.Client{clientAt(t, plane.A.Direct(), cluster.AdminToken), upstream, weir} {
 		wait.Eventually(t, c.Endpoint.Name+" serves the new CRD", waitTimeout, func() error {
 			response, err := c.Send(t.Context(), client.Request{Path: "/apis/metering.weir.test/v1/fresh"})
 			if err == nil && response.Status != http.StatusOK {
