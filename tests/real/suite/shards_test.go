@@ -258,7 +258,7 @@ func TestSH02_ShardSelectorIsNeverIgnored(t *testing.T) {
 func TestSH09_ShardedDeletionDeletesNothingElse(t *testing.T) {
 	t.Parallel()
 	ns := createNamespace(t)
-	populate(t, configMaps, ns, 12)
+	populate(t, configMaps, ns, 24) // all are in the range once in 2^24 runs
 	upstream, weir := upstreamClient(t, cluster.AdminToken), mirrorClient(t, cluster.AdminToken)
 	half := partition("uid", 2)[0]
 	response := weir.Must(t, client.Request{Method: http.MethodDelete, Path: configMaps.collectionPath(ns) + "?" + half.query()})
