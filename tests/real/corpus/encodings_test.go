@@ -211,6 +211,18 @@ func TestBW06_ResumeSendsNoInitialEvents(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	weir, err := p.client(plane.Weir.Endpoint(0), "admin")
+	if err != nil {
+		t.Fatal(err)
+	}
+	// A watch from resourceVersion=0 starts at the mirror's revision, so a lagging mirror would rightly deliver that write.
+	wait.Eventually(t, "the mirror has the first object", wait.Timeout, func() error {
+		list := weir.Get(t, millConfigMaps+"?resourceVersion=0&fieldSelector=metadata.name%3Dbefore")
+		if !bytes.Contains(list.Body, []byte(`"name":"before"`)) {
+			return errors.New("it is not listed")
+		}
+		return nil
+	})
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var opened []*watchPair
