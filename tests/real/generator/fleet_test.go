@@ -5,6 +5,7 @@ package generator
 import (
 	"encoding/binary"
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"os"
 	"strings"
@@ -14,7 +15,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"weir.dev/tests/real/audit"
 	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/wait"
 )
 
 const smallFleet = "fleet --nodes=2 --pods-per-node=2 --duration=1s --write-rate=4 --pod-starts=5"
@@ -24,6 +27,7 @@ func TestAFleetSendsWhatItReportsUnderItsOwnIdentities(t *testing.T) {
 	check(t, err)
 	run := start(t, admin, smallFleet+" --node-certificates")
 	check(t, WithSigner(t.Context(), shared, shared.A.Direct(), run.Prepare))
+	awaitNoOpenWatch(t)
 	report := complete(t, run)
 	// Two pods start, with five gets and two watches each.
 	if rows := report.Rows; len(rows) != 4 || rows[0].Count != 50 || rows[1].Count == 0 || rows[2].Count != 14 || rows[3].Count != 50 {
@@ -52,6 +56,28 @@ func TestAFleetSendsWhatItReportsUnderItsOwnIdentities(t *testing.T) {
 	if len(users) != 6 || nodes != 2 {
 		t.Errorf("the identities are %v", users)
 	}
+}
+
+// awaitNoOpenWatch waits until the apiserver has ended the watches of the warm-up. A scrape is not atomic, so it can
+// count a watch that ends meanwhile both as open and as served, or as neither.
+func awaitNoOpenWatch(t *testing.T) {
+	t.Helper()
+	log := audit.NewLog(shared.A)
+	wait.Eventually(t, "the generator's watches have ended", wait.Timeout, func() error {
+		entries, err := log.Select(audit.Filter{AgentPrefix: "weir-bench/", Verb: "watch"})
+		open := map[string]string{}
+		for _, entry := range entries {
+			if entry.Stage == "ResponseStarted" && entry.ResponseStatus.Code == http.StatusOK {
+				open[entry.ID] = entry.URI
+			} else {
+				delete(open, entry.ID)
+			}
+		}
+		if err == nil && len(open) > 0 {
+			err = fmt.Errorf("still open: %v", open)
+		}
+		return err
+	})
 }
 
 // writeExpired sends an ERROR event in protobuf.
