@@ -18,34 +18,38 @@ const (
 	maxStablePort = 32000
 )
 
-var stablePorts struct {
+// portClaims holds a UDP socket with the number of each chosen port until this process exits. It keeps the jobs that
+// run beside this one from choosing a port whose server has not started yet, or is down.
+var portClaims struct {
 	sync.Mutex
-	allocated map[int]bool
+	sockets []net.PacketConn
 }
 
-// stablePort returns a free port outside the ephemeral range. It never returns the same port twice.
+// stablePort returns a free port outside the ephemeral range that no running test process has chosen.
 func stablePort() (int, error) {
 	low, high, err := ephemeralPorts()
 	if err != nil {
 		return 0, err
 	}
-	stablePorts.Lock()
-	defer stablePorts.Unlock()
-	if stablePorts.allocated == nil {
-		stablePorts.allocated = map[int]bool{}
-	}
+	portClaims.Lock()
+	defer portClaims.Unlock()
 	const attempts = 1000
 	for range attempts {
 		port := minStablePort + rand.IntN(maxStablePort-minStablePort)
-		if port >= low && port <= high || stablePorts.allocated[port] {
+		if port >= low && port <= high {
+			continue
+		}
+		claim, err := net.ListenPacket("udp", address(port))
+		if err != nil {
 			continue
 		}
 		listener, err := net.Listen("tcp", address(port))
 		if err != nil {
+			claim.Close()
 			continue
 		}
 		listener.Close()
-		stablePorts.allocated[port] = true
+		portClaims.sockets = append(portClaims.sockets, claim)
 		return port, nil
 	}
 	return 0, errors.New("no free port outside the ephemeral range")
