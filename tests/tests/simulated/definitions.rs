@@ -45,7 +45,13 @@ fn end_streams(world: &World) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_event_of_an_old_watch_is_published_and_the_next_watch_is_suspect_if_it_ends_early() {
     let (world, mut watch) = start(701).await;
+    // Upstream writes the events of two watches in any order, so the gauge follows the feed's get of the
+    // definition. That get fails, and the gauge's event arrives while the feed waits to repeat it.
+    let feed = world.sim.instance(world.feed_instance(&world.collection(GAUGES)).await);
+    feed.refuse(RequestFilter::both("get", world.sim.resource(DEFINITIONS).unwrap()), 1, 500);
+    let mark = world.mark();
     redefine(&world);
+    world.until("the feed gets the definition", || gets(&world, mark) > 0).await;
     create(&world, "pruned");
     assert!(watch.next().await.is_expired());
     end_streams(&world);
