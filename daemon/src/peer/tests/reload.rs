@@ -89,6 +89,9 @@ async fn both_cas_are_trusted_during_rotation() {
 
 #[tokio::test]
 async fn invalid_files_warn_once_and_keep_the_previous_certificates() {
+    // While a process has one subscriber, tracing disables a log statement for all threads if the first to
+    // reach it has none. Another test reaches the same warning.
+    let _second_subscriber = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default());
     let lines = Lines::default();
     let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(lines.clone()).finish();
     let _guard = tracing::subscriber::set_default(subscriber);
