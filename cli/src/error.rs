@@ -54,9 +54,11 @@ impl CliError {
     }
 }
 
-/// Prints the error to stderr.
+/// Prints the error as the last line of stderr. The process must exit next.
 #[expect(clippy::print_stderr, reason = "fatal errors are for the user, not for the log")]
 pub(crate) fn report(error: &CliError) {
+    // Tasks may still be running. The lock is never released, so their log lines cannot follow.
+    std::mem::forget(std::io::stderr().lock());
     match error {
         CliError::Usage(_) | CliError::Stopped(_) | CliError::InvalidResults(_) | CliError::Unmet(_) => {
             eprintln!("weir: {error}");

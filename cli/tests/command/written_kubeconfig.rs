@@ -10,7 +10,7 @@ use rcgen::{CertificateParams, KeyPair};
 use serde_json::Value;
 
 use crate::dev::Running;
-use crate::usage::{Directory, kubeconfig, silent_kubeconfig, weir};
+use crate::usage::{Directory, kubeconfig, weir};
 
 /// Runs weir in `directory`, asserts a usage error, and returns stderr.
 #[track_caller]
@@ -110,8 +110,7 @@ fn a_certificate_user_is_refused_off_loopback_with_the_remedies() {
     let (certificate, key) = key_pair("user");
     directory.write("user.crt", &certificate);
     directory.write("user.key", &key);
-    let (config, _apiserver) = silent_kubeconfig("{client-certificate: user.crt, client-key: user.key}");
-    let own = directory.write("own", &config);
+    let own = directory.write("own", &kubeconfig("{client-certificate: user.crt, client-key: user.key}"));
     let target = directory.path("written");
     let mut weir = weir(&["serve", "--kubeconfig", &own, "--write-kubeconfig", &target]);
     let output = weir.args(["--listen", "0.0.0.0:0", "--tls-self-signed"]).output().unwrap();
