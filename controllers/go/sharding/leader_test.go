@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -173,6 +174,7 @@ func TestFirstShardedReleaseAndItsRollbackAreRollingUpdates(t *testing.T) {
 			}
 			r.passApart(30)
 			replaced.stop()
+			synctest.Wait() // for its release, which the next replica would otherwise race with
 		}
 		r.passApart(45)
 		r.expectOpen([]int{128, 128}, replicas[0].member, replicas[1].member)
