@@ -14,7 +14,8 @@ use super::{Connection, Protocol, Role, SourceId};
 use crate::{
     FailureKind,
     testing::{
-        Action, FrameServer, Peer, ServerProtocol, TestServer, anonymous_upstream, endless_response, text,
+        Action, FrameServer, Peer, ServerProtocol, TestServer, anonymous_upstream, closed_url,
+        endless_response, text,
     },
 };
 
@@ -105,10 +106,7 @@ async fn a_base_path_prefixes_every_path() {
 #[tokio::test]
 async fn refused_silent_and_untrusted_instances_are_told_apart() {
     let lifecycle = Lifecycle::new();
-    let free = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = free.local_addr().unwrap();
-    drop(free);
-    let upstream = anonymous_upstream(&lifecycle, vec![format!("http://{address}").parse().unwrap()]).await;
+    let upstream = anonymous_upstream(&lifecycle, vec![closed_url()]).await;
     let instance = &upstream.instances()[0];
     assert!(!instance.is_suspect());
     assert_eq!(instance.connect(Role::Feed).await.unwrap_err().kind(), FailureKind::Connect);

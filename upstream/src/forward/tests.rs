@@ -17,7 +17,9 @@ use super::ForwardedBody;
 use crate::{
     Affinity, FailureKind, ForwardError, Origin, RequestBody, Upstream, UpstreamOptions,
     request::full,
-    testing::{Peer, ServerProtocol, TestFile, TestServer, anonymous_upstream, endless_response, text},
+    testing::{
+        Peer, ServerProtocol, TestFile, TestServer, anonymous_upstream, closed_url, endless_response, text,
+    },
 };
 
 const ANY: Affinity = Affinity(0);
@@ -49,13 +51,6 @@ async fn breaking_server(lifecycle: &Lifecycle) -> (TestServer, Arc<AtomicUsize>
     })
     .await;
     (server, requests)
-}
-
-/// A URL that refuses connections. Its socket does not listen, and is never closed, so no other test can take the port.
-fn closed_url() -> http::Uri {
-    let socket = Box::leak(Box::new(tokio::net::TcpSocket::new_v4().unwrap()));
-    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    format!("http://{}", socket.local_addr().unwrap()).parse().unwrap()
 }
 
 async fn upstream_of(lifecycle: &Lifecycle, servers: &[&TestServer]) -> Upstream {
