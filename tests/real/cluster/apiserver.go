@@ -3,6 +3,7 @@
 package cluster
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -105,7 +106,22 @@ func (i *Instance) RestartAs(ctx context.Context, program string) error {
 	return i.Restart(ctx)
 }
 
+// dropUnfinishedLine removes the rest of a write that SIGKILL interrupted. The next apiserver would continue that line.
+func dropUnfinishedLine(path string) error {
+	log, err := os.ReadFile(path)
+	if os.IsNotExist(err) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return os.Truncate(path, int64(bytes.LastIndexByte(log, '\n')+1))
+}
+
 func (i *Instance) startOnce(ctx context.Context) error {
+	if err := dropUnfinishedLine(i.Audit); err != nil {
+		return err
+	}
 	port, err := freePort()
 	if err != nil {
 		return err
