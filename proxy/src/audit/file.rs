@@ -1,11 +1,12 @@
 //! The audit log file, with one event per line. Like kube-apiserver, weir rotates a full file to a
 //! timestamped name and keeps the newest backups.
 //!
-//! A partially written line is truncated, so readers never find one in the middle of the file.
+//! A line whose write fails is truncated. One that a killed process left unfinished is ended, so that the next
+//! event has a line of its own.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -113,8 +114,12 @@ impl LogFile {
         if self.open.is_none() {
             let mut options = OpenOptions::new();
             options.append(true).create(true).mode(0o600);
-            let file = options.open(&self.options.path).map_err(FileError::Open)?;
-            let length = file.metadata().map_err(FileError::Open)?.len();
+            let mut file = options.open(&self.options.path).map_err(FileError::Open)?;
+            let mut length = file.metadata().map_err(FileError::Open)?.len();
+            // A full disk must not keep weir from starting.
+            if ends_within_a_line(&self.options.path, length) && file.write_all(b"\n").is_ok() {
+                length += 1;
+            }
             self.open = Some(OpenFile { file, length });
         }
         self.open.as_mut().ok_or_else(|| FileError::Open(io::ErrorKind::NotFound.into()))
@@ -133,6 +138,13 @@ impl LogFile {
         }
         Ok(())
     }
+}
+
+/// Whether a file of `length` bytes lacks its last newline. False if it is empty or cannot be read.
+fn ends_within_a_line(path: &Path, length: u64) -> bool {
+    let Some(offset) = length.checked_sub(1) else { return false };
+    let mut last = [0];
+    File::open(path).and_then(|file| file.read_exact_at(&mut last, offset)).is_ok() && last != *b"\n"
 }
 
 impl Writer for LogFile {
@@ -236,6 +248,17 @@ mod tests {
 
     fn lines(names: &[&'static str]) -> Vec<Bytes> {
         names.iter().map(|name| Bytes::from_static(name.as_bytes())).collect()
+    }
+
+    #[test]
+    fn an_event_never_continues_the_line_of_a_killed_process() {
+        let directory = Directory::new("killed");
+        let options = directory.options(100);
+        for (before, after) in [("a\nb", "a\nb\nc\n"), ("a\n", "a\nc\n"), ("", "c\n")] {
+            std::fs::write(&options.path, before).unwrap();
+            LogFile::open(options.clone()).unwrap().append(&lines(&["c"])).1.unwrap();
+            assert_eq!(std::fs::read_to_string(&options.path).unwrap(), after);
+        }
     }
 
     #[test]
