@@ -6,7 +6,8 @@
 //!
 //! [`Merges`] is synchronous: it takes node messages and returns messages, log requests and released events.
 //! A node's frontier is stored once for all its registrations, so advancing it costs nothing for interests
-//! without events.
+//! without events. An interest with events is filed under the node and revision that hold back its first one, and
+//! is not visited until that node gets there.
 
 mod assignment;
 mod interest;
@@ -27,7 +28,7 @@ use weir_core::message::{
 use weir_core::statement::Statement;
 use weir_core::{History, ResourceVersion, SlotSet};
 
-use interest::{Buffered, Merge};
+use interest::{Blocker, Buffered, Merge};
 use nodes::Nodes;
 use range::Range;
 
@@ -38,8 +39,8 @@ pub use types::{CREDIT, End, InterestId, LogRequestId, NodeIndex, Output, ShardI
 pub struct Merges {
     nodes: Nodes,
     merges: BTreeMap<InterestId, Merge>,
-    /// Interests whose buffers hold events.
-    waiting: BTreeSet<InterestId>,
+    /// Interests whose first buffered event waits for a node's frontier.
+    blocked: BTreeSet<(Blocker, InterestId)>,
     /// Interests with a range that has no node assigned.
     unassigned: BTreeSet<InterestId>,
     frontier: ResourceVersion,
@@ -51,6 +52,9 @@ pub struct Merges {
     credit: Credit,
     next_open: u64,
     next_interest: u64,
+    /// How often an interest was examined for events to release.
+    #[cfg(test)]
+    visits: u64,
 }
 
 impl Merges {
@@ -60,7 +64,7 @@ impl Merges {
         Self {
             nodes: Nodes::new(shards),
             merges: BTreeMap::new(),
-            waiting: BTreeSet::new(),
+            blocked: BTreeSet::new(),
             unassigned: BTreeSet::new(),
             frontier: ResourceVersion::ZERO,
             highest: ResourceVersion::ZERO,
@@ -68,6 +72,8 @@ impl Merges {
             credit,
             next_open: 0,
             next_interest: 0,
+            #[cfg(test)]
+            visits: 0,
         }
     }
 
@@ -100,16 +106,19 @@ impl Merges {
         let ranges = self.nodes.shards().map(|(shard, slots)| (shard, slots.intersection(&wanted)));
         let ranges = ranges.filter(|(_, slots)| !slots.is_empty());
         let ranges = ranges.map(|(shard, slots)| (shard, Range::new(slots, after))).collect();
-        self.merges.insert(id, Merge { interest, ranges, buffer: BTreeMap::new(), released: after });
+        self.merges
+            .insert(id, Merge { interest, ranges, buffer: BTreeMap::new(), released: after, blocker: None });
         self.unassigned.insert(id);
         (id, self.assign(id, Vec::new()))
     }
 
     /// Closes an interest.
     pub fn close(&mut self, id: InterestId) -> Vec<Output> {
-        self.waiting.remove(&id);
         self.unassigned.remove(&id);
         let Some(merge) = self.merges.remove(&id) else { return Vec::new() };
+        if let Some(blocker) = merge.blocker {
+            self.blocked.remove(&(blocker, id));
+        }
         let mut outputs = Vec::new();
         for (shard, range) in merge.ranges {
             let Some((node, state)) = range.node().and_then(|node| Some((node, self.nodes.get_mut(node)?)))
@@ -225,7 +234,9 @@ impl Merges {
         if self.advance_node(node, statement.to()) {
             outputs = self.assign_all(outputs);
         }
-        touched.extend(self.waiting.iter().copied());
+        let first = (Blocker { node, revision: ResourceVersion::ZERO }, InterestId(0));
+        let last = (Blocker { node, revision: statement.to() }, InterestId(u64::MAX));
+        touched.extend(self.blocked.range(first..=last).map(|(_, id)| *id));
         touched.into_iter().fold(outputs, |outputs, id| self.release_ready(id, outputs))
     }
 
@@ -277,20 +288,26 @@ impl Merges {
         if let Some(range) = merge.ranges.get_mut(&shard) {
             range.on_buffered(merge.buffer.len() - before);
         }
-        if !merge.buffer.is_empty() {
-            self.waiting.insert(id);
-        }
     }
 
     /// Releases the events that all ranges have passed, then sends any pending requests.
     fn release_ready(&mut self, id: InterestId, mut outputs: Vec<Output>) -> Vec<Output> {
         let Some(merge) = self.merges.get_mut(&id) else { return outputs };
+        #[cfg(test)]
+        {
+            self.visits += 1;
+        }
         let frontier = merge.frontier(&self.nodes);
         if merge.buffer.first_key_value().is_some_and(|(first, _)| *first <= frontier) {
             outputs.push(Output::Release(id, merge.release(frontier)));
         }
-        if merge.buffer.is_empty() {
-            self.waiting.remove(&id);
+        if let Some(blocker) = merge.blocker {
+            self.blocked.remove(&(blocker, id));
+        }
+        merge.blocker = merge.find_blocker(&self.nodes);
+        self.blocked.extend(merge.blocker.map(|blocker| (blocker, id)));
+        if let Some((last, _)) = merge.buffer.last_key_value() {
+            merge.ranges.values().filter_map(Range::node).for_each(|node| self.nodes.wait_for(node, *last));
         }
         self.send_requests(id, outputs)
     }

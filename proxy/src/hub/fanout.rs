@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::Histogram;
 use tokio::sync::{Notify, watch};
@@ -30,7 +30,6 @@ use self::local_replica::LocalNodes;
 use super::activity::{Activity, ActivityTracker};
 use super::lag::LagDetector;
 use super::{End, Hub, HubBounds};
-use crate::link::Link;
 use crate::merge::{CREDIT, InterestId, LogRequestId, Merges, NodeIndex, Output, ShardIndex};
 use crate::peers::peer::remote::SessionEvent;
 use crate::shards::Shards;
@@ -40,6 +39,10 @@ const TICK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Shards in this process neither lag nor fail over, so their mirror runs this many ticks at once.
 const LOCAL_TICKS: u32 = 10;
+
+/// The log responses that one turn takes before it yields. A failover brings one for each interest, and a store in
+/// this process responds without ever waiting.
+const LOGS_PER_TURN: usize = 64;
 
 /// How long old revisions are rejected after a restore. client-go retries within 30 s, and revisions of the
 /// old and new history are indistinguishable.
@@ -51,7 +54,7 @@ pub struct Fanout {
     shards: Shards,
     state: Mutex<State>,
     wake: Arc<Notify>,
-    /// Pending log requests for remote nodes, at most one per range.
+    /// Pending log requests, at most one per range.
     log_requests: Mutex<Vec<(LogRequestId, LogRequest)>>,
     /// The revision that all shards have reached.
     frontier: watch::Sender<ResourceVersion>,
@@ -141,15 +144,19 @@ impl Fanout {
             );
             tokio::select! {
                 biased;
-                () = self.wake.notified() => has_news = true,
-                Some((request_id, response)) = log_responses.next() => {
-                    let mut state = self.state.lock();
-                    let outputs = state.merges.on_log(request_id, response);
-                    self.execute(&mut state, outputs);
-                }
                 _ = ticks.tick() => for _ in 0..batch {
                     self.tick(std::mem::take(&mut has_news).then_some(&mut lag));
                 },
+                Some(first) = log_responses.next() => {
+                    let ready = std::iter::from_fn(|| log_responses.next().now_or_never()?);
+                    for (request_id, response) in std::iter::once(first).chain(ready).take(LOGS_PER_TURN) {
+                        let mut state = self.state.lock();
+                        let outputs = state.merges.on_log(request_id, response);
+                        self.execute(&mut state, outputs);
+                    }
+                    tokio::task::yield_now().await;
+                }
+                () = self.wake.notified() => has_news = true,
                 Some(()) = OptionFuture::from(due.map(sleep_until)) => {}
             }
         }
@@ -175,7 +182,7 @@ impl Fanout {
         }
         let state = self.state.lock();
         let frontier = state.merges.frontier();
-        let awaited = state.merges.awaited();
+        let awaited: Vec<_> = state.merges.wanted_revisions().collect();
         drop(state);
         for (node, at) in awaited {
             if let Some(link) = self.shards.link(node) {
@@ -340,17 +347,10 @@ impl Fanout {
                         link.send(message);
                     }
                 }
-                Output::AskLog(request_id, request) => match self.shards.link(request_id.node) {
-                    Some(Link::Local(link)) => {
-                        let response = link.cell().log(&request);
-                        queue.extend(state.merges.on_log(request_id, response));
-                    }
-                    Some(Link::Remote(_)) => {
-                        self.log_requests.lock().push((request_id, request));
-                        self.wake.notify_one();
-                    }
-                    None => queue.extend(state.merges.on_log(request_id, Err(ShardReadError::Empty))),
-                },
+                Output::AskLog(request_id, request) => {
+                    self.log_requests.lock().push((request_id, request));
+                    self.wake.notify_one();
+                }
                 Output::Release(id, events) => {
                     if state.hubs.push(id, events) {
                         self.wake.notify_one();

@@ -58,11 +58,13 @@ impl Merges {
     /// node's log may be shorter. Call it periodically: it costs nothing once all ranges have moved.
     pub fn move_to_preferred(&mut self) -> Vec<Output> {
         let mut outputs = Vec::new();
-        if !self.nodes.iter().any(|(_, state)| state.is_preferred) {
-            return outputs;
-        }
-        let others =
-            self.nodes.iter().filter(|(_, state)| !state.is_preferred && !state.registrations.is_empty());
+        let preferred = self.nodes.iter().filter(|(_, state)| state.is_preferred && !state.is_lagging);
+        let slots = preferred.fold(SlotSet::EMPTY, |slots, (_, state)| slots.union(&state.slots));
+        let others = self.nodes.iter().filter(|(_, state)| {
+            !state.is_preferred
+                && !state.registrations.is_empty()
+                && !state.slots.intersection(&slots).is_empty()
+        });
         let others: Vec<NodeIndex> = others.map(|(node, _)| node).collect();
         for node in others {
             outputs.extend(
@@ -94,10 +96,16 @@ impl Merges {
         followed.collect()
     }
 
-    /// The nodes that hold back buffered events, each with the revision that it must reach.
+    /// Like [`Merges::awaited`], without visiting the interests. It may count events of one that has closed.
+    pub(crate) fn wanted_revisions(&self) -> impl Iterator<Item = (NodeIndex, ResourceVersion)> {
+        let behind = self.nodes.iter().filter(|(_, state)| state.frontier < state.awaited);
+        behind.map(|(node, state)| (node, state.awaited))
+    }
+
+    /// The nodes that hold back buffered events, each with the revision that it must reach. Visits every interest.
     pub fn awaited(&self) -> BTreeMap<NodeIndex, ResourceVersion> {
         let mut awaited = BTreeMap::new();
-        for merge in self.waiting.iter().filter_map(|id| self.merges.get(id)) {
+        for merge in self.merges.values() {
             let Some((last, _)) = merge.buffer.last_key_value() else { continue };
             for node in merge.ranges.values().filter_map(Range::node) {
                 if self.nodes.frontier_of(Some(node)) < *last {
@@ -125,6 +133,7 @@ impl Merges {
     fn reset_node(&mut self, node: NodeIndex, history: History) -> Vec<Output> {
         let Some(state) = self.nodes.get_mut(node) else { return Vec::new() };
         state.history = history;
+        state.awaited = ResourceVersion::ZERO;
         let frontier = std::mem::take(&mut state.frontier);
         // Close registrations that were in flight at the reset, since the node has accepted them by now.
         let registrations = std::mem::take(&mut state.registrations).into_keys();

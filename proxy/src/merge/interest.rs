@@ -8,9 +8,9 @@ use weir_core::ResourceVersion;
 use weir_core::interest::Interest;
 use weir_core::message::{InterestEvent, OpenId};
 
-use super::ShardIndex;
 use super::nodes::Nodes;
 use super::range::Range;
+use super::{NodeIndex, ShardIndex};
 
 /// One open interest.
 #[derive(Debug)]
@@ -20,6 +20,15 @@ pub(super) struct Merge {
     /// Events that wait for the other ranges.
     pub(super) buffer: BTreeMap<ResourceVersion, Buffered>,
     pub(super) released: ResourceVersion,
+    /// The key under which the interest is filed as blocked.
+    pub(super) blocker: Option<Blocker>,
+}
+
+/// A node that has to reach a revision before an interest can release an event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Blocker {
+    pub(super) node: NodeIndex,
+    pub(super) revision: ResourceVersion,
 }
 
 /// An event that waits for the other ranges.
@@ -36,6 +45,15 @@ impl Merge {
         let positions = self.ranges.values().map(|range| range.position(nodes.frontier_of(range.node())));
         // Without ranges, the frontier stays at the last released revision.
         positions.min().unwrap_or(self.released)
+    }
+
+    /// A node whose frontier holds back the first buffered event. A range that is not live needs none: only a
+    /// message about that range can advance it.
+    pub(super) fn find_blocker(&self, nodes: &Nodes) -> Option<Blocker> {
+        let revision = *self.buffer.keys().next()?;
+        let mut live = self.ranges.values().filter(|range| range.is_live());
+        let behind = live.find(|range| range.position(nodes.frontier_of(range.node())) < revision)?;
+        Some(Blocker { node: behind.node()?, revision })
     }
 
     /// Takes the events up to `frontier` out of the buffer.

@@ -16,7 +16,7 @@ impl Merges {
         for (id, merge) in &self.merges {
             let frontier = merge.frontier(&self.nodes);
             assert!(merge.buffer.keys().all(|rv| *rv > frontier), "no releasable event is buffered");
-            assert_eq!(self.waiting.contains(id), !merge.buffer.is_empty(), "`waiting` matches the buffers");
+            assert_eq!(merge.blocker, merge.find_blocker(&self.nodes), "the blocker is current");
             for (shard, range) in &merge.ranges {
                 let buffered = merge.buffer.values().filter(|event| event.shard == *shard).count();
                 assert_eq!(range.buffered(), buffered, "events of a range");
@@ -33,6 +33,14 @@ impl Merges {
                     "registrations are known"
                 );
             }
+        }
+        let blocked = self.merges.iter().filter_map(|(id, merge)| Some((merge.blocker?, *id)));
+        assert_eq!(self.blocked, blocked.collect(), "`blocked` matches the interests");
+        for (node, at) in self.awaited() {
+            assert!(
+                self.wanted_revisions().any(|wanted| wanted.0 == node && wanted.1 >= at),
+                "awaited nodes are told"
+            );
         }
         let registrations: usize = self.nodes.iter().map(|(_, node)| node.registrations.len()).sum();
         let ranges = self.merges.values().flat_map(|merge| merge.ranges.values());

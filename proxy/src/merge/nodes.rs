@@ -19,6 +19,8 @@ pub(super) struct NodeState {
     pub(super) history: History,
     /// The node's frontier: the end of its last statement in this session.
     pub(super) frontier: ResourceVersion,
+    /// The highest revision for which a buffered event has waited.
+    pub(super) awaited: ResourceVersion,
     /// Which range each live registration belongs to.
     pub(super) registrations: HashMap<OpenId, (InterestId, ShardIndex)>,
     /// Ranges whose log request failed. They are retried on the node's next statement.
@@ -82,6 +84,13 @@ impl Nodes {
         node.and_then(|node| self.connected.get(&node)).map_or(ResourceVersion::ZERO, |node| node.frontier)
     }
 
+    /// Records that a buffered event needs a node to reach `revision`.
+    pub(super) fn wait_for(&mut self, node: NodeIndex, revision: ResourceVersion) {
+        if let Some(state) = self.connected.get_mut(&node) {
+            state.awaited = state.awaited.max(revision);
+        }
+    }
+
     /// Whether a node has a session and is preferred.
     pub(super) fn is_preferred(&self, node: Option<NodeIndex>) -> bool {
         node.and_then(|node| self.connected.get(&node)).is_some_and(|node| node.is_preferred)
@@ -137,6 +146,7 @@ impl NodeState {
             slots,
             history: History::FIRST,
             frontier: ResourceVersion::ZERO,
+            awaited: ResourceVersion::ZERO,
             registrations: HashMap::new(),
             failed_logs: BTreeSet::new(),
             is_lagging: false,

@@ -6,6 +6,7 @@ use weir_core::selector::LabelSelector;
 use weir_core::shard_selector::ShardSelector;
 use weir_core::statement::SourceId;
 
+mod cost;
 mod replicas;
 
 use super::*;
