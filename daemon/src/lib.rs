@@ -53,5 +53,5 @@ pub mod internal {
     pub use crate::peer::tls::{peer_ca_pem, peer_certificate_pem};
     pub use crate::readiness::internal::{is_serving_probed, set_serving_checks};
     pub use crate::retries::{Retried, Streak};
-    pub use crate::steps::{MissedSteps, aligned_interval, aligned_start};
+    pub use crate::steps::{Lag, MissedSteps, aligned_interval, aligned_start};
 }

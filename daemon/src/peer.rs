@@ -26,7 +26,7 @@ pub use snapshot_service::{EncodedMessages, SnapshotService};
 pub use tls::{PeerFiles, PeerTls, PeerTlsError};
 
 /// The interval and timeout of the HTTP/2 keepalive pings that both ends send. They detect a hung process on
-/// a live host within 15 s. The heartbeats of sessions detect it sooner, but only while most nodes respond.
+/// a live host within 15 s. The heartbeats of sessions detect it sooner, while a replica is heard.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -40,3 +40,34 @@ impl<const LIMIT: u32> MissedSteps<LIMIT> {
         self.0 >= LIMIT
     }
 }
+
+/// Counts the steps for which a position has stayed below one that a peer had. A position that is always a little
+/// behind keeps a low count, and one that advances too slowly does not.
+#[derive(Clone, Copy, Debug)]
+pub struct Lag<P> {
+    target: Option<P>,
+    steps: u32,
+}
+
+impl<P> Default for Lag<P> {
+    fn default() -> Self {
+        Self { target: None, steps: 0 }
+    }
+}
+
+impl<P: Copy + Ord> Lag<P> {
+    /// Records one step, and returns the steps since the target was seen. The target lapses if no peer has it any more.
+    pub fn step(&mut self, own: P, furthest: P) -> u32 {
+        if self.target.is_some_and(|target| own < target && target <= furthest) {
+            self.steps = self.steps.saturating_add(1);
+        } else {
+            *self = Self { target: (own < furthest).then_some(furthest), steps: 0 };
+        }
+        self.steps
+    }
+
+    /// The position to reach. `None` if the last step found no peer ahead.
+    pub fn target(&self) -> Option<P> {
+        self.target
+    }
+}

@@ -1,9 +1,12 @@
 //! The released names of renamed items. Nothing else in the workspace may use them.
 
 #![expect(deprecated, reason = "old paths lead to old functions")]
+#![expect(missing_docs, reason = "the items are documented under their current names")]
 
 pub(crate) mod bodies;
 pub(crate) mod functions;
+mod lag;
+mod liveness;
 
 weir_core::internal::renamed_items! {
     pub(crate) mod audited in crate::audited { use AuditPolicy as Audited; }
@@ -17,13 +20,13 @@ weir_core::internal::renamed_items! {
         use ReviewOutcome as Reviewed;
     }
     pub(crate) mod drain in crate::drain { type Client = DrainGuard; type Turn = DrainDeadline; }
-    pub(crate) mod hub in crate::hub { use activity as pace; use fanout::lease; }
+    pub(crate) mod hub in crate { use compat::hub_lag as lag; use hub::activity as pace; use hub::fanout::lease; }
     pub(crate) mod hub_activity in crate::hub::activity {
         type Moves = ActivityTracker;
         use Activity as Pace;
     }
     pub(crate) mod hub_follow in crate::hub::follow { type Follower = HubFollower; }
-    pub(crate) mod hub_lag in crate::hub::lag { type Lag = LagDetector; }
+    pub mod hub_lag in crate::compat::lag { type Lag = LagDetector; use LagDetector; }
     pub(crate) mod merge in crate::merge { type Asked = LogRequestId; }
     pub(crate) mod mirror in crate::mirror {
         use body_cache as bodies;
@@ -59,8 +62,12 @@ weir_core::internal::renamed_items! {
         type Seat = ConnectionPermits;
         use PassReason as Passed;
     }
-    pub(crate) mod peers in crate::peers { use liveness as pace; use peer::remote; }
-    pub(crate) mod peers_liveness in crate::peers::liveness { type Pace = LivenessCheck; }
+    pub(crate) mod peers in crate {
+        use compat::peers_liveness as liveness;
+        use compat::peers_liveness as pace;
+        use peers::peer::remote;
+    }
+    pub mod peers_liveness in crate::compat::liveness { type Pace = LivenessCheck; use LivenessCheck; }
     pub(crate) mod peer_remote in crate::peers::peer::remote {
         type Standing = ReplicaStatus;
         use SessionEvent as Said;

@@ -8,7 +8,6 @@ pub mod activity;
 pub(crate) mod delivery;
 pub mod fanout;
 pub mod follow;
-pub mod lag;
 
 use std::collections::{VecDeque, vec_deque};
 use std::ops::RangeInclusive;

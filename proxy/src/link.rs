@@ -16,6 +16,7 @@ use weir_core::{History, Object, ObjectKey, ResourceVersion, SlotSet, SourceId};
 use weir_shard_node::shard::SessionId;
 use weir_shard_node::shard::cell::{Outbox, ShardCell};
 
+use crate::peers::peer::Peer;
 use crate::peers::peer::remote::{RemoteMirror, ReplicaStatus, SessionEvent};
 
 /// The proxy's session ID on a local node.
@@ -46,6 +47,14 @@ impl Link {
     /// Whether the node is in this process.
     pub(crate) fn is_local(&self) -> bool {
         matches!(self, Self::Local(_))
+    }
+
+    /// The remote node. `None` if the node is in this process, or has been removed.
+    pub(crate) fn peer(&self) -> Option<Arc<Peer>> {
+        match self {
+            Self::Local(_) => None,
+            Self::Remote(mirror) => mirror.peer.upgrade(),
+        }
     }
 
     /// The slots and revisions that the node can serve. `None` while it is empty or disconnected.

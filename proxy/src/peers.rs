@@ -4,7 +4,6 @@
 //! its responses are still valid.
 
 mod demand;
-pub mod liveness;
 mod names;
 pub mod peer;
 
@@ -25,9 +24,9 @@ use weir_daemon::peer::reports::NodeReports;
 use weir_daemon::readiness::{Condition, Readiness};
 use weir_proto::liveness::FeedReport;
 
-use self::liveness::LivenessCheck;
 use self::peer::Peer;
 use crate::readers::Readers;
+use crate::replica_rule::silence::{SessionState, Silence, SilenceCheck};
 
 /// The number of steps between retries of mirrors that nodes rejected.
 const REATTACH_STEPS: u32 = 10;
@@ -100,7 +99,18 @@ impl Peers {
 
     /// The unavailable shards: those that no connected node holds.
     pub fn unavailable_shards(&self) -> Vec<usize> {
-        let served: Vec<SlotSet> = self.all().iter().filter_map(|peer| peer.slots()).collect();
+        self.shards_without(|_| true)
+    }
+
+    /// Whether a shard is unavailable, or all its nodes are silent.
+    pub(crate) fn has_unheard_shard(&self) -> bool {
+        !self.shards_without(|peer| *peer.is_heard.borrow()).is_empty()
+    }
+
+    /// The shards without a connected node for which `counts` is true.
+    fn shards_without(&self, counts: impl Fn(&Peer) -> bool) -> Vec<usize> {
+        let served: Vec<SlotSet> =
+            self.all().iter().filter(|peer| counts(peer)).filter_map(|peer| peer.slots()).collect();
         let is_unavailable = |shard: &usize| {
             let slots = SlotSet::of_shard(*shard, self.shards);
             !served.iter().any(|served| served.covers(&slots))
@@ -143,7 +153,7 @@ impl Peers {
     /// Follows the member list, disconnects hung nodes and reports the demand for mirrors. Runs until dropped.
     pub async fn run(self: Arc<Self>, members: Members) {
         let mut addresses = members.addresses();
-        let mut liveness = LivenessCheck::default();
+        let mut liveness = SilenceCheck::default();
         let mut count = 0_u32;
         let mut steps = tokio::time::interval(LIVENESS_INTERVAL);
         steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -205,14 +215,28 @@ impl Peers {
         }
     }
 
-    fn check_liveness(&self, liveness: &mut LivenessCheck) {
+    fn check_liveness(&self, liveness: &mut SilenceCheck) {
         self.report_availability();
         let peers = self.all();
-        let up = peers.iter().filter(|peer| peer.is_up());
-        for hung in liveness.step(up.map(|peer| (peer.index(), peer.messages_received()))) {
-            if let Some(peer) = peers.iter().find(|peer| peer.index() == hung) {
-                warn!(node = %peer.address(), "shard node failed the liveness check; disconnecting");
-                peer.disconnect();
+        let session = |peer: &Arc<Peer>| {
+            Some(SessionState {
+                node: peer.index(),
+                slots: peer.slots()?,
+                messages: peer.messages_received(),
+            })
+        };
+        let verdicts = liveness.step(&peers.iter().filter_map(session).collect::<Vec<_>>(), self.shards);
+        for peer in &peers {
+            match verdicts.get(&peer.index()) {
+                Some(Silence::Replaceable) => {
+                    warn!(node = %peer.address(), "shard node failed the liveness check; disconnecting");
+                    peer.disconnect();
+                }
+                Some(Silence::Irreplaceable) if *peer.is_heard.borrow() => {
+                    warn!(node = %peer.address(), "shard node and its replicas are silent; reads pass through");
+                    peer.is_heard.send_replace(false);
+                }
+                Some(Silence::Irreplaceable) | None => {}
             }
         }
         for gone in peers.iter().filter(|peer| peer.is_gone()) {

@@ -4,6 +4,7 @@
 //! nothing: if any shard is unavailable the read fails, so a result is never silently incomplete.
 
 pub(crate) mod item;
+mod replicas;
 pub mod snapshot;
 
 use std::collections::BTreeMap;
@@ -33,6 +34,9 @@ use snapshot::Snapshot;
 /// objects are.
 const MAX_OPENING: usize = 32;
 
+/// The reads of a mirror that ask a second replica at one time. Further ones wait for their first replica or a turn.
+const MAX_HEDGES: usize = 32;
+
 /// The shards of one mirror, which partition the slot space, and the nodes that hold them.
 #[derive(Clone, Debug)]
 pub struct Shards {
@@ -50,6 +54,7 @@ struct Inner {
     read_locally: AtomicU64,
     read_from_nodes: AtomicU64,
     opening: Semaphore,
+    hedges: Semaphore,
 }
 
 /// The bytes of the objects that have been read from a mirror's replicas.
@@ -68,6 +73,7 @@ impl Shards {
             read_locally: AtomicU64::new(0),
             read_from_nodes: AtomicU64::new(0),
             opening: Semaphore::new(MAX_OPENING),
+            hedges: Semaphore::new(MAX_HEDGES),
         });
         Self { inner, only_history: None, are_local: false, transfer: Transfer::Objects }
     }
@@ -196,47 +202,6 @@ impl Shards {
         self.inner.slots.iter().all(has_replica).then_some((history, statuses))
     }
 
-    /// A shard's replicas, starting with those whose window contains `at`, and among them with a local one.
-    /// Rotated randomly to spread load.
-    fn replicas(&self, slots: &SlotSet, at: ResourceVersion) -> SmallVec<[Link; 2]> {
-        let links = self.inner.links.load();
-        let mut replicas: SmallVec<[Link; 2]> =
-            links.values().filter(|link| link.serves(slots)).cloned().collect();
-        if replicas.len() > 1 {
-            let offset = rand::random_range(0..replicas.len());
-            replicas.rotate_left(offset);
-            // A local replica's window is short, so its `TooOld` must not hide a node's passing failure.
-            replicas.retain(|link| {
-                !link.is_local() || link.status().is_some_and(|status| status.window.floor <= at)
-            });
-            let has_revision = |link: &Link| {
-                link.status()
-                    .is_some_and(|ReplicaStatus { window, .. }| window.floor <= at && at <= window.frontier)
-            };
-            replicas.sort_by_cached_key(|link| (!has_revision(link), !link.is_local()));
-        }
-        replicas
-    }
-
-    /// Tries a shard's replicas in order until one succeeds.
-    async fn read_any<T, F: Future<Output = Result<T, ShardReadError>>>(
-        &self,
-        slots: &SlotSet,
-        at: ResourceVersion,
-        read: impl Fn(Link) -> F,
-    ) -> Result<T, ShardReadError> {
-        let mut error = ShardReadError::Empty;
-        for link in self.replicas(slots, at) {
-            match read(link).await {
-                Ok(response) => return Ok(response),
-                // `TooOld` is more informative than a lost node, so it takes precedence.
-                Err(_) if matches!(error, ShardReadError::TooOld { .. }) => {}
-                Err(latest) => error = latest,
-            }
-        }
-        Err(error)
-    }
-
     /// Opens a snapshot at exactly `at`, starting at `from`. Fails unless all needed shards can serve that
     /// revision.
     pub async fn snapshot(
@@ -272,7 +237,7 @@ impl Shards {
             self.record_read(&link, found.as_ref().map_or(0, |object| object.bytes().len()));
             Ok::<_, ShardReadError>(found)
         };
-        let read_shard = |slots| self.read_any(slots, at, move |link| get(link, slots));
+        let read_shard = |slots| self.read_any(slots, at..=at, move |link| get(link, slots));
         let found = try_join_all(self.inner.slots.iter().map(read_shard)).await?;
         Ok(found.into_iter().flatten().next())
     }
@@ -291,7 +256,7 @@ impl Shards {
             let request = CountRequest { history, interest, slots, at, from: from.cloned(), at_most: limit };
             async move { link.count(request).await }
         };
-        let read_shard = |slots| self.read_any(slots, at, move |link| count(link, *slots));
+        let read_shard = |slots| self.read_any(slots, at..=at, move |link| count(link, *slots));
         Ok(try_join_all(self.inner.slots.iter().map(read_shard)).await?.into_iter().sum())
     }
 
@@ -307,6 +272,6 @@ impl Shards {
             self.record_read(&link, log.events().iter().map(|event| event.object.bytes().len()).sum());
             Ok::<_, ShardReadError>(log)
         };
-        self.read_any(slots, request.after, read).await
+        self.read_any(slots, request.after..=request.to, read).await
     }
 }

@@ -28,10 +28,10 @@ pub(crate) use self::hubs::MAX_EVENT_DELAY;
 use self::lease::{HubCell, Lease, Listener};
 use self::local_replica::LocalNodes;
 use super::activity::{Activity, ActivityTracker};
-use super::lag::LagDetector;
 use super::{End, Hub, HubBounds};
 use crate::merge::{CREDIT, InterestId, LogRequestId, Merges, NodeIndex, Output, ShardIndex};
 use crate::peers::peer::remote::SessionEvent;
+use crate::replica_rule::lag::LagCheck;
 use crate::shards::Shards;
 
 /// The interval for sweeping hubs, detecting lagging nodes and retrying failed log requests.
@@ -132,8 +132,8 @@ impl Fanout {
         let mut log_responses = FuturesUnordered::new();
         let batch = if self.shards.are_local() { LOCAL_TICKS } else { 1 };
         let mut ticks = aligned_interval(TICK_INTERVAL * batch);
-        let mut lag = LagDetector::default();
-        // Lag changes only with messages, and measuring it visits every node for every shard.
+        let mut lag = LagCheck::default();
+        // Lag begins only with a message, and measuring it visits every node for every shard.
         let mut has_news = true;
         loop {
             self.receive();
@@ -145,7 +145,7 @@ impl Fanout {
             tokio::select! {
                 biased;
                 _ = ticks.tick() => for _ in 0..batch {
-                    self.tick(std::mem::take(&mut has_news).then_some(&mut lag));
+                    self.tick((std::mem::take(&mut has_news) || lag.is_counting()).then_some(&mut lag));
                 },
                 Some(first) = log_responses.next() => {
                     let ready = std::iter::from_fn(|| log_responses.next().now_or_never()?);
@@ -199,6 +199,12 @@ impl Fanout {
         request_id: LogRequestId,
         request: LogRequest,
     ) -> (LogRequestId, Result<Statement<InterestEvent>, ShardReadError>) {
+        // Any replica's log will do, but only the followed node's own error may move or end the range.
+        if let Ok(log) = self.shards.log(request_id.shard, &request).await
+            && log.to() > request.after
+        {
+            return (request_id, Ok(log));
+        }
         let response = match self.shards.link(request_id.node) {
             Some(link) => link.log(&request).await,
             None => Err(ShardReadError::Empty),
@@ -207,12 +213,14 @@ impl Fanout {
     }
 
     /// Sweeps hubs, fails over from nodes that lag and to a local replica, and retries failed log requests.
-    fn tick(&self, lag: Option<&mut LagDetector>) {
+    fn tick(&self, lag: Option<&mut LagCheck>) {
         let mut state = self.state.lock();
         state.hubs.sweep();
-        let lagging = lag.map(|lag| lag.step(state.merges.followed()));
-        for node in lagging.unwrap_or_default() {
-            warn!(node = node.0, "shard node lags behind a replica; failing over");
+        let lagging = lag.map(|lag| lag.step(state.merges.followed_frontiers()));
+        for node in lagging.into_iter().flatten().map(NodeIndex) {
+            let peer = self.shards.link(node).and_then(|link| link.peer());
+            let name = peer.as_ref().map_or("local replica", |peer| peer.address().as_str());
+            warn!(node = %name, "shard node lags behind a replica; failing over");
             let outputs = state.merges.avoid(node);
             self.execute(&mut state, outputs);
         }

@@ -12,6 +12,7 @@ use weir_core::{History, ResourceVersion, SlotSet};
 use super::nodes::Nodes;
 use super::range::Range;
 use super::{End, InterestId, Merges, NodeIndex, Output, ShardIndex};
+use crate::replica_rule::lag::Frontiers;
 
 impl Merges {
     /// Adds a session with a node that holds `slots`. It replaces any previous session, whose messages must
@@ -94,6 +95,23 @@ impl Merges {
             Some((node, self.nodes.frontier_of(Some(node)), furthest))
         });
         followed.collect()
+    }
+
+    /// The frontiers of the chosen nodes, and of any other that a range follows, by their indexes.
+    pub(crate) fn followed_frontiers(&mut self) -> BTreeMap<usize, Frontiers> {
+        let shards: Vec<_> = self.nodes.shards().map(|(shard, _)| shard).collect();
+        let mut followed = BTreeMap::new();
+        for shard in shards {
+            let chosen = self.nodes.choose(shard);
+            let furthest =
+                self.nodes.serving(shard).map(|(_, state)| state.frontier).max().unwrap_or_default();
+            for (node, state) in self.nodes.serving(shard) {
+                if chosen == Some(node) || !state.registrations.is_empty() {
+                    followed.insert(node.0, Frontiers { own: state.frontier, furthest });
+                }
+            }
+        }
+        followed
     }
 
     /// Like [`Merges::awaited`], without visiting the interests. It may count events of one that has closed.

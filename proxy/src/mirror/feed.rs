@@ -291,7 +291,11 @@ async fn send_prove(peer: &Peer, prove: Request<wire::Prove>, history: Option<Hi
             .map_err(|status| debug!(address = %peer.address(), %status, "proof request to a node failed"))
             .ok()
     };
-    let response = tokio::time::timeout(PROVE_RPC_TIMEOUT, Box::pin(request)).await.ok()??;
+    let response = tokio::select! {
+        biased;
+        () = peer.until_unheard() => return None,
+        response = tokio::time::timeout(PROVE_RPC_TIMEOUT, Box::pin(request)) => response.ok()??,
+    };
     if extensions::internal::history_of(&response).zip(history).is_some_and(|(named, own)| named != own) {
         return None;
     }

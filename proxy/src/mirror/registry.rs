@@ -336,7 +336,7 @@ impl Mirrors {
     pub fn has_unavailable_shard(&self) -> bool {
         match &self.backing {
             Backing::Local { .. } => false,
-            Backing::Nodes(peers) => !peers.unavailable_shards().is_empty(),
+            Backing::Nodes(peers) => peers.has_unheard_shard(),
         }
     }
 

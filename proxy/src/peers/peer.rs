@@ -30,6 +30,7 @@ use weir_proto::{Encoded, ProtocolError, wire};
 use self::outgoing::Outgoing;
 use self::remote::RemoteMirror;
 pub use self::session::SessionError;
+use crate::replica_rule::response_time::ResponseTime;
 
 /// A remote shard node.
 #[derive(Debug)]
@@ -48,6 +49,9 @@ pub struct Peer {
     lost: AtomicU64,
     /// The node's slots, while it has a session.
     up: watch::Sender<Option<SlotSet>>,
+    /// Whether the node has a session that has not fallen silent.
+    pub(super) is_heard: watch::Sender<bool>,
+    pub(crate) response_time: ResponseTime,
     disconnect: Notify,
     state: Mutex<State>,
     /// The bulk connection, and a token that is cancelled if it is lost, which can happen independently of
@@ -82,6 +86,8 @@ impl Peer {
             received: AtomicU64::new(0),
             lost: AtomicU64::new(0),
             up: watch::Sender::new(None),
+            is_heard: watch::Sender::new(false),
+            response_time: ResponseTime::default(),
             disconnect: Notify::new(),
             state: Mutex::default(),
             bulk: Mutex::default(),
@@ -171,10 +177,15 @@ impl Peer {
         }
     }
 
-    /// Resolves when the session is lost, or immediately if there is none.
-    pub(super) async fn session_lost(&self) {
+    /// Resolves when the session is lost or silent, or immediately if there is none.
+    pub(crate) async fn until_unheard(&self) {
         // The sender lives in self, so the channel cannot close.
-        let _ = self.up.subscribe().wait_for(Option::is_none).await;
+        let _ = self.is_heard.subscribe().wait_for(|is_heard| !is_heard).await;
+    }
+
+    fn record_message(&self) {
+        self.received.fetch_add(1, Ordering::Relaxed);
+        self.is_heard.send_if_modified(|is_heard| !std::mem::replace(is_heard, true));
     }
 
     /// Sends the messages that `make` returns. It runs under the lock, which orders them with replies to
@@ -273,6 +284,7 @@ impl Peer {
 
     fn on_session_lost(&self) {
         self.up.send_replace(None);
+        self.is_heard.send_replace(false);
         *self.bulk.lock() = None;
         // A list whose client does not read would otherwise delay the node's shutdown.
         if let Some(snapshots) = self.snapshots.lock().take() {

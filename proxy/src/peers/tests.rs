@@ -27,7 +27,7 @@ async fn a_session_outlives_its_nodes_membership() {
     let (peers, lifecycle) = peers(2);
     let first = Node::start();
     let second = Node::start();
-    let mut liveness = LivenessCheck::default();
+    let mut liveness = SilenceCheck::default();
     assert_eq!(peers.unavailable_shards(), [0, 1]);
     peers.set_members(std::slice::from_ref(&first.address));
     let session = first.welcome(shard(0)).await;
@@ -156,7 +156,7 @@ async fn heartbeat(peers: &Peers, sessions: &[&Session]) {
 async fn a_silent_node_is_disconnected_only_while_others_send_heartbeats() {
     let (peers, lifecycle) = peers(1);
     let nodes = [Node::start(), Node::start(), Node::start()];
-    let mut liveness = LivenessCheck::default();
+    let mut liveness = SilenceCheck::default();
     let addresses: Vec<_> = nodes.iter().map(|node| node.address.clone()).collect();
     peers.set_members(&addresses);
     let mut sessions = Vec::new();

@@ -43,7 +43,7 @@ pub struct ReplicaStatus {
 #[derive(Debug)]
 pub struct RemoteMirror {
     id: MirrorId,
-    peer: Weak<Peer>,
+    pub(crate) peer: Weak<Peer>,
     wake: Arc<Notify>,
     state: Mutex<State>,
     spec: watch::Sender<Option<Arc<MirrorSpec>>>,

@@ -109,7 +109,7 @@ impl Peer {
                 never = &mut polling => match never {},
                 message = incoming.message() => match message {
                     Ok(Some(message)) => {
-                        self.received.fetch_add(1, Ordering::Relaxed);
+                        self.record_message();
                         if let Err(error) = self.on_message(message, slots) {
                             return error.into();
                         }
@@ -154,7 +154,7 @@ impl Peer {
         let FromNode::Welcome { slots, .. } = FromNode::read(first.open()?, &ObjectSchema::bare())? else {
             return Err(ProtocolError::Missing("welcome").into());
         };
-        self.received.fetch_add(1, Ordering::Relaxed);
+        self.record_message();
         let mut state = self.state.lock();
         state.outgoing = Some(outgoing);
         let resources: Vec<_> = state.mirrors.keys().cloned().collect();

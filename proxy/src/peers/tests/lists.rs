@@ -129,7 +129,7 @@ async fn another_replica_of_either_release_continues_a_broken_stream() {
     for survivor in [Content::new(1_000), Content::new(1_000).without_snapshots()] {
         let failing = Content::new(1_000).failing_in_a_stream();
         let fixture = Fixture::new(&[failing.clone(), survivor.clone()]).await;
-        // Replicas are chosen at random, so make the list start at the failing one.
+        // Makes the list start at the failing replica.
         survivor.refuse_first_chunks();
         survivor.assert_is_all(&fixture.list().await.unwrap());
         assert!(failing.received().contains(&Received::Read(usize::MAX)));
@@ -140,4 +140,21 @@ async fn another_replica_of_either_release_continues_a_broken_stream() {
 async fn ds05_a_broken_stream_without_another_replica_is_an_error() {
     let fixture = Fixture::new(&[Content::new(1_000).failing_in_a_stream()]).await;
     assert_eq!(fixture.list().await.err(), Some(ShardReadError::Empty));
+}
+
+#[tokio::test]
+async fn a_list_leaves_a_replica_that_stalls() {
+    for messages in [0, 3] {
+        let stalling = Content::new(300).stalling_after(messages);
+        let healthy = Content::new(300);
+        let fixture = Fixture::new(&[stalling.clone(), healthy.clone()]).await;
+        // Below the timeout of a call, which would move the list as well.
+        let list = tokio::time::timeout(Duration::from_secs(9), fixture.list()).await;
+        healthy.assert_is_all(&list.unwrap().unwrap());
+        assert!(!stalling.received().is_empty(), "the list began at the first replica");
+        let cost = |node| {
+            fixture.shards.link(NodeIndex(node)).unwrap().peer().unwrap().response_time.cost(Instant::now())
+        };
+        assert!(cost(0) >= Duration::from_millis(25), "the stall counts against the node");
+    }
 }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use weir_core::message::{ShardReadError, SnapshotChunk, SnapshotRequest, SnapshotStart};
 use weir_core::{Object, SlotSet};
 use weir_daemon::peer::ListStream;
@@ -35,7 +35,7 @@ pub(super) struct ShardReader {
     shard: SlotSet,
     /// The slots to read.
     pub(super) slots: SlotSet,
-    /// The current replica, kept until it fails.
+    /// The replica that sent the last chunk.
     link: Option<Link>,
     /// The rest of the snapshot, while `link` streams it.
     stream: Option<Box<ListStream>>,
@@ -165,20 +165,17 @@ impl ShardReader {
         self.max_objects = fitting.map_or(self.max_objects, |fitting| fitting.clamp(1, LOCAL_CHUNK_OBJECTS));
     }
 
-    /// Reads a chunk from the current replica, or else from any.
+    /// Reads a chunk from the current replica if that is local or streams, or else from the best.
     async fn read(
         &mut self,
         shards: &Shards,
         request: &SnapshotRequest,
         demand: Demand,
     ) -> Result<Chunk, ShardReadError> {
-        if let Some(link) = self.link.clone() {
-            if let Ok(chunk) = self.read_from(&link, request, demand).await {
-                return Ok(chunk);
-            }
-            self.link = None;
-            self.stream = None;
+        if let Some(chunk) = self.read_on(shards, request, demand).await {
+            return Ok(Chunk::Objects(chunk));
         }
+        self.stream = None;
         let reader = &*self;
         let read = |link| async move { Ok((reader.read_once(&link, request, demand).await?, link)) };
         let (chunk, link) = reader.read_any(shards, request, read).await?;
@@ -197,7 +194,7 @@ impl ShardReader {
         let is_superseded =
             || shards.links().values().filter_map(Link::status).any(|node| node.history > request.history);
         loop {
-            match shards.read_any(&self.shard, request.at, &read).await {
+            match shards.read_any(&self.shard, request.at..=request.at, &read).await {
                 Err(ShardReadError::Empty | ShardReadError::NotReached { .. })
                     if self.is_patient && Instant::now() < deadline && !is_superseded() => {}
                 result => return result,
@@ -206,21 +203,21 @@ impl ShardReader {
         }
     }
 
-    /// Continues at the current replica. A remote one streams the rest if the caller wants all of its objects.
-    async fn read_from(
+    /// Continues at the current replica. A remote one streams the rest if the caller wants all of its objects. `None`
+    /// if it does not, or fails or stalls.
+    async fn read_on(
         &mut self,
-        link: &Link,
+        shards: &Shards,
         request: &SnapshotRequest,
         demand: Demand,
-    ) -> Result<Chunk, ShardReadError> {
-        if let Link::Remote(mirror) = link
-            && self.transfer == Transfer::Objects
-            && (demand == Demand::All || self.stream.is_some())
-            && let Some(chunk) = Box::pin(self.read_stream(mirror, request)).await?
-        {
-            return Ok(Chunk::Objects(chunk));
+    ) -> Option<SnapshotChunk> {
+        let link = self.link.clone()?;
+        let Link::Remote(mirror) = &link else { return link.snapshot(request).await.ok() };
+        if self.transfer != Transfer::Objects || (demand != Demand::All && self.stream.is_none()) {
+            return None;
         }
-        self.read_once(link, request, demand).await
+        let patience = shards.stream_patience(&self.shard, request.at, &link).unwrap_or(PATIENCE);
+        Box::pin(timeout(patience, self.read_stream(mirror, request))).await.ok()?.ok()?
     }
 
     /// Reads a chunk from the stream, which it opens if necessary. `None` if no stream is available.
@@ -270,13 +267,7 @@ impl ShardReader {
         request.slots = self.slots;
         request.from = Some(SnapshotStart::At(first.key().as_str().into()));
         let read = |link| read_objects(link, request.clone(), items);
-        let objects = if let Some(link) = self.link.clone()
-            && let Ok(objects) = read(link).await
-        {
-            objects
-        } else {
-            self.read_any(shards, &request, read).await?
-        };
+        let objects = self.read_any(shards, &request, read).await?;
         for (item, object) in items.iter_mut().zip(objects) {
             **item = Item::Object(object);
         }

@@ -1,4 +1,4 @@
-//! Shard nodes that hang or lag. The proxy fails over from a hung node when other nodes still respond, and
+//! Shard nodes that hang or lag. The proxy fails over from a hung node when its replica is heard, and
 //! from a lagging node when its replica is ahead.
 
 use std::time::Duration;
@@ -56,7 +56,7 @@ async fn failover_from_a_hung_node_does_not_disrupt_clients() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reads_pass_through_while_both_replicas_hang_and_watches_survive() {
-    let world = World::over_nodes(212, |_| {}).await;
+    let world = World::over_nodes(212, |settings| settings.fleet.replica_bytes = Some(0)).await;
     let pods = world.collection("pods");
     let mark = world.mark();
     let watchers = watchers(&world, &pods).await;
@@ -65,9 +65,9 @@ async fn reads_pass_through_while_both_replicas_hang_and_watches_survive() {
         hanging.push(world.fleet().hang(index).await);
     }
     world.churn(20);
-    world.until("the shard is unavailable", || world.fleet().peers.unavailable_shards() == [1]).await;
     let list = world.client.get(&Selection::all(&pods).path("resourceVersion=0")).await;
     assert_eq!((list.code, list.answered_by()), (200, "passed; mirror is loading"));
+    assert!(world.fleet().peers.unavailable_shards().is_empty(), "the shard keeps a session");
     drop(hanging);
     world.churn(20);
     world.wait_for_sync(&pods).await;

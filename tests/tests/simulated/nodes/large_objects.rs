@@ -45,7 +45,8 @@ async fn a_list_in_flight_waits_for_a_shard_whose_nodes_pause() {
         hanging.push(world.fleet().hang(index).await);
     }
     let resume = async {
-        world.until("the shard is unavailable", || world.fleet().peers.unavailable_shards() == [1]).await;
+        let new_list = world.client.get("/api/v1/pods?resourceVersion=0").await;
+        assert_eq!(new_list.answered_by(), "passed; mirror is loading");
         drop(hanging);
     };
     let (list, ()) = tokio::join!(list.buffer(), resume);

@@ -200,7 +200,6 @@ async fn a_replica_whose_feed_hangs_is_dropped() {
     gain_replica(&world, &pods).await;
     wait_for_local_events(&world, &pods).await;
     let _hanging = world.fleet().hang(feed_node(&world, &pods)).await;
-    // One burst is too little for the lag detector.
     world.churn(20);
     world.until("the replica is dropped", || report(&world, &pods).local_bytes.is_none()).await;
     for observed in finish(&world, &pods, watchers).await {

@@ -29,6 +29,14 @@ const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 /// The node's own result, or an error of the transport or the encoding.
 type RpcResult<T> = Result<Result<T, ShardReadError>, BoxError>;
 
+/// What the duration of a successful call says about its node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Timing {
+    RoundTrip,
+    /// The call may need no round trip, so only a long duration counts.
+    Buffered,
+}
+
 /// A chunk of a snapshot.
 pub(crate) enum Chunk {
     Entries(EntryChunk),
@@ -54,7 +62,7 @@ impl RemoteMirror {
         max_entries: usize,
         max_bytes: usize,
     ) -> Result<Chunk, ShardReadError> {
-        self.call(|peer, spec| async move {
+        self.call(Timing::RoundTrip, |peer, spec| async move {
             let list = List::of(&self.id, request, spec.schema.table())?;
             let Some(mut stream) = request_entries(&peer.snapshots(), &list, max_entries).await? else {
                 return Ok(Box::pin(list_by_call(&peer, &list, max_bytes)).await?.map(Chunk::Unstreamed));
@@ -85,7 +93,7 @@ impl RemoteMirror {
         &self,
         request: &SnapshotRequest,
     ) -> Result<Option<ListStream>, ShardReadError> {
-        self.call(|peer, spec| async move {
+        self.call(Timing::Buffered, |peer, spec| async move {
             let list = List::of(&self.id, request, spec.schema.table())?;
             let stream = peer.snapshots().list(&list).await?;
             Ok(Ok(stream))
@@ -95,7 +103,7 @@ impl RemoteMirror {
 
     /// Reads the next chunk of a streamed snapshot.
     pub(crate) async fn next_chunk(&self, stream: &mut ListStream) -> Result<SnapshotChunk, ShardReadError> {
-        self.call(|_, _| async move {
+        self.call(Timing::Buffered, |_, _| async move {
             Ok(match stream.message().await? {
                 Some(ListResponse::Chunk(chunk)) => Ok(chunk),
                 Some(ListResponse::Unanswered(error)) => Err(error),
@@ -106,7 +114,7 @@ impl RemoteMirror {
     }
 
     pub(crate) async fn log(&self, request: &LogRequest) -> Result<Statement<InterestEvent>, ShardReadError> {
-        self.call(|peer, spec| async move {
+        self.call(Timing::RoundTrip, |peer, spec| async move {
             let log = Log::of(&self.id, request, spec.schema.table())?;
             let mut messages = peer.bulk().await?.log(wire::Log::from(&log)).await?.into_inner();
             let Some(first) = messages.message().await? else { return Ok(Err(ShardReadError::Empty)) };
@@ -122,7 +130,7 @@ impl RemoteMirror {
     }
 
     pub(crate) async fn count(&self, request: &CountRequest) -> Result<ObjectCount, ShardReadError> {
-        self.call(|peer, spec| async move {
+        self.call(Timing::RoundTrip, |peer, spec| async move {
             let count = Count::of(&self.id, request, spec.schema.table())?;
             let response = peer.bulk().await?.count(wire::Count::from(&count)).await?;
             Ok(match CountResponse::try_from(response.into_inner())? {
@@ -133,20 +141,28 @@ impl RemoteMirror {
         .await
     }
 
-    /// Runs an RPC. A failure, a timeout or the loss of the session yields `Empty`, so that the caller tries
+    /// Runs an RPC. A failure, a timeout or a lost or silent session yields `Empty`, so that the caller tries
     /// another replica.
     async fn call<T, F: Future<Output = RpcResult<T>>>(
         &self,
+        timing: Timing,
         rpc: impl FnOnce(Arc<Peer>, Arc<MirrorSpec>) -> F,
     ) -> Result<T, ShardReadError> {
         let spec = self.spec.borrow().clone().ok_or(ShardReadError::Empty)?;
         let peer = self.peer.upgrade().ok_or(ShardReadError::Empty)?;
+        let mut timer = peer.response_time.start_call();
         let result = tokio::select! {
             biased;
-            () = peer.session_lost() => return Err(ShardReadError::Empty),
-            result = tokio::time::timeout(RPC_TIMEOUT, rpc(peer.clone(), spec)) => result,
+            () = peer.until_unheard() => Err("the session is lost or silent".into()),
+            result = tokio::time::timeout(RPC_TIMEOUT, rpc(peer.clone(), spec)) => {
+                result.unwrap_or_else(|elapsed| Err(elapsed.into()))
+            }
         };
-        result.map_err(|_| ShardReadError::Empty)?.unwrap_or_else(|error| {
+        if timing == Timing::RoundTrip {
+            timer.on_response();
+        }
+        result.unwrap_or_else(|error: BoxError| {
+            timer.on_failure();
             debug!(error = &*error as &dyn std::error::Error, resource = %self.id, "shard node request failed");
             Err(ShardReadError::Empty)
         })

@@ -26,6 +26,8 @@ pub(in crate::peers::tests) struct Content {
     pub(super) has_snapshots: bool,
     fails_in_a_stream: bool,
     has_failed: Arc<AtomicBool>,
+    /// The messages that the node sends on a stream before it falls silent.
+    stalls_after: Option<usize>,
     refuses_first_chunks: Arc<AtomicBool>,
     received: Arc<Mutex<Vec<Received>>>,
 }
@@ -67,6 +69,11 @@ impl Content {
     /// A node that breaks off its first unbounded list after two messages, and serves nothing afterwards.
     pub(in crate::peers::tests) fn failing_in_a_stream(self) -> Self {
         Self { fails_in_a_stream: true, ..self }
+    }
+
+    /// A node whose session works, but whose streams stall after so many messages, as with a wrong MTU.
+    pub(in crate::peers::tests) fn stalling_after(self, messages: usize) -> Self {
+        Self { stalls_after: Some(messages), ..self }
     }
 
     /// Makes the node respond `empty` to requests that start at the first key.
@@ -128,6 +135,10 @@ impl SnapshotService for Content {
             ready(buffer.pop::<wire::List>().unwrap())
         });
         let responses = lists.flat_map(move |list| stream::iter(content.respond(list, Received::Read)));
+        let responses = match self.stalls_after {
+            Some(messages) => responses.take(messages).chain(stream::pending()).boxed(),
+            None => responses.boxed(),
+        };
         Ok(responses.map(|response| response.map(|response| response.encode_shared())).boxed())
     }
 }

@@ -1,4 +1,4 @@
-//! Detects nodes that lag behind a replica of their shard.
+//! A released detector of nodes that lag behind a replica of their shard. weir does not use it.
 //!
 //! Lag is counted in steps in which the replica advanced, not in time, so no node lags when the cluster is
 //! idle or uniformly slow.
@@ -47,8 +47,6 @@ impl LagDetector {
         lagging
     }
 }
-
-pub use crate::compat::hub_lag::*;
 
 #[cfg(test)]
 mod tests {

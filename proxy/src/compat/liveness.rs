@@ -1,4 +1,4 @@
-//! The liveness check: detects a node that is silent while the others keep sending.
+//! A released check for a node that is silent while the others keep sending. weir does not use it.
 //!
 //! Every node sends several messages a second. Silence is counted in steps in which nearly all other nodes
 //! were heard, not in seconds, so a merely slow machine causes no disconnects.
@@ -43,8 +43,6 @@ impl LivenessCheck {
         hung
     }
 }
-
-pub use crate::compat::peers_liveness::*;
 
 #[cfg(test)]
 mod tests {

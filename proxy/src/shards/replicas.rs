@@ -1,0 +1,111 @@
+//! Sends a read to the replicas of a shard, in the order of the [rule](crate::replica_rule).
+
+use std::cmp::Reverse;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::OptionFuture;
+use futures_util::stream::FuturesUnordered;
+use smallvec::SmallVec;
+use tokio::sync::SemaphorePermit;
+use tokio::time::{Instant, sleep};
+use weir_core::message::ShardReadError;
+use weir_core::{ResourceVersion, SlotSet};
+
+use super::Shards;
+use crate::link::Link;
+
+/// A node reports its frontier late unless a watch waits for it, so it often has a revision that it has not reported.
+/// It is asked first for a snapshot if a wasted call and this margin cost less than a call to its replica.
+const UNREPORTED_MARGIN: Duration = Duration::from_millis(5);
+
+impl Shards {
+    /// Tries a shard's replicas until one succeeds. The next is asked when one fails, or beside one that is slow.
+    pub(super) async fn read_any<T, F: Future<Output = Result<T, ShardReadError>>>(
+        &self,
+        slots: &SlotSet,
+        revisions: RangeInclusive<ResourceVersion>,
+        read: impl Fn(Link) -> F,
+    ) -> Result<T, ShardReadError> {
+        let mut error = ShardReadError::Empty;
+        let mut waiting = self.replicas(slots, &revisions).into_iter().peekable();
+        // A read in this process needs no timer and no allocation.
+        if let Some(link) = waiting.next_if(Link::is_local) {
+            match read(link).await {
+                Ok(response) => return Ok(response),
+                Err(latest) => error = latest,
+            }
+        }
+        let mut running = FuturesUnordered::new();
+        let mut permits = Vec::new();
+        loop {
+            running.extend(waiting.next().map(&read));
+            let hedge = waiting.peek().map(patience).map(|delay| self.until_hedge(delay));
+            tokio::select! {
+                biased;
+                result = running.next() => match result {
+                    None => return Err(error),
+                    Some(Ok(response)) => return Ok(response),
+                    // `TooOld` is more informative than a lost node, so it takes precedence.
+                    Some(Err(_)) if matches!(error, ShardReadError::TooOld { .. }) => {}
+                    Some(Err(latest)) => error = latest,
+                },
+                Some(permit) = OptionFuture::from(hedge) => permits.push(permit),
+            }
+        }
+    }
+
+    /// How long a stream from `current` may stall before the rest is read elsewhere. `None` if no other node has `at`.
+    pub(super) fn stream_patience(
+        &self,
+        slots: &SlotSet,
+        at: ResourceVersion,
+        current: &Link,
+    ) -> Option<Duration> {
+        let current = current.peer()?.index();
+        let links = self.inner.links.load();
+        let replicas =
+            links.values().filter(|link| link.serves(slots) && reach(link, &(at..=at)) == Some(at));
+        let others = replicas.filter_map(Link::peer).filter(|peer| peer.index() != current);
+        others.map(|peer| peer.response_time.patience()).min()
+    }
+
+    async fn until_hedge(&self, delay: Duration) -> SemaphorePermit<'_> {
+        sleep(delay).await;
+        self.inner.hedges.acquire().await.expect("the semaphore is never closed")
+    }
+
+    /// A shard's replicas: first those that have most of `revisions`, and among them a local one, then the fastest.
+    fn replicas(&self, slots: &SlotSet, revisions: &RangeInclusive<ResourceVersion>) -> SmallVec<[Link; 2]> {
+        let links = self.inner.links.load();
+        let mut replicas: SmallVec<[Link; 2]> =
+            links.values().filter(|link| link.serves(slots)).cloned().collect();
+        if replicas.len() > 1 {
+            // A local replica's window is short, so its `TooOld` must not hide a node's passing failure.
+            replicas.retain(|link| !link.is_local() || reach(link, revisions).is_some());
+            let now = Instant::now();
+            replicas.sort_by_cached_key(|link| {
+                let cost = link.peer().map(|peer| peer.response_time.cost(now));
+                let end = *revisions.end();
+                match (reach(link, revisions), cost) {
+                    (Some(reached), Some(cost)) if reached < end && *revisions.start() == end => {
+                        (Reverse(Some(end)), Some(2 * cost + UNREPORTED_MARGIN))
+                    }
+                    (reached, cost) => (Reverse(reached), cost),
+                }
+            });
+        }
+        replicas
+    }
+}
+
+/// How far a replica has come towards the end of `revisions`. `None` if it no longer has their start.
+fn reach(link: &Link, revisions: &RangeInclusive<ResourceVersion>) -> Option<ResourceVersion> {
+    let window = link.status()?.window;
+    (window.floor <= *revisions.start()).then(|| window.frontier.min(*revisions.end()))
+}
+
+fn patience(next: &Link) -> Duration {
+    next.peer().map_or(Duration::ZERO, |peer| peer.response_time.patience())
+}
