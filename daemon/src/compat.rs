@@ -22,9 +22,10 @@ renamed_items! {
         type Presented = PresentedChain;
         use ChainVerification as Holder;
     }
-    pub(crate) mod members in crate::members {
-        use NodeListError as Fault;
-        use most_peers_responded as others_went_on;
+    pub(crate) mod members in crate {
+        use compat::most_peers_responded;
+        use compat::most_peers_responded as others_went_on;
+        use members::NodeListError as Fault;
     }
     pub mod followed in crate::reload {
         type Contents = FileContents;
@@ -61,6 +62,11 @@ where
     pub fn follow(&self, lifecycle: &Lifecycle, metrics: &ReloadMetrics) {
         self.spawn_reloader(lifecycle, metrics);
     }
+}
+
+/// Whether at least three quarters of the `others`, and at least one, responded. weir does not use it.
+pub fn most_peers_responded(responded: usize, others: usize) -> bool {
+    responded > 0 && responded * 4 >= others * 3
 }
 
 // The released type had these auto traits, which its boxed liveness service would take away.

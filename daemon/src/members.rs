@@ -26,13 +26,6 @@ pub struct Members {
     _fixed: Option<Arc<watch::Sender<Arc<[NodeAddress]>>>>,
 }
 
-/// Whether at least three quarters of the `others`, and at least one, responded in a liveness check
-/// interval. Only then does one node's silence indicate a problem with that node: if the local machine is
-/// slow, most nodes appear silent, and that must not cause a failover.
-pub fn most_peers_responded(responded: usize, others: usize) -> bool {
-    responded > 0 && responded * 4 >= others * 3
-}
-
 impl Members {
     /// Creates a static member list. Reports all validation errors together.
     pub fn fixed(nodes: Vec<StaticNode>) -> Result<Self, MembersError> {

@@ -8,6 +8,7 @@ mod backoff;
 pub mod local;
 mod metrics;
 pub mod passive;
+mod rule;
 mod stream;
 mod task;
 
@@ -32,7 +33,7 @@ pub struct FollowTimeouts {
     pub back_for: Duration,
     /// How long a feed may be silent before its position is compared with those of other nodes.
     pub silent: Duration,
-    /// How long a silent feed may lag behind other nodes before it is left.
+    /// How long a silent feed may lag behind other nodes before it is left. One that sends gets `silent` as well.
     pub behind: Duration,
     /// How long a feed that was left is ranked last.
     pub suspended: Duration,

@@ -34,6 +34,7 @@ use weir_proto::wire::shard_client::ShardClient;
 use weir_proto::{ProtocolError, wire};
 
 use self::liveness::PeerLiveness;
+pub(crate) use self::liveness::PeerStore;
 
 /// The interval of the rounds in which nodes are polled for their windows.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -164,6 +165,18 @@ impl PeerNodes {
     /// The newest history of a mirror on the polled nodes and their highest frontier in it, as last reported.
     pub fn newest_position(&self, mirror: &MirrorId) -> Option<(History, ResourceVersion)> {
         self.liveness.lock().newest_position(mirror)
+    }
+
+    /// The stores of a mirror on the polled nodes: all nodes during an alarm, and otherwise the successor.
+    pub(crate) fn stores(&self, mirror: &MirrorId) -> Vec<PeerStore> {
+        self.liveness.lock().stores(mirror).collect()
+    }
+
+    /// Resolves once a node hangs.
+    pub(crate) async fn until_hanging(&self, address: &NodeAddress) {
+        while !self.is_hanging(address) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// Requests a node's windows for the given mirrors, or for all of its mirrors if `mirrors` is empty.
@@ -314,7 +327,7 @@ impl PeerNodes {
 
     async fn poll(&self, address: NodeAddress, is_routine: bool) {
         match self.request_windows(&address, &[], is_routine).await {
-            Ok(windows) => self.liveness.lock().on_response(&address, windows.mirrors),
+            Ok(windows) => self.liveness.lock().on_response(&address, windows),
             Err(error) => {
                 Retried::ShardNode.failed(&address, &error);
                 if self.liveness.lock().on_failure(&address) {

@@ -1,4 +1,4 @@
-//! Per-feed backoff after failures, and demotion of feeds that have stalled.
+//! Limits a follower's moves: backoff after failures, demotion of feeds that have stalled, and a budget for new feeds.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -9,6 +9,28 @@ use weir_daemon::members::NodeAddress;
 
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
+/// A feed that is left again within this time keeps its count of departures.
+const DEPARTURE_MEMORY: Duration = Duration::from_secs(15 * 60);
+/// How many suspensions a node waits before it returns to a feed, by the number of its earlier departures. A return
+/// to a link that is still bad stalls clients again.
+const RETURN_DELAYS: [u32; 4] = [0, 1, 3, 7];
+/// Lag starts at most so many feeds in this period. If they are no better, the cause is not the feed.
+const MAX_NEW_FEEDS: usize = 2;
+const NEW_FEED_PERIOD: Duration = Duration::from_secs(5 * 60);
+
+/// The times at which lag has recently made a follower start a feed.
+#[derive(Debug, Default)]
+pub(super) struct NewFeedBudget(Vec<Instant>);
+
+impl NewFeedBudget {
+    /// Returns whether a feed may start, and if so counts it.
+    pub(super) fn take(&mut self) -> bool {
+        self.0.retain(|started| started.elapsed() < NEW_FEED_PERIOD);
+        let has_room = self.0.len() < MAX_NEW_FEEDS;
+        self.0.extend(has_room.then(Instant::now));
+        has_room
+    }
+}
 
 /// The backoff state of each node's feed.
 #[derive(Debug, Default)]
@@ -19,11 +41,18 @@ struct FeedBackoff {
     delays: Backoff,
     not_before: Option<Instant>,
     suspended_until: Option<Instant>,
+    /// When the feed was last left for a fault, and how often before that.
+    departure: Option<(Instant, usize)>,
 }
 
 impl Default for FeedBackoff {
     fn default() -> Self {
-        Self { delays: Backoff::new(MIN_BACKOFF, MAX_BACKOFF), not_before: None, suspended_until: None }
+        Self {
+            delays: Backoff::new(MIN_BACKOFF, MAX_BACKOFF),
+            not_before: None,
+            suspended_until: None,
+            departure: None,
+        }
     }
 }
 
@@ -55,6 +84,21 @@ impl FeedBackoffs {
         self.0.entry(address.clone()).or_default().suspended_until = Some(Instant::now() + duration);
     }
 
+    /// Records that a feed was left because it hung or lagged.
+    pub(super) fn on_departure(&mut self, address: &NodeAddress) {
+        let feed = self.0.entry(address.clone()).or_default();
+        let recent = feed.departure.filter(|(at, _)| at.elapsed() < DEPARTURE_MEMORY);
+        let earlier = recent.map_or(0, |(_, earlier)| (earlier + 1).min(RETURN_DELAYS.len() - 1));
+        feed.departure = Some((Instant::now(), earlier));
+    }
+
+    /// Whether the node may leave a feed that works for this one.
+    pub(super) fn may_return(&self, address: &NodeAddress, suspension: Duration) -> bool {
+        let departure = self.0.get(address).and_then(|feed| feed.departure);
+        departure
+            .is_none_or(|(at, earlier)| at.elapsed() >= suspension.saturating_mul(RETURN_DELAYS[earlier]))
+    }
+
     /// Ranks a feed as usual again.
     pub(super) fn end_suspension(&mut self, address: &NodeAddress) {
         self.0.entry(address.clone()).or_default().suspended_until = None;
@@ -76,6 +120,29 @@ impl FeedBackoffs {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lasting_fault_starts_two_feeds_in_five_minutes_and_is_returned_to_ever_later() {
+        let address: NodeAddress = "127.0.0.1:1".parse().unwrap();
+        let minute = Duration::from_secs(60);
+        let mut backoffs = FeedBackoffs::default();
+        let mut budget = NewFeedBudget::default();
+        let mut returns = Vec::new();
+        let mut starts = Vec::new();
+        for at in 0..13 {
+            starts.extend(budget.take().then_some(at));
+            if backoffs.may_return(&address, minute) {
+                returns.push(at);
+                backoffs.on_departure(&address);
+            }
+            tokio::time::advance(minute).await;
+        }
+        assert_eq!(starts, [0, 1, 5, 6, 10, 11]);
+        assert_eq!(returns, [0, 1, 2, 5, 12]);
+        tokio::time::advance(DEPARTURE_MEMORY).await;
+        backoffs.on_departure(&address);
+        assert!(backoffs.may_return(&address, minute));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn backoff_doubles_up_to_a_cap_and_resets_on_success() {

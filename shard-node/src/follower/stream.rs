@@ -106,8 +106,13 @@ impl FeedStream {
         if address == nodes.own_address() {
             return Self::open_local(feeds, address, params).await;
         }
-        let channel = nodes.dial(address).await?;
-        Self::open_remote(channel, address, params).await
+        let open = async { Self::open_remote(nodes.dial(address).await?, address, params).await };
+        tokio::select! {
+            biased;
+            opened = open => opened,
+            // The nodes of a lost zone are not all found in the same round.
+            () = nodes.until_hanging(address) => Err(FollowError::Silent),
+        }
     }
 
     /// Subscribes to the feed in this process.

@@ -19,7 +19,8 @@ use weir_proto::liveness::{FeedPhase, FeedReport};
 use weir_proto::session::UnmirroredReason;
 
 use self::handover::{ActiveFeed, LeaveReason};
-use super::backoff::FeedBackoffs;
+use super::backoff::{FeedBackoffs, NewFeedBudget};
+use super::rule::FeedFault;
 use super::stream::{FeedStream, FollowError, SubscribeParams};
 use super::{FollowMetrics, FollowTimeouts, FollowerState};
 use crate::feed::ring::ResumePosition;
@@ -31,6 +32,8 @@ use crate::warm::{self, Donor, Parts};
 
 /// The retry interval while no feed accepts a subscription.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a node bears a slow feed after it has found no better one.
+const STAY_PERIOD: Duration = Duration::from_secs(10);
 
 /// The dependencies of a [`FeedFollower`].
 #[derive(Debug)]
@@ -62,6 +65,9 @@ pub struct FeedFollower {
     metrics: FollowMetrics,
     timeouts: FollowTimeouts,
     backoffs: FeedBackoffs,
+    new_feeds: NewFeedBudget,
+    /// The end of the last [`STAY_PERIOD`].
+    stays_until: Instant,
     /// Whether a list may replace the store's log, because no replica can supply the missing events.
     accepts_relist: bool,
     /// The epoch of the store's clock.
@@ -91,6 +97,8 @@ impl FeedFollower {
             metrics,
             timeouts,
             backoffs: FeedBackoffs::default(),
+            new_feeds: NewFeedBudget::default(),
+            stays_until: Instant::now(),
             accepts_relist: false,
             started,
             empty_since: Instant::now(),
@@ -188,24 +196,40 @@ impl FeedFollower {
                 self.accepts_relist = true;
                 info!(resource = %self.mirror, feed = %address, "apiserver release serializes objects differently; relisting");
             }
-            LeaveReason::Hanging => {
-                warn!(resource = %self.mirror, feed = %address, "feed's node is not responding; failing over");
-                return None;
-            }
-            LeaveReason::Lagging { others } => {
-                warn!(resource = %self.mirror, feed = %address, %others, "feed lags behind other nodes; failing over");
-                self.backoffs.suspend(&address, self.timeouts.suspended);
-                let ahead = self.feed_ahead(&address).await?;
-                self.backoffs.end_suspension(&ahead);
-                return Some(ahead);
-            }
+            LeaveReason::Fault(fault) => return self.choose_after(fault, address).await,
         }
         Some(address)
     }
 
-    /// Finds a node other than `lagging` whose feed has passed the store. If only a bookmark is missing, a new
-    /// feed would lag as well, and so this node would start one on every node in turn.
-    async fn feed_ahead(&self, lagging: &NodeAddress) -> Option<NodeAddress> {
+    /// Returns the node to try first after a fault of the feed at `address`, or `None` for the next in order.
+    async fn choose_after(&mut self, fault: FeedFault, address: NodeAddress) -> Option<NodeAddress> {
+        if fault == FeedFault::Hanging {
+            warn!(resource = %self.mirror, feed = %address, "feed's node is not responding; failing over");
+            self.backoffs.on_departure(&address);
+            return None;
+        }
+        let mut others = self.nodes.feed_order(&self.mirror);
+        // A node that is slow itself finds every feed ahead, and would alternate between two.
+        others.retain(|other| {
+            *other != address && (fault == FeedFault::Silent || !self.backoffs.is_suspended(other))
+        });
+        let ahead = self.feed_ahead(others).await;
+        if let Some(ahead) = &ahead {
+            self.backoffs.end_suspension(ahead);
+        } else if fault == FeedFault::Outpaced || !self.new_feeds.take() {
+            warn!(resource = %self.mirror, feed = %address, ?fault, "store lags behind other nodes, and no feed is better");
+            self.stays_until = Instant::now() + STAY_PERIOD;
+            return Some(address);
+        }
+        warn!(resource = %self.mirror, feed = %address, ?fault, "feed lags behind other nodes; failing over");
+        self.backoffs.suspend(&address, self.timeouts.suspended);
+        self.backoffs.on_departure(&address);
+        ahead
+    }
+
+    /// Finds a node among `others` whose running feed has passed the store. That costs upstream nothing, and if only a
+    /// bookmark is missing, a new feed would lag as well.
+    async fn feed_ahead(&self, others: Vec<NodeAddress>) -> Option<NodeAddress> {
         let own = resume_position(&self.cell);
         let check = |address: NodeAddress| async move {
             let report = if address == *self.nodes.own_address() {
@@ -216,8 +240,6 @@ impl FeedFollower {
             let is_ahead = (report.history, report.position) > (own.history, own.after);
             (is_ahead && report.phase == FeedPhase::Working).then_some(address)
         };
-        let mut others = self.nodes.feed_order(&self.mirror);
-        others.retain(|address| address != lagging);
         let checks: FuturesUnordered<_> = others.into_iter().map(check).collect();
         checks.filter_map(std::future::ready).next().await
     }

@@ -3,17 +3,18 @@
 //! While all is well, a node polls only its successor in the ring of members. A poll that is late or fails raises
 //! an alarm, which the next polls carry to all nodes, and for a while every node polls every other.
 //!
-//! Each node judges for itself, and not by time alone: a node hangs if its poll stays in flight while the others
-//! keep responding. Only if there are no others do this node's own rounds count.
+//! Each node judges for itself, and not by time alone: a node hangs if its poll stays in flight while half of the
+//! others keep responding, as they do when one zone of two is lost. Only if there are no others do this node's own
+//! rounds count.
 
 use std::collections::HashMap;
 
-use weir_core::{History, MirrorId, ResourceVersion};
+use weir_core::{History, MirrorId, ResourceVersion, SlotSet, SourceId};
 use weir_daemon::internal::MissedSteps;
-use weir_daemon::members::{NodeAddress, most_peers_responded};
-use weir_proto::read::MirrorWindow;
+use weir_daemon::members::NodeAddress;
+use weir_proto::read::Windows;
 
-/// A node hangs after this many rounds in which nearly all others responded: 1 s after it was polled.
+/// A node hangs after this many rounds in which half of the others responded: 1 s after it was polled.
 const MAX_MISSED_ROUNDS: u32 = 4;
 /// The rounds after which a node hangs if there is no other node to compare it with: 5 s.
 const MAX_MISSED_ROUNDS_ALONE: u32 = 20;
@@ -41,14 +42,24 @@ pub(super) struct PeerLiveness {
 /// The polling state of one node.
 #[derive(Debug, Default)]
 struct PeerState {
-    windows: Vec<MirrorWindow>,
+    windows: Option<Windows>,
     is_poll_in_flight: bool,
     /// Whether it has responded since the last round.
     has_responded: bool,
-    /// Rounds since it was polled; `missed_rounds` counts those in which nearly all others responded.
+    /// Rounds since it was polled; `missed_rounds` counts those in which half of the others responded.
     rounds: u32,
     missed_rounds: MissedSteps<MAX_MISSED_ROUNDS>,
     is_down: bool,
+}
+
+/// Another node's store of a mirror, as last reported.
+#[derive(Clone, Debug)]
+pub(crate) struct PeerStore {
+    pub(crate) node: NodeAddress,
+    pub(crate) slots: SlotSet,
+    pub(crate) position: (History, ResourceVersion),
+    /// The feed's connection that last advanced it.
+    pub(crate) source: SourceId,
 }
 
 impl PeerLiveness {
@@ -95,7 +106,7 @@ impl PeerLiveness {
             let others = up - usize::from(!peer.is_down);
             peer.has_responded = false;
             peer.rounds += u32::from(peer.is_poll_in_flight);
-            peer.missed_rounds.step(!peer.is_poll_in_flight, most_peers_responded(responded, others));
+            peer.missed_rounds.step(!peer.is_poll_in_flight, responded > 0 && 2 * responded >= others);
         }
     }
 
@@ -124,9 +135,9 @@ impl PeerLiveness {
     }
 
     /// Records a node's response.
-    pub(super) fn on_response(&mut self, address: &NodeAddress, windows: Vec<MirrorWindow>) {
+    pub(super) fn on_response(&mut self, address: &NodeAddress, windows: Windows) {
         if let Some(peer) = self.peers.get_mut(address) {
-            *peer = PeerState { windows, has_responded: true, ..PeerState::default() };
+            *peer = PeerState { windows: Some(windows), has_responded: true, ..PeerState::default() };
         }
     }
 
@@ -160,22 +171,34 @@ impl PeerLiveness {
 
     /// The newest history of a mirror on any polled node, and the highest frontier in it.
     pub(super) fn newest_position(&self, mirror: &MirrorId) -> Option<(History, ResourceVersion)> {
-        let windows = self.peers.values().flat_map(|peer| &peer.windows);
-        let of_mirror = windows.filter(|entry| entry.mirror == *mirror);
-        of_mirror.filter_map(|entry| Some((entry.history, entry.window?.frontier))).max()
+        self.stores(mirror).map(|store| store.position).max()
+    }
+
+    /// The stores of a mirror on the polled nodes, if they have content.
+    pub(super) fn stores(&self, mirror: &MirrorId) -> impl Iterator<Item = PeerStore> {
+        self.peers.iter().filter_map(move |(node, peer)| {
+            let Windows { slots, mirrors } = peer.windows.as_ref()?;
+            let entry = mirrors.iter().find(|entry| entry.mirror == *mirror)?;
+            let position = (entry.history, entry.window?.frontier);
+            Some(PeerStore { node: node.clone(), slots: *slots, position, source: entry.source })
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use weir_core::SourceId;
     use weir_core::release::ContentRelease;
     use weir_core::window::Window;
+    use weir_proto::read::MirrorWindow;
 
     use super::*;
 
     fn nodes(count: u16) -> Vec<NodeAddress> {
         (1..=count).map(|port| format!("127.0.0.1:{port}").parse().unwrap()).collect()
+    }
+
+    fn windows(mirrors: Vec<MirrorWindow>) -> Windows {
+        Windows { slots: SlotSet::ALL, mirrors }
     }
 
     /// Nodes that poll each other, of which the first `hung` neither poll nor respond.
@@ -210,7 +233,7 @@ mod tests {
             for (from, to, is_alarm) in &polls {
                 if let Some(index) = self.addresses[self.hung..].iter().position(|address| address == to) {
                     self.views[self.hung + index].on_polled(*is_alarm);
-                    self.views[*from].on_response(to, Vec::new());
+                    self.views[*from].on_response(to, windows(Vec::new()));
                 }
             }
             polls.len()
@@ -219,7 +242,7 @@ mod tests {
 
     #[test]
     fn all_nodes_find_a_hung_one_in_six_rounds_and_otherwise_poll_once_in_two() {
-        for (count, hung) in [(3, 1), (4, 1), (16, 1), (16, 2), (32, 3)] {
+        for (count, hung) in [(3, 1), (4, 1), (4, 2), (8, 3), (8, 4), (16, 1), (16, 2), (32, 3)] {
             let mut fleet = Fleet::quiet(count);
             assert_eq!(fleet.run(20), 10 * usize::from(count));
             fleet.hung = hung;
@@ -246,24 +269,24 @@ mod tests {
             assert!(!liveness.is_hanging(&nodes[0]), "round {round}");
             for polled in liveness.start_round(&nodes) {
                 if polled != nodes[0] {
-                    liveness.on_response(&polled, Vec::new());
+                    liveness.on_response(&polled, windows(Vec::new()));
                 }
             }
         }
         assert!(liveness.is_hanging(&nodes[0]));
         assert!(!liveness.is_hanging(&nodes[1]) && !liveness.is_hanging(&nodes[2]));
-        liveness.on_response(&nodes[0], Vec::new());
+        liveness.on_response(&nodes[0], windows(Vec::new()));
         assert!(!liveness.is_hanging(&nodes[0]), "a response clears the hang");
     }
 
     #[test]
     fn no_node_hangs_when_only_a_few_respond() {
-        let nodes = nodes(5);
+        let nodes = nodes(6);
         let mut liveness = PeerLiveness::default();
         for _ in 0..100 {
             for polled in liveness.start_round(&nodes) {
                 if polled == nodes[3] || polled == nodes[4] {
-                    liveness.on_response(&polled, Vec::new());
+                    liveness.on_response(&polled, windows(Vec::new()));
                 }
             }
         }
@@ -277,7 +300,7 @@ mod tests {
         for _ in 0..=MAX_MISSED_ROUNDS {
             for polled in liveness.start_round(&nodes) {
                 match polled == nodes[3] || polled == nodes[4] {
-                    true => liveness.on_response(&polled, Vec::new()),
+                    true => liveness.on_response(&polled, windows(Vec::new())),
                     false if polled == nodes[2] => {}
                     false => drop(liveness.on_failure(&polled)),
                 }
@@ -325,9 +348,9 @@ mod tests {
             liveness.newest_position(&mirror).map(|(history, rv)| (history.get(), rv.get()))
         };
         liveness.start_round(&nodes);
-        liveness.on_response(&nodes[0], vec![window(0, 70)]);
+        liveness.on_response(&nodes[0], windows(vec![window(0, 70)]));
         assert_eq!(newest(&liveness), Some((0, 70)));
-        liveness.on_response(&nodes[1], vec![window(1, 30)]);
+        liveness.on_response(&nodes[1], windows(vec![window(1, 30)]));
         assert_eq!(newest(&liveness), Some((1, 30)));
         assert!(liveness.on_failure(&nodes[1]) && !liveness.on_failure(&nodes[1]), "reported once");
         assert!(liveness.is_down(&nodes[1]) && !liveness.is_down(&nodes[0]));

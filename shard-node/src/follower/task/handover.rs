@@ -11,18 +11,18 @@ use tokio::time::Instant;
 use tracing::{debug, info, warn};
 use weir_core::message::FeedMessage;
 use weir_core::release::ReleaseAnnouncement;
-use weir_core::{History, ResourceVersion};
 use weir_daemon::internal::aligned_interval;
 use weir_daemon::members::NodeAddress;
 
 use super::FeedFollower;
 use crate::follower::FollowTimeouts;
 use crate::follower::local::{self, TRIM_INTERVAL, resume_position};
+use crate::follower::rule::{CHECK_INTERVAL, FeedFault, FeedRule, FeedView, Verdict};
 use crate::follower::stream::{FeedEvent, FeedStream, FollowError, SubscribeParams};
 use crate::liveness::{FeedPhase, Liveness};
 
-/// The interval at which the follower checks the feed's health and looks for a better feed.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// A check that comes this late shows that the process is overloaded.
+const MAX_CHECK_DELAY: Duration = Duration::from_millis(100);
 /// The retry delay for a preferred feed that reads from a different apiserver release.
 const OTHER_RELEASE_RETRY_DELAY: Duration = Duration::from_secs(60);
 
@@ -38,13 +38,8 @@ pub(super) enum LeaveReason {
     Relisting,
     /// Upstream now serializes the stored objects differently.
     Reserialized,
-    /// Its node does not respond while others do.
-    Hanging,
-    /// It is silent while other nodes are ahead.
-    Lagging {
-        /// The other nodes' highest frontier.
-        others: ResourceVersion,
-    },
+    /// It hangs or lags.
+    Fault(FeedFault),
 }
 
 /// A pending subscription to a better feed.
@@ -53,20 +48,14 @@ struct PendingSubscription {
     stream: BoxFuture<'static, Result<FeedStream, FollowError>>,
 }
 
-/// The first observation that other nodes are ahead of this one.
-#[derive(Clone, Copy)]
-struct ObservedLag {
-    /// Their history and frontier at that time.
-    position: (History, ResourceVersion),
-    since: Instant,
-}
-
 /// The current feed and any handover in progress.
 pub(super) struct ActiveFeed {
     pub(super) current: FeedStream,
     timeouts: FollowTimeouts,
     last_message_at: Instant,
-    lag: Option<ObservedLag>,
+    /// Whether the last message was a statement, and not a part of a list.
+    is_streaming: bool,
+    rule: FeedRule,
     pending: Option<PendingSubscription>,
     /// The better feed, once it is subscribed to.
     next: Option<FeedStream>,
@@ -83,7 +72,8 @@ impl ActiveFeed {
             current,
             timeouts,
             last_message_at: Instant::now(),
-            lag: None,
+            is_streaming: false,
+            rule: FeedRule::new(timeouts),
             pending: None,
             next: None,
             liveness: Liveness::default(),
@@ -103,9 +93,11 @@ impl ActiveFeed {
             tokio::select! {
                 biased;
                 _ = trim.tick() => follower.cell.trim(follower.started.elapsed()),
-                _ = check.tick() => {
-                    if let Some(reason) = self.check_silence(follower) {
-                        return reason;
+                due = check.tick() => {
+                    match self.check_delivery(follower, due) {
+                        Verdict::Stay => {}
+                        Verdict::PollAll => follower.nodes.raise_alarm(),
+                        Verdict::Leave(fault) => return LeaveReason::Fault(fault),
                     }
                     self.check_liveness(follower);
                     self.start_handover(follower, &order);
@@ -113,6 +105,7 @@ impl ActiveFeed {
                 Ok(()) = members.changed() => order = follower.nodes.feed_order(&follower.mirror),
                 event = self.current.next() => {
                     self.last_message_at = Instant::now();
+                    self.is_streaming = matches!(event, Ok(FeedEvent::Message(FeedMessage::Statement(_))));
                     match event {
                         Ok(event) => if let Err(reason) = follower.apply(&self.current, event).await {
                             return reason;
@@ -131,36 +124,21 @@ impl ActiveFeed {
         }
     }
 
-    /// Checks whether a silent feed hangs or lags.
-    fn check_silence(&mut self, follower: &FeedFollower) -> Option<LeaveReason> {
-        let resume = resume_position(&follower.cell);
-        let own = (resume.history, resume.after.unwrap_or_default());
-        let others = follower.nodes.newest_position(&follower.mirror);
-        // Only this node may be cut off from the feed, and it takes polls of all nodes to tell.
-        if others > Some(own) && self.last_message_at.elapsed() >= CHECK_INTERVAL {
-            follower.nodes.raise_alarm();
-        }
-        if self.last_message_at.elapsed() < self.timeouts.silent {
-            self.lag = None;
-            return None;
-        }
-        if self.current.address != *follower.nodes.own_address()
-            && follower.nodes.is_hanging(&self.current.address)
-        {
-            return Some(LeaveReason::Hanging);
-        }
-        let others @ (_, frontier) = others?;
-        // A node that awaits its first list allows as much time as it did for the feed to appear.
-        let timeout = if resume.after.is_none() { self.timeouts.first_choice } else { self.timeouts.behind };
-        match self.lag {
-            Some(ObservedLag { position, since }) if position > own => {
-                (since.elapsed() >= timeout).then_some(LeaveReason::Lagging { others: frontier })
-            }
-            Some(_) | None => {
-                self.lag = (others > own).then(|| ObservedLag { position: others, since: Instant::now() });
-                None
-            }
-        }
+    /// Applies the rule for feeds, in the check that was `due` at this time.
+    fn check_delivery(&mut self, follower: &FeedFollower, due: Instant) -> Verdict {
+        let store = follower.cell.status();
+        self.rule.check(&FeedView {
+            feed: &self.current.address,
+            is_hanging: follower.nodes.is_hanging(&self.current.address),
+            silence: self.last_message_at.elapsed(),
+            is_lag_excused: !self.is_streaming
+                || due.elapsed() > MAX_CHECK_DELAY
+                || due < follower.stays_until,
+            slots: follower.cell.slots(),
+            position: (store.history, store.window.map(|window| window.frontier).unwrap_or_default()),
+            source: store.source,
+            others: &follower.nodes.stores(&follower.mirror),
+        })
     }
 
     /// Applies the liveness rule, and leaves a failing feed as soon as another one has accepted a subscription.
@@ -198,6 +176,7 @@ impl ActiveFeed {
             **address != self.current.address
                 && follower.backoffs.is_due(address)
                 && (!follower.is_suspect(address) || self.is_failing && is_working(address))
+                && (self.is_failing || follower.backoffs.may_return(address, self.timeouts.suspended))
                 && !follower.nodes.is_hanging(address)
         };
         if let Some(better) = order[..own_rank].iter().find(is_eligible) {
