@@ -49,6 +49,7 @@ pub mod internal {
     pub use crate::clients::internal::client_ca_pem;
     pub use crate::listener::slots::{Slot, Slots};
     pub use crate::peer::corked::poll_write_corked;
+    pub use crate::peer::followed::FollowedFeeds;
     pub use crate::peer::snapshot_client::{next_entries, request_entries};
     pub use crate::peer::tls::{peer_ca_pem, peer_certificate_pem};
     pub use crate::readiness::internal::{is_serving_probed, set_serving_checks};

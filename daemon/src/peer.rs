@@ -9,6 +9,7 @@ mod caller;
 pub mod certs;
 pub(crate) mod corked;
 mod dialer;
+pub(crate) mod followed;
 mod preface;
 pub mod reports;
 mod server;

@@ -28,6 +28,7 @@ pub mod encoded;
 mod error;
 pub mod extensions;
 pub mod feed;
+mod followed;
 pub mod framing;
 mod hello;
 mod interest;
@@ -51,6 +52,7 @@ pub use crate::compat::root::*;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::demand::{DEMAND_INTERVAL, Demand, DemandReport};
+    pub use crate::followed::FollowedReports;
     pub use crate::read::entries::{
         EntriesResponse, EntryChunk, encode_entries, encode_entries_request, pop_list,
     };

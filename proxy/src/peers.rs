@@ -4,25 +4,23 @@
 //! its responses are still valid.
 
 mod demand;
+mod feeds;
 mod names;
 pub mod peer;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{error, info, warn};
-use weir_core::{MirrorId, SlotSet};
+use weir_core::SlotSet;
 use weir_daemon::Lifecycle;
 use weir_daemon::members::{Members, NodeAddress};
 use weir_daemon::peer::Dialer;
-use weir_daemon::peer::reports::NodeReports;
 use weir_daemon::readiness::{Condition, Readiness};
-use weir_proto::liveness::FeedReport;
 
 use self::peer::Peer;
 use crate::readers::Readers;
@@ -116,21 +114,6 @@ impl Peers {
             !served.iter().any(|served| served.covers(&slots))
         };
         (0..self.shards).filter(is_unavailable).collect()
-    }
-
-    /// The nodes' latest reports on their feeds of a mirror.
-    pub(crate) fn feed_reports(&self, mirror: &MirrorId) -> Vec<FeedReport> {
-        self.all().iter().filter_map(|peer| peer.reports.lock().of(mirror)).collect()
-    }
-
-    /// Has the nodes that have reported no feed asked once more.
-    pub(crate) fn look_for_new_feeds(&self) {
-        self.all().iter().for_each(|peer| peer.may_have_new_feed.store(true, Ordering::Relaxed));
-    }
-
-    /// Whether a connected node is of an earlier release, which does not report on its feeds.
-    pub(crate) fn has_unreported_feeds(&self) -> bool {
-        self.all().iter().any(|peer| matches!(*peer.reports.lock(), NodeReports::Unsupported))
     }
 
     /// Whether every connected node accepts `object.metadata.controllerUID`.

@@ -17,6 +17,7 @@ use tracing::{info, warn};
 use weir_core::MirrorId;
 use weir_core::mirror::MirrorSpec;
 use weir_daemon::Lifecycle;
+use weir_proto::internal::FollowedReports;
 use weir_proto::liveness::{FeedPhase, FeedReport, FeedReports};
 use weir_proto::session::UnmirroredReason;
 use weir_upstream::Upstream;
@@ -199,6 +200,11 @@ impl FeedRegistry {
     /// The reports on all feeds, including those that could not start.
     pub(crate) fn reports(&self) -> FeedReports {
         FeedReports(self.feeds.all().iter().map(|entry| (entry.id.clone(), report(entry))).collect())
+    }
+
+    /// The reports on the feeds that this node's stores follow, wherever they run.
+    pub(crate) fn followed_reports(&self) -> FollowedReports {
+        self.replicas.as_ref().map(|replicas| replicas.followed_reports()).unwrap_or_default()
     }
 
     /// The report on the feed of one mirror.

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 use weir_core::policy::MirrorPolicy;
@@ -108,6 +109,8 @@ struct Started {
     /// The store of this node's shard.
     cell: Arc<ShardCell>,
     follower: Arc<FollowerState>,
+    /// The node whose feed the store follows.
+    followed: watch::Receiver<Option<NodeAddress>>,
     contact: LastContact,
 }
 
@@ -233,8 +236,13 @@ impl Host {
                 timeouts: self.follow_timeouts,
                 metrics: self.follow_metrics.clone(),
             });
-            let started =
-                Started { number, cell, follower: follower.state(), contact: LastContact::default() };
+            let started = Started {
+                number,
+                cell,
+                follower: follower.state(),
+                followed: follower.followed.subscribe(),
+                contact: LastContact::default(),
+            };
             (started, |entry| self.clone().run(entry, follower))
         };
         self.mirrors.get_or_start(id, start).0

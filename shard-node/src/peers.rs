@@ -11,6 +11,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
@@ -21,8 +22,8 @@ use tonic::transport::Channel;
 use tonic::{Request, Status};
 use tracing::warn;
 use weir_core::{History, MirrorId, ResourceVersion, rendezvous};
-use weir_daemon::internal::Retried;
 use weir_daemon::internal::aligned_interval;
+use weir_daemon::internal::{FollowedFeeds, Retried};
 use weir_daemon::members::{Members, NodeAddress};
 use weir_daemon::peer::reports::{NodeReports, REPORT_INTERVAL};
 use weir_daemon::peer::{DialError, Dialer};
@@ -243,6 +244,22 @@ impl PeerNodes {
         }
         let request = async { NodeReports::fetch(self.channel(address).await.ok()?).await.of(mirror) };
         timeout(WINDOW_REQUEST_TIMEOUT, request).await.ok()?
+    }
+
+    /// The other nodes whose feeds of a mirror have the most followers, in order of preference. That is all of them if
+    /// no node tells.
+    pub(crate) async fn most_followed(&self, mirror: &MirrorId) -> Vec<NodeAddress> {
+        let ask = |address: NodeAddress| async move {
+            let channel = timeout(WINDOW_REQUEST_TIMEOUT, self.channel(&address)).await.ok()?.ok()?;
+            FollowedFeeds::fetch(channel).await?.node(mirror).cloned()
+        };
+        let followed = join_all(self.others().into_iter().map(ask)).await;
+        let followers =
+            |address: &NodeAddress| followed.iter().flatten().filter(|node| *node == address).count();
+        let mut order = self.feed_order(mirror);
+        let most = order.iter().map(followers).max();
+        order.retain(|address| *address != self.own_address && Some(followers(address)) == most);
+        order
     }
 
     /// The reports on feeds of a mirror that [`Self::feed_report`] has had fetched.

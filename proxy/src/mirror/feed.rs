@@ -1,6 +1,6 @@
 //! The proxy's client for a mirror's feed, which runs in this process or on a shard node.
 //!
-//! Nodes do not elect a feed. They are tried in the rendezvous order that subscribers use, and a node without
+//! Nodes do not elect a feed. The feeds that the nodes follow are tried first, and a node without
 //! a feed returns an error. One feed's response says nothing about another feed's apiserver instance, so
 //! responses are never combined.
 
@@ -16,7 +16,7 @@ use tonic::{Request, Response, Status};
 use tracing::debug;
 use weir_core::interest::Scope;
 use weir_core::mirror::MirrorFacts;
-use weir_core::{History, MirrorId, ResourceVersion, SourceId, rendezvous};
+use weir_core::{History, MirrorId, ResourceVersion, SourceId};
 use weir_proto::feed::{Entry, Proof, Prove};
 use weir_proto::{extensions, wire};
 use weir_shard_node::feed::consistency::Comparison;
@@ -203,17 +203,9 @@ impl RemoteFeed {
         self.peers.all().into_iter().filter(|peer| peer.slots().is_some()).collect()
     }
 
-    /// The reachable nodes, in the order in which subscribers choose a feed.
-    fn by_preference(&self) -> Vec<Arc<Peer>> {
-        let peers = self.reachable();
-        let order = rendezvous::order(peers.iter().map(|peer| peer.address().as_str()), &self.id);
-        let find = |address: &str| peers.iter().find(|peer| peer.address().as_str() == address).cloned();
-        order.into_iter().filter_map(find).collect()
-    }
-
     /// The comparison of the first node that runs a feed and supports comparisons.
     async fn compare(&self) -> Option<Comparison> {
-        for peer in self.by_preference() {
+        for peer in self.peers.by_feed(&self.id) {
             let Ok(mut client) = peer.feed().await else { continue };
             let request = extensions::comparison_request(wire::Prove::from(&self.base_request()));
             let Ok(response) = client.prove(request).await else { continue };
@@ -225,7 +217,7 @@ impl RemoteFeed {
         None
     }
 
-    /// Tries the nodes in rendezvous order until one responds.
+    /// Tries the nodes in turn until one responds.
     async fn probe(&self, probe: Probe, history: Option<History>) -> Option<ProbeResponse> {
         let base = self.base_request();
         let is_prompt = matches!(probe, Probe::Prompt);
@@ -239,7 +231,7 @@ impl RemoteFeed {
                 (Prove { scope, part, wants_entries: true, wants_digests, ..base }, objects)
             }
         };
-        for peer in self.by_preference() {
+        for peer in self.peers.by_feed(&self.id) {
             let request = match is_prompt {
                 true => extensions::internal::prompt_request((&prove).into()),
                 false => extensions::prove_request((&prove).into(), objects),

@@ -51,17 +51,12 @@ impl Watchdog<'_> {
             let started = Instant::now();
             ticks.tick().await;
             let observation = Observation {
-                feeds: &self.reports(),
+                feeds: &self.reports(liveness.age()),
                 content: self.content(),
                 has_unreported_feed: matches!(&self.source, ReportSource::Nodes(peers) if peers.has_unreported_feeds()),
                 upstream_responds: liveness.needs_probe().then(|| self.probe.responds()).flatten(),
             };
             let health = liveness.observe(started.elapsed(), &observation);
-            if let ReportSource::Nodes(peers) = &self.source
-                && (observation.feeds.is_empty() || liveness.age() >= UNREPORTED_AGE)
-            {
-                peers.look_for_new_feeds();
-            }
             self.contact.record(liveness.age());
             if self.is_suspended.load(Ordering::Acquire) {
                 self.publish(Health::Stale, "it has failed its consistency check repeatedly");
@@ -71,11 +66,18 @@ impl Watchdog<'_> {
         }
     }
 
-    fn reports(&self) -> Vec<FeedReport> {
-        match &self.source {
-            ReportSource::Local(feed) => vec![feed.report()],
-            ReportSource::Nodes(peers) => peers.feed_reports(self.id),
+    /// The reports on the mirror's feeds. Asks the nodes for more unless a single feed keeps its `age` low.
+    fn reports(&self, age: Duration) -> Vec<FeedReport> {
+        let peers = match &self.source {
+            ReportSource::Local(feed) => return vec![feed.report()],
+            ReportSource::Nodes(peers) => peers,
+        };
+        let mut reports = peers.feed_reports(self.id);
+        if reports.len() != 1 || age >= UNREPORTED_AGE {
+            peers.look_for_new_feeds();
+            reports.extend(peers.relayed_reports(self.id));
         }
+        reports
     }
 
     fn content(&self) -> Content {

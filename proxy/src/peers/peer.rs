@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use weir_core::object::ObjectSchema;
 use weir_core::{MirrorId, SlotSet};
+use weir_daemon::internal::FollowedFeeds;
 use weir_daemon::members::NodeAddress;
 use weir_daemon::peer::reports::NodeReports;
 use weir_daemon::peer::{DialError, Dialer, SnapshotClient};
@@ -63,7 +64,9 @@ pub struct Peer {
     snapshots: Mutex<Option<SnapshotClient>>,
     /// The node's latest feed reports, while it has a session.
     pub(super) reports: Mutex<NodeReports>,
-    /// Whether to fetch them again although the node has reported no feed.
+    /// The feeds that the node follows, while the proxy looks for feeds.
+    pub(super) followed: Mutex<Option<FollowedFeeds>>,
+    /// Whether to fetch both once, even if the node has reported no feed.
     pub(super) may_have_new_feed: AtomicBool,
 }
 
@@ -94,6 +97,7 @@ impl Peer {
             dialing: Semaphore::new(1),
             snapshots: Mutex::default(),
             reports: Mutex::default(),
+            followed: Mutex::default(),
             may_have_new_feed: AtomicBool::new(false),
         }
     }
@@ -291,6 +295,7 @@ impl Peer {
             snapshots.close();
         }
         *self.reports.lock() = NodeReports::Unknown;
+        *self.followed.lock() = None;
         let mut state = self.state.lock();
         state.outgoing = None;
         state.numbers.clear();

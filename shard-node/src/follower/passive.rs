@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join, try_join_all};
 use tokio::time::Instant;
 use tonic::Code;
 use tracing::debug;
@@ -15,6 +15,7 @@ use weir_core::message::{FeedMessage, ObjectCount};
 use weir_core::mirror::MirrorSpec;
 use weir_core::{History, Object, SlotSet};
 use weir_daemon::internal::aligned_interval;
+use weir_daemon::members::NodeAddress;
 
 use super::local::resume_position;
 use super::stream::{FeedEvent, FeedStream, FollowError, SubscribeParams};
@@ -53,7 +54,7 @@ pub enum PassiveError {
     #[error("the feed does not continue from the replica's position")]
     Discontinuous,
     /// The feed's node hangs, or the nodes have left the feed.
-    #[error("the feed is silent while the shard nodes advance")]
+    #[error("the feed is silent or slow while the shard nodes advance")]
     Silent,
 }
 
@@ -80,21 +81,22 @@ impl PassiveFollower {
         cells: &[Arc<ShardCell>],
     ) -> Result<Self, PassiveError> {
         let started = Instant::now();
-        let windows = nodes.all_windows(std::slice::from_ref(&spec.id)).await;
+        let (windows, feeds) =
+            join(nodes.all_windows(std::slice::from_ref(&spec.id)), nodes.most_followed(&spec.id)).await;
         let donor_of =
             |cell: &Arc<ShardCell>| warm::donors_among(&windows, &spec.id, &cell.slots()).into_iter().next();
         let donors: Option<Vec<Donor>> = cells.iter().map(donor_of).collect();
         let donors = donors.ok_or(PassiveError::NoDonors)?;
         // A trial subscription saves a copy that no feed would continue.
         let resume = common_position(donors.iter().map(position_of))?;
-        drop(subscribe(nodes, spec, resume).await?);
+        drop(subscribe(nodes, &feeds, spec, resume).await?);
         let mut copies = Vec::new();
         for (donor, cell) in donors.iter().zip(cells) {
             copies.push(warm::copy_newest(nodes, donor, spec, cell.clone(), started));
         }
         try_join_all(copies).await?;
         let resume = common_position(cells.iter().map(|cell| resume_position(cell)))?;
-        let stream = subscribe(nodes, spec, resume).await?;
+        let stream = subscribe(nodes, &feeds, spec, resume).await?;
         Ok(Self { stream, cells: cells.to_vec(), started })
     }
 
@@ -152,19 +154,18 @@ fn common_position(shards: impl Iterator<Item = ResumePosition>) -> Result<Resum
     lowest.filter(agrees).ok_or(PassiveError::NoDonors)
 }
 
-/// Subscribes to all slots at the first node whose feed continues from `resume`.
+/// Subscribes to all slots at the first of `feeds` that continues from `resume`.
 async fn subscribe(
     nodes: &PeerNodes,
+    feeds: &[NodeAddress],
     spec: &MirrorSpec,
     resume: ResumePosition,
 ) -> Result<FeedStream, PassiveError> {
     let params = SubscribeParams { mirror: spec.id.clone(), slots: SlotSet::ALL, resume, is_passive: true };
-    let mut order = nodes.feed_order(&spec.id);
-    order.retain(|address| address != nodes.own_address());
     let mut failure = PassiveError::NoFeed;
-    for address in order {
-        let opened = match nodes.dial(&address).await {
-            Ok(channel) => FeedStream::open_remote(channel, &address, &params).await,
+    for address in feeds {
+        let opened = match nodes.dial(address).await {
+            Ok(channel) => FeedStream::open_remote(channel, address, &params).await,
             Err(error) => Err(error.into()),
         };
         match opened {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 use weir_core::MirrorId;
@@ -62,6 +63,8 @@ pub struct FeedFollower {
     feeds: Arc<FeedRegistry>,
     nodes: Arc<PeerNodes>,
     state: Arc<FollowerState>,
+    /// The node whose feed is being read.
+    pub(crate) followed: watch::Sender<Option<NodeAddress>>,
     metrics: FollowMetrics,
     timeouts: FollowTimeouts,
     backoffs: FeedBackoffs,
@@ -94,6 +97,7 @@ impl FeedFollower {
             feeds,
             nodes,
             state: Arc::default(),
+            followed: watch::Sender::default(),
             metrics,
             timeouts,
             backoffs: FeedBackoffs::default(),
@@ -165,6 +169,7 @@ impl FeedFollower {
         self.publish_spec(&active.current.spec);
         self.metrics.subscriptions.inc();
         let reason = active.run(self).await;
+        self.followed.send_replace(None);
         self.metrics.subscriptions.dec();
         self.metrics.feeds_lost.inc();
         let address = active.current.address.clone();

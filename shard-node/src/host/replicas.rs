@@ -7,6 +7,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::sleep;
 use weir_core::interest::Scope;
 use weir_daemon::members::NodeAddress;
+use weir_proto::internal::FollowedReports;
 use weir_proto::read::{Count, CountResponse};
 use weir_proto::{MirrorRange, NamedInterest, extensions, wire};
 
@@ -28,6 +29,10 @@ impl Replicas for NodeReplicas {
             requests.push(remote_checksum(host.nodes.clone(), address, query.clone()).boxed());
         }
         requests
+    }
+
+    fn followed_reports(&self) -> FollowedReports {
+        self.0.upgrade().map(|host| host.followed_reports()).unwrap_or_default()
     }
 
     fn lacks_memory(&self, id: &weir_core::MirrorId) -> bool {

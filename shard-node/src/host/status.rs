@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use weir_core::MirrorId;
 use weir_daemon::internal::aligned_interval;
+use weir_proto::internal::FollowedReports;
 
 use super::{Host, Started};
 use crate::liveness::{Content, Liveness, Observation, STALE_TIMEOUT};
@@ -28,6 +29,25 @@ impl Host {
             is_described(entry) || (self.policy.pins(&entry.id) && listed.insert(entry.id.group_resource()))
         });
         entries.into_iter().map(|entry| entry.status(entry.id.clone())).collect()
+    }
+
+    /// The reports on the followed feeds. Each came from its feed's own node, so none is relayed twice.
+    pub(super) fn followed_reports(&self) -> FollowedReports {
+        let mut reports = FollowedReports::default();
+        for entry in self.mirrors.all() {
+            let Some(node) = entry.followed.borrow().clone() else { continue };
+            let report = if node == *self.nodes.own_address() {
+                self.feeds.report(&entry.id)
+            } else {
+                self.nodes.feed_report(&node, &entry.id)
+            };
+            reports
+                .0
+                .entry(node.to_string())
+                .or_default()
+                .push((entry.id.clone(), report.unwrap_or_default()));
+        }
+        reports
     }
 
     /// Measures a store's age by the rule that proxies apply. Only a proxy acts on it. Runs until dropped.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use tonic::{Request, Response, Status};
+use weir_proto::internal::FollowedReports;
 use weir_proto::liveness::ReportRequest;
 use weir_proto::wire;
 
@@ -20,7 +21,11 @@ impl wire::liveness_server::Liveness for LivenessService {
         request: Request<wire::ReportRequest>,
     ) -> Result<Response<wire::FeedReports>, Status> {
         access::authorize(request.extensions(), Method::Read)?;
+        let wants_followed = FollowedReports::are_requested(&request);
         ReportRequest::try_from(request.into_inner())?;
+        if wants_followed {
+            return Ok(self.0.followed_reports().into_response());
+        }
         Ok(Response::new(self.0.reports().into()))
     }
 }

@@ -7,6 +7,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 use weir_core::{History, ResourceVersion, SlotSet, WindowBounds};
+use weir_daemon::internal::{Lag, aligned_interval};
 use weir_shard_node::follower::passive::{PassiveError, PassiveFollower};
 use weir_shard_node::peers::PeerNodes;
 use weir_shard_node::shard::cell::ShardCell;
@@ -17,6 +18,9 @@ use crate::mirror::Mirror;
 /// How long a replica that has stopped following waits for the nodes to reach its frontier.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
 const HANDOVER_POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// A replica is dropped once it lacks a revision that the nodes had so many seconds ago, as when they have left its
+/// feed for a slow link. Clients have left it after one.
+const MAX_LAG_SECONDS: u32 = 10;
 
 /// A store for each shard of one mirror.
 #[derive(Debug)]
@@ -77,7 +81,18 @@ impl Replica {
         let is_behind = |cell: &ShardCell| position(cell) < self.furthest_node(&cell.slots());
         tokio::select! {
             error = follower.run(is_behind) => Err(error),
+            () = self.until_left_behind() => Err(PassiveError::Silent),
             _ = restored.changed() => Ok(()),
+        }
+    }
+
+    async fn until_left_behind(&self) {
+        // One subscription advances all stores.
+        let cell = &self.cells[0];
+        let mut lag = Lag::default();
+        let mut seconds = aligned_interval(Duration::from_secs(1));
+        while lag.step(position(cell), self.furthest_node(&cell.slots())) < MAX_LAG_SECONDS {
+            seconds.tick().await;
         }
     }
 

@@ -14,8 +14,8 @@ use tracing::{debug, info, warn};
 use weir_core::SlotSet;
 use weir_core::object::ObjectSchema;
 use weir_daemon::backoff::Backoff;
-use weir_daemon::internal::Retried;
 use weir_daemon::internal::aligned_interval;
+use weir_daemon::internal::{FollowedFeeds, Retried};
 use weir_daemon::peer::DialError;
 use weir_daemon::peer::reports::{NodeReports, REPORT_INTERVAL};
 use weir_proto::limits::MAX_RESPONSE_BYTES;
@@ -128,11 +128,13 @@ impl Peer {
             ticks.tick().await;
             let has_no_feed =
                 matches!(&*self.reports.lock(), NodeReports::Received { feeds, .. } if feeds.is_empty());
-            if !self.may_have_new_feed.swap(false, Ordering::Relaxed) && has_no_feed {
-                continue;
+            let is_looking = self.may_have_new_feed.swap(false, Ordering::Relaxed);
+            if is_looking || !has_no_feed {
+                let reports = NodeReports::fetch(channel.clone()).await;
+                *self.reports.lock() = reports;
             }
-            let reports = NodeReports::fetch(channel.clone()).await;
-            *self.reports.lock() = reports;
+            let followed = if is_looking { FollowedFeeds::fetch(channel.clone()).await } else { None };
+            *self.followed.lock() = followed;
         }
     }
 

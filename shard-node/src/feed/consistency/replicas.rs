@@ -9,6 +9,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout_at};
 use weir_core::{Checksum, History, MirrorId, ResourceVersion, SlotSet};
+use weir_proto::internal::FollowedReports;
 
 /// How often a replica that has not reached the revision yet is polled.
 pub(crate) const REPLICA_POLL_INTERVAL: Duration = Duration::from_millis(25);
@@ -39,6 +40,11 @@ pub(crate) trait Replicas: Debug + Send + Sync {
     /// One future per replica. It waits for a replica that lags, and yields `None` if the replica is
     /// unreachable or cannot serve the revision.
     fn checksums(&self, query: &ChecksumQuery) -> Vec<BoxFuture<'static, Option<ReplicaChecksum>>>;
+
+    /// The reports on the feeds that this node's replicas follow.
+    fn followed_reports(&self) -> FollowedReports {
+        FollowedReports::default()
+    }
 
     /// Whether this node refuses its replica of a mirror for lack of memory.
     fn lacks_memory(&self, _: &MirrorId) -> bool {

@@ -101,6 +101,7 @@ impl ActiveFeed {
                     }
                     self.check_liveness(follower);
                     self.start_handover(follower, &order);
+                    follower.followed.send_replace(Some(self.current.address.clone()));
                 }
                 Ok(()) = members.changed() => order = follower.nodes.feed_order(&follower.mirror),
                 event = self.current.next() => {

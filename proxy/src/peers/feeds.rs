@@ -1,0 +1,54 @@
+//! The proxy's knowledge of the feeds: where they run, whether they work, and which of them the nodes follow.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use weir_core::{MirrorId, rendezvous};
+use weir_daemon::peer::reports::NodeReports;
+use weir_proto::liveness::FeedReport;
+
+use super::Peers;
+use super::peer::Peer;
+
+impl Peers {
+    /// The nodes' latest reports on their own feeds of a mirror.
+    pub(crate) fn feed_reports(&self, mirror: &MirrorId) -> Vec<FeedReport> {
+        self.all().iter().filter_map(|peer| peer.reports.lock().of(mirror)).collect()
+    }
+
+    /// The reports that the followers of a mirror's feeds have relayed. They keep the mirror live while its events
+    /// arrive from a feed that this proxy does not hear.
+    pub(crate) fn relayed_reports(&self, mirror: &MirrorId) -> Vec<FeedReport> {
+        let peers = self.all();
+        let reports = peers.iter().filter_map(|peer| peer.followed.lock().as_ref()?.report(mirror));
+        // An error may have passed since.
+        reports.filter(|report| report.error.is_none()).collect()
+    }
+
+    /// Has every node asked once which feeds it runs and follows.
+    pub(crate) fn look_for_new_feeds(&self) {
+        self.all().iter().for_each(|peer| peer.may_have_new_feed.store(true, Ordering::Relaxed));
+    }
+
+    /// Whether a connected node is of an earlier release, which does not report on its feeds.
+    pub(crate) fn has_unreported_feeds(&self) -> bool {
+        self.all().iter().any(|peer| matches!(*peer.reports.lock(), NodeReports::Unsupported))
+    }
+
+    /// The connected nodes in the order in which to ask for a mirror's feed: by their followers, then those that have
+    /// reported a feed, then as subscribers choose.
+    pub(crate) fn by_feed(&self, mirror: &MirrorId) -> Vec<Arc<Peer>> {
+        let all = self.all();
+        let order = rendezvous::order(all.iter().map(|peer| peer.address().as_str()), mirror);
+        let followed: Vec<_> =
+            all.iter().filter_map(|peer| peer.followed.lock().as_ref()?.node(mirror).cloned()).collect();
+        let mut peers: Vec<_> = all.iter().filter(|peer| peer.is_up()).cloned().collect();
+        peers.sort_by_cached_key(|peer| {
+            let followers = followed.iter().filter(|node| *node == peer.address()).count();
+            let lacks_feed = peer.reports.lock().of(mirror).is_none();
+            (Reverse(followers), lacks_feed, order.iter().position(|node| *node == peer.address().as_str()))
+        });
+        peers
+    }
+}
