@@ -11,7 +11,7 @@
 mod flagz;
 mod probe;
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -21,6 +21,7 @@ use futures_util::future::select_all;
 use http::{Request, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use tokio::task::{consume_budget, yield_now};
@@ -61,6 +62,8 @@ pub struct RbacReader {
     /// Whether weir has had the permissions for local authorization. A refusal is then retried soon, since a
     /// starting apiserver refuses weir until it has loaded its own RBAC objects.
     has_been_on: AtomicBool,
+    /// Each instance's last result of `/flagz`, by its name.
+    chains: Mutex<HashMap<String, Chain>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -117,7 +120,7 @@ struct WatchedGuard<'a> {
 impl RbacReader {
     /// Creates a reader that reports to `authorizer`.
     pub fn new(upstream: Upstream, authorizer: Authorizer) -> Self {
-        Self { upstream, authorizer, has_been_on: AtomicBool::new(false) }
+        Self { upstream, authorizer, has_been_on: AtomicBool::new(false), chains: Mutex::default() }
     }
 
     /// Runs until dropped.

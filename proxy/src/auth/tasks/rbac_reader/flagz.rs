@@ -10,6 +10,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{sleep, timeout};
 use weir_daemon::backoff::Backoff;
 use weir_daemon::internal::Retried;
+use weir_upstream::internal::{Readiness, readiness_of};
 use weir_upstream::{Connection, Instance, InstanceEvent, Protocol, Role};
 
 use super::{MIN_BACKOFF, RbacReader, ReadError, UNAVAILABLE_BACKOFF, fetch};
@@ -33,7 +34,7 @@ impl RbacReader {
         let mut backoff = Backoff::with_jitter(MIN_BACKOFF, UNAVAILABLE_BACKOFF);
         let mut events = None;
         loop {
-            let mut chain = read(connection).await;
+            let mut chain = self.read_and_keep(connection).await;
             if !chain.is_none() {
                 // Subscribed first, so that no instance returns unnoticed after it has been read.
                 events.get_or_insert_with(|| self.upstream.instance_events());
@@ -66,14 +67,29 @@ impl RbacReader {
     async fn agree_with_others(&self, own: Chain, connection: &Connection) -> Chain {
         let instances = self.upstream.instances();
         let others = instances.iter().filter(|instance| !Arc::ptr_eq(instance, connection.instance()));
-        join_all(others.map(connect_and_read)).await.into_iter().fold(own, Chain::agree)
+        self.chains.lock().retain(|name, _| instances.iter().any(|instance| instance.name() == name));
+        let reads: Vec<_> = others.map(|instance| self.chain_of(instance)).collect();
+        join_all(reads).await.into_iter().fold(own, Chain::agree)
     }
-}
 
-async fn connect_and_read(instance: &Arc<Instance>) -> Chain {
-    match Box::pin(instance.connect(Role::Review)).await {
-        Ok(connection) => read(&connection).await,
-        Err(_) => Chain::none(Reason::Unread),
+    /// An instance's chain. One that is down keeps its last, since the monitor reports when it returns.
+    async fn chain_of(&self, instance: &Arc<Instance>) -> Chain {
+        let is_down = || readiness_of(instance) == Readiness::NotReady && instance.is_suspect();
+        if !is_down()
+            && let Ok(connection) = Box::pin(instance.connect(Role::Review)).await
+        {
+            return self.read_and_keep(&connection).await;
+        }
+        let last = self.chains.lock().get(instance.name()).copied();
+        last.filter(|_| is_down()).unwrap_or(Chain::none(Reason::Unread))
+    }
+
+    async fn read_and_keep(&self, connection: &Connection) -> Chain {
+        let chain = read(connection).await;
+        if chain.reason != Reason::Unread {
+            self.chains.lock().insert(connection.instance().name().to_owned(), chain);
+        }
+        chain
     }
 }
 
