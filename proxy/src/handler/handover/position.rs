@@ -78,6 +78,10 @@ impl Position {
                 events.unsplit(event);
             }
         }
+        // The rest would otherwise keep the buffer of the largest event for as long as the watch lasts.
+        if self.incomplete.len() < data.len() {
+            self.incomplete = BytesMut::from(&self.incomplete[..]);
+        }
         if self.incomplete.len() > MAX_EVENT_BYTES { Err(EventTooLong) } else { Ok(events.freeze()) }
     }
 
@@ -162,6 +166,15 @@ mod tests {
                 position.revision().unwrap_or_default().get()
             });
             assert_eq!(positions, expected, "{intent:?}");
+        }
+    }
+
+    #[test]
+    fn a_watch_keeps_no_buffer_of_an_event_that_it_has_sent() {
+        for rest in ["", "{"] {
+            let mut position =
+                Position::new(Format::Json, WatchIntent::After(ResourceVersion::new(1)), false);
+            assert!(position.advance((line("ADDED", 2) + rest).as_bytes()).unwrap().is_unique());
         }
     }
 
