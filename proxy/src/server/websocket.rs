@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use bytes::{Buf, BufMut, BytesMut};
+use bytes::Buf;
 use futures_util::{StreamExt, stream};
 use http::header::{
     CONNECTION, CONTENT_TYPE, ORIGIN, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL,
@@ -39,9 +39,6 @@ use crate::response::body::Segments;
 
 /// The constant of RFC 6455 from which a server derives `Sec-WebSocket-Accept`.
 const ACCEPT_GUID: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
-
-/// The bytes of the body that are copied at a time. A chunk can have megabytes, which all watches of a hub share.
-const PORTION_BYTES: usize = 64 << 10;
 
 /// A handshake that upstream is certain to accept.
 pub(super) struct Handshake {
@@ -123,12 +120,12 @@ impl Session {
         let mut from_client = Box::pin(stream::unfold(reader, |mut reader| async move {
             Some((frames::read_from_client(&mut reader).await.ok()?, reader))
         }));
-        let mut unsent = BytesMut::new();
+        let mut unsent = Segments::default();
         let code = loop {
             tokio::select! {
                 frame = from_client.next() => match frame {
                     Some(ClientFrame::Ping(payload)) => {
-                        timeout(WRITE_TIMEOUT, send(&mut writer, &frames::pong(&payload)?)).await??;
+                        timeout(WRITE_TIMEOUT, send(&mut writer, &frames::pong(&payload)?[..])).await??;
                     }
                     Some(ClientFrame::Unmasked) => break CloseCode::Protocol,
                     Some(ClientFrame::Close) | None => break CloseCode::Normal,
@@ -137,32 +134,18 @@ impl Session {
                     let Some(frame) = frame.transpose()? else { break CloseCode::Normal };
                     let Ok(data) = frame.into_data() else { continue };
                     // The write timeout sees that the body is not polled meanwhile.
-                    send_events(&mut writer, data, &mut unsent, self.format).await?;
+                    send(&mut writer, frames::take_events(&mut unsent, &data, self.format)?).await?;
                 }
             }
         };
         drop(self.events);
-        timeout(WRITE_TIMEOUT, send(&mut writer, &frames::close(code)?)).await??;
+        timeout(WRITE_TIMEOUT, send(&mut writer, &frames::close(code)?[..])).await??;
         Ok(timeout(WRITE_TIMEOUT, writer.shutdown()).await??)
     }
 }
 
-/// Sends the complete events of `data`, and leaves the start of another in `unsent`.
-async fn send_events(
-    writer: &mut (impl AsyncWrite + Unpin),
-    mut data: Segments,
-    unsent: &mut BytesMut,
-    format: Format,
-) -> std::io::Result<()> {
-    while data.has_remaining() {
-        unsent.put((&mut data).take(PORTION_BYTES));
-        send(writer, &frames::take_events(unsent, format)?).await?;
-    }
-    Ok(())
-}
-
-async fn send(writer: &mut (impl AsyncWrite + Unpin), frames: &[u8]) -> std::io::Result<()> {
-    writer.write_all(frames).await?;
+async fn send(writer: &mut (impl AsyncWrite + Unpin), mut frames: impl Buf) -> std::io::Result<()> {
+    writer.write_all_buf(&mut frames).await?;
     writer.flush().await
 }
 

@@ -5,11 +5,13 @@
 
 use std::io::{self, Cursor};
 
-use bytes::BytesMut;
+use bytes::Buf;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio_tungstenite::tungstenite::protocol::frame::FrameHeader;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
 use weir_core::mirror::Format;
+
+use crate::response::body::Segments;
 
 /// The longest payload of a control frame.
 const MAX_CONTROL_BYTES: u64 = 125;
@@ -57,31 +59,32 @@ async fn read_header(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<(Frame
     }
 }
 
-/// Removes the complete events from `unsent`, and returns a frame for each: JSON as text with its newline, and protobuf
-/// as binary without its length.
-pub(super) fn take_events(unsent: &mut BytesMut, format: Format) -> io::Result<Vec<u8>> {
-    let kind = if format == Format::Json { Data::Text } else { Data::Binary };
-    let mut frames = Vec::new();
-    while let Some(event) = take_event(unsent, format) {
-        push(OpCode::Data(kind), &event, &mut frames)?;
-    }
-    if unsent.is_empty() {
-        // An idle watch holds no buffer.
-        *unsent = BytesMut::new();
+/// Adds `data` to the start of an event in `unsent`, and returns a frame for each complete event: JSON as text with its
+/// newline, and protobuf as binary without its length. The frames share the events' bytes with other watches.
+pub(super) fn take_events(unsent: &mut Segments, data: &Segments, format: Format) -> io::Result<Segments> {
+    let (kind, prefix) = if format == Format::Json { (Data::Text, 0) } else { (Data::Binary, LENGTH_BYTES) };
+    let mut frames = Segments::default();
+    for mut part in data.parts() {
+        while let Some(end) = end_of_event(unsent, &part, format) {
+            let mut event = std::mem::take(unsent);
+            event.push(part.split_to(end));
+            event.advance(prefix);
+            frames.push(header(OpCode::Data(kind), event.len())?.into());
+            frames.extend([event]);
+        }
+        unsent.push(part);
     }
     Ok(frames)
 }
 
-fn take_event(unsent: &mut BytesMut, format: Format) -> Option<BytesMut> {
+/// Where the event that begins with `start` ends in `part`, if it does.
+fn end_of_event(start: &Segments, part: &[u8], format: Format) -> Option<usize> {
     match format {
-        Format::Json => {
-            let newline = unsent.iter().position(|byte| *byte == b'\n')?;
-            Some(unsent.split_to(newline + 1))
-        }
+        Format::Json => Some(part.iter().position(|byte| *byte == b'\n')? + 1),
         Format::Protobuf => {
-            let length = usize::try_from(u32::from_be_bytes(*unsent.first_chunk()?)).ok()?;
-            let is_complete = unsent.len() - LENGTH_BYTES >= length;
-            is_complete.then(|| unsent.split_to(LENGTH_BYTES + length).split_off(LENGTH_BYTES))
+            let mut bytes = start.slices().flatten().chain(part).copied();
+            let length = u32::from_be_bytes([bytes.next()?, bytes.next()?, bytes.next()?, bytes.next()?]);
+            Some(LENGTH_BYTES + usize::try_from(length).ok()? - start.len()).filter(|end| *end <= part.len())
         }
     }
 }
@@ -95,20 +98,21 @@ pub(super) fn close(code: CloseCode) -> io::Result<Vec<u8>> {
 }
 
 fn control(kind: Control, payload: &[u8]) -> io::Result<Vec<u8>> {
-    let mut frame = Vec::new();
-    push(OpCode::Control(kind), payload, &mut frame)?;
-    Ok(frame)
+    Ok([&header(OpCode::Control(kind), payload.len())?, payload].concat())
 }
 
-fn push(opcode: OpCode, payload: &[u8], frames: &mut Vec<u8>) -> io::Result<()> {
-    let header = FrameHeader { opcode, ..FrameHeader::default() };
-    header.format(payload.len() as u64, frames).map_err(io::Error::other)?;
-    frames.extend_from_slice(payload);
-    Ok(())
+fn header(opcode: OpCode, length: usize) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    FrameHeader { opcode, ..FrameHeader::default() }
+        .format(length as u64, &mut bytes)
+        .map_err(io::Error::other)?;
+    Ok(bytes)
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::*;
 
     #[test]
@@ -119,15 +123,22 @@ mod tests {
         ];
         for (format, body, expected) in cases {
             for size in 1..=body.len() {
-                let mut unsent = BytesMut::new();
+                let mut unsent = Segments::default();
                 let mut frames = Vec::new();
                 for chunk in body.chunks(size) {
-                    unsent.extend_from_slice(chunk);
-                    frames.extend(take_events(&mut unsent, format).unwrap());
+                    let taken = take_events(&mut unsent, &Bytes::from_static(chunk).into(), format).unwrap();
+                    frames.extend(taken.parts().flatten());
                 }
                 assert_eq!(frames, expected, "{format:?} in chunks of {size}");
             }
         }
+    }
+
+    #[test]
+    fn a_frame_shares_the_bytes_of_its_event() {
+        let event = Bytes::from_static(b"{}\n");
+        let frame = take_events(&mut Segments::default(), &event.clone().into(), Format::Json).unwrap();
+        assert_eq!(frame.slices().last().unwrap().as_ptr(), event.as_ptr());
     }
 
     #[tokio::test]
