@@ -3,7 +3,7 @@
 //! [`Listener::bind`] accepts only loopback addresses. [`PeerPort`](crate::peer::PeerPort) and
 //! [`ClientPort`](crate::clients::ClientPort) allow other addresses if they have certificates.
 //!
-//! The send buffer is deliberately small. With the kernel's default, a client that stops reading pins 2 MB of
+//! A socket takes few unsent bytes. With the kernel's default, a client that stops reading pins 2 MB of
 //! kernel memory, and 10,000 such clients exhaust the machine.
 
 pub(crate) mod slots;
@@ -24,11 +24,15 @@ const BACKLOG: i32 = 1024;
 /// The backoff after an accept error, such as running out of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
+/// The unsent bytes of a socket whose send buffer the kernel sizes. Only bytes in flight grow with the round trip.
+const MAX_UNSENT_BYTES: u32 = 128 << 10;
+
 /// The options of an accepted socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SocketOptions {
     /// `SO_SNDBUF`: the kernel memory for data that the client has not read, in bytes. It also caps a
-    /// connection's throughput at this many bytes per round trip.
+    /// connection's throughput at this many bytes per round trip. With 0, Linux sizes the buffer itself, and
+    /// takes at most 128 KiB that it cannot send yet. Other systems get a buffer of that size.
     pub send_buffer: usize,
     /// `TCP_KEEPIDLE`: the idle time before the first keepalive probe.
     pub keepalive_after: Duration,
@@ -87,20 +91,21 @@ impl Default for SocketOptions {
 impl SocketOptions {
     /// The options towards clients. `TCP_USER_TIMEOUT` would also drop a live client whose window stays closed.
     pub(crate) fn for_clients() -> Self {
-        Self { unacknowledged: Duration::ZERO, ..Self::default() }
+        Self { send_buffer: 0, unacknowledged: Duration::ZERO, ..Self::default() }
     }
 
-    /// The options between weir's processes: the defaults with a larger send buffer. 1 MiB per 2 ms round
-    /// trip is 500 MiB/s, unless `net.core.wmem_max` caps it. There are few peers, so the memory cost is
-    /// small.
+    /// The options between weir's processes.
     pub(crate) fn for_peers() -> Self {
-        Self { send_buffer: 1024 * 1024, ..Self::default() }
+        Self { send_buffer: 0, ..Self::default() }
     }
 
     pub(crate) fn apply(self, stream: &TcpStream) -> io::Result<()> {
         let socket = SockRef::from(stream);
         socket.set_tcp_nodelay(true)?;
-        socket.set_send_buffer_size(self.send_buffer)?;
+        match self.send_buffer {
+            0 => limit_unsent(&socket)?,
+            bytes => socket.set_send_buffer_size(bytes)?,
+        }
         let keepalive =
             TcpKeepalive::new().with_time(self.keepalive_after).with_interval(self.keepalive_interval);
         socket.set_tcp_keepalive(&keepalive)?;
@@ -174,6 +179,20 @@ fn is_connection_error(error: &io::Error) -> bool {
     )
 }
 
+/// A sandbox may lack `TCP_NOTSENT_LOWAT`. A fixed buffer then bounds the memory, and the throughput with it.
+#[cfg(target_os = "linux")]
+fn limit_unsent(socket: &SockRef<'_>) -> io::Result<()> {
+    socket
+        .set_tcp_notsent_lowat(MAX_UNSENT_BYTES)
+        .or_else(|_| socket.set_send_buffer_size(MAX_UNSENT_BYTES as usize))
+}
+
+/// Other systems keep a fixed buffer.
+#[cfg(not(target_os = "linux"))]
+fn limit_unsent(socket: &SockRef<'_>) -> io::Result<()> {
+    socket.set_send_buffer_size(MAX_UNSENT_BYTES as usize)
+}
+
 #[cfg(target_os = "linux")]
 fn set_user_timeout(socket: &SockRef<'_>, timeout: Duration) -> io::Result<()> {
     socket.set_tcp_user_timeout(Some(timeout))
@@ -207,6 +226,17 @@ mod tests {
         let first = Listener::bind((Ipv4Addr::LOCALHOST, 0).into(), SocketOptions::default()).unwrap();
         let error = Listener::bind(first.local_address(), SocketOptions::default()).unwrap_err();
         assert_eq!(error.to_string(), format!("cannot listen on {}", first.local_address()));
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn clients_and_peers_have_a_limit_on_unsent_bytes() {
+        for options in [SocketOptions::for_clients(), SocketOptions::for_peers()] {
+            let listener = Listener::bind((Ipv4Addr::LOCALHOST, 0).into(), options).unwrap();
+            let (_client, (stream, _)) =
+                tokio::join!(TcpStream::connect(listener.local_address()), listener.accept());
+            assert_eq!(SockRef::from(&stream).tcp_notsent_lowat().unwrap(), MAX_UNSENT_BYTES);
+        }
     }
 
     #[tokio::test]
