@@ -48,6 +48,8 @@ pub(crate) async fn serve_clients(
     let lifecycle = &process.lifecycle;
     // The other half is for the watches that no mirror would serve, such as those of Secrets.
     weir_upstream::internal::grow_stream_pools(&upstream, listen.limits.fallback_watches.saturating_mul(2));
+    let memory_limit = memory::effective_limit(listen.common.memory_limit);
+    weir_upstream::internal::allow_large_windows(&upstream, memory_limit);
     weir_upstream::internal::follow_readiness(&upstream);
     let audit_sinks = open_audit_sinks(process, listen).await?;
     let port = bind(process, listen, &upstream)?;
@@ -58,7 +60,7 @@ pub(crate) async fn serve_clients(
     let preloaded = resolver.preloaded(&listen.common.preload).await?;
     let policy = ProcessPolicy { mirror: mirrored.policy(), preloads: preloaded.preloads.clone() };
     let mirrors = new_mirrors(process, listen, &upstream, policy, backing, replicas);
-    let limiter = listen.limits.client_limiter(memory::effective_limit(listen.common.memory_limit));
+    let limiter = listen.limits.client_limiter(memory_limit);
     process.metrics.with_registry(|registry| {
         limiter.register(registry);
         upstream.register(registry);

@@ -1,7 +1,7 @@
 //! One apiserver and its connection pools. Its name is only for display: data is attributed to a connection id,
 //! because behind a load balancer two connections to one instance may reach different apiservers.
 
-use std::fmt;
+use std::{fmt, sync::Arc};
 
 use arc_swap::ArcSwap;
 use tokio::{sync::Semaphore, time::Instant};
@@ -44,12 +44,12 @@ pub(crate) struct ShardCheck {
 }
 
 impl Instance {
-    pub(crate) fn new(endpoint: Endpoint, streams: usize) -> Self {
+    pub(crate) fn new(endpoint: Endpoint, streams: usize, large_windows: &Arc<Semaphore>) -> Self {
         Self {
             endpoint,
-            client_pool: Pool::new(TlsIdentity::Anonymous, streams),
-            front_proxy_pool: Pool::new(TlsIdentity::FrontProxy, streams),
-            own_pool: Pool::new(TlsIdentity::Own, streams),
+            client_pool: Pool::new(TlsIdentity::Anonymous, streams, large_windows.clone()),
+            front_proxy_pool: Pool::new(TlsIdentity::FrontProxy, streams, large_windows.clone()),
+            own_pool: Pool::new(TlsIdentity::Own, streams, large_windows.clone()),
             shard_check: ArcSwap::default(),
             shard_check_turn: Semaphore::new(1),
         }

@@ -93,6 +93,11 @@ pub mod internal {
         upstream.grow_stream_pools(streams);
     }
 
+    /// Gives as many passed reads a large flow-control window as suits the memory limit. Call it once.
+    pub fn allow_large_windows(upstream: &crate::Upstream, memory_limit: Option<u64>) {
+        upstream.allow_large_windows(memory_limit);
+    }
+
     /// Whether a request is a watch, or relays a stream such as a log.
     pub fn is_long_running(method: &http::Method, uri: &http::Uri) -> bool {
         use crate::pool::TrafficClass;

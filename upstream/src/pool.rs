@@ -15,7 +15,10 @@ use std::{
 };
 
 use hyper::client::conn::http1;
-use tokio::{sync::Semaphore, time::Instant};
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::Instant,
+};
 use weir_daemon::limiter::{ConcurrencyLimiter, ConcurrencyLimits, Exceeded, LimiterPermit};
 
 use self::connections::{ConnectionSet, SharedHttp2};
@@ -57,6 +60,9 @@ const DIAL_WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(crate) struct Pool {
     accepted: ClassPools,
+    /// The reads with accepted credentials that have one of `large_windows`, which all pools of a process share.
+    large_reads: SubPool,
+    large_windows: Arc<Semaphore>,
     unverified: ClassPools,
     unauthenticated: SubPool,
     relayed: UnsharedPools,
@@ -126,6 +132,7 @@ pub(crate) struct PooledConnection {
     /// `None` unless the connection is a shared HTTP/2 one.
     slot: Option<StreamSlot>,
     _permit: LimiterPermit,
+    _large_window: Option<OwnedSemaphorePermit>,
 }
 
 /// Counts as one stream of its connection until dropped.
@@ -137,7 +144,7 @@ struct StreamSlot {
 
 impl Pool {
     /// Creates an empty pool whose connections use `identity`, for up to `streams` watches.
-    pub(crate) fn new(identity: TlsIdentity, streams: usize) -> Self {
+    pub(crate) fn new(identity: TlsIdentity, streams: usize, large_windows: Arc<Semaphore>) -> Self {
         let sub_pool = |total| {
             let limits = ConcurrencyLimits::total(total).per_client(total / PER_CLIENT_DIVISOR);
             SubPool::new(identity, ConcurrencyLimiter::new(limits))
@@ -163,7 +170,9 @@ impl Pool {
             unauthenticated: SubPool::unshared(identity, unauthenticated.limiter.clone()),
         };
         let (relayed, tunnels) = (unshared(identity), unshared(identity.over_http1()));
-        Self { accepted, unverified, unauthenticated, relayed, tunnels }
+        let options = accepted.reads.options.with_large_windows();
+        let large_reads = SubPool { options, ..SubPool::new(identity, accepted.reads.limiter.clone()) };
+        Self { accepted, large_reads, large_windows, unverified, unauthenticated, relayed, tunnels }
     }
 
     /// Takes a permit without waiting, and then a connection.
@@ -173,7 +182,10 @@ impl Pool {
         key: PoolKey,
         checkout: Checkout,
     ) -> Result<PooledConnection, ConnectError> {
-        let pool = self.sub_pool(key);
+        let is_accepted_read = key.class == TrafficClass::Reads && key.state == CredentialState::Accepted;
+        let large_window =
+            is_accepted_read.then(|| self.large_windows.clone().try_acquire_owned().ok()).flatten();
+        let pool = if large_window.is_some() { &self.large_reads } else { self.sub_pool(key) };
         let permit = pool.try_acquire(endpoint, key)?;
         let identity = pool.options.identity;
         let fingerprint = endpoint.credentials.fingerprint(identity);
@@ -190,6 +202,7 @@ impl Pool {
                     connections: None,
                     slot: None,
                     _permit: permit,
+                    _large_window: large_window,
                 });
             }
         };
@@ -208,13 +221,22 @@ impl Pool {
             connections: Some(connections),
             slot,
             _permit: permit,
+            _large_window: large_window,
         })
     }
 
     /// Stops pooling connections. Requests in flight continue.
     pub(crate) fn close(&self) {
-        let Self { accepted, unverified, unauthenticated, relayed, tunnels: _ } = self;
-        let others = [unauthenticated, &relayed.authenticated, &relayed.unauthenticated];
+        let Self {
+            accepted,
+            large_reads,
+            unverified,
+            unauthenticated,
+            relayed,
+            large_windows: _,
+            tunnels: _,
+        } = self;
+        let others = [large_reads, unauthenticated, &relayed.authenticated, &relayed.unauthenticated];
         for pool in accepted.all().into_iter().chain(unverified.all()).chain(others) {
             let closed = lock(&pool.connections).close();
             drop(closed);

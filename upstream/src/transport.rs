@@ -52,6 +52,9 @@ const MAX_HTTP1_HEADERS: usize = 1_024;
 /// The HTTP/2 frame size. Larger frames save reads and cost one buffer per connection.
 const MAX_FRAME_BYTES: u32 = 64 * 1024;
 
+/// The stream window of Go's client. A response takes a round trip for each window.
+pub(crate) const LARGE_WINDOW_BYTES: u32 = 4 << 20;
+
 /// The HTTP/2 flow-control windows.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WindowSizes {
@@ -120,6 +123,12 @@ impl ConnectOptions {
     pub(crate) fn pooled(identity: TlsIdentity) -> Self {
         let windows = WindowSizes { stream: 256 << 10, connection: (1 << 31) - 1 };
         Self { identity, windows, pings: PingConfig::DEFAULT }
+    }
+
+    /// The settings of a shared connection for reads that have a permit for a large window. By the same rule, it
+    /// takes any frames of 64 bytes or more, and the apiserver writes a list in kilobytes.
+    pub(crate) fn with_large_windows(self) -> Self {
+        Self { windows: WindowSizes { stream: LARGE_WINDOW_BYTES, ..self.windows }, ..self }
     }
 
     /// The settings of a connection for one stream of a workload's bytes.

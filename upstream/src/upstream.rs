@@ -17,7 +17,7 @@ use arc_swap::ArcSwap;
 use http::Uri;
 use prometheus_client::registry::Registry;
 use rustls_pki_types::CertificateDer;
-use tokio::sync::broadcast;
+use tokio::sync::{Semaphore, broadcast};
 use tracing::{info, warn};
 use weir_daemon::internal::Retried;
 use weir_daemon::{Lifecycle, reload::ReloadMetrics, tls::TlsError};
@@ -38,10 +38,15 @@ use crate::{
     replay_body::ReplayBudget,
     resolve::Target,
     server_headers::ServerHeaders,
+    transport::LARGE_WINDOW_BYTES,
 };
 
 /// The interval at which the server's name is resolved again.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The large windows of passed reads take a sixteenth of the memory limit, and at most 32 × 4 MiB = 128 MiB.
+const MEMORY_PER_LARGE_WINDOW: u64 = 16 * LARGE_WINDOW_BYTES as u64;
+const MAX_LARGE_WINDOWS: u64 = 32;
 
 /// Instance events that a subscriber may fall behind by; it then gets a `Lagged` error.
 const MAX_QUEUED_EVENTS: usize = 8;
@@ -75,6 +80,8 @@ struct Shared {
     replay_budget: ReplayBudget,
     /// The size of each pool for streams, if it is above the default.
     max_streams: OnceLock<usize>,
+    /// One permit for each passed read that may have a large window.
+    large_windows: Arc<Semaphore>,
     requests: Arc<RequestCounts>,
     server_headers: Arc<ServerHeaders>,
     lifecycle: Lifecycle,
@@ -121,6 +128,7 @@ impl Upstream {
             instance_events: OnceLock::new(),
             replay_budget: ReplayBudget::default(),
             max_streams: OnceLock::new(),
+            large_windows: Arc::new(Semaphore::new(0)),
             requests: Arc::default(),
             server_headers: Arc::default(),
             lifecycle: lifecycle.clone(),
@@ -151,6 +159,11 @@ impl Upstream {
             let renew = |instance: &Arc<Instance>| self.0.new_instance(instance.endpoint.target.clone());
             self.0.instances.rcu(|instances| instances.iter().map(renew).collect::<Vec<_>>());
         }
+    }
+
+    pub(crate) fn allow_large_windows(&self, memory_limit: Option<u64>) {
+        let windows = (memory_limit.unwrap_or(u64::MAX) / MEMORY_PER_LARGE_WINDOW).min(MAX_LARGE_WINDOWS);
+        self.0.large_windows.add_permits(windows as usize);
     }
 
     /// Registers the counter of requests and the instances' states.
@@ -346,7 +359,11 @@ impl Shared {
             Arc::clone(&self.server_headers),
             self.lifecycle.clone(),
         );
-        Arc::new(Instance::new(endpoint, self.max_streams.get().copied().unwrap_or(MAX_STREAMED)))
+        Arc::new(Instance::new(
+            endpoint,
+            self.max_streams.get().copied().unwrap_or(MAX_STREAMED),
+            &self.large_windows,
+        ))
     }
 }
 

@@ -54,6 +54,28 @@ fn key(state: CredentialState, client: Option<ClientIdentity>) -> PoolKey {
     PoolKey { state, class: TrafficClass::Reads, client }
 }
 
+#[tokio::test]
+async fn as_many_accepted_reads_get_a_large_window_as_the_memory_limit_allows() {
+    let lifecycle = Lifecycle::new();
+    let server = TestServer::start(&lifecycle, ServerProtocol::Plain, |_| async { Ok(text("x")) }).await;
+    let upstream = anonymous_upstream(&lifecycle, vec![server.url()]).await;
+    upstream.allow_large_windows(Some(64 << 20));
+    let instance = Arc::clone(&upstream.instances()[0]);
+    let pool = &instance.client_pool;
+    let check_out =
+        async |key| Box::pin(pool.check_out(&instance.endpoint, key, Checkout::Reuse)).await.unwrap();
+    let is_large = |taken: &PooledConnection| {
+        Arc::ptr_eq(taken.connections.as_ref().unwrap(), &pool.large_reads.connections)
+    };
+    let read = key(CredentialState::Accepted, None);
+    assert!(!is_large(&check_out(key(CredentialState::Unverified, None)).await));
+    assert!(!is_large(&check_out(PoolKey { class: TrafficClass::Streams, ..read }).await));
+    let first = check_out(read).await;
+    assert!(is_large(&first) && !is_large(&check_out(read).await));
+    drop(first);
+    assert!(is_large(&check_out(read).await));
+}
+
 /// Attributes a request to a client.
 fn from_client(client: ClientIdentity, mut request: Request<RequestBody>) -> Request<RequestBody> {
     request.extensions_mut().insert(client);
