@@ -3,8 +3,6 @@
 //! A segment is recognized by the fingerprints of its objects. They cover the bytes, so neither a restore nor a release
 //! that serializes differently can make an entry wrong.
 
-pub(crate) mod fetches;
-
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +14,6 @@ use moka::policy::EvictionPolicy;
 use weir_core::internal::Fingerprint;
 use weir_core::{MirrorId, Object};
 
-use self::fetches::{Fetch, Fetches};
 use crate::shards::item::Item;
 
 /// The least capacity in bytes: about 2 GB of pods, at one fifteenth of their size.
@@ -32,7 +29,6 @@ const BYTES_PER_ENTRY: usize = 256;
 #[derive(Clone, Debug)]
 pub(crate) struct SegmentCache {
     entries: Cache<Key, Arc<Entry>>,
-    fetches: Fetches,
 }
 
 /// One mirror's part of the cache.
@@ -80,7 +76,7 @@ impl SegmentCache {
         };
         let builder = Cache::builder().eviction_policy(EvictionPolicy::lru());
         let entries = builder.weigher(weight).max_capacity(bytes).time_to_idle(IDLE_TIMEOUT).build();
-        Self { entries, fetches: Fetches::default() }
+        Self { entries }
     }
 
     /// Whether to cache a segment. If a full cache took them all, a long list would evict each one before its next use.
@@ -131,11 +127,6 @@ impl MirrorSegments {
             .map(Item::fingerprint)
             .eq(entry.objects.iter().copied())
             .then(|| entry.compressed.clone())
-    }
-
-    /// Joins the fetch of the uncached `items`, or starts one if no other response has.
-    pub(crate) fn join_fetch(&self, framing: Framing, items: &[Item]) -> Fetch {
-        self.cache.fetches.join(self.key(framing, items.iter().map(Item::uid_hash)))
     }
 
     fn key(&self, framing: Framing, uid_hashes: impl Iterator<Item = u64>) -> Key {

@@ -1,10 +1,11 @@
 //! Turns the items of a response into the compressed segments that all responses share. Only the objects of segments that
-//! are not cached are fetched from shard nodes, once for the responses that need them at the same time.
+//! are not cached are fetched from shard nodes.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 use weir_core::Object;
 use weir_core::message::ShardReadError;
 
@@ -12,13 +13,15 @@ use super::body::Segments;
 use super::gzip::{MIN_COMPRESSED, block, own_block};
 use super::segmenter::Segmenter;
 use crate::flow_control::cpu::coop;
-use crate::mirror::segment_cache::fetches::{Fetch, OtherFetch, OwnFetch};
 use crate::mirror::segment_cache::{Framing, MirrorSegments};
-use crate::shards::item::{Item, items_of, objects_of};
+use crate::shards::item::{Item, objects_of};
 use crate::shards::snapshot::Snapshot;
 
-/// Missing segments that are neighbors are fetched together up to this size, which a slow client then holds.
+/// Missing segments are fetched in one round trip up to this size, which a slow client then holds.
 const MAX_FETCHED_BYTES: usize = 2 << 20;
+/// The segments, cached or not, that are searched for more missing ones. At most half of them start a run, which takes a
+/// request to each shard.
+const MAX_READ_AHEAD: usize = 32;
 
 /// The items of a list or of initial events.
 pub(super) trait ItemSource {
@@ -46,8 +49,6 @@ pub(super) struct Segment {
     pub(super) items: Vec<Item>,
     framing: Framing,
     cached: Option<Bytes>,
-    /// Keeps the objects that this response has fetched on offer, until the segment is cached.
-    own_fetch: Option<OwnFetch>,
 }
 
 impl SharedSegments {
@@ -76,55 +77,26 @@ impl SharedSegments {
     /// Makes at least one more segment ready. Returns false if there is none.
     pub(super) async fn read_ahead<S: ItemSource>(&mut self, source: &mut S) -> Result<bool, S::Error> {
         let start = self.ready.len();
-        let mut missing_bytes = 0;
-        let mut other_fetch = None;
-        // A run of segments that this response fetches, and at most one behind it that it does not.
-        while missing_bytes < MAX_FETCHED_BYTES
-            && let Some(mut segment) = self.cut(source).await?
+        let mut held_bytes = 0;
+        while held_bytes < MAX_FETCHED_BYTES
+            && self.ready.len() - start < MAX_READ_AHEAD
+            && let Some(segment) = self.cut(source).await?
         {
-            if segment.lacks_objects() {
-                match self.cache.join_fetch(segment.framing, &segment.items) {
-                    Fetch::Own(fetch) => segment.own_fetch = Some(fetch),
-                    Fetch::Other(fetch) => other_fetch = Some(fetch),
-                }
-            }
-            let is_own = segment.own_fetch.is_some();
-            missing_bytes += segment.length();
+            held_bytes += segment.held_bytes();
             self.ready.push_back(segment);
-            if !is_own {
-                break;
+            if !self.ready[start].lacks_objects() {
+                return Ok(true);
             }
         }
-        if let Some(snapshot) =
-            source.snapshot().filter(|_| self.ready.range(start..).any(Segment::lacks_objects))
-        {
-            Box::pin(self.fetch(snapshot, start, other_fetch)).await?;
+        if let Some(snapshot) = source.snapshot() {
+            let segments = &mut self.ready.make_contiguous()[start..];
+            let mut fetches = Vec::new();
+            for run in segments.split_mut(|segment| !segment.lacks_objects()).filter(|run| !run.is_empty()) {
+                fetches.push(snapshot.fetch(run.iter_mut().flat_map(|segment| &mut segment.items).collect()));
+            }
+            try_join_all(fetches).await?;
         }
         Ok(self.ready.len() > start)
-    }
-
-    /// Gets the objects of the ready segments from `start` on. `other_fetch` is for the last one. It is awaited last, so
-    /// that no two responses wait for each other.
-    async fn fetch(
-        &mut self,
-        snapshot: &Snapshot,
-        start: usize,
-        other_fetch: Option<OtherFetch>,
-    ) -> Result<(), ShardReadError> {
-        let own = self.ready.range_mut(start..).filter(|segment| segment.own_fetch.is_some());
-        let items = own.flat_map(|segment| &mut segment.items).collect();
-        snapshot.fetch(items).await?;
-        for segment in self.ready.range(start..) {
-            if let Some(own_fetch) = &segment.own_fetch {
-                own_fetch.complete(&segment.items);
-            }
-        }
-        let (Some(other_fetch), Some(last)) = (other_fetch, self.ready.back_mut()) else { return Ok(()) };
-        match other_fetch.objects_of(&last.items).await {
-            Some(objects) => last.items = items_of(objects),
-            None => snapshot.fetch(last.items.iter_mut().collect()).await?,
-        }
-        Ok(())
     }
 
     async fn cut<S: ItemSource>(&mut self, source: &mut S) -> Result<Option<Segment>, S::Error> {
@@ -135,7 +107,7 @@ impl SharedSegments {
                 None => self.segmenter.push(source.next_items().await?),
             }
         };
-        let mut segment = Segment { items, framing: self.framing, cached: None, own_fetch: None };
+        let mut segment = Segment { items, framing: self.framing, cached: None };
         if self.framing == Framing::FirstItems {
             self.framing = Framing::Items;
         }
@@ -175,6 +147,14 @@ impl Segment {
     /// The size of its objects in bytes.
     pub(super) fn length(&self) -> usize {
         self.items.iter().map(Item::length).sum()
+    }
+
+    /// The memory that it takes once it is ready.
+    fn held_bytes(&self) -> usize {
+        match &self.cached {
+            Some(block) if self.items.iter().all(Item::is_entry) => block.len(),
+            Some(_) | None => self.length(),
+        }
     }
 
     fn lacks_objects(&self) -> bool {

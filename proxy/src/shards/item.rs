@@ -25,13 +25,6 @@ impl Item {
         matches!(self, Self::Entry(_))
     }
 
-    pub(crate) fn object(&self) -> Option<&Arc<Object>> {
-        match self {
-            Self::Object(object) => Some(object),
-            Self::Entry(_) => None,
-        }
-    }
-
     /// Drops the object's bytes, which have to be fetched again.
     pub(crate) fn into_entry(self) -> Self {
         Self::Entry(Box::new(ObjectEntry { key: self.key().clone(), fingerprint: self.fingerprint() }))

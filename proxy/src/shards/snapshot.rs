@@ -1,6 +1,6 @@
 //! A snapshot across shards, which merges their key-ordered chunks.
 //!
-//! It holds one chunk per shard, and for a remote node one stream's window, regardless of the collection's size
+//! It holds up to 1.5 chunks per shard, and for a remote node one stream's window, regardless of the collection's size
 //! and the reader's speed. If a replica is lost, another continues from the last key, since all replicas hold
 //! the same objects at a revision.
 
@@ -209,10 +209,11 @@ impl Snapshot {
         readers.min_by(|a, b| a.first_key().cmp(&b.first_key()))?.pop()
     }
 
-    /// Concurrently reads the next chunk of each shard whose buffer is empty.
+    /// Concurrently reads the next chunk of each shard whose buffer is empty or runs low. Shards run out at about the
+    /// same time, and would otherwise take a round trip each.
     async fn fill(&mut self, demand: Demand) -> Result<(), ShardReadError> {
         let request = self.request();
-        let drained = self.readers.iter_mut().filter(|reader| reader.needs_chunk());
+        let drained = self.readers.iter_mut().filter(|reader| reader.needs_chunk() || reader.runs_low());
         try_join_all(drained.map(|reader| reader.fill(&self.shards, request.clone(), demand))).await?;
         Ok(())
     }

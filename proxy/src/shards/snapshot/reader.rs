@@ -47,6 +47,8 @@ pub(super) struct ShardReader {
     /// The number of objects that make about `REMOTE_CHUNK_BYTES`.
     max_objects: usize,
     pub(super) buffered: VecDeque<Item>,
+    /// The length of `buffered` after the last chunk.
+    filled: usize,
     /// The bytes that the current batch has taken from `buffered`.
     taken_bytes: usize,
     next: Cursor,
@@ -83,6 +85,7 @@ impl ShardReader {
             max_bytes: REQUEST_BYTES,
             max_objects: FIRST_REMOTE_CHUNK_OBJECTS,
             buffered: VecDeque::new(),
+            filled: 0,
             taken_bytes: 0,
             next: Cursor::From(from),
         }
@@ -117,13 +120,21 @@ impl ShardReader {
         self.buffered.is_empty() && !self.has_read_all()
     }
 
+    /// Whether the next chunk takes a round trip, and under a third of the buffer is left.
+    pub(super) fn runs_low(&self) -> bool {
+        self.is_remote()
+            && self.stream.is_none()
+            && !self.has_read_all()
+            && 3 * self.buffered.len() < self.filled
+    }
+
     /// Drops the rest of the shard.
     pub(super) fn end(&mut self) {
         self.buffered = VecDeque::new();
         self.next = Cursor::End;
     }
 
-    /// Reads chunks until one contains an object or the shard is exhausted.
+    /// Reads a chunk, and further ones until the buffer has an object or the shard is exhausted.
     pub(super) async fn fill(
         &mut self,
         shards: &Shards,
@@ -131,17 +142,17 @@ impl ShardReader {
         demand: Demand,
     ) -> Result<(), ShardReadError> {
         request.slots = self.slots;
-        while self.buffered.is_empty() {
+        loop {
             let Cursor::From(from) = &self.next else { return Ok(()) };
             request.from.clone_from(from);
             let chunk = self.read(shards, &request, demand).await?;
             self.push(chunk);
-            if self.needs_chunk() {
-                // Local reads never yield, and there may be hundreds of empty chunks.
-                tokio::task::yield_now().await;
+            if !self.needs_chunk() {
+                return Ok(());
             }
+            // Local reads never yield, and there may be hundreds of empty chunks.
+            tokio::task::yield_now().await;
         }
-        Ok(())
     }
 
     fn push(&mut self, chunk: Chunk) {
@@ -160,6 +171,7 @@ impl ShardReader {
             }
         };
         self.next = next.map_or(Cursor::End, |key| Cursor::From(Some(SnapshotStart::Behind(key))));
+        self.filled = self.buffered.len();
         let bytes: usize = self.buffered.iter().map(Item::length).sum();
         let fitting = (REMOTE_CHUNK_BYTES * self.buffered.len()).checked_div(bytes);
         self.max_objects = fitting.map_or(self.max_objects, |fitting| fitting.clamp(1, LOCAL_CHUNK_OBJECTS));

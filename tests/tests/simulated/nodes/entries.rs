@@ -43,7 +43,7 @@ async fn a_compressed_list_survives_the_loss_of_a_replica_and_is_never_short() {
         decoded
     };
 
-    // These miss the same segments at the same time, and share their fetches.
+    // These miss the same segments at the same time.
     let together = (0..3).map(|_| async { open(&path).await.buffer().await.assert_mirrored() });
     for list in futures_util::future::join_all(together).await {
         assert!(decoded(&list.body) == plain);
