@@ -332,7 +332,7 @@ impl Mirrors {
         self.options.policy.pins(id)
     }
 
-    /// Whether a shard is unavailable, in which case no mirror can serve.
+    /// Whether a shard is unavailable or silent, in which case no mirror can serve.
     pub fn has_unavailable_shard(&self) -> bool {
         match &self.backing {
             Backing::Local { .. } => false,
