@@ -4,6 +4,8 @@
 //!
 //! [`SlotSet`]: crate::slot::SlotSet
 
+pub(crate) mod finalizer;
+
 use std::fmt;
 use std::hash::Hasher;
 

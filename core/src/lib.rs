@@ -67,6 +67,8 @@ pub use window::WindowBounds;
 pub mod internal {
     pub use crate::bearer::bearer_token;
     pub use crate::encoding::Representation;
+    pub use crate::hash::finalizer::mix;
+    pub use crate::object::attributes::{fields_of, labels_of};
     pub use crate::object::entry::{Fingerprint, ObjectEntry};
     pub use crate::table::time::age;
     pub use crate::{__renamed_items as renamed_items, __renamed_methods as renamed_methods};

@@ -4,6 +4,7 @@
 //! with them for custom resources. Objects are immutable. Changes for a particular client are applied when
 //! the response is written.
 
+pub(crate) mod attributes;
 mod controller;
 pub(crate) mod entry;
 pub mod list_reader;

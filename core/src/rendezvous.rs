@@ -7,6 +7,7 @@
 
 use std::hash::Hasher;
 
+use crate::hash::finalizer::mix;
 use crate::mirror::MirrorId;
 use crate::resource::GroupVersionResource;
 
@@ -29,15 +30,6 @@ fn score(node: &str, mirror: &MirrorId) -> u64 {
         hasher.write_u8(BOUNDARY);
     }
     mix(hasher.finish())
-}
-
-/// The 64-bit finalizer of MurmurHash3: a bijection in which every input bit affects every output bit.
-fn mix(mut hash: u64) -> u64 {
-    hash ^= hash >> 33;
-    hash = hash.wrapping_mul(0xff51_afd7_ed55_8ccd);
-    hash ^= hash >> 33;
-    hash = hash.wrapping_mul(0xc4ce_b9fe_1a85_ec53);
-    hash ^ hash >> 33
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use weir_core::message::{
 };
 use weir_core::statement::Statement;
 use weir_core::{History, Object, ObjectKey, ResourceVersion, SlotSet, SourceId};
+use weir_shard_node::internal::read_log;
 use weir_shard_node::shard::SessionId;
 use weir_shard_node::shard::cell::{Outbox, ShardCell};
 
@@ -142,10 +143,10 @@ impl Link {
         Ok(found.into_iter().find(|object| object.key() == key))
     }
 
-    /// Reads a chunk of an interest's log.
+    /// Reads a chunk of an interest's log. A long scan waits for its turn, also on a local node.
     pub async fn log(&self, request: &LogRequest) -> Result<Statement<InterestEvent>, ShardReadError> {
         match self {
-            Self::Local(LocalLink { cell, .. }) => cell.log(request),
+            Self::Local(LocalLink { cell, .. }) => read_log(cell, request, usize::MAX).await,
             Self::Remote(mirror) => Box::pin(mirror.log(request)).await,
         }
     }

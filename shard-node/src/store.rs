@@ -11,6 +11,7 @@ mod invariants;
 mod log;
 mod snapshot;
 mod staging;
+pub(crate) mod term;
 #[cfg(test)]
 mod tests;
 

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use weir_core::interest::{Interest, Scope};
 use weir_core::message::{Change, ChangeKind};
 use weir_core::object::ObjectSchema;
-use weir_core::selector::FieldTable;
+use weir_core::selector::{FieldSelector, FieldTable, LabelSelector};
 use weir_core::{GroupVersionResource, Object, ResourceVersion, Slot, SlotSet};
 
 /// A test pod.
@@ -26,6 +27,17 @@ pub(crate) fn table() -> FieldTable {
     FieldTable::of(&GroupVersionResource::new("", "v1", "pods"), None).unwrap()
 }
 
+pub(crate) fn interest(
+    namespace: Option<&str>,
+    name: Option<&str>,
+    labels: &str,
+    fields: &str,
+) -> Arc<Interest> {
+    let scope = Scope { namespace: namespace.map(Into::into), name: name.map(Into::into) };
+    let fields = table().resolve(&FieldSelector::parse(fields).unwrap()).unwrap();
+    Arc::new(Interest::new(scope, LabelSelector::parse(labels).unwrap(), fields, None))
+}
+
 impl Pod {
     pub(crate) fn new(namespace: &str, name: &str, uid: &str) -> Self {
         let [namespace, name, uid] = [namespace, name, uid].map(str::to_owned);
@@ -40,10 +52,19 @@ impl Pod {
     }
 
     pub(crate) fn object(&self, at: u64) -> Arc<Object> {
+        self.object_with_labels(at, "")
+    }
+
+    /// The object with the further label `job`.
+    pub(crate) fn object_of_job(&self, at: u64, job: usize) -> Arc<Object> {
+        self.object_with_labels(at, &format!(r#","job":"{job}""#))
+    }
+
+    fn object_with_labels(&self, at: u64, labels: &str) -> Arc<Object> {
         let Self { namespace, name, uid, app, node, padding } = self;
         let padding = "x".repeat(*padding);
         let json = format!(
-            r#"{{"metadata":{{"name":"{name}","namespace":"{namespace}","uid":"{uid}","resourceVersion":"{at}","labels":{{"app":"{app}"}}}},"spec":{{"nodeName":"{node}"}},"status":{{"message":"{padding}"}}}}"#
+            r#"{{"metadata":{{"name":"{name}","namespace":"{namespace}","uid":"{uid}","resourceVersion":"{at}","labels":{{"app":"{app}"{labels}}}}},"spec":{{"nodeName":"{node}"}},"status":{{"message":"{padding}"}}}}"#
         );
         Arc::new(Object::parse(json.as_bytes(), &ObjectSchema::new(table()).unwrap()).unwrap())
     }

@@ -1,6 +1,7 @@
 //! Splits objects and events into messages of about `BATCH_BYTES`.
 
 use weir_core::Object;
+use weir_core::message::Change;
 use weir_core::statement::{Event, Statement};
 use weir_proto::limits::BATCH_BYTES;
 
@@ -26,14 +27,11 @@ pub(super) fn batch_len_of<'a>(limit: usize, objects: impl Iterator<Item = &'a O
 }
 
 /// Splits a statement into one or more contiguous statements that each fill at most one message.
-pub(super) fn split_statement<E: Event + Clone>(
-    statement: &Statement<E>,
-    object_of: fn(&E) -> &Object,
-) -> impl Iterator<Item = Statement<E>> {
+pub(super) fn split_statement(statement: &Statement<Change>) -> impl Iterator<Item = Statement<Change>> {
     let mut remaining = Some((statement.after(), statement.events()));
     std::iter::from_fn(move || {
         let (after, events) = remaining.take()?;
-        let (batch, rest) = events.split_at(batch_len(events.iter().map(object_of)));
+        let (batch, rest) = events.split_at(batch_len(events.iter().map(|change| &*change.object)));
         let to = batch.last().filter(|_| !rest.is_empty()).map_or(statement.to(), Event::rv);
         remaining = (!rest.is_empty()).then_some((to, rest));
         let part = Statement::new(statement.source(), after, to, batch.to_vec());

@@ -1,5 +1,5 @@
-//! Concurrency limits for snapshot, log and count calls. Each read yields between chunks, so it delays live
-//! events by one chunk at most. A proxy's `Snapshots` streams are limited by their number instead.
+//! Concurrency limits for snapshot, log and count calls. They bound memory, and each read yields between chunks.
+//! A proxy's `Snapshots` streams are limited by their number instead.
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 use weir_core::message::{CountRequest, ObjectCount, ShardReadError, SnapshotStart};

@@ -2,12 +2,13 @@
 //! never goes beyond the store's frontier.
 
 use weir_core::message::LogRequest;
+use weir_proto::limits::BATCH_BYTES;
 use weir_proto::read::LogResponse;
 use weir_proto::{MirrorRange, wire};
 
-use super::batch::split_statement;
 use super::sender::{ResponseSender, SendError};
 use crate::host::HostedMirror;
+use crate::shard::cell::log::read_log;
 
 /// Streams statements until `to` or the frontier is reached, or a chunk cannot be served.
 ///
@@ -20,7 +21,13 @@ pub(super) async fn stream(
     let range = MirrorRange { mirror: hosted.id().clone(), slots: request.slots };
     let start = request.after;
     loop {
-        let statement = match hosted.cell.log(&request) {
+        // A proxy closes the stream after the first message, so each chunk fills only one.
+        let chunk = tokio::select! {
+            biased;
+            () = sender.closed() => return Err(SendError::Closed),
+            chunk = read_log(&hosted.cell, &request, BATCH_BYTES) => chunk,
+        };
+        let statement = match chunk {
             Ok(statement) => statement,
             Err(reason) => {
                 return sender.send((&LogResponse::Unanswered(reason)).into()).await;
@@ -29,10 +36,8 @@ pub(super) async fn stream(
         let after = request.after;
         let to = statement.to();
         if to > after || after == start {
-            for statement in split_statement(&statement, |event| &event.object) {
-                let response = LogResponse::Statement { range: range.clone(), statement };
-                sender.send((&response).into()).await?;
-            }
+            let response = LogResponse::Statement { range: range.clone(), statement };
+            sender.send((&response).into()).await?;
         }
         if to == after || to >= request.to {
             return Ok(());

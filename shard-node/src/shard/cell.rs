@@ -7,13 +7,14 @@
 //! session does not register or edit anything.
 
 mod digest;
+pub(crate) mod log;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 use weir_core::interest::Interest;
 use weir_core::message::{
     CountRequest, FeedMessage, FromNode, InterestEvent, LogRequest, ObjectCount, OpenId, ShardReadError,
@@ -33,6 +34,8 @@ pub struct ShardCell {
     slots: SlotSet,
     shard: RwLock<MirrorShard>,
     outboxes: Mutex<HashMap<SessionId, Arc<Outbox>>>,
+    /// Admits one long scan of the log at a time.
+    long_scans: Semaphore,
 }
 
 /// The queue of messages for one session.
@@ -74,7 +77,12 @@ pub struct StoreStatus {
 impl ShardCell {
     /// Creates an empty shard.
     pub fn new(slots: SlotSet, bounds: WindowBounds) -> Self {
-        Self { slots, shard: RwLock::new(MirrorShard::new(slots, bounds)), outboxes: Mutex::default() }
+        Self {
+            slots,
+            shard: RwLock::new(MirrorShard::new(slots, bounds)),
+            outboxes: Mutex::default(),
+            long_scans: Semaphore::new(1),
+        }
     }
 
     /// The slots it holds.

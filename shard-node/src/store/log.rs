@@ -1,6 +1,10 @@
 //! The log of recent changes. An entry keeps the replaced version alive, for exact snapshots and selector
 //! transitions within the window. Both are dropped together.
 
+mod filter;
+#[cfg(test)]
+mod tests;
+
 use std::collections::{VecDeque, vec_deque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,11 +14,14 @@ use weir_core::message::{Change, ChangeKind, EventKind, InterestEvent, LogReques
 use weir_core::statement::Statement;
 use weir_core::{Object, ResourceVersion, WindowBounds};
 
+use super::term::{clauses_of, terms_of_change};
 use super::{Store, StoreTime};
+use filter::LogFilter;
 
-/// The most entries scanned per lock acquisition. At 0.12 µs per match, 2,000 take a quarter of a
-/// millisecond.
+/// The most entries matched per lock acquisition. A match takes 0.1 to 1.2 µs, depending on the CPU's cache.
 const MAX_SCANNED: usize = 2_000;
+/// The most entries matched by a read that counts as short: it costs about as much as the request for it.
+const MAX_SHORT_SCAN: usize = 128;
 
 /// A change and the version that it replaced.
 #[derive(Debug)]
@@ -28,7 +35,9 @@ pub(super) struct LogEntry {
 #[derive(Debug, Default)]
 pub(super) struct ChangeLog {
     entries: VecDeque<LogEntry>,
+    /// The bytes of the entries, without the filter.
     bytes: usize,
+    filter: LogFilter,
 }
 
 impl ChangeLog {
@@ -37,11 +46,12 @@ impl ChangeLog {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.filter.bytes()
     }
 
     pub(super) fn push(&mut self, entry: LogEntry) {
         self.bytes += entry.bytes();
+        self.filter.push(&terms_of_change(entry.previous.as_deref(), &entry.change.object));
         self.entries.push_back(entry);
     }
 
@@ -72,6 +82,7 @@ impl ChangeLog {
     fn pop(&mut self) -> Option<LogEntry> {
         let entry = self.entries.pop_front()?;
         self.bytes -= entry.bytes();
+        self.filter.pop();
         if self.entries.capacity() > 4 * self.entries.len() + 64 {
             self.entries.shrink_to(2 * self.entries.len());
         }
@@ -98,8 +109,18 @@ impl ChangeLog {
 
     /// The entries after `after`.
     pub(super) fn after(&self, after: ResourceVersion) -> vec_deque::Iter<'_, LogEntry> {
-        let first = self.entries.partition_point(|entry| entry.change.rv <= after);
-        self.entries.range(first..)
+        self.entries.range(self.position_after(after)..)
+    }
+
+    /// The entries in the request's range that may affect its interest.
+    fn candidates(&self, request: &LogRequest) -> impl Iterator<Item = &LogEntry> {
+        let positions = self.position_after(request.after)..self.position_after(request.to);
+        let clauses = clauses_of(&request.interest).collect();
+        self.filter.candidates(positions, clauses).map(|position| &self.entries[position])
+    }
+
+    fn position_after(&self, after: ResourceVersion) -> usize {
+        self.entries.partition_point(|entry| entry.change.rv <= after)
     }
 }
 
@@ -118,22 +139,39 @@ impl Store {
     /// Reads the events of an interest in (after, to], or a prefix of them. The statement's end shows how far
     /// the read got, and never exceeds the frontier.
     pub fn log(&self, request: &LogRequest) -> Result<Statement<InterestEvent>, ShardReadError> {
+        self.log_chunk(request, usize::MAX)
+    }
+
+    /// Whether a read of the log would match more than a few entries.
+    pub(crate) fn is_long_scan(&self, request: &LogRequest) -> bool {
+        self.content
+            .as_ref()
+            .is_some_and(|content| content.log.candidates(request).nth(MAX_SHORT_SCAN).is_some())
+    }
+
+    /// Like [`Self::log`], but ends once the events' objects and keys have `max_bytes`, which must not be 0.
+    pub(crate) fn log_chunk(
+        &self,
+        request: &LogRequest,
+        max_bytes: usize,
+    ) -> Result<Statement<InterestEvent>, ShardReadError> {
         let content = self.content_for(request.history, &request.slots)?;
         content.check_in_window(request.after)?;
         let mut to = request.to.min(content.window().frontier).max(request.after);
         let mut events = Vec::new();
         let mut reached = request.after;
-        for (scanned, entry) in content.log.after(request.after).enumerate() {
-            if entry.change.rv > to {
-                break;
-            }
-            if scanned == MAX_SCANNED {
+        let mut bytes = 0;
+        for (scanned, entry) in content.log.candidates(request).enumerate() {
+            if scanned == MAX_SCANNED || bytes >= max_bytes {
                 to = reached;
                 break;
             }
             reached = entry.change.rv;
-            if request.slots.contains(entry.change.object.slot()) {
-                events.extend(event_for(&request.interest, entry.previous.as_ref(), &entry.change));
+            if request.slots.contains(entry.change.object.slot())
+                && let Some(event) = event_for(&request.interest, entry.previous.as_ref(), &entry.change)
+            {
+                bytes += event.object.bytes().len() + event.object.key().as_str().len();
+                events.push(event);
             }
         }
         Ok(Statement::new(content.source, request.after, to, events)

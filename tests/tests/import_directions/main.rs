@@ -79,7 +79,11 @@ const SYNCHRONOUS: [&str; 17] = [
 ];
 
 /// The asynchronous files in those directories.
-const TASK_SIDE: [&str; 2] = ["shard-node/src/shard/cell.rs", "shard-node/src/shard/cell/digest.rs"];
+const TASK_SIDE: [&str; 3] = [
+    "shard-node/src/shard/cell.rs",
+    "shard-node/src/shard/cell/digest.rs",
+    "shard-node/src/shard/cell/log.rs",
+];
 
 /// Paths that would give a synchronous type a clock, I/O or a runtime.
 const IMPURE: [&str; 9] = [

@@ -105,7 +105,7 @@ fn encode(
 ) -> Vec<Encoded<wire::FeedAnswer>> {
     let parts = match message.narrowed(&range.slots) {
         FeedMessage::Statement(statement) => {
-            split_statement(&statement, |change| &change.object).map(FeedMessage::Statement).collect()
+            split_statement(&statement).map(FeedMessage::Statement).collect()
         }
         FeedMessage::List(chunk) => split_list(chunk, next_part).into_iter().map(FeedMessage::List).collect(),
         whole @ (FeedMessage::Restored(_) | FeedMessage::Written(_)) => vec![whole],

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use tonic::Code;
 use weir_core::interest::{Interest, Scope};
 use weir_core::message::{InterestEvent, LogRequest, ShardReadError};
@@ -14,7 +15,7 @@ use weir_proto::read::{Log, LogResponse};
 use weir_proto::{MirrorRange, wire};
 
 use crate::rpc::testing::{TestMirror, TestNode, mirror_id, request_from, schema};
-use crate::testing::{Pod, rv, table};
+use crate::testing::{Pod, interest, rv, table};
 
 fn request(interest: &Interest, after: u64, to: u64) -> LogRequest {
     LogRequest {
@@ -175,4 +176,27 @@ async fn a_log_that_cannot_be_served_reports_why() {
     let reversed = wire::Log { after: 30, ..wire_request_for("pods", &request(&everything, 10, 20)) };
     let result = node.client().log(request_from(Caller::Proxy, reversed)).await;
     assert_eq!(result.err().unwrap().code(), Code::InvalidArgument);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_live_event_overtakes_waiting_scans() {
+    let (node, mirror) = TestNode::with_pods(Vec::new());
+    write_changes(&mirror, 10, 500, 0);
+    let (mut peer, number) = node.session_with("pods").await;
+    peer.open(number, 1, 9).await;
+    assert_eq!(peer.next_summary().await, "live 1 at 500");
+    let mut scans = Vec::new();
+    for _ in 0..50 {
+        let log = wire_request(&interest(None, None, "!app", ""), 10, 500);
+        scans.push(node.client().log(request_from(Caller::Proxy, log)).await.unwrap().into_inner());
+    }
+    // A session paces its flushes, and a paused clock stands still while tasks are ready.
+    tokio::time::advance(Duration::from_millis(50)).await;
+    write_changes(&mirror, 500, 501, 0);
+    assert_eq!(peer.next_summary().await, "(500, 501] 501:Modified->1");
+    scans.retain_mut(|scan| scan.message().now_or_never().is_none());
+    assert!(scans.len() >= 40, "the event overtook only {} of 50 scans", scans.len());
+    for mut scan in scans {
+        assert!(scan.message().await.unwrap().is_some());
+    }
 }

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use weir_core::interest::Interest;
 use weir_core::interest::Scope;
 use weir_core::message::{Credit, ListChunk, ListId, Open};
 use weir_core::release::{MirrorDigest, Release, ReleaseAnnouncement};
 
 use super::*;
-use crate::testing::{Pod, rv};
+use crate::testing::{Pod, interest, rv};
 
 /// A node with `pods` pods in each of two namespaces.
 fn shard(pods: usize) -> ShardCell {
@@ -116,4 +117,22 @@ async fn a_different_serialization_is_detected_in_any_chunk() {
     );
     assert!(shard.on_written(&written(None)).await);
     assert_eq!(shard.status().writer, ContentRelease::Release(release));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_scan_that_is_not_polled_holds_up_no_other_read() {
+    let shard = Arc::new(shard(0));
+    let changes = (10..=500).map(|at| Pod::new("ns", "a", "u").put(at)).collect();
+    let statement = Statement::new(SourceId(1), rv(9), rv(500), changes).unwrap();
+    shard.on_feed(FeedMessage::Statement(statement), Duration::ZERO).unwrap();
+    let read = async |labels| {
+        let interest = interest(None, None, labels, "");
+        let request =
+            LogRequest { history: History::FIRST, interest, slots: SlotSet::ALL, after: rv(9), to: rv(500) };
+        log::read_log(&shard, &request, usize::MAX).await.unwrap().to()
+    };
+    let mut stalled = Box::pin(read("!app"));
+    assert_eq!(stalled.as_mut().now_or_never(), None, "a long scan yields");
+    assert_eq!(read("app=red").now_or_never(), Some(rv(500)), "a short read does not wait");
+    assert_eq!(tokio::time::timeout(Duration::from_secs(60), read("!app")).await, Ok(rv(500)));
 }

@@ -1,0 +1,34 @@
+//! Reads a shard's log without starving the process's other tasks, however many watches resume at once.
+
+use std::sync::Arc;
+
+use tokio::runtime::Handle;
+use tokio_util::task::AbortOnDropHandle;
+use weir_core::message::{InterestEvent, LogRequest, ShardReadError};
+use weir_core::statement::Statement;
+
+use super::ShardCell;
+
+/// Reads one chunk of an interest's log, which ends once its objects have `max_bytes`. Cancel safe.
+///
+/// A short read is served at once. The long scans of a shard run one at a time, and the runtime polls its other
+/// tasks, sockets and timers between two of them.
+pub async fn read_log(
+    cell: &Arc<ShardCell>,
+    request: &LogRequest,
+    max_bytes: usize,
+) -> Result<Statement<InterestEvent>, ShardReadError> {
+    if !cell.shard.read().store().is_long_scan(request) {
+        return cell.shard.read().store().log_chunk(request, max_bytes);
+    }
+    let cell = cell.clone();
+    let request = request.clone();
+    // The scan needs its own task: a response is not polled while its client does not read, and would keep the
+    // permit from all others.
+    let scan = Handle::current().spawn(async move {
+        let _permit = cell.long_scans.acquire().await;
+        tokio::task::yield_now().await;
+        cell.shard.read().store().log_chunk(&request, max_bytes)
+    });
+    AbortOnDropHandle::new(scan).await.unwrap_or(Err(ShardReadError::Empty))
+}
