@@ -1,21 +1,19 @@
 //! The registered interests, indexed so that a change is matched only against those that it can affect.
 //!
-//! Interests are indexed by name, by the value of an exact field term, or by namespace; the rest are scanned.
-//! A change is looked up under the object's old and new values. A name set is indexed under each of its keys;
-//! a change has one key, so it finds the set at most once.
+//! An interest is indexed under its namespace and the terms of one of its clauses; interests without a clause are
+//! scanned. A change is looked up under the object's old and new terms. A name set is indexed under each of its keys.
 
-use std::borrow::Borrow;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
 use std::sync::Arc;
 
 use weir_core::interest::Interest;
 use weir_core::message::{Change, NamesChange, NamesEdit, Open, OpenId};
-use weir_core::selector::FieldTarget;
-use weir_core::{Object, ObjectKey, SlotSet};
+use weir_core::{Object, ObjectKey, SlotSet, fnv1a64};
 
 use super::{InterestMatch, SessionId};
 use crate::store::object_after;
+use crate::store::term::{TermHash, clauses_of, terms_of_change};
 
 /// One registered interest.
 #[derive(Clone, Debug)]
@@ -26,14 +24,19 @@ struct Registration {
     slots: SlotSet,
 }
 
-/// The index bucket that holds an interest.
+/// The index buckets that hold an interest.
 #[derive(Clone, Debug)]
 enum Bucket {
-    Name(Arc<str>),
-    Field(usize, Arc<str>),
-    Namespace(Arc<str>),
+    Terms(Vec<ScopedTerm>),
     Names(Box<NameSet>),
     Unindexed,
+}
+
+/// A term within one namespace or all, so that tenants who use the same labels share no bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct ScopedTerm {
+    namespace_hash: Option<u64>,
+    term: TermHash,
 }
 
 /// A registration for a set of object keys.
@@ -44,17 +47,12 @@ struct NameSet {
     next_edit: NamesEdit,
 }
 
-type ByKey = HashMap<ObjectKey, Vec<Registration>>;
-type ByValue = HashMap<Arc<str>, Vec<Registration>>;
-
-/// The registered interests. Each is in exactly one bucket, except that a name set is in one per key.
+/// The registered interests.
 #[derive(Debug, Default)]
 pub(super) struct InterestRegistry {
     bucket_of: HashMap<(SessionId, OpenId), Bucket>,
-    by_name: ByValue,
-    by_key: ByKey,
-    by_field: BTreeMap<usize, ByValue>,
-    by_namespace: ByValue,
+    by_term: HashMap<ScopedTerm, Vec<Registration>>,
+    by_key: HashMap<ObjectKey, Vec<Registration>>,
     unindexed: Vec<Registration>,
 }
 
@@ -65,17 +63,30 @@ impl InterestRegistry {
 
     pub(super) fn insert(&mut self, session: SessionId, open: Open) {
         let Open { id, interest, slots, credit: _ } = open;
-        let bucket = Bucket::for_interest(&interest);
-        self.bucket_of.insert((session, id), bucket.clone());
         let registration = Registration { session, id, interest, slots };
-        match bucket {
-            Bucket::Name(name) => push(&mut self.by_name, name, registration),
-            Bucket::Field(field, value) => push(self.by_field.entry(field).or_default(), value, registration),
-            Bucket::Namespace(namespace) => push(&mut self.by_namespace, namespace, registration),
-            Bucket::Unindexed => self.unindexed.push(registration),
-            // Only `insert_names` uses this bucket.
-            Bucket::Names(_) => {}
-        }
+        let bucket = match self.least_shared_clause(&registration.interest) {
+            Some(terms) => {
+                for term in &terms {
+                    push(&mut self.by_term, *term, registration.clone());
+                }
+                Bucket::Terms(terms)
+            }
+            None => {
+                self.unindexed.push(registration);
+                Bucket::Unindexed
+            }
+        };
+        self.bucket_of.insert((session, id), bucket);
+    }
+
+    /// The clause whose buckets hold the fewest registrations. If many interests select `job=N,role=executor`,
+    /// nearly all are thus indexed by their job.
+    fn least_shared_clause(&self, interest: &Interest) -> Option<Vec<ScopedTerm>> {
+        let namespace_hash = interest.scope.namespace.as_ref().map(|namespace| fnv1a64(namespace.as_bytes()));
+        let scoped = |term| ScopedTerm { namespace_hash, term };
+        let sharers = |term: &TermHash| lookup(&self.by_term, &scoped(*term)).len();
+        let clause = clauses_of(interest).min_by_key(|clause| clause.iter().map(sharers).max())?;
+        Some(clause.into_iter().map(scoped).collect())
     }
 
     /// Registers a name set. Returns the number of distinct names.
@@ -96,7 +107,7 @@ impl InterestRegistry {
     pub(super) fn next_edit(&self, session: SessionId, id: OpenId) -> Option<NamesEdit> {
         match self.bucket_of.get(&(session, id))? {
             Bucket::Names(set) => Some(set.next_edit),
-            Bucket::Name(_) | Bucket::Field(..) | Bucket::Namespace(_) | Bucket::Unindexed => None,
+            Bucket::Terms(_) | Bucket::Unindexed => None,
         }
     }
 
@@ -112,7 +123,7 @@ impl InterestRegistry {
         let is_other = |registration: &Registration| (registration.session, registration.id) != (session, id);
         for key in removed {
             if set.keys.remove(&key) {
-                retain_in(&mut self.by_key, key.as_str(), is_other);
+                retain_in(&mut self.by_key, &key, is_other);
             }
         }
         for key in added {
@@ -127,19 +138,12 @@ impl InterestRegistry {
         let Some(bucket) = self.bucket_of.remove(&(session, id)) else { return };
         let is_other = |registration: &Registration| (registration.session, registration.id) != (session, id);
         match bucket {
-            Bucket::Name(name) => retain_in(&mut self.by_name, &name, is_other),
-            Bucket::Namespace(namespace) => retain_in(&mut self.by_namespace, &namespace, is_other),
+            Bucket::Terms(terms) => {
+                terms.iter().for_each(|term| retain_in(&mut self.by_term, term, is_other))
+            }
             Bucket::Unindexed => self.unindexed.retain(is_other),
             Bucket::Names(set) => {
-                set.keys.iter().for_each(|key| retain_in(&mut self.by_key, key.as_str(), is_other));
-            }
-            Bucket::Field(field, value) => {
-                if let Some(values) = self.by_field.get_mut(&field) {
-                    retain_in(values, &value, is_other);
-                    if values.is_empty() {
-                        self.by_field.remove(&field);
-                    }
-                }
+                set.keys.iter().for_each(|key| retain_in(&mut self.by_key, key, is_other));
             }
         }
     }
@@ -153,13 +157,8 @@ impl InterestRegistry {
         let is_other = |registration: &Registration| registration.session != session;
         self.bucket_of.retain(|(owner, _), _| *owner != session);
         self.unindexed.retain(is_other);
-        for buckets in
-            [&mut self.by_name, &mut self.by_namespace].into_iter().chain(self.by_field.values_mut())
-        {
-            retain_all(buckets, is_other);
-        }
+        retain_all(&mut self.by_term, is_other);
         retain_all(&mut self.by_key, is_other);
-        self.by_field.retain(|_, values| !values.is_empty());
     }
 
     /// Returns each registration that matches the change, with its event type.
@@ -173,43 +172,25 @@ impl InterestRegistry {
                 let kind = registration.interest.event_kind(previous, current)?;
                 Some(InterestMatch { session: registration.session, id: registration.id, kind })
             });
-        matches.collect()
+        let mut matches: Vec<_> = matches.collect();
+        // An interest in `app in (a,b)` is found twice if the label changes from one value to the other.
+        matches.sort_by_key(|matched| (matched.session, matched.id));
+        matches.dedup_by_key(|matched| (matched.session, matched.id));
+        matches
     }
 
-    /// The buckets whose interests the change can affect. No interest is in more than one of them.
+    /// The buckets whose interests the change can affect.
     fn candidates(&self, previous: Option<&Object>, change: &Change) -> Vec<&[Registration]> {
-        let key = change.object.key();
-        let mut buckets = vec![
-            lookup(&self.by_name, key.name()),
-            lookup(&self.by_namespace, key.namespace()),
-            &self.unindexed,
-        ];
-        buckets.push(lookup(&self.by_key, key.as_str()));
-        for (field, values) in &self.by_field {
-            let old = previous.map(|object| object.field(*field));
-            let new = object_after(change).map(|object| object.field(*field));
-            buckets.extend(old.map(|value| lookup(values, value)));
-            buckets.extend(new.filter(|_| new != old).map(|value| lookup(values, value)));
+        let mut buckets = vec![lookup(&self.by_key, change.object.key()), &self.unindexed];
+        if self.by_term.is_empty() {
+            return buckets;
+        }
+        for term in terms_of_change(previous, &change.object) {
+            for namespace_hash in [None, Some(change.object.namespace_hash())] {
+                buckets.extend(self.by_term.get(&ScopedTerm { namespace_hash, term }).map(Vec::as_slice));
+            }
         }
         buckets
-    }
-}
-
-impl Bucket {
-    fn for_interest(interest: &Interest) -> Self {
-        let scope = &interest.scope;
-        let exact = |target: FieldTarget| {
-            let mut terms = interest.fields.iter().filter(|term| !term.is_negated && term.target == target);
-            terms.next().map(|term| term.value.clone())
-        };
-        if let Some(name) = scope.name.clone().or_else(|| exact(FieldTarget::Name)) {
-            return Self::Name(name);
-        }
-        if let Some((field, value)) = interest.exact_field() {
-            return Self::Field(field, value.clone());
-        }
-        let namespace = scope.namespace.clone().or_else(|| exact(FieldTarget::Namespace));
-        namespace.map_or(Self::Unindexed, Self::Namespace)
     }
 }
 
@@ -218,10 +199,7 @@ fn push<K: Hash + Eq>(buckets: &mut HashMap<K, Vec<Registration>>, key: K, regis
     buckets.entry(key).or_insert_with(|| Vec::with_capacity(1)).push(registration);
 }
 
-fn lookup<'a, K: Hash + Eq + Borrow<str>>(
-    buckets: &'a HashMap<K, Vec<Registration>>,
-    key: &str,
-) -> &'a [Registration] {
+fn lookup<'a, K: Hash + Eq>(buckets: &'a HashMap<K, Vec<Registration>>, key: &K) -> &'a [Registration] {
     buckets.get(key).map_or(&[], Vec::as_slice)
 }
 
@@ -233,9 +211,9 @@ fn retain_all<K>(buckets: &mut HashMap<K, Vec<Registration>>, keep: impl Fn(&Reg
     });
 }
 
-fn retain_in<K: Hash + Eq + Borrow<str>>(
+fn retain_in<K: Hash + Eq>(
     buckets: &mut HashMap<K, Vec<Registration>>,
-    key: &str,
+    key: &K,
     keep: impl Fn(&Registration) -> bool,
 ) {
     if let Some(bucket) = buckets.get_mut(key) {

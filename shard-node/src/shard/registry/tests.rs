@@ -3,17 +3,11 @@
 use proptest::prelude::*;
 use weir_core::interest::Scope;
 use weir_core::message::Credit;
-use weir_core::selector::{FieldSelector, LabelSelector};
+use weir_core::selector::LabelSelector;
 use weir_core::shard_selector::ShardSelector;
 
 use super::*;
-use crate::testing::{Pod, table};
-
-fn interest(namespace: Option<&str>, name: Option<&str>, labels: &str, fields: &str) -> Arc<Interest> {
-    let scope = Scope { namespace: namespace.map(Into::into), name: name.map(Into::into) };
-    let fields = table().resolve(&FieldSelector::parse(fields).unwrap()).unwrap();
-    Arc::new(Interest::new(scope, LabelSelector::parse(labels).unwrap(), fields, None))
-}
+use crate::testing::{Pod, interest};
 
 fn open(id: OpenId, interest: Arc<Interest>) -> Open {
     Open { id, interest, slots: SlotSet::ALL, credit: Credit(9) }
@@ -36,14 +30,18 @@ fn interests() -> Vec<Arc<Interest>> {
         interest(None, None, "", "spec.nodeName!=node0"),
         interest(None, None, "", "metadata.name=pod0,spec.nodeName=node0"),
         interest(None, None, "", "metadata.namespace=b"),
+        interest(Some("a"), None, "app=red", ""),
+        interest(None, None, "app=", ""),
+        interest(None, None, "app in (red,blue)", ""),
+        interest(Some("b"), None, "app in (red,blue)", "spec.nodeName=node1"),
         Arc::new(upper),
     ]
 }
 
 fn pod() -> impl Strategy<Value = Pod> {
-    (0..2_usize, 0..3_usize, 0..4_usize, 0..2_usize, 0..3_usize).prop_map(
+    (0..2_usize, 0..3_usize, 0..4_usize, 0..3_usize, 0..3_usize).prop_map(
         |(namespace, name, uid, app, node)| Pod {
-            app: ["", "red"][app].to_owned(),
+            app: ["", "red", "blue"][app].to_owned(),
             node: ["", "node0", "node1"][node].to_owned(),
             ..Pod::new(["a", "b"][namespace], &format!("pod{name}"), &format!("uid{uid}"))
         },
@@ -61,8 +59,8 @@ proptest! {
     /// once.
     #[test]
     fn the_index_matches_a_full_scan(
-        registered in proptest::collection::vec((0..3_u64, 0..12_usize, any::<bool>()), 0..40),
-        sets in proptest::collection::vec((0..3_u64, 0..12_usize, names(), names(), names()), 0..8),
+        registered in proptest::collection::vec((0..3_u64, 0..interests().len(), any::<bool>()), 0..40),
+        sets in proptest::collection::vec((0..3_u64, 0..interests().len(), names(), names(), names()), 0..8),
         detached in proptest::option::of(0..3_u64),
         previous in proptest::option::of(pod()),
         updated in pod(),
@@ -137,4 +135,24 @@ fn a_change_is_matched_only_against_indexed_candidates() {
     let offered: usize = registry.candidates(Some(&previous), &change).into_iter().map(<[_]>::len).sum();
     assert_eq!(offered, 3, "the old node's, the new node's, and the name's, of 11,000");
     assert_eq!(registry.matches(Some(&previous), &change).len(), 3);
+}
+
+#[test]
+fn the_work_for_a_change_does_not_grow_with_the_label_selectors() {
+    let pod = |job| Pod { app: "spark".to_owned(), ..Pod::new("ns0", "pod", "u") }.object_of_job(1, job);
+    let previous = pod(3);
+    let change = Change { object: pod(4), ..Pod::new("ns0", "pod", "u").put(1) };
+    for (namespaces, jobs) in [(1, 500), (1, 5_000), (100, 50)] {
+        let mut registry = InterestRegistry::default();
+        for id in 0..namespaces * jobs {
+            let labels = format!("app=spark,job={}", id % jobs);
+            let interest = interest(Some(&format!("ns{}", id / jobs)), None, &labels, "");
+            registry.insert(SessionId(0), open(OpenId(id), interest));
+        }
+        let offered: usize = registry.candidates(Some(&previous), &change).into_iter().map(<[_]>::len).sum();
+        assert_eq!(offered, 3, "the old job's, the new job's, and one under the shared label");
+        assert_eq!(registry.matches(Some(&previous), &change).len(), 2);
+        (0..namespaces * jobs).for_each(|id| registry.remove(SessionId(0), OpenId(id)));
+        assert!(registry.by_term.is_empty());
+    }
 }
