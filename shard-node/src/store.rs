@@ -317,6 +317,7 @@ impl StoreContent {
         while let Some(entry) = self.log.pop_expired(bounds, self.live_bytes, now) {
             self.drop_entry(&entry);
         }
+        self.indexes.drop_unused(now);
     }
 
     /// Advances the floor and drops old versions after an entry has left the log.

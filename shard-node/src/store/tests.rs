@@ -64,6 +64,7 @@ fn interests() -> Vec<Interest> {
         Interest::new(namespace(Some("pod1")), everything(), Vec::new(), None),
         Interest::new(namespace(None), LabelSelector::parse("app!=red").unwrap(), Vec::new(), None),
         Interest::new(Scope::default(), everything(), on_node(), None),
+        Interest::new(namespace(None), red(), Vec::new(), None),
         Interest::new(namespace(None), red(), on_node(), None),
         sharded("object.metadata.uid", "0x0000000000000000", "0x8000000000000000"),
         sharded("object.metadata.uid", "0x2000000000000000", "0x2800000000000000"),
@@ -123,7 +124,10 @@ fn run(steps: &[Step], bounds: WindowBounds, check: impl Fn(&Store, &NaiveStore)
             }
         }
         // Build only a part, so that some reads find the index incomplete.
-        for interest in interests().iter().filter(|interest| interest.scope.namespace.is_none()) {
+        // Every other list gets only the indexes that the reads of one namespace build.
+        for interest in
+            interests().iter().filter(|interest| interest.scope.namespace.is_some() == (lists % 2 == 0))
+        {
             store.extend_index(interest);
         }
         store.check();
