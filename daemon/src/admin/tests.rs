@@ -154,6 +154,7 @@ async fn admin_panic_stops_the_process() {
 async fn a_probe_evicts_the_oldest_idle_connection_and_no_other() {
     let Running { admin, readiness: _readiness, lifecycle: _lifecycle } = start();
     let address = admin.local_address();
+    crate::limits::raise_open_files().unwrap();
     let mut silent = Vec::new();
     for _ in 0..serve::MAX_CONNECTIONS {
         silent.push(TcpStream::connect(address).await.unwrap());

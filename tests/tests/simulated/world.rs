@@ -351,6 +351,7 @@ impl World {
     pub(crate) async fn with(seed: u64, change: impl FnOnce(&mut Settings)) -> Self {
         println!("seed {seed}");
         log_if_wanted();
+        weir_daemon::limits::raise_open_files().unwrap();
         let mut settings = Settings::new(seed);
         change(&mut settings);
         let sim = Sim::new(settings.sim.clone());

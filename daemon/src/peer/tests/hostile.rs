@@ -92,6 +92,7 @@ async fn silent_connection_does_not_block_shutdown() {
 async fn a_peer_evicts_the_oldest_pending_handshake() {
     let ca = PeerCa::generate().unwrap();
     let node = node_with_tls(&ca);
+    crate::limits::raise_open_files().unwrap();
     let mut silent = Vec::new();
     for _ in 0..MAX_PENDING_HANDSHAKES {
         silent.push(TcpStream::connect(node.address).await.unwrap());
