@@ -26,7 +26,7 @@ pub struct Memory {
 #[derive(Clone, Copy, Debug)]
 pub struct Megabytes(pub usize);
 
-#[cfg(feature = "jemalloc")]
+#[cfg(all(feature = "jemalloc", target_os = "linux"))]
 fn allocated_bytes() -> Result<usize> {
     use tikv_jemalloc_ctl::{epoch, stats};
 
@@ -34,17 +34,17 @@ fn allocated_bytes() -> Result<usize> {
     stats::allocated::read().context("read the allocator's statistics")
 }
 
-#[cfg(not(feature = "jemalloc"))]
+#[cfg(not(all(feature = "jemalloc", target_os = "linux")))]
 fn allocated_bytes() -> Result<usize> {
-    anyhow::bail!("measuring the heap needs the feature jemalloc")
+    anyhow::bail!("measuring the heap needs Linux and the feature jemalloc")
 }
 
 impl Memory {
-    /// Reads the current usage.
+    /// Reads the current usage. Fails without Linux or the feature `jemalloc`.
     pub fn now() -> Result<Self> {
+        let heap = allocated_bytes()?;
         let rollup =
             std::fs::read_to_string("/proc/self/smaps_rollup").context("read /proc/self/smaps_rollup")?;
-        let heap = allocated_bytes()?;
         Ok(Self { rss: parse_kilobytes(&rollup, "Rss:").context("no Rss in smaps_rollup")?, heap })
     }
 

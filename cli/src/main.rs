@@ -2,7 +2,7 @@
 //! exit with code 1.
 
 mod admin_client;
-#[cfg(all(feature = "jemalloc", not(target_env = "msvc")))]
+#[cfg(all(feature = "jemalloc", target_os = "linux"))]
 mod allocator;
 mod args;
 mod assemble;

@@ -1,6 +1,6 @@
 //! Process setup shared by the commands: the runtime, signals, the admin server and shutdown.
 
-#[cfg(feature = "jemalloc")]
+#[cfg(all(feature = "jemalloc", target_os = "linux"))]
 mod heap;
 pub(crate) mod memory;
 mod mirrors;
@@ -102,7 +102,7 @@ impl Process {
         let (signals, clients) = (Mutex::new(Some(signals)), OnceLock::new());
         let reloads = ReloadMetrics::default();
         metrics.with_registry(|registry| {
-            #[cfg(feature = "jemalloc")]
+            #[cfg(all(feature = "jemalloc", target_os = "linux"))]
             registry.register_collector(Box::new(heap::HeapMetric));
             registry.register_collector(Box::new(certificates.clone()));
             reloads.register(registry);

@@ -25,11 +25,11 @@ use kube::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
-use tikv_jemalloc_ctl::{epoch, stats};
 use tokio::signal::unix::{SignalKind, signal};
 use weir_sharding::{Member, Options};
 
 /// jemalloc counts the heap without unsafe code.
+#[cfg(target_os = "linux")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
@@ -153,8 +153,7 @@ async fn report(member: &Member, context: &Context) -> anyhow::Result<()> {
         let is_asked = tokio::time::timeout(Duration::from_millis(50), asked.recv()).await.is_ok();
         let status = member.status();
         if is_asked {
-            epoch::advance()?;
-            let heap = stats::allocated::read()?;
+            let heap = heap_bytes()?;
             emit(&json!({
                 "event": "usage", "heap": heap,
                 "objects": context.objects.len(), "children": context.children.len(),
@@ -179,4 +178,15 @@ fn now() -> u64 {
 /// Prints a line with one write, so that SIGKILL loses nothing.
 fn emit(line: &Value) {
     let _ = io::stdout().write_all(format!("{line}\n").as_bytes());
+}
+
+#[cfg(target_os = "linux")]
+fn heap_bytes() -> anyhow::Result<usize> {
+    tikv_jemalloc_ctl::epoch::advance()?;
+    Ok(tikv_jemalloc_ctl::stats::allocated::read()?)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn heap_bytes() -> anyhow::Result<usize> {
+    anyhow::bail!("measuring the heap needs Linux")
 }

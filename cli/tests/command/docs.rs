@@ -58,10 +58,8 @@ async fn the_metric_reference_matches_running_processes() {
             rows.entry(metric).or_default().push(command);
         }
     }
-    if !cfg!(feature = "jemalloc") {
-        // Only that allocator counts the heap. The gate builds with it, and so checks this row.
-        let [name, kind, labels, help] =
-            ["weir_heap_bytes", "gauge", "", "Bytes allocated on the heap"].map(str::to_owned);
+    for (name, help) in absent_gauges() {
+        let [name, kind, labels, help] = [name, "gauge", "", help].map(str::to_owned);
         rows.insert(Metric { name, kind, labels, help }, vec!["serve", "proxy", "shard"]);
     }
     rows.retain(|metric, _| !written.contains(&format!("\n| `{}` |", metric.name)));
@@ -271,6 +269,23 @@ fn check_generated(name: &str, generated: &str) {
         "docs/reference/{name} differs from {}; run this test with WEIR_UPDATE_DOCS=1",
         copy.display()
     );
+}
+
+/// The names and descriptions of the gauges that this build lacks. The gate's build has all, and so checks their rows.
+fn absent_gauges() -> Vec<(&'static str, &'static str)> {
+    let mut gauges = Vec::new();
+    if !cfg!(all(feature = "jemalloc", target_os = "linux")) {
+        gauges.push(("weir_heap_bytes", "Bytes allocated on the heap"));
+    }
+    if !cfg!(target_os = "linux") {
+        gauges.extend([
+            ("process_open_fds", "Number of open file descriptors"),
+            ("process_resident_memory_bytes", "Resident memory size"),
+            ("process_threads", "Number of threads"),
+            ("process_virtual_memory_bytes", "Virtual memory size"),
+        ]);
+    }
+    gauges
 }
 
 fn written_part(name: &str) -> String {
