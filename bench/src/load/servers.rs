@@ -69,7 +69,7 @@ pub struct ProcessError {
 }
 
 impl ServerPid {
-    /// Reads the process's cumulative usage.
+    /// Reads the process's cumulative usage. Fails outside Linux.
     pub fn usage(self) -> Result<ProcessUsage, ProcessError> {
         let unknown = || ProcessError { pid: self.0, source: None };
         let cpu = parse_cpu_time(&self.read("stat")?).ok_or_else(unknown)?;
@@ -152,6 +152,7 @@ mod tests {
         assert_eq!(parse_kilobytes("Name:\tx\nVmRSS:\t   12 kB\n", "VmRSS:"), Some(12 << 10));
     }
 
+    #[cfg(target_os = "linux")]
     #[test]
     fn missing_process_is_an_error() {
         let own = ServerPid(std::process::id());

@@ -33,7 +33,9 @@ async fn every_shape_and_freshness_is_measured_and_verified() {
             let row = ListSettings { shape, version, ..FULL };
             let row = row.run(&fixture.endpoint, plan(20)).await.unwrap();
             assert_eq!((row.count, row.checked, row.failed()), (20, 20, 0), "{}", row.what);
-            assert!(row.bytes > 0 && row.latency.count == 20 && row.servers.len() == 1, "{}", row.what);
+            assert!(row.bytes > 0 && row.latency.count == 20, "{}", row.what);
+            #[cfg(target_os = "linux")]
+            assert_eq!(row.servers.len(), 1, "{}", row.what);
         }
     }
 }

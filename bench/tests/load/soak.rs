@@ -29,8 +29,11 @@ async fn each_iteration_is_a_row() {
     let Report { rows, .. } = soak(Endpoints::One(fixture.endpoint.clone())).await.unwrap();
     let counts: Vec<_> = rows.iter().map(|row| (row.count, figure(row, "lists"), row.failed())).collect();
     assert_eq!(counts, [(3 * 6, 6.0, 0); 3]);
-    let resident = |lap: usize| rows[lap].servers[0].rss_bytes as f64 / 1e6;
-    assert_eq!(figure(&rows[2], "RSS MB more than in the first lap"), resident(2) - resident(0));
+    #[cfg(target_os = "linux")]
+    {
+        let resident = |lap: usize| rows[lap].servers[0].rss_bytes as f64 / 1e6;
+        assert_eq!(figure(&rows[2], "RSS MB more than in the first lap"), resident(2) - resident(0));
+    }
 }
 
 #[tokio::test]

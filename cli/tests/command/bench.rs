@@ -53,10 +53,12 @@ fn rows_are_printed_and_written() {
     let rows = text(&listed.stdout);
     assert_eq!(rows.lines().filter(|line| line.contains("| configmaps ")).count(), 2, "{rows}");
     let report: serde_json::Value = serde_json::from_slice(&std::fs::read(&json).unwrap()).unwrap();
-    assert_eq!(
-        (&report["rows"][0]["checked"], &report["rows"][0]["servers"][0]["name"]),
-        (&20.into(), &"weir".into())
-    );
+    assert_eq!(report["rows"][0]["checked"], 20);
+    if cfg!(target_os = "linux") {
+        assert_eq!(report["rows"][0]["servers"][0]["name"], "weir");
+    } else {
+        assert!(text(&listed.stderr).contains("--pid needs Linux"), "{}", text(&listed.stderr));
+    }
     assert!(std::fs::read_to_string(Path::new(&page)).unwrap().contains("<svg"));
 
     let watches = ["watches", "--kind", "configmaps", "--watchers", "3", "--of", "whole,shard:2"];
@@ -142,6 +144,7 @@ fn usage_errors_are_explained() {
         (&["--server", "ftp://127.0.0.1", "lists"][..], "is not a server URL"),
         (&["--kubeconfig", kubeconfig, "fill"], "--kubeconfig: "),
         (&["--kubeconfig", "/dev/null", "fill"], "it has no context"),
+        #[cfg(target_os = "linux")]
         (&["--server", "http://127.0.0.1:1", "--pid", "4294967295", "lists"], "--pid: cannot read"),
         (&["--server", "http://127.0.0.1:1", "--pid", "a:1", "lists"], "with --compare"),
         (&["lists", "--shape", "some"], "full, paged:N"),

@@ -193,7 +193,11 @@ impl TargetArguments {
             encoding: if self.gzip { Encoding::Gzip } else { Encoding::Identity },
         };
         let own = self.pid.iter().filter(|pid| pid.side == side);
-        let pids: Vec<_> = own.map(|argument| argument.pid).collect();
+        let mut pids: Vec<_> = own.map(|argument| argument.pid).collect();
+        if !cfg!(target_os = "linux") && !pids.is_empty() {
+            tracing::warn!("--pid needs Linux; the CPU time and memory of processes are left out");
+            pids.clear();
+        }
         for pid in &pids {
             pid.usage().map_err(|error| CliError::usage("--pid", error))?;
         }
