@@ -17,6 +17,7 @@
 pub mod admin;
 pub mod backoff;
 pub mod clients;
+mod closed_port;
 mod compat;
 mod executor;
 pub mod lifecycle;
@@ -47,6 +48,7 @@ pub use compat::followed;
 pub mod internal {
     pub use crate::clients::ignored::config_asking_for_certificate;
     pub use crate::clients::internal::client_ca_pem;
+    pub use crate::closed_port::closed_port;
     pub use crate::listener::slots::{Slot, Slots};
     pub use crate::peer::corked::poll_write_corked;
     pub use crate::peer::followed::FollowedFeeds;

@@ -196,11 +196,9 @@ impl TestServer {
     }
 }
 
-/// A URL that refuses connections. Its socket does not listen, and is never closed, so no other test can take the port.
+/// A URL that refuses connections.
 pub(crate) fn closed_url() -> http::Uri {
-    let socket = Box::leak(Box::new(tokio::net::TcpSocket::new_v4().unwrap()));
-    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    format!("http://{}", socket.local_addr().unwrap()).parse().unwrap()
+    format!("http://{}", weir_daemon::internal::closed_port().unwrap()).parse().unwrap()
 }
 
 /// Plain upstreams of these servers, without credentials.

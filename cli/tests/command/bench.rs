@@ -167,10 +167,7 @@ fn usage_errors_are_explained() {
 
 #[test]
 fn unreachable_server_exits_with_code_1() {
-    // The socket does not listen, and keeps other tests from taking the port.
-    let socket = tokio::net::TcpSocket::new_v4().unwrap();
-    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    let free = socket.local_addr().unwrap();
+    let free = weir_daemon::internal::closed_port().unwrap();
     let output = bench(&["--server", &format!("http://{free}"), "lists"]).output().unwrap();
     assert_eq!(output.status.code(), Some(1));
     assert!(text(&output.stderr).contains("cannot connect"), "{}", text(&output.stderr));

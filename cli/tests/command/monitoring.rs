@@ -12,7 +12,6 @@ use http::header::{AUTHORIZATION, USER_AGENT};
 use http::{HeaderValue, Request};
 use http_body_util::{BodyExt, Empty};
 use serde_json::{Value, json};
-use tokio::net::TcpSocket;
 use tokio::time::timeout;
 use weir_daemon::{Lifecycle, StopCause};
 use weir_sim::User;
@@ -319,7 +318,7 @@ async fn a_proxy_and_a_shard_node_report_their_own_parts() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_proxy_that_cannot_start_shows_the_missing_shard() {
     let cluster = Cluster::start("missing-shard").await;
-    let (_closed, node) = closed_port();
+    let node = weir_daemon::internal::closed_port().unwrap();
     let flags = [
         "--kubeconfig",
         &cluster.kubeconfig(),
@@ -344,14 +343,6 @@ async fn a_proxy_that_cannot_start_shows_the_missing_shard() {
     assert!(seconds.unwrap().parse::<f64>().unwrap() > 0.0, "{metrics}");
 }
 
-/// A socket that is bound but does not listen. It refuses connections, and keeps others from taking its port.
-fn closed_port() -> (TcpSocket, String) {
-    let socket = TcpSocket::new_v4().unwrap();
-    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-    let address = socket.local_addr().unwrap().to_string();
-    (socket, address)
-}
-
 #[test]
 fn a_port_without_a_report_gets_one_message_with_the_remedy() {
     for (response, remedy) in [
@@ -369,7 +360,7 @@ fn a_port_without_a_report_gets_one_message_with_the_remedy() {
         });
         assert_fails(&address, remedy);
     }
-    let (_closed, address) = closed_port();
+    let address = weir_daemon::internal::closed_port().unwrap().to_string();
     assert_fails(&address, "Start weir with --admin");
 }
 

@@ -1,6 +1,5 @@
 //! Tests the dialer against healthy, unreachable and disconnecting nodes.
 
-use socket2::{Domain, Socket, Type};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpListener,
@@ -20,10 +19,7 @@ fn plain() -> Dialer {
 
 #[tokio::test]
 async fn closed_port_fails_with_connect_error() {
-    // Bind without listening, so that nothing else can take the port.
-    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
-    socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into()).unwrap();
-    let address = socket.local_addr().unwrap().as_socket().unwrap().to_string();
+    let address = crate::closed_port::closed_port().unwrap().to_string();
     let failed = with_timeout(plain().connect(&address)).await.unwrap_err();
     assert!(matches!(failed, DialError::Connect { .. }), "{failed:?}");
     assert!(failed.to_string().contains(&address), "{failed}");

@@ -47,18 +47,10 @@ async fn no_request_that_names_a_shard_selector_reaches_upstream() {
     assert_eq!(upstream.requests(), 1);
 }
 
-/// A port that refuses connections. The socket does not listen, and keeps other tests from taking the port.
-fn closed_port() -> (tokio::net::TcpSocket, std::net::SocketAddr) {
-    let socket = tokio::net::TcpSocket::new_v4().unwrap();
-    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    let address = socket.local_addr().unwrap();
-    (socket, address)
-}
-
 #[tokio::test]
 async fn an_unreachable_upstream_returns_503_with_retry_after() {
     let lifecycle = Lifecycle::new();
-    let (_reserved, closed) = closed_port();
+    let closed = weir_daemon::internal::closed_port().unwrap();
     let address = start_proxy(&lifecycle, vec![format!("http://{closed}").parse().unwrap()]).await;
     for method in ["GET", "POST"] {
         let (head, body) = send(address, &format!("{method} /api/v1/pods")).await;
@@ -74,7 +66,7 @@ async fn an_unreachable_upstream_returns_503_with_retry_after() {
 #[tokio::test]
 async fn errors_use_the_negotiated_encoding() {
     let lifecycle = Lifecycle::new();
-    let (_reserved, closed) = closed_port();
+    let closed = weir_daemon::internal::closed_port().unwrap();
     let address = start_proxy(&lifecycle, vec![format!("http://{closed}").parse().unwrap()]).await;
     let refused = async |accept: &str| {
         let mut client = RawClient::connect(address).await;
