@@ -217,6 +217,11 @@ mod tests {
             assert!(matches!(error, ListenError::NotLoopback(_)), "{address}");
             assert!(error.to_string().contains("without a certificate"), "{error}");
         }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn any_loopback_address_is_accepted() {
         let address = SocketAddr::from((Ipv4Addr::new(127, 0, 0, 9), 0));
         assert_ne!(Listener::bind(address, SocketOptions::default()).unwrap().local_address().port(), 0);
     }
@@ -252,8 +257,11 @@ mod tests {
         assert!(socket.tcp_nodelay().unwrap());
         assert!(socket.keepalive().unwrap());
         assert_eq!(socket.tcp_keepalive_time().unwrap(), options.keepalive_after);
-        // Linux doubles the requested size to allow for its own overhead.
-        assert_eq!(socket.send_buffer_size().unwrap(), 2 * options.send_buffer);
-        assert_eq!(socket.tcp_user_timeout().unwrap(), Some(options.unacknowledged));
+        #[cfg(target_os = "linux")]
+        {
+            // Linux doubles the requested size to allow for its own overhead.
+            assert_eq!(socket.send_buffer_size().unwrap(), 2 * options.send_buffer);
+            assert_eq!(socket.tcp_user_timeout().unwrap(), Some(options.unacknowledged));
+        }
     }
 }

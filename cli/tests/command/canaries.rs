@@ -205,9 +205,12 @@ async fn serve_leaks_no_secrets() {
     let mut running = Running::run("serve", "canaries", &flags);
     let admin_address = running.line();
     running.ready();
-    let limits = std::fs::read_to_string(format!("/proc/{}/limits", running.child.id())).unwrap();
-    let cores = limits.lines().find(|line| line.starts_with("Max core file size")).unwrap();
-    assert_eq!(cores.split_ascii_whitespace().nth(4), Some("0"), "{cores}");
+    #[cfg(target_os = "linux")]
+    {
+        let limits = std::fs::read_to_string(format!("/proc/{}/limits", running.child.id())).unwrap();
+        let cores = limits.lines().find(|line| line.starts_with("Max core file size")).unwrap();
+        assert_eq!(cores.split_ascii_whitespace().nth(4), Some("0"), "{cores}");
+    }
     send_requests(&running, Some(&cluster.keys)).await;
     let page = metrics(admin_address.strip_prefix("admin: http://").unwrap().trim_end());
     assert!(page.contains("weir_decisions_total") && !page.contains("canary"), "{page}");

@@ -152,6 +152,11 @@ mod tests {
     async fn reads_during_a_rest_yield_to_other_tasks() {
         let (mut client, mut server) = resting().await;
         client.write_all(&[1; 1_000]).await.unwrap();
+        let State::Resting(stream) = &server.state else { unreachable!() };
+        // On macOS, a write to loopback returns before its bytes have arrived.
+        while stream.peek(&mut [0]).is_err_and(|error| error.kind() == WouldBlock) {
+            tokio::task::yield_now().await;
+        }
         let reads = std::iter::from_fn(|| server.read_u8().now_or_never()).count();
         assert!((1..1_000).contains(&reads), "{reads} reads in one poll");
     }

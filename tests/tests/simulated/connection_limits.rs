@@ -91,6 +91,8 @@ async fn a_connection_over_the_limit_waits_until_another_closes() {
     timeout(TIMEOUT, request).await.expect("a permit is released").assert_mirrored();
 }
 
+// Only Linux has a second loopback address by default.
+#[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connections_over_the_per_address_limit_are_closed() {
     let world = World::with(184, |settings| settings.connection_limits.of_one_address = Some(2)).await;

@@ -18,7 +18,8 @@ const KEEPALIVE_IDLE: Duration = Duration::from_secs(20);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// `TCP_USER_TIMEOUT`: the connection fails if sent bytes or probes stay unacknowledged for this long.
-/// Including the idle time, a dead peer is detected within 45 s.
+/// Including the idle time, a dead peer is detected within 45 s. Other systems have only keepalive probes.
+#[cfg(target_os = "linux")]
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(20);
 /// Each connection's read buffer below TLS, which by itself makes a system call for every 4 KiB.
 const READ_BYTES: usize = 32 << 10;
@@ -86,6 +87,7 @@ pub(crate) fn is_http2(stream: &Stream) -> bool {
 }
 
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use tokio::net::{TcpListener, TcpSocket};
 
@@ -98,7 +100,7 @@ mod tests {
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let full = socket.listen(1).unwrap();
         let dropping = full.local_addr().unwrap();
-        // The kernel drops SYNs once the accept queue is full.
+        // Linux drops SYNs once the accept queue is full. macOS may reset the connection.
         let mut queued = Vec::new();
         while let Ok(stream) = tokio::time::timeout(TIMEOUT, TcpStream::connect(dropping)).await {
             queued.push(stream.unwrap());
