@@ -9,7 +9,7 @@ use crate::output;
 const EXAMPLES: &str = "\
 Examples:
   # Enable completion in the current bash.
-  source <(weir completion bash)
+  eval \"$(weir completion bash)\"
 
   # Install it for zsh, or for fish.
   weir completion zsh > \"${fpath[1]}/_weir\"

@@ -122,7 +122,7 @@ fn help_has_the_common_flags_first_and_examples_last() {
 #[test]
 fn bash_completes_commands_and_flags() {
     // bash calls the function with the program, the word to complete and the word before it.
-    let script = r#"source <("$0" completion bash)
+    let script = r#"eval "$("$0" completion bash)"
         COMP_WORDS=(weir se) COMP_CWORD=1; _weir weir se weir; echo "${COMPREPLY[@]}"
         COMP_WORDS=(weir serve --wr) COMP_CWORD=2; _weir weir --wr serve; echo "${COMPREPLY[@]}""#;
     let mut bash = Command::new("bash");
