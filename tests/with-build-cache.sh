@@ -11,7 +11,7 @@ mkdir -p "$CARGO_TARGET_DIR"
 # Cargo compares modification times, so it would take another checkout's newer build for this checkout's.
 stamp="$here $(cksum < "$here/rustc-wrapper.sh")"
 if [ "$(cat "$CARGO_TARGET_DIR/checkout" 2> /dev/null)" != "$stamp" ]; then
-  rm -rf "$CARGO_TARGET_DIR"/debug/.fingerprint/weir-*
+  rm -rf "$CARGO_TARGET_DIR"/{,*/}debug/.fingerprint/weir-*
   cp "$here/rustc-wrapper.sh" "$RUSTC_WORKSPACE_WRAPPER"
   echo "$stamp" > "$CARGO_TARGET_DIR/checkout"
 fi

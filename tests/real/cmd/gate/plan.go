@@ -152,6 +152,8 @@ var longPlans = []plan{
 	{name: "rust/tests/nodes", rust: simulated, seconds: 171, threads: fleetThreads, skip: oneProcessTests, env: []string{overNodes, noReplicas}},
 	{name: "rust/tests/nodes-replicas", rust: simulated, seconds: 236, threads: fleetThreads, skip: oneProcessTests, env: []string{overNodes, allReplicas}},
 	{name: "rust/tests/explorer", rust: "rust/tests/explorer", seconds: 202, env: []string{"WEIR_SEEDS=20000"}},
+	{name: "macos", command: []string{"tests/macos.sh"}, needs: []*tool{minimumRust}},
+	{name: "arm64", command: []string{"tests/arm64.sh"}, needs: []*tool{minimumRust, arm64Tools}},
 	// Analysing these few lines means analysing all of Kubernetes.
 	{name: "vet-programs", seconds: 300, command: []string{"go", "-C", "tests/real", "vet", "-tags", "built", "./cmd/etcd", "./cmd/kubectl", "./cmd/kube-apiserver", "./cmd/controllers"}},
 	// The targets include sources by path, so a change elsewhere can break them.

@@ -48,6 +48,15 @@ var (
 		hint:   "install micromamba, or export WEIR_CONDA=conda",
 		pinned: []string{"tests/real/install-oldest.sh"},
 	}
+	minimumRust = &tool{
+		name: "the oldest supported Rust", probe: oldestAPIServer.probe, hint: oldestAPIServer.hint,
+		pinned: []string{"tests/minimum-rust.sh", "--version"},
+	}
+	arm64Tools = &tool{
+		name:   "gcc and qemu for arm64",
+		probe:  "command -v qemu-aarch64 && command -v python3 && echo '#include <stdio.h>' | aarch64-linux-gnu-gcc -E -",
+		debian: "gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user python3",
+	}
 	newestAPIServer = &tool{name: "the newest kube-apiserver", pinned: []string{"tests/real/install-newest.sh"}}
 
 	realNodes = &tool{
