@@ -174,7 +174,9 @@ pods:
   fixedUser: true
   labels: {}
   annotations: {}
-  nodeSelector: {}
+  # In a cluster with several architectures, add the image's, such as kubernetes.io/arch: amd64.
+  nodeSelector:
+    kubernetes.io/os: linux
   tolerations: []
   affinity: {}
   extraEnv: []

@@ -154,7 +154,8 @@ func TestValuesReachThePods(t *testing.T) {
 			}
 		}
 		if w.replicas != 3 || container.Image != "team/weir:20261227" || spec.PriorityClassName != "system-cluster-critical" ||
-			len(spec.NodeSelector) != 1 || len(spec.Tolerations) != 1 || len(spec.ImagePullSecrets) != 1 || spec.Affinity == nil {
+			len(spec.NodeSelector) != 2 || spec.NodeSelector["kubernetes.io/os"] != "linux" ||
+			len(spec.Tolerations) != 1 || len(spec.ImagePullSecrets) != 1 || spec.Affinity == nil {
 			t.Errorf("%s has %d replicas of %v", w.Name, w.replicas, spec)
 		}
 	}

@@ -21,7 +21,10 @@ func TestTheGuidesInTheCluster(t *testing.T) {
 	r.export("KUBECTL_IMAGE", "weir.test/kubectl")
 	t.Cleanup(func() { r.sh("helm uninstall weir --namespace weir --ignore-not-found") })
 
+	r.export("ARCH", "arm64")
 	r.run(install, "helm install")
+	selector := r.sh("kubectl --namespace weir get deployment/weir --output 'jsonpath={.spec.template.spec.nodeSelector}'")
+	assertContains(t, selector, `{"kubernetes.io/arch":"arm64","kubernetes.io/os":"linux"}`)
 	r.awaitAllowed("weir:weir", "watch pods --all-namespaces", "get /flagz", "watch roles --all-namespaces", "watch apiservices")
 	// This cluster lacks what routing needs, so weir becomes ready only after 30 s.
 	weir := startWeir(t)

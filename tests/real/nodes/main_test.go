@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"testing"
 
 	"k8s.io/client-go/kubernetes"
@@ -80,7 +81,7 @@ func connect(home string) error {
 		return err
 	}
 	shell = &manual.Shell{Dir: home, Env: append(os.Environ(),
-		"PATH="+home+":"+os.Getenv("PATH"), "REGISTRY="+registry, "KUBECTL_IMAGE="+kubectlImage)}
+		"PATH="+home+":"+os.Getenv("PATH"), "REGISTRY="+registry, "ARCH="+runtime.GOARCH, "KUBECTL_IMAGE="+kubectlImage)}
 	err = errors.Join(
 		os.Symlink(cluster.WeirBinary(), filepath.Join(home, "weir")),
 		os.Symlink(filepath.Join(checkout, "deploy"), filepath.Join(home, "deploy")),

@@ -29,7 +29,7 @@ pods:
   ipFamily: IPv6
   labels: {team: platform}
   annotations: {owner: platform}
-  nodeSelector: {kubernetes.io/os: linux}
+  nodeSelector: {kubernetes.io/arch: amd64}
   tolerations: [{key: node-role.kubernetes.io/control-plane, operator: Exists}]
   affinity:
     nodeAffinity:
