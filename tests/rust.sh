@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Runs the tests of `cargo test --workspace`, but several test binaries at a time, with a line for each.
+# It must work with the bash 3.2 and the BSD tools of macOS.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 logs=$(mktemp -d)
@@ -14,7 +15,12 @@ cargo_test=("${CARGO:-cargo}" test --workspace)
 export repeat=${cargo_test[*]}
 # `make test-rest` reads the output of a run that has passed.
 results=$target/test-results.log
+failures=$target/test-failures.log
 rm -f "$results"
+# macOS starts with 256 open files.
+[ "$(ulimit -Sn)" = unlimited ] || [ "$(ulimit -Sn)" -ge 10240 ] || ulimit -Sn 10240 2> /dev/null || ulimit -Sn hard
+# BSD's sed fails on output that is not valid in the locale.
+export LC_ALL=C
 
 # run NAME DIRECTORY COMMAND...
 run() {
@@ -27,6 +33,7 @@ run() {
     grep -av '^test .* ok$' "$log"
     sed -n "s|^test \([^ ]*\).* \.\.\. FAILED$|repeat: $repeat \1|p" "$log"
     grep -aq ' \.\.\. FAILED$' "$log" || echo "test $name ... FAILED" >> "$log"
+    cp "$log" "$log.failed"
   fi
   printf '%-5s %-36s %3d s\n' "$verdict" "$name" "$SECONDS"
 }
@@ -54,5 +61,10 @@ run doc . "${cargo_test[@]}" --doc --no-fail-fast
 
 passed=$(cat "$logs"/*.log | grep -ac '^test .* \.\.\. ok$' || true)
 failed=$(cat "$logs"/*.log | grep -ac '^test .* \.\.\. FAILED$' || true)
+if [ "$failed" -gt 0 ]; then
+  cat "$logs"/*.failed > "$failures"
+  printf '\nThese tests failed. Their output is in %s\n' "$failures"
+  sed -n 's/^test \(.*\) \.\.\. FAILED$/  \1/p' "$failures"
+fi
 echo "$passed passed, $failed failed"
 [ "$failed" -eq 0 ] && [ "$passed" -gt 0 ] && cat "$logs"/*.log > "$results"
