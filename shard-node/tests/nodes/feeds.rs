@@ -239,6 +239,7 @@ async fn behind_relay(world: &World) -> (Relay, Vec<TestNode>) {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn a_feed_whose_node_hangs_is_left_and_taken_again() {
     let world = World::start(9).await;
     let (relay, nodes) = behind_relay(&world).await;

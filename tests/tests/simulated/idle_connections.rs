@@ -41,6 +41,7 @@ async fn next_within(stream: &mut WatchStream, limit: Duration) -> Event {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn cl06_idle_watches_stay_open() {
     let world = World::start(401).await;
     let maps = world.collection("configmaps");
@@ -69,6 +70,7 @@ async fn cl06_idle_watches_stay_open() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn bw09_the_bookmarks_of_an_idle_resource_pass_the_writes_to_others() {
     let world = World::start(409).await;
     let selection = Selection::all(&world.collection("configmaps"));
@@ -91,6 +93,7 @@ async fn bw09_the_bookmarks_of_an_idle_resource_pass_the_writes_to_others() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn cl07_the_idle_timeout_exceeds_that_of_go_clients() {
     let world = World::start(402).await;
     let maps = world.collection("configmaps");
@@ -110,6 +113,7 @@ async fn cl07_the_idle_timeout_exceeds_that_of_go_clients() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn cl01_a_feed_fails_over_from_a_vanished_instance() {
     let world = World::with(403, |settings| settings.has_relays = true).await;
     let maps = world.collection("configmaps");
@@ -129,6 +133,7 @@ async fn cl01_a_feed_fails_over_from_a_vanished_instance() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn cl01_a_passed_through_watch_ends_when_its_instance_vanishes() {
     let world = World::with(404, |settings| settings.has_relays = true).await;
     let mut streams = both(&world, &format!("{PASSED}?watch=1&resourceVersion={}", world.head())).await;
@@ -142,6 +147,7 @@ async fn cl01_a_passed_through_watch_ends_when_its_instance_vanishes() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn cl01_a_silent_client_keeps_its_watches_until_their_timeout() {
     let world = World::start(405).await;
     let maps = world.collection("configmaps");
@@ -166,6 +172,7 @@ async fn cl01_a_silent_client_keeps_its_watches_until_their_timeout() {
 
 /// A closed socket would answer a window update with a reset, and discard the end of the last response.
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn an_http2_client_that_is_still_reading_after_the_shutdown_gets_no_reset() {
     const SETTINGS: &[u8] = &[0, 0, 0, 4, 0, 0, 0, 0, 0];
     const GOAWAY: &[u8] = &[0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];

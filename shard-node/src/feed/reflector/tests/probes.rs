@@ -20,6 +20,7 @@ async fn connected_feed(seed: u64) -> (FeedFixture, Subscription) {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn a_rejected_probe_affects_only_its_callers() {
     for code in [400, 429, 500] {
         let (fixture, _subscriber) = connected_feed(40).await;
