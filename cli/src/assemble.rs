@@ -114,6 +114,7 @@ fn proxy_options(listen: &ListenArguments) -> ProxyOptions {
         direct_reads: listen.limits.direct_reads,
         grace: listen.load_grace.unwrap_or(ProxyOptions::default().grace),
         is_universal_name: PrefixNames::is_universal,
+        ..ProxyOptions::default()
     }
 }
 

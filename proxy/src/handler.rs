@@ -72,6 +72,7 @@ pub struct Proxy {
     resource_names: Option<Arc<dyn ResourceNames>>,
     is_universal_name: fn(&str) -> bool,
     grace: Duration,
+    load_timeout: Duration,
 }
 
 /// A read that has passed the client limits.
@@ -81,6 +82,7 @@ struct RequestContext<'a> {
     request: &'a ReadRequest,
     guard: &'a RequestGuard,
     received: Instant,
+    load_timeout: Duration,
 }
 
 impl Proxy {
@@ -230,7 +232,13 @@ impl Proxy {
             Ok(guard) => guard,
             Err(rejection) => return (Outcome::error(parts, &rejection.into()), None),
         };
-        let context = RequestContext { parts, request, guard: &guard, received: Instant::now() };
+        let context = RequestContext {
+            parts,
+            request,
+            guard: &guard,
+            received: Instant::now(),
+            load_timeout: self.load_timeout,
+        };
         let outcome = self.authorize_and_serve(context).await;
         let outcome = outcome.unwrap_or_else(|status| Outcome::error(parts, &status));
         outcome.charge(request, &guard);

@@ -50,7 +50,13 @@ impl Proxy {
         // A review would cost upstream as much as the get.
         let permit = self.authorizer.authorize_without_review(parts, &request.info).await?;
         let guard = RequestGuard::unlimited();
-        let context = RequestContext { parts, request, guard: &guard, received: Instant::now() };
+        let context = RequestContext {
+            parts,
+            request,
+            guard: &guard,
+            received: Instant::now(),
+            load_timeout: self.load_timeout,
+        };
         let Verdict::Respond(response) = self.serve(context, &permit).await.ok()? else { return None };
         response.status().is_success().then_some(Outcome::Respond(response))
     }

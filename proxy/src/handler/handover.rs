@@ -103,7 +103,7 @@ enum Step {
 impl Handover {
     /// `None` if no mirror would serve the watch's options or encoding.
     pub(super) fn new(proxy: &Proxy, context: RequestContext<'_>, access: Access<'_>) -> Option<Box<Self>> {
-        let RequestContext { parts, request, guard, received } = context;
+        let RequestContext { parts, request, guard, received, .. } = context;
         let options = request.valid_options()?;
         request.choose_mirror(parts, proxy.mirrors.family(&request.resource))?;
         let (grant, awaited) = match access {

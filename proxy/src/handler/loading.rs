@@ -19,8 +19,6 @@ use crate::mirror::registry::MirrorState;
 
 /// The grace periods of a WatchList of a whole resource. Upstream would repeat the work that it does for the feed.
 const INFORMER_GRACE_PERIODS: u32 = 5;
-/// How long a read waits for its mirror or a permit.
-const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Proxy {
     /// Waits for a permit to pass the read through. `None` if its mirror stops loading first.
@@ -115,7 +113,7 @@ impl RequestContext<'_> {
     }
 
     fn wait_deadline(&self) -> Instant {
-        Instant::now() + self.time_left().min(LOAD_TIMEOUT)
+        Instant::now() + self.time_left().min(self.load_timeout)
     }
 }
 

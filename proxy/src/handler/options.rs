@@ -25,6 +25,8 @@ pub struct ProxyOptions {
     pub direct_reads: u32,
     /// How long a read waits for its review, or for a loading mirror, before it also waits for a fallback permit.
     pub grace: Duration,
+    /// How long a read waits for its mirror or a fallback permit, before it gets 429.
+    pub load_timeout: Duration,
     /// Whether a lower-case name means the same in every cluster, so that it may be resolved for anyone.
     pub is_universal_name: fn(&str) -> bool,
 }
@@ -35,6 +37,7 @@ impl Default for ProxyOptions {
             fallback_watches: DEFAULT_FALLBACK_WATCHES,
             direct_reads: 0,
             grace: Duration::from_secs(1),
+            load_timeout: Duration::from_secs(10),
             is_universal_name: |_| false,
         }
     }
@@ -57,6 +60,7 @@ impl ProxyOptions {
             resource_names: None,
             is_universal_name: self.is_universal_name,
             grace: self.grace,
+            load_timeout: self.load_timeout,
             mirrors,
             authorizer,
             drain,

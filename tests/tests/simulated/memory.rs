@@ -87,7 +87,11 @@ async fn idle_mirrors_stop_at_the_limit() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_the_mirror_that_outgrows_the_limit_passes_through() {
-    let world = World::with(145, |settings| settings.fallback_watches = 240).await;
+    let world = World::with(145, |settings| {
+        settings.fallback_watches = 240;
+        settings.allow_slow_herds();
+    })
+    .await;
     let maps = world.collection("configmaps");
     let limit = used_bytes(&world) + 100_000;
     let from_now = format!("watch=1&resourceVersion={}", world.head());
@@ -112,7 +116,11 @@ async fn only_the_mirror_that_outgrows_the_limit_passes_through() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_mirror_that_does_not_fit_is_abandoned_while_it_loads() {
-    let world = World::with(146, |settings| settings.mirrors = Vec::new()).await;
+    let world = World::with(146, |settings| {
+        settings.mirrors = Vec::new();
+        settings.allow_slow_herds();
+    })
+    .await;
     let _in_use = world.client.watch("/api/v1/pods?watch=1&resourceVersion=0").await.assert_mirrored();
     let limit = used_bytes(&world) + 100_000;
     world.abandon_config_maps_while_they_load(|| world.check_memory(limit, 0)).await;

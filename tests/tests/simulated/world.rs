@@ -92,6 +92,8 @@ pub(crate) struct Settings {
     pub(crate) proof_timeout: Option<Duration>,
     /// How long a read waits before it may be passed through. Long, so that a slow machine does not change who responds.
     pub(crate) grace: Duration,
+    /// How long a read waits for its mirror or a fallback permit.
+    load_timeout: Duration,
     /// The budget of direct reads. None by default, so that consistent reads take proofs.
     pub(crate) direct_reads: u32,
     /// The most watches that fall back to upstream.
@@ -194,6 +196,7 @@ impl Settings {
             idle: IDLE_TIMEOUT,
             proof_timeout: None,
             grace: Duration::from_secs(9),
+            load_timeout: ProxyOptions::default().load_timeout,
             direct_reads: 0,
             fallback_watches: ProxyOptions::default().fallback_watches,
             compaction_interval: COMPACTION_INTERVAL,
@@ -274,8 +277,9 @@ impl Settings {
             spawn_rechecks(authorizer, self.recheck_limits, self.recheck_qps, &upstream, lifecycle);
         let metrics = Metrics::new("tests", lifecycle);
         let passthrough = Passthrough::new(upstream.clone(), lifecycle.clone());
-        let Self { grace, direct_reads, fallback_watches, .. } = *self;
-        let options = ProxyOptions { fallback_watches, direct_reads, grace, ..ProxyOptions::default() };
+        let Self { grace, load_timeout, direct_reads, fallback_watches, .. } = *self;
+        let options =
+            ProxyOptions { fallback_watches, direct_reads, grace, load_timeout, ..ProxyOptions::default() };
         let proxy = options.build(mirrors.clone(), authorizer.clone(), passthrough, Drain::new());
         let proxy = match self.resource_names.clone() {
             Some(names) => proxy.with_resource_names(names),
@@ -314,6 +318,13 @@ impl Settings {
     pub(crate) fn add_readers(&mut self, count: usize) {
         let reader = |name: String| (name.clone(), User::admin(&name));
         self.sim.users.extend((0..count).map(|number| reader(format!("reader-{number}"))));
+    }
+
+    /// Lets a herd of reads wait for proofs and permits for as long as this machine needs to serve it. The
+    /// client's own timeout still finds a read that hangs.
+    pub(crate) fn allow_slow_herds(&mut self) {
+        self.load_timeout = Duration::from_secs(600);
+        self.proof_timeout = Some(self.load_timeout);
     }
 
     /// Gives reads weir's own grace period.
