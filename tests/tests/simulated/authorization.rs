@@ -3,11 +3,11 @@
 
 use std::time::{Duration, Instant};
 
-use tokio::time::timeout;
 use weir_proxy::auth::DecisionLimits;
 use weir_sim::{PolicyRule, RequestLine, User};
 
 use crate::client::{BufferedResponse, Client, TIMEOUT};
+use crate::clock::timeout;
 use crate::oracle::Selection;
 use crate::world::{BOB, World};
 

@@ -22,12 +22,12 @@ use serde_json::Value;
 use std::sync::Mutex;
 use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
-use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use weir_daemon::Lifecycle;
 use weir_upstream::TaskExecutor;
 
+use crate::clock::timeout;
 use crate::stream::WatchStream;
 
 /// A generous bound on every wait, so that a hang fails the test.

@@ -1,10 +1,54 @@
-//! A clock for tests whose result depends on weir's own timeouts.
+//! Clocks that discount a busy machine: one for weir's own timeouts, and one for those of the tests.
 
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
+use tokio::time::error::Elapsed;
 
 const STEP: Duration = Duration::from_millis(2);
+
+/// The most time that counts between two checks of a [`Deadline`].
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A deadline that does not count the time by which its checks are late. It is exact while the runtime has time
+/// to spare, and stretches while the runtime computes or waits for a core.
+pub(crate) struct Deadline {
+    left: Duration,
+    checked: Instant,
+}
+
+impl Deadline {
+    pub(crate) fn after(left: Duration) -> Self {
+        Self { left, checked: Instant::now() }
+    }
+
+    pub(crate) fn has_passed(&mut self) -> bool {
+        let before = std::mem::replace(&mut self.checked, Instant::now());
+        self.left = self.left.saturating_sub((self.checked - before).min(CHECK_INTERVAL));
+        self.left.is_zero()
+    }
+}
+
+/// Like tokio's `timeout`, with a [`Deadline`].
+pub(crate) fn timeout<F: Future>(
+    limit: Duration,
+    future: F,
+) -> impl Future<Output = Result<F::Output, Elapsed>> {
+    // The set polls the future only when it was woken, so the checks cannot hide a lost wake-up.
+    let mut future = FuturesUnordered::from_iter([future]);
+    let mut deadline = Deadline::after(limit);
+    async move {
+        loop {
+            let result = tokio::time::timeout(CHECK_INTERVAL, future.select_next_some()).await;
+            if result.is_ok() || deadline.has_passed() {
+                return result;
+            }
+        }
+    }
+}
 
 /// Makes tokio's clock advance by one step at most in each round of the runtime's tasks. An idle test runs in
 /// nearly real time, but a long poll or a wait for a core counts as one step.
@@ -39,4 +83,13 @@ async fn a_thread_without_a_core_misses_no_timeout() {
         tokio::time::sleep(STEP).await;
     };
     assert!(tokio::time::timeout(Duration::from_millis(100), starved).await.is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_timeout_discounts_a_stall_and_ends_a_hang() {
+    let limit = Duration::from_secs(1);
+    let started = Instant::now();
+    let hang = timeout(limit, std::future::pending::<()>());
+    assert!(tokio::join!(hang, tokio::time::advance(60 * limit)).0.is_err());
+    assert_eq!(started.elapsed(), 61 * limit - CHECK_INTERVAL);
 }

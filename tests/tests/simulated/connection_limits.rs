@@ -6,10 +6,9 @@ use std::time::Duration;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
 
 use crate::client::{Protocol, TIMEOUT};
-use crate::clock::discount_load;
+use crate::clock::{discount_load, timeout};
 use crate::oracle::Selection;
 use crate::world::World;
 

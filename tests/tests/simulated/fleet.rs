@@ -16,7 +16,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
-use tokio::time::{interval, timeout};
+use tokio::time::interval;
 use weir_core::interest::Interest;
 use weir_core::policy::MirrorPolicy;
 use weir_core::{SlotSet, WindowBounds};
@@ -40,6 +40,7 @@ use weir_upstream::{Origin, Upstream, UpstreamOptions};
 use self::certificates::Certificates;
 pub(crate) use self::certificates::ReplicaRole;
 use crate::client::TIMEOUT;
+use crate::clock::timeout;
 use crate::relay::Relays;
 use crate::world::{Settings, WEIR};
 

@@ -4,13 +4,13 @@
 //! The tests assert counts of surviving streams and upstream requests, not timings.
 
 use futures_util::future::join_all;
-use tokio::time::timeout;
 use weir_core::message::EventKind;
 use weir_proxy::flow_control::RateLimit;
 use weir_sim::{PolicyRule, User};
 use weir_tests::checker::{ObservedList, Watch};
 
 use crate::client::{BufferedResponse, Client, TIMEOUT, header};
+use crate::clock::timeout;
 use crate::oracle::{Collection, Selection};
 use crate::scale::pick;
 use crate::stream::{Event, WatchStream};

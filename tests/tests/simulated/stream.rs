@@ -7,12 +7,12 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use tokio::time::timeout;
 use weir_core::ResourceVersion;
 use weir_core::message::EventKind;
 use weir_tests::checker::{Item, ObservedEvent};
 
 use crate::client::{StreamingResponse, TIMEOUT, header, is_mirror_header};
+use crate::clock::timeout;
 use crate::oracle;
 
 /// An open watch.

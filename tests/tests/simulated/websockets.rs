@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
 use tokio_rustls::client::TlsStream;
 use weir_sim::User;
 
 use crate::client::{Protocol, TIMEOUT};
+use crate::clock::timeout;
 use crate::stream::Event;
 use crate::world::World;
 

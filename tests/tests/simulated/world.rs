@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use prometheus_client::registry::Registry;
-use tokio::time::{Instant, interval, timeout};
+use tokio::time::{Instant, interval};
 use weir_core::policy::MirrorPolicy;
 use weir_core::{GroupResource, ResourceVersion, WindowBounds};
 use weir_daemon::admin::metrics::Metrics;
@@ -46,6 +46,7 @@ use weir_upstream::{Origin, Upstream, UpstreamOptions};
 use self::cluster::{Directory, Instance};
 pub(crate) use self::pki::Pki;
 use crate::client::{BufferedResponse, Client, Server, TIMEOUT};
+use crate::clock::{Deadline, timeout};
 use crate::fleet::{Fleet, FleetOptions};
 use crate::oracle::Collection;
 use crate::relay::Relays;
@@ -551,10 +552,10 @@ impl World {
         description: &str,
         mut condition: impl FnMut() -> bool,
     ) {
-        let deadline = Instant::now() + timeout;
+        let mut deadline = Deadline::after(timeout);
         let mut tick = interval(Duration::from_millis(2));
         while !condition() {
-            assert!(Instant::now() < deadline, "timed out waiting until {description}");
+            assert!(!deadline.has_passed(), "timed out waiting until {description}");
             tick.tick().await;
         }
     }
