@@ -77,7 +77,11 @@ async fn full_nodes_keep_their_mirrors_and_new_resources_pass_through() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_mirror_that_does_not_fit_on_the_nodes_is_abandoned_while_it_loads() {
-    let world = World::over_nodes(233, |settings| settings.mirrors = Vec::new()).await;
+    let world = World::over_nodes(233, |settings| {
+        settings.mirrors = Vec::new();
+        settings.allow_slow_herds();
+    })
+    .await;
     let _in_use = world.client.watch("/api/v1/pods?watch=1&resourceVersion=0").await.assert_mirrored();
     let is_loaded = |node| world.fleet().host(node).cells().iter().any(|cell| cell.window().is_some());
     world.until("every node holds the pods", || (0..world.fleet().len()).all(is_loaded)).await;

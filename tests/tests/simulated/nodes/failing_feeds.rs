@@ -16,6 +16,7 @@ async fn start(seed: u64) -> (World, WatchStream) {
     let world = World::over_nodes(seed, |settings| {
         settings.mirrors = vec!["configmaps"];
         settings.fleet.has_own_tokens = true;
+        settings.allow_slow_herds();
         settings.sim.users.extend((0..4).map(|node| (token_of(node), User::admin("weir"))));
     })
     .await;
