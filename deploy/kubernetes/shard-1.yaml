@@ -79,6 +79,8 @@ spec:
               app.kubernetes.io/name: weir
               app.kubernetes.io/component: shard
               weir.dev/shard: "1"
+      nodeSelector:
+        kubernetes.io/os: linux
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532

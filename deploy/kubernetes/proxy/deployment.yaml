@@ -69,6 +69,8 @@ spec:
               app.kubernetes.io/component: proxy
           # The pods that a rollout is about to remove do not count.
           matchLabelKeys: ["pod-template-hash"]
+      nodeSelector:
+        kubernetes.io/os: linux
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
