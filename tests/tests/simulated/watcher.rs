@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, interval};
+use tokio::time::interval;
 use weir_core::ResourceVersion;
 use weir_core::message::EventKind;
 use weir_sim::Seed;
 use weir_tests::checker::{Item, ObservedList, Watch};
 
 use crate::client::{Client, StreamingResponse, TIMEOUT, header, is_mirror_header};
+use crate::clock::timeout;
 use crate::oracle::{Oracle, Selection};
 use crate::stream::{Event, WatchStream};
 use crate::world::World;
@@ -240,19 +241,20 @@ impl WatcherTask {
 
     /// Retries until the status is 200, and counts the failures.
     async fn open_with_retry(&mut self, path: &str) -> StreamingResponse {
-        let deadline = Instant::now() + TIMEOUT;
         let mut tick = interval(Duration::from_millis(20));
-        loop {
-            tick.tick().await;
-            match self.client.try_open(path).await {
-                Some(response) if response.code == 200 => {
-                    self.is_mirrored = is_mirror_header(header(&response.headers, "weir-answered-by"));
-                    return response;
+        let retries = async {
+            loop {
+                tick.tick().await;
+                match self.client.try_open(path).await {
+                    Some(response) if response.code == 200 => {
+                        self.is_mirrored = is_mirror_header(header(&response.headers, "weir-answered-by"));
+                        return response;
+                    }
+                    _ => self.observed.lock().unwrap().refusals += 1,
                 }
-                _ => self.observed.lock().unwrap().refusals += 1,
             }
-            assert!(Instant::now() < deadline, "{path}: refused for too long");
-        }
+        };
+        timeout(TIMEOUT, retries).await.unwrap_or_else(|_| panic!("{path}: refused for too long"))
     }
 
     fn record(&mut self, event: &Event) {

@@ -529,15 +529,20 @@ impl World {
 
     /// Like [`Self::get_when_mirrored`], with another client.
     pub(crate) async fn get_when_mirrored_as(&self, client: &Client, path: &str) -> BufferedResponse {
-        let deadline = Instant::now() + TIMEOUT;
         let mut tick = interval(Duration::from_millis(2));
-        loop {
-            tick.tick().await;
-            let response = client.get(path).await;
-            if response.is_mirrored() || Instant::now() > deadline {
-                return response.assert_mirrored();
+        let mut answered_by = String::new();
+        let retries = async {
+            loop {
+                tick.tick().await;
+                let response = client.get(path).await;
+                if response.is_mirrored() {
+                    return response.assert_mirrored();
+                }
+                answered_by = format!("{} {}", response.code, response.answered_by());
             }
-        }
+        };
+        let response = timeout(TIMEOUT, retries).await;
+        response.unwrap_or_else(|_| panic!("{path} is still answered with {answered_by}"))
     }
 
     /// Polls until the condition holds. Panics with `description` on timeout.
