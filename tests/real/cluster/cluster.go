@@ -8,6 +8,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -64,6 +65,8 @@ type Options struct {
 	Arguments []string
 	// Flags are extra flags for every apiserver.
 	Flags []string
+	// Addresses are added to the serving certificate of the apiservers and proxies.
+	Addresses []net.IP
 	// AuditRules are the apiservers' audit policy rules, as JSON. The default logs every request's metadata.
 	AuditRules string
 	// Users are extra lines for the apiservers' token file: token,name,uid,"group,…".
@@ -112,7 +115,7 @@ func Start(ctx context.Context, options Options) (*Cluster, error) {
 
 func (c *Cluster) start(ctx context.Context) error {
 	var err error
-	if c.pki, err = makePKI(c.file("pki")); err != nil {
+	if c.pki, err = makePKI(c.file("pki"), c.options.Addresses); err != nil {
 		return err
 	}
 	if err := c.writeConfiguration(); err != nil {

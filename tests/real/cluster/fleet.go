@@ -26,12 +26,22 @@ type Topology struct {
 	KnowsNode func(observer, node *Member) bool
 	// Arguments are extra flags for every process, and ProxyArguments for the proxies.
 	Arguments, ProxyArguments []string
+	// Placements moves the members that it names off loopback. They get no relay.
+	Placements map[string]Placement
 	// StartTimeout replaces the usual wait for readiness.
 	StartTimeout time.Duration
 
 	binary string // "" for WeirBinary
 	// isMeasured leaves --local-replica-memory to ProxyArguments or weir's default, whatever the test mode.
 	isMeasured bool
+}
+
+// Placement is where a member runs.
+type Placement struct {
+	// Launcher is a command that replaces itself with the member's command line, such as nsenter.
+	Launcher []string
+	// Listen and Admin are the member's addresses, with ports.
+	Listen, Admin string
 }
 
 // Processes returns the total number of shard nodes and proxies.
@@ -114,6 +124,10 @@ func (f *Fleet) prepare(ctx context.Context) error {
 
 func (f *Fleet) add(m *Member) error {
 	m.fleet = f
+	if placement, ok := f.topology.Placements[m.Name]; ok {
+		m.listen, m.admin = placement.Listen, placement.Admin
+		return nil
+	}
 	for _, field := range []*string{&m.listen, &m.admin} {
 		port, err := stablePort()
 		if err != nil {

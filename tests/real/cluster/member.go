@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
@@ -40,7 +41,8 @@ const drainTimeout = 20 * time.Second
 // Start starts the member's process without waiting for readiness.
 func (m *Member) Start() error {
 	binary := cmp.Or(m.Binary, m.fleet.topology.binary, WeirBinary())
-	process, err := m.fleet.cluster.spawn(command{name: m.fleet.name + "-" + m.Name, binary: binary, args: m.args})
+	line := slices.Concat(m.fleet.topology.Placements[m.Name].Launcher, []string{binary}, m.args)
+	process, err := m.fleet.cluster.spawn(command{name: m.fleet.name + "-" + m.Name, binary: line[0], args: line[1:]})
 	if err != nil {
 		return err
 	}

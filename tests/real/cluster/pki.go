@@ -29,6 +29,7 @@ type pki struct {
 	proxies   authority
 	untrusted authority       // an untrusted CA
 	accounts  *rsa.PrivateKey // sa.key
+	addresses []net.IP        // of the servers, besides 127.0.0.1
 }
 
 type authority struct {
@@ -36,11 +37,11 @@ type authority struct {
 	key         crypto.Signer
 }
 
-func makePKI(dir string) (*pki, error) {
+func makePKI(dir string, addresses []net.IP) (*pki, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
-	p := &pki{dir: dir}
+	p := &pki{dir: dir, addresses: addresses}
 	for _, ca := range []struct {
 		file string
 		to   *authority
@@ -92,7 +93,7 @@ func certificate(name string, serial int64) *x509.Certificate {
 	}
 }
 
-// issue writes name.crt and name.key, valid for localhost, 127.0.0.1 and the apiserver's name in a cluster.
+// issue writes name.crt and name.key, valid for localhost, the servers' addresses and the apiserver's name in a cluster.
 func (p *pki) issue(root authority, name string, usage x509.ExtKeyUsage) error {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -102,7 +103,7 @@ func (p *pki) issue(root authority, name string, usage x509.ExtKeyUsage) error {
 	template.KeyUsage = x509.KeyUsageDigitalSignature
 	template.ExtKeyUsage = []x509.ExtKeyUsage{usage}
 	template.DNSNames = []string{"localhost", "kubernetes.default.svc"}
-	template.IPAddresses = []net.IP{net.IPv4(127, 0, 0, 1)}
+	template.IPAddresses = append([]net.IP{net.IPv4(127, 0, 0, 1)}, p.addresses...)
 	der, err := x509.CreateCertificate(rand.Reader, template, root.certificate, key.Public(), root.key)
 	if err != nil {
 		return err
