@@ -56,6 +56,7 @@ const (
 	releaseTest  = "^TestRelease"
 	imageTests   = "^TestImage"
 	upgradeTest  = "^TestUpgradeAndBack$"
+	slowLinkTest = "^TestLastingSlowLink$"
 	busyTest     = "^TestLoadAloneCausesNoFailOver$"
 	// replicaOutages are the outages that reach a local replica otherwise than a shard.
 	replicaOutages = "^TestOutage(Shard|ProxyMoves|Restore|FeedFailsForever|ResourceExceeds)"
@@ -124,6 +125,8 @@ var longPlans = []plan{
 	{name: "upgrade", dir: "faults", seconds: 252, only: upgradeTest, programs: []string{"kube-apiserver-older"}, needsWeir: true},
 	{name: "outages", dir: "faults/outages", seconds: 404, env: []string{noReplicas}, needsWeir: true},
 	{name: "outages-replicas", dir: "faults/outages", seconds: 144, env: []string{allReplicas}, only: replicaOutages, needsWeir: true},
+	{name: "network", dir: "network", waits: true, skip: slowLinkTest, needs: []*tool{namespaces}, needsWeir: true},
+	{name: "network-slow-link", dir: "network", waits: true, only: slowLinkTest, needs: []*tool{namespaces}, needsWeir: true},
 	{name: "twin", dir: "twin", seconds: 363, needsWeir: true},
 	{name: "fresh", dir: "fresh", seconds: 213, skip: idleTests + "|" + hitRateTests},
 	{name: "hit-rates", dir: "fresh", seconds: 54, only: hitRateTests, alone: true},

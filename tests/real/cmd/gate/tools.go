@@ -43,6 +43,10 @@ var (
 		name: "the Python client", probe: "python3 -c 'import ensurepip, sys; assert sys.version_info >= (3, 10)'", debian: "python3-venv",
 		pinned: []string{"tests/real/clients/python/install.sh"},
 	}
+	namespaces = &tool{
+		name: "network namespaces", probe: "unshare --net sh -c 'ip link add type veth && tc qdisc show && nft add table ip probe'",
+		debian: "iproute2 nftables", hint: "install iproute2 and nftables, and run as root",
+	}
 	oldestAPIServer = &tool{
 		name: "the oldest kube-apiserver", probe: `command -v "${WEIR_CONDA:-micromamba}"`,
 		hint:   "install micromamba, or export WEIR_CONDA=conda",
