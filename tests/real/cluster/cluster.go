@@ -113,6 +113,21 @@ func Start(ctx context.Context, options Options) (*Cluster, error) {
 	return c, nil
 }
 
+// WithoutControlPlane returns a cluster that has only a directory and certificates. Deploy with HasOneAddress then starts
+// weir before the caller's own server.
+func WithoutControlPlane() (*Cluster, error) {
+	dir, err := os.MkdirTemp("", "weir-real-")
+	if err != nil {
+		return nil, err
+	}
+	c := &Cluster{Dir: dir}
+	if c.pki, err = makePKI(c.file("pki"), nil); err != nil {
+		c.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
 func (c *Cluster) start(ctx context.Context) error {
 	var err error
 	if c.pki, err = makePKI(c.file("pki"), c.options.Addresses); err != nil {

@@ -67,7 +67,11 @@ const fleetDrain = 3 * time.Second
 // StartFleet starts a multi-process weir in front of the cluster's apiservers and waits until every process
 // is ready. The caller closes the fleet.
 func (c *Cluster) StartFleet(ctx context.Context, name string, topology Topology, mirrors []string) (*Fleet, error) {
-	f := &Fleet{name: name, cluster: c, topology: topology, mirrors: mirrors}
+	upstream, err := c.WriteKubeconfig(name+"-upstream", c.A.Relayed(), WeirToken)
+	if err != nil {
+		return nil, err
+	}
+	f := &Fleet{name: name, cluster: c, topology: topology, mirrors: mirrors, upstream: upstream}
 	if err := f.prepare(ctx); err != nil {
 		f.Close()
 		return nil, fmt.Errorf("%s: %w", name, err)
@@ -87,10 +91,6 @@ func (c *Cluster) StartFleet(ctx context.Context, name string, topology Topology
 
 // prepare creates the certificates, members and relays, and then the command lines that refer to them.
 func (f *Fleet) prepare(ctx context.Context) error {
-	var err error
-	if f.upstream, err = f.cluster.WriteKubeconfig(f.name+"-upstream", f.cluster.A.Relayed(), WeirToken); err != nil {
-		return err
-	}
 	certs := exec.CommandContext(ctx, WeirBinary(), "certs", "--out", f.certificate(""), "--shards", fmt.Sprint(f.topology.Shards))
 	if out, err := certs.CombinedOutput(); err != nil {
 		return fmt.Errorf("weir certs: %w\n%s", err, out)

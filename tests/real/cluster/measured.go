@@ -80,6 +80,9 @@ func (c *Cluster) ServerCertificate() (tls.Certificate, error) {
 	return tls.LoadX509KeyPair(c.pki.file("server.crt"), c.pki.file("server.key"))
 }
 
+// ServerCA returns the issuer of ServerCertificate, in PEM.
+func (c *Cluster) ServerCA() []byte { return c.pki.ca }
+
 func (w *Weir) processes() []*Process {
 	if w.Fleet == nil {
 		return []*Process{w.process}
