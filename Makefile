@@ -1,5 +1,5 @@
 # What people run. CI calls the same words.
-.PHONY: dev build image dist check test test-fast test-all test-rest test-real test-one test-long test-cluster fuzz bench bench-offload bench-waits bench-defaults bench-definitions bench-largest bench-all bench-controllers
+.PHONY: dev build image dist check test test-fast test-all test-rest test-real test-one test-long test-cluster fuzz bench bench-offload bench-waits bench-defaults bench-definitions bench-largest bench-recovery bench-all bench-controllers
 
 CARGO ?= cargo
 # Empty if the working tree differs from its commit.
@@ -73,7 +73,10 @@ bench-offload: build ## the real kube-apiserver's CPU time and requests, without
 bench-largest: build ## 150,000 pods over the chart's default shards; needs 20 GiB; updates docs/performance.md
 	$(BENCH) largest
 
-bench-all: bench bench-definitions bench-largest bench-controllers ## every benchmark, including those in Rust
+bench-recovery: build ## the CPU time of a failover and of a resumed watch, with 5,000 kubelets; updates docs/performance.md
+	$(BENCH) recovery
+
+bench-all: bench bench-definitions bench-largest bench-recovery bench-controllers ## every benchmark, including those in Rust
 	tests/with-build-cache.sh $(CARGO) test --quiet --workspace --lib decision_time -- --ignored --nocapture
 	tests/with-build-cache.sh $(CARGO) test --quiet --workspace --bin weir webhook_time -- --ignored --nocapture
 

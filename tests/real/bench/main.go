@@ -21,12 +21,13 @@ var subcommands = map[string]func(context.Context, settings) error{
 	"defaults":    runDefaults,
 	"definitions": runDefinitions,
 	"largest":     runLargest,
+	"recovery":    runRecovery,
 	noiseCommand:  runNoise,
 }
 
 func main() {
 	if len(os.Args) < 2 || subcommands[os.Args[1]] == nil {
-		fmt.Fprintln(os.Stderr, "usage: bench offload|waits|defaults|definitions|largest")
+		fmt.Fprintln(os.Stderr, "usage: bench offload|waits|defaults|definitions|largest|recovery")
 		os.Exit(2)
 	}
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

@@ -18,6 +18,7 @@
 #   VERSUS_PROFILES=DIR        receives each side's top entries from perf
 #   WEIR_FLOOR_BIN=FILE        by default the weir-floor beside WEIR_BIN
 # run.sh largest: 150,000 pods over the chart's default shards; needs 20 GiB; takes VERSUS_PROFILES and WEIR_FLOOR_BIN
+# run.sh recovery: the CPU time of a failover and of a resumed watch, with 5,000 kubelets and a generated upstream
 # run.sh definitions: the apiserver's CPU time and the events' delay for a custom resource with a large CRD
 set -euo pipefail
 cd "$(dirname "$0")/.."
