@@ -79,7 +79,7 @@ func (i *informer) verify(t *testing.T) {
 	}
 	exchanges := i.tap.Exchanges()
 	if len(exchanges) > 1 {
-		t.Errorf("%s has watched or listed again, in %d requests:\n%s\n%s", i.name, len(exchanges)-1, exchanges[0], exchanges[1])
+		t.Errorf("%s has watched or listed again; the first two of its %d requests:\n%s\n%s", i.name, len(exchanges), exchanges[0], exchanges[1])
 		return
 	}
 	if header := exchanges[0].Header; !client.FromMirror(header) {
