@@ -48,8 +48,9 @@ func (g *Group) Complete(mgr manager.Manager, b *builder.Builder, primary client
 	g.sources = append(g.sources, source)
 	g.mu.Unlock()
 	g.readyOnce.Do(func() {
-		if err := mgr.AddReadyzCheck("sharding", g.Ready); err != nil {
-			g.logger.Info("a running manager takes no readiness check; make sure that the program adds group.Ready before the start", "err", err)
+		// The error only says that the manager runs, which is no mistake.
+		if mgr.AddReadyzCheck("sharding", g.Ready) != nil {
+			g.logger.Info("a running manager takes no readiness check; make sure that the program adds group.Ready before the start")
 		}
 	})
 	return errors.Join(target.Add(built), mgr.Add(completed{source}))

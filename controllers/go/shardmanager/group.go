@@ -163,10 +163,15 @@ func (g *Group) Ready(*http.Request) error {
 //
 // Leader election stays, for work that must run once in the cluster, and also keeps the group apart from an unsharded
 // release of the program. Set RetryPeriod and LeaderElectionResourceLockInterface before this call.
+//
+// The group logs through the Logger that the options have at this call, or else through controller-runtime's.
 func (g *Group) Options(options manager.Options) manager.Options {
 	newCache := options.NewCache
 	if newCache == nil {
 		newCache = cache.New
+	}
+	if options.Logger.GetSink() != nil {
+		g.logger = options.Logger.WithName("sharding")
 	}
 	reads := options.Client.Cache
 	g.electsLeader = options.LeaderElection
@@ -232,12 +237,22 @@ func (g *Group) newInformer(whole newInformerFunc) newInformerFunc {
 		if k == nil {
 			return whole(g.withDenialLimit(lw, gvk.GroupKind()), example, resync, indexers)
 		}
-		informer := g.member.NewInformer(k.key, lw, example, resync, indexers)
+		informer := &loggingInformer{g.member.NewInformer(k.key, lw, example, resync, indexers), g.logger}
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		k.informers = append(g.running(k), informer)
 		return informer
 	}
+}
+
+// loggingInformer runs with the group's logger. The cache gives its informers a context without the manager's logger.
+type loggingInformer struct {
+	toolscache.SharedIndexInformer
+	logger klog.Logger
+}
+
+func (i *loggingInformer) RunWithContext(ctx context.Context) {
+	i.SharedIndexInformer.RunWithContext(log.IntoContext(ctx, i.logger))
 }
 
 // running returns a new slice of the kind's informers that were not removed from the cache. The caller holds the lock.

@@ -136,7 +136,8 @@ func TestCompleteRunsOnlyItsControllerWithoutALeader(t *testing.T) {
 }
 
 func TestCompleteWorksOnARunningManager(t *testing.T) {
-	r := twoPods(t, manager.Options{})
+	options, logs := withLogs()
+	r := twoPods(t, options)
 	r.start()
 	r.await("the manager", func() bool { return isClosed(r.manager.Elected()) })
 	r.complete(r.pods().Owns(secret), r.recorder("first"))
@@ -144,6 +145,9 @@ func TestCompleteWorksOnARunningManager(t *testing.T) {
 	r.awaitSeen("first", "ours")
 	r.awaitSeen("second", "ours")
 	r.must(r.group.Ready(nil))
+	if strings.Count(logs.String(), "adds group.Ready before the start\n") != 1 {
+		t.Errorf("want one reminder, without an error:\n%s", logs)
+	}
 
 	// A controller that was refused holds no other back.
 	if err := r.group.Complete(r.manager, r.pods().For(pod), pod, r.recorder("")); err == nil {
@@ -420,15 +424,34 @@ func TestOwnsIsRecognizedInEveryForm(t *testing.T) {
 	expectEqual(t, "Owns", fmt.Sprint(owns), fmt.Sprint(want))
 }
 
+func withLogs() (manager.Options, ktesting.Buffer) {
+	logger := ktesting.NewLogger(ktesting.NopTL{}, ktesting.NewConfig(ktesting.BufferLogs(true)))
+	return manager.Options{Logger: logger}, logger.GetSink().(ktesting.Underlier).GetBuffer()
+}
+
+func TestMemberAndInformersLogThroughTheManagersLogger(t *testing.T) {
+	options, logs := withLogs()
+	r := twoPods(t, options)
+	r.complete(r.pods(), r.recorder(""))
+	r.start()
+	r.awaitSeen("", "ours")
+	r.mu.Lock()
+	r.forbidden = "list pods"
+	r.mu.Unlock()
+	r.otherLeaves()
+	for _, line := range []string{"sharding: changed the table", "sharding: cannot list or watch a sharded kind"} {
+		r.await(line, func() bool { return strings.Contains(logs.String(), line) })
+	}
+}
+
 func TestControllerBuiltByHandReportsAnotherOwner(t *testing.T) {
-	r := twoPods(t, manager.Options{})
-	r.group.logger = ktesting.NewLogger(ktesting.NopTL{}, ktesting.NewConfig(ktesting.BufferLogs(true)))
+	options, logs := withLogs()
+	r := twoPods(t, options)
 	other := r.put("Pod", "other", theirs)
 	other.Controller = nil
 	r.put("Secret", "shared", ours, other)
 	r.byHand(r.pods().Owns(secret, builder.MatchEveryOwner), r.recorder(""))
 	r.start()
-	logs := r.group.logger.GetSink().(ktesting.Underlier).GetBuffer()
 	r.await("the report", func() bool { return strings.Contains(logs.String(), `child="ops/shared"`) })
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/util/wait"
+	"sigs.k8s.io/controller-runtime/pkg/log"
 	"sigs.k8s.io/controller-runtime/pkg/metrics"
 
 	"weir.dev/controllers/internal/election"
@@ -64,7 +65,7 @@ func (g *Group) runMember(ctx context.Context) error {
 	if g.election.IsUsed() {
 		ctx = election.With(ctx, g.election)
 	}
-	return g.member.Run(ctx)
+	return g.member.Run(log.IntoContext(ctx, g.logger))
 }
 
 // checkControllers fails if a sharded controller lacks one of its two parts.
