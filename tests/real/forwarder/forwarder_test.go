@@ -12,6 +12,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -25,7 +27,8 @@ type forwarder struct {
 	socket  string
 }
 
-// start runs the configuration with shorter intervals, and with a name server of the test in place of this machine's.
+// start runs the configuration with shorter intervals for weir and DNS, and with a name server of the test in place of this
+// machine's.
 func start(t *testing.T, weir *server, weirCAs []byte, apiserver string, names *nameServer) forwarder {
 	t.Helper()
 	config, err := manual.Read("deploy/chart/files/haproxy.cfg")
@@ -93,6 +96,50 @@ func (f forwarder) awaitServer(t *testing.T, wanted string) (body io.ReadCloser)
 	return body
 }
 
+// assertServer makes one attempt, since a client that retried would find a working address by chance.
+func (f forwarder) assertServer(t *testing.T, wanted ...string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
+	defer cancel()
+	if name, _, err := f.watch(ctx); !slices.Contains(wanted, name) {
+		t.Fatalf("%q responds, and not one of %q: %v", name, wanted, err)
+	}
+}
+
+func (f forwarder) awaitLog(t *testing.T, pattern string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
+	defer cancel()
+	_, err := f.process.AwaitOutput(ctx, pattern)
+	check(t, err)
+}
+
+// awaitTakenOut connects until the forwarder has taken so many of the apiserver's servers out.
+func (f forwarder) awaitTakenOut(t *testing.T, count int) {
+	t.Helper()
+	takenOut := regexp.MustCompile(`api/apiserver\d is DOWN`)
+	wait.Eventually(t, "the end of the dead addresses", wait.Timeout, func() error {
+		if _, body, err := f.watch(t.Context()); err == nil {
+			body.Close()
+		}
+		log, err := os.ReadFile(f.process.Log)
+		check(t, err)
+		if found := len(takenOut.FindAll(log, -1)); found < count {
+			return fmt.Errorf("%d of %d servers are down", found, count)
+		}
+		return nil
+	})
+}
+
+// brokenWeir fails its checks. The apiservers of a test take its port, each at an address that no other test has, so that no
+// other socket gets the place of a stopped apiserver.
+func brokenWeir(t *testing.T, identity identity) *server {
+	t.Helper()
+	weir := listen(t, "weir", "127.0.0.1:0", identity)
+	weir.behavior.Store(&behavior{identity, http.StatusServiceUnavailable})
+	return weir
+}
+
 func assertEnded(t *testing.T, watch io.Reader) {
 	t.Helper()
 	if _, err := io.ReadAll(watch); os.IsTimeout(err) {
@@ -135,9 +182,9 @@ func TestTheFallbackFollowsANameThatDidNotResolveAtTheStart(t *testing.T) {
 	f.awaitServer(t, "weir")
 
 	weir.behavior.Store(&behavior{identity, http.StatusServiceUnavailable})
-	names.address.Store(&[4]byte{127, 0, 0, 2})
+	names.set("127.0.0.2")
 	f.awaitServer(t, "first")
-	names.address.Store(&[4]byte{127, 0, 0, 3})
+	names.set("127.0.0.3")
 	f.awaitServer(t, "second")
 }
 
@@ -151,25 +198,63 @@ func TestTheFallbackUsesTheHostsFileWhateverDNSSays(t *testing.T) {
 		listen(t, "apiserver", "[::1]:"+apiserver.port(), identity)
 	}
 	weir.behavior.Store(&behavior{identity, http.StatusServiceUnavailable})
-	// Nothing listens at this address.
-	names.address.Store(&[4]byte{127, 0, 0, 4})
 	f := start(t, weir, identity.chain, "localhost:"+apiserver.port(), names)
-	awaitLog := func(pattern string) {
-		t.Helper()
-		ctx, cancel := context.WithTimeout(t.Context(), wait.Timeout)
-		defer cancel()
-		_, err := f.process.AwaitOutput(ctx, pattern)
-		check(t, err)
+	f.awaitLog(t, `api/weir is DOWN`)
+	// So far the name is only in /etc/hosts.
+	f.assertServer(t, "apiserver")
+
+	// Nothing listens at this address.
+	names.set("127.0.0.4")
+	f.awaitLog(t, `api/apiserver\d administratively READY`)
+	f.assertServer(t, "apiserver")
+
+	names.set()
+	f.awaitLog(t, `(?s)administratively READY.*api/apiserver\d [^\n]*maintenance`)
+	f.assertServer(t, "apiserver")
+}
+
+func TestTheFallbackUsesEveryAddressOfTheNameButADeadOne(t *testing.T) {
+	t.Parallel()
+	identity, names := newIdentity(t, apiserverName), newNameServer(t)
+	weir := brokenWeir(t, identity)
+	addresses := []string{"127.0.0.5", "127.0.0.6", "127.0.0.7"}
+	first := listen(t, addresses[0], addresses[0]+":"+weir.port(), identity)
+	for _, address := range addresses[1:] {
+		listen(t, address, address+":"+weir.port(), identity)
 	}
-	awaitLog(`api/apiserver .*is UP/READY`)
-	awaitLog(`api/weir is DOWN`)
-	// One attempt, since a client that retried would also find the address with the small weight by chance.
-	if name, _, err := f.watch(t.Context()); name != "apiserver" {
-		t.Errorf("with another address in DNS, %q responds: %v", name, err)
+	names.set(addresses...)
+	f := start(t, weir, identity.chain, "apiserver.test:"+weir.port(), names)
+	for _, address := range addresses {
+		f.awaitServer(t, address).Close()
 	}
-	names.address.Store(nil)
-	awaitLog(`api/apiserver is going DOWN for maintenance`)
+
+	first.stop()
+	f.awaitTakenOut(t, 1)
+	for range 40 {
+		f.assertServer(t, addresses[1:]...)
+	}
+
+	// Only a check can bring this address back, since the C library does not know the name.
+	listen(t, "restarted", first.address, identity)
+	f.awaitServer(t, "restarted")
+}
+
+func TestTheOnlyAddressNeedsNoCheckAfterARestart(t *testing.T) {
+	t.Parallel()
+	identity := newIdentity(t, apiserverName)
+	weir := brokenWeir(t, identity)
+	apiserver := listen(t, "apiserver", "127.0.0.8:"+weir.port(), identity)
+	f := start(t, weir, identity.chain, apiserver.address, newNameServer(t))
 	f.awaitServer(t, "apiserver")
+
+	apiserver.stop()
+	// All servers of the template have this address.
+	f.awaitTakenOut(t, 5)
+	if name, _, err := f.watch(t.Context()); err == nil {
+		t.Fatalf("%s responds while the apiserver is down", name)
+	}
+	listen(t, "restarted", apiserver.address, identity)
+	f.assertServer(t, "restarted")
 }
 
 func check(t *testing.T, err error) {

@@ -41,6 +41,16 @@ type behavior struct {
 type server struct {
 	address  string
 	behavior atomic.Pointer[behavior]
+	stop     func()
+}
+
+// onlyTLS hides the type of its connections, so that net/http does not answer plain HTTP with 400. A load balancer in front
+// of the apiserver need not do so.
+type onlyTLS struct{ net.Listener }
+
+func (l onlyTLS) Accept() (net.Conn, error) {
+	connection, err := l.Listener.Accept()
+	return struct{ net.Conn }{connection}, err
 }
 
 func listen(t *testing.T, name, address string, identity identity) *server {
@@ -61,8 +71,9 @@ func listen(t *testing.T, name, address string, identity identity) *server {
 		w.(http.Flusher).Flush()
 		<-r.Context().Done()
 	})}
-	go running.Serve(listener)
-	t.Cleanup(func() { running.Close() })
+	go running.Serve(onlyTLS{listener})
+	s.stop = func() { running.Close() }
+	t.Cleanup(s.stop)
 	return s
 }
 
@@ -71,11 +82,13 @@ func (s *server) port() string {
 	return port
 }
 
-// nameServer gives every name one IPv4 address. While that is nil, no name exists.
+// nameServer gives every name the same IPv4 addresses. While it has none, no name exists.
 type nameServer struct {
 	net.PacketConn
-	address atomic.Pointer[[4]byte]
+	addresses atomic.Pointer[[]string]
 }
+
+func (s *nameServer) set(addresses ...string) { s.addresses.Store(&addresses) }
 
 func newNameServer(t *testing.T) *nameServer {
 	t.Helper()
@@ -83,6 +96,7 @@ func newNameServer(t *testing.T) *nameServer {
 	check(t, err)
 	t.Cleanup(func() { connection.Close() })
 	s := &nameServer{PacketConn: connection}
+	s.set()
 	go func() {
 		query := make([]byte, 512)
 		for {
@@ -104,11 +118,15 @@ func (s *nameServer) respond(query []byte) []byte {
 	question := query[headerLength : nameEnd+4]
 	var code, answers byte
 	var answer []byte
-	if address := s.address.Load(); address == nil {
+	if addresses := *s.addresses.Load(); len(addresses) == 0 {
 		code = nameError
 	} else if query[nameEnd+1] == typeA {
-		// A pointer to the question's name, the type, the class IN, a TTL of 0, and the length of the address.
-		answers, answer = 1, append([]byte{0xc0, headerLength, 0, typeA, 0, 1, 0, 0, 0, 0, 0, 4}, address[:]...)
+		answers = byte(len(addresses))
+		for _, address := range addresses {
+			// A pointer to the question's name, the type, the class IN, a TTL of 0, and the length of the address.
+			answer = append(answer, 0xc0, headerLength, 0, typeA, 0, 1, 0, 0, 0, 0, 0, 4)
+			answer = append(answer, net.ParseIP(address).To4()...)
+		}
 	}
 	header := []byte{query[0], query[1], 0x81, 0x80 | code, 0, 1, 0, answers, 0, 0, 0, 0}
 	return append(append(header, question...), answer...)
