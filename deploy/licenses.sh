@@ -5,6 +5,8 @@ set -euo pipefail
 out=$(realpath -m "${1:?usage: deploy/licenses.sh DIRECTORY}")
 cd "$(dirname "$0")/.."
 mkdir -p "$out"
+# Vulnerability scanners find the crates' versions by this file's name, in the archive and in both images.
+cp Cargo.lock "$out"
 cargo tree --locked --package weir-cli --edges normal,no-proc-macro --prefix none --format '{p} {l}' --color never |
   grep -v '^weir-' | sed 's/ (\*)$//' | LC_ALL=C sort -u > "$out/INDEX"
 while read -r crate version _; do

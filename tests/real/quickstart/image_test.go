@@ -85,7 +85,9 @@ func (h *home) unpack(archive string) (imageConfig, string) {
 	return config, files
 }
 
-var licenseFiles = []string{"LICENSE", "licenses/INDEX", "licenses/tokio-1*/LICENSE", "licenses/tikv-jemalloc-sys-*/jemalloc/COPYING"}
+var licenseFiles = []string{
+	"LICENSE", "licenses/INDEX", "licenses/Cargo.lock", "licenses/tokio-1*/LICENSE", "licenses/tikv-jemalloc-sys-*/jemalloc/COPYING",
+}
 
 func (h *home) assertFiles(dir string, patterns ...string) {
 	h.t.Helper()
