@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 use weir_core::message::{InterestEvent, LogRequest, ShardReadError};
 use weir_core::statement::Statement;
@@ -25,10 +24,16 @@ pub async fn read_log(
     let request = request.clone();
     // The scan needs its own task: a response is not polled while its client does not read, and would keep the
     // permit from all others.
-    let scan = Handle::current().spawn(async move {
+    #[expect(clippy::disallowed_methods, reason = "the task ends with this call, which passes on its panic")]
+    let scan = tokio::spawn(async move {
         let _permit = cell.long_scans.acquire().await;
         tokio::task::yield_now().await;
         cell.shard.read().store().log_chunk(&request, max_bytes)
     });
-    AbortOnDropHandle::new(scan).await.unwrap_or(Err(ShardReadError::Empty))
+    match AbortOnDropHandle::new(scan).await {
+        Ok(chunk) => chunk,
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        // The runtime is shutting down.
+        Err(_) => Err(ShardReadError::Empty),
+    }
 }
