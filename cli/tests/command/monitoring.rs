@@ -318,7 +318,7 @@ async fn a_proxy_and_a_shard_node_report_their_own_parts() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_proxy_that_cannot_start_shows_the_missing_shard() {
     let cluster = Cluster::start("missing-shard").await;
-    let node = weir_daemon::internal::closed_port().unwrap();
+    let node = weir_daemon::internal::closed_port().unwrap().to_string();
     let flags = [
         "--kubeconfig",
         &cluster.kubeconfig(),
