@@ -2,7 +2,7 @@
 //! other nodes. Killing a node drops all its tasks and connections, as for a process. Hanging a node blocks
 //! its only thread, so only the kernel responds.
 //!
-//! Each fleet has its own loopback address, so no other test can take the port of a stopped node.
+//! On Linux each fleet has its own loopback address, so no other test can take the port of a stopped node.
 //!
 //! The proxy has no local replicas unless the test asks for them. With `WEIR_LOCAL_REPLICAS=all`, every test that
 //! does not say otherwise starts with a replica of each configured mirror.
@@ -137,7 +137,8 @@ impl Fleet {
         lifecycle: &Lifecycle,
     ) -> (Self, Backing) {
         let shards = settings.shards.min(MAX_SHARDS);
-        let own = IpAddr::V4(Ipv4Addr::from_bits(rand::random_range(0x7f01_0001..0x7fff_fffe)));
+        let random = Ipv4Addr::from_bits(rand::random_range(0x7f01_0001..0x7fff_fffe));
+        let own = IpAddr::V4(if cfg!(target_os = "linux") { random } else { Ipv4Addr::LOCALHOST });
         let certificates = Certificates::new(shards, settings.fleet.replica_role);
         let bind_node = |index: usize| bind(SocketAddr::new(own, 0), certificates.of_shard(index % shards));
         let bound: Vec<_> = (0..shards * REPLICAS).map(bind_node).collect();
