@@ -94,6 +94,7 @@ var gatePlans = []plan{
 	{name: "forwarder", dir: "forwarder", waits: true, needs: []*tool{haproxy}},
 
 	{name: "released-api", seconds: 60, command: []string{"tests/released_api.py"}, needs: []*tool{git, python}},
+	{name: "ruff", command: []string{"tests/ruff.sh"}, needs: []*tool{python}},
 	{name: docTests, rust: docTests, seconds: 15},
 	{name: simulated, rust: simulated, seconds: 130, skip: nodeTests},
 	{name: "rust/tests/nodes", rust: simulated, seconds: 60, threads: fleetThreads, only: nodeTests},
