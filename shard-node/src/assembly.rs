@@ -17,6 +17,7 @@ use crate::feed_registry::RunningFeed;
 use crate::feed_registry::starting::DiscoveryError;
 use crate::follower::local;
 use crate::memory::Footprint;
+use crate::memory::rings::CountedRing;
 use crate::shard::cell::ShardCell;
 
 /// The stores and tasks of one mirror in this process. The tasks stop together.
@@ -83,10 +84,12 @@ impl Assembly {
     pub fn footprint(&self) -> Footprint {
         let mut footprint = Footprint::new(self.id.clone());
         self.cells.iter().for_each(|cell| footprint.add_shard(cell));
+        let Some(feed) = &self.own_feed else { return footprint };
+        footprint.set_ring(CountedRing::private(feed));
         // The feed's ring shares the objects of finished pages with the stores.
-        footprint.add_loading(self.own_feed.as_ref().map_or(0, |feed| feed.unfinished_page_bytes()));
+        footprint.add_loading(feed.unfinished_page_bytes());
         let slots = self.cells.iter().map(|cell| cell.slots().len()).sum();
-        footprint.set_expected(self.own_feed.as_ref().map_or(0, |feed| feed.expected_list_bytes(slots)));
+        footprint.set_expected(feed.expected_list_bytes(slots));
         footprint
     }
 }

@@ -1,10 +1,10 @@
 //! Enforces the memory limit of a process. Above the limit, memory is freed in this order:
 //!
-//! 1. cached responses;
+//! 1. statements in the feeds' rings that all subscribers have read, and then cached responses;
 //! 2. events older than 75 s, the oldest of all mirrors first;
 //! 3. unused mirrors;
 //! 4. mirrors that are loading a list, and have no room beside those in greater demand;
-//! 5. younger events;
+//! 5. younger events, and then the statements that slow subscribers have not read;
 //! 6. loaded mirrors that have no such room.
 //!
 //! The mirrors of steps 4 and 6 are abandoned: their reads pass through until a backoff has ended. If that is not enough,
@@ -17,6 +17,7 @@ pub(crate) mod demand;
 pub(crate) mod footprint;
 pub(crate) mod metrics;
 mod ranking;
+pub(crate) mod rings;
 #[cfg(test)]
 mod tests;
 
@@ -35,6 +36,7 @@ pub use self::abandoned::AbandonedMirrors;
 pub use self::footprint::Footprint;
 pub use self::metrics::MemoryMetrics;
 use self::ranking::Ranking;
+use self::rings::CountedRing;
 use crate::list_growth::LIST_GROWTH;
 use crate::shard::cell::ShardCell;
 use crate::store::{StoreStats, TREE_BYTES};
@@ -79,20 +81,24 @@ pub trait MemoryHolder {
 /// A way to free memory, in the order in which they are tried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ReclaimStep {
+    ReadStatements,
     CachedResponses,
     Windows,
     IdleMirrors,
     LoadingMirrors,
     YoungWindows,
+    OverdueStatements,
     LoadedMirrors,
 }
 
-const RECLAIM_STEPS: [ReclaimStep; 6] = [
+const RECLAIM_STEPS: [ReclaimStep; 8] = [
+    ReclaimStep::ReadStatements,
     ReclaimStep::CachedResponses,
     ReclaimStep::Windows,
     ReclaimStep::IdleMirrors,
     ReclaimStep::LoadingMirrors,
     ReclaimStep::YoungWindows,
+    ReclaimStep::OverdueStatements,
     ReclaimStep::LoadedMirrors,
 ];
 
@@ -151,10 +157,14 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
     pub fn check(&self) {
         let cells = self.holder.cells();
         let stored = cells.iter().map(|cell| cell.stats().accounted()).sum::<usize>();
-        let accounted = stored + self.loading_bytes() + self.holder.other_bytes();
+        let accounted = stored + self.ring_bytes() + self.loading_bytes() + self.holder.other_bytes();
         self.metrics.accounted.set(i64::try_from(accounted).unwrap_or(i64::MAX));
         let mut excess = accounted.saturating_sub(self.limit);
         for step in RECLAIM_STEPS {
+            if step == ReclaimStep::LoadedMirrors && excess > 0 {
+                // The rest of the rings is being delivered, and will be free in seconds. That is no reason to end a mirror.
+                excess = excess.saturating_sub(self.ring_bytes());
+            }
             if excess == 0 {
                 break;
             }
@@ -162,7 +172,7 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
             excess = excess.saturating_sub(freed);
             if freed > 0 {
                 warn!(?step, freed, accounted, limit = self.limit, "memory limit reached, freed memory");
-                self.metrics.reclaims(step).inc();
+                self.metrics.record_reclaim(step);
             }
         }
         if excess > 0 {
@@ -174,11 +184,13 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
 
     fn reclaim(&self, step: ReclaimStep, cells: &[Arc<ShardCell>], wanted: usize) -> usize {
         match step {
+            ReclaimStep::ReadStatements => self.shed_rings(CountedRing::drop_read, wanted),
             ReclaimStep::CachedResponses => self.drop_responses(wanted),
             ReclaimStep::Windows => self.trim_windows(cells, &TRIM_AGES, wanted),
             ReclaimStep::IdleMirrors => self.holder.end_idle(wanted),
             ReclaimStep::LoadingMirrors => self.abandon(|mirror| mirror.loading > 0, wanted),
             ReclaimStep::YoungWindows => self.trim_windows(cells, &YOUNG_TRIM_AGES, wanted),
+            ReclaimStep::OverdueStatements => self.shed_rings(CountedRing::drop_overdue, wanted),
             ReclaimStep::LoadedMirrors => self.abandon(|_| true, wanted),
         }
     }
@@ -192,6 +204,18 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
             }
         }
         freed
+    }
+
+    fn rings(&self) -> impl Iterator<Item = CountedRing> {
+        self.holder.footprints().into_iter().filter_map(|mirror| mirror.ring)
+    }
+
+    fn ring_bytes(&self) -> usize {
+        self.rings().map(|ring| ring.bytes()).sum()
+    }
+
+    fn shed_rings(&self, shed: fn(&CountedRing, usize) -> usize, wanted: usize) -> usize {
+        self.rings().fold(0, |freed, ring| freed + shed(&ring, wanted.saturating_sub(freed)))
     }
 
     fn loading_bytes(&self) -> usize {

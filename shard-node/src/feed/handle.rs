@@ -302,7 +302,7 @@ impl FeedHandle {
     // --- the reflector
 
     /// Modifies the ring and wakes the subscribers, and the reflector if there is new demand.
-    pub(super) fn update_ring<T>(&self, update: impl FnOnce(&mut Ring) -> T) -> T {
+    pub(crate) fn update_ring<T>(&self, update: impl FnOnce(&mut Ring) -> T) -> T {
         let mut ring = self.ring.lock();
         let result = update(&mut ring);
         let has_new_demand = ring.take_new_demand();
@@ -315,7 +315,7 @@ impl FeedHandle {
     }
 
     /// Reads the ring under its lock.
-    pub(super) fn with_ring<T>(&self, read: impl FnOnce(&Ring) -> T) -> T {
+    pub(crate) fn with_ring<T>(&self, read: impl FnOnce(&Ring) -> T) -> T {
         read(&self.ring.lock())
     }
 

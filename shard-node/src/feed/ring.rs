@@ -13,6 +13,7 @@ mod demand;
 mod lists;
 mod log;
 mod release;
+mod retention;
 mod subscriber;
 
 use std::collections::BTreeMap;
@@ -29,6 +30,7 @@ use lists::ListBuffer;
 use log::Log;
 pub use release::ReleasePrerequisite;
 use release::ReleaseState;
+pub(crate) use retention::Retention;
 pub use subscriber::{ResumePosition, SubscriberId};
 use subscriber::{Stage, Subscriber};
 
@@ -135,7 +137,7 @@ impl Ring {
     /// Appends a statement of the main watch. A full ring evicts its oldest statements, even unread ones.
     pub fn push(&mut self, statement: Statement<Change>) {
         self.begin(statement.to());
-        self.log.push(statement);
+        self.log.push(statement, self.now);
     }
 
     /// Switches to a new history and discards all content, after a rollback that the feed or a subscriber
@@ -188,7 +190,7 @@ impl Ring {
     /// readers.
     pub fn push_backfill(&mut self, statement: Statement<Change>) -> bool {
         self.backfill_position = self.backfill_position.max(Some(statement.to()));
-        self.backfill.push(statement);
+        self.backfill.push(statement, self.now);
         let is_done = self.backfill_position >= self.position || self.backfill_readers().next().is_none();
         self.backfill_position.take_if(|_| is_done);
         is_done
@@ -276,6 +278,7 @@ impl Ring {
             }
         }
         self.log.shrink(read);
+        self.shed(Retention::USUAL, usize::MAX);
         self.backfill.drop_up_to(backfilled);
     }
 }

@@ -7,6 +7,7 @@ use weir_core::MirrorId;
 
 use super::Host;
 use crate::memory::footprint::with_demand;
+use crate::memory::rings::CountedRing;
 use crate::memory::{Footprint, MemoryHolder};
 use crate::shard::cell::ShardCell;
 
@@ -39,10 +40,14 @@ impl MemoryHolder for Host {
                 .or_insert(Footprint::new(entry.id.clone()))
                 .add_shard(&entry.cell);
         }
-        // A feed lists for all shards, so it can exceed the limit before this node's own shard does.
-        for feed in self.feeds.all().iter().filter(|feed| feed.handle.list_bytes() > 0) {
+        for feed in self.feeds.all() {
             let id = &feed.spec.id;
             let footprint = footprints.entry(id.clone()).or_insert_with(|| Footprint::new(id.clone()));
+            footprint.set_ring(CountedRing::shared(&feed.handle));
+            if feed.handle.list_bytes() == 0 {
+                continue;
+            }
+            // A feed lists for all shards, so it can exceed the limit before this node's own shard does.
             footprint.add_loading(feed.handle.list_bytes());
             let slots = self.mirrors.get(id).map_or(0, |entry| entry.cell.slots().len());
             footprint.set_expected(feed.handle.expected_list_bytes(slots));

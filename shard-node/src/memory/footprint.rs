@@ -3,6 +3,7 @@
 use weir_core::MirrorId;
 use weir_proto::internal::Demand;
 
+use super::rings::CountedRing;
 use crate::policy::ProcessPolicy;
 use crate::shard::cell::ShardCell;
 
@@ -17,6 +18,7 @@ pub struct Footprint {
     /// An estimate of the bytes that the list will need, or 0.
     pub(super) expected: usize,
     pub(super) demand: Demand,
+    pub(super) ring: Option<CountedRing>,
 }
 
 /// Adds the demand by which a mirror is ranked.
@@ -28,7 +30,7 @@ pub fn with_demand(footprint: Footprint, mut demand: Demand, policy: &ProcessPol
 impl Footprint {
     /// An empty footprint.
     pub fn new(id: MirrorId) -> Self {
-        Self { id, stored: 0, loading: 0, expected: 0, demand: Demand::default() }
+        Self { id, stored: 0, loading: 0, expected: 0, demand: Demand::default(), ring: None }
     }
 
     /// Adds one of the mirror's shards.
@@ -40,6 +42,11 @@ impl Footprint {
     /// Adds bytes of a list that have not reached a shard yet.
     pub fn add_loading(&mut self, bytes: usize) {
         self.loading += bytes;
+    }
+
+    /// Sets the ring of the mirror's feed. It counts against the limit, but does not affect the mirror's rank.
+    pub(crate) fn set_ring(&mut self, ring: CountedRing) {
+        self.ring = Some(ring);
     }
 
     /// Sets the estimate for the list that is being read.

@@ -41,14 +41,17 @@ impl MemoryMetrics {
         registry.register("memory_watches_refused", help, self.watches.clone());
     }
 
-    pub(super) fn reclaims(&self, step: ReclaimStep) -> &Counter {
-        match step {
+    pub(super) fn record_reclaim(&self, step: ReclaimStep) {
+        let counter = match step {
+            // Only a backfill makes this noticeable, and the feed counts those.
+            ReclaimStep::ReadStatements | ReclaimStep::OverdueStatements => return,
             ReclaimStep::CachedResponses => &self.responses,
             ReclaimStep::Windows => &self.windows,
             ReclaimStep::IdleMirrors => &self.idle_mirrors,
             ReclaimStep::YoungWindows => &self.young_windows,
             ReclaimStep::LoadingMirrors | ReclaimStep::LoadedMirrors => &self.abandoned,
-        }
+        };
+        counter.inc();
     }
 
     pub(super) fn rejections(&self, class: RequestClass) -> &Counter {

@@ -74,6 +74,7 @@ mod tests {
             stored,
             loading: 0,
             expected: 0,
+            ring: None,
             demand: Demand { readers, is_essential: false },
         }
     }

@@ -1,5 +1,7 @@
 //! Tests of the order in which memory is freed, with real shards and paused time.
 
+mod rings;
+
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;

@@ -4,6 +4,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use weir_core::ResourceVersion;
 use weir_core::message::{Change, FeedMessage};
@@ -23,6 +24,8 @@ pub(super) struct LogEntry {
     pub(super) message: Arc<FeedMessage>,
     after: ResourceVersion,
     pub(super) to: ResourceVersion,
+    /// The ring's time when the statement arrived.
+    pub(super) pushed_at: Duration,
     bytes: usize,
 }
 
@@ -33,7 +36,7 @@ impl Log {
 
     /// Appends a statement and evicts the oldest above the byte bound. Ignores one that does not advance the
     /// end.
-    pub(super) fn push(&mut self, statement: Statement<Change>) {
+    pub(super) fn push(&mut self, statement: Statement<Change>, now: Duration) {
         let after = statement.after();
         let to = statement.to();
         if self.entries.back().map_or(after, |last| last.to) >= to {
@@ -42,7 +45,7 @@ impl Log {
         let message = FeedMessage::Statement(statement);
         let bytes = super::bytes_of(&message);
         self.bytes += bytes;
-        self.entries.push_back(LogEntry { message: Arc::new(message), after, to, bytes });
+        self.entries.push_back(LogEntry { message: Arc::new(message), after, to, pushed_at: now, bytes });
         while self.bytes > self.max_bytes && self.entries.len() > 1 {
             self.pop();
         }
@@ -76,9 +79,20 @@ impl Log {
 
     /// Drops the statements that end at or before `position`.
     pub(super) fn drop_up_to(&mut self, position: ResourceVersion) {
-        while self.entries.front().is_some_and(|entry| entry.to <= position) {
+        self.drop_while(usize::MAX, |entry| entry.to <= position);
+    }
+
+    /// Drops the oldest statements while `may_drop` accepts them, until `wanted` bytes are freed. Returns the bytes
+    /// freed.
+    pub(super) fn drop_while(&mut self, wanted: usize, may_drop: impl Fn(&LogEntry) -> bool) -> usize {
+        let before = self.bytes;
+        while before - self.bytes < wanted && self.entries.front().is_some_and(&may_drop) {
             self.pop();
         }
+        if self.entries.capacity() > 4 * self.entries.len() + 64 {
+            self.entries.shrink_to(2 * self.entries.len());
+        }
+        before - self.bytes
     }
 
     /// Like `drop_up_to`, but keeps up to half of the capacity for later subscribers.
@@ -93,7 +107,6 @@ impl Log {
         self.bytes = 0;
     }
 
-    #[cfg(test)]
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }

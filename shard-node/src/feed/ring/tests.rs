@@ -4,6 +4,7 @@ mod lists;
 mod model;
 mod passive;
 mod releases;
+mod retention;
 
 use weir_core::SourceId;
 use weir_core::release::{ContentRelease, MirrorDigest, Release, ReleaseAnnouncement};
