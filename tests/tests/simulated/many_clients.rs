@@ -18,6 +18,8 @@ async fn concurrent_consistent_lists_share_probes_and_see_their_own_writes() {
     let world = World::with(95, Settings::allow_slow_herds).await;
     let (maps, mark) = (world.collection("configmaps"), world.mark());
     world.wait_for_sync(&maps).await;
+    // Connect first. Otherwise every caller of the first round dials.
+    world.client.get("/version").await;
     for round in 0..ROUNDS {
         let keys =
             (0..CALLERS).map(|caller| (format!("team-{}", caller % 3), format!("mount-{round}-{caller}")));
