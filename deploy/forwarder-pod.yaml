@@ -21,7 +21,7 @@ spec:
       type: RuntimeDefault
   containers:
     - name: haproxy
-      image: haproxy:3.4
+      image: docker.io/library/haproxy:3.4
       imagePullPolicy: IfNotPresent
       command: [haproxy, -db, -f, /etc/weir-forwarder/haproxy.cfg]
       env:

@@ -102,8 +102,8 @@ routing:
 forwarder:
   # Also preloads the resources that kube-proxy reads. A first installation, or `helm template`, needs service.clusterIP.
   enabled: false
-  # Any image with `haproxy` 2.6 or later on its PATH. Put your registry in front of this name.
-  image: haproxy:3.4
+  # Any image with `haproxy` 2.6 or later on its PATH. The guide has the command that copies this image to your registry.
+  image: docker.io/library/haproxy:3.4
   # Names of Secrets in kube-system.
   pullSecrets: []
   # The fallback, as https://HOST:PORT. The default is the server in the ConfigMap kube-system/kube-proxy.

@@ -131,6 +131,13 @@ spec:
         kubernetes.io/os: linux
       tolerations:
         - operator: Exists
+      # Fargate runs no DaemonSets. A pod for such a node would stay pending, and hold up every rollout.
+      affinity:
+        nodeAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            nodeSelectorTerms:
+              - matchExpressions:
+                  - {key: eks.amazonaws.com/compute-type, operator: NotIn, values: [fargate]}
       {{- with $values.pullSecrets }}
       imagePullSecrets:
         {{- range . }}
@@ -145,7 +152,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: haproxy
-          image: {{ $values.image | default "haproxy:3.4" | quote }}
+          image: {{ $values.image | default "docker.io/library/haproxy:3.4" | quote }}
           imagePullPolicy: IfNotPresent
           command: [haproxy, -db, -f, /etc/weir-forwarder/haproxy.cfg]
           env:

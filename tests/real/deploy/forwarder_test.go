@@ -20,6 +20,7 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/tools/clientcmd"
+	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
 	"weir.dev/tests/real/manual"
 	"weir.dev/tests/real/pods"
@@ -73,6 +74,20 @@ func TestTheForwarderGetsItsAddresses(t *testing.T) {
 		env := variables(forwarderPod(t, render(t, namespace, withForwarder, "--set", set)).Spec)
 		if got := env["WEIR"] + " " + env["APISERVER"]; got != wanted {
 			t.Errorf("%s gives %s, not %s", set, got, wanted)
+		}
+	}
+}
+
+func TestTheForwarderRunsOnEveryLinuxNodeButFargate(t *testing.T) {
+	t.Parallel()
+	affinity := nodeaffinity.GetRequiredNodeAffinity(&corev1.Pod{Spec: forwarderPod(t, render(t, namespace, withForwarder)).Spec})
+	for computeType, wanted := range map[string]bool{"": true, "hybrid": true, "fargate": false} {
+		node := corev1.Node{ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{corev1.LabelOSStable: "linux"}}}
+		if computeType != "" {
+			node.Labels["eks.amazonaws.com/compute-type"] = computeType
+		}
+		if got := must(affinity.Match(&node))(t); got != wanted {
+			t.Errorf("a node with the labels %v gets a forwarder: %t", node.Labels, got)
 		}
 	}
 }

@@ -15,15 +15,18 @@ import (
 	"weir.dev/tests/real/manual"
 )
 
-// loadHAProxy gives Debian's HAProxy the name of the chart's default image, which it returns.
+// loadHAProxy gives Debian's HAProxy the name of the chart's default image, and that of the guide's copy, which it returns.
 func loadHAProxy(t *testing.T) string {
 	t.Helper()
 	text, err := manual.Read("deploy/chart/values.yaml")
 	check(t, err)
 	var values struct{ Forwarder struct{ Image string } }
 	check(t, yaml.Unmarshal([]byte(text), &values))
-	image{name: values.Forwarder.Image, program: lookPath(t, "haproxy"), as: "haproxy"}.load(t)
-	return values.Forwarder.Image
+	copied := registry + "/" + filepath.Base(values.Forwarder.Image)
+	for _, name := range []string{values.Forwarder.Image, copied} {
+		image{name: name, program: lookPath(t, "haproxy"), as: "haproxy"}.load(t)
+	}
+	return copied
 }
 
 func lookPath(t *testing.T, program string) string {
