@@ -109,6 +109,27 @@ func TestMistakesInValuesAreExplained(t *testing.T) {
 	}
 }
 
+func TestTheExampleValuesRender(t *testing.T) {
+	// `helm install` reads these from the cluster.
+	const fromCluster = "--set=forwarder.apiserver=https://api.weir.test," + someClusterCA
+	for name, example := range map[string]struct {
+		args []string
+		// wanted are parts of the manifests that the default values do not give.
+		wanted []string
+	}{
+		"managed": {wanted: []string{"--preload=pods:protobuf", "cert-manager.io"}},
+		"kubeadm": {args: []string{fromCluster}, wanted: []string{"--client-ca-file=", "--upstream-authorizers=Node,RBAC", "kind: DaemonSet"}},
+		"sharded": {wanted: []string{"--shards=4", "--drain=120s", "kind: PrometheusRule"}},
+	} {
+		m := render(t, namespace, append(example.args, "--values", inCheckout(t, "deploy/examples/"+name+".yaml"))...)
+		for _, part := range example.wanted {
+			if !strings.Contains(m.text, part) {
+				t.Errorf("%s.yaml gives no %q", name, part)
+			}
+		}
+	}
+}
+
 func TestAGroupOfCustomResourcesIsGranted(t *testing.T) {
 	m := render(t, namespace, "--set=onDemand.extraResources={*.cilium.io,*.gateway.networking.k8s.io}")
 	var whole []string

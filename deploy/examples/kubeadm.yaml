@@ -1,0 +1,43 @@
+# A kubeadm cluster whose kubelets and kube-proxy read from weir.
+# These values move no node. For that, follow docs/guides/kube-proxy.md and docs/guides/kubelets.md.
+
+image:
+  repository: registry.example.com/weir
+  tag: local
+
+serve:
+  memory: 4Gi
+
+# Kubelets have client certificates. Create this Secret in weir's namespace first, from these files of /etc/kubernetes/pki:
+#   client-ca.crt  ca.crt
+#   tls.crt        front-proxy-client.crt
+#   tls.key        front-proxy-client.key
+clientCertificates:
+  secretName: weir-front-proxy
+
+# That key can act as any user, so keep it on the nodes that have it anyway. They need room for weir's memory.
+pods:
+  nodeSelector:
+    node-role.kubernetes.io/control-plane: ""
+  tolerations:
+    - {key: node-role.kubernetes.io/control-plane, operator: Exists, effect: NoSchedule}
+
+# Kubelets read protobuf. The forwarder adds what kube-proxy reads.
+# Before you add secrets:protobuf, read "Mirrored Secrets" in docs/design/security.md.
+preload:
+  - pods:protobuf
+  - configmaps:protobuf
+
+localAuthorization:
+  # kubeadm's default, which weir cannot see by itself before Kubernetes 1.36. Remove it if you have changed the authorizers.
+  authorizers: Node,RBAC
+
+service:
+  # The forwarders need weir's address at the first installation. Choose a free one of the Service range, here 10.96.0.0/12.
+  clusterIP: 10.96.0.20
+
+# The chart reads the apiserver's address and the cluster's CA from kubeadm's ConfigMaps.
+forwarder:
+  enabled: true
+  # Your copy of the image.
+  image: registry.example.com/haproxy:3.4
