@@ -58,6 +58,7 @@ func TestSingleReleaseServes(t *testing.T) {
 	r.assertRoutedPodReads(t, "preferred")
 	r.assertRoutedPodReads(t, "required")
 	r.assertLabelsSelect(t)
+	r.assertTheGuideShowsTheChange(t)
 	r.assertFallbackWritten(t)
 	r.assertFallbackPinned(t)
 	r.assertBundleKept(t)

@@ -9,6 +9,8 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -20,6 +22,7 @@ import (
 
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/manual"
 	"weir.dev/tests/real/pods"
 	"weir.dev/tests/real/roles"
 	"weir.dev/tests/real/wait"
@@ -189,6 +192,32 @@ func (r router) assertLabelsSelect(t *testing.T) {
 	pod, warnings := r.admit(t, "preferred", pod, "?dryRun=All")
 	if pod.Annotations["weir.dev/not-routed"] == "" || len(warnings) != 1 || len(pod.Spec.HostAliases) > 0 {
 		t.Errorf("a pod with hostNetwork got the warnings %q and became %v", warnings, pod)
+	}
+}
+
+// assertTheGuideShowsTheChange routes the guide's first pod, and compares the result with its second.
+func (r router) assertTheGuideShowsTheChange(t *testing.T) {
+	t.Helper()
+	page := strings.NewReplacer(
+		"10.96.41.7", r.service(t, r.server.Namespace, "weir-preferred").Spec.ClusterIP,
+		"10.96.0.1", r.service(t, "default", "kubernetes").Spec.ClusterIP,
+	).Replace(must(manual.Read("docs/guides/pods.md"))(t))
+	blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(page, -1)
+	if len(blocks) != 2 {
+		t.Fatalf("the guide has %d blocks of YAML, want a pod before and after routing", len(blocks))
+	}
+	admit := func(value, text string) (pod corev1.Pod) {
+		if err := yaml.UnmarshalStrict([]byte(text), &pod); err != nil {
+			t.Fatal(err)
+		}
+		pod, _ = r.admit(t, value, pod, "?dryRun=All")
+		return pod
+	}
+	routed := admit("preferred", blocks[0][1])
+	// Without the label, the pod only gets the apiserver's defaults.
+	shown := admit("none", strings.Replace(blocks[1][1], "CERTIFICATES", fmt.Sprintf("%q", routed.Annotations["weir.dev/ca-bundle"]), 1))
+	if !reflect.DeepEqual(routed.Spec, shown.Spec) || !reflect.DeepEqual(routed.Annotations, shown.Annotations) {
+		t.Errorf("the guide shows\n%s\nbut the pod becomes\n%s", must(yaml.Marshal(shown))(t), must(yaml.Marshal(routed))(t))
 	}
 }
 
