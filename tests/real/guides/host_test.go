@@ -44,6 +44,7 @@ func assertShowsResponse(t *testing.T, page, response string) {
 func TestTheGuidesOutsideTheCluster(t *testing.T) {
 	r := newReader(t, hostPages)
 	followTheTrial(t, r)
+	followTroubleshooting(t, r)
 	followAudit(t, r)
 	followRunningForOthers(t, r)
 	followTicks(t, r)
@@ -72,6 +73,29 @@ func followTheTrial(t *testing.T, r *reader) {
 	if upper.ShardInfo == nil || !slices.EqualFunc(upper.Items, wanted, func(a, b corev1.Pod) bool { return a.UID == b.UID }) {
 		t.Errorf("the upper half has %d pods, not %d, and the shardInfo %v", len(upper.Items), len(wanted), upper.ShardInfo)
 	}
+}
+
+// followTroubleshooting compares the page's `text` blocks with the output of its commands.
+func followTroubleshooting(t *testing.T, r *reader) {
+	shown := regexp.MustCompile("(?s)```text\n(.*?)```").FindAllStringSubmatch(readPage(t, trouble), -1)
+	if len(shown) != 3 {
+		t.Fatalf("%s shows %d outputs, want 3", trouble, len(shown))
+	}
+	// A new process, so that `weir status` counts only this page's requests.
+	r.run(inFront, "--write-kubeconfig")
+	assertContains(t, r.run(trouble, "get --raw"), shown[0][1])
+	wait.Eventually(t, "the page's section in `weir status`", patience, func() error {
+		if out := r.run(trouble, "weir status"); !strings.Contains(out, shown[1][1]) {
+			return fmt.Errorf("it prints\n%s", out)
+		}
+		return nil
+	})
+	r.run(trouble, "weir serve")
+	assertFromMirror(t, "configmaps", func() string {
+		out := r.run(trouble, "get --raw")
+		assertContains(t, out, shown[2][1])
+		return out
+	})
 }
 
 func followAudit(t *testing.T, r *reader) {

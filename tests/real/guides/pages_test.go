@@ -28,12 +28,13 @@ const (
 	pointingPods   = "docs/guides/pods.md"
 	runbook        = "docs/guides/runbook.md"
 	shardedWatches = "docs/guides/sharded-watches.md"
+	trouble        = "docs/guides/troubleshooting.md"
 )
 
 // The pages of each test, which fails if it leaves out an unmarked block.
 var (
 	readmePages = []string{readme}
-	hostPages   = []string{inFront, monitoring, doctor, shardedWatches, authentication, deploying, kubelets}
+	hostPages   = []string{inFront, monitoring, doctor, shardedWatches, trouble, authentication, deploying, kubelets}
 	benchPages  = []string{benchmarking}
 	chartPages  = []string{install, pointingPods, directClients, runbook}
 )
