@@ -58,7 +58,7 @@ const CRATES: [(&str, &[&str]); 11] = [
 ];
 
 /// The synchronous types: messages and a time in, messages out.
-const SYNCHRONOUS: [&str; 17] = [
+const SYNCHRONOUS: [&str; 18] = [
     "core/src",
     "shard-node/src/store.rs",
     "shard-node/src/store",
@@ -67,13 +67,14 @@ const SYNCHRONOUS: [&str; 17] = [
     "shard-node/src/feed/ring.rs",
     "shard-node/src/feed/ring",
     "shard-node/src/feed/plan.rs",
+    "shard-node/src/follower/rule.rs",
     "shard-node/src/liveness/rule.rs",
     "shard-node/src/peers/liveness.rs",
     "proxy/src/merge.rs",
     "proxy/src/merge",
     "proxy/src/hub.rs",
-    "proxy/src/hub/lag.rs",
-    "proxy/src/peers/liveness.rs",
+    "proxy/src/replica_rule/lag.rs",
+    "proxy/src/replica_rule/silence.rs",
     "proxy/src/peers/names.rs",
     "proxy/src/peers/names/set.rs",
 ];
