@@ -1,7 +1,7 @@
 //! The rule that chooses among feeds: a node leaves its feed when other nodes show that it could be served better.
 //!
 //! The evidence is the position of the other stores, including that on the feed's own node, which needs no link. A
-//! feed that is slow for its own store too is kept, so load that slows all nodes alike moves nothing. A new feed costs
+//! feed that is slow for its own store too is kept, so a lack of CPU on all nodes moves nothing. A new feed costs
 //! the apiserver a list, so `backoff` limits the moves. A feed without a working watch is found by the
 //! [liveness rule](crate::liveness), which proxies apply as well.
 
@@ -31,6 +31,8 @@ pub(super) struct FeedView<'a> {
     pub(super) silence: Duration,
     /// Whether a lag is not the feed's fault, as during a list or while this process is overloaded.
     pub(super) is_lag_excused: bool,
+    /// Whether the node has just decided for this feed, and leaves only if it is lost.
+    pub(super) is_staying: bool,
     pub(super) slots: SlotSet,
     /// The store's position. The revision is zero while it is empty.
     pub(super) position: Position,
@@ -50,11 +52,11 @@ pub(super) enum Verdict {
 /// The evidence against a feed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FeedFault {
-    /// Its node does not respond while others do.
+    /// It is silent, and its node does not respond while others do.
     Hanging,
     /// It is silent while another store is ahead.
     Silent,
-    /// It sends too slowly for several nodes, among them all replicas of this shard.
+    /// It sends too slowly for several nodes, among them all replicas of this shard, or its link has no room for a poll.
     Slow,
     /// It sends too slowly for this node, and a store that follows another feed is ahead. No client waits, so this
     /// starts no feed.
@@ -80,9 +82,16 @@ impl FeedRule {
         let FollowTimeouts { silent, behind, first_choice, .. } = self.timeouts;
         let is_silent = view.silence >= silent;
         let is_long = |checks: u32| CHECK_INTERVAL * checks >= silent.saturating_add(behind);
-        self.hanging_checks = if view.is_hanging { self.hanging_checks + 1 } else { 0 };
-        if view.is_hanging && (is_silent || is_long(self.hanging_checks) && !view.is_lag_excused) {
+        if view.is_hanging && is_silent {
             return Verdict::Leave(FeedFault::Hanging);
+        }
+        if view.is_staying {
+            *self = Self::new(self.timeouts);
+            return Verdict::Stay;
+        }
+        self.hanging_checks = if view.is_hanging { self.hanging_checks + 1 } else { 0 };
+        if view.is_hanging && is_long(self.hanging_checks) && !view.is_lag_excused {
+            return Verdict::Leave(FeedFault::Slow);
         }
 
         let own = view.position;
@@ -110,7 +119,7 @@ impl FeedRule {
 impl FeedView<'_> {
     /// The feed's fault in this store's failure to reach `target`. `None` if it serves the others well.
     fn blame(&self, target: Position) -> Option<FeedFault> {
-        let followers = self.others.iter().filter(|store| store.node != *self.feed);
+        let followers = self.others.iter().filter(|store| store.node != *self.feed && !store.is_hanging);
         let (ahead, behind): (Vec<_>, Vec<_>) = followers.partition(|store| store.position >= target);
         let is_alone = behind.is_empty() && !ahead.is_empty();
         if !is_alone && !ahead.iter().any(|store| store.slots.covers(&self.slots)) {
@@ -125,7 +134,7 @@ mod tests {
     use super::*;
 
     /// Four shards with two replicas, whose stores advance by `rates` in each check. Node 0 runs the feed, and node 1,
-    /// whose replica is node 5, applies the rule. Returns the first fault and its check.
+    /// whose replica is node 5, applies the rule. A follower at rate 0 hangs. Returns the first fault and its check.
     fn first_fault(rates: [u64; 8], change: impl Fn(&mut FeedView<'_>)) -> Option<(FeedFault, u64)> {
         let mut rule = FeedRule::new(FollowTimeouts::default());
         (0..200).find_map(|check| {
@@ -134,6 +143,7 @@ mod tests {
                 slots: SlotSet::of_shard(node % 4, 4),
                 position: (History::FIRST, ResourceVersion::new(1 + rates[node] * check)),
                 source: SourceId(1),
+                is_hanging: node != 0 && rates[node] == 0,
             };
             let mut others: Vec<_> = (0..8).map(store).collect();
             let own = others.remove(1);
@@ -142,6 +152,7 @@ mod tests {
                 is_hanging: false,
                 silence: Duration::ZERO,
                 is_lag_excused: false,
+                is_staying: false,
                 slots: own.slots,
                 position: own.position,
                 source: Some(own.source),
@@ -169,6 +180,21 @@ mod tests {
     }
 
     #[test]
+    fn a_replica_that_hangs_is_no_evidence_against_the_feed() {
+        assert_eq!(first_fault([20, 1, 20, 20, 20, 0, 20, 20], |_| {}), None);
+    }
+
+    #[test]
+    fn a_feed_that_was_just_chosen_is_left_only_if_it_is_lost() {
+        for (is_hanging, expected) in [(false, None), (true, Some((FeedFault::Hanging, 0)))] {
+            let fault = first_fault([0, 0, 20, 0, 0, 0, 0, 0], |view| {
+                *view = FeedView { is_hanging, is_staying: true, silence: Duration::from_secs(5), ..*view };
+            });
+            assert_eq!(fault, expected);
+        }
+    }
+
+    #[test]
     fn the_last_follower_of_a_slow_feed_joins_the_others() {
         let fault = first_fault([20, 1, 20, 20, 20, 20, 20, 20], |view| view.source = Some(SourceId(2)));
         assert_eq!(fault, Some((FeedFault::Outpaced, 9)));
@@ -186,7 +212,7 @@ mod tests {
         assert_eq!(vanished, Some((FeedFault::Hanging, 0)));
         assert_eq!(
             first_fault([1; 8], |view| view.is_hanging = true),
-            Some((FeedFault::Hanging, 7)),
+            Some((FeedFault::Slow, 7)),
             "a trickle"
         );
     }

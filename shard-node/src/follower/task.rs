@@ -33,7 +33,7 @@ use crate::warm::{self, Donor, Parts};
 
 /// The retry interval while no feed accepts a subscription.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// How long a node bears a slow feed after it has found no better one.
+/// How long a node bears a slow feed after it has found no better one, and how long a new feed has to catch up.
 const STAY_PERIOD: Duration = Duration::from_secs(10);
 
 /// The dependencies of a [`FeedFollower`].
@@ -201,17 +201,17 @@ impl FeedFollower {
                 self.accepts_relist = true;
                 info!(resource = %self.mirror, feed = %address, "apiserver release serializes objects differently; relisting");
             }
-            LeaveReason::Fault(fault) => return self.choose_after(fault, address).await,
+            LeaveReason::Fault { first } => return first,
         }
         Some(address)
     }
 
-    /// Returns the node to try first after a fault of the feed at `address`, or `None` for the next in order.
-    async fn choose_after(&mut self, fault: FeedFault, address: NodeAddress) -> Option<NodeAddress> {
+    /// Decides where to go after a fault of the feed at `address`. Returns `None` to stay.
+    async fn on_fault(&mut self, fault: FeedFault, address: NodeAddress) -> Option<LeaveReason> {
         if fault == FeedFault::Hanging {
             warn!(resource = %self.mirror, feed = %address, "feed's node is not responding; failing over");
             self.backoffs.on_departure(&address);
-            return None;
+            return Some(LeaveReason::Fault { first: None });
         }
         let mut others = self.nodes.feed_order(&self.mirror);
         // A node that is slow itself finds every feed ahead, and would alternate between two.
@@ -221,15 +221,17 @@ impl FeedFollower {
         let ahead = self.feed_ahead(others).await;
         if let Some(ahead) = &ahead {
             self.backoffs.end_suspension(ahead);
-        } else if fault == FeedFault::Outpaced || !self.new_feeds.take() {
-            warn!(resource = %self.mirror, feed = %address, ?fault, "store lags behind other nodes, and no feed is better");
+        } else {
             self.stays_until = Instant::now() + STAY_PERIOD;
-            return Some(address);
+            if fault == FeedFault::Outpaced || !self.new_feeds.take() {
+                warn!(resource = %self.mirror, feed = %address, ?fault, "store lags behind other nodes, and no feed is better");
+                return None;
+            }
         }
         warn!(resource = %self.mirror, feed = %address, ?fault, "feed lags behind other nodes; failing over");
         self.backoffs.suspend(&address, self.timeouts.suspended);
         self.backoffs.on_departure(&address);
-        ahead
+        Some(LeaveReason::Fault { first: ahead })
     }
 
     /// Finds a node among `others` whose running feed has passed the store. That costs upstream nothing, and if only a

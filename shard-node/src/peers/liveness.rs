@@ -60,6 +60,8 @@ pub(crate) struct PeerStore {
     pub(crate) position: (History, ResourceVersion),
     /// The feed's connection that last advanced it.
     pub(crate) source: SourceId,
+    /// Whether the node leaves polls unanswered, so that the position is old.
+    pub(crate) is_hanging: bool,
 }
 
 impl PeerLiveness {
@@ -180,7 +182,8 @@ impl PeerLiveness {
             let Windows { slots, mirrors } = peer.windows.as_ref()?;
             let entry = mirrors.iter().find(|entry| entry.mirror == *mirror)?;
             let position = (entry.history, entry.window?.frontier);
-            Some(PeerStore { node: node.clone(), slots: *slots, position, source: entry.source })
+            let is_hanging = self.is_hanging(node);
+            Some(PeerStore { node: node.clone(), slots: *slots, position, source: entry.source, is_hanging })
         })
     }
 }

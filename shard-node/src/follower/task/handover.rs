@@ -17,7 +17,7 @@ use weir_daemon::members::NodeAddress;
 use super::FeedFollower;
 use crate::follower::FollowTimeouts;
 use crate::follower::local::{self, TRIM_INTERVAL, resume_position};
-use crate::follower::rule::{CHECK_INTERVAL, FeedFault, FeedRule, FeedView, Verdict};
+use crate::follower::rule::{CHECK_INTERVAL, FeedRule, FeedView, Verdict};
 use crate::follower::stream::{FeedEvent, FeedStream, FollowError, SubscribeParams};
 use crate::liveness::{FeedPhase, Liveness};
 
@@ -38,8 +38,8 @@ pub(super) enum LeaveReason {
     Relisting,
     /// Upstream now serializes the stored objects differently.
     Reserialized,
-    /// It hangs or lags.
-    Fault(FeedFault),
+    /// It hangs or lags. The node tries `first`, and then the others in order.
+    Fault { first: Option<NodeAddress> },
 }
 
 /// A pending subscription to a better feed.
@@ -97,7 +97,11 @@ impl ActiveFeed {
                     match self.check_delivery(follower, due) {
                         Verdict::Stay => {}
                         Verdict::PollAll => follower.nodes.raise_alarm(),
-                        Verdict::Leave(fault) => return LeaveReason::Fault(fault),
+                        Verdict::Leave(fault) => {
+                            if let Some(reason) = follower.on_fault(fault, self.current.address.clone()).await {
+                                return reason;
+                            }
+                        }
                     }
                     self.check_liveness(follower);
                     self.start_handover(follower, &order);
@@ -132,9 +136,8 @@ impl ActiveFeed {
             feed: &self.current.address,
             is_hanging: follower.nodes.is_hanging(&self.current.address),
             silence: self.last_message_at.elapsed(),
-            is_lag_excused: !self.is_streaming
-                || due.elapsed() > MAX_CHECK_DELAY
-                || due < follower.stays_until,
+            is_lag_excused: !self.is_streaming || due.elapsed() > MAX_CHECK_DELAY,
+            is_staying: due < follower.stays_until,
             slots: follower.cell.slots(),
             position: (store.history, store.window.map(|window| window.frontier).unwrap_or_default()),
             source: store.source,
