@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use futures_util::future::try_join_all;
+use parking_lot::Mutex;
 use smallvec::SmallVec;
 use tokio::sync::Semaphore;
 use weir_core::interest::Interest;
@@ -267,11 +268,18 @@ impl Shards {
         request: &LogRequest,
     ) -> Result<Statement<InterestEvent>, ShardReadError> {
         let slots = &self.inner.slots[shard.0];
+        let without_progress = &Mutex::new(None);
         let read = |link: Link| async move {
             let log = link.log(request).await?;
+            // A stalled replica responds at once, which must not cancel the read from one that has events.
+            if log.to() <= request.after && request.after < request.to {
+                *without_progress.lock() = Some(log);
+                return Err(ShardReadError::Empty);
+            }
             self.record_read(&link, log.events().iter().map(|event| event.object.bytes().len()).sum());
             Ok::<_, ShardReadError>(log)
         };
-        self.read_any(slots, request.after..=request.to, read).await
+        let result = self.read_any(slots, request.after..=request.to, read).await;
+        result.or_else(|error| without_progress.lock().take().ok_or(error))
     }
 }
