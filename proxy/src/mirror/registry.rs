@@ -340,6 +340,11 @@ impl Mirrors {
         }
     }
 
+    /// Whether a shard has no connected node. One that is only silent can continue where it stopped.
+    pub(crate) fn has_disconnected_shard(&self) -> bool {
+        matches!(&self.backing, Backing::Nodes(peers) if !peers.unavailable_shards().is_empty())
+    }
+
     /// Whether every shard can select by `object.metadata.controllerUID`.
     pub(crate) fn accept_controller_uid(&self) -> bool {
         match &self.backing {

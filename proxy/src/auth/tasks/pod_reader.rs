@@ -86,7 +86,7 @@ impl PodReader {
 
     fn is_live(&self, mirror: &Mirror) -> bool {
         self.mirrors.health(&mirror.spec().id) == Health::Live
-            && !self.mirrors.has_unavailable_shard()
+            && !self.mirrors.has_disconnected_shard()
             && !mirror.has_ended()
             && mirror.window().is_some()
     }
@@ -172,7 +172,8 @@ impl PodReader {
                 }
                 Next::Nothing(revision) => {
                     self.local.pods_mut().freshness.record_applied(revision);
-                    self.local.pods_mut().is_current = !follower.is_stale();
+                    let is_current = !follower.is_stale() && !self.mirrors.has_unavailable_shard();
+                    self.local.pods_mut().is_current = is_current;
                     // A bookmark moves the frontier and wakes no follower.
                     let _ = timeout(CHECK_INTERVAL, follower.changed()).await;
                 }
