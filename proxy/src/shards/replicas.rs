@@ -19,6 +19,9 @@ use crate::link::Link;
 /// A node reports its frontier late unless a watch waits for it, so it often has a revision that it has not reported.
 /// It is asked first for a snapshot if a wasted call and this margin cost less than a call to its replica.
 const UNREPORTED_MARGIN: Duration = Duration::from_millis(5);
+/// How long a read keeps asking a replica that lacks a revision which another has reported. That covers a change of feed.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+const MIN_REPEAT_DELAY: Duration = Duration::from_millis(100);
 
 impl Shards {
     /// Tries a shard's replicas until one succeeds. The next is asked when one fails, or beside one that is slow.
@@ -29,18 +32,27 @@ impl Shards {
         read: impl Fn(Link) -> F,
     ) -> Result<T, ShardReadError> {
         let mut error = ShardReadError::Empty;
-        let mut waiting = self.replicas(slots, &revisions).into_iter().peekable();
+        let mut replicas = self.replicas(slots, &revisions);
         // A read in this process needs no timer and no allocation.
-        if let Some(link) = waiting.next_if(Link::is_local) {
-            match read(link).await {
+        if replicas.first().is_some_and(Link::is_local) {
+            match read(replicas.remove(0)).await {
                 Ok(response) => return Ok(response),
                 Err(latest) => error = latest,
             }
         }
+        let is_reported = replicas.len() > 1
+            && replicas.iter().any(|link| reach(link, &revisions) == Some(*revisions.end()));
+        let started = Instant::now();
+        let read = &read;
+        let ask = |link: Link, delay: Option<Duration>| async move {
+            let _permit = OptionFuture::from(delay.map(|delay| self.until_hedge(delay))).await;
+            read(link.clone()).await.map_err(|error| (link, error))
+        };
+        let mut waiting = replicas.into_iter().peekable();
         let mut running = FuturesUnordered::new();
         let mut permits = Vec::new();
         loop {
-            running.extend(waiting.next().map(&read));
+            running.extend(waiting.next().map(|link| ask(link, None)));
             let hedge = waiting.peek().map(patience).map(|delay| self.until_hedge(delay));
             tokio::select! {
                 biased;
@@ -49,7 +61,14 @@ impl Shards {
                     Some(Ok(response)) => return Ok(response),
                     // `TooOld` is more informative than a lost node, so it takes precedence.
                     Some(Err(_)) if matches!(error, ShardReadError::TooOld { .. }) => {}
-                    Some(Err(latest)) => error = latest,
+                    // The only replica that has the revision may be the bad one, as the feed's node is on a slow link.
+                    Some(Err((link, ShardReadError::NotReached { .. })))
+                        if is_reported && started.elapsed() < CATCH_UP_TIMEOUT =>
+                    {
+                        let delay = patience(&link).max(MIN_REPEAT_DELAY);
+                        running.push(ask(link, Some(delay)));
+                    }
+                    Some(Err((_, latest))) => error = latest,
                 },
                 Some(permit) = OptionFuture::from(hedge) => permits.push(permit),
             }
