@@ -139,7 +139,7 @@ impl InterestRegistry {
         let is_other = |registration: &Registration| (registration.session, registration.id) != (session, id);
         match bucket {
             Bucket::Terms(terms) => {
-                terms.iter().for_each(|term| retain_in(&mut self.by_term, term, is_other))
+                terms.iter().for_each(|term| retain_in(&mut self.by_term, term, is_other));
             }
             Bucket::Unindexed => self.unindexed.retain(is_other),
             Bucket::Names(set) => {
