@@ -95,6 +95,7 @@ var gatePlans = []plan{
 
 	{name: "released-api", seconds: 60, command: []string{"tests/released_api.py"}, needs: []*tool{git, python}},
 	{name: "ruff", command: []string{"tests/ruff.sh"}, needs: []*tool{python}},
+	{name: "macos", seconds: 110, command: []string{"tests/macos.sh"}, needs: []*tool{minimumRust}},
 	{name: docTests, rust: docTests, seconds: 15},
 	{name: simulated, rust: simulated, seconds: 130, skip: nodeTests},
 	{name: "rust/tests/nodes", rust: simulated, seconds: 60, threads: fleetThreads, only: nodeTests},
@@ -156,7 +157,6 @@ var longPlans = []plan{
 	{name: "rust/tests/nodes", rust: simulated, seconds: 171, threads: fleetThreads, skip: oneProcessTests, env: []string{overNodes, noReplicas}},
 	{name: "rust/tests/nodes-replicas", rust: simulated, seconds: 236, threads: fleetThreads, skip: oneProcessTests, env: []string{overNodes, allReplicas}},
 	{name: "rust/tests/explorer", rust: "rust/tests/explorer", seconds: 202, env: []string{"WEIR_SEEDS=20000"}},
-	{name: "macos", command: []string{"tests/macos.sh"}, needs: []*tool{minimumRust}},
 	{name: "arm64", command: []string{"tests/arm64.sh"}, needs: []*tool{minimumRust, arm64Tools}},
 	// Analysing these few lines means analysing all of Kubernetes.
 	{name: "vet-programs", seconds: 300, command: []string{"go", "-C", "tests/real", "vet", "-tags", "built", "./cmd/etcd", "./cmd/kubectl", "./cmd/kube-apiserver", "./cmd/controllers"}},
