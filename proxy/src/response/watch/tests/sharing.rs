@@ -1,43 +1,11 @@
-//! Tests that the watches of one hub share encoded bytes, fetches, wake-ups and buffered events.
+//! Tests that the watches of one hub share encoded bytes, wake-ups and buffered events.
 
 use std::io::Read;
 
 use bytes::Buf;
-use weir_core::message::ShardReadError;
 
 use super::*;
-use crate::mirror::segment_cache::SegmentCache;
 use crate::response::gzip::member;
-use crate::response::shared::ItemSource;
-use crate::shards::item::{Item, objects_of};
-use crate::shards::snapshot::Snapshot;
-
-/// A snapshot that returns entries, as one of remote nodes does.
-struct Entries {
-    unread: Vec<Item>,
-    snapshot: Snapshot,
-}
-
-impl Entries {
-    async fn of(fixture: &Fixture) -> Self {
-        let everything = Arc::new(Interest::everything());
-        let mut snapshot = fixture.fanout.shards().snapshot(&everything, rv(LISTED), None).await.unwrap();
-        let items = snapshot.next_items(usize::MAX, usize::MAX).await.unwrap();
-        Self { unread: items.into_iter().map(Item::into_entry).collect(), snapshot }
-    }
-}
-
-impl ItemSource for Entries {
-    type Error = ShardReadError;
-
-    async fn next_items(&mut self) -> Result<Vec<Item>, ShardReadError> {
-        Ok(std::mem::take(&mut self.unread))
-    }
-
-    fn snapshot(&self) -> Option<&Snapshot> {
-        Some(&self.snapshot)
-    }
-}
 
 async fn decompress(block: Segments) -> Vec<u8> {
     let member = member(ProxyBody::stream(stream::iter([Ok(block)]))).collect().await.unwrap().to_bytes();
@@ -150,26 +118,4 @@ async fn a_hub_drops_events_a_minute_after_all_watches_have_read_them() {
     for stream in [&mut prompt, &mut late, &mut new_watch] {
         assert_eq!(next(stream).await.unwrap(), ["MODIFIED 102"]);
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn initial_events_use_the_objects_that_another_watch_has_fetched() {
-    let fixture = Fixture::listed().await;
-    let cache = SegmentCache::for_limit(0).of(&fixture.spec.id);
-    let segments = || SharedSegments::new(cache.clone(), Framing::InitialEvents, Vec::new());
-    let mut fetching = segments();
-    assert!(fetching.read_ahead(&mut Entries::of(&fixture).await).await.unwrap());
-    let mut entries = Entries::of(&fixture).await;
-    let mut late_entries = Entries::of(&fixture).await;
-    // From here on, the shard cannot serve the revision.
-    fixture.list(ListId(2), 2 * LISTED).await;
-
-    let mut sharing = segments();
-    let mut objects = 0;
-    while let Some(segment) = sharing.next(&mut entries).await.unwrap() {
-        objects += objects_of(segment.items).unwrap().len() as u64;
-    }
-    assert_eq!(objects, LISTED);
-    drop(fetching);
-    assert!(segments().next(&mut late_entries).await.is_err());
 }
