@@ -20,7 +20,7 @@ use crate::link::Link;
 /// It is asked first for a snapshot if a wasted call and this margin cost less than a call to its replica.
 const UNREPORTED_MARGIN: Duration = Duration::from_millis(5);
 /// How long a read keeps asking a replica that lacks a revision which another has reported. That covers a change of feed.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+const REPEAT_TIMEOUT: Duration = Duration::from_secs(5);
 const MIN_REPEAT_DELAY: Duration = Duration::from_millis(100);
 
 impl Shards {
@@ -63,7 +63,7 @@ impl Shards {
                     Some(Err(_)) if matches!(error, ShardReadError::TooOld { .. }) => {}
                     // The only replica that has the revision may be the bad one, as the feed's node is on a slow link.
                     Some(Err((link, ShardReadError::NotReached { .. })))
-                        if is_reported && started.elapsed() < CATCH_UP_TIMEOUT =>
+                        if is_reported && started.elapsed() < REPEAT_TIMEOUT =>
                     {
                         let delay = patience(&link).max(MIN_REPEAT_DELAY);
                         running.push(ask(link, Some(delay)));

@@ -1,4 +1,4 @@
-// What a fault costs the apiserver.
+// The requests that the apiserver gets during a fault.
 
 package network
 

@@ -29,7 +29,7 @@ const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 /// The node's own result, or an error of the transport or the encoding.
 type RpcResult<T> = Result<Result<T, ShardReadError>, BoxError>;
 
-/// What the duration of a successful call says about its node.
+/// The way in which a successful call counts towards its node's response time.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Timing {
     RoundTrip,
