@@ -10,16 +10,16 @@ use hyper::body::Incoming;
 use super::{ForwardedBody, PoolKind};
 use crate::{
     credentials::ReloadCause,
-    endpoint::Endpoint,
+    endpoint::{Endpoint, PROBE_DELAY},
     error::{ConnectError, FailureKind, ForwardError},
     front_proxy::FrontProxy,
     identity::ClientIdentity,
     instance::Instance,
-    pool::{Checkout, CredentialCache, PoolKey, PooledConnection, TrafficClass},
+    pool::{Checkout, PoolKey, PooledConnection, TrafficClass},
     replay_body::ReplayBody,
     request::{RequestBody, path_of},
     transport::{ConnectionState, SendFailure, Transport},
-    upstream::Upstream,
+    upstream::{Upstream, preference::is_avoided},
 };
 
 /// The most stale connections tried at one instance. Any pooled connection can be stale.
@@ -59,7 +59,7 @@ pub(super) struct RetryingRequest<'a> {
     refusals: usize,
     /// The generation of weir's credentials at the start. `None` once they have been renewed for this request.
     generation: Option<u64>,
-    credential_cache: &'a CredentialCache,
+    upstream: &'a Upstream,
     pool: PoolKind,
     client: Option<ClientIdentity>,
     /// The hash of the bearer token.
@@ -100,7 +100,7 @@ impl<'a> RetryingRequest<'a> {
             is_retried: false,
             refusals: 0,
             generation: Some(upstream.credentials().generation()),
-            credential_cache: upstream.credential_cache(),
+            upstream,
             pool,
         }
     }
@@ -152,7 +152,7 @@ impl<'a> RetryingRequest<'a> {
         loop {
             let mut connection = self.check_out(instance, stale).await.map_err(AttemptError::Unreachable)?;
             let request = self.build_request(instance, &connection.transport)?;
-            let error = match self.await_response(&mut connection.transport, request).await {
+            let error = match self.await_response(instance, &mut connection.transport, request).await {
                 Ok(response) => {
                     instance.endpoint.record_response(&response);
                     if response.status() == StatusCode::UNAUTHORIZED
@@ -242,7 +242,7 @@ impl<'a> RetryingRequest<'a> {
     }
 
     async fn check_out(&self, instance: &Instance, stale: usize) -> Result<PooledConnection, ConnectError> {
-        let state = self.pool.credential_state(self.credential_cache, self.token);
+        let state = self.pool.credential_state(self.upstream.credential_cache(), self.token);
         let checkout = if self.refusals >= MAX_SHARED_REFUSALS || !self.is_replayable {
             Checkout::Dedicated
         } else if stale + 1 < MAX_STALE_CONNECTIONS && self.generation.is_some() {
@@ -276,6 +276,7 @@ impl<'a> RetryingRequest<'a> {
     /// Waits for the response headers, giving up once the connection can no longer deliver them.
     async fn await_response(
         &self,
+        instance: &Instance,
         transport: &mut Transport,
         request: Request<RequestBody>,
     ) -> Result<Response<Incoming>, SendFailure> {
@@ -287,6 +288,7 @@ impl<'a> RetryingRequest<'a> {
             response = &mut response => return response,
             () = closing => {}
             () = self.stalled() => return Err(SendFailure::Stuck),
+            () = self.until_lost(instance) => return Err(SendFailure::TimedOut),
         }
         if self.policy != RetryPolicy::Never && !self.is_retried {
             let response = tokio::time::timeout(STALL_TIMEOUT, response).await;
@@ -313,9 +315,25 @@ impl<'a> RetryingRequest<'a> {
         std::future::pending::<()>().await;
     }
 
+    /// Resolves if an idempotent request waits at an instance that has vanished, while another one works. The connection
+    /// itself fails only after 20 s. A list is dear to repeat, so it waits for the verdict of `/readyz`; a review is not.
+    async fn until_lost(&self, instance: &Instance) {
+        while self.policy != RetryPolicy::Never && !self.is_retried {
+            tokio::time::sleep(PROBE_DELAY).await;
+            let endpoint = &instance.endpoint;
+            let is_mute = endpoint.last_response().is_none_or(|at| at.elapsed() >= STALL_TIMEOUT);
+            let is_lost_review =
+                self.class == TrafficClass::Reviews && endpoint.is_silent() && !self.upstream.is_suspect();
+            if is_lost_review || (is_mute && is_avoided(self.upstream, instance)) {
+                return;
+            }
+        }
+        std::future::pending::<()>().await;
+    }
+
     fn finish(&self, response: Response<Incoming>, connection: PooledConnection) -> Response<ForwardedBody> {
         self.body.commit();
-        self.credential_cache.record(self.token, &self.method, response.status());
+        self.upstream.credential_cache().record(self.token, &self.method, response.status());
         ForwardedBody::wrap(response, connection)
     }
 }

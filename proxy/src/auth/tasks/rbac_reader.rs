@@ -140,6 +140,10 @@ impl RbacReader {
             if is_auto {
                 self.local().set_chain(Chain::none(Reason::Unread));
             }
+            // Another instance is ready, and every read costs a review until that has been listed.
+            if matches!(error, ReadError::NotReady) {
+                continue;
+            }
             if started_at.elapsed() > MAX_BACKOFF {
                 backoff.reset();
             }
