@@ -240,7 +240,8 @@ impl Passthrough {
             Some(user) => self.upstream.forward_as(&user, request, affinity).await,
             None => self.upstream.forward(request, affinity).await,
         };
-        let mut response = result.map_err(|error| match error_status(&error, is_read) {
+        let if_broken = if is_read { refusal::unreachable } else { refusal::unknown_outcome };
+        let mut response = result.map_err(|error| match error_status(&error, if_broken) {
             status if is_watch && status.code == 503 => refusal::watch_later(status),
             status => status,
         })?;
@@ -271,11 +272,11 @@ impl Passthrough {
             Some(user) => self.upstream.upgrade_as(&user, request, affinity).await,
             None => self.upstream.upgrade(request, affinity).await,
         };
-        let mut response = result.map_err(|error| error_status(&error, false))?;
+        let mut response = result.map_err(|error| error_status(&error, refusal::failed_upgrade))?;
         let is_tunnel = response.status() == StatusCode::SWITCHING_PROTOCOLS;
         let chosen = response.headers().get(header::UPGRADE).cloned();
         if is_tunnel && !headers::is_same_protocol(protocol.as_ref(), chosen.as_ref()) {
-            return Err(refusal::unknown_outcome());
+            return Err(refusal::failed_upgrade());
         }
         headers::remove_hop_by_hop(response.headers_mut());
         if is_tunnel {
@@ -357,7 +358,8 @@ fn has_shard_selector(raw_query: &str) -> bool {
     query.has(SHARD_SELECTOR) || query.drops(SHARD_SELECTOR)
 }
 
-fn error_status(error: &ForwardError, is_read: bool) -> Status {
+/// `if_broken` gives the status of a request that upstream may have processed.
+fn error_status(error: &ForwardError, if_broken: fn() -> Status) -> Status {
     debug!(error = error as &dyn std::error::Error, kind = ?error.kind(), "upstream request failed");
     match error {
         ForwardError::Unreachable(ConnectError::Share { .. }) => refusal::too_many_requests(),
@@ -366,13 +368,7 @@ fn error_status(error: &ForwardError, is_read: bool) -> Status {
         }
         ForwardError::Unreachable(_) => refusal::unreachable(),
         ForwardError::Malformed(_) => Status::bad_request("the request is malformed and cannot be forwarded"),
-        ForwardError::Broken(_) | ForwardError::Answer(_) | ForwardError::Timeout => {
-            if is_read {
-                refusal::unreachable()
-            } else {
-                refusal::unknown_outcome()
-            }
-        }
+        ForwardError::Broken(_) | ForwardError::Answer(_) | ForwardError::Timeout => if_broken(),
     }
 }
 

@@ -34,13 +34,19 @@ pub(super) fn too_many_requests() -> Status {
     Status::too_many_requests("this client has too many requests in flight to kube-apiserver", 1)
 }
 
-/// 502: a write failed in flight and may have been applied.
+/// 504: a write failed in flight and may have been applied. The apiserver reports its own unknown outcomes so, and
+/// clients such as Patroni then read the object to find out.
 pub(super) fn unknown_outcome() -> Status {
     Status::new(
-        502,
-        "InternalError",
+        504,
+        "Timeout",
         "the connection to kube-apiserver failed before a response arrived; the request may have been carried out",
     )
+}
+
+/// 502: an upgrade got no usable response, and may have started its process.
+pub(super) fn failed_upgrade() -> Status {
+    Status::new(502, "InternalError", unknown_outcome().message)
 }
 
 /// 400: a sharded deletecollection was not sent, because its server would have deleted everything.

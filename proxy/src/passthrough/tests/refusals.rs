@@ -93,9 +93,11 @@ async fn a_lost_write_gets_no_retry_after() {
     .await;
     let address = start_proxy(&lifecycle, vec![upstream.url.clone()]).await;
     let (head, body) = send(address, "POST /api/v1/namespaces/a/pods").await;
-    assert!(head.starts_with("HTTP/1.1 502 Bad Gateway\r\n"), "{head}");
+    assert!(head.starts_with("HTTP/1.1 504 Gateway Timeout\r\n"), "{head}");
     assert!(!head.contains("retry-after"), "{head}");
     assert!(body.contains("may have been carried out"), "{body}");
+    assert!(body.contains(r#""reason":"Timeout""#), "{body}");
+    assert!(!body.contains("retryAfterSeconds") && !body.contains("causes"), "{body}");
     assert_eq!(upstream.requests(), 1);
 
     let (head, _) = send(address, "GET /api/v1/pods").await;
