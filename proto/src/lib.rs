@@ -37,6 +37,7 @@ pub mod liveness;
 mod mirror;
 mod parts;
 pub mod read;
+mod relist;
 pub mod session;
 pub mod wire;
 
@@ -56,4 +57,5 @@ pub mod internal {
     pub use crate::read::entries::{
         EntriesResponse, EntryChunk, encode_entries, encode_entries_request, pop_list,
     };
+    pub use crate::relist::RoutineRelist;
 }

@@ -8,6 +8,7 @@ pub mod activity;
 pub(crate) mod delivery;
 pub mod fanout;
 pub mod follow;
+pub(crate) mod relists;
 
 use std::collections::{VecDeque, vec_deque};
 use std::ops::RangeInclusive;

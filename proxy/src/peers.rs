@@ -4,7 +4,7 @@
 //! its responses are still valid.
 
 mod demand;
-mod feeds;
+pub(crate) mod feeds;
 mod names;
 pub mod peer;
 

@@ -9,15 +9,18 @@ mod metrics;
 pub mod starting;
 mod subscription;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::SetOnce;
+use tokio::time::Instant;
 use tracing::{info, warn};
 use weir_core::MirrorId;
 use weir_core::mirror::MirrorSpec;
 use weir_daemon::Lifecycle;
-use weir_proto::internal::FollowedReports;
+use weir_proto::internal::{FollowedReports, RoutineRelist};
 use weir_proto::liveness::{FeedPhase, FeedReport, FeedReports};
 use weir_proto::session::UnmirroredReason;
 use weir_upstream::Upstream;
@@ -28,7 +31,7 @@ pub use subscription::{FeedUpdate, LocalSubscription, SubscriberLagged};
 use crate::feed::consistency::Replicas;
 use crate::feed::freshness;
 use crate::feed::freshness::tick::{Tick, TickNamespace};
-use crate::feed::handle::FeedHandle;
+use crate::feed::handle::{FeedHandle, routine_relists};
 use crate::feed::health::error_chain;
 use crate::feed::metrics::FeedMetrics;
 use crate::feed::reflector::Reflector;
@@ -40,6 +43,9 @@ use starting::DiscoveryError;
 
 /// How long a feed keeps running without subscribers: long enough for a rolling restart of all of them.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long proxies can learn the last relist of a feed that has ended. They ask when the mirror's watches end.
+const RELIST_TTL: Duration = Duration::from_secs(10);
 
 /// A running feed.
 #[derive(Debug)]
@@ -79,6 +85,8 @@ pub struct FeedRegistry {
     tick: Option<TickNamespace>,
     replicas: Option<Arc<dyn Replicas>>,
     feeds: Supervised<Started>,
+    /// The last relists of the feeds that have ended recently, as one does whose selectable fields have changed.
+    last_relists: Mutex<HashMap<MirrorId, (Instant, RoutineRelist)>>,
 }
 
 impl RunningFeed {
@@ -121,6 +129,7 @@ impl FeedRegistry {
             idle_timeout: IDLE_TIMEOUT,
             tick: None,
             replicas: None,
+            last_relists: Mutex::default(),
         }
     }
 
@@ -187,6 +196,19 @@ impl FeedRegistry {
         }
     }
 
+    /// The latest routine relist of a mirror's feed on this node.
+    pub(crate) fn routine_relist(&self, id: &MirrorId) -> Option<RoutineRelist> {
+        let running = self.running(id).and_then(|feed| *routine_relists(&feed.handle).borrow());
+        let ended = self.last_relists.lock().get(id).copied().filter(|(at, _)| at.elapsed() < RELIST_TTL);
+        running.or(ended.map(|(_, relist)| relist))
+    }
+
+    fn keep_last_relist(&self, id: &MirrorId, feed: &FeedHandle) {
+        let mut kept = self.last_relists.lock();
+        kept.retain(|_, (at, _)| at.elapsed() < RELIST_TTL);
+        kept.extend(routine_relists(feed).borrow().map(|relist| (id.clone(), (Instant::now(), relist))));
+    }
+
     /// Whether this node refuses a mirror for lack of memory.
     pub(crate) fn lacks_memory(&self, id: &MirrorId) -> bool {
         self.replicas.as_ref().is_some_and(|replicas| replicas.lacks_memory(id))
@@ -247,6 +269,7 @@ impl FeedRegistry {
         self.metrics.running.inc();
         entry.run(Some(self.idle_timeout), Box::pin(reflector.run())).await;
         self.metrics.running.dec();
+        self.keep_last_relist(id, &handle);
         entry.usage.end();
         handle.end();
         info!(resource = %id, "feed ended");

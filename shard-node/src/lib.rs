@@ -55,6 +55,7 @@ pub mod internal {
     pub use crate::feed::freshness::differences::Differences;
     pub use crate::feed::gap::Gap;
     pub use crate::feed::handle::prompt::newest_promptly;
+    pub use crate::feed::handle::routine_relists;
     pub use crate::host::starting::host_with_preloads;
     pub use crate::memory::footprint::with_demand;
     pub use crate::memory::metrics::abandonments;

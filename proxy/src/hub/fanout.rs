@@ -28,6 +28,7 @@ pub(crate) use self::hubs::MAX_EVENT_DELAY;
 use self::lease::{HubCell, Lease, Listener};
 use self::local_replica::LocalNodes;
 use super::activity::{Activity, ActivityTracker};
+use super::relists::Relists;
 use super::{End, Hub, HubBounds};
 use crate::merge::{CREDIT, InterestId, LogRequestId, Merges, NodeIndex, Output, ShardIndex};
 use crate::peers::peer::remote::SessionEvent;
@@ -63,6 +64,7 @@ pub struct Fanout {
     restored_at: Mutex<Instant>,
     is_stale: AtomicBool,
     delivery_lag: OnceLock<Histogram>,
+    relists: Option<Relists>,
 }
 
 /// The restores (rollbacks of upstream's history) that this proxy has seen.
@@ -101,7 +103,13 @@ impl Fanout {
             restored_at: Mutex::new(Instant::now()),
             is_stale: AtomicBool::new(false),
             delivery_lag: OnceLock::new(),
+            relists: None,
         }
+    }
+
+    /// Lets watches end without an error after a routine relist.
+    pub(crate) fn with_relists(self, relists: Relists) -> Self {
+        Self { relists: Some(relists), ..self }
     }
 
     /// Records the delivery lag of watches in `histogram` from now on.

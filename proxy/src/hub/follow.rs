@@ -212,6 +212,12 @@ impl HubFollower {
         false
     }
 
+    /// Whether a routine relist is the reason for the `end` that [`Self::advance`] has returned.
+    pub(crate) async fn is_routine(&self, end: End) -> bool {
+        let Some((relists, history)) = self.lease.relists().zip(self.history) else { return false };
+        Box::pin(relists.explain(end, history, self.cursor)).await
+    }
+
     /// Waits until there may be new events.
     pub async fn changed(&mut self) {
         poll_fn(|context| self.poll_changed(context)).await;

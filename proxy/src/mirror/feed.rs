@@ -12,7 +12,7 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::watch;
-use tonic::{Request, Response, Status};
+use tonic::Request;
 use tracing::debug;
 use weir_core::interest::Scope;
 use weir_core::mirror::MirrorFacts;
@@ -26,10 +26,8 @@ use weir_shard_node::feed::handle::FeedHandle;
 use weir_shard_node::internal::newest_promptly;
 
 use crate::peers::Peers;
+use crate::peers::feeds::PROVE_RPC_TIMEOUT;
 use crate::peers::peer::Peer;
-
-/// The timeout of a proof request to one node. Callers may give up or pass through sooner.
-const PROVE_RPC_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a feed may take to compare a whole mirror. Upstream compacts the revision after about this time.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(300);
@@ -262,16 +260,7 @@ impl RemoteFeed {
 
 /// Whether a node refuses a mirror for lack of memory, which its session reports as a missing permission.
 pub(super) async fn any_node_lacks_memory(peers: &Peers, id: &MirrorId) -> bool {
-    let ask = |peer: Arc<Peer>| async move {
-        let Ok(mut client) = peer.feed().await else { return false };
-        let result = client.prove(extensions::verified_request((&Prove::revision(id.clone())).into())).await;
-        extensions::internal::is_out_of_memory(
-            result.as_ref().map_or_else(Status::metadata, Response::metadata),
-        )
-    };
-    let responses: FuturesUnordered<_> =
-        peers.all().into_iter().filter(|peer| peer.slots().is_some()).map(ask).collect();
-    tokio::time::timeout(PROVE_RPC_TIMEOUT, responses.any(std::future::ready)).await == Ok(true)
+    peers.ask_about(id).await.iter().any(extensions::internal::is_out_of_memory)
 }
 
 /// Sends a proof request to one node. `None` if it fails, or if the node names another history.

@@ -22,6 +22,7 @@ use weir_daemon::internal::Retried;
 use weir_shard_node::assembly::Assembly;
 use weir_shard_node::feed::freshness::tick::TickNamespace;
 use weir_shard_node::feed_registry::configured;
+use weir_shard_node::internal::routine_relists;
 
 use super::Mirror;
 use super::compaction::CompactionEstimate;
@@ -32,6 +33,7 @@ use super::nodes::NodeTracker;
 use super::registry::{Backing, Entry, MirrorState, Mirrors, Refusal, StartError};
 use super::watchdog::{ReportSource, Watchdog};
 use crate::hub::fanout::Fanout;
+use crate::hub::relists::Relists;
 use crate::peers::Peers;
 use crate::shards::Shards;
 
@@ -145,7 +147,8 @@ impl Mirrors {
         let first_instance = self.running.all().len() % self.upstream.instances().len();
         let feed = assembly.start_feed(&self.upstream, first_instance, &self.feed_metrics, tick).await;
         let feed = feed.map_err(|source| StartError::Describe { resource: id.group_resource(), source })?;
-        let fanout = Arc::new(Fanout::new(Shards::local(assembly.cells().to_vec())));
+        let relists = Relists::Local(routine_relists(&feed.handle));
+        let fanout = Arc::new(Fanout::new(Shards::local(assembly.cells().to_vec())).with_relists(relists));
         assembly.spawn(format!("fan-out of {id}"), fanout.clone().run());
         // Only a failed start is retried, so an entry gets no second assembly.
         entry.assembly.get_or_init(|| Arc::new(assembly));
@@ -160,7 +163,8 @@ impl Mirrors {
     /// Serves a mirror from shard nodes, until it changes or no node hosts it.
     async fn serve_remote(&self, entry: &Entry, peers: &Arc<Peers>) -> Result<(), StartError> {
         let id = &entry.id;
-        let fanout = Arc::new(Fanout::new(Shards::new(slots_of(peers.shards()))));
+        let relists = Relists::of_nodes(peers.clone(), id.clone());
+        let fanout = Arc::new(Fanout::new(Shards::new(slots_of(peers.shards()))).with_relists(relists));
         let nodes = NodeTracker::new(id, peers, &fanout);
         let publish = async {
             let Some(spec) = nodes.first_spec().await else { return };

@@ -3,15 +3,31 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
+use futures_util::future::join_all;
+use tonic::metadata::MetadataMap;
 use weir_core::{MirrorId, rendezvous};
 use weir_daemon::peer::reports::NodeReports;
+use weir_proto::extensions;
+use weir_proto::feed::Prove;
 use weir_proto::liveness::FeedReport;
 
 use super::Peers;
 use super::peer::Peer;
 
+/// The timeout of a proof request to one node. Callers may give up or pass through sooner.
+pub(crate) const PROVE_RPC_TIMEOUT: Duration = Duration::from_secs(3);
+
 impl Peers {
+    /// Asks every node about a mirror, at no cost to upstream, and returns the metadata of the responses and errors.
+    pub(crate) async fn ask_about(&self, mirror: &MirrorId) -> Vec<MetadataMap> {
+        let peers = self.all();
+        let calls: Vec<_> =
+            peers.iter().filter(|peer| peer.is_up()).map(|peer| ask_about(peer, mirror)).collect();
+        join_all(calls).await.into_iter().flatten().collect()
+    }
+
     /// The nodes' latest reports on their own feeds of a mirror.
     pub(crate) fn feed_reports(&self, mirror: &MirrorId) -> Vec<FeedReport> {
         self.all().iter().filter_map(|peer| peer.reports.lock().of(mirror)).collect()
@@ -50,5 +66,20 @@ impl Peers {
             (Reverse(followers), lacks_feed, order.iter().position(|node| *node == peer.address().as_str()))
         });
         peers
+    }
+}
+
+async fn ask_about(peer: &Peer, mirror: &MirrorId) -> Option<MetadataMap> {
+    let call = async {
+        let request = extensions::verified_request((&Prove::revision(mirror.clone())).into());
+        Some(match peer.feed().await.ok()?.prove(request).await {
+            Ok(response) => response.into_parts().0,
+            Err(status) => status.metadata().clone(),
+        })
+    };
+    tokio::select! {
+        biased;
+        () = peer.until_unheard() => None,
+        metadata = tokio::time::timeout(PROVE_RPC_TIMEOUT, Box::pin(call)) => metadata.ok()?,
     }
 }

@@ -181,6 +181,12 @@ impl WatchStream {
     /// Tables.
     async fn next_private_chunk(&mut self, is_bookmark_due: bool) -> Option<Segments> {
         let next = self.advance().await?;
+        if let Next::Ended(end) = next
+            && self.plan.follower.is_routine(end).await
+        {
+            self.is_finished = true;
+            return None;
+        }
         if is_bookmark_due {
             self.next_bookmark = self.schedule();
         }

@@ -15,6 +15,7 @@ use weir_core::message::{FeedMessage, ListChunk};
 use weir_core::mirror::MirrorFacts;
 use weir_core::{History, ResourceVersion, SourceId};
 use weir_daemon::internal::aligned_interval;
+use weir_proto::internal::RoutineRelist;
 use weir_proto::liveness::FeedReport;
 use weir_upstream::Connection;
 
@@ -60,6 +61,8 @@ pub struct FeedHandle {
     /// The connection of the latest watch.
     connection: Mutex<Weak<Connection>>,
     facts: watch::Sender<Option<Arc<MirrorFacts>>>,
+    /// The latest routine relist. It is set before any subscriber loses its content.
+    pub(super) relist: watch::Sender<Option<RoutineRelist>>,
     pub(super) probes: ProbeClient,
     counters: FeedCounters,
     pub(super) health: FeedHealth,
@@ -74,6 +77,11 @@ pub struct FeedHandle {
     pub(super) page_size: PageSize,
     pub(super) page_bytes: PageBytes,
     pub(super) next_id: AtomicU64,
+}
+
+/// Subscribes to a feed's latest routine relist. The value outlives the feed.
+pub fn routine_relists(feed: &FeedHandle) -> watch::Receiver<Option<RoutineRelist>> {
+    feed.relist.subscribe()
 }
 
 impl FeedHandle {
@@ -93,6 +101,7 @@ impl FeedHandle {
             source: watch::Sender::new(None),
             connection: Mutex::default(),
             facts: watch::Sender::new(None),
+            relist: watch::Sender::new(None),
             counters: FeedCounters::default(),
             health: FeedHealth::default(),
             consistency: Consistency::default(),

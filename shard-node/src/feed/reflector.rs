@@ -17,12 +17,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::{info, warn};
-use weir_core::History;
 use weir_core::message::ListId;
 use weir_core::mirror::MirrorSpec;
 use weir_core::release::Release;
+use weir_core::{History, ResourceVersion};
 use weir_daemon::backoff::{Backoff, jittered};
 use weir_daemon::internal::Retried;
+use weir_proto::internal::RoutineRelist;
 use weir_upstream::internal::{Departure, is_avoided, until_departure};
 use weir_upstream::{Connection, Role, Upstream};
 
@@ -61,6 +62,10 @@ pub struct Reflector {
     /// How long the current connection spent on a list that failed.
     failed_list_duration: Duration,
     unreadable_lists: Backoff,
+    /// The revision of the last list of this history, or zero.
+    listed_at: ResourceVersion,
+    /// Whether the last watch that could not go on had an event that weir cannot read, as opposed to a 410.
+    has_unreadable_event: bool,
     next_warning: Instant,
     prober: Prober,
     /// The end of the `Retry-After` delay of each instance.
@@ -95,6 +100,8 @@ impl Reflector {
             continuity: Continuity::default(),
             failed_list_duration: Duration::ZERO,
             unreadable_lists: Backoff::new(MIN_UNREADABLE_BACKOFF, MAX_UNREADABLE_BACKOFF),
+            listed_at: ResourceVersion::ZERO,
+            has_unreadable_event: false,
             next_warning: Instant::now(),
             prober,
             retry_after: BTreeMap::new(),
@@ -214,7 +221,11 @@ impl Reflector {
             ResourceStatus::Forbidden => self.plan.on_forbidden(self.started.elapsed()),
             ResourceStatus::Unknown => {}
         }
-        let should_stop = self.plan.is_gone() || matches!(error, ReadError::ResourceChanged);
+        let has_changed = matches!(error, ReadError::ResourceChanged);
+        if has_changed && self.feed.position().is_some() {
+            self.report_redefinition();
+        }
+        let should_stop = self.plan.is_gone() || has_changed;
         if should_stop {
             let error: &dyn std::error::Error = error;
             info!(resource = %self.spec.id.resource, instance = instance.0, error, "stopping the feed");
@@ -326,8 +337,23 @@ impl Reflector {
     fn drop_content(&mut self, history: History) {
         self.feed.update_ring(|ring| ring.start_history(history));
         self.plan.on_restored();
+        self.listed_at = ResourceVersion::ZERO;
         self.evidence.clear();
         self.continuity = Continuity::default();
+    }
+
+    /// Lets the watches below `to` end without an error, if a 410 has forced the list that is under way.
+    fn report_expiry(&self, to: ResourceVersion) {
+        let is_expired = self.plan.position().is_some() && !self.has_unreadable_event;
+        let expired = RoutineRelist::Expired { history: self.feed.history(), from: self.listed_at, to };
+        if is_expired {
+            self.feed.relist.send_replace(Some(expired));
+        }
+    }
+
+    /// Lets the watches of the current history end without an error.
+    fn report_redefinition(&self) {
+        self.feed.relist.send_replace(Some(RoutineRelist::Redefined(self.feed.history())));
     }
 
     /// Lists for all subscribers, because the feed is empty or no instance can resume from its position.
@@ -337,6 +363,7 @@ impl Reflector {
         self.continuity = Continuity::listing_on(&context.connection);
         let id = ListId(rand::random());
         let expired = self.plan.position();
+        self.report_expiry(ResourceVersion::new(u64::MAX));
         self.feed.update_ring(|ring| {
             if let Some(release) = self.release {
                 ring.set_release(release, None);
@@ -350,6 +377,8 @@ impl Reflector {
         let mut listed = HistoryEvidence::default();
         let ListSummary { revision: at, objects } =
             context.load_list(id, |object| listed.on_listed(object)).await?;
+        self.report_expiry(at);
+        self.listed_at = at;
         self.unreadable_lists.reset();
         self.evidence.merge(listed);
         self.feed.consistency().on_listed(at);

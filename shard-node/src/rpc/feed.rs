@@ -97,10 +97,12 @@ impl wire::feed_server::Feed for FeedService {
             running.ok_or_else(|| Status::failed_precondition("this node runs no feed of the mirror"));
         if asks_if_verified {
             let mut result = running.and_then(|running| confirm_verified(&running.handle));
+            let metadata = result.as_mut().map_or_else(Status::metadata_mut, Response::metadata_mut);
             if self.0.feeds.lacks_memory(&prove.mirror) {
-                extensions::internal::set_out_of_memory(
-                    result.as_mut().map_or_else(Status::metadata_mut, Response::metadata_mut),
-                );
+                extensions::internal::set_out_of_memory(metadata);
+            }
+            if let Some(relist) = self.0.feeds.routine_relist(&prove.mirror) {
+                relist.write(metadata);
             }
             return result;
         }

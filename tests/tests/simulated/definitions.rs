@@ -3,7 +3,7 @@
 use tokio::time::Instant;
 use weir_sim::{Node, Op, RequestFilter, StoreKey};
 
-use crate::stream::WatchStream;
+use crate::stream::{Event, WatchStream};
 use crate::world::{Topology, World};
 
 const GAUGES: &str = "gauges.metering.weir.test";
@@ -53,7 +53,7 @@ async fn no_event_of_an_old_watch_is_published_and_the_next_watch_is_suspect_if_
     redefine(&world);
     world.until("the feed gets the definition", || gets(&world, mark) > 0).await;
     create(&world, "pruned");
-    assert!(watch.next().await.is_expired());
+    assert_eq!(watch.next().await, Event::End);
     end_streams(&world);
     assert!(world.get_when_mirrored(&format!("{PATH}?resourceVersion=0")).await.text().contains("pruned"));
 
@@ -70,7 +70,7 @@ async fn no_event_of_an_old_watch_is_published_and_the_next_watch_is_suspect_if_
     create(&world, "third");
     watch.change().await;
     end_streams(&world);
-    assert!(watch.next().await.is_expired());
+    assert_eq!(watch.next().await, Event::End);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -79,7 +79,7 @@ async fn a_proof_fails_once_the_definition_has_changed() {
     redefine(&world);
     let response = world.client.get(PATH).await;
     assert!(response.answered_by().starts_with("passed; "), "{}", response.answered_by());
-    assert!(watch.next().await.is_expired());
+    assert_eq!(watch.next().await, Event::End);
 }
 
 /// The requests for one definition since `mark`.
@@ -127,9 +127,20 @@ async fn events_flow_while_upstream_rejects_every_get_of_the_definition() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_is_noticed_without_an_event_or_a_proof() {
-    let (world, mut watch) = start(705).await;
-    redefine(&world);
-    assert!(watch.next().await.is_expired());
+    for topology in Topology::BOTH {
+        let world =
+            World::with(705, |settings| (settings.mirrors, settings.topology) = (vec![GAUGES], topology))
+                .await;
+        let mut watch = working_watch(&world, "first").await;
+        let resume = format!("{PATH}?watch=1&resourceVersion={}", world.head());
+        redefine(&world);
+        assert_eq!(watch.next().await, Event::End, "{topology:?}");
+        end_streams(&world);
+        assert!(
+            world.client.watch(&resume).await.next().await.is_expired(),
+            "its objects have the old schema"
+        );
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -12,7 +12,7 @@ use weir_sim::{Node, Op, RequestFilter, StoreKey};
 
 use crate::oracle::{Collection, Selection};
 use crate::stream::{Event, WatchStream};
-use crate::world::World;
+use crate::world::{Topology, World};
 
 /// The idle timeout of these tests.
 const IDLE: Duration = Duration::from_millis(400);
@@ -118,10 +118,7 @@ async fn rl02_changing_selectable_fields_rebuilds_the_mirror() {
     let from_now = Selection::all(&gauges).path(&format!("watch=1&resourceVersion={}", world.head()));
     let mut watch = world.client.watch(&from_now).await.assert_mirrored();
     remove_selectable_fields(&world);
-    assert!(
-        matches!(watch.next().await, Event::Error { code: 410, .. }),
-        "expected 410 after the CRD changed"
-    );
+    assert_eq!(watch.next().await, Event::End);
     drop(watch);
     let by_unit = by_unit.as_str();
     world.get_when_mirrored(&Selection::all(&gauges).path("resourceVersion=0")).await;
@@ -176,4 +173,32 @@ async fn preloaded_secrets_and_the_mirrors_of_a_sibling_serve_their_first_read()
         world.client.get(&format!("/api/v1/{resource}?resourceVersion=0")).await.assert_mirrored();
     }
     world.assert_no_passthrough(mark);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_ends_without_an_event_when_the_apiservers_have_lost_the_feeds_revision() {
+    for topology in Topology::BOTH {
+        let world = World::with(136, |settings| {
+            (settings.mirrors, settings.topology) = (vec!["configmaps"], topology)
+        })
+        .await;
+        let maps = world.collection("configmaps");
+        let path =
+            format!("/api/v1/configmaps?watch=1&allowWatchBookmarks=true&resourceVersion={}", world.head());
+        let watch = world.client.with_new_connection().watch(&path).await.assert_mirrored();
+        let instances = [0, 1].map(|instance| world.sim.instance(instance));
+        for instance in &instances {
+            instance.mute(maps.id);
+        }
+        world.create("team-0", "missed");
+        for instance in &instances {
+            instance.forget_history(maps.id);
+        }
+        for instance in &instances {
+            instance.cut_streams();
+            instance.unmute(maps.id);
+        }
+        assert_eq!(watch.read_to_end().await, [Event::End], "{topology:?}");
+        assert!(world.client.watch(&path).await.next().await.is_expired(), "the client has missed a change");
+    }
 }

@@ -11,6 +11,7 @@ use weir_core::interest::Interest;
 
 use super::Fanout;
 use crate::hub::delivery::LagSample;
+use crate::hub::relists::Relists;
 use crate::hub::{Hub, Run};
 use crate::merge::InterestId;
 use crate::shards::Shards;
@@ -109,6 +110,10 @@ impl Lease {
     /// Whether the mirror is stale.
     pub(in crate::hub) fn is_stale(&self) -> bool {
         self.fanout.is_stale()
+    }
+
+    pub(in crate::hub) fn relists(&self) -> Option<&Relists> {
+        self.fanout.relists.as_ref()
     }
 
     /// The leased interest.

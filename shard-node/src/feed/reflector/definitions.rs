@@ -1,6 +1,6 @@
 //! Handles a changed CustomResourceDefinition: the mirror drops its content, and lists under the new schema.
 //!
-//! Upstream does the same with its watch cache, so its own clients get 410 too.
+//! Upstream does the same with its watch cache, and closes its watches without an error.
 
 use std::time::Duration;
 
@@ -103,6 +103,7 @@ impl Reflector {
         self.feed.set_source(None);
         if self.feed.position().is_some() {
             info!(resource = %self.spec.id, "the resource's definition has changed; listing again");
+            self.report_redefinition();
             self.drop_content(self.feed.history().next());
         }
         self.feed.definition.refuse();

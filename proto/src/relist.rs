@@ -1,0 +1,79 @@
+//! The reason why a feed has listed again, if an apiserver only closes its own watches for that reason.
+//!
+//! It travels as metadata of any response to a `Prove` that asks whether the feed is verified. An older node sends none,
+//! and watches then end with a 410 event.
+
+use tonic::metadata::MetadataMap;
+use weir_core::{History, ResourceVersion};
+
+const KEY: &str = "weir-relist";
+
+/// A relist that leaves the events before it valid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RoutineRelist {
+    /// The apiservers responded with 410, as after their restart.
+    Expired {
+        /// The history, which goes on.
+        history: History,
+        /// The revision of the feed's previous list, or zero.
+        from: ResourceVersion,
+        /// The revision of the new list; the highest possible until that is complete.
+        to: ResourceVersion,
+    },
+    /// A change of the CustomResourceDefinition has ended this history.
+    Redefined(History),
+}
+
+impl RoutineRelist {
+    /// Adds the relist to a response or an error.
+    pub fn write(self, metadata: &mut MetadataMap) {
+        let text = match self {
+            Self::Expired { history, from, to } => format!("expired {history} {from} {to}"),
+            Self::Redefined(history) => format!("redefined {history}"),
+        };
+        if let Ok(value) = text.parse() {
+            metadata.insert(KEY, value);
+        }
+    }
+
+    /// The relist of a response or an error. `None` if it is missing or of an unknown kind.
+    pub fn read(metadata: &MetadataMap) -> Option<Self> {
+        let mut words = metadata.get(KEY)?.to_str().ok()?.split(' ');
+        let kind = words.next()?;
+        let mut number = || words.next()?.parse().ok();
+        let history = History::new(number()?);
+        match kind {
+            "expired" => Some(Self::Expired {
+                history,
+                from: ResourceVersion::new(number()?),
+                to: ResourceVersion::new(number()?),
+            }),
+            "redefined" => Some(Self::Redefined(history)),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_relist_is_read_as_written_and_anything_else_is_none() {
+        let history = History::new(2);
+        let mut metadata = MetadataMap::new();
+        assert_eq!(RoutineRelist::read(&metadata), None);
+        let expired =
+            RoutineRelist::Expired { history, from: ResourceVersion::ZERO, to: ResourceVersion::new(9) };
+        for (relist, text) in [(expired, "expired 2 0 9"), (RoutineRelist::Redefined(history), "redefined 2")]
+        {
+            relist.write(&mut metadata);
+            assert_eq!(metadata.get(KEY).unwrap(), text);
+            assert_eq!(RoutineRelist::read(&metadata), Some(relist));
+        }
+        for text in ["", "expired 2 0", "redefined x", "later 2"] {
+            metadata.insert(KEY, text.parse().unwrap());
+            assert_eq!(RoutineRelist::read(&metadata), None, "{text}");
+        }
+    }
+}

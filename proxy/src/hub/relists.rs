@@ -1,0 +1,76 @@
+//! Tells the watches of a hub that has ended whether a routine relist was the reason.
+//!
+//! Such a watch ends without an error, as it does at the apiserver. Programs such as stern exit on a 410 event.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use moka::future::Cache;
+use tokio::sync::watch;
+use weir_core::{History, MirrorId, ResourceVersion};
+use weir_proto::internal::RoutineRelist;
+
+use crate::merge::End;
+use crate::peers::Peers;
+
+/// How long the nodes' responses are reused, since all watches of a mirror end at about the same time.
+const RESPONSE_TTL: Duration = Duration::from_secs(1);
+
+/// The source of the routine relists of one mirror.
+#[derive(Debug)]
+pub(crate) enum Relists {
+    Local(watch::Receiver<Option<RoutineRelist>>),
+    Nodes { peers: Arc<Peers>, id: MirrorId, responses: Cache<History, Vec<RoutineRelist>> },
+}
+
+impl Relists {
+    pub(crate) fn of_nodes(peers: Arc<Peers>, id: MirrorId) -> Self {
+        Self::Nodes { peers, id, responses: Cache::builder().time_to_live(RESPONSE_TTL).build() }
+    }
+
+    /// Whether a routine relist has ended a watch at `cursor` in `history`. False if no feed says so.
+    pub(super) async fn explain(&self, end: End, history: History, cursor: ResourceVersion) -> bool {
+        let relists = match self {
+            Self::Local(latest) => latest.borrow().iter().copied().collect(),
+            Self::Nodes { peers, id, responses } => {
+                let ask =
+                    async { peers.ask_about(id).await.iter().filter_map(RoutineRelist::read).collect() };
+                responses.get_with(history, Box::pin(ask)).await
+            }
+        };
+        relists.into_iter().any(|relist| match relist {
+            RoutineRelist::Expired { history: expired, from, to } => {
+                end == End::TooOld && expired == history && (from..to).contains(&cursor)
+            }
+            RoutineRelist::Redefined(ended) => end != End::TooOld && ended == history,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_relist_explains_only_the_watches_that_it_has_ended() {
+        let [from, to] = [10, 20].map(ResourceVersion::new);
+        let expired = Some(RoutineRelist::Expired { history: History::FIRST, from, to });
+        let redefined = Some(RoutineRelist::Redefined(History::FIRST));
+        for (relist, end, history, cursor, expected) in [
+            (None, End::TooOld, 0, 15, false),
+            (expired, End::TooOld, 0, 10, true),
+            (expired, End::TooOld, 0, 9, false),
+            (expired, End::TooOld, 0, 20, false),
+            (expired, End::TooOld, 1, 15, false),
+            (expired, End::Restored, 0, 15, false),
+            (redefined, End::Restored, 0, 15, true),
+            (redefined, End::Over, 0, 15, true),
+            (redefined, End::TooOld, 0, 15, false),
+            (redefined, End::Restored, 1, 15, false),
+        ] {
+            let relists = Relists::Local(watch::channel(relist).1);
+            let is_routine = relists.explain(end, History::new(history), ResourceVersion::new(cursor)).await;
+            assert_eq!(is_routine, expected, "{relist:?} {end:?} {history} {cursor}");
+        }
+    }
+}
