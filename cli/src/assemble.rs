@@ -16,7 +16,7 @@ use weir_proxy::audit::{Audit, Sink};
 use weir_proxy::audited::AuditPolicy;
 use weir_proxy::auth::{Authorizer, PodReader, RbacReader, RecheckLimits, Rechecks};
 use weir_proxy::drain::Drain;
-use weir_proxy::internal::{MirrorOptions, ProxyOptions, follow_serving};
+use weir_proxy::internal::{MirrorOptions, ProxyOptions, follow_serving, with_default_goaway};
 use weir_proxy::metrics::{MirrorMetrics, ReplicaMetrics};
 use weir_proxy::mirror::local_replicas::LocalReplicaOptions;
 use weir_proxy::mirror::registry::{Backing, Mirrors};
@@ -94,7 +94,10 @@ pub(crate) async fn serve_clients(
         Arc::new(proxy.with_memory_pressure(memory_pressure).with_client_limits(limiter).with_audit(audit));
     let server = Server::new(proxy, lifecycle.clone())
         .with_connection_limits(listen.limits.connection_limits(listen.tls.connection_limits()));
-    let server = server.with_goaway_chance(listen.limits.goaway_chance);
+    let server = match listen.limits.goaway_chance {
+        Some(chance) => server.with_goaway_chance(chance),
+        None => with_default_goaway(server),
+    };
     process.metrics.with_registry(|registry| server.register(registry));
     if process.monitor.is_some() {
         let checks =

@@ -65,4 +65,9 @@ pub mod internal {
     pub use crate::observe::passed::{PassCause, PassedTotal};
     pub use crate::request::understood::require_understood;
     pub use crate::server::serving::follow_serving;
+
+    /// Ends a connection after one request in 1,000, but sends GOAWAY only to Go's clients.
+    pub fn with_default_goaway(server: crate::server::Server) -> crate::server::Server {
+        server.with_default_goaway()
+    }
 }

@@ -11,6 +11,7 @@ mod ignored_certificate;
 mod linger;
 mod open;
 mod parse_error;
+mod rebalance;
 pub(crate) mod serving;
 mod socket;
 mod tcp;
@@ -53,6 +54,7 @@ use self::idle::{ConnectionActivity, Timeout, Timeouts};
 use self::linger::HTTP1_LINGER;
 use self::open::OpenConnections;
 use self::parse_error::ExplainParseError;
+use self::rebalance::Rebalancing;
 use self::socket::{ByteStream, Socket, Transport};
 use self::websocket::{Handshake, SessionSlot};
 use self::write_buffer::{LargeFrames, WriteBuffer};
@@ -90,7 +92,7 @@ pub struct Server {
     limits: ConnectionLimits,
     metrics: ConnectionMetrics,
     timeouts: Timeouts,
-    goaway_chance: f64,
+    rebalancing: Rebalancing,
     pauses: PauseLimit,
     connections: OpenConnections,
 }
@@ -126,7 +128,7 @@ impl Server {
             limits,
             metrics,
             timeouts,
-            goaway_chance: 0.0,
+            rebalancing: Rebalancing::Chance(0.0),
             pauses: PauseLimit::default(),
             connections: OpenConnections::default(),
         }
@@ -154,7 +156,11 @@ impl Server {
     /// clients across proxies. In-flight requests continue.
     #[must_use]
     pub fn with_goaway_chance(self, goaway_chance: f64) -> Self {
-        Self { goaway_chance, ..self }
+        Self { rebalancing: Rebalancing::Chance(goaway_chance), ..self }
+    }
+
+    pub(crate) fn with_default_goaway(self) -> Self {
+        Self { rebalancing: Rebalancing::Default, ..self }
     }
 
     /// Registers the metrics of connections and of direct reads.
@@ -264,7 +270,7 @@ impl Server {
         let slot = session.clone();
         let service = service_fn(move |mut request: Request<Incoming>| {
             let handshake = Handshake::mark(&mut request).map(|handshake| (handshake, slot.clone()));
-            let is_last = is_draining || should_send_goaway(self.goaway_chance);
+            let is_last = is_draining || self.rebalancing.picks(&request);
             let response = context.clone().respond(request, responses.clone(), move |response| {
                 if is_last && response.status() != StatusCode::SWITCHING_PROTOCOLS {
                     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -295,7 +301,7 @@ impl Server {
         let goaway = Arc::new(AtomicBool::new(false));
         let (responses, send_goaway) = (write_timeout.clone(), goaway.clone());
         let service = service_fn(move |request: Request<Incoming>| {
-            if should_send_goaway(self.goaway_chance) {
+            if self.rebalancing.picks(&request) {
                 send_goaway.store(true, Ordering::Relaxed);
             }
             // hyper omits the body of a HEAD response only in HTTP/1.1.
@@ -428,10 +434,6 @@ async fn open(
     let transport =
         if session.alpn_protocol() == Some(b"h2") { Transport::CorkedTls } else { Transport::Tls };
     Ok((transport(Box::new(stream)), certificate, permit))
-}
-
-fn should_send_goaway(chance: f64) -> bool {
-    chance > 0.0 && rand::random_bool(chance)
 }
 
 /// Resolves when a connection that is accepted now must close for a drain.

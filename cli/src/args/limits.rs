@@ -21,10 +21,10 @@ pub(crate) struct LimitArguments {
     #[arg(help_heading = heading::FLOW_CONTROL)]
     client_limits: Switch,
     /// Probability of sending GOAWAY (HTTP/1.1: `Connection: close`) after a request, to rebalance clients
-    /// across proxies; from 0 to 0.02.
-    #[arg(long, value_name = "CHANCE", default_value = "0.001", value_parser = chance)]
+    /// across proxies; from 0 to 0.02. If it is not set, it is 0.001, and only Go's clients get GOAWAY.
+    #[arg(long, value_name = "CHANCE", value_parser = chance)]
     #[arg(help_heading = heading::FLOW_CONTROL)]
-    pub(crate) goaway_chance: f64,
+    pub(crate) goaway_chance: Option<f64>,
     /// Longest delay of an event while many clients watch the same busy objects, so that one write carries
     /// several events; at most 1s. 0 sends every event at once.
     #[arg(long, value_name = "DURATION", default_value = "100ms", value_parser = event_delay)]
@@ -76,19 +76,20 @@ impl LimitArguments {
     }
 
     /// These options as arguments for a child process.
-    pub(crate) fn child_arguments(&self) -> [[String; 2]; 5] {
+    pub(crate) fn child_arguments(&self) -> Vec<[String; 2]> {
         let Self { client_limits, goaway_chance, max_event_delay, direct_reads, fallback_watches } = self;
         let limits = match client_limits {
             Switch::On => "on",
             Switch::Off => "off",
         };
-        [
+        let mut arguments = vec![
             ["--client-limits".to_owned(), limits.to_owned()],
-            ["--goaway-chance".to_owned(), goaway_chance.to_string()],
             ["--max-event-delay".to_owned(), format!("{}ns", max_event_delay.as_nanos())],
             ["--direct-reads".to_owned(), direct_reads.to_string()],
             ["--fallback-watches".to_owned(), fallback_watches.to_string()],
-        ]
+        ];
+        arguments.extend(goaway_chance.map(|chance| ["--goaway-chance".to_owned(), chance.to_string()]));
+        arguments
     }
 }
 
@@ -114,7 +115,7 @@ mod tests {
         let per_address = |client_limits, connections| {
             let limits = LimitArguments {
                 client_limits,
-                goaway_chance: 0.0,
+                goaway_chance: None,
                 max_event_delay: Duration::ZERO,
                 direct_reads: 0,
                 fallback_watches: 0,
