@@ -89,6 +89,7 @@ struct Relay {
     initial_events: Option<InitialPermit>,
     /// The bytes sent to the client.
     sent: u64,
+    last_sent: Option<Instant>,
     backoff: Backoff,
     next_attempt: Instant,
 }
@@ -165,6 +166,7 @@ impl Handover {
             handover: self,
             upstream,
             sent: 0,
+            last_sent: None,
             backoff: Backoff::new(MIN_RETRY_DELAY, MAX_RETRY_DELAY),
             next_attempt: Instant::now() + MIN_RETRY_DELAY,
         });
@@ -208,7 +210,7 @@ impl Handover {
     }
 
     /// The rest of the response, if the mirror can provide it.
-    async fn resume(&mut self, position: &Position, has_sent_events: bool) -> Option<ProxyBody> {
+    async fn resume(&mut self, position: &Position, last_sent: Option<Instant>) -> Option<ProxyBody> {
         if !self.is_authorized().await {
             return None;
         }
@@ -240,11 +242,13 @@ impl Handover {
             plan.deadline = self.received.checked_add(timeout).unwrap_or(plan.deadline);
         }
         plan.frames.set_clock(&self.clock);
-        if has_sent_events {
+        if last_sent.is_some() {
             plan.frames.omit_columns();
         }
         let guards = BodyGuards { mirror: self.in_use.take(), standing: self.grant.take(), audit: None };
-        Some(watch::client_watch(*plan, &self.guard, None, None).with_guards(|| guards))
+        Some(
+            watch::moved_watch(*plan, &self.guard, last_sent.unwrap_or(self.received)).with_guards(|| guards),
+        )
     }
 }
 
@@ -265,7 +269,7 @@ impl Relay {
                     continue;
                 }
             }
-            if let Some(rest) = self.handover.resume(&self.position, self.sent > 0).await {
+            if let Some(rest) = self.handover.resume(&self.position, self.last_sent).await {
                 return Ok(Some(Step::Moved(rest)));
             }
             self.next_attempt = Instant::now() + self.backoff.next_delay();
@@ -275,6 +279,9 @@ impl Relay {
     fn relay(&mut self, data: &[u8]) -> Result<Step, BoxError> {
         let events = self.position.advance(data)?;
         self.sent += events.len() as u64;
+        if !events.is_empty() {
+            self.last_sent = Some(Instant::now());
+        }
         if self.position.revision().is_some() {
             self.release_list_permit();
         } else if let Some(permit) = &mut self.initial_events {

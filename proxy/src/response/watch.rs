@@ -17,7 +17,7 @@ use weir_core::mirror::{BookmarkTemplate, MirrorSpec};
 use weir_core::{Object, ResourceVersion, Status};
 use weir_upstream::BoxError;
 
-use self::times::WatchTimes;
+use self::times::{BOOKMARK_INTERVAL, WatchTimes};
 use super::body::{ProxyBody, Segments};
 use super::gzip::{block, own_block};
 use super::initial::InitialEvents;
@@ -55,7 +55,7 @@ pub struct WatchPlan {
 /// A watch that is being sent.
 struct WatchStream {
     plan: WatchPlan,
-    /// The start revision. Bookmarks are sent only above it.
+    /// The start revision. As upstream, a short watch ends with a bookmark only above it.
     baseline: ResourceVersion,
     times: WatchTimes,
     next_bookmark: Option<Instant>,
@@ -91,6 +91,14 @@ pub(crate) fn client_watch(
         stream.segments = stream.plan.frames.is_shareable().then(segments);
     }
     stream.charge = stream.plan.initial.as_ref().and_then(|_| guard.start_byte_charge()).map(Box::new);
+    stream.guard = Some(guard.clone());
+    stream.body()
+}
+
+/// The rest of a watch that upstream has served so far, and whose client has had no event since `quiet_since`.
+pub(crate) fn moved_watch(plan: WatchPlan, guard: &RequestGuard, quiet_since: Instant) -> ProxyBody {
+    let mut stream = WatchStream::new(plan, None);
+    stream.next_bookmark = stream.next_bookmark.map(|due| due.min(quiet_since + BOOKMARK_INTERVAL));
     stream.guard = Some(guard.clone());
     stream.body()
 }
@@ -188,6 +196,10 @@ impl WatchStream {
             return None;
         }
         if is_bookmark_due {
+            // Clients such as kopf take a long silence for a dead connection, so this one is due without progress too.
+            if self.next_bookmark.is_some_and(|due| self.times.is_periodic(due)) {
+                self.baseline = ResourceVersion::ZERO;
+            }
             self.next_bookmark = self.schedule();
         }
         self.encode(next, is_bookmark_due)

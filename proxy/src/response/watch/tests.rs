@@ -274,7 +274,8 @@ async fn a_long_watch_ends_with_a_bookmark_unless_its_initial_events_are_incompl
         sleep_until(last_moment).await;
         fixture.changed(&[], LISTED, 110).await;
     };
-    assert_eq!(tokio::join!(next(&mut with), change).0.unwrap(), ["BOOKMARK 110"]);
+    let read = async { while next(&mut with).await.unwrap() != ["BOOKMARK 110"] {} };
+    tokio::join!(read, change);
     assert_eq!(
         [next(&mut with).await, next(&mut without).await, next(&mut initial).await],
         [None, None, None]
@@ -348,4 +349,20 @@ async fn bw12_slowly_read_initial_events_complete_and_the_watch_continues() {
             }
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_without_progress_has_a_bookmark_each_minute_also_across_a_move() {
+    let fixture = Fixture::listed().await;
+    let mut stream = fixture.watch(WatchKind::Bookmarks).await;
+    for _ in 0..2 {
+        let bookmark =
+            tokio::time::timeout(BOOKMARK_INTERVAL + Duration::from_secs(1), next(&mut stream)).await;
+        assert_eq!(bookmark.unwrap().unwrap(), [format!("BOOKMARK {LISTED}")]);
+    }
+    let quiet_since = Instant::now();
+    tokio::time::sleep(Duration::from_secs(50)).await;
+    let mut moved = moved_watch(stream.plan, &RequestGuard::unlimited(), quiet_since);
+    assert_eq!(events_of(moved.frame().await), 1);
+    assert_eq!(quiet_since.elapsed().as_secs(), BOOKMARK_INTERVAL.as_secs());
 }

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use crate::buckets::{BUCKET, bucket};
 
 /// The interval between bookmarks.
-const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
+pub(super) const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 /// The least age at which a long watch joins its connection's bookmarks. Except after a streaming list, upstream
 /// sends none in the first minute, so a client that reads for a moment expects none.
 const MIN_FIRST_BOOKMARK: Duration = Duration::from_secs(10);
@@ -43,6 +43,11 @@ impl WatchTimes {
             shared_bookmark += BOOKMARK_INTERVAL;
         }
         Self { end, last_bookmark, shared_bookmark }
+    }
+
+    /// Whether a bookmark is one of those of each minute, as opposed to the one before the end.
+    pub(super) fn is_periodic(&self, due: Instant) -> bool {
+        due < self.last_bookmark
     }
 
     /// When the next bookmark is due, if ever.
