@@ -87,6 +87,10 @@ impl Endpoint {
         lock(&self.failures).as_ref().is_some_and(|failures| failures.last.elapsed() < failures.suspect_for)
     }
 
+    pub(crate) fn has_failed_to_connect(&self) -> bool {
+        lock(&self.failures).is_some()
+    }
+
     pub(crate) fn is_silent(&self) -> bool {
         lock(&self.responsiveness).is_silent(Instant::now())
     }

@@ -10,7 +10,7 @@ use crate::{credentials::TlsIdentity, endpoint::Endpoint, pool::Pool};
 
 /// One of the apiservers that weir reads from.
 pub struct Instance {
-    pub(crate) endpoint: Endpoint,
+    pub(crate) endpoint: Arc<Endpoint>,
     /// Connections for requests that carry the client's own credentials.
     pub(crate) client_pool: Pool,
     /// Connections with the front-proxy certificate.
@@ -46,7 +46,7 @@ pub(crate) struct ShardCheck {
 impl Instance {
     pub(crate) fn new(endpoint: Endpoint, streams: usize, large_windows: &Arc<Semaphore>) -> Self {
         Self {
-            endpoint,
+            endpoint: Arc::new(endpoint),
             client_pool: Pool::new(TlsIdentity::Anonymous, streams, large_windows.clone()),
             front_proxy_pool: Pool::new(TlsIdentity::FrontProxy, streams, large_windows.clone()),
             own_pool: Pool::new(TlsIdentity::Own, streams, large_windows.clone()),

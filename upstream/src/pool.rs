@@ -8,32 +8,26 @@ pub(crate) mod connections;
 mod credential_state;
 mod front_proxy_check;
 mod rejection;
+mod sub_pool;
 
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::sync::{Arc, Mutex};
 
-use hyper::client::conn::http1;
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
-    time::Instant,
-};
-use weir_daemon::limiter::{ConcurrencyLimiter, ConcurrencyLimits, Exceeded, LimiterPermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use weir_daemon::limiter::{ConcurrencyLimiter, ConcurrencyLimits, LimiterPermit};
 
 use self::connections::{ConnectionSet, SharedHttp2};
+use self::sub_pool::{PER_CLIENT_DIVISOR, Reserved, SubPool};
 pub(crate) use self::{
     class::TrafficClass,
     credential_state::{CredentialCache, CredentialState},
+    sub_pool::PoolKey,
 };
 use crate::{
     credentials::{Fingerprint, TlsIdentity},
     endpoint::Endpoint,
     error::ConnectError,
-    identity::ClientIdentity,
-    request::RequestBody,
     sync::lock,
-    transport::{self, ConnectOptions, Transport},
+    transport::Transport,
 };
 
 /// The concurrency limits of one pool, by class. At its limit an instance is skipped like an unreachable one.
@@ -46,13 +40,6 @@ const MAX_RELAYED: usize = 8_192;
 
 /// The concurrency limit for unauthenticated clients, which is separate so that they cannot crowd out others.
 const MAX_UNAUTHENTICATED: usize = 1_024;
-
-/// One client may use a quarter of each limit, or half of the streams. Otherwise a client that never reads its
-/// responses could hold every permit indefinitely.
-const PER_CLIENT_DIVISOR: usize = 4;
-
-/// The timeout for waiting on a concurrent connection attempt: two connect timeouts.
-const DIAL_WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The pool of one instance. Unauthenticated requests are few and are not split by class. Unverified
 /// credentials share the limits of accepted ones but have their own connections, because some turn out to be
@@ -85,15 +72,6 @@ struct ClassPools {
     reads: SubPool,
 }
 
-/// The attributes of a request that select its sub-pool and its per-client limit.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct PoolKey {
-    pub(crate) state: CredentialState,
-    pub(crate) class: TrafficClass,
-    /// `None` for weir's own requests, which have no per-client limit.
-    pub(crate) client: Option<ClientIdentity>,
-}
-
 /// The connection that a request is given.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Checkout {
@@ -103,22 +81,6 @@ pub(crate) enum Checkout {
     New,
     /// A new connection that is never shared, so no other request can cause it to be closed.
     Dedicated,
-}
-
-/// The connections and the concurrency limit for one class of requests.
-#[derive(Debug)]
-struct SubPool {
-    options: ConnectOptions,
-    connections: Arc<Mutex<ConnectionSet>>,
-    /// One permit: a burst of requests shares the connection that the first of them opens.
-    dialing: Semaphore,
-    limiter: ConcurrencyLimiter,
-}
-
-/// A connection with a slot reserved for one request.
-enum Reserved {
-    Http2(Arc<SharedHttp2>),
-    Http1(http1::SendRequest<RequestBody>),
 }
 
 /// A permit and connection for one request, held until its response has been read or dropped.
@@ -170,15 +132,14 @@ impl Pool {
             unauthenticated: SubPool::unshared(identity, unauthenticated.limiter.clone()),
         };
         let (relayed, tunnels) = (unshared(identity), unshared(identity.over_http1()));
-        let options = accepted.reads.options.with_large_windows();
-        let large_reads = SubPool { options, ..SubPool::new(identity, accepted.reads.limiter.clone()) };
+        let large_reads = SubPool::new(identity, accepted.reads.limiter.clone()).with_large_windows();
         Self { accepted, large_reads, large_windows, unverified, unauthenticated, relayed, tunnels }
     }
 
     /// Takes a permit without waiting, and then a connection.
     pub(crate) async fn check_out(
         &self,
-        endpoint: &Endpoint,
+        endpoint: &Arc<Endpoint>,
         key: PoolKey,
         checkout: Checkout,
     ) -> Result<PooledConnection, ConnectError> {
@@ -264,85 +225,6 @@ impl ClassPools {
     fn all(&self) -> [&SubPool; 4] {
         let Self { writes, reviews, streams, reads } = self;
         [writes, reviews, streams, reads]
-    }
-}
-
-impl SubPool {
-    fn new(identity: TlsIdentity, limiter: ConcurrencyLimiter) -> Self {
-        let options = ConnectOptions::pooled(identity);
-        Self { options, connections: Arc::default(), dialing: Semaphore::new(1), limiter }
-    }
-
-    /// A pool whose connections carry one request at a time.
-    fn unshared(identity: TlsIdentity, limiter: ConcurrencyLimiter) -> Self {
-        let pool = Self { options: ConnectOptions::unshared(identity), ..Self::new(identity, limiter) };
-        lock(&pool.connections).is_unshared = true;
-        pool
-    }
-
-    fn try_acquire(&self, endpoint: &Endpoint, key: PoolKey) -> Result<LimiterPermit, ConnectError> {
-        let client = key.client.map(|client| match key.state {
-            CredentialState::Accepted | CredentialState::Unverified => client.credential,
-            CredentialState::Unauthenticated => client.address,
-        });
-        self.limiter.try_acquire(client).map_err(|refusal| {
-            let instance = endpoint.name().to_owned();
-            // If both limits are reached, the total one is reported.
-            let is_full = self.limiter.in_flight() >= self.limiter.per_client_limit() * PER_CLIENT_DIVISOR;
-            match refusal.exceeded {
-                Exceeded::PerClient if !is_full => ConnectError::Share { instance },
-                Exceeded::PerClient | Exceeded::Total => ConnectError::Full { instance },
-            }
-        })
-    }
-
-    async fn reuse_or_open(&self, endpoint: &Endpoint) -> Result<Reserved, ConnectError> {
-        if let Some(reserved) = self.reserve() {
-            return Ok(reserved);
-        }
-        if !lock(&self.connections).shares_new_connections() {
-            return self.open(endpoint).await;
-        }
-        let waiting_since = Instant::now();
-        // The semaphore is never closed, so only the timeout can fail.
-        let dialing = tokio::time::timeout(DIAL_WAIT_TIMEOUT, self.dialing.acquire()).await;
-        let _dialing = dialing.map_err(|_| ConnectError::Timeout { instance: endpoint.name().to_owned() })?;
-        if let Some(reserved) = self.reserve() {
-            return Ok(reserved);
-        }
-        if endpoint.failed_since(waiting_since) {
-            return Err(ConnectError::JustFailed { instance: endpoint.name().to_owned() });
-        }
-        self.open(endpoint).await
-    }
-
-    fn reserve(&self) -> Option<Reserved> {
-        let mut connections = lock(&self.connections);
-        connections
-            .reserve_http2()
-            .map(Reserved::Http2)
-            .or_else(|| connections.take_http1().map(Reserved::Http1))
-    }
-
-    /// Opens a connection and adds it to the pool.
-    async fn open(&self, endpoint: &Endpoint) -> Result<Reserved, ConnectError> {
-        let fingerprint = endpoint.credentials.fingerprint(self.options.identity);
-        let transport = self.connect(endpoint).await?;
-        let mut connections = lock(&self.connections);
-        connections.is_http1 = matches!(transport, Transport::Http1(_));
-        Ok(match transport {
-            Transport::Http2(http2) => Reserved::Http2(connections.insert_http2(http2, fingerprint)),
-            Transport::Http1(sender) => Reserved::Http1(sender),
-        })
-    }
-
-    /// Opens a connection. A front-proxy connection is verified before use.
-    async fn connect(&self, endpoint: &Endpoint) -> Result<Transport, ConnectError> {
-        let mut transport = transport::open(endpoint, self.options).await?;
-        if self.options.identity.is_front_proxy() {
-            front_proxy_check::verify(endpoint, &mut transport).await?;
-        }
-        Ok(transport)
     }
 }
 

@@ -24,6 +24,7 @@ use rustls_pki_types::PrivatePkcs8KeyDer;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpListener,
+    sync::watch,
 };
 use tokio_rustls::TlsAcceptor;
 use weir_daemon::Lifecycle;
@@ -52,11 +53,20 @@ pub(crate) struct Peer {
     pub(crate) has_certificate: bool,
 }
 
+/// The server's treatment of new connections, like that of a load balancer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Admission {
+    Serve,
+    Close,
+    Ignore,
+}
+
 pub(crate) struct TestServer {
     pub(crate) address: SocketAddr,
     pub(crate) authority: Authority,
     scheme: &'static str,
     connections: Arc<AtomicUsize>,
+    pub(crate) admission: watch::Sender<Admission>,
 }
 
 /// A CA, with a server certificate and a client certificate that it has signed.
@@ -141,14 +151,21 @@ impl TestServer {
         let connections = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&connections);
         let spawner = lifecycle.clone();
+        let (admission, admissions) = watch::channel(Admission::Serve);
         lifecycle.spawn("test server", async move {
             loop {
                 let (stream, _) = listener.accept().await.unwrap();
                 let connection = counted.fetch_add(1, Ordering::SeqCst);
+                let admission = *admissions.borrow();
                 let acceptor = acceptor.clone();
                 let handler = handler.clone();
                 let lifecycle = spawner.clone();
                 spawner.spawn("test connection", async move {
+                    match admission {
+                        Admission::Serve => {}
+                        Admission::Close => return,
+                        Admission::Ignore => std::future::pending().await,
+                    }
                     if protocol == ServerProtocol::Plain {
                         let peer = Peer { connection, has_certificate: false };
                         return serve(stream, peer, handler).await;
@@ -166,7 +183,7 @@ impl TestServer {
             }
         });
         let scheme = if protocol == ServerProtocol::Plain { "http" } else { "https" };
-        Self { address, authority, scheme, connections }
+        Self { address, authority, scheme, connections, admission }
     }
 
     pub(crate) fn connections(&self) -> usize {

@@ -18,9 +18,9 @@ pub(crate) const MAX_STREAMS: usize = 64;
 const MAX_IDLE: usize = 32;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// An older HTTP/2 connection gets no new requests. A load balancer sends only new connections to the apiservers that
+/// An older HTTP/2 connection is replaced. A load balancer sends only new connections to the apiservers that
 /// are ready, and weir cannot ask `/readyz` on a connection that lacks its credentials.
-const MAX_AGE: Duration = Duration::from_secs(15);
+pub(super) const MAX_AGE: Duration = Duration::from_secs(15);
 
 /// The connections of one sub-pool.
 #[derive(Debug, Default)]
@@ -69,9 +69,28 @@ impl ConnectionSet {
         !self.is_closed && self.fingerprint == fingerprint
     }
 
+    /// Reserves a stream on a connection that is not due to be replaced.
     pub(super) fn reserve_http2(&mut self) -> Option<Arc<SharedHttp2>> {
-        self.http2.retain(|shared| !shared.http2.is_closed() && shared.opened_at.elapsed() < MAX_AGE);
-        let shared = self.http2.iter().find(|shared| shared.has_capacity())?;
+        self.reserve_where(|shared| !shared.is_aged())
+    }
+
+    /// Reserves a stream on any connection that works.
+    pub(super) fn reserve_aged(&mut self) -> Option<Arc<SharedHttp2>> {
+        self.reserve_where(|_| true)
+    }
+
+    pub(super) fn has_aged(&self) -> bool {
+        self.http2.iter().any(|shared| shared.is_aged() && shared.has_capacity())
+    }
+
+    /// Requests in flight continue.
+    pub(super) fn retire_aged(&mut self) {
+        self.http2.retain(|shared| !shared.is_aged());
+    }
+
+    fn reserve_where(&mut self, is_usable: impl Fn(&SharedHttp2) -> bool) -> Option<Arc<SharedHttp2>> {
+        self.http2.retain(|shared| !shared.http2.is_closed());
+        let shared = self.http2.iter().find(|shared| is_usable(shared) && shared.has_capacity())?;
         shared.streams.fetch_add(1, Ordering::Relaxed);
         Some(Arc::clone(shared))
     }
@@ -132,6 +151,10 @@ impl ConnectionSet {
 }
 
 impl SharedHttp2 {
+    fn is_aged(&self) -> bool {
+        self.opened_at.elapsed() >= MAX_AGE
+    }
+
     /// The count is incremented only under the pool's lock, so the limit holds.
     fn has_capacity(&self) -> bool {
         let limit = self.http2.max_streams().clamp(1, self.max_streams);

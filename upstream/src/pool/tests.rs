@@ -1,5 +1,9 @@
 //! Tests of which requests share connections and concurrency limits.
 
+mod aging;
+
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http::{HeaderValue, Method, Request, Response};
@@ -9,7 +13,7 @@ use weir_daemon::Lifecycle;
 
 use super::*;
 use crate::{
-    Affinity, BoxError, ForwardError, Upstream,
+    Affinity, BoxError, ClientIdentity, ForwardError, RequestBody, Upstream,
     forward::ForwardedBody,
     testing::{Peer, ServerProtocol, TestBody, TestServer, anonymous_upstream, text},
 };

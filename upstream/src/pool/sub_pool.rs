@@ -1,0 +1,177 @@
+//! The connections of one class of requests: reuses them, opens them, and replaces those that have aged.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use hyper::client::conn::http1;
+use tokio::{sync::Semaphore, time::Instant};
+use weir_daemon::limiter::{ConcurrencyLimiter, Exceeded, LimiterPermit};
+
+use super::connections::{ConnectionSet, SharedHttp2};
+use super::{CredentialState, TrafficClass, front_proxy_check};
+use crate::{
+    credentials::TlsIdentity,
+    endpoint::Endpoint,
+    error::ConnectError,
+    identity::ClientIdentity,
+    request::RequestBody,
+    sync::lock,
+    transport::{self, ConnectOptions, Transport},
+};
+
+/// One client may use a quarter of each limit, or half of the streams. Otherwise a client that never reads its
+/// responses could hold every permit indefinitely.
+pub(super) const PER_CLIENT_DIVISOR: usize = 4;
+
+/// The timeout for waiting on a concurrent connection attempt: two connect timeouts.
+const DIAL_WAIT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a request waits for the replacement of an aged connection, before it uses that connection.
+const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The attributes of a request that select its sub-pool and its per-client limit.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PoolKey {
+    pub(crate) state: CredentialState,
+    pub(crate) class: TrafficClass,
+    /// `None` for weir's own requests, which have no per-client limit.
+    pub(crate) client: Option<ClientIdentity>,
+}
+
+/// The connections and the concurrency limit for one class of requests.
+/// Clones share them.
+#[derive(Clone, Debug)]
+pub(super) struct SubPool {
+    pub(super) options: ConnectOptions,
+    pub(super) connections: Arc<Mutex<ConnectionSet>>,
+    /// One permit: a burst of requests shares the connection that the first of them opens.
+    dialing: Arc<Semaphore>,
+    pub(super) limiter: ConcurrencyLimiter,
+}
+
+/// A connection with a slot reserved for one request.
+pub(super) enum Reserved {
+    Http2(Arc<SharedHttp2>),
+    Http1(http1::SendRequest<RequestBody>),
+}
+
+impl SubPool {
+    pub(super) fn new(identity: TlsIdentity, limiter: ConcurrencyLimiter) -> Self {
+        let options = ConnectOptions::pooled(identity);
+        Self { options, connections: Arc::default(), dialing: Arc::new(Semaphore::new(1)), limiter }
+    }
+
+    pub(super) fn with_large_windows(self) -> Self {
+        Self { options: self.options.with_large_windows(), ..self }
+    }
+
+    /// A pool whose connections carry one request at a time.
+    pub(super) fn unshared(identity: TlsIdentity, limiter: ConcurrencyLimiter) -> Self {
+        let pool = Self { options: ConnectOptions::unshared(identity), ..Self::new(identity, limiter) };
+        lock(&pool.connections).is_unshared = true;
+        pool
+    }
+
+    pub(super) fn try_acquire(
+        &self,
+        endpoint: &Endpoint,
+        key: PoolKey,
+    ) -> Result<LimiterPermit, ConnectError> {
+        let client = key.client.map(|client| match key.state {
+            CredentialState::Accepted | CredentialState::Unverified => client.credential,
+            CredentialState::Unauthenticated => client.address,
+        });
+        self.limiter.try_acquire(client).map_err(|refusal| {
+            let instance = endpoint.name().to_owned();
+            // If both limits are reached, the total one is reported.
+            let is_full = self.limiter.in_flight() >= self.limiter.per_client_limit() * PER_CLIENT_DIVISOR;
+            match refusal.exceeded {
+                Exceeded::PerClient if !is_full => ConnectError::Share { instance },
+                Exceeded::PerClient | Exceeded::Total => ConnectError::Full { instance },
+            }
+        })
+    }
+
+    pub(super) async fn reuse_or_open(&self, endpoint: &Arc<Endpoint>) -> Result<Reserved, ConnectError> {
+        if let Some(reserved) = self.reserve() {
+            return Ok(reserved);
+        }
+        if lock(&self.connections).has_aged() {
+            Box::pin(self.replace_aged(endpoint)).await;
+            if let Some(shared) = lock(&self.connections).reserve_aged() {
+                return Ok(Reserved::Http2(shared));
+            }
+        }
+        if !lock(&self.connections).shares_new_connections() {
+            return self.open(endpoint).await;
+        }
+        let waiting_since = Instant::now();
+        // The semaphore is never closed, so only the timeout can fail.
+        let dialing = tokio::time::timeout(DIAL_WAIT_TIMEOUT, self.dialing.acquire()).await;
+        let _dialing = dialing.map_err(|_| ConnectError::Timeout { instance: endpoint.name().to_owned() })?;
+        if let Some(reserved) = self.reserve() {
+            return Ok(reserved);
+        }
+        if endpoint.failed_since(waiting_since) {
+            return Err(ConnectError::JustFailed { instance: endpoint.name().to_owned() });
+        }
+        self.open(endpoint).await
+    }
+
+    /// Starts opening the next connection, and waits briefly for it unless attempts have been failing. A load balancer that
+    /// refuses new connections keeps the open ones, and so does a direct client.
+    async fn replace_aged(&self, endpoint: &Arc<Endpoint>) {
+        if !endpoint.is_backing_off()
+            && let Ok(dialing) = Arc::clone(&self.dialing).try_acquire_owned()
+        {
+            let pool = self.clone();
+            let target = Arc::clone(endpoint);
+            endpoint.lifecycle.spawn_until_shutdown("upstream dial", async move {
+                Box::pin(pool.open_replacement(&target)).await;
+                drop(dialing);
+            });
+        }
+        if !endpoint.has_failed_to_connect() {
+            drop(tokio::time::timeout(REPLACEMENT_TIMEOUT, self.dialing.acquire()).await);
+        }
+    }
+
+    async fn open_replacement(&self, endpoint: &Endpoint) {
+        match self.open(endpoint).await {
+            Ok(Reserved::Http2(shared)) => lock(&self.connections).release_stream(&shared),
+            // The old connections would outlast the refusal of weir's front-proxy certificate.
+            Err(error) if !error.is_outage() => lock(&self.connections).retire_aged(),
+            Ok(Reserved::Http1(_)) | Err(_) => {}
+        }
+    }
+
+    fn reserve(&self) -> Option<Reserved> {
+        let mut connections = lock(&self.connections);
+        connections
+            .reserve_http2()
+            .map(Reserved::Http2)
+            .or_else(|| connections.take_http1().map(Reserved::Http1))
+    }
+
+    /// Opens a connection and adds it to the pool.
+    pub(super) async fn open(&self, endpoint: &Endpoint) -> Result<Reserved, ConnectError> {
+        let fingerprint = endpoint.credentials.fingerprint(self.options.identity);
+        let transport = self.connect(endpoint).await?;
+        let mut connections = lock(&self.connections);
+        connections.retire_aged();
+        connections.is_http1 = matches!(transport, Transport::Http1(_));
+        Ok(match transport {
+            Transport::Http2(http2) => Reserved::Http2(connections.insert_http2(http2, fingerprint)),
+            Transport::Http1(sender) => Reserved::Http1(sender),
+        })
+    }
+
+    /// Opens a connection. A front-proxy connection is verified before use.
+    pub(super) async fn connect(&self, endpoint: &Endpoint) -> Result<Transport, ConnectError> {
+        let mut transport = transport::open(endpoint, self.options).await?;
+        if self.options.identity.is_front_proxy() {
+            front_proxy_check::verify(endpoint, &mut transport).await?;
+        }
+        Ok(transport)
+    }
+}
