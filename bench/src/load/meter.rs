@@ -144,7 +144,8 @@ impl<'a> Window<'a> {
             .push(Figure { what: Figure::LATENESS, value: self.lateness.longest().as_secs_f64() * 1e3 });
         let after = scrape(self.endpoint).await;
         if let (Some(scraper), Some(before), Some(after)) = (&meter.scraper, &self.scrape, after) {
-            row.figures.extend(meter.or_note(scraper.idle.cost(before, &after)).into_iter().flatten());
+            let cost = scraper.idle.cost(before, &after, tally.sources.answered_by_apiserver());
+            row.figures.extend(meter.or_note(cost).into_iter().flatten());
             if after.has_missed(before, tally.sources.direct) {
                 meter.note("the scraped apiserver counted only a part of the requests, so other instances bore the rest of the cost");
             }

@@ -108,15 +108,28 @@ impl IdleCost {
         scrape.instance == self.instance
     }
 
-    /// The figures of the load between two readings.
-    pub(super) fn cost(&self, before: &Scrape, after: &Scrape) -> Result<Vec<Figure>, ScrapeError> {
+    /// The figures of the load between two readings, in which clients got `answered` responses from an apiserver.
+    pub(super) fn cost(
+        &self,
+        before: &Scrape,
+        after: &Scrape,
+        answered: u64,
+    ) -> Result<Vec<Figure>, ScrapeError> {
         if !self.applies_to(after) {
             return Err(ScrapeError::OtherInstance);
         }
         let growth = after.growth(before)?;
         let mut idle = self.per_second.map(|rate| rate * (after.at - before.at).as_secs_f64());
         idle[CPU] += self.scrape_cpu;
-        let net = |(index, what): (usize, _)| Figure { what, value: (growth[index] - idle[index]).max(0.0) };
+        // The idle rate is an estimate from a short period, and must not cancel requests that are known to have arrived.
+        let mut at_least = Counters::default();
+        if !after.has_missed(before, answered) {
+            at_least[REQUESTS] = answered as f64;
+        }
+        let net = |(index, what): (usize, _)| Figure {
+            what,
+            value: (growth[index] - idle[index]).max(at_least[index]),
+        };
         let others = [
             Figure { what: Figure::SERVER_IDLE_CPU, value: idle[CPU] },
             Figure { what: Figure::SERVER_MEMORY, value: after.resident_bytes / 1e6 },
@@ -147,10 +160,17 @@ mod tests {
         let before = scrape(11, 1, 7.0, 22, 0);
         let idle = IdleCost::new(&scrape(0, 1, 1.0, 0, 0), &scrape(1, 1, 1.75, 2, 0), Some(&before)).unwrap();
         let after = scrape(31, 1, 20.25, 162, 7);
-        let values: Vec<_> = idle.cost(&before, &after).unwrap().iter().map(|figure| figure.value).collect();
+        let values: Vec<_> =
+            idle.cost(&before, &after, 100).unwrap().iter().map(|figure| figure.value).collect();
         assert_eq!(values, [3.0, 107.0, 0.0, 0.0, 10.25, 200.0]);
+        let requests = |answered: u64| idle.cost(&before, &after, answered).unwrap()[REQUESTS].value;
+        assert_eq!(requests(140), 140.0, "the idle rate has fallen");
+        assert_eq!(requests(300), 107.0, "other instances have answered the rest");
         assert!(after.has_missed(&before, 300) && !after.has_missed(&before, 107));
-        assert!(matches!(idle.cost(&before, &scrape(31, 2, 30.0, 200, 0)), Err(ScrapeError::OtherInstance)));
+        assert!(matches!(
+            idle.cost(&before, &scrape(31, 2, 30.0, 200, 0), 0),
+            Err(ScrapeError::OtherInstance)
+        ));
         assert!(matches!(Scrape::parse("<html>", start), Err(ScrapeError::NoProcess)));
     }
 }

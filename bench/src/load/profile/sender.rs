@@ -94,6 +94,8 @@ impl Sender {
         let response = client.send_patiently(http, self.retries, on_retry).await?;
         if http.body.is_none() {
             self.attempts.lock().sources.record(&response.answered_by);
+        } else {
+            self.attempts.lock().sources.writes += 1;
         }
         if let Verb::WatchList = verb {
             return initial_events(response.body, since).await;

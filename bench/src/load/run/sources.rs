@@ -12,6 +12,8 @@ pub(crate) struct Sources {
     pub(crate) passed: u64,
     /// The part of `passed` that had no proof of freshness.
     unproven: u64,
+    /// The writes of a profile. All other counts are of reads.
+    pub(crate) writes: u64,
 }
 
 impl Sources {
@@ -27,6 +29,11 @@ impl Sources {
 
     pub(crate) fn total(self) -> u64 {
         self.direct + self.mirrored + self.passed
+    }
+
+    /// The responses that came from an apiserver.
+    pub(crate) fn answered_by_apiserver(self) -> u64 {
+        self.direct + self.passed + self.writes
     }
 
     /// The counts that are not zero.
