@@ -2,6 +2,7 @@
 
 mod advice;
 pub mod compare;
+mod conclusion;
 pub(crate) mod document;
 mod html;
 pub(crate) mod require;
@@ -132,6 +133,8 @@ impl Failure {
 
 impl Figure {
     pub(crate) const RESPONSES: &str = "responses";
+    pub(crate) const MIRRORED: &str = "requests that a mirror answered";
+    pub(crate) const PASSED: &str = "requests that weir passed through";
     pub(crate) const LATENESS: &str = "generator late by ms";
     pub(crate) const SERVER_CPU: &str = "apiserver CPU s";
     pub(crate) const SERVER_IDLE_CPU: &str = "apiserver idle CPU s";

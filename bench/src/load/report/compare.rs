@@ -47,7 +47,7 @@ const METRICS: [(&str, Metric); 7] = [
     ("CPU ms each", |row| row.cpu_each().filter(|_| row.has_measurable_cpu())),
     ("MB per CPU s", |row| row.has_measurable_cpu().then(|| row.bytes as f64 / 1e6 / row.cpu_seconds())),
     ("RSS MB", |row| (row.rss_bytes() > 0).then(|| row.rss_bytes() as f64 / 1e6)),
-    (Figure::SERVER_CPU, |row| row.figure(Figure::SERVER_CPU).filter(|seconds| *seconds >= MIN_CPU_SECONDS)),
+    (Figure::SERVER_CPU, |row| row.figure(Figure::SERVER_CPU)),
     (Figure::SERVER_REQUESTS, |row| row.figure(Figure::SERVER_REQUESTS)),
 ];
 
@@ -61,12 +61,17 @@ impl Comparison {
             a: a.endpoint.clone(),
             b: b.endpoint.clone(),
             void: pairs.iter().any(|(a, b)| a.void || b.void),
-            ratios: ratios.collect(),
+            ratios: ratios.filter(Ratio::is_measurable).collect(),
         })
     }
 }
 
 impl Ratio {
+    /// A load that a cache serves may cost the apiserver no CPU time, so one measurable side is enough.
+    fn is_measurable(&self) -> bool {
+        self.figure != Figure::SERVER_CPU || self.a.max(self.b) >= MIN_CPU_SECONDS
+    }
+
     fn of(name: &'static str, figure: Metric, pairs: &[(Row, Row)]) -> Option<Self> {
         let values = pairs.iter().map(|(a, b)| Some((figure(a)?, figure(b)?)));
         let values: Vec<_> = values.collect::<Option<_>>()?;

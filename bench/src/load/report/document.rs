@@ -4,11 +4,10 @@ use serde::Serialize;
 
 use super::Report;
 use super::advice::invalidity;
+use super::conclusion::conclusion;
 use super::require::{Finding, Requirement};
 use super::subject::Subject;
-use super::summary::{
-    DECISIVE_ROUNDS, Verdict, answer, cost_cells, cost_ratio, has_several_rounds, verdict_cells, verdicts,
-};
+use super::summary::{Verdict, answer, cost_cells, most_rounds, verdict_cells, verdicts};
 use super::table::{aligned, table};
 
 /// Everything that `weir bench` prints and writes.
@@ -43,7 +42,7 @@ impl<'a> Document<'a> {
     pub fn text(&self) -> String {
         let costs = cost_cells(&self.report.rows);
         // The ratios of a single round would only repeat the table of the costs.
-        let has_ratios = !self.verdicts.is_empty() && (costs.is_empty() || has_several_rounds(self.report));
+        let has_ratios = !self.verdicts.is_empty() && (costs.is_empty() || most_rounds(self.report) > 1);
         let ratios = if has_ratios { verdict_cells(self.report) } else { Vec::new() };
         let notes: String = self.notes().into_iter().map(|note| note + "\n").collect();
         let parts =
@@ -74,18 +73,7 @@ impl<'a> Document<'a> {
 
     fn comparison(&self) -> Option<String> {
         let [a, b] = &*self.endpoints else { return None };
-        let (first, at_first, second, at_second) = match (a.through_weir, b.through_weir) {
-            (true, false) => (a, "Through weir", b, "directly"),
-            (false, true) => (b, "Through weir", a, "directly"),
-            _ => (a, "At A", b, "at B"),
-        };
-        let ratio = cost_ratio(&self.report.rows, &first.name, &second.name, at_second)?;
-        let caveat = if has_several_rounds(self.report) {
-            String::new()
-        } else {
-            format!(" This is one round; --rounds {DECISIVE_ROUNDS} tells a small difference from noise.")
-        };
-        Some(format!("{at_first}, {ratio}{caveat}"))
+        conclusion(self.report, a, b)
     }
 
     /// The name of an endpoint, and whether it is a weir if that is known.
@@ -177,6 +165,19 @@ mod tests {
             "{text}"
         );
         assert!(last[2].starts_with("Through weir (A)") && !text.contains("too few rounds"), "{text}");
+    }
+
+    #[test]
+    fn the_answer_gives_the_share_that_mirrors_served() {
+        let mut report = report(1.0);
+        for (what, value, expected) in [
+            (Figure::PASSED, 200.0, "Mirrors served 0 of 200 reads (0 %)."),
+            (Figure::MIRRORED, 600.0, "Mirrors served 600 of 800 reads (75 %)."),
+        ] {
+            report.rows[0].figures.push(Figure { what, value });
+            let answers = document(&report).answers();
+            assert!(answers[0].contains(expected) && !answers[1].contains("Mirrors"), "{answers:?}");
+        }
     }
 
     #[test]

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use super::compare::{Comparison, Ratio, median};
 use super::table::{comparison_cells, milliseconds};
-use super::{Failure, Figure, MIN_CPU_SECONDS, Report, Row};
+use super::{Failure, Figure, Report, Row};
 
 /// Rounds that must all agree before endpoints are said to differ. By chance, that happens once in 128 for each metric.
 pub const DECISIVE_ROUNDS: u32 = 8;
@@ -28,10 +28,13 @@ const COST_HEADERS: [&str; 10] = [
 #[derive(Debug, Serialize)]
 pub(super) struct Verdict {
     what: String,
-    figure: &'static str,
-    verdict: &'static str,
+    pub(super) figure: &'static str,
+    pub(super) verdict: &'static str,
 }
 
+pub(super) const A_IS_HIGHER: &str = "A is higher";
+pub(super) const A_IS_LOWER: &str = "A is lower";
+pub(super) const NO_DIFFERENCE: &str = "no difference";
 const TOO_FEW_ROUNDS: &str = "too few rounds";
 
 /// Rows of one endpoint that are reported together.
@@ -62,17 +65,17 @@ fn rounds(report: &Report, comparison: &Comparison) -> usize {
     rows_of(&comparison.a).min(rows_of(&comparison.b))
 }
 
-/// Whether any scenario was compared in more than one round.
-pub(super) fn has_several_rounds(report: &Report) -> bool {
-    report.comparisons.iter().any(|comparison| rounds(report, comparison) > 1)
+/// The most rounds in which any scenario was compared.
+pub(super) fn most_rounds(report: &Report) -> usize {
+    report.comparisons.iter().map(|comparison| rounds(report, comparison)).max().unwrap_or_default()
 }
 
 fn verdict(ratio: &Ratio, rounds: usize) -> &'static str {
     match ratio {
         _ if rounds < DECISIVE_ROUNDS as usize => TOO_FEW_ROUNDS,
-        Ratio { lowest, median, .. } if *lowest > 1.0 && *median >= MIN_RATIO => "A is higher",
-        Ratio { highest, median, .. } if *highest < 1.0 && *median <= 1.0 / MIN_RATIO => "A is lower",
-        _ => "no difference",
+        Ratio { lowest, median, .. } if *lowest > 1.0 && *median >= MIN_RATIO => A_IS_HIGHER,
+        Ratio { highest, median, .. } if *highest < 1.0 && *median <= 1.0 / MIN_RATIO => A_IS_LOWER,
+        _ => NO_DIFFERENCE,
     }
 }
 
@@ -109,6 +112,7 @@ pub(super) fn answer(rows: &[Row], endpoint: &str) -> Option<String> {
         0 => String::new(),
         count => format!(" {count} requests failed."),
     };
+    let mirrored = all.mirrored_share();
     let retried = all.retries();
     let most = groups(rows, |_| "").iter().map(|rounds| rounds.0.len()).max()?;
     let incomplete = match all.0.iter().filter(|row| !row.void).count() {
@@ -116,34 +120,10 @@ pub(super) fn answer(rows: &[Row], endpoint: &str) -> Option<String> {
         _ => String::new(),
     };
     Some(format!(
-        "{cost}. The longest wait at the 99th percentile was {} ms ({}).{retried}{failed}{incomplete}",
+        "{cost}.{mirrored} The longest wait at the 99th percentile was {} ms ({}).{retried}{failed}{incomplete}",
         milliseconds(slowest.latency.p99),
         slowest.what
     ))
-}
-
-/// The apiserver's cost at endpoint `a` as a share of that at `b`. The text continues a sentence that names `a`, and
-/// `at_b` names `b`. There is none if a cost is unknown, or if an endpoint did not get its whole load.
-pub(super) fn cost_ratio(rows: &[Row], a: &str, b: &str, at_b: &str) -> Option<String> {
-    let a = of_endpoint(rows, a)?;
-    let b = of_endpoint(rows, b)?;
-    if a.0.len() != b.0.len() || a.0.iter().chain(&b.0).any(|row| row.held.is_void()) {
-        return None;
-    }
-    let percent = |figure: &str| Some(100.0 * a.sum(figure)? / b.sum(figure).filter(|sum| *sum > 0.0)?);
-    let requests = percent(Figure::SERVER_REQUESTS)?;
-    let noise = MIN_CPU_SECONDS.max(b.sum(Figure::SERVER_IDLE_CPU)? / 2.0);
-    Some(if b.sum(Figure::SERVER_CPU)? < noise {
-        format!(
-            "the load cost the apiserver {requests:.0} % of the requests that it cost {at_b}. \
-             The CPU time is too small beside the idle cost for a ratio; use more load."
-        )
-    } else {
-        let cpu = percent(Figure::SERVER_CPU)?;
-        format!(
-            "the load cost the apiserver {cpu:.0} % of the CPU time and {requests:.0} % of the requests that it cost {at_b}."
-        )
-    })
 }
 
 /// The rounds of each scenario and endpoint.
@@ -151,7 +131,7 @@ pub(super) fn by_scenario(rows: &[Row]) -> Vec<Rounds<'_>> {
     groups(rows, |row| row.what.as_str())
 }
 
-fn of_endpoint<'a>(rows: &'a [Row], endpoint: &str) -> Option<Rounds<'a>> {
+pub(super) fn of_endpoint<'a>(rows: &'a [Row], endpoint: &str) -> Option<Rounds<'a>> {
     groups(rows, |_| "").into_iter().find(|rounds| rounds.first().endpoint == endpoint)
 }
 
@@ -182,6 +162,20 @@ impl Rounds<'_> {
 
     pub(super) fn is_void(&self) -> bool {
         self.0.iter().any(|row| row.void)
+    }
+
+    /// Whether both endpoints got their whole load in every round.
+    pub(super) fn has_same_load(&self, other: &Rounds<'_>) -> bool {
+        self.0.len() == other.0.len() && !self.0.iter().chain(&other.0).any(|row| row.held.is_void())
+    }
+
+    /// A sentence on the share of the reads that mirrors served, if any read went through weir.
+    fn mirrored_share(&self) -> String {
+        let count = |figure: &str| self.0.iter().filter_map(|row| row.figure(figure)).sum::<f64>() as u64;
+        let mirrored = count(Figure::MIRRORED);
+        let reads = mirrored + count(Figure::PASSED);
+        let Some(percent) = (100 * mirrored).checked_div(reads) else { return String::new() };
+        format!(" Mirrors served {mirrored} of {reads} reads ({percent} %).")
     }
 
     /// A sentence on the requests that clients sent again, if there are any.

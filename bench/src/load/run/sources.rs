@@ -40,9 +40,9 @@ impl Sources {
     pub(crate) fn figures(self) -> impl Iterator<Item = Figure> {
         let counts = [
             (Figure::RESPONSES, self.total()),
-            ("requests that a mirror answered", self.mirrored),
+            (Figure::MIRRORED, self.mirrored),
             ("of them after a direct list", self.listed),
-            ("requests that weir passed through", self.passed),
+            (Figure::PASSED, self.passed),
             ("of them for freshness", self.unproven),
         ];
         counts
