@@ -111,6 +111,11 @@ fn void_and_slow_runs_have_their_exit_codes_and_clean_deletes_the_objects() {
     assert!(kept.contains("pods: 3 deleted") && kept.contains("nodes: 2 deleted"), "{kept}");
     let cleaned = run("clean");
     assert_completed(&cleaned);
+    assert!(
+        text(&cleaned.stderr).contains("waiting for the controller manager"),
+        "{}",
+        text(&cleaned.stderr)
+    );
     assert!(text(&cleaned.stdout).contains("namespaces: 3 deleted"), "{}", text(&cleaned.stdout));
 }
 

@@ -6,8 +6,12 @@ use weir_bench::load::collection::ResourceKind;
 use weir_bench::load::fill::{clean, clean_namespaces};
 use weir_bench::load::run::{Endpoint, RunError};
 
+use super::progress::Progress;
 use crate::error::CliError;
 use crate::process::print_line;
+
+const NAMESPACES_STEP: &str =
+    "waiting for the controller manager to remove the namespaces; --keep-namespaces skips this";
 
 /// Arguments of `weir bench clean`.
 #[derive(Debug, Args)]
@@ -30,12 +34,16 @@ impl CleanArguments {
             }
         };
         let forbidden = |path: &str| print_line(&format!("{path}: not checked, since you may not list it"));
-        record("roles, bindings and other objects of fleets", clean_fleet(endpoint, forbidden).await);
+        let mut progress = Progress::new();
+        let deletion = Box::pin(clean_fleet(endpoint, forbidden));
+        let deleted = progress.show_if_slow("deleting the objects of fleets", deletion).await;
+        record("roles, bindings and other objects of fleets", deleted);
         for kind in ResourceKind::ALL {
-            record(kind.plural(), clean(endpoint, kind).await);
+            let step = format!("deleting {kind}");
+            record(kind.plural(), progress.show_if_slow(&step, Box::pin(clean(endpoint, kind))).await);
         }
         if !self.keep_namespaces {
-            record("namespaces", clean_namespaces(endpoint).await);
+            record("namespaces", progress.show(NAMESPACES_STEP, Box::pin(clean_namespaces(endpoint))).await);
         }
         first_error.map_or(Ok(()), |error| Err(CliError::failed("bench clean", error)))
     }

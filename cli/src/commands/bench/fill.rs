@@ -6,6 +6,7 @@ use weir_bench::load::fill::{FillSettings, FillSummary, fill};
 use weir_bench::load::run::Endpoint;
 
 use super::classify_error;
+use super::progress::Progress;
 use crate::args::parse;
 use crate::error::CliError;
 use crate::process::print_line;
@@ -36,6 +37,7 @@ pub(super) struct FillArguments {
 impl FillArguments {
     /// Creates the missing objects and prints the counts.
     pub(super) async fn run(self, endpoint: &Endpoint) -> Result<(), CliError> {
+        let mut progress = Progress::new();
         for kind in self.kind {
             let settings = FillSettings {
                 kind,
@@ -45,8 +47,9 @@ impl FillArguments {
                 nodes: self.nodes as usize,
                 under_way: self.under_way.into(),
             };
-            let FillSummary { created, existed, took } =
-                fill(endpoint, settings).await.map_err(classify_error)?;
+            let step = format!("creating {kind}");
+            let filled = progress.show_if_slow(&step, Box::pin(fill(endpoint, settings))).await;
+            let FillSummary { created, existed, took } = filled.map_err(classify_error)?;
             print_line(&format!(
                 "{kind}: {created} created in {:.1} s, {existed} already existed",
                 took.as_secs_f64()

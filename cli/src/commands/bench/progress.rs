@@ -28,6 +28,19 @@ impl Progress {
         self.steps.clone()
     }
 
+    /// Prints `step` as `work` begins, and again while it lasts.
+    pub(super) async fn show<T>(&mut self, step: &str, work: impl Future<Output = T>) -> T {
+        self.steps.send_replace(step.to_owned());
+        self.show_while("", work).await
+    }
+
+    /// Prints `step` only if `work` outlasts [`REPEAT_INTERVAL`].
+    pub(super) async fn show_if_slow<T>(&mut self, step: &str, work: impl Future<Output = T>) -> T {
+        self.steps.send_replace(step.to_owned());
+        self.step.mark_unchanged();
+        self.show_while("", work).await
+    }
+
     /// Prints the steps of `work`, each after `prefix`. Write errors are ignored.
     pub(super) async fn show_while<T>(&mut self, prefix: &str, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
