@@ -101,4 +101,15 @@ func TestDoctorFailsForABrokenInstallAndItsCommandRestoresTheBindings(t *testing
 		" --disable-openapi-validation --set=topology=sharded,shard.count=1,transition.keepTopology=true")
 	diagnose("√ the service account broken/weir has its permissions", "√ the service account broken/weir-shard has its permissions",
 		"‼ the change of topology is not complete\n    Deployment broken/weir and Deployment broken/weir-proxy both exist")
+
+	const incomplete = "× the release in broken lacks a workload\n    "
+	p.mustRun(t, "", "kubectl", "delete", "--namespace=broken", "deployments,statefulsets", "--all")
+	if report = diagnose(incomplete + "its Services exist, but no Deployment runs `weir serve`"); strings.Contains(report, "not installed") {
+		t.Errorf("the report denies the release:\n%s", report)
+	}
+	command = regexp.MustCompile(`helm upgrade .* --namespace broken .*`).FindString(report)
+	p.mustRun(t, "", "sh", "-c", strings.Replace(command, "deploy/chart", chartDir, 1)+
+		" --disable-openapi-validation --set=shard.count=2,transition.keepTopology=false")
+	p.mustRun(t, "", "kubectl", "delete", "--namespace=broken", "statefulset/weir-shard-1")
+	diagnose(incomplete + "these shards have no StatefulSet: 1\n")
 }

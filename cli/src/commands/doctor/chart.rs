@@ -1,6 +1,7 @@
 //! Finds the releases of the chart, and reads what their checks need. The modules below judge it.
 
 mod accounts;
+mod missing;
 mod pods;
 mod transition;
 
@@ -46,11 +47,6 @@ impl Chart {
     async fn check_releases(&mut self, cluster: &Cluster<'_>) -> Result<(), ReadError> {
         let releases = find_releases(cluster).await?;
         self.is_installed = !releases.is_empty();
-        if !self.is_installed {
-            let place = cluster.release_namespace().map_or("the cluster", |_| "this namespace");
-            let check = Check::new(format!("weir's chart is not installed in {place}"));
-            self.checks.push(check.found("the checks above are of the doctor's own identity and flags"));
-        }
         for (namespace, workloads) in &releases {
             let pods = cluster.list(&format!("/api/v1/namespaces/{namespace}/pods"), OF_WEIR).await?;
             let warnings = warning_events(cluster, namespace).await;
@@ -61,13 +57,29 @@ impl Chart {
                 self.checks.extend(Box::pin(accounts::check(cluster, namespace, workloads)).await?);
             }
         }
+        let services = cluster.list(&format!("/api/v1{}/services", scope(cluster)), OF_WEIR).await?;
+        for service in services.iter().filter(|service| objects::name(service) == missing::SERVICE) {
+            self.is_installed = true;
+            let workloads = releases.get(objects::namespace(service)).map(Vec::as_slice).unwrap_or_default();
+            self.checks.extend(missing::check(service, workloads));
+        }
+        if !self.is_installed {
+            let place = cluster.release_namespace().map_or("the cluster", |_| "this namespace");
+            let check = Check::new(format!("weir's chart is not installed in {place}"));
+            self.checks.push(check.found("the checks above are of the doctor's own identity and flags"));
+        }
         Ok(())
     }
 }
 
+/// The part of a list's path that keeps a doctor in a pod to its own namespace.
+fn scope(cluster: &Cluster<'_>) -> String {
+    cluster.release_namespace().map(|name| format!("/namespaces/{name}")).unwrap_or_default()
+}
+
 /// The workloads by namespace, which holds one release.
 async fn find_releases(cluster: &Cluster<'_>) -> Result<BTreeMap<String, Vec<Workload>>, ReadError> {
-    let scope = cluster.release_namespace().map(|name| format!("/namespaces/{name}")).unwrap_or_default();
+    let scope = scope(cluster);
     let mut releases: BTreeMap<String, Vec<Workload>> = BTreeMap::new();
     for (kind, resource) in [("Deployment", "deployments"), ("StatefulSet", "statefulsets")] {
         for object in cluster.list(&format!("/apis/apps/v1{scope}/{resource}"), OF_WEIR).await? {
@@ -88,17 +100,15 @@ async fn warning_events(cluster: &Cluster<'_>, namespace: &str) -> Vec<Value> {
     listed.map(|()| warnings).unwrap_or_default()
 }
 
-impl Workload {
-    /// The way to apply the release again with the tool that installed it.
-    fn reapply(&self) -> String {
-        let [name, namespace] = ["helm.toolkit.fluxcd.io/name", "helm.toolkit.fluxcd.io/namespace"]
-            .map(|label| text(&labels(&self.object)[label]));
-        if is_name(name) && is_name(namespace) {
-            return format!("flux reconcile helmrelease {name} --namespace {namespace} --force");
-        }
-        objects::helm_upgrade(&self.object, objects::namespace(&self.object))
-            .unwrap_or_else(|| "apply the manifests again".to_owned())
+/// The way to apply the release of an object again, with the tool that installed it.
+fn reapply(object: &Value) -> String {
+    let [name, namespace] = ["helm.toolkit.fluxcd.io/name", "helm.toolkit.fluxcd.io/namespace"]
+        .map(|label| text(&labels(object)[label]));
+    if is_name(name) && is_name(namespace) {
+        return format!("flux reconcile helmrelease {name} --namespace {namespace} --force");
     }
+    objects::helm_upgrade(object, objects::namespace(object))
+        .unwrap_or_else(|| "apply the manifests again".to_owned())
 }
 
 impl Display for Workload {

@@ -6,7 +6,7 @@ use http::StatusCode;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::Workload;
+use super::{Workload, reapply};
 use crate::commands::doctor::cluster::{Cluster, OF_WEIR, ReadError};
 use crate::commands::doctor::objects::{self, component, some_of, text};
 use crate::commands::doctor::permissions;
@@ -94,7 +94,7 @@ async fn check_account(
             return Err(error);
         }
         let check = check.fail(format!("{subject} does not exist"), format!("{workload} needs it"));
-        return Ok(check.with_remedy(workload.reapply()));
+        return Ok(check.with_remedy(reapply(&workload.object)));
     }
     let mut faults = Vec::new();
     for grant in GRANTS.iter().filter(|grant| grant.components.contains(&component(&workload.object))) {
@@ -111,7 +111,9 @@ async fn check_account(
     if faults.is_empty() {
         return Ok(check);
     }
-    Ok(check.fail(format!("{subject} lacks permissions"), faults.join("; ")).with_remedy(workload.reapply()))
+    Ok(check
+        .fail(format!("{subject} lacks permissions"), faults.join("; "))
+        .with_remedy(reapply(&workload.object)))
 }
 
 /// The parts of a role that the apiserver denies the account, in words.

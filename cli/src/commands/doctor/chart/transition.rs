@@ -1,6 +1,6 @@
 //! Finds a change of the topology or the shard count that still needs its next upgrade.
 
-use super::Workload;
+use super::{Workload, reapply};
 use crate::commands::doctor::objects::{self, component, some_of};
 use crate::commands::doctor::report::Check;
 
@@ -28,7 +28,7 @@ pub(super) fn check(workloads: &[Workload]) -> Option<Check> {
         Check::new(format!("the last upgrade in {} is complete", objects::namespace(&workload.object)));
     Some(check.warn(format!("the change of {change} is not complete"), detail).with_remedy(format!(
         "{}  # once the new pods are ready, and without any value under `transition`",
-        workload.reapply()
+        reapply(&workload.object)
     )))
 }
 
