@@ -35,7 +35,7 @@ Examples:
   weir dev
 
   # Run two shards with two replicas each, and a proxy, as separate processes.
-  weir dev --shards 2 --replicas 2 --proxies 1";
+  weir dev --shards 2 --replicas 2 --proxies 1 --admin 127.0.0.1:9090";
 
 /// Arguments of `weir dev`.
 #[derive(Debug, Args)]
@@ -73,7 +73,7 @@ pub(crate) struct DevArguments {
     #[arg(long, value_name = "N", requires = "proxies", value_parser = clap::value_parser!(u16).range(1..=9))]
     #[arg(help_heading = heading::PROCESSES)]
     replicas: Option<u16>,
-    /// Number of proxy processes. The first uses --listen; each writes a kubeconfig: FILE, FILE.1, …
+    /// Number of proxy processes. The first uses --listen and --admin; each writes a kubeconfig: FILE, FILE.1, …
     #[arg(long, value_name = "N", requires = "replicas", value_parser = clap::value_parser!(u16).range(1..=9))]
     #[arg(help_heading = heading::PROCESSES)]
     proxies: Option<u16>,
@@ -105,6 +105,8 @@ impl Drop for Scratch {
 /// Serves until shutdown.
 pub(crate) async fn dev(mut arguments: DevArguments) -> Result<(), CliError> {
     arguments.default_mirrors();
+    // A process that only supervises has no mirrors or requests to show, so the first proxy gets its admin address.
+    let proxy_admin = if arguments.proxies.is_some() { arguments.listen.common.admin.take() } else { None };
     let process = Process::init("dev", &arguments.listen.common)?;
     let scratch = Scratch(std::env::temp_dir().join(format!("weir-dev-{}", std::process::id())));
     let directory = scratch.0.as_path();
@@ -125,7 +127,7 @@ pub(crate) async fn dev(mut arguments: DevArguments) -> Result<(), CliError> {
         }
         (_, Some(counts)) => {
             let options = arguments.child_options(directory, &client_kubeconfig, &backend);
-            let children = Children::start(counts, &options, &process.lifecycle);
+            let children = Children::start(counts, &options, proxy_admin, &process.lifecycle);
             let children = children.map_err(|error| CliError::failed("start the processes", error))?;
             // A shutdown during startup also stops the children.
             if process.start(children.ready()).await?.is_some() {

@@ -82,10 +82,11 @@ pub(crate) struct Children {
 }
 
 impl Children {
-    /// Starts all children, each supervised by a task of `lifecycle`.
+    /// Starts all children, each supervised by a task of `lifecycle`. `proxy_admin` is for the first proxy.
     pub(crate) fn start(
         counts: ProcessCounts,
         options: &ChildOptions,
+        proxy_admin: Option<SocketAddr>,
         lifecycle: &Lifecycle,
     ) -> anyhow::Result<Self> {
         let certificates = options.directory.join("certs");
@@ -115,10 +116,12 @@ impl Children {
         }
         let mut first = None;
         for proxy in 0..counts.proxies {
-            let address = match (proxy, options.listen.port()) {
-                (0, port) if port != 0 => options.listen,
-                _ => ports.choose()?,
-            };
+            let is_first = proxy == 0;
+            let address = ports.given_or_free(is_first.then_some(options.listen))?;
+            let admin = ports.given_or_free(proxy_admin.filter(|_| is_first))?;
+            if is_first && proxy_admin.is_some() {
+                print_line(&format!("admin: http://{admin}"));
+            }
             first = first.or(Some(address));
             let client_kubeconfig = options.kubeconfig(proxy).display().to_string();
             let arguments =
@@ -127,12 +130,7 @@ impl Children {
             let peer_flags = peer_flags(&certificates, "proxy");
             let arguments =
                 [arguments, node_flags.clone(), peer_flags, options.proxy_arguments.clone()].concat();
-            specs.push(options.spec(
-                "proxy".to_owned(),
-                format!("https://{address}"),
-                ports.choose()?,
-                arguments,
-            ));
+            specs.push(options.spec("proxy".to_owned(), format!("https://{address}"), admin, arguments));
         }
         let specs: Vec<Arc<ChildSpec>> = specs.into_iter().map(Arc::new).collect();
         drop(ports);
@@ -249,6 +247,14 @@ fn peer_flags(certificates: &Path, name: &str) -> Vec<String> {
 }
 
 impl Ports {
+    /// Port 0 counts as not given, since a restarted child must get the same port.
+    fn given_or_free(&mut self, given: Option<SocketAddr>) -> anyhow::Result<SocketAddr> {
+        match given {
+            Some(address) if address.port() != 0 => Ok(address),
+            _ => self.choose(),
+        }
+    }
+
     /// A currently unused loopback address.
     fn choose(&mut self) -> anyhow::Result<SocketAddr> {
         for _ in 0..1_000 {
