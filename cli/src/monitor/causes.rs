@@ -32,12 +32,13 @@ fn explain_reason(reason: PassReason) -> Explanation {
         PassReason::NotMirrored => {
             avoidable("The resource had no mirror.", "Look for `not mirrored` in the log.")
         }
-        PassReason::Lone => {
-            avoidable("A get or a single list starts no mirror.", "Name the resource in --preload.")
-        }
+        PassReason::Lone => avoidable(
+            "A get or a single list starts no mirror, and each form of a resource needs its own.",
+            "None for Tables (kubectl get) or metadata. Preload JSON as RESOURCE, and protobuf as RESOURCE:protobuf.",
+        ),
         PassReason::Loading => avoidable(
             "The mirror's objects were not available yet.",
-            "--preload loads a mirror before weir is ready. If this lasts, read the log.",
+            "If this lasts, read the log. --preload loads only the form that it names, and no Tables or metadata.",
         ),
         PassReason::Encoding => avoidable(
             "No mirror holds the objects in the requested form.",
