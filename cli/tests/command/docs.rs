@@ -1,4 +1,4 @@
-//! Keeps the manual in step with the code: the generated references, the links and the size of the README.
+//! Keeps the manual in step with the code: the generated references and the links.
 //!
 //! `WEIR_UPDATE_DOCS=1 cargo test --workspace --test command docs` rewrites the references.
 
@@ -19,22 +19,13 @@ const MARKER: &str = "<!-- Generated from here on by cli/tests/command/docs.rs. 
 
 #[test]
 fn the_flag_reference_matches_the_help() {
-    let mut flags = Vec::new();
-    let mut page = "\n## Commands\n\n| Command | Description |\n|---|---|\n".to_owned();
-    describe_commands("", &mut page, &mut flags);
-    let mut sections: Vec<&[String]> = Vec::new();
-    for flag in &flags {
-        if !sections.contains(&flag.commands.as_slice()) {
-            sections.push(&flag.commands);
-        }
-    }
-    for commands in sections {
-        page += &format!("\n## Flags of `{}`\n\n| Flag | Description |\n|---|---|\n", commands.join("`, `"));
-        for flag in flags.iter().filter(|flag| flag.commands == commands) {
-            page += &format!("| `{}` | {} |\n", cell(&flag.entry.name), cell(&flag.entry.description));
-        }
-    }
-    check_generated("flags.md", &page);
+    let mut reference = FlagReference::default();
+    reference.add_subcommands("weir", &read_help("weir"));
+    let FlagReference { index, sections } = reference;
+    check_generated(
+        "flags.md",
+        &format!("\n## Commands\n\n| Command | Description |\n|---|---|\n{index}{sections}"),
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -106,6 +97,8 @@ fn relative_links_resolve() {
 /// A subcommand, a flag or a positional argument in the output of `--help`.
 #[derive(PartialEq)]
 struct Entry {
+    /// The heading above the entry, such as `Options`.
+    heading: String,
     name: String,
     description: String,
 }
@@ -116,47 +109,68 @@ impl Entry {
     }
 }
 
-/// A flag, and the commands that describe it in the same words.
-struct Flag {
-    entry: Entry,
-    commands: Vec<String>,
+/// The generated part of `flags.md`. Each command has a row in the index, and a section with all of its flags.
+#[derive(Default)]
+struct FlagReference {
+    index: String,
+    sections: String,
 }
 
-/// Appends a row for each subcommand of `command` to `page`, recursively, and collects their flags.
-fn describe_commands(command: &str, page: &mut String, flags: &mut Vec<Flag>) {
-    let mut weir = assert_cmd::Command::cargo_bin("weir").unwrap();
-    weir.args(command.split_whitespace()).arg("--help").env("COLUMNS", "100").timeout(LIMIT);
-    let help = String::from_utf8(weir.assert().success().get_output().stdout.clone()).unwrap();
-    let mut entries = parse_help(&help);
-    // Flags come first, so that a global flag is attributed to the command that declares it.
-    entries.sort_by_key(Entry::is_subcommand);
-    for entry in entries {
-        if entry.name == "help" || entry.name.ends_with("--help") || entry.name.ends_with("--version") {
-            continue;
-        }
-        if entry.is_subcommand() {
-            let subcommand = format!("{command} {}", entry.name).trim().to_owned();
-            *page += &format!("| `weir {subcommand}` | {} |\n", cell(&entry.description));
-            describe_commands(&subcommand, page, flags);
-            continue;
-        }
-        match flags.iter_mut().find(|flag| flag.entry == entry) {
+impl FlagReference {
+    /// Adds the subcommands in the help of `parent`, recursively.
+    fn add_subcommands(&mut self, parent: &str, parent_help: &[Entry]) {
+        for subcommand in parent_help.iter().filter(|entry| entry.is_subcommand()) {
+            let command = format!("{parent} {}", subcommand.name);
+            let anchor = command.replace(' ', "-");
+            self.index += &format!("| [`{command}`](#{anchor}) | {} |\n", cell(&subcommand.description));
+            self.sections += &format!("\n## `{command}`\n");
+            let help = read_help(&command);
             // A global flag is repeated in the help of every subcommand.
-            Some(flag) if flag.commands.iter().any(|parent| command.starts_with(&format!("{parent} "))) => {}
-            Some(flag) => flag.commands.push(command.to_owned()),
-            None => flags.push(Flag { entry, commands: vec![command.to_owned()] }),
+            let flags: Vec<&Entry> =
+                help.iter().filter(|entry| !entry.is_subcommand() && !parent_help.contains(entry)).collect();
+            self.add_tables(&flags);
+            self.add_subcommands(&command, &help);
         }
     }
+
+    /// Adds one table for each heading of the help.
+    fn add_tables(&mut self, flags: &[&Entry]) {
+        for group in flags.chunk_by(|a, b| a.heading == b.heading) {
+            self.sections += &format!("\n| {} | Description |\n|---|---|\n", group[0].heading);
+            for flag in group {
+                self.sections += &format!("| `{}` | {} |\n", cell(&flag.name), cell(&flag.description));
+            }
+        }
+    }
+}
+
+/// The help of a command such as `weir bench run`, without the entries that clap adds.
+fn read_help(command: &str) -> Vec<Entry> {
+    let mut weir = assert_cmd::Command::cargo_bin("weir").unwrap();
+    weir.args(command.split(' ').skip(1)).arg("--help").env("COLUMNS", "100").timeout(LIMIT);
+    let help = String::from_utf8(weir.assert().success().get_output().stdout.clone()).unwrap();
+    let mut entries = parse_help(&help);
+    entries.retain(|entry| {
+        entry.name != "help" && !entry.name.ends_with("--help") && !entry.name.ends_with("--version")
+    });
+    entries
 }
 
 /// clap indents a name by 2 or 6 columns, and the further lines of its description by more.
 fn parse_help(help: &str) -> Vec<Entry> {
     let mut entries: Vec<Entry> = Vec::new();
-    for line in help.lines().take_while(|line| *line != "Examples:").filter(|line| line.starts_with(' ')) {
+    let mut heading = "";
+    for line in help.lines().take_while(|line| *line != "Examples:").filter(|line| !line.is_empty()) {
         let text = line.trim();
-        if line.len() - line.trim_start().len() <= 6 {
+        if !line.starts_with(' ') {
+            heading = text.trim_end_matches(':');
+        } else if line.len() - line.trim_start().len() <= 6 {
             let (name, description) = text.split_once("  ").unwrap_or((text, ""));
-            entries.push(Entry { name: name.to_owned(), description: description.trim().to_owned() });
+            entries.push(Entry {
+                heading: heading.to_owned(),
+                name: name.to_owned(),
+                description: description.trim().to_owned(),
+            });
         } else if let Some(entry) = entries.last_mut() {
             entry.description = format!("{} {text}", entry.description).trim().to_owned();
         }
