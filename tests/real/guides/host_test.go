@@ -20,30 +20,6 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-func TestTheReadmeQuickStart(t *testing.T) {
-	r := newReader(t, readmePages)
-	r.startServer("weir dev --listen :6543") // as `make dev` does
-	assertShowsResponse(t, readme, r.run(readme, "curl "))
-
-	r.run(readme, "weir serve")
-	// The pods are preloaded, but not as the Table that kubectl asks for.
-	assertContains(t, r.sh("kubectl --kubeconfig ~/.kube/weir.kubeconfig get pods -A -v=8"), "passed; lone request")
-	assertContains(t, r.sh("weir status"), "Remedy: None for Tables")
-	assertFromMirror(t, "pods", func() string { return r.run(readme, "weir status") + r.run(readme, "/shards/") })
-}
-
-// assertShowsResponse compares the page's first `text` block with what curl has printed.
-func assertShowsResponse(t *testing.T, page, response string) {
-	t.Helper()
-	_, shown, _ := strings.Cut(readPage(t, page), "```text\n")
-	shown, _, _ = strings.Cut(shown, "```")
-	varying := regexp.MustCompile(`(audit-id|date|"resourceVersion"): .*`)
-	words := func(text string) []string { return strings.Fields(varying.ReplaceAllString(text, "$1")) }
-	if !slices.Equal(words(shown), words(response)) {
-		t.Errorf("%s shows\n%s\nbut the response is\n%s", page, shown, response)
-	}
-}
-
 func TestTheGuidesOutsideTheCluster(t *testing.T) {
 	r := newReader(t, hostPages)
 	followTheTrial(t, r)

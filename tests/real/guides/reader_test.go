@@ -25,13 +25,15 @@ import (
 // patience bounds a wait for something that takes a moment on an idle machine.
 const patience = time.Minute
 
+var serverCommand = regexp.MustCompile(`^weir (serve|dev) `)
+
 // reader is an administrator on the control plane host of a kubeadm cluster, who follows the guides.
 type reader struct {
 	t     *testing.T
 	shell *manual.Shell
 	ran   map[manual.Block]bool
 
-	server *cluster.Process // the last `weir serve`, or nil
+	server *cluster.Process // the last `weir serve` or `weir dev`, or nil
 	// The ports that stand in for 6543 and 9090. They are 0 until a server has reported them.
 	listenPort string
 	adminPort  string
@@ -100,13 +102,31 @@ func runnable(t *testing.T, page string) []manual.Block {
 // run runs the one block of the page that contains the fragment, and returns its output.
 func (r *reader) run(page, fragment string) string {
 	r.t.Helper()
+	return r.runBlock(r.find(page, fragment))
+}
+
+// start is like run for a block that does not end by itself. It runs in another terminal until the test ends.
+func (r *reader) start(page, fragment string) *cluster.Process {
+	r.t.Helper()
+	block := r.find(page, fragment)
+	r.ran[block] = true
+	process, err := r.shell.Start("terminal-"+rand.Text(), r.localize(block.Script))
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	r.t.Cleanup(process.Kill)
+	return process
+}
+
+func (r *reader) find(page, fragment string) manual.Block {
+	r.t.Helper()
 	blocks := slices.DeleteFunc(runnable(r.t, page), func(block manual.Block) bool {
 		return !strings.Contains(block.Script, fragment)
 	})
 	if len(blocks) != 1 {
 		r.t.Fatalf("%s has %d blocks with %q", page, len(blocks), fragment)
 	}
-	return r.runBlock(blocks[0])
+	return blocks[0]
 }
 
 // runAll runs the blocks of the page in order, and returns their output.
@@ -123,7 +143,7 @@ func (r *reader) runBlock(block manual.Block) string {
 	r.t.Helper()
 	r.t.Log(block)
 	r.ran[block] = true
-	if strings.HasPrefix(block.Script, "weir serve ") {
+	if serverCommand.MatchString(block.Script) {
 		r.startServer(block.Script)
 		return ""
 	}
@@ -159,12 +179,12 @@ func (r *reader) localize(script string) string {
 	).Replace(script)
 }
 
-// startServer runs `weir serve` as in a second terminal, in place of the previous one, and waits until it is ready.
+// startServer runs weir as in a second terminal, in place of the previous one, and waits until it is ready.
 func (r *reader) startServer(script string) {
 	r.t.Helper()
 	r.stopServer()
 	if !strings.Contains(script, "--listen ") {
-		script = strings.Replace(script, "weir serve ", "weir serve --listen :6543 ", 1)
+		script = serverCommand.ReplaceAllString(script, "${0}--listen :6543 ")
 	}
 	var err error
 	if r.server, err = r.shell.Start("weir-"+rand.Text(), "env "+loadGrace()+" "+r.localize(script)); err != nil {

@@ -1,0 +1,78 @@
+// The examples of the README.
+
+package guides
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"weir.dev/tests/real/wait"
+)
+
+func TestTheReadmeQuickStart(t *testing.T) {
+	r := newReader(t, readmePages)
+	r.startServer("weir dev --listen :6543") // as `make dev` does
+	assertShowsResponse(t, readme, r.run(readme, "curl -sik"))
+	followKillingANode(t, r)
+
+	r.run(readme, "weir serve")
+	// The pods are preloaded, but not as the Table that kubectl asks for.
+	assertContains(t, r.sh("kubectl --kubeconfig ~/.kube/weir.kubeconfig get pods -A -v=8"), "passed; lone request")
+	assertContains(t, r.sh("weir status"), "Remedy: None for Tables")
+	assertFromMirror(t, "pods", func() string { return r.run(readme, "weir status") + r.run(readme, "/shards/") })
+}
+
+// assertShowsResponse compares the page's first `text` block with what curl has printed.
+func assertShowsResponse(t *testing.T, page, response string) {
+	t.Helper()
+	_, shown, _ := strings.Cut(readPage(t, page), "```text\n")
+	shown, _, _ = strings.Cut(shown, "```")
+	varying := regexp.MustCompile(`(audit-id|date|"resourceVersion"): .*`)
+	words := func(text string) []string { return strings.Fields(varying.ReplaceAllString(text, "$1")) }
+	if !slices.Equal(words(shown), words(response)) {
+		t.Errorf("%s shows\n%s\nbut the response is\n%s", page, shown, response)
+	}
+}
+
+// followKillingANode kills both replicas of a shard in turn, so that one of them has served the watch.
+func followKillingANode(t *testing.T, r *reader) {
+	r.run(readme, "weir dev")
+	watch := r.start(readme, "watch=1")
+	awaitOutput(t, watch, `"MODIFIED"`)
+
+	nodeLine := regexp.MustCompile(`child: shard 0/2 pid (\d+) (listen \S+ admin (\S+)\n)`)
+	nodes := nodeLine.FindAllStringSubmatch(readFile(t, r.server.Log), -1)
+	if len(nodes) != 2 {
+		t.Fatalf("shard 0 has the nodes %q, want two", nodes)
+	}
+	for _, node := range nodes {
+		pid, addresses, admin := node[1], regexp.QuoteMeta(node[2]), node[3]
+		r.export("NODE_PID", pid)
+		r.run(readme, "kill -9")
+		r.sh(fmt.Sprintf(`curl -fsk -H 'Authorization: Bearer admin' -H 'Content-Type: application/json' \
+			https://127.0.0.1:6543/api/v1/namespaces/team-0/pods -d '{"kind":"Pod","apiVersion":"v1","metadata":{"name":"after-%s"}}'`, pid))
+		awaitOutput(t, watch, "after-"+pid)
+
+		awaitOutput(t, r.server, "(?s)"+addresses+".*"+addresses)
+		wait.Eventually(t, "the restarted node is ready", patience, func() error {
+			_, err := r.try("curl -fs http://" + admin + "/readyz")
+			return err
+		})
+		awaitStatus(t, r, `0/2 +available +- +- +\S+, \S+\n`)
+	}
+	awaitStatus(t, r, `(?s)served by mirrors +1 +hit ratio 100.*pods +v1 +json +ready`)
+}
+
+// awaitStatus reads the admin address that weir has announced.
+func awaitStatus(t *testing.T, r *reader, pattern string) {
+	t.Helper()
+	wait.Eventually(t, "`weir status` matches "+pattern, patience, func() error {
+		if out := r.sh("weir status"); !regexp.MustCompile(pattern).MatchString(out) {
+			return fmt.Errorf("it prints\n%s", out)
+		}
+		return nil
+	})
+}
