@@ -14,7 +14,7 @@ import sys
 from pathlib import Path
 
 # The last release suffices, because it has passed this check against the one before it.
-RELEASES = ["38853051"]
+RELEASES = ["35c4214a"]
 # The public items that were added on purpose since the last release.
 ADDITIONS = []
 ROOT = Path(__file__).resolve().parent.parent
