@@ -12,6 +12,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use clap::Args;
 use http::Uri;
+use weir_proxy::auth::UpstreamAuthorizers;
 use weir_sim::{Churn, ChurnHandle, ChurnShape, ClusterConfig, Sim, SimConfig};
 
 use self::children::{ChildOptions, Children, ProcessCounts};
@@ -240,6 +241,7 @@ impl DevArguments {
             duration_flag("--drain", *drain),
             duration_flag("--recheck-limit", authorization.recheck_limit),
             ["--recheck-rate".to_owned(), authorization.recheck_rate.to_string()],
+            authorizers_flag(authorization.upstream_authorizers),
         ];
         let proof_flag = proof_limit.map(|limit| duration_flag("--proof-limit", limit));
         let siblings_flag =
@@ -268,6 +270,16 @@ impl DevArguments {
                 .collect(),
         }
     }
+}
+
+fn authorizers_flag(authorizers: UpstreamAuthorizers) -> [String; 2] {
+    let value = match authorizers {
+        UpstreamAuthorizers::None => "none",
+        UpstreamAuthorizers::Rbac => "RBAC",
+        UpstreamAuthorizers::NodeRbac => "Node,RBAC",
+        _ => "auto",
+    };
+    ["--upstream-authorizers", value].map(str::to_owned)
 }
 
 /// Prints example commands to run in another terminal.

@@ -316,6 +316,24 @@ async fn a_proxy_and_a_shard_node_report_their_own_parts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dev_gives_its_admin_address_and_its_authorizers_to_the_proxy() {
+    let mut flags =
+        vec!["--pods", "10", "--mirror", "pods", "--shards", "1", "--replicas", "1", "--proxies", "1"];
+    flags.extend(["--admin", "127.0.0.1:0", "--upstream-authorizers", "RBAC"]);
+    let mut running = Running::start("announced-admin", &flags);
+    let admin = running.line().strip_prefix("admin: ").unwrap().trim_end().to_owned();
+    while running.line().starts_with("child: ") {}
+
+    let status = report("status", &admin);
+    assert_eq!(status["role"], "proxy");
+    assert_eq!(columns(&status["mirrors"], &["resource"]), json!([["pods"]]));
+    until("the proxy evaluates RBAC", async || {
+        report("status", &admin)["localAuthorization"]["authorizers"] == "RBAC"
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_proxy_that_cannot_start_shows_the_missing_shard() {
     let cluster = Cluster::start("missing-shard").await;
     let node = weir_daemon::internal::closed_port().unwrap().to_string();
