@@ -38,9 +38,10 @@ use hyper::body::Incoming;
 use tokio::time::Instant;
 use weir_core::Status;
 use weir_daemon::memory_pressure::MemoryPressure;
+use weir_upstream::internal::SelectorIgnored;
 
 use self::options::ProxyOptions;
-use self::outcome::Outcome;
+use self::outcome::{Delegation, Outcome};
 use self::read::MirrorRead;
 use self::route::Route;
 use self::verdict::{Access, Admission, Verdict};
@@ -53,7 +54,7 @@ use crate::flow_control::fallback::ListSize;
 use crate::flow_control::{ClientLimiter, DirectReads, FlowControl, Rejection, RequestGuard, User};
 use crate::mirror::registry::Mirrors;
 use crate::observe::{Observation, Observer};
-use crate::passthrough::{PassReason, Passthrough, asks_for_upgrade};
+use crate::passthrough::{PassReason, Passthrough, asks_for_upgrade, boxed_body, empty_body};
 use crate::request::understood::require_understood;
 use crate::request::{ReadKind, ReadRequest, WebSocketWatch};
 use crate::response::body::ProxyBody;
@@ -167,32 +168,17 @@ impl Proxy {
         let mut pending = self.observer.start(&parts, read.as_ref().ok().map(|read| &read.info));
         // Named now if possible, because the client may leave before the response.
         pending.set_user(user.as_deref());
-        let mut attribution = Attribution::of(&parts);
-        let (outcome, guard) = match (&authenticated, &prefix) {
+        let attribution = Attribution::of(&parts);
+        let (outcome, mut guard) = match (&authenticated, &prefix) {
             (Ok(()), Ok(None)) => self.admit_and_serve(&parts, &read).await,
             (Ok(()), Ok(Some(prefix))) => Box::pin(self.serve_under_prefix(&mut parts, read, prefix)).await,
             (Err(status), _) | (_, Err(status)) => (Outcome::error(&parts, status), None),
         };
-        let (mut response, source, guard) = match outcome {
-            Outcome::Respond(mut response) => {
-                response.headers_mut().entry(AUDIT_ID).or_insert_with(|| audit_id(&parts));
-                self.passthrough.add_configured_headers(&parts, response.headers_mut()).await;
-                (*response, ResponseSource::Mirror, guard)
+        let (mut response, source) = match &outcome {
+            Outcome::Delegate(Delegation { filter: Some(_), .. }) => {
+                Box::pin(self.pass_if_filtered(outcome, parts, body, &mut guard)).await
             }
-            Outcome::Delegate(delegation) => {
-                (Box::pin(self.delegate(parts, body, delegation)).await, ResponseSource::Upstream, guard)
-            }
-            Outcome::RelayDenial(otherwise) => {
-                attribution = None;
-                let relay = self.relay_denial(parts, body, PassReason::NoPermit, &otherwise);
-                (Box::pin(relay).await, ResponseSource::Upstream, None)
-            }
-            Outcome::RelayNotFound(otherwise) => {
-                attribution = None;
-                sharded::ask_for_one_object(&mut parts);
-                let relay = self.relay_denial(parts, body, PassReason::NotMirrored, &otherwise);
-                (Box::pin(relay).await, ResponseSource::Upstream, None)
-            }
+            _ => self.carry_out(outcome, parts, Some(body)).await,
         };
         if is_websocket_watch {
             response.extensions_mut().insert(WebSocketWatch);
@@ -202,13 +188,60 @@ impl Proxy {
         }
         let learned = self.authorizer.known_user(credential.as_ref().filter(|_| user.is_none())).await;
         pending.set_user(learned.as_deref());
-        if let Some(attribution) = attribution {
+        if let Some((attribution, source)) = attribution.zip(source) {
             let user = user.or(learned).map(|user| User::named(&user.username));
             attribution.confirm(user, source, response.status());
         }
         let observation = pending.respond(&response);
-        let Some(guard) = guard else { return (response, observation) };
+        let Some(guard) = guard.filter(|_| source.is_some()) else { return (response, observation) };
         (response.map(|body| body.with_request_guard(guard)), observation)
+    }
+
+    /// Builds the response for an outcome. A relayed denial has no source, since it is charged to no client.
+    async fn carry_out(
+        &self,
+        outcome: Outcome,
+        mut parts: Parts,
+        body: Option<Incoming>,
+    ) -> (Response<ProxyBody>, Option<ResponseSource>) {
+        let body = || body.map_or_else(empty_body, boxed_body);
+        match outcome {
+            Outcome::Respond(mut response) => {
+                response.headers_mut().entry(AUDIT_ID).or_insert_with(|| audit_id(&parts));
+                self.passthrough.add_configured_headers(&parts, response.headers_mut()).await;
+                (*response, Some(ResponseSource::Mirror))
+            }
+            Outcome::Delegate(delegation) => {
+                (Box::pin(self.delegate(parts, body(), delegation)).await, Some(ResponseSource::Upstream))
+            }
+            Outcome::RelayDenial(otherwise) => {
+                (Box::pin(self.relay_denial(parts, body(), PassReason::NoPermit, &otherwise)).await, None)
+            }
+            Outcome::RelayNotFound(otherwise) => {
+                sharded::ask_for_one_object(&mut parts);
+                (Box::pin(self.relay_denial(parts, body(), PassReason::NotMirrored, &otherwise)).await, None)
+            }
+        }
+    }
+
+    /// Passes a sharded read through. If its connection fails the check, the read is handled anew, as for an apiserver
+    /// without the feature.
+    async fn pass_if_filtered(
+        &self,
+        outcome: Outcome,
+        mut parts: Parts,
+        body: Incoming,
+        guard: &mut Option<RequestGuard>,
+    ) -> (Response<ProxyBody>, Option<ResponseSource>) {
+        let (response, source) = self.carry_out(outcome, parts.clone(), Some(body)).await;
+        if response.extensions().get::<SelectorIgnored>().is_none() {
+            return (response, source);
+        }
+        *guard = None;
+        parts.extensions.insert(SelectorIgnored);
+        let (outcome, admitted) = self.admit_and_serve(&parts, &ReadRequest::parse(&parts)).await;
+        *guard = admitted;
+        self.carry_out(outcome, parts, None).await
     }
 
     /// Applies the client limits to a read and serves it. Also returns the guard of an admitted read.

@@ -29,7 +29,7 @@ use hyper::body::Incoming;
 use tracing::debug;
 use weir_core::{Status, accept::Encoding, internal::bearer_token, query::Query};
 use weir_daemon::Lifecycle;
-use weir_upstream::internal::{ServerClock, server_headers};
+use weir_upstream::internal::{MustBeFiltered, SelectorIgnored, ServerClock, server_headers};
 use weir_upstream::{
     Affinity, ClientIdentity, ConnectError, ForwardError, Purpose, RemoteUser, RequestBody, ShardSupport,
     Upstream,
@@ -128,6 +128,14 @@ impl Passthrough {
     /// Forwards a request and returns upstream's response, or an error Status. The error has Retry-After only
     /// if repeating the request is safe.
     pub async fn forward(&self, request: Request<Incoming>, reason: PassReason) -> Response<PassedBody> {
+        self.forward_boxed(request.map(boxed_body), reason).await
+    }
+
+    pub(crate) async fn forward_boxed(
+        &self,
+        request: Request<RequestBody>,
+        reason: PassReason,
+    ) -> Response<PassedBody> {
         let encoding = refusal::encoding(&request);
         let refusal = self.validate(&request);
         let (parts, body) = request.into_parts();
@@ -136,7 +144,7 @@ impl Passthrough {
         let result = match refusal {
             Some(status) => Err(status),
             None if is_upgrade => self.upgrade(request).await,
-            None => self.send(request.map(|body| body.map_err(Into::into).boxed_unsync())).await,
+            None => self.send(request).await,
         };
         client_response(result, encoding, reason)
     }
@@ -144,11 +152,19 @@ impl Passthrough {
     /// Like [`Self::forward`], for a get or list. Buffers the first MiB and retries if the response fails
     /// before that, because a mirror would have served the read despite a broken connection.
     pub async fn forward_read(&self, request: Request<Incoming>, reason: PassReason) -> Response<PassedBody> {
+        self.forward_boxed_read(request.map(boxed_body), reason).await
+    }
+
+    pub(crate) async fn forward_boxed_read(
+        &self,
+        request: Request<RequestBody>,
+        reason: PassReason,
+    ) -> Response<PassedBody> {
         let encoding = refusal::encoding(&request);
         let refusal = self.validate(&request);
         let (parts, body) = request.into_parts();
         if !body.is_end_stream() || asks_for_upgrade(&parts) {
-            return self.forward(Request::from_parts(parts, body), reason).await;
+            return self.forward_boxed(Request::from_parts(parts, body), reason).await;
         }
         let result = match refusal {
             Some(status) => Err(status),
@@ -207,7 +223,7 @@ impl Passthrough {
     }
 
     /// The error for a request that must not reach upstream, if any.
-    fn validate(&self, request: &Request<Incoming>) -> Option<Status> {
+    fn validate(&self, request: &Request<RequestBody>) -> Option<Status> {
         if request.method() == Method::CONNECT {
             return Some(Status::method_not_allowed());
         }
@@ -240,6 +256,9 @@ impl Passthrough {
             Some(user) => self.upstream.forward_as(&user, request, affinity).await,
             None => self.upstream.forward(request, affinity).await,
         };
+        if let Some(withheld) = result.as_ref().err().and_then(withheld_response) {
+            return Ok(withheld);
+        }
         let if_broken = if is_read { refusal::unreachable } else { refusal::unknown_outcome };
         let mut response = result.map_err(|error| match error_status(&error, if_broken) {
             status if is_watch && status.code == 503 => refusal::watch_later(status),
@@ -260,18 +279,21 @@ impl Passthrough {
         Ok(Response::from_parts(parts, body))
     }
 
-    async fn upgrade(&self, mut request: Request<Incoming>) -> Result<Response<PassedBody>, Status> {
+    async fn upgrade(&self, mut request: Request<RequestBody>) -> Result<Response<PassedBody>, Status> {
         let client = hyper::upgrade::on(&mut request);
         let permits = request.extensions_mut().remove();
         let protocol = request.headers().get(header::UPGRADE).cloned();
         let affinity = self.affinity(&request);
-        let (mut request, user) = self.prepare(request.map(|body| body.map_err(Into::into).boxed_unsync()));
+        let (mut request, user) = self.prepare(request);
         headers::set_upgrade(request.headers_mut(), protocol.clone());
         // Treat an upgrade as a write whatever its method: repeating it may start a process twice.
         let result = match user {
             Some(user) => self.upstream.upgrade_as(&user, request, affinity).await,
             None => self.upstream.upgrade(request, affinity).await,
         };
+        if let Some(withheld) = result.as_ref().err().and_then(withheld_response) {
+            return Ok(withheld);
+        }
         let mut response = result.map_err(|error| error_status(&error, refusal::failed_upgrade))?;
         let is_tunnel = response.status() == StatusCode::SWITCHING_PROTOCOLS;
         let chosen = response.headers().get(header::UPGRADE).cloned();
@@ -310,7 +332,11 @@ impl Passthrough {
         let user = request.extensions_mut().remove();
         let client = request.extensions_mut().remove::<ClientIdentity>();
         let purpose = request.extensions_mut().remove::<Purpose>();
+        let filter = request.extensions_mut().remove::<MustBeFiltered>();
         request.extensions_mut().clear();
+        if let Some(filter) = filter {
+            request.extensions_mut().insert(filter);
+        }
         if let Some(purpose) = purpose {
             request.extensions_mut().insert(purpose);
         }
@@ -334,7 +360,20 @@ impl Passthrough {
     }
 }
 
-fn empty_body() -> RequestBody {
+/// Stands in for the response to a sharded read that was not sent. The handler sees its extension, and decides again.
+fn withheld_response(error: &ForwardError) -> Option<Response<PassedBody>> {
+    let ForwardError::Answer(cause) = error else { return None };
+    let ignored = *cause.downcast_ref::<SelectorIgnored>()?;
+    let mut response = refusal::response(&Status::not_acceptable(ignored.to_string()), Encoding::Json);
+    response.extensions_mut().insert(ignored);
+    Some(response)
+}
+
+pub(crate) fn boxed_body(body: Incoming) -> RequestBody {
+    body.map_err(Into::into).boxed_unsync()
+}
+
+pub(crate) fn empty_body() -> RequestBody {
     RequestBody::new(http_body_util::Empty::new().map_err(Into::into))
 }
 

@@ -8,6 +8,7 @@ mod as_user;
 pub(crate) mod as_weir;
 mod retry;
 mod review;
+pub(crate) mod shard_check;
 mod sharded;
 
 use std::{
@@ -109,6 +110,12 @@ impl Upstream {
             Err(error) => return counted.finish(Err(error)),
         };
         pool.assert_user(request.headers(), self.credentials().front_proxy().map(FrontProxy::headers));
+        if let Some(read) = request.extensions_mut().remove() {
+            let mut headers = request.headers().clone();
+            headers.remove(header::UPGRADE);
+            headers.remove(header::CONNECTION);
+            Box::pin(self.require_filter(&instance, &mut connection, &read, &headers)).await?;
+        }
         let response = counted.finish(connection.send_once(&instance.endpoint, request).await)?;
         Ok(ForwardedBody::wrap(response, connection))
     }

@@ -22,7 +22,7 @@ use hyper::{
     client::conn::{TrySendError, http1, http2},
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::sync::watch;
+use tokio::sync::{OnceCell, watch};
 use tracing::debug;
 use weir_daemon::TaskExecutor;
 
@@ -87,6 +87,7 @@ pub(crate) struct Http2Connection {
     max_streams: Arc<AtomicUsize>,
     state: watch::Sender<ConnectionState>,
     read_due: ReadDue,
+    honours_shard_selector: Arc<OnceCell<bool>>,
 }
 
 /// The lifecycle state of a connection.
@@ -234,7 +235,13 @@ async fn http2_handshake(
         result
     };
     spawn_driver(endpoint, driver);
-    Ok(Transport::Http2(Http2Connection { sender, max_streams, state, read_due }))
+    Ok(Transport::Http2(Http2Connection {
+        sender,
+        max_streams,
+        state,
+        read_due,
+        honours_shard_selector: Arc::default(),
+    }))
 }
 
 async fn http1_handshake(endpoint: &Endpoint, stream: Stream) -> Result<Transport, hyper::Error> {
@@ -318,6 +325,14 @@ impl Transport {
             let Some(mut states) = states else { return std::future::pending().await };
             // An error means that the connection is gone, which is past every state.
             drop(states.wait_for(|current| *current >= state).await);
+        }
+    }
+
+    /// The result of the connection's check for `shardSelector`. Over HTTP/1.1 each request checks for itself.
+    pub(crate) fn honours_shard_selector(&self) -> Arc<OnceCell<bool>> {
+        match self {
+            Self::Http2(http2) => Arc::clone(&http2.honours_shard_selector),
+            Self::Http1(_) => Arc::default(),
         }
     }
 

@@ -8,8 +8,8 @@ use http::request::Parts;
 use http::{Request, Response, StatusCode, Version};
 use http_body::Body;
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
 use weir_core::Status;
+use weir_upstream::RequestBody;
 use weir_upstream::internal::is_long_running;
 
 use super::Proxy;
@@ -26,10 +26,13 @@ impl Proxy {
     pub(super) async fn delegate(
         &self,
         mut parts: Parts,
-        body: Incoming,
+        body: RequestBody,
         delegation: Delegation,
     ) -> Response<ProxyBody> {
-        let Delegation { reason, cause, mut permit, mut handover, has_checked_selector } = delegation;
+        let Delegation { reason, cause, mut permit, mut handover, has_checked_selector, filter } = delegation;
+        if let Some(filter) = filter {
+            parts.extensions.insert(filter);
+        }
         if has_checked_selector {
             parts.extensions.insert(CheckedSelector);
         }
@@ -58,8 +61,8 @@ impl Proxy {
         let request = Request::from_parts(parts, body);
         // A fallback read should be as reliable as one served from the mirror.
         let response = match list.is_some() {
-            true => self.passthrough.forward_read(request, reason).await,
-            false => self.passthrough.forward(request, reason).await,
+            true => self.passthrough.forward_boxed_read(request, reason).await,
+            false => self.passthrough.forward_boxed(request, reason).await,
         };
         let (mut parts, body) = response.into_parts();
         if let Some(cause) = cause {
@@ -98,7 +101,7 @@ impl Proxy {
     pub(super) async fn relay_denial(
         &self,
         mut parts: Parts,
-        body: Incoming,
+        body: RequestBody,
         reason: PassReason,
         otherwise: &Status,
     ) -> Response<ProxyBody> {
@@ -108,7 +111,7 @@ impl Proxy {
         }
         // A tunnel would open before its response could be replaced.
         parts.headers.remove(UPGRADE);
-        let response = self.passthrough.forward(Request::from_parts(parts, body), reason).await;
+        let response = self.passthrough.forward_boxed(Request::from_parts(parts, body), reason).await;
         if response.status().is_client_error() {
             response.map(|body| ProxyBody::Passed(Box::new((body, None))))
         } else {

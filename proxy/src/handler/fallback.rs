@@ -9,6 +9,7 @@ use weir_core::options::WatchIntent;
 use super::cause::known_cause;
 use super::handover::Handover;
 use super::outcome::{Delegation, Outcome};
+use super::sharded::filter_for;
 use super::verdict::{Access, Admission};
 use super::{Proxy, RequestContext};
 use crate::auth::NoPermit;
@@ -47,6 +48,7 @@ impl Proxy {
         if is_known_caller && self.resumes_wrong_history(context) {
             return Ok(Outcome::Respond(Box::new(status::failed_watch(&Status::watch_compacted()))));
         }
+        let needs_filter = has_shard_selector && !self.is_never_mirrored(context, reason, &admission);
         let cause = known_cause(access, &admission);
         let permit = match admission {
             Admission::Free => None,
@@ -65,6 +67,7 @@ impl Proxy {
             permit,
             handover,
             has_checked_selector: has_shard_selector,
+            filter: needs_filter.then(|| filter_for(&context.request.info)),
         }))
     }
 

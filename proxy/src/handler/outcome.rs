@@ -3,6 +3,7 @@
 use http::Response;
 use http::request::Parts;
 use weir_core::Status;
+use weir_upstream::internal::MustBeFiltered;
 
 use super::handover::Handover;
 use crate::audit::context::AuditContext;
@@ -36,11 +37,13 @@ pub(crate) struct Delegation {
     pub(super) handover: Option<Box<Handover>>,
     /// Whether the request may keep its shard selector.
     pub(super) has_checked_selector: bool,
+    /// Set if its connection must show that it applies that selector.
+    pub(super) filter: Option<MustBeFiltered>,
 }
 
 impl Delegation {
     pub(super) fn new(reason: PassReason) -> Self {
-        Self { reason, cause: None, permit: None, handover: None, has_checked_selector: false }
+        Self { reason, cause: None, permit: None, handover: None, has_checked_selector: false, filter: None }
     }
 }
 

@@ -1,7 +1,8 @@
 //! Applies shard prefixes, and knows which shard selectors only a mirror can serve.
 //!
 //! An apiserver without the feature ignores a selector. A read that a mirror should have filtered is therefore
-//! passed through only if every instance honours it. A read that the prefix filters never gets objects from
+//! passed through only if every instance honours it, and the connection that carries it.
+//! A read that the prefix filters never gets objects from
 //! upstream.
 
 use http::request::Parts;
@@ -10,8 +11,9 @@ use weir_core::options::ListOptions;
 use weir_core::query::Query;
 use weir_core::request_info::{RequestInfo, Shape};
 use weir_core::shard_selector::ShardSelector;
-use weir_core::{GroupResource, Status};
+use weir_core::{GroupResource, RequestTarget, Status};
 use weir_upstream::ShardSupport;
+use weir_upstream::internal::{MustBeFiltered, SelectorIgnored};
 
 use super::outcome::{Delegation, Outcome};
 use super::verdict::{Access, Admission};
@@ -108,7 +110,21 @@ impl Proxy {
         let RequestContext { parts, request, .. } = context;
         request.has_shard_selector()
             && (is_prefixed(parts)
-                || Box::pin(self.check_forwarding(&request.query, PassReason::Loading)).await.is_err())
+                || Box::pin(self.check_forwarding(parts, &request.query, PassReason::Loading)).await.is_err())
+    }
+
+    /// Whether a read is passed because its resource never has a mirror, so that its client cannot rely on weir's filter.
+    pub(super) fn is_never_mirrored(
+        &self,
+        context: RequestContext<'_>,
+        reason: PassReason,
+        admission: &Admission,
+    ) -> bool {
+        let RequestContext { parts, request, .. } = context;
+        let choice = request.choose_mirror(parts, self.mirrors.family(&request.resource));
+        reason == PassReason::NotMirrored
+            && matches!(admission, Admission::Free)
+            && choice.is_none_or(|choice| self.mirrors.is_never_mirrored(&choice.id))
     }
 
     /// The response to a read with a shard selector that no mirror serves. `None` if it is passed through.
@@ -121,16 +137,14 @@ impl Proxy {
     ) -> Option<Outcome> {
         let RequestContext { parts, request, .. } = context;
         let is_unmirrored = reason == PassReason::NotMirrored && matches!(admission, Admission::Free);
-        let choice = request.choose_mirror(parts, self.mirrors.family(&request.resource));
-        let is_never_mirrored =
-            is_unmirrored && choice.is_none_or(|choice| self.mirrors.is_never_mirrored(&choice.id));
+        let is_never_mirrored = self.is_never_mirrored(context, reason, admission);
         let cause = if is_prefixed(parts) {
             unserved_prefix(reason)
         } else if is_never_mirrored {
             // As without weir: the client learns from `shardInfo` whether it has to filter.
             check_selector(&request.query, reason).err()?
         } else {
-            self.check_forwarding(&request.query, reason).await.err()?
+            self.check_forwarding(parts, &request.query, reason).await.err()?
         };
         let reject = |rejection: Rejection| Outcome::error(parts, &rejection.into());
         let is_impersonated = parts.headers.contains_key("impersonate-user");
@@ -167,17 +181,20 @@ impl Proxy {
         if query.get("shardSelector").is_none_or(str::is_empty) {
             return Outcome::pass(reason);
         }
-        let is_collection =
-            RequestInfo::parse("GET", parts.uri.path(), &query).is_ok_and(|info| match info.shape {
-                Shape::Collection { .. } => true,
-                Shape::LegacyWatch { .. } => !is_deletion,
-                Shape::Object { .. } | Shape::Other(_) => false,
-            });
-        if !is_collection {
-            return Outcome::pass(reason);
-        }
-        match Box::pin(self.check_forwarding(&query, reason)).await {
-            Ok(()) => Outcome::Delegate(Delegation { has_checked_selector: true, ..Delegation::new(reason) }),
+        let info = RequestInfo::parse("GET", parts.uri.path(), &query).ok().filter(|info| match info.shape {
+            Shape::Collection { .. } => true,
+            Shape::LegacyWatch { .. } => !is_deletion,
+            Shape::Object { .. } | Shape::Other(_) => false,
+        });
+        let Some(info) = info else { return Outcome::pass(reason) };
+        // A deletion has a check of its own.
+        let filter = (!is_deletion).then(|| filter_for(&info));
+        match Box::pin(self.check_forwarding(parts, &query, reason)).await {
+            Ok(()) => Outcome::Delegate(Delegation {
+                has_checked_selector: true,
+                filter,
+                ..Delegation::new(reason)
+            }),
             // No other `Accept` header would help, and nothing was deleted.
             Err(status) if status.code == 406 => Outcome::error(parts, &Status::bad_request(status.message)),
             Err(status) => Outcome::error(parts, &status),
@@ -185,10 +202,14 @@ impl Proxy {
     }
 
     /// Fails unless upstream will apply the selector in `query`.
-    async fn check_forwarding(&self, query: &Query, reason: PassReason) -> Result<(), Status> {
+    async fn check_forwarding(&self, parts: &Parts, query: &Query, reason: PassReason) -> Result<(), Status> {
         let refusal = |cause| unfiltered(reason, cause);
         refuse_controller_uid(query, reason)?;
-        match self.passthrough.shard_support().await {
+        let support = match parts.extensions.get::<SelectorIgnored>() {
+            Some(_) => ShardSupport::Ignored,
+            None => self.passthrough.shard_support().await,
+        };
+        match support {
             ShardSupport::Honoured => check_selector(query, reason),
             ShardSupport::Unknown => Err(Rejection::ShardedSupportUnknown.into()),
             ShardSupport::Forbidden => Err(refusal(
@@ -199,6 +220,16 @@ impl Proxy {
                  (Kubernetes 1.36 or later)",
             )),
         }
+    }
+}
+
+pub(super) fn filter_for(info: &RequestInfo) -> MustBeFiltered {
+    let namespace = match &info.shape {
+        Shape::Collection { namespace } | Shape::LegacyWatch { namespace, .. } => namespace.as_deref(),
+        Shape::Object { .. } | Shape::Other(_) => None,
+    };
+    MustBeFiltered {
+        collection: RequestTarget::collection(&info.group_version_resource(), namespace).to_string(),
     }
 }
 

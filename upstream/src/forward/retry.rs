@@ -7,7 +7,7 @@ use std::{pin::pin, sync::Arc, time::Duration};
 use http::{HeaderMap, Method, Request, Response, StatusCode, header, uri::PathAndQuery};
 use hyper::body::Incoming;
 
-use super::{ForwardedBody, PoolKind};
+use super::{ForwardedBody, PoolKind, shard_check::MustBeFiltered};
 use crate::{
     credentials::ReloadCause,
     endpoint::{Endpoint, PROBE_DELAY},
@@ -64,6 +64,7 @@ pub(super) struct RetryingRequest<'a> {
     client: Option<ClientIdentity>,
     /// The hash of the bearer token.
     token: Option<u64>,
+    must_be_filtered: Option<MustBeFiltered>,
 }
 
 /// The reason why an attempt, or all attempts at one instance, failed.
@@ -90,6 +91,7 @@ impl<'a> RetryingRequest<'a> {
         Self {
             client: parts.extensions.get().copied(),
             token: ClientIdentity::token_key(&parts.headers),
+            must_be_filtered: parts.extensions.get().cloned(),
             method: parts.method,
             headers: parts.headers,
             path,
@@ -152,6 +154,10 @@ impl<'a> RetryingRequest<'a> {
         loop {
             let mut connection = self.check_out(instance, stale).await.map_err(AttemptError::Unreachable)?;
             let request = self.build_request(instance, &connection.transport)?;
+            if let Some(read) = &self.must_be_filtered {
+                let check = self.upstream.require_filter(instance, &mut connection, read, &self.headers);
+                Box::pin(check).await.map_err(AttemptError::Final)?;
+            }
             let error = match self.await_response(instance, &mut connection.transport, request).await {
                 Ok(response) => {
                     instance.endpoint.record_response(&response);
@@ -318,7 +324,10 @@ impl<'a> RetryingRequest<'a> {
     /// Resolves if an idempotent request waits at an instance that has vanished, while another one works. The connection
     /// itself fails only after 20 s. A list is dear to repeat, so it waits for the verdict of `/readyz`; a review is not.
     async fn until_lost(&self, instance: &Instance) {
-        while self.policy != RetryPolicy::Never && !self.is_retried {
+        if self.policy == RetryPolicy::Never || self.is_retried {
+            return std::future::pending().await;
+        }
+        loop {
             tokio::time::sleep(PROBE_DELAY).await;
             let endpoint = &instance.endpoint;
             let is_mute = endpoint.last_response().is_none_or(|at| at.elapsed() >= STALL_TIMEOUT);
@@ -328,7 +337,6 @@ impl<'a> RetryingRequest<'a> {
                 return;
             }
         }
-        std::future::pending::<()>().await;
     }
 
     fn finish(&self, response: Response<Incoming>, connection: PooledConnection) -> Response<ForwardedBody> {

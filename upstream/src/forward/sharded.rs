@@ -7,26 +7,22 @@ mod tests;
 use std::{slice, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header, uri::PathAndQuery};
-use http_body::Body;
-use http_body_util::{BodyExt, Limited};
-use hyper::body::Incoming;
-use serde_json::Value;
+use http::{Request, Response, StatusCode, header};
 use tokio::time::{Instant, timeout};
 use tracing::debug;
-use weir_core::RequestTarget;
 
 use super::{
     ForwardedBody, PoolKind,
     retry::{RetryPolicy, RetryingRequest},
+    shard_check::{Checked, SELECTOR, TIMEOUT, check_request, has_shard_info, read_json},
 };
 use crate::{
     connection::Role,
-    error::{BoxError, ConnectError, ForwardError},
+    error::{ConnectError, ForwardError},
     front_proxy::{FrontProxy, RemoteUser},
     instance::{Instance, ShardCheck, ShardSupport},
     metrics::Purpose,
-    pool::{PooledConnection, TrafficClass},
+    pool::TrafficClass,
     request::{RequestBody, path_of},
     upstream::{Affinity, Upstream},
 };
@@ -38,22 +34,8 @@ const OWN_LISTS: [&str; 3] = [
     "/api/v1/namespaces/default/pods",
     "/api/v1/namespaces/default/configmaps",
 ];
-/// A check selects this name, which no object has, so that its list is empty and cheap.
-const NAME: &str = "weir-shard-check";
-const SELECTOR: &str = "shardRange(object.metadata.uid, '0x0000000000000000', '0x8000000000000000')";
 /// The time for which a result is reused. No apiserver restarts with other feature gates that quickly.
 const MAX_AGE: Duration = Duration::from_secs(1);
-const TIMEOUT: Duration = Duration::from_secs(10);
-const MAX_RESPONSE_BYTES: usize = 4 << 20;
-
-/// The result of the check before a sharded deletecollection.
-enum Checked {
-    Honoured,
-    Ignored,
-    /// Upstream's error for the list, such as 401 or 403.
-    Failed(Response<Incoming>),
-}
-
 impl Upstream {
     /// The support for `shardSelector` of the instance that has the least. An instance that does not respond
     /// keeps its last result. Each is asked at most once a second.
@@ -136,55 +118,4 @@ impl Upstream {
         };
         Ok(Some(ForwardedBody::wrap(counted.finish(response)?, connection)))
     }
-
-    /// A list of custom resources never has `shardInfo`. Their server shows the feature by rejecting a malformed
-    /// selector.
-    async fn check_as_caller(
-        &self,
-        instance: &Instance,
-        connection: &mut PooledConnection,
-        path: &str,
-        headers: &HeaderMap,
-    ) -> Result<Checked, BoxError> {
-        for selector in [SELECTOR, "malformed"] {
-            let list = check_request(path, selector, headers)?;
-            let counted = self.requests().start(Purpose::Discovery);
-            let response = counted.finish(connection.send_once(&instance.endpoint, list).await)?;
-            let is_list = response.status().is_success();
-            let is_about_selector = selector != SELECTOR && matches!(response.status().as_u16(), 400 | 500);
-            if !is_list && !is_about_selector {
-                return Ok(Checked::Failed(response));
-            }
-            let body = read_json(response.into_body()).await?;
-            connection.transport.ready().await?;
-            let message = body["message"].as_str().unwrap_or_default();
-            if has_shard_info(&body) || message.starts_with("invalid shard selector") {
-                return Ok(Checked::Honoured);
-            }
-        }
-        Ok(Checked::Ignored)
-    }
-}
-
-/// An empty list of the collection at `path`, with the credentials in `headers`.
-fn check_request(path: &str, selector: &str, headers: &HeaderMap) -> Result<Request<RequestBody>, BoxError> {
-    let target = RequestTarget::from_escaped_path(path).with_name_selector(NAME);
-    let target = target.with_param("resourceVersion", 0).with_param("shardSelector", selector);
-    let mut request = Request::new(RequestBody::default());
-    *request.uri_mut() = target.to_string().parse::<PathAndQuery>()?.into();
-    *request.headers_mut() = headers.clone();
-    for name in ["content-length", "content-type", "accept-encoding", "audit-id"] {
-        request.headers_mut().remove(name);
-    }
-    request.headers_mut().insert(header::ACCEPT, HeaderValue::from_static("application/json"));
-    Ok(request)
-}
-
-async fn read_json(body: impl Body<Error = hyper::Error>) -> Result<Value, BoxError> {
-    let bytes = Limited::new(body, MAX_RESPONSE_BYTES).collect().await?.to_bytes();
-    Ok(serde_json::from_slice(&bytes).unwrap_or_default())
-}
-
-fn has_shard_info(list: &Value) -> bool {
-    list["metadata"]["shardInfo"]["selector"].is_string()
 }

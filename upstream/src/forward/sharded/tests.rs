@@ -7,7 +7,8 @@ use hyper::body::Incoming;
 use weir_daemon::Lifecycle;
 
 use crate::{
-    Affinity, BoxError, RequestBody, ShardSupport, Upstream,
+    Affinity, BoxError, ForwardError, RequestBody, ShardSupport, Upstream,
+    internal::{MustBeFiltered, SelectorIgnored},
     testing::{Peer, ServerProtocol, TestServer, anonymous_upstream, text},
 };
 
@@ -92,5 +93,45 @@ async fn custom_resources_show_the_feature_by_rejecting_a_malformed_selector() {
         let (upstream, log) = start(&lifecycle, &[script]).await;
         assert_eq!(delete(&upstream).await, status);
         assert_eq!(log.lock().unwrap().contains(&(Method::DELETE, 0)), is_sent);
+    }
+}
+
+#[tokio::test]
+async fn watches_share_one_check_of_their_connection_and_are_not_sent_unless_it_passes() {
+    // The response to a check, and the checks and watches that three watches then cause.
+    for (response, expected) in [
+        (Some(SHARDED), (1..=1, 3)),
+        (Some(PLAIN), (2..=2, 0)),
+        (Some(FORBIDDEN), (3..=3, 0)),
+        (Some((429, "{}")), (3..=3, 0)),
+        (None, (1..=3, 0)),
+    ] {
+        let lifecycle = Lifecycle::new();
+        let log = Arc::new(Mutex::new(Vec::new()));
+        let requests = log.clone();
+        let handler = move |request: Request<Incoming>| {
+            requests.lock().unwrap().push(request.uri().query().unwrap().contains("watch"));
+            async move {
+                let Some((status, body)) = response else { return std::future::pending().await };
+                let mut response = text(body);
+                *response.status_mut() = StatusCode::from_u16(status).unwrap();
+                Ok(response)
+            }
+        };
+        let server = TestServer::start(&lifecycle, ServerProtocol::Http2, handler).await;
+        let upstream = server.upstream(&lifecycle, &serde_json::json!({})).await;
+        let watch = |_| {
+            let request = Request::get("/api/v1/pods?watch=1&shardSelector=s")
+                .extension(MustBeFiltered { collection: "/api/v1/pods".to_owned() });
+            upstream.forward(request.body(RequestBody::default()).unwrap(), Affinity(0))
+        };
+        for result in futures_util::future::join_all((0..3).map(watch)).await {
+            let is_withheld =
+                matches!(result, Err(ForwardError::Answer(cause)) if cause.is::<SelectorIgnored>());
+            assert_eq!(is_withheld, response != Some(SHARDED), "{response:?}");
+        }
+        let count = |is_watch| log.lock().unwrap().iter().filter(|logged| **logged == is_watch).count();
+        assert!(expected.0.contains(&count(false)) && count(true) == expected.1, "{response:?} {log:?}");
+        assert_eq!(server.connections(), 1);
     }
 }

@@ -1,0 +1,133 @@
+//! Checks that the apiserver behind one connection honours `shardSelector`. Behind a load balancer, another connection
+//! may reach another release.
+
+use std::time::Duration;
+
+use http::{HeaderMap, HeaderValue, Request, Response, header, uri::PathAndQuery};
+use http_body::Body;
+use http_body_util::{BodyExt, Limited};
+use hyper::body::Incoming;
+use serde_json::Value;
+use tokio::time::timeout;
+use tracing::debug;
+use weir_core::RequestTarget;
+
+use crate::{
+    error::{BoxError, ForwardError},
+    instance::Instance,
+    metrics::Purpose,
+    pool::PooledConnection,
+    request::RequestBody,
+    upstream::Upstream,
+};
+
+/// A check selects this name, which no object has, so that its list is empty and cheap.
+const NAME: &str = "weir-shard-check";
+pub(super) const SELECTOR: &str =
+    "shardRange(object.metadata.uid, '0x0000000000000000', '0x8000000000000000')";
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_RESPONSE_BYTES: usize = 4 << 20;
+
+/// The result of a check with the caller's credentials.
+pub(super) enum Checked {
+    Honoured,
+    Ignored,
+    /// Upstream's error for the list, such as 401 or 403.
+    Failed(Response<Incoming>),
+}
+
+/// The extension of a list or watch that may be sent only where its shard selector is honoured.
+#[derive(Clone, Debug)]
+pub struct MustBeFiltered {
+    /// The escaped path of the request's collection.
+    pub collection: String,
+}
+
+/// The source of [`ForwardError::Answer`] for such a request if it was not sent.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("the apiserver behind the connection has not shown that it honours shardSelector")]
+pub struct SelectorIgnored;
+
+impl Upstream {
+    /// Fails unless the connection has shown the feature. The first request on an HTTP/2 connection checks for all. It uses
+    /// its own `headers`, because a client's connection never carries weir's credentials.
+    pub(super) async fn require_filter(
+        &self,
+        instance: &Instance,
+        connection: &mut PooledConnection,
+        read: &MustBeFiltered,
+        headers: &HeaderMap,
+    ) -> Result<(), ForwardError> {
+        let known = connection.transport.honours_shard_selector();
+        let check = async {
+            match self.check_as_caller(instance, connection, &read.collection, headers).await? {
+                Checked::Honoured => Ok(true),
+                Checked::Ignored => Ok(false),
+                // It says nothing about the connection, so the next caller checks again.
+                Checked::Failed(response) => Err(BoxError::from(response.status().to_string())),
+            }
+        };
+        match timeout(TIMEOUT, known.get_or_try_init(|| check)).await {
+            Ok(Ok(true)) => Ok(()),
+            result => {
+                debug!(?result, "a sharded read is not sent on this connection");
+                Err(ForwardError::Answer(SelectorIgnored.into()))
+            }
+        }
+    }
+
+    /// A list of custom resources never has `shardInfo`. Their server shows the feature by rejecting a malformed
+    /// selector.
+    pub(super) async fn check_as_caller(
+        &self,
+        instance: &Instance,
+        connection: &mut PooledConnection,
+        path: &str,
+        headers: &HeaderMap,
+    ) -> Result<Checked, BoxError> {
+        for selector in [SELECTOR, "malformed"] {
+            let list = check_request(path, selector, headers)?;
+            let counted = self.requests().start(Purpose::Discovery);
+            let response = counted.finish(connection.send_once(&instance.endpoint, list).await)?;
+            let is_list = response.status().is_success();
+            let is_about_selector = selector != SELECTOR && matches!(response.status().as_u16(), 400 | 500);
+            if !is_list && !is_about_selector {
+                return Ok(Checked::Failed(response));
+            }
+            let body = read_json(response.into_body()).await?;
+            connection.transport.ready().await?;
+            let message = body["message"].as_str().unwrap_or_default();
+            if has_shard_info(&body) || message.starts_with("invalid shard selector") {
+                return Ok(Checked::Honoured);
+            }
+        }
+        Ok(Checked::Ignored)
+    }
+}
+
+/// An empty list of the collection at `path`, with the credentials in `headers`.
+pub(super) fn check_request(
+    path: &str,
+    selector: &str,
+    headers: &HeaderMap,
+) -> Result<Request<RequestBody>, BoxError> {
+    let target = RequestTarget::from_escaped_path(path).with_name_selector(NAME);
+    let target = target.with_param("resourceVersion", 0).with_param("shardSelector", selector);
+    let mut request = Request::new(RequestBody::default());
+    *request.uri_mut() = target.to_string().parse::<PathAndQuery>()?.into();
+    *request.headers_mut() = headers.clone();
+    for name in ["content-length", "content-type", "accept-encoding", "audit-id"] {
+        request.headers_mut().remove(name);
+    }
+    request.headers_mut().insert(header::ACCEPT, HeaderValue::from_static("application/json"));
+    Ok(request)
+}
+
+pub(super) async fn read_json(body: impl Body<Error = hyper::Error>) -> Result<Value, BoxError> {
+    let bytes = Limited::new(body, MAX_RESPONSE_BYTES).collect().await?.to_bytes();
+    Ok(serde_json::from_slice(&bytes).unwrap_or_default())
+}
+
+pub(super) fn has_shard_info(list: &Value) -> bool {
+    list["metadata"]["shardInfo"]["selector"].is_string()
+}
