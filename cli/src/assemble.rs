@@ -16,11 +16,13 @@ use weir_proxy::audit::{Audit, Sink};
 use weir_proxy::audited::AuditPolicy;
 use weir_proxy::auth::{Authorizer, PodReader, RbacReader, RecheckLimits, Rechecks};
 use weir_proxy::drain::Drain;
-use weir_proxy::internal::{MirrorOptions, ProxyOptions, follow_serving, with_default_goaway};
+use weir_proxy::internal::{
+    MirrorOptions, ProxyOptions, follow_serving, observer_with_access_log, with_default_goaway,
+};
 use weir_proxy::metrics::{MirrorMetrics, ReplicaMetrics};
 use weir_proxy::mirror::local_replicas::LocalReplicaOptions;
 use weir_proxy::mirror::registry::{Backing, Mirrors};
-use weir_proxy::observe::{AccessLog, Observer, RequestSink};
+use weir_proxy::observe::Observer;
 use weir_proxy::passthrough::Passthrough;
 use weir_proxy::server::Server;
 use weir_shard_node::feed::freshness::tick::TickNamespace;
@@ -249,12 +251,8 @@ fn client_tls(
 
 /// Builds the observer of requests, with the sinks that the options ask for.
 fn observer(process: &Process, listen: &ListenArguments, authorizer: &Authorizer) -> Observer {
-    let mut sinks: Vec<Arc<dyn RequestSink>> = Vec::new();
-    if listen.access_log {
-        sinks.push(Arc::new(AccessLog));
-    }
-    sinks.extend(process.monitor.iter().flat_map(|monitor| monitor.request_sinks()));
-    let observer = Observer::new(sinks);
+    let sinks = process.monitor.iter().flat_map(|monitor| monitor.request_sinks()).collect();
+    let observer = if listen.access_log { observer_with_access_log(sinks) } else { Observer::new(sinks) };
     observer.add_resources(names::built_in_resources());
     if let Some(monitor) = &process.monitor {
         monitor.attach_handler(observer.clone(), authorizer.clone());

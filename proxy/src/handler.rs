@@ -4,11 +4,10 @@
 //! * `read` serves from a mirror, with [`get`], [`list`] and [`watch`]. `consistent_get` decides for its gets.
 //! * `fallback` decides on every read that no mirror serves.
 //! * `delegate` passes a request through, with `upstream_watch`. `handover` moves a watch back to its mirror.
-//! * `cause` says why exactly a request is passed through.
 //! * `sharded` applies a shard prefix, and knows which shard selectors only a mirror can serve.
 
 mod buffers;
-mod cause;
+
 mod consistent_get;
 mod delegate;
 mod fallback;
@@ -43,7 +42,7 @@ use weir_upstream::internal::SelectorIgnored;
 use self::options::ProxyOptions;
 use self::outcome::{Delegation, Outcome};
 use self::read::MirrorRead;
-use self::route::Route;
+use self::route::{Route, require_known_options};
 use self::verdict::{Access, Admission, Verdict};
 use crate::audit::Audit;
 use crate::audit::context::{AUDIT_ID, AuditContext, audit_id};
@@ -53,9 +52,9 @@ use crate::flow_control::cpu::accounting::{Attribution, ResponseSource};
 use crate::flow_control::fallback::ListSize;
 use crate::flow_control::{ClientLimiter, DirectReads, FlowControl, Rejection, RequestGuard, User};
 use crate::mirror::registry::Mirrors;
+use crate::observe::passed::{Pass, PassCause};
 use crate::observe::{Observation, Observer};
 use crate::passthrough::{PassReason, Passthrough, asks_for_upgrade, boxed_body, empty_body};
-use crate::request::understood::require_understood;
 use crate::request::{ReadKind, ReadRequest, WebSocketWatch};
 use crate::response::body::ProxyBody;
 use crate::shard_prefix::{ResourceNames, ShardPrefix};
@@ -214,12 +213,23 @@ impl Proxy {
             Outcome::Delegate(delegation) => {
                 (Box::pin(self.delegate(parts, body(), delegation)).await, Some(ResponseSource::Upstream))
             }
-            Outcome::RelayDenial(otherwise) => {
-                (Box::pin(self.relay_denial(parts, body(), PassReason::NoPermit, &otherwise)).await, None)
-            }
-            Outcome::RelayNotFound(otherwise) => {
+            Outcome::RelayDenial(cause, otherwise) => (
+                Box::pin(self.relay_denial(parts, body(), PassReason::NoPermit.because(cause), &otherwise))
+                    .await,
+                None,
+            ),
+            Outcome::RelayNotFound(cause, otherwise) => {
                 sharded::ask_for_one_object(&mut parts);
-                (Box::pin(self.relay_denial(parts, body(), PassReason::NotMirrored, &otherwise)).await, None)
+                (
+                    Box::pin(self.relay_denial(
+                        parts,
+                        body(),
+                        PassReason::NotMirrored.because(cause),
+                        &otherwise,
+                    ))
+                    .await,
+                    None,
+                )
             }
         }
     }
@@ -252,14 +262,14 @@ impl Proxy {
     ) -> (Outcome, Option<RequestGuard>) {
         let request = match read
             .as_ref()
-            .map_err(|reason| *reason)
+            .map_err(|reason| Pass::from(*reason))
             .and_then(|request| self.route_get(parts, request))
         {
             Ok(request) if request.kind() == ReadKind::Get && request.needs_proof() => {
                 return (self.serve_consistent_get(parts, request).await, None);
             }
             Ok(request) => request,
-            Err(reason) => return (self.route_unserved(parts, reason).await, None),
+            Err(pass) => return (self.route_unserved(parts, pass).await, None),
         };
         let guard = match self.clients().admit(parts, request) {
             Ok(guard) => guard,
@@ -281,13 +291,9 @@ impl Proxy {
     /// Authorizes a read that a mirror may be able to serve, serves it and audits it.
     async fn authorize_and_serve(&self, context: RequestContext<'_>) -> Result<Outcome, Status> {
         let RequestContext { parts, request, .. } = context;
-        let fall_back =
-            |access, reason, admission| Box::pin(self.fall_back(context, access, reason, admission));
-        if self.has_no_mirror(context) {
-            return fall_back(Access::Unchecked, PassReason::NotMirrored, Admission::Free).await;
-        }
-        if let Err(reason) = require_understood(request, parts) {
-            return fall_back(Access::Unchecked, reason, Admission::Free).await;
+        let fall_back = |access, pass, admission| Box::pin(self.fall_back(context, access, pass, admission));
+        if let Err(pass) = self.require_mirror(context).and_then(|()| require_known_options(request, parts)) {
+            return fall_back(Access::Unchecked, pass, Admission::Free).await;
         }
         let received = self.audit.covers(&request.resource).then(SystemTime::now);
         let slow_review = SlowReview::after(self.grace);
@@ -304,15 +310,16 @@ impl Proxy {
         let audit = match received {
             None => None,
             Some(received) => match Box::pin(self.audit_context(context, &permit, received)).await {
-                None => return fall_back(Access::Allowed(&permit), PassReason::Audit, Admission::Free).await,
+                None => {
+                    return fall_back(Access::Allowed(&permit), PassReason::Audit.into(), Admission::Free)
+                        .await;
+                }
                 audit => audit,
             },
         };
         let outcome = match self.serve(context, &permit).await {
             Ok(Verdict::Respond(response)) => Ok(Outcome::Respond(response)),
-            Ok(Verdict::Pass(reason, admission)) => {
-                fall_back(Access::Allowed(&permit), reason, admission).await
-            }
+            Ok(Verdict::Pass(pass, admission)) => fall_back(Access::Allowed(&permit), pass, admission).await,
             Err(status) => Err(status),
         };
         let Some(audit) = audit else { return outcome };
@@ -322,7 +329,9 @@ impl Proxy {
     /// Resolves once a read whose review is slow can be passed through. Until then the review may still decide.
     async fn fall_back_when(&self, slow_review: &SlowReview, context: RequestContext<'_>) -> Outcome {
         slow_review.notified().await;
-        match Box::pin(self.fall_back_without_permit(context, NoPermit::Undecided)).await {
+        let pass = PassReason::NoPermit.because(PassCause::SlowReview);
+        let admission = Admission::Limited(ListSize::guess(context.request));
+        match Box::pin(self.fall_back(context, Access::Missing(NoPermit::Undecided), pass, admission)).await {
             Ok(outcome @ Outcome::Delegate(_)) => outcome,
             Ok(_) | Err(_) => pending().await,
         }
@@ -335,14 +344,15 @@ impl Proxy {
         reason: NoPermit,
     ) -> Result<Outcome, Status> {
         tracing::debug!(%reason, "no permit");
-        let admission = match reason {
+        let (cause, admission) = match reason {
             NoPermit::Crowded => return Err(Rejection::ReviewQueueFull.into()),
-            NoPermit::Undecided => Admission::Limited(ListSize::guess(context.request)),
-            NoPermit::NoToken | NoPermit::Impersonation | NoPermit::Denied | NoPermit::Unasked => {
-                Admission::Free
-            }
+            NoPermit::Undecided => (None, Admission::Limited(ListSize::guess(context.request))),
+            NoPermit::Unasked => (None, Admission::Free),
+            NoPermit::NoToken => (Some(PassCause::NoCredential), Admission::Free),
+            NoPermit::Impersonation => (Some(PassCause::Impersonation), Admission::Free),
+            NoPermit::Denied => (Some(PassCause::Denied), Admission::Free),
         };
-        self.fall_back(context, Access::Missing(reason), PassReason::NoPermit, admission).await
+        self.fall_back(context, Access::Missing(reason), PassReason::NoPermit.because(cause), admission).await
     }
 
     /// Serves an authorized read from its mirror, if that can.
@@ -351,7 +361,10 @@ impl Proxy {
             // A list that is passed through takes little memory, but a watch takes more than at a mirror.
             return match context.request.is_watch() {
                 true => Err(Rejection::MemoryLimit.into()),
-                false => Ok(Verdict::limited(PassReason::NotMirrored, context.request)),
+                false => Ok(Verdict::limited(
+                    PassReason::NotMirrored.because(PassCause::MemoryPressure),
+                    context.request,
+                )),
             };
         }
         let verdict = match self.route(context).await? {
@@ -361,7 +374,7 @@ impl Proxy {
             }
             Route::Upstream(verdict) => verdict,
         };
-        if matches!(verdict, Verdict::Pass(PassReason::Encoding, _))
+        if matches!(verdict, Verdict::Pass(Pass { reason: PassReason::Encoding, .. }, _))
             && let Some(parts) = sharded::prefixed_without_tables(context.parts)
         {
             return Box::pin(self.serve(RequestContext { parts: &parts, ..context }, permit)).await;

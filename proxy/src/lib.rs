@@ -66,6 +66,13 @@ pub mod internal {
     pub use crate::request::understood::require_understood;
     pub use crate::server::serving::follow_serving;
 
+    /// Creates an observer that writes the access log with all its fields, and reports to `sinks`.
+    pub fn observer_with_access_log(
+        sinks: Vec<std::sync::Arc<dyn crate::observe::RequestSink>>,
+    ) -> crate::observe::Observer {
+        crate::observe::Observer::with_access_log(sinks)
+    }
+
     /// Ends a connection after one request in 1,000, but sends GOAWAY only to Go's clients.
     pub fn with_default_goaway(server: crate::server::Server) -> crate::server::Server {
         server.with_default_goaway()

@@ -22,7 +22,7 @@ fn avoidable(cause: &'static str, remedy: &'static str) -> Explanation {
     Explanation { cause, remedy: Some(remedy) }
 }
 
-/// The usual cause of each reason.
+/// A reason without a more exact cause.
 fn explain_reason(reason: PassReason) -> Explanation {
     match reason {
         PassReason::NotARead => normal("Writes, subresources and discovery always go to the apiserver."),
@@ -55,10 +55,9 @@ fn explain_reason(reason: PassReason) -> Explanation {
         PassReason::TooOld => normal("The resourceVersion is older than the mirror's window."),
         PassReason::NotReached => normal("The resourceVersion was ahead of the mirror."),
         PassReason::NotFound => normal("The object is not in the mirror. Only the apiserver says 404."),
-        PassReason::NoPermit => avoidable(
-            "weir got no decision from an access review in time.",
-            "Check the apiserver's load. `weir doctor` names webhooks that delay reviews.",
-        ),
+        PassReason::NoPermit => {
+            avoidable("The access review failed.", "Check the apiserver's load, and run `weir doctor`.")
+        }
         PassReason::Audit => avoidable(
             "The read must be audited, and weir could not audit it.",
             "Look for the error of the audit sink in the log.",
@@ -69,8 +68,8 @@ fn explain_reason(reason: PassReason) -> Explanation {
 fn explain_cause(cause: PassCause) -> Explanation {
     use PassCause::{
         Absent, ConsistentGet, Denied, DirectRead, ExcludedByDefault, Forbidden, Impersonation,
-        MemoryPressure, MissingShard, NeverMirrored, NoCredential, NotNamed, RefusedByNodes, StaleMirror,
-        StartFailed, Table, TooLarge, UnknownParameter, Unsupported,
+        MemoryPressure, MissingShard, NeverMirrored, NoCredential, NoListMemory, NotNamed, RefusedByNodes,
+        ShortTimeout, SlowReview, StaleMirror, StartFailed, Table, TooLarge, UnknownParameter, Unsupported,
     };
     const MORE_MEMORY: &str = "`weir doctor` prints the memory or the number of shards that would fit.";
     match cause {
@@ -111,5 +110,17 @@ fn explain_cause(cause: PassCause) -> Explanation {
         ),
         Impersonation => normal("The request impersonates a user, which the apiserver must authorize."),
         Denied => normal("The apiserver does not allow the client this read."),
+        SlowReview => avoidable(
+            "The access review was slow.",
+            "Check the apiserver's load. `weir doctor` names webhooks that delay reviews.",
+        ),
+        ShortTimeout => avoidable(
+            "The client's timeout left too little time for a proof.",
+            "Give the client a timeout of 6 s or more, or read at resourceVersion=0.",
+        ),
+        NoListMemory => avoidable(
+            "Other lists held the memory for large objects.",
+            "Look for clients that read slowly, or give the proxy more memory.",
+        ),
     }
 }

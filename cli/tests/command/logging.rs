@@ -68,6 +68,8 @@ async fn the_access_log_has_one_line_for_a_request_at_any_level() {
         ("field_selector", json!(r#"metadata.name=a\n\u{1b}"b"#)),
         ("code", json!(200)),
         ("source", json!("options")),
+        ("cause", json!("UnknownParameter")),
+        ("resource_version", json!("0")),
         ("bytes", json!(body.len())),
         ("address", json!("127.0.0.1")),
         ("user_agent", json!(r#"agent\u{9b}31m\u{202e} "x""#)),
@@ -75,6 +77,7 @@ async fn the_access_log_has_one_line_for_a_request_at_any_level() {
     ] {
         assert_eq!(line[field], expected, "{field} in {log}");
     }
+    assert!(line["audit_id"].is_string(), "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -152,10 +152,14 @@ async fn server_side_failures_do_not_count_against_a_client() {
     }
     let passed = [PassReason::Loading, PassReason::Freshness, PassReason::NoPermit, PassReason::Encoding];
     for reason in passed {
-        assert_eq!(request.accepted_until_limited(&clients, |_| Outcome::pass(reason)), None, "{reason:?}");
+        assert_eq!(
+            request.accepted_until_limited(&clients, |_| Outcome::pass(reason.into())),
+            None,
+            "{reason:?}"
+        );
     }
     let old = TestRequest::by("patient", "/api/v1/pods?resourceVersion=1&resourceVersionMatch=Exact");
-    assert_eq!(old.accepted_until_limited(&clients, |_| Outcome::pass(PassReason::TooOld)), None);
+    assert_eq!(old.accepted_until_limited(&clients, |_| Outcome::pass(PassReason::TooOld.into())), None);
     assert!(clients.0.rates.clients.lock().is_empty(), "the client was never charged");
 }
 
@@ -163,7 +167,7 @@ async fn server_side_failures_do_not_count_against_a_client() {
 async fn all_watches_of_a_client_may_expire_once_before_they_count_as_refusals() {
     let expired: [fn(&TestRequest) -> Outcome; 2] = [
         |_| Outcome::Respond(Box::new(Response::new(ProxyBody::full("an error")))),
-        |_| Outcome::pass(PassReason::TooOld),
+        |_| Outcome::pass(PassReason::TooOld.into()),
     ];
     for (index, expired) in expired.into_iter().enumerate() {
         let clients = ClientLimiter::new(LIMITS);
@@ -181,7 +185,7 @@ async fn all_watches_of_a_client_may_expire_once_before_they_count_as_refusals()
 #[tokio::test(start_paused = true)]
 async fn a_rejected_watch_counts_immediately() {
     let outcome: [fn(&TestRequest) -> Outcome; 2] = [
-        |_| Outcome::RelayDenial(Box::new(Status::unauthorized())),
+        |_| Outcome::RelayDenial(None, Box::new(Status::unauthorized())),
         |request| request.error(&Status::bad_request("what?")),
     ];
     for (index, outcome) in outcome.into_iter().enumerate() {
@@ -206,7 +210,10 @@ async fn an_unauthenticated_client_is_keyed_by_address() {
     let clients = ClientLimiter::new(LIMITS);
     let (broken, other) = (TestRequest::from([10, 0, 0, 1], WATCH), TestRequest::from([10, 0, 0, 2], WATCH));
     assert_eq!(
-        broken.accepted_until_limited(&clients, |_| Outcome::RelayDenial(Box::new(Status::unauthorized()))),
+        broken.accepted_until_limited(&clients, |_| Outcome::RelayDenial(
+            None,
+            Box::new(Status::unauthorized())
+        )),
         Some(50)
     );
     assert_eq!(other.refused(&clients), None);

@@ -15,6 +15,7 @@ use crate::flow_control::{RequestGuard, identity_of};
 use crate::hub::activity::Activity;
 use crate::mirror::Mirror;
 use crate::mirror::registry::MirrorState;
+use crate::observe::passed::PassCause;
 use crate::passthrough::PassReason;
 use crate::request::ReadRequest;
 
@@ -34,7 +35,7 @@ impl Proxy {
                 Err(_) => mirror.get_sharing().record_late(),
             }
         }
-        Outcome::pass(PassReason::Freshness)
+        Outcome::pass(PassReason::Freshness.because(PassCause::ConsistentGet))
     }
 
     /// The mirror of a get, if its own events keep it at upstream's revision.

@@ -16,7 +16,8 @@ use super::Proxy;
 use super::outcome::Delegation;
 use super::upstream_watch::{Framing, UpstreamWatch};
 use crate::flow_control::fallback::{FallbackPermit, LARGE_RESPONSE_BYTES, ListKey};
-use crate::passthrough::{CheckedSelector, PassReason, PassedWatch};
+use crate::observe::passed::Pass;
+use crate::passthrough::{CheckedSelector, PassedWatch};
 use crate::request::{ReadRequest, remove_shard_selector};
 use crate::response::body::{LongRunning, ProxyBody};
 use crate::response::status;
@@ -29,7 +30,13 @@ impl Proxy {
         body: RequestBody,
         delegation: Delegation,
     ) -> Response<ProxyBody> {
-        let Delegation { reason, cause, mut permit, mut handover, has_checked_selector, filter } = delegation;
+        let Delegation {
+            pass: Pass { reason, cause },
+            mut permit,
+            mut handover,
+            has_checked_selector,
+            filter,
+        } = delegation;
         if let Some(filter) = filter {
             parts.extensions.insert(filter);
         }
@@ -42,7 +49,6 @@ impl Proxy {
         {
             return status::error_response(&parts, &Status::bad_request("cannot parse the query"));
         }
-        let cause = cause.or_else(|| self.find_cause(reason, &parts, read.as_ref().ok()?));
         let is_watch = read.as_ref().is_ok_and(ReadRequest::is_watch);
         let list = read.ok().filter(|_| permit.is_some() && !is_watch).map(|request| ListKey::of(&request));
         if is_watch {
@@ -102,7 +108,7 @@ impl Proxy {
         &self,
         mut parts: Parts,
         body: RequestBody,
-        reason: PassReason,
+        Pass { reason, cause }: Pass,
         otherwise: &Status,
     ) -> Response<ProxyBody> {
         let rejection = status::error_response(&parts, otherwise);
@@ -111,7 +117,10 @@ impl Proxy {
         }
         // A tunnel would open before its response could be replaced.
         parts.headers.remove(UPGRADE);
-        let response = self.passthrough.forward_boxed(Request::from_parts(parts, body), reason).await;
+        let mut response = self.passthrough.forward_boxed(Request::from_parts(parts, body), reason).await;
+        if let Some(cause) = cause {
+            response.extensions_mut().insert(cause);
+        }
         if response.status().is_client_error() {
             response.map(|body| ProxyBody::Passed(Box::new((body, None))))
         } else {

@@ -6,7 +6,6 @@ use std::time::Duration;
 use weir_core::Status;
 use weir_core::options::WatchIntent;
 
-use super::cause::known_cause;
 use super::handover::Handover;
 use super::outcome::{Delegation, Outcome};
 use super::sharded::filter_for;
@@ -16,7 +15,7 @@ use crate::auth::NoPermit;
 use crate::flow_control::fallback::{FallbackLimiter, FallbackPermit, ListSize};
 use crate::flow_control::{FlowControl, Rejection};
 use crate::mirror::registry::MirrorState;
-use crate::passthrough::PassReason;
+use crate::observe::passed::Pass;
 use crate::response::status;
 
 impl Proxy {
@@ -29,12 +28,12 @@ impl Proxy {
         &self,
         context: RequestContext<'_>,
         access: Access<'_>,
-        reason: PassReason,
+        pass: Pass,
         admission: Admission,
     ) -> Result<Outcome, Status> {
         let has_shard_selector = context.request.has_shard_selector();
         if has_shard_selector
-            && let Some(refusal) = self.refuse_selector(context, access, reason, &admission).await
+            && let Some(refusal) = self.refuse_selector(context, access, pass, &admission).await
         {
             return Ok(refusal);
         }
@@ -48,8 +47,8 @@ impl Proxy {
         if is_known_caller && self.resumes_wrong_history(context) {
             return Ok(Outcome::Respond(Box::new(status::failed_watch(&Status::watch_compacted()))));
         }
-        let needs_filter = has_shard_selector && !self.is_never_mirrored(context, reason, &admission);
-        let cause = known_cause(access, &admission);
+        let needs_filter = has_shard_selector && !self.is_never_mirrored(context, pass.reason, &admission);
+
         let permit = match admission {
             Admission::Free => None,
             Admission::Limited(size) => {
@@ -57,13 +56,12 @@ impl Proxy {
                 let FlowControl { fallback, unaccepted, .. } = &self.flow_control;
                 Some(context.admit(if is_known_caller { fallback } else { unaccepted }, size).await?)
             }
-            Admission::Admitted(permit) | Admission::Direct(permit) => Some(permit),
+            Admission::Admitted(permit) => Some(permit),
         };
         let may_move = context.request.is_watch() && permit.is_some();
         let handover = may_move.then(|| Handover::new(self, context, access)).flatten();
         Ok(Outcome::Delegate(Delegation {
-            reason,
-            cause,
+            pass,
             permit,
             handover,
             has_checked_selector: has_shard_selector,

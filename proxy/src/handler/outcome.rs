@@ -9,7 +9,7 @@ use super::handover::Handover;
 use crate::audit::context::AuditContext;
 use crate::flow_control::RequestGuard;
 use crate::flow_control::fallback::FallbackPermit;
-use crate::observe::passed::PassCause;
+use crate::observe::passed::{Pass, PassCause};
 use crate::passthrough::PassReason;
 use crate::request::ReadRequest;
 use crate::response::body::ProxyBody;
@@ -22,15 +22,14 @@ pub(crate) enum Outcome {
     /// Pass the request through.
     Delegate(Delegation),
     /// Forward the request without its shard selector, and replace any response but a 4xx with this error.
-    RelayDenial(Box<Status>),
+    RelayDenial(Option<PassCause>, Box<Status>),
     /// Like `RelayDenial`, for a resource that upstream may not serve. A list asks for one object only.
-    RelayNotFound(Box<Status>),
+    RelayNotFound(Option<PassCause>, Box<Status>),
 }
 
 /// A request that is passed through.
 pub(crate) struct Delegation {
-    pub(super) reason: PassReason,
-    pub(super) cause: Option<PassCause>,
+    pub(super) pass: Pass,
     /// Held until the response ends or moves to a mirror.
     pub(super) permit: Option<FallbackPermit>,
     /// Moves a watch to its mirror later.
@@ -42,15 +41,15 @@ pub(crate) struct Delegation {
 }
 
 impl Delegation {
-    pub(super) fn new(reason: PassReason) -> Self {
-        Self { reason, cause: None, permit: None, handover: None, has_checked_selector: false, filter: None }
+    pub(super) fn new(pass: Pass) -> Self {
+        Self { pass, permit: None, handover: None, has_checked_selector: false, filter: None }
     }
 }
 
 impl Outcome {
     /// Passes through a request that needs no permit.
-    pub(crate) fn pass(reason: PassReason) -> Self {
-        Self::Delegate(Delegation::new(reason))
+    pub(crate) fn pass(pass: Pass) -> Self {
+        Self::Delegate(Delegation::new(pass))
     }
 
     pub(super) fn error(parts: &Parts, status: &Status) -> Self {
@@ -77,10 +76,12 @@ impl Outcome {
             Self::Respond(response) if response.status().is_client_error() && response.status() != 429 => {
                 guard.charge_rejection();
             }
-            Self::Delegate(Delegation { reason: PassReason::TooOld, .. }) if request.is_watch() => {
+            Self::Delegate(Delegation { pass: Pass { reason: PassReason::TooOld, .. }, .. })
+                if request.is_watch() =>
+            {
                 guard.charge_expired_watch();
             }
-            Self::RelayDenial(_) | Self::RelayNotFound(_) => guard.charge_rejection(),
+            Self::RelayDenial(..) | Self::RelayNotFound(..) => guard.charge_rejection(),
             Self::Respond(_) | Self::Delegate(_) => {}
         }
     }

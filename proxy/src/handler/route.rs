@@ -4,8 +4,8 @@
 //! |---|---|---|
 //! | before the client limits | [`Proxy::route_get`] | it is a get that fails one of the checks before authorization |
 //! | for a consistent get | [`Proxy::serve_consistent_get`] | it cannot share a probe |
-//! | before authorization | [`Proxy::has_no_mirror`] | the resource is not mirrored |
-//! | before authorization | [`require_understood`] | it has a parameter or a media type that weir does not know |
+//! | before authorization | [`Proxy::require_mirror`] | the resource is not mirrored |
+//! | before authorization | [`require_known_options`] | it has a parameter or a media type that weir does not know |
 //! | authorization | [`Proxy::fall_back_without_permit`] | its review is slow, fails or denies it |
 //! | with a permit | [`Proxy::route`] | no mirror has its encoding, is worth starting, or is ready |
 //! | before a proof | `MirrorRead::direct_permit` | it is small, not of a fleet, and within the budget |
@@ -15,18 +15,21 @@
 
 use std::sync::Arc;
 
+use http::header::ACCEPT;
 use http::request::Parts;
 use weir_core::MirrorId;
 use weir_core::internal::Representation;
 use weir_core::mirror::Health;
+use weir_core::policy::is_never_mirrored;
 
 use super::loading::is_loading;
 use super::verdict::Verdict;
 use super::{Proxy, RequestContext};
 use crate::flow_control::Rejection;
 use crate::mirror::Mirror;
-use crate::mirror::registry::MirrorState;
+use crate::mirror::registry::{MirrorState, Refusal};
 use crate::mirror::usage::UsageGuard;
+use crate::observe::passed::{Pass, PassCause};
 use crate::passthrough::PassReason;
 use crate::request::understood::require_understood;
 use crate::request::{MirrorChoice, ReadKind, ReadRequest, ResponseFormat};
@@ -43,47 +46,60 @@ impl Proxy {
         &self,
         parts: &Parts,
         request: &'a ReadRequest,
-    ) -> Result<&'a ReadRequest, PassReason> {
-        match request.kind() {
-            ReadKind::Get if !self.mirrors.allows(&request.resource) => Err(PassReason::NotMirrored),
-            ReadKind::Get => require_understood(request, parts).map(|()| request),
-            ReadKind::List | ReadKind::Watch => Ok(request),
+    ) -> Result<&'a ReadRequest, Pass> {
+        if request.kind() == ReadKind::Get {
+            self.require_allowed(request)?;
+            require_known_options(request, parts)?;
         }
+        Ok(request)
     }
 
-    /// Whether the resource is known to have no mirror. Upstream then authorizes the request itself, which
-    /// saves an access review. The reads of a mirror that exceeds the memory limit need one for their permit.
-    pub(super) fn has_no_mirror(&self, context: RequestContext<'_>) -> bool {
-        let RequestContext { parts, request, .. } = context;
-        let is_refused = |format| {
-            let id = request.mirror_id(format);
-            !request.has_shard_selector() && self.mirrors.is_refused(&id) && !self.mirrors.exceeds_memory(&id)
+    /// Fails if the policy excludes the resource.
+    fn require_allowed(&self, request: &ReadRequest) -> Result<(), Pass> {
+        if self.mirrors.allows(&request.resource) {
+            return Ok(());
+        }
+        let cause = if is_never_mirrored(&request.resource.group_resource()) {
+            PassCause::NeverMirrored
+        } else if self.mirrors.has_allowlist() {
+            PassCause::NotNamed
+        } else {
+            PassCause::ExcludedByDefault
         };
-        !self.mirrors.allows(&request.resource)
-            || request
-                .negotiate_or_guess(parts, self.mirrors.family(&request.resource))
-                .is_some_and(is_refused)
+        Err(PassReason::NotMirrored.because(cause))
+    }
+
+    /// Fails if the resource is known to have no mirror. Upstream then authorizes the request itself, which
+    /// saves an access review. The reads of a mirror that exceeds the memory limit need one for their permit.
+    pub(super) fn require_mirror(&self, context: RequestContext<'_>) -> Result<(), Pass> {
+        let RequestContext { parts, request, .. } = context;
+        self.require_allowed(request)?;
+        let format = request.negotiate_or_guess(parts, self.mirrors.family(&request.resource));
+        let id = format.filter(|_| !request.has_shard_selector()).map(|format| request.mirror_id(format));
+        match id.filter(|id| self.mirrors.is_refused(id)).and_then(|id| self.mirrors.refusal(&id)) {
+            None | Some(Refusal::MemoryLimit) => Ok(()),
+            Some(refusal) => Err(PassReason::NotMirrored.because(cause_of(refusal))),
+        }
     }
 
     /// Finds or starts the mirror of an authorized read.
     pub(super) async fn route(&self, context: RequestContext<'_>) -> Result<Route, Rejection> {
         let RequestContext { parts, request, .. } = context;
-        let pass = |reason| Ok(Route::Upstream(Verdict::free(reason)));
-        let pass_limited = |reason| Ok(Route::Upstream(Verdict::limited(reason, request)));
-
+        let pass = |pass: Pass| Ok(Route::Upstream(Verdict::free(pass)));
+        let pass_limited = |pass: Pass| Ok(Route::Upstream(Verdict::limited(pass, request)));
         let family = self.mirrors.family(&request.resource);
         let Some(MirrorChoice { id, format }) = request.choose_mirror(parts, family) else {
-            return pass(PassReason::Encoding);
+            return pass(unserved_encoding(parts));
         };
         if !Representation::of(&id).has_fields() && request.selects_beyond_metadata() {
-            return pass(PassReason::Encoding);
+            return pass(unserved_encoding(parts));
         }
         if !self.is_worth_a_mirror(request, &id) {
-            return pass(PassReason::Lone);
+            return pass(PassReason::Lone.into());
         }
         context.record_reader(&self.mirrors.readers, &id);
         if self.mirrors.has_unavailable_shard() {
-            return pass_limited(PassReason::Loading);
+            return pass_limited(PassReason::Loading.because(PassCause::MissingShard));
         }
         let (mut states, in_use) = self.mirrors.acquire(&id).await;
         let mut state = states.borrow().clone();
@@ -95,26 +111,15 @@ impl Proxy {
         }
         let mirror = match state {
             MirrorState::Ready(_) if self.mirrors.health(&id) == Health::Stale => {
-                return pass_limited(PassReason::Freshness);
+                return pass_limited(PassReason::Freshness.because(PassCause::StaleMirror));
             }
             MirrorState::Ready(mirror) => mirror,
-            MirrorState::Refused if self.mirrors.exceeds_memory(&id) => {
-                return pass_limited(PassReason::NotMirrored);
-            }
-            // The client may be relying on a mirror's filter.
-            MirrorState::Refused if request.has_shard_selector() && self.mirrors.may_start_later(&id) => {
-                return pass(PassReason::Loading);
-            }
-            // Upstream's columns are unknown, or the shard nodes are too old for Tables.
-            MirrorState::Refused if Representation::of(&id).has_columns() => {
-                return pass(PassReason::Encoding);
-            }
-            MirrorState::Refused => return pass(PassReason::NotMirrored),
+            MirrorState::Refused => return Ok(Route::Upstream(self.pass_refused(request, &id))),
             // Negotiate again: if upstream has refused protobuf, the client may accept JSON.
             MirrorState::Loading | MirrorState::Over if self.mirrors.family(&request.resource) != family => {
                 return Box::pin(self.route(context)).await;
             }
-            MirrorState::Loading | MirrorState::Over => return pass_limited(PassReason::Loading),
+            MirrorState::Loading | MirrorState::Over => return pass_limited(PassReason::Loading.into()),
         };
         // The family may have been unknown or outdated before the mirror started.
         let actual_family = mirror.spec().form.family();
@@ -125,7 +130,25 @@ impl Proxy {
         };
         match format.filter(|format| format.encoding == id.encoding) {
             Some(format) => Ok(Route::Mirror { mirror, in_use, format }),
-            None => pass(PassReason::Encoding),
+            None => pass(PassReason::Encoding.into()),
+        }
+    }
+
+    /// The verdict for a read whose mirror has failed to start.
+    fn pass_refused(&self, request: &ReadRequest, id: &MirrorId) -> Verdict {
+        let refusal = self.mirrors.refusal(id);
+        let cause = refusal.map(cause_of);
+        let may_start_later = !matches!(refusal, None | Some(Refusal::Unsupported | Refusal::Absent));
+        if refusal == Some(Refusal::MemoryLimit) {
+            Verdict::limited(PassReason::NotMirrored.because(cause), request)
+        } else if request.has_shard_selector() && may_start_later {
+            // The client may be relying on a mirror's filter.
+            Verdict::free(PassReason::Loading.because(cause))
+        } else if Representation::of(id).has_columns() {
+            // Upstream's columns are unknown, or the shard nodes are too old for Tables.
+            Verdict::free(PassReason::Encoding.because(PassCause::Table))
+        } else {
+            Verdict::free(PassReason::NotMirrored.because(cause))
         }
     }
 
@@ -141,5 +164,28 @@ impl Proxy {
             ReadKind::List => request.query.has("continue") || self.mirrors.record_list(id),
             ReadKind::Watch => true,
         }
+    }
+}
+
+/// Fails if the read has a parameter or a media type that weir does not know.
+pub(super) fn require_known_options(request: &ReadRequest, parts: &Parts) -> Result<(), Pass> {
+    require_understood(request, parts).map_err(|reason| {
+        reason.because((reason == PassReason::Options).then_some(PassCause::UnknownParameter))
+    })
+}
+
+fn unserved_encoding(parts: &Parts) -> Pass {
+    let accept = parts.headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
+    PassReason::Encoding.because(accept.contains("as=Table").then_some(PassCause::Table))
+}
+
+fn cause_of(refusal: Refusal) -> PassCause {
+    match refusal {
+        Refusal::Unsupported => PassCause::Unsupported,
+        Refusal::Absent => PassCause::Absent,
+        Refusal::Transient => PassCause::StartFailed,
+        Refusal::Forbidden => PassCause::Forbidden,
+        Refusal::MemoryLimit => PassCause::TooLarge,
+        Refusal::ByNodes => PassCause::RefusedByNodes,
     }
 }

@@ -20,6 +20,7 @@ use super::verdict::{Access, Admission};
 use super::{Proxy, RequestContext};
 use crate::auth::NoPermit;
 use crate::flow_control::{Rejection, RequestGuard};
+use crate::observe::passed::{Pass, PassCause};
 use crate::passthrough::PassReason;
 use crate::request::{ReadRequest, shard_selector_not_acceptable};
 use crate::response::status;
@@ -63,7 +64,7 @@ impl Proxy {
                 let outcome = match self.clients().admit(parts, &request) {
                     Ok(guard) => {
                         guard.charge_rejection();
-                        Outcome::RelayNotFound(status)
+                        Outcome::RelayNotFound(None, status)
                     }
                     Err(rejection) => Outcome::error(parts, &rejection.into()),
                 };
@@ -132,13 +133,14 @@ impl Proxy {
         &self,
         context: RequestContext<'_>,
         access: Access<'_>,
-        reason: PassReason,
+        pass: Pass,
         admission: &Admission,
     ) -> Option<Outcome> {
         let RequestContext { parts, request, .. } = context;
+        let reason = pass.reason;
         let is_unmirrored = reason == PassReason::NotMirrored && matches!(admission, Admission::Free);
         let is_never_mirrored = self.is_never_mirrored(context, reason, admission);
-        let cause = if is_prefixed(parts) {
+        let error = if is_prefixed(parts) {
             unserved_prefix(reason)
         } else if is_never_mirrored {
             // As without weir: the client learns from `shardInfo` whether it has to filter.
@@ -151,10 +153,10 @@ impl Proxy {
         Some(match (access, reason) {
             (Access::Missing(NoPermit::Undecided), _) => reject(Rejection::ShardedReviewFailed),
             (Access::Missing(NoPermit::Denied | NoPermit::Unasked), _) => {
-                Outcome::RelayDenial(Box::new(Rejection::ShardedWithoutPermit.into()))
+                Outcome::RelayDenial(pass.cause, Box::new(Rejection::ShardedWithoutPermit.into()))
             }
             (Access::Missing(_), _) if !(is_prefixed(parts) && is_impersonated) => {
-                Outcome::RelayDenial(Box::new(cause))
+                Outcome::RelayDenial(pass.cause, Box::new(error))
             }
             (_, PassReason::Audit) => reject(Rejection::ShardedWithoutAudit),
             (_, PassReason::NotMirrored) if !is_unmirrored => reject(Rejection::ShardedMirrorNotReady),
@@ -162,39 +164,38 @@ impl Proxy {
                 reject(Rejection::ShardedMirrorNotReady)
             }
             (_, PassReason::NotMirrored) if is_prefixed(parts) && self.may_be_absent(request) => {
-                Outcome::RelayNotFound(Box::new(cause))
+                Outcome::RelayNotFound(pass.cause, Box::new(error))
             }
             // The resource did not exist a moment ago. If it does now, its mirror is about to start.
             (_, PassReason::NotMirrored) if !is_prefixed(parts) && !is_never_mirrored => {
-                Outcome::RelayNotFound(Box::new(Rejection::ShardedMirrorNotReady.into()))
+                Outcome::RelayNotFound(pass.cause, Box::new(Rejection::ShardedMirrorNotReady.into()))
             }
-            _ => Outcome::error(parts, &cause),
+            _ => Outcome::error(parts, &error),
         })
     }
 
     /// Passes through a request that is not a read of a mirror. Only a deletecollection and a WebSocket watch may
     /// keep a shard selector; [`Passthrough`](crate::passthrough::Passthrough) rejects all others that have one.
-    pub(super) async fn route_unserved(&self, parts: &Parts, reason: PassReason) -> Outcome {
+    pub(super) async fn route_unserved(&self, parts: &Parts, pass: Pass) -> Outcome {
+        let reason = pass.reason;
         let is_deletion = parts.method == Method::DELETE && reason != PassReason::Upgrade;
         let may_select = is_deletion || (parts.method == Method::GET && reason == PassReason::Upgrade);
         let query = parts.uri.query().filter(|_| may_select).map(Query::parse).unwrap_or_default();
         if query.get("shardSelector").is_none_or(str::is_empty) {
-            return Outcome::pass(reason);
+            return Outcome::pass(pass);
         }
         let info = RequestInfo::parse("GET", parts.uri.path(), &query).ok().filter(|info| match info.shape {
             Shape::Collection { .. } => true,
             Shape::LegacyWatch { .. } => !is_deletion,
             Shape::Object { .. } | Shape::Other(_) => false,
         });
-        let Some(info) = info else { return Outcome::pass(reason) };
+        let Some(info) = info else { return Outcome::pass(pass) };
         // A deletion has a check of its own.
         let filter = (!is_deletion).then(|| filter_for(&info));
         match Box::pin(self.check_forwarding(parts, &query, reason)).await {
-            Ok(()) => Outcome::Delegate(Delegation {
-                has_checked_selector: true,
-                filter,
-                ..Delegation::new(reason)
-            }),
+            Ok(()) => {
+                Outcome::Delegate(Delegation { has_checked_selector: true, filter, ..Delegation::new(pass) })
+            }
             // No other `Accept` header would help, and nothing was deleted.
             Err(status) if status.code == 406 => Outcome::error(parts, &Status::bad_request(status.message)),
             Err(status) => Outcome::error(parts, &status),
@@ -287,8 +288,13 @@ impl Unserved {
 /// Refuses a caller who may not learn what the prefix names. Any collection may be among them, so none is served.
 fn refuse_unauthenticated(parts: &Parts, reason: NoPermit) -> Outcome {
     match reason {
-        NoPermit::NoToken => Outcome::RelayDenial(Box::new(unserved_prefix(PassReason::NoPermit))),
-        NoPermit::Denied => Outcome::RelayDenial(Box::new(Rejection::ShardedWithoutPermit.into())),
+        NoPermit::NoToken => Outcome::RelayDenial(
+            Some(PassCause::NoCredential),
+            Box::new(unserved_prefix(PassReason::NoPermit)),
+        ),
+        NoPermit::Denied => {
+            Outcome::RelayDenial(Some(PassCause::Denied), Box::new(Rejection::ShardedWithoutPermit.into()))
+        }
         _ => Outcome::error(parts, &Rejection::ShardedReviewFailed.into()),
     }
 }

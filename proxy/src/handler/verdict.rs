@@ -4,6 +4,7 @@ use http::Response;
 
 use crate::auth::{NoPermit, Permit};
 use crate::flow_control::fallback::{FallbackPermit, ListSize};
+use crate::observe::passed::{Pass, PassCause};
 use crate::passthrough::PassReason;
 use crate::request::{ReadKind, ReadRequest};
 use crate::response::body::ProxyBody;
@@ -12,7 +13,7 @@ use crate::response::body::ProxyBody;
 pub(super) enum Verdict {
     Respond(Box<Response<ProxyBody>>),
     /// No mirror serves the read. `Proxy::fall_back` does the rest.
-    Pass(PassReason, Admission),
+    Pass(Pass, Admission),
 }
 
 /// The need of a passed read for a permit of the fallback limiter.
@@ -21,10 +22,8 @@ pub(super) enum Admission {
     Free,
     /// A mirror should have served the read, so it needs a permit.
     Limited(ListSize),
-    /// The read has a permit already, for which it has waited beside its mirror.
+    /// The read has a permit already, from a wait beside its mirror or from the budget for direct reads.
     Admitted(FallbackPermit),
-    /// The read is small, and has a permit from the budget for direct reads.
-    Direct(FallbackPermit),
 }
 
 /// The result of weir's own authorization. Upstream authorizes a passed read in any case.
@@ -37,30 +36,31 @@ pub(super) enum Access<'a> {
 }
 
 impl Verdict {
-    pub(super) fn free(reason: PassReason) -> Self {
-        Self::Pass(reason, Admission::Free)
+    pub(super) fn free(pass: impl Into<Pass>) -> Self {
+        Self::Pass(pass.into(), Admission::Free)
     }
 
     /// For a read whose size no mirror has estimated.
-    pub(super) fn limited(reason: PassReason, request: &ReadRequest) -> Self {
-        Self::Pass(reason, Admission::Limited(ListSize::guess(request)))
+    pub(super) fn limited(pass: impl Into<Pass>, request: &ReadRequest) -> Self {
+        Self::Pass(pass.into(), Admission::Limited(ListSize::guess(request)))
     }
 
-    pub(super) fn admitted(reason: PassReason, permit: FallbackPermit) -> Self {
-        Self::Pass(reason, Admission::Admitted(permit))
+    pub(super) fn admitted(pass: impl Into<Pass>, permit: FallbackPermit) -> Self {
+        Self::Pass(pass.into(), Admission::Admitted(permit))
     }
 
     pub(super) fn direct(permit: FallbackPermit) -> Self {
-        Self::Pass(PassReason::Freshness, Admission::Direct(permit))
+        Self::admitted(PassReason::Freshness.because(PassCause::DirectRead), permit)
     }
 
     /// For a read that a ready mirror has declined.
-    pub(super) fn declined(reason: PassReason, request: &ReadRequest, size: ListSize) -> Self {
-        let is_limited = match reason {
+    pub(super) fn declined(pass: impl Into<Pass>, request: &ReadRequest, size: ListSize) -> Self {
+        let pass = pass.into();
+        let is_limited = match pass.reason {
             PassReason::Loading | PassReason::Freshness => true,
             PassReason::TooOld | PassReason::NotReached => request.kind() != ReadKind::Get,
             _ => false,
         };
-        Self::Pass(reason, if is_limited { Admission::Limited(size) } else { Admission::Free })
+        Self::Pass(pass, if is_limited { Admission::Limited(size) } else { Admission::Free })
     }
 }

@@ -381,29 +381,15 @@ impl Mirrors {
         refused.is_some_and(|entry| entry.usage.acquire().is_some())
     }
 
-    /// The reason why a mirror is refused at present.
+    /// The reason why a mirror was last refused.
     pub(crate) fn refusal(&self, id: &MirrorId) -> Option<Refusal> {
-        let entry =
-            self.running.get(id).filter(|entry| matches!(*entry.state.borrow(), MirrorState::Refused))?;
-        *entry.refusal.lock()
-    }
-
-    /// Whether a refused mirror has failed to start, as opposed to being of a resource that cannot be
-    /// mirrored.
-    pub(crate) fn may_start_later(&self, id: &MirrorId) -> bool {
-        let refusal = self.running.get(id).and_then(|entry| *entry.refusal.lock());
-        refusal.is_some_and(|refusal| !matches!(refusal, Refusal::Unsupported | Refusal::Absent))
+        *self.running.get(id)?.refusal.lock()
     }
 
     /// Whether the policy excludes a mirror's resource, or it is known to be of a kind that cannot be mirrored.
     pub(crate) fn is_never_mirrored(&self, id: &MirrorId) -> bool {
         !self.allows(&id.resource)
             || self.running.get(id).is_some_and(|entry| *entry.refusal.lock() == Some(Refusal::Unsupported))
-    }
-
-    /// Whether a mirror was last refused because it exceeds a memory limit.
-    pub(crate) fn exceeds_memory(&self, id: &MirrorId) -> bool {
-        self.running.get(id).is_some_and(|entry| *entry.refusal.lock() == Some(Refusal::MemoryLimit))
     }
 
     /// Records a list of a resource without a mirror, and returns whether a mirror is now worthwhile.

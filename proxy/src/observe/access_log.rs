@@ -1,21 +1,51 @@
 //! The access log: one line for each finished request, among the process's other log lines.
 //!
-//! It has no query and no header but the user agent, because either can hold a secret: a token, or the
-//! command of an exec.
+//! It has only selected parameters and headers, because others can hold a secret: a token, or the command of an exec.
 
 use std::borrow::Cow;
 
+use http::Response;
+use http::request::Parts;
 use tracing::info;
+use weir_core::query::Query;
 use weir_daemon::telemetry::ACCESS_LOG_TARGET;
 
-use super::record::{RequestRecord, RequestSink, Stage};
+use super::passed::PassCause;
+use super::record::{RequestRecord, RequestSink, Stage, cut};
 
 /// Logs each request when its response has ended.
 #[derive(Clone, Copy, Debug)]
 pub struct AccessLog;
 
+/// The fields of a line for which the released [`RequestRecord`] has no room.
+#[derive(Debug, Default)]
+pub(super) struct LogDetails {
+    resource_version: Box<str>,
+    audit_id: Box<str>,
+    cause: Option<PassCause>,
+}
+
 impl RequestSink for AccessLog {
     fn record(&self, request: &RequestRecord, stage: Stage, _new_bytes: u64) {
+        LogDetails::default().log(request, stage);
+    }
+}
+
+impl LogDetails {
+    pub(super) fn of(request: &Parts) -> Self {
+        let query = Query::parse(request.uri.query().unwrap_or_default());
+        Self {
+            resource_version: cut(query.get("resourceVersion").unwrap_or_default().as_bytes()),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn add_response<B>(&mut self, response: &Response<B>) {
+        self.audit_id = response.headers().get("audit-id").map(|id| cut(id.as_bytes())).unwrap_or_default();
+        self.cause = response.extensions().get().copied();
+    }
+
+    pub(super) fn log(&self, request: &RequestRecord, stage: Stage) {
         let Stage::Finished { duration, bytes } = stage else { return };
         info!(
             target: ACCESS_LOG_TARGET,
@@ -25,13 +55,16 @@ impl RequestSink for AccessLog {
             label_selector = field(&request.label_selector).as_deref(),
             field_selector = field(&request.field_selector).as_deref(),
             shard_selector = field(&request.shard_selector).as_deref(),
+            resource_version = field(&self.resource_version).as_deref(),
             code = request.code,
             source = request.source.label(),
+            cause = self.cause.map(tracing::field::debug),
             bytes,
             seconds = duration.as_micros() as f64 / 1e6,
             user = request.user.as_deref().and_then(field).as_deref(),
             address = request.address.map(tracing::field::display),
             user_agent = field(&request.user_agent).as_deref(),
+            audit_id = field(&self.audit_id).as_deref(),
             trace_id = request.trace_id.as_deref(),
             "request"
         );

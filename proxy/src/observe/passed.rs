@@ -4,7 +4,16 @@ use std::sync::Arc;
 
 use crate::passthrough::PassReason;
 
-/// The cause of a [`PassReason`] that has several. A request that has none of these has the reason's usual cause.
+/// The decision to pass a request through. The step that makes it names the cause.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Pass {
+    /// The reason in `Weir-Answered-By` and in the metrics.
+    pub(crate) reason: PassReason,
+    /// `None` if the reason says it all.
+    pub(crate) cause: Option<PassCause>,
+}
+
+/// A cause that is more exact than its [`PassReason`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PassCause {
     /// The resource is Events.
@@ -45,6 +54,24 @@ pub enum PassCause {
     Impersonation,
     /// The access review denied the read.
     Denied,
+    /// The access review was still under way.
+    SlowReview,
+    /// The proof took half of the client's `timeout`.
+    ShortTimeout,
+    /// Other lists held the memory for large objects.
+    NoListMemory,
+}
+
+impl From<PassReason> for Pass {
+    fn from(reason: PassReason) -> Self {
+        Self { reason, cause: None }
+    }
+}
+
+impl PassReason {
+    pub(crate) fn because(self, cause: impl Into<Option<PassCause>>) -> Pass {
+        Pass { reason: self, cause: cause.into() }
+    }
 }
 
 /// The requests for one verb and resource that were passed through for one cause.
@@ -54,7 +81,7 @@ pub struct PassedTotal {
     pub resource: Arc<str>,
     /// The reason in `Weir-Answered-By`.
     pub reason: PassReason,
-    /// `None` for the reason's usual cause.
+    /// `None` if the reason says it all.
     pub cause: Option<PassCause>,
     /// Their number since the start.
     pub requests: u64,

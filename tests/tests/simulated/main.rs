@@ -12,6 +12,8 @@ mod audits;
 #[cfg(test)]
 mod authorization;
 #[cfg(test)]
+mod causes;
+#[cfg(test)]
 mod certificates;
 #[cfg(test)]
 mod client;

@@ -146,6 +146,7 @@ pub(crate) struct World {
     /// The proxy's per-client limiter.
     pub(crate) clients: ClientLimiter,
     metrics: Metrics,
+    observer: Observer,
     /// Decides which requests are rejected at the memory limit.
     memory_pressure: MemoryPressure,
     churn: Arc<Mutex<Churn>>,
@@ -405,6 +406,7 @@ impl World {
             clients,
             metrics,
             memory_pressure,
+            observer: settings.observer.clone(),
             churn,
             is_stopped: false,
             pki,

@@ -160,7 +160,10 @@ async fn without_limits_nothing_is_refused() {
     let clients = ClientLimiter::unlimited();
     let request = TestRequest::by("anybody", WATCH);
     assert_eq!(
-        request.accepted_until_limited(&clients, |_| Outcome::RelayDenial(Box::new(Status::unauthorized()))),
+        request.accepted_until_limited(&clients, |_| Outcome::RelayDenial(
+            None,
+            Box::new(Status::unauthorized())
+        )),
         None
     );
     let guards: Vec<_> = (0..1_000).map(|_| open(&clients, &request)).collect();

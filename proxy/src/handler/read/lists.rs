@@ -19,6 +19,7 @@ use crate::freshness::scope::ReadScope;
 use crate::freshness::{self, ProofFallback};
 use crate::handler::list::{ListOutcome, ListRequest, exact_revision};
 use crate::handler::verdict::Verdict;
+use crate::observe::passed::PassCause;
 use crate::passthrough::PassReason;
 use crate::response::list::ListStream;
 use crate::shards::item::Transfer;
@@ -45,9 +46,10 @@ impl MirrorRead<'_> {
         let verdict = tokio::select! {
             biased;
             verdict = self.list_from_mirror(scope, &intent, ProofFallback::Upstream) => verdict?,
-            () = self.until_hurried(&intent) => Verdict::free(PassReason::Freshness),
+            () = self.until_hurried(&intent) => Verdict::free(PassReason::Freshness.because(PassCause::ShortTimeout)),
         };
-        let Verdict::Pass(reason, _) = verdict else { return Ok(verdict) };
+        let Verdict::Pass(pass, _) = verdict else { return Ok(verdict) };
+        let reason = pass.reason;
         if matches!(reason, PassReason::TooOld | PassReason::Freshness)
             && self.proxy.needs_mirror(self.context).await
         {
@@ -55,10 +57,10 @@ impl MirrorRead<'_> {
         }
         let size = self.estimate_size(scope, &intent).await;
         if reason != PassReason::Freshness {
-            return Ok(Verdict::declined(reason, request, size));
+            return Ok(Verdict::declined(pass, request, size));
         }
         let rejection = match self.upstream_list_permit(size) {
-            Ok(permit) => return Ok(Verdict::admitted(reason, permit)),
+            Ok(permit) => return Ok(Verdict::admitted(pass, permit)),
             Err(rejection) => rejection,
         };
         match self.list_from_mirror(scope, &intent, ProofFallback::Nobody).await {
@@ -67,7 +69,7 @@ impl MirrorRead<'_> {
         }
     }
 
-    /// Resolves when a proof has to leave upstream the other half of a short `timeout`.
+    /// Stops waiting for the proof after half of the client's `timeout`, so that upstream still has time to respond.
     async fn until_hurried(&self, intent: &ListIntent) {
         let limit = self.context.time_left() / 2;
         let is_short = !limit.is_zero() && limit < self.mirror.proofs().timeout();
@@ -117,7 +119,7 @@ impl MirrorRead<'_> {
             return Ok(Verdict::free(PassReason::Loading));
         };
         if facts.lists_say_more && representation.has_columns() {
-            return Ok(Verdict::free(PassReason::Encoding));
+            return Ok(Verdict::free(PassReason::Encoding.because(PassCause::Table)));
         }
         // Upstream may ignore a shard selector.
         if facts.lists_say_more && scope.interest.shard.is_none() {

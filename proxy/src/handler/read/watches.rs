@@ -19,6 +19,7 @@ use crate::handler::RequestContext;
 use crate::handler::verdict::Verdict;
 use crate::handler::watch::{WatchOutcome, WatchRequest};
 use crate::mirror::proofs::PROOF_TIMEOUT;
+use crate::observe::passed::PassCause;
 use crate::passthrough::PassReason;
 use crate::response::body::{LongRunning, ProxyBody};
 use crate::response::{gzip, watch};
@@ -93,6 +94,10 @@ impl MirrorRead<'_> {
                 let from = options.resource_version.parse().unwrap_or_default();
                 let floor = self.mirror.window().map(|window| window.floor).unwrap_or_default();
                 (watch::error(self.mirror.spec(), &Status::watch_too_old(from, floor)), None)
+            }
+            // `has_unknown_columns` is the only source of this reason.
+            WatchOutcome::Pass(reason @ PassReason::Encoding) => {
+                return Verdict::free(reason.because(PassCause::Table));
             }
             WatchOutcome::Pass(reason) => {
                 return Verdict::declined(reason, self.context.request, ListSize::Small);

@@ -1,6 +1,7 @@
 //! Lists of large objects are exact however little memory they may reserve, and outlast a pause of their shard.
 
 use futures_util::future::join_all;
+use weir_proxy::internal::PassCause;
 
 use crate::world::World;
 
@@ -47,6 +48,7 @@ async fn a_list_in_flight_waits_for_a_shard_whose_nodes_pause() {
     let resume = async {
         let new_list = world.client.get("/api/v1/pods?resourceVersion=0").await;
         assert_eq!(new_list.answered_by(), "passed; mirror is loading");
+        assert!(world.passed_for(PassCause::MissingShard) > 0);
         drop(hanging);
     };
     let (list, ()) = tokio::join!(list.buffer(), resume);

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use weir_daemon::memory_pressure::MemoryPressure;
+use weir_proxy::internal::PassCause;
 use weir_proxy::mirror::registry::Mirrors;
 use weir_shard_node::memory::{MemoryHolder, MemoryLimiter, MemoryMetrics};
 use weir_shard_node::shard::cell::ShardCell;
@@ -108,6 +109,7 @@ impl World {
         assert_eq!(watch.answered_by(), "passed; not mirrored");
         let list = self.client.get(&maps.path("resourceVersion=0")).await;
         assert_eq!((list.code, list.answered_by()), (200, "passed; not mirrored"));
+        assert!(self.passed_for(PassCause::TooLarge) > 0);
         self.sync_informers("passed; not mirrored").await;
         self.assert_large_informers_take_turns().await;
         self.client.get("/api/v1/pods?resourceVersion=0").await.assert_mirrored();

@@ -1,6 +1,7 @@
 //! Queries on upstream's request log. weir's own requests name their purpose in the User-Agent;
 //! passed-through ones keep the client's.
 
+use weir_proxy::internal::{PassCause, PassedTotal};
 use weir_sim::RequestLine;
 
 use super::World;
@@ -70,6 +71,15 @@ impl World {
         let newest = || self.since(mark).iter().rev().find(is_watch).map(|line| line.instance.0);
         self.until("the feed watches", || newest().is_some()).await;
         newest().expect("the request log only grows")
+    }
+
+    /// The number of requests that were passed through for this cause.
+    pub(crate) fn passed_for(&self, cause: PassCause) -> u64 {
+        PassedTotal::all(&self.observer)
+            .iter()
+            .filter(|total| total.cause == Some(cause))
+            .map(|total| total.requests)
+            .sum()
     }
 
     /// Asserts that no client request reached upstream since `mark`.

@@ -1,0 +1,80 @@
+//! A passed request has the cause of the step that passed it. A cause that needs a fault is asserted in the test of that
+//! fault, with [`World::passed_for`].
+
+use weir_core::GroupVersionResource;
+use weir_proxy::internal::PassCause;
+use weir_sim::{Node, Op, ResourceInfo, Scope, User};
+
+use crate::authorization::until;
+use crate::client::Client;
+use crate::clock::discount_load;
+use crate::world::{BOB, Topology, WEIR, World};
+
+const MAPS: &str = "/api/v1/namespaces/team-1/configmaps";
+
+async fn assert_cause(world: &World, client: &Client, path: &str, cause: PassCause) {
+    let before = world.passed_for(cause);
+    let response = client.open(path).await;
+    assert_eq!(world.passed_for(cause), before + 1, "{cause:?} for {path}: {:?}", response.headers);
+}
+
+#[tokio::test]
+async fn the_request_itself_is_the_cause() {
+    discount_load();
+    let world = World::with(821, |settings| settings.direct_reads = 100).await;
+    let admin = &world.client;
+    let tables = admin.with_header("accept", "application/json;as=Table;g=meta.k8s.io;v=v1beta1");
+    for (client, path, cause) in [
+        (admin, "/api/v1/events", PassCause::NeverMirrored),
+        (admin, "/api/v1/services", PassCause::NotNamed),
+        (admin, "/api/v1/pods?later=1", PassCause::UnknownParameter),
+        (admin, "/api/v1/nodes/node-0", PassCause::ConsistentGet),
+        (admin, MAPS, PassCause::DirectRead),
+        (&tables, MAPS, PassCause::Table),
+        (&admin.anonymous(), MAPS, PassCause::NoCredential),
+        (&admin.with_header("impersonate-user", "bob"), MAPS, PassCause::Impersonation),
+        (&admin.with_token(BOB), MAPS, PassCause::Denied),
+    ] {
+        assert_cause(&world, client, path, cause).await;
+    }
+}
+
+#[tokio::test]
+async fn a_short_timeout_is_not_blamed_on_the_proof_limit() {
+    discount_load();
+    let world = World::start(822).await;
+    let maps = world.collection("configmaps");
+    world.sim.instance(world.feed_instance(&maps).await).mute(maps.id);
+    world.create("team-1", "unseen");
+    assert_cause(&world, &world.client, &format!("{MAPS}?timeout=2s"), PassCause::ShortTimeout).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_refusal_of_the_mirror_is_the_cause() {
+    for topology in Topology::BOTH {
+        let world =
+            World::with(823, |settings| (settings.mirrors, settings.topology) = (Vec::new(), topology)).await;
+        let client = &world.client;
+        assert_cause(&world, client, "/api/v1/secrets", PassCause::ExcludedByDefault).await;
+        assert_cause(&world, client, "/apis/later.weir.test/v1/things?watch=1", PassCause::Absent).await;
+        aggregate_gauges(&world);
+        assert_cause(&world, client, "/apis/metering.weir.test/v1/gauges?watch=1", PassCause::Unsupported)
+            .await;
+        world.sim.with_users(|users| users.set(WEIR, User::named("weir")));
+        if topology == Topology::Nodes {
+            assert_cause(&world, client, "/api/v1/nodes?watch=1", PassCause::RefusedByNodes).await;
+        } else {
+            assert_cause(&world, client, "/api/v1/nodes?watch=1", PassCause::StartFailed).await;
+            until(client, "/api/v1/nodes?limit=1", |_| world.passed_for(PassCause::Forbidden) > 0).await;
+        }
+    }
+}
+
+fn aggregate_gauges(world: &World) {
+    world.sim.with(|cluster| {
+        let services = GroupVersionResource::new("apiregistration.k8s.io", "v1", "apiservices");
+        let resource = cluster.register(ResourceInfo::built_in(services, "APIService", Scope::Cluster));
+        let body = br#"{"metadata":{"name":"v1.metering.weir.test"},"spec":{"service":{"name":"meter"}}}"#;
+        cluster.apply(Op::Create { resource, namespace: None, body: Node::parse(body).unwrap() }).unwrap();
+    });
+}
