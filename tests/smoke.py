@@ -89,7 +89,7 @@ def main():
     command = sys.argv[1:] + f"dev --listen 127.0.0.1:0 --mirror pods --pods {PODS} --changes 1 --drain 1s".split()
     with tempfile.TemporaryDirectory() as scratch:
         # With the default grace period, a slow access review would send a read to the apiserver.
-        environment = {**os.environ, "TMPDIR": scratch, "WEIR_LOAD_GRACE": "9s"}
+        environment = {**os.environ, "TMPDIR": scratch, "WEIR_LOAD_GRACE": "9s", "WEIR_REVIEW_WAIT": "9s"}
         with subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, text=True) as child:
             try:
                 ready = re.match(r"ready: https://(.*)", child.stdout.readline())

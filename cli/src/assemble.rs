@@ -94,12 +94,7 @@ pub(crate) async fn serve_clients(
     let proxy = proxy.with_resource_names(Arc::new(PrefixNames::new(upstream.clone(), lifecycle.clone())));
     let proxy =
         Arc::new(proxy.with_memory_pressure(memory_pressure).with_client_limits(limiter).with_audit(audit));
-    let server = Server::new(proxy, lifecycle.clone())
-        .with_connection_limits(listen.limits.connection_limits(listen.tls.connection_limits()));
-    let server = match listen.limits.goaway_chance {
-        Some(chance) => server.with_goaway_chance(chance),
-        None => with_default_goaway(server),
-    };
+    let server = with_limits(Server::new(proxy, lifecycle.clone()), listen);
     process.metrics.with_registry(|registry| server.register(registry));
     if process.monitor.is_some() {
         let checks =
@@ -113,11 +108,21 @@ pub(crate) async fn serve_clients(
     Ok(address)
 }
 
+fn with_limits(server: Server, listen: &ListenArguments) -> Server {
+    let server =
+        server.with_connection_limits(listen.limits.connection_limits(listen.tls.connection_limits()));
+    match listen.limits.goaway_chance {
+        Some(chance) => server.with_goaway_chance(chance),
+        None => with_default_goaway(server),
+    }
+}
+
 fn proxy_options(listen: &ListenArguments) -> ProxyOptions {
     ProxyOptions {
         fallback_watches: listen.limits.fallback_watches,
         direct_reads: listen.limits.direct_reads,
         grace: listen.load_grace.unwrap_or(ProxyOptions::default().grace),
+        review_wait: listen.review_wait.unwrap_or(ProxyOptions::default().review_wait),
         is_universal_name: PrefixNames::is_universal,
         ..ProxyOptions::default()
     }

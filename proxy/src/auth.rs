@@ -246,7 +246,7 @@ impl Authorizer {
     ) -> Result<Verdict, NoPermit> {
         // Acquire the permit before locking the cache entry, so that a reauthorization does not wait behind the
         // review queue.
-        let permit = self.acquire_review_permit(key, parts).await?;
+        let permit = self.acquire_review_permit(key, parts, slow).await?;
         let (this, caller, info) = (self.clone(), caller.to_stored(), info.clone());
         let review = async move {
             let caller_key = this.decisions.caller_key(&caller);
@@ -331,6 +331,7 @@ impl Authorizer {
         &self,
         key: DecisionKey,
         parts: &Parts,
+        slow: &SlowReview,
     ) -> Result<Option<ReviewPermit>, NoPermit> {
         let has_grace = || self.upstream.is_suspect() && self.decisions.has(key);
         if has_grace() {
@@ -341,6 +342,7 @@ impl Authorizer {
             biased;
             permit = self.limiter.acquire(client, self.is_accepted(parts)) => permit,
             () = self.upstream.unresponsive(), if self.decisions.has(key) => None,
+            never = self.watch_queue(key, slow) => match never {},
         };
         match permit {
             None if !has_grace() => {

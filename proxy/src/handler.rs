@@ -2,7 +2,7 @@
 //!
 //! * `route` finds the mirror of a read, with `loading`. Each step returns a `verdict`.
 //! * `read` serves from a mirror, with [`get`], [`list`] and [`watch`]. `consistent_get` decides for its gets.
-//! * `fallback` decides on every read that no mirror serves.
+//! * `fallback` decides on every read that no mirror serves. `slow_review` sends reads there early.
 //! * `delegate` passes a request through, with `upstream_watch`. `handover` moves a watch back to its mirror.
 //! * `sharded` applies a shard prefix, and knows which shard selectors only a mirror can serve.
 
@@ -22,11 +22,11 @@ mod read;
 mod reader;
 mod route;
 mod sharded;
+mod slow_review;
 mod upstream_watch;
 mod verdict;
 pub mod watch;
 
-use std::future::pending;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -72,6 +72,7 @@ pub struct Proxy {
     resource_names: Option<Arc<dyn ResourceNames>>,
     is_universal_name: fn(&str) -> bool,
     grace: Duration,
+    review_wait: Duration,
     load_timeout: Duration,
 }
 
@@ -296,7 +297,7 @@ impl Proxy {
             return fall_back(Access::Unchecked, pass, Admission::Free).await;
         }
         let received = self.audit.covers(&request.resource).then(SystemTime::now);
-        let slow_review = SlowReview::after(self.grace);
+        let slow_review = SlowReview::after(self.review_wait);
         let authorized = tokio::select! {
             biased;
             authorized = self.authorizer.authorize_or_notify(parts, &request.info, &slow_review) => authorized,
@@ -324,17 +325,6 @@ impl Proxy {
         };
         let Some(audit) = audit else { return outcome };
         Ok(outcome.unwrap_or_else(|status| Outcome::error(parts, &status)).with_audit(audit))
-    }
-
-    /// Resolves once a read whose review is slow can be passed through. Until then the review may still decide.
-    async fn fall_back_when(&self, slow_review: &SlowReview, context: RequestContext<'_>) -> Outcome {
-        slow_review.notified().await;
-        let pass = PassReason::NoPermit.because(PassCause::SlowReview);
-        let admission = Admission::Limited(ListSize::guess(context.request));
-        match Box::pin(self.fall_back(context, Access::Missing(NoPermit::Undecided), pass, admission)).await {
-            Ok(outcome @ Outcome::Delegate(_)) => outcome,
-            Ok(_) | Err(_) => pending().await,
-        }
     }
 
     /// Leaves the decision to upstream.

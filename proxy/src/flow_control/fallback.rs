@@ -200,6 +200,11 @@ impl FallbackLimiter {
         }
     }
 
+    /// The size of an earlier response to the same request.
+    pub(crate) fn known_size(&self, key: ListKey) -> Option<ListSize> {
+        self.known_sizes.lock().peek(&key).copied()
+    }
+
     /// Records a lower bound of the size of upstream's response. Call it before releasing the permit.
     pub(crate) fn record_size(&self, key: ListKey, bytes: u64) {
         if bytes >= LARGE_RESPONSE_BYTES {

@@ -17,7 +17,7 @@ use super::outcome::Delegation;
 use super::upstream_watch::{Framing, UpstreamWatch};
 use crate::flow_control::fallback::{FallbackPermit, LARGE_RESPONSE_BYTES, ListKey};
 use crate::observe::passed::Pass;
-use crate::passthrough::{CheckedSelector, PassedWatch};
+use crate::passthrough::{CheckedSelector, PassedBody, PassedWatch};
 use crate::request::{ReadRequest, remove_shard_selector};
 use crate::response::body::{LongRunning, ProxyBody};
 use crate::response::status;
@@ -30,13 +30,8 @@ impl Proxy {
         body: RequestBody,
         delegation: Delegation,
     ) -> Response<ProxyBody> {
-        let Delegation {
-            pass: Pass { reason, cause },
-            mut permit,
-            mut handover,
-            has_checked_selector,
-            filter,
-        } = delegation;
+        let Delegation { pass, mut permit, mut handover, has_checked_selector, filter } = delegation;
+        let Pass { reason, cause } = pass;
         if let Some(filter) = filter {
             parts.extensions.insert(filter);
         }
@@ -78,9 +73,7 @@ impl Proxy {
             parts.extensions.insert(LongRunning { is_watch });
         }
         if let Some(key) = list {
-            let is_compressed = parts.headers.contains_key(CONTENT_ENCODING);
-            let bytes = if is_compressed { LARGE_RESPONSE_BYTES } else { body.size_hint().lower() };
-            self.flow_control.fallback.record_size(key, bytes);
+            self.record_list_size(key, &parts, &body);
         }
         // A caller whom upstream refuses must not hold a permit by leaving the error unread.
         permit.take_if(|_| !parts.status.is_success());
@@ -96,10 +89,17 @@ impl Proxy {
             }
             None => ProxyBody::Passed(Box::new((body, permit))),
         };
-        if is_watch && is_http2 && parts.status == StatusCode::OK {
-            return Response::from_parts(parts, end_on_error(body));
+        let hides_breaks = is_watch && is_http2 && parts.status == StatusCode::OK;
+        Response::from_parts(parts, if hides_breaks { end_on_error(body) } else { body })
+    }
+
+    fn record_list_size(&self, key: ListKey, response: &http::response::Parts, body: &PassedBody) {
+        let is_compressed = response.headers.contains_key(CONTENT_ENCODING);
+        let bytes = if is_compressed { LARGE_RESPONSE_BYTES } else { body.size_hint().lower() };
+        self.flow_control.fallback.record_size(key, bytes);
+        if response.status.is_success() && body.is_buffered() {
+            self.flow_control.fallback.record_complete(key);
         }
-        Response::from_parts(parts, body)
     }
 
     /// Forwards a request without its shard selector to get upstream's own 4xx response. Any

@@ -49,13 +49,13 @@ impl Proxy {
         }
         let needs_filter = has_shard_selector && !self.is_never_mirrored(context, pass.reason, &admission);
 
+        // Anyone can invent a token, so those that upstream has not accepted have a limiter of their own.
+        let FlowControl { fallback, unaccepted, .. } = &self.flow_control;
+        let limiter = if is_known_caller { fallback } else { unaccepted };
         let permit = match admission {
             Admission::Free => None,
-            Admission::Limited(size) => {
-                // Anyone can invent a token, so those that upstream has not accepted have a limiter of their own.
-                let FlowControl { fallback, unaccepted, .. } = &self.flow_control;
-                Some(context.admit(if is_known_caller { fallback } else { unaccepted }, size).await?)
-            }
+            Admission::Limited(size) => Some(context.admit(limiter, size).await?),
+            Admission::PresumedLarge => Some(context.admit_as_large(limiter).await?),
             Admission::Admitted(permit) => Some(permit),
         };
         let may_move = context.request.is_watch() && permit.is_some();

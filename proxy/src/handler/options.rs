@@ -23,8 +23,10 @@ pub struct ProxyOptions {
     pub fallback_watches: usize,
     /// How many small reads a second go upstream instead of waiting for a proof.
     pub direct_reads: u32,
-    /// How long a read waits for its review, or for a loading mirror, before it also waits for a fallback permit.
+    /// How long a read waits for a loading mirror, or for memory, before it also waits for a fallback permit.
     pub grace: Duration,
+    /// How long a read waits for its review, before it also waits for a fallback permit.
+    pub review_wait: Duration,
     /// How long a read waits for its mirror or a fallback permit, before it gets 429.
     pub load_timeout: Duration,
     /// Whether a lower-case name means the same in every cluster, so that it may be resolved for anyone.
@@ -37,6 +39,7 @@ impl Default for ProxyOptions {
             fallback_watches: DEFAULT_FALLBACK_WATCHES,
             direct_reads: 0,
             grace: Duration::from_secs(1),
+            review_wait: Duration::from_secs(1),
             load_timeout: Duration::from_secs(10),
             is_universal_name: |_| false,
         }
@@ -60,6 +63,7 @@ impl ProxyOptions {
             resource_names: None,
             is_universal_name: self.is_universal_name,
             grace: self.grace,
+            review_wait: self.review_wait,
             load_timeout: self.load_timeout,
             mirrors,
             authorizer,

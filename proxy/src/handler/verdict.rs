@@ -22,6 +22,8 @@ pub(super) enum Admission {
     Free,
     /// A mirror should have served the read, so it needs a permit.
     Limited(ListSize),
+    /// The read's review is slow, and nothing shows the read to be small.
+    PresumedLarge,
     /// The read has a permit already, from a wait beside its mirror or from the budget for direct reads.
     Admitted(FallbackPermit),
 }

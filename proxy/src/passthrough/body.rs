@@ -20,6 +20,7 @@ pub struct PassedBody {
     /// Frames that were read ahead.
     buffered: VecDeque<Frame<Bytes>>,
     rest: Source,
+    has_ended: bool,
 }
 
 #[derive(Debug)]
@@ -32,7 +33,16 @@ enum Source {
 impl PassedBody {
     pub(super) fn full(bytes: impl Into<Bytes>) -> Self {
         let bytes = bytes.into();
-        Self { buffered: VecDeque::new(), rest: Source::Full((!bytes.is_empty()).then_some(bytes)) }
+        Self {
+            has_ended: false,
+            buffered: VecDeque::new(),
+            rest: Source::Full((!bytes.is_empty()).then_some(bytes)),
+        }
+    }
+
+    /// Whether all of the body has been read ahead.
+    pub(crate) fn is_buffered(&self) -> bool {
+        self.has_ended
     }
 
     /// Reads ahead until `max_bytes` are buffered, the body ends or `timeout` elapses.
@@ -42,7 +52,10 @@ impl PassedBody {
         let deadline = Instant::now() + timeout;
         while length < max_bytes {
             let Ok(frame) = timeout_at(deadline, self.frame()).await else { break };
-            let Some(frame) = frame.transpose()? else { break };
+            let Some(frame) = frame.transpose()? else {
+                self.has_ended = true;
+                break;
+            };
             length += length_of(&frame);
             buffered.push_back(frame);
         }
@@ -53,7 +66,7 @@ impl PassedBody {
 
 impl From<ForwardedBody> for PassedBody {
     fn from(body: ForwardedBody) -> Self {
-        Self { buffered: VecDeque::new(), rest: Source::Upstream(body) }
+        Self { has_ended: false, buffered: VecDeque::new(), rest: Source::Upstream(body) }
     }
 }
 

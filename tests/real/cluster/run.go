@@ -16,7 +16,7 @@ import (
 func Run(tests interface{ Run() int }, start func(context.Context) (*Cluster, error)) int {
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()
-	// The tests assert who answers, and a busy machine can take more than weir's default for a review or a mirror's list.
+	// The tests assert who answers, and a busy machine can take more than weir's default for a mirror's list.
 	os.Setenv("WEIR_LOAD_GRACE", "9s")
 	started := time.Now()
 	plane, err := start(ctx)

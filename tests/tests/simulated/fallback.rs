@@ -4,6 +4,8 @@ use futures_util::future::join_all;
 use weir_proxy::internal::PassCause;
 use weir_sim::{RequestLine, User};
 
+use crate::client::header;
+use crate::clock::discount_load;
 use crate::stream::Event;
 use crate::world::{BOB, Settings, Topology, World};
 
@@ -20,7 +22,7 @@ async fn a_read_is_passed_while_its_review_hangs_and_a_watch_moves_once_it_is_al
         let world = World::with(801, |settings| {
             settings.topology = topology;
             settings.add_readers(2);
-            settings.use_default_grace();
+            settings.use_default_review_wait();
         })
         .await;
         let maps = world.collection("configmaps");
@@ -46,7 +48,7 @@ async fn a_read_is_passed_while_its_review_hangs_and_a_watch_moves_once_it_is_al
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nobody_reads_what_upstream_refuses_while_reviews_hang() {
-    let world = World::with(802, Settings::use_default_grace).await;
+    let world = World::with(802, Settings::use_default_review_wait).await;
     world.hold_reviews(true);
     let reads = [LIST.to_owned(), watch_path(&world)];
     let tokens = (0..20).map(|number| (format!("invented-{number}"), 401)).chain([(BOB.to_owned(), 403)]);
@@ -64,7 +66,7 @@ async fn tokens_that_upstream_has_not_accepted_take_no_permit_of_the_others() {
     let world = World::with(803, |settings| {
         settings.fallback_watches = 8;
         settings.add_readers(5);
-        settings.use_default_grace();
+        settings.use_default_review_wait();
     })
     .await;
     assert_eq!(world.client.get(LIST).await.code, 200);
@@ -108,4 +110,59 @@ async fn a_shard_selector_is_passed_only_for_a_resource_that_is_never_mirrored()
     let secrets = world.client.get(&format!("/api/v1/secrets?{query}")).await;
     assert_eq!((secrets.code, secrets.answered_by()), (200, "passed; not mirrored"));
     assert!(secrets.json()["metadata"]["shardInfo"].is_null());
+}
+
+#[tokio::test]
+async fn one_large_read_is_passed_while_reviews_are_slow_and_the_others_wait_for_theirs() {
+    discount_load();
+    for topology in Topology::BOTH {
+        let world = World::with(806, |settings| {
+            settings.topology = topology;
+            settings.shape.config_maps = 1_000;
+            settings.use_default_review_wait();
+        })
+        .await;
+        world.enlarge_config_maps();
+        world.client.get("/api/v1/secrets").await;
+        world.hold_reviews(true);
+        let unread = world.client.with_small_window().open(LIST).await;
+        assert_eq!(header(&unread.headers, "weir-answered-by"), NO_PERMIT);
+        let small = async {
+            for path in
+                [&format!("{LIST}&fieldSelector=metadata.name%3Dlarge-0"), "/api/v1/nodes?resourceVersion=0"]
+            {
+                assert_eq!(world.client.get(path).await.answered_by(), NO_PERMIT, "{path}");
+            }
+            world.hold_reviews(false);
+        };
+        let informer = "/api/v1/namespaces/team-1/configmaps?watch=1&resourceVersion=0";
+        let (list, informer, ()) = tokio::join!(world.client.get(LIST), world.client.watch(informer), small);
+        list.assert_mirrored();
+        informer.assert_mirrored();
+    }
+}
+
+#[tokio::test]
+async fn resumed_watches_leave_a_queue_of_slow_reviews_and_invented_tokens_take_none_of_their_permits() {
+    discount_load();
+    let world = World::with(807, |settings| {
+        // Seven eighths are for one client, and 64 reviews of one client are in flight.
+        settings.fallback_watches = 80;
+        settings.use_default_review_wait();
+    })
+    .await;
+    world.client.get("/api/v1/secrets").await;
+    world.hold_reviews(true);
+    let path = watch_path(&world);
+    let strangers = world.client.with_new_connection();
+    let invent = async |number| strangers.with_token(&format!("invented-{number}")).get(&path).await.code;
+    let resume = async {
+        let watches = join_all((0..70).map(|_| world.client.watch(&path))).await;
+        world.hold_reviews(false);
+        watches
+    };
+    let (codes, watches) = tokio::join!(join_all((0..70).map(invent)), resume);
+    assert_eq!(codes, [401; 70]);
+    assert_eq!(watches.iter().filter(|watch| watch.answered_by() == NO_PERMIT).count(), 70);
+    world.until("the watches move", || world.interests(&world.collection("configmaps")) == 1).await;
 }

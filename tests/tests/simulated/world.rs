@@ -93,6 +93,8 @@ pub(crate) struct Settings {
     pub(crate) proof_timeout: Option<Duration>,
     /// How long a read waits before it may be passed through. Long, so that a slow machine does not change who responds.
     pub(crate) grace: Duration,
+    /// How long a read waits for its review before it may be passed through. Long for the same reason.
+    review_wait: Duration,
     /// How long a read waits for its mirror or a fallback permit.
     load_timeout: Duration,
     /// The budget of direct reads. None by default, so that consistent reads take proofs.
@@ -198,6 +200,7 @@ impl Settings {
             idle: IDLE_TIMEOUT,
             proof_timeout: None,
             grace: Duration::from_secs(9),
+            review_wait: Duration::from_secs(9),
             load_timeout: ProxyOptions::default().load_timeout,
             direct_reads: 0,
             fallback_watches: ProxyOptions::default().fallback_watches,
@@ -279,9 +282,15 @@ impl Settings {
             spawn_rechecks(authorizer, self.recheck_limits, self.recheck_qps, &upstream, lifecycle);
         let metrics = Metrics::new("tests", lifecycle);
         let passthrough = Passthrough::new(upstream.clone(), lifecycle.clone());
-        let Self { grace, load_timeout, direct_reads, fallback_watches, .. } = *self;
-        let options =
-            ProxyOptions { fallback_watches, direct_reads, grace, load_timeout, ..ProxyOptions::default() };
+        let Self { grace, review_wait, load_timeout, direct_reads, fallback_watches, .. } = *self;
+        let options = ProxyOptions {
+            fallback_watches,
+            direct_reads,
+            grace,
+            review_wait,
+            load_timeout,
+            ..ProxyOptions::default()
+        };
         let proxy = options.build(mirrors.clone(), authorizer.clone(), passthrough, Drain::new());
         let proxy = match self.resource_names.clone() {
             Some(names) => proxy.with_resource_names(names),
@@ -332,6 +341,10 @@ impl Settings {
     /// Gives reads weir's own grace period.
     pub(crate) fn use_default_grace(&mut self) {
         self.grace = ProxyOptions::default().grace;
+    }
+
+    pub(crate) fn use_default_review_wait(&mut self) {
+        self.review_wait = ProxyOptions::default().review_wait;
     }
 
     /// Limits the mirrors' windows to five events.

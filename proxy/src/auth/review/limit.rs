@@ -3,8 +3,11 @@
 //! When a fleet reconnects, thousands of concurrent reviews would only raise their latency and crowd out
 //! freshness probes at upstream.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
+use tokio::time::Instant;
 use weir_daemon::limiter::{ConcurrencyLimiter, ConcurrencyLimits, LimiterPermit};
 use weir_upstream::ClientIdentity;
 
@@ -24,19 +27,39 @@ pub(in crate::auth) struct ReviewLimiter {
     unverified: ConcurrencyLimiter,
     /// For all reviews. Keyed by credential if that is verified.
     all: ConcurrencyLimiter,
+    /// The start of each review in flight.
+    starts: Arc<Mutex<Vec<Instant>>>,
 }
 
 /// The permits of one review, released on drop.
 pub(in crate::auth) struct ReviewPermit {
     _unverified: Option<LimiterPermit>,
     _all: LimiterPermit,
+    start: Instant,
+    starts: Arc<Mutex<Vec<Instant>>>,
+}
+
+impl Drop for ReviewPermit {
+    fn drop(&mut self) {
+        let mut starts = self.starts.lock();
+        if let Some(index) = starts.iter().position(|start| *start == self.start) {
+            starts.swap_remove(index);
+        }
+    }
 }
 
 impl ReviewLimiter {
     pub(in crate::auth) fn new() -> Self {
         let limiter =
             |total| ConcurrencyLimiter::new(ConcurrencyLimits::total(total).per_client(MAX_PER_CLIENT));
-        Self { unverified: limiter(MAX_UNVERIFIED), all: limiter(MAX_IN_FLIGHT) }
+        Self { unverified: limiter(MAX_UNVERIFIED), all: limiter(MAX_IN_FLIGHT), starts: Arc::default() }
+    }
+
+    /// Whether more than a quarter of the reviews in flight have taken `limit` so far.
+    pub(in crate::auth) fn are_reviews_slow(&self, limit: Duration) -> bool {
+        let now = Instant::now();
+        let starts = self.starts.lock();
+        4 * starts.iter().filter(|start| now - **start >= limit).count() > starts.len()
     }
 
     /// Waits for a permit. `None` on timeout. Without a `client`, only the total limit applies.
@@ -51,7 +74,10 @@ impl ReviewLimiter {
                 None => None,
             };
             let credential = client.filter(|_| is_verified).map(|client| client.credential);
-            ReviewPermit { _unverified: unverified, _all: self.all.acquire(credential).await }
+            let all = self.all.acquire(credential).await;
+            let start = Instant::now();
+            self.starts.lock().push(start);
+            ReviewPermit { _unverified: unverified, _all: all, start, starts: self.starts.clone() }
         };
         tokio::time::timeout(QUEUE_TIMEOUT, acquire).await.ok()
     }
@@ -82,5 +108,19 @@ mod tests {
         let waiter = client(2);
         let (next, ()) = tokio::join!(biased; limiter.acquire(waiter.as_ref(), true), async { drop(in_use) });
         assert!(next.is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_slow_review_among_quick_ones_does_not_make_reviews_slow() {
+        let limiter = ReviewLimiter::new();
+        let limit = Duration::from_secs(1);
+        let slow = limiter.acquire(None, true).await;
+        tokio::time::advance(limit).await;
+        let quick = join_all((0..3).map(|_| limiter.acquire(None, true))).await;
+        assert!(!limiter.are_reviews_slow(limit));
+        drop(quick);
+        assert!(limiter.are_reviews_slow(limit));
+        drop(slow);
+        assert!(!limiter.are_reviews_slow(limit));
     }
 }

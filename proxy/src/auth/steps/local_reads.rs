@@ -139,7 +139,7 @@ impl Authorizer {
         if self.upstream.is_suspect() || self.decisions.has_verdict(key).await {
             return Ok(None);
         }
-        let Some(permit) = self.acquire_review_permit(key, parts).await? else { return Ok(None) };
+        let Some(permit) = self.acquire_review_permit(key, parts, slow).await? else { return Ok(None) };
         let (this, caller) = (self.clone(), caller.to_stored());
         let review = async move {
             tokio::select! {

@@ -2,6 +2,7 @@
 //!
 //! The review goes on in a task of its own, so that its decision serves later reads, and moves a watch to its mirror.
 
+use std::convert::Infallible;
 use std::future::pending;
 use std::time::Duration;
 
@@ -19,13 +20,14 @@ use crate::auth::{Authorizer, Permit};
 #[derive(Debug)]
 pub(crate) struct SlowReview {
     after: Duration,
-    notify: Notify,
+    under_way: Notify,
+    queued: Notify,
 }
 
 impl SlowReview {
-    /// A review is slow once it has taken this long. Its time in weir's own queue does not count.
+    /// A review is slow once it has taken this long.
     pub(crate) fn after(after: Duration) -> Self {
-        Self { after, notify: Notify::new() }
+        Self { after, under_way: Notify::new(), queued: Notify::new() }
     }
 
     /// For a caller that has no other way than to wait.
@@ -33,12 +35,31 @@ impl SlowReview {
         Self::after(Duration::MAX)
     }
 
-    pub(crate) async fn notified(&self) {
-        self.notify.notified().await;
+    /// Resolves when the read's own review is slow. A read that `may_leave_queue` also stops waiting behind the slow reviews
+    /// of others.
+    pub(crate) async fn until_slow(&self, may_leave_queue: impl FnOnce() -> bool) {
+        tokio::select! {
+            () = self.under_way.notified() => return,
+            () = self.queued.notified() => {}
+        }
+        if !may_leave_queue() {
+            self.under_way.notified().await;
+        }
     }
 }
 
 impl Authorizer {
+    /// Notifies `slow` once a read has waited for long behind slow reviews. A herd whose reviews are quick stays in the queue.
+    pub(in crate::auth) async fn watch_queue(&self, key: DecisionKey, slow: &SlowReview) -> Infallible {
+        loop {
+            let is_passable = responds_after(&self.upstream, slow.after).await || !self.decisions.has(key);
+            if is_passable && self.limiter.are_reviews_slow(slow.after) {
+                slow.queued.notify_one();
+                return pending().await;
+            }
+        }
+    }
+
     /// Runs a review, and notifies `slow` if it takes long. With a permit, which bounds their number, it goes on when
     /// this future is dropped. `None` at shutdown.
     pub(in crate::auth) async fn run_review<T: Send + 'static>(
@@ -61,7 +82,7 @@ impl Authorizer {
         let notify = async {
             // If upstream hangs as a whole, an earlier decision serves the read, and passing it would not.
             if responds_after(&self.upstream, slow.after).await || !self.decisions.has(key) {
-                slow.notify.notify_one();
+                slow.under_way.notify_one();
             }
             pending().await
         };
