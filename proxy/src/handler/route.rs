@@ -94,7 +94,7 @@ impl Proxy {
         if !Representation::of(&id).has_fields() && request.selects_beyond_metadata() {
             return pass(unserved_encoding(parts));
         }
-        if !self.is_worth_a_mirror(request, &id) {
+        if !self.is_worth_a_mirror(context, &id) {
             return pass(PassReason::Lone.into());
         }
         context.record_reader(&self.mirrors.readers, &id);
@@ -154,14 +154,23 @@ impl Proxy {
 
     /// Whether a mirror exists or this request should start one. A shard selector always does, because upstream
     /// may ignore it.
-    fn is_worth_a_mirror(&self, request: &ReadRequest, id: &MirrorId) -> bool {
+    fn is_worth_a_mirror(&self, context: RequestContext<'_>, id: &MirrorId) -> bool {
+        let request = context.request;
+        let namespace = &request.info.namespace;
         if self.mirrors.is_started(id) || request.has_shard_selector() {
             return true;
         }
         match request.kind() {
             ReadKind::Get => false,
             ReadKind::List | ReadKind::Watch if request.valid_options().is_none() => false,
-            ReadKind::List => request.query.has("continue") || self.mirrors.record_list(id),
+            ReadKind::List if request.query.has("continue") => true,
+            ReadKind::List
+                if !namespace.is_empty()
+                    && request.query.get("resourceVersion").is_none_or(str::is_empty) =>
+            {
+                self.mirrors.record_namespace_list(id, namespace, context.member())
+            }
+            ReadKind::List => self.mirrors.record_list(id),
             ReadKind::Watch => true,
         }
     }

@@ -2,7 +2,11 @@
 //!
 //! Listing and then watching a resource costs upstream more than one list. So a single list is passed
 //! through, and a second within a minute starts a mirror. Watches and continued lists always start one.
+//!
+//! A backup lists each namespace once and consistently, and a mirror would serve none of those lists. So such a list
+//! counts only if its namespace is listed again, or if many clients make one.
 
+use std::hash::{BuildHasher, RandomState};
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
@@ -11,6 +15,8 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use weir_core::MirrorId;
 
+use super::fleets::{Fleets, Reader};
+
 /// The maximum time between two lists that start a mirror.
 const MAX_LIST_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -18,22 +24,48 @@ const MAX_LIST_INTERVAL: Duration = Duration::from_secs(60);
 /// cluster has. Beyond it, the least recently listed is evicted.
 const MAX_RESOURCES: NonZeroUsize = NonZeroUsize::new(4_096).expect("not zero");
 
-/// The time of each resource's last list without a mirror.
+/// The maximum tracked namespaces of all resources: 65,536 × 70 bytes = 4.6 MB. The least recently listed is evicted.
+const MAX_NAMESPACES: NonZeroUsize = NonZeroUsize::new(65_536).expect("not zero");
+
+/// The recent lists of resources without a mirror.
 #[derive(Debug)]
-pub(super) struct ListDemand(Mutex<LruCache<MirrorId, Instant>>);
+pub(super) struct ListDemand {
+    resources: Mutex<LruCache<MirrorId, Instant>>,
+    /// By a hash of the mirror and the namespace.
+    namespaces: Mutex<LruCache<u64, Instant>>,
+    /// Each group is the readers of one mirror.
+    fleets: Fleets,
+    hasher: RandomState,
+}
 
 impl Default for ListDemand {
     fn default() -> Self {
-        Self(Mutex::new(LruCache::sparse(MAX_RESOURCES)))
+        Self {
+            resources: Mutex::new(LruCache::sparse(MAX_RESOURCES)),
+            namespaces: Mutex::new(LruCache::sparse(MAX_NAMESPACES)),
+            fleets: Fleets::default(),
+            hasher: RandomState::new(),
+        }
     }
 }
 
 impl ListDemand {
     /// Records a list, and returns whether the resource was listed recently.
     pub(super) fn record(&self, id: &MirrorId) -> bool {
-        let previous = self.0.lock().put(id.clone(), Instant::now());
-        previous.is_some_and(|previous| previous.elapsed() <= MAX_LIST_INTERVAL)
+        is_recent(self.resources.lock().put(id.clone(), Instant::now()))
     }
+
+    /// Records a consistent list of one namespace, and returns whether it is that of a poller or of a fleet.
+    pub(super) fn record_namespace(&self, id: &MirrorId, namespace: &str, client: u64) -> bool {
+        let now = Instant::now();
+        let previous = self.namespaces.lock().put(self.hasher.hash_one((id, namespace)), now);
+        let reader = Reader { group: self.hasher.hash_one(id), member: self.hasher.hash_one((id, client)) };
+        is_recent(previous) || self.fleets.record(reader, now)
+    }
+}
+
+fn is_recent(list: Option<Instant>) -> bool {
+    list.is_some_and(|at| at.elapsed() <= MAX_LIST_INTERVAL)
 }
 
 #[cfg(test)]
@@ -59,8 +91,19 @@ mod tests {
         let demand = ListDemand::default();
         for number in 0..3 * MAX_RESOURCES.get() {
             demand.record(&resource(number));
-            assert!(demand.0.lock().len() <= MAX_RESOURCES.get());
+            assert!(demand.resources.lock().len() <= MAX_RESOURCES.get());
         }
         assert!(demand.record(&resource(3 * MAX_RESOURCES.get() - 1)), "the last ones are known");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_backup_is_no_demand_but_a_poller_and_a_fleet_are() {
+        let demand = ListDemand::default();
+        let list = |number, namespace: u64, client| {
+            demand.record_namespace(&resource(number), &namespace.to_string(), client)
+        };
+        assert!(!(0..10_000).any(|namespace| list(1, namespace, 0)));
+        assert!(list(1, 0, 0), "a poller of all these namespaces");
+        assert_eq!((1..100).find(|member| list(2, *member, *member)), Some(32));
     }
 }

@@ -397,6 +397,11 @@ impl Mirrors {
         self.demand.record(id)
     }
 
+    /// Like [`Self::record_list`], for a client's consistent list of one namespace.
+    pub(crate) fn record_namespace_list(&self, id: &MirrorId, namespace: &str, client: u64) -> bool {
+        self.demand.record_namespace(id, namespace, client)
+    }
+
     /// Subscribes to a mirror's state. `None` if it has not been started.
     pub fn state(&self, id: &MirrorId) -> Option<watch::Receiver<MirrorState>> {
         self.running.get(id).map(|entry| entry.state.subscribe())

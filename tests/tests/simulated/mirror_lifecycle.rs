@@ -179,7 +179,7 @@ async fn preloaded_secrets_and_the_mirrors_of_a_sibling_serve_their_first_read()
 async fn a_watch_ends_without_an_event_when_the_apiservers_have_lost_the_feeds_revision() {
     for topology in Topology::BOTH {
         let world = World::with(136, |settings| {
-            (settings.mirrors, settings.topology) = (vec!["configmaps"], topology)
+            (settings.mirrors, settings.topology) = (vec!["configmaps"], topology);
         })
         .await;
         let maps = world.collection("configmaps");
@@ -200,5 +200,14 @@ async fn a_watch_ends_without_an_event_when_the_apiservers_have_lost_the_feeds_r
         }
         assert_eq!(watch.read_to_end().await, [Event::End], "{topology:?}");
         assert!(world.client.watch(&path).await.next().await.is_expired(), "the client has missed a change");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn consistent_lists_of_namespaces_start_a_mirror_only_if_one_is_repeated() {
+    let world = World::with(137, |settings| settings.mirrors = Vec::new()).await;
+    for (namespace, is_started) in [(0, false), (1, false), (2, false), (0, true)] {
+        world.client.get(&format!("/api/v1/namespaces/team-{namespace}/configmaps?limit=500")).await;
+        assert_eq!(has_mirror(&world, &world.collection("configmaps")), is_started);
     }
 }
