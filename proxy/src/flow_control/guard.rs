@@ -7,7 +7,7 @@ use std::sync::{Arc, LazyLock, OnceLock};
 
 use http::HeaderValue;
 use http::request::Parts;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{Notify, OwnedSemaphorePermit};
 use weir_core::GroupVersionResource;
 use weir_core::interest::Interest;
 use weir_daemon::limiter::LimiterPermit;
@@ -45,6 +45,8 @@ pub(super) struct InFlightPermits {
     shared: Arc<Shared>,
     interest: OnceLock<u64>,
     text_bytes: u64,
+    /// Notified when the request starts waiting for memory.
+    reserving: Notify,
     _permits: [LimiterPermit; 2],
 }
 
@@ -177,11 +179,22 @@ impl RequestGuard {
 
     /// Like [`Self::try_reserve`], but waits.
     pub(crate) async fn reserve(&self, bytes: usize) -> Vec<OwnedSemaphorePermit> {
+        if let Some(permits) = self.permits() {
+            permits.reserving.notify_one();
+        }
         let mut permits = Vec::new();
         for limit in self.buffer_limits() {
             permits.extend(limit.reserve(bytes as u64).await);
         }
         permits
+    }
+
+    /// Resolves when [`Self::reserve`] has been called.
+    pub(crate) async fn until_reserving(&self) {
+        match self.permits() {
+            Some(permits) => permits.reserving.notified().await,
+            None => std::future::pending().await,
+        }
     }
 
     fn buffer_limits(&self) -> impl Iterator<Item = &InFlight> {
@@ -217,6 +230,7 @@ impl InFlightPermits {
             interest: OnceLock::new(),
             text_bytes,
             _permits,
+            reserving: Notify::new(),
         })
     }
 

@@ -1,17 +1,41 @@
 //! Makes a list of large objects wait for the memory that its buffers take.
 
-use std::time::Duration;
-
-use tokio::time::timeout;
+use tokio::time::{sleep, sleep_until};
+use weir_core::Status;
 use weir_core::message::ShardReadError;
 
+use super::verdict::Verdict;
+use super::{Proxy, RequestContext};
 use crate::flow_control::RequestGuard;
+use crate::flow_control::fallback::ListSize;
+use crate::observe::passed::PassCause;
+use crate::passthrough::PassReason;
 use crate::shards::snapshot::Snapshot;
 
-/// After this wait the read is passed through.
-const MEMORY_TIMEOUT: Duration = Duration::from_secs(10);
+impl Proxy {
+    /// Ends a read's wait for memory, which frozen readers can hold for a minute. After the grace period the read takes
+    /// whichever comes first: the memory or a fallback permit.
+    pub(super) async fn pass_without_memory(&self, context: RequestContext<'_>) -> Result<Verdict, Status> {
+        context.guard.until_reserving().await;
+        let pass = PassReason::Loading.because(PassCause::NoListMemory);
+        let wait = async {
+            let deadline = context.wait_deadline();
+            sleep(self.grace).await;
+            if !self.needs_mirror(context).await
+                && let Ok(permit) =
+                    context.admit(&self.flow_control.fallback, ListSize::guess(context.request)).await
+            {
+                return Ok(Verdict::admitted(pass, permit));
+            }
+            sleep_until(deadline).await;
+            Err(self.flow_control.fallback.reject_list().into())
+        };
+        Box::pin(wait).await
+    }
+}
 
-/// Opens a snapshot, with a reservation if it needs one. It holds no objects while it waits.
+/// Opens a snapshot, with a reservation if it needs one. It holds no objects while it waits, and
+/// [`Proxy::pass_without_memory`] bounds that wait.
 pub(super) async fn open_reserved<F>(
     guard: &RequestGuard,
     open: impl Fn() -> F,
@@ -26,7 +50,7 @@ where
         return Ok(snapshot);
     }
     drop(snapshot);
-    let permits = timeout(MEMORY_TIMEOUT, guard.reserve(bytes)).await.map_err(|_| ShardReadError::Empty)?;
+    let permits = guard.reserve(bytes).await;
     let mut snapshot = Box::pin(open()).await?;
     snapshot.hold(permits);
     Ok(snapshot)

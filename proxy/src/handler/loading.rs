@@ -112,7 +112,7 @@ impl RequestContext<'_> {
         self.request.valid_options()?.watch_intent().ok()
     }
 
-    fn wait_deadline(&self) -> Instant {
+    pub(super) fn wait_deadline(&self) -> Instant {
         Instant::now() + self.time_left().min(self.load_timeout)
     }
 }

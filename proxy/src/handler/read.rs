@@ -76,7 +76,11 @@ impl MirrorRead<'_> {
                 Ok(Verdict::free(PassReason::NotARead))
             }
             Target::Collection { namespace, name, path } => {
-                self.collection(namespace.as_deref(), name.as_deref(), *path).await
+                tokio::select! {
+                    biased;
+                    verdict = self.collection(namespace.as_deref(), name.as_deref(), *path) => verdict,
+                    verdict = self.proxy.pass_without_memory(self.context) => verdict,
+                }
             }
         }
     }

@@ -3,15 +3,16 @@
 use futures_util::future::join_all;
 use weir_proxy::internal::PassCause;
 
-use crate::world::World;
+use crate::world::{Settings, World};
 
 const MAPS: &str = "/api/v1/configmaps?resourceVersion=1&resourceVersionMatch=NotOlderThan";
 
 /// Starts a proxy without local replicas, whose lists may reserve `bytes`, and creates 12 MB of config maps.
-async fn start(seed: u64, bytes: u64) -> World {
+async fn start(seed: u64, bytes: u64, change: fn(&mut Settings)) -> World {
     let world = World::over_nodes(seed, |settings| {
         settings.fleet.replica_bytes = Some(0);
         settings.limits.of_one.bytes = bytes;
+        change(settings);
     })
     .await;
     let patch = format!(r#"{{"data":{{"text":"{}"}}}}"#, "x".repeat(300_000));
@@ -26,7 +27,7 @@ async fn start(seed: u64, bytes: u64) -> World {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lists_and_pages_of_large_objects_take_turns_and_are_exact() {
-    let world = start(811, 4 << 20).await;
+    let world = start(811, 4 << 20, |_| {}).await;
     for query in ["", "&limit=500", "&limit=30"] {
         let path = format!("{MAPS}{query}");
         let expected = world.upstream(0).get(&path).await.json();
@@ -38,7 +39,7 @@ async fn lists_and_pages_of_large_objects_take_turns_and_are_exact() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_list_in_flight_waits_for_a_shard_whose_nodes_pause() {
-    let world = start(812, 512 << 20).await;
+    let world = start(812, 512 << 20, |_| {}).await;
     let expected = world.upstream(0).get(MAPS).await.json();
     let list = world.client.with_small_window().open(MAPS).await;
     let mut hanging = Vec::new();
@@ -48,9 +49,28 @@ async fn a_list_in_flight_waits_for_a_shard_whose_nodes_pause() {
     let resume = async {
         let new_list = world.client.get("/api/v1/pods?resourceVersion=0").await;
         assert_eq!(new_list.answered_by(), "passed; mirror is loading");
+        // By now the proxy knows of the silence before it reads.
+        world.client.get("/api/v1/pods?resourceVersion=0").await;
         assert!(world.passed_for(PassCause::MissingShard) > 0);
         drop(hanging);
     };
     let (list, ()) = tokio::join!(list.buffer(), resume);
     assert!(list.assert_mirrored().json()["items"] == expected["items"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_list_behind_a_frozen_reader_is_passed_unless_it_needs_the_mirror() {
+    let world = start(813, 1 << 20, Settings::use_default_grace).await;
+    let frozen = world.client.with_small_window();
+    let informer = frozen.watch("/api/v1/configmaps?watch=1&resourceVersion=0").await.assert_mirrored();
+    let sharded = format!(
+        "{MAPS}&shardSelector=shardRange(object.metadata.uid,'0x0000000000000000','0x8000000000000000')"
+    );
+    let plain = async {
+        let list = world.client.open(MAPS).await;
+        assert_eq!((list.code, world.passed_for(PassCause::NoListMemory)), (200, 1));
+        drop(informer);
+        frozen.disconnect();
+    };
+    tokio::join!(world.client.get(&sharded), plain).0.assert_mirrored();
 }
