@@ -92,6 +92,8 @@ struct Relay {
     last_sent: Option<Instant>,
     backoff: Backoff,
     next_attempt: Instant,
+    /// Whether the last attempt had no revision. Among long events, the next one may be known only for a moment.
+    awaits_revision: bool,
 }
 
 /// The next part of a response.
@@ -166,6 +168,7 @@ impl Handover {
             handover: self,
             upstream,
             sent: 0,
+            awaits_revision: false,
             last_sent: None,
             backoff: Backoff::new(MIN_RETRY_DELAY, MAX_RETRY_DELAY),
             next_attempt: Instant::now() + MIN_RETRY_DELAY,
@@ -263,7 +266,7 @@ impl Relay {
             tokio::select! {
                 biased;
                 () = sleep_until(self.next_attempt) => {}
-                data = self.upstream.next() => return data?.map(|data| self.relay(&data)).transpose(),
+                data = self.upstream.next() => return Ok(data?.map(|data| self.relay(&data))),
                 Some(()) = OptionFuture::from(quiet_at.map(sleep_until)) => {
                     self.release_list_permit();
                     continue;
@@ -272,12 +275,16 @@ impl Relay {
             if let Some(rest) = self.handover.resume(&self.position, self.last_sent).await {
                 return Ok(Some(Step::Moved(rest)));
             }
+            self.awaits_revision = self.position.revision().is_none();
             self.next_attempt = Instant::now() + self.backoff.next_delay();
         }
     }
 
-    fn relay(&mut self, data: &[u8]) -> Result<Step, BoxError> {
-        let events = self.position.advance(data)?;
+    fn relay(&mut self, data: &[u8]) -> Step {
+        let events = self.position.advance(data);
+        if self.awaits_revision && self.position.revision().is_some() {
+            self.next_attempt = Instant::now();
+        }
         self.sent += events.len() as u64;
         if !events.is_empty() {
             self.last_sent = Some(Instant::now());
@@ -289,7 +296,7 @@ impl Relay {
             // The permit may expire before the end.
             self.handover.limiter.record_size(ListKey::of(&self.handover.request), self.sent);
         }
-        Ok(Step::Events(events))
+        Step::Events(events)
     }
 
     fn release_list_permit(&mut self) {

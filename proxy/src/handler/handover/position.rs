@@ -9,8 +9,9 @@ use weir_core::object::watch_line::{WatchKind, WatchLine};
 use weir_core::options::WatchIntent;
 use weir_core::protobuf::{Fields, Value};
 
-/// Twice the size of the largest object that a mirror takes. A longer event aborts the response.
-const MAX_EVENT_BYTES: usize = 64 << 20;
+/// The most bytes of an incomplete event that are held back. A longer event is sent in pieces as it arrives, since
+/// thousands of watches may be receiving it. Its revision is then unknown, and the next event or bookmark gives one.
+const MAX_HELD_BYTES: usize = 64 << 10;
 
 /// The protobuf field numbers of an object's `metadata`, and of `resourceVersion` in it.
 const METADATA: u32 = 1;
@@ -23,6 +24,8 @@ pub(super) struct Position {
     phase: Phase,
     /// The start of an event. It is held back, so that the watch can move at any time.
     incomplete: BytesMut,
+    /// The rest of an event that is being sent in pieces.
+    rest: Option<Rest>,
 }
 
 #[derive(Clone, Copy)]
@@ -33,9 +36,11 @@ enum Phase {
     Changes(Option<ResourceVersion>),
 }
 
-#[derive(Debug, thiserror::Error)]
-#[error("a watch event from the apiserver has more than {MAX_EVENT_BYTES} bytes")]
-pub(super) struct EventTooLong;
+#[derive(Clone, Copy)]
+enum Rest {
+    Line,
+    Bytes(usize),
+}
 
 #[derive(Deserialize)]
 struct JsonObject {
@@ -55,7 +60,7 @@ impl Position {
             WatchIntent::Changes { .. } => Phase::Changes(None),
             WatchIntent::After(after) => Phase::Changes(Some(after)),
         };
-        Self { format, hides_bookmarks, phase, incomplete: BytesMut::new() }
+        Self { format, hides_bookmarks, phase, incomplete: BytesMut::new(), rest: None }
     }
 
     /// The revision up to which the client has every change, and after which it has none.
@@ -64,11 +69,12 @@ impl Position {
         revision.filter(|revision| !revision.is_zero())
     }
 
-    /// Takes bytes from upstream, and returns the complete events to send to the client.
-    pub(super) fn advance(&mut self, data: &[u8]) -> Result<Bytes, EventTooLong> {
+    /// Takes bytes from upstream, and returns those to send to the client.
+    pub(super) fn advance(&mut self, data: &[u8]) -> Bytes {
+        let (piece, data) = data.split_at(self.take_rest(data));
         let mut searched = self.incomplete.len();
         self.incomplete.extend_from_slice(data);
-        let mut events = BytesMut::new();
+        let mut events = BytesMut::from(piece);
         while let Some(length) = self.first_event_length(searched) {
             searched = 0;
             let event = self.incomplete.split_to(length);
@@ -78,11 +84,36 @@ impl Position {
                 events.unsplit(event);
             }
         }
+        if self.incomplete.len() > MAX_HELD_BYTES {
+            self.rest = Some(match self.format {
+                Format::Json => Rest::Line,
+                Format::Protobuf => Rest::Bytes(
+                    WatchFrame::length(&self.incomplete).unwrap_or(usize::MAX) - self.incomplete.len(),
+                ),
+            });
+            self.phase = self.phase_after(None);
+            events.unsplit(std::mem::take(&mut self.incomplete));
+        }
         // The rest would otherwise keep the buffer of the largest event for as long as the watch lasts.
         if self.incomplete.len() < data.len() {
             self.incomplete = BytesMut::from(&self.incomplete[..]);
         }
-        if self.incomplete.len() > MAX_EVENT_BYTES { Err(EventTooLong) } else { Ok(events.freeze()) }
+        events.freeze()
+    }
+
+    /// The number of bytes at the start of `data` that belong to an event which is being sent in pieces.
+    fn take_rest(&mut self, data: &[u8]) -> usize {
+        let end = match &mut self.rest {
+            None => Some(0),
+            Some(Rest::Line) => data.iter().position(|byte| *byte == b'\n').map(|newline| newline + 1),
+            Some(Rest::Bytes(rest)) if *rest <= data.len() => Some(*rest),
+            Some(Rest::Bytes(rest)) => {
+                *rest -= data.len();
+                None
+            }
+        };
+        self.rest.take_if(|_| end.is_some());
+        end.unwrap_or(data.len())
     }
 
     /// `searched` bytes are known to have no newline.
@@ -162,7 +193,7 @@ mod tests {
             let mut position = Position::new(Format::Json, intent, false);
             assert_eq!(position.revision(), None);
             let positions = events.map(|(kind, revision)| {
-                assert_eq!(position.advance(line(kind, revision).as_bytes()).unwrap(), line(kind, revision));
+                assert_eq!(position.advance(line(kind, revision).as_bytes()), line(kind, revision));
                 position.revision().unwrap_or_default().get()
             });
             assert_eq!(positions, expected, "{intent:?}");
@@ -174,7 +205,7 @@ mod tests {
         for rest in ["", "{"] {
             let mut position =
                 Position::new(Format::Json, WatchIntent::After(ResourceVersion::new(1)), false);
-            assert!(position.advance((line("ADDED", 2) + rest).as_bytes()).unwrap().is_unique());
+            assert!(position.advance((line("ADDED", 2) + rest).as_bytes()).is_unique());
         }
     }
 
@@ -191,9 +222,31 @@ mod tests {
             for size in 1..=stream.len() {
                 let mut position =
                     Position::new(format, WatchIntent::After(ResourceVersion::new(1)), hides_bookmarks);
-                let sent: Vec<u8> =
-                    stream.chunks(size).flat_map(|data| position.advance(data).unwrap()).collect();
+                let sent: Vec<u8> = stream.chunks(size).flat_map(|data| position.advance(data)).collect();
                 assert_eq!(sent, expected, "chunks of {size}");
+                assert_eq!(position.revision(), Some(ResourceVersion::new(12_345)));
+            }
+        }
+    }
+
+    #[test]
+    fn a_long_event_is_sent_in_pieces_and_the_watch_cannot_move_until_the_next() {
+        let text = vec![b' '; 200_000];
+        let json = [&text[..], b"\n"].concat();
+        let protobuf = [&200_000_u32.to_be_bytes()[..], &text].concat();
+        let bookmark = line("BOOKMARK", 12_345);
+        for (format, event, bookmark) in
+            [(Format::Json, json, bookmark.as_bytes()), (Format::Protobuf, protobuf, BOOKMARK)]
+        {
+            for size in [1_000, 16_384, 50_001] {
+                let mut position = Position::new(format, WatchIntent::After(ResourceVersion::new(1)), true);
+                let mut sent = Vec::new();
+                for data in [&event, bookmark].concat().chunks(size) {
+                    assert_eq!(position.revision().is_some(), sent.is_empty());
+                    sent.extend(position.advance(data));
+                    assert!(position.incomplete.len() <= MAX_HELD_BYTES);
+                }
+                assert!(sent == event, "{format:?} in chunks of {size}");
                 assert_eq!(position.revision(), Some(ResourceVersion::new(12_345)));
             }
         }
