@@ -7,7 +7,6 @@
 //! * `sharded` applies a shard prefix, and knows which shard selectors only a mirror can serve.
 
 mod buffers;
-
 mod consistent_get;
 mod delegate;
 mod fallback;
@@ -136,6 +135,10 @@ impl Proxy {
 
     pub(crate) fn direct_reads(&self) -> &DirectReads {
         &self.flow_control.direct
+    }
+
+    pub(crate) fn memory_pressure(&self) -> &MemoryPressure {
+        &self.flow_control.memory
     }
 
     pub(crate) fn clients(&self) -> &ClientLimiter {

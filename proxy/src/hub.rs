@@ -23,6 +23,9 @@ use crate::merge::End;
 /// The number of encoded runs that a hub caches. Watches that keep up are at one of the last few positions.
 const MAX_RUNS: usize = 4;
 
+/// The bytes that a hub keeps at the memory limit: the events of a busy resource between two wake-ups.
+const SHED_TO_BYTES: usize = 1 << 20;
+
 /// The size limits of a hub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HubBounds {
@@ -126,6 +129,13 @@ impl Hub {
         self.trim_while(|hub| hub.floor < hub.swept_up_to);
         self.swept_up_to = self.events.back().map_or(self.floor, |event| event.rv);
         self.events.shrink_to(2 * self.events.len());
+    }
+
+    /// Evicts the events that only slow watches need, and returns their bytes.
+    pub(crate) fn shed(&mut self) -> usize {
+        let before = self.bytes;
+        self.trim_while(|hub| hub.bytes > SHED_TO_BYTES && hub.events.len() > 1);
+        before - self.bytes
     }
 
     fn trim_while(&mut self, is_over_limit: impl Fn(&Self) -> bool) {

@@ -121,6 +121,7 @@ impl Server {
     /// Creates a server with default limits and timeouts.
     pub fn new(proxy: Arc<Proxy>, lifecycle: Lifecycle) -> Self {
         let (limits, metrics) = (ConnectionLimits::default(), ConnectionMetrics::default());
+        let pauses = PauseLimit::new(proxy.memory_pressure().clone());
         let timeouts = Timeouts { header: HEADER_TIMEOUT, idle: IDLE_TIMEOUT, write: WRITE_TIMEOUT };
         Self {
             proxy,
@@ -129,7 +130,7 @@ impl Server {
             metrics,
             timeouts,
             rebalancing: Rebalancing::Chance(0.0),
-            pauses: PauseLimit::default(),
+            pauses,
             connections: OpenConnections::default(),
         }
     }

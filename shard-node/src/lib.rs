@@ -57,6 +57,7 @@ pub mod internal {
     pub use crate::feed::handle::prompt::newest_promptly;
     pub use crate::feed::handle::routine_relists;
     pub use crate::host::starting::host_with_preloads;
+    pub use crate::memory::ceiling::with_ceiling;
     pub use crate::memory::footprint::with_demand;
     pub use crate::memory::metrics::abandonments;
     pub use crate::policy::{Preload, ProcessPolicy};

@@ -10,9 +10,10 @@
 //! The mirrors of steps 4 and 6 are abandoned: their reads pass through until a backoff has ended. If that is not enough,
 //! as in a proxy whose hubs exceed the limit, new lists are passed through, and then new watches are rejected.
 //!
-//! The limit applies to accounted bytes, which fall as soon as something is freed, and not to the allocator's.
+//! The limit applies to accounted bytes, which fall as soon as something is freed, and `ceiling` to all others too.
 
 mod abandoned;
+pub(crate) mod ceiling;
 pub(crate) mod demand;
 pub(crate) mod footprint;
 pub(crate) mod metrics;
@@ -106,6 +107,8 @@ const RECLAIM_STEPS: [ReclaimStep; 8] = [
 #[derive(Debug)]
 pub struct MemoryLimiter<H> {
     limit: usize,
+    /// Measures the whole process.
+    in_use: fn() -> usize,
     holder: Arc<H>,
     pressure: MemoryPressure,
     metrics: MemoryMetrics,
@@ -133,7 +136,7 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
         metrics: MemoryMetrics,
     ) -> Self {
         metrics.limit.set(i64::try_from(limit).unwrap_or(i64::MAX));
-        Self { limit, holder, pressure, metrics, ranking: AssertUnwindSafe::default(), started }
+        Self { limit, in_use: || 0, holder, pressure, metrics, ranking: AssertUnwindSafe::default(), started }
     }
 
     /// Checks the limit every `check_interval`, and more often while a list is loading. Runs until dropped.
@@ -180,6 +183,7 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
         } else if accounted <= self.limit - self.limit / 20 {
             self.relax(accounted);
         }
+        self.enforce_ceiling(&cells);
     }
 
     fn reclaim(&self, step: ReclaimStep, cells: &[Arc<ShardCell>], wanted: usize) -> usize {

@@ -1,6 +1,7 @@
 //! Spawns the task that enforces `--memory-limit`. The default derives from the cgroup limit,
 //! with headroom for unaccounted memory: connections and pages that the allocator retains.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use tokio::time::Instant;
@@ -22,6 +23,24 @@ pub(crate) fn effective_limit(flag: Option<u64>) -> Option<u64> {
 /// The given limit, or else `CGROUP_PERCENT` percent of the cgroup's.
 fn limit(flag: Option<u64>, cgroup: Option<u64>) -> Option<u64> {
     flag.or_else(|| cgroup.map(|bytes| bytes / 100 * CGROUP_PERCENT))
+}
+
+/// The bytes of the heap and of the container's sockets, as far as they are known.
+fn bytes_in_use() -> usize {
+    #[cfg(all(feature = "jemalloc", target_os = "linux"))]
+    let heap = super::heap::allocated().unwrap_or(0);
+    #[cfg(not(all(feature = "jemalloc", target_os = "linux")))]
+    let heap = 0;
+    heap + socket_bytes(Path::new("/sys/fs/cgroup")).unwrap_or(0)
+}
+
+/// The socket memory of a container with cgroup version 2. Outside a container the directory is the whole host's, and has no limit.
+fn socket_bytes(cgroup: &Path) -> Option<usize> {
+    if !cgroup.join("memory.max").exists() {
+        return None;
+    }
+    let stat = std::fs::read_to_string(cgroup.join("memory.stat")).ok()?;
+    stat.lines().find_map(|line| line.strip_prefix("sock "))?.parse().ok()
 }
 
 /// Spawns the task that enforces the memory limit, if there is one. `started` is the epoch of the shards'
@@ -52,6 +71,7 @@ pub(crate) fn enforce_limit<H: MemoryHolder + Send + Sync + 'static>(
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     tracing::info!(limit, "memory limit");
     let limiter = MemoryLimiter::for_holder(limit, holder, started, memory_pressure.clone(), metrics);
+    let limiter = weir_shard_node::internal::with_ceiling(limiter, bytes_in_use);
     let stop = process.lifecycle.token().clone();
     process.lifecycle.spawn_critical("memory limit", async move {
         // The lifecycle distinguishes cancellation from an unexpected exit.
@@ -68,5 +88,16 @@ mod tests {
         assert_eq!(limit(Some(7), Some(1_000)), Some(7));
         assert_eq!(limit(None, Some(1_000)), Some(800));
         assert_eq!(limit(None, None), None);
+    }
+
+    #[test]
+    fn sockets_count_only_in_a_container() {
+        let cgroup = std::env::temp_dir().join(format!("weir-cgroup-{}", std::process::id()));
+        std::fs::create_dir_all(&cgroup).unwrap();
+        std::fs::write(cgroup.join("memory.stat"), "anon 1\nsock_throttled 2\nsock 4096\n").unwrap();
+        assert_eq!(socket_bytes(&cgroup), None);
+        std::fs::write(cgroup.join("memory.max"), "max\n").unwrap();
+        assert_eq!(socket_bytes(&cgroup), Some(4_096));
+        std::fs::remove_dir_all(cgroup).unwrap();
     }
 }

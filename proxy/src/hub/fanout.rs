@@ -329,6 +329,11 @@ impl Fanout {
         self.state.lock().hubs.cells().map(|cell| cell.hub.lock().bytes()).sum()
     }
 
+    /// Shortens the hubs, so that slow watches read the shards' logs instead. Returns the bytes evicted.
+    pub(crate) fn shed(&self) -> usize {
+        self.state.lock().hubs.cells().map(|cell| cell.hub.lock().shed()).sum()
+    }
+
     /// Subscribes to the revision that all shards have reached. It is zero until every shard has loaded.
     pub fn frontier(&self) -> watch::Receiver<ResourceVersion> {
         self.frontier.subscribe()

@@ -28,6 +28,12 @@ impl MemoryHolder for Mirrors {
     }
 
     fn drop_answers(&self) -> usize {
+        // With local shards the hubs do not count, but they would keep the objects of trimmed windows alive.
+        let hubs: usize = self.ready().iter().map(|mirror| mirror.fanout().shed()).sum();
+        if hubs > 0 && matches!(self.backing, Backing::Nodes(_)) {
+            return hubs;
+        }
+
         match self.body_cache().segments().shrink() {
             0 => self.body_cache().drop_all(),
             freed => freed,

@@ -4,7 +4,8 @@
 //! watches. It is aborted once it has had data available for the timeout without being polled.
 //!
 //! A [`LongRunning`] response holds its permits whether it is read or not, and upstream never times it out. Only its
-//! unread data is scarce, so a bounded number of them may pause for longer.
+//! unread data is scarce, so a bounded number of them may pause for longer. While the process is short of memory, no
+//! response may stall for more than [`SHORTAGE_TIMEOUT`].
 //!
 //! hyper polls a body only when the client has made room, so a timer inside the body would never fire. The
 //! connection checks its responses from outside instead. A response with no data available is never aborted,
@@ -26,14 +27,19 @@ use prometheus_client::metrics::counter::Counter;
 use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, sleep_until};
 use tracing::debug;
+use weir_daemon::internal::is_short_of_memory;
 use weir_daemon::limiter::{ConcurrencyLimiter, ConcurrencyLimits, LimiterPermit};
+use weir_daemon::memory_pressure::MemoryPressure;
 use weir_upstream::BoxError;
 
 use super::idle::{ConnectionActivity, InFlightGuard};
 use crate::buckets::round_up;
 use crate::response::body::{LongRunning, NextFrame, ProxyBody, Segments};
 
-/// The number of checks per timeout period. Each is up to a second late, to share a wake-up.
+/// How long a response may stall while the process is short of memory. Each holds its last chunk, and fills a socket.
+const SHORTAGE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The least number of checks per timeout period. Each is up to a second late, to share a wake-up.
 const CHECKS_PER_TIMEOUT: u32 = 4;
 
 /// The responses of a process that may stay unread beyond the timeout: 256 × about 512 KiB = 128 MiB. One address
@@ -42,7 +48,10 @@ const MAX_PAUSED: usize = 256;
 
 /// The limit on paused responses, which all connections share.
 #[derive(Clone)]
-pub(super) struct PauseLimit(ConcurrencyLimiter);
+pub(super) struct PauseLimit {
+    paused: ConcurrencyLimiter,
+    memory: MemoryPressure,
+}
 
 /// The in-flight responses of one connection. Clones share the state.
 #[derive(Clone)]
@@ -117,9 +126,12 @@ enum ReadProgress {
 #[error("the client stopped reading the response")]
 struct WriteTimedOut;
 
-impl Default for PauseLimit {
-    fn default() -> Self {
-        Self(ConcurrencyLimiter::new(ConcurrencyLimits::total(MAX_PAUSED).per_client(MAX_PAUSED / 2)))
+impl PauseLimit {
+    pub(super) fn new(memory: MemoryPressure) -> Self {
+        Self {
+            paused: ConcurrencyLimiter::new(ConcurrencyLimits::total(MAX_PAUSED).per_client(MAX_PAUSED / 2)),
+            memory,
+        }
     }
 }
 
@@ -178,7 +190,10 @@ impl WriteTimeout {
         loop {
             poll_fn(|_| if is_needed() { Poll::Ready(()) } else { Poll::Pending }).await;
             // A busy connection leaves no budget.
-            unconstrained(sleep_until(round_up(Instant::now() + limit / CHECKS_PER_TIMEOUT))).await;
+            unconstrained(sleep_until(round_up(
+                Instant::now() + limit.min(SHORTAGE_TIMEOUT) / CHECKS_PER_TIMEOUT,
+            )))
+            .await;
             let aborted = self.check(limit);
             if aborted > 0 && aborted >= self.0.activity.requests() {
                 return;
@@ -190,12 +205,17 @@ impl WriteTimeout {
     fn check(&self, limit: Duration) -> usize {
         let bodies: Vec<_> = self.0.registry.lock().bodies.values().cloned().collect();
         let mut aborted = 0;
-        let pause =
-            || self.0.pauses.0.try_acquire(Some(FnvBuildHasher::default().hash_one(self.0.address))).ok();
+        let pause = || {
+            self.0.pauses.paused.try_acquire(Some(FnvBuildHasher::default().hash_one(self.0.address))).ok()
+        };
         for tracked in bodies {
             // A locked response is being polled.
             let Some(mut locked) = tracked.try_lock() else { continue };
-            let body = locked.check(limit, pause);
+            let body = if is_short_of_memory(&self.0.pauses.memory) {
+                locked.abort_if_stalled()
+            } else {
+                locked.check(limit, pause)
+            };
             aborted += usize::from(locked.progress == ReadProgress::Aborted);
             drop(locked);
             if body.is_some() {
@@ -239,6 +259,20 @@ impl TrackedBody {
         frame
     }
 
+    fn abort(&mut self) -> Option<ProxyBody> {
+        (self.ready, self.pause, self.progress) = (None, None, ReadProgress::Aborted);
+        self.body.take()
+    }
+
+    fn abort_if_stalled(&mut self) -> Option<ProxyBody> {
+        match self.progress {
+            ReadProgress::Delivered(at) | ReadProgress::Unread(at) if at.elapsed() >= SHORTAGE_TIMEOUT => {
+                self.abort()
+            }
+            _ => None,
+        }
+    }
+
     /// Checks for unread data, and returns the body if it has timed out. Polls only a body that hyper is not
     /// waiting on, so that hyper's waker is never replaced.
     fn check(&mut self, limit: Duration, pause: impl Fn() -> Option<LimiterPermit>) -> Option<ProxyBody> {
@@ -261,8 +295,7 @@ impl TrackedBody {
                 if self.pause.is_some() {
                     return None;
                 }
-                (self.ready, self.progress) = (None, ReadProgress::Aborted);
-                self.body.take()
+                self.abort()
             }
             _ => None,
         }

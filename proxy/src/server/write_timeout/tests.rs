@@ -40,8 +40,12 @@ fn track(
 
 fn fixture() -> Fixture {
     let activity = ConnectionActivity::new();
-    let write_timeout =
-        WriteTimeout::new(activity.clone(), Counter::default(), PauseLimit::default(), [127, 0, 0, 1].into());
+    let write_timeout = WriteTimeout::new(
+        activity.clone(),
+        Counter::default(),
+        PauseLimit::new(MemoryPressure::default()),
+        [127, 0, 0, 1].into(),
+    );
     let (timed_body, bytes) = track_response(&write_timeout, &activity);
     Fixture { activity, write_timeout, timed_body, bytes }
 }
@@ -172,7 +176,7 @@ async fn a_bounded_number_of_long_running_responses_may_pause() {
     for (body, _) in responses.iter_mut().filter(|(_, bytes)| !bytes.is_closed()) {
         assert_eq!(text(body).await, "event");
     }
-    assert_eq!(write_timeout.0.pauses.0.in_flight(), 0);
+    assert_eq!(write_timeout.0.pauses.paused.in_flight(), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -184,4 +188,17 @@ async fn a_watch_may_pause_for_an_hour() {
     assert!(!bytes.is_closed());
     assert!(!are_all_aborted(&write_timeout, 60 * TIMEOUT).await);
     assert!(bytes.is_closed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shortage_of_memory_aborts_a_paused_watch_and_spares_an_idle_one() {
+    let Fixture { activity, write_timeout, timed_body: mut idle, bytes: idle_bytes } = fixture();
+    assert!(idle.frame().now_or_never().is_none());
+    let (_paused, bytes) = track(&write_timeout, &activity, Some(LongRunning { is_watch: true }));
+    bytes.send(b"event").await.unwrap();
+    for is_short in [false, true] {
+        weir_daemon::internal::set_short_of_memory(&write_timeout.0.pauses.memory, is_short);
+        assert!(!are_all_aborted(&write_timeout, 2 * TIMEOUT).await);
+        assert_eq!((bytes.is_closed(), idle_bytes.is_closed()), (is_short, false));
+    }
 }
