@@ -8,6 +8,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -48,6 +49,9 @@ var kinds = []kind{
 // operationTimeout bounds one operation, with all its pages and client-go's retries.
 const operationTimeout = 10 * time.Second
 
+// operationPause is the time between two operations of a client.
+const operationPause = time.Second
+
 func informOfConfigMaps(ctx context.Context, r *run) {
 	inform(ctx, r, r.api.CoreV1().ConfigMaps(namespace), "")
 }
@@ -84,33 +88,13 @@ func inform[List runtime.Object](ctx context.Context, r *run, c collection[List]
 	}
 	// The default backoff is random and grows to a minute, so chance would decide which twin recovers first.
 	options := cache.ReflectorOptions{Backoff: &wait.Backoff{Duration: time.Second}}
-	cache.NewReflectorWithOptions(source, nil, store{&r.journal}, options).RunWithContext(ctx)
-}
-
-// store records what a reflector delivers.
-type store struct{ journal *journal }
-
-func (s store) Add(object any) error { return s.Update(object) }
-func (s store) Delete(any) error     { return nil }
-func (s store) Resync() error        { return nil }
-
-func (s store) Update(object any) error {
-	s.journal.reach(stampOf(object))
-	return nil
-}
-
-func (s store) Replace(objects []any, _ string) error {
-	s.journal.list()
-	for _, object := range objects {
-		s.journal.reach(stampOf(object))
-	}
-	return nil
+	cache.NewReflectorWithOptions(source, nil, r.contents, options).RunWithContext(ctx)
 }
 
 // everySecond repeats an operation, which returns the time as of which its result is current.
 func everySecond(operation func(context.Context, *run) (time.Time, error)) func(context.Context, *run) {
 	return func(ctx context.Context, r *run) {
-		repeat(ctx, time.Second, func() {
+		repeat(ctx, operationPause, func() {
 			ctx, cancel := context.WithTimeout(ctx, operationTimeout)
 			defer cancel()
 			began := time.Now()
@@ -130,7 +114,9 @@ func listInPages(ctx context.Context, r *run) (stamp time.Time, err error) {
 	})
 	count := 0
 	err = lister.EachListItem(ctx, metav1.ListOptions{Limit: pageSize}, func(object runtime.Object) error {
-		count++
+		if !strings.HasPrefix(object.(metav1.Object).GetName(), transient) {
+			count++
+		}
 		stamp = cmp.Or(stamp, stampOf(object))
 		return nil
 	})
@@ -201,7 +187,7 @@ func (l recordedLock) Update(ctx context.Context, record resourcelock.LeaderElec
 
 // followLog is `kubectl logs -f`, which a person runs again whenever it ends.
 func followLog(ctx context.Context, r *run) {
-	repeat(ctx, time.Second, func() {
+	repeat(ctx, operationPause, func() {
 		began := time.Now()
 		stream, err := r.api.CoreV1().Pods(namespace).GetLogs(stamped, &corev1.PodLogOptions{Follow: true}).Stream(ctx)
 		if err != nil {

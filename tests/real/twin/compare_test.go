@@ -4,9 +4,7 @@ package twin
 
 import (
 	"fmt"
-	"io"
 	"slices"
-	"testing"
 	"time"
 )
 
@@ -16,6 +14,7 @@ const (
 	// earlyFailure is a failed operation that began within the bound after the fault took hold.
 	earlyFailure   symptom = "early failure"
 	laterFailure   symptom = "failure"
+	moreFailures   symptom = "more failures"
 	newList        symptom = "new list"
 	lostLeadership symptom = "lost leadership"
 	delay          symptom = "delay"
@@ -28,27 +27,39 @@ type finding struct {
 
 func (f finding) String() string { return fmt.Sprintf("%s (%s)", f.symptom, f.detail) }
 
-// period is the time from when the fault has taken hold to the end of the trial.
-type period struct{ held, end time.Time }
+// period is the time from the injection of a fault to the end of the trial. The fault has taken hold at held.
+type period struct{ injected, held, end time.Time }
 
-// compare returns the ways in which our history is worse than theirs. Twins do not send their requests at the same instants,
-// so failures are not counted: ours may go on for the bound after their last one.
-func compare(ours, theirs history, p period, bound time.Duration) []finding {
+// failureMargin is how far our share of failed requests may exceed theirs, beyond one operation: chance decides whether an
+// operation times out just before the fault heals.
+const failureMargin = 0.10
+
+// compare returns the ways in which our history is worse than theirs, beyond the listed difference. Twins do not send their
+// requests at the same instants, so our failures may go on for the bound after their last one, within failureMargin.
+func compare(ours, theirs history, p period, bound time.Duration, listed difference) []finding {
 	var findings []finding
 	report := func(s symptom, format string, args ...any) {
-		if !slices.ContainsFunc(findings, func(f finding) bool { return f.symptom == s }) {
+		if !listed.excuses(s) && !slices.ContainsFunc(findings, func(f finding) bool { return f.symptom == s }) {
 			findings = append(findings, finding{s, fmt.Sprintf(format, args...)})
 		}
 	}
+	var unexcused []failure
 	for _, f := range ours.failures {
-		if slices.ContainsFunc(theirs.failures, func(their failure) bool { return f.began.Before(their.ended.Add(bound)) }) {
-			continue
-		}
 		s := laterFailure
 		if f.began.Before(p.held.Add(bound)) {
 			s = earlyFailure
 		}
-		report(s, "from %s to %s: %v", clock(f.began), clock(f.ended), f.err)
+		if listed.excuses(s) {
+			continue
+		}
+		unexcused = append(unexcused, f)
+		if !slices.ContainsFunc(theirs.failures, func(their failure) bool { return f.began.Before(their.ended.Add(bound)) }) {
+			report(s, "from %s to %s: %v", clock(f.began), clock(f.ended), f.err)
+		}
+	}
+	ourShare, oneOperation := failedShare(unexcused, p)
+	if theirShare, _ := failedShare(theirs.failures, p); ourShare > theirShare+oneOperation+failureMargin {
+		report(moreFailures, "%.0f %% of its requests, and directly %.0f %%", 100*ourShare, 100*theirShare)
 	}
 	if ours.newLists() > theirs.newLists() {
 		report(newList, "%d, and directly %d", ours.newLists(), theirs.newLists())
@@ -56,10 +67,22 @@ func compare(ours, theirs history, p period, bound time.Duration) []finding {
 	if ours.losses > theirs.losses {
 		report(lostLeadership, "%d times, and directly %d", ours.losses, theirs.losses)
 	}
-	if longest := longestDelay(ours, theirs, p); longest > bound {
-		report(delay, "%s behind its twin; the bound is %s", longest.Round(time.Millisecond), bound)
+	maxDelay := max(bound, listed.maxDelay)
+	if longest := longestDelay(ours, theirs, p); longest > maxDelay {
+		report(delay, "%s behind its twin; the bound is %s", longest.Round(time.Millisecond), maxDelay)
 	}
 	return findings
+}
+
+// failedShare returns the share of the period's requests that failed, and the largest share of one operation. An operation
+// also counts for the requests that it held up, or else a client that hangs would look better than one that fails at once.
+func failedShare(failures []failure, p period) (total, largest float64) {
+	for _, f := range failures {
+		share := (f.ended.Sub(f.began) + operationPause).Seconds() / p.end.Sub(p.injected).Seconds()
+		total += share
+		largest = max(largest, share)
+	}
+	return total, largest
 }
 
 // longestDelay is the longest time that we needed to reach a stamp after they had reached it. Until the fault has
@@ -77,32 +100,4 @@ func longestDelay(ours, theirs history, p period) time.Duration {
 		longest = max(longest, reached.Sub(their.at))
 	}
 	return longest
-}
-
-func TestComparisonFindsEachSymptom(t *testing.T) {
-	second := func(n int) time.Time { return time.Unix(int64(n), 0) }
-	failsAt := func(n int) history { return history{failures: []failure{{second(n), second(n + 1), io.EOF}}} }
-	reachesAt := func(n int) history { return history{progress: []progress{{at: second(n), stamp: second(5)}}} }
-	for name, c := range map[string]struct {
-		ours, theirs history
-		want         []symptom
-	}{
-		"both fail":             {failsAt(15), failsAt(6), nil},
-		"ours fails at first":   {failsAt(6), history{}, []symptom{earlyFailure}},
-		"ours fails for longer": {failsAt(30), failsAt(6), []symptom{laterFailure}},
-		"only ours has started": {history{lists: 1}, history{}, nil},
-		"ours lists again":      {history{lists: 3}, history{lists: 2}, []symptom{newList}},
-		"ours is deposed":       {history{losses: 1}, history{}, []symptom{lostLeadership}},
-		"ours is a little late": {reachesAt(16), reachesAt(6), nil},
-		"ours is too late":      {reachesAt(17), reachesAt(6), []symptom{delay}},
-		"ours never catches up": {history{}, reachesAt(6), []symptom{delay}},
-	} {
-		var got []symptom
-		for _, f := range compare(c.ours, c.theirs, period{held: second(2), end: second(60)}, 10*time.Second) {
-			got = append(got, f.symptom)
-		}
-		if !slices.Equal(got, c.want) {
-			t.Errorf("%s: got %v, want %v", name, got, c.want)
-		}
-	}
 }

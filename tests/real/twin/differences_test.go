@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"weir.dev/tests/real/manual"
 )
@@ -19,6 +20,8 @@ type difference struct {
 	route    routeName
 	clients  []string
 	symptoms []symptom
+	// maxDelay replaces the bound on a delay, if it is set.
+	maxDelay time.Duration
 	reason   string
 }
 
@@ -35,14 +38,15 @@ var differences = []difference{
 		faults:   []string{"apiserver-freezes"},
 		route:    balanced,
 		clients:  []string{"new informer", "new custom informer", "new shard informer"},
-		symptoms: []symptom{delay},
+		maxDelay: 60 * time.Second,
 		reason:   "A watch that weir has passed in that time waits until its connection is found dead, as that of a running direct client does.",
 	},
 	{
 		faults:   []string{"apiserver-freezes", "apiserver-loses-etcd"},
 		route:    balanced,
 		clients:  []string{"new Secret informer"},
-		symptoms: []symptom{delay, newList},
+		symptoms: []symptom{newList},
+		maxDelay: 60 * time.Second,
 		reason:   "A watch without a mirror that begins in that time stays at the broken instance, as that of a running direct client does.",
 	},
 	{
@@ -52,24 +56,35 @@ var differences = []difference{
 			// These start if an apiserver still has their token in its cache.
 			"new informer", "new custom informer", "new shard informer",
 		},
-		symptoms: []symptom{newList, delay},
+		symptoms: []symptom{newList},
+		maxDelay: 30 * time.Second,
 		reason: "weir ends the watches of a revoked token, which the apiserver does not. " +
 			"The apiserver responds with the same 401 when its webhook is down.",
 	},
 }
 
-func isListed(f fault, r *run, s symptom) bool {
-	return slices.ContainsFunc(differences, func(d difference) bool {
-		return slices.Contains(d.faults, f.name) && cmp.Or(d.route, r.route.name) == r.route.name &&
-			slices.Contains(d.clients, r.name()) && slices.Contains(d.symptoms, s)
-	})
+// listedDifference merges the differences that apply to a client in a fault.
+func listedDifference(f fault, r *run) (merged difference) {
+	for _, d := range differences {
+		if slices.Contains(d.faults, f.name) && cmp.Or(d.route, r.route.name) == r.route.name && slices.Contains(d.clients, r.name()) {
+			merged.symptoms = append(merged.symptoms, d.symptoms...)
+			merged.maxDelay = max(merged.maxDelay, d.maxDelay)
+		}
+	}
+	return merged
 }
+
+// excuses is false for a delay, which always has a bound.
+func (d difference) excuses(s symptom) bool { return s != delay && slices.Contains(d.symptoms, s) }
 
 // row is the difference as the manual's table has it.
 func (d difference) row() string {
 	var symptoms []string
 	for _, s := range d.symptoms {
 		symptoms = append(symptoms, string(s))
+	}
+	if d.maxDelay > 0 {
+		symptoms = append(symptoms, fmt.Sprintf("%s of up to %.0f s", delay, d.maxDelay.Seconds()))
 	}
 	return fmt.Sprintf("| `%s` | %s | %s | %s | %s |", strings.Join(d.faults, "`, `"), cmp.Or(d.route, "any"),
 		strings.Join(d.clients, ", "), strings.Join(symptoms, ", "), d.reason)

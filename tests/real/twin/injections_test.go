@@ -226,14 +226,14 @@ func shardIsMissing(p *plane) error {
 	return err
 }
 
-// addBallast creates 50 MB of config maps in a namespace that no client reads. They stay.
+// addBallast creates 50 MB of config maps in a namespace that no client reads.
 func addBallast(p *plane) func() {
 	p.create("/api/v1/namespaces", named("ballast"))
 	body := fmt.Sprintf(`{"metadata":{"generateName":"ballast-"},"data":{"text":%q}}`, strings.Repeat("x", 500_000))
 	for range 100 {
 		p.create("/api/v1/namespaces/ballast/configmaps", body)
 	}
-	return func() {}
+	return func() { p.write(http.MethodDelete, "/api/v1/namespaces/ballast/configmaps", "") }
 }
 
 func mirrorIsAbandoned(p *plane) error {

@@ -30,7 +30,7 @@ type failure struct {
 func (h history) newLists() int { return max(0, h.lists-1) }
 
 // summary lists what went wrong, each item after a comma.
-func (h history) summary() string {
+func (h history) summary(p period) string {
 	var pause time.Duration
 	for i := 1; i < len(h.progress); i++ {
 		pause = max(pause, h.progress[i].at.Sub(h.progress[i-1].at))
@@ -41,7 +41,8 @@ func (h history) summary() string {
 			text += fmt.Sprintf(", %d %s", count, unit)
 		}
 	}
-	add(len(h.failures), "failures")
+	share, _ := failedShare(h.failures, p)
+	add(len(h.failures), fmt.Sprintf("failures (%.0f %%)", 100*share))
 	add(h.newLists(), "new lists")
 	add(h.losses, "lost leaderships")
 	if pause > 3*time.Second {

@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"hash/fnv"
 	"net/http"
+	"sync"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/wait"
 )
 
 const (
@@ -19,7 +21,9 @@ const (
 	node      = "worker"
 	// stamped names the object of each resource whose annotation of that name has the time of its last write.
 	stamped = "stamped"
-	// pages is the number of pages of pageSize config maps.
+	// transient begins the names of the objects that are created and deleted during a trial.
+	transient = "transient-"
+	// pages is the number of pages of pageSize config maps, without the transient ones.
 	pages    = 3
 	pageSize = 4
 
@@ -37,6 +41,10 @@ const widgetDefinition = `{"metadata":{"name":"widgets.twin.weir.test"},"spec":{
 	{"name":"v2","served":true,"storage":false,"schema":{"openAPIV3Schema":{"type":"object"}}}]}}`
 
 func named(name string) string { return fmt.Sprintf(`{"metadata":{"name":%q}}`, name) }
+
+func widget(name string) string {
+	return fmt.Sprintf(`{"apiVersion":"twin.weir.test/v1","kind":"Widget","metadata":{"name":%q}}`, name)
+}
 
 func (p *plane) createObjects() {
 	p.create(definitions, widgetDefinition)
@@ -58,7 +66,7 @@ func (p *plane) createObjects() {
 	p.create("/api/v1/nodes", p.kubelet.Node(node))
 	p.create(inNamespace+"/pods", fmt.Sprintf(
 		`{"metadata":{"name":%q},"spec":{"nodeName":%q,"containers":[{"name":"main","image":"none"}]}}`, stamped, node))
-	p.create(storedWidgets, fmt.Sprintf(`{"apiVersion":"twin.weir.test/v1","kind":"Widget","metadata":{"name":%q}}`, stamped))
+	p.create(storedWidgets, widget(stamped))
 }
 
 func (p *plane) grant(name, subjects, rules string) {
@@ -77,19 +85,36 @@ func halfWith(uid string) string {
 	return "shardRange(object.metadata.uid, '0x8000000000000000', '0x10000000000000000')"
 }
 
-// startStamping writes the time to each stamped object and to the pod's log, every second.
-func (p *plane) startStamping() {
+// changeObjects keeps changing everything that the clients read. It ignores errors, because some faults hit its writes too.
+func (p *plane) changeObjects(ctx context.Context) {
+	var group sync.WaitGroup
 	for _, collection := range []string{inNamespace + "/configmaps", inNamespace + "/secrets", inNamespace + "/pods", storedWidgets} {
-		p.background(func(ctx context.Context) {
-			repeat(ctx, time.Second, func() {
-				patch := fmt.Appendf(nil, `{"metadata":{"annotations":{%q:%q}}}`, stamped, newStamp())
-				_, _ = p.admin.Write(ctx, http.MethodPatch, collection+"/"+stamped, patch) // some faults hit these writes too
-			})
-		})
+		group.Go(func() { p.stamp(ctx, collection) })
 	}
-	p.background(func(ctx context.Context) {
-		repeat(ctx, time.Second, func() { p.kubelet.Log(namespace, stamped).Write(newStamp() + "\n") })
+	group.Go(func() { p.churn(ctx, inNamespace+"/configmaps", named) })
+	group.Go(func() { p.churn(ctx, inNamespace+"/secrets", named) })
+	group.Go(func() { p.churn(ctx, storedWidgets, widget) })
+	repeat(ctx, time.Second, func() { p.kubelet.Log(namespace, stamped).Write(newStamp() + "\n") })
+	group.Wait()
+}
+
+// stamp writes the time to the stamped object, every second.
+func (p *plane) stamp(ctx context.Context, collection string) {
+	repeat(ctx, time.Second, func() {
+		patch := fmt.Appendf(nil, `{"metadata":{"annotations":{%q:%q}}}`, stamped, newStamp())
+		_, _ = p.admin.Write(ctx, http.MethodPatch, collection+"/"+stamped, patch)
 	})
+}
+
+// churn creates and deletes objects. The next stamp hides a missed update, but a missed deletion stays in an informer.
+func (p *plane) churn(ctx context.Context, collection string, manifest func(name string) string) {
+	const lifetime = 2 * time.Second
+	for i := 0; ctx.Err() == nil; i++ {
+		name := fmt.Sprint(transient, i)
+		_, _ = p.admin.Write(ctx, http.MethodPost, collection, []byte(manifest(name)))
+		wait.Sleep(ctx, lifetime)
+		_, _ = p.admin.Write(ctx, http.MethodDelete, collection+"/"+name, nil)
+	}
 }
 
 func newStamp() string { return time.Now().Format(time.RFC3339Nano) }

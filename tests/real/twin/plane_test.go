@@ -49,6 +49,7 @@ type plane struct {
 	// shardSelector selects the half of all config maps that has the stamped one.
 	shardSelector string
 	weirs         map[routeName]*cluster.Fleet
+	stopChanges   func()
 }
 
 func startPlane(t *testing.T, u user) *plane {
@@ -82,7 +83,7 @@ func startPlane(t *testing.T, u user) *plane {
 		p.token = issued.Status.Token
 	}
 	p.balancer = startBalancer(p)
-	p.startStamping()
+	p.stopChanges = p.background(p.changeObjects)
 	return p
 }
 

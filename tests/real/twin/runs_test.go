@@ -6,6 +6,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
+	"slices"
 	"strings"
 	"time"
 
@@ -34,7 +36,9 @@ type run struct {
 	api     *kubernetes.Clientset
 	tap     client.Tap
 	journal journal
-	stop    func()
+	// contents stays empty unless the client watches.
+	contents *store
+	stop     func()
 }
 
 // startServed starts the clients before the fault, and waits until the right server serves each. It replaces a client that weir
@@ -74,10 +78,26 @@ func startRuns(p *plane, routes []route, kinds []kind, s start) []*run {
 
 func startRun(p *plane, via route, k kind, s start) *run {
 	r := &run{kind: k, start: s, route: via, plane: p, config: via.config(p.token)}
+	r.contents = &store{journal: &r.journal}
 	r.config.Wrap(r.tap.Wrap)
 	r.api = kubernetes.NewForConfigOrDie(r.config)
 	r.stop = p.background(func(ctx context.Context) { k.run(ctx, r) })
 	return r
+}
+
+// twins yields each direct client with the same client on the other routes.
+func twins(runs []*run) iter.Seq2[*run, []*run] {
+	return func(yield func(*run, []*run) bool) {
+		for _, twin := range runs {
+			if twin.route.name != direct {
+				continue
+			}
+			others := slices.DeleteFunc(slices.Clone(runs), func(r *run) bool { return r == twin || r.name() != twin.name() })
+			if !yield(twin, others) {
+				return
+			}
+		}
+	}
 }
 
 // name is the same for a client and its twin.

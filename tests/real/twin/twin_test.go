@@ -5,19 +5,20 @@ package twin
 import (
 	"fmt"
 	"os"
-	"slices"
 	"testing"
 	"time"
 
 	"k8s.io/klog/v2"
 
+	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
 	"weir.dev/tests/real/modes"
 	"weir.dev/tests/real/wait"
 )
 
 const (
-	// waitTimeout ends the wait for a step of the test itself. It covers client-go's 45 s for noticing a dead connection.
+	// waitTimeout ends the wait for a step of the test itself. It covers client-go's 45 s for noticing a dead connection,
+	// and the minute after which an abandoned mirror may load again.
 	waitTimeout = 90 * time.Second
 	// aftermath is how long the clients go on after all have recovered, so that a late list or failure is seen.
 	aftermath = 4 * time.Second
@@ -62,46 +63,43 @@ func runTrial(t *testing.T, f fault) {
 	wait.Sleep(t.Context(), f.duration())
 	heal()
 	healed := time.Now()
-	awaitRecovery(t, f, runs, healed)
+	expect(t, "every client recovers", func() error { return checkRecovered(runs, healed) })
 	wait.Sleep(t.Context(), aftermath)
 
 	t.Logf("injected at %s, took hold after %s, healed after %s",
 		clock(injected), held.Sub(injected).Round(time.Second), healed.Sub(injected).Round(time.Second))
-	judge(t, f, runs, period{held: held, end: time.Now()})
+	judge(t, f, runs, period{injected: injected, held: held, end: time.Now()})
+
+	p.stopChanges()
+	expect(t, "informers hold equal contents", func() error { return checkContents(runs) })
+	for name, fleet := range p.weirs {
+		weir := client.New(fleet.Proxies[0].Endpoint(), p.token, "twin/fixture")
+		t.Cleanup(weir.Close)
+		expect(t, fmt.Sprintf("the mirrors of the %s weir serve", name), func() error { return checkMirrors(t.Context(), weir) })
+	}
 }
 
-// awaitRecovery waits until the direct clients have recovered, and then for the others until their bound has passed.
-func awaitRecovery(t *testing.T, f fault, runs []*run, healed time.Time) {
-	for _, r := range runs {
-		if r.route.name == direct {
-			wait.Eventually(t, r.String(), waitTimeout, func() error { return r.journal.checkReached(healed) })
-		}
-	}
-	recovered := time.Now()
-	for _, r := range runs {
-		remaining := time.Until(recovered.Add(f.bound(r.route.name)))
-		_ = wait.Within(remaining, func() error { return r.journal.checkReached(healed) }) // judge reports the delay
+// expect waits until the check passes. After a timeout the trial goes on, so that its other findings are reported too.
+func expect(t *testing.T, description string, check func() error) {
+	t.Helper()
+	err := wait.Within(waitTimeout, func() error {
+		wait.Sleep(t.Context(), time.Second/4) // a check may send requests
+		return check()
+	})
+	if err != nil {
+		t.Errorf("%s: timed out after %s: %v", description, waitTimeout, err)
 	}
 }
 
 // judge compares each client of a weir with its direct twin, and logs a line for each twin.
 func judge(t *testing.T, f fault, runs []*run, p period) {
-	for _, twin := range runs {
-		if twin.route.name != direct {
-			continue
-		}
+	for twin, others := range twins(runs) {
 		theirs := twin.journal.history()
-		line := twin.name() + ": directly" + theirs.summary()
-		for _, r := range runs {
-			if r == twin || r.name() != twin.name() {
-				continue
-			}
+		line := twin.name() + ": directly" + theirs.summary(p)
+		for _, r := range others {
 			ours := r.journal.history()
-			line += fmt.Sprintf("; %s +%s%s", r.route.name, longestDelay(ours, theirs, p).Round(time.Second), ours.summary())
-			findings := slices.DeleteFunc(compare(ours, theirs, p, f.bound(r.route.name)), func(found finding) bool {
-				return isListed(f, r, found.symptom)
-			})
-			if len(findings) > 0 {
+			line += fmt.Sprintf("; %s +%s%s", r.route.name, longestDelay(ours, theirs, p).Round(time.Second), ours.summary(p))
+			if findings := compare(ours, theirs, p, f.bound(r.route.name), listedDifference(f, r)); len(findings) > 0 {
 				t.Errorf("%s is worse off: %v\n%s", r, findings, r.lastExchanges())
 			}
 		}
