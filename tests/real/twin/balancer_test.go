@@ -23,6 +23,7 @@ const (
 // it. Open connections stay where they are.
 type balancer struct {
 	endpoint client.Endpoint
+	relay    *cluster.Relay
 	avoidsA  atomic.Bool
 }
 
@@ -31,7 +32,7 @@ func startBalancer(p *plane) *balancer {
 	p.must(err)
 	p.t.Cleanup(relay.Close)
 	relay.SetTarget(p.A.Relay.Addr())
-	b := &balancer{endpoint: client.Endpoint{Name: "balancer", URL: "https://" + relay.Addr(), CA: p.A.Relayed().CA}}
+	b := &balancer{relay: relay, endpoint: client.Endpoint{Name: "balancer", URL: "https://" + relay.Addr(), CA: p.A.Relayed().CA}}
 	checkA := p.connect(p.A, cluster.AdminToken)
 	failures := 0
 	p.background(func(ctx context.Context) {

@@ -10,6 +10,8 @@ type fault struct {
 	isQuick bool
 	// isOfInstances is set if it matters which apiserver a request reaches.
 	isOfInstances bool
+	// isOfBalancer is set if only a weir behind the load balancer can have it.
+	isOfBalancer bool
 	// isOfShards is set if only shard nodes can have it.
 	isOfShards    bool
 	user          user
@@ -29,6 +31,8 @@ var faults = []fault{
 	{name: "apiserver-freezes", isOfInstances: true, inject: freezeA, check: balancerAvoidsA},
 	{name: "apiserver-loses-etcd", isOfInstances: true, inject: cutAFromEtcd, check: balancerAvoidsA},
 	{name: "apiservers-restart", isOfInstances: true, inject: killBoth, check: noneIsReady},
+
+	{name: "balancer-refuses", isOfBalancer: true, inject: refuseConnections, check: balancerRefuses},
 
 	{name: "etcd-is-slow", inject: slowEtcdDown, check: writesAreSlow},
 	{name: "etcd-pauses", inject: pauseEtcd, check: noneIsReady},
@@ -54,6 +58,8 @@ func (f fault) weirs() []routeName {
 	switch {
 	case f.isOfInstances:
 		return []routeName{single, sharded, balanced}
+	case f.isOfBalancer:
+		return []routeName{balanced, balancedSharded}
 	case f.isOfShards:
 		return []routeName{sharded}
 	default:
@@ -75,4 +81,9 @@ func (f fault) bound(r routeName) time.Duration {
 
 // duration is how long the fault lasts after it has taken hold. A client that waits for its end exceeds the bound, and a leader
 // that cannot renew its lease loses it.
-func (f fault) duration() time.Duration { return f.bound(balanced) + 8*time.Second }
+func (f fault) duration() time.Duration {
+	if f.isOfBalancer {
+		return 35 * time.Second // the fault shows only once weir tries to replace its connections
+	}
+	return f.bound(balanced) + 8*time.Second
+}

@@ -55,6 +55,21 @@ func balancerAvoidsA(p *plane) error {
 	return nil
 }
 
+// refuseConnections makes the balancer close new connections, as HAProxy does when no apiserver is ready. Open ones go on.
+func refuseConnections(p *plane) func() {
+	p.balancer.relay.Refuse(true)
+	return func() { p.balancer.relay.Refuse(false) }
+}
+
+func balancerRefuses(p *plane) error {
+	c := client.New(p.balancer.endpoint, cluster.AdminToken, "twin/fixture")
+	defer c.Close()
+	if code := status(p.t.Context(), c, getConfigMap, wait.Timeout); code != 0 {
+		return fmt.Errorf("a request on a new connection gets %d", code)
+	}
+	return nil
+}
+
 func killBoth(p *plane) func() {
 	p.A.Process().Kill()
 	p.B.Process().Kill()

@@ -26,6 +26,8 @@ const (
 	sharded routeName = "sharded"
 	// balanced is `weir serve` in front of the load balancer.
 	balanced routeName = "balanced"
+	// balancedSharded is a proxy and two shard nodes in front of the load balancer.
+	balancedSharded routeName = "balanced-sharded"
 )
 
 type route struct {
@@ -63,8 +65,9 @@ func startRoutes(p *plane, f fault) []route {
 func deploy(p *plane, name routeName, arguments []string) *cluster.Fleet {
 	kubeconfig, err := p.WriteKubeconfig(string(name), p.balancer.endpoint, weirUser)
 	p.must(err)
-	deployment := cluster.Deployment{Name: string(name), Kubeconfig: kubeconfig, HasOneAddress: name == balanced, Arguments: arguments}
-	if name == sharded {
+	deployment := cluster.Deployment{Name: string(name), Kubeconfig: kubeconfig, Arguments: arguments}
+	deployment.HasOneAddress = name == balanced || name == balancedSharded
+	if name == sharded || name == balancedSharded {
 		deployment.Topology = cluster.Topology{Shards: 2, Replicas: 1, Proxies: 1}
 	}
 	fleet, err := p.Deploy(p.t.Context(), deployment)
