@@ -47,6 +47,13 @@ func (e *Exchange) String() string {
 // Wrap is a rest.Config.WrapTransport function that installs the tap.
 func (t *Tap) Wrap(next http.RoundTripper) http.RoundTripper { return tapTransport{t, next} }
 
+// Record adds an exchange of a client in another process, without its body.
+func (t *Tap) Record(target *url.URL, status int, header http.Header) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.exchanges = append(t.exchanges, &Exchange{Path: target.Path, Query: target.Query(), Status: status, Header: header, start: time.Now()})
+}
+
 // Exchanges returns all exchanges so far, in response order.
 func (t *Tap) Exchanges() []*Exchange {
 	t.mu.Lock()

@@ -58,7 +58,7 @@ func TestClientsDecodeListsAndStreamingLists(t *testing.T) {
 	defer through.Close()
 	front := httptest.NewServer(relayCompressed(t, through))
 	defer front.Close()
-	python, err := pythonBinary()
+	python, err := cluster.PythonBinary()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -3,11 +3,7 @@
 package clients
 
 import (
-	"fmt"
-	"os"
 	"os/exec"
-	"path/filepath"
-	"strings"
 	"testing"
 
 	"weir.dev/tests/real/cluster"
@@ -17,23 +13,8 @@ import (
 // from the last revision, and relist after a 410.
 func TestRF03_Python(t *testing.T) { verifyClient(t, "python") }
 
-// pythonBinary installs the client if necessary, and returns its interpreter.
-func pythonBinary() (string, error) {
-	root, err := cluster.Root()
-	if err != nil {
-		return "", err
-	}
-	install := exec.Command(filepath.Join(root, "clients/python/install.sh"))
-	install.Stderr = os.Stderr
-	out, err := install.Output()
-	if err != nil {
-		return "", fmt.Errorf("install.sh: %w", err)
-	}
-	return strings.TrimSpace(string(out)), nil
-}
-
 func runPython(s *scenario, f *testClient) (runningClient, error) {
-	python, err := pythonBinary()
+	python, err := cluster.PythonBinary()
 	if err != nil {
 		return nil, err
 	}

@@ -1,4 +1,4 @@
-// The kinds of client, all of client-go.
+// The kinds of client, and the code of those that use client-go.
 
 package twin
 
@@ -44,6 +44,8 @@ var kinds = []kind{
 	{name: "writer", run: everySecond(apply)},
 	{name: "leader", run: lead},
 	{name: "log reader", run: followLog},
+	{name: "Python watcher", run: inPython("watcher"), readsMirror: true},
+	{name: "Python writer", run: inPython("writer")},
 }
 
 // operationTimeout bounds one operation, with all its pages and client-go's retries.

@@ -29,15 +29,23 @@ var differences = []difference{
 	{
 		faults:   []string{"apiserver-freezes", "apiserver-loses-etcd"},
 		route:    balanced,
-		clients:  []string{"new writer", "new pager", "new poller"},
+		clients:  []string{"new writer", "new pager", "new poller", "new Python watcher", "new Python writer"},
 		symptoms: []symptom{earlyFailure},
 		reason: "A new client shares weir's connections to the broken instance until weir has left them, within 30 s. " +
 			"With `--upstream`, weir checks each instance itself.",
 	},
 	{
+		faults:   []string{"apiserver-freezes", "apiserver-loses-etcd"},
+		route:    balanced,
+		clients:  []string{"running Python writer"},
+		symptoms: []symptom{earlyFailure},
+		reason: "After a timeout, the direct client opens a new connection, which reaches the other instance. " +
+			"weir needs up to 30 s to leave its connections.",
+	},
+	{
 		faults:   []string{"apiserver-freezes"},
 		route:    balanced,
-		clients:  []string{"new informer", "new custom informer", "new shard informer"},
+		clients:  []string{"new informer", "new custom informer", "new shard informer", "new Python watcher"},
 		maxDelay: 60 * time.Second,
 		reason:   "A watch that weir has passed in that time waits until its connection is found dead, as that of a running direct client does.",
 	},
@@ -60,6 +68,13 @@ var differences = []difference{
 		maxDelay: 30 * time.Second,
 		reason: "weir ends the watches of a revoked token, which the apiserver does not. " +
 			"The apiserver responds with the same 401 when its webhook is down.",
+	},
+	{
+		faults:   []string{"authentication-fails"},
+		clients:  []string{"running Python watcher", "new Python watcher"},
+		symptoms: []symptom{earlyFailure, laterFailure},
+		maxDelay: 30 * time.Second,
+		reason:   "weir ends the watch as for an informer, and each attempt to resume gets 401.",
 	},
 }
 

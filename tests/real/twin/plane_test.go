@@ -50,10 +50,12 @@ type plane struct {
 	shardSelector string
 	weirs         map[routeName]*cluster.Fleet
 	stopChanges   func()
+	// pythonAddress is the address of clients.py, which all trials share.
+	pythonAddress string
 }
 
-func startPlane(t *testing.T, u user) *plane {
-	p := &plane{t: t, webhooks: startWebhooks(t), token: string(u), weirs: map[routeName]*cluster.Fleet{}}
+func startPlane(t *testing.T, u user, pythonAddress string) *plane {
+	p := &plane{t: t, webhooks: startWebhooks(t), token: string(u), weirs: map[routeName]*cluster.Fleet{}, pythonAddress: pythonAddress}
 	var err error
 	p.Cluster, err = cluster.Start(t.Context(), cluster.Options{
 		NoWeir: true, Unseeded: true, Lagging: true, DefaultHistory: true,

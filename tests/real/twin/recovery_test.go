@@ -43,6 +43,7 @@ func checkContents(runs []*run) error {
 // mirroredLists has a list for each mirror that the clients read.
 var mirroredLists = []struct{ path, mediaType string }{
 	{inNamespace + "/configmaps", runtime.ContentTypeProtobuf},
+	{inNamespace + "/configmaps", runtime.ContentTypeJSON},
 	{"/api/v1/pods", runtime.ContentTypeProtobuf},
 	{convertedWidgets, runtime.ContentTypeJSON},
 }

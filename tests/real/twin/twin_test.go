@@ -33,19 +33,20 @@ func TestMain(m *testing.M) {
 }
 
 func TestNoClientIsWorseOff(t *testing.T) {
+	pythonAddress := startPython(t)
 	for _, f := range faults {
 		if f.isQuick || modes.IsLong() {
 			t.Run(f.name, func(t *testing.T) {
 				t.Parallel()
-				runTrial(t, f)
+				runTrial(t, f, pythonAddress)
 			})
 		}
 	}
 }
 
 // runTrial injects one fault into a control plane of its own.
-func runTrial(t *testing.T, f fault) {
-	p := startPlane(t, f.user)
+func runTrial(t *testing.T, f fault, pythonAddress string) {
+	p := startPlane(t, f.user, pythonAddress)
 	if f.prepare != nil {
 		f.prepare(p)
 	}
