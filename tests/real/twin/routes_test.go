@@ -36,14 +36,17 @@ type route struct {
 	agent    string
 }
 
+// userAgent has the form of client-go's default, so that weir sends GOAWAY as it does to real controllers.
+func userAgent(number int) string { return fmt.Sprintf("twin/%d (test) kubernetes/unknown", number) }
+
 // startRoutes starts the weirs that the fault concerns. For a fault of instance A, it puts every feed and client on A: one that
 // happened to use B would show nothing.
 func startRoutes(p *plane, f fault) []route {
 	p.B.Relay.Refuse(f.isOfInstances)
-	routes := []route{{name: direct, endpoint: p.balancer.endpoint, agent: "twin"}}
+	routes := []route{{name: direct, endpoint: p.balancer.endpoint, agent: userAgent(0)}}
 	for _, name := range f.weirs() {
 		p.weirs[name] = deploy(p, name, f.weirArguments)
-		routes = append(routes, route{name: name, endpoint: p.weirs[name].Proxies[0].Endpoint(), agent: "twin"})
+		routes = append(routes, route{name: name, endpoint: p.weirs[name].Proxies[0].Endpoint(), agent: userAgent(0)})
 	}
 	for _, fleet := range p.weirs {
 		p.must(fleet.AwaitReady(p.t.Context()))
@@ -96,7 +99,7 @@ func agentThatReaches(p *plane, r route, instance *cluster.Instance) string {
 	attempt := 0
 	wait.Eventually(p.t, fmt.Sprintf("%s reaches instance %s", r.name, instance.Name), waitTimeout, func() error {
 		attempt++
-		agent = fmt.Sprint("twin/", attempt)
+		agent = userAgent(attempt)
 		c := client.New(r.endpoint, p.token, agent)
 		defer c.Close()
 		response, err := c.Send(p.t.Context(), client.Request{Path: "/api"}) // has the address of the instance
