@@ -58,6 +58,12 @@ var differences = []difference{
 		reason:   "A watch without a mirror that begins in that time stays at the broken instance, as that of a running direct client does.",
 	},
 	{
+		faults:   []string{"apiservers-restart"},
+		clients:  []string{"new Python watcher"},
+		symptoms: []symptom{newList},
+		reason:   "It lists the mirror's last state during the outage, and lists again afterwards. Its twin cannot list until then.",
+	},
+	{
 		faults: []string{"authentication-fails"},
 		clients: []string{
 			"running informer", "running custom informer", "running shard informer",
