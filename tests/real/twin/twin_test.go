@@ -17,9 +17,10 @@ import (
 )
 
 const (
-	// waitTimeout ends the wait for a step of the test itself. It covers client-go's 45 s for noticing a dead connection,
-	// and the minute after which an abandoned mirror may load again.
+	// waitTimeout ends the wait for a step of the test itself. It covers client-go's 45 s for noticing a dead connection.
 	waitTimeout = 90 * time.Second
+	// recoveryTimeout covers the backoff of 2 min after a mirror has been abandoned twice.
+	recoveryTimeout = 3 * time.Minute
 	// aftermath is how long the clients go on after all have recovered, so that a late list or failure is seen.
 	aftermath = 4 * time.Second
 )
@@ -83,12 +84,12 @@ func runTrial(t *testing.T, f fault, pythonAddress string) {
 // expect waits until the check passes. After a timeout the trial goes on, so that its other findings are reported too.
 func expect(t *testing.T, description string, check func() error) {
 	t.Helper()
-	err := wait.Within(waitTimeout, func() error {
+	err := wait.Within(recoveryTimeout, func() error {
 		wait.Sleep(t.Context(), time.Second/4) // a check may send requests
 		return check()
 	})
 	if err != nil {
-		t.Errorf("%s: timed out after %s: %v", description, waitTimeout, err)
+		t.Errorf("%s: timed out after %s: %v", description, recoveryTimeout, err)
 	}
 }
 
