@@ -36,7 +36,8 @@ func writeUntil(t *testing.T, c *client.Client, method, path, body, text string)
 	return object
 }
 
-// TestNewFieldIsNeverPruned writes at each apiserver in turn, so that one of them is not the feed's.
+// TestNewFieldIsNeverPruned writes at each apiserver in turn, so that one of them is not the feed's. Each change of
+// the definition ends open watches as it does at the apiserver.
 func TestNewFieldIsNeverPruned(t *testing.T) {
 	inBothTopologies(t, nil, func(t *testing.T, name string, weir *cluster.Weir) {
 		group := name + ".weir.test"
@@ -54,13 +55,43 @@ func TestNewFieldIsNeverPruned(t *testing.T) {
 				label := fmt.Sprintf(`{"metadata":{"labels":{"step":"%d-%d"}}}`, n, step)
 				awaitMirrored(t, through, path, writeUntil(t, direct, http.MethodPatch, path+"/k0", label, "step"), "step")
 			}
+			stream := watchMirror(t, through, path)
 			field := fmt.Sprintf(`"field%d":"set"`, n)
 			writeUntil(t, direct, http.MethodPatch, definitions+"/kettles."+group, kettles(group, fmt.Sprint("field", n)), "uid")
 			// An apiserver that has not learned of the field prunes it for its direct clients too.
 			writeUntil(t, apiservers[1-n], http.MethodPatch, path+"/k0?dryRun=All", "{"+field+"}", field)
 			awaitMirrored(t, through, path, writeUntil(t, direct, http.MethodPatch, path+"/k0", "{"+field+"}", field), field)
+			assertCleanEnd(t, stream)
 		}
 	})
+}
+
+// watchMirror opens a watch of a mirror, and reads its initial events: a change of the definition would abort those.
+func watchMirror(t *testing.T, through *client.Client, path string) (stream *client.Stream) {
+	t.Helper()
+	wait.Eventually(t, "a mirror serves a watch", waitTimeout, func() error {
+		stream = through.MustWatch(t, path+"?resourceVersion=0&"+streaming)
+		if !client.FromMirror(stream.Header) {
+			stream.Close()
+			return fmt.Errorf("answered by %q", stream.Header.Get(client.AnsweredByHeader))
+		}
+		return nil
+	})
+	initialEvents(t, stream)
+	return stream
+}
+
+func assertCleanEnd(t *testing.T, stream *client.Stream) {
+	t.Helper()
+	events, err := stream.ReadAll(waitTimeout)
+	if err != nil {
+		t.Errorf("the watch has no clean end: %v", err)
+	}
+	for _, event := range events {
+		if event.Type == "ERROR" {
+			t.Errorf("the watch ends with %s", event.Line)
+		}
+	}
 }
 
 // awaitMirrored reads in every way until the mirror has a version of an object. No response may have it without the text.
