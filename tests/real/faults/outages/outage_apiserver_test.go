@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"sync"
 	"testing"
@@ -101,6 +102,7 @@ func expectCachedReadsWithoutApiserver(t *testing.T, remove, restore func(*clust
 	r.create(configMaps, "before")
 	r.start(resources...)
 	group := r.startInformers(1, resources...)
+	open := r.watchAll(mirror, configMaps)
 	cachedList := func(w *weir) (listing, error) {
 		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 		defer cancel()
@@ -150,6 +152,12 @@ func expectCachedReadsWithoutApiserver(t *testing.T, remove, restore func(*clust
 		r.create(res, "after")
 	}
 	r.await("events flow again", waitTimeout, func(w *weir) error { return group[w].contain("after") })
+	r.verify("an open watch goes on, or ends without an error if its feed has listed again", func(w *weir) error {
+		if err := delivers(open[w][configMaps], "after"); !errors.Is(err, io.EOF) {
+			return err
+		}
+		return nil
+	})
 	r.write(http.MethodDelete, configMaps.path()+"/after", nil)
 	r.await("the warning is gone", waitTimeout, warns(false))
 }

@@ -149,7 +149,7 @@ func readUntil(stream *client.Stream, name string) ([]client.Event, error) {
 		event, err := stream.Next(time.Until(deadline))
 		switch {
 		case errors.Is(err, io.EOF):
-			return nil, fmt.Errorf("the watch ended before the event of %q", name)
+			return nil, fmt.Errorf("the watch ended before the event of %q: %w", name, err)
 		case err != nil:
 			return nil, fmt.Errorf("waiting for the event of %q: %w", name, err)
 		case event.Type == "ERROR":
