@@ -30,7 +30,8 @@ type idleWatch struct {
 	deployment *deployment
 	endpoint   client.Endpoint
 	stream     *client.Stream
-	bookmarkRV uint64 // revision of the last bookmark
+	bookmarkRV uint64    // revision of the last bookmark, or of the start
+	bookmarkAt time.Time // when the last bookmark arrived, or the watch started
 }
 
 // TestBW09_IdleResourceBookmarksAdvance leaves one resource idle while others are written. Its watches must stay open
@@ -120,7 +121,7 @@ func openIdleWatches(t testing.TB, k resource, ns string, from uint64) []*idleWa
 		for _, endpoint := range f.weir.Endpoints {
 			c := weirClient(t, endpoint, "idler")
 			path := fmt.Sprintf("%s?watch=1&allowWatchBookmarks=true&resourceVersion=%d&timeoutSeconds=600", k.collectionPath(ns), from)
-			all = append(all, &idleWatch{deployment: f, endpoint: endpoint, stream: c.MustWatch(t, path)})
+			all = append(all, &idleWatch{deployment: f, endpoint: endpoint, stream: c.MustWatch(t, path), bookmarkRV: from, bookmarkAt: time.Now()})
 		}
 	}
 	return all
@@ -139,7 +140,7 @@ func writeElsewhere(t testing.TB, until time.Time) uint64 {
 	return created
 }
 
-// awaitBookmark reads bookmarks until one reaches rv. Any other event fails the test.
+// awaitBookmark reads bookmarks until one reaches rv. Any other event, a skipped bookmark or a lower revision fails the test.
 func (i *idleWatch) awaitBookmark(t testing.TB, rv uint64) {
 	t.Helper()
 	for deadline := time.Now().Add(probeDelay + 2*bookmarkInterval + slack); i.bookmarkRV < rv; {
@@ -150,7 +151,15 @@ func (i *idleWatch) awaitBookmark(t testing.TB, rv uint64) {
 		if event.Type != "BOOKMARK" {
 			t.Fatalf("%s: unexpected event on an idle watch: %s", i.deployment.name, event.Line)
 		}
+		// Rounding tells a late bookmark from a skipped one.
+		if silence := event.At.Sub(i.bookmarkAt); silence.Round(bookmarkInterval) > bookmarkInterval {
+			t.Errorf("%s: no bookmark for %s", i.deployment.name, silence)
+		}
+		if event.Meta().RV() < i.bookmarkRV {
+			t.Errorf("%s: a bookmark at %d after revision %d", i.deployment.name, event.Meta().RV(), i.bookmarkRV)
+		}
 		i.bookmarkRV = event.Meta().RV()
+		i.bookmarkAt = event.At
 	}
 }
 
