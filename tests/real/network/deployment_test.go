@@ -39,10 +39,10 @@ func deploy(t *testing.T) *deployment {
 	for _, name := range hostNames {
 		d.hosts[name] = newHost(t, name)
 		address := addressOf(name)
-		placements[name] = cluster.Placement{Launcher: d.hosts[name].launcher, Listen: address + listenPort, Admin: address + adminPort}
+		placements[name] = cluster.Placement{Launcher: d.hosts[name].Launcher, Listen: address + listenPort, Admin: address + adminPort}
 	}
 	apiserver := plane.A.Direct()
-	apiserver.URL = strings.Replace(apiserver.URL, "127.0.0.1", routerAddress, 1)
+	apiserver.URL = strings.Replace(apiserver.URL, "127.0.0.1", router.Address, 1)
 	kubeconfig, err := plane.WriteKubeconfig("routed", apiserver, cluster.WeirToken)
 	must(t, err)
 	d.Fleet, err = plane.Deploy(t.Context(), cluster.Deployment{

@@ -55,9 +55,9 @@ func slowLink(t *testing.T, d *deployment, node *cluster.Member) func() {
 		bytesPerSecond = busyRate * payloadBytes * (replicas + 1)
 	}
 	h := d.hosts[node.Name]
-	h.run(t, "tc qdisc add dev %s root tbf rate %dbps burst 8k latency 100ms", h.name, bytesPerSecond/2)
+	h.run(t, "tc qdisc add dev %s root tbf rate %dbps burst 8k latency 100ms", h.Name, bytesPerSecond/2)
 	return func() {
-		expectCounted(t, "overlimits", h.run(t, "tc -s qdisc show dev %s; tc qdisc delete dev %[1]s root", h.name))
+		expectCounted(t, "overlimits", h.run(t, "tc -s qdisc show dev %s; tc qdisc delete dev %[1]s root", h.Name))
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"weir.dev/tests/real/audit"
 	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/hosts"
 )
 
 var (
@@ -18,21 +19,20 @@ var (
 )
 
 func TestMain(m *testing.M) {
-	if err := becomeRouter(); err != nil {
+	if err := hosts.BecomeRouter(); err != nil {
 		fmt.Fprintln(os.Stderr, "cannot set up a network namespace, which needs root, iproute2 and nftables:", err)
 		os.Exit(1)
 	}
-	// Only the second proxy keeps local replicas, and no process uses an HTTP proxy.
+	// Only the second proxy keeps local replicas.
 	os.Unsetenv("WEIR_LOCAL_REPLICAS")
-	os.Setenv("NO_PROXY", "*")
 	os.Exit(cluster.Run(m, startPlane))
 }
 
 func startPlane(ctx context.Context) (*cluster.Cluster, error) {
 	options := cluster.Options{
 		NoWeir: true, SingleAPIServer: true, Unseeded: true,
-		Flags:     []string{"--bind-address", "0.0.0.0", "--advertise-address", routerAddress},
-		Addresses: []net.IP{net.ParseIP(routerAddress)},
+		Flags:     []string{"--bind-address", "0.0.0.0", "--advertise-address", router.Address},
+		Addresses: []net.IP{net.ParseIP(router.Address)},
 	}
 	for _, name := range hostNames {
 		options.Addresses = append(options.Addresses, net.ParseIP(addressOf(name)))
