@@ -9,6 +9,7 @@ import (
 	"net/http"
 
 	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/wait"
 )
 
 func nodePodsPath(node, revision int) string {
@@ -28,8 +29,8 @@ func (g *generatedPods) listNode(ctx context.Context, c *client.Client, node, re
 	if err == nil {
 		err = checkMirrored(response.Header)
 	}
-	if pods := bytes.Count(response.Body, fmt.Appendf(nil, `"node-%d"`, node)); err == nil && pods != g.count/g.nodes {
-		err = fmt.Errorf("node %d has %d pods, want %d", node, pods, g.count/g.nodes)
+	if pods := bytes.Count(response.Body, fmt.Appendf(nil, `"node-%d"`, node)); err == nil && pods != g.Count/g.nodes {
+		err = fmt.Errorf("node %d has %d pods, want %d", node, pods, g.Count/g.nodes)
 	}
 	return err
 }
@@ -62,4 +63,44 @@ func (w *nodeWatch) readUpTo(revision int) error {
 		}
 	}
 	return nil
+}
+
+// resumeNode watches from an old revision, until it has the node's events.
+func (g *generatedPods) resumeNode(ctx context.Context, c *client.Client, node, after int) error {
+	watch, err := g.watchNode(ctx, c, node, after)
+	if err != nil {
+		return err
+	}
+	return watch.readUpTo(g.Revision())
+}
+
+// watchNodes watches the first nodes from the newest revision.
+func (g *generatedPods) watchNodes(ctx context.Context, clients clientPool, nodes int) ([]*nodeWatch, error) {
+	watches := make([]*nodeWatch, nodes)
+	err := inParallel(nodes, resumeConnections, func(node int) (err error) {
+		watches[node], err = g.watchNode(ctx, clients.pick(node), node, g.Revision())
+		return err
+	})
+	return watches, err
+}
+
+// deliver updates pods, and waits for all events. The clients' connections buffer them meanwhile.
+func (g *generatedPods) deliver(ctx context.Context, watches []*nodeWatch, count, rate int) error {
+	if err := g.Update(ctx, count, rate); err != nil {
+		return err
+	}
+	for _, watch := range watches {
+		if err := watch.readUpTo(g.Revision()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// updateUnwatched updates pods, and waits until the mirror has the updates.
+func (g *generatedPods) updateUnwatched(ctx context.Context, c *client.Client, count, rate int) error {
+	if err := g.Update(ctx, count, rate); err != nil {
+		return err
+	}
+	return wait.Within(wait.Timeout, func() error { return g.listNode(ctx, c, 0, g.Revision()) })
 }

@@ -1,4 +1,4 @@
-// The content of the generated upstream: pods that are computed from their revision, and not stored.
+// The pods of the generated upstream.
 
 package main
 
@@ -7,30 +7,27 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"sync"
-	"time"
+
+	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/generated"
 )
 
-// generatedPods is a history in which revision r writes pod (r-1) mod count. The first count revisions create the pods.
-// Pod n runs on node n mod nodes.
+// generatedPods has pod n on node n mod nodes.
 type generatedPods struct {
-	count, nodes int
-	workloads    []generatedWorkload
-
-	mu       sync.Mutex
-	revision int
-	advanced chan struct{} // closed and replaced when revision moves
+	*generated.Resource
+	nodes     int
+	workloads []generatedWorkload
 }
 
 // generatedWorkload has the JSON that its pods share.
 type generatedWorkload struct{ metadata, spec, status []byte }
 
 func newGeneratedPods(nodes, podsOfNode int) (*generatedPods, error) {
-	count := nodes * podsOfNode
-	g := &generatedPods{count: count, nodes: nodes, revision: count, advanced: make(chan struct{})}
+	g := &generatedPods{nodes: nodes}
+	g.Resource = generated.NewResource("pods", "Pod", nodes*podsOfNode, g.appendFields)
 	for n := range variedWorkloads {
 		pod := variedPod(n)
-		pod.Name, pod.Namespace, pod.Spec.NodeName = "", variedNamespace, ""
+		pod.Name, pod.Namespace, pod.Spec.NodeName = "", generated.Namespace, ""
 		metadata, errMetadata := json.Marshal(pod.ObjectMeta)
 		spec, errSpec := json.Marshal(pod.Spec)
 		status, errStatus := json.Marshal(pod.Status)
@@ -42,22 +39,15 @@ func newGeneratedPods(nodes, podsOfNode int) (*generatedPods, error) {
 	return g, nil
 }
 
-// generatedName sorts as the pods' numbers do.
-const generatedName = "pod-%08d"
-
-// lastWrite returns the revision of a pod in the snapshot at a revision.
-func (g *generatedPods) lastWrite(pod, at int) int { return at - (at-1-pod)%g.count }
-
 // nextWrite returns the first revision after this one that writes a pod of the node.
 func (g *generatedPods) nextWrite(node, after int) int {
 	return after + g.nodes - (after-1-node)%g.nodes
 }
 
-// appendFields appends the fields of the pod that a revision has written, without the braces around them.
-func (g *generatedPods) appendFields(text []byte, revision int, isMetadataOnly bool) []byte {
-	pod := (revision - 1) % g.count
-	workload := g.workloads[pod*len(g.workloads)/g.count]
-	text = fmt.Appendf(text, `"metadata":{"name":"`+generatedName+`","uid":"%s","resourceVersion":"%d",%s`,
+// appendFields is the generated.Encoder of pods.
+func (g *generatedPods) appendFields(text []byte, pod, revision int, isMetadataOnly bool) []byte {
+	workload := g.workloads[pod*len(g.workloads)/g.Count]
+	text = fmt.Appendf(text, `"metadata":{"name":"`+generated.NameFormat+`","uid":"%s","resourceVersion":"%d",%s`,
 		pod, newTexts(pod, 3).hex(36), revision, workload.metadata[1:])
 	if isMetadataOnly {
 		return text
@@ -65,34 +55,17 @@ func (g *generatedPods) appendFields(text []byte, revision int, isMetadataOnly b
 	return fmt.Appendf(text, `,"spec":{"nodeName":"node-%d",%s,"status":%s`, pod%g.nodes, workload.spec[1:], workload.status)
 }
 
-// current returns the newest revision, and a channel that is closed when there is a newer one.
-func (g *generatedPods) current() (int, <-chan struct{}) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.revision, g.advanced
-}
-
-// update makes count writes, at a rate a second.
-func (g *generatedPods) update(ctx context.Context, count, rate int) error {
-	start := time.Now()
-	for n := range count {
-		if err := sleep(ctx, time.Until(start.Add(time.Duration(n)*time.Second/time.Duration(rate)))); err != nil {
-			return err
-		}
-		g.mu.Lock()
-		g.revision++
-		close(g.advanced)
-		g.advanced = make(chan struct{})
-		g.mu.Unlock()
-	}
-	return nil
-}
-
 // meanBytes returns the mean size of a pod.
 func (g *generatedPods) meanBytes() int {
 	var sample []byte
 	for n := range g.workloads {
-		sample = g.appendFields(sample, 1+n*g.count/len(g.workloads), false)
+		sample = g.appendFields(sample, n*g.Count/len(g.workloads), g.Count, false)
 	}
 	return len(sample) / len(g.workloads)
+}
+
+// withGeneratedUpstream runs a benchmark on a new weir that mirrors the pods.
+func withGeneratedUpstream(ctx context.Context, pods *generatedPods, topology cluster.Topology, benchmark func(*cluster.Fleet) error) error {
+	topology.StartTimeout = largestTimeout
+	return generated.WithWeir(ctx, generated.Handler(pods.Resource), topology, []string{pods.Name}, benchmark)
 }

@@ -57,7 +57,7 @@ func runRecovery(ctx context.Context, s settings) error {
 	var output strings.Builder
 	out := io.MultiWriter(os.Stdout, &output)
 	fmt.Fprintf(out, "`%s` on %s; a generated upstream with %s pods of %.1f KB on %s nodes.\n",
-		recoveryCommand, machine(), thousands(pods.count), float64(pods.meanBytes())/1e3, thousands(pods.nodes))
+		recoveryCommand, machine(), thousands(pods.Count), float64(pods.meanBytes())/1e3, thousands(pods.nodes))
 	r := &recoveryRun{settings: s, pods: pods, figures: newTable(out, "", "CPU time in ms", "usual", "in recovery", "ratio")}
 	err = withGeneratedUpstream(ctx, pods, cluster.Topology{}, func(fleet *cluster.Fleet) error {
 		return r.resume(ctx, fleet, "one process")
@@ -110,6 +110,18 @@ func meterMembers(members []*cluster.Member, load func() error) (time.Duration, 
 	return used[0], err
 }
 
+// meterKubelets makes one read for each kubelet, and returns the fleet's CPU time for each.
+func meterKubelets(ctx context.Context, fleet *cluster.Fleet, kubelets int, read func(ctx context.Context, n int) error) (time.Duration, error) {
+	// The watches end after one measurement and before the next.
+	defer wait.Sleep(ctx, settleLimit)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	used, err := meterMembers(fleet.Members(), func() error {
+		return inParallel(kubelets, resumeConnections, func(n int) error { return read(ctx, n) })
+	})
+	return used / time.Duration(kubelets), err
+}
+
 func newProxyClients(fleet *cluster.Fleet, count int) (pool clientPool) {
 	for range count {
 		pool = append(pool, newClient(fleet.Proxies[0].Endpoint(), cluster.AdminToken))
@@ -120,36 +132,19 @@ func newProxyClients(fleet *cluster.Fleet, count int) (pool clientPool) {
 func (r *recoveryRun) resume(ctx context.Context, fleet *cluster.Fleet, topology string) error {
 	clients := newProxyClients(fleet, resumeConnections)
 	defer clients.close()
-	old, _ := r.pods.current()
+	old := r.pods.Revision()
 	missed := scale(r.settings, missedUpdates)
-	if err := r.pods.update(ctx, missed, scale(r.settings, recoveryRate)); err != nil {
-		return err
-	}
-	if err := wait.Within(wait.Timeout, func() error { return r.pods.listNode(ctx, clients[0], 0, old+missed) }); err != nil {
+	if err := r.pods.updateUnwatched(ctx, clients[0], missed, scale(r.settings, recoveryRate)); err != nil {
 		return err
 	}
 	kubelets := scale(r.settings, resumingKubelets)
-	meterEach := func(read func(ctx context.Context, node int) error) (time.Duration, error) {
-		// The watches end after one measurement and before the next.
-		defer wait.Sleep(ctx, settleLimit)
-		ctx, cancel := context.WithCancel(ctx)
-		defer cancel()
-		used, err := meterMembers(fleet.Members(), func() error {
-			return inParallel(kubelets, resumeConnections, func(node int) error { return read(ctx, node) })
-		})
-		return used / time.Duration(kubelets), err
-	}
 	list := func(ctx context.Context, node int) error { return r.pods.listNode(ctx, clients.pick(node), node, 0) }
 	resume := func(ctx context.Context, node int) error {
-		watch, err := r.pods.watchNode(ctx, clients.pick(node), node, old)
-		if err != nil {
-			return err
-		}
-		return watch.readUpTo(old + missed)
+		return r.pods.resumeNode(ctx, clients.pick(node), node, old)
 	}
 	return r.compare(fmt.Sprintf("%s: a kubelet lists its pods, or resumes from %s events back", topology, thousands(missed)),
-		func() (time.Duration, error) { return meterEach(list) },
-		func() (time.Duration, error) { return meterEach(resume) })
+		func() (time.Duration, error) { return meterKubelets(ctx, fleet, kubelets, list) },
+		func() (time.Duration, error) { return meterKubelets(ctx, fleet, kubelets, resume) })
 }
 
 func (r *recoveryRun) failOver(ctx context.Context, fleet *cluster.Fleet) error {
@@ -157,19 +152,14 @@ func (r *recoveryRun) failOver(ctx context.Context, fleet *cluster.Fleet) error 
 	defer clients.close()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	start, _ := r.pods.current()
-	watches := make([]*nodeWatch, r.pods.nodes)
-	err := inParallel(len(watches), resumeConnections, func(node int) (err error) {
-		watches[node], err = r.pods.watchNode(ctx, clients[node], node, start)
-		return err
-	})
+	watches, err := r.pods.watchNodes(ctx, clients, r.pods.nodes)
 	if err != nil {
 		return err
 	}
 	rate := scale(r.settings, recoveryRate)
 	var used time.Duration
 	deliver := func() (err error) {
-		used, err = meterMembers(fleet.Proxies, func() error { return r.deliver(ctx, watches, rate) })
+		used, err = meterMembers(fleet.Proxies, func() error { return r.pods.deliver(ctx, watches, updateSeconds*rate, rate) })
 		return err
 	}
 	var followed []*cluster.Member
@@ -183,20 +173,6 @@ func (r *recoveryRun) failOver(ctx context.Context, fleet *cluster.Fleet) error 
 	}
 	const title = "the proxy: %d s of %s events a second for %s kubelets, and with a replica that pauses for %.0f s"
 	return r.compare(fmt.Sprintf(title, updateSeconds, thousands(rate), thousands(len(watches)), pauseDuration.Seconds()), usual, paused)
-}
-
-// deliver updates pods, and waits for all events. The clients' connections buffer them meanwhile.
-func (r *recoveryRun) deliver(ctx context.Context, watches []*nodeWatch, rate int) error {
-	if err := r.pods.update(ctx, updateSeconds*rate, rate); err != nil {
-		return err
-	}
-	last, _ := r.pods.current()
-	for _, watch := range watches {
-		if err := watch.readUpTo(last); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // pauseOne runs load while one of the nodes that has no feed pauses. The proxy must fail over.
