@@ -1,0 +1,79 @@
+// The memory that a container would be charged for: a process's resident pages, and its sockets' buffers.
+
+package memory
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"regexp"
+	"strconv"
+	"time"
+
+	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/hosts"
+	"weir.dev/tests/real/wait"
+)
+
+const sampleInterval = 250 * time.Millisecond
+
+// usage is in bytes.
+type usage struct{ resident, sockets int64 }
+
+func (u usage) total() int64 { return u.resident + u.sockets }
+
+func (u usage) String() string {
+	return fmt.Sprintf("%d MiB (%d resident, %d in sockets)", u.total()>>20, u.resident>>20, u.sockets>>20)
+}
+
+// socketLine has a socket's process, and its received, reserved and unacknowledged bytes, with the kernel's overhead.
+var socketLine = regexp.MustCompile(`pid=(\d+),.*skmem:\(r(\d+),.*,f(\d+),w(\d+),`)
+
+// socketBytes returns the memory of each process's TCP sockets.
+func socketBytes() (map[int]int64, error) {
+	sockets, err := hosts.Router.Shell("ss --tcp --numeric --memory --processes --oneline")
+	byProcess := map[int]int64{}
+	for _, match := range socketLine.FindAllStringSubmatch(sockets, -1) {
+		pid, _ := strconv.Atoi(match[1]) // the pattern admits only digits
+		for _, field := range match[2:] {
+			// The reserve is signed, and ss prints it as unsigned.
+			bytes, _ := strconv.ParseUint(field, 10, 32)
+			byProcess[pid] += int64(int32(bytes))
+		}
+	}
+	return byProcess, err
+}
+
+// takeResidentPeak returns the peak since the last call, so that no peak falls between two samples.
+func takeResidentPeak(pid int) (int64, error) {
+	const resetPeak = "5"
+	peak, err := cluster.PeakResidentBytes(pid)
+	return peak, errors.Join(err, os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte(resetPeak), 0))
+}
+
+// meterPeaks samples the members until ctx ends, and returns the largest usage of each.
+func meterPeaks(ctx context.Context, members []*cluster.Member) ([]usage, error) {
+	peaks := make([]usage, len(members))
+	for ctx.Err() == nil {
+		wait.Sleep(ctx, sampleInterval)
+		sockets, err := socketBytes()
+		if err != nil {
+			return nil, err
+		}
+		for n, member := range members {
+			pid := member.Process().PID()
+			if _, ok := sockets[pid]; !ok {
+				return nil, fmt.Errorf("ss shows no socket of %s, whose log ends:\n%s", member.Name, member.Process().Tail())
+			}
+			resident, err := takeResidentPeak(pid)
+			if err != nil {
+				return nil, err
+			}
+			if now := (usage{resident, sockets[pid]}); now.total() > peaks[n].total() {
+				peaks[n] = now
+			}
+		}
+	}
+	return peaks, nil
+}
