@@ -1,5 +1,5 @@
 # What people run. CI calls the same words.
-.PHONY: dev build image dist check test test-fast test-all test-rest test-real test-one test-long test-cluster fuzz bench bench-offload bench-waits bench-defaults bench-definitions bench-largest bench-recovery bench-all bench-controllers
+.PHONY: dev build image dist check test test-fast test-all test-rest test-real test-one test-long test-cluster fuzz bench bench-offload bench-waits bench-defaults bench-definitions bench-largest bench-recovery bench-scale bench-round-trips bench-all bench-controllers
 
 CARGO ?= cargo
 # Empty if the working tree differs from its commit.
@@ -76,7 +76,13 @@ bench-largest: build ## 150,000 pods over the chart's default shards; needs 20 G
 bench-recovery: build ## the CPU time of a failover and of a resumed watch, with 5,000 kubelets; updates docs/performance.md
 	$(BENCH) recovery
 
-bench-all: bench bench-definitions bench-largest bench-recovery bench-controllers ## every benchmark, including those in Rust
+bench-scale: build ## memory and CPU time for up to 16 shards and 1,000,000 pods; needs 16 GiB; updates docs/performance.md
+	$(BENCH) scale
+
+bench-round-trips: build ## a large list over links of 2, 20 and 80 ms; needs root; updates docs/performance.md
+	$(BENCH) round-trips
+
+bench-all: bench bench-definitions bench-largest bench-recovery bench-scale bench-round-trips bench-controllers ## every benchmark, including those in Rust
 	tests/with-build-cache.sh $(CARGO) test --quiet --workspace --lib decision_time -- --ignored --nocapture
 	tests/with-build-cache.sh $(CARGO) test --quiet --workspace --bin weir webhook_time -- --ignored --nocapture
 

@@ -22,12 +22,14 @@ var subcommands = map[string]func(context.Context, settings) error{
 	"definitions": runDefinitions,
 	"largest":     runLargest,
 	"recovery":    runRecovery,
+	"scale":       runScale,
+	"round-trips": runRoundTrips,
 	noiseCommand:  runNoise,
 }
 
 func main() {
 	if len(os.Args) < 2 || subcommands[os.Args[1]] == nil {
-		fmt.Fprintln(os.Stderr, "usage: bench offload|waits|defaults|definitions|largest|recovery")
+		fmt.Fprintln(os.Stderr, "usage: bench offload|waits|defaults|definitions|largest|recovery|scale|round-trips")
 		os.Exit(2)
 	}
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

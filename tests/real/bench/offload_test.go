@@ -167,7 +167,7 @@ func TestThePerformancePageHasTheGeneratedSections(t *testing.T) {
 	newTable(&offload, "", publishedHeader...)
 	for _, want := range []string{
 		"<!-- " + offloadCommand + " -->\n", offload.String(), "<!-- " + defaultsCommand + " -->\n", "<!-- " + largestCommand + " -->\n",
-		"<!-- " + recoveryCommand + " -->\n",
+		"<!-- " + recoveryCommand + " -->\n", "<!-- " + scaleCommand + " -->\n", "<!-- " + roundTripsCommand + " -->\n",
 	} {
 		if !strings.Contains(string(page), want) {
 			t.Errorf("the page lacks %q", want)

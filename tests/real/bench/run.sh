@@ -4,7 +4,7 @@
 # For all subcommands:
 #   WEIR_BIN                   the weir under test; by default the debug build of `make test-all`
 #   WEIR_BENCH_BIN             the weir that runs `weir bench`; by default WEIR_BIN
-#   BENCH_PARTS='quiet|Table'  selects the rows of offload and defaults by title (also VERSUS_ROWS)
+#   BENCH_PARTS='quiet|Table'  selects the rows of offload, defaults and scale by title (also VERSUS_ROWS)
 #   BENCH_PERCENT=100          scales the durations and counts, except those of waits, for a quick trial
 #   VERSUS_DOCUMENT=FILE       receives the figures, without verdicts, if all rows run at their default size
 # run.sh offload (the default): the apiserver's CPU time and requests, without and with weir
@@ -19,6 +19,8 @@
 #   WEIR_FLOOR_BIN=FILE        by default the weir-floor beside WEIR_BIN
 # run.sh largest: 150,000 pods over the chart's default shards; needs 20 GiB; takes VERSUS_PROFILES and WEIR_FLOOR_BIN
 # run.sh recovery: the CPU time of a failover and of a resumed watch, with 5,000 kubelets and a generated upstream
+# run.sh scale: memory and CPU time for up to 16 shards and 1,000,000 pods, with a generated upstream; needs 16 GiB
+# run.sh round-trips: a large list over links of 2, 20 and 80 ms; needs root, iproute2 and /dev/net/tun
 # run.sh definitions: the apiserver's CPU time and the events' delay for a custom resource with a large CRD
 set -euo pipefail
 cd "$(dirname "$0")/.."
