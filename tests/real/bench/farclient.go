@@ -24,6 +24,8 @@ const (
 	farPayloadKey = "payload"
 	// farPages gives client-go's pages of 500 objects.
 	farPages = 4
+	// timedLists keeps the lists for which weir renews its upstream connection, every 15 s, a minority.
+	timedLists = 2
 	// listHeadBytes hold a list's metadata.
 	listHeadBytes = 1_000
 )
@@ -55,7 +57,7 @@ func (c farClient) timeHandshake(ctx context.Context, server client.Endpoint) (t
 	return time.Since(start), connection.Close()
 }
 
-// timeList records the second list on a new connection. The first list pays for the handshakes and TCP's slow start.
+// timeList times lists on a new connection, after a first list that pays for the handshakes and TCP's slow start.
 func (c farClient) timeList(ctx context.Context, list *farList) error {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(list.server.CA)
@@ -68,13 +70,17 @@ func (c farClient) timeList(ctx context.Context, list *farList) error {
 	if err := c.read(ctx, transport, list, body); err != nil {
 		return err
 	}
-	start := time.Now()
-	err := c.read(ctx, transport, list, body)
-	list.times = append(list.times, time.Since(start))
-	if objects := bytes.Count(body.Bytes(), []byte(`"`+farPayloadKey+`"`)); err == nil && objects != c.objects {
-		return fmt.Errorf("%s has sent %d objects, want %d", list.server.URL, objects, c.objects)
+	for range timedLists {
+		start := time.Now()
+		if err := c.read(ctx, transport, list, body); err != nil {
+			return err
+		}
+		list.times = append(list.times, time.Since(start))
+		if objects := bytes.Count(body.Bytes(), []byte(`"`+farPayloadKey+`"`)); objects != c.objects {
+			return fmt.Errorf("%s has sent %d objects, want %d", list.server.URL, objects, c.objects)
+		}
 	}
-	return err
+	return nil
 }
 
 // read replaces body with all pages.
