@@ -54,6 +54,7 @@ pub(crate) use self::local::verdict;
 pub use self::local::verdict::LocalVerdict;
 use self::review::ResourceAttributes;
 use self::review::attributes::Attributes;
+pub(crate) use self::review::limit::QUEUE_TIMEOUT;
 use self::review::limit::{ReviewLimiter, ReviewPermit};
 use self::steps::requests::ForbiddenWarning;
 pub(crate) use self::steps::slow_review::SlowReview;

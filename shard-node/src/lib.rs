@@ -61,6 +61,7 @@ pub mod internal {
     pub use crate::memory::footprint::with_demand;
     pub use crate::memory::metrics::abandonments;
     pub use crate::policy::{Preload, ProcessPolicy};
+    pub use crate::rpc::session::schedule::HEARTBEAT_INTERVAL;
     pub use crate::shard::cell::log::read_log;
     pub use crate::supervised::usage::{MirrorUsage, UsageGuard};
     pub use crate::supervised::{Running, Supervised};

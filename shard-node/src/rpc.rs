@@ -15,7 +15,7 @@ mod log;
 pub mod metrics;
 pub mod mirrors;
 mod sender;
-mod session;
+pub(crate) mod session;
 mod snapshots;
 #[cfg(test)]
 mod testing;

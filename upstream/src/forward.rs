@@ -7,7 +7,7 @@
 mod as_user;
 pub(crate) mod as_weir;
 mod retry;
-mod review;
+pub(crate) mod review;
 pub(crate) mod shard_check;
 mod sharded;
 

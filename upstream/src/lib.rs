@@ -73,6 +73,7 @@ pub mod internal {
     pub use crate::endpoint::readiness::Readiness;
     pub use crate::error::Retired;
     pub use crate::forward::as_weir::upgrade_as_weir;
+    pub use crate::forward::review::REVIEW_TIMEOUT;
     pub use crate::forward::shard_check::{MustBeFiltered, SelectorIgnored};
     pub use crate::identity::is_respelled_jwt;
     pub use crate::kubeconfig::decode_text;

@@ -45,6 +45,9 @@ pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long one address of a name may take while further ones are left to try. It allows for one lost SYN.
 const ADDRESS_TIMEOUT: Duration = Duration::from_millis(1_500);
 
+// A dead address must leave time for the next address.
+const _: () = assert!(ADDRESS_TIMEOUT.as_millis() < CONNECT_TIMEOUT.as_millis());
+
 /// Go's default header limit. hyper's 16 KB would reject responses with many warnings.
 const MAX_HEADER_BYTES: u32 = 1 << 20;
 const MAX_HTTP1_HEADERS: usize = 1_024;

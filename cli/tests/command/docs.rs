@@ -74,6 +74,23 @@ async fn the_metric_reference_matches_running_processes() {
 }
 
 #[test]
+fn the_life_of_a_request_names_functions_and_constants_that_exist() {
+    let directory = root().join("docs/design");
+    let page = fs::read_to_string(directory.join("life-of-a-request.md")).unwrap();
+    let links: Vec<_> = page.split("[`").skip(1).map(|link| link.split_once("`](").unwrap()).collect();
+    assert!(!links.is_empty(), "the page links to no item");
+    for (name, rest) in links {
+        let (file, _) = rest.split_once(')').unwrap();
+        let source = fs::read_to_string(directory.join(file)).expect(file);
+        let definitions = [format!("fn {name}("), format!("fn {name}<"), format!("const {name}:")];
+        assert!(
+            definitions.iter().any(|text| source.contains(text.as_str())),
+            "{file} does not define {name}"
+        );
+    }
+}
+
+#[test]
 fn relative_links_resolve() {
     let mut checked = 0;
     for file in files(&root(), "md") {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::mirror::proofs::Proof;
+use crate::mirror::proofs::{PROOF_TIMEOUT, Proof};
 
 /// The wait for a busy mirror's next events, and for a quiet mirror's events in flight.
 const BUSY_WAIT: Duration = Duration::from_millis(20);
@@ -18,6 +18,9 @@ const MIN_SHARED_WAIT: Duration = Duration::from_millis(350);
 const MAX_SHARED_WAIT: Duration = Duration::from_millis(750);
 /// A proof that completes sooner needs no write.
 const TICK_DELAY: Duration = Duration::from_millis(10);
+
+// Concurrent reads get to a costlier step before their proof times out.
+const _: () = assert!(MAX_SHARED_WAIT.as_millis() + PACED_WAIT.as_millis() < PROOF_TIMEOUT.as_millis());
 
 /// A request to the feed. Each returns a revision, and the proof is complete once the mirror reaches any of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -51,6 +51,9 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(4);
 const MIN_REVIEW_DELAY: Duration = Duration::from_secs(15);
 const MAX_REVIEW_DELAY: Duration = Duration::from_secs(300);
 
+// The watch's own review has ended before the next review starts.
+const _: () = assert!(weir_upstream::internal::REVIEW_TIMEOUT.as_millis() < MIN_REVIEW_DELAY.as_millis());
+
 /// A watch that upstream serves until its mirror can, and may.
 pub(crate) struct Handover {
     mirrors: Arc<Mirrors>,

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use weir_upstream::internal::REVIEW_TIMEOUT;
+
 use super::Proxy;
 use crate::audit::Audit;
-use crate::auth::Authorizer;
+use crate::auth::{Authorizer, QUEUE_TIMEOUT};
 use crate::drain::Drain;
 use crate::flow_control::FlowControl;
 use crate::flow_control::fallback::DEFAULT_FALLBACK_WATCHES;
@@ -15,6 +17,15 @@ use crate::passthrough::Passthrough;
 
 /// The most objects of a small read, which goes upstream instead of waiting for a proof.
 pub const MAX_DIRECT_OBJECTS: usize = 200;
+
+const DEFAULT_GRACE: Duration = Duration::from_secs(1);
+const DEFAULT_REVIEW_WAIT: Duration = Duration::from_secs(1);
+const DEFAULT_LOAD_TIMEOUT: Duration = Duration::from_secs(10);
+
+// A waiting read gets its chance to be passed through before the wait fails.
+const _: () = assert!(DEFAULT_GRACE.as_millis() < DEFAULT_LOAD_TIMEOUT.as_millis());
+const _: () = assert!(DEFAULT_REVIEW_WAIT.as_millis() < QUEUE_TIMEOUT.as_millis());
+const _: () = assert!(DEFAULT_REVIEW_WAIT.as_millis() < REVIEW_TIMEOUT.as_millis());
 
 /// The settings of a [`Proxy`].
 #[derive(Clone, Copy, Debug)]
@@ -38,9 +49,9 @@ impl Default for ProxyOptions {
         Self {
             fallback_watches: DEFAULT_FALLBACK_WATCHES,
             direct_reads: 0,
-            grace: Duration::from_secs(1),
-            review_wait: Duration::from_secs(1),
-            load_timeout: Duration::from_secs(10),
+            grace: DEFAULT_GRACE,
+            review_wait: DEFAULT_REVIEW_WAIT,
+            load_timeout: DEFAULT_LOAD_TIMEOUT,
             is_universal_name: |_| false,
         }
     }

@@ -21,16 +21,21 @@ use crate::flow_control::Rejection;
 use crate::flow_control::fallback::{FallbackPermit, ListSize};
 use crate::freshness::scope::resolve_scope;
 use crate::mirror::Mirror;
-use crate::mirror::proofs::Proof;
+use crate::mirror::proofs::{PROOF_TIMEOUT, Proof};
 use crate::mirror::segment_cache::MirrorSegments;
 use crate::mirror::usage::UsageGuard;
 use crate::passthrough::PassReason;
+use crate::peers::feeds::PROVE_RPC_TIMEOUT;
 use crate::request::{ResponseFormat, Target, shard_selector_not_acceptable};
 use crate::response::body::{BodyGuards, ProxyBody};
 use crate::response::{gzip, list, status};
 
 /// kube-apiserver's timeout for requests other than watches.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+// A list may wait twice for its proof, and a call to a shard node must not cut that wait short.
+const _: () = assert!(2 * PROOF_TIMEOUT.as_millis() < REQUEST_TIMEOUT.as_millis());
+const _: () = assert!(PROOF_TIMEOUT.as_millis() <= PROVE_RPC_TIMEOUT.as_millis());
 
 /// An authorized read of a mirror.
 pub(super) struct MirrorRead<'a> {

@@ -11,6 +11,7 @@ use weir_daemon::internal::MissedSteps;
 const MAX_MISSED_STEPS: u32 = 4;
 /// Reads stop waiting for a node after so many steps. It takes longer, because the apiserver then gets them.
 const MAX_SILENT_STEPS: u32 = 6;
+const _: () = assert!(MAX_MISSED_STEPS < MAX_SILENT_STEPS);
 
 /// A connected node at one step.
 #[derive(Clone, Copy, Debug)]

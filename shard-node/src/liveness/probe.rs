@@ -17,6 +17,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Longer than [`PROBE_INTERVAL`] and [`PROBE_TIMEOUT`] together, so there is always a result while probes
 /// are needed.
 const RESULT_TTL: Duration = Duration::from_secs(5);
+const _: () = assert!(PROBE_INTERVAL.as_millis() + PROBE_TIMEOUT.as_millis() < RESULT_TTL.as_millis());
 
 /// Probes the apiserver on demand, for all mirrors of a process together.
 #[derive(Debug)]

@@ -27,6 +27,11 @@ const RENEWAL_AGE: Duration = Duration::from_secs(7);
 /// it decides.
 const MAX_STEP: Duration = Duration::from_secs(1);
 
+// A node tries another feed before its mirror is stale, and a lagging mirror does not flap.
+const _: () = assert!(FAILING_FEED_TIMEOUT.as_millis() < STALE_TIMEOUT.as_millis());
+const _: () = assert!(RECOVERY_AGE.as_millis() < STALE_TIMEOUT.as_millis());
+const _: () = assert!(STALE_TIMEOUT.as_millis() < MAX_STALE_TIMEOUT.as_millis());
+
 /// The state of a mirror's content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Content {

@@ -5,7 +5,7 @@
 
 mod attached;
 mod flush;
-mod schedule;
+pub(crate) mod schedule;
 #[cfg(test)]
 mod tests;
 

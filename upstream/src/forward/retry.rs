@@ -35,7 +35,7 @@ const MAX_SHARED_REFUSALS: usize = 2;
 
 /// An idempotent request is retried if its connection has not started writing it within this time, or if it
 /// has no response this long after the connection started closing.
-const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often a request may be retried although upstream may have processed it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

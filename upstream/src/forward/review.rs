@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout};
 
 use super::{
     PoolKind,
-    retry::{RetryPolicy, RetryingRequest},
+    retry::{RetryPolicy, RetryingRequest, STALL_TIMEOUT},
 };
 use crate::{
     connection::Role,
@@ -21,7 +21,10 @@ use crate::{
 };
 
 /// The overall timeout of a review.
-const REVIEW_TIMEOUT: Duration = Duration::from_secs(10);
+pub const REVIEW_TIMEOUT: Duration = Duration::from_secs(10);
+
+// A review on a stuck connection needs time for its second attempt.
+const _: () = assert!(STALL_TIMEOUT.as_millis() < REVIEW_TIMEOUT.as_millis());
 
 /// The size limit of a review's response, which echoes the request and adds a reason.
 const MAX_RESPONSE_BYTES: usize = 1 << 20;

@@ -29,6 +29,10 @@ const DIAL_WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a request waits for the replacement of an aged connection, before it uses that connection.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(1);
 
+// A request waits out a whole connection attempt only if it has no aged connection to use.
+const _: () = assert!(REPLACEMENT_TIMEOUT.as_millis() < transport::CONNECT_TIMEOUT.as_millis());
+const _: () = assert!(transport::CONNECT_TIMEOUT.as_millis() < DIAL_WAIT_TIMEOUT.as_millis());
+
 /// The attributes of a request that select its sub-pool and its per-client limit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PoolKey {

@@ -22,6 +22,11 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(75);
 /// From this age a bookmark may come too late for open watches.
 const WATCH_CATCH_UP_AGE: Duration = Duration::from_secs(85);
 
+// The inputs are refreshed before they are too old to decide.
+const _: () = assert!(REQUEST_INTERVAL.as_millis() < REQUEST_LIMIT.as_millis());
+const _: () = assert!(WATCH_INTERVAL.as_millis() < WATCH_CATCH_UP_AGE.as_millis());
+const _: () = assert!(WATCH_CATCH_UP_AGE.as_millis() < WATCH_LIMIT.as_millis());
+
 /// The freshness of one input.
 #[derive(Debug, Default)]
 pub(in crate::auth) struct Freshness {

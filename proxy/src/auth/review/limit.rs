@@ -18,7 +18,7 @@ const MAX_PER_CLIENT: usize = MAX_IN_FLIGHT / 4;
 /// The limit for all unverified credentials together.
 const MAX_UNVERIFIED: usize = MAX_IN_FLIGHT / 2;
 /// Each waiter is an in-flight request, so flow control bounds their number.
-const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The review limiter. Clones share the permits.
 #[derive(Clone, Debug)]

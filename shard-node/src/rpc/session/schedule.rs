@@ -16,7 +16,7 @@ const MIN_FLUSH_INTERVAL: Duration = Duration::from_millis(2);
 const FRONTIER_INTERVAL: Duration = Duration::from_millis(25);
 
 /// The heartbeat interval. Proxies detect a hung node by comparing it with the messages of the others.
-const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
+pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The interval at which floors are checked. Proxies use them to choose a replica, and a full window's floor
 /// moves with every event.
