@@ -88,7 +88,8 @@ pub(crate) struct BufferedResponse {
     pub(crate) body: Bytes,
 }
 
-const DEFAULT_WINDOWS: Windows = Windows { stream: 2 << 20, connection: 8 << 20 };
+/// The connection's window is that of Go's client, so that streams which a test reads later block no other.
+const DEFAULT_WINDOWS: Windows = Windows { stream: 2 << 20, connection: 1 << 30 };
 
 impl Server {
     pub(crate) fn new(address: SocketAddr, ca_pem: &str) -> Self {
