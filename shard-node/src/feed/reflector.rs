@@ -64,8 +64,8 @@ pub struct Reflector {
     unreadable_lists: Backoff,
     /// The revision of the last list of this history, or zero.
     listed_at: ResourceVersion,
-    /// Whether the last watch that could not go on had an event that weir cannot read, as opposed to a 410.
-    has_unreadable_event: bool,
+    /// Whether the next list has more reasons than a 410: an event that weir cannot read, or another release's defaults.
+    is_relist_unusual: bool,
     next_warning: Instant,
     prober: Prober,
     /// The end of the `Retry-After` delay of each instance.
@@ -101,7 +101,7 @@ impl Reflector {
             failed_list_duration: Duration::ZERO,
             unreadable_lists: Backoff::new(MIN_UNREADABLE_BACKOFF, MAX_UNREADABLE_BACKOFF),
             listed_at: ResourceVersion::ZERO,
-            has_unreadable_event: false,
+            is_relist_unusual: false,
             next_warning: Instant::now(),
             prober,
             retry_after: BTreeMap::new(),
@@ -221,11 +221,7 @@ impl Reflector {
             ResourceStatus::Forbidden => self.plan.on_forbidden(self.started.elapsed()),
             ResourceStatus::Unknown => {}
         }
-        let has_changed = matches!(error, ReadError::ResourceChanged);
-        if has_changed && self.feed.position().is_some() {
-            self.report_redefinition();
-        }
-        let should_stop = self.plan.is_gone() || has_changed;
+        let should_stop = self.plan.is_gone() || matches!(error, ReadError::ResourceChanged);
         if should_stop {
             let error: &dyn std::error::Error = error;
             info!(resource = %self.spec.id.resource, instance = instance.0, error, "stopping the feed");
@@ -311,7 +307,12 @@ impl Reflector {
                 }
                 FeedStep::Watch { instance: other, .. } if other != instance => return Ok(()),
                 FeedStep::Watch { after, .. } => {
-                    with_timeout(self.timeouts.answer, check_spec(connection, &self.spec)).await??;
+                    let checked =
+                        with_timeout(self.timeouts.answer, check_spec(connection, &self.spec)).await?;
+                    if matches!(checked, Err(ReadError::ResourceChanged)) {
+                        self.report_redefinition();
+                    }
+                    checked?;
                     let learned = facts::learn(&self.feed, connection, &self.spec);
                     with_timeout(self.timeouts.answer, learned).await??;
                     if !self.prepare_release(connection, instance, after).await? {
@@ -344,7 +345,7 @@ impl Reflector {
 
     /// Lets the watches below `to` end without an error, if a 410 has forced the list that is under way.
     fn report_expiry(&self, to: ResourceVersion) {
-        let is_expired = self.plan.position().is_some() && !self.has_unreadable_event;
+        let is_expired = self.plan.position().is_some() && !self.is_relist_unusual;
         let expired = RoutineRelist::Expired { history: self.feed.history(), from: self.listed_at, to };
         if is_expired {
             self.feed.relist.send_replace(Some(expired));
@@ -363,6 +364,8 @@ impl Reflector {
         self.continuity = Continuity::listing_on(&context.connection);
         let id = ListId(rand::random());
         let expired = self.plan.position();
+        self.is_relist_unusual |=
+            self.feed.with_ring(Ring::release).is_some_and(|old| Some(old) != self.release);
         self.report_expiry(ResourceVersion::new(u64::MAX));
         self.feed.update_ring(|ring| {
             if let Some(release) = self.release {
@@ -379,6 +382,7 @@ impl Reflector {
             context.load_list(id, |object| listed.on_listed(object)).await?;
         self.report_expiry(at);
         self.listed_at = at;
+        self.is_relist_unusual = false;
         self.unreadable_lists.reset();
         self.evidence.merge(listed);
         self.feed.consistency().on_listed(at);

@@ -314,7 +314,7 @@ async fn rl02_a_new_default_of_a_custom_resource_ends_its_watches_and_shows_in_l
         cluster.inject(Fault::AddDefault { resource: gauges.id, path, value });
     });
     let events = stream.read_to_end().await;
-    assert!(events[events.len() - 2].is_expired(), "{:?}", events.last());
+    assert!(matches!(events[..], [.., Event::Change(_), Event::End]), "{:?}", events.last());
     // The watch ends when the first shard is invalidated. Reads pass through until all are rebuilt.
     let list = world.get_when_mirrored(&all.path("resourceVersion=0")).await;
     let (meta, items) = gauges.items(&list);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::oracle::{Collection, Selection};
-use crate::stream::WatchStream;
+use crate::stream::{Event, WatchStream};
 use crate::world::World;
 
 /// Opens a watch of ConfigMaps at the latest revision.
@@ -60,7 +60,7 @@ async fn wr_14_a_feed_retries_after_an_error_event_and_honors_retry_after() {
             "after {code} Retry-After was ignored"
         );
     }
-    // No instance has the history any more, so the feed relists and open watches get 410.
+    // No instance has the history any more, so the feed relists and open watches end.
     let instances = [0, 1].map(|number| world.sim.instance(number));
     instances.iter().for_each(weir_sim::InstanceHandle::hold);
     let written = world.create("team-0", "after-410");
@@ -69,8 +69,7 @@ async fn wr_14_a_feed_retries_after_an_error_event_and_honors_retry_after() {
         instance.cut_streams();
         instance.catch_up();
     }
-    let rest = stream.read_to_end().await;
-    assert!(rest[rest.len() - 2].is_expired(), "{rest:?}");
+    assert_eq!(stream.read_to_end().await, [Event::End]);
     world.wait_for_sync(&maps).await;
     let list = world.client.get(&Selection::all(&maps).path("resourceVersion=0")).await.assert_mirrored();
     assert!(maps.items(&list).1.iter().any(|version| version.rv == written));

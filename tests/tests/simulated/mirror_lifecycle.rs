@@ -10,6 +10,7 @@ use weir_proxy::mirror::registry::MirrorState;
 use weir_shard_node::internal::Preload;
 use weir_sim::{Node, Op, RequestFilter, StoreKey};
 
+use crate::authorization::until;
 use crate::oracle::{Collection, Selection};
 use crate::stream::{Event, WatchStream};
 use crate::world::{Topology, World};
@@ -199,7 +200,8 @@ async fn a_watch_ends_without_an_event_when_the_apiservers_have_lost_the_feeds_r
             instance.unmute(maps.id);
         }
         assert_eq!(watch.read_to_end().await, [Event::End], "{topology:?}");
-        assert!(world.client.watch(&path).await.next().await.is_expired(), "the client has missed a change");
+        // The client has missed a change. It may be told to resume again until the proxy knows the new floor.
+        until(&world.client, &path, |resumed| resumed.text().contains("Expired")).await;
     }
 }
 

@@ -159,7 +159,7 @@ impl Reflector {
         if !error.is_expired() && !error.requires_relist() {
             return Err(error.into());
         }
-        self.has_unreadable_event = error.requires_relist();
+        self.is_relist_unusual |= error.requires_relist();
         let error: &dyn std::error::Error = &error;
         let resource = &self.spec.id.resource;
         info!(%resource, instance = instance.0, %after, error, "cannot resume the watch at this instance");
