@@ -166,3 +166,20 @@ async fn resumed_watches_leave_a_queue_of_slow_reviews_and_invented_tokens_take_
     assert_eq!(watches.iter().filter(|watch| watch.answered_by() == NO_PERMIT).count(), 70);
     world.until("the watches move", || world.interests(&world.collection("configmaps")) == 1).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn resumes_from_a_wrong_history_get_410_behind_slow_reviews() {
+    let world = World::with(808, Settings::use_default_review_wait).await;
+    let maps = world.collection("configmaps");
+    let written = world.create("team-0", "doubted");
+    world.wait_for_sync(&maps).await;
+    world.client.get("/api/v1/secrets").await;
+    let mirror = world.mirror(&maps);
+    mirror.feed().invalidate(weir_core::History::FIRST).await;
+    world.until("the history is dropped", || !mirror.may_resume(written)).await;
+    world.hold_reviews(true);
+    let path = format!("/api/v1/configmaps?watch=1&resourceVersion={written}");
+    for mut watch in join_all((0..150).map(|_| world.client.watch(&path))).await {
+        assert!(watch.next().await.is_expired());
+    }
+}

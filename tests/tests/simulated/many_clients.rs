@@ -42,10 +42,10 @@ async fn concurrent_consistent_lists_share_probes_and_see_their_own_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn reads_that_wait_in_the_review_queue_are_not_passed_through() {
+async fn lists_that_wait_in_the_review_queue_are_not_passed_through() {
     /// The reviews that one client may have in flight.
     const IN_FLIGHT: usize = 64;
-    let world = World::with(96, Settings::use_default_grace).await;
+    let world = World::with(96, Settings::use_default_review_wait).await;
     let maps = world.collection("configmaps");
     world.wait_for_sync(&maps).await;
     // Connect first. Otherwise every caller dials, and the handshakes evict each other.
@@ -53,7 +53,9 @@ async fn reads_that_wait_in_the_review_queue_are_not_passed_through() {
     world.hold_reviews(true);
     let mark = world.mark();
     let path = |caller| {
-        Selection::all(&maps).in_namespace("team-0").named(&format!("m{caller}")).path("resourceVersion=0")
+        Selection::all(&maps)
+            .in_namespace("team-0")
+            .path(&format!("resourceVersion=0&labelSelector=m{caller}"))
     };
     let reads = join_all((0..3 * IN_FLIGHT).map(async |caller| world.client.get(&path(caller)).await));
     let passed = || world.since(mark).iter().filter(|line| line.uri.contains("team-0/configmaps")).count();
