@@ -2,7 +2,7 @@
 //! cost to the client.
 
 use std::hash::{BuildHasher, RandomState};
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock};
 
 use http::HeaderValue;
@@ -47,6 +47,7 @@ pub(super) struct InFlightPermits {
     text_bytes: u64,
     /// Notified when the request starts waiting for memory.
     reserving: Notify,
+    is_reserving: AtomicBool,
     _permits: [LimiterPermit; 2],
 }
 
@@ -179,13 +180,14 @@ impl RequestGuard {
 
     /// Like [`Self::try_reserve`], but waits.
     pub(crate) async fn reserve(&self, bytes: usize) -> Vec<OwnedSemaphorePermit> {
-        if let Some(permits) = self.permits() {
-            permits.reserving.notify_one();
-        }
+        let Some(own) = self.permits() else { return Vec::new() };
+        own.is_reserving.store(true, Ordering::Relaxed);
+        own.reserving.notify_one();
         let mut permits = Vec::new();
         for limit in self.buffer_limits() {
             permits.extend(limit.reserve(bytes as u64).await);
         }
+        own.is_reserving.store(false, Ordering::Relaxed);
         permits
     }
 
@@ -195,6 +197,11 @@ impl RequestGuard {
             Some(permits) => permits.reserving.notified().await,
             None => std::future::pending().await,
         }
+    }
+
+    /// Whether [`Self::reserve`] is still waiting.
+    pub(crate) fn is_reserving(&self) -> bool {
+        self.permits().is_some_and(|permits| permits.is_reserving.load(Ordering::Relaxed))
     }
 
     fn buffer_limits(&self) -> impl Iterator<Item = &InFlight> {
@@ -231,6 +238,7 @@ impl InFlightPermits {
             text_bytes,
             _permits,
             reserving: Notify::new(),
+            is_reserving: AtomicBool::new(false),
         })
     }
 

@@ -84,11 +84,7 @@ impl Proxy {
 
 impl RequestContext<'_> {
     /// Takes the permits of a read. Initial events, and a list that is not known to be large, wait for theirs.
-    pub(super) async fn admit(
-        self,
-        limiter: &FallbackLimiter,
-        size: ListSize,
-    ) -> Result<FallbackPermit, Rejection> {
+    async fn admit(self, limiter: &FallbackLimiter, size: ListSize) -> Result<FallbackPermit, Rejection> {
         if self.request.is_watch() {
             return self.queue_watch(limiter, limiter.watch(self.guard.client())?).await;
         }

@@ -90,6 +90,6 @@ impl RequestContext<'_> {
                 list
             }
         };
-        Ok(if self.request.is_watch() { limiter.watch(client)?.with_initial_events(list) } else { list })
+        self.with_watch_permit(limiter, list)
     }
 }
