@@ -154,10 +154,7 @@ impl<'a> RetryingRequest<'a> {
         loop {
             let mut connection = self.check_out(instance, stale).await.map_err(AttemptError::Unreachable)?;
             let request = self.build_request(instance, &connection.transport)?;
-            if let Some(read) = &self.must_be_filtered {
-                let check = self.upstream.require_filter(instance, &mut connection, read, &self.headers);
-                Box::pin(check).await.map_err(AttemptError::Final)?;
-            }
+            self.require_filter(instance, &mut connection).await?;
             let error = match self.await_response(instance, &mut connection.transport, request).await {
                 Ok(response) => {
                     instance.endpoint.record_response(&response);
@@ -191,6 +188,21 @@ impl<'a> RetryingRequest<'a> {
             if stale == MAX_STALE_CONNECTIONS {
                 return Err(AttemptError::Unreachable(error));
             }
+        }
+    }
+
+    async fn require_filter(
+        &self,
+        instance: &Instance,
+        connection: &mut PooledConnection,
+    ) -> Result<(), AttemptError> {
+        let Some(read) = &self.must_be_filtered else { return Ok(()) };
+        match Box::pin(self.upstream.require_filter(instance, connection, read, &self.headers)).await {
+            Err(error @ ForwardError::Broken(_)) => {
+                connection.evict();
+                Err(AttemptError::Ambiguous(error))
+            }
+            checked => checked.map_err(AttemptError::Final),
         }
     }
 

@@ -68,12 +68,15 @@ impl Upstream {
             }
         };
         match timeout(TIMEOUT, known.get_or_try_init(|| check)).await {
-            Ok(Ok(true)) => Ok(()),
-            result => {
-                debug!(?result, "a sharded read is not sent on this connection");
-                Err(ForwardError::Answer(SelectorIgnored.into()))
-            }
+            Ok(Ok(true)) => return Ok(()),
+            Ok(Err(error)) => match error.downcast::<ForwardError>() {
+                // The read itself would have met this broken connection.
+                Ok(error) => return Err(*error),
+                Err(error) => debug!(%error, "cannot check a connection for a sharded read"),
+            },
+            Ok(Ok(false)) | Err(_) => {}
         }
+        Err(ForwardError::Answer(SelectorIgnored.into()))
     }
 
     /// A list of custom resources never has `shardInfo`. Their server shows the feature by rejecting a malformed
