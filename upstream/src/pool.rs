@@ -16,7 +16,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use weir_daemon::limiter::{ConcurrencyLimiter, ConcurrencyLimits, LimiterPermit};
 
 use self::connections::{ConnectionSet, SharedHttp2};
-use self::sub_pool::{PER_CLIENT_DIVISOR, Reserved, SubPool};
+use self::sub_pool::{Aged, PER_CLIENT_DIVISOR, Reserved, SubPool};
 pub(crate) use self::{
     class::TrafficClass,
     credential_state::{CredentialCache, CredentialState},
@@ -77,6 +77,9 @@ struct ClassPools {
 pub(crate) enum Checkout {
     /// A pooled connection with a free slot, or else a new one.
     Reuse,
+    /// Like `Reuse`, but fails if an aged connection cannot be replaced. Its host may have vanished, and a write on it
+    /// could not be repeated at another instance.
+    ReuseYoung,
     /// A new connection that joins the pool, for a request that has found pooled ones to be stale.
     New,
     /// A new connection that is never shared, so no other request can cause it to be closed.
@@ -152,7 +155,8 @@ impl Pool {
         let fingerprint = endpoint.credentials.fingerprint(identity);
         lock(&pool.connections).require(fingerprint);
         let reserved = match checkout {
-            Checkout::Reuse => pool.reuse_or_open(endpoint).await?,
+            Checkout::Reuse => pool.reuse_or_open(endpoint, Aged::Use).await?,
+            Checkout::ReuseYoung => pool.reuse_or_open(endpoint, Aged::Avoid).await?,
             Checkout::New => pool.open(endpoint).await?,
             Checkout::Dedicated => {
                 let transport = pool.connect(endpoint).await?;

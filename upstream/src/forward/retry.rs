@@ -56,6 +56,8 @@ pub(super) struct RetryingRequest<'a> {
     policy: RetryPolicy,
     class: TrafficClass,
     is_retried: bool,
+    /// Whether an instance that seems to work has yet to be tried.
+    has_alternative: bool,
     refusals: usize,
     /// The generation of weir's credentials at the start. `None` once they have been renewed for this request.
     generation: Option<u64>,
@@ -100,6 +102,7 @@ impl<'a> RetryingRequest<'a> {
             policy,
             class,
             is_retried: false,
+            has_alternative: false,
             refusals: 0,
             generation: Some(upstream.credentials().generation()),
             upstream,
@@ -121,6 +124,7 @@ impl<'a> RetryingRequest<'a> {
             if skipped.contains(&(index % instances.len())) {
                 continue;
             }
+            self.has_alternative = instances.iter().skip(index + 1).any(|other| !other.is_suspect());
             match self.try_instance(instance).await {
                 Ok(response) => return Ok(response),
                 Err(AttemptError::Unreachable(error)) => {
@@ -264,7 +268,7 @@ impl<'a> RetryingRequest<'a> {
         let checkout = if self.refusals >= MAX_SHARED_REFUSALS || !self.is_replayable {
             Checkout::Dedicated
         } else if stale + 1 < MAX_STALE_CONNECTIONS && self.generation.is_some() {
-            Checkout::Reuse
+            if self.has_alternative { Checkout::ReuseYoung } else { Checkout::Reuse }
         } else {
             Checkout::New
         };

@@ -53,6 +53,13 @@ pub(super) struct SubPool {
     pub(super) limiter: ConcurrencyLimiter,
 }
 
+/// The treatment of an aged connection whose replacement has not opened.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Aged {
+    Use,
+    Avoid,
+}
+
 /// A connection with a slot reserved for one request.
 pub(super) enum Reserved {
     Http2(Arc<SharedHttp2>),
@@ -96,13 +103,21 @@ impl SubPool {
         })
     }
 
-    pub(super) async fn reuse_or_open(&self, endpoint: &Arc<Endpoint>) -> Result<Reserved, ConnectError> {
+    pub(super) async fn reuse_or_open(
+        &self,
+        endpoint: &Arc<Endpoint>,
+        aged: Aged,
+    ) -> Result<Reserved, ConnectError> {
         if let Some(reserved) = self.reserve() {
             return Ok(reserved);
         }
         if lock(&self.connections).has_aged() {
             Box::pin(self.replace_aged(endpoint)).await;
-            if let Some(shared) = lock(&self.connections).reserve_aged() {
+            let mut connections = lock(&self.connections);
+            if aged == Aged::Avoid && connections.has_aged() {
+                return Err(ConnectError::JustFailed { instance: endpoint.name().to_owned() });
+            }
+            if let Some(shared) = connections.reserve_aged() {
                 return Ok(Reserved::Http2(shared));
             }
         }

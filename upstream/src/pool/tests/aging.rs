@@ -26,8 +26,11 @@ async fn an_aged_connection_serves_while_new_ones_are_refused_or_dropped() {
         while !instance.endpoint.has_failed_to_connect() {
             assert_eq!(connection_of_a_write(&upstream).await, old, "{admission:?}");
         }
-        let reserved = instance.client_pool.accepted.writes.reuse_or_open(&instance.endpoint).now_or_never();
-        assert!(matches!(reserved, Some(Ok(_))), "no request waits while attempts fail");
+        let reserve = |aged| {
+            instance.client_pool.accepted.writes.reuse_or_open(&instance.endpoint, aged).now_or_never()
+        };
+        assert!(matches!(reserve(Aged::Avoid), Some(Err(_))), "another instance comes first");
+        assert!(matches!(reserve(Aged::Use), Some(Ok(_))), "no request waits while attempts fail");
 
         server.admission.send_replace(Admission::Serve);
         let replaced = async {
