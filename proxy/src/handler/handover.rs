@@ -6,6 +6,7 @@
 mod initial;
 mod position;
 
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -158,11 +159,10 @@ impl Handover {
 
     /// Builds the response body. `list_permit` is for its initial events.
     pub(super) fn body(
-        mut self,
+        self,
         upstream: UpstreamWatch<PassedBody>,
         list_permit: Option<FallbackPermit>,
     ) -> ProxyBody {
-        let standing = self.grant.take();
         let is_marked = self.options.allow_watch_bookmarks && self.request.query.has("sendInitialEvents");
         let list_permit = list_permit.map(|permit| InitialEventsPermit::new(permit, &self.lifecycle));
         let relay = Box::new(Relay {
@@ -185,7 +185,6 @@ impl Handover {
             }))
         });
         ProxyBody::stream(parts.try_flatten())
-            .with_guards(|| BodyGuards { standing, ..BodyGuards::default() })
     }
 
     /// Whether a mirror may serve the caller. A watch without a grant gets one once weir knows that it is allowed.
@@ -259,15 +258,19 @@ impl Handover {
 }
 
 impl Relay {
-    /// `None` once upstream or a drain has ended the watch.
+    /// `None` once upstream, a drain or a revocation has ended the watch.
     async fn next(&mut self) -> Result<Option<Step>, BoxError> {
         if let Some(permit) = &mut self.initial_events {
             permit.on_polled(Instant::now());
         }
         loop {
+            let grant = self.handover.grant.as_mut();
+            let revoked =
+                OptionFuture::from(grant.map(|grant| poll_fn(|context| grant.poll_revoked(context))));
             let quiet_at = self.initial_events.as_ref().and_then(|permit| permit.quiet_at);
             tokio::select! {
                 biased;
+                Some(()) = revoked, if self.position.is_between_events() => return Ok(None),
                 () = sleep_until(self.next_attempt) => {}
                 data = self.upstream.next() => return Ok(data?.map(|data| self.relay(&data))),
                 Some(()) = OptionFuture::from(quiet_at.map(sleep_until)) => {

@@ -69,6 +69,11 @@ impl Position {
         revision.filter(|revision| !revision.is_zero())
     }
 
+    /// Whether the client has only whole events.
+    pub(super) fn is_between_events(&self) -> bool {
+        self.rest.is_none()
+    }
+
     /// Takes bytes from upstream, and returns those to send to the client.
     pub(super) fn advance(&mut self, data: &[u8]) -> Bytes {
         let (piece, data) = data.split_at(self.take_rest(data));
