@@ -30,11 +30,6 @@ pub(crate) fn round_down(deadline: Instant) -> Instant {
     if is_distant(deadline) { bucket(deadline) } else { deadline }
 }
 
-/// Rounds a distant deadline up to a bucket.
-pub(crate) fn round_up(deadline: Instant) -> Instant {
-    if is_distant(deadline) { bucket(deadline + BUCKET) } else { deadline }
-}
-
 fn is_distant(deadline: Instant) -> bool {
     deadline > Instant::now() + MIN_ROUNDED_WAIT
 }
@@ -49,8 +44,8 @@ mod tests {
         tokio::time::sleep_until(*ORIGIN).await;
         let start = bucket(Instant::now());
         let soon = start + Duration::from_millis(9_300);
-        assert_eq!((round_down(soon), round_up(soon)), (soon, soon));
+        assert_eq!(round_down(soon), soon);
         let late = start + Duration::from_millis(15_300);
-        assert_eq!((round_down(late), round_up(late)), (start + 15 * BUCKET, start + 16 * BUCKET));
+        assert_eq!(round_down(late), start + 15 * BUCKET);
     }
 }

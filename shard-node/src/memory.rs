@@ -107,6 +107,7 @@ const RECLAIM_STEPS: [ReclaimStep; 8] = [
 #[derive(Debug)]
 pub struct MemoryLimiter<H> {
     limit: usize,
+    ceiling: usize,
     /// Measures the whole process.
     in_use: fn() -> usize,
     holder: Arc<H>,
@@ -136,7 +137,16 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
         metrics: MemoryMetrics,
     ) -> Self {
         metrics.limit.set(i64::try_from(limit).unwrap_or(i64::MAX));
-        Self { limit, in_use: || 0, holder, pressure, metrics, ranking: AssertUnwindSafe::default(), started }
+        Self {
+            limit,
+            ceiling: usize::MAX,
+            in_use: || 0,
+            holder,
+            pressure,
+            metrics,
+            ranking: AssertUnwindSafe::default(),
+            started,
+        }
     }
 
     /// Checks the limit every `check_interval`, and more often while a list is loading. Runs until dropped.

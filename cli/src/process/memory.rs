@@ -15,6 +15,13 @@ use crate::report::status::Memory;
 /// Percentage of the cgroup limit available to mirrors.
 pub(crate) const CGROUP_PERCENT: u64 = 80;
 
+/// Percentage of the container for the heap and the sockets. The rest is for code, for pages that the allocator
+/// retains, and for the growth between two checks.
+const CEILING_PERCENT: u64 = 85;
+
+/// The least size that is assumed of an unknown container. A process needs some memory however small its mirrors must be.
+const MIN_CONTAINER_BYTES: u64 = 160 << 20;
+
 /// The memory limit of this process: `--memory-limit`, or else a percentage of the cgroup's limit.
 pub(crate) fn effective_limit(flag: Option<u64>) -> Option<u64> {
     limit(flag, limits::memory())
@@ -23,6 +30,12 @@ pub(crate) fn effective_limit(flag: Option<u64>) -> Option<u64> {
 /// The given limit, or else `CGROUP_PERCENT` percent of the cgroup's.
 fn limit(flag: Option<u64>, cgroup: Option<u64>) -> Option<u64> {
     flag.or_else(|| cgroup.map(|bytes| bytes / 100 * CGROUP_PERCENT))
+}
+
+/// The ceiling of the whole process. The container counts as at least the one in which `limit` is the default.
+fn ceiling(limit: u64, cgroup: Option<u64>) -> u64 {
+    let one_percent = (limit / CGROUP_PERCENT).max(cgroup.unwrap_or(MIN_CONTAINER_BYTES) / 100);
+    one_percent.saturating_mul(CEILING_PERCENT)
 }
 
 /// The bytes of the heap and of the container's sockets, as far as they are known.
@@ -68,10 +81,11 @@ pub(crate) fn enforce_limit<H: MemoryHolder + Send + Sync + 'static>(
             }
         });
     }
+    let ceiling = usize::try_from(ceiling(limit, limits::memory())).unwrap_or(usize::MAX);
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-    tracing::info!(limit, "memory limit");
+    tracing::info!(limit, ceiling, "memory limit");
     let limiter = MemoryLimiter::for_holder(limit, holder, started, memory_pressure.clone(), metrics);
-    let limiter = weir_shard_node::internal::with_ceiling(limiter, bytes_in_use);
+    let limiter = weir_shard_node::internal::with_ceiling(limiter, ceiling, bytes_in_use);
     let stop = process.lifecycle.token().clone();
     process.lifecycle.spawn_critical("memory limit", async move {
         // The lifecycle distinguishes cancellation from an unexpected exit.
@@ -99,5 +113,11 @@ mod tests {
         std::fs::write(cgroup.join("memory.max"), "max\n").unwrap();
         assert_eq!(socket_bytes(&cgroup), Some(4_096));
         std::fs::remove_dir_all(cgroup).unwrap();
+    }
+
+    #[test]
+    fn a_low_limit_does_not_lower_the_ceiling_of_a_container() {
+        assert_eq!([800, 80].map(|limit| ceiling(limit, Some(1_000))), [850, 850]);
+        assert_eq!(ceiling(800 << 20, None), 850 << 20);
     }
 }

@@ -8,7 +8,7 @@
 //! response may stall for more than [`SHORTAGE_TIMEOUT`].
 //!
 //! hyper polls a body only when the client has made room, so a timer inside the body would never fire. The
-//! connection checks its responses from outside instead. A response with no data available is never aborted,
+//! connection checks its responses from outside instead. A response with no data available is aborted only in a shortage,
 //! because another response may be what blocks the connection.
 
 use std::future::poll_fn;
@@ -33,13 +33,13 @@ use weir_daemon::memory_pressure::MemoryPressure;
 use weir_upstream::BoxError;
 
 use super::idle::{ConnectionActivity, InFlightGuard};
-use crate::buckets::round_up;
+use crate::buckets::{BUCKET, bucket};
 use crate::response::body::{LongRunning, NextFrame, ProxyBody, Segments};
 
 /// How long a response may stall while the process is short of memory. Each holds its last chunk, and fills a socket.
 const SHORTAGE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The least number of checks per timeout period. Each is up to a second late, to share a wake-up.
+/// The least number of checks per timeout period. They come each second, in a wake-up that all connections share.
 const CHECKS_PER_TIMEOUT: u32 = 4;
 
 /// The responses of a process that may stay unread beyond the timeout: 256 × about 512 KiB = 128 MiB. One address
@@ -189,11 +189,9 @@ impl WriteTimeout {
         let is_needed = || Arc::strong_count(&self.0.needs_checks) > 1;
         loop {
             poll_fn(|_| if is_needed() { Poll::Ready(()) } else { Poll::Pending }).await;
+            let now = Instant::now();
             // A busy connection leaves no budget.
-            unconstrained(sleep_until(round_up(
-                Instant::now() + limit.min(SHORTAGE_TIMEOUT) / CHECKS_PER_TIMEOUT,
-            )))
-            .await;
+            unconstrained(sleep_until(bucket(now + BUCKET).min(now + limit / CHECKS_PER_TIMEOUT))).await;
             let aborted = self.check(limit);
             if aborted > 0 && aborted >= self.0.activity.requests() {
                 return;

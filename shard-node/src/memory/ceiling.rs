@@ -11,21 +11,14 @@ use weir_daemon::internal::set_short_of_memory;
 use super::{MemoryHolder, MemoryLimiter, ReclaimStep, YOUNG_TRIM_AGES};
 use crate::shard::cell::ShardCell;
 
-/// The ceiling exceeds the limit by a sixteenth, which by default makes it 85 % of the container. The rest is for code,
-/// for pages that the allocator retains, and for the growth between two checks.
-const HEADROOM_DIVISOR: usize = 16;
-
-/// The lowest ceiling. A process needs some memory however small its mirrors must be.
-const MIN_CEILING: usize = 128 << 20;
-
-/// Makes a limiter enforce the ceiling. `in_use` returns the bytes of the process's heap and sockets.
-pub fn with_ceiling<H>(limiter: MemoryLimiter<H>, in_use: fn() -> usize) -> MemoryLimiter<H> {
-    MemoryLimiter { in_use, ..limiter }
+/// Makes a limiter enforce a `ceiling` in bytes. `in_use` returns the bytes of the process's heap and sockets.
+pub fn with_ceiling<H>(limiter: MemoryLimiter<H>, ceiling: usize, in_use: fn() -> usize) -> MemoryLimiter<H> {
+    MemoryLimiter { ceiling, in_use, ..limiter }
 }
 
 impl<H: MemoryHolder> MemoryLimiter<H> {
     pub(super) fn enforce_ceiling(&self, cells: &[Arc<ShardCell>]) {
-        let ceiling = self.limit.saturating_add(self.limit / HEADROOM_DIVISOR).max(MIN_CEILING);
+        let ceiling = self.ceiling;
         let measure = || (self.in_use)().saturating_sub(ceiling);
         let mut excess = measure();
         for step in [ReclaimStep::ReadStatements, ReclaimStep::Windows, ReclaimStep::CachedResponses] {

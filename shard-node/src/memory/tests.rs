@@ -295,7 +295,7 @@ async fn memory_that_no_mirror_accounts_for_costs_windows_and_stalled_readers_bu
             pressure.clone(),
             MemoryMetrics::default(),
         );
-        ceiling::with_ceiling(limiter, in_use).check();
+        ceiling::with_ceiling(limiter, 1_700 << 20, in_use).check();
         (events(&mirrors.used), weir_daemon::internal::is_short_of_memory(&pressure))
     };
     assert_eq!(check(|| 1_700 << 20), (4, false));
