@@ -4,8 +4,8 @@
 
 use std::borrow::Cow;
 
-use http::Response;
 use http::request::Parts;
+use http::{HeaderMap, Response};
 use tracing::info;
 use weir_core::query::Query;
 use weir_daemon::telemetry::ACCESS_LOG_TARGET;
@@ -36,12 +36,15 @@ impl LogDetails {
         let query = Query::parse(request.uri.query().unwrap_or_default());
         Self {
             resource_version: cut(query.get("resourceVersion").unwrap_or_default().as_bytes()),
-            ..Self::default()
+            audit_id: audit_id(&request.headers).unwrap_or_default(),
+            cause: None,
         }
     }
 
     pub(super) fn add_response<B>(&mut self, response: &Response<B>) {
-        self.audit_id = response.headers().get("audit-id").map(|id| cut(id.as_bytes())).unwrap_or_default();
+        if let Some(id) = audit_id(response.headers()) {
+            self.audit_id = id;
+        }
         self.cause = response.extensions().get().copied();
     }
 
@@ -69,6 +72,10 @@ impl LogDetails {
             "request"
         );
     }
+}
+
+fn audit_id(headers: &HeaderMap) -> Option<Box<str>> {
+    headers.get("audit-id").map(|id| cut(id.as_bytes()))
 }
 
 /// A text from the client, or `None` if it is empty. Both log formats quote it, but JSON leaves some control
