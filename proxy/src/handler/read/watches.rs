@@ -187,7 +187,12 @@ impl MirrorRead<'_> {
         let list = ListIntent { at: ListAt::Latest(Freshness::Consistent), limit: None };
         let rejection = match self.upstream_list_permit(self.estimate_size(scope, &list).await) {
             Ok(permit) => {
-                match Box::pin(request.start_from_upstream(self.upstream_list(scope), permit)).await? {
+                let started = tokio::select! {
+                    biased;
+                    listed = Box::pin(request.start_from_upstream(self.upstream_list(scope), permit)) => listed?,
+                    proved = Box::pin(self.keep_proving(request, transfer)) => Some(proved),
+                };
+                match started {
                     Some(outcome) => return Ok(outcome),
                     None => None,
                 }
@@ -199,6 +204,18 @@ impl MirrorRead<'_> {
             (_, Some(rejection)) => Err(rejection.into()),
             // Upstream has refused the list, as for a caller who may only watch.
             (_, None) => Ok(WatchOutcome::Pass(PassReason::Freshness)),
+        }
+    }
+
+    /// Starts a watch once a proof succeeds. The list for its initial events can hang at an apiserver that has lost
+    /// etcd, while the feed moves to one that works.
+    async fn keep_proving(&self, request: &WatchRequest<'_>, transfer: Transfer) -> WatchOutcome {
+        loop {
+            sleep(PROOF_TIMEOUT).await;
+            let started = request.start_with(ProofFallback::Nobody, transfer, self.context.guard).await;
+            if let Ok(outcome @ WatchOutcome::Answer(..)) = started {
+                return outcome;
+            }
         }
     }
 
