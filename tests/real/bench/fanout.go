@@ -61,12 +61,12 @@ func (r *rowRun) pacedRound(ctx context.Context, writes int) error {
 	return meterSides(r.live(), whileUnwatched, func() error { return r.writePaced(ctx, writes, newSamples()) })
 }
 
-// sendFromFloor has the floor send as many bytes as one weir process did, to as many sockets and with the same pauses.
+// sendFromFloor has the baseline send as many bytes as one weir process did, to as many sockets and with the same pauses.
 func (r *rowRun) sendFromFloor(ctx context.Context, t *tally, writes int) error {
 	const eventsPerPause = int(weirPause / writeInterval)
 	size := int(r.wireBytesEach(serveSide)) * eventsPerPause
 	if size == 0 {
-		return fmt.Errorf("the floor needs the bytes of the side %q", serveSide)
+		return fmt.Errorf("the baseline needs the bytes of the side %q", serveSide)
 	}
 	ctx, disconnect := context.WithCancel(ctx)
 	defer disconnect()

@@ -49,7 +49,7 @@ func startFloor(ctx context.Context, binary, dir string) (*floorProcess, error) 
 	return &floorProcess{process, commands, greeting.Address, tls.Dialer{Config: &tls.Config{RootCAs: roots}}}, nil
 }
 
-// connect replaces the floor's sockets, and returns their other ends in order. They close when ctx is done.
+// connect replaces the baseline's sockets, and returns their other ends in order. They close when ctx is done.
 func (f *floorProcess) connect(ctx context.Context, count int) ([]net.Conn, error) {
 	if _, err := fmt.Fprintln(f.commands, "accept", count); err != nil {
 		return nil, err

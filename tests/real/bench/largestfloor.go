@@ -1,4 +1,4 @@
-// The floor of the restart in the largest subcommand.
+// The baseline of the restart in the largest subcommand.
 
 package main
 
@@ -33,9 +33,9 @@ func (l *largestRun) reportFloor(ctx context.Context) error {
 		)
 	})
 	if err != nil {
-		return fmt.Errorf("the floor: %w", err)
+		return fmt.Errorf("the baseline: %w", err)
 	}
-	fmt.Fprintf(l.out, "\nThe restart sent %s MB. For as many connections and bytes, the floor takes %.1f s of CPU time.\n",
+	fmt.Fprintf(l.out, "\nThe restart sent %s MB. For as many connections and bytes, the baseline takes %.1f s of CPU time.\n",
 		thousands((sent.nodes+sent.whole)/1e6), used[0].Seconds())
 	return nil
 }

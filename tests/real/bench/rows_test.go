@@ -30,7 +30,7 @@ func TestBoundsCompareEachSideWithItsBase(t *testing.T) {
 	})
 	var out strings.Builder
 	printBounds(&out, []*rowRun{r})
-	const want = "| row | 1.10x floor (≤ 1.15): holds | 2.00x one process (≤ 1.25): missed | 4.00x floor; 5.0x less than the apiserver (≥ 6): missed |\n"
+	const want = "| row | 1.10x baseline (≤ 1.15): holds | 2.00x one process (≤ 1.25): missed | 4.00x baseline; 5.0x less than the apiserver (≥ 6): missed |\n"
 	if !strings.Contains(out.String(), want) {
 		t.Errorf("%s\nlacks %s", &out, want)
 	}

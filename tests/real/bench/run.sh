@@ -11,9 +11,9 @@
 #   BENCH_MANAGER=FILE         a kube-controller-manager; by default the one that `build.sh kube-controller-manager` has built, if any
 # run.sh waits: how long an ordinary client waits, directly and through weir
 #   BENCH_TOPOLOGY=processes   4 shard nodes and a proxy (also VERSUS_TOPOLOGY)
-# run.sh defaults: CPU time and bytes for the requests of client-go, in the apiserver, the floor and each topology of weir
+# run.sh defaults: CPU time and bytes for the requests of client-go, in the apiserver, the baseline and each topology of weir
 #   VERSUS_PODS=5000           pods of about 7 KB
-#   VERSUS_SIDES='floor|one'   selects sides by name; the apiserver is the reference and always runs
+#   VERSUS_SIDES='baseline|one'   selects sides by name; the apiserver is the reference and always runs
 #   VERSUS_BEFORE=FILE         an earlier weir, measured as one process and over shards; printed but not published
 #   VERSUS_PROFILES=DIR        receives each side's top entries from perf
 #   WEIR_FLOOR_BIN=FILE        by default the weir-floor beside WEIR_BIN

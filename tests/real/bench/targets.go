@@ -18,7 +18,7 @@ import (
 // The names of the sides.
 const (
 	apiserverSide    = "apiserver"
-	floorSide        = "floor"
+	floorSide        = "baseline"
 	serveSide        = "one process"
 	replicaSide      = "local replica"
 	shardsSide       = "over shards"
@@ -32,14 +32,16 @@ const loadTimeout = 90 * time.Second
 // target is the server of one side.
 type target struct {
 	server
-	weir  *cluster.Weir // nil for the apiserver and the floor
-	floor *floorProcess // nil unless it is the floor
+	weir  *cluster.Weir // nil for the apiserver and the baseline
+	floor *floorProcess // nil unless it is the baseline
 	// startErr voids the side in every row.
 	startErr error
 }
 
 func (s settings) selects(name string) bool {
-	return s.sides.MatchString(name) && (s.before != "" || name != serveBeforeSide && name != shardsBeforeSide)
+	// The baseline also goes by the name of its program.
+	isSelected := s.sides.MatchString(name) || name == floorSide && s.sides.MatchString("floor")
+	return isSelected && (s.before != "" || name != serveBeforeSide && name != shardsBeforeSide)
 }
 
 // startTargets starts the selected sides, in the order apiserver, weirs, floor. The measured apiserver is a second one,
