@@ -1,55 +1,12 @@
 //! Makes a list of large objects wait for the memory that its buffers take.
 
-use std::time::Duration;
-
-use tokio::time::{sleep, sleep_until};
-use weir_core::Status;
 use weir_core::message::ShardReadError;
 
-use super::verdict::Verdict;
-use super::{Proxy, RequestContext};
-use crate::flow_control::fallback::{FallbackLimiter, FallbackPermit, ListSize};
-use crate::flow_control::{Rejection, RequestGuard};
-use crate::observe::passed::PassCause;
-use crate::passthrough::PassReason;
+use crate::flow_control::RequestGuard;
 use crate::shards::snapshot::Snapshot;
 
-impl Proxy {
-    /// Ends a read's wait for memory, which frozen readers can hold for a minute. After the grace period the read takes
-    /// whichever comes first: the memory or a fallback permit.
-    pub(super) async fn pass_without_memory(&self, context: RequestContext<'_>) -> Result<Verdict, Status> {
-        loop {
-            context.guard.until_reserving().await;
-            let pass = PassReason::Loading.because(PassCause::NoListMemory);
-            let wait = async {
-                let deadline = context.wait_deadline();
-                sleep(self.grace).await;
-                if !self.needs_mirror(context).await
-                    && let Ok(permit) = context.queue_as_large(&self.flow_control.fallback).await
-                {
-                    return Ok(Verdict::admitted(pass, permit));
-                }
-                sleep_until(deadline).await;
-                Err(self.flow_control.fallback.reject_list().into())
-            };
-            let verdict = Box::pin(wait).await;
-            if context.guard.is_reserving() {
-                return verdict;
-            }
-        }
-    }
-}
-
-impl RequestContext<'_> {
-    async fn queue_as_large(self, limiter: &FallbackLimiter) -> Result<FallbackPermit, Rejection> {
-        let is_object = ListSize::guess(self.request) == ListSize::Object;
-        let size = if is_object { ListSize::Object } else { ListSize::Large };
-        self.with_watch_permit(limiter, self.queue_list(limiter, size, Duration::ZERO).await?)
-    }
-}
-
 /// Opens a snapshot, with a reservation if it needs one. It holds no objects while it waits, and
-/// [`Proxy::pass_without_memory`] bounds that wait.
+/// `MirrorRead::pass_without_memory` bounds that wait.
 pub(super) async fn open_reserved<F>(
     guard: &RequestGuard,
     open: impl Fn() -> F,

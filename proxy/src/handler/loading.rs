@@ -101,18 +101,6 @@ impl RequestContext<'_> {
         Ok(watch.with_initial_events(list.await.map_err(|_| limiter.reject_list())?))
     }
 
-    /// Adds a watch's own permit to the `list` permit of its initial events.
-    pub(super) fn with_watch_permit(
-        &self,
-        limiter: &FallbackLimiter,
-        list: FallbackPermit,
-    ) -> Result<FallbackPermit, Rejection> {
-        if !self.request.is_watch() {
-            return Ok(list);
-        }
-        Ok(limiter.watch(self.guard.client())?.with_initial_events(list))
-    }
-
     /// The rest of the client's `timeout`. client-go sends it with a watch too, and gives up after it.
     pub(super) fn time_left(&self) -> Duration {
         let timeout = request_timeout(&self.request.query, Duration::MAX).unwrap_or(Duration::MAX);

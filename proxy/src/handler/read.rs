@@ -2,6 +2,7 @@
 
 mod direct;
 mod lists;
+mod memory;
 mod watches;
 
 use std::sync::Arc;
@@ -81,11 +82,7 @@ impl MirrorRead<'_> {
                 Ok(Verdict::free(PassReason::NotARead))
             }
             Target::Collection { namespace, name, path } => {
-                tokio::select! {
-                    biased;
-                    verdict = self.collection(namespace.as_deref(), name.as_deref(), *path) => verdict,
-                    verdict = self.proxy.pass_without_memory(self.context) => verdict,
-                }
+                self.collection(namespace.as_deref(), name.as_deref(), *path).await
             }
         }
     }
@@ -106,10 +103,17 @@ impl MirrorRead<'_> {
                 "a shard node is too old for controllerUID; upgrade all nodes, or select by object.metadata.uid",
             ));
         }
-        if options.is_watch(path) {
-            self.watch(&scope, &options).await
-        } else {
-            Box::pin(self.list(&scope, &options)).await
+        let read = async {
+            if options.is_watch(path) {
+                self.watch(&scope, &options).await
+            } else {
+                Box::pin(self.list(&scope, &options)).await
+            }
+        };
+        tokio::select! {
+            biased;
+            verdict = read => verdict,
+            verdict = self.pass_without_memory(&scope) => verdict,
         }
     }
 

@@ -90,6 +90,6 @@ impl RequestContext<'_> {
                 list
             }
         };
-        self.with_watch_permit(limiter, list)
+        Ok(if self.request.is_watch() { limiter.watch(client)?.with_initial_events(list) } else { list })
     }
 }

@@ -1,0 +1,53 @@
+//! Ends a read's wait for the memory of large objects, which frozen readers can hold for a minute.
+
+use std::time::Duration;
+
+use tokio::time::{sleep, sleep_until};
+use weir_core::Status;
+use weir_core::options::{Freshness, ListAt, ListIntent};
+
+use super::MirrorRead;
+use crate::flow_control::Rejection;
+use crate::flow_control::fallback::FallbackPermit;
+use crate::freshness::scope::ReadScope;
+use crate::handler::verdict::Verdict;
+use crate::observe::passed::PassCause;
+use crate::passthrough::PassReason;
+
+impl MirrorRead<'_> {
+    /// Resolves if the read gets a fallback permit, or runs out of time, while it waits for memory.
+    pub(super) async fn pass_without_memory(&self, scope: &ReadScope) -> Result<Verdict, Status> {
+        loop {
+            self.context.guard.until_reserving().await;
+            let permit = Box::pin(self.permit_after_grace(scope)).await;
+            if self.context.guard.is_reserving() {
+                return Ok(Verdict::admitted(PassReason::Loading.because(PassCause::NoListMemory), permit?));
+            }
+        }
+    }
+
+    async fn permit_after_grace(&self, scope: &ReadScope) -> Result<FallbackPermit, Rejection> {
+        let deadline = self.context.wait_deadline();
+        sleep(self.proxy.grace).await;
+        if !self.proxy.needs_mirror(self.context).await
+            && let Ok(permit) = self.queue_for_permit(scope).await
+        {
+            return Ok(permit);
+        }
+        sleep_until(deadline).await;
+        Err(self.proxy.flow_control.fallback.reject_list())
+    }
+
+    async fn queue_for_permit(&self, scope: &ReadScope) -> Result<FallbackPermit, Rejection> {
+        let limiter = &self.proxy.flow_control.fallback;
+        if self.context.request.is_watch() {
+            return self.context.queue_watch(limiter, limiter.watch(self.context.guard.client())?).await;
+        }
+        let size =
+            self.estimate_size(scope, &ListIntent { at: ListAt::Latest(Freshness::Any), limit: None }).await;
+        match self.upstream_list_permit(size) {
+            Ok(permit) => Ok(permit),
+            Err(_) => self.context.queue_list(limiter, size, Duration::ZERO).await,
+        }
+    }
+}
