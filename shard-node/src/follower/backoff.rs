@@ -9,11 +9,12 @@ use weir_daemon::members::NodeAddress;
 
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
-/// A feed that is left again within this time keeps its count of departures.
+/// A feed that is left again within this time has a lasting fault.
 const DEPARTURE_MEMORY: Duration = Duration::from_secs(15 * 60);
-/// How many suspensions a node waits before it returns to a feed, by the number of its earlier departures. A return
-/// to a link that is still bad stalls clients again.
-const RETURN_DELAYS: [u32; 4] = [0, 1, 3, 7];
+/// How many suspensions a node stays away from a feed that has lagged, or has hung repeatedly. A slow link looks healthy
+/// once its followers have left. Their return stalls clients again, and drives the node's other mirrors to new feeds.
+const ABSENCE_SUSPENSIONS: u32 = 6;
+
 /// Lag starts at most so many feeds in this period. If they are no better, the cause is not the feed.
 const MAX_NEW_FEEDS: usize = 2;
 const NEW_FEED_PERIOD: Duration = Duration::from_secs(5 * 60);
@@ -30,6 +31,13 @@ impl NewFeedBudget {
         self.0.extend(has_room.then(Instant::now));
         has_room
     }
+
+    /// Counts the feed that replaces a hanging one. That is never refused, and always leaves room for one more.
+    pub(super) fn count_forced(&mut self) {
+        if self.0.iter().all(|started| started.elapsed() >= NEW_FEED_PERIOD) {
+            self.take();
+        }
+    }
 }
 
 /// The backoff state of each node's feed.
@@ -41,8 +49,8 @@ struct FeedBackoff {
     delays: Backoff,
     not_before: Option<Instant>,
     suspended_until: Option<Instant>,
-    /// When the feed was last left for a fault, and how often before that.
-    departure: Option<(Instant, usize)>,
+    /// When the feed was last left for a fault, and whether that fault seems to last.
+    departure: Option<(Instant, bool)>,
 }
 
 impl Default for FeedBackoff {
@@ -85,18 +93,18 @@ impl FeedBackoffs {
     }
 
     /// Records that a feed was left because it hung or lagged.
-    pub(super) fn on_departure(&mut self, address: &NodeAddress) {
+    pub(super) fn on_departure(&mut self, address: &NodeAddress, has_lagged: bool) {
         let feed = self.0.entry(address.clone()).or_default();
         let recent = feed.departure.filter(|(at, _)| at.elapsed() < DEPARTURE_MEMORY);
-        let earlier = recent.map_or(0, |(_, earlier)| (earlier + 1).min(RETURN_DELAYS.len() - 1));
-        feed.departure = Some((Instant::now(), earlier));
+        feed.departure = Some((Instant::now(), has_lagged || recent.is_some()));
     }
 
     /// Whether the node may leave a feed that works for this one.
     pub(super) fn may_return(&self, address: &NodeAddress, suspension: Duration) -> bool {
         let departure = self.0.get(address).and_then(|feed| feed.departure);
-        departure
-            .is_none_or(|(at, earlier)| at.elapsed() >= suspension.saturating_mul(RETURN_DELAYS[earlier]))
+        departure.is_none_or(|(at, is_lasting)| {
+            !is_lasting || at.elapsed() >= suspension.saturating_mul(ABSENCE_SUSPENSIONS)
+        })
     }
 
     /// Ranks a feed as usual again.
@@ -122,7 +130,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_lasting_fault_starts_two_feeds_in_five_minutes_and_is_returned_to_ever_later() {
+    async fn a_lasting_fault_starts_two_feeds_in_five_minutes_and_is_returned_to_rarely() {
         let address: NodeAddress = "127.0.0.1:1".parse().unwrap();
         let minute = Duration::from_secs(60);
         let mut backoffs = FeedBackoffs::default();
@@ -133,15 +141,21 @@ mod tests {
             starts.extend(budget.take().then_some(at));
             if backoffs.may_return(&address, minute) {
                 returns.push(at);
-                backoffs.on_departure(&address);
+                backoffs.on_departure(&address, false);
             }
             tokio::time::advance(minute).await;
         }
         assert_eq!(starts, [0, 1, 5, 6, 10, 11]);
-        assert_eq!(returns, [0, 1, 2, 5, 12]);
+        assert_eq!(returns, [0, 1, 7]);
         tokio::time::advance(DEPARTURE_MEMORY).await;
-        backoffs.on_departure(&address);
+        backoffs.on_departure(&address, false);
         assert!(backoffs.may_return(&address, minute));
+        tokio::time::advance(DEPARTURE_MEMORY).await;
+        backoffs.on_departure(&address, true);
+        assert!(!backoffs.may_return(&address, minute), "one lag is enough");
+        budget.count_forced();
+        budget.count_forced();
+        assert_eq!([budget.take(), budget.take()], [true, false]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -208,12 +208,18 @@ impl FeedFollower {
 
     /// Decides where to go after a fault of the feed at `address`. Returns `None` to stay.
     async fn on_fault(&mut self, fault: FeedFault, address: NodeAddress) -> Option<LeaveReason> {
+        let mut others = self.nodes.feed_order(&self.mirror);
         if fault == FeedFault::Hanging {
             warn!(resource = %self.mirror, feed = %address, "feed's node is not responding; failing over");
-            self.backoffs.on_departure(&address);
+            self.backoffs.on_departure(&address, false);
+            self.new_feeds.count_forced();
+            // Two feeds of a quiet resource overtake each other with every proof. Having left one is no reason to start a third.
+            if let Some(next) = others.iter().skip_while(|other| **other != address).nth(1) {
+                self.backoffs.end_suspension(next);
+            }
             return Some(LeaveReason::Fault { first: None });
         }
-        let mut others = self.nodes.feed_order(&self.mirror);
+
         // A node that is slow itself finds every feed ahead, and would alternate between two.
         others.retain(|other| {
             *other != address && (fault == FeedFault::Silent || !self.backoffs.is_suspended(other))
@@ -230,7 +236,7 @@ impl FeedFollower {
         }
         warn!(resource = %self.mirror, feed = %address, ?fault, "feed lags behind other nodes; failing over");
         self.backoffs.suspend(&address, self.timeouts.suspended);
-        self.backoffs.on_departure(&address);
+        self.backoffs.on_departure(&address, true);
         Some(LeaveReason::Fault { first: ahead })
     }
 
