@@ -23,11 +23,12 @@ pub const SNAPSHOT_BATCH_BYTES: usize = 112 << 10;
 /// HTTP/2 `max_frame_size` of a `Snapshots` client. An object is copied only if it spans two frames.
 pub const SNAPSHOT_FRAME_BYTES: u32 = 128 << 10;
 
-/// The flow-control window of a `Snapshots` stream, and so the most unread bytes of a stalled list.
+/// The flow-control window of a `Snapshots` stream, and so the most unread bytes of a stalled list. The first few
+/// streams to a node have [`STREAM_WINDOW_BYTES`] instead.
 pub const SNAPSHOT_WINDOW_BYTES: u32 = 512 << 10;
 
 /// The most `Snapshots` streams from a proxy to a node. Further lists use `Shard.List`. If all are stalled, they
-/// hold 64 × 512 KiB = 32 MiB.
+/// hold 4 × 2 MiB + 60 × 512 KiB = 38 MiB.
 pub const MAX_SNAPSHOT_STREAMS: usize = 64;
 
 /// The flow-control window of a `Snapshots` connection. It exceeds the sum of its streams' windows, so that

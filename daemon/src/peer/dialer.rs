@@ -28,7 +28,7 @@ use tonic::{
 };
 use weir_proto::limits::{
     CONNECTION_WINDOW_BYTES, MAX_FRAME_BYTES, SNAPSHOT_CONNECTION_WINDOW_BYTES, SNAPSHOT_FRAME_BYTES,
-    SNAPSHOT_WINDOW_BYTES, STREAM_WINDOW_BYTES,
+    STREAM_WINDOW_BYTES,
 };
 
 use super::{PING_INTERVAL, PING_TIMEOUT, PeerTls};
@@ -134,12 +134,13 @@ impl Dialer {
     pub(super) async fn connect_for_snapshots(
         &self,
         address: &str,
+        stream_window_bytes: u32,
         closed: CancellationToken,
     ) -> Result<SendRequest<Bytes>, DialError> {
         let mut builder = h2::client::Builder::new();
         builder
             .max_frame_size(SNAPSHOT_FRAME_BYTES)
-            .initial_window_size(SNAPSHOT_WINDOW_BYTES)
+            .initial_window_size(stream_window_bytes)
             .initial_connection_window_size(SNAPSHOT_CONNECTION_WINDOW_BYTES)
             .max_local_error_reset_streams(None)
             .enable_push(false);

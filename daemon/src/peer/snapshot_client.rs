@@ -1,4 +1,4 @@
-//! The client of `Snapshots.Read`: a pool of streams on a connection of its own.
+//! The client of `Snapshots.Read`: pools of streams, each on a connection of its own.
 //!
 //! A stream serves one list at a time and is then reused, so a small list costs one DATA frame each way. A long
 //! list is paced by its stream's flow-control window. The reading task uses h2 directly, which saves the three
@@ -21,23 +21,31 @@ use weir_core::object::ObjectSchema;
 use weir_proto::ProtocolError;
 use weir_proto::framing::MessageBuffer;
 use weir_proto::internal::{EntriesResponse, encode_entries_request};
-use weir_proto::limits::{MAX_RESPONSE_BYTES, MAX_SNAPSHOT_STREAMS, SNAPSHOT_WINDOW_BYTES};
+use weir_proto::limits::{
+    MAX_RESPONSE_BYTES, MAX_SNAPSHOT_STREAMS, SNAPSHOT_WINDOW_BYTES, STREAM_WINDOW_BYTES,
+};
 use weir_proto::read::{List, ListResponse};
 
 use super::dialer::{DialError, Dialer, ORIGIN};
 use super::snapshot_service::PATH;
 
-/// The window is reopened in steps of this size, because each update wakes the node.
-const WINDOW_STEP_BYTES: usize = SNAPSHOT_WINDOW_BYTES as usize / 2;
+/// The streams that have a window of `STREAM_WINDOW_BYTES`, because a stream carries only one window in a round
+/// trip. If all are stalled, they hold 4 × 2 MiB = 8 MiB.
+const WIDE_STREAMS: usize = 4;
 
-/// Reads lists from one node. It dials on first use and never reconnects. Clones share the connection.
+/// Reads lists from one node. It dials on first use and never reconnects. Clones share the connections.
 #[derive(Clone, Debug)]
-pub struct SnapshotClient(Arc<Pool>);
+pub struct SnapshotClient {
+    /// In order of preference. HTTP/2 gives all streams of a connection the same window.
+    pools: [Arc<Pool>; 2],
+    closed: CancellationToken,
+}
 
 #[derive(Debug)]
 struct Pool {
     dialer: Dialer,
     address: String,
+    window_bytes: u32,
     connection: OnceCell<SendRequest<Bytes>>,
     closed: CancellationToken,
     /// Whether the node has responded `UNIMPLEMENTED`.
@@ -91,26 +99,33 @@ pub enum SnapshotError {
 impl SnapshotClient {
     /// Creates a client for the node at `HOST:PORT`.
     pub fn new(dialer: Dialer, address: &str) -> Self {
-        Self(Arc::new(Pool {
-            dialer,
-            address: address.to_owned(),
-            connection: OnceCell::new(),
-            closed: CancellationToken::new(),
-            is_unsupported: AtomicBool::new(false),
-            permits: Arc::new(Semaphore::new(MAX_SNAPSHOT_STREAMS)),
-            idle: Mutex::default(),
-            schema: ObjectSchema::identity(),
-        }))
+        let closed = CancellationToken::new();
+        let pool = |dialer, streams, window_bytes| {
+            Arc::new(Pool {
+                dialer,
+                address: address.to_owned(),
+                window_bytes,
+                connection: OnceCell::new(),
+                closed: closed.clone(),
+                is_unsupported: AtomicBool::new(false),
+                permits: Arc::new(Semaphore::new(streams)),
+                idle: Mutex::default(),
+                schema: ObjectSchema::identity(),
+            })
+        };
+        let wide = pool(dialer.clone(), WIDE_STREAMS, STREAM_WINDOW_BYTES);
+        let narrow = pool(dialer, MAX_SNAPSHOT_STREAMS - WIDE_STREAMS, SNAPSHOT_WINDOW_BYTES);
+        Self { pools: [wide, narrow], closed }
     }
 
-    /// Closes the connection, even if lists are still being read.
+    /// Closes the connections, even if lists are still being read.
     pub fn close(&self) {
-        self.0.closed.cancel();
+        self.closed.cancel();
     }
 
-    /// Whether the connection was closed or lost. Only a new client can read from the node then.
+    /// Whether a connection was closed or lost. Only a new client can read from the node then.
     pub fn is_closed(&self) -> bool {
-        self.0.closed.is_cancelled()
+        self.closed.is_cancelled()
     }
 
     /// Requests a list. `None` if the node lacks the service or all streams are in use; the caller then uses
@@ -121,19 +136,13 @@ impl SnapshotClient {
 
     async fn request(&self, list: &List, max_entries: usize) -> Result<Option<ListStream>, SnapshotError> {
         let request = encode_entries_request(list, max_entries);
-        let idle = self.0.idle.lock().pop();
-        let stream = match idle {
-            Some(mut stream) => {
-                stream.requests.send_data(request, false)?;
-                Some(stream)
+        for pool in &self.pools {
+            let stream = pool.send(&request).await?;
+            if stream.is_some() {
+                return Ok(Some(ListStream { pool: pool.clone(), stream, remaining: list.max_objects }));
             }
-            None => Box::pin(self.0.open(request)).await?,
-        };
-        Ok(stream.map(|stream| ListStream {
-            pool: self.0.clone(),
-            stream: Some(stream),
-            remaining: list.max_objects,
-        }))
+        }
+        Ok(None)
     }
 }
 
@@ -148,13 +157,22 @@ pub async fn request_entries(
 }
 
 impl Pool {
+    /// Sends a request on an idle stream or a new one. `None` if there is neither.
+    async fn send(&self, request: &Bytes) -> Result<Option<Stream>, SnapshotError> {
+        let idle = self.idle.lock().pop();
+        let Some(mut stream) = idle else { return Box::pin(self.open(request.clone())).await };
+        stream.requests.send_data(request.clone(), false)?;
+        Ok(Some(stream))
+    }
+
     /// Opens a stream and sends its first request.
     async fn open(&self, request: Bytes) -> Result<Option<Stream>, SnapshotError> {
         if self.is_unsupported.load(Ordering::Relaxed) {
             return Ok(None);
         }
         let Ok(permit) = self.permits.clone().try_acquire_owned() else { return Ok(None) };
-        let dial = || self.dialer.connect_for_snapshots(&self.address, self.closed.clone());
+        let dial =
+            || self.dialer.connect_for_snapshots(&self.address, self.window_bytes, self.closed.clone());
         let connection = self.connection.get_or_try_init(dial).await?.clone();
         let sent = connection.ready().await.and_then(|mut connection| connection.send_request(head(), false));
         // A connection that cannot open streams never will again.
@@ -200,7 +218,7 @@ impl ListStream {
 /// Like [`ListStream::message`], but accepts entries.
 pub async fn next_entries(list: &mut ListStream) -> Result<Option<EntriesResponse>, SnapshotError> {
     let Some(stream) = &mut list.stream else { return Ok(None) };
-    let response = stream.message(&list.pool.schema).await?;
+    let response = stream.message(&list.pool).await?;
     let is_last = match &response {
         EntriesResponse::Entries(_) | EntriesResponse::List(ListResponse::Unanswered(_)) => true,
         EntriesResponse::List(ListResponse::Chunk(chunk)) => {
@@ -216,9 +234,9 @@ pub async fn next_entries(list: &mut ListStream) -> Result<Option<EntriesRespons
 }
 
 impl Stream {
-    async fn message(&mut self, schema: &ObjectSchema) -> Result<EntriesResponse, SnapshotError> {
+    async fn message(&mut self, pool: &Pool) -> Result<EntriesResponse, SnapshotError> {
         loop {
-            if let Some(message) = EntriesResponse::pop(&mut self.buffer, schema)? {
+            if let Some(message) = EntriesResponse::pop(&mut self.buffer, &pool.schema)? {
                 return Ok(message);
             }
             let Some(data) = self.responses.data().await.transpose()? else {
@@ -228,7 +246,8 @@ impl Stream {
             };
             self.unreleased += data.len();
             self.buffer.push(data);
-            if self.unreleased >= WINDOW_STEP_BYTES {
+            // The window is reopened by halves, because each update wakes the node.
+            if self.unreleased >= pool.window_bytes as usize / 2 {
                 self.responses.flow_control().release_capacity(std::mem::take(&mut self.unreleased))?;
             }
         }

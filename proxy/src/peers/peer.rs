@@ -1,4 +1,4 @@
-//! The client of one remote shard node: a session for live events, a connection for bulk calls and one for
+//! The client of one remote shard node: a session for live events, a connection for bulk calls and two for
 //! lists, so that a long list delays neither events nor proofs.
 //!
 //! Losing the session means losing the node: all its mirrors and in-flight requests fail over to other

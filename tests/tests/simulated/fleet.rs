@@ -265,9 +265,9 @@ impl Fleet {
         }
     }
 
-    /// The number of connections that the proxy opens lazily and keeps: two per node, each with a task.
+    /// The number of connections that the proxy opens lazily and keeps: three per node, each with a task.
     pub(crate) fn kept_connections(&self) -> usize {
-        2 * self.nodes.len()
+        3 * self.nodes.len()
     }
 
     /// Asserts that no task of a running node has panicked or exited unexpectedly.

@@ -22,7 +22,7 @@ use crate::testing::{Pod, rv};
 const TIMEOUT: Duration = Duration::from_secs(120);
 const PODS: usize = 600;
 
-/// A node with 3 MB of pods, which is several times a stream's window and send buffer.
+/// A node with 3 MB of pods, which is more than any stream's window and send buffer.
 fn node() -> (TestNode, TestMirror) {
     let pod = |number: usize| Pod { padding: 5_000, ..Pod::new("ns", &format!("pod-{number:05}"), "u") };
     TestNode::with_pods((0..PODS).map(|number| pod(number).object(9)).collect())
@@ -101,6 +101,26 @@ async fn ds05_a_stalled_list_is_not_read_ahead_and_ends_with_an_error_at_shutdow
     node.lifecycle.stop(StopCause::Asked);
     let ended = count(stalled).await;
     assert!(matches!(ended, Err(SnapshotError::Ended(Code::Unavailable))), "{ended:?}");
+}
+
+#[tokio::test]
+async fn only_the_first_four_lists_get_over_a_megabyte_in_one_round_trip() {
+    let (node, _pods) = node();
+    let client = SnapshotClient::new(dialer(), &serve(&node));
+    let mut unread = Vec::new();
+    for _ in 0..3 {
+        unread.push(request(&client, 10, PODS / 2).await.unwrap());
+    }
+    // Once a list of twice the size has arrived, the node has filled the windows on its connection.
+    assert_eq!(count(request(&client, 10, usize::MAX).await.unwrap()).await.unwrap(), PODS);
+    let _fourth = request(&client, 10, usize::MAX).await.unwrap();
+    let fifth = request(&client, 10, PODS / 2).await.unwrap();
+    assert_eq!(count(request(&client, 10, usize::MAX).await.unwrap()).await.unwrap(), PODS);
+    node.lifecycle.stop(StopCause::Asked);
+    for list in unread {
+        assert_eq!(count(list).await.unwrap(), PODS / 2);
+    }
+    assert!(count(fifth).await.is_err());
 }
 
 #[tokio::test]
