@@ -33,7 +33,7 @@ use crate::{
     identity::ClientIdentity,
     instance::Instance,
     metrics::Purpose,
-    pool::{Checkout, CredentialCache, CredentialState, PoolKey, PooledConnection, TrafficClass},
+    pool::{Checkout, CredentialCache, CredentialState, Pool, PoolKey, PooledConnection, TrafficClass},
     request::{RequestBody, path_of},
     upstream::{Affinity, Upstream},
 };
@@ -165,18 +165,21 @@ impl PooledConnection {
 }
 
 impl PoolKind {
+    fn of(self, instance: &Instance) -> &Pool {
+        match self {
+            Self::Client => &instance.client_pool,
+            Self::FrontProxy => &instance.front_proxy_pool,
+            Self::Own => &instance.own_pool,
+        }
+    }
+
     async fn check_out(
         self,
         instance: &Instance,
         key: PoolKey,
         checkout: Checkout,
     ) -> Result<PooledConnection, ConnectError> {
-        let pool = match self {
-            Self::Client => &instance.client_pool,
-            Self::FrontProxy => &instance.front_proxy_pool,
-            Self::Own => &instance.own_pool,
-        };
-        pool.check_out(&instance.endpoint, key, checkout).await.inspect_err(|error| {
+        self.of(instance).check_out(&instance.endpoint, key, checkout).await.inspect_err(|error| {
             let error = error as &dyn std::error::Error;
             debug!(instance = instance.name(), error, "instance cannot be reached");
         })

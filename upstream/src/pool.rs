@@ -16,7 +16,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use weir_daemon::limiter::{ConcurrencyLimiter, ConcurrencyLimits, LimiterPermit};
 
 use self::connections::{ConnectionSet, SharedHttp2};
-use self::sub_pool::{Aged, PER_CLIENT_DIVISOR, Reserved, SubPool};
+use self::sub_pool::{PER_CLIENT_DIVISOR, Reserved, SubPool, WithoutNew};
 pub(crate) use self::{
     class::TrafficClass,
     credential_state::{CredentialCache, CredentialState},
@@ -77,8 +77,7 @@ struct ClassPools {
 pub(crate) enum Checkout {
     /// A pooled connection with a free slot, or else a new one.
     Reuse,
-    /// Like `Reuse`, but fails if an aged connection cannot be replaced. Its host may have vanished, and a write on it
-    /// could not be repeated at another instance.
+    /// Like `Reuse`, but takes no aged connection, and fails unless a new one opens soon.
     ReuseYoung,
     /// A new connection that joins the pool, for a request that has found pooled ones to be stale.
     New,
@@ -146,17 +145,16 @@ impl Pool {
         key: PoolKey,
         checkout: Checkout,
     ) -> Result<PooledConnection, ConnectError> {
-        let is_accepted_read = key.class == TrafficClass::Reads && key.state == CredentialState::Accepted;
         let large_window =
-            is_accepted_read.then(|| self.large_windows.clone().try_acquire_owned().ok()).flatten();
+            key.is_accepted_read().then(|| self.large_windows.clone().try_acquire_owned().ok()).flatten();
         let pool = if large_window.is_some() { &self.large_reads } else { self.sub_pool(key) };
         let permit = pool.try_acquire(endpoint, key)?;
         let identity = pool.options.identity;
         let fingerprint = endpoint.credentials.fingerprint(identity);
         lock(&pool.connections).require(fingerprint);
         let reserved = match checkout {
-            Checkout::Reuse => pool.reuse_or_open(endpoint, Aged::Use).await?,
-            Checkout::ReuseYoung => pool.reuse_or_open(endpoint, Aged::Avoid).await?,
+            Checkout::Reuse => pool.reuse_or_open(endpoint, WithoutNew::UseAged).await?,
+            Checkout::ReuseYoung => pool.reuse_or_open(endpoint, WithoutNew::Fail).await?,
             Checkout::New => pool.open(endpoint).await?,
             Checkout::Dedicated => {
                 let transport = pool.connect(endpoint).await?;
@@ -188,6 +186,12 @@ impl Pool {
             _permit: permit,
             _large_window: large_window,
         })
+    }
+
+    /// Whether an aged connection could carry the request.
+    pub(crate) fn has_aged(&self, key: PoolKey) -> bool {
+        let is_large = key.is_accepted_read() && self.large_windows.available_permits() > 0;
+        if is_large { self.large_reads.has_aged() } else { self.sub_pool(key).has_aged() }
     }
 
     /// Stops pooling connections. Requests in flight continue.

@@ -56,8 +56,8 @@ pub(super) struct RetryingRequest<'a> {
     policy: RetryPolicy,
     class: TrafficClass,
     is_retried: bool,
-    /// Whether an instance that seems to work has yet to be tried.
-    has_alternative: bool,
+    /// Whether the request moves on unless a new connection opens soon, because an aged one can still carry it.
+    prefers_young: bool,
     refusals: usize,
     /// The generation of weir's credentials at the start. `None` once they have been renewed for this request.
     generation: Option<u64>,
@@ -102,7 +102,7 @@ impl<'a> RetryingRequest<'a> {
             policy,
             class,
             is_retried: false,
-            has_alternative: false,
+            prefers_young: false,
             refusals: 0,
             generation: Some(upstream.credentials().generation()),
             upstream,
@@ -113,6 +113,9 @@ impl<'a> RetryingRequest<'a> {
     /// Tries the instances in order, in two rounds: a load balancer may cut one connection attempt and accept
     /// the next. The second round skips the instances that are at their limit, rejected the request or timed
     /// out.
+    ///
+    /// With several instances, an aged connection is used only in the second round. Its host may have vanished, and a write
+    /// on it could not be repeated at another instance.
     pub(super) async fn send(
         mut self,
         instances: &[Arc<Instance>],
@@ -120,16 +123,19 @@ impl<'a> RetryingRequest<'a> {
         let mut unreachable = None;
         let mut ambiguous = None;
         let mut skipped = Vec::new();
-        for (index, instance) in instances.iter().chain(instances).enumerate() {
-            if skipped.contains(&(index % instances.len())) {
+        let (aged, others): (Vec<usize>, Vec<usize>) = (0..instances.len())
+            .partition(|index| instances.len() > 1 && self.can_use_aged(&instances[*index]));
+        let has_choice = !aged.is_empty();
+        for (turn, index) in (0..instances.len()).chain(aged).chain(others).enumerate() {
+            if skipped.contains(&index) {
                 continue;
             }
-            self.has_alternative = instances.iter().skip(index + 1).any(|other| !other.is_suspect());
-            match self.try_instance(instance).await {
+            self.prefers_young = has_choice && turn < instances.len();
+            match self.try_instance(&instances[index]).await {
                 Ok(response) => return Ok(response),
                 Err(AttemptError::Unreachable(error)) => {
                     if !error.is_outage() || error.kind() == FailureKind::Timeout {
-                        skipped.push(index % instances.len());
+                        skipped.push(index);
                     }
                     unreachable = Some(error);
                 }
@@ -145,6 +151,18 @@ impl<'a> RetryingRequest<'a> {
         }
         let unreachable = || ForwardError::Unreachable(unreachable.unwrap_or(ConnectError::NoInstance));
         Err(ambiguous.unwrap_or_else(unreachable))
+    }
+
+    /// Whether an instance has an aged connection for this request, and is not known to be worse than the others.
+    fn can_use_aged(&self, instance: &Instance) -> bool {
+        self.pool.of(instance).has_aged(self.key())
+            && !instance.endpoint.is_silent()
+            && !is_avoided(self.upstream, instance)
+    }
+
+    fn key(&self) -> PoolKey {
+        let state = self.pool.credential_state(self.upstream.credential_cache(), self.token);
+        PoolKey { state, class: self.class, client: self.client }
     }
 
     /// Tries one instance, moving to another connection when one turns out to be stale or refuses the
@@ -264,17 +282,14 @@ impl<'a> RetryingRequest<'a> {
     }
 
     async fn check_out(&self, instance: &Instance, stale: usize) -> Result<PooledConnection, ConnectError> {
-        let state = self.pool.credential_state(self.upstream.credential_cache(), self.token);
         let checkout = if self.refusals >= MAX_SHARED_REFUSALS || !self.is_replayable {
             Checkout::Dedicated
         } else if stale + 1 < MAX_STALE_CONNECTIONS && self.generation.is_some() {
-            if self.has_alternative { Checkout::ReuseYoung } else { Checkout::Reuse }
+            if self.prefers_young { Checkout::ReuseYoung } else { Checkout::Reuse }
         } else {
             Checkout::New
         };
-        self.pool
-            .check_out(instance, PoolKey { state, class: self.class, client: self.client }, checkout)
-            .await
+        self.pool.check_out(instance, self.key(), checkout).await
     }
 
     fn build_request(

@@ -31,6 +31,8 @@ pub(super) struct ConnectionSet {
     pub(super) is_http1: bool,
     /// Set if even an HTTP/2 connection carries one request at a time.
     pub(super) is_unshared: bool,
+    /// The start of the last attempt to open a connection that requests wait for together.
+    pub(super) dialed_at: Option<Instant>,
     is_closed: bool,
     /// The fingerprint of all the connections.
     fingerprint: Fingerprint,

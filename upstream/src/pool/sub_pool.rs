@@ -26,7 +26,7 @@ pub(super) const PER_CLIENT_DIVISOR: usize = 4;
 /// The timeout for waiting on a concurrent connection attempt: two connect timeouts.
 const DIAL_WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a request waits for the replacement of an aged connection, before it uses that connection.
+/// How long requests wait for an attempt to connect while an aged connection could carry them.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(1);
 
 // A request waits out a whole connection attempt only if it has no aged connection to use.
@@ -42,6 +42,12 @@ pub(crate) struct PoolKey {
     pub(crate) client: Option<ClientIdentity>,
 }
 
+impl PoolKey {
+    pub(super) fn is_accepted_read(self) -> bool {
+        self.class == TrafficClass::Reads && self.state == CredentialState::Accepted
+    }
+}
+
 /// The connections and the concurrency limit for one class of requests.
 /// Clones share them.
 #[derive(Clone, Debug)]
@@ -53,11 +59,12 @@ pub(super) struct SubPool {
     pub(super) limiter: ConcurrencyLimiter,
 }
 
-/// The treatment of an aged connection whose replacement has not opened.
+/// What a request does if no new connection opens within `REPLACEMENT_TIMEOUT`.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Aged {
-    Use,
-    Avoid,
+pub(super) enum WithoutNew {
+    /// It uses an aged connection. If there is none, it keeps waiting.
+    UseAged,
+    Fail,
 }
 
 /// A connection with a slot reserved for one request.
@@ -106,18 +113,18 @@ impl SubPool {
     pub(super) async fn reuse_or_open(
         &self,
         endpoint: &Arc<Endpoint>,
-        aged: Aged,
+        without_new: WithoutNew,
     ) -> Result<Reserved, ConnectError> {
         if let Some(reserved) = self.reserve() {
             return Ok(reserved);
         }
-        if lock(&self.connections).has_aged() {
-            Box::pin(self.replace_aged(endpoint)).await;
-            let mut connections = lock(&self.connections);
-            if aged == Aged::Avoid && connections.has_aged() {
+        let may_fail = without_new == WithoutNew::Fail && !lock(&self.connections).is_http1;
+        if may_fail || self.has_aged() {
+            let has_opened = Box::pin(self.open_in_background(endpoint)).await;
+            if may_fail && !has_opened {
                 return Err(ConnectError::JustFailed { instance: endpoint.name().to_owned() });
             }
-            if let Some(shared) = connections.reserve_aged() {
+            if let Some(shared) = lock(&self.connections).reserve_aged() {
                 return Ok(Reserved::Http2(shared));
             }
         }
@@ -134,15 +141,21 @@ impl SubPool {
         if endpoint.failed_since(waiting_since) {
             return Err(ConnectError::JustFailed { instance: endpoint.name().to_owned() });
         }
+        lock(&self.connections).dialed_at = Some(Instant::now());
         self.open(endpoint).await
     }
 
-    /// Starts opening the next connection, and waits briefly for it unless attempts have been failing. A load balancer that
-    /// refuses new connections keeps the open ones, and so does a direct client.
-    async fn replace_aged(&self, endpoint: &Arc<Endpoint>) {
+    pub(super) fn has_aged(&self) -> bool {
+        lock(&self.connections).has_aged()
+    }
+
+    /// Starts opening the next connection, and returns whether it has opened. It waits briefly, and not at all if attempts
+    /// have been failing. A load balancer that refuses new connections keeps the open ones, and so does a direct client.
+    async fn open_in_background(&self, endpoint: &Arc<Endpoint>) -> bool {
         if !endpoint.is_backing_off()
             && let Ok(dialing) = Arc::clone(&self.dialing).try_acquire_owned()
         {
+            lock(&self.connections).dialed_at = Some(Instant::now());
             let pool = self.clone();
             let target = Arc::clone(endpoint);
             endpoint.lifecycle.spawn_until_shutdown("upstream dial", async move {
@@ -150,9 +163,10 @@ impl SubPool {
                 drop(dialing);
             });
         }
-        if !endpoint.has_failed_to_connect() {
-            drop(tokio::time::timeout(REPLACEMENT_TIMEOUT, self.dialing.acquire()).await);
-        }
+        let deadline = lock(&self.connections).dialed_at.unwrap_or_else(Instant::now) + REPLACEMENT_TIMEOUT;
+        !endpoint.has_failed_to_connect()
+            && tokio::time::timeout_at(deadline, self.dialing.acquire()).await.is_ok()
+            && !endpoint.has_failed_to_connect()
     }
 
     async fn open_replacement(&self, endpoint: &Endpoint) {
