@@ -3,6 +3,7 @@
 
 mod dial;
 mod keepalive;
+mod shard_checks;
 mod tunnel;
 
 use std::{
@@ -22,7 +23,7 @@ use hyper::{
     client::conn::{TrySendError, http1, http2},
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::sync::{OnceCell, watch};
+use tokio::sync::watch;
 use tracing::debug;
 use weir_daemon::TaskExecutor;
 
@@ -30,6 +31,7 @@ pub(crate) use self::keepalive::PingConfig;
 use self::{
     dial::{Socket, Stream},
     keepalive::ReadDue,
+    shard_checks::ShardChecks,
 };
 use crate::{
     credentials::{ReloadCause, TlsIdentity},
@@ -90,7 +92,7 @@ pub(crate) struct Http2Connection {
     max_streams: Arc<AtomicUsize>,
     state: watch::Sender<ConnectionState>,
     read_due: ReadDue,
-    honours_shard_selector: Arc<OnceCell<bool>>,
+    shard_checks: Arc<ShardChecks>,
 }
 
 /// The lifecycle state of a connection.
@@ -243,7 +245,7 @@ async fn http2_handshake(
         max_streams,
         state,
         read_due,
-        honours_shard_selector: Arc::default(),
+        shard_checks: Arc::default(),
     }))
 }
 
@@ -331,10 +333,10 @@ impl Transport {
         }
     }
 
-    /// The result of the connection's check for `shardSelector`. Over HTTP/1.1 each request checks for itself.
-    pub(crate) fn honours_shard_selector(&self) -> Arc<OnceCell<bool>> {
+    /// The connection's checks for `shardSelector`. Over HTTP/1.1 each request checks for itself.
+    pub(crate) fn shard_checks(&self) -> Arc<ShardChecks> {
         match self {
-            Self::Http2(http2) => Arc::clone(&http2.honours_shard_selector),
+            Self::Http2(http2) => Arc::clone(&http2.shard_checks),
             Self::Http1(_) => Arc::default(),
         }
     }

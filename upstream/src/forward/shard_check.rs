@@ -49,8 +49,8 @@ pub struct MustBeFiltered {
 pub struct SelectorIgnored;
 
 impl Upstream {
-    /// Fails unless the connection has shown the feature. The first request on an HTTP/2 connection checks for all. It uses
-    /// its own `headers`, because a client's connection never carries weir's credentials.
+    /// Fails unless the connection has shown the feature. The first request for an API group on an HTTP/2 connection checks
+    /// for all. It uses its own `headers`, because a client's connection never carries weir's credentials.
     pub(super) async fn require_filter(
         &self,
         instance: &Instance,
@@ -58,7 +58,7 @@ impl Upstream {
         read: &MustBeFiltered,
         headers: &HeaderMap,
     ) -> Result<(), ForwardError> {
-        let known = connection.transport.honours_shard_selector();
+        let known = connection.transport.shard_checks().of(&read.collection);
         let check = async {
             match self.check_as_caller(instance, connection, &read.collection, headers).await? {
                 Checked::Honoured => Ok(true),
