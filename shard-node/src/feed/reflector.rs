@@ -49,6 +49,9 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 const MIN_UNREADABLE_BACKOFF: Duration = Duration::from_millis(500);
 const MAX_UNREADABLE_BACKOFF: Duration = Duration::from_secs(16 * 60);
 
+/// Stands for the revision of a list that is not complete.
+const UNFINISHED_LIST: ResourceVersion = ResourceVersion::new(u64::MAX);
+
 /// Lists and watches one mirror's resource.
 #[derive(Debug)]
 pub struct Reflector {
@@ -352,6 +355,13 @@ impl Reflector {
         }
     }
 
+    /// Takes back the report of a list that has failed, once the watch has resumed without it.
+    fn withdraw_expiry(&self) {
+        let is_unfinished =
+            |relist: &mut RoutineRelist| matches!(relist, RoutineRelist::Expired { to: UNFINISHED_LIST, .. });
+        self.feed.relist.send_if_modified(|relist| relist.take_if(is_unfinished).is_some());
+    }
+
     /// Lets the watches of the current history end without an error.
     fn report_redefinition(&self) {
         self.feed.relist.send_replace(Some(RoutineRelist::Redefined(self.feed.history())));
@@ -366,7 +376,7 @@ impl Reflector {
         let expired = self.plan.position();
         self.is_relist_unusual |=
             self.feed.with_ring(Ring::release).is_some_and(|old| Some(old) != self.release);
-        self.report_expiry(ResourceVersion::new(u64::MAX));
+        self.report_expiry(UNFINISHED_LIST);
         self.feed.update_ring(|ring| {
             if let Some(release) = self.release {
                 ring.set_release(release, None);

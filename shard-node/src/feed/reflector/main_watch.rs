@@ -148,6 +148,9 @@ impl Reflector {
         }
         self.feed.update_ring(|ring| ring.push(statement));
         self.plan.on_progress(instance, to);
+        // Whatever had stopped the watch needs no list any more.
+        self.is_relist_unusual = false;
+        self.withdraw_expiry();
     }
 
     fn on_watch_error(

@@ -69,6 +69,7 @@ impl Reflector {
             && !can_resume_watch(connection, &self.spec, after).await?
         {
             // The plan will try another instance or relist anyway.
+            self.is_relist_unusual = true;
             self.plan.on_expired(instance, after);
             return Ok(false);
         }

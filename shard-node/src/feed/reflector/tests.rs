@@ -14,7 +14,7 @@ use weir_core::History;
 
 use super::super::ring::{ResumePosition, RingPoll};
 use super::super::subscription::Subscription;
-use super::ReflectorTimeouts;
+use super::{ReflectorTimeouts, RoutineRelist, UNFINISHED_LIST};
 use fixture::{FeedFixture, Received, TIMEOUT, read_to, receive};
 
 const FIRST: History = History::FIRST;
@@ -172,6 +172,19 @@ async fn a_relist_after_410_goes_to_all_subscribers() {
     assert_eq!((read_to(&subscriber, at).await.lists, read_to(&other, at).await.lists), (1, 1));
     assert_eq!(fixture.lists(), 1);
     assert_eq!(fixture.counters().late_lists.get(), 0, "it is not a list for late subscribers");
+}
+
+#[tokio::test]
+async fn a_watch_that_resumes_withdraws_the_report_of_an_unfinished_list() {
+    let fixture = FeedFixture::start(8).await;
+    let from = fixture.last_write();
+    let subscriber = fixture.feed.open(ResumePosition::at(FIRST, from));
+    for (to, is_kept) in [(from, true), (UNFINISHED_LIST, false)] {
+        fixture.feed.relist.send_replace(Some(RoutineRelist::Expired { history: FIRST, from, to }));
+        fixture.write(1);
+        read_to(&subscriber, fixture.last_write()).await;
+        assert_eq!(fixture.feed.relist.borrow().is_some(), is_kept);
+    }
 }
 
 #[tokio::test]
