@@ -98,8 +98,9 @@ impl ListSize {
 
 impl ListKey {
     pub(crate) fn of(request: &ReadRequest) -> Self {
-        let options = ["labelSelector", "fieldSelector", "limit"].map(|name| request.query.get(name));
-        Self(KEY_HASHER.hash_one((&request.info.path, options)))
+        let names = ["labelSelector", "fieldSelector", "shardSelector", "limit"];
+        let options = names.map(|name| request.query.get(name));
+        Self(KEY_HASHER.hash_one((&request.info.path, options, request.query.has("continue"))))
     }
 }
 
@@ -324,6 +325,18 @@ mod tests {
             in_flight.sort_unstable();
             assert_eq!((in_flight[192], in_flight[199]), (expected, 7), "{bytes} bytes");
         }
+    }
+
+    #[test]
+    fn a_shard_or_a_later_page_says_nothing_about_the_size_of_the_whole_list() {
+        let key = |query: &str| {
+            let (parts, ()) =
+                http::Request::get(format!("/api/v1/pods?{query}")).body(()).unwrap().into_parts();
+            ListKey::of(&ReadRequest::parse(&parts).unwrap())
+        };
+        assert_eq!(key(""), key("resourceVersion=0"));
+        assert_ne!(key(""), key("shardSelector=a"));
+        assert_ne!(key("limit=500"), key("limit=500&continue=a"));
     }
 
     #[test]

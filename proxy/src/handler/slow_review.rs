@@ -81,7 +81,8 @@ impl RequestContext<'_> {
             Some(ListSize::Large) => Err(rejection),
             _ => Ok(()),
         };
-        let list = match limiter.list(ListSize::Large, client) {
+        // The client never sees this rejection, so it must not reserve the next place for a retry.
+        let list = match limiter.list(ListSize::Large, None) {
             Ok(list) => list,
             Err(rejection) => {
                 require_unknown(rejection)?;
