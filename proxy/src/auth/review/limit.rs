@@ -55,11 +55,12 @@ impl ReviewLimiter {
         Self { unverified: limiter(MAX_UNVERIFIED), all: limiter(MAX_IN_FLIGHT), starts: Arc::default() }
     }
 
-    /// Whether more than a quarter of the reviews in flight have taken `limit` so far.
+    /// Whether the typical review takes `limit`. In a steady flow, the median review in flight is half done.
     pub(in crate::auth) fn are_reviews_slow(&self, limit: Duration) -> bool {
         let now = Instant::now();
         let starts = self.starts.lock();
-        4 * starts.iter().filter(|start| now - **start >= limit).count() > starts.len()
+        let older_than = |age| starts.iter().filter(|start| now - **start >= age).count();
+        older_than(limit) > 0 && 2 * older_than(limit / 2) > starts.len()
     }
 
     /// Waits for a permit. `None` on timeout. Without a `client`, only the total limit applies.
@@ -108,6 +109,19 @@ mod tests {
         let waiter = client(2);
         let (next, ()) = tokio::join!(biased; limiter.acquire(waiter.as_ref(), true), async { drop(in_use) });
         assert!(next.is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_steady_flow_of_reviews_is_slow_once_each_takes_over_the_limit() {
+        for (tenths, is_slow) in [(9, false), (12, true)] {
+            let limiter = ReviewLimiter::new();
+            let mut in_flight = Vec::new();
+            for _ in 0..tenths {
+                in_flight.push(limiter.acquire(None, true).await);
+                tokio::time::advance(Duration::from_millis(100)).await;
+            }
+            assert_eq!(limiter.are_reviews_slow(Duration::from_secs(1)), is_slow, "{tenths}");
+        }
     }
 
     #[tokio::test(start_paused = true)]
