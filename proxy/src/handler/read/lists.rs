@@ -26,8 +26,9 @@ use crate::shards::item::Transfer;
 
 /// A page of up to so many objects travels whole from shard nodes, which takes one round trip.
 const SHORT_PAGE_OBJECTS: u64 = 64;
-/// The number of objects at which a list is large for the fallback limiter.
+/// The number of objects, or of bytes, at which a list is large for the fallback limiter.
 const LARGE_LIST_OBJECTS: usize = 1_000;
+const LARGE_LIST_BYTES: u64 = 64 << 20;
 /// The wait for upstream to say whether it has compacted a revision. The mirror then serves the list.
 const COMPACTION_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -158,7 +159,7 @@ impl MirrorRead<'_> {
         let scope = Scope { namespace: scope.namespace.clone(), name: None };
         let everything = Arc::new(Interest::all_of(scope));
         let counted = self.mirror.shards().count_from(&everything, newest, None, LARGE_LIST_OBJECTS).await;
-        if counted.is_ok_and(|counted| counted.objects >= LARGE_LIST_OBJECTS) {
+        if counted.is_ok_and(|all| all.objects >= LARGE_LIST_OBJECTS || all.list_bytes >= LARGE_LIST_BYTES) {
             ListSize::Large
         } else {
             ListSize::Small

@@ -8,7 +8,7 @@ use weir_core::options::{Freshness, ListAt, ListIntent};
 
 use super::MirrorRead;
 use crate::flow_control::Rejection;
-use crate::flow_control::fallback::FallbackPermit;
+use crate::flow_control::fallback::{FallbackPermit, ListSize};
 use crate::freshness::scope::ReadScope;
 use crate::handler::verdict::Verdict;
 use crate::observe::passed::PassCause;
@@ -40,11 +40,17 @@ impl MirrorRead<'_> {
 
     async fn queue_for_permit(&self, scope: &ReadScope) -> Result<FallbackPermit, Rejection> {
         let limiter = &self.proxy.flow_control.fallback;
-        if self.context.request.is_watch() {
-            return self.context.queue_watch(limiter, limiter.watch(self.context.guard.client())?).await;
-        }
         let size =
             self.estimate_size(scope, &ListIntent { at: ListAt::Latest(Freshness::Any), limit: None }).await;
+        if self.context.request.is_watch() {
+            let watch = limiter.watch(self.context.guard.client())?;
+            if size != ListSize::Large {
+                return self.context.queue_watch(limiter, watch).await;
+            }
+            return Ok(
+                watch.with_initial_events(self.context.queue_list(limiter, size, Duration::ZERO).await?)
+            );
+        }
         match self.upstream_list_permit(size) {
             Ok(permit) => Ok(permit),
             Err(_) => self.context.queue_list(limiter, size, Duration::ZERO).await,
