@@ -25,6 +25,7 @@ use crate::mirror::Mirror;
 use crate::mirror::proofs::{PROOF_TIMEOUT, Proof};
 use crate::mirror::segment_cache::MirrorSegments;
 use crate::mirror::usage::UsageGuard;
+use crate::observe::passed::{Pass, PassCause};
 use crate::passthrough::PassReason;
 use crate::peers::feeds::PROVE_RPC_TIMEOUT;
 use crate::request::{ResponseFormat, Target, shard_selector_not_acceptable};
@@ -62,6 +63,12 @@ impl MirrorRead<'_> {
         verdict.or_else(|error| {
             Ok(Verdict::Respond(Box::new(self.with_warnings(status::error_response(parts, &error)))))
         })
+    }
+
+    /// A store responds alike if it is empty and if its node has fallen silent during the read.
+    fn with_missing_shard(&self, reason: PassReason) -> Pass {
+        let is_missing = reason == PassReason::Loading && self.proxy.mirrors.has_unavailable_shard();
+        reason.because(is_missing.then_some(PassCause::MissingShard))
     }
 
     async fn dispatch(&self) -> Result<Verdict, Status> {

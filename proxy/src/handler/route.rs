@@ -146,7 +146,7 @@ impl Proxy {
             Verdict::free(PassReason::Loading.because(cause))
         } else if Representation::of(id).has_columns() {
             // Upstream's columns are unknown, or the shard nodes are too old for Tables.
-            let cause = cause.filter(|_| may_start_later).unwrap_or(PassCause::Table);
+            let cause = cause.filter(|cause| *cause != PassCause::Unsupported).unwrap_or(PassCause::Table);
             Verdict::free(PassReason::Encoding.because(cause))
         } else {
             Verdict::free(PassReason::NotMirrored.because(cause))

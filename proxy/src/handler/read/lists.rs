@@ -131,7 +131,7 @@ impl MirrorRead<'_> {
         let transfer = if cache.is_some() && is_long { Transfer::Entries } else { Transfer::Objects };
         let (meta, items, proof) = match request.serve_with(intent, transfer, self.context.guard).await {
             ListOutcome::Answer(meta, items, proof) => (meta, items, proof),
-            ListOutcome::Pass(reason) => return Ok(Verdict::free(reason)),
+            ListOutcome::Pass(reason) => return Ok(Verdict::free(self.with_missing_shard(reason))),
             ListOutcome::Refuse(status) => return Err(status),
         };
         let clock = self.proxy.passthrough.clock();
@@ -139,7 +139,11 @@ impl MirrorRead<'_> {
         let (body, is_compressed) = match cache {
             Some(cache) => match list.compress(cache, intent.limit.is_some()).await {
                 Ok(compressed) => compressed,
-                Err(error) => return Ok(Verdict::free(request.outside_window(error, meta.at))),
+                Err(error) => {
+                    return Ok(Verdict::free(
+                        self.with_missing_shard(request.outside_window(error, meta.at)),
+                    ));
+                }
             },
             None => self.compress(list.body()).await,
         };

@@ -54,7 +54,7 @@ impl MirrorRead<'_> {
                 biased;
                 outcome = Box::pin(self.start_once_loaded(scope, &request)) => outcome?,
                 permit = Box::pin(self.proxy.permit_while_loading(self.context, &self.mirror.spec().id)) => {
-                    return Ok(Verdict::admitted(PassReason::Loading, permit?));
+                    return Ok(Verdict::admitted(self.with_missing_shard(PassReason::Loading), permit?));
                 }
             };
         }

@@ -49,8 +49,6 @@ async fn a_list_in_flight_waits_for_a_shard_whose_nodes_pause() {
     let resume = async {
         let new_list = world.client.get("/api/v1/pods?resourceVersion=0").await;
         assert_eq!(new_list.answered_by(), "passed; mirror is loading");
-        // By now the proxy knows of the silence before it reads.
-        world.client.get("/api/v1/pods?resourceVersion=0").await;
         assert!(world.passed_for(PassCause::MissingShard) > 0);
         drop(hanging);
     };
