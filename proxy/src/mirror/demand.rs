@@ -20,6 +20,10 @@ use super::fleets::{Fleets, Reader};
 /// The maximum time between two lists that start a mirror.
 const MAX_LIST_INTERVAL: Duration = Duration::from_secs(60);
 
+/// The maximum time between two lists of one namespace by a poller. At client-go's default of 5 requests a second, that is
+/// a round of 3,000 namespaces.
+const MAX_ROUND_DURATION: Duration = Duration::from_secs(10 * 60);
+
 /// The maximum tracked resources, at about 200 bytes each and 1.2 KiB at most: several times as many as a
 /// cluster has. Beyond it, the least recently listed is evicted.
 const MAX_RESOURCES: NonZeroUsize = NonZeroUsize::new(4_096).expect("not zero");
@@ -31,7 +35,8 @@ const MAX_NAMESPACES: NonZeroUsize = NonZeroUsize::new(65_536).expect("not zero"
 #[derive(Debug)]
 pub(super) struct ListDemand {
     resources: Mutex<LruCache<MirrorId, Instant>>,
-    /// By a hash of the mirror and the namespace.
+    /// The last consistent list of each namespace, by a hash of the mirror and the namespace; and of any namespace, by a
+    /// hash of the mirror.
     namespaces: Mutex<LruCache<u64, Instant>>,
     /// Each group is the readers of one mirror.
     fleets: Fleets,
@@ -52,20 +57,24 @@ impl Default for ListDemand {
 impl ListDemand {
     /// Records a list, and returns whether the resource was listed recently.
     pub(super) fn record(&self, id: &MirrorId) -> bool {
-        is_recent(self.resources.lock().put(id.clone(), Instant::now()))
+        self.resources
+            .lock()
+            .put(id.clone(), Instant::now())
+            .is_some_and(|at| at.elapsed() <= MAX_LIST_INTERVAL)
     }
 
     /// Records a consistent list of one namespace, and returns whether it is that of a poller or of a fleet.
     pub(super) fn record_namespace(&self, id: &MirrorId, namespace: &str, client: u64) -> bool {
         let now = Instant::now();
-        let previous = self.namespaces.lock().put(self.hasher.hash_one((id, namespace)), now);
+        let mut namespaces = self.namespaces.lock();
+        let is_within = |list: Option<Instant>, limit| list.is_some_and(|at| now - at <= limit);
+        let is_repeated =
+            is_within(namespaces.put(self.hasher.hash_one((id, namespace)), now), MAX_ROUND_DURATION);
+        let is_frequent = is_within(namespaces.put(self.hasher.hash_one(id), now), MAX_LIST_INTERVAL);
+        drop(namespaces);
         let reader = Reader { group: self.hasher.hash_one(id), member: self.hasher.hash_one((id, client)) };
-        is_recent(previous) || self.fleets.record(reader, now)
+        (is_repeated && is_frequent) || self.fleets.record(reader, now)
     }
-}
-
-fn is_recent(list: Option<Instant>) -> bool {
-    list.is_some_and(|at| at.elapsed() <= MAX_LIST_INTERVAL)
 }
 
 #[cfg(test)]
@@ -105,5 +114,17 @@ mod tests {
         assert!(!(0..10_000).any(|namespace| list(1, namespace, 0)));
         assert!(list(1, 0, 0), "a poller of all these namespaces");
         assert_eq!((1..100).find(|member| list(2, *member, *member)), Some(32));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_poller_with_a_long_round_is_demand_but_a_rare_one_is_not() {
+        for (namespaces, pause_millis, expected) in [(400, 200, true), (1, 120_000, false)] {
+            let demand = ListDemand::default();
+            for namespace in 0..namespaces {
+                assert!(!demand.record_namespace(&resource(1), &namespace.to_string(), 0));
+                tokio::time::advance(Duration::from_millis(pause_millis)).await;
+            }
+            assert_eq!(demand.record_namespace(&resource(1), "0", 0), expected);
+        }
     }
 }
