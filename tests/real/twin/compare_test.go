@@ -28,7 +28,7 @@ type finding struct {
 func (f finding) String() string { return fmt.Sprintf("%s (%s)", f.symptom, f.detail) }
 
 // period is the time from the injection of a fault to the end of the trial. The fault has taken hold at held.
-type period struct{ injected, held, end time.Time }
+type period struct{ injected, held, healed, end time.Time }
 
 // failureMargin is how far our share of failed requests may exceed theirs, beyond one operation: chance decides whether an
 // operation times out just before the fault heals.
@@ -57,8 +57,10 @@ func compare(ours, theirs history, p period, bound time.Duration, listed differe
 			report(s, "from %s to %s: %v", clock(f.began), clock(f.ended), f.err)
 		}
 	}
-	ourShare, oneOperation := failedShare(unexcused, p)
-	if theirShare, _ := failedShare(theirs.failures, p); ourShare > theirShare+oneOperation+failureMargin {
+	// A long wait for some client's recovery must not widen the margin.
+	span := min(p.end.Sub(p.injected), p.healed.Sub(p.injected)+bound)
+	ourShare, oneOperation := failedShare(unexcused, span)
+	if theirShare, _ := failedShare(theirs.failures, span); ourShare > theirShare+oneOperation+failureMargin {
 		report(moreFailures, "%.0f %% of its requests, and directly %.0f %%", 100*ourShare, 100*theirShare)
 	}
 	if ours.newLists() > theirs.newLists() {
@@ -74,11 +76,11 @@ func compare(ours, theirs history, p period, bound time.Duration, listed differe
 	return findings
 }
 
-// failedShare returns the share of the period's requests that failed, and the largest share of one operation. An operation
+// failedShare returns the share of the span's requests that failed, and the largest share of one operation. An operation
 // also counts for the requests that it held up, or else a client that hangs would look better than one that fails at once.
-func failedShare(failures []failure, p period) (total, largest float64) {
+func failedShare(failures []failure, span time.Duration) (total, largest float64) {
 	for _, f := range failures {
-		share := (f.ended.Sub(f.began) + operationPause).Seconds() / p.end.Sub(p.injected).Seconds()
+		share := (f.ended.Sub(f.began) + operationPause).Seconds() / span.Seconds()
 		total += share
 		largest = max(largest, share)
 	}

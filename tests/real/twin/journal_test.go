@@ -41,7 +41,7 @@ func (h history) summary(p period) string {
 			text += fmt.Sprintf(", %d %s", count, unit)
 		}
 	}
-	share, _ := failedShare(h.failures, p)
+	share, _ := failedShare(h.failures, p.end.Sub(p.injected))
 	add(len(h.failures), fmt.Sprintf("failures (%.0f %%)", 100*share))
 	add(h.newLists(), "new lists")
 	add(h.losses, "lost leaderships")

@@ -60,7 +60,7 @@ func TestComparisonFindsEachSymptom(t *testing.T) {
 		"a listed delay":             {ours: reachesAt(36), theirs: reachesAt(6), listed: mayBeLate},
 		"a listed delay is too long": {ours: reachesAt(37), theirs: reachesAt(6), listed: mayBeLate, want: []symptom{delay}},
 	} {
-		trial := period{injected: second(0), held: second(2), end: second(60)}
+		trial := period{injected: second(0), held: second(2), healed: second(40), end: second(220)}
 		var got []symptom
 		for _, f := range compare(c.ours, c.theirs, trial, 20*time.Second, c.listed) {
 			got = append(got, f.symptom)

@@ -70,7 +70,7 @@ func runTrial(t *testing.T, f fault, pythonAddress string) {
 
 	t.Logf("injected at %s, took hold after %s, healed after %s",
 		clock(injected), held.Sub(injected).Round(time.Second), healed.Sub(injected).Round(time.Second))
-	judge(t, f, runs, period{injected: injected, held: held, end: time.Now()})
+	judge(t, f, runs, period{injected: injected, held: held, healed: healed, end: time.Now()})
 
 	p.stopChanges()
 	expect(t, "informers hold equal contents", func() error { return checkContents(runs) })
