@@ -13,7 +13,7 @@ import (
 const withoutDirectReads = "--set-string 'pods.extraEnv[0].name=WEIR_DIRECT_READS,pods.extraEnv[0].value=0'"
 
 // longLoadGrace lets mirrors answer the first reads on a busy machine too.
-const longLoadGrace = "--set 'pods.extraEnv[0].name=WEIR_LOAD_GRACE,pods.extraEnv[0].value=9s'"
+const longLoadGrace = "--set 'pods.extraEnv[0].name=WEIR_LOAD_GRACE,pods.extraEnv[0].value=9s,pods.extraEnv[1].name=WEIR_REVIEW_WAIT,pods.extraEnv[1].value=9s'"
 
 func TestRouting(t *testing.T) {
 	for _, r := range []release{single, sharded} {
