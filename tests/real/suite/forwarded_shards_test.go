@@ -150,6 +150,25 @@ func TestSH02_SelectorsAreForwardedWhereEveryInstanceHonoursThem(t *testing.T) {
 		deletion := client.Request{Method: http.MethodDelete, Path: leases.collectionPath(ns) + "?" + halves[0].query()}
 		assertRefusal(t, weir, deletion, http.StatusBadRequest, "ShardedListAndWatch")
 	})
+	t.Run("mixed instances behind one address", func(t *testing.T) {
+		balancer, err := cluster.NewRelay()
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(balancer.Close)
+		balancer.SetTarget(plane.Gated.Address())
+		w, err := plane.StartBehind(t.Context(), fmt.Sprintf("behind-%d", nextID.Add(1)), []string{"configmaps"}, balancer)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(w.Kill)
+		weir, list := clientAt(t, w.Endpoint(0), cluster.AdminToken), unserved[4]
+		assertSameResponse(t, list.Path, weir.Must(t, list), reference.Must(t, list))
+		// weir's own check keeps its connection to the gated apiserver, and the first watch opens another.
+		balancer.SetTarget(plane.B.Address())
+		watch := client.Request{Path: configMaps.collectionPath(ns) + "?watch=1&timeoutSeconds=1" + halves[0].query(), Header: impersonated}
+		assertRefusal(t, weir, watch, http.StatusNotAcceptable, "ShardedListAndWatch")
+	})
 	t.Run("deletecollection", func(t *testing.T) {
 		certificate, err := plane.Certificate(cluster.ClientCertificate{Name: "deleter", Groups: []string{"system:masters"}})
 		if err != nil {
