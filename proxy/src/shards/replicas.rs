@@ -45,7 +45,8 @@ impl Shards {
         let started = Instant::now();
         let read = &read;
         let ask = |link: Link, delay: Option<Duration>| async move {
-            let _permit = OptionFuture::from(delay.map(|delay| self.until_hedge(delay))).await;
+            // A repeat takes no permit, because its read may hold one already.
+            OptionFuture::from(delay.map(sleep)).await;
             read(link.clone()).await.map_err(|error| (link, error))
         };
         let mut waiting = replicas.into_iter().peekable();
@@ -127,4 +128,46 @@ fn reach(link: &Link, revisions: &RangeInclusive<ResourceVersion>) -> Option<Res
 
 fn patience(next: &Link) -> Duration {
     next.peer().map_or(Duration::ZERO, |peer| peer.response_time.patience())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::sync::Arc;
+
+    use futures_util::future::join_all;
+    use weir_core::WindowBounds;
+    use weir_core::message::{FeedMessage, ListChunk, ListId};
+    use weir_shard_node::shard::cell::ShardCell;
+
+    use super::*;
+    use crate::merge::NodeIndex;
+    use crate::shards::MAX_HEDGES;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_herd_of_reads_asks_a_lagging_replica_again_beside_one_that_hangs() {
+        let at = ResourceVersion::new(1);
+        let shards = Shards::new(vec![SlotSet::ALL]);
+        for index in 0..3 {
+            let node = Arc::new(ShardCell::new(SlotSet::ALL, WindowBounds::default()));
+            let list = ListChunk { list: ListId(1), at, seq: 0, is_last: true, objects: Vec::new() };
+            node.on_feed(FeedMessage::List(list), Default::default()).unwrap();
+            shards.add(NodeIndex(index), &Link::local(node));
+        }
+        let read = async |_| {
+            let calls = Cell::new(0);
+            let respond = |call| async move {
+                sleep(Duration::from_millis(10)).await;
+                match call {
+                    0 => Err(ShardReadError::Empty),
+                    1 => std::future::pending().await,
+                    2 => Err(ShardReadError::NotReached { frontier: ResourceVersion::ZERO }),
+                    _ => Ok(()),
+                }
+            };
+            shards.read_any(&SlotSet::ALL, at..=at, |_| respond(calls.replace(calls.get() + 1))).await
+        };
+        let reads = tokio::time::timeout(REPEAT_TIMEOUT, join_all((0..2 * MAX_HEDGES).map(read))).await;
+        assert!(reads.expect("no read waits for ever").iter().all(Result::is_ok));
+    }
 }
