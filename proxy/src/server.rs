@@ -243,7 +243,8 @@ impl Server {
         // megabytes. So it gets as long for those bytes as for any others.
         let linger = if matches!(transport, Transport::Tls(_)) { HTTP1_LINGER } else { self.timeouts.write };
         let rests = self.metrics.rests.clone();
-        let stream = |transport| coop::count_writes(Socket::new(transport, linger, rests));
+        let memory = self.proxy.memory_pressure().clone();
+        let stream = |transport| coop::count_writes(Socket::new(transport, linger, rests, memory));
         let serving = match transport {
             Transport::Tls(_) => self.http1(stream(transport), context).boxed(),
             Transport::CorkedTls(_) => {

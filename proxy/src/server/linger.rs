@@ -30,6 +30,10 @@ impl LingeringClose {
         Self { timeout, timer: None }
     }
 
+    pub(super) fn has_begun(&self) -> bool {
+        self.timer.is_some()
+    }
+
     pub(super) fn poll(
         &mut self,
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin + ?Sized),

@@ -9,7 +9,8 @@ use prometheus_client::metrics::counter::Counter;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 use tokio_rustls::server::TlsStream;
-use weir_daemon::internal::poll_write_corked;
+use weir_daemon::internal::{is_short_of_memory, poll_write_corked};
+use weir_daemon::memory_pressure::MemoryPressure;
 
 use super::linger::LingeringClose;
 use super::tcp::Tcp;
@@ -34,6 +35,7 @@ pub(super) struct Socket {
     rests: Counter,
     has_read_to_end: bool,
     close: LingeringClose,
+    memory: MemoryPressure,
 }
 
 /// The transport of a connection.
@@ -48,7 +50,12 @@ pub(super) enum Transport {
 }
 
 impl Socket {
-    pub(super) fn new(mut transport: Transport, linger: Duration, rests: Counter) -> Self {
+    pub(super) fn new(
+        mut transport: Transport,
+        linger: Duration,
+        rests: Counter,
+        memory: MemoryPressure,
+    ) -> Self {
         if let Transport::CorkedTls(tls) = &mut transport {
             tls.get_mut().1.set_buffer_limit(Some(MAX_BUFFERED));
         }
@@ -60,11 +67,29 @@ impl Socket {
             rests,
             has_read_to_end: false,
             close,
+            memory,
+        }
+    }
+}
+
+impl Drop for Socket {
+    /// The kernel keeps the bytes of an aborted connection for minutes, and charges them to the container.
+    fn drop(&mut self) {
+        if is_short_of_memory(&self.memory) && !self.close.has_begun() {
+            // It fails only for a connection that is gone already.
+            let _ = self.transport.tcp().reset_on_drop();
         }
     }
 }
 
 impl Transport {
+    fn tcp(&self) -> &Tcp {
+        match self {
+            Self::Tls(tls) | Self::CorkedTls(tls) => tls.get_ref().0,
+            Self::Plain(tcp) => tcp,
+        }
+    }
+
     fn stream(&mut self) -> Pin<&mut dyn ByteStream> {
         match self {
             Self::Tls(tls) | Self::CorkedTls(tls) => Pin::new(tls),
@@ -133,5 +158,27 @@ impl AsyncWrite for Socket {
         }
         let Self { transport, close, .. } = &mut *self;
         close.poll(transport.stream().get_mut(), context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncReadExt;
+    use tokio::net::{TcpListener, TcpStream};
+    use weir_daemon::internal::set_short_of_memory;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_aborted_connection_is_reset_only_while_memory_is_short() {
+        for (is_short, expected) in [(false, Ok(0)), (true, Err(io::ErrorKind::ConnectionReset))] {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            let transport = Transport::Plain(listener.accept().await.unwrap().0.into());
+            let memory = MemoryPressure::default();
+            set_short_of_memory(&memory, is_short);
+            drop(Socket::new(transport, Duration::ZERO, Counter::default(), memory));
+            assert_eq!(client.read(&mut [0]).await.map_err(|error| error.kind()), expected);
+        }
     }
 }

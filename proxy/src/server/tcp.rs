@@ -7,7 +7,9 @@ use std::io::ErrorKind::{NotConnected, WouldBlock};
 use std::io::{self, IoSlice, Read, Write};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
@@ -58,6 +60,15 @@ impl Tcp {
         })?;
         let State::Registered(stream) = &mut self.state else { return Err(NotConnected.into()) };
         Ok(Pin::new(stream))
+    }
+
+    /// Makes the kernel discard the unsent and unacknowledged bytes when the stream is dropped.
+    pub(super) fn reset_on_drop(&self) -> io::Result<()> {
+        match &self.state {
+            State::Registered(stream) => SockRef::from(stream).set_linger(Some(Duration::ZERO)),
+            State::Resting(stream) => SockRef::from(stream).set_linger(Some(Duration::ZERO)),
+            State::Closed => Ok(()),
+        }
     }
 
     fn take(&mut self, context: &Context<'_>) -> io::Result<std::net::TcpStream> {

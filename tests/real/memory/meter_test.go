@@ -3,12 +3,14 @@
 package memory
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"regexp"
 	"strconv"
+	"strings"
 	"time"
 
 	"weir.dev/tests/real/cluster"
@@ -27,16 +29,24 @@ func (u usage) String() string {
 	return fmt.Sprintf("%d MiB (%d resident, %d in sockets)", u.total()>>20, u.resident>>20, u.sockets>>20)
 }
 
-// socketLine has a socket's process, and its received, reserved and unacknowledged bytes, with the kernel's overhead.
-var socketLine = regexp.MustCompile(`pid=(\d+),.*skmem:\(r(\d+),.*,f(\d+),w(\d+),`)
+// socketLine has a socket's local port, its process unless that has closed it, and its received, reserved and unacknowledged
+// bytes, with the kernel's overhead.
+var socketLine = regexp.MustCompile(`(?m)^\S+ +\d+ +\d+ +\S+:(\d+) (?:.*pid=(\d+),)?.*skmem:\(r(\d+),.*,f(\d+),w(\d+),`)
 
-// socketBytes returns the memory of each process's TCP sockets.
+// socketBytes returns the memory of each process's TCP sockets. A closed socket counts for the process that listens on its port.
 func socketBytes() (map[int]int64, error) {
-	sockets, err := hosts.Router.Shell("ss --tcp --numeric --memory --processes --oneline")
+	sockets, err := hosts.Router.Shell("ss --tcp --all --numeric --memory --processes --oneline")
+	matches := socketLine.FindAllStringSubmatch(sockets, -1)
+	listeners := map[string]string{}
+	for _, match := range matches {
+		if strings.HasPrefix(match[0], "LISTEN") {
+			listeners[match[1]] = match[2]
+		}
+	}
 	byProcess := map[int]int64{}
-	for _, match := range socketLine.FindAllStringSubmatch(sockets, -1) {
-		pid, _ := strconv.Atoi(match[1]) // the pattern admits only digits
-		for _, field := range match[2:] {
+	for _, match := range matches {
+		pid, _ := strconv.Atoi(cmp.Or(match[2], listeners[match[1]])) // 0 for a socket of no process
+		for _, field := range match[3:] {
 			// The reserve is signed, and ss prints it as unsigned.
 			bytes, _ := strconv.ParseUint(field, 10, 32)
 			byProcess[pid] += int64(int32(bytes))
