@@ -224,7 +224,7 @@ impl Pool {
             TrafficClass::Streams => &pools.streams,
             TrafficClass::Relayed => &self.relayed.authenticated,
             TrafficClass::Tunnels => &self.tunnels.authenticated,
-            TrafficClass::Reads => &pools.reads,
+            TrafficClass::Gets | TrafficClass::Reads => &pools.reads,
         }
     }
 }

@@ -19,6 +19,8 @@ pub(crate) enum TrafficClass {
     Relayed,
     /// Upgrades, and other requests that need an HTTP/1.1 connection.
     Tunnels,
+    /// Reads of one object. They are frequent, and leave the large windows to lists.
+    Gets,
     /// All other requests, including large lists.
     Reads,
 }
@@ -38,14 +40,17 @@ impl TrafficClass {
         };
         let mut segments = [""; 5];
         segments.iter_mut().zip(after_version(path.path())).for_each(|(slot, segment)| *slot = segment);
-        let subresource = match segments {
+        let (name, subresource) = match segments {
             ["watch", ..] => return Self::Streams,
-            ["namespaces", _, _, _, subresource] | [_, _, subresource, ..] => subresource,
+            ["namespaces", name, "", ..] => (name, ""),
+            ["namespaces", _, _, name, subresource] | [_, name, subresource, ..] => (name, subresource),
         };
         if !subresource.is_empty() && is_relayed(subresource) {
             Self::Relayed
         } else if is_watch(path.query().unwrap_or_default()) {
             Self::Streams
+        } else if is_read && !name.is_empty() {
+            Self::Gets
         } else if is_read {
             Self::Reads
         } else {
@@ -111,6 +116,19 @@ mod tests {
     }
 
     #[test]
+    fn a_read_of_one_object_is_a_get() {
+        for path in [
+            "/api/v1/namespaces/proxy/pods/log",
+            "/api/v1/namespaces/a",
+            "/api/v1/nodes/a",
+            "/api/v1/nodes/a/status",
+        ] {
+            assert_eq!(classify(&Method::GET, path), TrafficClass::Gets, "{path}");
+            assert_eq!(classify(&Method::DELETE, path), TrafficClass::Writes, "{path}");
+        }
+    }
+
+    #[test]
     fn all_else_is_a_read_or_a_write() {
         for path in [
             "/api/v1/pods",
@@ -119,8 +137,7 @@ mod tests {
             "/",
             "/version",
             "/api/v1/log?a=watch",
-            "/api/v1/namespaces/proxy/pods/log",
-            "/api/v1/nodes/a/status",
+            "/api/v1/namespaces/a/pods",
         ] {
             assert_eq!(classify(&Method::GET, path), TrafficClass::Reads, "{path}");
             assert_eq!(classify(&Method::POST, path), TrafficClass::Writes, "{path}");

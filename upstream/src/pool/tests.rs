@@ -73,7 +73,9 @@ async fn as_many_accepted_reads_get_a_large_window_as_the_memory_limit_allows() 
     };
     let read = key(CredentialState::Accepted, None);
     assert!(!is_large(&check_out(key(CredentialState::Unverified, None)).await));
-    assert!(!is_large(&check_out(PoolKey { class: TrafficClass::Streams, ..read }).await));
+    for class in [TrafficClass::Streams, TrafficClass::Gets] {
+        assert!(!is_large(&check_out(PoolKey { class, ..read }).await));
+    }
     let first = check_out(read).await;
     assert!(is_large(&first) && !is_large(&check_out(read).await));
     drop(first);
