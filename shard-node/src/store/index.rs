@@ -153,7 +153,12 @@ impl Indexes {
         key_count: usize,
     ) -> Option<impl Iterator<Item = &ObjectKey> + use<'_>> {
         let (index, value) = self.most_selective(interest, key_count)?;
-        index.is_used.store(true, Ordering::Relaxed);
+        // A tenant must not keep an index of all namespaces alive. It gets one of its own if that is dropped.
+        let is_borrowed = interest.scope.namespace.is_some()
+            && self.cluster_wide.values().any(|shared| std::ptr::eq(shared, index));
+        if !is_borrowed {
+            index.is_used.store(true, Ordering::Relaxed);
+        }
         let entries = index.entries.range((value, ObjectKey::new("", start))..);
         Some(entries.take_while(move |(hash, _)| *hash == value).map(|(_, key)| key))
     }

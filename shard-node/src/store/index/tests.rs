@@ -107,3 +107,15 @@ fn a_label_index_stays_only_while_it_is_used() {
         assert_eq!(store.stats().index_bytes, 0);
     }
 }
+
+#[test]
+fn a_tenant_uses_an_index_of_all_namespaces_but_does_not_keep_it() {
+    let mut store = store_of_jobs(10);
+    build(&mut store, &interest(None, None, "job=7", ""));
+    let tenant = interest(Some("a"), None, "job=7", "");
+    store.trim(SWEEP_INTERVAL);
+    assert!(visited(&store, &tenant).is_some());
+    store.trim(2 * SWEEP_INTERVAL);
+    assert_eq!(store.stats().index_bytes, 0);
+    assert!(store.lacks_index(&tenant));
+}
