@@ -27,8 +27,8 @@ const (
 	scaleRate = 200
 	// scaleIdleTime covers several heartbeats.
 	scaleIdleTime = 4 * time.Second
-	// scaleWarmUpTimeout exceeds the 70 s after which a node returns to its preferred feed, and a feed's idle time.
-	scaleWarmUpTimeout = 4 * time.Minute
+	// scaleWarmUpTimeout exceeds the 6 minutes after which a node returns to a feed that has lagged, and a feed's idle time.
+	scaleWarmUpTimeout = 9 * time.Minute
 )
 
 type scaleCase struct{ pods, shards int }
