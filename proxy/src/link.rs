@@ -13,12 +13,16 @@ use weir_core::message::{
 };
 use weir_core::statement::Statement;
 use weir_core::{History, Object, ObjectKey, ResourceVersion, SlotSet, SourceId};
-use weir_shard_node::internal::read_log;
+use weir_shard_node::internal::{HEARTBEAT_INTERVAL, read_log};
 use weir_shard_node::shard::SessionId;
 use weir_shard_node::shard::cell::{Outbox, ShardCell};
 
+use crate::peers::LIVENESS_INTERVAL;
 use crate::peers::peer::Peer;
 use crate::peers::peer::remote::{RemoteMirror, ReplicaStatus, SessionEvent};
+
+// A healthy node is heard in every step of the liveness check.
+const _: () = assert!(HEARTBEAT_INTERVAL.as_millis() < LIVENESS_INTERVAL.as_millis());
 
 /// The proxy's session ID on a local node.
 const SESSION: SessionId = SessionId(0);

@@ -29,13 +29,9 @@ use crate::replica_rule::silence::{SessionState, Silence, SilenceCheck};
 /// The number of steps between retries of mirrors that nodes rejected.
 const REATTACH_STEPS: u32 = 10;
 /// The interval of the liveness check. Each node sends a message at least every 250 ms.
-const LIVENESS_INTERVAL: Duration = Duration::from_millis(300);
+pub(crate) const LIVENESS_INTERVAL: Duration = Duration::from_millis(300);
 /// How long a new proxy waits for the first node of every shard before it logs an error.
 const STARTUP_GRACE: Duration = Duration::from_secs(60);
-
-// A healthy node is heard in every step of the liveness check.
-const _: () =
-    assert!(weir_shard_node::internal::HEARTBEAT_INTERVAL.as_millis() < LIVENESS_INTERVAL.as_millis());
 
 /// The known shard nodes.
 #[derive(Debug)]
