@@ -95,8 +95,11 @@ async fn only_the_mirror_that_outgrows_the_limit_passes_through() {
     let maps = world.collection("configmaps");
     let limit = used_bytes(&world) + 100_000;
     let from_now = format!("watch=1&resourceVersion={}", world.head());
-    let watch = world.client.watch(&Selection::all(&maps).path(&from_now)).await.assert_mirrored();
+    let mut watch = world.client.watch(&Selection::all(&maps).path(&from_now)).await.assert_mirrored();
     world.enlarge_config_maps();
+    // The check empties the windows first, so a watch that lags would fall below the floor and get 410.
+    let written = world.create("team-0", "last");
+    while watch.change().await.version.rv != written {}
     world.wait_for_sync(&maps).await;
     let mark = world.mark();
     world.check_memory(limit, 0);
