@@ -127,8 +127,8 @@ var longPlans = []plan{
 	{name: "upgrade", dir: "faults", seconds: 252, only: upgradeTest, programs: []string{"kube-apiserver-older"}, needsWeir: true},
 	{name: "outages", dir: "faults/outages", seconds: 404, env: []string{noReplicas}, needsWeir: true},
 	{name: "outages-replicas", dir: "faults/outages", seconds: 144, env: []string{allReplicas}, only: replicaOutages, needsWeir: true},
-	{name: "network", dir: "network", waits: true, skip: slowLinkTest, needs: []*tool{namespaces}, needsWeir: true},
-	{name: "network-slow-link", dir: "network", waits: true, only: slowLinkTest, needs: []*tool{namespaces}, needsWeir: true},
+	{name: "network", dir: "network", seconds: 296, waits: true, skip: slowLinkTest, needs: []*tool{namespaces}, needsWeir: true},
+	{name: "network-slow-link", dir: "network", seconds: 329, waits: true, only: slowLinkTest, needs: []*tool{namespaces}, needsWeir: true},
 	// weir takes a memory limit of the machine's own cgroup for its container, so this needs a machine without one.
 	{name: "memory", dir: "memory", needs: []*tool{namespaces}, needsWeir: true},
 	{name: "twin", dir: "twin", seconds: 363, needs: []*tool{python}, needsWeir: true},
