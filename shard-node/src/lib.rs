@@ -54,8 +54,8 @@ pub use compat::{feeds, node, nodes, remote, subscriber};
 pub mod internal {
     pub use crate::feed::freshness::differences::Differences;
     pub use crate::feed::gap::Gap;
+    pub use crate::feed::handle::internal::routine_relists;
     pub use crate::feed::handle::prompt::newest_promptly;
-    pub use crate::feed::handle::routine_relists;
     pub use crate::host::starting::host_with_preloads;
     pub use crate::memory::ceiling::with_ceiling;
     pub use crate::memory::footprint::with_demand;

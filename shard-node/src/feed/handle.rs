@@ -79,9 +79,13 @@ pub struct FeedHandle {
     pub(super) next_id: AtomicU64,
 }
 
-/// Subscribes to a feed's latest routine relist. The value outlives the feed.
-pub fn routine_relists(feed: &FeedHandle) -> watch::Receiver<Option<RoutineRelist>> {
-    feed.relist.subscribe()
+pub(crate) mod internal {
+    use super::{FeedHandle, RoutineRelist, watch};
+
+    /// Subscribes to a feed's latest routine relist. The value outlives the feed.
+    pub fn routine_relists(feed: &FeedHandle) -> watch::Receiver<Option<RoutineRelist>> {
+        feed.relist.subscribe()
+    }
 }
 
 impl FeedHandle {
