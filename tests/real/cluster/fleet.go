@@ -26,7 +26,7 @@ type Topology struct {
 	KnowsNode func(observer, node *Member) bool
 	// Arguments are extra flags for every process, and ProxyArguments for the proxies.
 	Arguments, ProxyArguments []string
-	// Placements moves the members that it names off loopback. They get no relay.
+	// Placements moves the members that it names. A member with its own addresses gets no relay.
 	Placements map[string]Placement
 	// StartTimeout replaces the usual wait for readiness.
 	StartTimeout time.Duration
@@ -124,7 +124,7 @@ func (f *Fleet) prepare(ctx context.Context) error {
 
 func (f *Fleet) add(m *Member) error {
 	m.fleet = f
-	if placement, ok := f.topology.Placements[m.Name]; ok {
+	if placement := f.topology.Placements[m.Name]; placement.Listen != "" {
 		m.listen, m.admin = placement.Listen, placement.Admin
 		return nil
 	}

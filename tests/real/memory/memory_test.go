@@ -46,18 +46,25 @@ func testTopology(t *testing.T, topology cluster.Topology) {
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	topology.Arguments = []string{"--memory-limit", fmt.Sprint(memoryLimit)}
+	cgroups := map[string]cgroup{}
+	topology.Placements = map[string]cluster.Placement{}
+	for _, name := range []string{"serve", "proxy-0", "node-0-0", "node-1-0"} {
+		cgroups[name] = newCgroup(t)
+		topology.Placements[name] = cgroups[name].placement()
+	}
 	u := newUpstream()
 	must(t, generated.WithWeir(ctx, u.handler(), topology, u.mirrors(), func(fleet *cluster.Fleet) error {
-		(&scenario{upstream: u, t: t, fleet: fleet}).run(ctx)
+		(&scenario{upstream: u, t: t, fleet: fleet, cgroups: cgroups}).run(ctx)
 		return nil
 	}))
 }
 
 type scenario struct {
 	*upstream
-	t      *testing.T
-	fleet  *cluster.Fleet
-	prompt []*promptReader
+	t       *testing.T
+	fleet   *cluster.Fleet
+	cgroups map[string]cgroup
+	prompt  []*promptReader
 }
 
 func mirrored(r *generated.Resource) watcher { return watcher{r, cluster.AdminToken, "mirror"} }
@@ -143,7 +150,7 @@ func (s *scenario) measure(ctx context.Context, phase string, rounds int) {
 		defer stop()
 		return s.write(ctx, rounds)
 	})
-	peaks, err := meterPeaks(writing, s.fleet.Members())
+	peaks, err := meterPeaks(writing, s.fleet.Members(), s.cgroups)
 	if err := errors.Join(err, writer.Wait()); err != nil {
 		s.t.Fatalf("%s: %v\npeaks: %v\n%s", phase, err, peaks, s.fleet.Proxies[0].Process().Tail())
 	}

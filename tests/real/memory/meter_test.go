@@ -62,8 +62,8 @@ func takeResidentPeak(pid int) (int64, error) {
 	return peak, errors.Join(err, os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte(resetPeak), 0))
 }
 
-// meterPeaks samples the members until ctx ends, and returns the largest usage of each.
-func meterPeaks(ctx context.Context, members []*cluster.Member) ([]usage, error) {
+// meterPeaks samples the members until ctx ends, and returns the largest usage of each. It tells each member of its sockets.
+func meterPeaks(ctx context.Context, members []*cluster.Member, cgroups map[string]cgroup) ([]usage, error) {
 	peaks := make([]usage, len(members))
 	for ctx.Err() == nil {
 		wait.Sleep(ctx, sampleInterval)
@@ -77,7 +77,7 @@ func meterPeaks(ctx context.Context, members []*cluster.Member) ([]usage, error)
 				return nil, fmt.Errorf("ss shows no socket of %s, whose log ends:\n%s", member.Name, member.Process().Tail())
 			}
 			resident, err := takeResidentPeak(pid)
-			if err != nil {
+			if err := errors.Join(err, cgroups[member.Name].reportSockets(sockets[pid])); err != nil {
 				return nil, err
 			}
 			if now := (usage{resident, sockets[pid]}); now.total() > peaks[n].total() {

@@ -129,7 +129,7 @@ var longPlans = []plan{
 	{name: "outages-replicas", dir: "faults/outages", seconds: 144, env: []string{allReplicas}, only: replicaOutages, needsWeir: true},
 	{name: "network", dir: "network", seconds: 296, waits: true, skip: slowLinkTest, needs: []*tool{namespaces}, needsWeir: true},
 	{name: "network-slow-link", dir: "network", seconds: 329, waits: true, only: slowLinkTest, needs: []*tool{namespaces}, needsWeir: true},
-	// weir takes a memory limit of the machine's own cgroup for its container, so this needs a machine without one.
+	// It mounts, which not every machine of CI allows, so it has no seconds.
 	{name: "memory", dir: "memory", needs: []*tool{namespaces}, needsWeir: true},
 	{name: "twin", dir: "twin", seconds: 363, needs: []*tool{python}, needsWeir: true},
 	{name: "fresh", dir: "fresh", seconds: 213, skip: idleTests + "|" + hitRateTests},
