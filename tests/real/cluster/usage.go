@@ -30,6 +30,9 @@ func ResidentBytes(pid int) (int64, error) { return statusBytes(pid, "VmRSS:") }
 // PeakResidentBytes returns the largest resident set size that a process has had.
 func PeakResidentBytes(pid int) (int64, error) { return statusBytes(pid, "VmHWM:") }
 
+// ResidentFileBytes returns the part of the resident set that maps files, such as the program itself.
+func ResidentFileBytes(pid int) (int64, error) { return statusBytes(pid, "RssFile:") }
+
 func statusBytes(pid int, field string) (int64, error) {
 	raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {

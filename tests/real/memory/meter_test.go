@@ -21,12 +21,16 @@ import (
 const sampleInterval = 250 * time.Millisecond
 
 // usage is in bytes.
-type usage struct{ resident, sockets int64 }
+type usage struct {
+	resident, sockets int64
+	// program is the part of resident that maps the binary and its libraries. The kernel evicts it before it kills a container.
+	program int64
+}
 
-func (u usage) total() int64 { return u.resident + u.sockets }
+func (u usage) total() int64 { return u.resident - u.program + u.sockets }
 
 func (u usage) String() string {
-	return fmt.Sprintf("%d MiB (%d resident, %d in sockets)", u.total()>>20, u.resident>>20, u.sockets>>20)
+	return fmt.Sprintf("%d MiB (%d resident, less %d for the program, and %d in sockets)", u.total()>>20, u.resident>>20, u.program>>20, u.sockets>>20)
 }
 
 // socketLine has a socket's local port, its process unless that has closed it, and its received, reserved and unacknowledged
@@ -77,10 +81,11 @@ func meterPeaks(ctx context.Context, members []*cluster.Member, cgroups map[stri
 				return nil, fmt.Errorf("ss shows no socket of %s, whose log ends:\n%s", member.Name, member.Process().Tail())
 			}
 			resident, err := takeResidentPeak(pid)
-			if err := errors.Join(err, cgroups[member.Name].reportSockets(sockets[pid])); err != nil {
+			program, programErr := cluster.ResidentFileBytes(pid)
+			if err := errors.Join(err, programErr, cgroups[member.Name].reportSockets(sockets[pid])); err != nil {
 				return nil, err
 			}
-			if now := (usage{resident, sockets[pid]}); now.total() > peaks[n].total() {
+			if now := (usage{resident, sockets[pid], program}); now.total() > peaks[n].total() {
 				peaks[n] = now
 			}
 		}
