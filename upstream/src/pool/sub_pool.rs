@@ -59,10 +59,10 @@ pub(super) struct SubPool {
     pub(super) limiter: ConcurrencyLimiter,
 }
 
-/// What a request does if no new connection opens within `REPLACEMENT_TIMEOUT`.
+/// A request's next step if no new connection opens within `REPLACEMENT_TIMEOUT`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum WithoutNew {
-    /// It uses an aged connection. If there is none, it keeps waiting.
+    /// The request uses an aged connection, or keeps waiting if there is none.
     UseAged,
     Fail,
 }

@@ -148,7 +148,7 @@ impl Reflector {
         }
         self.feed.update_ring(|ring| ring.push(statement));
         self.plan.on_progress(instance, to);
-        // Whatever had stopped the watch needs no list any more.
+        // The watch has advanced, so an earlier error no longer calls for a list.
         self.is_relist_unusual = false;
         self.withdraw_expiry();
     }
