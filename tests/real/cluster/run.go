@@ -18,6 +18,7 @@ func Run(tests interface{ Run() int }, start func(context.Context) (*Cluster, er
 	defer cancel()
 	// The tests assert who answers, and a busy machine can take more than weir's default for a mirror's list.
 	os.Setenv("WEIR_LOAD_GRACE", "9s")
+	AllowSlowReviews()
 	started := time.Now()
 	plane, err := start(ctx)
 	if plane != nil {

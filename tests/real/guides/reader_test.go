@@ -187,7 +187,7 @@ func (r *reader) startServer(script string) {
 		script = serverCommand.ReplaceAllString(script, "${0}--listen :6543 ")
 	}
 	var err error
-	if r.server, err = r.shell.Start("weir-"+rand.Text(), "env "+loadGrace()+" "+r.localize(script)); err != nil {
+	if r.server, err = r.shell.Start("weir-"+rand.Text(), "env "+loadGrace()+" "+cluster.LongReviewWait+" "+r.localize(script)); err != nil {
 		r.t.Fatal(err)
 	}
 	r.listenPort = awaitOutput(r.t, r.server, `(?m)^ready: https://127\.0\.0\.1:(\d+)\n`)[1]

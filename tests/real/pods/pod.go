@@ -68,7 +68,7 @@ func New(t testing.TB, c *cluster.Cluster, namespace, name string, template core
 	inCluster := p.mountServiceAccount(t, c, env)
 
 	// A later entry replaces an earlier one, so the container's own KUBECONFIG wins, as over the in-cluster config.
-	p.Env = []string{"HOME=" + p.dir, "KUBECONFIG=" + inCluster}
+	p.Env = []string{"HOME=" + p.dir, "KUBECONFIG=" + inCluster, cluster.LongReviewWait}
 	if budget, isSet := os.LookupEnv(cluster.DirectReadsVariable); isSet {
 		p.Env = append(p.Env, cluster.DirectReadsVariable+"="+budget)
 	}
