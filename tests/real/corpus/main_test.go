@@ -50,6 +50,7 @@ const expiredRV = 2
 
 func TestMain(m *testing.M) {
 	modes.SetParallelism(workers)
+	cluster.AllowSlowReviews()
 	os.Exit(run(m))
 }
 

@@ -46,6 +46,7 @@ func TestMain(m *testing.M) { os.Exit(run(m)) }
 func run(m *testing.M) int {
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()
+	cluster.AllowSlowReviews()
 	startTime := time.Now()
 	var err error
 	if plane, err = cluster.Start(ctx, cluster.Options{Lagging: true, Plain: modes.IsPlain()}); err != nil {
