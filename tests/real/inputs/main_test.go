@@ -58,7 +58,7 @@ type home struct {
 
 func newHome(t *testing.T) *home {
 	dir := t.TempDir()
-	return &home{t, dir, []string{"HOME=" + dir, "PATH=" + os.Getenv("PATH"), "NO_COLOR=1"}}
+	return &home{t, dir, []string{"HOME=" + dir, "PATH=" + os.Getenv("PATH"), "NO_COLOR=1", cluster.LongReviewWait}}
 }
 
 func (h *home) setenv(variables ...string) { h.env = append(h.env, variables...) }

@@ -42,7 +42,7 @@ type home struct {
 
 func newHome(t *testing.T) *home {
 	dir := t.TempDir()
-	return &home{t: t, dir: dir, weir: cluster.WeirBinary(), env: []string{"HOME=" + dir, "TMPDIR=" + dir}}
+	return &home{t: t, dir: dir, weir: cluster.WeirBinary(), env: []string{"HOME=" + dir, "TMPDIR=" + dir, cluster.LongReviewWait}}
 }
 
 // write creates a file and its directory, and returns its absolute path.
