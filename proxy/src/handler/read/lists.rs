@@ -8,6 +8,7 @@ use http::StatusCode;
 use tokio::time::{sleep, timeout};
 use weir_core::interest::{Interest, Scope};
 use weir_core::internal::Representation;
+use weir_core::message::ObjectCount;
 use weir_core::mirror::{Extent, MirrorEncoding};
 use weir_core::options::{Freshness, ListAt, ListIntent, ListOptions, ListScope};
 use weir_core::{RequestTarget, Status};
@@ -163,10 +164,27 @@ impl MirrorRead<'_> {
         let scope = Scope { namespace: scope.namespace.clone(), name: None };
         let everything = Arc::new(Interest::all_of(scope));
         let counted = self.mirror.shards().count_from(&everything, newest, None, LARGE_LIST_OBJECTS).await;
-        if counted.is_ok_and(|all| all.objects >= LARGE_LIST_OBJECTS || all.list_bytes >= LARGE_LIST_BYTES) {
-            ListSize::Large
-        } else {
-            ListSize::Small
+        if counted.is_ok_and(is_large) { ListSize::Large } else { ListSize::Small }
+    }
+}
+
+fn is_large(list: ObjectCount) -> bool {
+    list.objects >= LARGE_LIST_OBJECTS || list.list_bytes >= LARGE_LIST_BYTES
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_is_large_by_its_objects_or_by_its_bytes() {
+        for (objects, list_bytes, expected) in [
+            (LARGE_LIST_OBJECTS - 1, LARGE_LIST_BYTES - 1, false),
+            (LARGE_LIST_OBJECTS, 100_000, true),
+            (64, LARGE_LIST_BYTES, true),
+        ] {
+            let list = ObjectCount { objects, list_bytes };
+            assert_eq!(is_large(list), expected, "{list:?}");
         }
     }
 }
