@@ -94,3 +94,48 @@ impl RequestContext<'_> {
         Ok(if self.request.is_watch() { limiter.watch(client)?.with_initial_events(list) } else { list })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use http::Request;
+    use tokio::time::{Instant, advance};
+
+    use super::*;
+    use crate::flow_control::ClientLimiter;
+    use crate::flow_control::fallback::LARGE_RESPONSE_BYTES;
+    use crate::request::ReadRequest;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_rejection_that_the_client_sees_reserves_the_place_for_large_lists() {
+        let list = Request::get("/api/v1/pods?resourceVersion=0").header("authorization", "Bearer token");
+        let (parts, ()) = list.body(()).unwrap().into_parts();
+        let request = ReadRequest::parse(&parts).unwrap();
+        let guard = ClientLimiter::default().admit(&parts, &request).unwrap();
+        let client = guard.client().unwrap();
+        let context = RequestContext {
+            parts: &parts,
+            request: &request,
+            guard: &guard,
+            received: Instant::now(),
+            load_timeout: Duration::from_secs(10),
+        };
+        for is_seen in [true, false] {
+            let limiter = FallbackLimiter::new();
+            limiter.record_size(ListKey::of(&request), LARGE_RESPONSE_BYTES);
+            let in_flight = limiter.list(ListSize::Large, None).unwrap();
+            // A client gets a reservation when it is rejected again after its Retry-After.
+            for _ in 0..2 {
+                let admitted = if is_seen {
+                    limiter.list(ListSize::Large, Some(client))
+                } else {
+                    context.admit_as_large(&limiter).await
+                };
+                admitted.unwrap_err();
+                advance(Duration::from_secs(1)).await;
+            }
+            drop(in_flight);
+            let other_client = Some(client.wrapping_add(1));
+            assert_eq!(limiter.list(ListSize::Large, other_client).is_err(), is_seen);
+        }
+    }
+}
