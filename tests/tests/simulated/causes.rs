@@ -70,6 +70,18 @@ async fn the_refusal_of_the_mirror_is_the_cause() {
     }
 }
 
+#[tokio::test]
+async fn a_table_whose_mirror_cannot_start_is_not_passed_for_being_a_table() {
+    discount_load();
+    let world = World::with(824, |settings| {
+        (settings.mirrors, settings.topology) = (Vec::new(), Topology::OneProcess);
+    })
+    .await;
+    world.sim.with_users(|users| users.set(WEIR, User::named("weir")));
+    let tables = world.client.with_header("accept", "application/json;as=Table;g=meta.k8s.io;v=v1");
+    assert_cause(&world, &tables, "/api/v1/pods?watch=1", PassCause::StartFailed).await;
+}
+
 fn aggregate_gauges(world: &World) {
     world.sim.with(|cluster| {
         let services = GroupVersionResource::new("apiregistration.k8s.io", "v1", "apiservices");
