@@ -5,6 +5,7 @@ mod fixture;
 mod probes;
 mod reconnects;
 mod releases;
+mod relists;
 mod servers;
 mod ticks;
 
