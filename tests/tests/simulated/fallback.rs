@@ -1,5 +1,7 @@
 //! Reads are passed through while their reviews hang, and upstream alone decides who may read.
 
+use std::time::Duration;
+
 use futures_util::future::join_all;
 use weir_proxy::internal::PassCause;
 use weir_sim::{RequestLine, User};
@@ -165,6 +167,34 @@ async fn resumed_watches_leave_a_queue_of_slow_reviews_and_invented_tokens_take_
     assert_eq!(codes, [401; 70]);
     assert_eq!(watches.iter().filter(|watch| watch.answered_by() == NO_PERMIT).count(), 70);
     world.until("the watches move", || world.interests(&world.collection("configmaps")) == 1).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
+async fn a_watch_that_has_left_the_review_queue_asks_for_its_own_review_and_moves() {
+    /// The reviews that one client may have in flight.
+    const IN_FLIGHT: usize = 64;
+    let world = World::with(809, |settings| {
+        (settings.mirrors, settings.topology) = (vec!["pods", "configmaps"], Topology::OneProcess);
+        settings.use_default_review_wait();
+    })
+    .await;
+    let [pods, maps] = ["pods", "configmaps"].map(|name| world.collection(name));
+    world.client.get("/api/v1/secrets").await;
+    world.hold_reviews(true);
+    // Their decision is about pods, so it allows no watch of config maps.
+    let path = format!("/api/v1/pods?watch=1&resourceVersion={}", world.head());
+    let _under_review = join_all((0..IN_FLIGHT).map(|_| world.client.watch(&path))).await;
+    let mut queued = world.client.watch(&watch_path(&world)).await;
+    assert_eq!(queued.answered_by(), NO_PERMIT);
+
+    world.hold_reviews(false);
+    world.until("the watches under review move", || world.interests(&pods) == 1).await;
+    assert_eq!(world.interests(&maps), 0, "the queued watch has had no review");
+    let has_moved = || world.interests(&maps) == 1;
+    world.until_within(Duration::from_secs(60), "the queued watch moves", has_moved).await;
+    let written = world.create("team-0", "mirrored");
+    assert_eq!(queued.change().await.version.rv, written);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
