@@ -26,6 +26,7 @@ use weir_upstream::{Connection, Protocol};
 
 use super::discovery::{self, CrdMetadata, DEFINITIONS_PATH, Definition};
 use super::error::{ReadError, with_timeout};
+use super::health::HeldSince;
 use super::object_watch::WatchedObject;
 use super::request::ACCEPT_METADATA;
 use super::ring::bytes_of_statement;
@@ -37,7 +38,7 @@ const GET_BURST: u64 = 3;
 /// The timeout of one get, and the least delay after one that has failed.
 const GET_TIMEOUT: Duration = Duration::from_secs(10);
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// How long events may wait for a get. The watch then counts as failed, so that the mirror says that it is old.
+/// How long events may wait for a get before the feed tries another connection. The mirror is stale by then.
 const MAX_HOLD_TIME: Duration = Duration::from_secs(30);
 /// The most bytes of a watch that wait for a get. Beyond them, the watch is not read.
 const MAX_HELD_BYTES: usize = 16 << 20;
@@ -70,6 +71,7 @@ pub(super) struct ConfirmedWatch {
     is_unchanged: bool,
     held: VecDeque<Held>,
     held_bytes: usize,
+    pub(super) held_since: HeldSince,
     has_ended: bool,
 }
 
@@ -173,6 +175,7 @@ impl ConfirmedWatch {
             is_unchanged: false,
             held: VecDeque::new(),
             held_bytes: 0,
+            held_since: HeldSince::default(),
             has_ended: false,
         }
     }
@@ -239,11 +242,17 @@ impl ConfirmedWatch {
         let ticket = if needs_get { self.check.request() } else { Ticket::default() };
         self.held_bytes += bytes_of_statement(&statement);
         self.held.push_back(Held { ticket, since: Instant::now(), statement });
+        self.report_wait();
     }
 
     fn release(&mut self) -> Option<Statement<Change>> {
         let Held { statement, .. } = self.held.pop_front()?;
         self.held_bytes -= bytes_of_statement(&statement);
+        self.report_wait();
         Some(statement)
+    }
+
+    fn report_wait(&self) {
+        self.held_since.set(self.held.front().map(|first| first.since));
     }
 }

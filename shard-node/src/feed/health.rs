@@ -16,6 +16,10 @@ const QUIET_WATCH_DELAY: Duration = Duration::from_secs(5);
 /// How long a ping may be outstanding on the connection of a watch that counts as working.
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long an event of a working watch may wait for its definition. It can need two gets, and an apiserver that is
+/// only slow must not make shard nodes start other feeds.
+const HELD_EVENT_TIMEOUT: Duration = Duration::from_secs(4);
+
 /// A feed counts as listing for this long after a page, which covers the time until the watch after the list
 /// works.
 const LISTING_PERIOD: Duration = Duration::from_secs(10);
@@ -38,12 +42,17 @@ pub(super) struct OpenWatch<'a> {
     health: &'a FeedHealth,
 }
 
+/// Since when the oldest event of a watch has waited for a get of its definition. Clones share the value.
+#[derive(Clone, Debug, Default)]
+pub(super) struct HeldSince(Arc<Mutex<Option<Instant>>>);
+
 #[derive(Debug, Default)]
 struct HealthState {
     /// When the open watch began to work, or will; `None` if no watch is open.
     works_from: Option<Instant>,
     /// The connection of the open watch.
     connection: Option<Arc<Connection>>,
+    held_since: HeldSince,
     /// When the last working watch ended.
     worked_until: Option<Instant>,
     last_page: Option<Instant>,
@@ -98,7 +107,11 @@ impl FeedHealth {
         let state = self.state.lock();
         if let Some(silence) = state.since_open_watch_worked() {
             let phase = if silence < PING_TIMEOUT { FeedPhase::Working } else { FeedPhase::Connecting };
-            return FeedReport { phase, since_working: Some(silence), ..FeedReport::default() };
+            let error = state
+                .held_since
+                .stalled_for()
+                .map(|_| "events wait for a get of the CustomResourceDefinition".to_owned());
+            return FeedReport { phase, since_working: Some(silence), error, ..FeedReport::default() };
         }
         let (phase, error) = match state.phase_without_working_watch() {
             // Its subscribers stay: each feed that they tried would give a slow apiserver one more list.
@@ -119,6 +132,23 @@ impl OpenWatch<'_> {
         self.health.state.lock().connection = Some(connection);
         self
     }
+
+    /// Counts the watch as working only while its events are being published.
+    pub(super) fn with_held_events(self, since: HeldSince) -> Self {
+        self.health.state.lock().held_since = since;
+        self
+    }
+}
+
+impl HeldSince {
+    pub(super) fn set(&self, since: Option<Instant>) {
+        *self.0.lock() = since;
+    }
+
+    /// The wait of the oldest event, once it is too long.
+    fn stalled_for(&self) -> Option<Duration> {
+        self.0.lock().map(|since| since.elapsed()).filter(|wait| *wait >= HELD_EVENT_TIMEOUT)
+    }
 }
 
 impl Drop for OpenWatch<'_> {
@@ -129,6 +159,7 @@ impl Drop for OpenWatch<'_> {
         }
         state.works_from = None;
         state.connection = None;
+        state.held_since = HeldSince::default();
     }
 }
 
@@ -136,7 +167,8 @@ impl HealthState {
     /// How long ago the open watch last worked; `None` if there is none, or it has not worked yet.
     fn since_open_watch_worked(&self) -> Option<Duration> {
         let silence = self.connection.as_deref().map(Connection::unresponsive_for).unwrap_or_default();
-        (self.works_from? + silence <= Instant::now()).then_some(silence)
+        let stall = self.held_since.stalled_for().unwrap_or_default();
+        (self.works_from? + silence <= Instant::now()).then_some(silence.max(stall))
     }
 
     fn phase_without_working_watch(&self) -> FeedPhase {
@@ -171,6 +203,21 @@ mod tests {
         assert_eq!(health.report().since_working, Some(SECOND));
         health.on_event();
         assert_eq!(health.report().phase, FeedPhase::Working);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_watch_works_while_its_events_wait_for_a_get_that_is_only_slow() {
+        let health = FeedHealth::default();
+        let held_since = HeldSince::default();
+        let _watch = health.on_watch_opened().with_held_events(held_since.clone());
+        health.on_event();
+        held_since.set(Some(Instant::now()));
+        advance(3 * SECOND).await;
+        assert_eq!(health.report().since_working, Some(Duration::ZERO));
+        advance(SECOND).await;
+        assert_eq!(health.report().since_working, Some(4 * SECOND));
+        held_since.set(None);
+        assert_eq!((health.report().phase, health.report().error), (FeedPhase::Working, None));
     }
 
     #[tokio::test(start_paused = true)]

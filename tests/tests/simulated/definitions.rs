@@ -174,3 +174,26 @@ async fn without_the_watch_of_the_definition_gets_are_paced_and_repeated() {
     let gets = gets(&world, mark);
     assert!((11..=3 + started.elapsed().as_millis() / 100).contains(&(gets as u128)), "{gets}");
 }
+
+#[tokio::test(start_paused = true)]
+#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
+async fn a_mirror_whose_events_wait_for_rejected_gets_becomes_stale_in_time() {
+    let world = World::with(707, |settings| {
+        (settings.mirrors, settings.topology) = (vec![GAUGES], Topology::OneProcess);
+    })
+    .await;
+    let mut watch = working_watch(&world, "first").await;
+    refuse(&world, "watch", 1_000, 429);
+    [0, 1].into_iter().for_each(|instance| world.sim.instance(instance).cut_streams());
+    create(&world, "second");
+    watch.change().await;
+
+    refuse(&world, "get", 1_000, 429);
+    let rejected = Instant::now();
+    create(&world, "held");
+    assert_eq!(watch.next_without_timeout().await, Event::End);
+    assert!((10..15).contains(&rejected.elapsed().as_secs()), "ended after {:?}", rejected.elapsed());
+    let list = world.client.get(&format!("{PATH}?resourceVersion=0")).await;
+    assert_eq!(list.answered_by(), "passed; freshness");
+    assert!(list.text().contains("\"held\""));
+}

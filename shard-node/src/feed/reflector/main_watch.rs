@@ -47,7 +47,7 @@ impl Reflector {
             Err(error) => return self.on_watch_error(instance, after, error),
         };
         let feed = self.feed.clone();
-        let _open = feed.health.on_watch_opened().with_connection(connection.clone());
+        let open = feed.health.on_watch_opened().with_connection(connection.clone());
         self.on_watch_opened(connection, instance, after);
         self.check_contact(side_requests, connection, after).await;
         let mut main = ConfirmedWatch::new(main, feed.definition.clone()).watching(
@@ -55,6 +55,7 @@ impl Reflector {
             &spec,
             self.known_definition(),
         );
+        let _open = open.with_held_events(main.held_since.clone());
         let mut redefined =
             Box::pin(feed.definition.until_changed(connection, &spec, self.known_definition()));
         let error = loop {
