@@ -79,8 +79,8 @@ impl Upstream {
         Err(ForwardError::Answer(SelectorIgnored.into()))
     }
 
-    /// A list of custom resources never has `shardInfo`. Their server shows the feature by rejecting a malformed
-    /// selector.
+    /// Before Kubernetes 1.38, a list of custom resources has no `shardInfo`. Their server shows the feature by
+    /// rejecting a malformed selector.
     pub(super) async fn check_as_caller(
         &self,
         instance: &Instance,
