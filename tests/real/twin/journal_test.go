@@ -92,6 +92,16 @@ func (j *journal) list() { j.update(func(h *history) { h.lists++ }) }
 
 func (j *journal) loseLeadership() { j.update(func(h *history) { h.losses++ }) }
 
+// checkAdvanced returns nil if the client has reached a second stamp. The first may come from a mirror's list, before its feed
+// has opened a watch.
+func (j *journal) checkAdvanced() error {
+	var first time.Time
+	if h := j.history(); len(h.progress) > 0 {
+		first = h.progress[0].stamp
+	}
+	return j.checkReached(first)
+}
+
 // checkReached returns nil if the client has reached a later stamp.
 func (j *journal) checkReached(stamp time.Time) error {
 	h := j.history()

@@ -85,6 +85,20 @@ func TestRecoveryNeedsEveryClient(t *testing.T) {
 	}
 }
 
+func TestAListAloneDoesNotShowThatAClientIsServed(t *testing.T) {
+	var j journal
+	for _, stamp := range []time.Time{{}, second(1), second(1)} {
+		j.reach(stamp)
+		if j.checkAdvanced() == nil {
+			t.Errorf("the client counts as served at %s", clock(stamp))
+		}
+	}
+	j.reach(second(2))
+	if err := j.checkAdvanced(); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestContentsShowEachMissedEvent(t *testing.T) {
 	old := &metav1.ObjectMeta{Name: "old", ResourceVersion: "1"}
 	for name, deliver := range map[string]func(*store) error{

@@ -49,7 +49,7 @@ func startServed(p *plane, routes []route, kinds []kind) []*run {
 		wait.Sleep(p.t.Context(), time.Second/2)
 		var problems []error
 		for i, r := range runs {
-			err := r.journal.checkReached(time.Time{})
+			err := r.journal.checkAdvanced()
 			if err == nil {
 				if err = r.checkSource(); err != nil {
 					r.stop()
