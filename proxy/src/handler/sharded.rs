@@ -1,9 +1,8 @@
 //! Applies shard prefixes, and knows which shard selectors only a mirror can serve.
 //!
 //! An apiserver without the feature ignores a selector. A read that a mirror should have filtered is therefore
-//! passed through only if every instance honours it, and the connection that carries it.
-//! A read that the prefix filters never gets objects from
-//! upstream.
+//! passed through only if no instance is known to ignore it, and the connection that carries it honours it.
+//! A read that the prefix filters never gets objects from upstream.
 
 use http::request::Parts;
 use http::{HeaderValue, Method, header};
@@ -202,21 +201,21 @@ impl Proxy {
         }
     }
 
-    /// Fails unless upstream will apply the selector in `query`.
+    /// Fails if the selector in `query` may not be passed through, whichever connection would carry it.
     async fn check_forwarding(&self, parts: &Parts, query: &Query, reason: PassReason) -> Result<(), Status> {
         let refusal = |cause| unfiltered(reason, cause);
         refuse_controller_uid(query, reason)?;
-        let support = match parts.extensions.get::<SelectorIgnored>() {
-            Some(_) => ShardSupport::Ignored,
-            None => self.passthrough.shard_support().await,
-        };
-        match support {
-            ShardSupport::Honoured => check_selector(query, reason),
+        let has_failed_check = parts.extensions.get::<SelectorIgnored>().is_some();
+        match self.passthrough.shard_support().await {
+            // Upstream may be rejecting only weir's own requests, and the connection is checked as the caller.
+            ShardSupport::Honoured | ShardSupport::Unknown if !has_failed_check => {
+                check_selector(query, reason)
+            }
             ShardSupport::Unknown => Err(Rejection::ShardedSupportUnknown.into()),
             ShardSupport::Forbidden => Err(refusal(
                 "it may not check that the apiserver does; allow weir to list clusterroles, as `weir rbac` does",
             )),
-            ShardSupport::Ignored => Err(refusal(
+            ShardSupport::Honoured | ShardSupport::Ignored => Err(refusal(
                 "an apiserver ignores the selector; enable the feature gate ShardedListAndWatch on every apiserver \
                  (Kubernetes 1.36 or later)",
             )),

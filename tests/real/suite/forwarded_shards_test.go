@@ -12,6 +12,7 @@ import (
 	"weir.dev/tests/real/audit"
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
+	"weir.dev/tests/real/wait"
 )
 
 // requireWeir skips a test of a feature that kube-apiserver does not have.
@@ -31,6 +32,27 @@ func weirBefore(t *testing.T, instances ...*cluster.Instance) client.Endpoint {
 	}
 	t.Cleanup(w.Kill)
 	return w.Endpoint(0)
+}
+
+// rejectedWeirBefore starts a weir whose own token the apiserver rejects, and returns an administrator's client of it.
+func rejectedWeirBefore(t *testing.T, instance *cluster.Instance) *client.Client {
+	t.Helper()
+	name := fmt.Sprintf("rejected-%d", nextID.Add(1))
+	kubeconfig, err := plane.WriteKubeconfig(name, instance.Direct(), "unknown-token")
+	if err != nil {
+		t.Fatal(err)
+	}
+	fleet, err := plane.Deploy(t.Context(), cluster.Deployment{Name: name, Kubeconfig: kubeconfig, HasOneAddress: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(fleet.Close)
+	weir := clientAt(t, fleet.Proxies[0].Endpoint(), cluster.AdminToken)
+	wait.Eventually(t, "weir listens", waitTimeout, func() error {
+		_, err := weir.Send(t.Context(), client.Request{Path: "/version"})
+		return err
+	})
+	return weir
 }
 
 func clientAt(t *testing.T, at client.Endpoint, token string) *client.Client {
@@ -168,6 +190,11 @@ func TestSH02_SelectorsAreForwardedWhereEveryInstanceHonoursThem(t *testing.T) {
 		balancer.SetTarget(plane.B.Address())
 		watch := client.Request{Path: configMaps.collectionPath(ns) + "?watch=1&timeoutSeconds=1" + halves[0].query(), Header: impersonated}
 		assertRefusal(t, weir, watch, http.StatusNotAcceptable, "ShardedListAndWatch")
+	})
+	t.Run("weir's own check is rejected", func(t *testing.T) {
+		list := unserved[4]
+		assertSameResponse(t, list.Path, rejectedWeirBefore(t, plane.Gated).Must(t, list), reference.Must(t, list))
+		assertRefusal(t, rejectedWeirBefore(t, plane.B), list, http.StatusTooManyRequests, "has not responded")
 	})
 	t.Run("deletecollection", func(t *testing.T) {
 		certificate, err := plane.Certificate(cluster.ClientCertificate{Name: "deleter", Groups: []string{"system:masters"}})

@@ -74,7 +74,8 @@ func (r *fixture) auditedPassthrough(w *weir, res resource) error {
 			return fmt.Errorf("no %s request", verb)
 		}
 		for _, request := range requests {
-			if strings.Contains(request.URI, "shardSelector") {
+			// weir checks a connection with an empty list, under the client's identity.
+			if strings.Contains(request.URI, "shardSelector") && !strings.Contains(request.URI, "weir-shard-check") {
 				return fmt.Errorf("passed through: %s", request)
 			}
 		}
