@@ -1,15 +1,19 @@
 //! Loads the mirrors that a process needs before it is ready: those of `--preload`, and those of its siblings.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
 use tokio::sync::Semaphore;
+use tokio::time::sleep;
 use weir_core::MirrorId;
 
 use super::registry::{MirrorState, Mirrors, StartError};
 
 /// The mirrors of siblings that load at a time. Each is a whole list at the apiserver, and no client waits for it.
 const MAX_CONCURRENT_LOADS: usize = 8;
+/// The interval at which a proxy that starts looks whether every shard has a node.
+const SHARD_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Like [`Mirrors::start_with`], for the preloads.
 pub async fn load_preloads(mirrors: &Arc<Mirrors>) -> Result<(), StartError> {
@@ -24,6 +28,10 @@ pub async fn load_on_demand(mirrors: &Arc<Mirrors>, ids: &[MirrorId]) {
     let permits = &Semaphore::new(MAX_CONCURRENT_LOADS);
     let loads = ids.iter().filter(|id| mirrors.allows(&id.resource)).map(|id| async move {
         let _permit = permits.acquire().await;
+        // A proxy can start before its shard nodes. The mirror would then be stale before it could begin to load.
+        while mirrors.has_unavailable_shard() {
+            sleep(SHARD_POLL_INTERVAL).await;
+        }
         let (mut state, in_use) = mirrors.acquire(id).await;
         tokio::select! {
             () = MirrorState::loaded(&mut state) => {}

@@ -3,9 +3,12 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::join_all;
-use weir_core::{ResourceVersion, rendezvous};
+use weir_core::{MirrorId, ResourceVersion, rendezvous};
 use weir_daemon::members::NodeAddress;
+use weir_proxy::internal::load_on_demand;
+use weir_proxy::mirror::registry::MirrorState;
 use weir_sim::Release;
 use weir_tests::checker::ObservedList;
 
@@ -171,6 +174,23 @@ async fn ds05_an_unavailable_shard_never_yields_a_partial_list() {
         );
     }
     assert!(world.feed_lists(&pods, mark).len() <= 1, "{:#?}", world.feed_lists(&pods, mark));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_mirrors_of_a_sibling_load_once_every_shard_has_a_node() {
+    let world = World::over_nodes(229, |settings| settings.mirrors = Vec::new()).await;
+    let killed = world.fleet().of_shard(0);
+    join_all(killed.iter().map(|index| world.fleet().kill(*index))).await;
+    world.until("the shard is unavailable", || world.mirrors.has_unavailable_shard()).await;
+    let ids = [MirrorId::json("", "v1", "pods")];
+    let mut load = Box::pin(load_on_demand(&world.mirrors, &ids));
+    assert!(load.as_mut().now_or_never().is_none());
+    assert!(world.mirrors.state(&ids[0]).is_none(), "it would become stale, and so end the wait");
+    for index in killed {
+        world.fleet().revive(index).await;
+    }
+    load.await;
+    assert!(matches!(*world.mirrors.state(&ids[0]).unwrap().borrow(), MirrorState::Ready(_)));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
