@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"weir.dev/tests/real/audit"
 	"weir.dev/tests/real/cluster"
 )
 
@@ -58,7 +59,8 @@ func expectNoWatcherStranded(t *testing.T, p topology, replace func(*fixture, *w
 	r.expectOneListEach(startTime, quiet, busy)
 	r.check("no informer lists at the apiserver", func(w *weir) error {
 		return forAll([]resource{quiet, busy}, func(res resource) error {
-			lists, err := r.clientRequests(w, res, "list")
+			// weir may have passed an informer's first list, if its review was slow.
+			lists, err := r.audit.Requests(audit.Filter{AgentPrefix: w.agent(), Resource: res.plural, Verb: "list", Since: startTime})
 			if err == nil && len(lists) > 0 {
 				err = fmt.Errorf("%d lists, such as %s", len(lists), lists[0])
 			}
