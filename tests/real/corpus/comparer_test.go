@@ -203,6 +203,10 @@ func (p *comparer) open(ctx context.Context, r row, request compare.Request) (re
 	// A selector on a resource that is never mirrored gets what it would get from weir's own upstream.
 	if referenceInstance(request) != plane.A && readers.got.Header.Get(client.AnsweredByHeader) == "passed; not mirrored" {
 		err = send(plane.A.Direct(), &readers.want)
+		// weir's list must again be the later one.
+		if err == nil && !request.IsWatch() {
+			err = send(p.weir.Endpoint(0), &readers.got)
+		}
 	}
 	return readers, err
 }
