@@ -8,6 +8,10 @@
 //! `MirrorEncoding` of its own, since a new variant would break exhaustive matches on public enums, and an
 //! older shard node ends a session that names an unknown encoding. `--mirror` starts no mirror of Tables,
 //! because a deployment would pay for those mirrors even if nobody read Tables.
+//!
+//! Internally a Table mirror is a JSON metadata mirror with a made-up API version, such as `v1+table` for
+//! `v1`, and logs show that version. A new apiserver release always makes a Table mirror list again, so that
+//! weir checks whether it still knows the columns.
 
 mod columns;
 mod envelope;

@@ -14,6 +14,16 @@
 //! | `tasks` | the background work |
 //! | `steps` | the requests to upstream, a local decision, the wait for a reload, a slow review, doubts about open watches, the end of an outage's grace, and user names for logs |
 //!
+//! weir parses a request once, and uses the result for both the review and the mirror, so the read that it
+//! serves is the read that was allowed. It passes a request through if the apiserver might read its path or
+//! token differently, as with a token that ends in white space. A shard prefix only narrows a read, and
+//! grants no permission. A token's user comes only from the apiserver's review of that token, never from its
+//! claims.
+//!
+//! A kubelet's denials are not cached, because it gains permissions whenever a pod is bound to its node. A
+//! review carries the request's selectors as `rawSelector`, so the apiserver parses them as it would for the
+//! request. The keys of cached decisions are hashes, made with a secret that differs in each process.
+//!
 //! [`authorize`]: Authorizer::authorize
 
 mod caller;

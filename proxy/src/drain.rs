@@ -3,6 +3,10 @@
 //!
 //! A watch checks for the drain on every event, so the check is one atomic load: each watch has its own
 //! channel, which is closed to notify it. A shared channel would be a shared lock.
+//!
+//! A draining process sends a last bookmark, at the mirror's frontier, to each watch that allows bookmarks.
+//! It does so even if the frontier has not moved, because client-go lists again after a watch that ends
+//! within a second and without an event.
 
 use std::future::poll_fn;
 use std::pin::Pin;

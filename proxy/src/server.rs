@@ -3,6 +3,9 @@
 //!
 //! A draining process keeps accepting for a while, until load balancers notice. Such connections are served
 //! for that period, because a client that is disconnected immediately would just reconnect.
+//!
+//! The idle timeout is longer than the idle timeouts of common clients, because the client should be the
+//! first to close.
 
 pub mod accept;
 mod forwarder_check;

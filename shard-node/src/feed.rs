@@ -16,6 +16,10 @@
 //! | `side_requests`, `gap` | further lists and watches, for a catch-up or a subscriber that is behind |
 //! | `idle`, `restarts` | the probes that keep a quiet feed's position recent |
 //! | `health`, [`metrics`] | the feed's status |
+//!
+//! Each feed reads discovery, `/version` and the cluster's identity, which is the uid of `kube-system`, for
+//! itself. Feeds cannot share the results: each feed has a connection of its own, and behind one address any
+//! new connection may reach another Kubernetes release or another cluster.
 
 mod api_service;
 mod connection;

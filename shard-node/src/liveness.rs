@@ -8,6 +8,11 @@
 //!
 //! [`Liveness`] is synchronous and is given the time. [`probe`] finds out whether the apiserver responds, and
 //! [`weir_daemon::peer::reports`] fetches the reports of feeds in other processes.
+//!
+//! A watch counts as working once it has delivered something or has stayed open for a few seconds, and only
+//! as long as its connection responds to pings. The apiserver counts as responding if any instance answers
+//! `/livez`, even with failed checks. An error that a load balancer makes itself is no response of the
+//! apiserver, and the first minute of an apiserver's start does not count either.
 
 pub mod probe;
 mod rule;

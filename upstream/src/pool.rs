@@ -2,6 +2,15 @@
 //!
 //! hyper-util's pool puts every stream on one HTTP/2 connection, and upstream allows 100 per connection. The
 //! next request, possibly a write, would have to wait for a watch to end.
+//!
+//! The apiserver closes a connection after a 401. That would disturb other clients' requests on the
+//! connection. So weir also uses separate connections for credentials that the apiserver has not accepted
+//! yet, and for credentials that it has rejected recently.
+//!
+//! Pod logs, requests to the `proxy` subresource, and GETs of subresources other than `status` and `scale`
+//! are *relayed*. Each relayed stream has an HTTP/2 connection to itself, whose pings keep a quiet stream
+//! open behind a load balancer. Exec, attach, port-forward and other upgrades use HTTP/1.1. A relayed stream
+//! or an upgrade takes one file descriptor.
 
 mod class;
 pub(crate) mod connections;

@@ -2,6 +2,10 @@
 //!
 //! Admin requests are rare, so keep-alive is off and a single timeout bounds the whole connection, however
 //! slowly the client reads or writes.
+//!
+//! When the admin port has too many connections, weir closes the oldest connection of the address that has
+//! the most. So idle connections cannot make the kubelet's liveness or readiness probe of weir fail, though
+//! they can delay `/metrics`.
 
 use std::{convert::Infallible, net::SocketAddr, time::Duration};
 

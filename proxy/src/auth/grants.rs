@@ -9,6 +9,12 @@
 //!
 //! The apiserver never reviews an open watch, which lasts 5 to 10 minutes. So a round need not come sooner than that, unless
 //! weir has a cause for doubt; `doubts` then brings a grant forward. A review that has failed is repeated soon too.
+//!
+//! Callers whom an RBAC change may have affected are reviewed at once, and twice more within seconds, because
+//! the apiserver may learn of the change after weir. A denial must be confirmed, since it can be brief: an
+//! aggregated ClusterRole has no rules for a moment whenever it is applied. A certificate that is no longer
+//! valid counts as a denial. A 401 for a passed request ends no watch, since it may come from a pod or an
+//! aggregated API. A user with many tokens gets a turn for each token, and can lengthen the round.
 
 mod change;
 mod doubts;

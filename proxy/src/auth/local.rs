@@ -18,6 +18,17 @@
 //! * The result of a `SelfSubjectRulesReview` is incomplete for kubelets, and in any cluster with an
 //!   authorization webhook.
 //! * weir cannot verify the signatures of tokens, since the apiserver may have other authenticators and keys.
+//!
+//! If a user's identity has an `extra` attribute that weir does not know, all reads of that user get an
+//! access review.
+//!
+//! | Credential | Authenticated by | Valid for |
+//! |---|---|---|
+//! | client certificate | weir | until a certificate of its chain expires or its CA is removed |
+//! | pod-bound token | a SelfSubjectReview | 10 minutes or until it expires, while fresh copies of the pods and service accounts show its pod and service account unchanged and not terminating; otherwise like any other token |
+//! | any other token | a SelfSubjectReview | 5 s for a new request, and `--recheck-interval` for an open watch |
+//!
+//! If any review of a token gets 401, weir forgets that the token was authenticated.
 
 mod freshness;
 mod inputs;

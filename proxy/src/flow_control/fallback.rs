@@ -7,6 +7,15 @@
 //! Callers do not share a passed list, since its whole body would stay in memory for the slowest reader. Nor
 //! is the list sent with weir's own credentials: the apiserver would check weir's permissions, and not the
 //! caller's.
+//!
+//! One client may hold most of the places, since a smaller share would reject the ordinary traffic of a fleet
+//! with one token. If a client retries after a 429 and is rejected again, weir reserves the next free place
+//! for that client's next retry, so that it cannot starve. The default for watches is as high as the limit on
+//! open watches, because a resumed watch costs the apiserver no more than it would without weir.
+//!
+//! A watch with initial events also holds the place of a list while they are sent, unless its client leaves
+//! them unread. Reads with tokens that the apiserver has not accepted have a limiter of their own, so that
+//! invented tokens cannot take the places of other clients.
 
 mod initial_events;
 

@@ -1,4 +1,8 @@
 //! The reasons for which the handler responds with 429, with their messages and Retry-After.
+//!
+//! weir mostly rejects instead of queueing, because a queued request holds its stream and headers, and
+//! client-go retries by itself. For a concurrency limit, `Retry-After` is chosen so that the client returns
+//! after the clients that were rejected earlier.
 
 use weir_core::Status;
 

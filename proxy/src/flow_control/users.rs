@@ -1,4 +1,8 @@
 //! The user behind a credential, by which a fleet of many tokens gets one share of a contended limit.
+//!
+//! Rate limits and upstream pools always count each client separately, so no write is rejected because of its
+//! user. A connection that has written a Lease keeps its own client's share of CPU, so that a renewal never
+//! waits behind the user's other clients.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;

@@ -1,5 +1,26 @@
 //! Decides which steps a proof takes, and when. It has no clock and sends nothing: `driver` runs it in a proxy,
 //! and the explorer under random schedules.
+//!
+//! weir begins with the step that is likely to succeed, and adds further steps while the read waits. The
+//! first step that the mirror satisfies completes the proof, and a step that fails does not delay the
+//! remaining steps.
+//!
+//! * A busy mirror begins with a probe and a short wait, because the next events will probably carry the
+//!   mirror past the probe's revision. A comparison follows, and then a catch-up.
+//! * A quiet mirror takes the same steps, but waits only for events in flight. If an earlier proof has
+//!   already seen a revision above the frontier, a probe could only show again that the mirror is behind. So
+//!   weir then begins with the comparison.
+//! * If a quiet mirror has too many objects to compare in the read's scope, weir begins with the catch-up. If
+//!   ticks are on, weir begins with a probe instead, and sends a tick if the proof is not complete after
+//!   `TICK_DELAY`.
+//! * A single object is compared at once, since that costs no more than a probe.
+//!
+//! Concurrent reads of a mirror share their requests, so they wait longer for one step before weir starts a
+//! costlier step. If ticks are on, the costlier steps start later still, so that the tick's event can arrive
+//! first.
+//!
+//! A catch-up needs a connection that lasts about a second. Behind a load balancer that closes every
+//! connection sooner, consistent reads stay fresh, but a quiet mirror's frontier hardly moves.
 
 use std::time::Duration;
 

@@ -1,4 +1,10 @@
 //! Makes a list of large objects wait for the memory that its buffers take.
+//!
+//! Only a list's first objects decide whether it reserves memory. If large objects first appear later in the
+//! list, the list has no reservation for them, and only the size of its own buffers limits their memory.
+//!
+//! For a page of a list with a `limit`, the proxy keeps the objects that it has memory for, and fetches the
+//! page's remaining objects from the shard nodes while the response is being sent.
 
 use weir_core::message::ShardReadError;
 

@@ -5,6 +5,17 @@
 //!
 //! Loading a new mirror at the revision of the watch that starts it would help that watch, but not another
 //! watch that resumes from an older revision. Moving helps every watch.
+//!
+//! * Initial events are not ordered by revision, so a watch moves only after they have ended.
+//! * weir holds back an incomplete event, up to a bound. It sends a longer event in pieces, without reading
+//!   its revision, so the watch can move only after the next short event or bookmark.
+//! * A watch can move only when its last revision is at or above the mirror's floor. A watch without changes
+//!   gets that far only by a bookmark. So weir asks the apiserver for bookmarks, and removes them if the
+//!   client did not ask for them. weir does not do so for a Table, whose columns come only with the first
+//!   event, even if that event is a bookmark. So `kubectl get -w` may move only with a change. If the watch
+//!   and the feed are at different instances, the bookmark may have to wait for etcd's next progress
+//!   notification.
+//! * A watch whose access review was slow or has failed moves only once weir knows that it is allowed.
 
 mod initial;
 mod position;

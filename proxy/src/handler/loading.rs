@@ -2,6 +2,9 @@
 //!
 //! Most mirrors load within the grace period, and then spare upstream a whole burst. After it, a read takes
 //! whichever comes first: the mirror or a permit.
+//!
+//! A Table or a streaming list of a whole resource waits for the mirror even if a place is free, because the
+//! apiserver would repeat the work of the feed's own list. A list with a `shardSelector` also waits first.
 
 use std::future::pending;
 use std::time::Duration;

@@ -6,6 +6,12 @@
 //!
 //! Refusing every shard selector that no mirror serves would be simpler, but breaks clients that work without
 //! weir.
+//!
+//! An apiserver with the feature adds `shardInfo` to the list, and an apiserver without it ignores the
+//! selector and sends everything. So weir sends each instance a list of its own that has a `shardSelector`
+//! and matches no object.
+//!
+//! A client under a shard prefix has sent no selector, and would not notice that the filter was ignored.
 
 use http::request::Parts;
 use http::{HeaderValue, Method, header};

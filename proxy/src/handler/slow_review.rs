@@ -5,6 +5,16 @@
 //!
 //! The cause may also be a hanging webhook, and weir cannot tell which it is. If no read were passed through,
 //! every read would wait for that webhook's timeout. So small reads pass, and large reads pass one at a time.
+//!
+//! * A read of one object, or a watch without initial events, is passed through. It also leaves the queue of
+//!   reviews if most reviews in flight are slow.
+//! * A read whose earlier response was small, or whose whole mirror is small, is passed through as a small
+//!   list.
+//! * Any other read needs the fallback limiter's single place for a large list. It queues for that place
+//!   unless an earlier response has shown that it is large.
+//!
+//! A read that gets no place keeps waiting for its review. A watch that was passed through before its review
+//! began asks for a new review later.
 
 use std::future::pending;
 use std::sync::Arc;

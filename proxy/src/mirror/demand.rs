@@ -8,6 +8,10 @@
 //!
 //! If the first list started a mirror, a daily `kubectl get` of every resource would mirror them all. The
 //! threshold has no flag, since another value would save only a request or two.
+//!
+//! A poller is told from a backup by two times: the same namespace was listed within `MAX_ROUND_DURATION`,
+//! and the previous list of any namespace within `MAX_LIST_INTERVAL`. For example, a script that lists the
+//! pods of 100 namespaces in turn, one each second, starts the mirror when it returns to the first namespace.
 
 use std::hash::{BuildHasher, RandomState};
 use std::num::NonZeroUsize;

@@ -8,6 +8,11 @@
 //! same revision, but they have nearly the same objects. Sharing whole bodies would help only the clients
 //! that ask at the same revision with the same selector. Compressing each object alone would lose most of the
 //! gain, which lies in what neighbors have in common.
+//!
+//! Each segment is compressed alone, and cached under a key that covers the objects' bytes. A proxy first
+//! asks the shard nodes for entries, which give each object's key and digest without its content. It then
+//! fetches objects only for the segments that are not in its cache. Tables and indented JSON are compressed
+//! for each client.
 
 use std::collections::VecDeque;
 

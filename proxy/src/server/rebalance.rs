@@ -1,6 +1,10 @@
 //! Picks the requests that end their connection, so that clients spread over new proxies.
 //!
 //! By default only Go's clients get a GOAWAY, because older JDKs and httpx fail the request that meets one.
+//!
+//! weir does not limit a connection's age instead. After a GOAWAY, open watches stay on the old connection
+//! and new watches use a new connection, so a client that only watches would end up with one connection per
+//! watch.
 
 use http::header::USER_AGENT;
 use http::{Request, Version};

@@ -3,6 +3,11 @@
 //! It holds up to 1.5 chunks per shard, and for a remote node one stream's window, regardless of the collection's size
 //! and the reader's speed. If a replica is lost, another continues from the last key, since all replicas hold
 //! the same objects at a revision.
+//!
+//! A list is read in pieces, each under one shard's lock. A store keeps only a *window* of recent revisions,
+//! and that window moves on while the list is read, so each piece checks that R is still in it. If R leaves
+//! the window before the first byte, the request is passed through. If R leaves the window after the first
+//! byte, the response is aborted. A list is never silently short.
 
 mod memory;
 mod reader;

@@ -4,6 +4,13 @@
 //! A restored etcd can overtake the old revision before the feed reconnects, and then passes the cheap checks
 //! in [`verify`](super::verify). The comparison is made at the revision where contact broke, because a later
 //! write could hide a difference. Events flow meanwhile: the comparison has its own connection.
+//!
+//! A *break* is a feed's move to a new connection on which it resumes its watch instead of listing, as in a
+//! failover to another instance. etcd may have been restored between the two connections. A move after a
+//! GOAWAY is not a break if the new watch opens promptly, while the old watch still works, because no restore
+//! can then lie between the two watches. Each break costs one metadata list per mirror.
+//!
+//! If the revision of the break is no longer available, the feed lists at the current revision.
 
 mod replicas;
 mod upstream;

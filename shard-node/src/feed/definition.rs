@@ -6,6 +6,23 @@
 //! An instance learns of a definition through a watch, and so does the feed, on the connection of its events. While
 //! that watch shows the known definition, events are published at once. Otherwise they wait for a get of the CRD, as
 //! a proof always does. A write that uses a new field follows the change, so a later get shows the change.
+//!
+//! The feed cannot watch the definition over HTTP/1.1, or without the permission to do so. If the apiserver
+//! rejects the gets too, the events keep waiting, and the mirror becomes stale. Mirrors of metadata need
+//! neither the watch nor the gets of the definition.
+//!
+//! Two races with a lagging instance remain:
+//!
+//! * The event of a write with a new field can reach the feed before the event of the definition, as when the
+//!   feed's apiserver lags behind the apiserver that took the write. weir then publishes the object without
+//!   the new field, as the lagging apiserver does to its own watchers. The mirror drops that object as soon
+//!   as the definition arrives.
+//! * An instance that lags can already report the definition's new generation, and still open a watch with
+//!   the old schema, for weir as for its own clients. The instance ends that watch when it has caught up. So
+//!   when the apiserver ends the feed's watch before its timeout, the feed compares digests, or lists again
+//!   if it has seen the definition change in the last 60 s. The instance may also catch up between the feed's
+//!   list and the feed's watch, and accept that watch. The list then has the old schema but no watch ends
+//!   early, so only the periodic check can notice.
 
 use std::collections::VecDeque;
 use std::future::ready;

@@ -17,6 +17,11 @@
 //!   revision.
 //! * The mirrors could be copied from a sibling, but `weir serve` would need the peer port and its
 //!   certificates.
+//!
+//! For a kind without a watch cache, the short watch gets no bookmark, and so never shows that nothing has
+//! changed. A client's watch therefore waits only briefly for the result. weir stops resuming watches in this
+//! way when the mirror's floor first rises above the revision of the first list. Shard nodes do not need the
+//! short watch, since they copy a replica.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -4,6 +4,10 @@
 //! A 410 does not trigger an immediate relist: a restarted apiserver returns 410 for every older revision
 //! while another instance can still serve it. An (instance, revision) pair that returned 410 is not retried
 //! until the feed has made progress.
+//!
+//! Behind a single address, a feed retries a 410 on a few new connections, since another instance may have
+//! the events, and then relists. If several attempts in a row have failed before the 410, all apiservers were
+//! away, and the feed relists at once.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,6 +1,12 @@
 //! Retries of one forwarded request. It is retried only if that is certain to be safe: it was never sent,
 //! upstream has declared it unprocessed or rejected weir's own credentials, or it is idempotent and its response has
 //! not started. A connection that breaks after the request was sent does not prove that it was unprocessed.
+//!
+//! A connection to an instance that has vanished takes long to fail. If another instance works, weir does not
+//! wait for that failure: it sends a review or read that has no response yet once more, to the working
+//! instance. A review is repeated as soon as its instance leaves a probe of `/livez` unanswered. A read can
+//! cost far more, so it is repeated only when its instance has also failed `/readyz`, and has responded to
+//! nothing for `STALL_TIMEOUT`.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 

@@ -1,5 +1,15 @@
 //! Checks that the apiserver behind one connection honours `shardSelector`. Behind a load balancer, another connection
 //! may reach another release.
+//!
+//! The check is a list that matches no object, with the caller's credentials. Every deletecollection has its
+//! own check. Lists and watches share one result for each HTTP/2 connection and API group version. If the
+//! check fails, weir does not send the read, and handles it as it would if an instance lacked the feature.
+//!
+//! Before Kubernetes 1.38, a list of custom resources lacks `shardInfo` even if the selector was applied. So
+//! if the connection's check gets no `shardInfo`, weir repeats it with a malformed selector. Only a server
+//! with the feature rejects that selector, which adds a 500 to its metrics. Neither the check of the
+//! instances nor the check of the connection is reliable behind a load balancer that routes each request of a
+//! connection separately.
 
 use std::time::Duration;
 

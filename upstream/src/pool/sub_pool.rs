@@ -1,4 +1,14 @@
 //! The connections of one class of requests: reuses them, opens them, and replaces those that have aged.
+//!
+//! weir does not ask `/readyz` on pooled connections. Instead, it replaces each pooled HTTP/2 connection once
+//! the connection has aged, so that a load balancer can send the new connection to an apiserver that is
+//! ready.
+//!
+//! An aged connection stays in use until its replacement has opened, because a load balancer may refuse new
+//! connections while open connections still work. Requests wait for the replacement for
+//! `REPLACEMENT_TIMEOUT`, and then use the old connection. While attempts to connect are failing, requests do
+//! not wait at all. With several instances, a request waits for a new connection to each instance in turn,
+//! before it uses an old connection.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

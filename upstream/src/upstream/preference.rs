@@ -3,6 +3,19 @@
 //!
 //! New requests follow the rule at once. Moving a feed costs upstream a list, so a connection with watches is left only
 //! after several failures, and nothing moves back.
+//!
+//! An apiserver that has lost etcd keeps its watches open and sends nothing, so only `/readyz` shows the
+//! fault. An instance whose address is no longer among the apiservers' addresses is avoided too. A 401, 403
+//! or 429 from `/readyz` leaves the instance's state unknown, and moves nothing.
+//!
+//! Behind one address, each feed and the RBAC watches ask on their own connection, because only that probe
+//! reaches the apiserver that serves the watch. They leave after two failures, once a new connection has got
+//! 200.
+//!
+//! A feed also leaves an apiserver that is unready but still serves its resource, as when only the etcd for
+//! events is down. For a custom resource, that move can force a relist. An apiserver starts a custom
+//! resource's watch cache at the first request for it, so an instance that has never served the resource
+//! lacks the earlier events, and responds 410 to the feed.
 
 use std::fmt;
 use std::sync::Arc;

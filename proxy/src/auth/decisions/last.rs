@@ -1,6 +1,9 @@
 //! The last decision on each read, by a review or by the local authorizer. It stands in for a review during an outage.
 //!
 //! A read has one decision at most, so an eviction can end a grace but never uncover an older allow.
+//!
+//! The result of a review replaces any earlier decision. An allow by the local authorizer never replaces a
+//! review's denial, since weir's copy of the RBAC objects, service accounts and pods may lag.
 
 use std::sync::Arc;
 use std::time::Duration;

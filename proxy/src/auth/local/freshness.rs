@@ -3,6 +3,15 @@
 //! A probe is a consistent list, which returns the cluster's revision and brings the resource's watch cache to
 //! it. The input is current as of the probe once weir has applied its watch up to that revision. A quiet watch
 //! gets there with upstream's next bookmark, within 62 s, or in about a second with a catch-up watch.
+//!
+//! The local authorizer's *inputs* are weir's copies of the RBAC objects, service accounts and pods. The
+//! watches that update them can lag without a sign: behind a backlog, or at an apiserver that has lost etcd.
+//! Each input has its own probe, because each has its own watch cache at the apiserver. A proxy that keeps a
+//! copy of the pods for this purpose receives every pod event.
+//!
+//! A new request is decided locally only if the inputs were current within `REQUEST_LIMIT`. Keeping them that
+//! current costs requests, so while clients send fewer requests than that would cost, each request is
+//! reviewed instead. The check of open watches accepts inputs that were current within `WATCH_LIMIT`.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -2,6 +2,10 @@
 //!
 //! When a fleet reconnects, thousands of concurrent reviews would only raise their latency and crowd out
 //! freshness probes at upstream.
+//!
+//! Further reads queue for their review, because passing them through would give the apiserver the whole
+//! fleet's lists and watches. Anyone can invent tokens, so for a token that the apiserver has not accepted
+//! yet, the source address counts as the client, and all such tokens share a part of the limit.
 
 use std::sync::Arc;
 use std::time::Duration;

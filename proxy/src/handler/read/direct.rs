@@ -6,6 +6,20 @@
 //! The choice depends on the size of the result, so it is made only after the read is authorized. A small
 //! list is not proved by a comparison instead: a comparison is itself a list at the apiserver, and is no
 //! quicker or cheaper.
+//!
+//! A small read that names a revision above the mirror's frontier is also a direct read, unless it is a
+//! resumed watch. The later pages of a list often name such a revision. If the whole list has over 1,000
+//! objects, weir also starts a catch-up, after which the mirror serves the remaining pages.
+//!
+//! A read waits for a proof instead in these cases:
+//!
+//! * Its result is large, or it has a `shardSelector`.
+//! * It comes from a fleet, whose clients can share a proof. Kubelets count as one user, and so do
+//!   unidentified callers with the same `User-Agent`.
+//! * The budget of `--direct-reads` is used up. A user who sends over a tenth of the rate may take the whole
+//!   rate, but must leave half of the burst to other users.
+//! * It is a watch, and the direct read of its initial events has failed, for example because the caller may
+//!   watch but not list.
 
 use std::hash::BuildHasher;
 use std::sync::Arc;

@@ -1,4 +1,8 @@
 //! Ends a read's wait for the memory of large objects, which frozen readers can hold for a minute.
+//!
+//! After a short wait for its reservation, a list takes whichever comes first: the memory, or a place in the
+//! fallback limiter, with which it is passed through. A list whose `shardSelector` needs a mirror waits only
+//! for the memory.
 
 use std::time::Duration;
 

@@ -1,4 +1,8 @@
 //! Serves watches: waits for a reloading mirror, and reads the initial events upstream if necessary.
+//!
+//! A watch whose proof does not arrive in time takes its initial events from a list at the apiserver, and its
+//! later events from the mirror. The whole watch is passed through in two cases: the apiserver refuses that
+//! list, or the feed has been without a watch of its own and may have to list again.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! Reads a shard's log without starving the process's other tasks, however many watches resume at once.
+//!
+//! A read that has to evaluate its selector on many changes is a *long scan*. A store runs one long scan at a
+//! time, and the process sends its events and heartbeats between two long scans.
 
 use std::sync::Arc;
 
