@@ -12,6 +12,11 @@
 //! Internally a Table mirror is a JSON metadata mirror with a made-up API version, such as `v1+table` for
 //! `v1`, and logs show that version. A new apiserver release always makes a Table mirror list again, so that
 //! weir checks whether it still knows the columns.
+//!
+//! To keep a cell such as `3 (5m ago)` current, weir finds the time of the last restart in the pod's status,
+//! and also counts the restarts. If its count differs from the count in the apiserver's cell, the time may be
+//! wrong too, so the feed fails instead of guessing. The row of a bookmark is copied from the bookmark that
+//! ends the apiserver's initial events.
 
 mod columns;
 mod envelope;

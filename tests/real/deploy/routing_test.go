@@ -201,7 +201,7 @@ func (r router) assertTheGuideShowsTheChange(t *testing.T) {
 	page := strings.NewReplacer(
 		"10.96.41.7", r.service(t, r.server.Namespace, "weir-preferred").Spec.ClusterIP,
 		"10.96.0.1", r.service(t, "default", "kubernetes").Spec.ClusterIP,
-	).Replace(must(manual.Read("docs/guides/pods.md"))(t))
+	).Replace(must(manual.Read("docs/reference/routed-pods.md"))(t))
 	blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(page, -1)
 	if len(blocks) != 2 {
 		t.Fatalf("the guide has %d blocks of YAML, want a pod before and after routing", len(blocks))

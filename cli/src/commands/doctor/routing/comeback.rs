@@ -35,6 +35,8 @@ impl Comeback {
     /// `None` if no pod of weir is ready.
     pub(super) fn new(service: &Value, ready_pods: &[Value], deployments: &[Value]) -> Option<Self> {
         // A rollout replaces every pod without an outage, which only the Deployment remembers.
+        // But it stops being `Available` whenever it is one pod short, although its other pods still serve.
+        // Once a later rollout has replaced those pods, nothing shows that, and an outage is assumed.
         let owners = deployments.iter().filter(|deployment| {
             deployment["spec"]["strategy"]["rollingUpdate"]["maxUnavailable"] == 0
                 && deployment["status"]["readyReplicas"].as_u64() > Some(0)
