@@ -10,8 +10,7 @@
 //! of the whole process refuses another user.
 //!
 //! A watch that gets 410 at its start counts as a rejected request. After a restart, every watch of a client
-//! may get 410 once. So each client has an allowance of such watches that do not count, as large as its limit
-//! on open watches, and can still relist.
+//! may get 410 once, so each client has an allowance of such watches, and can still relist.
 //!
 //! The bytes of large lists count whether they come from a mirror or are passed through, and so do the bytes
 //! of a watch's initial events.

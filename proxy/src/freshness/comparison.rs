@@ -1,5 +1,10 @@
 //! Freshness proofs by comparison: chooses the scope to probe and checks the mirror against upstream's
 //! response.
+//!
+//! A comparison lists metadata, so only a small scope is compared. A single read of a quiet mirror may
+//! compare a larger collection, at a limited rate. That comparison lists the whole resource, so it can cost
+//! the apiserver more than the read itself would. weir remembers the result of a comparison, so the mirror
+//! can serve the later pages of the list that the comparison has proved.
 
 use std::sync::Arc;
 

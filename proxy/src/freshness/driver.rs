@@ -4,10 +4,6 @@
 //! A read uses only a request that weir sent after the read arrived, since an earlier request could miss a
 //! write. Reads that arrive while a request is in flight therefore share the next request.
 //!
-//! A comparison does not move the frontier. An object that was created and deleted after the frontier leaves
-//! no trace in a list, yet watches must still get its two events. weir remembers the result of the comparison
-//! instead, so the mirror can serve the later pages of the list that the comparison has proved.
-//!
 //! Events that arrive during the read's proof could come from a restored etcd, so weir checks their source.
 //! They must come from the connection that answered the probe, or from a feed that has no comparison of
 //! checksums pending. If they do not, weir repeats the proof once. If the second proof has the same fault,

@@ -7,11 +7,9 @@
 //! Refusing every shard selector that no mirror serves would be simpler, but breaks clients that work without
 //! weir.
 //!
-//! An apiserver with the feature adds `shardInfo` to the list, and an apiserver without it ignores the
-//! selector and sends everything. So weir sends each instance a list of its own that has a `shardSelector`
-//! and matches no object.
-//!
-//! A client under a shard prefix has sent no selector, and would not notice that the filter was ignored.
+//! weir finds out whether an instance has the feature with a list of its own that has a `shardSelector` and
+//! matches no object: only an apiserver with the feature adds `shardInfo`. A prefix is stricter than a
+//! selector because its client has sent no selector, and would not notice that the filter was ignored.
 
 use http::request::Parts;
 use http::{HeaderValue, Method, header};

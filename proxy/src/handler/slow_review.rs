@@ -4,7 +4,7 @@
 //! serve. So a read counts as large unless it is known to be small.
 //!
 //! The cause may also be a hanging webhook, and weir cannot tell which it is. If no read were passed through,
-//! every read would wait for that webhook's timeout. So small reads pass, and large reads pass one at a time.
+//! every read would wait for that webhook's timeout. So small reads pass, and large reads pass one at a time:
 //!
 //! * A read of one object, or a watch without initial events, is passed through. It also leaves the queue of
 //!   reviews if most reviews in flight are slow.

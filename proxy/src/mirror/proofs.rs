@@ -1,14 +1,6 @@
 //! Freshness proof metrics: the method, the latency, and whether the mirror was busy. Busy and quiet mirrors
 //! are counted separately, because a busy one reaches a revision unaided and a quiet one needs further
 //! probes.
-//!
-//! A comparison lists metadata, so only a small scope is compared. Once in `LARGE_COMPARISON_INTERVAL`, a
-//! single read of a quiet mirror may compare a larger collection. That comparison lists the whole resource,
-//! so it can cost the apiserver more than the read itself would.
-//!
-//! Frequent reads of single objects can share one comparison of their namespace. Frequent reads of many
-//! namespaces share one comparison of the whole resource, or a catch-up if the resource is too large to
-//! compare.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

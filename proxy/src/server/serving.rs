@@ -3,17 +3,14 @@
 //! A process cannot tell whether it is cut off or the apiserver is down. Its Service can: during an outage no kubelet
 //! reports the pod as unready, so clients whose connections end come back to weir.
 //!
-//! A client moves to another weir process only when its connection ends. A process that reaches no apiserver
-//! is in one of two situations. If only this process is cut off, it should send its clients to another
-//! process. If the apiservers are down, it should keep its clients, since only this process has the cached
-//! decisions with which their reads can go on.
+//! The difference matters because a client moves to another process only when its connection ends. A process
+//! that is cut off should send its clients away. In an outage it should keep them, since only this process
+//! has the cached decisions with which their reads can go on.
 //!
-//! A process that has lost the apiservers, and then gets no new connection for `PATIENCE`, therefore begins
-//! to end its connections. It ends 2, 4, 8, 16 and then all of them, in rounds, and stops as soon as a client
-//! connects or an apiserver responds. It ends connections only while `/readyz?serving` is being probed.
-//!
-//! In an outage, the first clients whose connections it has ended connect to it again. The pod then stops,
-//! and starts again with 2 connections once no client has connected for twice as long as before.
+//! A process that has lost the apiservers, and then gets no new connection for `PATIENCE`, therefore ends its
+//! connections in growing rounds. It stops as soon as a client connects or an apiserver responds, and starts
+//! again once no client has connected for twice as long as before. It ends connections only while
+//! `/readyz?serving` is being probed.
 
 use std::time::{Duration, SystemTime};
 

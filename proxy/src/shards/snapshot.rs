@@ -5,9 +5,9 @@
 //! the same objects at a revision.
 //!
 //! A list is read in pieces, each under one shard's lock. A store keeps only a *window* of recent revisions,
-//! and that window moves on while the list is read, so each piece checks that R is still in it. If R leaves
-//! the window before the first byte, the request is passed through. If R leaves the window after the first
-//! byte, the response is aborted. A list is never silently short.
+//! and that window moves on while the list is read, so each piece checks that the list's revision is still in
+//! it. If the revision leaves the window before the first byte, the request is passed through. If it leaves
+//! the window after the first byte, the response is aborted. A list is never silently short.
 
 mod memory;
 mod reader;

@@ -9,9 +9,7 @@
 //! for. Each resource needs its own object: a write to one Lease does not show that the watch of pods is
 //! current. Cluster-scoped resources have no ticks, since a fake Node is worse than a slow list.
 //!
-//! A tick's patch writes a random value, and weir accepts the response only if it contains that value. A
-//! patch that changed nothing would return the object's old revision, which proves nothing. The patch asks
-//! for a response with metadata only, so weir never receives a Secret's data from a tick.
+//! The patch asks for a response with metadata only, so weir never receives a Secret's data from a tick.
 
 use std::collections::HashMap;
 use std::str::FromStr;

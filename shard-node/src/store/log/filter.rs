@@ -4,10 +4,10 @@
 //! The filters of 64 entries are stored transposed in a block: word `n` holds bit `n` of each filter. Testing a
 //! term against all 64 thus reads four words.
 //!
-//! For example, when a kubelet resumes from 15,000 changes back, weir evaluates its selector on little more
-//! than the changes of the kubelet's own pods, in one call to each shard. A Bloom filter can only show that a
-//! value is absent. So it skips no change for a negation such as `app!=web`, a test for a label's presence,
-//! an empty field value or a shard range.
+//! When a kubelet resumes its watch, weir thus evaluates its selector on little more than the changes of the
+//! kubelet's own pods, in one call to each shard. A Bloom filter can only show that a value is absent. So it
+//! skips no change for a negation such as `app!=web`, a test for a label's presence, an empty field value or
+//! a shard range.
 
 use std::collections::VecDeque;
 use std::ops::Range;
