@@ -54,7 +54,7 @@ pub(crate) async fn serve_clients(
     weir_upstream::internal::allow_large_windows(&upstream, memory_limit);
     weir_upstream::internal::follow_readiness(&upstream);
     let audit_sinks = open_audit_sinks(process, listen).await?;
-    let port = bind(process, listen, &upstream)?;
+    let port = bind(process, listen, &upstream).await?;
     let h2c = listen.listen_h2c.map(bind_h2c).transpose()?;
     let address = port.local_address();
     let mut resolver = Resolver::new(&upstream);
@@ -216,11 +216,15 @@ pub(crate) fn peer_tls(
 }
 
 /// Binds the client listener and writes the `--write-kubeconfig` file.
-fn bind(process: &Process, listen: &ListenArguments, upstream: &Upstream) -> Result<ClientPort, CliError> {
+async fn bind(
+    process: &Process,
+    listen: &ListenArguments,
+    upstream: &Upstream,
+) -> Result<ClientPort, CliError> {
     let tls = client_tls(process, &listen.tls, upstream)?;
     let port = ClientPort::bind(listen.listen, tls.clone());
     let port = port.map_err(|error| CliError::usage("--listen", error))?;
-    client_kubeconfig::write(listen, upstream, port.local_address(), &tls)?;
+    client_kubeconfig::write(listen, upstream, port.local_address(), &tls).await?;
     Ok(port)
 }
 

@@ -6,20 +6,26 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use weir_daemon::clients::ClientTls;
+use weir_daemon::internal::Destination;
 use weir_daemon::tls::Certificate;
 use weir_upstream::Upstream;
 
 use crate::args::listen::ListenArguments;
 use crate::error::CliError;
-use crate::process::write_atomically;
+use crate::output_file::{self, Content};
+use crate::process::reserve_stdout;
 
 const FLAG: &str = "--write-kubeconfig";
 
-/// Linux resolves a path through at most this many symbolic links.
-const MAX_LINKS: usize = 40;
+/// Reserves stdout if the kubeconfig goes there. Call this before the first line is printed.
+pub(crate) fn prepare(listen: &ListenArguments) {
+    if listen.write_kubeconfig.as_deref().is_some_and(output_file::is_stdout) {
+        reserve_stdout();
+    }
+}
 
 /// Writes the kubeconfig for the listener at `address`, if one was asked for.
-pub(crate) fn write(
+pub(crate) async fn write(
     listen: &ListenArguments,
     upstream: &Upstream,
     address: SocketAddr,
@@ -28,12 +34,6 @@ pub(crate) fn write(
     let Some(target) = &listen.write_kubeconfig else { return Ok(()) };
     protect(listen, upstream.source_files())?;
     protect(listen, listen.tls.files())?;
-    let shown = target.display();
-    if is_special(target) {
-        return Err(CliError::Usage(format!(
-            "{FLAG}: {shown} is not a regular file; give the name of a file"
-        )));
-    }
     let chain = tls.serving_chain();
     if chain
         .first()
@@ -47,9 +47,17 @@ pub(crate) fn write(
     }
     let text = upstream.export_listener_kubeconfig(address, tls);
     let text = text.map_err(|error| CliError::usage(FLAG, error))?;
-    write_atomically(target, &text).map_err(|error| {
+    write_text(target, text).await
+}
+
+/// Writes a kubeconfig on a blocking thread, so that a signal can end the wait for the reader of a pipe.
+pub(crate) async fn write_text(target: &Path, text: String) -> Result<(), CliError> {
+    let path = target.to_owned();
+    let written = tokio::task::spawn_blocking(move || output_file::write(&path, &text, Content::Credentials));
+    written.await.map_err(|error| CliError::failed("write the kubeconfig", error))?.map_err(|error| {
         CliError::Usage(format!(
-            "{FLAG}: cannot write {shown}: {error}; choose a file in a writable directory"
+            "{FLAG}: cannot write {}: {error}; choose a file in a writable directory",
+            target.display()
         ))
     })
 }
@@ -69,25 +77,17 @@ pub(crate) fn protect<'a>(
     )))
 }
 
-/// Whether both paths lead to one file, now or once `target` exists.
+/// Whether both paths lead to one regular file, now or once `target` exists.
 fn would_replace(target: &Path, used: &Path) -> bool {
     if let (Ok(target), Ok(used)) = (fs::metadata(target), fs::metadata(used)) {
-        return (target.dev(), target.ino()) == (used.dev(), used.ino());
+        return target.is_file() && (target.dev(), target.ino()) == (used.dev(), used.ino());
     }
-    let Some(target) = directory_entry(target) else { return false };
-    let follow = |link: &PathBuf| directory_entry(&link.parent()?.join(fs::read_link(link).ok()?));
-    std::iter::successors(directory_entry(used), follow).take(MAX_LINKS).any(|entry| entry == target)
+    directory_entry(target).is_some_and(|target| Some(target) == directory_entry(used))
 }
 
-/// The path with its directory resolved. Its last component may be missing, or a link.
+/// The path of a regular file, which may be missing, with all links resolved.
 fn directory_entry(path: &Path) -> Option<PathBuf> {
+    let Destination::Regular(path) = Destination::of(path).ok()? else { return None };
     let path = std::path::absolute(path).ok()?;
     Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?))
-}
-
-/// Whether it is a directory, a device, a pipe or a link such as /dev/stdout. The rename of an atomic write
-/// would replace the link or the device itself.
-fn is_special(path: &Path) -> bool {
-    fs::metadata(path).is_ok_and(|metadata| !metadata.is_file())
-        || directory_entry(path).is_some_and(|entry| entry.parent() == Some(Path::new("/dev")))
 }

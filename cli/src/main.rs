@@ -13,6 +13,7 @@ mod error;
 mod monitor;
 mod names;
 mod output;
+mod output_file;
 mod permissions;
 mod process;
 mod report;

@@ -6,7 +6,7 @@ pub(crate) mod memory;
 mod mirrors;
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -174,29 +174,24 @@ async fn until_stdin_ends(lifecycle: Lifecycle) {
     }
 }
 
-/// Prints a line that scripts wait for.
-#[expect(clippy::print_stdout, reason = "stdout is the command's output")]
+static IS_STDOUT_RESERVED: AtomicBool = AtomicBool::new(false);
+
+/// Leaves stdout to a file that the user has sent there, so that another program can parse it.
+pub(crate) fn reserve_stdout() {
+    IS_STDOUT_RESERVED.store(true, Ordering::Relaxed);
+}
+
+/// Prints a line that scripts wait for. After [`reserve_stdout`], it goes to stderr.
+#[expect(clippy::print_stdout, clippy::print_stderr, reason = "this is the command's output")]
 pub(crate) fn print_line(line: &str) {
-    println!("{line}");
+    if IS_STDOUT_RESERVED.load(Ordering::Relaxed) {
+        eprintln!("{line}");
+    } else {
+        println!("{line}");
+    }
 }
 
 /// Prints the `ready:` line.
 pub(crate) fn print_ready(address: SocketAddr) {
     print_line(&format!("ready: https://{address}"));
-}
-
-/// Atomically writes a file that only its owner can read.
-pub(crate) fn write_atomically(path: &Path, text: &str) -> std::io::Result<()> {
-    use std::io::Write;
-    use std::os::unix::fs::OpenOptionsExt;
-    let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push(format!(".{:016x}", rand::random::<u64>()));
-    let temporary = path.with_file_name(name);
-    // An existing file would keep its owner and mode, and a link would be followed.
-    let mut file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
-    let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
-    written.and_then(|()| std::fs::rename(&temporary, path)).inspect_err(|_| {
-        // The first error is the one to report.
-        let _ = std::fs::remove_file(&temporary);
-    })
 }

@@ -101,8 +101,9 @@ impl UpstreamAccess {
 
 impl TempDir {
     pub(crate) fn new() -> Result<Self> {
-        let path = std::env::temp_dir().join(format!("weir-bench-{}", std::process::id()));
-        std::fs::create_dir_all(&path).with_context(|| format!("create {}", path.display()))?;
+        let path = std::env::temp_dir().join(format!("weir-bench-{:016x}", rand::random::<u64>()));
+        weir_daemon::internal::create_private_directory(&path)
+            .with_context(|| format!("create {}", path.display()))?;
         Ok(Self(path))
     }
 

@@ -27,8 +27,8 @@ pub(crate) struct ListenArguments {
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = parse::listen_address)]
     #[arg(help_heading = heading::LISTENER)]
     pub(crate) listen_h2c: Option<SocketAddr>,
-    /// Write a kubeconfig at each start with which kubectl talks to weir as weir's own user. A client
-    /// certificate is replaced by a random token, which needs a loopback --listen address.
+    /// Write a kubeconfig at each start with which kubectl talks to weir as weir's own user; - is standard
+    /// output. A client certificate is replaced by a random token, which needs a loopback --listen address.
     #[arg(long, value_name = "FILE")]
     pub(crate) write_kubeconfig: Option<PathBuf>,
     #[command(flatten)]

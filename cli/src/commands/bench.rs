@@ -109,7 +109,7 @@ pub(crate) async fn bench(arguments: BenchArguments) -> Result<(), CliError> {
 async fn measure(arguments: BenchArguments, lifecycle: &Lifecycle) -> Result<(), CliError> {
     let BenchArguments { target, cost, output, command } = arguments;
     let workloads = command.workloads()?;
-    output.check_files()?;
+    output.prepare_files()?;
     // A fleet's round takes minutes.
     let rounds = if matches!(command, BenchCommand::Fleet(_)) { 1 } else { DECISIVE_ROUNDS };
     let is_guarded = !target.i_own_this_cluster;

@@ -12,17 +12,19 @@ use std::time::Duration;
 use anyhow::anyhow;
 use clap::Args;
 use http::Uri;
+use weir_daemon::internal::{Destination, create_private_directory};
 use weir_proxy::auth::UpstreamAuthorizers;
 use weir_sim::{Churn, ChurnHandle, ChurnShape, ClusterConfig, Sim, SimConfig};
 
-use self::children::{ChildOptions, Children, ProcessCounts};
+use self::children::{ChildOptions, Children, ProcessCounts, numbered_kubeconfig};
 use self::simulated::{SimulatedCluster, TOKEN, define_bindings, define_gauges};
 use crate::args::common::FeedArguments;
 use crate::args::heading;
 use crate::args::listen::ListenArguments;
 use crate::assemble;
+use crate::client_kubeconfig;
 use crate::error::CliError;
-use crate::process::{Process, print_ready};
+use crate::process::{Process, print_line, print_ready};
 
 /// Events that the simulated cluster retains: at least several minutes at the default rate.
 const RETAINED_EVENTS: usize = 50_000;
@@ -95,6 +97,15 @@ enum Backend {
 /// The directory for the run's kubeconfigs and certificates. Dropping it removes them, also after an error.
 struct Scratch(PathBuf);
 
+impl Scratch {
+    fn create() -> Result<Self, CliError> {
+        let path = std::env::temp_dir().join(format!("weir-dev-{}", std::process::id()));
+        create_private_directory(&path)
+            .map_err(|error| CliError::failed("create a temporary directory", error))?;
+        Ok(Self(path))
+    }
+}
+
 impl Drop for Scratch {
     fn drop(&mut self) {
         if let Err(error) = std::fs::remove_dir_all(&self.0) {
@@ -108,13 +119,16 @@ pub(crate) async fn dev(mut arguments: DevArguments) -> Result<(), CliError> {
     arguments.default_mirrors();
     // A process that only supervises has no mirrors or requests to show, so the first proxy gets its admin address.
     let proxy_admin = if arguments.proxies.is_some() { arguments.listen.common.admin.take() } else { None };
+    client_kubeconfig::prepare(&arguments.listen);
     let process = Process::init("dev", &arguments.listen.common)?;
-    let scratch = Scratch(std::env::temp_dir().join(format!("weir-dev-{}", std::process::id())));
+    let scratch = Scratch::create()?;
     let directory = scratch.0.as_path();
     let backend = match &arguments.kubeconfig {
         Some(_) => Backend::Real,
         None => arguments.simulate(directory).await?,
     };
+    // A stream gets a copy: the examples need a file, and a child process has another standard output.
+    let stream = arguments.listen.write_kubeconfig.take_if(|path| is_stream(path));
     let client_kubeconfig = match &arguments.listen.write_kubeconfig {
         Some(path) => path.clone(),
         None => directory.join("weir.kubeconfig"),
@@ -127,6 +141,7 @@ pub(crate) async fn dev(mut arguments: DevArguments) -> Result<(), CliError> {
             return Err(CliError::Usage("--audit-…: cannot be used with --proxies".to_owned()));
         }
         (_, Some(counts)) => {
+            check_numbered_kubeconfigs(&client_kubeconfig, counts.proxies)?;
             let options = arguments.child_options(directory, &client_kubeconfig, &backend);
             let children = Children::start(counts, &options, proxy_admin, &process.lifecycle);
             let children = children.map_err(|error| CliError::failed("start the processes", error))?;
@@ -148,6 +163,9 @@ pub(crate) async fn dev(mut arguments: DevArguments) -> Result<(), CliError> {
             return Err(CliError::Usage("--kubeconfig: needs --replicas and --proxies".to_owned()));
         }
     };
+    if let Some(stream) = stream.filter(|_| !process.lifecycle.is_stopping()) {
+        process.start(copy_kubeconfig(&client_kubeconfig, &stream)).await?;
+    }
     if !process.lifecycle.is_stopping() {
         print_ready(address);
         print_examples(address, &client_kubeconfig, &backend);
@@ -158,6 +176,28 @@ pub(crate) async fn dev(mut arguments: DevArguments) -> Result<(), CliError> {
         cluster.stop().await;
     }
     result
+}
+
+fn is_stream(path: &Path) -> bool {
+    matches!(Destination::of(path), Ok(Destination::Stdout | Destination::Stderr | Destination::Special))
+}
+
+async fn copy_kubeconfig(file: &Path, stream: &Path) -> Result<(), CliError> {
+    let text =
+        std::fs::read_to_string(file).map_err(|error| CliError::failed("read the kubeconfig", error))?;
+    client_kubeconfig::write_text(stream, text).await
+}
+
+/// The user has not named the files of the further proxies, so a link or a pipe in their place gets no credentials.
+fn check_numbered_kubeconfigs(first: &Path, proxies: u16) -> Result<(), CliError> {
+    let mut paths = (1..proxies).map(|proxy| numbered_kubeconfig(first, proxy));
+    match paths.find(|path| path.symlink_metadata().is_ok_and(|metadata| !metadata.is_file())) {
+        Some(path) => Err(CliError::Usage(format!(
+            "--write-kubeconfig: {} is not a regular file; remove it, or choose another name",
+            path.display()
+        ))),
+        None => Ok(()),
+    }
 }
 
 impl DevArguments {
@@ -284,16 +324,18 @@ fn authorizers_flag(authorizers: UpstreamAuthorizers) -> [String; 2] {
 }
 
 /// Prints example commands to run in another terminal.
-#[expect(clippy::print_stdout, reason = "stdout is the command's output")]
 fn print_examples(address: SocketAddr, kubeconfig: &Path, backend: &Backend) {
+    let kubectl = format!("kubectl --kubeconfig {}", kubeconfig.display());
     let curl = format!("curl -sk -H 'Authorization: Bearer {TOKEN}'");
-    println!("\nin another terminal:\n");
-    println!("  kubectl --kubeconfig {} get pods -A --watch", kubeconfig.display());
+    print_line("\nin another terminal:\n");
+    print_line(&format!("  {kubectl} get pods -A --watch"));
     let Backend::Simulated(..) = backend else { return };
-    println!("  kubectl --kubeconfig {} create configmap hello --from-literal=a=b", kubeconfig.display());
-    println!("  {curl} -i 'https://{address}/api/v1/pods?resourceVersion=0&limit=1' | head -c 600");
-    println!(
+    print_line(&format!("  {kubectl} create configmap hello --from-literal=a=b"));
+    print_line(&format!(
+        "  {curl} -i 'https://{address}/api/v1/pods?resourceVersion=0&limit=1' | head -c 600"
+    ));
+    print_line(&format!(
         "  {curl} \"https://{address}/apis/metering.weir.test/v1/gauges?resourceVersion=0&\
          shardSelector=shardRange(object.metadata.uid,'0x0','0x8000000000000000')\" | head -c 600\n"
-    );
+    ));
 }

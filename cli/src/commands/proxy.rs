@@ -56,6 +56,7 @@ pub(crate) struct ProxyArguments {
 pub(crate) async fn proxy(arguments: ProxyArguments) -> Result<(), CliError> {
     let ProxyArguments { nodes, peers, upstream, listen, routing, local_replica_memory } = arguments;
     let budget = replica_budget(local_replica_memory, memory::effective_limit(listen.common.memory_limit))?;
+    client_kubeconfig::prepare(&listen);
     let process = Process::init("proxy", &listen.common)?;
     client_kubeconfig::protect(&listen, peers.paths())?;
     let tls = assemble::peer_tls(&process, peers, Caller::Proxy)?;

@@ -7,6 +7,7 @@ use crate::args::heading;
 use crate::args::listen::ListenArguments;
 use crate::args::route::RoutingArguments;
 use crate::assemble;
+use crate::client_kubeconfig;
 use crate::error::CliError;
 use crate::process::{Process, print_ready};
 
@@ -41,6 +42,7 @@ pub(crate) struct ServeArguments {
 /// Serves until shutdown.
 pub(crate) async fn serve(arguments: ServeArguments) -> Result<(), CliError> {
     let ServeArguments { upstream, shards, feeds, listen, routing } = arguments;
+    client_kubeconfig::prepare(&listen);
     let process = Process::init("serve", &listen.common)?;
     let upstream = upstream.load(&process.lifecycle).await?;
     assemble::start_routing(&process, routing, &listen, &upstream).await?;

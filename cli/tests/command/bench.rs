@@ -61,6 +61,17 @@ fn rows_are_printed_and_written() {
     }
     assert!(std::fs::read_to_string(Path::new(&page)).unwrap().contains("<svg"));
 
+    std::os::unix::fs::symlink("/dev/fd/1", path("stdout")).unwrap();
+    for name in ["-", "stdout"] {
+        let mut command = bench(&target);
+        command.current_dir(&weir.directory).args(["lists", "--kind", "configmaps", "--count", "1"]);
+        let piped = command.args(["--json", name]).output().unwrap();
+        let report: serde_json::Value = serde_json::from_slice(&piped.stdout).unwrap();
+        assert_eq!(report["rows"][0]["checked"], 1);
+        assert!(text(&piped.stderr).contains("| configmaps "), "{}", text(&piped.stderr));
+    }
+    assert!(weir.directory.join("stdout").is_symlink() && !weir.directory.join("-").exists());
+
     let watches = ["watches", "--kind", "configmaps", "--watchers", "3", "--of", "whole,shard:2"];
     let watched = bench(&target).args(watches).args(count).output().unwrap();
     assert_completed(&watched);
@@ -161,6 +172,7 @@ fn usage_errors_are_explained() {
         (&["lists", "--require", "p99"], "such as 'p99<1s'"),
         (&["lists", "--json", "/nonexistent/x"], "--json: cannot write"),
         (&["lists", "--html", "/"], "is a directory"),
+        (&["lists", "--json", "-", "--html", "-"], "only one can go to standard output"),
         (&["run", "/nonexistent/profile"], "/nonexistent/profile: "),
     ] {
         let output = bench(arguments).output().unwrap();

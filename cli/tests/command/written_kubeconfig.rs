@@ -58,7 +58,8 @@ fn no_entry_of_a_kubeconfig_list_is_written_even_if_it_is_missing() {
     directory.write("own", &kubeconfig("{token: t}"));
     directory.write("second", "apiVersion: v1\nkind: Config\n");
     symlink("behind", directory.path("dangling")).unwrap();
-    for target in ["second", "missing", "behind"] {
+    symlink("missing", directory.path("to-missing")).unwrap();
+    for target in ["second", "missing", "behind", "dangling", "to-missing"] {
         assert_protected(&directory, "missing:own:second:dangling", "serve", target);
     }
 }
@@ -96,12 +97,22 @@ fn a_target_that_is_no_file_is_named_and_nothing_is_left_behind() {
     directory.write("own", &kubeconfig("{token: t}"));
     fs::create_dir(directory.path("folder")).unwrap();
     for (target, cause) in
-        [("folder", "not a regular file"), ("absent/file", "cannot write"), ("file/", "cannot write")]
+        [("folder", "Is a directory"), ("absent/file", "cannot write"), ("file/", "cannot write")]
     {
         let text = refusal(&directory, "own", "serve", target);
         assert!(text.contains(target) && text.contains(cause), "{text}");
     }
     assert_eq!(fs::read_dir(directory.path(".")).unwrap().count(), 2);
+}
+
+#[test]
+fn a_link_in_the_place_of_a_numbered_kubeconfig_is_not_followed() {
+    let directory = Directory::new("numbered");
+    let other = directory.write("other", "kept");
+    symlink("other", directory.path("written.1")).unwrap();
+    let text = refusal(&directory, "", "dev --pods 1 --shards 1 --replicas 1 --proxies 2", "written");
+    assert!(text.contains("written.1 is not a regular file"), "{text}");
+    assert_eq!(fs::read_to_string(other).unwrap(), "kept");
 }
 
 #[test]

@@ -14,6 +14,7 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
+use weir_daemon::internal::Destination;
 
 use super::event::timestamp;
 use super::sink::{Source, Writer};
@@ -21,7 +22,7 @@ use super::sink::{Source, Writer};
 /// The log's path and rotation limits.
 #[derive(Clone, Debug)]
 pub struct FileOptions {
-    /// The path of the current file. `-` is standard output, which is never rotated.
+    /// The path of the current file. `-` is standard output. Links are followed, and only a regular file is rotated.
     pub path: PathBuf,
     /// The size in bytes at which the file is rotated.
     pub max_bytes: u64,
@@ -61,7 +62,13 @@ struct OpenFile {
 
 impl LogFile {
     /// Opens the file for appending.
-    pub fn open(options: FileOptions) -> Result<Self, FileError> {
+    pub fn open(mut options: FileOptions) -> Result<Self, FileError> {
+        match Destination::of(&options.path).map_err(FileError::Open)? {
+            Destination::Stdout => options.path = "-".into(),
+            Destination::Stderr | Destination::Special => options.max_bytes = u64::MAX,
+            // A rotation renames the file, and not a link to it.
+            Destination::Regular(path) => options.path = path,
+        }
         let mut file = Self { options, open: None };
         if !file.is_stdout() {
             file.ensure_open()?;
@@ -75,7 +82,7 @@ impl LogFile {
     }
 
     fn is_stdout(&self) -> bool {
-        self.options.path == Path::new("-") || self.options.path == Path::new("/dev/stdout")
+        self.options.path == Path::new("-")
     }
 
     /// Appends lines. Returns the number written, and the error that stopped it, if any.
@@ -261,6 +268,28 @@ mod tests {
             LogFile::open(options.clone()).unwrap().append(&lines(&["c"])).1.unwrap();
             assert_eq!(std::fs::read_to_string(&options.path).unwrap(), after);
         }
+    }
+
+    #[test]
+    fn a_rotation_keeps_a_link() {
+        let directory = Directory::new("link");
+        let options = directory.options(2);
+        std::os::unix::fs::symlink("real.log", &options.path).unwrap();
+        LogFile::open(options.clone()).unwrap().append(&lines(&["a", "b"])).1.unwrap();
+        assert!(options.path.is_symlink());
+        assert_eq!(std::fs::read_to_string(&options.path).unwrap(), "b\n");
+        assert_eq!(backups(&directory.0.join("real.log")).unwrap().len(), 1);
+    }
+
+    #[test]
+    fn a_pipe_is_not_rotated() {
+        let directory = Directory::new("pipe");
+        let options = directory.options(2);
+        assert!(std::process::Command::new("mkfifo").arg(&options.path).status().unwrap().success());
+        let path = options.path.clone();
+        let reader = std::thread::spawn(move || std::fs::read_to_string(path).unwrap());
+        LogFile::open(options).unwrap().append(&lines(&["a", "b"])).1.unwrap();
+        assert_eq!(reader.join().unwrap(), "a\nb\n");
     }
 
     #[test]

@@ -8,16 +8,17 @@ use weir_bench::load::measure::Endpoints;
 use weir_bench::load::report::Report;
 
 use crate::error::CliError;
-use crate::process::{print_line, write_atomically};
+use crate::output_file::{self, Content};
+use crate::process::{print_line, reserve_stdout};
 
 /// Where the results go, and what they must meet.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Results")]
 pub(super) struct OutputArguments {
-    /// Also write the results to this file as JSON.
+    /// Also write the results to this file as JSON; - is standard output.
     #[arg(long, value_name = "FILE", global = true)]
     json: Option<PathBuf>,
-    /// Also write a self-contained HTML report with plots to this file.
+    /// Also write a self-contained HTML report with plots to this file; - is standard output.
     #[arg(long, value_name = "FILE", global = true)]
     html: Option<PathBuf>,
     /// Exit with code 4 unless every row meets this bound, such as 'p99<1s'; repeatable. The metrics are p50, p90, p99,
@@ -28,16 +29,19 @@ pub(super) struct OutputArguments {
 }
 
 impl OutputArguments {
-    /// Fails if a report could not be written, without touching an earlier one.
-    pub(super) fn check_files(&self) -> Result<(), CliError> {
+    /// Fails if a report could not be written, without touching an earlier one. Reserves stdout for a report
+    /// that goes there.
+    pub(super) fn prepare_files(&self) -> Result<(), CliError> {
         for (option, path) in [("--json", &self.json), ("--html", &self.html)] {
             let Some(path) = path else { continue };
-            if path.is_dir() {
-                return Err(CliError::Usage(format!("{option}: {} is a directory", path.display())));
+            output_file::check(path).map_err(|error| unwritable(option, path, &error))?;
+        }
+        match [&self.json, &self.html].map(|path| path.as_deref().is_some_and(output_file::is_stdout)) {
+            [true, true] => {
+                return Err(CliError::Usage("--json, --html: only one can go to standard output".to_owned()));
             }
-            let probe = path.with_file_name(format!(".weir-bench-{:016x}", rand::random::<u64>()));
-            let probed = write_atomically(&probe, "").and_then(|()| std::fs::remove_file(&probe));
-            probed.map_err(|error| unwritable(option, path, &error))?;
+            [false, false] => {}
+            _ => reserve_stdout(),
         }
         Ok(())
     }
@@ -64,10 +68,12 @@ impl OutputArguments {
         if let Some(path) = &self.json {
             let text = serde_json::to_string_pretty(&document);
             let text = text.map_err(|error| CliError::failed("serialize the report", error))?;
-            write_atomically(path, &text).map_err(|error| unwritable("--json", path, &error))?;
+            output_file::write(path, &(text + "\n"), Content::Report)
+                .map_err(|error| unwritable("--json", path, &error))?;
         }
         if let Some(path) = &self.html {
-            write_atomically(path, &document.html()).map_err(|error| unwritable("--html", path, &error))?;
+            output_file::write(path, &document.html(), Content::Report)
+                .map_err(|error| unwritable("--html", path, &error))?;
         }
         measured?;
         match document.misses().as_slice() {

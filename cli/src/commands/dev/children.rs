@@ -123,7 +123,8 @@ impl Children {
                 print_line(&format!("admin: http://{admin}"));
             }
             first = first.or(Some(address));
-            let client_kubeconfig = options.kubeconfig(proxy).display().to_string();
+            let client_kubeconfig =
+                numbered_kubeconfig(&options.client_kubeconfig, proxy).display().to_string();
             let arguments =
                 ["proxy", "--listen", &address.to_string(), "--write-kubeconfig", &client_kubeconfig];
             let arguments = arguments.map(str::to_owned).to_vec();
@@ -168,14 +169,15 @@ impl ChildOptions {
         arguments.extend(self.common.clone());
         ChildSpec { name, listen, admin, arguments, ready: watch::Sender::new(false) }
     }
+}
 
-    fn kubeconfig(&self, proxy: u16) -> PathBuf {
-        let mut name = self.client_kubeconfig.clone().into_os_string();
-        if proxy > 0 {
-            name.push(format!(".{proxy}"));
-        }
-        name.into()
+/// The client kubeconfig of a proxy, given that of the first.
+pub(super) fn numbered_kubeconfig(first: &Path, proxy: u16) -> PathBuf {
+    let mut name = first.as_os_str().to_owned();
+    if proxy > 0 {
+        name.push(format!(".{proxy}"));
     }
+    name.into()
 }
 
 impl ChildSpec {

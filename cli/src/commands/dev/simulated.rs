@@ -108,7 +108,6 @@ pub(super) fn define_bindings(cluster: &mut weir_sim::Cluster) {
 }
 
 fn write_files(directory: &Path, address: SocketAddr, ca_pem: &str) -> std::io::Result<()> {
-    std::fs::create_dir_all(directory)?;
     let ca = directory.join("ca.crt");
     std::fs::File::create(&ca)?.write_all(ca_pem.as_bytes())?;
     let kubeconfig = format!(
