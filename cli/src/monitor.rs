@@ -32,6 +32,7 @@ use self::clients::TopClients;
 use self::history::{History, Sample};
 pub(crate) use self::mirrors::MirrorOwner;
 use self::node_agents::NodeAgents;
+use self::requests::Counters;
 use crate::certificates::Certificates;
 use crate::report::addresses::AddressReport;
 use crate::report::status::{
@@ -188,10 +189,10 @@ impl Monitor {
             report.unreachable_nodes = owner.unreachable_nodes();
         }
         if let Some((observer, authorizer)) = self.handler.get() {
-            let totals = observer.totals();
+            let counters = Counters::of(observer);
             let own = report.own_requests.iter().map(|own| own.requests).sum();
-            report.requests = Some(requests::sum(&totals, own));
-            report.resources = requests::by_resource(&totals);
+            report.requests = Some(requests::sum(&counters, own));
+            report.resources = requests::by_resource(&counters);
             report.passed = requests::by_reason(&PassedTotal::all(observer));
             let local = authorizer.local_verdict();
             report.local_authorization = Some(LocalAuthorization {
@@ -228,9 +229,16 @@ impl Monitor {
 
     fn sample(&self) -> Sample {
         let own = self.own_requests().iter().map(|own| own.requests).sum();
-        let totals = self.handler.get().map(|(observer, _)| observer.totals()).unwrap_or_default();
-        let Requests { reads, hits, passed, .. } = requests::sum(&totals, own);
-        Sample { uptime_seconds: self.started.elapsed().as_millis() as f64 / 1e3, reads, hits, passed, own }
+        let counters = self.handler.get().map(|(observer, _)| Counters::of(observer)).unwrap_or_default();
+        let Requests { reads, hits, listed_upstream, passed, .. } = requests::sum(&counters, own);
+        Sample {
+            uptime_seconds: self.started.elapsed().as_millis() as f64 / 1e3,
+            reads,
+            hits,
+            listed_upstream,
+            passed,
+            own,
+        }
     }
 
     fn own_requests(&self) -> Vec<OwnRequests> {

@@ -11,6 +11,7 @@ mod record;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -165,6 +166,12 @@ impl Observer {
         self.0.metrics.totals()
     }
 
+    /// By resource, the successful watches from mirrors whose initial events came from the apiserver.
+    #[doc(hidden)]
+    pub fn listed_upstream(&self) -> BTreeMap<Arc<str>, u64> {
+        self.0.metrics.listed_upstream()
+    }
+
     fn report(&self, exchange: &Exchange, stage: Stage) {
         let mut reported = exchange.reported.lock();
         let Some(before) = *reported else { return };
@@ -214,6 +221,9 @@ impl PendingRequest<'_> {
         }
         let observation = self.open(&kind, Source::of(response), Some(response.status()));
         observation.exchange.series.add_cause(response.extensions().get().copied());
+        if response.status().is_success() && record::is_listed_upstream(response) {
+            observation.exchange.series.add_listed_upstream();
+        }
         observation
     }
 

@@ -69,14 +69,23 @@ fn requests(report: &StatusReport) -> Vec<String> {
         report.own_requests.iter().map(|own| format!("{} {}", own.purpose, own.requests)).collect();
     let own = format!("weir's own\t{own}\t{}", purposes.join(", "));
     let Some(requests) = report.requests else { return vec![own] };
-    let hit_ratio = percent(requests.hits, requests.reads);
-    vec![
+    let listed = requests.listed_upstream;
+    let served = requests.hits.saturating_sub(listed);
+    let mut rows = vec![
         format!("from clients\t{}\t{} of them reads", requests.total, requests.reads),
-        format!("served by mirrors\t{}\thit ratio {hit_ratio}", requests.hits),
+        format!("served by mirrors\t{served}\thit ratio {}", percent(served, requests.reads)),
+    ];
+    if listed > 0 {
+        rows.push(format!("listed upstream\t{listed}\twatches whose initial events came from the apiserver"));
+    }
+    // The list for such a watch is among weir's own requests.
+    let hits = if listed > 0 { "served by mirrors or listed upstream" } else { "served by mirrors" };
+    rows.extend([
         format!("passed through\t{}\tto the apiserver, writes included", requests.passed),
         own,
-        format!("saved\t{}\tserved by mirrors, less weir's own", requests.saved),
-    ]
+        format!("saved\t{}\t{hits}, less weir's own", requests.saved),
+    ]);
+    rows
 }
 
 fn mirrors(report: &StatusReport) -> Vec<String> {
@@ -138,14 +147,15 @@ fn reads(report: &StatusReport) -> Vec<String> {
             row.passed_because.iter().map(|count| format!("{} {}", count.reason, count.requests)).collect();
         let reasons = or_dash((!reasons.is_empty()).then(|| reasons.join(", ")));
         format!(
-            "{}\t{}\t{}\t{}\t{reasons}",
+            "{}\t{}\t{}\t{}\t{}\t{reasons}",
             row.resource,
             row.reads,
-            percent(row.hits, row.reads),
+            percent(row.hits.saturating_sub(row.listed_upstream), row.reads),
+            row.listed_upstream,
             row.passed
         )
     });
-    table("RESOURCE\tREADS\tHIT RATIO\tPASSED\tREASONS", rows)
+    table("RESOURCE\tREADS\tHIT RATIO\tLISTED UPSTREAM\tPASSED\tREASONS", rows)
 }
 
 fn passed(report: &StatusReport) -> Vec<String> {
@@ -259,8 +269,8 @@ Retries
   shard node  c:1      70        2m3s  1s ago
 
 Reads
-  RESOURCE  READS  HIT RATIO  PASSED  REASONS
-  pods      8      75.0%      2       freshness 2
+  RESOURCE  READS  HIT RATIO  LISTED UPSTREAM  PASSED  REASONS
+  pods      8      75.0%      0                2       freshness 2
 
 Passed through
   REASON     REQUESTS  EXPLANATION
@@ -275,5 +285,18 @@ Local authorization
   Remedy: ask.
 ";
         assert_eq!(render(&serde_json::from_value(report_of_a_proxy()).unwrap()), expected);
+    }
+
+    #[test]
+    fn a_watch_that_was_listed_upstream_is_not_in_the_hit_ratio() {
+        let mut report = report_of_a_proxy();
+        report["requests"]["listedUpstream"] = json!(4);
+        report["resources"][0]["listedUpstream"] = json!(4);
+        let text = render(&serde_json::from_value(report).unwrap());
+        let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        for expected in ["served by mirrors 2 hit ratio 25.0% listed upstream 4 watches", "pods 8 25.0% 4 2 "]
+        {
+            assert!(words.contains(expected), "{text}");
+        }
     }
 }

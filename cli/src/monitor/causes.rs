@@ -3,23 +3,38 @@
 use weir_proxy::internal::PassCause;
 use weir_proxy::passthrough::PassReason;
 
+/// The most resources in a remedy: those that `weir status` names beside it.
+const MAX_PRELOADS: usize = 5;
+
 /// Both are whole sentences.
 pub(super) struct Explanation {
     pub(super) cause: &'static str,
     /// `None` if passing is right, and nothing needs to change.
-    pub(super) remedy: Option<&'static str>,
+    pub(super) remedy: Option<String>,
 }
 
-pub(super) fn explain(reason: PassReason, cause: Option<PassCause>) -> Explanation {
-    cause.map_or_else(|| explain_reason(reason), explain_cause)
+/// `resources` are the labels of the passed reads, most frequent first.
+pub(super) fn explain(reason: PassReason, cause: Option<PassCause>, resources: &[&str]) -> Explanation {
+    cause.map_or_else(|| explain_reason(reason), |cause| explain_cause(cause, resources))
 }
 
 fn normal(cause: &'static str) -> Explanation {
     Explanation { cause, remedy: None }
 }
 
-fn avoidable(cause: &'static str, remedy: &'static str) -> Explanation {
-    Explanation { cause, remedy: Some(remedy) }
+fn avoidable(cause: &'static str, remedy: &str) -> Explanation {
+    Explanation { cause, remedy: Some(remedy.to_owned()) }
+}
+
+/// The remedy that loads the mirrors of `resources` in `encoding`.
+fn preload(resources: &[&str], encoding: &str) -> String {
+    // The label `other` stands for resources whose names were not kept.
+    let named = resources.iter().filter(|resource| **resource != "other").take(MAX_PRELOADS);
+    let values: Vec<_> = named.map(|resource| format!("{resource}:{encoding}")).collect();
+    if values.is_empty() {
+        return format!("Add --preload RESOURCE:{encoding}, for the resource in the access log's path.");
+    }
+    format!("Add --preload {}.", values.join(","))
 }
 
 /// A reason without a more exact cause.
@@ -32,10 +47,7 @@ fn explain_reason(reason: PassReason) -> Explanation {
         PassReason::NotMirrored => {
             avoidable("The resource had no mirror.", "Look for `not mirrored` in the log.")
         }
-        PassReason::Lone => avoidable(
-            "A get or a single list starts no mirror, and each form of a resource needs its own.",
-            "None for Tables (kubectl get) or metadata. Preload JSON as RESOURCE, and protobuf as RESOURCE:protobuf.",
-        ),
+        PassReason::Lone => normal("A get or a single list starts no mirror."),
         PassReason::Loading => avoidable(
             "The mirror's objects were not available yet.",
             "If this lasts, read the log. --preload loads only the form that it names, and no Tables or metadata.",
@@ -65,11 +77,12 @@ fn explain_reason(reason: PassReason) -> Explanation {
     }
 }
 
-fn explain_cause(cause: PassCause) -> Explanation {
+fn explain_cause(cause: PassCause, resources: &[&str]) -> Explanation {
     use PassCause::{
         Absent, ConsistentGet, Denied, DirectRead, ExcludedByDefault, Forbidden, Impersonation,
-        MemoryPressure, MissingShard, NeverMirrored, NoCredential, NoListMemory, NotNamed, RefusedByNodes,
-        ShortTimeout, SlowReview, StaleMirror, StartFailed, Table, TooLarge, UnknownParameter, Unsupported,
+        MemoryPressure, MissingShard, NeverMirrored, NoCredential, NoJsonMirror, NoListMemory,
+        NoMetadataMirror, NoProtobufMirror, NoTableMirror, NotNamed, RefusedByNodes, ShortTimeout,
+        SlowReview, StaleMirror, StartFailed, Table, TooLarge, UnknownParameter, Unsupported,
     };
     const MORE_MEMORY: &str = "`weir doctor` prints the memory or the number of shards that would fit.";
     match cause {
@@ -89,6 +102,22 @@ fn explain_cause(cause: PassCause) -> Explanation {
         RefusedByNodes => avoidable(
             "The shard nodes refuse to mirror the resource.",
             "Give them the permission to list and watch it, and the proxies' --mirror and --preload.",
+        ),
+        NoJsonMirror => avoidable(
+            "The resource had no mirror in JSON, and a get or a single list starts none.",
+            &preload(resources, "json"),
+        ),
+        NoProtobufMirror => avoidable(
+            "The resource had no mirror in protobuf, and a get or a single list starts none.",
+            &preload(resources, "protobuf"),
+        ),
+        NoMetadataMirror => normal(
+            "The resource had no mirror of metadata, and a get or a single list starts none. Nothing can be \
+             done, since no flag loads metadata.",
+        ),
+        NoTableMirror => normal(
+            "The resource had no mirror of Tables (kubectl get), and a get or a single list starts none. Nothing \
+             can be done, since no flag loads Tables.",
         ),
         TooLarge => avoidable("The mirror does not fit in the memory limit.", MORE_MEMORY),
         MemoryPressure => avoidable("weir was at its memory limit.", MORE_MEMORY),

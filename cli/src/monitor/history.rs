@@ -7,7 +7,7 @@ use serde::Serialize;
 
 /// The time between two samples.
 pub(super) const INTERVAL: Duration = Duration::from_secs(5);
-/// 30 minutes, in 15 KB.
+/// 30 minutes, in 18 KB.
 const MAX_SAMPLES: usize = 361;
 
 /// The counters at one time. They begin at the start of the process.
@@ -17,6 +17,8 @@ pub(super) struct Sample {
     pub(super) uptime_seconds: f64,
     pub(super) reads: u64,
     pub(super) hits: u64,
+    /// The hits whose initial events came from the apiserver.
+    pub(super) listed_upstream: u64,
     pub(super) passed: u64,
     /// weir's own requests to the apiserver.
     pub(super) own: u64,

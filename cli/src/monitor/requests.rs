@@ -2,16 +2,39 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 
 use weir_proxy::internal::PassedTotal;
-use weir_proxy::observe::{RequestTotal, Source};
+use weir_proxy::observe::{Observer, RequestTotal, Source};
 use weir_proxy::passthrough::PassReason;
 
 use super::causes::{Explanation, explain};
 use crate::report::status::{Cause, Passed, ReasonCount, Requests, Resource};
 
-/// The sums of `totals`. `own` is the number of weir's own requests to the apiserver.
-pub(super) fn sum<'a>(totals: impl IntoIterator<Item = &'a RequestTotal>, own: u64) -> Requests {
+/// The counters of a process's requests.
+#[derive(Default)]
+pub(super) struct Counters {
+    /// By resource, the hits whose initial events came from the apiserver.
+    listed_upstream: BTreeMap<Arc<str>, u64>,
+    totals: Vec<RequestTotal>,
+}
+
+impl Counters {
+    pub(super) fn of(observer: &Observer) -> Self {
+        // The part is read first, so that it cannot exceed the hits.
+        let listed_upstream = observer.listed_upstream();
+        Self { listed_upstream, totals: observer.totals() }
+    }
+}
+
+/// The sums of all requests. `own` is the number of weir's own requests to the apiserver.
+pub(super) fn sum(counters: &Counters, own: u64) -> Requests {
+    let sum = add_up(&counters.totals);
+    let listed_upstream = counters.listed_upstream.values().sum();
+    Requests { listed_upstream, saved: sum.hits.cast_signed() - own.cast_signed(), ..sum }
+}
+
+fn add_up<'a>(totals: impl IntoIterator<Item = &'a RequestTotal>) -> Requests {
     let mut sum = Requests::default();
     for total in totals {
         sum.total += total.requests;
@@ -22,21 +45,29 @@ pub(super) fn sum<'a>(totals: impl IntoIterator<Item = &'a RequestTotal>, own: u
             Source::Canceled => {}
         }
     }
-    Requests { saved: sum.hits.cast_signed() - own.cast_signed(), ..sum }
+    sum
 }
 
 /// The reads of each resource, most often read first.
-pub(super) fn by_resource(totals: &[RequestTotal]) -> Vec<Resource> {
+pub(super) fn by_resource(counters: &Counters) -> Vec<Resource> {
     let mut reads: BTreeMap<&str, Vec<&RequestTotal>> = BTreeMap::new();
-    for total in totals.iter().filter(|total| total.source.is_read() && total.requests > 0) {
+    for total in counters.totals.iter().filter(|total| total.source.is_read() && total.requests > 0) {
         reads.entry(&total.resource).or_default().push(total);
     }
     let resources = reads.into_iter().map(|(resource, totals)| {
-        let Requests { reads, hits, passed, .. } = sum(totals.iter().copied(), 0);
+        let Requests { reads, hits, passed, .. } = add_up(totals.iter().copied());
+        let listed_upstream = counters.listed_upstream.get(resource).copied().unwrap_or_default();
         let reasons = count_reasons(totals).into_iter();
         let reasons =
             reasons.map(|(reason, requests)| ReasonCount { reason: reason.reason().into(), requests });
-        Resource { resource: resource.into(), reads, hits, passed, passed_because: reasons.collect() }
+        Resource {
+            resource: resource.into(),
+            reads,
+            hits,
+            listed_upstream,
+            passed,
+            passed_because: reasons.collect(),
+        }
     });
     let mut resources: Vec<_> = resources.collect();
     resources.sort_by_key(|resource| Reverse(resource.reads));
@@ -57,14 +88,15 @@ pub(super) fn by_reason(totals: &[PassedTotal]) -> Vec<Passed> {
 
 /// `totals` have one reason and cause, and are not empty.
 fn describe_cause(totals: &[&PassedTotal]) -> Cause {
-    let Explanation { cause, remedy } = explain(totals[0].reason, totals[0].cause);
     let reads = totals.iter().copied().filter(|total| Source::Passed(total.reason).is_read());
     let resources = rank(reads, |total| total.resource.clone());
+    let resources: Vec<&str> = resources.iter().map(|(resource, _)| &**resource).collect();
+    let Explanation { cause, remedy } = explain(totals[0].reason, totals[0].cause, &resources);
     Cause {
         requests: count(totals),
         explanation: cause.into(),
         remedy: remedy.map(Into::into),
-        resources: resources.into_iter().map(|(resource, _)| resource.as_ref().into()).collect(),
+        resources: resources.into_iter().map(Into::into).collect(),
     }
 }
 
@@ -104,7 +136,7 @@ mod tests {
 
     use super::*;
 
-    fn totals() -> Vec<RequestTotal> {
+    fn counters() -> Counters {
         let totals = [
             ("list", "nodes", Source::Mirror, 3, 3),
             ("list", "pods", Source::Mirror, 50, 45),
@@ -123,18 +155,22 @@ mod tests {
             succeeded,
             bytes: 0,
         });
-        totals.into()
+        Counters { listed_upstream: BTreeMap::from([(Arc::from("pods"), 9)]), totals: totals.into() }
     }
 
     #[test]
     fn writes_are_not_reads_and_errors_are_not_hits() {
-        assert_eq!(sum(&totals(), 8), Requests { total: 101, reads: 71, hits: 58, passed: 37, saved: 50 });
-        assert_eq!(sum(&totals(), 60).saved, -2);
+        assert_eq!(
+            sum(&counters(), 8),
+            Requests { total: 101, reads: 71, hits: 58, listed_upstream: 9, passed: 37, saved: 50 }
+        );
+        assert_eq!(sum(&counters(), 60).saved, -2);
     }
 
     #[test]
     fn resources_and_reasons_are_ranked_by_requests() {
-        let resources = by_resource(&totals());
+        let resources = by_resource(&counters());
+        assert_eq!((resources[0].listed_upstream, resources[1].listed_upstream), (9, 0));
         let rows: Vec<_> =
             resources.iter().map(|row| (row.resource.as_str(), row.reads, row.hits, row.passed)).collect();
         assert_eq!(rows, [("pods", 68, 55, 7), ("nodes", 3, 3, 0)]);
@@ -166,5 +202,29 @@ mod tests {
             format!("{} {}", excluded.explanation, events.explanation)
         );
         assert!(passed[1].causes[0].resources.is_empty(), "a write is passed whatever its resource");
+    }
+
+    #[test]
+    fn a_lone_request_names_its_form_and_the_flag_that_loads_it() {
+        let totals = [
+            ("pods", PassCause::NoProtobufMirror, 5),
+            ("other", PassCause::NoProtobufMirror, 4),
+            ("deployments.apps", PassCause::NoProtobufMirror, 3),
+            ("pods", PassCause::NoTableMirror, 2),
+        ];
+        let passed = by_reason(&totals.map(|(resource, cause, requests)| PassedTotal {
+            resource: resource.into(),
+            reason: PassReason::Lone,
+            cause: Some(cause),
+            requests,
+        }));
+        let [protobuf, table] = passed[0].causes.as_slice() else { panic!("{passed:?}") };
+        assert_eq!(protobuf.remedy, Some("Add --preload pods:protobuf,deployments.apps:protobuf.".into()));
+        let explanation = table.explanation.as_str();
+        assert!(
+            explanation.contains("Tables") && explanation.contains("Nothing can be done"),
+            "{explanation}"
+        );
+        assert_eq!(table.remedy, None);
     }
 }

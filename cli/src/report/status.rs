@@ -68,6 +68,9 @@ pub(crate) struct Requests {
     pub(crate) reads: u64,
     /// Reads that a mirror served with a 2xx status.
     pub(crate) hits: u64,
+    /// The hits that are watches whose initial events came from the apiserver. An older release does not count them.
+    #[serde(default)]
+    pub(crate) listed_upstream: u64,
     /// Requests of any kind that were passed through.
     pub(crate) passed: u64,
     /// The hits, less weir's own requests to the apiserver. Negative if weir has added load.
@@ -143,6 +146,9 @@ pub(crate) struct Resource {
     pub(crate) resource: Text,
     pub(crate) reads: u64,
     pub(crate) hits: u64,
+    /// A part of the hits, as in [`Requests`].
+    #[serde(default)]
+    pub(crate) listed_upstream: u64,
     pub(crate) passed: u64,
     /// Most frequent first.
     pub(crate) passed_because: Vec<ReasonCount>,

@@ -166,7 +166,10 @@ async fn status_shows_what_is_served_and_passed_and_why() {
     };
     let own = sum(&status["ownRequests"], "requests");
     assert!(own > 0, "{status}");
-    assert_eq!(status["requests"], json!({"total": 8, "reads": 7, "hits": 4, "passed": 3, "saved": 4 - own}));
+    assert_eq!(
+        status["requests"],
+        json!({"total": 8, "reads": 7, "hits": 4, "listedUpstream": 0, "passed": 3, "saved": 4 - own})
+    );
     assert_eq!(
         columns(&status["mirrors"], &["resource", "encoding", "objects"]),
         json!([["configmaps", "json", 1]])
@@ -180,7 +183,7 @@ async fn status_shows_what_is_served_and_passed_and_why() {
         &[
             "(serve), ready, up",
             "served by mirrors 4 hit ratio 57.1%",
-            "configmaps 6 66.6% 1 encoding 1 secrets 1 0.0% 1 not mirrored 1",
+            "configmaps 6 66.6% 0 1 encoding 1 secrets 1 0.0% 0 1 not mirrored 1",
             "not mirrored 1 The resource is not in --mirror. Resources: secrets Remedy: Add it to --mirror.",
             "access review: --upstream-authorizers is none",
         ],
@@ -219,6 +222,18 @@ async fn status_tells_apart_the_causes_of_one_reason() {
         (OPERATOR_TOKEN, "configmaps", "200 passed; freshness", "freshness 1 A small consistent list"),
         (OPERATOR_TOKEN, "configmaps/kept", "200 passed; freshness", "freshness 1 A get without"),
         (OPERATOR_TOKEN, "configmaps?new=1", "200 passed; options", "options 1 The query has a parameter"),
+        (
+            OPERATOR_TOKEN,
+            "pods?resourceVersion=0",
+            "200 passed; lone request",
+            "Remedy: Add --preload pods:json.",
+        ),
+        (
+            OPERATOR_TOKEN,
+            "configmaps?watch=1&timeoutSeconds=1",
+            "200 mirror; list",
+            "listed upstream 1 watches",
+        ),
         (OPAQUE_TOKEN, "configmaps", "403 passed; no permit", "no permit 1 The apiserver does not allow"),
     ] {
         client.get(token, "curl/8", &format!("/api/v1/namespaces/default/{path}"), answer).await;

@@ -19,7 +19,7 @@ use http::header::ACCEPT;
 use http::request::Parts;
 use weir_core::MirrorId;
 use weir_core::internal::Representation;
-use weir_core::mirror::Health;
+use weir_core::mirror::{Format, Health};
 use weir_core::policy::is_never_mirrored;
 
 use super::loading::is_loading;
@@ -95,7 +95,7 @@ impl Proxy {
             return pass(unserved_encoding(parts));
         }
         if !self.is_worth_a_mirror(context, &id) {
-            return pass(PassReason::Lone.into());
+            return pass(PassReason::Lone.because(missing_form(&id)));
         }
         context.record_reader(&self.mirrors.readers, &id);
         if self.mirrors.has_unavailable_shard() {
@@ -187,6 +187,15 @@ pub(super) fn require_known_options(request: &ReadRequest, parts: &Parts) -> Res
 fn unserved_encoding(parts: &Parts) -> Pass {
     let accept = parts.headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
     PassReason::Encoding.because(accept.contains("as=Table").then_some(PassCause::Table))
+}
+
+fn missing_form(id: &MirrorId) -> PassCause {
+    match Representation::of(id) {
+        Representation::Objects(Format::Json) => PassCause::NoJsonMirror,
+        Representation::Objects(Format::Protobuf) => PassCause::NoProtobufMirror,
+        Representation::Metadata(_) => PassCause::NoMetadataMirror,
+        Representation::Table => PassCause::NoTableMirror,
+    }
 }
 
 fn cause_of(refusal: Refusal) -> PassCause {

@@ -81,6 +81,8 @@ pub(super) struct Series {
     requests: Mutex<Vec<(Option<u16>, u64)>>,
     /// The passed requests by cause.
     causes: Mutex<BTreeMap<Option<PassCause>, u64>>,
+    /// The successful watches from a mirror whose initial events came from the apiserver.
+    listed_upstream: AtomicU64,
     bytes: AtomicU64,
     durations: Histogram,
 }
@@ -156,6 +158,17 @@ impl RequestMetrics {
         totals
     }
 
+    pub(super) fn listed_upstream(&self) -> BTreeMap<Arc<str>, u64> {
+        let mut totals = BTreeMap::new();
+        for series in self.all() {
+            let watches = series.listed_upstream.load(Ordering::Relaxed);
+            if watches > 0 {
+                *totals.entry(series.resource.clone()).or_default() += watches;
+            }
+        }
+        totals
+    }
+
     pub(super) fn encode_requests(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
         for series in self.all() {
             let [verb, resource, source] = series.labels();
@@ -218,6 +231,7 @@ impl Table {
             source,
             requests: Mutex::default(),
             causes: Mutex::default(),
+            listed_upstream: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
             durations: Histogram::new(BUCKETS),
         });
@@ -240,6 +254,10 @@ impl Series {
         if let Source::Passed(_) = self.source {
             *self.causes.lock().entry(cause).or_default() += 1;
         }
+    }
+
+    pub(super) fn add_listed_upstream(&self) {
+        self.listed_upstream.fetch_add(1, Ordering::Relaxed);
     }
 
     fn add_request(&self, code: Option<u16>) {

@@ -38,6 +38,14 @@ pub enum PassCause {
     MemoryPressure,
     /// A shard has no node.
     MissingShard,
+    /// A get or a single list found no mirror of whole objects in JSON.
+    NoJsonMirror,
+    /// A get or a single list found no mirror of whole objects in protobuf.
+    NoProtobufMirror,
+    /// A get or a single list found no mirror of metadata.
+    NoMetadataMirror,
+    /// A get or a single list found no mirror of Tables.
+    NoTableMirror,
     /// No mirror holds the requested Table.
     Table,
     /// The query has a parameter that weir does not know.

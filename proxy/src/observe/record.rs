@@ -135,6 +135,11 @@ impl RequestRecord {
     }
 }
 
+/// Whether the response is a watch from a mirror whose initial events came from the apiserver.
+pub(super) fn is_listed_upstream<B>(response: &Response<B>) -> bool {
+    response.headers().get("weir-answered-by").is_some_and(|source| source == "mirror; list")
+}
+
 /// Parses a request that is not a read of objects.
 pub(super) fn parse(parts: &Parts) -> Option<RequestInfo> {
     let query = Query::parse(parts.uri.query().unwrap_or_default());

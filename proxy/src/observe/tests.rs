@@ -181,3 +181,15 @@ fn a_record_has_the_selectors_bounded_text_and_no_credential() {
     assert_eq!(*record.user_agent, "\u{fffd}".repeat(MAX_TEXT_BYTES / 3));
     assert!(record.has_credential && !format!("{record:?}").contains("canary"), "{record:?}");
 }
+
+#[test]
+fn a_watch_with_initial_events_from_upstream_is_counted_apart_and_keeps_its_source() {
+    let observer = Observer::default();
+    for source in ["mirror", "mirror; list", "mirror; revision"] {
+        let response = Response::builder().header("weir-answered-by", source).body(()).unwrap();
+        drop(observer.start(&parts("GET", "/api/v1/pods?watch=1"), None).respond(&response));
+    }
+    assert_eq!(observer.listed_upstream(), BTreeMap::from([(Arc::from("pods"), 1)]));
+    let totals: Vec<_> = observer.totals().iter().map(|total| (total.source, total.succeeded)).collect();
+    assert_eq!(totals, [(Source::Mirror, 3)]);
+}

@@ -40,6 +40,21 @@ async fn the_request_itself_is_the_cause() {
 }
 
 #[tokio::test]
+async fn the_form_of_a_lone_request_is_its_cause() {
+    discount_load();
+    let world = World::with(824, |settings| settings.mirrors = Vec::new()).await;
+    for (accept, cause) in [
+        ("application/json", PassCause::NoJsonMirror),
+        ("application/vnd.kubernetes.protobuf", PassCause::NoProtobufMirror),
+        ("application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1", PassCause::NoMetadataMirror),
+        ("application/json;as=Table;g=meta.k8s.io;v=v1", PassCause::NoTableMirror),
+    ] {
+        let client = world.client.with_header("accept", accept);
+        assert_cause(&world, &client, "/api/v1/pods?resourceVersion=0", cause).await;
+    }
+}
+
+#[tokio::test]
 async fn a_short_timeout_is_not_blamed_on_the_proof_limit() {
     discount_load();
     let world = World::start(822).await;

@@ -12,16 +12,16 @@ import { drawChart } from "./chart.js";
  * @property {boolean} ready
  * @property {string[]} failingChecks
  * @property {number} uptimeSeconds
- * @property {{total: number, reads: number, hits: number, passed: number, saved: number} | null} requests
+ * @property {{total: number, reads: number, hits: number, listedUpstream: number, passed: number, saved: number} | null} requests
  * @property {{purpose: string, requests: number}[]} ownRequests
  * @property {(Size & {resource: string, version: string, encoding: string, state: string, secondsSinceContact: number | null})[]} mirrors
  * @property {(Size & {index: number, count: number, state: string, nodes: string[]})[]} shards
  * @property {string[]} unreachableNodes
- * @property {{resource: string, reads: number, hits: number, passed: number, passedBecause: {reason: string}[]}[]} resources
+ * @property {{resource: string, reads: number, hits: number, listedUpstream: number, passed: number, passedBecause: {reason: string}[]}[]} resources
  * @property {{reason: string, causes: Cause[]}[]} passed
  * @property {{enabled: boolean, authorizers: string, reason: string, remedy: string | null} | null} localAuthorization
  *
- * @typedef {{uptimeSeconds: number, reads: number, hits: number, passed: number, own: number}} Sample
+ * @typedef {{uptimeSeconds: number, reads: number, hits: number, listedUpstream: number, passed: number, own: number}} Sample
  * @typedef {{cost: number, requests: number, passed: number, failed: number, bytes: number, maxUncountedCost: number}} Usage
  * @typedef {Usage & Record<"verb" | "resource" | "namespace" | "labelSelector" | "fieldSelector" | "shardSelector", string>} Operation
  * @typedef {{windowSeconds: number, total: {cost: number}, clients: (Usage & {user: string, userAgent: string, operations: Operation[]})[]}} Top
@@ -96,10 +96,11 @@ function showStatus(status) {
   const reads = status.resources.map((row) => [
     row.resource,
     count(row.reads),
-    share(row.hits, row.reads),
+    share(row.hits - row.listedUpstream, row.reads),
+    count(row.listedUpstream),
     element("span", "muted", row.passedBecause.map(({ reason }) => reason).join(", ")),
   ]);
-  show("#reads", table(["Resource", "#Reads", "#Hit ratio", "Passed because"], reads, "No reads yet."));
+  show("#reads", table(["Resource", "#Reads", "#Hit ratio", "#Listed upstream", "Passed because"], reads, "No reads yet."));
 
   const passed = status.passed.flatMap(({ reason, causes }) => causes.map((cause) => [reason, count(cause.requests), explain(cause)]));
   show("#passed", table(["Reason", "#Requests", "Explanation"], passed, "Nothing has been passed through."));
@@ -131,9 +132,11 @@ function tiles({ requests, ownRequests, mirrors, localAuthorization: local }) {
     return [mirrorTile, tile("Requests to the apiserver", own, purposes.join(", "))];
   }
   const remedy = local.remedy ? `; ${local.remedy}` : "";
+  const { reads, hits, listedUpstream } = requests;
+  const listed = listedUpstream > 0 ? `; ${count(listedUpstream)} watches got their initial events from the apiserver` : "";
   return [
-    tile("Hit ratio", percent(requests.hits, requests.reads), `of ${count(requests.reads)} reads since the start`),
-    tile("Saved requests", count(requests.saved), `${count(requests.hits)} served, less ${own} of weir's own`),
+    tile("Hit ratio", percent(hits - listedUpstream, reads), `of ${count(reads)} reads since the start${listed}`),
+    tile("Saved requests", count(requests.saved), `${count(hits)} served${listed && " or listed upstream"}, less ${own} of weir's own`),
     mirrorTile,
     tile("Local authorization", local.enabled ? "On" : "Off", local.enabled ? `for ${local.authorizers}` : local.reason + remedy),
   ];
@@ -150,7 +153,10 @@ function showHistory(samples) {
       const rate = (/** @type {keyof Sample} */ counter) => (end[counter] - start[counter]) / seconds;
       return { from: now - start.uptimeSeconds, to: now - end.uptimeSeconds, value: value(rate) };
     });
-  const hitRatio = points((rate) => (rate("reads") > 0 ? Math.min(100, (100 * rate("hits")) / rate("reads")) : null));
+  const hitRatio = points((rate) => {
+    const served = Math.max(0, rate("hits") - rate("listedUpstream"));
+    return rate("reads") > 0 ? Math.min(100, (100 * served) / rate("reads")) : null;
+  });
   showChart("#hit-ratio", { unit: "% of reads", max: 100, series: [{ name: "hit ratio", points: hitRatio }] });
   const series = [
     { name: "saved", points: points((rate) => rate("hits") - rate("own")) },
