@@ -5,6 +5,7 @@ pub mod compare;
 mod conclusion;
 pub(crate) mod document;
 mod html;
+mod merge;
 pub(crate) mod require;
 pub(super) mod subject;
 pub(crate) mod summary;
@@ -122,6 +123,9 @@ const MIN_STALL_MILLIS: f64 = 250.0;
 /// Three ticks of the CPU clock in `/proc`. Less is not a measurement.
 const MIN_CPU_SECONDS: f64 = 0.03;
 
+/// Stands for a figure that is within the noise.
+const TOO_SMALL: &str = "too small to measure";
+
 impl Failure {
     /// The end of the message of a failure after which the client sent its request again.
     pub(crate) const RETRIED: &str = " (retried)";
@@ -135,6 +139,24 @@ impl Figure {
     pub(crate) const RESPONSES: &str = "responses";
     pub(crate) const MIRRORED: &str = "requests that a mirror answered";
     pub(crate) const PASSED: &str = "requests that weir passed through";
+    /// The part of `MIRRORED` whose initial events the apiserver listed.
+    pub(crate) const LISTED: &str = "of them after a direct list";
+    /// The parts of `PASSED`. Each ends with a reason in `Weir-Answered-By`.
+    pub(crate) const PASSED_FOR: [&str; 13] = [
+        "of them for freshness",
+        "of them for not mirrored",
+        "of them for lone request",
+        "of them for mirror is loading",
+        "of them for encoding",
+        "of them for options",
+        "of them for upstream says more",
+        "of them for too old",
+        "of them for not reached yet",
+        "of them for not found here",
+        "of them for no permit",
+        "of them for audit",
+        "of them for not a read of objects",
+    ];
     pub(crate) const LATENESS: &str = "generator late by ms";
     pub(crate) const SERVER_CPU: &str = "apiserver CPU s";
     pub(crate) const SERVER_IDLE_CPU: &str = "apiserver idle CPU s";
@@ -147,6 +169,11 @@ impl Figure {
         let Percentiles { count, p50, p99, .. } = latency.percentiles();
         [("writes", count as f64), ("write p50 ms", p50), ("write p99 ms", p99)]
             .map(|(what, value)| Self { what, value })
+    }
+
+    /// The reason in `Weir-Answered-By` that one of [`Self::PASSED_FOR`] counts.
+    pub(crate) fn pass_reason(name: &str) -> &str {
+        name.trim_start_matches("of them for ")
     }
 
     /// Whether it belongs into the notes below the table. The server's cost has a table of its own.

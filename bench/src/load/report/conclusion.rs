@@ -5,9 +5,9 @@ use super::subject::Subject;
 use super::summary::{
     A_IS_HIGHER, A_IS_LOWER, DECISIVE_ROUNDS, NO_DIFFERENCE, most_rounds, of_endpoint, verdicts,
 };
-use super::{Figure, MIN_CPU_SECONDS, Report};
+use super::{Figure, Report};
 
-const NOT_MEASURABLE: &str = "is too small beside the idle cost for a ratio; use more load";
+const NOT_MEASURABLE: &str = "is too small to measure on at least one side, and gets no ratio; use more load";
 
 /// There is no conclusion if a cost is unknown, or if an endpoint did not get its whole load.
 pub(super) fn conclusion(report: &Report, a: &Subject, b: &Subject) -> Option<String> {
@@ -22,15 +22,16 @@ pub(super) fn conclusion(report: &Report, a: &Subject, b: &Subject) -> Option<St
         _ => (&at_a, "At A", &at_b, "at B"),
     };
     let has_verdicts = most_rounds(report) >= DECISIVE_ROUNDS as usize;
-    let cpu_noise = MIN_CPU_SECONDS.max(baseline.sum(Figure::SERVER_IDLE_CPU)? / 2.0);
+    let is_cpu_noise = at_a.is_cpu_within_noise() || at_b.is_cpu_within_noise();
+    let has_no_requests = baseline.sum(Figure::SERVER_REQUESTS)? < 1.0;
     let mut shares = Vec::new();
     let mut sentences = Vec::new();
-    for (figure, unit, subject, noise) in [
-        (Figure::SERVER_CPU, "CPU time", "The apiserver's CPU time", cpu_noise),
-        (Figure::SERVER_REQUESTS, "requests", "The number of the apiserver's requests", 1.0),
+    for (figure, unit, subject, is_noise) in [
+        (Figure::SERVER_CPU, "CPU time", "The apiserver's CPU time", is_cpu_noise),
+        (Figure::SERVER_REQUESTS, "requests", "The number of the apiserver's requests", has_no_requests),
     ] {
         let whole = baseline.sum(figure)?;
-        let objection = if whole < noise {
+        let objection = if is_noise {
             Some(NOT_MEASURABLE)
         } else if has_verdicts {
             objection_of_verdicts(report, figure, at_a.sum(figure)? < at_b.sum(figure)?)
@@ -114,6 +115,7 @@ mod tests {
             ("A", vec![vec![0.5; 8]], " 50 % of the CPU time that it cost directly."),
             ("B", vec![vec![4.0; 8]], " 25 % of the CPU time that it cost directly."),
             ("A", vec![vec![0.01; 8]], " 1 % of the CPU time"),
+            ("A", vec![vec![0.001; 8]], "CPU time is too small to measure"),
             ("A", vec![vec![0.1; 8], vec![1.5; 8]], "CPU time depends on the scenario"),
         ] {
             let text = conclude(weir, &scenarios);

@@ -8,7 +8,7 @@ use super::conclusion::conclusion;
 use super::require::{Finding, Requirement};
 use super::subject::Subject;
 use super::summary::{Verdict, answer, cost_cells, most_rounds, verdict_cells, verdicts};
-use super::table::{aligned, table};
+use super::table::{aligned, table_of_sides};
 
 /// Everything that `weir bench` prints and writes.
 #[derive(Debug, Serialize)]
@@ -45,8 +45,13 @@ impl<'a> Document<'a> {
         let has_ratios = !self.verdicts.is_empty() && (costs.is_empty() || most_rounds(self.report) > 1);
         let ratios = if has_ratios { verdict_cells(self.report) } else { Vec::new() };
         let notes: String = self.notes().into_iter().map(|note| note + "\n").collect();
-        let parts =
-            [table(&self.report.rows), aligned(&ratios), aligned(&costs), notes, self.answers().join("\n")];
+        let parts = [
+            table_of_sides(&self.report.rows),
+            aligned(&ratios),
+            aligned(&costs),
+            notes,
+            self.answers().join("\n"),
+        ];
         parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n")
     }
 
@@ -173,6 +178,9 @@ mod tests {
         for (what, value, expected) in [
             (Figure::PASSED, 200.0, "Mirrors served 0 of 200 reads (0 %)."),
             (Figure::MIRRORED, 600.0, "Mirrors served 600 of 800 reads (75 %)."),
+            (Figure::LISTED, 400.0, "200 of 800 reads (25 %). Another 400 were watches whose initial events"),
+            ("of them for freshness", 20.0, "is \"freshness\" (20 of 200)."),
+            ("of them for lone request", 180.0, "is \"lone request\" (180 of 200)."),
         ] {
             report.rows[0].figures.push(Figure { what, value });
             let answers = document(&report).answers();
@@ -182,10 +190,35 @@ mod tests {
 
     #[test]
     fn noise_and_a_missing_load_get_no_ratio() {
-        assert!(document(&report(9.0)).text().contains("too small beside the idle cost"));
+        assert!(document(&report(9.0)).text().contains("CPU time is too small to measure"));
         let mut partial = report(1.0);
         partial.rows[0].set_achieved(AchievedFraction(0.5));
         assert_eq!(document(&partial).comparison(), None);
+    }
+
+    #[test]
+    fn a_cost_within_the_noise_is_printed_nowhere_as_a_number() {
+        let mut report = report(1.0);
+        report.rows[0].figures[1].value = 0.0;
+        let pair = (report.rows[0].clone(), report.rows[1].clone());
+        report.comparisons = Comparison::of(&[pair.clone(), pair]).into_iter().collect();
+        report.rows.extend_from_within(..);
+        let text = document(&report).text();
+        assert!(!text.contains("0.00 s") && !text.contains("% of the CPU time"), "{text}");
+        assert!(text.contains("8.00 s of CPU time"), "{text}");
+        // The tables of the ratios and of the costs, the answer for A, and the conclusion.
+        assert_eq!(text.matches("too small to measure").count(), 4, "{text}");
+        assert!(document(&report).html().contains("too small to measure</text>"));
+    }
+
+    #[test]
+    fn all_rounds_of_a_side_share_one_row() {
+        let mut report = report(1.0);
+        report.rows.extend_from_within(..);
+        let text = document(&report).text();
+        let endpoints = text.lines().filter(|line| line.starts_with("| A ") || line.starts_with("| B "));
+        assert_eq!(endpoints.count(), 2, "{text}");
+        assert_eq!(text.matches("failed 14 times").count(), 1, "{text}");
     }
 
     #[test]

@@ -10,9 +10,10 @@ use jiff::Timestamp;
 use self::bars::Bar;
 use self::plot::{Axis, Line, Tick};
 use super::document::Document;
+use super::merge::{merge, sides};
 use super::summary::{by_scenario, cost_cells, verdict_cells};
 use super::table::{notes, row_cells};
-use super::{Figure, Report, Row, TimelinePoint};
+use super::{Figure, Report, Row, TOO_SMALL, TimelinePoint};
 use crate::load::servers::Sample;
 
 const HEAD: &str = concat!(
@@ -55,8 +56,7 @@ fn page(document: &Document<'_>) -> String {
     let costs = cost_cells(rows);
     if !costs.is_empty() {
         page += &table(&costs, |index| costs[index + 1][0].ends_with("VOID"));
-        page +=
-            "<p>The idle CPU time has been subtracted. A result that is small beside it is mostly noise.</p>";
+        page += "<p>The idle CPU time has been subtracted. A result below half of it is too small to measure.</p>";
     }
     page += &paragraphs("note", document.notes());
     page += "<h2>Setup</h2>";
@@ -68,7 +68,8 @@ fn page(document: &Document<'_>) -> String {
         page += &table(&verdict_cells(report), |_| false);
     }
     page += "<h2>Measurements</h2>";
-    page += &table(&row_cells(rows), |index| is_invalid(&rows[index]));
+    let merged: Vec<_> = sides(rows).iter().map(|rounds| merge(rounds)).collect();
+    page += &table(&row_cells(&merged), |index| is_invalid(&merged[index]));
     for section in sections(rows) {
         page += &section.render();
     }
@@ -89,7 +90,12 @@ fn cost_charts(document: &Document<'_>) -> String {
         for rounds in &scenarios {
             let Some(value) = rounds.sum(figure) else { continue };
             let row = rounds.first();
-            let label = format!("{value:.decimals$}{}", if rounds.is_void() { " VOID" } else { "" });
+            let (value, number) = if figure == Figure::SERVER_CPU && rounds.is_cpu_within_noise() {
+                (0.0, TOO_SMALL.to_owned())
+            } else {
+                (value, format!("{value:.decimals$}"))
+            };
+            let label = format!("{number}{}", if rounds.is_void() { " VOID" } else { "" });
             bars.push(Bar { group: escape(&row.what), class: color(row, &first.endpoint), value, label });
         }
         if bars.is_empty() {

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use super::compare::{Comparison, Ratio, median};
 use super::table::{comparison_cells, milliseconds};
-use super::{Failure, Figure, Report, Row};
+use super::{Failure, Figure, MIN_CPU_SECONDS, Report, Row, TOO_SMALL};
 
 /// Rounds that must all agree before endpoints are said to differ. By chance, that happens once in 128 for each metric.
 pub const DECISIVE_ROUNDS: u32 = 8;
@@ -56,13 +56,18 @@ pub(super) fn verdicts(report: &Report) -> Vec<Verdict> {
 
 /// The number of rounds in which both endpoints have a row of the compared scenario.
 fn rounds(report: &Report, comparison: &Comparison) -> usize {
-    let rows_of = |endpoint: &str| {
+    let [a, b] = compared_rounds(report, comparison);
+    a.0.len().min(b.0.len())
+}
+
+/// The rows of the compared scenario at A and at B.
+fn compared_rounds<'a>(report: &'a Report, comparison: &Comparison) -> [Rounds<'a>; 2] {
+    [&comparison.a, &comparison.b].map(|endpoint| {
         let is_round = |row: &&Row| {
-            row.endpoint == endpoint && row.what.split(", lap ").next() == Some(&comparison.what)
+            row.endpoint == *endpoint && row.what.split(", lap ").next() == Some(&comparison.what)
         };
-        report.rows.iter().filter(is_round).count()
-    };
-    rows_of(&comparison.a).min(rows_of(&comparison.b))
+        Rounds(report.rows.iter().filter(is_round).collect())
+    })
 }
 
 /// The most rounds in which any scenario was compared.
@@ -82,6 +87,15 @@ fn verdict(ratio: &Ratio, rounds: usize) -> &'static str {
 /// The table of the ratios, with their verdicts if there were enough rounds for any.
 pub(super) fn verdict_cells(report: &Report) -> Vec<Vec<String>> {
     let mut lines = comparison_cells(&report.comparisons);
+    let ratios = report
+        .comparisons
+        .iter()
+        .flat_map(|comparison| comparison.ratios.iter().map(move |ratio| (comparison, ratio)));
+    for (line, (comparison, ratio)) in lines.iter_mut().skip(1).zip(ratios) {
+        if ratio.figure == Figure::SERVER_CPU {
+            hide_noise(line, &compared_rounds(report, comparison));
+        }
+    }
     let verdicts = verdicts(report);
     if verdicts.iter().any(|judged| judged.verdict != TOO_FEW_ROUNDS) {
         let column = std::iter::once("verdict").chain(verdicts.iter().map(|judged| judged.verdict));
@@ -90,6 +104,17 @@ pub(super) fn verdict_cells(report: &Report) -> Vec<Vec<String>> {
         }
     }
     lines
+}
+
+/// Replaces a CPU time that is within the noise, and the ratios that come from it, in a line of the ratios.
+fn hide_noise(line: &mut [String], sides: &[Rounds<'_>; 2]) {
+    let [_scenario, _metric, a, b, ratios @ ..] = line else { return };
+    for (cell, side) in [a, b].into_iter().zip(sides) {
+        if side.is_cpu_within_noise() {
+            *cell = TOO_SMALL.to_owned();
+            ratios.fill("-".to_owned());
+        }
+    }
 }
 
 /// The table of the apiserver's cost, over all rounds. It is empty if the cost is unknown.
@@ -103,6 +128,9 @@ pub(super) fn answer(rows: &[Row], endpoint: &str) -> Option<String> {
     let all = of_endpoint(rows, endpoint)?;
     let slowest = all.0.iter().max_by(|a, b| a.latency.p99.total_cmp(&b.latency.p99))?;
     let cost = match (all.sum(Figure::SERVER_CPU), all.sum(Figure::SERVER_REQUESTS)) {
+        (Some(_), Some(requests)) if all.is_cpu_within_noise() => {
+            format!("the load cost the apiserver {requests:.0} requests, and CPU time that is {TOO_SMALL}")
+        }
         (Some(cpu), Some(requests)) => {
             format!("the load cost the apiserver {cpu:.2} s of CPU time and {requests:.0} requests")
         }
@@ -169,13 +197,34 @@ impl Rounds<'_> {
         self.0.len() == other.0.len() && !self.0.iter().chain(&other.0).any(|row| row.held.is_void())
     }
 
-    /// A sentence on the share of the reads that mirrors served, if any read went through weir.
+    /// Whether the apiserver's CPU time is known, and too small to tell from an error of its clock or of the
+    /// subtracted idle cost.
+    pub(super) fn is_cpu_within_noise(&self) -> bool {
+        let noise = MIN_CPU_SECONDS.max(self.sum(Figure::SERVER_IDLE_CPU).unwrap_or_default() / 2.0);
+        self.sum(Figure::SERVER_CPU).is_some_and(|cpu| cpu < noise)
+    }
+
+    /// The sum of a figure that a row lacks if it is zero.
+    fn count(&self, figure: &str) -> u64 {
+        self.0.iter().filter_map(|row| row.figure(figure)).sum::<f64>() as u64
+    }
+
+    /// Sentences on the share of the reads that mirrors served and on the other reads, if any went through weir.
     fn mirrored_share(&self) -> String {
-        let count = |figure: &str| self.0.iter().filter_map(|row| row.figure(figure)).sum::<f64>() as u64;
-        let mirrored = count(Figure::MIRRORED);
-        let reads = mirrored + count(Figure::PASSED);
-        let Some(percent) = (100 * mirrored).checked_div(reads) else { return String::new() };
-        format!(" Mirrors served {mirrored} of {reads} reads ({percent} %).")
+        let [mirrored, listed, passed] =
+            [Figure::MIRRORED, Figure::LISTED, Figure::PASSED].map(|figure| self.count(figure));
+        let reads = mirrored + passed;
+        let served = mirrored.saturating_sub(listed);
+        let Some(percent) = (100 * served).checked_div(reads) else { return String::new() };
+        let mut text = format!(" Mirrors served {served} of {reads} reads ({percent} %).");
+        if listed > 0 {
+            text += &format!(" Another {listed} were watches whose initial events came from the apiserver.");
+        }
+        let causes = Figure::PASSED_FOR.map(|figure| (self.count(figure), Figure::pass_reason(figure)));
+        if let Some((count @ 1.., reason)) = causes.into_iter().max() {
+            text += &format!(" The main cause of passed reads is {reason:?} ({count} of {passed}).");
+        }
+        text
     }
 
     /// A sentence on the requests that clients sent again, if there are any.
@@ -196,7 +245,11 @@ impl Rounds<'_> {
         Some(vec![
             if self.is_void() { format!("{what} VOID") } else { what.clone() },
             endpoint.clone(),
-            format!("{:.2}", self.sum(Figure::SERVER_CPU)?),
+            if self.is_cpu_within_noise() {
+                TOO_SMALL.to_owned()
+            } else {
+                format!("{:.2}", self.sum(Figure::SERVER_CPU)?)
+            },
             format!("{:.2}", self.sum(Figure::SERVER_IDLE_CPU)?),
             format!("{:.0}", self.sum(Figure::SERVER_REQUESTS)?),
             format!("{:.0}", self.sum(Figure::SERVER_REJECTIONS)?),

@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use super::advice::void_reason;
 use super::compare::{Comparison, Ratio};
+use super::merge::{merge, sides};
 use super::{MIN_CPU_SECONDS, Row};
 
 const ROW_HEADERS: [&str; 13] = [
@@ -29,6 +30,21 @@ pub fn table(rows: &[Row]) -> String {
     let mut text = aligned(&row_cells(rows));
     for note in rows.iter().flat_map(notes) {
         let _ = writeln!(text, "{note}");
+    }
+    text
+}
+
+/// Like [`table`], with one row for all rounds of a scenario and endpoint.
+pub(super) fn table_of_sides(rows: &[Row]) -> String {
+    let sides = sides(rows);
+    let merged: Vec<_> = sides.iter().map(|rounds| merge(rounds)).collect();
+    let mut text = aligned(&row_cells(&merged));
+    for (rounds, row) in sides.iter().zip(&merged) {
+        // Only the round itself shows why it is void.
+        let void = rounds.iter().copied().find_map(void_note);
+        for note in void.into_iter().chain(detail_notes(row)) {
+            let _ = writeln!(text, "{note}");
+        }
     }
     text
 }
@@ -112,11 +128,16 @@ fn line(text: &mut String, cells: &[String], widths: &[usize]) {
 
 /// The sentences on a row's void result, extra metrics and failures.
 pub(super) fn notes(row: &Row) -> Vec<String> {
+    void_note(row).into_iter().chain(detail_notes(row)).collect()
+}
+
+fn void_note(row: &Row) -> Option<String> {
+    row.void.then(|| format!("VOID: {}, {}: {}", row.endpoint, row.what, void_reason(row)))
+}
+
+fn detail_notes(row: &Row) -> Vec<String> {
     let name = format!("{}, {}", row.endpoint, row.what);
     let mut notes = Vec::new();
-    if row.void {
-        notes.push(format!("VOID: {name}: {}", void_reason(row)));
-    }
     let figures = row
         .figures
         .iter()

@@ -10,8 +10,8 @@ pub(crate) struct Sources {
     /// The part of `mirrored` whose initial events the apiserver listed.
     listed: u64,
     pub(crate) passed: u64,
-    /// The part of `passed` that had no proof of freshness.
-    unproven: u64,
+    /// The parts of `passed`, in the order of [`Figure::PASSED_FOR`].
+    passed_for: [u64; Figure::PASSED_FOR.len()],
     /// The writes of a profile. All other counts are of reads.
     pub(crate) writes: u64,
 }
@@ -24,7 +24,12 @@ impl Sources {
             _ => self.passed += 1,
         }
         self.listed += u64::from(answered_by == "mirror; list");
-        self.unproven += u64::from(answered_by == "passed; freshness");
+        if let Some(reason) = answered_by.strip_prefix("passed; ")
+            && let Some(index) =
+                Figure::PASSED_FOR.iter().position(|name| Figure::pass_reason(name) == reason)
+        {
+            self.passed_for[index] += 1;
+        }
     }
 
     pub(crate) fn total(self) -> u64 {
@@ -41,13 +46,37 @@ impl Sources {
         let counts = [
             (Figure::RESPONSES, self.total()),
             (Figure::MIRRORED, self.mirrored),
-            ("of them after a direct list", self.listed),
+            (Figure::LISTED, self.listed),
             (Figure::PASSED, self.passed),
-            ("of them for freshness", self.unproven),
         ];
         counts
             .into_iter()
+            .chain(Figure::PASSED_FOR.into_iter().zip(self.passed_for))
             .filter(|(_, count)| *count > 0)
             .map(|(what, count)| Figure { what, value: count as f64 })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn passed_reads_are_counted_by_their_reason() {
+        let mut sources = Sources::default();
+        for header in
+            ["mirror; list", "passed; lone request", "passed; lone request", "passed; a later reason"]
+        {
+            sources.record(header);
+        }
+        let figures: Vec<_> = sources.figures().map(|figure| (figure.what, figure.value)).collect();
+        let expected = [
+            (Figure::RESPONSES, 4.0),
+            (Figure::MIRRORED, 1.0),
+            (Figure::LISTED, 1.0),
+            (Figure::PASSED, 3.0),
+            ("of them for lone request", 2.0),
+        ];
+        assert_eq!(figures, expected);
     }
 }
