@@ -61,6 +61,7 @@ pub mod internal {
     pub use crate::freshness::schedule::{Action, Lag, Schedule, Situation, Step};
     pub use crate::handler::options::{MAX_DIRECT_OBJECTS, ProxyOptions};
     pub use crate::handler::proved_get::get_proved;
+    pub use crate::mirror::fleets::{Fleets, Reader};
     pub use crate::mirror::options::MirrorOptions;
     pub use crate::mirror::startup::{load_on_demand, load_preloads};
     pub use crate::observe::passed::{PassCause, PassedTotal};

@@ -3,6 +3,7 @@
 mod clients;
 mod event;
 mod files;
+mod fleets;
 mod format;
 mod gke;
 mod input;

@@ -27,15 +27,16 @@ const MAX_RATES: NonZeroUsize = NonZeroUsize::new(1_024).expect("not zero");
 
 /// The hashes that identify a reader.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Reader {
+pub struct Reader {
     /// Equal for the members of one fleet.
-    pub(crate) group: u64,
-    pub(crate) member: u64,
+    pub group: u64,
+    /// Equal for the reads of one client.
+    pub member: u64,
 }
 
 /// The recent readers of a mirror that needed a proof.
 #[derive(Debug)]
-pub(crate) struct Fleets(Mutex<Readers>);
+pub struct Fleets(Mutex<Readers>);
 
 #[derive(Debug)]
 struct Readers {
@@ -52,7 +53,7 @@ impl Default for Fleets {
 
 impl Fleets {
     /// Records a read, and returns whether it is one of a fleet.
-    pub(crate) fn record(&self, Reader { group, member }: Reader, now: Instant) -> bool {
+    pub fn record(&self, Reader { group, member }: Reader, now: Instant) -> bool {
         let Readers { groups, rates } = &mut *self.0.lock();
         let rate =
             rates.get_or_insert_mut(member, || TokenBucket::new(1, READ_BURST * SECONDS_PER_READ, now));

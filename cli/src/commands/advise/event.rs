@@ -19,6 +19,9 @@ pub(super) struct Event {
     pub(super) verb: String,
     pub(super) stage: String,
     pub(super) user: String,
+    /// The user's `extra` as JSON, which names the credential and its pod.
+    pub(super) user_extra: String,
+    pub(super) source_ips: Vec<String>,
     pub(super) is_impersonated: bool,
     pub(super) code: u16,
     pub(super) is_from_gke: bool,
@@ -34,11 +37,13 @@ pub(super) enum Outcome {
 }
 
 /// The forecast for one read.
-#[derive(Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Forecast {
     pub(super) verb: &'static str,
     pub(super) resource: Option<GroupResource>,
     pub(super) outcome: Outcome,
+    /// The outcome if a fleet sends the read. It differs only for a small consistent list.
+    pub(super) outcome_in_fleet: Outcome,
 }
 
 impl Event {
@@ -49,7 +54,10 @@ impl Event {
     /// `None` unless the request is a get, list or watch of objects.
     pub(super) fn forecast(&self) -> Option<Forecast> {
         let verb = VERBS.into_iter().find(|verb| *verb == self.verb)?;
-        let passed = |reason| Some(Forecast { verb, resource: None, outcome: Outcome::Passed(reason) });
+        let passed = |reason| {
+            let outcome = Outcome::Passed(reason);
+            Some(Forecast { verb, resource: None, outcome, outcome_in_fleet: outcome })
+        };
         let Ok(request) = Request::get(self.uri.as_str()).body(()) else {
             return passed(PassReason::NotARead);
         };
@@ -60,23 +68,14 @@ impl Event {
                     return passed(reason);
                 }
                 let resource = read.resource.group_resource();
-                let outcome = self.route(&read, &resource);
-                Some(Forecast { verb, resource: Some(resource), outcome })
+                let in_fleet = self.pass_reason(&read);
+                let alone = in_fleet.or(is_small_consistent_list(&read).then_some(PassReason::Freshness));
+                let [outcome, outcome_in_fleet] =
+                    [alone, in_fleet].map(|reason| route(&read, &resource, reason));
+                Some(Forecast { verb, resource: Some(resource), outcome, outcome_in_fleet })
             }
             Err(PassReason::NotARead) => None,
             Err(reason) => passed(reason),
-        }
-    }
-
-    fn route(&self, read: &ReadRequest, resource: &GroupResource) -> Outcome {
-        if is_never_mirrored(resource) || cannot_be_watched(resource) {
-            return Outcome::Passed(PassReason::NotMirrored);
-        }
-        match (self.pass_reason(read), MirrorPolicy::default().allows(&read.resource)) {
-            (None, true) => Outcome::Mirror,
-            (None, false) => Outcome::NeedsPreload,
-            (Some(reason), true) => Outcome::Passed(reason),
-            (Some(_), false) => Outcome::Passed(PassReason::NotMirrored),
         }
     }
 
@@ -90,16 +89,21 @@ impl Event {
             404 if is_get => Some(PassReason::NotFound),
             404 | 405 => Some(PassReason::NotMirrored),
             410 => Some(PassReason::TooOld),
-            _ if is_small_consistent_list(read) && !self.is_of_a_fleet(read) => Some(PassReason::Freshness),
             _ => None,
         }
     }
+}
 
-    /// Whether each node sends such a read. These share a proof, so a mirror serves them.
-    fn is_of_a_fleet(&self, read: &ReadRequest) -> bool {
-        let selects_a_node =
-            read.query.get("fieldSelector").is_some_and(|fields| fields.contains("spec.nodeName="));
-        selects_a_node || self.user.starts_with("system:node:")
+/// `reason` is the one for which a running mirror would pass the read through.
+fn route(read: &ReadRequest, resource: &GroupResource, reason: Option<PassReason>) -> Outcome {
+    if is_never_mirrored(resource) || cannot_be_watched(resource) {
+        return Outcome::Passed(PassReason::NotMirrored);
+    }
+    match (reason, MirrorPolicy::default().allows(&read.resource)) {
+        (None, true) => Outcome::Mirror,
+        (None, false) => Outcome::NeedsPreload,
+        (Some(reason), true) => Outcome::Passed(reason),
+        (Some(_), false) => Outcome::Passed(PassReason::NotMirrored),
     }
 }
 

@@ -32,6 +32,8 @@ enum Key {
     Stage,
     #[serde(alias = "User")]
     User,
+    #[serde(rename = "sourceIPs", alias = "SourceIps")]
+    SourceIps,
     ImpersonatedUser,
     #[serde(alias = "ResponseStatus")]
     ResponseStatus,
@@ -53,6 +55,7 @@ enum Key {
 #[serde(default)]
 struct User {
     username: String,
+    extra: Option<Box<RawValue>>,
 }
 
 #[derive(Default, Deserialize)]
@@ -192,7 +195,12 @@ impl<'de> Visitor<'de> for Walk<'_> {
                 Key::Uri => event.uri = map.next_value()?,
                 Key::Verb => event.verb = map.next_value()?,
                 Key::Stage => event.stage = map.next_value()?,
-                Key::User => event.user = field::<User, _>(&mut map)?.username,
+                Key::User => {
+                    let User { username, extra } = field(&mut map)?;
+                    event.user = username;
+                    event.user_extra = extra.map(|extra| extra.get().to_owned()).unwrap_or_default();
+                }
+                Key::SourceIps => event.source_ips = field(&mut map)?,
                 Key::ImpersonatedUser => event.is_impersonated = map.next_value::<Option<User>>()?.is_some(),
                 Key::ResponseStatus => event.code = field::<Status, _>(&mut map)?.code,
                 Key::ProtoPayload => payload = field(&mut map)?,

@@ -8,7 +8,8 @@ use weir_core::GroupResource;
 use weir_proxy::passthrough::PassReason;
 
 use super::event::{Outcome, VERBS};
-use super::tally::{KUBELETS, MAX_REMEMBERED, MAX_ROWS, OTHERS, Tally};
+use super::fleets::MAX_LISTS;
+use super::tally::{KUBELETS, MAX_REMEMBERED, MAX_ROWS, OTHERS, Row, Tally};
 use crate::names::mirrored_on_demand;
 use crate::report::text::Text;
 use crate::routing::install::is_label;
@@ -18,7 +19,7 @@ const ASSUMPTIONS: [&str; 7] = [
     "They have no sizes either. Every read counts as one, although a large list costs far more than a get.",
     "Every client uses weir, and each resource that is watched, or listed twice, has a loaded mirror.",
     "Gets without a resourceVersion are passed through. In a large cluster a busy mirror serves many of them.",
-    "Consistent lists with a namespace, a selector or a low limit are passed through, unless each node sends one.",
+    "Consistent lists with a namespace, a selector or a low limit are passed through, unless a fleet sends them: 32 clients of one user within 30 s.",
     "Groups that are not built in hold custom resources, except the metrics APIs.",
     "The audit policy records all reads. Those that it omits are missing from every share.",
 ];
@@ -91,7 +92,8 @@ impl Counts {
 
 impl Report {
     pub(super) fn new(tally: &Tally, first_unreadable: Option<String>) -> Self {
-        let mirrored = mirrored(tally);
+        let rows = tally.rows_with_fleets();
+        let mirrored = mirrored(&rows);
         let mut report = Self {
             events: tally.events,
             unreadable: tally.unreadable,
@@ -102,7 +104,7 @@ impl Report {
             ..Self::default()
         };
         let mut users: BTreeMap<&str, Counts> = BTreeMap::new();
-        for (row, reads) in tally.rows() {
+        for &(ref row, reads) in &rows {
             let outcome = match (row.forecast.outcome, &row.forecast.resource) {
                 (Outcome::Mirror, Some(resource)) if !mirrored.contains(resource) => {
                     Outcome::Passed(PassReason::Lone)
@@ -145,10 +147,10 @@ impl Report {
 }
 
 /// The resources that get a mirror on demand: by a watch, or by a second list.
-fn mirrored(tally: &Tally) -> BTreeSet<GroupResource> {
+fn mirrored(rows: &[(Row, u64)]) -> BTreeSet<GroupResource> {
     let mut lists: BTreeMap<&GroupResource, u64> = BTreeMap::new();
     let mut mirrored = BTreeSet::new();
-    for (row, reads) in tally.rows() {
+    for (row, reads) in rows {
         let (Outcome::Mirror, Some(resource)) = (row.forecast.outcome, &row.forecast.resource) else {
             continue;
         };
@@ -192,6 +194,13 @@ fn warnings(tally: &Tally) -> Vec<String> {
     if tally.rows().any(|(row, _)| row.user == OTHERS) {
         let limit = format!("more than {MAX_ROWS} combinations of user, verb and resource");
         warnings.push(format!("The log has {limit}. The further ones count only in the totals."));
+    }
+    if tally.unplaced_lists > 0 {
+        warnings.push(format!(
+            "Small consistent lists that count as passed because they have no time, or are beyond the first \
+             {MAX_LISTS}: {}.",
+            tally.unplaced_lists
+        ));
     }
     if tally.repeated > 0 {
         warnings.push(format!("Copies of events, which are not counted: {}.", tally.repeated));

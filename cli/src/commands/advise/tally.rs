@@ -3,8 +3,12 @@
 use std::collections::{HashMap, HashSet};
 use std::hash::BuildHasher;
 
+use jiff::Timestamp;
+use weir_proxy::internal::Reader;
+
 use super::clients::Accounts;
 use super::event::{Event, Forecast};
+use super::fleets::{self, MAX_LISTS, SmallList};
 
 /// The one user as which all kubelets are counted.
 pub(super) const KUBELETS: &str = "system:node:*";
@@ -18,7 +22,7 @@ const MAX_USER_CHARACTERS: usize = 256;
 pub(super) const MAX_REMEMBERED: usize = 3_500_000;
 
 /// Reads that the report does not tell apart.
-#[derive(Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Row {
     pub(super) user: String,
     pub(super) forecast: Forecast,
@@ -41,6 +45,9 @@ pub(super) struct Tally {
     pub(super) repeated: u64,
     pub(super) has_gke_events: bool,
     pub(super) accounts: Accounts,
+    /// The small consistent lists that have no time, or are beyond [`MAX_LISTS`]. They count as passed.
+    pub(super) unplaced_lists: u64,
+    small_lists: Vec<SmallList>,
     seen: HashSet<u64>,
     rows: HashMap<Row, Stages>,
 }
@@ -65,12 +72,32 @@ impl Tally {
             row.user = OTHERS.to_owned();
             row.forecast.resource = None;
         }
+        if row.forecast.outcome != row.forecast.outcome_in_fleet && row.forecast.resource.is_some() {
+            self.add_small_list(event, &row);
+        }
         let stages = self.rows.entry(row).or_default();
         if event.stage == "ResponseStarted" {
             stages.started += 1;
         } else {
             stages.completed += 1;
         }
+    }
+
+    fn add_small_list(&mut self, event: &Event, row: &Row) {
+        let received = event.received.parse::<Timestamp>().ok();
+        let Some(received) = received.filter(|_| self.small_lists.len() < MAX_LISTS) else {
+            self.unplaced_lists += 1;
+            return;
+        };
+        let hasher = self.rows.hasher();
+        // weir tells members apart by their credential and address.
+        let member = hasher.hash_one((&event.user, &event.user_extra, &event.source_ips));
+        self.small_lists.push(SmallList {
+            row: hasher.hash_one(row),
+            resource: hasher.hash_one(&row.forecast.resource),
+            reader: Reader { group: hasher.hash_one(&row.user), member },
+            received: received.as_millisecond(),
+        });
     }
 
     /// Returns false for a copy of an earlier event.
@@ -82,6 +109,25 @@ impl Tally {
         let Event { id, received, stage, user, verb, uri, .. } = event;
         let hash = self.seen.hasher().hash_one([id, received, stage, user, verb, uri]);
         if self.seen.len() < MAX_REMEMBERED { self.seen.insert(hash) } else { !self.seen.contains(&hash) }
+    }
+
+    /// Like [`Self::rows`], but the lists of fleets are in rows of their own, with the outcome that they have there.
+    pub(super) fn rows_with_fleets(&self) -> Vec<(Row, u64)> {
+        let counts = fleets::count_by_row(&self.small_lists);
+        let mut rows = Vec::new();
+        for (row, reads) in self.rows() {
+            let of_fleets =
+                counts.get(&self.rows.hasher().hash_one(row)).map_or(0, |count| reads.min(*count));
+            if of_fleets > 0 {
+                let mut row = row.clone();
+                row.forecast.outcome = row.forecast.outcome_in_fleet;
+                rows.push((row, of_fleets));
+            }
+            if reads > of_fleets {
+                rows.push((row.clone(), reads - of_fleets));
+            }
+        }
+        rows
     }
 
     /// Each row with its number of requests.

@@ -213,8 +213,8 @@ fn a_read_is_passed_for_the_reason_that_weir_would_give() {
         (event(SHOP, "list", "/api/v1/pods?labelSelector=app%3Dcart"), Some("freshness")),
         (event(SHOP, "list", "/api/v1/namespaces/shop/pods"), Some("freshness")),
         (event(SHOP, "list", "/api/v1/namespaces/shop/pods?resourceVersion=0"), None),
-        (event(SHOP, "list", "/api/v1/pods?fieldSelector=spec.nodeName%3Da"), None),
-        (event("system:node:a", "list", "/api/v1/namespaces/shop/pods"), None),
+        (event(SHOP, "list", "/api/v1/pods?fieldSelector=spec.nodeName%3Da"), Some("freshness")),
+        (event("system:node:a", "list", "/api/v1/namespaces/shop/pods"), Some("freshness")),
         (get(""), Some("freshness")),
         (get("?resourceVersion=0&laterFilter=x"), Some("options")),
         (failed(get("?resourceVersion=0"), 404), Some("not found here")),
@@ -230,6 +230,29 @@ fn a_read_is_passed_for_the_reason_that_weir_would_give() {
         assert_eq!(report.passed.keys().next().copied(), expected, "{request}");
         assert_eq!(report.total.served, 1 + u64::from(expected.is_none()), "{request}");
     }
+}
+
+#[test]
+fn a_fleet_is_many_clients_of_one_user_within_a_short_time() {
+    let served = |pause_seconds: i64, client: fn(i64) -> Value| {
+        let list = |number: i64| {
+            let mut list = event(SHOP, "list", &format!("{PODS}?fieldSelector=spec.nodeName%3Dn{number}"));
+            let received = jiff::Timestamp::from_second(number * pause_seconds).unwrap();
+            list["requestReceivedTimestamp"] = json!(received.to_string());
+            list.as_object_mut().unwrap().extend(client(number).as_object().unwrap().clone());
+            list
+        };
+        // The order of the lines is not that of the requests.
+        let events: Vec<Value> = (0..100).rev().map(list).collect();
+        report_of(&events).total.served
+    };
+    let by_address: fn(i64) -> Value = |number| json!({"sourceIPs": [format!("10.0.0.{number}")]});
+    assert_eq!(served(0, by_address), 69, "the first 31 members are no fleet yet");
+    assert_eq!(served(2, by_address), 0, "a rollout of one pod at a time");
+    assert_eq!(served(0, |number| json!({"user": {"username": SHOP, "extra": {"pod": [number]}}})), 69);
+    assert_eq!(served(0, |number| json!({"user": {"username": format!("system:node:{number}")}})), 69);
+    assert_eq!(served(0, |number| json!({"user": {"username": format!("user-{number}")}})), 0);
+    assert_eq!(served(0, |_| json!({})), 0, "one client that lists the pods of each node");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use crate::output::{align, percent};
 const SHOWN_CLIENTS: usize = 20;
 
 const EXPLANATIONS: [(PassReason, &str); 8] = [
-    (PassReason::Freshness, "gets without a resourceVersion"),
+    (PassReason::Freshness, "gets without a resourceVersion, and small consistent lists outside a fleet"),
     (PassReason::NotMirrored, "Secrets, leases, events, metrics, and resources that do not exist"),
     (PassReason::Lone, "resources that nobody watches or lists twice"),
     (PassReason::NoPermit, "denied, anonymous or impersonated"),
