@@ -77,6 +77,7 @@ fn explain_reason(reason: PassReason) -> Explanation {
     }
 }
 
+#[expect(clippy::too_many_lines, reason = "a table with one entry for each cause")]
 fn explain_cause(cause: PassCause, resources: &[&str]) -> Explanation {
     use PassCause::{
         Absent, ConsistentGet, Denied, DirectRead, ExcludedByDefault, Forbidden, Impersonation,

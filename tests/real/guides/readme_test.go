@@ -21,7 +21,7 @@ func TestTheReadmeQuickStart(t *testing.T) {
 	r.run(readme, "weir serve")
 	// The pods are preloaded, but not as the Table that kubectl asks for.
 	assertContains(t, r.sh("kubectl --kubeconfig ~/.kube/weir.kubeconfig get pods -A -v=8"), "passed; lone request")
-	assertContains(t, r.sh("weir status"), "Remedy: None for Tables")
+	assertContains(t, r.sh("weir status"), "Nothing can be done, since no flag loads Tables")
 	assertFromMirror(t, "pods", func() string { return r.run(readme, "weir status") + r.run(readme, "/shards/") })
 }
 
