@@ -58,6 +58,11 @@ func runCluster(ctx context.Context, s settings) error {
 	if err := errors.Join(prepareProfiles(s.profiles), whole.Isolate()); err != nil {
 		return err
 	}
+	if plan.scrapes != "" {
+		if err := os.MkdirAll(plan.scrapes, 0o755); err != nil {
+			return fmt.Errorf("CLUSTER_SCRAPES: %w", err)
+		}
+	}
 	began, hardware := time.Now(), machine()
 	c, err := whole.Start(ctx, whole.Shape{Nodes: plan.nodes, Apps: (plan.nodes + 1) / 2, Replicas: appReplicas})
 	if err != nil {
@@ -197,7 +202,7 @@ func (t *clusterTurn) addRow(ctx context.Context, phase string, load func() erro
 	if err != nil {
 		return err
 	}
-	m, err := t.cluster.Measure(load)
+	m, err := t.measure(ctx, phase, load)
 	if err != nil {
 		return err
 	}

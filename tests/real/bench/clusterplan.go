@@ -50,6 +50,8 @@ type clusterPlan struct {
 	document string
 	// keepsRows is set if the document's other rows stay.
 	keepsRows bool
+	// scrapes is the directory for the apiserver's metrics, or "".
+	scrapes string
 }
 
 func readClusterPlan(s settings) (clusterPlan, error) {
@@ -72,6 +74,7 @@ func readClusterPlan(s settings) (clusterPlan, error) {
 		nodes:     number("CLUSTER_NODES", cmp.Or(os.Getenv("CLUSTER_NODES"), strconv.Itoa(realNodes)), 1),
 		phases:    selection("CLUSTER_PHASES", clusterPhases),
 		keepsRows: os.Getenv("CLUSTER_UPDATE") != "",
+		scrapes:   os.Getenv("CLUSTER_SCRAPES"),
 	}
 	for text := range strings.SplitSeq(cmp.Or(os.Getenv("CLUSTER_SIZES"), clusterSizes), ",") {
 		p.sizes = append(p.sizes, number("CLUSTER_SIZES", text, p.nodes))
@@ -113,9 +116,10 @@ func (p clusterPlan) phasesOf(size int, side clusterSide) []string {
 	default:
 		wanted = []string{rolloutPhase}
 	}
+	changesSlices := hasListeners && (side.name == "weir" || p.scrapes != "")
 	return slices.DeleteFunc(slices.Clone(clusterPhases), func(phase string) bool {
 		// Listeners cannot list again, so they would not outlast an outage.
-		isImpossible := phase == outagePhase && hasListeners || phase == slicesPhase && (!hasListeners || side.name != "weir")
+		isImpossible := phase == outagePhase && hasListeners || phase == slicesPhase && !changesSlices
 		return isImpossible || !slices.Contains(wanted, phase)
 	})
 }

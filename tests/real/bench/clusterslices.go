@@ -24,7 +24,16 @@ type sliceRound struct {
 	interval time.Duration
 }
 
+func (t *clusterTurn) sliceRound(interval time.Duration) sliceRound {
+	return sliceRound{max(2, scale(t.settings, int(sliceRoundTime/interval))), interval}
+}
+
 func (t *clusterTurn) deliverSlices(ctx context.Context) error {
+	if t.plan.scrapes != "" {
+		if err := t.scrapeSlices(ctx); err != nil || t.side.name != "weir" {
+			return err
+		}
+	}
 	weir := server{name: "weir", pids: t.cluster.PIDs(whole.Weir)}
 	idle, elapsed, err := meterCPU([][]int{weir.pids}, func() error { return sleep(ctx, scale(t.settings, sliceRoundTime)) })
 	if err != nil {
@@ -33,7 +42,7 @@ func (t *clusterTurn) deliverSlices(ctx context.Context) error {
 	idleCores := idle[0].Seconds() / elapsed.Seconds()
 	fmt.Printf("\nEndpointSlices for %d watchers at %d processes, which use %.3f cores when idle:\n", t.size, len(weir.pids), idleCores)
 	for _, interval := range sliceIntervals {
-		round := sliceRound{max(2, scale(t.settings, int(sliceRoundTime/interval))), interval}
+		round := t.sliceRound(interval)
 		if err := t.compareDeliveries(ctx, weir, idleCores, round); err != nil {
 			return err
 		}

@@ -15,6 +15,7 @@
 #   CLUSTER_PHASES=restart,idle,rollout,slices,outage   runs these at every size, in place of each size's own
 #   CLUSTER_WEIRS=2            the processes of the side weir
 #   CLUSTER_UPDATE=1           publishes selected sizes, sides or phases too, and keeps the table's other rows
+#   CLUSTER_SCRAPES=DIR        an absolute path; receives the apiserver's metrics around each phase, and costs.tsv
 #   The phase slices takes VERSUS_PROFILES and WEIR_FLOOR_BIN.
 # run.sh offload (the default): the apiserver's CPU time and requests, without and with weir
 #   BENCH_MANAGER=FILE         a kube-controller-manager; by default the one that `build.sh kube-controller-manager` has built, if any
