@@ -1,5 +1,5 @@
 # What people run. CI calls the same words.
-.PHONY: dev build image dist check test test-fast test-all test-rest test-real test-one test-long test-cluster fuzz bench bench-cluster bench-offload bench-waits bench-defaults bench-definitions bench-largest bench-recovery bench-scale bench-round-trips bench-all bench-controllers
+.PHONY: dev build image dist check test test-fast test-all test-rest test-real test-one test-long test-cluster fuzz bench bench-cluster bench-offload bench-waits bench-defaults bench-definitions bench-largest bench-recovery bench-scale bench-round-trips bench-weights bench-all bench-controllers
 
 CARGO ?= cargo
 # Empty if the working tree differs from its commit.
@@ -83,6 +83,10 @@ bench-scale: build ## memory and CPU time for up to 16 shards and 1,000,000 pods
 
 bench-round-trips: build ## a large list over links of 2, 20 and 80 ms; needs root; updates docs/performance.md
 	$(BENCH) round-trips
+
+bench-weights: export WEIGHTS_FILE ?= $(CURDIR)/cli/src/commands/advise/metrics/weights.json
+bench-weights: build ## the weights of `weir advise` for the pinned and the newest kube-apiserver, or for WEIR_RELEASE; updates their file
+	for release in $(or $(WEIR_RELEASE),pinned newest); do WEIR_RELEASE=$$release $(BENCH) weights || exit; done
 
 bench-all: bench-cluster bench bench-definitions bench-largest bench-recovery bench-scale bench-round-trips bench-controllers ## every benchmark, including those in Rust
 	tests/with-build-cache.sh $(CARGO) test --quiet --workspace --lib decision_time -- --ignored --nocapture

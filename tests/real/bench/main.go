@@ -25,13 +25,14 @@ var subcommands = map[string]func(context.Context, settings) error{
 	"recovery":       runRecovery,
 	"scale":          runScale,
 	"round-trips":    runRoundTrips,
+	"weights":        runWeights,
 	noiseCommand:     runNoise,
 	listenersCommand: runListeners,
 }
 
 func main() {
 	if len(os.Args) < 2 || subcommands[os.Args[1]] == nil {
-		fmt.Fprintln(os.Stderr, "usage: bench cluster|offload|waits|defaults|definitions|largest|recovery|scale|round-trips")
+		fmt.Fprintln(os.Stderr, "usage: bench cluster|offload|waits|defaults|definitions|largest|recovery|scale|round-trips|weights")
 		os.Exit(2)
 	}
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

@@ -32,11 +32,16 @@
 # run.sh scale: memory and CPU time for up to 16 shards and 1,000,000 pods, with a generated upstream; needs 16 GiB
 # run.sh round-trips: a large list over links of 2, 20 and 80 ms; needs root, iproute2 and /dev/net/tun
 # run.sh definitions: the apiserver's CPU time and the events' delay for a custom resource with a large CRD
+# run.sh weights: the CPU time of each kind of work that an apiserver's metrics count, for `weir advise`
+#   WEIR_RELEASE=newest        the newest apiserver in place of that of build.sh
+#   WEIGHTS_FILE=FILE          an absolute path; receives the weights of this release, and keeps those of the others
 set -euo pipefail
 cd "$(dirname "$0")/.."
 if [ "${1:-}" = cluster ]; then
   export WEIR_RELEASE=${WEIR_RELEASE:-newest}
   ./build.sh kube-controller-manager kube-scheduler hollow > /dev/null
-  [ "$WEIR_RELEASE" != newest ] || ./install-newest.sh
 fi
+case "${1:-} ${WEIR_RELEASE:-}" in
+  "cluster newest" | "weights newest") ./install-newest.sh ;;
+esac
 exec go run ./bench "${1:-offload}"

@@ -1,0 +1,279 @@
+// The objects and loads of the weights subcommand. Like kubelets and controllers, the loads use protobuf and accept gzip.
+
+package main
+
+import (
+	"bufio"
+	"cmp"
+	"compress/gzip"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	authenticationv1 "k8s.io/api/authentication/v1"
+	authorizationv1 "k8s.io/api/authorization/v1"
+	coordinationv1 "k8s.io/api/coordination/v1"
+	corev1 "k8s.io/api/core/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/version"
+	"k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+
+	"weir.dev/tests/real/client"
+)
+
+const (
+	// weightsUser is also its token. Unlike the admin, it goes through RBAC and flow control.
+	weightsUser         = "weights"
+	weighedServices     = "/api/v1/namespaces/" + variedNamespace + "/services"
+	weighedServiceCount = 500
+	weighedPodCount     = 200
+	weighedWatchers     = 400
+	// tokenOwner names a service account, and the pod to which its tokens are bound.
+	tokenOwner = "owner"
+	// largeSliceFactor gives the large EndpointSlice 60 endpoints.
+	largeSliceFactor  = 6
+	withInitialEvents = "watch=true&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true"
+)
+
+// requestPace is a number of requests at a steady rate. A saturated apiserver would need less time for each.
+type requestPace struct {
+	count    int
+	interval time.Duration
+}
+
+var (
+	requestRound = requestPace{150, 12 * time.Millisecond}
+	listRound    = requestPace{40, 50 * time.Millisecond}
+	changeRound  = requestPace{20, 100 * time.Millisecond}
+)
+
+// weighedRequest sends the nth request of a round.
+type weighedRequest func(ctx context.Context, n int) error
+
+// paced returns the load of one round.
+func paced(ctx context.Context, pace requestPace, request weighedRequest) func() error {
+	return func() error {
+		errs := make([]error, pace.count)
+		err := sendOpenLoop(ctx, sliceRound{pace.count, pace.interval}.offsets(), func(n int, _ time.Time) {
+			ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+			defer cancel()
+			errs[n] = request(ctx, n)
+		})
+		return cmp.Or(append(errs, err)...)
+	}
+}
+
+// weightLoads sends requests to the apiserver or to weir.
+type weightLoads struct {
+	typed  *kubernetes.Clientset
+	raw    *client.Client
+	leases []*coordinationv1.Lease
+	// needsMirror fails a streaming list that weir has passed through.
+	needsMirror bool
+}
+
+func newWeightLoads(endpoint client.Endpoint) (*weightLoads, error) {
+	typed, err := kubernetes.NewForConfig(&rest.Config{
+		Host: endpoint.URL, TLSClientConfig: rest.TLSClientConfig{CAData: endpoint.CA}, BearerToken: weightsUser, QPS: -1,
+		ContentConfig: rest.ContentConfig{ContentType: runtime.ContentTypeProtobuf}, WarningHandler: rest.NoWarnings{},
+	})
+	return &weightLoads{typed: typed, raw: newClient(endpoint, weightsUser).WithAccept(client.Protobuf)}, err
+}
+
+// fill creates the objects, and returns the apiserver's version.
+func (l *weightLoads) fill(ctx context.Context, b *testbed) (*version.Info, error) {
+	binding := rbacv1.ClusterRoleBinding{
+		ObjectMeta: named(weightsUser), RoleRef: rbacv1.RoleRef{Kind: "ClusterRole", Name: "cluster-admin"},
+		Subjects: []rbacv1.Subject{{Kind: rbacv1.UserKind, Name: weightsUser}},
+	}
+	owner := newPod(tokenOwner, "node-0")
+	owner.Spec.ServiceAccountName = tokenOwner
+	err := errors.Join(
+		b.create(ctx, "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", binding),
+		b.createSomeVariedPods(ctx, weighedPodCount),
+		b.create(ctx, "/api/v1/namespaces/kube-public/serviceaccounts", corev1.ServiceAccount{ObjectMeta: named(tokenOwner)}),
+		b.create(ctx, "/api/v1/namespaces/kube-public/pods", owner),
+		b.createEndpointSlices(ctx),
+		b.createEach(weighedServiceCount, func(admin *client.Client, n int) error {
+			spec := corev1.ServiceSpec{Selector: map[string]string{"app": sliceName(n)}, Ports: []corev1.ServicePort{{Name: "http", Port: 80}}}
+			_, err := post(ctx, admin, weighedServices, corev1.Service{ObjectMeta: named(sliceName(n)), Spec: spec})
+			return err
+		}),
+	)
+	if err != nil {
+		return nil, err
+	}
+	l.leases = make([]*coordinationv1.Lease, requestRound.count)
+	err = inParallel(len(l.leases), 16, func(n int) (err error) {
+		name := fmt.Sprint("node-", n)
+		lease := &coordinationv1.Lease{ObjectMeta: named(name), Spec: coordinationv1.LeaseSpec{HolderIdentity: &name}}
+		l.leases[n], err = l.typed.CoordinationV1().Leases(variedNamespace).Create(ctx, lease, metav1.CreateOptions{})
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return l.typed.Discovery().ServerVersion()
+}
+
+func (l *weightLoads) getPod(ctx context.Context, n int) error {
+	_, err := l.typed.CoreV1().Pods(variedNamespace).Get(ctx, variedPod(n).Name, metav1.GetOptions{})
+	return err
+}
+
+func (l *weightLoads) listOnePod(ctx context.Context, n int) error {
+	_, err := l.typed.CoreV1().Pods(variedNamespace).List(ctx, metav1.ListOptions{FieldSelector: "metadata.name=" + variedPod(n).Name})
+	return err
+}
+
+func (l *weightLoads) listAll(ctx context.Context, _ int) error {
+	_, errPods := get(ctx, l.raw, variedPods+"?resourceVersion=0", acceptsGzip())
+	_, errServices := get(ctx, l.raw, weighedServices+"?resourceVersion=0", acceptsGzip())
+	return errors.Join(errPods, errServices)
+}
+
+func (l *weightLoads) renewLease(ctx context.Context, n int) (err error) {
+	l.leases[n].Spec.RenewTime = new(metav1.NowMicro())
+	l.leases[n], err = l.typed.CoordinationV1().Leases(variedNamespace).Update(ctx, l.leases[n], metav1.UpdateOptions{})
+	return err
+}
+
+func (l *weightLoads) createEvent(ctx context.Context, n int) error {
+	event := &corev1.Event{
+		ObjectMeta:     metav1.ObjectMeta{GenerateName: "started-"},
+		InvolvedObject: corev1.ObjectReference{Kind: "Pod", Namespace: variedNamespace, Name: variedPod(n).Name},
+		Reason:         "Started", Message: "Container started", Type: corev1.EventTypeNormal,
+	}
+	_, err := l.typed.CoreV1().Events(variedNamespace).Create(ctx, event, metav1.CreateOptions{})
+	return err
+}
+
+func (l *weightLoads) patchPodStatus(ctx context.Context, n int) error {
+	patch := []byte(`{"status":{"conditions":[{"type":"Ready","status":"False"}]}}`)
+	_, err := l.typed.CoreV1().Pods(variedNamespace).Patch(ctx, variedPod(n).Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{}, "status")
+	return err
+}
+
+// changeSlice writes slices with factor times the usual number of endpoints.
+func (l *weightLoads) changeSlice(factor int) weighedRequest {
+	return func(ctx context.Context, n int) error {
+		slice := endpointSlice(n % sliceCount)
+		for further := 1; further < factor; further++ {
+			slice.Endpoints = append(slice.Endpoints, endpointSlice(further*sliceCount).Endpoints...)
+		}
+		_, err := l.typed.DiscoveryV1().EndpointSlices(metav1.NamespacePublic).Update(ctx, &slice, metav1.UpdateOptions{})
+		return err
+	}
+}
+
+func (l *weightLoads) createToken(ctx context.Context, _ int) error {
+	owner := &authenticationv1.BoundObjectReference{APIVersion: "v1", Kind: "Pod", Name: tokenOwner}
+	request := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{BoundObjectRef: owner}}
+	_, err := l.typed.CoreV1().ServiceAccounts(metav1.NamespacePublic).CreateToken(ctx, tokenOwner, request, metav1.CreateOptions{})
+	return err
+}
+
+func (l *weightLoads) reviewAccess(ctx context.Context, _ int) error {
+	read := &authorizationv1.ResourceAttributes{Verb: "watch", Resource: "pods"}
+	review := &authorizationv1.SelfSubjectAccessReview{Spec: authorizationv1.SelfSubjectAccessReviewSpec{ResourceAttributes: read}}
+	_, err := l.typed.AuthorizationV1().SelfSubjectAccessReviews().Create(ctx, review, metav1.CreateOptions{})
+	return err
+}
+
+func (l *weightLoads) watchOnePod(ctx context.Context, n int) error {
+	return l.stream(ctx, variedPods+"?fieldSelector=metadata.name%3D"+variedPod(n).Name+"&"+withInitialEvents)
+}
+
+func (l *weightLoads) streamNoService(ctx context.Context, _ int) error {
+	return l.stream(ctx, weighedServices+"?labelSelector=absent&"+withInitialEvents)
+}
+
+func (l *weightLoads) streamAll(path string) weighedRequest {
+	return func(ctx context.Context, _ int) error { return l.stream(ctx, path+"?"+withInitialEvents) }
+}
+
+func acceptsGzip() http.Header { return http.Header{"Accept-Encoding": {"gzip"}} }
+
+// stream reads a streaming list up to its bookmark.
+func (l *weightLoads) stream(ctx context.Context, path string) error {
+	if l.needsMirror {
+		// weir would pass a consistent read through if its proof came late.
+		path += "&resourceVersion=0"
+	}
+	response, err := open(ctx, l.raw, path, acceptsGzip())
+	if err != nil {
+		return fmt.Errorf("%s: %w", path, err)
+	}
+	defer response.Body.Close()
+	if l.needsMirror && !client.FromMirror(response.Header) {
+		return fmt.Errorf("%s: answered by %q", path, response.Header.Get(client.AnsweredByHeader))
+	}
+	var body io.Reader = bufio.NewReader(response.Body)
+	if response.Header.Get("Content-Encoding") == "gzip" {
+		if body, err = gzip.NewReader(body); err != nil {
+			return err
+		}
+	}
+	return readToBookmark(body)
+}
+
+func readToBookmark(body io.Reader) error {
+	for {
+		frame, err := client.ReadFrame(body)
+		if err != nil || frame.Type == string(watch.Bookmark) {
+			return err
+		}
+	}
+}
+
+// awaitMirrors waits until weir serves the loads from mirrors, and demands that from then on.
+func (l *weightLoads) awaitMirrors(ctx context.Context) error {
+	l.needsMirror = true
+	ctx, cancel := context.WithTimeout(ctx, loadTimeout)
+	defer cancel()
+	for _, path := range []string{variedPods, weighedServices, allSlices} {
+		for err := l.streamAll(path)(ctx, 0); err != nil; err = l.streamAll(path)(ctx, 0) {
+			if sleep(ctx, 100*time.Millisecond) != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// startWatchers opens kube-proxy's watch of EndpointSlices on so many connections. They end with ctx.
+func (l *weightLoads) startWatchers(ctx context.Context) (*listeners, error) {
+	watchers := &listeners{slices: make([]eventCount, weighedWatchers)}
+	_ = inParallel(weighedWatchers, 8, func(n int) error { // the status has the first failure
+		c := newClient(l.raw.Endpoint, weightsUser).WithAccept(client.Protobuf)
+		context.AfterFunc(ctx, c.Close)
+		watchers.start(ctx, c, listenedSlices, &watchers.slices[n])
+		return nil
+	})
+	if status := watchers.status(); status.Error != "" || status.Passed > 0 {
+		return nil, fmt.Errorf("the watchers: %+v", status)
+	}
+	return watchers, nil
+}
+
+func awaitEvents(ctx context.Context, watchers *listeners, events int64) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	for {
+		status := watchers.status()
+		if status.Events >= events {
+			return nil
+		}
+		if status.Error != "" || sleep(ctx, settleStep) != nil {
+			return fmt.Errorf("the watchers have not got %d events: %+v", events, status)
+		}
+	}
+}
