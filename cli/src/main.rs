@@ -57,7 +57,7 @@ enum Command {
     Top(commands::top::TopArguments),
     /// Check an installed chart, or a command line of `weir serve`.
     Doctor(Box<commands::doctor::DoctorArguments>),
-    /// Forecast from an audit log which reads weir would serve, and which workloads to route.
+    /// Forecast what weir would save, from an apiserver's metrics or its audit log.
     Advise(commands::advise::AdviseArguments),
     /// Route the pods of manifests to weir, as its webhook would.
     Route(commands::route::RouteArguments),
@@ -83,7 +83,7 @@ fn main() -> ExitCode {
             Command::Status(arguments) => commands::status::status(&arguments).await,
             Command::Top(arguments) => commands::top::top(&arguments).await,
             Command::Doctor(arguments) => Box::pin(commands::doctor::doctor(*arguments)).await,
-            Command::Advise(arguments) => commands::advise::advise(arguments),
+            Command::Advise(arguments) => commands::advise::advise(arguments).await,
             Command::Route(arguments) => commands::route::route(arguments).await,
             Command::Shard(arguments) => commands::shard::shard(*arguments).await,
             Command::Proxy(arguments) => commands::proxy::proxy(*arguments).await,

@@ -47,3 +47,71 @@ fn a_missing_file_or_another_format_is_a_usage_error() {
         assert!(log.contains(cause), "{log}");
     }
 }
+
+/// The smallest scrape of an apiserver.
+fn scrape(started_at: u32, cpu_seconds: u32, events: u32) -> String {
+    format!(
+        "apiserver_request_total 1\napiserver_longrunning_requests 1\n\
+         apiserver_watch_events_total{{resource=\"endpointslices\"}} {events}\n\
+         process_cpu_seconds_total {cpu_seconds}\nprocess_start_time_seconds {started_at}\n"
+    )
+}
+
+/// Runs `weir advise -o json --metrics` on two files with this content. `test` makes their names unique.
+fn advise_from_scrapes(test: &str, before: &str, after: &str) -> (Option<i32>, String, String) {
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("advise-{test}-{}", std::process::id()));
+    fs::create_dir_all(&folder).unwrap();
+    let paths = [folder.join("before"), folder.join("after")];
+    fs::write(&paths[0], before).unwrap();
+    fs::write(&paths[1], after).unwrap();
+    let result =
+        advise(&["-o", "json", "--metrics", paths[0].to_str().unwrap(), paths[1].to_str().unwrap()], "");
+    fs::remove_dir_all(&folder).unwrap();
+    result
+}
+
+#[test]
+fn two_scrapes_make_a_forecast_even_if_one_has_100_mb() {
+    let comments = format!("# {}\n", "a".repeat(9_997)).repeat(10_000);
+    let after = comments + &scrape(1_000, 500, 10_000_000);
+    let (code, report, log) = advise_from_scrapes("large", &scrape(1_000, 10, 0), &after);
+    assert_eq!((code, log.as_str()), (Some(0), ""));
+    let report: Value = serde_json::from_str(&report).unwrap();
+    assert!(report["saving"]["low"].as_f64().unwrap() > 0.5, "{report}");
+    assert_eq!(report["nextStep"]["action"], "move kube-proxy");
+    assert!(report["warnings"].to_string().contains("50 s is assumed"), "{report}");
+}
+
+#[test]
+fn unusable_scrapes_are_usage_errors_that_name_the_cause() {
+    let before = scrape(1_000, 10, 0);
+    for (after, cause) in [
+        (scrape(900, 20, 0), "two different apiservers"),
+        (scrape(2_000, 1, 0), "has restarted"),
+        (scrape(1_000, 5, 0), "swapped"),
+        (before.clone(), "the same"),
+        (scrape(1_000, 20, 0).replace("watch_events", "other"), "apiserver_watch_events_total is missing"),
+        (r#"{"kind":"Status","reason":"Forbidden","code":403}"#.to_owned(), "403 Forbidden"),
+        ("<html></html>\n".to_owned(), "after: it is not a scrape"),
+        (String::new(), "but empty"),
+    ] {
+        let (code, report, log) = advise_from_scrapes("unusable", &before, &after);
+        assert_eq!((code, report.as_str()), (Some(2), ""), "{cause}");
+        assert!(log.contains(cause), "{log}");
+    }
+}
+
+#[test]
+fn the_flags_of_different_sources_do_not_mix() {
+    for (arguments, cause) in [
+        (&["--from-cluster", "audit.log"][..], "cannot be used with"),
+        (&["--from-cluster", "--metrics", "a", "b"][..], "cannot be used with"),
+        (&["--from-cluster", "--duration", "0s"][..], "at least 1s"),
+        (&["--kubeconfig", "config"][..], "need --from-cluster"),
+        (&["--metrics", "/nonexistent/a", "/nonexistent/b"][..], "No such file"),
+    ] {
+        let (code, _, log) = advise(arguments, "");
+        assert_eq!(code, Some(2), "{log}");
+        assert!(log.contains(cause), "{log}");
+    }
+}

@@ -1,0 +1,76 @@
+//! Forecasts from two scrapes of an apiserver's `/metrics` how much of its CPU time weir would save.
+//!
+//! 1. [`scrape`] adds up the counters of each resource, and [`interval`] takes the difference of two scrapes.
+//! 2. [`work`] multiplies each count by a measured [weight](weights).
+//! 3. [`setup`] estimates which part of that work would move to weir, and what weir would add.
+//! 4. [`forecast`] turns those sums into shares.
+//!
+//! Only the ratios of the weights matter for a share, so the speed of the apiserver's machine cancels. Work
+//! that no metric counts, such as TLS handshakes, is thereby spread over the counted work.
+
+mod cluster;
+mod forecast;
+mod interval;
+mod sample;
+mod scrape;
+mod setup;
+#[cfg(test)]
+mod tests;
+mod text;
+mod weights;
+mod work;
+
+use std::fs::File;
+use std::path::Path;
+use std::time::Duration;
+
+use weir_upstream::Origin;
+
+use self::forecast::Forecast;
+use self::interval::Interval;
+use self::scrape::{Scrape, ScrapeError};
+use self::weights::Weights;
+use crate::error::CliError;
+use crate::output::{self, OutputFormat};
+
+/// Prints the forecast for two saved scrapes. `duration` counts only if the scrapes do not tell the time.
+pub(super) fn from_files(
+    before: &Path,
+    after: &Path,
+    duration: Duration,
+    format: OutputFormat,
+) -> Result<(), CliError> {
+    let interval = Interval::between(&read_file(before)?, &read_file(after)?, duration);
+    let mut interval = interval.map_err(|error| CliError::usage("--metrics", error))?;
+    if !interval.has_own_clock {
+        let seconds = interval.seconds;
+        interval.warnings.push(format!(
+            "The scrapes do not tell how far apart they are, so {seconds:.0} s is assumed. Set --duration."
+        ));
+    }
+    print(&interval, format)
+}
+
+/// Scrapes the cluster twice, and prints the forecast.
+pub(super) async fn from_cluster(
+    origin: Origin,
+    duration: Duration,
+    format: OutputFormat,
+) -> Result<(), CliError> {
+    let interval = Box::pin(cluster::observe(origin, duration)).await?;
+    print(&interval, format)
+}
+
+fn read_file(path: &Path) -> Result<Scrape, CliError> {
+    let scrape = File::open(path).map_err(ScrapeError::Read).and_then(Scrape::read);
+    scrape.map_err(|error| CliError::usage(&format!("--metrics {}", path.display()), error))
+}
+
+fn print(interval: &Interval, format: OutputFormat) -> Result<(), CliError> {
+    let forecast = Forecast::new(interval, &Weights::nearest_to(interval.minor_release));
+    let printed = match format {
+        OutputFormat::Text => text::render(&forecast),
+        OutputFormat::Json => output::json(&forecast),
+    };
+    output::print(&printed).map(drop)
+}

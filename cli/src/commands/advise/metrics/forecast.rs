@@ -1,0 +1,209 @@
+//! The forecast: where the CPU time goes, what weir would save and need, and whether that pays. It is also
+//! the JSON.
+
+use serde::Serialize;
+
+use super::interval::Interval;
+use super::setup::{Effect, Setup};
+use super::weights::{ApiserverWeights, Weights};
+use super::work::Work;
+
+/// The range allows for a ratio of saved to remaining work that is off by this factor, and for [`MARGIN`]
+/// more on each side. It is widest around a half, with (1.7 - 1) / (1.7 + 1) + 2 × 0.02 = 0.299.
+const RATIO_ERROR: f64 = 1.7;
+const MARGIN: f64 = 0.02;
+/// A saving below this share, or below [`LEAST_CORES`], is not worth another component.
+const LEAST_SHARE: f64 = 0.2;
+const LEAST_CORES: f64 = 0.1;
+/// A slower machine is an unlikely cause if the CPU time is so many times that of the counted work.
+const SUSPECT_SCALE: f64 = 3.0;
+/// In a shorter interval, one garbage collection or the scrape itself can be most of the work.
+const SHORT_SECONDS: f64 = 10.0;
+/// The resources whose deliveries have rows of their own.
+const LISTED_RESOURCES: usize = 5;
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Forecast {
+    pub(super) seconds: f64,
+    pub(super) apiserver_cores: f64,
+    /// The release on which the weights were measured.
+    weights_release: String,
+    /// The CPU time as a multiple of the time that the weights give.
+    scale: f64,
+    pub(super) cpu: Vec<CpuShare>,
+    #[serde(flatten)]
+    pub(super) all_moved: Outcome,
+    pub(super) kubelets_direct: Outcome,
+    pub(super) next_step: NextStep,
+    pub(super) warnings: Vec<String>,
+}
+
+/// The part of the apiserver's CPU time that one kind of work takes.
+#[derive(Debug, Serialize)]
+pub(super) struct CpuShare {
+    pub(super) work: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) resource: Option<String>,
+    pub(super) share: f64,
+}
+
+/// The forecast for one setup.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Outcome {
+    pub(super) saving: Range,
+    pub(super) weir_cores: f64,
+    pub(super) verdict: Verdict,
+}
+
+/// Fractions of the apiserver's CPU time.
+#[derive(Debug, Serialize)]
+pub(super) struct Range {
+    pub(super) low: f64,
+    pub(super) high: f64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum Verdict {
+    /// weir saves more CPU time than it uses.
+    Pays,
+    /// weir relieves the apiserver, but uses at least as much CPU time itself.
+    MovesLoad,
+    DoesNotPay,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct NextStep {
+    pub(super) action: String,
+    pub(super) guide: &'static str,
+}
+
+impl Forecast {
+    pub(super) fn new(interval: &Interval, weights: &Weights) -> Self {
+        let counts = &interval.counts;
+        let work: Vec<_> = counts.resources().map(|resource| Work::new(resource, counts)).collect();
+        let mut cpu = weighted_times(interval, &work, &weights.apiserver);
+        let total: f64 = cpu.iter().map(|row| row.share).sum();
+        for row in &mut cpu {
+            row.share = thousandths(row.share / total);
+        }
+        let cores = interval.cpu_seconds / interval.seconds;
+        let scale = interval.cpu_seconds * 1e6 / total;
+
+        let all_effect = Setup::AllMoved.effect(interval, &work, weights);
+        let direct_effect = Setup::KubeletsDirect.effect(interval, &work, weights);
+        let all_moved = Outcome::new(&all_effect, total, cores);
+        let kubelets_direct = Outcome::new(&direct_effect, total, cores);
+        Self {
+            seconds: thousandths(interval.seconds),
+            apiserver_cores: thousandths(cores),
+            weights_release: format!("1.{}", weights.minor_release),
+            scale: thousandths(scale),
+            cpu,
+            next_step: NextStep::new(all_moved.verdict, kubelets_direct.verdict, direct_effect.main_resource),
+            all_moved,
+            kubelets_direct,
+            warnings: warnings(interval, weights, scale),
+        }
+    }
+}
+
+/// The rows of the CPU time, each with microseconds in place of its share.
+fn weighted_times(interval: &Interval, work: &[Work<'_>], weights: &ApiserverWeights) -> Vec<CpuShare> {
+    let mut deliveries: Vec<_> =
+        work.iter().map(|work| (work.resource, work.delivery_time(weights))).collect();
+    deliveries.retain(|(_, time)| *time > 0.0);
+    deliveries.sort_by(|a, b| b.1.total_cmp(&a.1));
+    let others = deliveries.split_off(deliveries.len().min(LISTED_RESOURCES));
+    let listed = deliveries.into_iter().map(|(resource, share)| CpuShare {
+        work: "deliveries",
+        resource: Some(resource.to_owned()),
+        share,
+    });
+
+    let scraped_mib = interval.scraped_bytes as f64 / f64::from(1 << 20);
+    let rest: [(&'static str, f64); 6] = [
+        ("other deliveries", others.iter().map(|(_, time)| time).sum()),
+        ("lists and initial events", work.iter().map(|work| work.listing_time(weights)).sum()),
+        ("gets", work.iter().map(|work| work.get_time(weights)).sum()),
+        ("writes", work.iter().map(|work| work.write_time(weights)).sum()),
+        ("tokens and reviews", work.iter().map(|work| work.credential_time(weights)).sum()),
+        ("the rest", interval.seconds * weights.idle_second + scraped_mib * weights.scraped_mib),
+    ];
+    listed.chain(rest.map(|(work, share)| CpuShare { work, resource: None, share })).collect()
+}
+
+fn warnings(interval: &Interval, weights: &Weights, scale: f64) -> Vec<String> {
+    let mut warnings = interval.warnings.clone();
+    let measured = weights.minor_release;
+    if interval.minor_release != Some(measured) {
+        warnings
+            .push(format!("The weights are those of Kubernetes 1.{measured}, and this release may differ."));
+    }
+    if interval.seconds < SHORT_SECONDS {
+        warnings.push("The interval is too short to be typical. Take about a minute.".to_owned());
+    }
+    if scale > SUSPECT_SCALE {
+        warnings.push(format!(
+            "The apiserver used {scale:.1} times the CPU time that its counted work explains. If the cause is \
+             admission, custom resources or handshakes, and not a slow machine, weir would save less."
+        ));
+    }
+    warnings
+}
+
+impl Outcome {
+    /// `total` is the weighted time of all the apiserver's work, which has really taken so many `cores`.
+    fn new(effect: &Effect<'_>, total: f64, cores: f64) -> Self {
+        let share = (effect.saved / total).clamp(0.0, 1.0);
+        let weir_cores = effect.weir / total * cores;
+        let saved_cores = share * cores;
+        let verdict = if share < LEAST_SHARE || saved_cores < LEAST_CORES {
+            Verdict::DoesNotPay
+        } else if saved_cores <= weir_cores {
+            Verdict::MovesLoad
+        } else {
+            Verdict::Pays
+        };
+        Self { saving: Range::around(share), weir_cores: thousandths(weir_cores), verdict }
+    }
+}
+
+impl Range {
+    pub(super) fn around(share: f64) -> Self {
+        let with_ratio_times = |factor: f64| share * factor / (share * factor + 1.0 - share);
+        Self {
+            low: thousandths(with_ratio_times(1.0 / RATIO_ERROR) - MARGIN),
+            high: thousandths((with_ratio_times(RATIO_ERROR) + MARGIN).min(1.0)),
+        }
+    }
+}
+
+impl NextStep {
+    /// Kubelets come last, since they are the hardest to move. `resource` is the one that saves most without
+    /// them.
+    fn new(all_moved: Verdict, kubelets_direct: Verdict, resource: &str) -> Self {
+        let (action, guide) = match (all_moved, kubelets_direct, resource) {
+            (Verdict::DoesNotPay, Verdict::DoesNotPay, _) => (
+                "measure again during a rollout or a restart of nodes".to_owned(),
+                "docs/guides/will-weir-help.md",
+            ),
+            (_, Verdict::DoesNotPay, _) => (
+                "move the kubelets, which a managed cluster does not allow".to_owned(),
+                "docs/guides/kubelets.md",
+            ),
+            (_, _, "endpointslices" | "services") => {
+                ("move kube-proxy".to_owned(), "docs/guides/kube-proxy.md")
+            }
+            _ => (format!("route the workloads that read {resource}"), "docs/guides/pods.md"),
+        };
+        Self { action, guide }
+    }
+}
+
+/// Rounds a figure, and raises a negative one to zero.
+fn thousandths(value: f64) -> f64 {
+    if value > 0.0 { (value * 1_000.0).round() / 1_000.0 } else { 0.0 }
+}

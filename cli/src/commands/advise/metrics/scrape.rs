@@ -1,0 +1,294 @@
+//! Reads one scrape of an apiserver's `/metrics`, and keeps only the sums that the forecast needs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, BufRead, BufReader, Cursor, Read};
+
+use flate2::read::MultiGzDecoder;
+
+use super::sample::Sample;
+use crate::commands::advise::format::GZIP;
+
+/// The limit of a scrape, compressed or not. It is read line by line, so this bounds time rather than memory.
+pub(super) const MAX_BYTES: u64 = 1 << 30;
+/// A longer line is read in pieces, none of which is a sample.
+const MAX_LINE_BYTES: u64 = 1 << 20;
+/// With the limit of a name and 15 counters each, the resources take about 60 MiB. A scrape with more is
+/// refused.
+const MAX_RESOURCES: usize = 100_000;
+/// Kubernetes' limit for a plural.
+const MAX_NAME_CHARS: usize = 63;
+/// The start of a file, by which its format is recognized.
+const HEAD_BYTES: u64 = 1_024;
+
+const CPU: &str = "process_cpu_seconds_total";
+const START: &str = "process_start_time_seconds";
+const REQUESTS: &str = "apiserver_request_total";
+const OPEN_REQUESTS: &str = "apiserver_longrunning_requests";
+const EVENTS: &str = "apiserver_watch_events_total";
+const EVENT_BYTES: &str = "apiserver_watch_events_sizes_sum";
+const INITIAL_EVENTS: &str = "apiserver_init_events_total";
+const CHANGES: &str = "apiserver_watch_cache_events_dispatched_total";
+/// This histogram takes an observation in every nanosecond. A scrape has no other clock.
+const NANOSECONDS: &str = "apiserver_flowcontrol_priority_level_seat_utilization_count";
+
+const REQUIRED: [&str; 5] = [REQUESTS, CPU, START, OPEN_REQUESTS, EVENTS];
+/// The metrics that a forecast can do without, each with the consequence.
+const OPTIONAL: [(&str, &str); 3] = [
+    (EVENT_BYTES, "all events count as small, and the saving may be too low"),
+    (INITIAL_EVENTS, "initial events count as deliveries, and the saving may be too high"),
+    (CHANGES, "deliveries to the control plane count as saved, and the saving may be too high"),
+];
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ScrapeError {
+    #[error("cannot read it")]
+    Read(#[source] io::Error),
+    #[error("it is larger than 1 GiB; remove the lines that contain _bucket")]
+    TooLarge,
+    #[error("it has more than {MAX_RESOURCES} resources")]
+    TooManyResources,
+    #[error("it is not a scrape of /metrics, but {0}; save one with `kubectl get --raw /metrics`")]
+    NoScrape(&'static str),
+    #[error(
+        "the metric {0} is missing; the scrape is incomplete or not of a kube-apiserver, or the metric is disabled"
+    )]
+    MissingMetric(&'static str),
+}
+
+/// A sum over the series of one resource.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Counter {
+    /// Events sent to watchers, with initial events and bookmarks.
+    Events,
+    EventBytes,
+    /// Objects that the watch cache has considered for the start of a watch, before the watch's selectors.
+    InitialEvents,
+    StreamingLists,
+    /// Changes of objects, however many watchers each has.
+    Changes,
+    /// Listed objects. From 1.37 on, the second counter includes the first.
+    ListedFromCache,
+    ListedFromStorage,
+    /// Watches that have ended or are open.
+    Watches,
+    /// Those of `Watches` that select one object.
+    NamedWatches,
+    /// Lists of all namespaces.
+    ClusterLists,
+    OtherLists,
+    /// Gets, and all requests of no other counter.
+    Gets,
+    Writes,
+    Tokens,
+    Reviews,
+}
+
+/// Sums by resource. A resource is named by its plural alone, since not every metric of every release has the
+/// group.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Counts(BTreeMap<String, BTreeMap<Counter, f64>>);
+
+impl Counts {
+    pub(super) fn get(&self, resource: &str, counter: Counter) -> f64 {
+        self.0.get(resource).and_then(|sums| sums.get(&counter)).copied().unwrap_or_default()
+    }
+
+    pub(super) fn total(&self, counter: Counter) -> f64 {
+        self.0.values().filter_map(|sums| sums.get(&counter)).sum()
+    }
+
+    pub(super) fn resources(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str)
+    }
+
+    /// The growth of every sum.
+    pub(super) fn since(&self, before: &Self) -> Self {
+        let mut growth = self.clone();
+        for (resource, sums) in &mut growth.0 {
+            for (counter, sum) in sums {
+                *sum = (*sum - before.get(resource, *counter)).max(0.0);
+            }
+        }
+        growth
+    }
+
+    fn add(&mut self, counter: Counter, sample: &Sample<'_>) {
+        *self.0.entry(resource_of(sample)).or_default().entry(counter).or_default() += sample.value;
+    }
+
+    fn add_watches(&mut self, sample: &Sample<'_>) {
+        self.add(Counter::Watches, sample);
+        if sample.label("scope") == "resource" {
+            self.add(Counter::NamedWatches, sample);
+        }
+    }
+}
+
+/// The state of one apiserver process.
+#[derive(Debug, Default)]
+pub(super) struct Scrape {
+    /// In seconds since 1970. It identifies the process.
+    pub(super) started_at: f64,
+    pub(super) cpu_seconds: f64,
+    /// The seconds since shortly after the start, unless flow control is off.
+    pub(super) uptime: Option<f64>,
+    pub(super) minor_release: Option<u32>,
+    /// The size without compression.
+    pub(super) bytes: u64,
+    pub(super) counts: Counts,
+    /// Only the watches that are open now.
+    pub(super) open: Counts,
+    /// The metrics of `REQUIRED` and `OPTIONAL` that the scrape has.
+    found: BTreeSet<&'static str>,
+}
+
+impl Scrape {
+    /// Reads text or gzip, with either kind of line end.
+    pub(super) fn read(input: impl Read) -> Result<Self, ScrapeError> {
+        let (head, input) = peek(input)?;
+        if head.starts_with(GZIP) {
+            Self::read_text(MultiGzDecoder::new(input), MAX_BYTES)
+        } else {
+            Self::read_text(input, MAX_BYTES)
+        }
+    }
+
+    pub(super) fn read_text(input: impl Read, max_bytes: u64) -> Result<Self, ScrapeError> {
+        let (head, input) = peek(input)?;
+        let mut input = BufReader::new(input);
+        let mut scrape = Self::default();
+        let mut has_samples = false;
+        let mut line = Vec::new();
+        while input.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', &mut line).map_err(ScrapeError::Read)? > 0
+        {
+            scrape.bytes += line.len() as u64;
+            if let Some(sample) = str::from_utf8(&line).ok().and_then(Sample::parse) {
+                has_samples = true;
+                scrape.add(&sample);
+            }
+            if scrape.bytes > max_bytes {
+                return Err(ScrapeError::TooLarge);
+            }
+            if scrape.counts.0.len() > MAX_RESOURCES {
+                return Err(ScrapeError::TooManyResources);
+            }
+            line.clear();
+        }
+        match REQUIRED.into_iter().find(|name| !scrape.found.contains(name)) {
+            None => Ok(scrape),
+            Some(name) if has_samples => Err(ScrapeError::MissingMetric(name)),
+            Some(_) => Err(ScrapeError::NoScrape(describe(&head))),
+        }
+    }
+
+    /// A sentence for each optional metric that is missing.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let missing = OPTIONAL.into_iter().filter(|(name, _)| !self.found.contains(name));
+        missing
+            .map(|(name, consequence)| format!("The metric {name} is missing, so {consequence}."))
+            .collect()
+    }
+
+    fn add(&mut self, sample: &Sample<'_>) {
+        match sample.name {
+            CPU => self.cpu_seconds = sample.value,
+            START => self.started_at = sample.value,
+            // The oldest priority level is as old as the process.
+            NANOSECONDS => self.uptime = Some(self.uptime.unwrap_or_default().max(sample.value / 1e9)),
+            "kubernetes_build_info" => {
+                self.minor_release = sample.label("minor").trim_end_matches('+').parse().ok();
+            }
+            REQUESTS => match request_counter(sample) {
+                Counter::Watches => self.counts.add_watches(sample),
+                counter => self.counts.add(counter, sample),
+            },
+            // The counter of requests has a watch only once it has ended.
+            OPEN_REQUESTS if sample.label("verb") == "WATCH" => {
+                self.counts.add_watches(sample);
+                self.open.add_watches(sample);
+            }
+            OPEN_REQUESTS => {}
+            name => {
+                let Some(counter) = plain_counter(name) else { return };
+                self.counts.add(counter, sample);
+            }
+        }
+        let mut known = REQUIRED.into_iter().chain(OPTIONAL.map(|(name, _)| name));
+        self.found.extend(known.find(|name| *name == sample.name));
+    }
+}
+
+/// Returns the start of the input, and the whole input.
+fn peek<R: Read>(mut input: R) -> Result<(Vec<u8>, impl Read), ScrapeError> {
+    let mut head = Vec::new();
+    input.by_ref().take(HEAD_BYTES).read_to_end(&mut head).map_err(ScrapeError::Read)?;
+    Ok((head.clone(), Cursor::new(head).chain(input)))
+}
+
+/// Names the content of a file that has no samples.
+fn describe(head: &[u8]) -> &'static str {
+    let text = String::from_utf8_lossy(head);
+    match head {
+        [] => "empty",
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => "text in UTF-16 instead of UTF-8",
+        _ if text.contains("Forbidden") => "a 403 Forbidden, since its user may not get /metrics",
+        _ if text.contains("audit.k8s.io") => "an audit log, which needs no --metrics",
+        _ if head.contains(&0) => "binary data, or compressed with something other than gzip",
+        _ => "other text",
+    }
+}
+
+fn plain_counter(metric: &str) -> Option<Counter> {
+    match metric {
+        EVENTS => Some(Counter::Events),
+        EVENT_BYTES => Some(Counter::EventBytes),
+        INITIAL_EVENTS => Some(Counter::InitialEvents),
+        CHANGES => Some(Counter::Changes),
+        "apiserver_watch_list_duration_seconds_count" => Some(Counter::StreamingLists),
+        "apiserver_cache_list_returned_objects_total" => Some(Counter::ListedFromCache),
+        "apiserver_storage_list_returned_objects_total" => Some(Counter::ListedFromStorage),
+        _ => None,
+    }
+}
+
+fn request_counter(sample: &Sample<'_>) -> Counter {
+    let is_refused = matches!(sample.label("code"), "401" | "403" | "429");
+    // The apiserver only relays the metrics APIs, and weir does not mirror them.
+    if is_refused || sample.label("group").ends_with("metrics.k8s.io") {
+        return Counter::Gets;
+    }
+    match sample.label("verb") {
+        "WATCH" => Counter::Watches,
+        "LIST" if sample.label("scope") == "cluster" => Counter::ClusterLists,
+        "LIST" => Counter::OtherLists,
+        "POST" if sample.label("subresource") == "token" => Counter::Tokens,
+        "POST" if sample.label("resource").ends_with("reviews") => Counter::Reviews,
+        "POST" | "PUT" | "PATCH" | "APPLY" | "DELETE" | "DELETECOLLECTION" => Counter::Writes,
+        _ => Counter::Gets,
+    }
+}
+
+/// The plural in a sample's labels, without characters that could control a terminal. Older releases name a
+/// resource by its kind, by its prefix in etcd, or with its group.
+fn resource_of(sample: &Sample<'_>) -> String {
+    let plural = match (sample.label("resource"), sample.label("kind")) {
+        ("", "") => match sample.label("resource_prefix").rsplit('/').next().unwrap_or_default() {
+            "minions" => "nodes".to_owned(),
+            "specs" => "services".to_owned(),
+            plural => plural.to_owned(),
+        },
+        ("", kind) => plural_of(&kind.to_ascii_lowercase()),
+        (resource, _) => resource.split('.').next().unwrap_or_default().to_owned(),
+    };
+    plural.chars().filter(char::is_ascii_graphic).take(MAX_NAME_CHARS).collect()
+}
+
+/// Guesses a plural as `meta.UnsafeGuessKindToResource` does.
+fn plural_of(kind: &str) -> String {
+    match kind.strip_suffix('y') {
+        Some(stem) => format!("{stem}ies"),
+        None if kind == "endpoints" => kind.to_owned(),
+        None if kind.ends_with('s') => format!("{kind}es"),
+        None => format!("{kind}s"),
+    }
+}

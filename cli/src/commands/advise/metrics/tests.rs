@@ -1,0 +1,225 @@
+//! Tests of the forecast on small scrapes. They have weights of their own, so that a new measurement changes
+//! none.
+
+use std::io::Write;
+use std::time::Duration;
+
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use serde_json::json;
+
+use super::forecast::{Forecast, Range, Verdict};
+use super::interval::{Interval, IntervalError};
+use super::scrape::{Counter, Scrape, ScrapeError};
+use super::text;
+use super::weights::Weights;
+
+const MINUTE: Duration = Duration::from_secs(60);
+/// 1,000 changes, each for the control plane and 100 other watchers.
+const SLICES: &str = r#"apiserver_watch_events_total{resource="endpointslices"} 103000
+apiserver_watch_cache_events_dispatched_total{resource="endpointslices"} 1000
+apiserver_request_total{resource="endpointslices",verb="PUT"} 1000
+"#;
+
+/// A scrape with every metric that is required or causes a warning.
+fn page(started_at: u32, uptime: u32, cpu_seconds: u32, samples: &str) -> String {
+    format!(
+        "# HELP a comment\nkubernetes_build_info{{major=\"1\",minor=\"37+\"}} 1\n\
+         apiserver_flowcontrol_priority_level_seat_utilization_count{{priority_level=\"old\"}} {uptime}e+09\n\
+         apiserver_flowcontrol_priority_level_seat_utilization_count{{priority_level=\"new\"}} 1\n\
+         apiserver_request_total 0\napiserver_longrunning_requests 0\napiserver_watch_events_total 0\n\
+         apiserver_watch_events_sizes_sum 0\napiserver_init_events_total 0\n\
+         apiserver_watch_cache_events_dispatched_total 0\n{samples}\
+         process_cpu_seconds_total {cpu_seconds}\nprocess_start_time_seconds {started_at}\n"
+    )
+}
+
+fn scrape(page: &str) -> Scrape {
+    Scrape::read(page.as_bytes()).unwrap()
+}
+
+fn without(page: &str, metric: &str) -> String {
+    page.split_inclusive('\n').filter(|line| !line.starts_with(metric)).collect()
+}
+
+fn round_weights() -> Weights {
+    let weights = json!({
+        "apiserver": {
+            "idleSecond": 10_000, "scrapedMib": 0, "delivery": {"each": 50, "perKib": 10},
+            "initialEvent": {"each": 20, "perKib": 0}, "skippedObject": 1, "listedObject": 10, "watch": 1_000,
+            "list": 500, "get": 500, "leaseWrite": 1_000, "eventWrite": 1_000, "podWrite": 4_000,
+            "otherWrite": 2_000, "token": 1_000, "review": 500,
+        },
+        "weir": {
+            "idleSecond": 1_000, "idleRequests": 1, "delivery": {"each": 20, "perKib": 0}, "initialEvent": 1,
+            "watch": 100, "passedRequest": 100,
+        },
+    });
+    Weights { minor_release: 37, ..serde_json::from_value(weights).unwrap() }
+}
+
+/// The forecast for 25 s in which the samples grow from zero.
+fn forecast(cpu_seconds: u32, samples: &str) -> Forecast {
+    let before = scrape(&page(1_000, 100, 10, ""));
+    let after = scrape(&page(1_000, 125, 10 + cpu_seconds, samples));
+    Forecast::new(&Interval::between(&before, &after, MINUTE).unwrap(), &round_weights())
+}
+
+fn share_of(forecast: &Forecast, work: &str) -> f64 {
+    forecast.cpu.iter().find(|row| row.work == work).unwrap().share
+}
+
+#[test]
+fn many_deliveries_of_slices_pay_and_point_to_kube_proxy() {
+    let forecast = forecast(10, SLICES);
+    // Deliveries take 5.15 s, writes 2 s and idling 0.25 s. weir saves 98,000 deliveries, and sends 50
+    // requests.
+    assert_eq!(share_of(&forecast, "deliveries"), 0.696);
+    assert_eq!(share_of(&forecast, "writes"), 0.27);
+    let expected = Range::around((4.9 - 0.025) / 7.4);
+    let json = serde_json::to_value(&forecast).unwrap();
+    assert_eq!(json["saving"], json!({"low": expected.low, "high": expected.high}));
+    assert_eq!(json["kubeletsDirect"]["verdict"], "pays");
+    // 102,000 deliveries, 1,000 passed requests and two processes take 2.19 s, on a machine that is 10 / 7.4
+    // as slow.
+    assert_eq!(json["weirCores"], 0.118);
+    assert!(forecast.warnings.is_empty(), "{:?}", forecast.warnings);
+    let text = text::render(&forecast);
+    assert!(text.contains("deliveries of endpointslices"), "{text}");
+    assert!(text.contains("move kube-proxy; see docs/guides/kube-proxy.md"), "{text}");
+}
+
+#[test]
+fn a_slower_machine_has_the_same_shares_and_needs_more_cores() {
+    let fast = forecast(10, SLICES);
+    let slow = forecast(40, SLICES);
+    assert_eq!(fast.all_moved.saving.low, slow.all_moved.saving.low);
+    assert!(slow.all_moved.weir_cores > 3.9 * fast.all_moved.weir_cores);
+    assert!(slow.warnings[0].contains("5.4 times"), "{:?}", slow.warnings);
+}
+
+#[test]
+fn heartbeats_do_not_pay() {
+    let samples = r#"apiserver_request_total{resource="leases",verb="PUT"} 250
+apiserver_watch_events_total{resource="leases"} 5000
+"#;
+    let forecast = forecast(1, samples);
+    assert_eq!((forecast.all_moved.saving.low, forecast.all_moved.saving.high), (0.0, 0.02));
+    let text = text::render(&forecast);
+    assert!(text.contains("weir would not pay") && text.contains("A quiet minute says nothing"), "{text}");
+}
+
+#[test]
+fn deliveries_to_the_control_plane_are_not_saved() {
+    let samples = r#"apiserver_watch_events_total{resource="pods"} 300000
+apiserver_watch_cache_events_dispatched_total{resource="pods"} 100000
+"#;
+    assert_eq!(forecast(20, samples).all_moved.saving.low, 0.0);
+}
+
+#[test]
+fn a_restart_of_kubelets_pays_only_if_they_move() {
+    let samples = r#"apiserver_longrunning_requests{resource="runtimeclasses",verb="WATCH"} 100
+apiserver_longrunning_requests{resource="services",verb="WATCH"} 100
+apiserver_init_events_total{resource="services"} 400000
+apiserver_watch_events_total{resource="services"} 400100
+apiserver_watch_list_duration_seconds_count{resource="services"} 100
+"#;
+    let forecast = forecast(10, samples);
+    assert_eq!(share_of(&forecast, "lists and initial events"), 0.97);
+    assert_eq!(forecast.all_moved.verdict, Verdict::Pays);
+    assert_eq!(forecast.kubelets_direct.verdict, Verdict::DoesNotPay);
+    assert_eq!(forecast.next_step.guide, "docs/guides/kubelets.md");
+}
+
+#[test]
+fn direct_reads_replace_watches_of_one_object_only_within_their_budget() {
+    let labels = r#"{resource="configmaps",scope="resource",verb="WATCH"}"#;
+    let forecast = forecast(20, &format!("apiserver_longrunning_requests{labels} 20000\n"));
+    // The watches take 20 s. Two processes send 5,000 direct reads, which take 2.5 s.
+    assert_eq!(forecast.all_moved.saving.low, Range::around((20.0 - 2.5 - 0.025) / 20.25).low);
+    assert_eq!(forecast.kubelets_direct.saving.low, 0.0);
+}
+
+#[test]
+fn a_range_contains_its_share_and_is_at_most_30_points_wide() {
+    for share in (0..=100).map(|percent| f64::from(percent) / 100.0) {
+        let Range { low, high } = Range::around(share);
+        assert!(0.0 <= low && low <= share && share <= high && high <= 1.0, "{share}");
+        assert!(high - low <= 0.300_001, "{share}");
+    }
+}
+
+#[test]
+fn a_watch_counts_when_it_opens() {
+    let watches = |uptime, ended: u32, open: u32| {
+        let labels = r#"{resource="pods",verb="WATCH"}"#;
+        let samples = format!(
+            "apiserver_request_total{labels} {ended}\napiserver_longrunning_requests{labels} {open}\n"
+        );
+        scrape(&page(1_000, uptime, uptime, &samples))
+    };
+    let interval = Interval::between(&watches(10, 5, 20), &watches(40, 15, 13), MINUTE).unwrap();
+    assert_eq!(interval.counts.get("pods", Counter::Watches), 3.0);
+    assert_eq!((interval.seconds, interval.has_own_clock), (30.0, true));
+}
+
+#[test]
+fn the_labels_of_older_releases_name_the_same_resources() {
+    let samples = r#"apiserver_watch_events_total{group="discovery.k8s.io",kind="EndpointSlice",version="v1"} 1
+apiserver_init_events_total{resource="endpointslices.discovery.k8s.io"} 2
+apiserver_cache_list_returned_objects_total{resource_prefix="/services/specs"} 3
+"#;
+    let counts = scrape(&page(1, 1, 1, samples)).counts;
+    assert_eq!(counts.get("endpointslices", Counter::Events), 1.0);
+    assert_eq!(counts.get("endpointslices", Counter::InitialEvents), 2.0);
+    assert_eq!(counts.get("services", Counter::ListedFromCache), 3.0);
+}
+
+#[test]
+fn scrapes_must_be_of_one_process_and_in_order() {
+    let before = scrape(&page(1_000, 100, 10, ""));
+    for (after, error) in [
+        (page(1_110, 5, 2, ""), IntervalError::Restarted),
+        (page(1_050, 110, 20, ""), IntervalError::DifferentApiservers),
+        (page(900, 260, 20, ""), IntervalError::DifferentApiservers),
+        (page(1_000, 40, 5, ""), IntervalError::Swapped),
+        (page(1_000, 100, 10, ""), IntervalError::Same),
+    ] {
+        assert_eq!(Interval::between(&before, &scrape(&after), MINUTE).unwrap_err(), error);
+    }
+}
+
+#[test]
+fn optional_metrics_may_be_missing() {
+    let reduced = |page: &str| scrape(&without(&without(page, "apiserver_flowcontrol"), "apiserver_init"));
+    let interval =
+        Interval::between(&reduced(&page(1, 1, 1, "")), &reduced(&page(1, 2, 2, "")), MINUTE).unwrap();
+    assert_eq!((interval.seconds, interval.has_own_clock), (60.0, false));
+    assert!(interval.warnings[0].contains("apiserver_init_events_total"), "{:?}", interval.warnings);
+}
+
+#[test]
+fn a_scrape_may_be_compressed_and_have_windows_line_ends() {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    encoder.write_all(page(1_000, 100, 10, SLICES).replace('\n', "\r\n").as_bytes()).unwrap();
+    let compressed = encoder.finish().unwrap();
+    let scrape = Scrape::read(&compressed[..]).unwrap();
+    assert_eq!((scrape.cpu_seconds, scrape.minor_release), (10.0, Some(37)));
+    assert_eq!(scrape.counts.get("endpointslices", Counter::Writes), 1_000.0);
+    assert!(matches!(Scrape::read(&compressed[..compressed.len() / 2]), Err(ScrapeError::Read(_))));
+}
+
+#[test]
+fn an_endless_input_ends_at_the_limit() {
+    assert!(matches!(Scrape::read_text(std::io::repeat(b'a'), 3 << 20), Err(ScrapeError::TooLarge)));
+}
+
+#[test]
+fn every_release_gets_the_nearest_measured_weights() {
+    for (release, measured) in [(None, 37), (Some(31), 37), (Some(37), 37), (Some(38), 38)] {
+        let weights = Weights::nearest_to(release);
+        assert_eq!(weights.minor_release, measured);
+        assert!(weights.apiserver.idle_second > 0.0 && weights.apiserver.delivery.at(1_024.0) > 0.0);
+    }
+}

@@ -1,0 +1,49 @@
+//! The forecast as text.
+
+use super::forecast::{Forecast, Outcome, Verdict};
+use crate::output::align;
+
+pub(super) fn render(forecast: &Forecast) -> String {
+    let Forecast { seconds, apiserver_cores, all_moved, kubelets_direct, next_step, .. } = forecast;
+    let mut lines = vec![
+        format!("This apiserver used {apiserver_cores:.2} cores over {seconds:.0} s."),
+        "\nWORK\tCPU TIME".to_owned(),
+    ];
+    for row in &forecast.cpu {
+        let resource = row.resource.as_ref().map(|resource| format!(" of {resource}")).unwrap_or_default();
+        lines.push(format!("{}{resource}\t{:.0}%", row.work, row.share * 100.0));
+    }
+    lines.extend([
+        "\nSETUP\tAPISERVER SAVES\tWEIR NEEDS\tVERDICT".to_owned(),
+        outcome_row("all clients moved", all_moved),
+        outcome_row("kubelets direct", kubelets_direct),
+        format!("\n{}", conclusion(all_moved.verdict, kubelets_direct.verdict)),
+        format!("Next step: {}; see {}.", next_step.action, next_step.guide),
+        "\nA quiet minute says nothing about rollouts and restarts, in which weir saves most.".to_owned(),
+        "The cores are for the clients of this one apiserver. Memory is not forecast.".to_owned(),
+    ]);
+    lines.extend_from_slice(&forecast.warnings);
+    align(&lines)
+}
+
+fn outcome_row(setup: &str, outcome: &Outcome) -> String {
+    let verdict = match outcome.verdict {
+        Verdict::Pays => "pays",
+        Verdict::MovesLoad => "only moves the load",
+        Verdict::DoesNotPay => "does not pay",
+    };
+    let low = outcome.saving.low * 100.0;
+    let high = outcome.saving.high * 100.0;
+    format!("{setup}\t{low:.0}% to {high:.0}%\t{:.2} cores\t{verdict}", outcome.weir_cores)
+}
+
+fn conclusion(all_moved: Verdict, kubelets_direct: Verdict) -> &'static str {
+    match (all_moved, kubelets_direct) {
+        (_, Verdict::Pays) => "weir would pay at this load: it would save more CPU time than it uses.",
+        (Verdict::Pays, _) => "weir would pay at this load only if the kubelets use it.",
+        (Verdict::DoesNotPay, Verdict::DoesNotPay) => {
+            "weir would not pay at this load: it would save the apiserver too little CPU time."
+        }
+        _ => "weir would not pay in total CPU time at this load, but it would relieve the apiserver.",
+    }
+}

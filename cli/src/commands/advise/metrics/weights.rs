@@ -1,0 +1,88 @@
+//! The CPU time of each kind of work, in microseconds on one machine.
+//!
+//! `make bench-weights` measures the weights, and writes `weights.json`. tests/real/bench/README.md has the
+//! method.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+
+/// The weights by minor release of Kubernetes.
+const MEASURED: &str = include_str!("weights.json");
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Weights {
+    /// The release on which they were measured.
+    #[serde(skip)]
+    pub(super) minor_release: u32,
+    pub(super) apiserver: ApiserverWeights,
+    pub(super) weir: WeirWeights,
+}
+
+/// Each weight includes the garbage collection that the work causes.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct ApiserverWeights {
+    /// A second without clients.
+    pub(super) idle_second: f64,
+    /// A MiB of `/metrics`.
+    pub(super) scraped_mib: f64,
+    /// Sending a change to one watcher.
+    pub(super) delivery: SizedWeight,
+    pub(super) initial_event: SizedWeight,
+    /// An object that the selectors of a streaming list reject.
+    pub(super) skipped_object: f64,
+    pub(super) listed_object: f64,
+    /// Opening and closing a watch.
+    pub(super) watch: f64,
+    /// A list of one object.
+    pub(super) list: f64,
+    pub(super) get: f64,
+    pub(super) lease_write: f64,
+    pub(super) event_write: f64,
+    /// A patch of a pod's status.
+    pub(super) pod_write: f64,
+    /// An update of an EndpointSlice.
+    pub(super) other_write: f64,
+    pub(super) token: f64,
+    pub(super) review: f64,
+}
+
+/// The costs of one weir process.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct WeirWeights {
+    pub(super) idle_second: f64,
+    /// Not a time, but the requests that the process sends in a second without clients.
+    pub(super) idle_requests: f64,
+    pub(super) delivery: SizedWeight,
+    pub(super) initial_event: f64,
+    pub(super) watch: f64,
+    pub(super) passed_request: f64,
+}
+
+/// The weight of an event, which grows with its size.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct SizedWeight {
+    each: f64,
+    per_kib: f64,
+}
+
+impl SizedWeight {
+    pub(super) fn at(self, bytes: f64) -> f64 {
+        self.each + self.per_kib * bytes / 1_024.0
+    }
+}
+
+impl Weights {
+    /// The weights of the nearest measured release, or of the oldest if the release is unknown.
+    pub(super) fn nearest_to(minor_release: Option<u32>) -> Self {
+        let releases: BTreeMap<u32, Self> =
+            serde_json::from_str(MEASURED).expect("a test parses the weights");
+        let wanted = minor_release.unwrap_or_default();
+        let nearest = releases.into_iter().min_by_key(|(measured, _)| measured.abs_diff(wanted));
+        let (minor_release, weights) = nearest.expect("the weights have a release");
+        Self { minor_release, ..weights }
+    }
+}

@@ -1,0 +1,97 @@
+//! The apiserver's work on one resource, as counts and as CPU time by the weights.
+
+use super::scrape::{Counter, Counts};
+use super::weights::ApiserverWeights;
+
+/// The counts of one resource over the interval.
+pub(super) struct Work<'a> {
+    pub(super) resource: &'a str,
+    pub(super) changes: f64,
+    /// Changes and bookmarks that were sent to watchers.
+    pub(super) deliveries: f64,
+    /// The mean size of an event.
+    pub(super) event_bytes: f64,
+    pub(super) initial_events: f64,
+    skipped_objects: f64,
+    pub(super) listed_objects: f64,
+    pub(super) opened_watches: f64,
+    pub(super) opened_named_watches: f64,
+    pub(super) cluster_lists: f64,
+    other_lists: f64,
+    gets: f64,
+    writes: f64,
+    tokens: f64,
+    reviews: f64,
+}
+
+impl<'a> Work<'a> {
+    pub(super) fn new(resource: &'a str, counts: &Counts) -> Self {
+        let count = |counter| counts.get(resource, counter);
+        // The weight of a watch includes the bookmark that ends its initial events.
+        let events = (count(Counter::Events) - count(Counter::StreamingLists)).max(0.0);
+        // No metric tells how many of the considered objects were sent. The events are an upper bound.
+        let initial_events = count(Counter::InitialEvents).min(events);
+        Self {
+            resource,
+            changes: count(Counter::Changes),
+            deliveries: events - initial_events,
+            event_bytes: count(Counter::EventBytes) / count(Counter::Events).max(1.0),
+            initial_events,
+            skipped_objects: count(Counter::InitialEvents) - initial_events,
+            listed_objects: count(Counter::ListedFromCache).max(count(Counter::ListedFromStorage)),
+            opened_watches: count(Counter::Watches),
+            opened_named_watches: count(Counter::NamedWatches),
+            cluster_lists: count(Counter::ClusterLists),
+            other_lists: count(Counter::OtherLists),
+            gets: count(Counter::Gets),
+            writes: count(Counter::Writes),
+            tokens: count(Counter::Tokens),
+            reviews: count(Counter::Reviews),
+        }
+    }
+
+    pub(super) fn delivery_time(&self, weights: &ApiserverWeights) -> f64 {
+        self.deliveries * weights.delivery.at(self.event_bytes)
+    }
+
+    /// The time for lists, and for opening watches and sending their initial events.
+    pub(super) fn listing_time(&self, weights: &ApiserverWeights) -> f64 {
+        self.servable_listing_time(weights) + self.other_lists * weights.list
+    }
+
+    /// Leaves out the requests for lists of one namespace or name, which weir usually sends to the apiserver.
+    pub(super) fn servable_listing_time(&self, weights: &ApiserverWeights) -> f64 {
+        self.opened_watches * weights.watch
+            + self.initial_events * weights.initial_event.at(self.event_bytes)
+            + self.skipped_objects * weights.skipped_object
+            + self.cluster_lists * weights.list
+            + self.listed_objects * weights.listed_object
+    }
+
+    pub(super) fn get_time(&self, weights: &ApiserverWeights) -> f64 {
+        self.gets * weights.get
+    }
+
+    pub(super) fn write_time(&self, weights: &ApiserverWeights) -> f64 {
+        let weight = match self.resource {
+            "leases" => weights.lease_write,
+            "events" => weights.event_write,
+            // Like a pod, these are large, and many fields of theirs have managers.
+            "pods" | "nodes" | "deployments" | "replicasets" | "daemonsets" | "statefulsets" | "jobs" => {
+                weights.pod_write
+            }
+            _ => weights.other_write,
+        };
+        self.writes * weight
+    }
+
+    /// The time for issuing tokens, and for reviews of tokens and access.
+    pub(super) fn credential_time(&self, weights: &ApiserverWeights) -> f64 {
+        self.tokens * weights.token + self.reviews * weights.review
+    }
+
+    /// The requests that weir would pass through.
+    pub(super) fn passed_requests(&self) -> f64 {
+        self.other_lists + self.gets + self.writes + self.tokens + self.reviews
+    }
+}
