@@ -62,7 +62,7 @@ fn explain_reason(reason: PassReason) -> Explanation {
         }
         PassReason::Freshness => avoidable(
             "The mirror could not prove in time that it is fresh.",
-            "Raise or remove --proof-limit, use --tick, or read at resourceVersion=0.",
+            "Use --tick, or read at resourceVersion=0. If you have set --proof-limit, remove it.",
         ),
         PassReason::TooOld => normal("The resourceVersion is older than the mirror's window."),
         PassReason::NotReached => normal("The resourceVersion was ahead of the mirror."),
