@@ -235,6 +235,9 @@ impl Cluster {
 
     /// The bookmark that a watch would be sent now, if one is due.
     pub fn bookmark(&mut self, id: InstanceId, watch: &Watch) -> Option<WatchItem> {
+        if self.rules(id).has_early_bookmarks {
+            return Some(WatchItem::Bookmark { rv: self.log.head().next(), marks_end: crate::EndMark::No });
+        }
         self.reader(id, watch.query().resource).bookmark(watch)
     }
 

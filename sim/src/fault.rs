@@ -122,6 +122,12 @@ pub(crate) struct Rules {
     pub(crate) failing_check: Option<&'static str>,
     /// Whether reviews wait, as for an admission webhook that hangs.
     pub(crate) holds_reviews: bool,
+    /// Counts how often the open watches have been made to hang.
+    pub(crate) hangs: u64,
+    /// Whether bookmarks name the next revision, whose event is still to come.
+    pub(crate) has_early_bookmarks: bool,
+    /// The status with which a gateway answers every new request.
+    pub(crate) gateway_status: Option<http::StatusCode>,
     pub(crate) muted: Vec<ResourceId>,
     throttled: Option<(RequestFilter, u32)>,
 }

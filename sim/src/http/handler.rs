@@ -40,12 +40,19 @@ pub(super) async fn handle(
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Infallible> {
     wait_while_frozen(&sim, id).await;
+    match sim.lock_cluster(|cluster| cluster.rules(id).gateway_status) {
+        Some(status) => Ok(response::gateway_page(status)),
+        None => Ok(serve(sim, id, request).await),
+    }
+}
+
+async fn serve(sim: Sim, id: InstanceId, request: Request<Incoming>) -> Response<Body> {
     let (parts, incoming) = request.into_parts();
     let query = Query::parse(parts.uri.query().unwrap_or_default());
     if parts.uri.path() == "/readyz" {
         // Probes are frequent, so they neither use up a fault's count nor fill the request log.
         let context = ResponseContext::new(&parts, &query, None);
-        return Ok(context.respond(readiness(&sim, id), BodyFaults::default(), || false));
+        return context.respond(readiness(&sim, id), BodyFaults::default(), || false);
     }
     let route = Route::parse(parts.uri.path());
     let header = |name| parts.headers.get(name).and_then(|value| value.to_str().ok());
@@ -97,7 +104,7 @@ pub(super) async fn handle(
     let response = context.respond(reply, faults, is_throttled);
     entry.code = response.status().as_u16();
     sim.log_request(entry);
-    Ok(response)
+    response
 }
 
 fn readiness(sim: &Sim, id: InstanceId) -> Reply {

@@ -93,6 +93,14 @@ impl ResponseContext {
     }
 }
 
+/// A gateway's own error, which has no `Audit-Id`.
+pub(super) fn gateway_page(status: StatusCode) -> Response<Body> {
+    let mut response = Response::new(body::lines(format!("<html><h1>{status}</h1></html>\n")));
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/html"));
+    response
+}
+
 /// The response for an injected error: kube-apiserver's message for 429 and 401, an internal error for other
 /// codes.
 pub(super) fn injected_error(effect: Effect) -> Option<Reply> {

@@ -37,6 +37,8 @@ struct WatchStream {
     /// Whether an injected `SYNCED` event is pending.
     sends_synced: bool,
     faults: BodyFaults,
+    /// The instance's count of hangs when the watch opened.
+    hangs: u64,
 }
 
 /// An injected early end of a watch.
@@ -87,6 +89,7 @@ pub(super) async fn serve(request: ResourceRequest, options: ValidatedOptions) -
     let century = Duration::from_secs(3_153_600_000);
     let mut stream = WatchStream {
         changes: sim.changes(),
+        hangs: sim.lock_cluster(|cluster| cluster.rules(id).hangs),
         deadline: Instant::now() + length.min(century),
         bookmark_at: None,
         faults: BodyFaults { bytes_per_second: rate, truncate_at: None },
@@ -141,7 +144,18 @@ fn watch_query(request: &ResourceRequest, options: &ValidatedOptions) -> Result<
 
 impl WatchStream {
     /// Returns the next body frame and the remaining stream, which is `None` after an abort.
-    async fn next(mut self) -> Option<(Result<Frame<Bytes>, BodyAborted>, Option<Self>)> {
+    async fn next(self) -> Option<(Result<Frame<Bytes>, BodyAborted>, Option<Self>)> {
+        let sim = self.request.inner.sim.clone();
+        let id = self.request.inner.id;
+        let hangs = self.hangs;
+        let next = self.next_frame().await;
+        if sim.lock_cluster(|cluster| cluster.rules(id).hangs) != hangs {
+            return std::future::pending().await;
+        }
+        next
+    }
+
+    async fn next_frame(mut self) -> Option<(Result<Frame<Bytes>, BodyAborted>, Option<Self>)> {
         let sim = self.request.inner.sim.clone();
         let id = self.request.inner.id;
         loop {
