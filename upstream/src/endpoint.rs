@@ -23,8 +23,8 @@ use self::readiness::{Readiness, ReadinessRecord};
 pub(crate) use self::responsiveness::PROBE_DELAY;
 use self::responsiveness::Responsiveness;
 use crate::{
-    credentials::CredentialStore, error::ConnectError, metrics::RequestCounts, resolve::Target,
-    server_headers::ServerHeaders, sync::lock,
+    credentials::CredentialStore, error::ConnectError, gateway::is_from_apiserver, metrics::RequestCounts,
+    resolve::Target, server_headers::ServerHeaders, sync::lock,
 };
 
 /// After a failed connect, an instance is tried last for this long, doubling with each further failure.
@@ -56,12 +56,6 @@ struct ConnectFailures {
     last: Instant,
     backoff: Backoff,
     suspect_for: Duration,
-}
-
-/// Whether a response shows that an apiserver is reachable, however unhealthy. A load balancer without a backend
-/// responds 502 or above, and lacks the `Audit-Id` that an apiserver puts on every response.
-pub(crate) fn is_from_apiserver<B>(response: &Response<B>) -> bool {
-    response.status() < StatusCode::BAD_GATEWAY || response.headers().contains_key("audit-id")
 }
 
 impl Endpoint {

@@ -32,6 +32,7 @@ mod error;
 mod export;
 mod forward;
 mod front_proxy;
+mod gateway;
 mod identity;
 mod instance;
 mod kubeconfig;
@@ -75,6 +76,7 @@ pub mod internal {
     pub use crate::forward::as_weir::upgrade_as_weir;
     pub use crate::forward::review::REVIEW_TIMEOUT;
     pub use crate::forward::shard_check::{MustBeFiltered, SelectorIgnored};
+    pub use crate::gateway::is_gateway_refusal;
     pub use crate::identity::is_respelled_jwt;
     pub use crate::kubeconfig::decode_text;
     pub use crate::name_check::serves_name;

@@ -9,6 +9,7 @@ use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use serde::Deserialize;
 use weir_proto::limits::MAX_OBJECT_BYTES;
+use weir_upstream::internal::is_gateway_refusal;
 use weir_upstream::{Connection, Purpose, SendError};
 
 /// The size limit of responses that are read whole: discovery, single objects and errors. After a reconnect a
@@ -154,13 +155,19 @@ async fn send(
     if response.status() == StatusCode::OK {
         return Ok(response);
     }
-    let code = response.status().as_u16();
-    let seconds =
-        response.headers().get(header::RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
+    let status = response.status();
+    let headers = response.headers().clone();
+    let seconds = headers.get(header::RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
     let retry_after = Duration::from_secs(seconds.unwrap_or_default());
     let body = collect_body(path, response).await.unwrap_or_default();
-    let ErrorStatus { reason, message } = serde_json::from_slice(&body).unwrap_or_default();
-    Err(RequestError::Refused { path: path.to_owned(), code, reason, message, retry_after })
+    let (status, ErrorStatus { reason, message }) = if is_gateway_refusal(status, &headers, &body) {
+        // It counts as a 502, so that nobody takes it to mean that the resource is gone or forbidden.
+        let message = format!("something in front of the apiserver has responded with {status}");
+        (StatusCode::BAD_GATEWAY, ErrorStatus { reason: "BadGateway".to_owned(), message })
+    } else {
+        (status, serde_json::from_slice(&body).unwrap_or_default())
+    };
+    Err(RequestError::Refused { path: path.to_owned(), code: status.as_u16(), reason, message, retry_after })
 }
 
 /// Decodes the JSON response to a request for `path`.

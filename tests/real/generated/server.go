@@ -50,6 +50,7 @@ func Handler(resources ...*Resource) http.Handler {
 	})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
+		w.Header().Set("Audit-Id", "generated") // without it, weir takes a 404 for a gateway's
 		mux.ServeHTTP(w, r)
 	})
 }

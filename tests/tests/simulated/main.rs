@@ -50,6 +50,8 @@ mod forwarder_checks;
 #[cfg(test)]
 mod freshness;
 #[cfg(test)]
+mod gateways;
+#[cfg(test)]
 mod gets;
 #[cfg(test)]
 mod idle_connections;

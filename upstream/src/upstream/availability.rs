@@ -25,10 +25,8 @@ use weir_daemon::internal::aligned_interval;
 use super::Upstream;
 use crate::{
     connection::{Connection, Protocol, Role},
-    endpoint::{
-        is_from_apiserver,
-        readiness::{Readiness, shows_restart},
-    },
+    endpoint::readiness::{Readiness, shows_restart},
+    gateway::lacks_backend,
     instance::Instance,
     metrics::Purpose,
 };
@@ -167,11 +165,13 @@ fn record(instance: &Instance, response: Option<&Response<Bytes>>) -> Readiness 
     state
 }
 
-/// The response to `/readyz`; `None` without one from an apiserver.
+/// The response to `/readyz`; `None` without one, or if a load balancer has no backend. A 404 is no failure, since a
+/// gateway may route only the API's paths.
 pub(super) async fn ask_readyz(connection: &Connection) -> Option<Response<Bytes>> {
     let request = Request::get("/readyz").extension(Purpose::Health).body(Bytes::new()).ok()?;
     let read = async {
-        let (parts, body) = connection.send(request).await.ok().filter(is_from_apiserver)?.into_parts();
+        let (parts, body) =
+            connection.send(request).await.ok().filter(|response| !lacks_backend(response))?.into_parts();
         Some(Response::from_parts(parts, Limited::new(body, MAX_BODY_BYTES).collect().await.ok()?.to_bytes()))
     };
     timeout(PROBE_TIMEOUT, Box::pin(read)).await.ok()?

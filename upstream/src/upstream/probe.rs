@@ -10,7 +10,8 @@ use super::Upstream;
 use crate::{
     connection::Role,
     credentials::TlsIdentity,
-    endpoint::{Endpoint, PROBE_DELAY, is_from_apiserver},
+    endpoint::{Endpoint, PROBE_DELAY},
+    gateway::is_from_apiserver,
     instance::Instance,
     metrics::Purpose,
     request::RequestBody,
