@@ -253,11 +253,11 @@ impl Proxy {
         guard: &mut Option<RequestGuard>,
     ) -> (Response<ProxyBody>, Option<ResponseSource>) {
         let (response, source) = self.carry_out(outcome, parts.clone(), Some(body)).await;
-        if response.extensions().get::<SelectorIgnored>().is_none() {
+        let Some(ignored) = response.extensions().get::<SelectorIgnored>().copied() else {
             return (response, source);
-        }
+        };
         *guard = None;
-        parts.extensions.insert(SelectorIgnored);
+        parts.extensions.insert(ignored);
         let (outcome, admitted) = self.admit_and_serve(&parts, &ReadRequest::parse(&parts)).await;
         *guard = admitted;
         self.carry_out(outcome, parts, None).await

@@ -114,7 +114,10 @@ impl Upstream {
             let mut headers = request.headers().clone();
             headers.remove(header::UPGRADE);
             headers.remove(header::CONNECTION);
-            Box::pin(self.require_filter(&instance, &mut connection, &read, &headers)).await?;
+            let check = Box::pin(self.require_filter(&instance, &mut connection, &read, &headers));
+            if let Some(error) = check.await? {
+                return Ok(ForwardedBody::wrap(counted.finish(Ok::<_, ForwardError>(error))?, connection));
+            }
         }
         let response = counted.finish(connection.send_once(&instance.endpoint, request).await)?;
         Ok(ForwardedBody::wrap(response, connection))

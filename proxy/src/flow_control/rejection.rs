@@ -40,8 +40,6 @@ pub(crate) enum Rejection {
     ShardedWithoutPermit,
     #[error("shardSelector needs weir's audit log, which cannot record this request now")]
     ShardedWithoutAudit,
-    #[error("shardSelector needs every apiserver to show that it has the feature, and one has not responded")]
-    ShardedSupportUnknown,
 }
 
 impl From<Rejection> for Status {
@@ -57,7 +55,6 @@ impl From<Rejection> for Status {
             | Rejection::ShardedMirrorNotReady
             | Rejection::ShardedReviewFailed
             | Rejection::ShardedWithoutAudit
-            | Rejection::ShardedSupportUnknown
             | Rejection::ShardedWithoutPermit => 1,
         };
         Self::too_many_requests(rejection.to_string(), retry_after)

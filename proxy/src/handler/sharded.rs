@@ -210,19 +210,25 @@ impl Proxy {
 
     /// Fails if the selector in `query` may not be passed through, whichever connection would carry it.
     async fn check_forwarding(&self, parts: &Parts, query: &Query, reason: PassReason) -> Result<(), Status> {
-        let refusal = |cause| unfiltered(reason, cause);
+        let refusal = |cause: &str| unfiltered(reason, cause);
         refuse_controller_uid(query, reason)?;
-        let has_failed_check = parts.extensions.get::<SelectorIgnored>().is_some();
-        match self.passthrough.shard_support().await {
+        let failed_check = parts.extensions.get::<SelectorIgnored>();
+        if let Some(SelectorIgnored { refusal: Some(status) }) = failed_check {
+            return Err(refusal(&format!(
+                "the empty list that checks whether the apiserver does got {status}; allow the caller to list the resource"
+            )));
+        }
+        let support = match failed_check {
+            Some(_) => ShardSupport::Ignored,
+            None => self.passthrough.shard_support().await,
+        };
+        match support {
             // Upstream may be rejecting only weir's own requests, and the connection is checked as the caller.
-            ShardSupport::Honoured | ShardSupport::Unknown if !has_failed_check => {
-                check_selector(query, reason)
-            }
-            ShardSupport::Unknown => Err(Rejection::ShardedSupportUnknown.into()),
+            ShardSupport::Honoured | ShardSupport::Unknown => check_selector(query, reason),
             ShardSupport::Forbidden => Err(refusal(
                 "it may not check that the apiserver does; allow weir to list clusterroles, as `weir rbac` does",
             )),
-            ShardSupport::Honoured | ShardSupport::Ignored => Err(refusal(
+            ShardSupport::Ignored => Err(refusal(
                 "an apiserver ignores the selector; enable the feature gate ShardedListAndWatch on every apiserver \
                  (Kubernetes 1.36 or later)",
             )),

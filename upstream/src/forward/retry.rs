@@ -182,7 +182,9 @@ impl<'a> RetryingRequest<'a> {
         loop {
             let mut connection = self.check_out(instance, stale).await.map_err(AttemptError::Unreachable)?;
             let request = self.build_request(instance, &connection.transport)?;
-            self.require_filter(instance, &mut connection).await?;
+            if let Some(error) = self.require_filter(instance, &mut connection).await? {
+                return Ok(self.finish(error, connection));
+            }
             let error = match self.await_response(instance, &mut connection.transport, request).await {
                 Ok(response) => {
                     instance.endpoint.record_response(&response);
@@ -231,8 +233,8 @@ impl<'a> RetryingRequest<'a> {
         &self,
         instance: &Instance,
         connection: &mut PooledConnection,
-    ) -> Result<(), AttemptError> {
-        let Some(read) = &self.must_be_filtered else { return Ok(()) };
+    ) -> Result<Option<Response<Incoming>>, AttemptError> {
+        let Some(read) = &self.must_be_filtered else { return Ok(None) };
         match Box::pin(self.upstream.require_filter(instance, connection, read, &self.headers)).await {
             Err(error @ ForwardError::Broken(_)) => {
                 connection.evict();

@@ -13,17 +13,17 @@
 
 use std::time::Duration;
 
-use http::{HeaderMap, HeaderValue, Request, Response, header, uri::PathAndQuery};
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header, uri::PathAndQuery};
 use http_body::Body;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use serde_json::Value;
 use tokio::time::timeout;
-use tracing::debug;
 use weir_core::RequestTarget;
 
 use crate::{
     error::{BoxError, ForwardError},
+    gateway::has_audit_id,
     instance::Instance,
     metrics::Purpose,
     pool::PooledConnection,
@@ -46,6 +46,12 @@ pub(super) enum Checked {
     Failed(Response<Incoming>),
 }
 
+/// A check without a result.
+enum Undecided {
+    Response(Box<Response<Incoming>>),
+    Error(BoxError),
+}
+
 /// The extension of a list or watch that may be sent only where its shard selector is honoured.
 #[derive(Clone, Debug)]
 pub struct MustBeFiltered {
@@ -56,37 +62,48 @@ pub struct MustBeFiltered {
 /// The source of [`ForwardError::Answer`] for such a request if it was not sent.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("the apiserver behind the connection has not shown that it honours shardSelector")]
-pub struct SelectorIgnored;
+pub struct SelectorIgnored {
+    /// The status with which the apiserver has refused the check. Without one, it ignores the selector.
+    pub refusal: Option<StatusCode>,
+}
 
 impl Upstream {
     /// Fails unless the connection has shown the feature. The first request for an API group on an HTTP/2 connection checks
     /// for all. It uses its own `headers`, because a client's connection never carries weir's credentials.
+    ///
+    /// Returns the check's response if that is an error which the read itself would have got: 401, 404, 429, 5xx, or
+    /// one of a gateway.
     pub(super) async fn require_filter(
         &self,
         instance: &Instance,
         connection: &mut PooledConnection,
         read: &MustBeFiltered,
         headers: &HeaderMap,
-    ) -> Result<(), ForwardError> {
+    ) -> Result<Option<Response<Incoming>>, ForwardError> {
         let known = connection.transport.shard_checks().of(&read.collection);
         let check = async {
-            match self.check_as_caller(instance, connection, &read.collection, headers).await? {
-                Checked::Honoured => Ok(true),
-                Checked::Ignored => Ok(false),
-                // It says nothing about the connection, so the next caller checks again.
-                Checked::Failed(response) => Err(BoxError::from(response.status().to_string())),
+            match self.check_as_caller(instance, connection, &read.collection, headers).await {
+                Ok(Checked::Honoured) => Ok(true),
+                Ok(Checked::Ignored) => Ok(false),
+                // These say nothing about the connection, so the next caller checks again.
+                Ok(Checked::Failed(response)) => Err(Undecided::Response(Box::new(response))),
+                Err(error) => Err(Undecided::Error(error)),
             }
         };
-        match timeout(TIMEOUT, known.get_or_try_init(|| check)).await {
-            Ok(Ok(true)) => return Ok(()),
-            Ok(Err(error)) => match error.downcast::<ForwardError>() {
-                // The read itself would have met this broken connection.
-                Ok(error) => return Err(*error),
-                Err(error) => debug!(%error, "cannot check a connection for a sharded read"),
+        let checked = timeout(TIMEOUT, known.get_or_try_init(|| check)).await;
+        let refusal = match checked.map_err(|_| ForwardError::Timeout)? {
+            Ok(true) => return Ok(None),
+            Ok(false) => None,
+            Err(Undecided::Response(response)) => match response.status().as_u16() {
+                401 | 404 | 429 | 500.. => return Ok(Some(*response)),
+                _ if !has_audit_id(response.headers()) => return Ok(Some(*response)),
+                _ => Some(response.status()),
             },
-            Ok(Ok(false)) | Err(_) => {}
-        }
-        Err(ForwardError::Answer(SelectorIgnored.into()))
+            Err(Undecided::Error(error)) => {
+                return Err(error.downcast().map_or_else(ForwardError::Answer, |error| *error));
+            }
+        };
+        Err(ForwardError::Answer(SelectorIgnored { refusal }.into()))
     }
 
     /// Before Kubernetes 1.38, a list of custom resources has no `shardInfo`. Their server shows the feature by
@@ -107,11 +124,15 @@ impl Upstream {
             if !is_list && !is_about_selector {
                 return Ok(Checked::Failed(response));
             }
+            let status = response.status();
             let body = read_json(response.into_body()).await?;
             connection.transport.ready().await?;
             let message = body["message"].as_str().unwrap_or_default();
             if has_shard_info(&body) || message.starts_with("invalid shard selector") {
                 return Ok(Checked::Honoured);
+            }
+            if status.is_server_error() {
+                return Err(format!("the check got {status}: {message}").into());
             }
         }
         Ok(Checked::Ignored)

@@ -20,6 +20,7 @@ use crate::{
     connection::Role,
     error::{ConnectError, ForwardError},
     front_proxy::{FrontProxy, RemoteUser},
+    gateway::is_from_apiserver,
     instance::{Instance, ShardCheck, ShardSupport},
     metrics::Purpose,
     pool::TrafficClass,
@@ -36,6 +37,10 @@ const OWN_LISTS: [&str; 3] = [
 ];
 /// The time for which a result is reused. No apiserver restarts with other feature gates that quickly.
 const MAX_AGE: Duration = Duration::from_secs(1);
+/// Reads wait for weir's own check, and then for that of their connection. This timeout is short, so that a hung apiserver
+/// costs a read only the second one.
+const OWN_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+
 impl Upstream {
     /// The support for `shardSelector` of the instance that has the least. An instance that does not respond
     /// keeps its last result. Each is asked at most once a second.
@@ -54,7 +59,7 @@ impl Upstream {
         if is_avoided || last.at.is_some_and(|at| at.elapsed() < MAX_AGE) {
             return last.support;
         }
-        let checked = timeout(TIMEOUT, Box::pin(self.check_as_weir(instance))).await.ok().flatten();
+        let checked = timeout(OWN_CHECK_TIMEOUT, Box::pin(self.check_as_weir(instance))).await.ok().flatten();
         let support = checked.unwrap_or(last.support);
         instance.shard_check.store(Arc::new(ShardCheck { support, at: Some(Instant::now()) }));
         support
@@ -71,7 +76,7 @@ impl Upstream {
             let counted = self.requests().start(Purpose::Discovery);
             let response = counted.finish(list.send(slice::from_ref(instance)).await).ok()?;
             match response.status() {
-                StatusCode::FORBIDDEN | StatusCode::NOT_FOUND => {}
+                StatusCode::FORBIDDEN | StatusCode::NOT_FOUND if is_from_apiserver(&response) => {}
                 StatusCode::OK => {
                     let is_honoured = has_shard_info(&read_json(response.into_body()).await.ok()?);
                     return Some(if is_honoured { ShardSupport::Honoured } else { ShardSupport::Ignored });

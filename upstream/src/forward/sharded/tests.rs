@@ -41,8 +41,11 @@ async fn start(lifecycle: &Lifecycle, scripts: &[Script]) -> (Upstream, Log) {
 
 async fn delete(upstream: &Upstream) -> Option<u16> {
     let request = Request::delete("/api/v1/namespaces/a/pods?shardSelector=s").body(RequestBody::default());
-    let response = Box::pin(upstream.delete_shard(None, request.unwrap(), Affinity(0))).await.unwrap();
-    response.map(|response| response.status().as_u16())
+    match Box::pin(upstream.delete_shard(None, request.unwrap(), Affinity(0))).await {
+        // The proxy responds with 503, so that the client tries again.
+        Err(ForwardError::Unreachable(_)) => Some(503),
+        response => response.unwrap().map(|response| response.status().as_u16()),
+    }
 }
 
 #[tokio::test]
@@ -88,7 +91,7 @@ async fn custom_resources_show_the_feature_by_rejecting_a_malformed_selector() {
         |_, uri| if uri.ends_with("malformed") { (500, r#"{"message":"etcd is down"}"#) } else { PLAIN };
     let forbidding: Script = |_, _| FORBIDDEN;
     for (script, status, is_sent) in
-        [(custom, Some(200), true), (failing, None, false), (forbidding, Some(403), false)]
+        [(custom, Some(200), true), (failing, Some(503), false), (forbidding, Some(403), false)]
     {
         let (upstream, log) = start(&lifecycle, &[script]).await;
         assert_eq!(delete(&upstream).await, status);
@@ -98,13 +101,15 @@ async fn custom_resources_show_the_feature_by_rejecting_a_malformed_selector() {
 
 #[tokio::test]
 async fn watches_share_one_check_of_their_connection_and_are_not_sent_unless_it_passes() {
-    // The response to a check, and the checks and watches that three watches then cause.
-    for (response, expected) in [
-        (Some(SHARDED), (1..=1, 3)),
-        (Some(PLAIN), (2..=2, 0)),
-        (Some(FORBIDDEN), (3..=3, 0)),
-        (Some((429, "{}")), (3..=3, 0)),
-        (None, (1..=3, 0)),
+    // The response to a check, the checks and watches that three watches then cause, and their result.
+    for (response, expected, result) in [
+        (Some(SHARDED), (1..=1, 3), "200"),
+        (Some(PLAIN), (2..=2, 0), "withheld"),
+        (Some(FORBIDDEN), (3..=3, 0), "withheld after 403"),
+        (Some((403, "<html>")), (3..=3, 0), "403"),
+        (Some((429, "{}")), (3..=3, 0), "429"),
+        (Some((503, "{}")), (3..=3, 0), "503"),
+        (None, (1..=3, 0), "timeout"),
     ] {
         let lifecycle = Lifecycle::new();
         let log = Arc::new(Mutex::new(Vec::new()));
@@ -115,6 +120,9 @@ async fn watches_share_one_check_of_their_connection_and_are_not_sent_unless_it_
                 let Some((status, body)) = response else { return std::future::pending().await };
                 let mut response = text(body);
                 *response.status_mut() = StatusCode::from_u16(status).unwrap();
+                if body.starts_with('{') {
+                    response.headers_mut().insert("audit-id", http::HeaderValue::from_static("1"));
+                }
                 Ok(response)
             }
         };
@@ -125,10 +133,19 @@ async fn watches_share_one_check_of_their_connection_and_are_not_sent_unless_it_
                 .extension(MustBeFiltered { collection: "/api/v1/pods".to_owned() });
             upstream.forward(request.body(RequestBody::default()).unwrap(), Affinity(0))
         };
-        for result in futures_util::future::join_all((0..3).map(watch)).await {
-            let is_withheld =
-                matches!(result, Err(ForwardError::Answer(cause)) if cause.is::<SelectorIgnored>());
-            assert_eq!(is_withheld, response != Some(SHARDED), "{response:?}");
+        for forwarded in futures_util::future::join_all((0..3).map(watch)).await {
+            let forwarded = match forwarded {
+                Ok(response) => response.status().as_str().to_owned(),
+                Err(ForwardError::Timeout) => "timeout".to_owned(),
+                Err(ForwardError::Answer(cause)) => {
+                    match cause.downcast::<SelectorIgnored>().unwrap().refusal {
+                        Some(status) => format!("withheld after {}", status.as_str()),
+                        None => "withheld".to_owned(),
+                    }
+                }
+                Err(error) => panic!("{error}"),
+            };
+            assert_eq!(forwarded, result);
         }
         let count = |is_watch| log.lock().unwrap().iter().filter(|logged| **logged == is_watch).count();
         assert!(expected.0.contains(&count(false)) && count(true) == expected.1, "{response:?} {log:?}");
