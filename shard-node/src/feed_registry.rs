@@ -104,7 +104,8 @@ impl RunningFeed {
         let counters = metrics.of(&id.resource);
         let tick = tick.and_then(|namespace| Tick::of(&spec, namespace, &counters));
         let (probes, prober) = freshness::probe_channel(tick);
-        let handle = Arc::new(FeedHandle::new(probes).with_counters(counters));
+        let faults = metrics.faults_of(&id.resource);
+        let handle = Arc::new(FeedHandle::new(probes).with_counters(counters).with_fault_counters(faults));
         let reflector =
             Reflector::for_feed(upstream.clone(), spec.clone(), handle.clone(), prober, first_instance);
         Ok((Self { spec, handle }, reflector))

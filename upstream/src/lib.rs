@@ -44,10 +44,12 @@ mod replay_body;
 mod request;
 mod resolve;
 mod server_headers;
+mod silence;
 mod sync;
 mod transport;
 mod upstream;
 mod url;
+mod watch_body;
 
 pub use connection::{Connection, Protocol, Role};
 pub use error::{BoxError, ConnectError, FailureKind, ForwardError, LoadError, SendError};
@@ -81,11 +83,13 @@ pub mod internal {
     pub use crate::kubeconfig::decode_text;
     pub use crate::name_check::serves_name;
     pub use crate::server_headers::{ServerClock, ServerHeaders};
+    pub use crate::silence::Silence;
     pub use crate::upstream::discovery::{connect_by_service_name, load_and_discover};
     pub use crate::upstream::preference::{
         Departure, etcd_lost_for, follow_readiness, is_avoided, readiness_of, until_departure,
     };
     pub use crate::upstream::probe::{is_reachable, last_response, responds_after};
+    pub use crate::watch_body::WatchBody;
 
     /// The lifecycle on which this upstream spawns its tasks.
     pub fn lifecycle(upstream: &crate::Upstream) -> &weir_daemon::Lifecycle {

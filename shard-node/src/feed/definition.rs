@@ -245,6 +245,11 @@ impl ConfirmedWatch {
         Ok(None)
     }
 
+    /// Whether a statement has arrived that waits for its confirmation.
+    pub(super) fn is_holding(&self) -> bool {
+        !self.held.is_empty()
+    }
+
     /// The watch may lag, so a get decides whether the definition has changed.
     fn on_definition(&mut self, state: Option<bool>) {
         let was_unchanged = std::mem::replace(&mut self.is_unchanged, state == Some(true));

@@ -31,6 +31,8 @@ pub(super) enum ReadError {
         "upstream is at revision {revision}, but the feed or a subscriber had already reached {frontier}"
     )]
     RevisionRegressed { revision: ResourceVersion, frontier: ResourceVersion },
+    #[error("the event at revision {revision} came after a bookmark at {frontier}")]
+    LateEvent { revision: ResourceVersion, frontier: ResourceVersion },
     #[error("the resource's definition has changed since the feed started")]
     ResourceChanged,
     #[error("the resource's definition has changed during a list")]
@@ -66,6 +68,11 @@ impl ReadError {
     /// Whether upstream no longer has the events after the requested revision, or they cannot be decoded.
     pub(super) fn is_expired(&self) -> bool {
         matches!(self, Self::Watch(error) if error.is_expired() || error.requires_relist())
+    }
+
+    /// Whether upstream has sent an event after a bookmark or an event with a later revision.
+    pub(super) fn is_out_of_order(&self) -> bool {
+        matches!(self, Self::Watch(WatchError::Order(_)) | Self::LateEvent { .. })
     }
 
     /// Whether a list has a Table row or a field that weir cannot read. The next list will probably have it too.

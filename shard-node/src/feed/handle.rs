@@ -26,7 +26,7 @@ use super::freshness::scope::{Detail, ScopeContent};
 use super::health::FeedHealth;
 use super::list::PageSize;
 use super::list::memory::PageBytes;
-use super::metrics::FeedCounters;
+use super::metrics::{FaultCounters, FeedCounters};
 use super::ring::{self, ResumePosition, Ring, RingBounds, RingPoll, SubscriberDemand, SubscriberId};
 
 /// The capacity of a feed's ring.
@@ -65,6 +65,7 @@ pub struct FeedHandle {
     pub(super) relist: watch::Sender<Option<RoutineRelist>>,
     pub(super) probes: ProbeClient,
     counters: FeedCounters,
+    pub(super) faults: FaultCounters,
     pub(super) health: FeedHealth,
     consistency: Consistency,
     pub(super) definition: Arc<DefinitionCheck>,
@@ -107,6 +108,7 @@ impl FeedHandle {
             facts: watch::Sender::new(None),
             relist: watch::Sender::new(None),
             counters: FeedCounters::default(),
+            faults: FaultCounters::default(),
             health: FeedHealth::default(),
             consistency: Consistency::default(),
             definition: Arc::default(),
@@ -123,6 +125,11 @@ impl FeedHandle {
     #[must_use]
     pub fn with_counters(self, counters: FeedCounters) -> Self {
         Self { counters, ..self }
+    }
+
+    #[must_use]
+    pub(crate) fn with_fault_counters(self, faults: FaultCounters) -> Self {
+        Self { faults, ..self }
     }
 
     /// The feed's counters.

@@ -2,7 +2,11 @@
 //!
 //! An instance that has lost etcd keeps its watches open, and only a consistent list reveals it. The list also
 //! brings the instance's watch cache to the current revision. The next bookmark carries that revision, which
-//! keeps the feed and its watchers clear of compaction without a catch-up watch.
+//! keeps the feed and its watchers clear of compaction without a catch-up watch. An idle mirror thus costs less than
+//! one request a minute, however many clients watch it.
+//!
+//! Behind a gateway, a probe may reach another apiserver than the watch. So the feed also catches up once whenever its
+//! events pause, which costs two requests. [`Silence`](weir_upstream::internal::Silence) judges the result.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -22,6 +26,11 @@ const RETRY_CHECKS: u32 = 2;
 /// rolling restart, and a restarted apiserver cannot resume a watch from before its start.
 const RECOVERY_CHECKS: u32 = 36;
 const CATCH_UP_CHECKS: u32 = 4;
+/// The catch-up in a pause comes 15 s after the check that saw the last event, and so at most 26 s after the event.
+const PAUSE_CHECKS: u32 = 3;
+/// How often that catch-up is repeated if it does not reach its probe, since a gateway may have sent it to the broken
+/// apiserver too. Without a watch cache none ever does.
+const PAUSE_RETRIES: u32 = 2;
 
 /// The state of a feed at one check.
 #[derive(Clone, Copy, Debug, Default)]
@@ -29,6 +38,7 @@ struct FeedProgress {
     position: Option<ResourceVersion>,
     /// The statements since the main watch opened.
     statements: u64,
+    event_batches: u64,
     breaks: u64,
 }
 
@@ -50,6 +60,10 @@ struct IdleSchedule {
     /// Upstream's revision at the last successful probe.
     probed: Option<ResourceVersion>,
     retry_at: Instant,
+    /// The feed's count of event batches at the last successful probe.
+    event_batches: u64,
+    /// The retries that are left for the catch-up of this pause.
+    pause_retries: u32,
     breaks: u64,
     recovering_until: Instant,
 }
@@ -63,6 +77,7 @@ pub(super) async fn probe_while_idle(feed: &FeedHandle, catch_up_interval: Durat
         let progress = FeedProgress {
             position: feed.position(),
             statements: feed.statements.load(Ordering::Relaxed),
+            event_batches: feed.event_batches.load(Ordering::Relaxed),
             breaks: feed.breaks.load(Ordering::Relaxed),
         };
         let Some(request) = schedule.check(progress, Instant::now()) else { continue };
@@ -79,6 +94,8 @@ impl IdleSchedule {
             confirmed_at: now,
             probed: None,
             retry_at: now,
+            event_batches: 0,
+            pause_retries: 0,
             breaks: 0,
             recovering_until: now,
         }
@@ -88,16 +105,24 @@ impl IdleSchedule {
         if std::mem::replace(&mut self.breaks, progress.breaks) != progress.breaks {
             self.recovering_until = now + self.check_interval * RECOVERY_CHECKS;
         }
+        if progress.position >= self.probed {
+            self.pause_retries = 0;
+        }
         if progress.position.is_none() || progress.position != self.confirmed.position {
             self.confirm(progress, now);
             return None;
         }
         let is_recovering = now < self.recovering_until;
-        let checks = if is_recovering { CATCH_UP_CHECKS } else { IDLE_CHECKS };
+        let has_paused = progress.event_batches != self.event_batches || self.pause_retries > 0;
+        let checks = match (has_paused, is_recovering) {
+            (true, _) => PAUSE_CHECKS,
+            (false, true) => CATCH_UP_CHECKS,
+            (false, false) => IDLE_CHECKS,
+        };
         if now < self.retry_at.max(self.confirmed_at + self.check_interval * checks) {
             return None;
         }
-        Some(if is_recovering || self.may_be_stuck(progress) {
+        Some(if has_paused || is_recovering || self.may_be_stuck(progress) {
             IdleRequest::CatchUp
         } else {
             IdleRequest::Probe
@@ -115,6 +140,10 @@ impl IdleSchedule {
     fn on_response(&mut self, revision: Option<ResourceVersion>, progress: FeedProgress, now: Instant) {
         if revision.is_some() {
             self.probed = revision;
+            let is_new_pause =
+                std::mem::replace(&mut self.event_batches, progress.event_batches) != progress.event_batches;
+            self.pause_retries =
+                if is_new_pause { PAUSE_RETRIES } else { self.pause_retries.saturating_sub(1) };
             self.confirm(progress, now);
         } else {
             self.retry_at = now + self.check_interval * RETRY_CHECKS;
@@ -139,6 +168,7 @@ mod tests {
         progress: FeedProgress,
         has_bookmarks: bool,
         has_etcd: bool,
+        has_catch_ups: bool,
         /// Whether other resources are written once a second.
         has_writes: bool,
     }
@@ -147,7 +177,7 @@ mod tests {
         fn healthy() -> Self {
             let progress =
                 FeedProgress { position: Some(ResourceVersion::new(1)), ..FeedProgress::default() };
-            Self { progress, has_bookmarks: true, has_etcd: true, has_writes: true }
+            Self { progress, has_bookmarks: true, has_etcd: true, has_catch_ups: true, has_writes: true }
         }
 
         /// Returns the requests with their times, in seconds from the first check.
@@ -167,7 +197,7 @@ mod tests {
                     cached = Some(ResourceVersion::new(second));
                 }
                 schedule.on_response(cached.filter(|_| self.has_etcd), self.progress, now);
-                if request == CatchUp {
+                if request == CatchUp && self.has_catch_ups {
                     self.on_bookmark(cached);
                 }
             }
@@ -211,6 +241,20 @@ mod tests {
         let mut feed = ScriptedFeed { has_bookmarks: false, ..ScriptedFeed::healthy() };
         feed.progress.statements = 1;
         assert_eq!(feed.run(100), [(75, CatchUp)]);
+    }
+
+    #[test]
+    fn a_feed_catches_up_once_when_its_events_pause() {
+        let mut feed = ScriptedFeed::healthy();
+        feed.progress.event_batches = 7;
+        assert_eq!(feed.run(100), [(15, CatchUp), (95, Probe)]);
+    }
+
+    #[test]
+    fn the_catch_up_of_a_pause_is_repeated_twice_if_it_hangs_too() {
+        let mut feed = ScriptedFeed { has_bookmarks: false, has_catch_ups: false, ..ScriptedFeed::healthy() };
+        feed.progress.event_batches = 7;
+        assert_eq!(feed.run(130), [15, 30, 45, 120].map(|second| (second, CatchUp)));
     }
 
     #[test]

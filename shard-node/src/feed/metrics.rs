@@ -18,6 +18,8 @@ pub struct FeedMetrics {
     ticks: Family<Label, Counter>,
     failed_ticks: Family<Label, Counter>,
     refused_questions: Family<Label, Counter>,
+    silent_watches: Family<Label, Counter>,
+    order_violations: Family<Label, Counter>,
 }
 
 /// The counters of one mirror's feeds.
@@ -42,11 +44,28 @@ pub struct FeedCounters {
     pub refused_questions: Counter,
 }
 
+/// The faults of upstream that one mirror's feeds have found. The released [`FeedCounters`] can get no new field.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct FaultCounters {
+    pub(super) silent_watches: Counter,
+    pub(super) order_violations: Counter,
+}
+
 impl FeedMetrics {
     /// Registers the counters.
     pub fn register(&self, registry: &mut Registry) {
-        let Self { lists, late_lists, watches, backfills, restores, ticks, failed_ticks, refused_questions } =
-            self;
+        let Self {
+            lists,
+            late_lists,
+            watches,
+            backfills,
+            restores,
+            ticks,
+            failed_ticks,
+            refused_questions,
+            silent_watches,
+            order_violations,
+        } = self;
         let mut add = |name: &str, help: &str, family: &Family<Label, Counter>| {
             registry.register(name, help, family.clone());
         };
@@ -63,6 +82,24 @@ impl FeedMetrics {
         add("feed_failed_ticks", "Ticks that were rejected, timed out or changed nothing", failed_ticks);
         let help = "Freshness probes that the apiserver rejected";
         add("feed_refused_questions", help, refused_questions);
+        add(
+            "feed_silent_watches",
+            "Watches that had stopped without ending, and were opened again",
+            silent_watches,
+        );
+        add(
+            "feed_order_violations",
+            "New histories after the apiserver sent an event out of order",
+            order_violations,
+        );
+    }
+
+    pub(crate) fn faults_of(&self, resource: &GroupVersionResource) -> FaultCounters {
+        let label = [("resource", resource.to_string())];
+        FaultCounters {
+            silent_watches: self.silent_watches.get_or_create(&label).clone(),
+            order_violations: self.order_violations.get_or_create(&label).clone(),
+        }
     }
 
     /// The counters of one mirror.

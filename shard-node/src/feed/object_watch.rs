@@ -5,8 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream, StreamExt};
-use http_body_util::BodyExt;
-use hyper::body::Incoming;
 use serde::de::DeserializeOwned;
 use tracing::debug;
 use weir_core::mirror::Format;
@@ -15,6 +13,7 @@ use weir_core::{MirrorId, RequestTarget};
 use weir_daemon::backoff::{Backoff, jittered};
 use weir_daemon::internal::Retried;
 use weir_upstream::Connection;
+use weir_upstream::internal::WatchBody;
 
 use super::request;
 use super::watch::WatchError;
@@ -49,7 +48,7 @@ pub(super) struct WatchedObject {
 struct Watcher {
     connection: Arc<Connection>,
     object: WatchedObject,
-    open: Option<(Incoming, EventBuffer)>,
+    open: Option<(WatchBody, EventBuffer)>,
     /// The time to wait before the next watch.
     delay: Duration,
     backoff: Backoff,
@@ -86,10 +85,8 @@ impl Watcher {
                 self.open.insert((body, EventBuffer::new(Format::Json)))
             }
         };
-        while let Some(frame) = body.frame().await {
-            if let Ok(data) = frame.map_err(WatchError::Body)?.into_data() {
-                buffer.push(&data);
-            }
+        while let Some(data) = body.next().await.map_err(WatchError::Body)? {
+            buffer.push(&data);
             if buffer.len() > MAX_EVENT_BYTES {
                 return Err(WatchError::LongEvent);
             }
@@ -109,14 +106,15 @@ impl Watcher {
         Ok(None)
     }
 
-    async fn request(&self) -> Result<Incoming, WatchError> {
+    async fn request(&self) -> Result<WatchBody, WatchError> {
         let path = RequestTarget::from_escaped_path(self.object.collection)
             .with_param("watch", true)
             .with_param("resourceVersion", 0)
             .with_param("timeoutSeconds", WATCH_TIMEOUT_SECONDS)
             .with_name_selector(&self.object.name)
             .to_string();
-        Ok(request::get_as(&self.connection, &path, self.object.accept).await?.into_body())
+        let response = request::get_as(&self.connection, &path, self.object.accept).await?;
+        Ok(WatchBody::new(response.into_body(), Duration::from_secs(WATCH_TIMEOUT_SECONDS.into())))
     }
 
     fn on_end(&mut self, error: Option<&WatchError>) {

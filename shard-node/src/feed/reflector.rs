@@ -4,10 +4,16 @@
 //! A watch that times out normally is renewed on the same connection, with the same source. Anything else
 //! takes a new connection. Events flow on it after the checks in `verify`, and proofs after the comparison in
 //! `consistency`.
+//!
+//! If every instance responds with 410, the feed lists again, and the list's revision becomes both the floor and the
+//! frontier. weir makes up no events for the changes that it has missed, so the watches below that revision end
+//! cleanly, and get 410 when they resume. An event that the feed can neither store nor skip counts as a 410 of its
+//! instance. After that relist the watches end with a 410 event, since they are known to have missed a change.
 
 mod continuity;
 mod definitions;
 mod main_watch;
+mod order;
 mod releases;
 mod timeouts;
 
@@ -30,6 +36,7 @@ use weir_upstream::{Connection, Role, Upstream};
 use self::continuity::Continuity;
 use self::definitions::{KnownDefinition, check_spec};
 use self::main_watch::AfterWatch;
+use self::order::OrderBackoff;
 pub use self::timeouts::ReflectorTimeouts;
 use super::connection::{FeedConnection, ListSummary};
 use super::error::{ReadError, ResourceStatus, with_timeout};
@@ -65,6 +72,7 @@ pub struct Reflector {
     /// How long the current connection spent on a list that failed.
     failed_list_duration: Duration,
     unreadable_lists: Backoff,
+    order_backoff: OrderBackoff,
     /// The revision of the last list of this history, or zero.
     listed_at: ResourceVersion,
     /// Whether the next list has more reasons than a 410: an event that weir cannot read, or another release's defaults.
@@ -105,6 +113,7 @@ impl Reflector {
             continuity: Continuity::default(),
             failed_list_duration: Duration::ZERO,
             unreadable_lists: Backoff::new(MIN_UNREADABLE_BACKOFF, MAX_UNREADABLE_BACKOFF),
+            order_backoff: OrderBackoff::new(),
             listed_at: ResourceVersion::ZERO,
             is_relist_unusual: false,
             expired_below: None,
@@ -176,6 +185,9 @@ impl Reflector {
             let mut delay = jittered(backoff.min(cap));
             if error.is_unreadable_list() {
                 delay = delay.max(self.unreadable_lists.next_delay());
+            }
+            if error.is_out_of_order() {
+                delay = delay.max(self.on_broken_order(&error));
             }
             // The end of a working watch is no failed retry: a GOAWAY or a load balancer can cause one every minute.
             if self.feed.health.report().since_working.is_none_or(|since| since.as_secs() > 0) {
@@ -385,7 +397,7 @@ impl Reflector {
         let id = ListId(rand::random());
         let expired = self.plan.position();
         self.is_relist_unusual |=
-            self.feed.with_ring(Ring::release).is_some_and(|old| Some(old) != self.release);
+            self.release.is_some_and(|release| self.feed.with_ring(|ring| ring.has_other_release(release)));
         self.report_expiry(UNFINISHED_LIST);
         self.feed.update_ring(|ring| {
             if let Some(release) = self.release {

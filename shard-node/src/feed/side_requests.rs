@@ -3,7 +3,7 @@
 //! position.
 //!
 //! At most one of each is in flight. None blocks the main watch, and a failure ends that watch only if the
-//! connection accepts no more requests.
+//! connection accepts no more requests, or upstream has broken the order of its events.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -74,6 +74,8 @@ struct CatchUp {
 pub(super) enum SideOutcome {
     /// The catch-up watch produced a statement.
     Statement(Statement<Change>),
+    /// The catch-up watch got 410.
+    Expired,
     /// A subscriber knows of a history that the feed has missed.
     NewHistory(History),
     /// A subscriber holds objects that another apiserver release serialized.
@@ -182,7 +184,11 @@ impl SideRequests {
                         self.on_caught_up(&statement);
                         return Ok(SideOutcome::Statement(statement));
                     }
-                    Err(error) if error.is_connection_closed() => return Err(error),
+                    Err(error) if error.is_connection_closed() || error.is_out_of_order() => return Err(error),
+                    Err(error) if error.is_expired() => {
+                        self.catch_up = None;
+                        return Ok(SideOutcome::Expired);
+                    }
                     // The main watch will deliver what the catch-up watch did not.
                     Ok(None) | Err(_) => self.catch_up = None,
                 },
@@ -295,7 +301,7 @@ impl SideRequests {
 
     /// Delays the next side request after a failed one. Returns the error if the feed needs a new connection.
     fn back_off(&mut self, request: &'static str, error: ReadError) -> Result<(), ReadError> {
-        if error.is_connection_closed() {
+        if error.is_connection_closed() || error.is_out_of_order() {
             return Err(error);
         }
         self.not_before = Instant::now() + error.retry_after().max(FAILURE_BACKOFF);

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
 use weir_core::message::{Change, ChangeKind};
 use weir_core::mirror::{BookmarkTemplate, MirrorSpec};
 use weir_core::object::ObjectError;
@@ -16,6 +15,7 @@ use weir_core::object::watch_line::{WatchKind, WatchLineError};
 use weir_core::statement::{MalformedStatement, SourceId, Statement};
 use weir_core::{Object, RequestTarget, ResourceVersion, table};
 use weir_proto::limits::MAX_OBJECT_BYTES;
+use weir_upstream::internal::WatchBody;
 use weir_upstream::{Connection, Purpose};
 
 use self::decode::{EventBuffer, UnreadableEvent};
@@ -71,7 +71,7 @@ pub enum WatchError {
 /// An open watch.
 #[derive(Debug)]
 pub struct FeedWatch {
-    body: Incoming,
+    body: WatchBody,
     spec: Arc<MirrorSpec>,
     source: SourceId,
     position: ResourceVersion,
@@ -94,7 +94,7 @@ impl FeedWatch {
         // Not the id of an HTTP/1.1 socket: a proof has to recognize the events of its own catch-up watch.
         let source = connection.id();
         Ok(Self {
-            body: response.into_body(),
+            body: WatchBody::new(response.into_body(), Duration::from_secs(timeout_seconds.into())),
             spec: spec.clone(),
             source,
             position: after,
@@ -116,11 +116,14 @@ impl FeedWatch {
             if self.buffer.len() > MAX_EVENT_BYTES {
                 return Err(WatchError::LongEvent);
             }
-            let Some(frame) = self.body.frame().await else { return Ok(None) };
-            if let Ok(data) = frame.map_err(WatchError::Body)?.into_data() {
-                self.buffer.push(&data);
-            }
+            let Some(data) = self.body.next().await.map_err(WatchError::Body)? else { return Ok(None) };
+            self.buffer.push(&data);
         }
+    }
+
+    /// Whether the watch has ended only because upstream has not ended it at its timeout.
+    pub(super) fn is_overdue(&self) -> bool {
+        self.body.is_overdue()
     }
 
     /// Combines all buffered complete events into one statement.
@@ -130,12 +133,20 @@ impl FeedWatch {
         let mut bookmark = None;
         for event in events.iter() {
             let (kind, object) = event?;
-            match kind {
-                WatchKind::Added | WatchKind::Modified => changes.push(self.change(object, ChangeKind::Put)?),
-                WatchKind::Deleted => changes.push(self.change(object, ChangeKind::Delete)?),
-                WatchKind::Bookmark => bookmark = Some(events.bookmark_revision(object)?),
+            let change = match kind {
+                WatchKind::Added | WatchKind::Modified => self.change(object, ChangeKind::Put)?,
+                WatchKind::Deleted => self.change(object, ChangeKind::Delete)?,
+                WatchKind::Bookmark => {
+                    bookmark = bookmark.max(Some(events.bookmark_revision(object)?));
+                    continue;
+                }
                 WatchKind::Error => return Err(events.status_error(object)),
+            };
+            // The whole statement would hide an event that comes after a later bookmark.
+            if let Some(bookmark) = bookmark {
+                statement_of(self.source, bookmark, vec![change.clone()], None)?;
             }
+            changes.push(change);
         }
         let statement = statement_of(self.source, self.position, changes, bookmark)?;
         self.position = statement.to();

@@ -32,6 +32,8 @@ mod definitions;
 #[cfg(test)]
 mod direct_reads;
 #[cfg(test)]
+mod early_bookmarks;
+#[cfg(test)]
 mod encodings;
 
 mod fallback;

@@ -4,15 +4,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::time::Instant;
-use tracing::{debug, info};
+use futures_util::future::OptionFuture;
+use tokio::time::{Instant, sleep_until};
+use tracing::{debug, info, warn};
 use weir_core::ResourceVersion;
 use weir_core::message::Change;
 use weir_core::statement::Statement;
 use weir_upstream::Connection;
+use weir_upstream::internal::Silence;
 
 use super::Reflector;
 use super::continuity::Contact;
+use super::order::DeliveredEvents;
 use crate::feed::definition::ConfirmedWatch;
 use crate::feed::error::{ReadError, with_timeout};
 use crate::feed::plan::InstanceIndex;
@@ -27,6 +30,16 @@ pub(super) enum AfterWatch {
     Continue,
     /// Reconnect, because the history has changed.
     Reconnect,
+}
+
+/// An open main watch, and the checks of it.
+struct MainWatch {
+    stream: ConfirmedWatch,
+    instance: InstanceIndex,
+    /// An end before this time is not that of the watch's timeout.
+    regular_end: Instant,
+    silence: Silence,
+    delivered: DeliveredEvents,
 }
 
 impl Reflector {
@@ -50,53 +63,112 @@ impl Reflector {
         let open = feed.health.on_watch_opened().with_connection(connection.clone());
         self.on_watch_opened(connection, instance, after);
         self.check_contact(side_requests, connection, after).await;
-        let mut main = ConfirmedWatch::new(main, feed.definition.clone()).watching(
-            connection,
-            &spec,
-            self.known_definition(),
-        );
-        let _open = open.with_held_events(main.held_since.clone());
-        let mut redefined =
-            Box::pin(feed.definition.until_changed(connection, &spec, self.known_definition()));
+        let stream = ConfirmedWatch::new(main, feed.definition.clone());
+        let stream = stream.watching(connection, &spec, self.known_definition());
+        let _open = open.with_held_events(stream.held_since.clone());
+        let silence = Silence::after(after);
+        let main =
+            MainWatch { stream, instance, regular_end, silence, delivered: DeliveredEvents::after(after) };
+        self.follow(main, side_requests, connection).await
+    }
+
+    async fn follow(
+        &mut self,
+        mut main: MainWatch,
+        side_requests: &mut SideRequests,
+        connection: &Arc<Connection>,
+    ) -> Result<AfterWatch, ReadError> {
+        let spec = self.spec.clone();
+        let definition = self.feed.definition.clone();
+        let mut redefined = Box::pin(definition.until_changed(connection, &spec, self.known_definition()));
         let error = loop {
-            let frontier = self.plan.position().unwrap_or(after);
+            let frontier = main.delivered.frontier();
             // Not biased, so that a busy main watch and late subscribers cannot starve each other.
             tokio::select! {
-                result = main.next() => match result {
-                    Ok(Some(statement)) => self.on_statement(instance, statement),
-                    Ok(None) if Instant::now() >= regular_end => return Ok(AfterWatch::Continue),
-                    Ok(None) => {
-                        self.on_early_end(side_requests);
-                        return Ok(AfterWatch::Continue);
+                result = main.stream.next() => match result {
+                    Ok(Some(statement)) => {
+                        main.silence.on_progress(statement.to(), Instant::now());
+                        self.on_statement(&mut main, statement)?;
                     }
-                    Err(error) => return self.on_watch_error(instance, frontier, error),
+                    Ok(None) => return Ok(self.on_end(&main, side_requests)),
+                    Err(error) => return self.on_watch_error(main.instance, frontier, error),
                 },
                 result = &mut redefined => {
                     if let Err(error) = result {
                         break error;
                     }
-                    self.on_redefined(side_requests, main.inner).await;
+                    self.on_redefined(side_requests, main.stream.inner).await;
                     return Ok(AfterWatch::Continue);
                 }
                 outcome = side_requests.next() => match outcome {
-                    Ok(SideOutcome::Statement(statement)) => self.on_statement(instance, statement),
-                    Ok(SideOutcome::NewHistory(history)) => {
-                        self.start_history(history);
-                        return Ok(AfterWatch::Reconnect);
+                    Ok(outcome) => {
+                        if let Some(next) = self.on_side_outcome(&mut main, outcome)? {
+                            return Ok(next);
+                        }
                     }
-                    Ok(SideOutcome::ReleaseMismatch) => return Ok(AfterWatch::Continue),
                     Err(error) => break error,
                 },
                 response = self.prober.next(connection, &spec, frontier) => match response {
-                    Ok(response) => side_requests.on_probe_response(&response),
+                    Ok(response) => {
+                        main.silence.on_probe(response.revision.unwrap_or_default(), Instant::now());
+                        side_requests.on_probe_response(&response);
+                    }
                     Err(error) => break ReadError::from(error),
                 },
+                Some(()) = OptionFuture::from(main.silence.deadline().map(sleep_until)) => {
+                    if !main.stream.is_holding() {
+                        return Ok(self.on_silence());
+                    }
+                    // The watch is not silent: its events wait for their definition, which has a timeout of its own.
+                    main.silence = Silence::after(frontier);
+                }
             }
         };
         if error.is_connection_closed() {
-            self.continuity.hand_over(main.inner, side_requests.late_list.take());
+            self.continuity.hand_over(main.stream.inner, side_requests.late_list.take());
         }
         Err(error)
+    }
+
+    /// Returns the next step if the main watch has to end.
+    fn on_side_outcome(
+        &mut self,
+        main: &mut MainWatch,
+        outcome: SideOutcome,
+    ) -> Result<Option<AfterWatch>, ReadError> {
+        match outcome {
+            SideOutcome::Statement(statement) => {
+                if let Some(newest) = statement.events().last() {
+                    main.silence.on_catch_up_event(newest.rv, Instant::now());
+                }
+                self.on_statement(main, statement)?;
+            }
+            SideOutcome::Expired => main.silence.on_catch_up_expired(Instant::now()),
+            SideOutcome::NewHistory(history) => {
+                self.start_history(history);
+                return Ok(Some(AfterWatch::Reconnect));
+            }
+            SideOutcome::ReleaseMismatch => return Ok(Some(AfterWatch::Continue)),
+        }
+        Ok(None)
+    }
+
+    fn on_end(&mut self, main: &MainWatch, side_requests: &mut SideRequests) -> AfterWatch {
+        if main.stream.inner.is_overdue() {
+            return self.on_silence();
+        }
+        if Instant::now() < main.regular_end {
+            self.on_early_end(side_requests);
+        }
+        AfterWatch::Continue
+    }
+
+    /// The next watch uses the same connection, since another would be a break in contact and cost a comparison.
+    fn on_silence(&self) -> AfterWatch {
+        warn!(resource = %self.spec.id.resource, "the feed's watch has stopped without ending; opening it again");
+        self.feed.faults.silent_watches.inc();
+        self.on_lost_watch();
+        AfterWatch::Continue
     }
 
     fn on_watch_opened(
@@ -136,7 +208,9 @@ impl Reflector {
         }
     }
 
-    fn on_statement(&mut self, instance: InstanceIndex, statement: Statement<Change>) {
+    /// Delivers a statement of the main watch or of a catch-up.
+    fn on_statement(&mut self, main: &mut MainWatch, statement: Statement<Change>) -> Result<(), ReadError> {
+        main.delivered.record(&statement)?;
         self.feed.health.on_event();
         self.feed.statements.fetch_add(1, Ordering::Relaxed);
         if let Some(newest) = statement.events().last() {
@@ -145,17 +219,18 @@ impl Reflector {
         }
         let to = statement.to();
         if self.plan.position().is_some_and(|position| to <= position) {
-            return;
+            return Ok(());
         }
         self.feed.update_ring(|ring| ring.push(statement));
-        self.plan.on_progress(instance, to);
+        self.plan.on_progress(main.instance, to);
         // The watch has advanced, so an earlier error no longer calls for a list.
         self.is_relist_unusual = false;
         self.expired_below = None;
         self.withdraw_expiry();
+        Ok(())
     }
 
-    fn on_watch_error(
+    pub(super) fn on_watch_error(
         &mut self,
         instance: InstanceIndex,
         after: ResourceVersion,

@@ -35,7 +35,7 @@ use crate::feed::page_retry::PageRetry;
 use crate::feed::plan::InstanceIndex;
 use crate::feed::ring::{ReleasePrerequisite, Ring};
 use crate::feed::verify::newest_revision;
-use crate::feed::watch::FeedWatch;
+use crate::feed::watch::{FeedWatch, WatchError};
 
 /// How long to wait for a 410. An instance that accepts the watch sends nothing while the resource is quiet.
 const EXPIRY_TIMEOUT: Duration = Duration::from_millis(500);
@@ -73,11 +73,10 @@ impl Reflector {
         let Some(release) = self.release else { return Ok(true) };
         let prerequisite = self.feed.with_ring(|ring| ring.prerequisite_for(release));
         if prerequisite == ReleasePrerequisite::Imprint
-            && !can_resume_watch(connection, &self.spec, after).await?
+            && let Err(error) = try_watch(connection, &self.spec, after).await
         {
-            // The plan will try another instance or relist anyway.
-            self.is_relist_unusual = true;
-            self.plan.on_expired(instance, after);
+            // After a 410, the plan tries another instance or relists, so no digest is needed.
+            self.on_watch_error(instance, after, error)?;
             return Ok(false);
         }
         let position = self.feed.with_ring(Ring::highest_subscriber_position).unwrap_or_default().max(after);
@@ -133,19 +132,15 @@ impl Reflector {
     }
 }
 
-/// Whether an instance can serve a watch from a position.
-async fn can_resume_watch(
+/// Fails unless an instance can serve a watch from a position.
+async fn try_watch(
     connection: &Connection,
     spec: &Arc<MirrorSpec>,
     after: ResourceVersion,
-) -> Result<bool, ReadError> {
+) -> Result<(), WatchError> {
     let first_event =
         async { FeedWatch::open(connection, spec, after, CATCH_UP_TIMEOUT_SECONDS).await?.next().await };
-    match timeout(EXPIRY_TIMEOUT, first_event).await {
-        Ok(Err(error)) if error.is_expired() => Ok(false),
-        Ok(Err(error)) => Err(error.into()),
-        Ok(Ok(_)) | Err(_) => Ok(true),
-    }
+    timeout(EXPIRY_TIMEOUT, first_event).await.map_or(Ok(()), |result| result.map(drop))
 }
 
 /// Computes the digest of the collection at a revision, as this connection's release serializes it. `None` if

@@ -13,6 +13,9 @@ use super::Ring;
 use super::lists::ListCursor;
 use super::subscriber::{Stage, Subscriber};
 
+/// The release of content that needs a digest although no release is known to have changed.
+const IN_DOUBT: &str = "in doubt";
+
 /// The release that serializes the current events.
 #[derive(Debug, Default)]
 pub(super) struct ReleaseState {
@@ -65,7 +68,7 @@ impl Ring {
         self.reassign_where(|_, subscriber| matches!(subscriber.stage, Stage::List(_)), Self::assign_stage);
         for subscriber in self.subscribers.values_mut() {
             if subscriber.reached.is_some() && subscriber.writer != ContentRelease::Others {
-                subscriber.writer = ContentRelease::Release(Release::named("in doubt"));
+                subscriber.writer = ContentRelease::Release(Release::named(IN_DOUBT));
             }
         }
     }
@@ -73,6 +76,16 @@ impl Ring {
     /// The release that serialized the ring's content, if known.
     pub(crate) fn release(&self) -> Option<Release> {
         self.serializer.release
+    }
+
+    /// Whether the ring or a subscriber is known to hold objects that another release has serialized.
+    pub(crate) fn has_other_release(&self, release: Release) -> bool {
+        let in_doubt = Release::named(IN_DOUBT);
+        let writers = self.current_subscribers().filter_map(|subscriber| match subscriber.writer {
+            ContentRelease::Release(writer) if writer != in_doubt => Some(writer),
+            ContentRelease::Release(_) | ContentRelease::Others | ContentRelease::Unknown => None,
+        });
+        writers.chain(self.serializer.release).any(|writer| writer != release)
     }
 
     /// The prerequisite for delivering this release's events to the current subscribers.
