@@ -115,6 +115,8 @@ mod shards;
 #[cfg(test)]
 mod shared_gets;
 #[cfg(test)]
+mod silent_watches;
+#[cfg(test)]
 mod slow_clients;
 #[cfg(test)]
 mod slow_relists;

@@ -10,29 +10,30 @@
 
 mod flagz;
 mod probe;
+mod watch;
 
 use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::future::select_all;
 use http::{Request, StatusCode};
-use http_body_util::{BodyExt, Limited};
+use http_body_util::{BodyExt, Collected, Limited};
 use hyper::body::Incoming;
 use parking_lot::Mutex;
 use serde::Deserialize;
-use serde_json::value::RawValue;
-use tokio::task::{consume_budget, yield_now};
+use tokio::task::consume_budget;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 use weir_core::{RequestTarget, ResourceVersion};
 use weir_daemon::backoff::Backoff;
 use weir_daemon::internal::Retried;
-use weir_upstream::internal::{is_avoided, until_departure};
+use weir_upstream::internal::{is_avoided, is_gateway_refusal, until_departure};
 use weir_upstream::{BoxError, ConnectError, Connection, Role, SendError, Upstream};
 
+use self::watch::Silences;
 use crate::auth::Authorizer;
 use crate::auth::chain::{Chain, Reason, UpstreamAuthorizers};
 use crate::auth::grants::RbacChange;
@@ -44,8 +45,6 @@ const JSON: &str = "application/json";
 const PAGE_SIZE: usize = 500;
 /// The maximum size of a page or event. Upstream limits an object to about 3 MB, and typical ones have 2 KB.
 const MAX_BYTES: usize = 64 << 20;
-/// The minimum watch duration. The maximum is twice that.
-const MIN_WATCH_SECONDS: u64 = 300;
 /// The timeout for one page.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The initial and maximum backoff after a failure.
@@ -64,6 +63,7 @@ pub struct RbacReader {
     has_been_on: AtomicBool,
     /// Each instance's last result of `/flagz`, by its name.
     chains: Mutex<HashMap<String, Chain>>,
+    silences: Silences,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -76,6 +76,8 @@ enum ReadError {
     Body(#[source] BoxError),
     #[error("upstream responded with {0}")]
     Status(StatusCode),
+    #[error("something in front of the apiserver has responded with {0}")]
+    Gateway(StatusCode),
     #[error("this apiserver is not ready, and another one is")]
     NotReady,
     #[error("this apiserver is starting")]
@@ -97,21 +99,8 @@ struct List<'a> {
     items: Vec<RbacObject<'a>>,
 }
 
-#[derive(Deserialize)]
-struct Event<'a> {
-    r#type: &'a str,
-    #[serde(borrow)]
-    object: &'a RawValue,
-}
-
 /// The resourceVersion from which a watch can resume. `None` if a relist is required.
 type ResumeVersion = Option<ResourceVersion>;
-
-/// The events of a watch, one on each line.
-struct Lines {
-    body: Incoming,
-    buffer: BytesMut,
-}
 
 /// Counts an input as watched until dropped.
 struct WatchedGuard<'a> {
@@ -122,7 +111,13 @@ struct WatchedGuard<'a> {
 impl RbacReader {
     /// Creates a reader that reports to `authorizer`.
     pub fn new(upstream: Upstream, authorizer: Authorizer) -> Self {
-        Self { upstream, authorizer, has_been_on: AtomicBool::new(false), chains: Mutex::default() }
+        Self {
+            upstream,
+            authorizer,
+            has_been_on: AtomicBool::new(false),
+            chains: Mutex::default(),
+            silences: Silences::default(),
+        }
     }
 
     /// Runs until dropped.
@@ -291,79 +286,10 @@ impl RbacReader {
         }
     }
 
-    /// Runs one watch to its end.
-    async fn watch(
-        &self,
-        input: Input,
-        mut version: ResourceVersion,
-        connection: &Connection,
-    ) -> Result<ResumeVersion, ReadError> {
-        let seconds = rand::random_range(MIN_WATCH_SECONDS..2 * MIN_WATCH_SECONDS);
-        let path = watch_path(input, version, seconds);
-        let mut lines = match get(connection, &path, JSON).await {
-            Err(ReadError::Status(StatusCode::GONE)) => return Ok(None),
-            body => Lines::new(body?),
-        };
-        self.local().inputs_mut().set_state(input, InputState::Watched);
-        self.has_been_on.fetch_or(input == Input::ServiceAccounts, Ordering::Relaxed);
-        while let Some(line) = lines.next().await? {
-            let Some(resume_at) = self.apply_event(input, &line)? else { return Ok(None) };
-            version = resume_at;
-            self.local().inputs_mut().freshness_mut(input).record_applied(version);
-            if self.local().inputs().is_full(input) {
-                return Ok(None);
-            }
-            // A backlog of one resource must not hold up the others, or the reauthorization of watches.
-            yield_now().await;
-        }
-        self.local().inputs_mut().set_state(input, InputState::Renewing(Instant::now()));
-        Ok(Some(version))
-    }
-
-    /// Applies an event and returns its resourceVersion. `None` for an ERROR event.
-    fn apply_event(&self, input: Input, line: &[u8]) -> Result<ResumeVersion, ReadError> {
-        let Event { r#type, object } = serde_json::from_slice(line)?;
-        if r#type == "ERROR" {
-            return Ok(None);
-        }
-        let object: RbacObject<'_> = serde_json::from_str(object.get())?;
-        let resume_at = object.metadata.revision().ok_or(ReadError::Revision)?;
-        match r#type {
-            "DELETED" => self.report(self.local().delete(input, &object.metadata.key(), Instant::now())),
-            "ADDED" | "MODIFIED" => self.report(self.local().set(input, object, Instant::now())),
-            _ => {}
-        }
-        Ok(Some(resume_at))
-    }
-
     fn report(&self, change: Option<RbacChange>) {
         if let Some(change) = change {
             let reviews = self.authorizer.on_rbac_change(&change);
             debug!(subjects = change.subjects.len(), reviews, "RBAC change may revoke permissions");
-        }
-    }
-}
-
-impl Lines {
-    fn new(body: Incoming) -> Self {
-        Self { body, buffer: BytesMut::new() }
-    }
-
-    /// The next complete line, or `None` at the end of the body. Each byte is searched once.
-    async fn next(&mut self) -> Result<Option<BytesMut>, ReadError> {
-        let mut searched = 0;
-        loop {
-            if let Some(end) = self.buffer[searched..].iter().position(|byte| *byte == b'\n') {
-                return Ok(Some(self.buffer.split_to(searched + end + 1)));
-            }
-            searched = self.buffer.len();
-            if searched > MAX_BYTES {
-                return Err(ReadError::TooLarge);
-            }
-            let Some(frame) = self.body.frame().await else { return Ok(None) };
-            if let Ok(data) = frame.map_err(|error| ReadError::Body(error.into()))?.into_data() {
-                self.buffer.extend_from_slice(&data);
-            }
         }
     }
 }
@@ -407,15 +333,6 @@ fn collection(input: Input) -> RequestTarget {
     prefix(input).with_segment(input.resource())
 }
 
-fn watch_path(input: Input, from: ResourceVersion, seconds: u64) -> String {
-    collection(input)
-        .with_param("watch", 1)
-        .with_param("allowWatchBookmarks", true)
-        .with_param("resourceVersion", from)
-        .with_param("timeoutSeconds", seconds)
-        .to_string()
-}
-
 /// The whole body of a response.
 async fn fetch(connection: &Connection, path: &str, accept: &'static str) -> Result<Bytes, ReadError> {
     let body = Limited::new(get(connection, path, accept).await?, MAX_BYTES).collect().await;
@@ -431,6 +348,12 @@ async fn get(connection: &Connection, path: &str, accept: &'static str) -> Resul
     match response.status() {
         StatusCode::OK => Ok(response.into_body()),
         StatusCode::FORBIDDEN if connection.instance().is_restarting() => Err(ReadError::Starting),
-        status => Err(ReadError::Status(status)),
+        status => {
+            let (head, body) = response.into_parts();
+            let body = tokio::time::timeout(PAGE_TIMEOUT, Limited::new(body, MAX_BYTES).collect()).await;
+            let body = body.ok().and_then(Result::ok).map(Collected::to_bytes).unwrap_or_default();
+            let is_gateway = is_gateway_refusal(status, &head.headers, &body);
+            Err(if is_gateway { ReadError::Gateway(status) } else { ReadError::Status(status) })
+        }
     }
 }

@@ -49,8 +49,8 @@ const (
 	// serveTests are the tests of the suite for what `weir serve` does otherwise than a proxy, and one of each kind of read.
 	serveTests = "^Test(MirrorAuditEvents|MetricsAccount|CS03_|EN01_|PG06_Pager|BW01_|WR02_|WR08_|AU13_Mirrors|SH05_ShardedWatches|WatchResumesFromBelow)"
 	// oneProcessTests are the simulated scenarios that skip time or reach into the process, and so cannot run over nodes.
-	oneProcessTests = "feed_streams:: forwarder_checks:: idle_connections:: liveness:: long_text:: memory:: prefix_names:: " +
-		"recheck_interval:: restored_proofs:: resumes:: shared_gets:: slow_relists:: tokens::"
+	oneProcessTests = "early_bookmarks:: feed_streams:: forwarder_checks:: idle_connections:: liveness:: long_text:: memory:: prefix_names:: " +
+		"recheck_interval:: restored_proofs:: resumes:: shared_gets:: silent_watches:: slow_relists:: tokens::"
 	nodeTests    = "nodes::"
 	browserTests = "monitoring::the_page_ monitoring::a_proxy_and_a_shard_node_"
 	releaseTest  = "^TestRelease"

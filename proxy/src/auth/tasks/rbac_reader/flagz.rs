@@ -98,6 +98,8 @@ async fn read(connection: &Connection) -> Chain {
         Ok(Ok(body)) => return Chain::of_flagz(&body),
         Ok(Err(ReadError::Status(StatusCode::FORBIDDEN))) => Reason::Forbidden,
         Ok(Err(ReadError::Status(StatusCode::NOT_FOUND | StatusCode::NOT_ACCEPTABLE))) => Reason::Unsupported,
+        // A gateway may route only the API's paths.
+        Ok(Err(ReadError::Gateway(_))) => Reason::Unsupported,
         Ok(Err(_)) | Err(_) => Reason::Unread,
     };
     Chain::none(reason)

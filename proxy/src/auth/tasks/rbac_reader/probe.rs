@@ -6,6 +6,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use http::StatusCode;
 use serde::Deserialize;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
@@ -13,7 +14,8 @@ use weir_core::ResourceVersion;
 use weir_daemon::internal::Retried;
 use weir_upstream::Connection;
 
-use super::{Event, JSON, Lines, RbacReader, ReadError, collection, fetch, get, prefix, watch_path};
+use super::watch::{Event, Lines};
+use super::{JSON, RbacReader, ReadError, collection, fetch, prefix};
 use crate::auth::local::rbac::Metadata;
 use crate::auth::local::{Input, Probe};
 
@@ -31,6 +33,20 @@ const UNUSED_NAME: &str = "weir-probe";
 #[derive(Deserialize)]
 struct Versioned {
     metadata: Metadata,
+}
+
+/// The Status of an ERROR event.
+#[derive(Deserialize)]
+struct Failure {
+    code: u16,
+}
+
+/// The result of a catch-up.
+enum CaughtUp {
+    /// The revision of the input's last event up to the probe, or the catch-up's start if there was none.
+    LastEvent(ResourceVersion),
+    /// Upstream no longer has the events after the start.
+    Expired,
 }
 
 impl RbacReader {
@@ -61,7 +77,12 @@ impl RbacReader {
         }
     }
 
-    async fn probe(&self, input: Input, probe: Probe, connection: &Connection) -> Result<(), ReadError> {
+    pub(super) async fn probe(
+        &self,
+        input: Input,
+        probe: Probe,
+        connection: &Connection,
+    ) -> Result<(), ReadError> {
         let applied = || self.local().inputs().freshness(input).applied();
         let record = |revision, sent_at| {
             self.local().inputs_mut().freshness_mut(input).record_probe(revision, sent_at);
@@ -75,13 +96,22 @@ impl RbacReader {
             return Err(ReadError::Revision);
         }
         record(revision, sent_at);
+        let silence = self.silences.of(input);
+        silence.send_modify(|silence| silence.on_probe(revision, Instant::now()));
         let from = applied();
-        if probe == Probe::CatchUp && from < revision {
-            // After a failure the probe still counts once the input's own watch gets there.
-            let last = timeout(TIMEOUT, Box::pin(last_event(input, from, revision, connection))).await;
-            if let Ok(Some(last)) = last {
+        if probe == Probe::Plain || from >= revision {
+            return Ok(());
+        }
+        match timeout(TIMEOUT, Box::pin(catch_up(input, from, revision, connection))).await {
+            Ok(Some(CaughtUp::LastEvent(last))) => {
                 record(last, sent_at);
+                silence.send_modify(|silence| silence.on_catch_up_event(last, Instant::now()));
             }
+            Ok(Some(CaughtUp::Expired)) => {
+                silence.send_modify(|silence| silence.on_catch_up_expired(Instant::now()));
+            }
+            // The probe still counts once the input's own watch gets there.
+            Ok(None) | Err(_) => {}
         }
         Ok(())
     }
@@ -98,26 +128,32 @@ fn probe_path(input: Input) -> String {
     collection.with_name_selector(UNUSED_NAME).to_string()
 }
 
-/// The revision of the input's last event up to `to`, or `from` if it has had none since. A second watch finds
-/// it and applies nothing, so the index has a single writer. `None` if that watch ends before `to`.
-async fn last_event(
+/// Looks for the input's events in `(from, to]` with a second watch. It applies nothing, so the index has a single
+/// writer. `None` if that watch fails or ends before `to`.
+async fn catch_up(
     input: Input,
     from: ResourceVersion,
     to: ResourceVersion,
     connection: &Connection,
-) -> Option<ResourceVersion> {
-    let mut lines = Lines::new(get(connection, &watch_path(input, from, CATCH_UP_SECONDS), JSON).await.ok()?);
+) -> Option<CaughtUp> {
+    let mut lines = match Lines::open(connection, input, from, CATCH_UP_SECONDS).await {
+        Err(ReadError::Status(StatusCode::GONE)) => return Some(CaughtUp::Expired),
+        lines => lines.ok()?,
+    };
     let mut last = from;
     loop {
         let line = lines.next().await.ok()??;
         let Event { r#type, object } = serde_json::from_slice(&line).ok()?;
-        // The Status of an ERROR event has no revision.
+        if r#type == "ERROR" {
+            let Failure { code } = serde_json::from_str(object.get()).ok()?;
+            return (code == StatusCode::GONE.as_u16()).then_some(CaughtUp::Expired);
+        }
         let revision = revision_of(object.get().as_bytes()).ok()?;
         if r#type != "BOOKMARK" && revision <= to {
             last = revision;
         }
         if revision >= to {
-            return Some(last);
+            return Some(CaughtUp::LastEvent(last));
         }
     }
 }
