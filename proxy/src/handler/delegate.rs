@@ -23,14 +23,32 @@ use crate::response::body::{LongRunning, ProxyBody};
 use crate::response::status;
 
 impl Proxy {
-    /// Forwards a request.
+    /// Forwards a request. An expired watch gets its 410 event once upstream has allowed it.
     pub(super) async fn delegate(
         &self,
         mut parts: Parts,
         body: RequestBody,
         delegation: Delegation,
     ) -> Response<ProxyBody> {
-        let Delegation { pass, mut permit, mut handover, has_checked_selector, filter } = delegation;
+        let is_expired = delegation.is_expired;
+        if is_expired {
+            // A tunnel would open before its response could be replaced.
+            parts.headers.remove(UPGRADE);
+        }
+        let response = self.forward(parts, body, delegation).await;
+        if is_expired && response.status().is_success() {
+            return status::failed_watch(&Status::watch_compacted());
+        }
+        response
+    }
+
+    async fn forward(
+        &self,
+        mut parts: Parts,
+        body: RequestBody,
+        delegation: Delegation,
+    ) -> Response<ProxyBody> {
+        let Delegation { pass, mut permit, mut handover, has_checked_selector, filter, .. } = delegation;
         let Pass { reason, cause } = pass;
         if let Some(filter) = filter {
             parts.extensions.insert(filter);

@@ -32,7 +32,7 @@ impl Proxy {
     /// Passes a read through, unless
     ///
     /// 1. only a mirror can give its shard selector a meaning;
-    /// 2. it resumes a watch whose earlier events may have been wrong;
+    /// 2. it resumes a watch whose earlier events may have been wrong, and its caller is known to be allowed;
     /// 3. it resumes a watch that upstream is known to refuse with 410; or
     /// 4. the fallback limiter has no permit for it.
     pub(super) async fn fall_back(
@@ -48,14 +48,10 @@ impl Proxy {
         {
             return Ok(refusal);
         }
-        let is_known_caller = match access {
-            Access::Allowed(_) => true,
-            Access::Missing(NoPermit::Undecided | NoPermit::Unasked) => {
-                self.authorizer.is_accepted(context.parts)
-            }
-            Access::Missing(_) | Access::Unchecked => false,
-        };
-        if is_known_caller && self.resumes_wrong_history(context) {
+        let is_allowed = matches!(access, Access::Allowed(_));
+        let is_undecided = matches!(access, Access::Missing(NoPermit::Undecided | NoPermit::Unasked));
+        let is_expired = (is_allowed || is_undecided) && self.resumes_wrong_history(context);
+        if is_expired && is_allowed {
             return Ok(Outcome::Respond(Box::new(status::failed_watch(&Status::watch_compacted()))));
         }
         if let Access::Allowed(permit) = access
@@ -67,6 +63,7 @@ impl Proxy {
 
         // Anyone can invent a token, so those that upstream has not accepted have a limiter of their own.
         let FlowControl { fallback, unaccepted, .. } = &self.flow_control;
+        let is_known_caller = is_allowed || (is_undecided && self.authorizer.is_accepted(context.parts));
         let limiter = if is_known_caller { fallback } else { unaccepted };
         let permit = match admission {
             Admission::Free => None,
@@ -74,7 +71,7 @@ impl Proxy {
             Admission::PresumedLarge => Some(context.admit_as_large(limiter).await?),
             Admission::Admitted(permit) => Some(permit),
         };
-        let may_move = context.request.is_watch() && permit.is_some();
+        let may_move = context.request.is_watch() && permit.is_some() && !is_expired;
         let handover = may_move.then(|| Handover::new(self, context, access)).flatten();
         Ok(Outcome::Delegate(Delegation {
             pass,
@@ -82,6 +79,7 @@ impl Proxy {
             handover,
             has_checked_selector: has_shard_selector,
             filter: needs_filter.then(|| filter_for(&context.request.info)),
+            is_expired,
         }))
     }
 

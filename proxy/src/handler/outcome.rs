@@ -38,11 +38,20 @@ pub(crate) struct Delegation {
     pub(super) has_checked_selector: bool,
     /// Set if its connection must show that it applies that selector.
     pub(super) filter: Option<MustBeFiltered>,
+    /// Whether it is a watch that must get a 410 event, and is passed through only for upstream to authorize it.
+    pub(super) is_expired: bool,
 }
 
 impl Delegation {
     pub(super) fn new(pass: Pass) -> Self {
-        Self { pass, permit: None, handover: None, has_checked_selector: false, filter: None }
+        Self {
+            pass,
+            permit: None,
+            handover: None,
+            has_checked_selector: false,
+            filter: None,
+            is_expired: false,
+        }
     }
 }
 

@@ -60,8 +60,6 @@ impl Proxy {
         };
         match Box::pin(fall_back).await {
             Ok(outcome @ Outcome::Delegate(_)) => outcome,
-            // The 410 event for a wrong history. A review could not change it.
-            Ok(Outcome::Respond(response)) if response.status().is_success() => Outcome::Respond(response),
             Ok(_) | Err(_) => pending().await,
         }
     }

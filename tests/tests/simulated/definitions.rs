@@ -4,7 +4,7 @@ use tokio::time::Instant;
 use weir_sim::{Node, Op, RequestFilter, StoreKey};
 
 use crate::stream::{Event, WatchStream};
-use crate::world::{Topology, World};
+use crate::world::{BOB, Topology, World};
 
 const GAUGES: &str = "gauges.metering.weir.test";
 const DEFINITIONS: &str = "customresourcedefinitions.apiextensions.k8s.io";
@@ -196,4 +196,39 @@ async fn a_mirror_whose_events_wait_for_rejected_gets_becomes_stale_in_time() {
     let list = world.client.get(&format!("{PATH}?resourceVersion=0")).await;
     assert_eq!(list.answered_by(), "passed; freshness");
     assert!(list.text().contains("\"held\""));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_graceful_restart_ends_the_watches_of_a_kind_that_was_once_edited_cleanly() {
+    for topology in Topology::BOTH {
+        let world =
+            World::with(708, |settings| (settings.mirrors, settings.topology) = (Vec::new(), topology)).await;
+        redefine(&world);
+        world.client.watch(&format!("{PATH}?watch=1&resourceVersion=0")).await;
+        let watch = working_watch(&world, "first").await;
+        world.restart_apiservers();
+        assert_eq!(watch.read_to_end().await, [Event::End], "{topology:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn while_reviews_are_slow_only_an_allowed_watch_learns_that_the_definition_has_changed() {
+    let world = World::with(709, |settings| {
+        settings.mirrors = vec![GAUGES];
+        settings.use_default_review_wait();
+    })
+    .await;
+    let mut watch = working_watch(&world, "first").await;
+    let resume = format!("{PATH}?watch=1&resourceVersion={}", world.head());
+    let bob = world.client.with_token(BOB);
+    bob.get("/api/v1/namespaces/team-0/configmaps").await;
+    redefine(&world);
+    assert_eq!(watch.next().await, Event::End);
+    end_streams(&world);
+    world.get_when_mirrored(&format!("{PATH}?resourceVersion=0")).await;
+
+    world.hold_reviews(true);
+    bob.get(&resume).await.assert_status(403, "Forbidden");
+    let unreviewed = format!("{resume}&fieldSelector=metadata.name%3Dfirst");
+    assert!(world.client.watch(&unreviewed).await.next().await.is_expired());
 }
