@@ -127,7 +127,7 @@ impl Session {
                     Some(ClientFrame::Ping(payload)) => {
                         timeout(WRITE_TIMEOUT, send(&mut writer, &frames::pong(&payload)?[..])).await??;
                     }
-                    Some(ClientFrame::Unmasked) => break CloseCode::Protocol,
+                    Some(ClientFrame::Invalid) => break CloseCode::Protocol,
                     Some(ClientFrame::Close) | None => break CloseCode::Normal,
                 },
                 frame = self.events.frame() => {

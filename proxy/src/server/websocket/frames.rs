@@ -23,19 +23,20 @@ const LENGTH_BYTES: usize = 4;
 pub(super) enum ClientFrame {
     Ping(Vec<u8>),
     Close,
-    /// A violation of the protocol.
-    Unmasked,
+    /// A violation of the protocol: a frame without a mask or with a reserved opcode, or an overlong control frame.
+    Invalid,
 }
 
 /// Reads up to the next frame that needs a response, and discards the others. Not cancel safe.
 pub(super) async fn read_from_client(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<ClientFrame> {
     loop {
-        let (header, length) = read_header(reader).await?;
-        let Some(mask) = header.mask else { return Ok(ClientFrame::Unmasked) };
+        let Some((header, length)) = read_header(reader).await? else { return Ok(ClientFrame::Invalid) };
+        let Some(mask) = header.mask else { return Ok(ClientFrame::Invalid) };
         let mut payload = (&mut *reader).take(length);
         match header.opcode {
             OpCode::Control(Control::Close) => return Ok(ClientFrame::Close),
-            OpCode::Control(Control::Ping) if length <= MAX_CONTROL_BYTES => {
+            OpCode::Control(_) if length > MAX_CONTROL_BYTES => return Ok(ClientFrame::Invalid),
+            OpCode::Control(Control::Ping) => {
                 let mut masked = Vec::new();
                 payload.read_to_end(&mut masked).await?;
                 let unmasked = masked.iter().zip(mask.iter().cycle()).map(|(byte, mask)| byte ^ mask);
@@ -48,12 +49,14 @@ pub(super) async fn read_from_client(reader: &mut (impl AsyncRead + Unpin)) -> i
     }
 }
 
-/// Reads a header, which has at most 14 bytes, and returns it with the length of its payload.
-async fn read_header(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<(FrameHeader, u64)> {
+/// Reads a header, which has at most 14 bytes, and returns it with the length of its payload. `None` if its opcode is
+/// reserved.
+async fn read_header(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<(FrameHeader, u64)>> {
     let mut bytes = Vec::new();
     loop {
         bytes.push(reader.read_u8().await?);
-        if let Some(header) = FrameHeader::parse(&mut Cursor::new(&bytes)).map_err(io::Error::other)? {
+        let Ok(header) = FrameHeader::parse(&mut Cursor::new(&bytes)) else { return Ok(None) };
+        if header.is_some() {
             return Ok(header);
         }
     }
@@ -147,7 +150,14 @@ mod tests {
         let input = [&long_text[..], b"\x89\x82\x01\x02\x03\x04ik", b"\x81\x00"].concat();
         let mut reader = &input[..];
         assert_eq!(read_from_client(&mut reader).await.unwrap(), ClientFrame::Ping(b"hi".to_vec()));
-        assert_eq!(read_from_client(&mut reader).await.unwrap(), ClientFrame::Unmasked);
+        assert_eq!(read_from_client(&mut reader).await.unwrap(), ClientFrame::Invalid);
         assert!(read_from_client(&mut reader).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn a_reserved_opcode_and_an_overlong_ping_are_invalid() {
+        for mut input in [&b"\x83\x80mask"[..], b"\x8b\x80mask", b"\x89\xfe\x00\x7emask"] {
+            assert_eq!(read_from_client(&mut input).await.unwrap(), ClientFrame::Invalid);
+        }
     }
 }
