@@ -41,6 +41,7 @@ pub mod observe;
 pub mod passthrough;
 pub mod peers;
 mod readers;
+mod replay_limit;
 mod replica_rule;
 pub mod request;
 pub mod response;

@@ -139,7 +139,11 @@ impl Collector for ClientLimiter {
             ("lists_open", "Lists in flight", total.lists.in_flight() as u64),
             ("list_bytes_under_way", "Bytes of list responses in flight", total.bytes()),
             ("watches_open", "Open watches", total.watches.in_flight() as u64),
-            ("watches_late", "Lagging watches that read the shards' logs", total.replays() as u64),
+            (
+                "watches_late",
+                "Lagging watches that read the shards' logs, each counted once for every four shards",
+                total.replays.in_use() as u64,
+            ),
             ("client_interests", "Interests counted against the client limits", total.interests() as u64),
         ];
         for (name, help, value) in numbers {

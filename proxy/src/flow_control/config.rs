@@ -49,7 +49,8 @@ pub struct InFlightLimits {
     pub bytes: u64,
     /// Open watches.
     pub watches: u32,
-    /// Lagging watches that read shard logs because they are behind their hub's buffer. Further ones wait.
+    /// Lagging watches that read shard logs because they are behind their hub's buffer. A watch counts once for
+    /// every four shards. Further ones wait.
     pub late: u32,
     /// Distinct watched interests. Single-object watches share one and are not counted.
     pub interests: usize,

@@ -17,6 +17,7 @@ use super::rejection::Rejection;
 use super::usage::Shared;
 use super::users::User;
 use crate::readers::OpenWatch;
+use crate::replay_limit::ReplayLimits;
 use crate::request::ReadKind;
 
 /// Keyed at random, so that no client can make two interests count as one.
@@ -167,10 +168,11 @@ impl RequestGuard {
         Ok(())
     }
 
-    /// Waits for the per-client and global permits that let a lagging watch read shard logs.
-    pub(crate) async fn replay_permits(&self) -> [Option<OwnedSemaphorePermit>; 2] {
-        let Some(permits) = self.permits() else { return [None, None] };
-        [permits.of_client.replay_permit().await, permits.shared.total.replay_permit().await]
+    /// The limits on a lagging watch's reads of the shards' logs.
+    pub(crate) fn replay_limits(&self) -> ReplayLimits {
+        ReplayLimits(
+            self.permits().map(|own| [own.of_client.replays.clone(), own.shared.total.replays.clone()]),
+        )
     }
 
     /// Reserves memory for the buffers of a list or of initial events, within the client's limit and the total.

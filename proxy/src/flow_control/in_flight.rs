@@ -10,6 +10,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use weir_daemon::limiter::{ConcurrencyLimiter, ConcurrencyLimits, LimiterPermit};
 
 use super::config::InFlightLimits;
+use crate::replay_limit::ReplayLimit;
 use crate::request::ReadKind;
 
 /// Initial estimates of the duration of a list and of a watch, for Retry-After.
@@ -40,7 +41,7 @@ pub(super) struct InFlight {
     bytes: AtomicU64,
     /// The bytes of request text that the lists and watches keep.
     pub(super) text_bytes: AtomicU64,
-    replays: Arc<Semaphore>,
+    pub(super) replays: Arc<ReplayLimit>,
     /// A permit for each KiB that lists may reserve for their buffers.
     buffers: Arc<Semaphore>,
     /// The number of watches per interest.
@@ -70,7 +71,7 @@ impl InFlight {
             watches: limiter(limits.watches, WATCH_HOLD_TIME),
             bytes: AtomicU64::new(0),
             text_bytes: AtomicU64::new(0),
-            replays: Arc::new(Semaphore::new(limits.late as usize)),
+            replays: Arc::new(ReplayLimit::new(limits.late)),
             buffers: Arc::new(Semaphore::new(kibibytes(limits.bytes) as usize)),
             interests: Mutex::default(),
         }
@@ -136,12 +137,6 @@ impl InFlight {
         self.bytes.fetch_sub(old, Ordering::Relaxed);
     }
 
-    /// Waits for a replay permit for a lagging watch. Dropping the future leaves the queue.
-    pub(super) async fn replay_permit(&self) -> Option<OwnedSemaphorePermit> {
-        // The semaphore is never closed.
-        Arc::clone(&self.replays).acquire_owned().await.ok()
-    }
-
     /// Reserves memory for a list's buffers. A list that needs more than the limit takes all of it.
     pub(super) fn try_reserve(&self, bytes: u64) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.buffers).try_acquire_many_owned(kibibytes(bytes.min(self.limits.bytes))).ok()
@@ -159,9 +154,5 @@ impl InFlight {
 
     pub(super) fn interests(&self) -> usize {
         self.interests.lock().len()
-    }
-
-    pub(super) fn replays(&self) -> usize {
-        (self.limits.late as usize).saturating_sub(self.replays.available_permits())
     }
 }

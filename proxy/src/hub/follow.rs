@@ -1,5 +1,9 @@
 //! The cursor of one watch. It replays the shards' logs while it is below the hub's floor, and then reads
-//! from the hub. A slow watch holds no buffer; it just lags.
+//! from the hub.
+//!
+//! A watch has no queue: its cursor advances only when the connection can take more bytes, so a slow watch just lags.
+//! One that falls below the floor of the shards' logs gets 410. A watch that resumes replays in the same way, and so do
+//! open watches after a failover to another replica.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -18,6 +22,7 @@ use weir_daemon::backoff::Backoff;
 use super::fanout::lease::Lease;
 use super::{Coding, End, Read, Run};
 use crate::merge::ShardIndex;
+use crate::replay_limit::{ReplayLimits, ReplayPermit};
 
 #[cfg(test)]
 mod tests;
@@ -40,6 +45,7 @@ pub struct HubFollower {
     history: Option<History>,
     /// The replay in progress, if any. Boxed to keep idle watches small.
     replay: Option<Box<Replay>>,
+    limits: ReplayLimits,
 }
 
 /// The result of advancing a follower.
@@ -69,6 +75,7 @@ pub enum FromHub {
 struct Replay {
     ranges: Vec<ReplayRange>,
     buffer: BTreeMap<ResourceVersion, InterestEvent>,
+    permit: ReplayPermit,
 }
 
 /// The part of a replay on one shard.
@@ -82,7 +89,12 @@ struct ReplayRange {
 impl HubFollower {
     /// Creates a follower for the events after `after`, a revision of `history`.
     pub fn new(lease: Lease, after: ResourceVersion, history: Option<History>) -> Self {
-        Self { lease, cursor: after, history, replay: None }
+        Self { lease, cursor: after, history, replay: None, limits: ReplayLimits::default() }
+    }
+
+    /// Makes replays wait for a permit of these limits.
+    pub(crate) fn set_replay_limits(&mut self, limits: ReplayLimits) {
+        self.limits = limits;
     }
 
     /// The revision up to which all events have been delivered.
@@ -146,9 +158,17 @@ impl HubFollower {
         FromHub::Encoded(run.parts)
     }
 
-    /// Reads the next events from the hub or the shards' logs. Waits only for shards, never for new events.
-    /// Cancel safe.
+    /// Reads the next events from the hub or the shards' logs. Waits only for shards and a replay permit,
+    /// never for new events. Cancel safe.
     pub async fn advance(&mut self) -> Next {
+        let next = self.read_next().await;
+        if let Some(replay) = &mut self.replay {
+            replay.permit.start_sending();
+        }
+        next
+    }
+
+    async fn read_next(&mut self) -> Next {
         let mut deadline = None;
         loop {
             let frontier = self.lease.frontier();
@@ -228,23 +248,33 @@ impl HubFollower {
         self.lease.poll_changed(context)
     }
 
+    /// Waits for a permit to replay from the cursor.
+    async fn start_replay(&self) -> Box<Replay> {
+        let wanted = self.lease.interest().slots();
+        let shards = self.lease.shards();
+        let ranges = shards.slots().iter().enumerate().map(|(shard, slots)| ReplayRange {
+            shard: ShardIndex(shard),
+            slots: slots.intersection(&wanted),
+            progress: Progress::starting_at(self.cursor),
+        });
+        let ranges: Vec<_> = ranges.filter(|range| !range.slots.is_empty()).collect();
+        let permit = self.limits.permit(ranges.len()).await;
+        Box::new(Replay { ranges, buffer: BTreeMap::new(), permit })
+    }
+
     /// Replays one step towards `floor`, and returns the events up to the revision that all ranges have
     /// reached.
     async fn replay_to(&mut self, floor: ResourceVersion) -> Result<Vec<InterestEvent>, ShardReadError> {
         let interest = self.lease.interest().clone();
-        let wanted = interest.slots();
         let history = self.history.ok_or(ShardReadError::Empty)?;
         let shards = self.lease.shards().clone();
         let cursor = self.cursor;
-        let replay = self.replay.get_or_insert_with(|| {
-            let ranges = shards.slots().iter().enumerate().map(|(shard, slots)| ReplayRange {
-                shard: ShardIndex(shard),
-                slots: slots.intersection(&wanted),
-                progress: Progress::starting_at(cursor),
-            });
-            let ranges = ranges.filter(|range| !range.slots.is_empty()).collect();
-            Box::new(Replay { ranges, buffer: BTreeMap::new() })
-        });
+        // A watch that has to queue again keeps no copies meanwhile.
+        self.replay.take_if(|replay| !replay.permit.resume());
+        if self.replay.is_none() {
+            self.replay = Some(self.start_replay().await);
+        }
+        let replay = self.replay.as_mut().ok_or(ShardReadError::Empty)?;
         let behind = replay.ranges.iter_mut().filter(|range| {
             let position = range.progress.position();
             position < floor && position <= cursor

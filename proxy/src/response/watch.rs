@@ -1,5 +1,9 @@
 //! The response body of a watch: initial events, their end bookmark, then changes and bookmarks until the
 //! deadline. The connection pulls it, so nothing is buffered for a client that does not read.
+//!
+//! The first watcher that reads a run of events encodes it, and the hub keeps the result for the others. Bookmarks are
+//! made from one that the apiserver sent, since that of a built-in kind has the kind's fields with zero values, which
+//! weir could not write without a schema.
 
 mod frames;
 mod times;
@@ -9,7 +13,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use futures_util::future::OptionFuture;
 use futures_util::{FutureExt, stream};
 use tokio::time::{Instant, Sleep, sleep_until};
 use weir_core::message::EventKind;
@@ -91,7 +94,7 @@ pub(crate) fn client_watch(
         stream.segments = stream.plan.frames.is_shareable().then(segments);
     }
     stream.charge = stream.plan.initial.as_ref().and_then(|_| guard.start_byte_charge()).map(Box::new);
-    stream.guard = Some(guard.clone());
+    stream.set_guard(guard);
     stream.body()
 }
 
@@ -99,7 +102,7 @@ pub(crate) fn client_watch(
 pub(crate) fn moved_watch(plan: WatchPlan, guard: &RequestGuard, quiet_since: Instant) -> ProxyBody {
     let mut stream = WatchStream::new(plan, None);
     stream.next_bookmark = stream.next_bookmark.map(|due| due.min(quiet_since + BOOKMARK_INTERVAL));
-    stream.guard = Some(guard.clone());
+    stream.set_guard(guard);
     stream.body()
 }
 
@@ -131,6 +134,11 @@ impl WatchStream {
         };
         stream.next_bookmark = stream.schedule();
         stream
+    }
+
+    fn set_guard(&mut self, guard: &RequestGuard) {
+        self.plan.follower.set_replay_limits(guard.replay_limits());
+        self.guard = Some(guard.clone());
     }
 
     fn body(self) -> ProxyBody {
@@ -221,18 +229,12 @@ impl WatchStream {
         (!chunk.is_empty()).then(|| apply_coding(chunk, self.coding))
     }
 
-    /// Reads the next events from the hub or shard logs. `None` if the deadline or a drain comes first. A
-    /// lagging watch first waits for a replay permit.
+    /// Reads the next events from the hub or shard logs. `None` if the deadline or a drain comes first.
     async fn advance(&mut self) -> Option<Next> {
         let WatchPlan { follower, turn, deadline, .. } = &mut self.plan;
-        let guard = self.guard.as_ref().filter(|_| follower.is_lagging());
-        let next = async {
-            let _permit = OptionFuture::from(guard.map(RequestGuard::replay_permits)).await;
-            follower.advance().await
-        };
         tokio::select! {
             biased;
-            next = next => Some(next),
+            next = follower.advance() => Some(next),
             () = turn.wait() => None,
             () = sleep_until(*deadline) => None,
         }

@@ -128,14 +128,33 @@ async fn lagging_watches_wait_for_replay_permits() {
     let clients = for_three();
     let guard = |token| watched(&clients, token, &in_namespace("a")).unwrap();
     let (one, two, other, third) = (guard("slow"), guard("slow"), guard("other"), guard("third"));
-    let permit = one.replay_permits().await;
-    assert!(two.replay_permits().now_or_never().is_none(), "the per-client limit is 1");
-    let of_other = other.replay_permits().now_or_never().expect("another client gets a permit");
-    assert!(third.replay_permits().now_or_never().is_none(), "the global limit is 2");
+    let permit = one.replay_limits().permit(4).await;
+    assert!(two.replay_limits().permit(4).now_or_never().is_none(), "the per-client limit is 1");
+    let of_other = other.replay_limits().permit(4).now_or_never().expect("another client gets a permit");
+    assert!(third.replay_limits().permit(4).now_or_never().is_none(), "the global limit is 2");
     drop(of_other);
-    assert!(third.replay_permits().now_or_never().is_some());
+    assert!(third.replay_limits().permit(4).now_or_never().is_some());
     drop(permit);
-    assert!(two.replay_permits().now_or_never().is_some());
+    assert!(two.replay_limits().permit(4).now_or_never().is_some());
+    let _of_many_shards =
+        one.replay_limits().permit(64).now_or_never().expect("it takes all permits, and no more");
+    assert!(other.replay_limits().permit(1).now_or_never().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replay_permit_returns_while_its_client_stalls_but_not_while_a_shard_is_slow() {
+    let clients = for_three();
+    let guard = || watched(&clients, "slow", &in_namespace("a")).unwrap();
+    let (stalled, waiting) = (guard(), guard());
+    let mut permit = stalled.replay_limits().permit(1).await;
+    permit.start_sending();
+    assert!(permit.resume(), "a prompt client keeps its turn");
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    assert!(waiting.replay_limits().permit(1).now_or_never().is_none());
+    let sent = tokio::time::Instant::now();
+    permit.start_sending();
+    waiting.replay_limits().permit(1).await;
+    assert_eq!((sent.elapsed().as_secs(), permit.resume()), (2, false));
 }
 
 #[tokio::test(start_paused = true)]
