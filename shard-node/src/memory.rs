@@ -1,16 +1,21 @@
 //! Enforces the memory limit of a process. Above the limit, memory is freed in this order:
 //!
-//! 1. statements in the feeds' rings that all subscribers have read, and then cached responses;
+//! 1. statements in the feeds' rings that all subscribers have read, and then hubs and cached responses;
 //! 2. events older than 75 s, the oldest of all mirrors first;
-//! 3. unused mirrors;
-//! 4. mirrors that are loading a list, and have no room beside those in greater demand;
-//! 5. younger events, and then the statements that slow subscribers have not read;
-//! 6. loaded mirrors that have no such room.
+//! 3. unused mirrors, or in a proxy its local replicas;
+//! 4. the statements that slow subscribers have not read, which a backfill can fetch again. What is left in the rings is
+//!    being delivered and will be free in seconds, so it causes no later step;
+//! 5. the old content of mirrors that are listing again, as after a restart of the apiservers. They load at once, as if
+//!    for the first time. Their watches would have ended with the list anyway;
+//! 6. mirrors that are loading a list, and have no room beside those in greater demand;
+//! 7. younger events;
+//! 8. loaded mirrors that have no such room.
 //!
-//! The mirrors of steps 4 and 6 are abandoned: their reads pass through until a backoff has ended. If that is not enough,
+//! The mirrors of steps 6 and 8 are abandoned: their reads pass through until a backoff has ended. If that is not enough,
 //! as in a proxy whose hubs exceed the limit, new lists are passed through, and then new watches are rejected.
 //!
-//! The limit applies to accounted bytes, which fall as soon as something is freed, and `ceiling` to all others too.
+//! The limit applies to accounted bytes, which fall as soon as something is freed. `ceiling` applies to all others too,
+//! and says what bounds each of them.
 
 mod abandoned;
 pub(crate) mod ceiling;
@@ -77,6 +82,11 @@ pub trait MemoryHolder {
     }
     /// Ends a mirror, in use or not, and keeps it from loading again until its backoff has ended.
     fn abandon(&self, _id: &MirrorId) {}
+    /// Ends a mirror, in use or not, and lets it load again at once.
+    #[doc(hidden)]
+    fn reload(&self, id: &MirrorId) {
+        self.abandon(id);
+    }
 }
 
 /// A way to free memory, in the order in which they are tried.
@@ -86,20 +96,22 @@ enum ReclaimStep {
     CachedResponses,
     Windows,
     IdleMirrors,
+    OverdueStatements,
+    RelistingMirrors,
     LoadingMirrors,
     YoungWindows,
-    OverdueStatements,
     LoadedMirrors,
 }
 
-const RECLAIM_STEPS: [ReclaimStep; 8] = [
+const RECLAIM_STEPS: [ReclaimStep; 9] = [
     ReclaimStep::ReadStatements,
     ReclaimStep::CachedResponses,
     ReclaimStep::Windows,
     ReclaimStep::IdleMirrors,
+    ReclaimStep::OverdueStatements,
+    ReclaimStep::RelistingMirrors,
     ReclaimStep::LoadingMirrors,
     ReclaimStep::YoungWindows,
-    ReclaimStep::OverdueStatements,
     ReclaimStep::LoadedMirrors,
 ];
 
@@ -174,10 +186,6 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
         self.metrics.accounted.set(i64::try_from(accounted).unwrap_or(i64::MAX));
         let mut excess = accounted.saturating_sub(self.limit);
         for step in RECLAIM_STEPS {
-            if step == ReclaimStep::LoadedMirrors && excess > 0 {
-                // The rest of the rings is being delivered, and will be free in seconds. That is no reason to end a mirror.
-                excess = excess.saturating_sub(self.ring_bytes());
-            }
             if excess == 0 {
                 break;
             }
@@ -187,7 +195,11 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
                 warn!(?step, freed, accounted, limit = self.limit, "memory limit reached, freed memory");
                 self.metrics.record_reclaim(step);
             }
+            if step == ReclaimStep::OverdueStatements {
+                excess = excess.saturating_sub(self.ring_bytes());
+            }
         }
+        self.ranking.lock().record_loaded(&self.holder.footprints());
         if excess > 0 {
             self.tighten(accounted);
         } else if accounted <= self.limit - self.limit / 20 {
@@ -202,9 +214,10 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
             ReclaimStep::CachedResponses => self.drop_responses(wanted),
             ReclaimStep::Windows => self.trim_windows(cells, &TRIM_AGES, wanted),
             ReclaimStep::IdleMirrors => self.holder.end_idle(wanted),
+            ReclaimStep::OverdueStatements => self.shed_rings(CountedRing::drop_overdue, wanted),
+            ReclaimStep::RelistingMirrors => self.reload_relisting(wanted),
             ReclaimStep::LoadingMirrors => self.abandon(|mirror| mirror.loading > 0, wanted),
             ReclaimStep::YoungWindows => self.trim_windows(cells, &YOUNG_TRIM_AGES, wanted),
-            ReclaimStep::OverdueStatements => self.shed_rings(CountedRing::drop_overdue, wanted),
             ReclaimStep::LoadedMirrors => self.abandon(|_| true, wanted),
         }
     }
@@ -234,6 +247,19 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
 
     fn loading_bytes(&self) -> usize {
         self.holder.footprints().iter().map(|mirror| mirror.loading).sum()
+    }
+
+    /// Reloads the mirrors that hold their objects twice, the least wanted first, until `wanted` bytes are freed. Returns the
+    /// bytes freed.
+    fn reload_relisting(&self, wanted: usize) -> usize {
+        let mut ranking = self.ranking.lock();
+        let mirrors = ranking.relisting(self.holder.footprints(), self.limit);
+        free_until(wanted, mirrors, |mirror| {
+            info!(resource = %mirror.id, "no memory for a mirror beside its new list; loading it again");
+            ranking.record_reloaded(&mirror);
+            self.holder.reload(&mirror.id);
+            mirror.total()
+        })
     }
 
     /// Abandons those candidates that have no room, the least wanted first, until `wanted` bytes are freed. Returns the bytes freed.

@@ -100,7 +100,7 @@ impl<V: Send + Sync + 'static> Supervised<V> {
     }
 
     /// Ends an entry, in use or not.
-    pub(crate) fn end(&self, id: &MirrorId) {
+    pub fn end(&self, id: &MirrorId) {
         if let Some(entry) = self.get(id) {
             entry.usage.end();
         }

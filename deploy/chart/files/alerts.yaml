@@ -96,6 +96,13 @@ groups:
         annotations:
           summary: weir has too little memory for the mirrors in use.
           description: "{{ $labels.pod }} abandoned a mirror or shed reads within the last 15 minutes."
+      - alert: WeirMemoryCeilingReached
+        expr: increase(weir_memory_ceiling_exceeded_total{job="weir"}[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: A weir process has come close to the size of its container.
+          description: "{{ $labels.pod }} was above its memory ceiling within the last 15 minutes, and aborted stalled responses."
       - alert: WeirAuditFailing
         expr: weir_audit_up{job="weir"} == 0 or rate(weir_audit_lost_total{job="weir"}[5m]) > 0
         for: 5m

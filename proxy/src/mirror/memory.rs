@@ -65,6 +65,10 @@ impl MemoryHolder for Mirrors {
     fn abandon(&self, id: &MirrorId) {
         self.running.abandon(id);
     }
+
+    fn reload(&self, id: &MirrorId) {
+        self.running.end(id);
+    }
 }
 
 impl Mirrors {

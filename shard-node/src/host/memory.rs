@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use weir_core::MirrorId;
+use weir_proto::liveness::FeedPhase;
 
 use super::Host;
 use crate::memory::footprint::with_demand;
@@ -49,6 +50,8 @@ impl MemoryHolder for Host {
             }
             // A feed lists for all shards, so it can exceed the limit before this node's own shard does.
             footprint.add_loading(feed.handle.list_bytes());
+            let is_staging = self.mirrors.get(id).is_some_and(|entry| entry.cell.staged_bytes() > 0);
+            footprint.is_list_for_others = !is_staging && feed.handle.report().phase == FeedPhase::Working;
             let slots = self.mirrors.get(id).map_or(0, |entry| entry.cell.slots().len());
             footprint.set_expected(feed.handle.expected_list_bytes(slots));
         }
@@ -58,5 +61,10 @@ impl MemoryHolder for Host {
     fn abandon(&self, id: &MirrorId) {
         self.feeds.abandon_if_listing(id);
         self.mirrors.abandon(id);
+    }
+
+    /// The feed goes on, since other nodes may be reading its list.
+    fn reload(&self, id: &MirrorId) {
+        self.mirrors.end(id);
     }
 }

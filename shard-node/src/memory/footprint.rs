@@ -17,6 +17,8 @@ pub struct Footprint {
     pub(super) loading: usize,
     /// An estimate of the bytes that the list will need, or 0.
     pub(super) expected: usize,
+    /// Whether that list is for other nodes, while this process's content stays.
+    pub(crate) is_list_for_others: bool,
     pub(super) demand: Demand,
     pub(super) ring: Option<CountedRing>,
 }
@@ -30,7 +32,15 @@ pub fn with_demand(footprint: Footprint, mut demand: Demand, policy: &ProcessPol
 impl Footprint {
     /// An empty footprint.
     pub fn new(id: MirrorId) -> Self {
-        Self { id, stored: 0, loading: 0, expected: 0, demand: Demand::default(), ring: None }
+        Self {
+            id,
+            stored: 0,
+            loading: 0,
+            expected: 0,
+            is_list_for_others: false,
+            demand: Demand::default(),
+            ring: None,
+        }
     }
 
     /// Adds one of the mirror's shards.
@@ -57,6 +67,11 @@ impl Footprint {
     /// The bytes in the mirror's stores, without lists that are being read.
     pub fn stored(&self) -> usize {
         self.stored
+    }
+
+    /// Whether the mirror holds content, and a list that is about to replace it.
+    pub(super) fn is_relisting(&self) -> bool {
+        self.stored > 0 && self.loading > 0 && !self.is_list_for_others
     }
 
     pub(super) fn total(&self) -> usize {

@@ -11,10 +11,13 @@ use super::ReclaimStep;
 pub struct MemoryMetrics {
     pub(super) limit: Gauge,
     pub(super) accounted: Gauge,
+    pub(super) ceiling: Gauge,
+    pub(super) shortages: Counter,
     pub(super) responses: Counter,
     pub(super) windows: Counter,
     pub(super) idle_mirrors: Counter,
     pub(super) young_windows: Counter,
+    pub(super) reloaded: Counter,
     pub(super) abandoned: Counter,
     pub(super) lists: Counter,
     pub(super) watches: Counter,
@@ -26,11 +29,20 @@ impl MemoryMetrics {
         registry.register("memory_limit_bytes", "Memory limit for mirrors, in bytes", self.limit.clone());
         let help = "Bytes that count against the memory limit";
         registry.register("memory_accounted_bytes", help, self.accounted.clone());
+        let help = "Ceiling for the heap and the sockets of the whole process, in bytes";
+        registry.register("memory_ceiling_bytes", help, self.ceiling.clone());
+        let help = "Checks that found the process above its ceiling, so that stalled responses were aborted";
+        registry.register("memory_ceiling_exceeded", help, self.shortages.clone());
         for (name, event, counter) in [
             ("memory_answers_dropped", "shared gzip segments were dropped", &self.responses),
             ("memory_windows_cut", "windows were trimmed", &self.windows),
             ("memory_mirrors_ended", "unused mirrors were stopped", &self.idle_mirrors),
             ("memory_young_windows_cut", "windows were trimmed below 75 s", &self.young_windows),
+            (
+                "memory_mirrors_reloaded",
+                "mirrors were emptied to make room for their new list",
+                &self.reloaded,
+            ),
             ("memory_mirrors_abandoned", "mirrors were abandoned", &self.abandoned),
         ] {
             registry.register(name, format!("Times that {event} at the memory limit"), counter.clone());
@@ -49,6 +61,7 @@ impl MemoryMetrics {
             ReclaimStep::Windows => &self.windows,
             ReclaimStep::IdleMirrors => &self.idle_mirrors,
             ReclaimStep::YoungWindows => &self.young_windows,
+            ReclaimStep::RelistingMirrors => &self.reloaded,
             ReclaimStep::LoadingMirrors | ReclaimStep::LoadedMirrors => &self.abandoned,
         };
         counter.inc();

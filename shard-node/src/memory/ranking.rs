@@ -1,8 +1,19 @@
 //! Chooses the mirrors to abandon. They get the memory in the order of their rank, and one that does not fit in the rest
-//! goes. Sizes differ between nodes, so they hardly enter the rank.
+//! goes. The ranks are:
+//!
+//! 1. preloaded mirrors, and mirrors with a sharded watch of all namespaces;
+//! 2. small loaded mirrors;
+//! 3. all others, by their readers, including those whose reads are passed through.
+//!
+//! Every proxy reports its readers to all shard nodes. Sizes differ between nodes and hardly enter the rank, so all nodes
+//! abandon the same mirror.
+//!
+//! A loading mirror displaces others only if it is expected to fit in the end: by its size at an earlier attempt, and by
+//! the objects that have arrived so far. Only the process with the feed can extrapolate. On another node, a mirror that
+//! loads for the first time can displace others and then turn out to be too large.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -20,6 +31,9 @@ pub(super) struct Ranking {
     /// The sizes at which mirrors were abandoned. Without them, a mirror that never fits would push out those below
     /// it at each attempt to load.
     sizes: HashMap<MirrorId, (usize, Instant)>,
+    /// The mirrors that have been seen loaded. Any other has content beside a list only while its shards finish their
+    /// first load one by one, and would be reloaded for ever if it never fits.
+    loaded: HashSet<MirrorId>,
 }
 
 impl Ranking {
@@ -32,13 +46,7 @@ impl Ranking {
     ) -> Vec<Footprint> {
         self.sizes.retain(|_, (_, at)| at.elapsed() < SIZE_EXPIRY);
         mirrors.retain(|mirror| mirror.total() > 0);
-        mirrors.sort_by_cached_key(|mirror| {
-            let is_loaded = mirror.loading == 0;
-            let is_small = is_loaded && mirror.total() < limit / SMALL_DIVISOR;
-            // Powers of two, so that a few readers more or less seldom change the order.
-            let readers = mirror.demand.readers.checked_ilog2();
-            Reverse((mirror.demand.is_essential, is_small, readers, is_loaded, mirror.id.clone()))
-        });
+        sort_by_rank(&mut mirrors, limit);
         let mut room = mirrors.iter().map(Footprint::total).sum::<usize>().saturating_sub(wanted);
         mirrors.retain(|mirror| {
             // A loading mirror displaces others only if it is expected to fit in the end.
@@ -51,6 +59,25 @@ impl Ranking {
         mirrors
     }
 
+    /// The mirrors that hold a list beside the content that it replaces, the lowest rank first.
+    pub(super) fn relisting(&self, mut mirrors: Vec<Footprint>, limit: usize) -> Vec<Footprint> {
+        mirrors.retain(|mirror| mirror.is_relisting() && self.loaded.contains(&mirror.id));
+        sort_by_rank(&mut mirrors, limit);
+        mirrors.reverse();
+        mirrors
+    }
+
+    /// Records the mirrors that a check has left.
+    pub(super) fn record_loaded(&mut self, mirrors: &[Footprint]) {
+        let with_content = mirrors.iter().filter(|mirror| mirror.stored > 0);
+        let loaded = with_content.filter(|mirror| mirror.loading == 0 || self.loaded.contains(&mirror.id));
+        self.loaded = loaded.map(|mirror| mirror.id.clone()).collect();
+    }
+
+    pub(super) fn record_reloaded(&mut self, mirror: &Footprint) {
+        self.loaded.remove(&mirror.id);
+    }
+
     pub(super) fn record_abandoned(&mut self, mirror: &Footprint) {
         // A relist holds the objects twice, which a first load does not.
         let needed = mirror.stored.max(mirror.loading);
@@ -58,6 +85,17 @@ impl Ranking {
             self.sizes.insert(mirror.id.clone(), (needed, Instant::now()));
         }
     }
+}
+
+/// Puts the highest rank first.
+fn sort_by_rank(mirrors: &mut [Footprint], limit: usize) {
+    mirrors.sort_by_cached_key(|mirror| {
+        let is_loaded = mirror.loading == 0;
+        let is_small = is_loaded && mirror.total() < limit / SMALL_DIVISOR;
+        // Powers of two, so that a few readers more or less seldom change the order.
+        let readers = mirror.demand.readers.checked_ilog2();
+        Reverse((mirror.demand.is_essential, is_small, readers, is_loaded, mirror.id.clone()))
+    });
 }
 
 #[cfg(test)]
@@ -74,6 +112,7 @@ mod tests {
             stored,
             loading: 0,
             expected: 0,
+            is_list_for_others: false,
             ring: None,
             demand: Demand { readers, is_essential: false },
         }
@@ -124,6 +163,21 @@ mod tests {
             ["pods"]
         );
         assert_eq!(abandon(&mut ranking, &[loaded("table", 500, 1), loading("pods", 501, 500)]), ["table"]);
+    }
+
+    #[test]
+    fn only_a_mirror_that_was_loaded_and_replaces_its_own_content_is_reloaded_and_only_once() {
+        let mut ranking = Ranking::default();
+        let relisting = Footprint { loading: 451, ..loaded("pods", 550, 500) };
+        let mut check = |mirror: &Footprint| {
+            let reloaded = ranking.relisting(vec![mirror.clone()], LIMIT);
+            reloaded.iter().for_each(|mirror| ranking.record_reloaded(mirror));
+            ranking.record_loaded(std::slice::from_ref(mirror));
+            !reloaded.is_empty()
+        };
+        let for_others = Footprint { is_list_for_others: true, ..relisting.clone() };
+        let states = [&relisting, &loaded("pods", 550, 500), &for_others, &relisting, &relisting];
+        assert_eq!(states.map(&mut check), [false, false, false, true, false]);
     }
 
     #[tokio::test(start_paused = true)]

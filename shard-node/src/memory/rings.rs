@@ -1,6 +1,7 @@
 //! Counts and sheds the events in a feed's ring.
 //!
-//! An object that a store holds too counts twice. That costs little, because rings are shed first.
+//! An object that a store holds too counts twice. That costs little, because rings are shed first. Below the
+//! limit, a ring keeps statements that all have read, for nodes that reconnect and local replicas that start.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Weak};
@@ -11,6 +12,9 @@ use crate::feed::ring::{Retention, Ring};
 
 /// The time within which a healthy reader takes a statement.
 const DELIVERY_TIME: Duration = Duration::from_secs(5);
+
+/// Two steps of the ring's clock, so that a passive reader that keeps up never loses a statement.
+const MIN_PASSIVE_DELAY: Duration = Duration::from_secs(2);
 
 /// The ring of a feed that runs in this process.
 #[derive(Clone, Debug)]
@@ -43,7 +47,10 @@ impl CountedRing {
 
     /// Like [`Self::drop_read`], but also drops the statements that slow readers still need.
     pub(super) fn drop_overdue(&self, wanted: usize) -> usize {
-        self.shed(Retention { read: Duration::ZERO, unread: DELIVERY_TIME }, wanted)
+        self.shed(
+            Retention { read: self.passive_delay.min(MIN_PASSIVE_DELAY), unread: DELIVERY_TIME },
+            wanted,
+        )
     }
 
     fn shed(&self, retention: Retention, wanted: usize) -> usize {

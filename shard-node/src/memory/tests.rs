@@ -284,22 +284,24 @@ async fn a_loaded_mirror_is_abandoned_before_any_request_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn memory_that_no_mirror_accounts_for_costs_windows_and_stalled_readers_but_no_mirror() {
+async fn memory_that_no_mirror_accounts_for_costs_old_events_and_stalled_readers_but_no_young_event() {
     let (mirrors, started) = mirrors().await;
     let pressure = MemoryPressure::default();
+    let metrics = MemoryMetrics::default();
     let check = |in_use| {
         let limiter = MemoryLimiter::for_holder(
             1_600 << 20,
             mirrors.clone(),
             started,
             pressure.clone(),
-            MemoryMetrics::default(),
+            metrics.clone(),
         );
         ceiling::with_ceiling(limiter, 1_700 << 20, in_use).check();
         (events(&mirrors.used), weir_daemon::internal::is_short_of_memory(&pressure))
     };
     assert_eq!(check(|| 1_700 << 20), (4, false));
-    assert_eq!(check(|| 1_800 << 20), (1, true));
+    assert_eq!(check(|| 1_800 << 20), (2, true));
     assert!(mirrors.unused.lock().is_some() && !pressure.refuses(RequestClass::Lists));
-    assert_eq!(check(|| 1_700 << 20), (1, false));
+    assert_eq!(check(|| 1_700 << 20), (2, false));
+    assert_eq!(metrics.shortages.get(), 1);
 }

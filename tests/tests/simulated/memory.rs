@@ -1,12 +1,13 @@
 //! Tests of eviction at the memory limit in a proxy with local shards, and of its effect on clients. The tests
 //! trigger each check; the shard-node crate tests the periodic one.
 
+use weir_proxy::internal::PassCause;
 use weir_shard_node::memory::MemoryHolder;
 use weir_sim::RequestLine;
 
 use crate::oracle::{Collection, Selection};
 use crate::stream::Event;
-use crate::world::World;
+use crate::world::{Topology, World};
 
 fn used_bytes(world: &World) -> usize {
     world.mirrors.cells().iter().map(|cell| cell.stats().accounted()).sum()
@@ -143,4 +144,28 @@ async fn the_mirror_in_less_demand_goes_although_it_is_smaller() {
     let log_bytes: usize = world.mirrors.cells().iter().map(|cell| cell.stats().log_bytes).sum();
     world.check_memory(used_bytes(&world) - log_bytes - 1, 0);
     assert_eq!(["pods", "configmaps"].map(|name| has_mirror(&world, &world.collection(name))), [false, true]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mirror_that_fits_once_but_not_twice_comes_back_after_a_restart_of_the_apiservers() {
+    for topology in Topology::BOTH {
+        let world = World::with(148, |settings| {
+            (settings.mirrors, settings.topology) = (vec!["configmaps"], topology);
+        })
+        .await;
+        world.enlarge_config_maps();
+        world.wait_for_sync(&world.collection("configmaps")).await;
+        // Without the changes in its window, the mirror has 2 MB.
+        let limiters = world.memory_limiters(if topology == Topology::Nodes { 2_300_000 } else { 3_500_000 });
+        limiters.check();
+        world.throttle_lists_of_config_maps(Some(2_000_000));
+        world.restart_apiservers();
+        world.until("the old content is dropped", || limiters.check() > 0).await;
+        world.throttle_lists_of_config_maps(None);
+        let written = world.create("team-1", "later");
+        world
+            .get_when_mirrored(&format!("/api/v1/namespaces/team-1/configmaps?resourceVersion={written}"))
+            .await;
+        assert_eq!(world.passed_for(PassCause::TooLarge), 0, "{topology:?}");
+    }
 }

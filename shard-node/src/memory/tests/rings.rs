@@ -86,15 +86,15 @@ fn read_statements_go_first_and_only_as_many_as_needed() {
 }
 
 #[test]
-fn recent_statements_stay_for_local_replicas_until_the_windows_are_empty() {
+fn the_last_statements_stay_for_local_replicas_and_cost_no_window() {
     let mirror = FedMirror::new(CountedRing::shared, 10);
-    assert_eq!([5, 4].map(|room| mirror.enforce(room)), [(5, 1), (4, 0)]);
+    assert_eq!([5, 4, 0].map(|room| mirror.enforce(room)), [(5, 1), (4, 1), (2, 1)]);
 }
 
 #[test]
-fn a_stalled_subscriber_loses_its_statements_and_the_mirror_stays() {
+fn a_stalled_subscriber_loses_its_statements_and_the_window_stays() {
     let mirror = FedMirror::new(CountedRing::shared, 2);
-    assert_eq!([8, 7, 0].map(|room| mirror.enforce(room)), [(8, 1), (7, 0), (5, 0)]);
+    assert_eq!([8, 7, 0].map(|room| mirror.enforce(room)), [(8, 1), (7, 1), (5, 1)]);
     mirror.feed.update_ring(|ring| ring.pass_time(Duration::from_secs(16)));
-    assert_eq!(mirror.enforce(0), (0, 0));
+    assert_eq!(mirror.enforce(0), (0, 1));
 }

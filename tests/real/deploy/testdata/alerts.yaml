@@ -208,6 +208,23 @@ tests:
           - {labels: '{alertname="WeirMemoryLimitReached", pod="c"}', value: 1}
       - {expr: *firing, eval_time: 25m, exp_samples: []}
 
+  # Pod b was above its ceiling long ago.
+  - name: WeirMemoryCeilingReached
+    interval: 1m
+    input_series:
+      - *serving
+      - series: 'weir_memory_ceiling_exceeded_total{job="weir", namespace="weir", pod="a"}'
+        values: 0x4 3x30
+      - series: 'weir_memory_ceiling_exceeded_total{job="weir", namespace="weir", pod="b"}'
+        values: 3x35
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="WeirMemoryCeilingReached", pod="a"}', value: 1}
+      - {expr: *firing, eval_time: 25m, exp_samples: []}
+
   # The sink of pod a is down, that of pod b loses events, and that of pod c works.
   - name: WeirAuditFailing
     interval: 1m

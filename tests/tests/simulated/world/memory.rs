@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use prometheus_client::registry::Registry;
 use tokio::time::Instant;
 use weir_daemon::memory_pressure::MemoryPressure;
 use weir_proxy::internal::PassCause;
 use weir_proxy::mirror::registry::Mirrors;
 use weir_shard_node::memory::{MemoryHolder, MemoryLimiter, MemoryMetrics};
 use weir_shard_node::shard::cell::ShardCell;
-use weir_sim::RequestFilter;
+use weir_sim::{Fault, InstanceId, Node, Op, RequestFilter};
 
 use super::World;
 use crate::oracle::{HashRange, Selection};
@@ -33,6 +34,44 @@ impl MemoryHolder for Unfreeable {
 
     fn end_idle(&self, _: usize) -> usize {
         0
+    }
+}
+
+/// Memory limiters that remember their earlier checks.
+pub(crate) struct Limiters {
+    checks: Vec<Box<dyn Fn() + Send + Sync>>,
+    metrics: MemoryMetrics,
+}
+
+impl Limiters {
+    fn add<H: MemoryHolder + Send + Sync + 'static>(
+        &mut self,
+        limit: usize,
+        holder: Arc<H>,
+        started: Instant,
+    ) {
+        let limiter = MemoryLimiter::for_holder(
+            limit,
+            holder,
+            started,
+            MemoryPressure::default(),
+            self.metrics.clone(),
+        );
+        self.checks.push(Box::new(move || limiter.check()));
+    }
+
+    /// Runs each once. Returns how often they have reloaded a mirror so far.
+    pub(crate) fn check(&self) -> u64 {
+        self.checks.iter().for_each(|check| check());
+        let mut registry = Registry::default();
+        self.metrics.register(&mut registry);
+        let mut text = String::new();
+        prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
+        text.lines()
+            .find_map(|line| line.strip_prefix("memory_mirrors_reloaded_total "))
+            .unwrap()
+            .parse()
+            .unwrap()
     }
 }
 
@@ -78,13 +117,7 @@ impl World {
     /// one slow page, so the mirror must be abandoned before a store has any of it.
     pub(crate) async fn abandon_config_maps_while_they_load(&self, check_limits: impl Fn()) {
         self.enlarge_config_maps();
-        let lists = RequestFilter::both("list", self.sim.resource("configmaps").unwrap());
-        let throttle = |rate| {
-            for instance in [0, 1] {
-                self.sim.instance(instance).throttle_only(lists.clone(), rate);
-            }
-        };
-        throttle(Some(500_000));
+        self.throttle_lists_of_config_maps(Some(500_000));
         let checks = self.until("the watch is passed through", || {
             check_limits();
             false
@@ -95,7 +128,39 @@ impl World {
             () = checks => unreachable!("the condition never holds"),
         };
         assert!(watch.answered_by().starts_with("passed; "), "{}", watch.answered_by());
-        throttle(None);
+        self.throttle_lists_of_config_maps(None);
+    }
+
+    pub(crate) fn throttle_lists_of_config_maps(&self, bytes_per_second: Option<u32>) {
+        let lists = RequestFilter::both("list", self.sim.resource("configmaps").unwrap());
+        for instance in [0, 1] {
+            self.sim.instance(instance).throttle_only(lists.clone(), bytes_per_second);
+        }
+    }
+
+    /// Restarts both instances at once, after a write, so that every feed has to list. Their watches end cleanly.
+    pub(crate) fn restart_apiservers(&self) {
+        self.sim.with(|cluster| {
+            let resource = cluster.resource("namespaces").unwrap();
+            let body = Node::parse(br#"{"metadata":{"generateName":"restart-"}}"#).unwrap();
+            cluster.apply(Op::Create { resource, namespace: None, body }).unwrap();
+            for instance in [0, 1].map(InstanceId) {
+                cluster.inject(Fault::Restart(instance));
+                cluster.inject(Fault::EndStreams(instance));
+            }
+        });
+    }
+
+    /// A limiter for each process that holds shards.
+    pub(crate) fn memory_limiters(&self, limit: usize) -> Limiters {
+        let mut limiters = Limiters { checks: Vec::new(), metrics: MemoryMetrics::default() };
+        if self.shard_nodes() == 0 {
+            limiters.add(limit, self.mirrors.clone(), self.mirrors.started());
+        }
+        for host in (0..self.shard_nodes()).map(|node| self.fleet().host(node)) {
+            limiters.add(limit, host.clone(), host.started());
+        }
+        limiters
     }
 
     /// Asserts how reads are served after the mirror of config maps was abandoned.
