@@ -52,6 +52,7 @@ pub mod internal {
     pub use crate::clients::internal::client_ca_pem;
     pub use crate::closed_port::closed_port;
     pub use crate::destination::Destination;
+    pub use crate::limits::internal::socket_memory;
     pub use crate::listener::slots::{Slot, Slots};
     pub use crate::memory_pressure::internal::{is_short_of_memory, set_short_of_memory};
     pub use crate::peer::corked::poll_write_corked;

@@ -6,8 +6,14 @@
 mod cgroup;
 
 use std::io;
+use std::path::Path;
+use std::sync::LazyLock;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use self::cgroup::Cgroups;
+
+static CGROUPS: LazyLock<Cgroups> = LazyLock::new(|| Cgroups::locate(read));
 
 /// `OPEN_MAX` of macOS. Its hard limit on open files is "unlimited", but its kernel has a limit of at least this.
 const OPEN_MAX: u64 = 10_240;
@@ -40,7 +46,18 @@ pub fn forbid_core_dumps() -> io::Result<()> {
 /// The lowest memory limit in bytes of the process's cgroup and its ancestors; `None` if there is no limit.
 /// Only Linux has cgroups.
 pub fn memory() -> Option<u64> {
-    cgroup::memory_limit(|path| std::fs::read_to_string(path).ok())
+    CGROUPS.memory_limit(read)
+}
+
+fn read(path: &Path) -> Option<String> {
+    std::fs::read_to_string(path).ok()
+}
+
+pub(crate) mod internal {
+    /// The bytes of socket memory that count against [`memory`](super::memory).
+    pub fn socket_memory() -> Option<u64> {
+        super::CGROUPS.socket_bytes(super::read)
+    }
 }
 
 #[cfg(test)]

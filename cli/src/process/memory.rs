@@ -1,10 +1,11 @@
 //! Spawns the task that enforces `--memory-limit`. The default derives from the cgroup limit,
 //! with headroom for unaccounted memory: connections and pages that the allocator retains.
 
-use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
+use weir_daemon::internal::socket_memory;
 use weir_daemon::limits;
 use weir_daemon::memory_pressure::MemoryPressure;
 use weir_shard_node::memory::{CHECK_INTERVAL, MemoryHolder, MemoryLimiter, MemoryMetrics};
@@ -21,6 +22,9 @@ const CEILING_PERCENT: u64 = 85;
 
 /// The least size that is assumed of an unknown container. A process needs some memory however small its mirrors must be.
 const MIN_CONTAINER_BYTES: u64 = 160 << 20;
+
+/// How often the cgroup's limit is read again, since a pod can be resized in place.
+const RESIZE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The memory limit of this process: `--memory-limit`, or else a percentage of the cgroup's limit.
 pub(crate) fn effective_limit(flag: Option<u64>) -> Option<u64> {
@@ -44,16 +48,21 @@ fn bytes_in_use() -> usize {
     let heap = super::heap::allocated().unwrap_or(0);
     #[cfg(not(all(feature = "jemalloc", target_os = "linux")))]
     let heap = 0;
-    heap + socket_bytes(Path::new("/sys/fs/cgroup")).unwrap_or(0)
+    heap + to_usize(socket_memory().unwrap_or(0))
 }
 
-/// The socket memory of a container with cgroup version 2. Outside a container the directory is the whole host's, and has no limit.
-fn socket_bytes(cgroup: &Path) -> Option<usize> {
-    if !cgroup.join("memory.max").exists() {
-        return None;
+fn to_usize(bytes: u64) -> usize {
+    usize::try_from(bytes).unwrap_or(usize::MAX)
+}
+
+/// Waits for a limit of the cgroup that differs from `known`. A file that cannot be read changes nothing.
+async fn resized(known: Option<u64>, read: impl Fn() -> Option<u64>) -> u64 {
+    loop {
+        sleep(RESIZE_INTERVAL).await;
+        if let Some(bytes) = read().filter(|bytes| Some(*bytes) != known) {
+            return bytes;
+        }
     }
-    let stat = std::fs::read_to_string(cgroup.join("memory.stat")).ok()?;
-    stat.lines().find_map(|line| line.strip_prefix("sock "))?.parse().ok()
 }
 
 /// Spawns the task that enforces the memory limit, if there is one. `started` is the epoch of the shards'
@@ -65,7 +74,8 @@ pub(crate) fn enforce_limit<H: MemoryHolder + Send + Sync + 'static>(
     flag: Option<u64>,
     memory_pressure: &MemoryPressure,
 ) {
-    let Some(limit) = effective_limit(flag) else { return };
+    let mut cgroup = limits::memory();
+    let Some(first_limit) = limit(flag, cgroup) else { return };
     let metrics = MemoryMetrics::default();
     process.metrics.with_registry(|registry| metrics.register(registry));
     if let Some(monitor) = &process.monitor {
@@ -74,22 +84,36 @@ pub(crate) fn enforce_limit<H: MemoryHolder + Send + Sync + 'static>(
         monitor.attach_memory(move || {
             let stores = holder.cells().into_iter().map(|cell| cell.stats());
             Memory {
-                limit_bytes: limit,
+                limit_bytes: effective_limit(flag).unwrap_or(first_limit),
                 is_from_flag: flag.is_some(),
                 object_bytes: stores.map(|store| (store.accounted() - store.log_bytes) as u64).sum(),
                 abandonments: weir_shard_node::internal::abandonments(&metrics),
             }
         });
     }
-    let ceiling = usize::try_from(ceiling(limit, limits::memory())).unwrap_or(usize::MAX);
-    let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-    tracing::info!(limit, ceiling, "memory limit");
-    let limiter = MemoryLimiter::for_holder(limit, holder, started, memory_pressure.clone(), metrics);
-    let limiter = weir_shard_node::internal::with_ceiling(limiter, ceiling, bytes_in_use);
+    let memory_pressure = memory_pressure.clone();
+    let enforce = async move {
+        while let Some(limit) = limit(flag, cgroup) {
+            let ceiling = to_usize(ceiling(limit, cgroup));
+            let limit = to_usize(limit);
+            tracing::info!(limit, ceiling, "memory limit");
+            let limiter = MemoryLimiter::for_holder(
+                limit,
+                holder.clone(),
+                started,
+                memory_pressure.clone(),
+                metrics.clone(),
+            );
+            tokio::select! {
+                () = weir_shard_node::internal::with_ceiling(limiter, ceiling, bytes_in_use).run(CHECK_INTERVAL) => return,
+                bytes = resized(cgroup, limits::memory) => cgroup = Some(bytes),
+            }
+        }
+    };
     let stop = process.lifecycle.token().clone();
     process.lifecycle.spawn_critical("memory limit", async move {
         // The lifecycle distinguishes cancellation from an unexpected exit.
-        let _ = stop.run_until_cancelled(limiter.run(CHECK_INTERVAL)).await;
+        let _ = stop.run_until_cancelled(enforce).await;
     });
 }
 
@@ -104,15 +128,10 @@ mod tests {
         assert_eq!(limit(None, None), None);
     }
 
-    #[test]
-    fn sockets_count_only_in_a_container() {
-        let cgroup = std::env::temp_dir().join(format!("weir-cgroup-{}", std::process::id()));
-        std::fs::create_dir_all(&cgroup).unwrap();
-        std::fs::write(cgroup.join("memory.stat"), "anon 1\nsock_throttled 2\nsock 4096\n").unwrap();
-        assert_eq!(socket_bytes(&cgroup), None);
-        std::fs::write(cgroup.join("memory.max"), "max\n").unwrap();
-        assert_eq!(socket_bytes(&cgroup), Some(4_096));
-        std::fs::remove_dir_all(cgroup).unwrap();
+    #[tokio::test(start_paused = true)]
+    async fn only_another_limit_is_a_resize() {
+        let readings = std::cell::RefCell::new([Some(1_000), None, Some(2_000)].into_iter());
+        assert_eq!(resized(Some(1_000), || readings.borrow_mut().next().unwrap()).await, 2_000);
     }
 
     #[test]

@@ -23,25 +23,51 @@ struct Mount<'a> {
     mount_point: &'a str,
 }
 
-/// The usual mounts, for a process that cannot read `/proc`.
+/// The usual mounts, for a process that cannot read `/proc` or whose mounts are hidden.
 const DEFAULT_MOUNTS: [Mount<'static>; 2] = [
     Mount { version: Version::V2, root: "/", mount_point: "/sys/fs/cgroup" },
     Mount { version: Version::V1, root: "/", mount_point: "/sys/fs/cgroup/memory" },
 ];
 
-/// The lowest memory limit of the process's cgroup and its ancestors. `read` returns the content of a file.
-pub(super) fn memory_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
-    let memberships = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
-    let mountinfo = read(Path::new("/proc/self/mountinfo")).unwrap_or_default();
-    let mut mounts: Vec<_> = mountinfo.lines().filter_map(Mount::parse).collect();
-    if mounts.is_empty() {
-        mounts.extend(DEFAULT_MOUNTS);
+/// The process's cgroup and its ancestors, in each hierarchy that can have the memory controller.
+#[derive(Debug)]
+pub(super) struct Cgroups(Vec<(Version, PathBuf)>);
+
+/// `read` returns the content of a file.
+impl Cgroups {
+    pub(super) fn locate(read: impl Fn(&Path) -> Option<String>) -> Self {
+        let memberships = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
+        let mountinfo = read(Path::new("/proc/self/mountinfo")).unwrap_or_default();
+        let mounts = mountinfo.lines().filter_map(Mount::parse).chain(DEFAULT_MOUNTS);
+        let mut cgroups = Vec::new();
+        for mount in mounts {
+            for directory in mount.directories(&memberships) {
+                if !cgroups.iter().any(|(_, known)| *known == directory) {
+                    cgroups.push((mount.version, directory));
+                }
+            }
+        }
+        Self(cgroups)
     }
-    let limits = mounts.iter().flat_map(|mount| {
-        let directories = mount.directories(&memberships);
-        directories.into_iter().filter_map(|directory| mount.version.limit(&directory, &read))
-    });
-    limits.min()
+
+    /// The lowest memory limit.
+    pub(super) fn memory_limit(&self, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+        self.limiting(read).map(|(limit, _)| limit)
+    }
+
+    /// The socket memory that is charged against that limit. Version 1 charges none. A cgroup further up may hold the
+    /// sockets of many other processes.
+    pub(super) fn socket_bytes(&self, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+        let (_, directory) = self.limiting(&read)?;
+        let stat = read(&directory.join("memory.stat"))?;
+        stat.lines().find_map(|line| line.strip_prefix("sock "))?.parse().ok()
+    }
+
+    /// The innermost cgroup with the lowest limit.
+    fn limiting(&self, read: impl Fn(&Path) -> Option<String>) -> Option<(u64, &Path)> {
+        let limits = self.0.iter().filter_map(|(version, path)| Some((version.limit(path, &read)?, &**path)));
+        limits.min_by_key(|(limit, _)| *limit)
+    }
 }
 
 impl Version {
@@ -114,10 +140,31 @@ mod tests {
     const V2_MOUNT: &str = "30 24 0:26 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw,nsdelegate\n";
     const V1_UNLIMITED: &str = "9223372036854771712\n";
 
+    fn reader(files: &[(&str, &str)]) -> impl Fn(&Path) -> Option<String> {
+        |path| files.iter().find(|(name, _)| Path::new(name) == path).map(|(_, text)| (*text).to_owned())
+    }
+
     fn limit_of(files: &[(&str, &str)]) -> Option<u64> {
-        memory_limit(|path| {
-            files.iter().find(|(name, _)| Path::new(name) == path).map(|(_, text)| (*text).to_owned())
-        })
+        Cgroups::locate(reader(files)).memory_limit(reader(files))
+    }
+
+    #[test]
+    fn sockets_are_those_of_the_cgroup_that_sets_the_limit() {
+        let sockets = |container, service| {
+            let files = [
+                ("/proc/self/mountinfo", V2_MOUNT),
+                ("/proc/self/cgroup", "0::/weir.service\n"),
+                ("/sys/fs/cgroup/memory.max", container),
+                ("/sys/fs/cgroup/memory.stat", "sock 9000\n"),
+                ("/sys/fs/cgroup/weir.service/memory.max", service),
+                ("/sys/fs/cgroup/weir.service/memory.stat", "anon 1\nsock_throttled 2\nsock 40\n"),
+            ];
+            Cgroups::locate(reader(&files)).socket_bytes(reader(&files))
+        };
+        assert_eq!(sockets("max\n", "1000\n"), Some(40));
+        assert_eq!(sockets("1000\n", "1000\n"), Some(40));
+        assert_eq!(sockets("1000\n", "max\n"), Some(9_000));
+        assert_eq!(sockets("max\n", "max\n"), None);
     }
 
     #[test]
