@@ -31,6 +31,8 @@ type Resource struct {
 
 	mu       sync.Mutex
 	revision int
+	// oldest is the lowest revision from which a watch can start.
+	oldest   int
 	advanced chan struct{} // closed and replaced when revision moves
 }
 
@@ -62,6 +64,20 @@ func (g *Resource) Write() {
 	g.revision++
 	close(g.advanced)
 	g.advanced = make(chan struct{})
+}
+
+// Restart changes the next object, and forgets all events, like an apiserver that restarts. Open watches get 410.
+func (g *Resource) Restart() {
+	g.mu.Lock()
+	g.oldest = g.revision + 1
+	g.mu.Unlock()
+	g.Write()
+}
+
+func (g *Resource) isExpired(revision int) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return revision < g.oldest
 }
 
 // Update makes count writes, at a rate a second.

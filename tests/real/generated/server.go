@@ -126,6 +126,10 @@ func (g *Resource) watch(w http.ResponseWriter, r *http.Request, selected object
 	var fields []byte
 	for sent := numberParameter(r, "resourceVersion"); ; {
 		revision, advanced := g.current()
+		if selected.end > 0 && g.isExpired(sent) {
+			fmt.Fprintln(w, `{"type":"ERROR","object":{"kind":"Status","status":"Failure","reason":"Expired","code":410}}`)
+			return
+		}
 		for ; sent < revision; sent++ {
 			if object := sent % g.Count; object >= selected.first && object < selected.end {
 				fields = g.encode(fields[:0], object, sent+1, false)

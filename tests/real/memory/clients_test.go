@@ -47,9 +47,17 @@ type watcher struct {
 
 // open watches from the newest revision until ctx ends. Over WebSocket, it returns the raw frames.
 func (w watcher) open(ctx context.Context, t *testing.T, weir client.Endpoint, over protocol, from string) io.Reader {
-	url := fmt.Sprintf("%s/api/v1/%s?watch=true&resourceVersion=%d", weir.URL, w.resource.Name, w.resource.Revision())
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	body, err := w.request(ctx, weir, fmt.Sprint("watch=true&resourceVersion=", w.resource.Revision()), over, from)
 	must(t, err)
+	return body
+}
+
+// request reads the resource on a connection of its own, until ctx ends. It fails unless the response has the expected source.
+func (w watcher) request(ctx context.Context, weir client.Endpoint, query string, over protocol, from string) (io.ReadCloser, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprintf("%s/api/v1/%s?%s", weir.URL, w.resource.Name, query), nil)
+	if err != nil {
+		return nil, err
+	}
 	request.Header.Set("Authorization", "Bearer "+w.token)
 	status := http.StatusOK
 	if over == webSocket {
@@ -68,13 +76,16 @@ func (w watcher) open(ctx context.Context, t *testing.T, weir client.Endpoint, o
 		ForceAttemptHTTP2: over == http2, DisableCompression: true,
 	}
 	response, err := transport.RoundTrip(request)
-	must(t, err)
+	if err != nil {
+		return nil, err
+	}
 	context.AfterFunc(ctx, func() { response.Body.Close() })
 	source := response.Header.Get(client.AnsweredByHeader)
 	if response.StatusCode != status || !strings.HasPrefix(source, w.source) {
-		t.Fatalf("a watch of %s over %s got %s from %q, want %d from %q", w.resource.Name, over, response.Status, source, status, w.source)
+		response.Body.Close()
+		return nil, fmt.Errorf("a read of %s over %s got %s from %q, want %d from %q", w.resource.Name, over, response.Status, source, status, w.source)
 	}
-	return response.Body
+	return response.Body, nil
 }
 
 // promptReader must get every event.

@@ -19,8 +19,6 @@ import (
 
 const (
 	containerBytes = 1 << 30
-	// memoryLimit is weir's default in that container.
-	memoryLimit = containerBytes * 8 / 10
 
 	// fillRounds write more than the container holds.
 	fillRounds = containerBytes/(busyMirrors*payloadBytes) + 2
@@ -45,13 +43,7 @@ func TestProcessesStayWithinTheirContainers(t *testing.T) {
 func testTopology(t *testing.T, topology cluster.Topology) {
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
-	topology.Arguments = []string{"--memory-limit", fmt.Sprint(memoryLimit)}
-	cgroups := map[string]cgroup{}
-	topology.Placements = map[string]cluster.Placement{}
-	for _, name := range []string{"serve", "proxy-0", "node-0-0", "node-1-0"} {
-		cgroups[name] = newCgroup(t)
-		topology.Placements[name] = cgroups[name].placement()
-	}
+	cgroups := inContainers(t, &topology, containerBytes)
 	u := newUpstream()
 	must(t, generated.WithWeir(ctx, u.handler(), topology, u.mirrors(), func(fleet *cluster.Fleet) error {
 		(&scenario{upstream: u, t: t, fleet: fleet, cgroups: cgroups}).run(ctx)
@@ -63,7 +55,7 @@ type scenario struct {
 	*upstream
 	t       *testing.T
 	fleet   *cluster.Fleet
-	cgroups map[string]cgroup
+	cgroups map[string]*cgroup
 	prompt  []*promptReader
 }
 

@@ -67,7 +67,7 @@ func takeResidentPeak(pid int) (int64, error) {
 }
 
 // meterPeaks samples the members until ctx ends, and returns the largest usage of each. It tells each member of its sockets.
-func meterPeaks(ctx context.Context, members []*cluster.Member, cgroups map[string]cgroup) ([]usage, error) {
+func meterPeaks(ctx context.Context, members []*cluster.Member, cgroups map[string]*cgroup) ([]usage, error) {
 	peaks := make([]usage, len(members))
 	for ctx.Err() == nil {
 		wait.Sleep(ctx, sampleInterval)

@@ -21,16 +21,19 @@ const (
 	unreviewedToken = "unreviewed"
 )
 
-var payload = strings.Repeat("x", payloadBytes)
-
-func encode(text []byte, object, revision int, isMetadataOnly bool) []byte {
-	const metadata = `"metadata":{"name":"` + generated.NameFormat + `","uid":"uid-%[1]d","namespace":%q,"resourceVersion":"%d"}`
-	text = fmt.Appendf(text, metadata, object, generated.Namespace, revision)
-	if isMetadataOnly {
-		return text
+// encoder makes objects with this payload.
+func encoder(payload string) generated.Encoder {
+	return func(text []byte, object, revision int, isMetadataOnly bool) []byte {
+		const metadata = `"metadata":{"name":"` + generated.NameFormat + `","uid":"uid-%[1]d","namespace":%q,"resourceVersion":"%d"}`
+		text = fmt.Appendf(text, metadata, object, generated.Namespace, revision)
+		if isMetadataOnly {
+			return text
+		}
+		return append(append(append(text, `,"data":"`...), payload...), '"')
 	}
-	return append(append(append(text, `,"data":"`...), payload...), '"')
 }
+
+var encode = encoder(strings.Repeat("x", payloadBytes))
 
 func newResource(kind string) *generated.Resource {
 	return generated.NewResource(strings.ToLower(kind)+"s", kind, objectsOfEach, encode)
