@@ -179,12 +179,15 @@ fn is_connection_error(error: &io::Error) -> bool {
     )
 }
 
-/// A sandbox may lack `TCP_NOTSENT_LOWAT`. A fixed buffer then bounds the memory, and the throughput with it.
+/// A sandbox may lack `TCP_NOTSENT_LOWAT`, and gVisor accepts it without applying it. A fixed buffer then bounds the
+/// memory, and the throughput with it.
 #[cfg(target_os = "linux")]
 fn limit_unsent(socket: &SockRef<'_>) -> io::Result<()> {
-    socket
-        .set_tcp_notsent_lowat(MAX_UNSENT_BYTES)
-        .or_else(|_| socket.set_send_buffer_size(MAX_UNSENT_BYTES as usize))
+    let applied = socket.set_tcp_notsent_lowat(MAX_UNSENT_BYTES).and_then(|()| socket.tcp_notsent_lowat());
+    if applied.is_ok_and(|bytes| bytes == MAX_UNSENT_BYTES) {
+        return Ok(());
+    }
+    socket.set_send_buffer_size(MAX_UNSENT_BYTES as usize)
 }
 
 /// Other systems keep a fixed buffer.
