@@ -169,8 +169,8 @@ transition:
 
 # Settings of all pods but the forwarder's.
 pods:
-  # The family of the pods' addresses: IPv4 or IPv6.
-  ipFamily: IPv4
+  # Empty suits IPv4, IPv6 and dual stack. IPv4 listens on that family alone, and IPv6 fails on a host without it.
+  ipFamily: ""
   # Sets the user, the group and fsGroup to 65532. Turn it off where the platform assigns a user and fsGroup, as OpenShift does.
   fixedUser: true
   labels: {}

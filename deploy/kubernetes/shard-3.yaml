@@ -96,14 +96,14 @@ spec:
           args:
             - shard
             - --shard=3/4
-            - --listen=0.0.0.0:7443
+            - --listen=:7443
             - --advertise=$(POD_IP):7443
             - --nodes-dns=weir-shards.weir.svc:7443
             - --shards=4
             - --peer-ca=/etc/weir/peer/ca.crt
             - --peer-cert=/etc/weir/peer/tls.crt
             - --peer-key=/etc/weir/peer/tls.key
-            - --admin=0.0.0.0:9090
+            - --admin=:9090
             - --in-cluster
             - --discover-apiservers
           env:

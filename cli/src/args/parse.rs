@@ -75,6 +75,14 @@ pub(crate) fn node_address(text: &str) -> Result<NodeAddress, AddressError> {
     if text.starts_with(':') { format!("localhost{text}").parse() } else { text.parse() }
 }
 
+/// Like [`node_address`], but an IPv6 address may lack its brackets, so that `$(POD_IP):7443` suits every cluster.
+pub(crate) fn advertised_address(text: &str) -> Result<NodeAddress, AddressError> {
+    match text.rsplit_once(':') {
+        Some((host, port)) if host.parse::<Ipv6Addr>().is_ok() => format!("[{host}]:{port}").parse(),
+        _ => node_address(text),
+    }
+}
+
 /// Parses `I/N=HOST:PORT`, where the host may be left out as for [`node_address`].
 pub(crate) fn static_node(text: &str) -> Result<StaticNode, StaticNodeError> {
     text.replacen("=:", "=localhost:", 1).parse()
@@ -141,6 +149,19 @@ mod tests {
         for text in [":", ":65536", "localhost:https"] {
             assert!(listen_address(text).unwrap_err().starts_with("the port must be"), "{text:?}");
         }
+    }
+
+    #[test]
+    fn a_pod_of_either_family_can_advertise_its_address() {
+        for (text, expected) in [
+            ("10.0.0.7:7443", "10.0.0.7:7443"),
+            ("fd00:10::7:7443", "[fd00:10::7]:7443"),
+            ("[fd00:10::7]:7443", "[fd00:10::7]:7443"),
+            (":7443", "localhost:7443"),
+        ] {
+            assert_eq!(advertised_address(text).unwrap().as_str(), expected);
+        }
+        assert!(advertised_address("fd00:10::7").is_err(), "it has no port");
     }
 
     #[test]

@@ -50,7 +50,7 @@ pub(crate) struct ShardArguments {
     listen: SocketAddr,
     /// This node's address exactly as the others find it in --node or --nodes-dns. Defaults to the --listen
     /// address.
-    #[arg(long, value_name = "HOST:PORT", value_parser = parse::node_address, help_heading = heading::NODES)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse::advertised_address, help_heading = heading::NODES)]
     advertise: Option<NodeAddress>,
     #[command(flatten)]
     nodes: NodesArguments,

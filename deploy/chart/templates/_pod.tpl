@@ -1,8 +1,8 @@
 {{/* The parts that all workloads share. */}}
 
-{{/* The address at which a process listens on every interface. */}}
+{{/* The host with which a process listens on every interface. Without one, it listens on the families that its pod has. */}}
 {{- define "weir.anyAddress" -}}
-{{ eq .Values.pods.ipFamily "IPv6" | ternary "[::]" "0.0.0.0" }}
+{{ get (dict "IPv4" "0.0.0.0" "IPv6" "[::]") .Values.pods.ipFamily }}
 {{- end }}
 
 {{/* The flags with which shard nodes and proxies find and trust each other, as a YAML list. Takes (list $ SHARD_COUNT). */}}

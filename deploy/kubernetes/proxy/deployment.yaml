@@ -85,7 +85,7 @@ spec:
           imagePullPolicy: IfNotPresent
           args:
             - proxy
-            - --listen=0.0.0.0:6443
+            - --listen=:6443
             - --tls-cert-file=/etc/weir/serving/tls.crt
             - --tls-private-key-file=/etc/weir/serving/tls.key
             - --drain=30s
@@ -95,7 +95,7 @@ spec:
             - --peer-ca=/etc/weir/peer/ca.crt
             - --peer-cert=/etc/weir/peer/tls.crt
             - --peer-key=/etc/weir/peer/tls.key
-            - --admin=0.0.0.0:9090
+            - --admin=:9090
             - --in-cluster
             - --discover-apiservers
           ports:

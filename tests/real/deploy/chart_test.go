@@ -162,6 +162,14 @@ func TestOnlyProxiesGetTheMemoryForLocalReplicas(t *testing.T) {
 	}
 }
 
+func TestIPv4AloneCanBeChosen(t *testing.T) {
+	for _, w := range render(t, namespace, sharded, "--set=pods.ipFamily=IPv4").workloads(t) {
+		if args := w.container().Args; !strings.HasPrefix(flag(args, "listen"), "0.0.0.0:") || flag(args, "admin") != "0.0.0.0:9090" {
+			t.Errorf("%s has the arguments %q", w.Name, args)
+		}
+	}
+}
+
 func TestValuesReachThePods(t *testing.T) {
 	m := render(t, namespace, sharded, everything)
 	for _, w := range m.workloads(t) {

@@ -108,7 +108,7 @@ func checkProbes(t *testing.T, m manifests) {
 				t.Errorf("%s probes %v, not %s of the admin port", w.Name, probe, path)
 			}
 		}
-		if got := flag(c.Args, "admin"); got != fmt.Sprintf("0.0.0.0:%d", resolvePort(c, "admin")) {
+		if got := flag(c.Args, "admin"); got != fmt.Sprintf(":%d", resolvePort(c, "admin")) {
 			t.Errorf("%s: --admin=%s", w.Name, got)
 		}
 	}
@@ -208,7 +208,7 @@ func checkService(t *testing.T, m manifests) {
 		t.Errorf("the Service selects %v", got)
 	}
 	container := server.Spec.Template.Spec.Containers[0]
-	target := fmt.Sprintf("0.0.0.0:%d", resolvePort(container, service.Ports[0].TargetPort.String()))
+	target := fmt.Sprintf(":%d", resolvePort(container, service.Ports[0].TargetPort.String()))
 	if len(service.Ports) != 1 || flag(container.Args, "listen") != target {
 		t.Errorf("the Service has the ports %v, and weir the arguments %q", service.Ports, container.Args)
 	}
@@ -236,7 +236,7 @@ func TestShardsFindEachOther(t *testing.T) {
 		wanted := map[string]string{"shards": fmt.Sprint(len(sets)), "nodes-dns": net.JoinHostPort("weir-shards.weir.svc", number)}
 		if w.isShard() {
 			wanted["shard"] = fmt.Sprintf("%d/%d", index, len(sets))
-			wanted["listen"], wanted["advertise"] = "0.0.0.0:"+number, "$(POD_IP):"+number
+			wanted["listen"], wanted["advertise"] = ":"+number, "$(POD_IP):"+number
 			if resolvePort(w.container(), port.TargetPort.String()) != port.Port {
 				t.Errorf("%s does not have the Service's port %v", w.Name, port)
 			}

@@ -70,7 +70,7 @@ func TestANodeIsFoundByName(t *testing.T) {
 	listener := must(net.Listen("tcp", "0.0.0.0:0"))(t)
 	port := listener.Addr().(*net.TCPAddr).Port
 	listener.Close()
-	for name, host := range map[string]string{"--listen=": "0.0.0.0", "--advertise=": "127.0.0.1", "--nodes-dns=": "localhost"} {
+	for name, host := range map[string]string{"--listen=": "", "--advertise=": "127.0.0.1", "--nodes-dns=": "localhost"} {
 		at := slices.IndexFunc(lone.Args, func(argument string) bool { return strings.HasPrefix(argument, name) })
 		lone.Args[at] = fmt.Sprintf("%s%s:%d", name, host, port)
 	}

@@ -65,6 +65,24 @@ func TestSingleReleaseServes(t *testing.T) {
 	r.assertPodsStartWithoutWeir(t)
 }
 
+func TestTheDefaultsServePodsOfBothFamilies(t *testing.T) {
+	t.Parallel()
+	p := must(started())(t)
+	for _, topology := range []string{"single", "sharded"} {
+		m := p.install(t, "ipv6-"+topology, "--set=topology="+topology, "--set=shard.count=2,shard.replicas=1,routing.enabled=false")
+		p.awaitRoles(t, m)
+		s := p.startAt(t, m, func() string { return pods.IPv6 })
+		p.awaitMirrored(t, adminAt(t, forward(t, s.server, named[corev1.Secret](t, m, "weir-serving-tls").Data["ca.crt"])))
+		for _, pod := range s.all() {
+			pod.IP = "127.0.0.1"
+			if err := pod.Probe(pod.Container.ReadinessProbe); err != nil {
+				t.Errorf("%s, over IPv4: %v", pod.Name, err)
+			}
+			pod.Process.Kill()
+		}
+	}
+}
+
 func TestShardedReleaseServes(t *testing.T) {
 	t.Parallel()
 	const namespace = "sharded"

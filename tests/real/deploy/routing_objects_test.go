@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"testing"
 
 	admissionv1 "k8s.io/api/admissionregistration/v1"
@@ -25,8 +26,8 @@ func checkRouting(t *testing.T, m manifests) {
 		t.Helper()
 		service := named[corev1.Service](t, m, name).Spec
 		leads := slices.ContainsFunc(service.Ports, func(port corev1.ServicePort) bool {
-			target := fmt.Sprint("0.0.0.0:", resolvePort(container, port.TargetPort.String()))
-			return port.Port == number && target == flag(container.Args, listener)
+			target := fmt.Sprint(":", resolvePort(container, port.TargetPort.String()))
+			return port.Port == number && target == strings.TrimPrefix(flag(container.Args, listener), "0.0.0.0")
 		})
 		if !leads || !maps.Equal(service.Selector, server.Selector.MatchLabels) {
 			t.Errorf("port %d of %s does not lead to --%s: %v", number, name, listener, service)

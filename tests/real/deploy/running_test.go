@@ -30,14 +30,20 @@ type processes struct {
 // start runs the pods of installed manifests, and waits until they are ready.
 func (p *plane) start(t *testing.T, m manifests) processes {
 	t.Helper()
+	return p.startAt(t, m, pods.RandomIPv4)
+}
+
+// startAt is like start, and gives each pod the address that ip returns.
+func (p *plane) startAt(t *testing.T, m manifests, ip func() string) processes {
+	t.Helper()
 	started := processes{since: time.Now()}
 	for _, w := range m.workloads(t) {
 		if !w.isShard() {
-			started.server = p.newPod(t, w, w.Name)
+			started.server = p.newPodAt(t, w, w.Name, ip())
 			continue
 		}
 		for replica := range w.replicas {
-			pod := p.newPod(t, w, fmt.Sprint(w.Name, "-", replica))
+			pod := p.newPodAt(t, w, fmt.Sprint(w.Name, "-", replica), ip())
 			started.shards = append(started.shards, pod)
 			started.nodes = append(started.nodes, fmt.Sprintf("--node=%s=%s", flag(pod.Args, "shard"), pod.Address("peer")))
 		}
@@ -58,7 +64,12 @@ func (p *plane) start(t *testing.T, m manifests) processes {
 // newPod prepares a pod of weir that does not try the address in apiserverSlice. The package guides keeps that flag.
 func (p *plane) newPod(t *testing.T, w workload, name string) *pods.Pod {
 	t.Helper()
-	pod := pods.New(t, p.Cluster, w.Namespace, name, w.template)
+	return p.newPodAt(t, w, name, pods.RandomIPv4())
+}
+
+func (p *plane) newPodAt(t *testing.T, w workload, name, ip string) *pods.Pod {
+	t.Helper()
+	pod := pods.NewAt(t, p.Cluster, w.Namespace, name, w.template, ip)
 	pod.Args = slices.DeleteFunc(pod.Args, func(argument string) bool { return argument == "--discover-apiservers" })
 	return pod
 }

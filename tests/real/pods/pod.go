@@ -48,12 +48,26 @@ const probeTimeout = 20 * time.Second
 // weir, and one with a command runs the program of that name that build.sh built, such as kubectl.
 func New(t testing.TB, c *cluster.Cluster, namespace, name string, template corev1.PodTemplateSpec) *Pod {
 	t.Helper()
+	return NewAt(t, c, namespace, name, template, RandomIPv4())
+}
+
+// IPv6 is the only address of that family on loopback, so all such pods share it.
+const IPv6 = "::1"
+
+// RandomIPv4 returns an address on loopback.
+func RandomIPv4() string {
+	return fmt.Sprintf("127.%d.%d.%d", 1+rand.IntN(254), rand.IntN(255), 1+rand.IntN(254))
+}
+
+// NewAt is like New, for a pod with this IP. At IPv6, its flags keep their hosts, which must suit that family.
+func NewAt(t testing.TB, c *cluster.Cluster, namespace, name string, template corev1.PodTemplateSpec, ip string) *Pod {
+	t.Helper()
 	p := &Pod{
 		Namespace: namespace,
 		Name:      name,
 		Template:  template,
 		Container: template.Spec.Containers[0],
-		IP:        fmt.Sprintf("127.%d.%d.%d", 1+rand.IntN(254), rand.IntN(255), 1+rand.IntN(254)),
+		IP:        ip,
 		program:   cluster.WeirBinary(),
 		dir:       t.TempDir(),
 	}
@@ -92,8 +106,12 @@ func New(t testing.TB, c *cluster.Cluster, namespace, name string, template core
 func (p *Pod) allocatePorts(t testing.TB) {
 	t.Helper()
 	p.ports = map[int32]int{}
+	address := p.IP + ":0"
+	if p.IP == IPv6 {
+		address = ":0"
+	}
 	for _, port := range p.Container.Ports {
-		listener, err := net.Listen("tcp", p.IP+":0")
+		listener, err := net.Listen("tcp", address)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -145,6 +163,9 @@ func (p *Pod) withLocalAddress(argument string) string {
 		return argument
 	}
 	// A port that the container does not declare becomes port 0.
+	if p.IP == IPv6 {
+		return fmt.Sprint(strings.TrimSuffix(argument, match[3]), p.ports[int32(number)])
+	}
 	return fmt.Sprintf("%s%s:%d", flag, p.IP, p.ports[int32(number)])
 }
 
@@ -153,10 +174,10 @@ func (p *Pod) Address(port string) string {
 	wanted := intstr.Parse(port)
 	for _, declared := range p.Container.Ports {
 		if declared.Name == port || declared.ContainerPort == wanted.IntVal {
-			return fmt.Sprintf("%s:%d", p.IP, p.ports[declared.ContainerPort])
+			return net.JoinHostPort(p.IP, strconv.Itoa(p.ports[declared.ContainerPort]))
 		}
 	}
-	return p.IP + ":0"
+	return net.JoinHostPort(p.IP, "0")
 }
 
 // Start runs the process. It is killed at the end of the test.
