@@ -21,6 +21,7 @@ const (
 	deploying      = "docs/guides/deploy.md"
 	directClients  = "docs/guides/direct-clients.md"
 	doctor         = "docs/guides/doctor.md"
+	firstSteps     = "docs/guides/first-steps.md"
 	inFront        = "docs/guides/in-front-of-a-cluster.md"
 	install        = "docs/guides/install.md"
 	kubelets       = "docs/guides/kubelets.md"
@@ -33,7 +34,7 @@ const (
 
 // The pages of each test, which fails if it leaves out an unmarked block.
 var (
-	readmePages = []string{readme}
+	readmePages = []string{readme, firstSteps}
 	hostPages   = []string{inFront, monitoring, doctor, shardedWatches, trouble, authentication, deploying, kubelets}
 	benchPages  = []string{benchmarking}
 	chartPages  = []string{install, pointingPods, directClients, runbook}
@@ -48,7 +49,7 @@ func TestEveryGuideWithCommandsHasATest(t *testing.T) {
 	if err != nil || len(paths) == 0 {
 		t.Fatalf("no guides: %v", err)
 	}
-	followed := slices.Concat(hostPages, benchPages, chartPages)
+	followed := slices.Concat(readmePages, hostPages, benchPages, chartPages)
 	for _, path := range paths {
 		page := "docs/guides/" + filepath.Base(path)
 		if blocks := runnable(t, page); len(blocks) > 0 && !slices.Contains(followed, page) {

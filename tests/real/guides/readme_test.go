@@ -1,4 +1,4 @@
-// The examples of the README.
+// The examples of the README and of the first steps.
 
 package guides
 
@@ -15,7 +15,7 @@ import (
 func TestTheReadmeQuickStart(t *testing.T) {
 	r := newReader(t, readmePages)
 	r.startServer("weir dev --listen :6543") // as `make dev` does
-	assertShowsResponse(t, readme, r.run(readme, "curl -sik"))
+	assertShowsResponse(t, firstSteps, r.run(firstSteps, "curl -sik"))
 	followKillingANode(t, r)
 
 	r.run(readme, "weir serve")
@@ -39,8 +39,8 @@ func assertShowsResponse(t *testing.T, page, response string) {
 
 // followKillingANode kills both replicas of a shard in turn, so that one of them has served the watch.
 func followKillingANode(t *testing.T, r *reader) {
-	r.run(readme, "weir dev")
-	watch := r.start(readme, "watch=1")
+	r.run(firstSteps, "weir dev")
+	watch := r.start(firstSteps, "watch=1")
 	awaitOutput(t, watch, `"MODIFIED"`)
 
 	nodeLine := regexp.MustCompile(`child: shard 0/2 pid (\d+) (listen \S+ admin (\S+)\n)`)
@@ -51,7 +51,7 @@ func followKillingANode(t *testing.T, r *reader) {
 	for _, node := range nodes {
 		pid, addresses, admin := node[1], regexp.QuoteMeta(node[2]), node[3]
 		r.export("NODE_PID", pid)
-		r.run(readme, "kill -9")
+		r.run(firstSteps, "kill -9")
 		r.sh(fmt.Sprintf(`curl -fsk -H 'Authorization: Bearer admin' -H 'Content-Type: application/json' \
 			https://127.0.0.1:6543/api/v1/namespaces/team-0/pods -d '{"kind":"Pod","apiVersion":"v1","metadata":{"name":"after-%s"}}'`, pid))
 		awaitOutput(t, watch, "after-"+pid)
