@@ -25,8 +25,8 @@
 //! | Credential | Authenticated by | Valid for |
 //! |---|---|---|
 //! | client certificate | weir | until a certificate of its chain expires or its CA is removed |
-//! | pod-bound token | a SelfSubjectReview | 10 minutes or until it expires, while fresh copies of the pods and service accounts show its pod and service account unchanged and not terminating; otherwise like any other token |
-//! | any other token | a SelfSubjectReview | 5 s for a new request, and `--recheck-interval` for an open watch |
+//! | pod-bound token | a `SelfSubjectReview` | 10 minutes or until it expires, while fresh copies of the pods and service accounts show its pod and service account unchanged and not terminating; otherwise like any other token |
+//! | any other token | a `SelfSubjectReview` | 5 s for a new request, and `--recheck-interval` for an open watch |
 //!
 //! If any review of a token gets 401, weir forgets that the token was authenticated.
 

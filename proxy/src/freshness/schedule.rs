@@ -14,6 +14,7 @@
 //!   ticks are on, weir begins with a probe instead, and sends a tick if the proof is not complete after
 //!   `TICK_DELAY`.
 //! * A single object is compared at once, since that costs no more than a probe.
+//! * A read that names a revision above the frontier needs no probe. It starts a comparison and a catch-up.
 //!
 //! Concurrent reads of a mirror share their requests, so they wait longer for one step before weir starts a
 //! costlier step. If ticks are on, the costlier steps start later still, so that the tick's event can arrive

@@ -1,8 +1,7 @@
 //! The fallback. A read that no mirror serves goes to the apiserver, whatever the reason, by way of
 //! [`Proxy::fall_back`].
 //!
-//! Only three things can stop it: a `shardSelector` that needs a mirror, a watch that resumes from a wrong
-//! history, and the fallback limiter. A read from below the floor is passed through rather than given 410,
+//! That method lists the exceptions. A read from below the floor is passed through rather than given 410,
 //! because the apiserver's watch cache may reach further back, and scripts would fail on 410.
 
 use std::sync::Arc;

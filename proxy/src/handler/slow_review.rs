@@ -7,7 +7,7 @@
 //! every read would wait for that webhook's timeout. So small reads pass, and large reads pass one at a time:
 //!
 //! * A read of one object, or a watch without initial events, is passed through. It also leaves the queue of
-//!   reviews if most reviews in flight are slow.
+//!   reviews if one review in flight is slow, and most have taken half that time.
 //! * A read whose earlier response was small, or whose whole mirror is small, is passed through as a small
 //!   list.
 //! * Any other read needs the fallback limiter's single place for a large list. It queues for that place

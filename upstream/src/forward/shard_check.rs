@@ -3,7 +3,9 @@
 //!
 //! The check is a list that matches no object, with the caller's credentials. Every deletecollection has its
 //! own check. Lists and watches share one result for each HTTP/2 connection and API group version. If the
-//! check fails, weir does not send the read, and handles it as it would if an instance lacked the feature.
+//! apiserver ignores the selector or denies the check, weir does not send the read, and handles it as it would
+//! if an instance lacked the feature. An error that the read itself would have got, such as 429, goes to the
+//! caller, and the next caller checks again.
 //!
 //! Before Kubernetes 1.38, a list of custom resources lacks `shardInfo` even if the selector was applied. So
 //! if the connection's check gets no `shardInfo`, weir repeats it with a malformed selector. Only a server

@@ -8,10 +8,10 @@
 //!   left its node. In both cases the grace continues if weir can show that a remaining rule allows the read.
 //!
 //! If weir cannot tell whether a revocation affects a read, the grace of that read ends. For example, if weir
-//! does not know a token's user, it cannot tell whether a deleted RoleBinding named that user. So any removal
-//! of RBAC permissions in the read's namespace, or cluster-wide, ends the grace of that read. When weir
-//! reloads its index of pods, it may have missed a pod's removal, so it treats every kubelet as if it had
-//! lost a pod in every namespace.
+//! does not know a token's user, it cannot tell whether a deleted `RoleBinding` named that user. So any
+//! removal of RBAC permissions in the read's namespace, or cluster-wide, ends the grace of that read. When
+//! weir reloads its index of pods, it may have missed a pod's removal, so it treats every kubelet as if it
+//! had lost a pod in every namespace.
 //!
 //! weir remembers the last 401 of a bounded number of credentials. Once it has forgotten a 401, no token
 //! keeps its grace for an allow from before that 401.
