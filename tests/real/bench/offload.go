@@ -25,6 +25,7 @@ const (
 	offloadPods    = 5_000
 	offloadNodes   = 250
 	tablePods      = 10_000
+	tableNodes     = 1_000
 	workloadWindow = 20 * time.Second
 )
 
@@ -48,7 +49,7 @@ type workload struct {
 }
 
 // workloads run in this order. Tables follow the other reads, to which their mirror would add its requests, and
-// the last two add objects to the cluster.
+// the last one adds objects to the cluster.
 var workloads = []workload{
 	{"whole consistent lists, busy pods", wholeLists(busy).measure},
 	{"whole consistent lists, quiet pods", wholeLists(quiet).measure},
@@ -60,7 +61,6 @@ var workloads = []workload{
 	{"an idle watch for each agent", (*offloadTestbed).idleAgents},
 	{"`kubectl get pods -A` (Table)", tables(cpuAtMost(10)).measure},
 	{"large Table", (*offloadTestbed).largeTable},
-	{"fleet", (*offloadTestbed).fleet},
 }
 
 func runOffload(ctx context.Context, s settings) error {
@@ -95,10 +95,12 @@ func (b *offloadTestbed) run(ctx context.Context, selected []workload) error {
 	if err := b.prepare(ctx); err != nil {
 		return err
 	}
-	if err := b.replaceWeir(ctx, "--preload", "pods:protobuf,services"); err != nil {
+	weir, err := b.StartMeasuredAt(ctx, "weir", b.proxied.apiserver, cluster.WeirToken, nil, "--preload", "pods:protobuf,services")
+	if err != nil {
 		return err
 	}
-	defer func() { b.proxied.weir.Shutdown() }()
+	defer weir.Shutdown()
+	b.proxied.weir = weir
 	for _, w := range selected {
 		if err := w.measure(b, ctx, w.title); err != nil {
 			b.report.addFailure(workloadRows, w.title, err)
@@ -139,18 +141,6 @@ func (b *offloadTestbed) populate(ctx context.Context) (err error) {
 		_, err := post(ctx, admin, writtenMaps, corev1.ConfigMap{ObjectMeta: named(fmt.Sprint("written-", n))})
 		return err
 	})
-}
-
-// replaceWeir starts a weir whose other settings are the defaults.
-func (b *offloadTestbed) replaceWeir(ctx context.Context, arguments ...string) error {
-	if b.proxied.weir != nil {
-		b.proxied.weir.Shutdown()
-	}
-	weir, err := b.StartMeasuredAt(ctx, "weir", b.proxied.apiserver, cluster.WeirToken, nil, arguments...)
-	if err == nil {
-		b.proxied.weir = weir
-	}
-	return err
 }
 
 func (b *offloadTestbed) sides() []*side { return []*side{b.direct, b.proxied} }

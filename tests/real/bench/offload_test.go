@@ -131,15 +131,14 @@ func TestFinishedRowsArePublishedDespiteAFailure(t *testing.T) {
 		title: "lists", direct: cost{cpu: 4 * time.Second, requests: 10}, proxied: cost{cpu: time.Second / 4, requests: 20},
 		goals: []goal{cpuAtMost(10), requestsAtMost(3)},
 	})
-	report.addFigure("A figure.")
 	report.addNote("A note.")
-	report.addFailure(workloadRows, "fleet", errors.New("no memory"))
+	report.addFailure(workloadRows, "kubectl get", errors.New("no memory"))
 	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
 	headline, further, _ := strings.Cut(string(text), "<details>")
-	if !strings.HasSuffix(headline, "---|\n| fleet (void: no memory) | - | - | - | - | - |\n\nA figure.\n\n") ||
+	if !strings.HasSuffix(headline, "---|\n| kubectl get (void: no memory) | - | - | - | - | - |\n\n") ||
 		!strings.HasSuffix(further, "---|\n| lists | 4.00 | 0.25 | 10 | 20 | 0.00 |\n\n</details>\n"+endMarker) {
 		t.Errorf("the page has:\n%s", text)
 	}

@@ -227,9 +227,9 @@ func (p polling) judged(row offloadRow, direct, proxied generator.Row, window ti
 	return row
 }
 
-// largeTable compares weir's own CPU time with the apiserver's. The added pods are spread over the fleet's nodes.
+// largeTable compares weir's own CPU time with the apiserver's.
 func (b *offloadTestbed) largeTable(ctx context.Context, title string) error {
-	if err := b.fillForFleet(ctx); err != nil {
+	if err := b.fill(ctx, "pods", scale(b.settings, tablePods), "--nodes", scale(b.settings, tableNodes)); err != nil {
 		return err
 	}
 	title = fmt.Sprintf("%s: %s pods", title, thousands(scale(b.settings, tablePods)+len(b.agents)))

@@ -29,8 +29,8 @@ var offloadHeader = []any{
 
 var publishedHeader = []any{"workload", "apiserver CPU s: direct", "with weir", "its requests: direct", "with weir", "weir's own CPU s"}
 
-// headlines are parts of the titles of the eight rows that the document shows at once. It folds the others away.
-var headlines = []string{"whole consistent lists, quiet", "resourceVersion=0", "passed through", "kubectl get", "fleet"}
+// headlines are parts of the titles of the rows that the document shows at once. It folds the others away.
+var headlines = []string{"whole consistent lists, quiet", "resourceVersion=0", "passed through", "kubectl get"}
 
 // reportRow is the cells of a row.
 type reportRow struct {
@@ -90,8 +90,6 @@ type offloadReport struct {
 	printed table
 	rows    map[int][]reportRow // by position
 	notes   []string
-	// figures are sentences that follow the table, in the document too.
-	figures []string
 	errs    []error
 }
 
@@ -159,13 +157,6 @@ func (r *offloadReport) add(position int, void error, row reportRow) {
 	r.publish()
 }
 
-// addFigure adds a sentence with a result that fits no row.
-func (r *offloadReport) addFigure(sentence string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.figures = append(r.figures, sentence)
-}
-
 // addNote adds a sentence about the run. It is printed, but not published.
 func (r *offloadReport) addNote(note string) {
 	r.mu.Lock()
@@ -173,12 +164,12 @@ func (r *offloadReport) addNote(note string) {
 	r.notes = append(r.notes, note)
 }
 
-// finish prints the figures and the notes, and returns the errors of all rows.
+// finish prints the notes, and returns the errors of all rows.
 func (r *offloadReport) finish(took time.Duration) error {
 	r.addNote(fmt.Sprintf("All of it took %s.", took.Round(time.Second)))
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	fmt.Fprintf(r.printed.out, "\n%s\n", strings.Join(slices.Concat(r.figures, r.notes), "\n"))
+	fmt.Fprintf(r.printed.out, "\n%s\n", strings.Join(r.notes, "\n"))
 	r.publish()
 	return errors.Join(r.errs...)
 }
@@ -198,9 +189,6 @@ func (r *offloadReport) publish() {
 				furtherRows.add(row.publishedCells()...)
 			}
 		}
-	}
-	for _, sentence := range r.figures {
-		fmt.Fprintf(&text, "\n%s\n", sentence)
 	}
 	fmt.Fprintf(&text, "\n<details><summary>Further workloads, and idle clients</summary>\n%s\n</details>\n", &further)
 	if err := publish(r.document, offloadCommand, text.String()); err != nil {

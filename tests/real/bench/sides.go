@@ -54,8 +54,6 @@ type cost struct {
 	// cpu is the apiserver's CPU time.
 	cpu     time.Duration
 	weirCPU time.Duration
-	// These are the resident memory of the apiserver and of weir at the end.
-	gibibytes, weirGibibytes float64
 	// requests counts the requests that reached the apiserver, except its own.
 	requests int
 	// completed counts the requests that ended, the apiserver's own included, by verb and resource.
@@ -69,14 +67,6 @@ func (s *side) pids() [][]int {
 		groups[1] = s.weir.PIDs()
 	}
 	return groups
-}
-
-func residentGibibytes(pids []int) (total float64) {
-	for _, pid := range pids {
-		bytes, _ := cluster.ResidentBytes(pid) // the CPU meter reports a process that has exited
-		total += float64(bytes) / (1 << 30)
-	}
-	return total
 }
 
 // measureSides runs load and returns the cost of each side, less the CPU time that the reference used meanwhile.
@@ -121,7 +111,6 @@ func measureGross(ctx context.Context, sides []*side, load func() error) ([]cost
 	for n := range sides {
 		c := &costs[n]
 		c.elapsed, c.cpu, c.weirCPU = elapsed, used[2*n], used[2*n+1]
-		c.gibibytes, c.weirGibibytes = residentGibibytes(groups[2*n]), residentGibibytes(groups[2*n+1])
 		c.requests = max(0, requestsBetween(before[n].Metrics, after[n].Metrics)-1-after[n].preceding)
 		c.completed = completedBetween(before[n].Metrics, after[n].Metrics)
 	}
