@@ -157,7 +157,8 @@ func (l *weightLoads) createEvent(ctx context.Context, n int) error {
 }
 
 func (l *weightLoads) patchPodStatus(ctx context.Context, n int) error {
-	patch := []byte(`{"status":{"conditions":[{"type":"Ready","status":"False"}]}}`)
+	// A patch that changes nothing is not stored.
+	patch := fmt.Appendf(nil, `{"status":{"conditions":[{"type":"Ready","status":"False","message":"%d"}]}}`, time.Now().UnixNano())
 	_, err := l.typed.CoreV1().Pods(variedNamespace).Patch(ctx, variedPod(n).Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{}, "status")
 	return err
 }
@@ -188,7 +189,22 @@ func (l *weightLoads) reviewAccess(ctx context.Context, _ int) error {
 	return err
 }
 
-func (l *weightLoads) watchOnePod(ctx context.Context, n int) error {
+// holdWatches returns a round of watches of one pod each. Like a kubelet's, they stay open, so none reuses the buffers of another.
+func (l *weightLoads) holdWatches(ctx context.Context) func() error {
+	return func() error {
+		held, closeAll := context.WithTimeout(ctx, requestTimeout)
+		defer closeAll()
+		return paced(ctx, requestRound, func(_ context.Context, n int) error {
+			body, err := l.openStream(held, variedPods+"?fieldSelector=metadata.name%3D"+variedPod(n).Name+"&"+withInitialEvents)
+			if err == nil {
+				context.AfterFunc(held, func() { body.Close() })
+			}
+			return err
+		})()
+	}
+}
+
+func (l *weightLoads) streamOnePod(ctx context.Context, n int) error {
 	return l.stream(ctx, variedPods+"?fieldSelector=metadata.name%3D"+variedPod(n).Name+"&"+withInitialEvents)
 }
 
@@ -204,17 +220,33 @@ func acceptsGzip() http.Header { return http.Header{"Accept-Encoding": {"gzip"}}
 
 // stream reads a streaming list up to its bookmark.
 func (l *weightLoads) stream(ctx context.Context, path string) error {
+	body, err := l.openStream(ctx, path)
+	if err != nil {
+		return err
+	}
+	return body.Close()
+}
+
+// openStream is like stream, but leaves the watch open.
+func (l *weightLoads) openStream(ctx context.Context, path string) (io.Closer, error) {
 	if l.needsMirror {
 		// weir would pass a consistent read through if its proof came late.
 		path += "&resourceVersion=0"
 	}
 	response, err := open(ctx, l.raw, path, acceptsGzip())
 	if err != nil {
-		return fmt.Errorf("%s: %w", path, err)
+		return nil, fmt.Errorf("%s: %w", path, err)
 	}
-	defer response.Body.Close()
+	if err := l.readInitialEvents(response); err != nil {
+		response.Body.Close()
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return response.Body, nil
+}
+
+func (l *weightLoads) readInitialEvents(response *http.Response) (err error) {
 	if l.needsMirror && !client.FromMirror(response.Header) {
-		return fmt.Errorf("%s: answered by %q", path, response.Header.Get(client.AnsweredByHeader))
+		return fmt.Errorf("answered by %q", response.Header.Get(client.AnsweredByHeader))
 	}
 	var body io.Reader = bufio.NewReader(response.Body)
 	if response.Header.Get("Content-Encoding") == "gzip" {

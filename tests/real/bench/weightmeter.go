@@ -7,12 +7,16 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"time"
 
 	"weir.dev/tests/real/cluster"
 )
 
-const weighedIdleTime = 4 * time.Second
+const (
+	weighedIdleTime = 4 * time.Second
+	repetitions     = 3
+)
 
 // weightMeter measures loads as differences from idle, in microseconds. After an error it measures nothing.
 //
@@ -34,7 +38,6 @@ type weightMeter struct {
 }
 
 func newWeightMeter(ctx context.Context, apiserver *cluster.Instance) (*weightMeter, error) {
-	const repetitions = 3
 	m := &weightMeter{apiserver: apiserver, pids: []int{apiserver.Process().PID()}}
 	// The first collection has the garbage of the fill.
 	m.fail(apiserver.CollectGarbage(ctx))
@@ -74,8 +77,18 @@ func (m *weightMeter) processTime(pids []int, idleCores float64, load func() err
 	return (used[0].Seconds() - idleCores*elapsed.Seconds()) * 1e6
 }
 
-// apiserverTime is processTime for the apiserver, with the load's share of garbage collection.
+// apiserverTime is the median of several rounds of a load. One alone may meet cold code, or the apiserver's periodic work.
 func (m *weightMeter) apiserverTime(ctx context.Context, load func() error) float64 {
+	var times [repetitions]float64
+	for n := range times {
+		times[n] = m.roundTime(ctx, load)
+	}
+	slices.Sort(times[:])
+	return times[repetitions/2]
+}
+
+// roundTime is processTime for the apiserver, with the load's share of garbage collection.
+func (m *weightMeter) roundTime(ctx context.Context, load func() error) float64 {
 	if m.err != nil {
 		return 0
 	}

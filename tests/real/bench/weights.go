@@ -112,20 +112,22 @@ func (m *weightMeter) weighAPIServer(ctx context.Context, l *weightLoads) apiser
 	}
 	w := apiserverWeights{
 		IdleSecond: hundredths(m.idleCores * 1e6), ScrapedMiB: hundredths(m.scrapedMiB),
-		Get: each(l.getPod), List: each(l.listOnePod), Watch: each(l.watchOnePod),
+		Get: each(l.getPod), List: each(l.listOnePod),
+		Watch:      hundredths(m.apiserverTime(ctx, l.holdWatches(ctx)) / float64(requestRound.count)),
 		LeaseWrite: each(l.renewLease), EventWrite: each(l.createEvent), PodWrite: each(l.patchPodStatus),
 		OtherWrite: each(l.changeSlice(1)), Token: each(l.createToken), Review: each(l.reviewAccess),
 	}
+	closedWatch := each(l.streamOnePod)
 	// perObject is the cost of a read beyond that of its request, for each of its objects.
 	perObject := func(round requestPace, read weighedRequest, request float64, objects int) float64 {
 		return (m.apiserverTime(ctx, paced(ctx, round, read))/float64(round.count) - request) / float64(objects)
 	}
 	initialEvent := func(path string, objects int) eventCost {
-		microseconds := perObject(listRound, l.streamAll(path), w.Watch, objects)
+		microseconds := perObject(listRound, l.streamAll(path), closedWatch, objects)
 		return eventCost{max(0, microseconds), m.lastEventKiB}
 	}
 	w.InitialEvent = lineThrough(initialEvent(weighedServices, weighedServiceCount), initialEvent(variedPods, weighedPodCount))
-	w.SkippedObject = hundredths(perObject(requestRound, l.streamNoService, w.Watch, weighedServiceCount))
+	w.SkippedObject = hundredths(perObject(requestRound, l.streamNoService, closedWatch, weighedServiceCount))
 	w.ListedObject = hundredths(perObject(listRound, l.listAll, 2*w.List, weighedServiceCount+weighedPodCount))
 	w.Delivery = m.weighDeliveries(ctx, l, l, m.apiserverTime)
 	return w
@@ -153,7 +155,7 @@ func (m *weightMeter) weighWeir(ctx context.Context, b *testbed) (weirWeights, e
 	}
 	w := weirWeights{
 		IdleSecond: hundredths(idleCores * 1e6), IdleRequests: hundredths(idleRequests),
-		Watch: hundredths(each(requestRound, l.watchOnePod)), PassedRequest: hundredths(each(requestRound, l.createEvent)),
+		Watch: hundredths(each(requestRound, l.streamOnePod)), PassedRequest: hundredths(each(requestRound, l.createEvent)),
 	}
 	w.InitialEvent = hundredths((each(listRound, l.streamAll(weighedServices)) - w.Watch) / weighedServiceCount)
 	w.Delivery = m.weighDeliveries(ctx, direct, l, weirTime)
@@ -177,14 +179,16 @@ func (m *weightMeter) weighDeliveries(ctx context.Context, writer, reader *weigh
 	deliveries := int64(changeRound.count * weighedWatchers)
 	var costs [2]eventCost
 	for n, size := range sizes {
-		before := watchers.status()
+		var bytes int64 // of the last round
 		watched := timeOf(ctx, func() error {
+			before := watchers.status()
 			if err := paced(ctx, changeRound, writer.changeSlice(size))(); err != nil {
 				return err
 			}
-			return awaitEvents(ctx, watchers, before.Events+deliveries)
+			err := awaitEvents(ctx, watchers, before.Events+deliveries)
+			bytes = watchers.status().Bytes - before.Bytes
+			return err
 		})
-		bytes := watchers.status().Bytes - before.Bytes
 		costs[n] = eventCost{max(0, watched-unwatched[n]) / float64(deliveries), float64(bytes) / float64(deliveries) / 1024}
 	}
 	return lineThrough(costs[0], costs[1])
