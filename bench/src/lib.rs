@@ -26,7 +26,7 @@ pub mod memory;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::load::fill::clean::clean_fleet;
-    pub use crate::load::fleet::FleetSettings;
+    pub use crate::load::fleet::{FleetSettings, FleetShape};
     pub use crate::load::guard::require_local_cluster;
     pub use crate::load::meter::attach_meters;
     pub use crate::load::profile::{Profile, ProfileError};

@@ -12,12 +12,13 @@
 //! | [`schedule`], [`latency`], [`servers`] | the due times of requests, a histogram, and the usage of local processes |
 //! | [`report`] | the rows of a run, their verdicts, and the tables, JSON and HTML |
 //! | `server_cost`, [`target`] | the apiserver's cost from its metrics; an endpoint's address and credentials |
-//! | [`collection`], [`decode`], [`client`] | the paths of resources, the decoder of responses, and the HTTP client |
+//! | [`collection`], `resources`, [`decode`], [`client`] | the paths of resources, the decoder of responses, and the HTTP client |
 //! | [`check`], [`writer`] | the expected state with the checks against it, and the writes that change it |
 //! | [`run`] | the endpoint under test, the loop that sends a schedule, and the tally of outcomes |
 //! | `guard`, `meter`, `event_stream` | the refusal of a remote cluster behind a weir; the cost of one measurement; a watch's events |
 //! | [`fill`] | the creation and deletion of objects |
 //! | [`lists`], [`watchers`] | the list scenario, and the watch clients of all other scenarios |
+//! | `node` | the requests of a kubelet, a kube-proxy and a node agent |
 //! | [`watches`], [`storm`], [`controllers`], [`kubelets`], [`soak`] | one scenario each |
 //! | `fleet`, `profile` | `weir bench fleet` and `weir bench run` |
 //! | [`measure`], `workload` | the choice of a scenario, and its rounds at one or two endpoints |
@@ -36,8 +37,10 @@ pub mod latency;
 pub mod lists;
 pub mod measure;
 pub(crate) mod meter;
+mod node;
 pub(crate) mod profile;
 pub mod report;
+mod resources;
 pub mod run;
 pub mod schedule;
 mod server_cost;

@@ -5,7 +5,6 @@
 
 pub(crate) mod clean;
 mod objects;
-pub(super) mod resources;
 mod sizing;
 
 use std::time::Duration;
@@ -17,7 +16,7 @@ use tokio::time::Instant;
 use weir_core::ObjectKey;
 
 pub use self::clean::{clean, clean_namespaces};
-use self::objects::ObjectBodies;
+pub(super) use self::objects::ObjectBodies;
 use super::client::{ApiRequest, LoadClient, RequestError};
 use super::collection::{PREFIX, ResourceKind};
 use super::run::{Endpoint, RunError};
@@ -123,20 +122,28 @@ pub(super) async fn create_objects(
     Ok(summary)
 }
 
-/// Creates one object. The apiserver ignores status on create, so a pod's status is patched afterward.
 async fn create_object(
     client: &LoadClient,
     settings: FillSettings,
     number: usize,
 ) -> Result<CreateOutcome, RunError> {
-    let FillSettings { kind, .. } = settings;
     let key = key(settings, number);
-    let ObjectBodies { object, status } = ObjectBodies::new(settings, &key, number);
+    create_from(client, settings.kind, &key, ObjectBodies::new(settings, &key, number)).await
+}
+
+/// Creates one object. The apiserver ignores status on create, so a pod's status is patched afterward.
+pub(super) async fn create_from(
+    client: &LoadClient,
+    kind: ResourceKind,
+    key: &ObjectKey,
+    bodies: ObjectBodies,
+) -> Result<CreateOutcome, RunError> {
+    let ObjectBodies { object, status } = bodies;
     let request = ApiRequest::create(kind.collection(key.namespace()), object);
     let outcome =
         create(client, &request).await.map_err(|source| request_error("create an object", source))?;
     if let (Some(status), CreateOutcome::Created) = (status, outcome) {
-        let request = ApiRequest::patch(format!("{}/status", kind.object(&key)), status);
+        let request = ApiRequest::patch(format!("{}/status", kind.object(key)), status);
         send_with_retries(client, &request)
             .await
             .map_err(|source| request_error("set the status of an object", source))?;

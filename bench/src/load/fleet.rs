@@ -1,52 +1,53 @@
-//! Fleet workload: a kubelet and two agents on each node, each with its own connection and identity. They start, run
-//! steadily, see pods come and go, and restart. Pods are written throughout.
+//! Fleet workload: a kubelet, a kube-proxy and agents on each node, each with its own connection and identity. They
+//! start, run steadily, see pods come and go, and restart. Pods are written throughout. `node` has their requests.
 
 mod credentials;
 mod layout;
 mod members;
 mod objects;
 mod pods;
+mod roles;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
-use futures_util::{StreamExt as _, stream};
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use http::StatusCode;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use self::layout::{MEMBERS_PER_NODE, Member};
-use self::members::Collections;
+pub use self::layout::FleetShape;
+use self::layout::Program;
+use self::members::{Collections, RunningMember, Start};
 use self::pods::PodLife;
-use super::client::LoadClient;
 use super::meter::Window;
+use super::node::NodeClient;
 use super::report::{Figure, Row};
 use super::run::{Endpoint, RunError, keep_if_stopped};
 use super::schedule::{AchievedFraction, Plan, Rate, Round};
 use super::target::Target;
-use super::watchers::{Supervisor, SyncMode, WatchHandle, WatchStyle, watch_timeout};
+use super::watchers::{MIN_FIRST_TIMEOUT, PhaseStats, Stagger, Supervisor, SyncMode, WatchHandle};
 
-/// Timeout for all clients to sync.
+/// Timeout for all clients to sync, after the last one was due to start.
 const START_TIMEOUT: Duration = Duration::from_secs(900);
-/// The shortest first timeout of a watch, which leaves time for its initial events.
-const MIN_FIRST_TIMEOUT: Duration = Duration::from_secs(10);
-const MEAN_TIMEOUT_SECONDS: usize = 450;
+/// A client's requests at a time, besides its watches of mounted objects.
+const OTHER_STREAMS: usize = 16;
 /// Bounds the wait for mirrors that start on demand.
 const WARM_UP_ROUNDS: usize = 10;
 
 /// Settings for a fleet.
 #[derive(Clone, Copy, Debug)]
 pub struct FleetSettings {
-    /// Number of nodes.
-    pub nodes: usize,
-    /// Pods of 7 KB on each node, besides those of the clients.
-    pub pods_per_node: usize,
+    /// The numbers of clients and objects.
+    pub shape: FleetShape,
     /// Length of the steady phase, and of the phase with pod starts.
     pub duration: Duration,
     /// Rate of the writes to pods, in all phases.
     pub writes: Rate,
     /// Rate of the pod starts.
     pub pod_starts: Rate,
+    /// The time over which the nodes start, one after another.
+    pub restart_over: Duration,
     /// Number of clients that start at a time.
     pub starting: usize,
     /// Whether kubelets have node certificates instead of tokens.
@@ -56,11 +57,12 @@ pub struct FleetSettings {
 /// The fleet at one endpoint.
 struct Fleet<'a> {
     settings: FleetSettings,
-    collections: &'a Collections,
+    collections: Arc<Collections>,
     /// The identity of each member.
     targets: &'a [Target],
     supervisor: Arc<Supervisor>,
-    clients: Vec<LoadClient>,
+    /// In the order of `targets`, and without their watchers.
+    members: Vec<RunningMember>,
     watchers: Vec<WatchHandle>,
 }
 
@@ -77,23 +79,23 @@ impl FleetSettings {
         rows: &mut Vec<Row>,
     ) -> Result<(), RunError> {
         endpoint.announce(&round.describe("creating the fleet's objects"));
-        Box::pin(objects::create_missing(endpoint, self)).await?;
-        let collections = &Collections::read(endpoint).await?;
+        objects::create_missing(endpoint, self.shape).boxed().await?;
+        let collections = Arc::new(Collections::read(endpoint, self.shape).boxed().await?);
         endpoint.announce("getting the clients' credentials");
         let targets = &credentials::issue(endpoint, self).await?;
         let fleet = |begin, targets| {
             let supervisor = Supervisor::new(endpoint, begin);
             Fleet {
                 settings: self,
-                collections,
+                collections: collections.clone(),
                 targets,
                 supervisor,
-                clients: Vec::new(),
+                members: Vec::new(),
                 watchers: Vec::new(),
             }
         };
         endpoint.announce("warming up with one node");
-        let first_node = &targets[..MEMBERS_PER_NODE];
+        let first_node = &targets[..self.shape.programs().count()];
         let begin = match fleet(SyncMode::WatchList, first_node).warm_up().await {
             Err(RunError::Request { source, .. })
                 if source.status() == Some(StatusCode::UNPROCESSABLE_ENTITY) =>
@@ -107,7 +109,7 @@ impl FleetSettings {
         };
         let mut fleet = fleet(begin?, targets);
         let supervisor = fleet.supervisor.clone();
-        let mut mix = collections.background_writes(self.nodes)?;
+        let mut mix = collections.background_writes()?;
         let schedule = Plan::steady(self.writes, Duration::MAX).begin(Instant::now());
         let record = |outcome| supervisor.stats.lock().writes.record(outcome);
         let writes = async {
@@ -128,29 +130,41 @@ impl FleetSettings {
 
     /// The time for which credentials must be valid.
     fn longest_run(self) -> Duration {
-        2 * (self.duration + START_TIMEOUT) + Duration::from_secs(600)
+        2 * (self.duration + self.restart_over + START_TIMEOUT) + Duration::from_secs(600)
+    }
+
+    /// The most requests that a program has open at a time.
+    fn streams(self, program: Program) -> usize {
+        if program != Program::Kubelet {
+            return OTHER_STREAMS;
+        }
+        let FleetShape { nodes, pods_per_node, namespaces, .. } = self.shape;
+        let passing =
+            self.pod_starts.per_second() * PodLife::duration(self.pause()).as_secs_f64() / nodes as f64;
+        let pods = pods_per_node + passing.ceil() as usize;
+        OTHER_STREAMS + 2 * pods + pods.min(namespaces)
     }
 }
 
 impl Fleet<'_> {
     async fn phases(&mut self, rows: &mut Vec<Row>) -> Result<(), RunError> {
         let supervisor = self.supervisor.clone();
-        let nodes = self.settings.nodes;
+        let nodes = self.settings.shape.nodes;
         let mut add = |phase: &str, row: Row| {
             rows.push(Row { what: format!("fleet of {nodes} nodes, {phase}"), ..row });
             if supervisor.endpoint.lifecycle.is_stopping() { Err(RunError::Stopped) } else { Ok(()) }
         };
         let announce = |step: &str| supervisor.endpoint.announce(step);
         let seconds = self.settings.duration.as_secs_f64();
-        announce(&format!("phase 1 of 4, first start of {} watches", self.watches()));
-        add("first start", self.measure_start(staggered_timeout).await?)?;
+        announce(&format!("phase 1 of 4, first start of {nodes} nodes"));
+        add("first start", self.measure_start(&Start::First(Stagger::default())).await?)?;
         sleep(MIN_FIRST_TIMEOUT.min(self.settings.duration)).await;
         announce(&format!("phase 2 of 4, steady for {seconds:.0} s"));
         add("steady", self.measure_steady().await?)?;
         announce(&format!("phase 3 of 4, pod starts for {seconds:.0} s"));
         add("pod starts", self.measure_pod_starts().await?)?;
         announce("phase 4 of 4, restart");
-        add("restart", self.measure_start(|_| watch_timeout()).await?)?;
+        add("restart", self.measure_start(&Start::Again).await?)?;
         supervisor.supervise(self.stop()).await
     }
 
@@ -158,7 +172,7 @@ impl Fleet<'_> {
     async fn warm_up(mut self) -> Result<(), RunError> {
         let supervisor = self.supervisor.clone();
         for _ in 0..WARM_UP_ROUNDS {
-            supervisor.supervise(self.restart(|_| watch_timeout())).await?;
+            supervisor.supervise(self.restart(&Start::WarmUp)).await?;
             let stats = supervisor.stats.lock().take();
             if stats.sources.passed == 0 {
                 break;
@@ -168,53 +182,62 @@ impl Fleet<'_> {
         supervisor.supervise(self.stop()).await
     }
 
-    async fn measure_start(&mut self, first_timeout: fn(usize) -> Duration) -> Result<Row, RunError> {
+    async fn measure_start(&mut self, start: &Start) -> Result<Row, RunError> {
         let supervisor = self.supervisor.clone();
+        keep_if_stopped(supervisor.supervise(self.stop()).await)?;
         let window = Window::open(&supervisor.endpoint).await?;
         supervisor.stats.lock().begin();
+        let began = Instant::now();
+        let mut took = None;
         let load = async {
-            self.restart(first_timeout).await?;
+            self.restart(start).await?;
+            took = Some(began.elapsed());
             // A proxy sends some requests after it has responded.
             sleep(self.settings.pause()).await;
             Ok(())
         };
         keep_if_stopped(supervisor.supervise(load).await)?;
         let mut stats = supervisor.stats.lock().take();
-        stats.sync_row(window, self.watches()).await
+        let mut row = Row { unit: "informers", ..stats.read_row(window).await? };
+        let informers: usize = self.members.iter().map(|member| member.informers).sum();
+        row.set_achieved(AchievedFraction(if took.is_some() {
+            row.count as f64 / informers as f64
+        } else {
+            0.0
+        }));
+        row.seconds = took.map_or(row.seconds, |took| took.as_secs_f64());
+        row.figures.push(Figure { what: "all in sync after s", value: row.seconds });
+        Ok(with_node_requests(row, &stats))
     }
 
     async fn measure_steady(&self) -> Result<Row, RunError> {
-        let FleetSettings { duration, writes, .. } = self.settings;
+        let FleetSettings { shape, duration, writes, .. } = self.settings;
         let window = self.for_duration(async { Ok(()) }).await?;
         let mut stats = self.supervisor.stats.lock().take();
         let mut row = stats.delivery_row(window).await?;
+        // A node's kubelet and its agents watch its pods.
+        let watchers = (1 + shape.agents) as f64;
         // A write at the edge of the phase may fall outside of it.
-        let planned =
-            (writes.per_second() * duration.as_secs_f64() - 1.0).floor().max(0.0) * MEMBERS_PER_NODE as f64;
-        row.planned_rate = Some(writes.per_second() * MEMBERS_PER_NODE as f64);
+        let planned = (writes.per_second() * duration.as_secs_f64() - 1.0).floor().max(0.0) * watchers;
+        row.planned_rate = Some(writes.per_second() * watchers);
         row.set_achieved(AchievedFraction(if planned > 0.0 {
             (row.count as f64 / planned).min(1.0)
         } else {
             1.0
         }));
-        Ok(row)
+        Ok(with_node_requests(row, &stats))
     }
 
     async fn measure_pod_starts(&self) -> Result<Row, RunError> {
-        let FleetSettings { nodes, duration, pod_starts, .. } = self.settings;
+        let FleetSettings { shape, duration, pod_starts, .. } = self.settings;
         let pause = self.settings.pause();
         let plan = Plan::steady(pod_starts, duration.saturating_sub(PodLife::duration(pause)));
         let live = |number: u64, _| {
-            let node = number as usize % nodes;
-            let kubelet = self.clients[node * MEMBERS_PER_NODE].clone();
-            let life = PodLife {
-                supervisor: self.supervisor.clone(),
-                collections: self.collections.clone(),
-                kubelet,
-                node,
-                pause,
-            };
-            Box::pin(life.run())
+            let node = number as usize % shape.nodes;
+            let client = &self.members[node * shape.programs().count()].client;
+            let kubelet = self.collections.kubelet(client, node);
+            let app = number as usize % shape.apps();
+            Box::pin(PodLife { collections: self.collections.clone(), kubelet, app, pause }.run())
         };
         let mut lived = 0_u32;
         let record = |has_lived: bool| lived += u32::from(has_lived);
@@ -228,7 +251,7 @@ impl Fleet<'_> {
             Figure { what: "pods", value: lived.into() },
             Figure { what: "delivery p99 ms", value: stats.deliveries.latency.percentiles().p99 },
         ]);
-        Ok(row)
+        Ok(with_node_requests(row, &stats))
     }
 
     /// Begins a phase, runs `load`, and waits for the end of the phase and for the delivery of its writes.
@@ -242,66 +265,52 @@ impl Fleet<'_> {
         let phase = async {
             load.await?;
             sleep_until(end).await;
-            self.collections.pods.settled().await;
+            self.collections.common.pods.settled().await;
             self.supervisor.catch_up(&self.watchers).await
         };
         keep_if_stopped(self.supervisor.supervise(phase).await).map(|()| window)
     }
 
-    fn watches(&self) -> usize {
-        Member::nth(self.targets.len()).first_watch()
-    }
-
     /// Stops the running clients, starts all on new connections, and waits until they are in sync.
-    async fn restart(&mut self, first_timeout: fn(usize) -> Duration) -> Result<(), RunError> {
+    async fn restart(&mut self, start: &Start) -> Result<(), RunError> {
         self.stop().await?;
-        let supervisor = &self.supervisor;
-        self.clients =
-            self.targets.iter().map(|target| members::client(&supervisor.endpoint, target)).collect();
-        let since = Instant::now();
-        let starts = stream::iter(0..self.clients.len()).map(|number| {
-            let member = Member::nth(number);
-            let watches = self
-                .collections
-                .watches(member, &self.clients[number])
-                .into_iter()
-                .zip(member.first_watch()..);
-            join_all(watches.map(|(watch, index)| {
-                supervisor.start(watch, WatchStyle::ClientGo { first_timeout: first_timeout(index) }, since)
-            }))
-        });
-        let synced = timeout(START_TIMEOUT, starts.buffer_unordered(self.settings.starting).concat()).await;
-        self.watchers =
-            synced.map_err(|_| supervisor.stats.lock().sync_timeout(self.watches(), START_TIMEOUT))?;
+        let Self { settings, collections, targets, supervisor, .. } = &*self;
+        let began = Instant::now();
+        let mut starts = Vec::new();
+        for (number, member) in settings.shape.members().take(targets.len()).enumerate() {
+            let due = began + settings.restart_over.mul_f64(member.node as f64 / settings.shape.nodes as f64);
+            starts.push(async move {
+                sleep_until(due).await;
+                let client = NodeClient::new(supervisor, &targets[number], settings.streams(member.program));
+                collections.start(member, client, start, due).boxed().await.map(|member| (number, member))
+            });
+        }
+        let limit = settings.restart_over + START_TIMEOUT;
+        let started =
+            timeout(limit, stream::iter(starts).buffer_unordered(settings.starting).try_collect()).await;
+        let started: BTreeMap<_, _> =
+            started.map_err(|_| supervisor.stats.lock().sync_timeout(None, limit))??;
+        self.members = started.into_values().collect();
+        self.watchers = self.members.iter_mut().flat_map(|member| member.watchers.drain(..)).collect();
         Ok(())
     }
 
     async fn stop(&mut self) -> Result<(), RunError> {
+        for member in &mut self.members {
+            member.heartbeat = None;
+        }
         self.supervisor.catch_up(&self.watchers).await?;
         WatchHandle::finish_all(std::mem::take(&mut self.watchers)).await;
-        for client in self.clients.drain(..) {
-            client.disconnect();
+        for member in self.members.drain(..) {
+            member.client.disconnect();
         }
         Ok(())
     }
 }
 
-/// Spreads the first timeouts over the mean timeout, so that even a short run has the renewals of an old fleet.
-fn staggered_timeout(watch: usize) -> Duration {
-    const STRIDE: usize = 7; // coprime to the mean
-    MIN_FIRST_TIMEOUT + Duration::from_secs((watch * STRIDE % MEAN_TIMEOUT_SECONDS) as u64)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn staggered_watches_are_renewed_at_the_mean_rate() {
-        for minute in [10..70, 120..180] {
-            let renewed =
-                (0..25_000).filter(|watch| minute.contains(&staggered_timeout(*watch).as_secs())).count();
-            assert!(renewed.abs_diff(25_000 * 60 / 450) < 33, "{renewed}");
-        }
-    }
+/// Adds the number of the nodes' own requests, which leaves out the writes that stand in for controllers.
+fn with_node_requests(mut row: Row, stats: &PhaseStats) -> Row {
+    let requests = stats.sources.total() + stats.node_writes;
+    row.figures.push(Figure { what: "requests of the nodes", value: requests as f64 });
+    row
 }

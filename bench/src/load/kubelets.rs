@@ -1,19 +1,18 @@
-//! Kubelet scenario: each kubelet has its own connection, with informers for its node, its pods, services,
-//! CSI drivers, runtime classes, and each config map and secret that its pods mount.
+//! Kubelet scenario: each kubelet has its own connection, with the informers of a simulated node, on the objects of a fill.
 //!
-//! Lease and status updates use the writers' connections, because writes may go to a different endpoint than
-//! reads.
+//! Lease and status updates follow one schedule, and use the writers' connections, because the kubelets' tokens need only
+//! the right to read.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use http::StatusCode;
 use weir_core::ObjectKey;
 
 use super::check::ExpectedState;
-use super::client::{LoadClient, RequestError};
-use super::collection::{ResourceKind, Scope};
+use super::client::LoadClient;
+use super::collection::ResourceKind;
 use super::fill::{FillSettings, NODE_BYTES, fill};
+use super::node::{KubeletInformers, mounted_object};
 use super::report::Row;
 use super::run::{Endpoint, RunError};
 use super::schedule::{Plan, Rate};
@@ -46,8 +45,7 @@ struct KubeletResources {
     pods: WriteFlow,
     services: WriteFlow,
     mounted: Vec<WriteFlow>,
-    /// Collections that are watched and never written.
-    read_only: Vec<Writer>,
+    informers: KubeletInformers,
 }
 
 /// Number of nodes or leases created concurrently.
@@ -57,8 +55,14 @@ impl KubeletSettings {
     /// Measures two rows: the initial sync of all informers, and deliveries. The plan's rate applies to pod
     /// status updates; all other writes are additional.
     pub async fn run(&self, endpoint: &Endpoint, plan: Plan) -> Result<Vec<Row>, RunError> {
-        let resources = self.resources(endpoint, plan.rate).await?;
-        let watches_per_kubelet = resources.informers(0, self.mounts).len();
+        let reader = LoadClient::new(
+            endpoint.targets(&self.tokens)?.swap_remove(0),
+            endpoint.manner,
+            endpoint.lifecycle.clone(),
+        );
+        let resources = Box::pin(self.resources(endpoint, &reader, plan.rate)).await?;
+        let watches_per_kubelet = resources.watches(std::slice::from_ref(&reader), self.mounts).len();
+        reader.disconnect();
         let clients = endpoint.separate_clients(self.count, watches_per_kubelet, &self.tokens).await?;
         let watches = resources.watches(&clients, self.mounts);
         let mix = resources.into_mix()?;
@@ -68,22 +72,32 @@ impl KubeletSettings {
         watchers.rows(&name, mix, Plan { rate, ..plan }).await
     }
 
-    async fn resources(&self, endpoint: &Endpoint, statuses: Rate) -> Result<KubeletResources, RunError> {
+    async fn resources(
+        &self,
+        endpoint: &Endpoint,
+        reader: &LoadClient,
+        statuses: Rate,
+    ) -> Result<KubeletResources, RunError> {
         let pods = endpoint.writer(ResourceKind::Pods).await?;
-        let services = self.change_flow(endpoint, ResourceKind::Services).await?;
         let mounted = self.mounted(endpoint).await?;
-        let nodes =
-            self.register(endpoint, ResourceKind::Nodes, Patch::NodeStatus, self.status_every).await?;
-        let leases = self.register(endpoint, ResourceKind::Leases, Patch::Renewal, self.lease_every).await?;
+        self.register(endpoint, ResourceKind::Nodes, NODE_BYTES).await?;
+        self.register(endpoint, ResourceKind::Leases, 0).await?;
+        let informers = KubeletInformers::read(endpoint, reader, pods.clone()).await?;
+        let services = self.change_flow(&informers.services);
+        let nodes = self.periodic_flow(informers.nodes.clone(), Patch::NodeStatus, self.status_every);
+        let leases = self.periodic_flow(
+            endpoint.writer(ResourceKind::Leases).await?,
+            Patch::Renewal,
+            self.lease_every,
+        );
         let names: BTreeSet<_> = nodes.keys.iter().map(ObjectKey::name).collect();
         let keys = pods.with_expected(|expected| expected.keys_on(&names));
         let pods = WriteFlow { writer: pods, keys, patch: Patch::PodStatus, weight: statuses.per_second() };
-        Ok(KubeletResources { nodes, leases, pods, services, mounted, read_only: read_only(endpoint).await? })
+        Ok(KubeletResources { nodes, leases, pods, services, mounted, informers })
     }
 
-    async fn change_flow(&self, endpoint: &Endpoint, kind: ResourceKind) -> Result<WriteFlow, RunError> {
-        let writer = endpoint.writer(kind).await?;
-        Ok(WriteFlow { weight: self.changes.per_second(), ..WriteFlow::all_objects(&writer) })
+    fn change_flow(&self, writer: &Writer) -> WriteFlow {
+        WriteFlow { weight: self.changes.per_second(), ..WriteFlow::all_objects(writer) }
     }
 
     async fn mounted(&self, endpoint: &Endpoint) -> Result<Vec<WriteFlow>, RunError> {
@@ -92,77 +106,45 @@ impl KubeletSettings {
         }
         let mut flows = Vec::new();
         for kind in [ResourceKind::ConfigMaps, ResourceKind::Secrets] {
-            let mut flow = self.change_flow(endpoint, kind).await?;
+            let mut flow = self.change_flow(&endpoint.writer(kind).await?);
             flow.keys.truncate(self.count * self.mounts);
             flows.push(flow);
         }
         Ok(flows)
     }
 
-    /// Creates any missing per-kubelet objects, and returns a flow that writes each one once per `interval`.
-    async fn register(
-        &self,
-        endpoint: &Endpoint,
-        kind: ResourceKind,
-        patch: Patch,
-        interval: Duration,
-    ) -> Result<WriteFlow, RunError> {
+    /// Creates the objects of a kind that each kubelet has one of, unless they exist.
+    async fn register(&self, endpoint: &Endpoint, kind: ResourceKind, size: usize) -> Result<(), RunError> {
         let count = self.count;
-        let size = if kind == ResourceKind::Nodes { NODE_BYTES } else { 0 };
         let settings =
             FillSettings { kind, count, size, namespaces: 1, nodes: count, under_way: CREATE_CONCURRENCY };
-        fill(endpoint, settings).await?;
-        let writer = endpoint.writer(kind).await?;
-        let keys = writer.with_expected(ExpectedState::keys).into_iter().take(count).collect();
-        Ok(WriteFlow { writer, keys, patch, weight: count as f64 / interval.as_secs_f64() })
+        fill(endpoint, settings).await.map(drop)
+    }
+
+    /// A flow that writes each kubelet's object once per `interval`.
+    fn periodic_flow(&self, writer: Writer, patch: Patch, interval: Duration) -> WriteFlow {
+        let keys = writer.with_expected(ExpectedState::keys).into_iter().take(self.count).collect();
+        WriteFlow { writer, keys, patch, weight: self.count as f64 / interval.as_secs_f64() }
     }
 }
 
 impl KubeletResources {
-    /// The watches of all kubelets, with one client per kubelet.
+    /// The watches of all kubelets, with one client per kubelet. Kubelets share mounted objects if there are too few.
     fn watches(&self, clients: &[LoadClient], mounts: usize) -> Vec<WatchSpec> {
-        let watches = clients.iter().enumerate().flat_map(|(number, client)| {
-            let informers = self.informers(number, mounts).into_iter();
-            informers.map(move |(writer, scope)| WatchSpec::new(client, writer, scope))
-        });
-        watches.collect()
-    }
-
-    /// The informers of one kubelet. Kubelets share mounted objects if there are too few.
-    fn informers(&self, number: usize, mounts: usize) -> Vec<(&Writer, Scope)> {
         let nth = |flow: &WriteFlow, number: usize| flow.keys[number % flow.keys.len()].clone();
-        let node = nth(&self.nodes, number);
-        let mut informers = vec![
-            (&self.pods.writer, Scope::Node(node.name().to_owned())),
-            (&self.nodes.writer, Scope::Name(node)),
-            (&self.services.writer, Scope::All),
-        ];
-        informers.extend(self.read_only.iter().map(|writer| (writer, Scope::All)));
-        for flow in &self.mounted {
-            let keys = (0..mounts).map(|mount| nth(flow, number * mounts + mount));
-            informers.extend(keys.map(|key| (&flow.writer, Scope::Name(key))));
+        let mut watches = Vec::new();
+        for (number, client) in clients.iter().enumerate() {
+            watches.extend(self.informers.of_kubelet(client, nth(&self.nodes, number).name()));
+            for flow in &self.mounted {
+                let keys = (0..mounts).map(|mount| nth(flow, number * mounts + mount));
+                watches.extend(keys.map(|key| mounted_object(client, &flow.writer, key)));
+            }
         }
-        informers
+        watches
     }
 
     fn into_mix(self) -> Result<WriteMix, RunError> {
-        let Self { nodes, leases, pods, services, mounted, read_only: _ } = self;
+        let Self { nodes, leases, pods, services, mounted, informers: _ } = self;
         WriteMix::new([nodes, leases, pods, services].into_iter().chain(mounted))
     }
-}
-
-/// The usually empty collections that kubelets watch, omitting any that the endpoint does not serve.
-async fn read_only(endpoint: &Endpoint) -> Result<Vec<Writer>, RunError> {
-    let client = endpoint.writing_client();
-    let mut writers = Vec::new();
-    for kind in [ResourceKind::CsiDrivers, ResourceKind::RuntimeClasses] {
-        match endpoint.expected_state_or_empty(&client, kind).await {
-            Err(RunError::Request {
-                source: RequestError::Refused { status: StatusCode::NOT_FOUND, .. },
-                ..
-            }) => {}
-            expected => writers.push(Writer::new(client.clone(), expected?)),
-        }
-    }
-    Ok(writers)
 }

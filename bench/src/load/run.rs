@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
+use weir_core::ResourceVersion;
 use weir_daemon::Lifecycle;
 
 pub(crate) use self::read_error::ReadError;
@@ -240,14 +241,32 @@ impl Endpoint {
         client: &LoadClient,
         kind: ResourceKind,
     ) -> Result<ExpectedState, RunError> {
-        let request = ApiRequest::get(format!("{}?{OWN_OBJECTS}", kind.collection("")));
+        let (rv, objects) = self.list_own(client, &kind.collection("")).await?;
+        Ok(self.expect(kind, rv, objects))
+    }
+
+    /// Lists the objects of a collection that have the generator's label.
+    pub(super) async fn list_own(
+        &self,
+        client: &LoadClient,
+        collection: &str,
+    ) -> Result<(ResourceVersion, Vec<DecodedObject>), RunError> {
+        let request = ApiRequest::get(format!("{collection}?{OWN_OBJECTS}"));
         let body = client.fetch(&request).await;
         let body = body.map_err(|source| RunError::Request { what: "list the existing objects", source })?;
-        let (rv, objects) =
-            DecodedObject::parse_list(&body).map_err(|source| self.decode_error(&request.path, source))?;
+        DecodedObject::parse_list(&body).map_err(|source| self.decode_error(&request.path, source))
+    }
+
+    /// Makes a list the expected state, and counts its objects for the report.
+    pub(super) fn expect(
+        &self,
+        kind: ResourceKind,
+        rv: ResourceVersion,
+        objects: Vec<DecodedObject>,
+    ) -> ExpectedState {
         let expected = ExpectedState::new(kind, rv, objects);
         self.target.meter.record_objects(kind.plural(), expected.len());
-        Ok(expected)
+        expected
     }
 
     /// Fails if the scope is a shard, and the server does not confirm its selector. It may then ignore it.

@@ -188,6 +188,11 @@ impl Target {
         Self { identity: Identity::Certificate(Arc::new(pair.into())), ..self.clone() }
     }
 
+    /// Returns this endpoint with the token or the certificate that `other` has instead of its own credentials.
+    pub(super) fn with_identity_of(&self, other: &Self) -> Self {
+        Self { identity: other.identity.clone(), ..self.clone() }
+    }
+
     /// Host and port as the URL has them.
     pub fn authority(&self) -> &str {
         &self.authority

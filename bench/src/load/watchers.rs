@@ -7,6 +7,7 @@
 mod mix;
 mod spec;
 mod stats;
+mod style;
 mod supervisor;
 mod watcher;
 
@@ -19,8 +20,9 @@ use tokio::time::{Instant, timeout};
 pub use self::mix::{WriteFlow, WriteMix};
 pub(crate) use self::spec::FixedCollection;
 pub use self::spec::{SyncMode, WatchSpec};
-pub(crate) use self::supervisor::{Supervisor, WatchHandle, WatchStyle};
-pub(crate) use self::watcher::watch_timeout;
+pub(crate) use self::stats::PhaseStats;
+pub(crate) use self::style::{MIN_FIRST_TIMEOUT, Stagger};
+pub(crate) use self::supervisor::{Supervisor, WatchHandle};
 use super::meter::Window;
 use super::report::{Figure, Row};
 use super::run::{Endpoint, RunError, keep_if_stopped};
@@ -66,10 +68,10 @@ impl WatcherGroup {
         let count = watches.len();
         let since = Instant::now();
         let mut watchers = Vec::new();
-        let starts = stream::iter(watches).map(|watch| supervisor.start(watch, WatchStyle::Plain, since));
+        let starts = stream::iter(watches).map(|watch| supervisor.start(watch, since));
         let synced = async {
             let all = timeout(limit, starts.buffer_unordered(concurrency.max(1)).collect()).await;
-            watchers = all.map_err(|_| supervisor.stats.lock().sync_timeout(count, limit))?;
+            watchers = all.map_err(|_| supervisor.stats.lock().sync_timeout(Some(count), limit))?;
             Ok(())
         };
         keep_if_stopped(supervisor.supervise(synced).await)?;

@@ -17,8 +17,9 @@ use weir_core::{ObjectKey, ResourceVersion};
 pub use self::patch::Patch;
 use super::check::{ExpectedState, Violation};
 use super::client::{ApiRequest, LoadClient, RequestError};
-use super::collection::ResourceKind;
+use super::collection::{ResourceKind, Scope};
 use super::decode::DecodedObject;
+use super::resources::Resource;
 
 /// A monotonic instant paired with the wall clock, for converting between them.
 #[derive(Clone, Copy, Debug)]
@@ -34,6 +35,8 @@ pub struct Writer(Arc<Shared>);
 struct Shared {
     client: LoadClient,
     kind: ResourceKind,
+    /// The resource, if it is not that of `kind`.
+    resource: Option<Resource>,
     keys: Vec<ObjectKey>,
     clock: Clock,
     expected: Mutex<ExpectedState>,
@@ -81,9 +84,19 @@ impl Clock {
 impl Writer {
     /// Creates a writer for the objects in `expected`.
     pub fn new(client: LoadClient, expected: ExpectedState) -> Self {
+        Self::in_resource(client, expected, None)
+    }
+
+    /// Like [`Self::new`]. With a `resource`, the objects are in that resource, and only named like those of their kind.
+    pub(super) fn in_resource(
+        client: LoadClient,
+        expected: ExpectedState,
+        resource: Option<Resource>,
+    ) -> Self {
         Self(Arc::new(Shared {
             client,
             kind: expected.kind(),
+            resource,
             keys: expected.keys(),
             clock: Clock::start(),
             expected: Mutex::new(expected),
@@ -107,29 +120,36 @@ impl Writer {
         number: u64,
         due: Instant,
     ) -> Result<ResourceVersion, RequestError> {
-        let shared = &*self.0;
-        let _guard = shared.begin();
-        let request = patch.request(&shared.kind.object(key), number, shared.clock.nanos(due));
-        let body = shared.client.fetch(&request).await?;
-        let read = DecodedObject::parse(&body).map_err(|error| RequestError::Unreadable(Box::new(error)));
-        let DecodedObject { rv, .. } = read?;
-        // Record the write before the guard drops, so that callers of `settled` see it.
-        shared.expected.lock().record_write(key, rv);
-        Ok(rv)
+        let request = patch.request(&self.object_path(key), number, self.0.clock.nanos(due));
+        Ok(self.send(&request).await?.rv)
     }
 
-    /// Creates, patches or deletes a pod that is not among the listed objects.
-    pub(super) async fn write_transient(
+    /// Creates, patches or deletes an object.
+    pub(super) async fn send(&self, request: &ApiRequest) -> Result<DecodedObject, RequestError> {
+        self.track(self.0.client.fetch(request)).await
+    }
+
+    /// Runs a write by any client, and records the object in its response.
+    pub(super) async fn track(
         &self,
-        request: &ApiRequest,
-    ) -> Result<ResourceVersion, RequestError> {
+        write: impl Future<Output = Result<Bytes, RequestError>>,
+    ) -> Result<DecodedObject, RequestError> {
         let _guard = self.0.begin();
-        let body = self.0.client.fetch(request).await?;
+        let body = write.await?;
         let object =
             DecodedObject::parse(&body).map_err(|error| RequestError::Unreadable(Box::new(error)))?;
-        let rv = object.rv;
-        self.0.expected.lock().record_transient(object);
-        Ok(rv)
+        // Record the write before the guard drops, so that callers of `settled` see it.
+        self.0.expected.lock().record_object(&object);
+        Ok(object)
+    }
+
+    pub(super) fn object_path(&self, key: &ObjectKey) -> String {
+        self.0.resource.map_or_else(|| self.0.kind.object(key), |resource| resource.object(key))
+    }
+
+    /// The path for a list or a watch, as [`Scope::path`] has it. Another resource is always read whole.
+    pub(super) fn list_path(&self, scope: &Scope) -> String {
+        self.0.resource.map_or_else(|| scope.path(self.0.kind), |resource| resource.collection("") + "?")
     }
 
     /// Number of writes started so far.
@@ -179,7 +199,7 @@ impl Writer {
     }
 
     async fn get(&self, key: &ObjectKey) -> Result<Bytes, RequestError> {
-        Box::pin(self.0.client.fetch(&ApiRequest::get(self.0.kind.object(key)))).await
+        Box::pin(self.0.client.fetch(&ApiRequest::get(self.object_path(key)))).await
     }
 
     /// Whether an object was deleted or its selectable attributes changed.

@@ -38,7 +38,7 @@ Examples:
   weir bench lists --kubeconfig ~/.kube/weir.kubeconfig --form json,protobuf --rate 2
 
   # What do 100 nodes cost the apiserver, through weir and directly?
-  weir bench fleet --nodes 100 --compare ~/.kube/weir.kubeconfig ~/.kube/config --writes b
+  weir bench fleet --nodes 100 --compare ~/.kube/weir.kubeconfig ~/.kube/config
 
   # Run a load profile of kperf, and fail if it is slow.
   weir bench run profile.yaml --require 'p99<1s'

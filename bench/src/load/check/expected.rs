@@ -81,9 +81,13 @@ impl ExpectedState {
         self.writes.insert(rv, AcknowledgedWrite { key: key.clone(), attributes });
     }
 
-    /// Records a write to an object that comes and goes. Watches must deliver it, and lists may have it.
-    pub(crate) fn record_transient(&mut self, object: DecodedObject) {
-        let DecodedObject { key, rv, uid, node, tier } = object;
+    /// Records the response to a write. The object may be one that comes and goes: watches must deliver its writes, and
+    /// lists may have it.
+    pub(crate) fn record_object(&mut self, object: &DecodedObject) {
+        if self.objects.contains_key(&object.key) {
+            return self.record_write(&object.key, object.rv);
+        }
+        let DecodedObject { key, rv, uid, node, tier } = object.clone();
         self.newest = self.newest.max(rv);
         let attributes = Some(Arc::new(Attributes { uid_hash: fnv1a64(uid.as_bytes()), node, tier }));
         self.writes.insert(rv, AcknowledgedWrite { key, attributes });

@@ -8,14 +8,23 @@ use http::StatusCode;
 use tokio::time::{Instant, sleep};
 use weir_core::ObjectKey;
 
-use super::resources::{FLEET_RESOURCES, PASSING_POD};
 use super::{request_error, send_with_retries};
 use crate::load::client::{ApiRequest, LoadClient, RequestError, media_types};
 use crate::load::collection::{OWN_OBJECTS, PREFIX, ResourceKind, quote};
 use crate::load::decode::DecodedList;
+use crate::load::resources::{self, PASSING_POD, Resource};
 use crate::load::run::{Endpoint, RunError};
 
 const NAMESPACES: &str = "/api/v1/namespaces";
+/// The resources in which a fleet creates other objects than a fill does.
+const FLEET_RESOURCES: [Resource; 6] = [
+    resources::CLUSTER_BINDINGS,
+    resources::BINDINGS,
+    resources::CLUSTER_ROLES,
+    resources::SLICES,
+    resources::SIGNING_REQUESTS,
+    resources::LEASES,
+];
 const PAGE_SIZE: usize = 500;
 const CONCURRENT_DELETIONS: usize = 32;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -52,7 +61,7 @@ pub async fn clean_namespaces(endpoint: &Endpoint) -> Result<usize, RunError> {
     endpoint.until_stopped(Box::pin(work)).await
 }
 
-/// Deletes the roles, bindings, certificate requests and endpoint slices of a fleet, and returns their number.
+/// Deletes the roles, bindings, certificate requests, endpoint slices and leases of a fleet, and returns their number.
 /// `forbidden` gets each collection that the user may not list, which a fill does not need.
 pub async fn clean_fleet(endpoint: &Endpoint, forbidden: fn(&str)) -> Result<usize, RunError> {
     let client = endpoint.writing_client();
@@ -66,14 +75,20 @@ pub async fn clean_fleet(endpoint: &Endpoint, forbidden: fn(&str)) -> Result<usi
                 }
                 keys => keys?,
             };
-            let own = keys.iter().filter(|key| key.as_str().starts_with(PREFIX));
-            paths.extend(own.map(|key| format!("{}/{}", resource.collection(key.namespace()), key.name())));
+            paths.extend(keys.iter().filter(|key| is_of_fleet(key)).map(|key| resource.object(key)));
         }
         let count = paths.len();
         delete_all(&client, paths).await?;
         Ok(count)
     };
     endpoint.until_stopped(Box::pin(work)).await
+}
+
+fn is_of_fleet(key: &ObjectKey) -> bool {
+    if key.namespace() == resources::NODE_LEASE_NAMESPACE {
+        return key.name().starts_with(ResourceKind::Nodes.name_prefix());
+    }
+    key.as_str().starts_with(PREFIX) && !ResourceKind::Leases.is_own(key)
 }
 
 async fn wait_for_namespaces(endpoint: &Endpoint, client: &LoadClient) -> Result<(), RunError> {

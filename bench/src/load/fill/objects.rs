@@ -14,9 +14,9 @@ use super::{FillSettings, MANAGED_BY, MANAGER, node};
 use crate::load::collection::{DUE_ANNOTATION, NUMBER_ANNOTATION, ResourceKind, TIERS};
 
 /// An object's create body, and its status patch if it needs one.
-pub(super) struct ObjectBodies {
-    pub(super) object: Bytes,
-    pub(super) status: Option<Bytes>,
+pub(crate) struct ObjectBodies {
+    pub(crate) object: Bytes,
+    pub(crate) status: Option<Bytes>,
 }
 
 /// The timestamp used in all objects.
@@ -29,7 +29,17 @@ const REPLICAS: usize = 10;
 const SETTING_BYTES: usize = 90;
 
 impl ObjectBodies {
-    pub(super) fn new(settings: FillSettings, key: &ObjectKey, number: usize) -> Self {
+    pub(crate) fn new(settings: FillSettings, key: &ObjectKey, number: usize) -> Self {
+        Self::edited(settings, key, number, |_| {})
+    }
+
+    /// Like [`Self::new`], with a change to the object before it is padded.
+    pub(crate) fn edited(
+        settings: FillSettings,
+        key: &ObjectKey,
+        number: usize,
+        edit: impl FnOnce(&mut Value),
+    ) -> Self {
         let (mut object, status) = match settings.kind {
             ResourceKind::Pods => (pod(settings, number), Some(pod_status(number))),
             ResourceKind::ConfigMaps => (json!({"kind": "ConfigMap"}), None),
@@ -51,6 +61,7 @@ impl ObjectBodies {
         // Placeholders for the annotations that writes set, so that writes barely change the size.
         metadata["annotations"][DUE_ANNOTATION] = "0".repeat(19).into();
         metadata["annotations"][NUMBER_ANNOTATION] = "0".into();
+        edit(&mut object);
         let missing = settings.size.saturating_sub(length(&object) + status.as_ref().map_or(0, length));
         pad(&mut object, settings.kind, missing, SmallRng::seed_from_u64(number as u64));
         let bytes = |value: Value| Bytes::from(value.to_string());

@@ -14,12 +14,12 @@ use tokio::time::{sleep, timeout};
 use weir_daemon::tls::parse_key_pair;
 
 use super::FleetSettings;
-use super::layout::{MEMBERS_PER_NODE, Member};
+use super::layout::{Member, Program};
 use super::objects::{CONCURRENCY, creation};
 use crate::load::client::{ApiRequest, LoadClient};
 use crate::load::fill;
-use crate::load::fill::resources::SIGNING_REQUESTS;
 use crate::load::report::subject::Subject;
+use crate::load::resources::SIGNING_REQUESTS;
 use crate::load::run::{Endpoint, RunError};
 use crate::load::target::Target;
 
@@ -34,19 +34,21 @@ struct Issuer<'a> {
 
 /// Returns the endpoint's target with the credentials of each member.
 pub(super) async fn issue(endpoint: &Endpoint, settings: FleetSettings) -> Result<Vec<Target>, RunError> {
-    let members = settings.nodes * MEMBERS_PER_NODE;
+    let nodes = settings.shape.nodes;
+    let members = settings.shape.members().count();
     endpoint.target.meter.subject.lock().clients = Some(if settings.has_node_certificates {
-        format!("{} node certificates and {} pod-bound tokens", settings.nodes, members - settings.nodes)
+        format!("{nodes} node certificates and {} pod-bound tokens", members - nodes)
     } else {
         format!("{members} pod-bound tokens")
     });
     let issuer = Issuer { endpoint, client: endpoint.writing_client(), settings };
-    let targets: Vec<_> = stream::iter(0..members)
-        .map(|number| issuer.target(Member::nth(number)))
+    let targets: Vec<_> = stream::iter(settings.shape.members())
+        .map(|member| issuer.target(member))
         .buffered(CONCURRENCY)
         .try_collect()
         .await?;
-    let user = Subject::identify(&super::members::client(endpoint, &targets[0])).await?.user;
+    let first = LoadClient::new(targets[0].clone(), endpoint.manner, endpoint.lifecycle.clone());
+    let user = Subject::identify(&first).await?.user;
     if let Some(user) = user.filter(|user| endpoint.target.meter.subject.lock().user.as_ref() == Some(user)) {
         return Err(RunError::Unfit(format!(
             "the fleet's clients would all act as {user}; use an endpoint that does not replace credentials, as `kubectl proxy` does"
@@ -57,7 +59,7 @@ pub(super) async fn issue(endpoint: &Endpoint, settings: FleetSettings) -> Resul
 
 impl Issuer<'_> {
     async fn target(&self, member: Member) -> Result<Target, RunError> {
-        if member.is_kubelet() && self.settings.has_node_certificates {
+        if member.program == Program::Kubelet && self.settings.has_node_certificates {
             return Ok(self
                 .endpoint
                 .target
@@ -66,8 +68,11 @@ impl Issuer<'_> {
         let pod = member.pod();
         let bound = json!({"apiVersion": "v1", "kind": "Pod", "name": pod.name()});
         let request = json!({"spec": {"boundObjectRef": bound, "expirationSeconds": self.settings.longest_run().as_secs()}});
-        let path =
-            format!("/api/v1/namespaces/{}/serviceaccounts/{}/token", pod.namespace(), member.account());
+        let path = format!(
+            "/api/v1/namespaces/{}/serviceaccounts/{}/token",
+            pod.namespace(),
+            member.program.account()
+        );
         let issued = self.send("request a token", ApiRequest::create(path, request.to_string())).await?;
         Ok(self.endpoint.target.with_token(issued["status"]["token"].as_str().unwrap_or_default())?)
     }

@@ -1,90 +1,168 @@
-//! The connections and the informers of a fleet's clients.
+//! Starts and stops the programs of a fleet's nodes.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
+use futures_util::future::{join, join_all, try_join};
+use tokio::time::Instant;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use weir_core::ObjectKey;
 
-use super::layout::{self, MEMBERS_PER_NODE, MOUNTED_KINDS, MOUNTS, Member, NAMESPACES, SERVICES};
-use crate::load::client::{ClientOptions, Encoding, LoadClient};
-use crate::load::collection::{ResourceKind, Scope};
+use super::layout::{FleetShape, Member, Program};
+use crate::load::collection::ResourceKind;
 use crate::load::fill;
+use crate::load::node::{AgentInformers, Kubelet, KubeletInformers, Mount, NodeClient, Pod};
 use crate::load::run::{Endpoint, RunError};
-use crate::load::target::Target;
-use crate::load::watchers::{FixedCollection, WatchSpec, WriteFlow, WriteMix};
+use crate::load::watchers::{Stagger, WatchHandle, WriteFlow, WriteMix};
 use crate::load::writer::{Patch, Writer};
 
-/// Concurrent requests of one client: its informers, and the reads for starting pods.
-const MAX_STREAMS: usize = 90;
-
 /// The expected state of everything that the fleet watches.
-#[derive(Clone)]
 pub(super) struct Collections {
-    pub(super) pods: Writer,
-    nodes: Writer,
-    services: Writer,
-    mounted: [Writer; 2],
-    of_kubelets: [Writer; 2],
-    of_agents: [Arc<FixedCollection>; 2],
+    pub(super) shape: FleetShape,
+    pub(super) common: KubeletInformers,
+    pub(super) of_agents: AgentInformers,
+    config_maps: Writer,
+    secrets: Writer,
+    pods: BTreeMap<ObjectKey, Pod>,
 }
 
-/// A client with one connection, or with HTTP/1.1 one for each request.
-pub(super) fn client(endpoint: &Endpoint, target: &Target) -> LoadClient {
-    let wire = endpoint.manner.wire;
-    let options =
-        ClientOptions { wire, connections: wire.connections_for(MAX_STREAMS), encoding: Encoding::Gzip };
-    LoadClient::new(target.clone(), options, endpoint.lifecycle.clone())
+/// The occasion on which the members start.
+pub(super) enum Start {
+    /// They only open their watches.
+    WarmUp,
+    First(Stagger),
+    Again,
+}
+
+/// A member that has started. Dropping it ends its watches and heartbeats.
+pub(super) struct RunningMember {
+    pub(super) client: NodeClient,
+    pub(super) watchers: Vec<WatchHandle>,
+    /// Its watches, and those that have ended after their first read.
+    pub(super) informers: usize,
+    pub(super) heartbeat: Option<DropGuard>,
 }
 
 impl Collections {
-    pub(super) async fn read(endpoint: &Endpoint) -> Result<Self, RunError> {
-        let slices = FixedCollection {
-            path: "/apis/discovery.k8s.io/v1/endpointslices",
-            keys: (0..SERVICES).map(layout::slice_key).collect(),
-        };
-        let keys = (0..NAMESPACES).map(|number| ObjectKey::new("", &fill::namespace(number))).collect();
+    pub(super) async fn read(endpoint: &Endpoint, shape: FleetShape) -> Result<Self, RunError> {
+        let client = endpoint.writing_client();
+        let (rv, objects) = endpoint.list_own(&client, &ResourceKind::Pods.collection("")).await?;
+        let pods = objects.iter().map(|pod| (pod.key.clone(), Pod::from(pod.clone()))).collect();
+        let writer = Writer::new(client.clone(), endpoint.expect(ResourceKind::Pods, rv, objects));
+        let namespaces = (0..shape.namespaces).map(|number| ObjectKey::new("", &fill::namespace(number)));
         Ok(Self {
-            pods: endpoint.writer(ResourceKind::Pods).await?,
-            nodes: endpoint.writer(ResourceKind::Nodes).await?,
-            services: endpoint.writer(ResourceKind::Services).await?,
-            mounted: [endpoint.writer(MOUNTED_KINDS[0]).await?, endpoint.writer(MOUNTED_KINDS[1]).await?],
-            of_kubelets: [
-                endpoint.writer(ResourceKind::CsiDrivers).await?,
-                endpoint.writer(ResourceKind::RuntimeClasses).await?,
-            ],
-            of_agents: [slices, FixedCollection { path: "/api/v1/namespaces", keys }].map(Arc::new),
+            shape,
+            common: Box::pin(KubeletInformers::read(endpoint, &client, writer)).await?,
+            of_agents: Box::pin(AgentInformers::read(endpoint, namespaces.collect())).await?,
+            config_maps: endpoint.writer(ResourceKind::ConfigMaps).await?,
+            secrets: endpoint.writer(ResourceKind::Secrets).await?,
+            pods,
         })
     }
 
-    /// Writes to the pod of one agent on each node in turn. Each reaches all clients of that node.
-    pub(super) fn background_writes(&self, nodes: usize) -> Result<WriteMix, RunError> {
-        let keys = (0..nodes).map(|node| Member::nth(node * MEMBERS_PER_NODE + 1).pod()).collect();
-        WriteMix::new([WriteFlow { writer: self.pods.clone(), keys, patch: Patch::Annotations, weight: 1.0 }])
+    /// Writes to the pod of each node's kube-proxy in turn. Each write reaches the node's kubelet and agents.
+    pub(super) fn background_writes(&self) -> Result<WriteMix, RunError> {
+        let keys =
+            (0..self.shape.nodes).map(|node| Member { node, program: Program::KubeProxy }.pod()).collect();
+        WriteMix::new([WriteFlow {
+            writer: self.common.pods.clone(),
+            keys,
+            patch: Patch::Annotations,
+            weight: 1.0,
+        }])
     }
 
-    pub(super) fn watches(&self, member: Member, client: &LoadClient) -> Vec<WatchSpec> {
-        let node = fill::node(member.node);
-        let mut watches = vec![
-            WatchSpec::new(client, &self.nodes, Scope::Name(ObjectKey::new("", &node))),
-            WatchSpec::new(client, &self.pods, Scope::Node(node)),
-            WatchSpec::new(client, &self.services, Scope::All),
-        ];
-        if member.is_kubelet() {
-            watches.extend(self.of_kubelets.iter().map(|writer| WatchSpec::new(client, writer, Scope::All)));
-            watches.extend((0..MOUNTS).flat_map(|mount| self.mount_watches(client, member.node, mount)));
-        } else {
-            watches.extend(self.of_agents.iter().map(|collection| WatchSpec::fixed(client, collection)));
+    pub(super) fn kubelet(&self, client: &NodeClient, node: usize) -> Kubelet {
+        Kubelet {
+            client: client.clone(),
+            node,
+            nodes: self.common.nodes.clone(),
+            pods: self.common.pods.clone(),
         }
-        watches
     }
 
-    /// The watches of a config map and a Secret, by name.
-    pub(super) fn mount_watches(&self, client: &LoadClient, node: usize, mount: usize) -> [WatchSpec; 2] {
-        std::array::from_fn(|index| {
-            WatchSpec::new(
-                client,
-                &self.mounted[index],
-                Scope::Name(layout::mount_key(MOUNTED_KINDS[index], node, mount)),
-            )
-        })
+    /// Starts a member, and waits until it is in sync. That latency counts from `since`.
+    pub(super) async fn start(
+        &self,
+        member: Member,
+        client: NodeClient,
+        start: &Start,
+        since: Instant,
+    ) -> Result<RunningMember, RunError> {
+        let node = fill::node(member.node);
+        let specs = match member.program {
+            Program::Kubelet => self.common.of_kubelet(&client.reader, &node),
+            Program::KubeProxy => self.of_agents.of_kube_proxy(&self.common, &client.reader, &node),
+            Program::Agent(number) => self.of_agents.of_agent(&self.common, &client.reader, &node, number),
+        };
+        let informers = specs.len();
+        let watches =
+            specs.into_iter().map(|spec| client.supervisor.start(spec.staggered(start.stagger()), since));
+        let watchers = join_all(watches).await;
+        let mut running = RunningMember { client, watchers, informers, heartbeat: None };
+        if member.program == Program::Kubelet {
+            Box::pin(self.start_kubelet(member.node, &mut running, start, since)).await?;
+        }
+        Ok(running)
     }
+
+    /// A kubelet learns of its pods from its informers, so this comes after them.
+    async fn start_kubelet(
+        &self,
+        node: usize,
+        running: &mut RunningMember,
+        start: &Start,
+        since: Instant,
+    ) -> Result<(), RunError> {
+        let kubelet = self.kubelet(&running.client, node);
+        let apps = self.shape.apps_on(node);
+        let mounts = self.shape.mounts(&apps);
+        let requests = async {
+            if matches!(start, Start::WarmUp) {
+                return Ok(None);
+            }
+            let pods: Vec<_> = apps
+                .iter()
+                .filter_map(|app| self.pods.get(&self.shape.pod_key(node, *app)).cloned())
+                .collect();
+            let registration = async { kubelet.register().await.map(|()| spawn_heartbeat(&kubelet)) };
+            try_join(registration, kubelet.adopt(&pods)).await.map(|(heartbeat, ())| Some(heartbeat))
+        };
+        let (watchers, heartbeat) =
+            join(self.watch_mounts(&kubelet, &mounts, since, start.stagger()), requests).await;
+        running.watchers.extend(watchers);
+        running.informers += mounts.len();
+        running.heartbeat = heartbeat?;
+        Ok(())
+    }
+
+    /// Reads the mounted objects, and returns the watches that stay open.
+    pub(super) async fn watch_mounts(
+        &self,
+        kubelet: &Kubelet,
+        mounts: &[Mount],
+        since: Instant,
+        stagger: Option<&Stagger>,
+    ) -> Vec<WatchHandle> {
+        let watches = mounts.iter().map(|mount| {
+            let collection =
+                if mount.kind == ResourceKind::Secrets { &self.secrets } else { &self.config_maps };
+            kubelet.watch_mount(collection, mount, since, stagger)
+        });
+        join_all(watches).await.into_iter().flatten().collect()
+    }
+}
+
+impl Start {
+    fn stagger(&self) -> Option<&Stagger> {
+        if let Self::First(stagger) = self { Some(stagger) } else { None }
+    }
+}
+
+fn spawn_heartbeat(kubelet: &Kubelet) -> DropGuard {
+    let stop = CancellationToken::new();
+    let heartbeat = Box::pin(stop.clone().run_until_cancelled_owned(kubelet.clone().heartbeat()));
+    kubelet.client.supervisor.endpoint.lifecycle.spawn_until_shutdown("heartbeat", async {
+        heartbeat.await;
+    });
+    stop.drop_guard()
 }

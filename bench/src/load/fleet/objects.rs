@@ -1,177 +1,222 @@
-//! Creates the objects and the permissions of a fleet. Existing ones are left unchanged.
+//! Creates the objects of a fleet. Existing ones are left unchanged.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::{Value, json};
 use weir_core::ObjectKey;
 
-use super::FleetSettings;
-use super::layout::{self, ACCOUNTS, MEMBERS_PER_NODE, MOUNTED_KINDS, MOUNTS, Member, NAMESPACES, SERVICES};
+use super::layout::{FleetShape, MOUNTED_KINDS, Member, ROOT_CA};
+use super::roles;
 use crate::load::client::{ApiRequest, LoadClient};
 use crate::load::collection::ResourceKind;
 use crate::load::fill::clean::labelled;
-use crate::load::fill::resources;
-use crate::load::fill::{self, FillSettings, MANAGED_BY, MANAGER, NODE_BYTES};
+use crate::load::fill::{self, FillSettings, MANAGED_BY, MANAGER, NODE_BYTES, ObjectBodies};
+use crate::load::resources::{LEASES, NODE_LEASE_NAMESPACE, SLICES};
 use crate::load::run::{Endpoint, RunError};
 
 /// Number of concurrent requests during the setup.
 pub(super) const CONCURRENCY: usize = 16;
-const POD_BYTES: usize = 7_000;
-const OTHER_BYTES: usize = 1_000;
+/// The size to send. Pods are larger without any padding.
+const OBJECT_BYTES: usize = 1_000;
 /// Number of CSI drivers, and of runtime classes.
 const CLASSES: usize = 3;
-
-/// The role that every client has in the whole cluster, and the one that kubelets have in the namespace of their mounts.
-const FLEET_ROLE: &str = "weir-bench-fleet";
-const MOUNTS_ROLE: &str = "weir-bench-mounts";
+/// The endpoints of a slice: about the pods of an app.
+pub(super) const ENDPOINTS: usize = 10;
 
 struct Setup<'a> {
     endpoint: &'a Endpoint,
     client: LoadClient,
-    nodes: usize,
+    shape: FleetShape,
 }
 
-pub(super) async fn create_missing(endpoint: &Endpoint, fleet: FleetSettings) -> Result<(), RunError> {
-    let nodes = fleet.nodes;
-    let setup = Setup { endpoint, client: endpoint.writing_client(), nodes };
+pub(super) async fn create_missing(endpoint: &Endpoint, shape: FleetShape) -> Result<(), RunError> {
+    let setup = Setup { endpoint, client: endpoint.writing_client(), shape };
     // The roles come first, because a user is most likely to lack the permission for them.
-    setup.create("create the fleet's roles", roles()).await?;
-    let earlier = setup.existing(ResourceKind::Pods).await?.len();
-    if earlier != nodes * (fleet.pods_per_node + MEMBERS_PER_NODE) {
-        endpoint.target.meter.note(if earlier == 0 {
-            "the fleet's objects are new, so the cost includes any controller's work on them; a second run does not, and \
-             they stay until `weir bench clean`"
-        } else {
-            "pods of an earlier fill or fleet were kept, so nodes may not have --pods-per-node; `weir bench clean` deletes them"
-        });
-    }
-    for number in 0..NAMESPACES {
+    let applied = roles::apply_roles(&setup.client, shape).await;
+    applied.map_err(|source| fill::request_error("create the fleet's roles", source))?;
+    for number in 0..shape.namespaces {
         fill::create_namespace(&setup.client, ResourceKind::Pods, &fill::namespace(number)).await?;
     }
-    setup
-        .create("create the fleet's accounts", (0..nodes.min(NAMESPACES)).flat_map(accounts).collect())
-        .await?;
-    setup.create("create the endpoint slices", (0..SERVICES).map(slice).collect()).await?;
-    setup.fill(ResourceKind::Nodes, NODE_BYTES, (0..nodes).collect()).await?;
-    setup.fill(ResourceKind::Services, OTHER_BYTES, (0..SERVICES).collect()).await?;
-    for kind in [ResourceKind::CsiDrivers, ResourceKind::RuntimeClasses] {
-        setup.fill(kind, OTHER_BYTES, (0..CLASSES).collect()).await?;
-    }
-    let mounts = |node| (0..=MOUNTS).map(move |mount| layout::mount_number(node, mount));
-    for kind in MOUNTED_KINDS {
-        setup.fill(kind, OTHER_BYTES, (0..nodes).flat_map(mounts).collect()).await?;
-    }
-    setup.fill(ResourceKind::Pods, POD_BYTES, (0..nodes * fleet.pods_per_node).collect()).await?;
-    let existing = setup.existing(ResourceKind::Pods).await?;
-    let members =
-        (0..nodes * MEMBERS_PER_NODE).map(Member::nth).filter(|member| !existing.contains(&member.pod()));
-    let pods = members
-        .map(|member| pod(&member.pod(), member, if member.is_kubelet() { 0..MOUNTS } else { 0..0 }))
-        .collect();
-    setup.create("create the clients' pods", pods).await
+    let applied = roles::apply_accounts(&setup.client, shape).await;
+    applied.map_err(|source| fill::request_error("create the fleet's accounts", source))?;
+    Box::pin(setup.create_nodes()).await?;
+    Box::pin(setup.create_services()).await?;
+    Box::pin(setup.create_mounts()).await?;
+    Box::pin(setup.create_pods()).await
 }
 
 impl Setup<'_> {
-    async fn existing(&self, kind: ResourceKind) -> Result<BTreeSet<ObjectKey>, RunError> {
-        Ok(labelled(self.endpoint, &self.client, &kind.collection("")).await?.into_iter().collect())
+    async fn create_nodes(&self) -> Result<(), RunError> {
+        let kinds = [
+            (ResourceKind::Nodes, self.shape.nodes, NODE_BYTES),
+            (ResourceKind::CsiDrivers, CLASSES, OBJECT_BYTES),
+            (ResourceKind::RuntimeClasses, CLASSES, OBJECT_BYTES),
+        ];
+        for (kind, count, size) in kinds {
+            let settings = FillSettings { size, ..fill_settings(self.shape, kind) };
+            let keys = (0..count).map(|number| (fill::key(settings, number), number));
+            self.create_filled(kind, keys, |key, number| ObjectBodies::new(settings, key, number)).await?;
+        }
+        let keys =
+            (0..self.shape.nodes).map(|node| (ObjectKey::new(NODE_LEASE_NAMESPACE, &fill::node(node)), ()));
+        let lease =
+            |key: &ObjectKey, ()| json!({"spec": {"holderIdentity": key.name(), "leaseDurationSeconds": 40}});
+        self.create_plain(|namespace| LEASES.collection(namespace), keys, lease).await
     }
 
-    /// Creates the objects that a fill gives these numbers.
-    async fn fill(
+    async fn create_services(&self) -> Result<(), RunError> {
+        let keys = || (0..self.shape.services).map(|number| (self.shape.service_key(number), number));
+        let settings = fill_settings(self.shape, ResourceKind::Services);
+        // Without a selector, no controller writes slices for it.
+        let service = |key: &ObjectKey, number| {
+            ObjectBodies::edited(settings, key, number, |service| service["spec"]["selector"] = Value::Null)
+        };
+        self.create_filled(ResourceKind::Services, keys(), service).await?;
+        self.create_plain(
+            |namespace| SLICES.collection(namespace),
+            keys(),
+            |_, number| slice(self.shape, number),
+        )
+        .await
+    }
+
+    async fn create_mounts(&self) -> Result<(), RunError> {
+        for kind in MOUNTED_KINDS {
+            let keys = (0..self.shape.apps()).map(|app| (self.shape.mount(kind, app).key, app));
+            let bodies = |key: &ObjectKey, app| {
+                let edit = |object: &mut Value| {
+                    object["immutable"] = self.shape.mount(kind, app).is_immutable.into();
+                };
+                ObjectBodies::edited(fill_settings(self.shape, kind), key, app, edit)
+            };
+            self.create_filled(kind, keys, bodies).await?;
+        }
+        Ok(())
+    }
+
+    async fn create_pods(&self) -> Result<(), RunError> {
+        let shape = self.shape;
+        let earlier = self.existing(&ResourceKind::Pods.collection("")).await?.len();
+        if earlier != shape.nodes * shape.pods_per_node + shape.members().count() {
+            self.endpoint.target.meter.note(if earlier == 0 {
+                "the fleet's objects are new, so the cost includes any controller's work on them; a second run does not, and \
+                 they stay until `weir bench clean`"
+            } else {
+                "pods of an earlier fill or fleet were kept, so nodes may not have --pods-per-node; `weir bench clean` deletes them"
+            });
+        }
+        let of_node =
+            |node| shape.apps_on(node).into_iter().map(move |app| (shape.pod_key(node, app), (node, app)));
+        let bodies = |key: &ObjectKey, (node, app)| app_pod(shape, key, node, app);
+        let pods: Vec<_> = (0..shape.nodes).flat_map(of_node).collect();
+        self.create_filled(ResourceKind::Pods, pods.into_iter(), bodies).await?;
+        let members: Vec<_> = shape.members().map(|member| (member.pod(), member)).collect();
+        let keys = members.into_iter();
+        self.create_plain(
+            |namespace| ResourceKind::Pods.collection(namespace),
+            keys,
+            |_, member| member_pod(member),
+        )
+        .await
+    }
+
+    async fn existing(&self, collection: &str) -> Result<BTreeSet<ObjectKey>, RunError> {
+        Ok(labelled(self.endpoint, &self.client, collection).await?.into_iter().collect())
+    }
+
+    /// Creates the missing objects as a fill does. Each key comes with the input for its `bodies`.
+    async fn create_filled<T>(
         &self,
         kind: ResourceKind,
-        size: usize,
-        mut numbers: BTreeSet<usize>,
+        keys: impl Iterator<Item = (ObjectKey, T)>,
+        bodies: impl Fn(&ObjectKey, T) -> ObjectBodies,
     ) -> Result<(), RunError> {
-        let mut settings = FillSettings {
-            kind,
-            count: 0,
-            size,
-            namespaces: NAMESPACES,
-            nodes: self.nodes,
-            under_way: CONCURRENCY,
-        };
-        let existing = self.existing(kind).await?;
-        numbers.retain(|number| !existing.contains(&fill::key(settings, *number)));
-        settings.count = numbers.len();
-        fill::create_objects(&self.client, settings, numbers.into_iter()).await.map(drop)
+        let existing = self.existing(&kind.collection("")).await?;
+        let creations = stream::iter(keys.filter(|(key, _)| !existing.contains(key))).map(|(key, input)| {
+            let bodies = bodies(&key, input);
+            async move { fill::create_from(&self.client, kind, &key, bodies).await.map(drop) }
+        });
+        creations.buffer_unordered(CONCURRENCY).try_collect().await
     }
 
-    async fn create(&self, operation: &'static str, requests: Vec<ApiRequest>) -> Result<(), RunError> {
-        let creations = stream::iter(requests)
-            .map(|request| async move { fill::create(&self.client, &request).await.map(drop) });
+    /// Like [`Self::create_filled`], for objects that a fill does not have.
+    async fn create_plain<T>(
+        &self,
+        collection: fn(&str) -> String,
+        keys: impl Iterator<Item = (ObjectKey, T)>,
+        object: impl Fn(&ObjectKey, T) -> Value,
+    ) -> Result<(), RunError> {
+        let existing = self.existing(&collection("")).await?;
+        let creations = stream::iter(keys.filter(|(key, _)| !existing.contains(key))).map(|(key, input)| {
+            let request = creation(collection(key.namespace()), key.name(), object(&key, input));
+            async move { fill::create(&self.client, &request).await.map(drop) }
+        });
         let created = creations.buffer_unordered(CONCURRENCY).try_collect().await;
-        created.map_err(|source| fill::request_error(operation, source))
+        created.map_err(|source| fill::request_error("create an object", source))
     }
+}
+
+fn fill_settings(shape: FleetShape, kind: ResourceKind) -> FillSettings {
+    let FleetShape { nodes, namespaces, .. } = shape;
+    FillSettings { kind, count: 0, size: OBJECT_BYTES, namespaces, nodes, under_way: CONCURRENCY }
 }
 
 /// The request that creates an object with the generator's label.
 pub(super) fn creation(collection: String, name: &str, mut object: Value) -> ApiRequest {
-    object["metadata"] = json!({"name": name, "labels": {MANAGED_BY: MANAGER}});
+    object["metadata"]["name"] = name.into();
+    object["metadata"]["labels"][MANAGED_BY] = MANAGER.into();
     ApiRequest::create(collection, object.to_string())
 }
 
-fn roles() -> Vec<ApiRequest> {
-    let read = |group: &str, resources: &[&str]| json!({"verbs": ["get", "list", "watch"], "apiGroups": [group], "resources": resources});
-    let everywhere = [
-        read("", &["pods", "nodes", "services", "namespaces"]),
-        read("discovery.k8s.io", &["endpointslices"]),
-        read("storage.k8s.io", &["csidrivers"]),
-        read("node.k8s.io", &["runtimeclasses"]),
-    ];
-    let role = |name, rules: &[Value]| {
-        creation(resources::CLUSTER_ROLES.collection(""), name, json!({"rules": rules}))
+/// An endpoint slice that names no Service. Either of its labels hides it from a real kube-proxy.
+fn slice(shape: FleetShape, number: usize) -> Value {
+    let labels =
+        json!({"service.kubernetes.io/headless": "", "service.kubernetes.io/service-proxy-name": MANAGER});
+    json!({
+        "metadata": {"labels": labels}, "addressType": "IPv4", "ports": [{"name": "http", "port": 8080}],
+        "endpoints": endpoints(shape, number, ENDPOINTS),
+    })
+}
+
+/// The endpoints of a slice, with addresses that are reserved for benchmarks.
+pub(super) fn endpoints(shape: FleetShape, slice: usize, count: usize) -> Vec<Value> {
+    let endpoint = |index: usize| {
+        let node = (slice + index) % shape.nodes;
+        let pod = shape.pod_key(node, slice);
+        json!({
+            "addresses": [format!("198.19.{}.{}", slice % 256, index + 1)], "nodeName": fill::node(node),
+            "conditions": {"ready": true, "serving": true, "terminating": false},
+            "targetRef": {"kind": "Pod", "namespace": pod.namespace(), "name": pod.name(), "uid": format!("{index:036}")},
+        })
     };
-    vec![role(FLEET_ROLE, &everywhere), role(MOUNTS_ROLE, &[read("", &["configmaps", "secrets"])])]
+    (0..count).map(endpoint).collect()
 }
 
-/// The service accounts of a namespace, and their bindings. Only the first namespace has agents.
-fn accounts(number: usize) -> Vec<ApiRequest> {
-    let namespace = fill::namespace(number);
-    let kubelet = &ACCOUNTS[..1];
-    let all = if number == 0 { &ACCOUNTS } else { kubelet };
-    let binding = |role: &str, accounts: &[&str]| {
-        let subject = |name| json!({"kind": "ServiceAccount", "namespace": namespace, "name": name});
-        json!({"roleRef": {"kind": "ClusterRole", "name": role}, "subjects": accounts.iter().map(subject).collect::<Vec<_>>()})
+/// A fill's pod that mounts a token, and the config map and the Secret of its app. The Node authorizer lets a kubelet read
+/// only what its pods mount.
+pub(super) fn app_pod(shape: FleetShape, key: &ObjectKey, node: usize, app: usize) -> ObjectBodies {
+    let [map, secret] = MOUNTED_KINDS.map(|kind| shape.mount(kind, app).key);
+    let edit = |pod: &mut Value| {
+        let spec = &mut pod["spec"];
+        let token = json!([{"serviceAccountToken": {"path": "token"}}, {"configMap": {"name": ROOT_CA}}]);
+        spec["volumes"] = json!([
+            {"name": "config", "configMap": {"name": map.name()}},
+            {"name": "secret", "secret": {"secretName": secret.name()}},
+            {"name": "token", "projected": {"sources": token}},
+        ]);
+        let mount = |name| json!({"name": name, "mountPath": format!("/{name}")});
+        spec["containers"][0]["volumeMounts"] = ["config", "secret", "token"].map(mount).into();
     };
-    let bindings = [
-        creation(resources::CLUSTER_BINDINGS.collection(""), &namespace, binding(FLEET_ROLE, all)),
-        creation(resources::BINDINGS.collection(&namespace), MOUNTS_ROLE, binding(MOUNTS_ROLE, kubelet)),
-    ];
-    let accounts = all
-        .iter()
-        .map(|name| creation(format!("/api/v1/namespaces/{namespace}/serviceaccounts"), name, json!({})));
-    accounts.chain(bindings).collect()
+    // A fill puts pod number N on node N, modulo the nodes.
+    ObjectBodies::edited(fill_settings(shape, ResourceKind::Pods), key, app * shape.nodes + node, edit)
 }
 
-/// An endpoint slice of no service, with addresses that are reserved for benchmarks.
-fn slice(number: usize) -> ApiRequest {
-    let key = layout::slice_key(number);
-    let endpoints: Vec<_> =
-        (1..=10).map(|host| json!({"addresses": [format!("198.19.{number}.{host}")]})).collect();
-    creation(
-        resources::SLICES.collection(key.namespace()),
-        key.name(),
-        json!({"addressType": "IPv4", "endpoints": endpoints}),
-    )
-}
-
-/// A small pod on the member's node. The Node authorizer lets a kubelet read only what its pods mount.
-pub(super) fn pod(key: &ObjectKey, member: Member, mounts: Range<usize>) -> ApiRequest {
-    let volumes = mounts.flat_map(|mount| {
-        let [map, secret] =
-            MOUNTED_KINDS.map(|kind| layout::mount_key(kind, member.node, mount).name().to_owned());
-        [
-            json!({"name": map, "configMap": {"name": map}}),
-            json!({"name": secret, "secret": {"secretName": secret}}),
-        ]
-    });
-    let spec = json!({
+/// A small pod for a member's token. Its kubelet sends no request for it.
+fn member_pod(member: Member) -> Value {
+    json!({"spec": {
         "nodeName": fill::node(member.node), "tolerations": [{"operator": "Exists"}],
-        "serviceAccountName": member.account(), "automountServiceAccountToken": false,
-        "containers": [{"name": "main", "image": "registry.example.com/main:1"}], "volumes": volumes.collect::<Vec<_>>(),
-    });
-    creation(ResourceKind::Pods.collection(key.namespace()), key.name(), json!({"spec": spec}))
+        "serviceAccountName": member.program.account(), "automountServiceAccountToken": false,
+        "containers": [{"name": "main", "image": "registry.example.com/main:1"}],
+    }})
 }

@@ -1,98 +1,127 @@
-//! A pod that starts and ends. Its kubelet watches one more config map and Secret, and gets it before each status update.
+//! A pod that starts and ends. Its kubelet sends its own requests. The kubeconfig's user stands in for the controllers: it
+//! creates the pod, changes its endpoint slice twice, and asks for its deletion.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{join, join_all};
+use bytes::Bytes;
+use futures_util::future::{join, try_join};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
-use weir_core::{ObjectKey, ResourceVersion};
+use weir_core::ObjectKey;
 
-use super::layout::{MEMBERS_PER_NODE, MOUNTS, Member, node_namespace};
 use super::members::Collections;
-use super::objects;
-use crate::load::check::Violation;
-use crate::load::client::retry::CLIENT_GO_RETRIES;
-use crate::load::client::{ApiRequest, LoadClient, RequestError, media_types};
-use crate::load::collection::ResourceKind;
-use crate::load::decode::DecodedItem;
-use crate::load::fill::resources::PASSING_POD;
-use crate::load::run::{Outcome, ReadError, RunError};
-use crate::load::watchers::{Supervisor, WatchHandle, WatchStyle, watch_timeout};
+use super::objects::{self, ENDPOINTS};
+use crate::load::client::ApiRequest;
+use crate::load::collection::{DUE_ANNOTATION, ResourceKind};
+use crate::load::decode::DecodedObject;
+use crate::load::node::{Kubelet, Pod};
+use crate::load::resources::PASSING_POD;
+use crate::load::run::{Outcome, RunError};
+use crate::load::watchers::WatchHandle;
+use crate::load::writer::{Clock, Writer};
 
-const STATUS_UPDATES: u32 = 5;
+/// The pauses in a pod's life, with one to spare for its requests.
+const PAUSES: u32 = 6;
 
 pub(super) struct PodLife {
-    pub(super) supervisor: Arc<Supervisor>,
-    pub(super) collections: Collections,
-    pub(super) kubelet: LoadClient,
-    pub(super) node: usize,
-    /// The time after each write.
+    pub(super) collections: Arc<Collections>,
+    pub(super) kubelet: Kubelet,
+    pub(super) app: usize,
+    /// The time between two steps.
     pub(super) pause: Duration,
 }
 
 impl PodLife {
     pub(super) fn duration(pause: Duration) -> Duration {
-        (STATUS_UPDATES + 1) * pause
+        PAUSES * pause
     }
 
-    /// Returns whether the pod went through all its steps.
+    /// Returns whether the pod has been created and deleted.
     pub(super) async fn run(self) -> Result<bool, RunError> {
+        let shape = self.collections.shape;
+        let node = self.kubelet.node;
         let key = ObjectKey::new(
-            &node_namespace(self.node),
+            &shape.namespace_of(self.app),
             &format!("{PASSING_POD}{:016x}", rand::random::<u64>()),
         );
-        let path = ResourceKind::Pods.object(&key);
-        let Err(error) = self.live(&key, &path).await else { return Ok(true) };
-        let failure = error.into_failure(&self.supervisor.endpoint, &path)?;
-        self.supervisor.stats.lock().writes.record_failure(&failure);
-        Ok(false)
-    }
-
-    async fn live(&self, key: &ObjectKey, path: &str) -> Result<(), ReadError> {
-        let kubelet = Member::nth(self.node * MEMBERS_PER_NODE);
-        let created = self.write(objects::pod(key, kubelet, MOUNTS..MOUNTS + 1)).await?;
+        let bodies = objects::app_pod(shape, &key, node, self.app);
+        let creation = ApiRequest::create(ResourceKind::Pods.collection(key.namespace()), bodies.object);
+        let Some(created) = self.write(&self.kubelet.pods, &creation).await else { return Ok(false) };
         sleep(self.pause).await;
-        let style = WatchStyle::ClientGo { first_timeout: watch_timeout() };
-        let mounts = self.collections.mount_watches(&self.kubelet, self.node, MOUNTS);
-        let starts = join_all(mounts.map(|watch| self.supervisor.start(watch, style, Instant::now())));
-        let (watchers, updated) = join(starts, self.update(key, path, created)).await;
+
+        // A kubelet has one watch of an object, however many pods mount it.
+        let watched = shape.mounts(&shape.apps_on(node));
+        let mut mounts = shape.mounts(&[self.app]);
+        mounts.retain(|mount| !watched.contains(mount));
+        let watches = self.collections.watch_mounts(&self.kubelet, &mounts, Instant::now(), None);
+        let life = Box::pin(self.live(created.into(), bodies.status.unwrap_or_default()));
+        let (watchers, pod) = join(watches, life).await;
         WatchHandle::finish_all(watchers).await;
-        let deleted = self.write(ApiRequest::delete(format!("{path}?gracePeriodSeconds=0"))).await;
-        updated.and(deleted.map(drop).map_err(Into::into))
+        Ok(self.kubelet.delete(&pod?).await)
     }
 
-    async fn update(&self, key: &ObjectKey, path: &str, mut known: ResourceVersion) -> Result<(), ReadError> {
-        for update in 0..STATUS_UPDATES {
-            match self.get(path).await? {
-                pod if pod.key != *key => return Err(Violation::OutOfScope { key: pod.key }.into()),
-                pod if pod.rv < known => return Err(Violation::Stale { at: pod.rv, known }.into()),
-                _ => {}
+    /// The steps from the kubelet's first sight of the pod until its containers have stopped.
+    async fn live(&self, mut pod: Pod, running: Bytes) -> Result<Pod, RunError> {
+        let kubelet = &self.kubelet;
+        let key = pod.key.clone();
+        kubelet.request_token(&pod).await;
+        kubelet.update_status(&mut pod, message("creating")).await?;
+        sleep(self.pause).await;
+
+        let events = async {
+            for reason in ["Pulled", "Created", "Started"] {
+                kubelet.record_event("Pod", &key, reason).await;
             }
-            let patch = json!({"status": {"message": format!("update {update}")}});
-            known = self.write(ApiRequest::patch(format!("{path}/status"), patch.to_string())).await?;
-            sleep(self.pause).await;
+            Ok(())
+        };
+        try_join(kubelet.update_status(&mut pod, running), events).await?;
+        self.change_slice(ENDPOINTS + 1).await;
+        sleep(self.pause).await;
+
+        if let Some(terminating) =
+            self.write(&kubelet.pods, &ApiRequest::delete(ResourceKind::Pods.object(&key))).await
+        {
+            pod.rv = terminating.rv;
         }
-        Ok(())
+        self.change_slice(ENDPOINTS).await;
+        kubelet.record_event("Pod", &key, "Killing").await;
+        for step in ["stopping", "stopped"] {
+            sleep(self.pause).await;
+            kubelet.update_status(&mut pod, message(step)).await?;
+        }
+        Ok(pod)
     }
 
-    async fn get(&self, path: &str) -> Result<DecodedItem, ReadError> {
-        let since = Instant::now();
-        let request = ApiRequest { accept: media_types::PROTOBUF_OR_JSON, ..ApiRequest::get(path) };
-        let on_retry = |error: &RequestError| self.supervisor.stats.lock().record_retry(error);
-        let response = self.kubelet.send_patiently(&request, CLIENT_GO_RETRIES, on_retry).await?;
-        let (body, wire_bytes) = response.body.read_to_end().await?;
-        let mut stats = self.supervisor.stats.lock();
-        stats.reads.record(Outcome::answered(since, body.len() as u64, wire_bytes));
-        stats.sources.record(&response.answered_by);
-        stats.checked += 1;
-        Ok(DecodedItem::parse_any(&body)?)
+    async fn change_slice(&self, endpoints: usize) {
+        let shape = self.collections.shape;
+        let slices = &self.collections.of_agents.slices;
+        let number = self.app % shape.services;
+        let due = Clock::start().nanos(Instant::now());
+        let patch = json!({
+            "metadata": {"annotations": {DUE_ANNOTATION: due.to_string()}},
+            "endpoints": objects::endpoints(shape, number, endpoints),
+        });
+        self.write(
+            slices,
+            &ApiRequest::patch(slices.object_path(&shape.service_key(number)), patch.to_string()),
+        )
+        .await;
     }
 
-    async fn write(&self, request: ApiRequest) -> Result<ResourceVersion, RequestError> {
+    /// Sends a controller's write, and counts it.
+    async fn write(&self, collection: &Writer, request: &ApiRequest) -> Option<DecodedObject> {
         let since = Instant::now();
-        let rv = self.collections.pods.write_transient(&request).await?;
-        self.supervisor.stats.lock().writes.record(Outcome::answered(since, 0, 0));
-        Ok(rv)
+        let written = Box::pin(collection.send(request)).await;
+        let mut stats = self.kubelet.client.supervisor.stats.lock();
+        match &written {
+            Ok(_) => stats.writes.record(Outcome::answered(since, 0, 0)),
+            Err(error) => stats.writes.record_failure(error),
+        }
+        written.ok()
     }
+}
+
+fn message(text: &str) -> Bytes {
+    json!({"status": {"message": text}}).to_string().into()
 }

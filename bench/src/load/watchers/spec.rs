@@ -4,9 +4,11 @@
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use weir_core::{ObjectKey, ResourceVersion};
 
+use super::style::{Stagger, WatchStyle};
 use crate::load::check::{ExpectedState, Violation, WatchCheck};
 use crate::load::client::LoadClient;
 use crate::load::collection::Scope;
@@ -18,6 +20,7 @@ pub struct WatchSpec {
     pub(super) client: LoadClient,
     expectation: Expectation,
     pub(super) scope: Scope,
+    pub(super) style: WatchStyle,
 }
 
 enum Expectation {
@@ -27,7 +30,8 @@ enum Expectation {
 
 /// A collection of any resource that the generator does not write during a run.
 pub(crate) struct FixedCollection {
-    pub(crate) path: &'static str,
+    /// As [`Scope::path`] has it.
+    pub(crate) path: String,
     /// The objects that its initial state must have.
     pub(crate) keys: Vec<ObjectKey>,
 }
@@ -46,7 +50,12 @@ pub enum SyncMode {
 impl WatchSpec {
     /// A watch by `client` of `scope` in the writer's collection.
     pub fn new(client: &LoadClient, writer: &Writer, scope: Scope) -> Self {
-        Self { client: client.clone(), expectation: Expectation::Written(writer.clone()), scope }
+        Self {
+            client: client.clone(),
+            expectation: Expectation::Written(writer.clone()),
+            scope,
+            style: WatchStyle::Plain,
+        }
     }
 
     pub(crate) fn fixed(client: &LoadClient, collection: &Arc<FixedCollection>) -> Self {
@@ -54,7 +63,17 @@ impl WatchSpec {
             client: client.clone(),
             expectation: Expectation::Fixed(collection.clone()),
             scope: Scope::All,
+            style: WatchStyle::Plain,
         }
+    }
+
+    /// Asks for protobuf, and for a timeout of up to twice `min_timeout`.
+    pub(crate) fn like_client_go(self, min_timeout: Duration) -> Self {
+        Self { style: WatchStyle::ClientGo { min_timeout, first_timeout: None }, ..self }
+    }
+
+    pub(crate) fn staggered(self, stagger: Option<&Stagger>) -> Self {
+        Self { style: stagger.map_or(self.style, |stagger| stagger.apply(self.style)), ..self }
     }
 
     pub(super) fn writer(&self) -> Option<&Writer> {
@@ -63,8 +82,8 @@ impl WatchSpec {
 
     pub(super) fn path(&self) -> String {
         match &self.expectation {
-            Expectation::Written(writer) => self.scope.path(writer.with_expected(ExpectedState::kind)),
-            Expectation::Fixed(collection) => format!("{}?", collection.path),
+            Expectation::Written(writer) => writer.list_path(&self.scope),
+            Expectation::Fixed(collection) => collection.path.clone(),
         }
     }
 

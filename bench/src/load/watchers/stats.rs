@@ -11,12 +11,14 @@ use crate::load::run::{RunError, Sources, Tally};
 use crate::load::schedule::AchievedFraction;
 
 pub(crate) struct PhaseStats {
-    /// The initial syncs, and a fleet's gets.
+    /// The initial syncs, and the gets for a fleet's new pods.
     pub(crate) reads: Tally,
     pub(crate) deliveries: Tally,
     /// The writes, and the failures of requests of every kind.
     pub(crate) writes: Tally,
     pub(crate) sources: Sources,
+    /// The part of `writes` that simulated nodes have sent.
+    pub(crate) node_writes: u64,
     /// Failed requests that were repeated.
     retries: u64,
     /// Watches that went on after their stream had ended.
@@ -28,7 +30,16 @@ pub(crate) struct PhaseStats {
 impl PhaseStats {
     pub(super) fn new() -> Self {
         let [reads, deliveries, writes] = [Instant::now(); 3].map(Tally::new);
-        Self { reads, deliveries, writes, sources: Sources::default(), retries: 0, resumed: 0, checked: 0 }
+        Self {
+            reads,
+            deliveries,
+            writes,
+            sources: Sources::default(),
+            node_writes: 0,
+            retries: 0,
+            resumed: 0,
+            checked: 0,
+        }
     }
 
     /// Starts a phase. It inherits the failures since the last one, so that none goes unreported.
@@ -47,13 +58,11 @@ impl PhaseStats {
         self.writes.record_retry(error);
     }
 
-    /// The error for a start of `count` watchers that took longer than `limit`.
-    pub(crate) fn sync_timeout(&self, count: usize, limit: Duration) -> RunError {
-        let mut parts = vec![format!(
-            "only {} of {count} watches were in sync after {} s",
-            self.reads.count(),
-            limit.as_secs()
-        )];
+    /// The error for a start that took longer than `limit`. `count` is the number of its watchers, if that is known.
+    pub(crate) fn sync_timeout(&self, count: Option<usize>, limit: Duration) -> RunError {
+        let of = count.map(|count| format!(" of {count}")).unwrap_or_default();
+        let mut parts =
+            vec![format!("only {}{of} watches were in sync after {} s", self.reads.count(), limit.as_secs())];
         parts.extend(
             self.writes
                 .failures()

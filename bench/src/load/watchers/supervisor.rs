@@ -31,15 +31,6 @@ pub(crate) struct Supervisor {
     pub(super) failed: CancellationToken,
 }
 
-/// The encoding and the timeouts of a watcher's requests.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum WatchStyle {
-    /// JSON, without a timeout.
-    Plain,
-    /// Protobuf, with client-go's timeouts after the first.
-    ClientGo { first_timeout: Duration },
-}
-
 /// A watch, and how far its watcher has got.
 pub(super) struct WatchProgress {
     pub(super) spec: WatchSpec,

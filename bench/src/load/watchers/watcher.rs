@@ -12,10 +12,11 @@ use tokio_util::sync::CancellationToken;
 use weir_core::ResourceVersion;
 
 use super::spec::{SyncMode, WatchSpec};
-use super::supervisor::{Supervisor, WatchHandle, WatchProgress, WatchStyle};
+use super::style::WatchStyle;
+use super::supervisor::{Supervisor, WatchHandle, WatchProgress};
 use crate::load::check::{Violation, WatchCheck, WatchStart};
 use crate::load::client::retry::{CLIENT_GO_RETRIES, ReflectorBackoff};
-use crate::load::client::{ApiRequest, RequestError, ResponseBody, media_types};
+use crate::load::client::{ApiRequest, RequestError, ResponseBody};
 use crate::load::collection::{INITIAL_EVENTS, with_query};
 use crate::load::decode::{DecodedList, EventKind};
 use crate::load::event_stream::{EventStream, SizedEvent};
@@ -24,23 +25,17 @@ use crate::load::writer::Writer;
 
 /// Consecutive backoffs after which the run ends. They take over two minutes.
 const MAX_BACKOFFS: u32 = 8;
-/// Backoffs after a 403 in a fleet. Authorizers learn of a new pod or role a moment after its client.
+/// Backoffs after a 403 of a simulated node. Authorizers learn of a new pod or role a moment after its client.
 const MAX_FORBIDDEN_BACKOFFS: u32 = 3;
 /// A stream that ends sooner, without an event, has failed.
 const MIN_STREAM_DURATION: Duration = Duration::from_secs(1);
 /// Number of events that are verified together.
 const EVENTS_PER_PART: usize = 64;
 
-/// A random `timeoutSeconds` in client-go's range.
-pub(crate) fn watch_timeout() -> Duration {
-    Duration::from_secs(rand::random_range(300..600))
-}
-
 /// A watch client.
 pub(super) struct Watcher<'a> {
     supervisor: &'a Supervisor,
     progress: &'a WatchProgress,
-    style: WatchStyle,
     check: WatchCheck,
     parts: VecDeque<Part>,
     /// `None` once the watcher has been in sync.
@@ -62,12 +57,7 @@ struct InitialSync {
 
 impl Supervisor {
     /// Starts a watcher, and waits until it is in sync. That latency counts from `since`.
-    pub(crate) async fn start(
-        self: &Arc<Self>,
-        spec: WatchSpec,
-        style: WatchStyle,
-        since: Instant,
-    ) -> WatchHandle {
+    pub(crate) async fn start(self: &Arc<Self>, spec: WatchSpec, since: Instant) -> WatchHandle {
         let progress = Arc::new(WatchProgress {
             spec,
             reached: AtomicU64::new(0),
@@ -79,7 +69,7 @@ impl Supervisor {
         let handle = WatchHandle(progress.clone());
         let supervisor = self.clone();
         let task = Box::pin(async move {
-            match Watcher::new(&supervisor, &progress, style, since).run().await {
+            match Watcher::new(&supervisor, &progress, since).run().await {
                 Ok(()) => progress.verified.cancel(),
                 Err(error) => {
                     supervisor.error.lock().get_or_insert(error);
@@ -94,19 +84,14 @@ impl Supervisor {
 }
 
 impl<'a> Watcher<'a> {
-    pub(super) fn new(
-        supervisor: &'a Supervisor,
-        progress: &'a WatchProgress,
-        style: WatchStyle,
-        since: Instant,
-    ) -> Self {
+    pub(super) fn new(supervisor: &'a Supervisor, progress: &'a WatchProgress, since: Instant) -> Self {
         let from = match supervisor.begin {
             SyncMode::Now => WatchStart::After(progress.spec.newest()),
             SyncMode::List | SyncMode::WatchList => WatchStart::Initial,
         };
         let check = WatchCheck::new(progress.spec.scope.clone(), from);
         let syncing = Some(InitialSync { since, bytes: 0, wire_bytes: 0 });
-        Self { supervisor, progress, style, check, parts: VecDeque::new(), syncing, backoffs: 0 }
+        Self { supervisor, progress, check, parts: VecDeque::new(), syncing, backoffs: 0 }
     }
 
     /// Watches until it is stopped, and then verifies the remaining events.
@@ -154,7 +139,9 @@ impl<'a> Watcher<'a> {
     fn max_backoffs(&self, error: &RequestError) -> u32 {
         match error.status() {
             Some(StatusCode::GONE) => MAX_BACKOFFS,
-            Some(StatusCode::FORBIDDEN) if self.style != WatchStyle::Plain => MAX_FORBIDDEN_BACKOFFS,
+            Some(StatusCode::FORBIDDEN) if self.progress.spec.style != WatchStyle::Plain => {
+                MAX_FORBIDDEN_BACKOFFS
+            }
             _ if error.is_final() => 0,
             _ => MAX_BACKOFFS,
         }
@@ -193,8 +180,7 @@ impl<'a> Watcher<'a> {
     async fn send(&self, query: String) -> Result<ResponseBody, RequestError> {
         let spec = &self.progress.spec;
         let stats = &self.supervisor.stats;
-        let accept =
-            if self.style == WatchStyle::Plain { media_types::JSON } else { media_types::PROTOBUF_OR_JSON };
+        let accept = spec.style.accept();
         let request = ApiRequest { accept, ..ApiRequest::get(with_query(&spec.path(), &query)) };
         let on_retry = |error: &RequestError| stats.lock().record_retry(error);
         let response = spec.client.send_patiently(&request, CLIENT_GO_RETRIES, on_retry).await?;
@@ -205,9 +191,8 @@ impl<'a> Watcher<'a> {
     /// Query string for the next watch request.
     fn query(&self) -> String {
         let mut watch = "watch=true&allowWatchBookmarks=true".to_owned();
-        if let WatchStyle::ClientGo { first_timeout } = self.style {
-            let timeout =
-                if self.syncing.is_some() && self.backoffs == 0 { first_timeout } else { watch_timeout() };
+        if let Some(timeout) = self.progress.spec.style.timeout(self.syncing.is_some() && self.backoffs == 0)
+        {
             watch = format!("{watch}&timeoutSeconds={}", timeout.as_secs());
         }
         if self.check.is_live() {

@@ -21,7 +21,7 @@ pub enum Patch {
 
 impl Patch {
     /// The request for the object at a path.
-    pub(super) fn request(self, path: &str, number: u64, due_nanos: u64) -> ApiRequest {
+    pub(crate) fn request(self, path: &str, number: u64, due_nanos: u64) -> ApiRequest {
         let message = format!("write {number}");
         let (subresource, mut patch) = match self {
             Self::Annotations => ("", json!({})),
@@ -38,7 +38,7 @@ impl Patch {
     }
 }
 
-/// Formats the time of day on a fixed date. Nothing reads these leases, so the date does not matter.
+/// Formats the time of day on a fixed date. The node controller only compares it with the last one.
 fn time_of_day(nanos: u64) -> String {
     let seconds = nanos / 1_000_000_000;
     let micros = nanos / 1_000 % 1_000_000;

@@ -1,0 +1,16 @@
+//! The requests of the programs on a node, as those of Kubernetes 1.37 send them. `weir bench fleet` and
+//! `weir bench kubelets` share this model, and the long job `whole-fleet` compares it with real nodes.
+//!
+//! It differs where a real request would harm a cluster, or need a right that cannot be limited to the fleet's objects:
+//!
+//! * Services and slices are watched without selectors. The real selectors exclude the fleet's inert objects.
+//! * A kubelet never creates its Node, and its events go to one of the generator's namespaces.
+//! * Writes are merge patches in JSON ([`Patch`](super::writer::Patch)).
+
+mod client;
+mod informers;
+mod kubelet;
+
+pub(super) use self::client::NodeClient;
+pub(super) use self::informers::{AgentInformers, KubeletInformers, mounted_object};
+pub(super) use self::kubelet::{Kubelet, Mount, Pod};
