@@ -3,11 +3,14 @@
 package generator
 
 import (
+	"bytes"
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -20,7 +23,7 @@ import (
 	"weir.dev/tests/real/wait"
 )
 
-const smallFleet = "fleet --nodes=2 --pods-per-node=2 --duration=1s --write-rate=4 --pod-starts=5"
+const smallFleet = "fleet --nodes=2 --pods-per-node=2 --duration=1s --write-rate=4 --pod-starts=5 --namespaces=2 --immutable=0"
 
 func TestAFleetSendsWhatItReportsUnderItsOwnIdentities(t *testing.T) {
 	earlier, err := os.ReadFile(shared.A.Audit)
@@ -29,11 +32,11 @@ func TestAFleetSendsWhatItReportsUnderItsOwnIdentities(t *testing.T) {
 	check(t, WithSigner(t.Context(), shared, shared.A.Direct(), run.Prepare))
 	awaitNoOpenWatch(t)
 	report := complete(t, run)
-	// Two pods start, with five gets and two watches each.
-	if rows := report.Rows; len(rows) != 4 || rows[0].Count != 50 || rows[1].Count == 0 || rows[2].Count != 14 || rows[3].Count != 50 {
+	// A node has 14 informers, and its two pods mount six objects. Two pods start, with four gets each.
+	if rows := report.Rows; len(rows) != 4 || rows[0].Count != 40 || rows[1].Count == 0 || rows[2].Count != 8 || rows[3].Count != 40 {
 		t.Fatal(report.Output)
 	}
-	expectOutput(t, report, "phase 1 of 4, first start of 50 watches", "phase 4 of 4")
+	expectOutput(t, report, "phase 1 of 4, first start of 2 nodes", "phase 4 of 4")
 	for _, row := range report.Rows {
 		expectCounted(t, row, row.Figure("responses")+row.Figure("writes"))
 	}
@@ -53,9 +56,104 @@ func TestAFleetSendsWhatItReportsUnderItsOwnIdentities(t *testing.T) {
 	for user := range users {
 		nodes += strings.Count(user, `"system:node:`)
 	}
-	if len(users) != 6 || nodes != 2 {
+	if len(users) != 8 || nodes != 2 {
 		t.Errorf("the identities are %v", users)
 	}
+}
+
+func TestAFleetsAccountsChangeOnlyItsOwnObjects(t *testing.T) {
+	report := complete(t, start(t, admin, smallFleet+" --no-metrics"))
+	for _, row := range report.Rows {
+		if row.Failed() > 0 {
+			t.Errorf("with tokens, %s has the failures %v", row.What, row.Failures)
+		}
+	}
+	for request, allowed := range map[string][]string{
+		"patch nodes/weir-bench-node-00001 --subresource=status": {"kubelet"},
+		"patch nodes/another --subresource=status":               nil,
+		"create nodes": nil,
+		"patch leases/weir-bench-node-00001 --namespace=kube-node-lease":                 {"kubelet"},
+		"patch leases/another --namespace=kube-node-lease":                               nil,
+		"create serviceaccounts/default --subresource=token --namespace=weir-bench-0001": {"kubelet"},
+		"create serviceaccounts/kubelet --subresource=token --namespace=weir-bench-0000": nil,
+		"create serviceaccounts/default --subresource=token --namespace=default":         nil,
+		"create events --namespace=default":                                              nil,
+		"delete pods --namespace=default":                                                nil,
+		"patch pods --subresource=status --namespace=default":                            nil,
+		"get secrets --namespace=default":                                                nil,
+	} {
+		for _, account := range []string{"kubelet", "kube-proxy"} {
+			words := append([]string{"auth", "can-i", "--as=system:serviceaccount:weir-bench-0000:" + account}, strings.Fields(request)...)
+			answer, _ := shared.Kubectl(t.Context(), admin, words...).Output() // the exit code repeats the answer
+			if want := map[bool]string{true: "yes", false: "no"}[slices.Contains(allowed, account)]; !strings.HasPrefix(string(answer), want) {
+				t.Errorf("may %s %s? Got %q, want %s", account, request, answer, want)
+			}
+		}
+	}
+}
+
+func TestAFleetsNodesWriteToTheEndpointUnlessRedirected(t *testing.T) {
+	var writes atomic.Int32
+	counted := intercepted(t, func(_ http.ResponseWriter, r *http.Request) bool {
+		if r.Method == http.MethodPatch && strings.Contains(r.URL.Path, "/leases/") && r.Header.Get("Authorization") != "Bearer "+cluster.AdminToken {
+			writes.Add(1)
+		}
+		return false
+	})
+	for _, c := range []struct {
+		endpoint, writesTo string
+		isCounted          bool
+	}{{counted, "", true}, {counted, admin, false}, {admin, counted, true}} {
+		words := smallFleet + " --no-metrics"
+		if c.writesTo != "" {
+			words += " --writes-to=" + c.writesTo
+		}
+		complete(t, start(t, c.endpoint, words))
+		if got := writes.Swap(0); (got > 0) != c.isCounted {
+			t.Errorf("%+v: the proxy saw %d renewals of leases", c, got)
+		}
+	}
+}
+
+func TestAFleetNoticesALostChangeOfASlice(t *testing.T) {
+	report := start(t, intercepted(t, func(_ http.ResponseWriter, r *http.Request) bool {
+		// The first change takes a slice out of this selector, so the watch misses the second.
+		if r.URL.Query().Has("watch") && strings.HasSuffix(r.URL.Path, "/endpointslices") {
+			r.URL.RawQuery += "&labelSelector=!changed"
+		}
+		if r.Method == http.MethodPatch && strings.Contains(r.URL.Path, "/endpointslices/") {
+			body, _ := io.ReadAll(r.Body)
+			body = bytes.Replace(body, []byte(`"metadata":{`), []byte(`"metadata":{"labels":{"changed":"yes"},`), 1)
+			r.Body, r.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
+		}
+		return false
+	}), smallFleet+" --no-metrics").Finish()
+	if report.ExitCode != 1 || !strings.Contains(report.Error, "INCORRECT RESPONSE") || len(report.Rows) != 2 {
+		t.Errorf("the phase with pod starts did not fail: %+v", report)
+	}
+}
+
+func TestAFleetIsHiddenFromKubeProxyAndCleanedUp(t *testing.T) {
+	complete(t, start(t, admin, smallFleet+" --no-metrics"))
+	get := func(arguments ...string) string {
+		out, err := shared.Kubectl(t.Context(), admin, append([]string{"get", "--all-namespaces", "--output=name"}, arguments...)...).Output()
+		check(t, err)
+		return string(out)
+	}
+	const own = "--selector=app.kubernetes.io/managed-by=weir-bench"
+	if proxied := get("endpointslices", own+",!service.kubernetes.io/headless") + get("services", own, "--field-selector=spec.clusterIP!=None"); proxied != "" {
+		t.Errorf("a real kube-proxy would get\n%s", proxied)
+	}
+	// The events and the service accounts go with their namespaces.
+	const kinds = "pods,nodes,services,endpointslices,configmaps,secrets,leases,clusterroles,clusterrolebindings,rolebindings,csidrivers,runtimeclasses"
+	if !strings.Contains(get(kinds, own), "lease.coordination.k8s.io/weir-bench-node-00001") {
+		t.Fatal("the fleet has no leases")
+	}
+	check(t, shared.WeirCommand(t.Context(), "bench", "clean", "--keep-namespaces", "--kubeconfig", admin).Run())
+	if left := get(kinds, own); left != "" {
+		t.Errorf("clean has left\n%s", left)
+	}
+	check(t, fill(t.Context()))
 }
 
 // awaitNoOpenWatch waits until the apiserver has ended the watches of the warm-up. A scrape is not atomic, so it can

@@ -35,8 +35,12 @@ func TestMain(m *testing.M) {
 		if admin, err = shared.WriteKubeconfig("admin", shared.A.Direct(), cluster.AdminToken); err != nil {
 			return shared, err
 		}
-		return shared, shared.WeirCommand(ctx, "bench", "fill", "--count=4", "--nodes=2", "--kubeconfig", admin).Run()
+		return shared, fill(ctx)
 	}))
+}
+
+func fill(ctx context.Context) error {
+	return shared.WeirCommand(ctx, "bench", "fill", "--count=4", "--nodes=2", "--kubeconfig", admin).Run()
 }
 
 func check(t *testing.T, err error) {

@@ -65,6 +65,7 @@ const (
 	moduleTests     = "^TestModule"
 	sharedGetsTest  = "^TestFrequentConsistentGets$"
 	wholeFaultsTest = "^TestFaults$"
+	wholeFleetTest  = "^TestFleet$"
 )
 
 // The needs of a whole cluster.
@@ -138,8 +139,9 @@ var longPlans = []plan{
 	{name: "network-slow-link", dir: "network", seconds: 329, waits: true, only: slowLinkTest, needs: []*tool{namespaces}, needsWeir: true},
 	// It mounts, which not every machine of CI allows, so it has no seconds.
 	{name: "memory", dir: "memory", needs: []*tool{namespaces}, needsWeir: true},
-	{name: "whole", dir: "whole", seconds: 403, waits: true, skip: wholeFaultsTest, programs: wholePrograms, needs: wholeTools, needsWeir: true},
+	{name: "whole", dir: "whole", seconds: 403, waits: true, skip: wholeFaultsTest + "|" + wholeFleetTest, programs: wholePrograms, needs: wholeTools, needsWeir: true},
 	{name: "whole-faults", dir: "whole", waits: true, only: wholeFaultsTest, programs: wholePrograms, needs: wholeTools, needsWeir: true},
+	{name: "whole-fleet", dir: "whole", waits: true, only: wholeFleetTest, programs: wholePrograms, needs: wholeTools, needsWeir: true},
 	{name: "twin", dir: "twin", seconds: 363, needs: []*tool{python}, needsWeir: true},
 	{name: "fresh", dir: "fresh", seconds: 213, skip: idleTests + "|" + hitRateTests},
 	{name: "hit-rates", dir: "fresh", seconds: 54, only: hitRateTests, alone: true},
