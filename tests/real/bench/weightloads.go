@@ -43,17 +43,27 @@ const (
 	withInitialEvents = "watch=true&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true"
 )
 
-// requestPace is a number of requests at a steady rate. A saturated apiserver would need less time for each.
+// requestPace is a number of requests, which come in bursts at an interval.
 type requestPace struct {
-	count    int
-	interval time.Duration
+	count, burst int
+	interval     time.Duration
 }
 
 var (
-	requestRound = requestPace{150, 12 * time.Millisecond}
-	listRound    = requestPace{40, 50 * time.Millisecond}
-	changeRound  = requestPace{20, 100 * time.Millisecond}
+	// Small requests come at about the rate of the whole cluster under load, and a few at a time. One at a time, each would mostly
+	// pay for waking the apiserver.
+	requestRound = requestPace{320, 4, 25 * time.Millisecond}
+	listRound    = requestPace{40, 1, 50 * time.Millisecond}
+	changeRound  = requestPace{20, 1, 100 * time.Millisecond}
 )
+
+func (p requestPace) offsets() []time.Duration {
+	offsets := make([]time.Duration, p.count)
+	for n := range offsets {
+		offsets[n] = time.Duration(n/p.burst) * p.interval
+	}
+	return offsets
+}
 
 // weighedRequest sends the nth request of a round.
 type weighedRequest func(ctx context.Context, n int) error
@@ -62,7 +72,7 @@ type weighedRequest func(ctx context.Context, n int) error
 func paced(ctx context.Context, pace requestPace, request weighedRequest) func() error {
 	return func() error {
 		errs := make([]error, pace.count)
-		err := sendOpenLoop(ctx, sliceRound{pace.count, pace.interval}.offsets(), func(n int, _ time.Time) {
+		err := sendOpenLoop(ctx, pace.offsets(), func(n int, _ time.Time) {
 			ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 			defer cancel()
 			errs[n] = request(ctx, n)
@@ -124,13 +134,15 @@ func (l *weightLoads) fill(ctx context.Context, b *testbed) (*version.Info, erro
 	return l.typed.Discovery().ServerVersion()
 }
 
+func weighedPod(n int) string { return variedPod(n % weighedPodCount).Name }
+
 func (l *weightLoads) getPod(ctx context.Context, n int) error {
-	_, err := l.typed.CoreV1().Pods(variedNamespace).Get(ctx, variedPod(n).Name, metav1.GetOptions{})
+	_, err := l.typed.CoreV1().Pods(variedNamespace).Get(ctx, weighedPod(n), metav1.GetOptions{})
 	return err
 }
 
 func (l *weightLoads) listOnePod(ctx context.Context, n int) error {
-	_, err := l.typed.CoreV1().Pods(variedNamespace).List(ctx, metav1.ListOptions{FieldSelector: "metadata.name=" + variedPod(n).Name})
+	_, err := l.typed.CoreV1().Pods(variedNamespace).List(ctx, metav1.ListOptions{FieldSelector: "metadata.name=" + weighedPod(n)})
 	return err
 }
 
@@ -149,7 +161,7 @@ func (l *weightLoads) renewLease(ctx context.Context, n int) (err error) {
 func (l *weightLoads) createEvent(ctx context.Context, n int) error {
 	event := &corev1.Event{
 		ObjectMeta:     metav1.ObjectMeta{GenerateName: "started-"},
-		InvolvedObject: corev1.ObjectReference{Kind: "Pod", Namespace: variedNamespace, Name: variedPod(n).Name},
+		InvolvedObject: corev1.ObjectReference{Kind: "Pod", Namespace: variedNamespace, Name: weighedPod(n)},
 		Reason:         "Started", Message: "Container started", Type: corev1.EventTypeNormal,
 	}
 	_, err := l.typed.CoreV1().Events(variedNamespace).Create(ctx, event, metav1.CreateOptions{})
@@ -159,7 +171,7 @@ func (l *weightLoads) createEvent(ctx context.Context, n int) error {
 func (l *weightLoads) patchPodStatus(ctx context.Context, n int) error {
 	// A patch that changes nothing is not stored.
 	patch := fmt.Appendf(nil, `{"status":{"conditions":[{"type":"Ready","status":"False","message":"%d"}]}}`, time.Now().UnixNano())
-	_, err := l.typed.CoreV1().Pods(variedNamespace).Patch(ctx, variedPod(n).Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{}, "status")
+	_, err := l.typed.CoreV1().Pods(variedNamespace).Patch(ctx, weighedPod(n), types.StrategicMergePatchType, patch, metav1.PatchOptions{}, "status")
 	return err
 }
 
@@ -189,23 +201,23 @@ func (l *weightLoads) reviewAccess(ctx context.Context, _ int) error {
 	return err
 }
 
-// holdWatches returns a round of watches of one pod each. Like a kubelet's, they stay open, so none reuses the buffers of another.
-func (l *weightLoads) holdWatches(ctx context.Context) func() error {
-	return func() error {
-		held, closeAll := context.WithTimeout(ctx, requestTimeout)
-		defer closeAll()
-		return paced(ctx, requestRound, func(_ context.Context, n int) error {
-			body, err := l.openStream(held, variedPods+"?fieldSelector=metadata.name%3D"+variedPod(n).Name+"&"+withInitialEvents)
-			if err == nil {
-				context.AfterFunc(held, func() { body.Close() })
-			}
-			return err
-		})()
+// holdWatch opens watches of one pod that stay open until held ends, as a kubelet's do. So each needs memory of its own.
+func (l *weightLoads) holdWatch(held context.Context) weighedRequest {
+	return func(_ context.Context, n int) error {
+		body, err := l.openStream(held, onePodStream(n))
+		if err == nil {
+			context.AfterFunc(held, func() { body.Close() })
+		}
+		return err
 	}
 }
 
 func (l *weightLoads) streamOnePod(ctx context.Context, n int) error {
-	return l.stream(ctx, variedPods+"?fieldSelector=metadata.name%3D"+variedPod(n).Name+"&"+withInitialEvents)
+	return l.stream(ctx, onePodStream(n))
+}
+
+func onePodStream(n int) string {
+	return variedPods + "?fieldSelector=metadata.name%3D" + weighedPod(n) + "&" + withInitialEvents
 }
 
 func (l *weightLoads) streamNoService(ctx context.Context, _ int) error {
@@ -228,7 +240,7 @@ func (l *weightLoads) stream(ctx context.Context, path string) error {
 }
 
 // openStream is like stream, but leaves the watch open.
-func (l *weightLoads) openStream(ctx context.Context, path string) (io.Closer, error) {
+func (l *weightLoads) openStream(ctx context.Context, path string) (io.ReadCloser, error) {
 	if l.needsMirror {
 		// weir would pass a consistent read through if its proof came late.
 		path += "&resourceVersion=0"
@@ -294,6 +306,22 @@ func (l *weightLoads) startWatchers(ctx context.Context) (*listeners, error) {
 		return nil, fmt.Errorf("the watchers: %+v", status)
 	}
 	return watchers, nil
+}
+
+// startCompressedWatchers is like startWatchers, but each watch begins as a streaming list with gzip. Their events are not counted.
+func (l *weightLoads) startCompressedWatchers(ctx context.Context) error {
+	return inParallel(weighedWatchers, 8, func(int) error {
+		watcher := weightLoads{raw: newClient(l.raw.Endpoint, weightsUser).WithAccept(client.Protobuf)}
+		context.AfterFunc(ctx, watcher.raw.Close)
+		body, err := watcher.openStream(ctx, listenedSlices+"&"+withInitialEvents)
+		if err == nil {
+			go func() {
+				defer body.Close()
+				_, _ = io.Copy(io.Discard, body) // until ctx ends
+			}()
+		}
+		return err
+	})
 }
 
 func awaitEvents(ctx context.Context, watchers *listeners, events int64) error {

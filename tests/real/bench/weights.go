@@ -25,21 +25,22 @@ type weights struct {
 }
 
 type apiserverWeights struct {
-	IdleSecond    float64     `json:"idleSecond"`
-	ScrapedMiB    float64     `json:"scrapedMib"`
-	Delivery      sizedWeight `json:"delivery"`
-	InitialEvent  sizedWeight `json:"initialEvent"`
-	SkippedObject float64     `json:"skippedObject"`
-	ListedObject  float64     `json:"listedObject"`
-	Watch         float64     `json:"watch"`
-	List          float64     `json:"list"`
-	Get           float64     `json:"get"`
-	LeaseWrite    float64     `json:"leaseWrite"`
-	EventWrite    float64     `json:"eventWrite"`
-	PodWrite      float64     `json:"podWrite"`
-	OtherWrite    float64     `json:"otherWrite"`
-	Token         float64     `json:"token"`
-	Review        float64     `json:"review"`
+	IdleSecond         float64     `json:"idleSecond"`
+	ScrapedMiB         float64     `json:"scrapedMib"`
+	Delivery           sizedWeight `json:"delivery"`
+	CompressedDelivery sizedWeight `json:"compressedDelivery"`
+	InitialEvent       sizedWeight `json:"initialEvent"`
+	SkippedObject      float64     `json:"skippedObject"`
+	ListedObject       float64     `json:"listedObject"`
+	Watch              float64     `json:"watch"`
+	List               float64     `json:"list"`
+	Get                float64     `json:"get"`
+	LeaseWrite         float64     `json:"leaseWrite"`
+	EventWrite         float64     `json:"eventWrite"`
+	PodWrite           float64     `json:"podWrite"`
+	OtherWrite         float64     `json:"otherWrite"`
+	Token              float64     `json:"token"`
+	Review             float64     `json:"review"`
 }
 
 type weirWeights struct {
@@ -113,7 +114,6 @@ func (m *weightMeter) weighAPIServer(ctx context.Context, l *weightLoads) apiser
 	w := apiserverWeights{
 		IdleSecond: hundredths(m.idleCores * 1e6), ScrapedMiB: hundredths(m.scrapedMiB),
 		Get: each(l.getPod), List: each(l.listOnePod),
-		Watch:      hundredths(m.apiserverTime(ctx, l.holdWatches(ctx)) / float64(requestRound.count)),
 		LeaseWrite: each(l.renewLease), EventWrite: each(l.createEvent), PodWrite: each(l.patchPodStatus),
 		OtherWrite: each(l.changeSlice(1)), Token: each(l.createToken), Review: each(l.reviewAccess),
 	}
@@ -130,6 +130,11 @@ func (m *weightMeter) weighAPIServer(ctx context.Context, l *weightLoads) apiser
 	w.SkippedObject = hundredths(perObject(requestRound, l.streamNoService, closedWatch, weighedServiceCount))
 	w.ListedObject = hundredths(perObject(listRound, l.listAll, 2*w.List, weighedServiceCount+weighedPodCount))
 	w.Delivery = m.weighDeliveries(ctx, l, l, m.apiserverTime)
+	w.CompressedDelivery = m.weighCompressedDeliveries(ctx, l, w.OtherWrite)
+	// These come last, since they enlarge the heap.
+	held, closeAll := context.WithTimeout(ctx, loadTimeout)
+	defer closeAll()
+	w.Watch = each(l.holdWatch(held))
 	return w
 }
 
@@ -190,6 +195,21 @@ func (m *weightMeter) weighDeliveries(ctx context.Context, writer, reader *weigh
 			return err
 		})
 		costs[n] = eventCost{max(0, watched-unwatched[n]) / float64(deliveries), float64(bytes) / float64(deliveries) / 1024}
+	}
+	return lineThrough(costs[0], costs[1])
+}
+
+// weighCompressedDeliveries is like weighDeliveries. The apiserver's metrics give the events' size before compression.
+func (m *weightMeter) weighCompressedDeliveries(ctx context.Context, l *weightLoads, write float64) sizedWeight {
+	ctx, disconnect := context.WithCancel(ctx)
+	defer disconnect()
+	m.fail(l.startCompressedWatchers(ctx))
+	var costs [2]eventCost
+	for n, size := range [2]int{1, largeSliceFactor} {
+		watched := m.apiserverTime(ctx, func() error {
+			return errors.Join(paced(ctx, changeRound, l.changeSlice(size))(), sleep(ctx, changeRound.interval))
+		})
+		costs[n] = eventCost{max(0, watched/float64(changeRound.count)-write) / weighedWatchers, m.lastEventKiB}
 	}
 	return lineThrough(costs[0], costs[1])
 }

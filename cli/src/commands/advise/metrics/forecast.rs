@@ -8,10 +8,8 @@ use super::setup::{Effect, Setup};
 use super::weights::{ApiserverWeights, Weights};
 use super::work::Work;
 
-/// The range allows for a ratio of saved to remaining work that is off by this factor, and for [`MARGIN`]
-/// more on each side. It is widest around a half, with (1.7 - 1) / (1.7 + 1) + 2 × 0.02 = 0.299.
-const RATIO_ERROR: f64 = 1.7;
-const MARGIN: f64 = 0.02;
+/// The range reaches this far to each side. Equal runs of the whole cluster differ by over 10 points, at small savings too.
+const MARGIN: f64 = 0.15;
 /// A saving below this share, or below [`LEAST_CORES`], is not worth another component.
 const LEAST_SHARE: f64 = 0.2;
 const LEAST_CORES: f64 = 0.1;
@@ -67,9 +65,9 @@ pub(super) struct Range {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) enum Verdict {
-    /// weir saves more CPU time than it uses.
+    /// weir saves more CPU time than it uses, even at the low end of the range.
     Pays,
-    /// weir relieves the apiserver, but uses at least as much CPU time itself.
+    /// weir relieves the apiserver, but may use as much CPU time itself.
     MovesLoad,
     DoesNotPay,
 }
@@ -82,8 +80,8 @@ pub(super) struct NextStep {
 
 impl Forecast {
     pub(super) fn new(interval: &Interval, weights: &Weights) -> Self {
-        let counts = &interval.counts;
-        let work: Vec<_> = counts.resources().map(|resource| Work::new(resource, counts)).collect();
+        let work: Vec<_> =
+            interval.counts.resources().map(|resource| Work::new(resource, interval)).collect();
         let mut cpu = weighted_times(interval, &work, &weights.apiserver);
         let total: f64 = cpu.iter().map(|row| row.share).sum();
         for row in &mut cpu {
@@ -159,25 +157,21 @@ impl Outcome {
     fn new(effect: &Effect<'_>, total: f64, cores: f64) -> Self {
         let share = (effect.saved / total).clamp(0.0, 1.0);
         let weir_cores = effect.weir / total * cores;
-        let saved_cores = share * cores;
-        let verdict = if share < LEAST_SHARE || saved_cores < LEAST_CORES {
+        let saving = Range::around(share);
+        let verdict = if share < LEAST_SHARE || share * cores < LEAST_CORES {
             Verdict::DoesNotPay
-        } else if saved_cores <= weir_cores {
+        } else if saving.low * cores <= weir_cores {
             Verdict::MovesLoad
         } else {
             Verdict::Pays
         };
-        Self { saving: Range::around(share), weir_cores: thousandths(weir_cores), verdict }
+        Self { saving, weir_cores: thousandths(weir_cores), verdict }
     }
 }
 
 impl Range {
     pub(super) fn around(share: f64) -> Self {
-        let with_ratio_times = |factor: f64| share * factor / (share * factor + 1.0 - share);
-        Self {
-            low: thousandths(with_ratio_times(1.0 / RATIO_ERROR) - MARGIN),
-            high: thousandths((with_ratio_times(RATIO_ERROR) + MARGIN).min(1.0)),
-        }
+        Self { low: thousandths(share - MARGIN), high: thousandths((share + MARGIN).min(1.0)) }
     }
 }
 

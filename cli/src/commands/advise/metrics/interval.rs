@@ -32,6 +32,8 @@ pub(super) struct Interval {
     pub(super) counts: Counts,
     /// The watches that are open at the end.
     pub(super) open: Counts,
+    /// The counts since the apiserver's start, if it compresses streaming lists.
+    pub(super) with_compression: Option<Counts>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -65,6 +67,7 @@ impl Interval {
             scraped_bytes: before.bytes,
             counts: after.counts.since(&before.counts),
             open: after.open.clone(),
+            with_compression: after.compresses_streaming_lists.then(|| after.counts.clone()),
             warnings: after.warnings(),
         })
     }

@@ -71,7 +71,7 @@ pub(super) enum Counter {
     ListedFromStorage,
     /// Watches that have ended or are open.
     Watches,
-    /// Those of `Watches` that select one object.
+    /// The open watches that select one object. An ended watch has the scope of its route, and so is not told apart.
     NamedWatches,
     /// Lists of all namespaces.
     ClusterLists,
@@ -93,8 +93,9 @@ impl Counts {
         self.0.get(resource).and_then(|sums| sums.get(&counter)).copied().unwrap_or_default()
     }
 
-    pub(super) fn total(&self, counter: Counter) -> f64 {
-        self.0.values().filter_map(|sums| sums.get(&counter)).sum()
+    /// The share of a resource's watches that a counter has.
+    pub(super) fn share_of_watches(&self, resource: &str, counter: Counter) -> f64 {
+        (self.get(resource, counter) / self.get(resource, Counter::Watches).max(1.0)).min(1.0)
     }
 
     pub(super) fn resources(&self) -> impl Iterator<Item = &str> {
@@ -115,13 +116,6 @@ impl Counts {
     fn add(&mut self, counter: Counter, sample: &Sample<'_>) {
         *self.0.entry(resource_of(sample)).or_default().entry(counter).or_default() += sample.value;
     }
-
-    fn add_watches(&mut self, sample: &Sample<'_>) {
-        self.add(Counter::Watches, sample);
-        if sample.label("scope") == "resource" {
-            self.add(Counter::NamedWatches, sample);
-        }
-    }
 }
 
 /// The state of one apiserver process.
@@ -133,6 +127,7 @@ pub(super) struct Scrape {
     /// The seconds since shortly after the start, unless flow control is off.
     pub(super) uptime: Option<f64>,
     pub(super) minor_release: Option<u32>,
+    pub(super) compresses_streaming_lists: bool,
     /// The size without compression.
     pub(super) bytes: u64,
     pub(super) counts: Counts,
@@ -198,14 +193,17 @@ impl Scrape {
             "kubernetes_build_info" => {
                 self.minor_release = sample.label("minor").trim_end_matches('+').parse().ok();
             }
-            REQUESTS => match request_counter(sample) {
-                Counter::Watches => self.counts.add_watches(sample),
-                counter => self.counts.add(counter, sample),
-            },
+            "kubernetes_feature_enabled" if sample.label("name") == "WatchListCompression" => {
+                self.compresses_streaming_lists = sample.value > 0.0;
+            }
+            REQUESTS => self.counts.add(request_counter(sample), sample),
             // The counter of requests has a watch only once it has ended.
             OPEN_REQUESTS if sample.label("verb") == "WATCH" => {
-                self.counts.add_watches(sample);
-                self.open.add_watches(sample);
+                self.counts.add(Counter::Watches, sample);
+                self.open.add(Counter::Watches, sample);
+                if sample.label("scope") == "resource" {
+                    self.open.add(Counter::NamedWatches, sample);
+                }
             }
             OPEN_REQUESTS => {}
             name => {

@@ -41,6 +41,7 @@ impl Setup {
             weir: process_seconds * weights.weir.idle_second,
             main_resource: "",
         };
+        let direct_read_share = self.direct_read_share(interval, work);
         let mut largest = 0.0;
         for work in work {
             // Nearly all writes and gets of nodes are those of kubelets.
@@ -50,7 +51,7 @@ impl Setup {
             if !self.mirrors(work.resource) {
                 continue;
             }
-            let effect = self.effect_of_mirror(interval, work, weights);
+            let effect = self.effect_of_mirror(interval, work, weights, direct_read_share);
             total.saved += effect.saved;
             total.weir += effect.weir;
             if effect.saved > largest {
@@ -61,22 +62,29 @@ impl Setup {
         total
     }
 
-    fn effect_of_mirror<'a>(self, interval: &Interval, work: &Work<'a>, weights: &Weights) -> Effect<'a> {
+    fn effect_of_mirror<'a>(
+        self,
+        interval: &Interval,
+        work: &Work<'a>,
+        weights: &Weights,
+        direct_read_share: f64,
+    ) -> Effect<'a> {
         let Weights { apiserver, weir, .. } = weights;
         let beyond_control_plane = (work.deliveries - CONTROL_PLANE_WATCHERS * work.changes).max(0.0);
-        let deliveries = beyond_control_plane * self.moved_share(work.resource, &interval.open);
+        let deliveries =
+            beyond_control_plane * self.moved_share(work.resource, &interval.open, &interval.open);
         // Each process watches the resource itself, unless no client reads it.
         let feed_deliveries = if deliveries > 0.0 { self.processes() * work.changes } else { 0.0 };
 
-        let listing_share = self.moved_share(work.resource, &interval.counts);
+        let listing_share = self.moved_share(work.resource, &interval.counts, &interval.open);
         let reads = work.opened_watches + work.cluster_lists;
         let reviews = if self == Self::AllMoved { 0.0 } else { reads };
-        let direct_reads = work.opened_named_watches * self.direct_read_share(interval);
+        let direct_reads = work.named_streaming_lists * direct_read_share;
         let added_listing_time = direct_reads * apiserver.list + reviews * apiserver.review;
         let weir_listing_time =
             reads * weir.watch + (work.initial_events + work.listed_objects) * weir.initial_event;
         Effect {
-            saved: (deliveries - feed_deliveries) * apiserver.delivery.at(work.event_bytes)
+            saved: (deliveries - feed_deliveries) * work.delivery_weight(apiserver)
                 + listing_share * (work.servable_listing_time(apiserver) - added_listing_time),
             weir: (deliveries + feed_deliveries) * weir.delivery.at(work.event_bytes)
                 + listing_share * weir_listing_time,
@@ -84,10 +92,11 @@ impl Setup {
         }
     }
 
-    /// A watch of one object takes its first state from a direct read, while the budget for those lasts.
-    fn direct_read_share(self, interval: &Interval) -> f64 {
+    /// A streaming list of one object takes its first state from a direct read, while the budget for those lasts.
+    fn direct_read_share(self, interval: &Interval, work: &[Work<'_>]) -> f64 {
         let budget = DIRECT_READS_PER_SECOND * self.processes() * interval.seconds;
-        (budget / interval.counts.total(Counter::NamedWatches).max(1.0)).min(1.0)
+        let wanted: f64 = work.iter().map(|work| work.named_streaming_lists).sum();
+        (budget / wanted.max(1.0)).min(1.0)
     }
 
     fn processes(self) -> f64 {
@@ -106,12 +115,12 @@ impl Setup {
     }
 
     /// The share of these watches that would go to weir.
-    fn moved_share(self, resource: &str, watches: &Counts) -> f64 {
+    fn moved_share(self, resource: &str, watches: &Counts, open: &Counts) -> f64 {
         if self == Self::AllMoved {
             return 1.0;
         }
         let of_kubelets = match resource {
-            "configmaps" => watches.get(resource, Counter::NamedWatches),
+            "configmaps" => return 1.0 - open.share_of_watches(resource, Counter::NamedWatches),
             // Each kubelet has one watch of each of these. Hardly another client watches RuntimeClasses.
             "pods" | "nodes" | "services" | "csidrivers" | "runtimeclasses" | "podcertificaterequests" => {
                 watches.get("runtimeclasses", Counter::Watches)

@@ -46,6 +46,7 @@ fn round_weights() -> Weights {
     let weights = json!({
         "apiserver": {
             "idleSecond": 10_000, "scrapedMib": 0, "delivery": {"each": 50, "perKib": 10},
+            "compressedDelivery": {"each": 150, "perKib": 10},
             "initialEvent": {"each": 20, "perKib": 0}, "skippedObject": 1, "listedObject": 10, "watch": 1_000,
             "list": 500, "get": 500, "leaseWrite": 1_000, "eventWrite": 1_000, "podWrite": 4_000,
             "otherWrite": 2_000, "token": 1_000, "review": 500,
@@ -99,12 +100,45 @@ fn a_slower_machine_has_the_same_shares_and_needs_more_cores() {
 }
 
 #[test]
+fn deliveries_cost_more_while_watches_are_compressed_streaming_lists() {
+    let share = |is_enabled: u8, renewals: u32| {
+        let so_far = format!(
+            "kubernetes_feature_enabled{{name=\"WatchListCompression\"}} {is_enabled}\n\
+             apiserver_watch_list_duration_seconds_count{{resource=\"endpointslices\"}} 100\n\
+             apiserver_longrunning_requests{{resource=\"endpointslices\",verb=\"WATCH\"}} 100\n\
+             apiserver_request_total{{resource=\"endpointslices\",verb=\"WATCH\"}} {renewals}\n"
+        );
+        let before = scrape(&page(1_000, 100, 10, &so_far));
+        let after = scrape(&page(1_000, 125, 20, &(so_far + SLICES)));
+        let interval = Interval::between(&before, &after, MINUTE).unwrap();
+        share_of(&Forecast::new(&interval, &round_weights()), "deliveries")
+    };
+    // Besides 2.25 s of other work, the deliveries take 5.15 s plain, and 15.45 s compressed.
+    assert_eq!([share(0, 0), share(1, 0), share(1, 999_900)], [0.696, 0.873, 0.696]);
+}
+
+#[test]
+fn a_restart_within_the_interval_has_its_direct_reads() {
+    let open = r#"apiserver_longrunning_requests{resource="configmaps",scope="resource",verb="WATCH"} 1000
+"#;
+    let restarted = r#"apiserver_request_total{resource="configmaps",scope="namespace",verb="WATCH"} 1000
+apiserver_watch_list_duration_seconds_count{resource="configmaps"} 1000
+"#;
+    let before = scrape(&page(1_000, 100, 10, open));
+    let after = scrape(&page(1_000, 125, 20, &format!("{open}{restarted}")));
+    let forecast = Forecast::new(&Interval::between(&before, &after, MINUTE).unwrap(), &round_weights());
+    // The watches take 1 s, and their direct reads would take 0.5 s. All of them are those of kubelets.
+    assert_eq!(forecast.all_moved.saving.high, Range::around((0.5 - 0.025) / 1.25).high);
+    assert_eq!(forecast.kubelets_direct.saving.high, Range::around(0.0).high);
+}
+
+#[test]
 fn heartbeats_do_not_pay() {
     let samples = r#"apiserver_request_total{resource="leases",verb="PUT"} 250
 apiserver_watch_events_total{resource="leases"} 5000
 "#;
     let forecast = forecast(1, samples);
-    assert_eq!((forecast.all_moved.saving.low, forecast.all_moved.saving.high), (0.0, 0.02));
+    assert_eq!((forecast.all_moved.saving.low, forecast.all_moved.saving.high), (0.0, 0.15));
     let text = text::render(&forecast);
     assert!(text.contains("weir would not pay") && text.contains("A quiet minute says nothing"), "{text}");
 }
@@ -135,7 +169,10 @@ apiserver_watch_list_duration_seconds_count{resource="services"} 100
 #[test]
 fn direct_reads_replace_watches_of_one_object_only_within_their_budget() {
     let labels = r#"{resource="configmaps",scope="resource",verb="WATCH"}"#;
-    let forecast = forecast(20, &format!("apiserver_longrunning_requests{labels} 20000\n"));
+    let samples = format!(
+        "apiserver_longrunning_requests{labels} 20000\napiserver_watch_list_duration_seconds_count{labels} 20000\n"
+    );
+    let forecast = forecast(20, &samples);
     // The watches take 20 s. Two processes send 5,000 direct reads, which take 2.5 s.
     assert_eq!(forecast.all_moved.saving.low, Range::around((20.0 - 2.5 - 0.025) / 20.25).low);
     assert_eq!(forecast.kubelets_direct.saving.low, 0.0);

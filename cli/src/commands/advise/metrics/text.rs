@@ -20,7 +20,7 @@ pub(super) fn render(forecast: &Forecast) -> String {
         format!("\n{}", conclusion(all_moved.verdict, kubelets_direct.verdict)),
         format!("Next step: {}; see {}.", next_step.action, next_step.guide),
         "\nA quiet minute says nothing about rollouts and restarts, in which weir saves most.".to_owned(),
-        "The cores are for the clients of this one apiserver. Memory is not forecast.".to_owned(),
+        "The cores are for the clients of this one apiserver; weir may need three times as many. Memory is not forecast.".to_owned(),
     ]);
     lines.extend_from_slice(&forecast.warnings);
     align(&lines)
@@ -34,7 +34,7 @@ fn outcome_row(setup: &str, outcome: &Outcome) -> String {
     };
     let low = outcome.saving.low * 100.0;
     let high = outcome.saving.high * 100.0;
-    format!("{setup}\t{low:.0}% to {high:.0}%\t{:.2} cores\t{verdict}", outcome.weir_cores)
+    format!("{setup}\t{low:.0}% to {high:.0}%\tat least {:.2} cores\t{verdict}", outcome.weir_cores)
 }
 
 fn conclusion(all_moved: Verdict, kubelets_direct: Verdict) -> &'static str {

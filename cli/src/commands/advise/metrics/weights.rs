@@ -29,11 +29,13 @@ pub(super) struct ApiserverWeights {
     pub(super) scraped_mib: f64,
     /// Sending a change to one watcher.
     pub(super) delivery: SizedWeight,
+    /// The same on a watch that has begun as a compressed streaming list.
+    pub(super) compressed_delivery: SizedWeight,
     pub(super) initial_event: SizedWeight,
     /// An object that the selectors of a streaming list reject.
     pub(super) skipped_object: f64,
     pub(super) listed_object: f64,
-    /// Opening and closing a watch.
+    /// Opening a watch that stays open.
     pub(super) watch: f64,
     /// A list of one object.
     pub(super) list: f64,

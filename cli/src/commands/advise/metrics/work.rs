@@ -1,6 +1,7 @@
 //! The apiserver's work on one resource, as counts and as CPU time by the weights.
 
-use super::scrape::{Counter, Counts};
+use super::interval::Interval;
+use super::scrape::Counter;
 use super::weights::ApiserverWeights;
 
 /// The counts of one resource over the interval.
@@ -11,11 +12,15 @@ pub(super) struct Work<'a> {
     pub(super) deliveries: f64,
     /// The mean size of an event.
     pub(super) event_bytes: f64,
+    /// The share of the deliveries that the apiserver compresses. It does so until a streaming list is renewed as a plain
+    /// watch, so this is taken to be the share of streaming lists among all watches so far.
+    compressed_share: f64,
     pub(super) initial_events: f64,
     skipped_objects: f64,
     pub(super) listed_objects: f64,
     pub(super) opened_watches: f64,
-    pub(super) opened_named_watches: f64,
+    /// Streaming lists of one object.
+    pub(super) named_streaming_lists: f64,
     pub(super) cluster_lists: f64,
     other_lists: f64,
     gets: f64,
@@ -25,8 +30,9 @@ pub(super) struct Work<'a> {
 }
 
 impl<'a> Work<'a> {
-    pub(super) fn new(resource: &'a str, counts: &Counts) -> Self {
-        let count = |counter| counts.get(resource, counter);
+    pub(super) fn new(resource: &'a str, interval: &Interval) -> Self {
+        let count = |counter| interval.counts.get(resource, counter);
+        let so_far = interval.with_compression.as_ref();
         // The weight of a watch includes the bookmark that ends its initial events.
         let events = (count(Counter::Events) - count(Counter::StreamingLists)).max(0.0);
         // No metric tells how many of the considered objects were sent. The events are an upper bound.
@@ -36,11 +42,14 @@ impl<'a> Work<'a> {
             changes: count(Counter::Changes),
             deliveries: events - initial_events,
             event_bytes: count(Counter::EventBytes) / count(Counter::Events).max(1.0),
+            compressed_share: so_far
+                .map_or(0.0, |counts| counts.share_of_watches(resource, Counter::StreamingLists)),
             initial_events,
             skipped_objects: count(Counter::InitialEvents) - initial_events,
             listed_objects: count(Counter::ListedFromCache).max(count(Counter::ListedFromStorage)),
             opened_watches: count(Counter::Watches),
-            opened_named_watches: count(Counter::NamedWatches),
+            named_streaming_lists: count(Counter::StreamingLists)
+                * interval.open.share_of_watches(resource, Counter::NamedWatches),
             cluster_lists: count(Counter::ClusterLists),
             other_lists: count(Counter::OtherLists),
             gets: count(Counter::Gets),
@@ -51,7 +60,12 @@ impl<'a> Work<'a> {
     }
 
     pub(super) fn delivery_time(&self, weights: &ApiserverWeights) -> f64 {
-        self.deliveries * weights.delivery.at(self.event_bytes)
+        self.deliveries * self.delivery_weight(weights)
+    }
+
+    pub(super) fn delivery_weight(&self, weights: &ApiserverWeights) -> f64 {
+        (1.0 - self.compressed_share) * weights.delivery.at(self.event_bytes)
+            + self.compressed_share * weights.compressed_delivery.at(self.event_bytes)
     }
 
     /// The time for lists, and for opening watches and sending their initial events.
