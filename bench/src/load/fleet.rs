@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{FutureExt as _, StreamExt as _, stream};
 use http::StatusCode;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -237,7 +237,7 @@ impl Fleet<'_> {
             let client = &self.members[node * shape.programs().count()].client;
             let kubelet = self.collections.kubelet(client, node);
             let app = number as usize % shape.apps();
-            Box::pin(PodLife { collections: self.collections.clone(), kubelet, app, pause }.run())
+            Box::pin(PodLife { collections: self.collections.clone(), kubelet, app, pause }.run().map(Ok))
         };
         let mut lived = 0_u32;
         let record = |has_lived: bool| lived += u32::from(has_lived);
@@ -282,14 +282,14 @@ impl Fleet<'_> {
             starts.push(async move {
                 sleep_until(due).await;
                 let client = NodeClient::new(supervisor, &targets[number], settings.streams(member.program));
-                collections.start(member, client, start, due).boxed().await.map(|member| (number, member))
+                (number, collections.start(member, client, start, due).boxed().await)
             });
         }
         let limit = settings.restart_over + START_TIMEOUT;
         let started =
-            timeout(limit, stream::iter(starts).buffer_unordered(settings.starting).try_collect()).await;
+            timeout(limit, stream::iter(starts).buffer_unordered(settings.starting).collect()).await;
         let started: BTreeMap<_, _> =
-            started.map_err(|_| supervisor.stats.lock().sync_timeout(None, limit))??;
+            started.map_err(|_| supervisor.stats.lock().sync_timeout(None, limit))?;
         self.members = started.into_values().collect();
         self.watchers = self.members.iter_mut().flat_map(|member| member.watchers.drain(..)).collect();
         Ok(())

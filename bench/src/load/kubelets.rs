@@ -55,14 +55,8 @@ impl KubeletSettings {
     /// Measures two rows: the initial sync of all informers, and deliveries. The plan's rate applies to pod
     /// status updates; all other writes are additional.
     pub async fn run(&self, endpoint: &Endpoint, plan: Plan) -> Result<Vec<Row>, RunError> {
-        let reader = LoadClient::new(
-            endpoint.targets(&self.tokens)?.swap_remove(0),
-            endpoint.manner,
-            endpoint.lifecycle.clone(),
-        );
-        let resources = Box::pin(self.resources(endpoint, &reader, plan.rate)).await?;
-        let watches_per_kubelet = resources.watches(std::slice::from_ref(&reader), self.mounts).len();
-        reader.disconnect();
+        let resources = Box::pin(self.resources(endpoint, plan.rate)).await?;
+        let watches_per_kubelet = resources.watches(&[endpoint.client()], self.mounts).len();
         let clients = endpoint.separate_clients(self.count, watches_per_kubelet, &self.tokens).await?;
         let watches = resources.watches(&clients, self.mounts);
         let mix = resources.into_mix()?;
@@ -72,17 +66,12 @@ impl KubeletSettings {
         watchers.rows(&name, mix, Plan { rate, ..plan }).await
     }
 
-    async fn resources(
-        &self,
-        endpoint: &Endpoint,
-        reader: &LoadClient,
-        statuses: Rate,
-    ) -> Result<KubeletResources, RunError> {
+    async fn resources(&self, endpoint: &Endpoint, statuses: Rate) -> Result<KubeletResources, RunError> {
         let pods = endpoint.writer(ResourceKind::Pods).await?;
         let mounted = self.mounted(endpoint).await?;
         self.register(endpoint, ResourceKind::Nodes, NODE_BYTES).await?;
         self.register(endpoint, ResourceKind::Leases, 0).await?;
-        let informers = KubeletInformers::read(endpoint, reader, pods.clone()).await?;
+        let informers = KubeletInformers::read(endpoint, pods.clone()).await?;
         let services = self.change_flow(&informers.services);
         let nodes = self.periodic_flow(informers.nodes.clone(), Patch::NodeStatus, self.status_every);
         let leases = self.periodic_flow(

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use weir_core::{ObjectKey, ResourceVersion};
 
 pub use self::patch::Patch;
+pub(super) use self::patch::micro_time;
 use super::check::{ExpectedState, Violation};
 use super::client::{ApiRequest, LoadClient, RequestError};
 use super::collection::{ResourceKind, Scope};
@@ -62,6 +63,11 @@ impl Clock {
     pub fn start() -> Self {
         let nanos = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
         Self { instant: Instant::now(), nanos: u64::try_from(nanos).unwrap_or(u64::MAX) }
+    }
+
+    /// The current time in nanoseconds since 1970.
+    pub(super) fn now() -> u64 {
+        Self::start().nanos
     }
 
     /// Converts an instant to nanoseconds since 1970.

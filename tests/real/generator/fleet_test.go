@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -77,6 +78,7 @@ func TestAFleetsAccountsChangeOnlyItsOwnObjects(t *testing.T) {
 		"create serviceaccounts/default --subresource=token --namespace=weir-bench-0001": {"kubelet"},
 		"create serviceaccounts/kubelet --subresource=token --namespace=weir-bench-0000": nil,
 		"create serviceaccounts/default --subresource=token --namespace=default":         nil,
+		"patch leases/weir-bench-node-00001 --namespace=default":                         nil,
 		"create events --namespace=default":                                              nil,
 		"delete pods --namespace=default":                                                nil,
 		"patch pods --subresource=status --namespace=default":                            nil,
@@ -133,7 +135,8 @@ func TestAFleetNoticesALostChangeOfASlice(t *testing.T) {
 	}
 }
 
-func TestAFleetIsHiddenFromKubeProxyAndCleanedUp(t *testing.T) {
+func TestAFleetIsInertAndCleanedUp(t *testing.T) {
+	began := time.Now()
 	complete(t, start(t, admin, smallFleet+" --no-metrics"))
 	get := func(arguments ...string) string {
 		out, err := shared.Kubectl(t.Context(), admin, append([]string{"get", "--all-namespaces", "--output=name"}, arguments...)...).Output()
@@ -143,6 +146,12 @@ func TestAFleetIsHiddenFromKubeProxyAndCleanedUp(t *testing.T) {
 	const own = "--selector=app.kubernetes.io/managed-by=weir-bench"
 	if proxied := get("endpointslices", own+",!service.kubernetes.io/headless") + get("services", own, "--field-selector=spec.clusterIP!=None"); proxied != "" {
 		t.Errorf("a real kube-proxy would get\n%s", proxied)
+	}
+	// The node controller takes a lease that changes without a later time for a sign of its own stale cache.
+	lease, err := shared.Kubectl(t.Context(), admin, "get", "lease/weir-bench-node-00001", "--namespace=kube-node-lease", "--output=jsonpath={.spec.renewTime}").Output()
+	check(t, err)
+	if renewed, err := time.Parse(time.RFC3339Nano, string(lease)); err != nil || renewed.Before(began) {
+		t.Errorf("the lease was renewed at %s, and the run began at %s: %v", lease, began, err)
 	}
 	// The events and the service accounts go with their namespaces.
 	const kinds = "pods,nodes,services,endpointslices,configmaps,secrets,leases,clusterroles,clusterrolebindings,rolebindings,csidrivers,runtimeclasses"

@@ -122,6 +122,11 @@ impl ExpectedState {
         self.newest
     }
 
+    /// The last known revision of an object, or zero.
+    pub(crate) fn last_version(&self, key: &ObjectKey) -> ResourceVersion {
+        self.objects.get(key).map(|history| history.version_at(self.newest)).unwrap_or_default()
+    }
+
     /// Number of objects.
     pub fn len(&self) -> usize {
         self.objects.len()

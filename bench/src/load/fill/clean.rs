@@ -86,7 +86,7 @@ pub async fn clean_fleet(endpoint: &Endpoint, forbidden: fn(&str)) -> Result<usi
 
 fn is_of_fleet(key: &ObjectKey) -> bool {
     if key.namespace() == resources::NODE_LEASE_NAMESPACE {
-        return key.name().starts_with(ResourceKind::Nodes.name_prefix());
+        return key.name().starts_with(PREFIX);
     }
     key.as_str().starts_with(PREFIX) && !ResourceKind::Leases.is_own(key)
 }

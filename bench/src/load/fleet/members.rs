@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use futures_util::future::{join, join_all, try_join};
+use futures_util::future::{join, join_all};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use weir_core::ObjectKey;
@@ -48,10 +48,11 @@ impl Collections {
         let (rv, objects) = endpoint.list_own(&client, &ResourceKind::Pods.collection("")).await?;
         let pods = objects.iter().map(|pod| (pod.key.clone(), Pod::from(pod.clone()))).collect();
         let writer = Writer::new(client.clone(), endpoint.expect(ResourceKind::Pods, rv, objects));
+        let common = Box::pin(KubeletInformers::read(endpoint, writer)).await?;
         let namespaces = (0..shape.namespaces).map(|number| ObjectKey::new("", &fill::namespace(number)));
         Ok(Self {
             shape,
-            common: Box::pin(KubeletInformers::read(endpoint, &client, writer)).await?,
+            common: common.with_certificate_requests(&client).await?,
             of_agents: Box::pin(AgentInformers::read(endpoint, namespaces.collect())).await?,
             config_maps: endpoint.writer(ResourceKind::ConfigMaps).await?,
             secrets: endpoint.writer(ResourceKind::Secrets).await?,
@@ -87,7 +88,7 @@ impl Collections {
         client: NodeClient,
         start: &Start,
         since: Instant,
-    ) -> Result<RunningMember, RunError> {
+    ) -> RunningMember {
         let node = fill::node(member.node);
         let specs = match member.program {
             Program::Kubelet => self.common.of_kubelet(&client.reader, &node),
@@ -100,39 +101,35 @@ impl Collections {
         let watchers = join_all(watches).await;
         let mut running = RunningMember { client, watchers, informers, heartbeat: None };
         if member.program == Program::Kubelet {
-            Box::pin(self.start_kubelet(member.node, &mut running, start, since)).await?;
+            Box::pin(self.start_kubelet(member.node, &mut running, start, since)).await;
         }
-        Ok(running)
+        running
     }
 
     /// A kubelet learns of its pods from its informers, so this comes after them.
-    async fn start_kubelet(
-        &self,
-        node: usize,
-        running: &mut RunningMember,
-        start: &Start,
-        since: Instant,
-    ) -> Result<(), RunError> {
+    async fn start_kubelet(&self, node: usize, running: &mut RunningMember, start: &Start, since: Instant) {
         let kubelet = self.kubelet(&running.client, node);
         let apps = self.shape.apps_on(node);
         let mounts = self.shape.mounts(&apps);
         let requests = async {
             if matches!(start, Start::WarmUp) {
-                return Ok(None);
+                return None;
             }
             let pods: Vec<_> = apps
                 .iter()
                 .filter_map(|app| self.pods.get(&self.shape.pod_key(node, *app)).cloned())
                 .collect();
-            let registration = async { kubelet.register().await.map(|()| spawn_heartbeat(&kubelet)) };
-            try_join(registration, kubelet.adopt(&pods)).await.map(|(heartbeat, ())| Some(heartbeat))
+            let registration = async {
+                kubelet.register().await;
+                spawn_heartbeat(&kubelet)
+            };
+            Some(join(registration, kubelet.adopt(&pods)).await.0)
         };
         let (watchers, heartbeat) =
             join(self.watch_mounts(&kubelet, &mounts, since, start.stagger()), requests).await;
         running.watchers.extend(watchers);
         running.informers += mounts.len();
-        running.heartbeat = heartbeat?;
-        Ok(())
+        running.heartbeat = heartbeat;
     }
 
     /// Reads the mounted objects, and returns the watches that stay open.

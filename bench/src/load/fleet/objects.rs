@@ -14,6 +14,7 @@ use crate::load::fill::clean::labelled;
 use crate::load::fill::{self, FillSettings, MANAGED_BY, MANAGER, NODE_BYTES, ObjectBodies};
 use crate::load::resources::{LEASES, NODE_LEASE_NAMESPACE, SLICES};
 use crate::load::run::{Endpoint, RunError};
+use crate::load::writer::{Clock, micro_time};
 
 /// Number of concurrent requests during the setup.
 pub(super) const CONCURRENCY: usize = 16;
@@ -60,8 +61,8 @@ impl Setup<'_> {
         }
         let keys =
             (0..self.shape.nodes).map(|node| (ObjectKey::new(NODE_LEASE_NAMESPACE, &fill::node(node)), ()));
-        let lease =
-            |key: &ObjectKey, ()| json!({"spec": {"holderIdentity": key.name(), "leaseDurationSeconds": 40}});
+        let now = micro_time(Clock::now());
+        let lease = |key: &ObjectKey, ()| json!({"spec": {"holderIdentity": key.name(), "leaseDurationSeconds": 40, "renewTime": now}});
         self.create_plain(|namespace| LEASES.collection(namespace), keys, lease).await
     }
 

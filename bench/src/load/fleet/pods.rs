@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{join, try_join};
+use futures_util::future::join;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 use weir_core::ObjectKey;
@@ -17,7 +17,7 @@ use crate::load::collection::{DUE_ANNOTATION, ResourceKind};
 use crate::load::decode::DecodedObject;
 use crate::load::node::{Kubelet, Pod};
 use crate::load::resources::PASSING_POD;
-use crate::load::run::{Outcome, RunError};
+use crate::load::run::Outcome;
 use crate::load::watchers::WatchHandle;
 use crate::load::writer::{Clock, Writer};
 
@@ -38,7 +38,7 @@ impl PodLife {
     }
 
     /// Returns whether the pod has been created and deleted.
-    pub(super) async fn run(self) -> Result<bool, RunError> {
+    pub(super) async fn run(self) -> bool {
         let shape = self.collections.shape;
         let node = self.kubelet.node;
         let key = ObjectKey::new(
@@ -47,7 +47,7 @@ impl PodLife {
         );
         let bodies = objects::app_pod(shape, &key, node, self.app);
         let creation = ApiRequest::create(ResourceKind::Pods.collection(key.namespace()), bodies.object);
-        let Some(created) = self.write(&self.kubelet.pods, &creation).await else { return Ok(false) };
+        let Some(created) = self.write(&self.kubelet.pods, &creation).await else { return false };
         sleep(self.pause).await;
 
         // A kubelet has one watch of an object, however many pods mount it.
@@ -58,24 +58,23 @@ impl PodLife {
         let life = Box::pin(self.live(created.into(), bodies.status.unwrap_or_default()));
         let (watchers, pod) = join(watches, life).await;
         WatchHandle::finish_all(watchers).await;
-        Ok(self.kubelet.delete(&pod?).await)
+        self.kubelet.delete(&pod).await
     }
 
     /// The steps from the kubelet's first sight of the pod until its containers have stopped.
-    async fn live(&self, mut pod: Pod, running: Bytes) -> Result<Pod, RunError> {
+    async fn live(&self, mut pod: Pod, running: Bytes) -> Pod {
         let kubelet = &self.kubelet;
         let key = pod.key.clone();
         kubelet.request_token(&pod).await;
-        kubelet.update_status(&mut pod, message("creating")).await?;
+        kubelet.update_status(&mut pod, message("creating")).await;
         sleep(self.pause).await;
 
         let events = async {
             for reason in ["Pulled", "Created", "Started"] {
                 kubelet.record_event("Pod", &key, reason).await;
             }
-            Ok(())
         };
-        try_join(kubelet.update_status(&mut pod, running), events).await?;
+        join(kubelet.update_status(&mut pod, running), events).await;
         self.change_slice(ENDPOINTS + 1).await;
         sleep(self.pause).await;
 
@@ -88,16 +87,16 @@ impl PodLife {
         kubelet.record_event("Pod", &key, "Killing").await;
         for step in ["stopping", "stopped"] {
             sleep(self.pause).await;
-            kubelet.update_status(&mut pod, message(step)).await?;
+            kubelet.update_status(&mut pod, message(step)).await;
         }
-        Ok(pod)
+        pod
     }
 
     async fn change_slice(&self, endpoints: usize) {
         let shape = self.collections.shape;
         let slices = &self.collections.of_agents.slices;
         let number = self.app % shape.services;
-        let due = Clock::start().nanos(Instant::now());
+        let due = Clock::now();
         let patch = json!({
             "metadata": {"annotations": {DUE_ANNOTATION: due.to_string()}},
             "endpoints": objects::endpoints(shape, number, endpoints),

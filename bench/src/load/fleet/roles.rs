@@ -10,10 +10,12 @@ use super::layout::{FleetShape, Program};
 use super::objects::creation;
 use crate::load::client::{ApiRequest, LoadClient, RequestError};
 use crate::load::fill::{self, CreateOutcome};
-use crate::load::resources::{BINDINGS, CLUSTER_BINDINGS, CLUSTER_ROLES, Resource};
+use crate::load::resources::{BINDINGS, CLUSTER_BINDINGS, CLUSTER_ROLES, NODE_LEASE_NAMESPACE, Resource};
 
 const READER_ROLE: &str = "weir-bench-reader";
 const NODES_ROLE: &str = "weir-bench-nodes";
+/// It is bound only in the namespace of the nodes' leases.
+const LEASES_ROLE: &str = "weir-bench-leases";
 /// It is bound only in the fleet's namespaces.
 const PODS_ROLE: &str = "weir-bench-pods";
 const READ: &[&str] = &["get", "list", "watch"];
@@ -28,10 +30,8 @@ pub(super) async fn apply_roles(client: &LoadClient, shape: FleetShape) -> Resul
         rule(READ, "certificates.k8s.io", &["podcertificaterequests"]),
     ];
     let names: Vec<_> = (0..shape.nodes).map(fill::node).collect();
-    let nodes = [
-        only_for(&names, rule(&["patch"], "", &["nodes/status"])),
-        only_for(&names, rule(&["get", "patch"], "coordination.k8s.io", &["leases"])),
-    ];
+    let nodes = [only_for(&names, rule(&["patch"], "", &["nodes/status"]))];
+    let leases = [only_for(&names, rule(&["get", "patch"], "coordination.k8s.io", &["leases"]))];
     let pods = [
         rule(READ, "", &["configmaps", "secrets"]),
         rule(&["patch"], "", &["pods/status"]),
@@ -39,7 +39,9 @@ pub(super) async fn apply_roles(client: &LoadClient, shape: FleetShape) -> Resul
         rule(&["create"], "", &["events"]),
         only_for(&["default".to_owned()], rule(&["create"], "", &["serviceaccounts/token"])),
     ];
-    for (name, rules) in [(READER_ROLE, &reader[..]), (NODES_ROLE, &nodes), (PODS_ROLE, &pods)] {
+    for (name, rules) in
+        [(READER_ROLE, &reader[..]), (NODES_ROLE, &nodes), (LEASES_ROLE, &leases), (PODS_ROLE, &pods)]
+    {
         apply(client, CLUSTER_ROLES, &ObjectKey::new("", name), json!({"rules": rules})).await?;
     }
     Ok(())
@@ -55,9 +57,9 @@ pub(super) async fn apply_accounts(client: &LoadClient, shape: FleetShape) -> Re
     for (role, programs) in [(READER_ROLE, &all[..]), (NODES_ROLE, &[Program::Kubelet])] {
         apply(client, CLUSTER_BINDINGS, &ObjectKey::new("", role), binding(role, programs)).await?;
     }
-    for namespace in (0..shape.namespaces).map(fill::namespace) {
-        let key = ObjectKey::new(&namespace, PODS_ROLE);
-        apply(client, BINDINGS, &key, binding(PODS_ROLE, &[Program::Kubelet])).await?;
+    let of_pods = (0..shape.namespaces).map(|number| ObjectKey::new(&fill::namespace(number), PODS_ROLE));
+    for key in of_pods.chain([ObjectKey::new(NODE_LEASE_NAMESPACE, LEASES_ROLE)]) {
+        apply(client, BINDINGS, &key, binding(key.name(), &[Program::Kubelet])).await?;
     }
     Ok(())
 }

@@ -16,7 +16,7 @@ use crate::load::client::{
     ApiRequest, ApiResponse, ClientOptions, Encoding, LoadClient, RequestError, media_types,
 };
 use crate::load::decode::{DecodeError, DecodedItem};
-use crate::load::run::{Outcome, ReadError, RunError};
+use crate::load::run::{Outcome, ReadError};
 use crate::load::target::Target;
 use crate::load::watchers::Supervisor;
 use crate::load::writer::Writer;
@@ -50,18 +50,9 @@ impl NodeClient {
         self.writer.disconnect();
     }
 
-    /// Gets an object, which must be at least at the revision `known`. Returns `None` if the request has failed.
-    pub(super) async fn get(
-        &self,
-        path: &str,
-        key: &ObjectKey,
-        known: ResourceVersion,
-    ) -> Result<Option<Outcome>, RunError> {
-        let error = match self.checked_get(path, key, known).await {
-            Ok(outcome) => return Ok(Some(outcome)),
-            Err(error) => error.into_failure(&self.supervisor.endpoint, path)?,
-        };
-        Ok(self.count_failure(Err(error)))
+    /// Gets an object, which must be at least at the revision `known`. Returns `None` if that has gone wrong.
+    pub(super) async fn get(&self, path: &str, key: &ObjectKey, known: ResourceVersion) -> Option<Outcome> {
+        self.report(path, self.checked_get(path, key, known).await)
     }
 
     async fn checked_get(
@@ -87,26 +78,29 @@ impl NodeClient {
 
     /// Changes an object of a watched collection, and returns its new revision.
     pub(super) async fn change(&self, collection: &Writer, request: &ApiRequest) -> Option<ResourceVersion> {
-        self.count_failure(collection.track(self.write(request)).await).map(|object| object.rv)
+        let changed = collection.track(self.write(request)).await;
+        self.report(&request.path, changed.map(|object| object.rv).map_err(Into::into))
     }
 
-    /// Writes an object that no client watches.
-    pub(super) async fn write_unwatched(&self, request: ApiRequest) {
+    /// Writes an object that no client watches. The server may append to the name in `key`.
+    pub(super) async fn write_unwatched(&self, request: ApiRequest, key: &ObjectKey) {
         let request = ApiRequest { accept: media_types::PROTOBUF_OR_JSON, ..request };
-        self.write_checked(&request, |body| DecodedItem::parse_any(body).map(drop)).await;
+        let checked = async {
+            let item = DecodedItem::parse_any(&self.write(&request).await?)?;
+            if item.key.as_str().starts_with(key.as_str()) {
+                Ok(())
+            } else {
+                Err(Violation::OutOfScope { key: item.key }.into())
+            }
+        };
+        self.report(&request.path, checked.await);
     }
 
     pub(super) async fn request_token(&self, request: &ApiRequest) {
-        let has_token = |body: &[u8]| {
-            String::deserialize(&serde_json::from_slice::<Value>(body)?["status"]["token"])?;
-            Ok(())
-        };
-        self.write_checked(request, has_token).await;
-    }
-
-    async fn write_checked(&self, request: &ApiRequest, check: fn(&[u8]) -> Result<(), DecodeError>) {
-        let unreadable = |error| RequestError::Unreadable(Box::new(error));
-        self.count_failure(self.write(request).await.and_then(|body| check(&body).map_err(unreadable)));
+        let token =
+            |body: &[u8]| String::deserialize(&serde_json::from_slice::<Value>(body)?["status"]["token"]);
+        let checked = async { Ok(token(&self.write(request).await?).map_err(DecodeError::from)?) };
+        self.report(&request.path, checked.await);
     }
 
     async fn write(&self, request: &ApiRequest) -> Result<Bytes, RequestError> {
@@ -124,7 +118,13 @@ impl NodeClient {
         Box::pin(client.send_patiently(request, CLIENT_GO_RETRIES, on_retry)).await
     }
 
-    fn count_failure<T>(&self, result: Result<T, RequestError>) -> Option<T> {
-        result.inspect_err(|error| self.supervisor.stats.lock().writes.record_failure(error)).ok()
+    /// Counts a failed request, or ends the run after a wrong response.
+    fn report<T>(&self, path: &str, result: Result<T, ReadError>) -> Option<T> {
+        match result.map_err(|error| error.into_failure(&self.supervisor.endpoint, path)) {
+            Ok(value) => return Some(value),
+            Err(Ok(failure)) => self.supervisor.stats.lock().writes.record_failure(&failure),
+            Err(Err(error)) => self.supervisor.fail(error),
+        }
+        None
     }
 }

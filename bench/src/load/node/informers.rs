@@ -37,19 +37,21 @@ pub(crate) struct AgentInformers {
 }
 
 impl KubeletInformers {
-    /// Reads the expected state. `reader` must be allowed to read whatever the kubelets may.
-    pub(crate) async fn read(
-        endpoint: &Endpoint,
-        reader: &LoadClient,
-        pods: Writer,
-    ) -> Result<Self, RunError> {
+    /// Reads the expected state of the other collections.
+    pub(crate) async fn read(endpoint: &Endpoint, pods: Writer) -> Result<Self, RunError> {
         Ok(Self {
             pods,
             services: endpoint.writer(ResourceKind::Services).await?,
             nodes: endpoint.writer(ResourceKind::Nodes).await?,
             classes: classes(endpoint).await?,
-            has_certificate_requests: can_list(reader, &certificate_requests("none")).await?,
+            has_certificate_requests: false,
         })
+    }
+
+    /// Adds the watch of a node's certificate requests, if the endpoint serves them. The kubelets need the right to it.
+    pub(crate) async fn with_certificate_requests(self, client: &LoadClient) -> Result<Self, RunError> {
+        let path = POD_CERTIFICATE_REQUESTS.collection("") + "?";
+        Ok(Self { has_certificate_requests: is_served(client, &path).await?, ..self })
     }
 
     /// All but the watches of mounted objects.
@@ -82,7 +84,7 @@ impl AgentInformers {
         let slices = ExpectedState::new(ResourceKind::Services, rv, slices);
         let cidrs = FixedCollection { path: SERVICE_CIDRS.collection("") + "?", keys: Vec::new() };
         Ok(Self {
-            service_cidrs: can_list(&client, &cidrs.path).await?.then(|| Arc::new(cidrs)),
+            service_cidrs: is_served(&client, &cidrs.path).await?.then(|| Arc::new(cidrs)),
             slices: Writer::in_resource(client, slices, Some(SLICES)),
             namespaces: Arc::new(FixedCollection {
                 path: "/api/v1/namespaces?".to_owned(),
@@ -149,13 +151,11 @@ async fn classes(endpoint: &Endpoint) -> Result<Vec<Writer>, RunError> {
     Ok(writers)
 }
 
-/// Older releases lack some resources, and so do the roles that were written for them.
-async fn can_list(client: &LoadClient, path: &str) -> Result<bool, RunError> {
+/// Older releases lack some resources.
+async fn is_served(client: &LoadClient, path: &str) -> Result<bool, RunError> {
     match client.fetch(&ApiRequest::get(with_query(path, "limit=1"))).await {
         Ok(_) => Ok(true),
-        Err(error) if matches!(error.status(), Some(StatusCode::NOT_FOUND | StatusCode::FORBIDDEN)) => {
-            Ok(false)
-        }
+        Err(error) if error.status() == Some(StatusCode::NOT_FOUND) => Ok(false),
         Err(source) => Err(RunError::Request { what: "ask which resources nodes can watch", source }),
     }
 }

@@ -16,7 +16,7 @@ use crate::load::collection::ResourceKind;
 use crate::load::decode::DecodedObject;
 use crate::load::fill::{self, MANAGED_BY, MANAGER};
 use crate::load::resources::{LEASES, NODE_LEASE_NAMESPACE};
-use crate::load::run::{Outcome, RunError};
+use crate::load::run::Outcome;
 use crate::load::watchers::{Stagger, WatchHandle};
 use crate::load::writer::{Clock, Patch, Writer};
 
@@ -61,24 +61,26 @@ impl From<DecodedObject> for Pod {
 
 impl Kubelet {
     /// Registers the node, whose Node and lease exist already.
-    pub(crate) async fn register(&self) -> Result<(), RunError> {
+    pub(crate) async fn register(&self) {
         let node = self.node_key();
+        let known = self.nodes.with_expected(|expected| expected.last_version(&node));
         for _ in 0..NODE_GETS {
-            self.client.get(&self.nodes.object_path(&node), &node, ResourceVersion::ZERO).await?;
+            self.client.get(&self.nodes.object_path(&node), &node, known).await;
         }
         self.report_status().await;
         let lease = self.lease_key();
-        self.client.get(&LEASES.object(&lease), &lease, ResourceVersion::ZERO).await?;
+        self.client.get(&LEASES.object(&lease), &lease, ResourceVersion::ZERO).await;
         self.renew_lease().await;
         for _ in 0..START_EVENTS {
             self.record_event("Node", &ObjectKey::new(&fill::namespace(0), node.name()), "Starting").await;
         }
-        Ok(())
     }
 
-    /// Renews the lease and reports the Node's status. The nodes' reports are out of step, as in an old cluster.
+    /// Renews the lease and reports the Node's status. The nodes are out of step, as in an old cluster.
     pub(crate) async fn heartbeat(self) -> Infallible {
-        let mut renewals = interval_at(Instant::now() + LEASE_INTERVAL, LEASE_INTERVAL);
+        const STRIDE: usize = 37; // coprime to 100
+        let first = LEASE_INTERVAL / 100 * (100 - self.node * STRIDE % 100) as u32;
+        let mut renewals = interval_at(Instant::now() + first, LEASE_INTERVAL);
         renewals.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut count = self.node;
         loop {
@@ -92,10 +94,9 @@ impl Kubelet {
     }
 
     async fn renew_lease(&self) {
-        let now = Clock::start().nanos(Instant::now());
-        self.client
-            .write_unwatched(Patch::Renewal.request(&LEASES.object(&self.lease_key()), now, now))
-            .await;
+        let lease = self.lease_key();
+        let now = Clock::now();
+        self.client.write_unwatched(Patch::Renewal.request(&LEASES.object(&lease), now, now), &lease).await;
     }
 
     async fn report_status(&self) {
@@ -126,14 +127,13 @@ impl Kubelet {
     }
 
     /// Takes over pods that are running. Their status is current, so it is only read.
-    pub(crate) async fn adopt(&self, pods: &[Pod]) -> Result<(), RunError> {
+    pub(crate) async fn adopt(&self, pods: &[Pod]) {
         let gets = async {
             for pod in pods {
-                self.get_pod(pod).await?;
+                self.get_pod(pod).await;
             }
-            Ok(())
         };
-        join(gets, join_all(pods.iter().map(|pod| self.request_token(pod)))).await.0
+        join(gets, join_all(pods.iter().map(|pod| self.request_token(pod)))).await;
     }
 
     /// Requests the token that a pod mounts.
@@ -145,13 +145,12 @@ impl Kubelet {
     }
 
     /// Gets a pod, and patches its status. The get's latency counts as that of a read.
-    pub(crate) async fn update_status(&self, pod: &mut Pod, patch: Bytes) -> Result<(), RunError> {
-        if let Some(outcome) = self.get_pod(pod).await? {
+    pub(crate) async fn update_status(&self, pod: &mut Pod, patch: Bytes) {
+        if let Some(outcome) = self.get_pod(pod).await {
             self.client.supervisor.stats.lock().reads.record(outcome);
         }
         let request = ApiRequest::patch(self.pods.object_path(&pod.key) + "/status", patch);
         pod.rv = self.client.change(&self.pods, &request).await.unwrap_or(pod.rv);
-        Ok(())
     }
 
     /// Confirms that a pod has terminated. Returns whether it is gone.
@@ -169,10 +168,10 @@ impl Kubelet {
             "source": {"component": "kubelet", "host": fill::node(self.node)},
         });
         let path = format!("/api/v1/namespaces/{}/events", key.namespace());
-        self.client.write_unwatched(ApiRequest::create(path, event.to_string())).await;
+        self.client.write_unwatched(ApiRequest::create(path, event.to_string()), key).await;
     }
 
-    async fn get_pod(&self, pod: &Pod) -> Result<Option<Outcome>, RunError> {
+    async fn get_pod(&self, pod: &Pod) -> Option<Outcome> {
         self.client.get(&self.pods.object_path(&pod.key), &pod.key, pod.rv).await
     }
 

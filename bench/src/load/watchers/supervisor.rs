@@ -27,8 +27,8 @@ pub(crate) struct Supervisor {
     pub(super) begin: SyncMode,
     pub(super) event_cache: EventCache,
     pub(super) clock: Clock,
-    pub(super) error: Mutex<Option<RunError>>,
-    pub(super) failed: CancellationToken,
+    error: Mutex<Option<RunError>>,
+    failed: CancellationToken,
 }
 
 /// A watch, and how far its watcher has got.
@@ -55,6 +55,12 @@ impl Supervisor {
             error: Mutex::default(),
             failed: CancellationToken::new(),
         })
+    }
+
+    /// Ends the supervised work with this error, unless another came first.
+    pub(crate) fn fail(&self, error: RunError) {
+        self.error.lock().get_or_insert(error);
+        self.failed.cancel();
     }
 
     /// Runs `work`, unless a watcher fails or the run is interrupted. Every wait for a watcher belongs in here.

@@ -71,10 +71,7 @@ impl Supervisor {
         let task = Box::pin(async move {
             match Watcher::new(&supervisor, &progress, since).run().await {
                 Ok(()) => progress.verified.cancel(),
-                Err(error) => {
-                    supervisor.error.lock().get_or_insert(error);
-                    supervisor.failed.cancel();
-                }
+                Err(error) => supervisor.fail(error),
             }
         });
         self.endpoint.lifecycle.spawn_until_shutdown("watcher", task);

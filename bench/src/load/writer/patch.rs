@@ -1,6 +1,7 @@
 //! The patches that writes apply. All are merge patches, even where a kubelet uses an update: an update needs
 //! the previous write's revision, so it could not be sent on schedule.
 
+use jiff::Timestamp;
 use serde_json::json;
 
 use crate::load::client::ApiRequest;
@@ -13,7 +14,7 @@ pub enum Patch {
     Annotations,
     /// The status of a pod.
     PodStatus,
-    /// A node condition other than `Ready`, which would let the scheduler use the node.
+    /// A node's boot ID. Its conditions stay as the node controller has set them, so it never becomes `Ready`.
     NodeStatus,
     /// A lease's `renewTime`.
     Renewal,
@@ -26,11 +27,8 @@ impl Patch {
         let (subresource, mut patch) = match self {
             Self::Annotations => ("", json!({})),
             Self::PodStatus => ("/status", json!({"status": {"message": message}})),
-            Self::NodeStatus => {
-                let condition = json!({"type": "WeirBench", "status": "True", "message": message});
-                ("/status", json!({"status": {"conditions": [condition]}}))
-            }
-            Self::Renewal => ("", json!({"spec": {"renewTime": time_of_day(due_nanos)}})),
+            Self::NodeStatus => ("/status", json!({"status": {"nodeInfo": {"bootID": message}}})),
+            Self::Renewal => ("", json!({"spec": {"renewTime": micro_time(due_nanos)}})),
         };
         patch["metadata"]["annotations"] =
             json!({DUE_ANNOTATION: due_nanos.to_string(), NUMBER_ANNOTATION: number.to_string()});
@@ -38,14 +36,8 @@ impl Patch {
     }
 }
 
-/// Formats the time of day on a fixed date. The node controller only compares it with the last one.
-fn time_of_day(nanos: u64) -> String {
-    let seconds = nanos / 1_000_000_000;
-    let micros = nanos / 1_000 % 1_000_000;
-    format!(
-        "2026-01-01T{:02}:{:02}:{:02}.{micros:06}Z",
-        seconds / 3_600 % 24,
-        seconds / 60 % 60,
-        seconds % 60
-    )
+/// Formats nanoseconds since 1970 as a lease's `renewTime`. The node controller takes a lease that has changed without a
+/// later time for a sign that its own cache is stale, and then skips real nodes too.
+pub(crate) fn micro_time(nanos: u64) -> String {
+    format!("{:.6}", Timestamp::from_nanosecond(nanos.into()).unwrap_or_default())
 }

@@ -39,7 +39,8 @@ pub(super) struct FleetArguments {
     /// Pod updates per second over all nodes, in every phase. Defaults to 20 for 1,000 nodes, and at least 2.
     #[arg(long, value_name = "N")]
     write_rate: Option<Rate>,
-    /// Pods that start per second over all nodes. Each ends after 5 s.
+    /// Pods that start per second over all nodes. Each ends after 5 s, or after half of a shorter phase than 10 s.
+    /// None starts that would outlive the phase.
     #[arg(long, value_name = "N", default_value = "10")]
     pod_starts: Rate,
     /// Number of clients that start at a time.
