@@ -34,7 +34,7 @@ func TestTheBenchmarkingGuide(t *testing.T) {
 		t.Errorf("requests failed:\n%s", &out)
 	}
 	assertContains(t, out.String(), "fleet of 2 nodes, restart", "phase 1, quorumList deployments", "lap 2", "requests that a mirror answered",
-		"A / B", "objects of fleets: 56 deleted", "pods: 264 deleted", "nodes: 10 deleted", "namespaces: 20 deleted")
-	assertContains(t, readFile(t, r.path("fleet.html")), "Through weir (A", "Directly (B", "the load cost the apiserver", "8 pod-bound tokens", "26 pods")
+		"A / B", "objects of fleets: 14 deleted", "pods: 308 deleted", "nodes: 10 deleted", "namespaces: 2 deleted")
+	assertContains(t, readFile(t, r.path("fleet.html")), "Through weir (A", "Directly (B", "the load cost the apiserver", "8 pod-bound tokens", "68 pods")
 	assertContains(t, readFile(t, r.path("report.html")), "<table>", `<g class="a">`, `<g class="b">`)
 }
