@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use http::StatusCode;
+use serde_json::Value;
 use tokio::time::Instant;
 use weir_core::ObjectKey;
 
@@ -149,6 +150,13 @@ pub(super) async fn create_from(
             .map_err(|source| request_error("set the status of an object", source))?;
     }
     Ok(outcome)
+}
+
+/// The request that creates an object with the generator's label.
+pub(super) fn creation(collection: String, name: &str, mut object: Value) -> ApiRequest {
+    object["metadata"]["name"] = name.into();
+    object["metadata"]["labels"][MANAGED_BY] = MANAGER.into();
+    ApiRequest::create(collection, object.to_string())
 }
 
 pub(super) async fn create(client: &LoadClient, request: &ApiRequest) -> Result<CreateOutcome, RequestError> {

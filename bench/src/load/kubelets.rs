@@ -68,10 +68,11 @@ impl KubeletSettings {
 
     async fn resources(&self, endpoint: &Endpoint, statuses: Rate) -> Result<KubeletResources, RunError> {
         let pods = endpoint.writer(ResourceKind::Pods).await?;
+        let services = endpoint.writer(ResourceKind::Services).await?;
         let mounted = self.mounted(endpoint).await?;
         self.register(endpoint, ResourceKind::Nodes, NODE_BYTES).await?;
         self.register(endpoint, ResourceKind::Leases, 0).await?;
-        let informers = KubeletInformers::read(endpoint, pods.clone()).await?;
+        let informers = KubeletInformers::read(endpoint, pods.clone(), services).await?;
         let services = self.change_flow(&informers.services);
         let nodes = self.periodic_flow(informers.nodes.clone(), Patch::NodeStatus, self.status_every);
         let leases = self.periodic_flow(

@@ -15,9 +15,9 @@ use weir_daemon::tls::parse_key_pair;
 
 use super::FleetSettings;
 use super::layout::{Member, Program};
-use super::objects::{CONCURRENCY, creation};
+use super::objects::CONCURRENCY;
 use crate::load::client::{ApiRequest, LoadClient};
-use crate::load::fill;
+use crate::load::fill::{self, creation};
 use crate::load::report::subject::Subject;
 use crate::load::resources::SIGNING_REQUESTS;
 use crate::load::run::{Endpoint, RunError};

@@ -48,7 +48,8 @@ impl Collections {
         let (rv, objects) = endpoint.list_own(&client, &ResourceKind::Pods.collection("")).await?;
         let pods = objects.iter().map(|pod| (pod.key.clone(), Pod::from(pod.clone()))).collect();
         let writer = Writer::new(client.clone(), endpoint.expect(ResourceKind::Pods, rv, objects));
-        let common = Box::pin(KubeletInformers::read(endpoint, writer)).await?;
+        let services = endpoint.writer(ResourceKind::Services).await?;
+        let common = Box::pin(KubeletInformers::read(endpoint, writer, services)).await?;
         let namespaces = (0..shape.namespaces).map(|number| ObjectKey::new("", &fill::namespace(number)));
         Ok(Self {
             shape,

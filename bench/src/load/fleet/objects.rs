@@ -8,10 +8,10 @@ use weir_core::ObjectKey;
 
 use super::layout::{FleetShape, MOUNTED_KINDS, Member, ROOT_CA};
 use super::roles;
-use crate::load::client::{ApiRequest, LoadClient};
+use crate::load::client::LoadClient;
 use crate::load::collection::ResourceKind;
 use crate::load::fill::clean::labelled;
-use crate::load::fill::{self, FillSettings, MANAGED_BY, MANAGER, NODE_BYTES, ObjectBodies};
+use crate::load::fill::{self, FillSettings, MANAGER, NODE_BYTES, ObjectBodies, creation};
 use crate::load::resources::{LEASES, NODE_LEASE_NAMESPACE, SLICES};
 use crate::load::run::{Endpoint, RunError};
 use crate::load::writer::{Clock, micro_time};
@@ -161,13 +161,6 @@ impl Setup<'_> {
 fn fill_settings(shape: FleetShape, kind: ResourceKind) -> FillSettings {
     let FleetShape { nodes, namespaces, .. } = shape;
     FillSettings { kind, count: 0, size: OBJECT_BYTES, namespaces, nodes, under_way: CONCURRENCY }
-}
-
-/// The request that creates an object with the generator's label.
-pub(super) fn creation(collection: String, name: &str, mut object: Value) -> ApiRequest {
-    object["metadata"]["name"] = name.into();
-    object["metadata"]["labels"][MANAGED_BY] = MANAGER.into();
-    ApiRequest::create(collection, object.to_string())
 }
 
 /// An endpoint slice that names no Service. Either of its labels hides it from a real kube-proxy.

@@ -7,9 +7,8 @@ use serde_json::{Value, json};
 use weir_core::ObjectKey;
 
 use super::layout::{FleetShape, Program};
-use super::objects::creation;
 use crate::load::client::{ApiRequest, LoadClient, RequestError};
-use crate::load::fill::{self, CreateOutcome};
+use crate::load::fill::{self, CreateOutcome, creation};
 use crate::load::resources::{BINDINGS, CLUSTER_BINDINGS, CLUSTER_ROLES, NODE_LEASE_NAMESPACE, Resource};
 
 const READER_ROLE: &str = "weir-bench-reader";

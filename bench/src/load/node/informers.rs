@@ -38,10 +38,10 @@ pub(crate) struct AgentInformers {
 
 impl KubeletInformers {
     /// Reads the expected state of the other collections.
-    pub(crate) async fn read(endpoint: &Endpoint, pods: Writer) -> Result<Self, RunError> {
+    pub(crate) async fn read(endpoint: &Endpoint, pods: Writer, services: Writer) -> Result<Self, RunError> {
         Ok(Self {
             pods,
-            services: endpoint.writer(ResourceKind::Services).await?,
+            services,
             nodes: endpoint.writer(ResourceKind::Nodes).await?,
             classes: classes(endpoint).await?,
             has_certificate_requests: false,
