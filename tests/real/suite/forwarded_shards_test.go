@@ -194,7 +194,8 @@ func TestSH02_SelectorsAreForwardedWhereEveryInstanceHonoursThem(t *testing.T) {
 	t.Run("weir's own check is rejected", func(t *testing.T) {
 		list := unserved[4]
 		assertSameResponse(t, list.Path, rejectedWeirBefore(t, plane.Gated).Must(t, list), reference.Must(t, list))
-		assertRefusal(t, rejectedWeirBefore(t, plane.B), list, http.StatusTooManyRequests, "has not responded")
+		// The check of the caller's connection decides alone.
+		assertRefusal(t, rejectedWeirBefore(t, plane.B), list, http.StatusNotAcceptable, "ShardedListAndWatch")
 	})
 	t.Run("deletecollection", func(t *testing.T) {
 		certificate, err := plane.Certificate(cluster.ClientCertificate{Name: "deleter", Groups: []string{"system:masters"}})
