@@ -175,7 +175,11 @@ class Listing:
         else:
             yield f"{item.kind} {path} {self.signature(item)}"
             for member in self.members(item):
-                yield from self.describe(f"{path}::{member.name}", member)
+                lines = list(self.describe(f"{path}::{member.name}", member))
+                # A method without a default would break the trait's implementors, hidden or not.
+                if member.kind == "function" and member.is_hidden and member.inner["has_body"]:
+                    self.hidden_methods.update(lines)
+                yield from lines
             for block in item.children(item.inner.get("impls", [])):
                 yield from self.describe_impl(path, block)
 
