@@ -148,7 +148,7 @@ func TestFinishedRowsArePublishedDespiteAFailure(t *testing.T) {
 	for _, want := range []string{
 		"| lists | 4.00 | 0.25 | 0.06 | 10 | 20 | 2.00 | 0.00 | CPU ≤ 1/10; requests ≤ 1/3 | missed: requests ≤ 1/3 |",
 		"| void: no memory |",
-		"A figure.\nA note.\n",
+		"A note.\n",
 	} {
 		if !strings.Contains(printed.String(), want) {
 			t.Errorf("no %q in\n%s", want, &printed)

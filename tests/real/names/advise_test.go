@@ -7,10 +7,15 @@ import (
 	"strings"
 	"testing"
 
+	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
 )
 
 func TestAdviseForecastsFromTheApiserversMetrics(t *testing.T) {
+	// The apiserver has its metric of initial events only after a watch has got some.
+	admin := client.New(plane.A.Direct(), cluster.AdminToken, "advise")
+	defer admin.Close()
+	admin.Get(t, "/api/v1/namespaces?watch=1&resourceVersion=0&timeoutSeconds=1")
 	code, stdout, stderr := run(t, "advise", "--from-cluster", "--duration", "1s", "-o", "json", "--kubeconfig", kubeconfig(t, cluster.AdminToken))
 	var forecast struct {
 		Seconds, APIServerCores float64
