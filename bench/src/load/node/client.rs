@@ -25,7 +25,7 @@ use crate::load::writer::Writer;
 pub(crate) struct NodeClient {
     pub(crate) supervisor: Arc<Supervisor>,
     pub(crate) reader: LoadClient,
-    /// The same as `reader`, unless writes are redirected.
+    /// The client for writes. It shares the connection of `reader`, unless writes are redirected.
     writer: LoadClient,
 }
 

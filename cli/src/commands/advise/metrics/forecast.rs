@@ -8,7 +8,7 @@ use super::setup::{Effect, Setup};
 use super::weights::{ApiserverWeights, Weights};
 use super::work::Work;
 
-/// The range reaches this far to each side. Equal runs of the whole cluster differ by over 10 points, at small savings too.
+/// The range reaches this far to each side. Equal runs of the whole cluster have differed by 11 points.
 const MARGIN: f64 = 0.15;
 /// A saving below this share, or below [`LEAST_CORES`], is not worth another component.
 const LEAST_SHARE: f64 = 0.2;

@@ -29,7 +29,7 @@ pub(super) struct ApiserverWeights {
     pub(super) scraped_mib: f64,
     /// Sending a change to one watcher.
     pub(super) delivery: SizedWeight,
-    /// The same on a watch that has begun as a compressed streaming list.
+    /// Sending a change to a watch that has begun as a compressed streaming list.
     pub(super) compressed_delivery: SizedWeight,
     pub(super) initial_event: SizedWeight,
     /// An object that the selectors of a streaming list reject.
