@@ -121,8 +121,6 @@ fn proxy_options(listen: &ListenArguments) -> ProxyOptions {
     ProxyOptions {
         fallback_watches: listen.limits.fallback_watches,
         direct_reads: listen.limits.direct_reads,
-        grace: listen.load_grace.unwrap_or(ProxyOptions::default().grace),
-        review_wait: listen.review_wait.unwrap_or(ProxyOptions::default().review_wait),
         is_universal_name: PrefixNames::is_universal,
         ..ProxyOptions::default()
     }

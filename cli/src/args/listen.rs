@@ -47,13 +47,6 @@ pub(crate) struct ListenArguments {
     #[arg(long, value_name = "DURATION", value_parser = parse::proof_limit)]
     #[arg(help_heading = heading::MIRRORS)]
     pub(crate) proof_limit: Option<Duration>,
-    /// Time that a read waits for a loading mirror, or for memory, before it may be passed through. Tests
-    /// raise it, so that load does not change who responds.
-    #[arg(long, hide = true, env = "WEIR_LOAD_GRACE", value_parser = parse::duration)]
-    pub(crate) load_grace: Option<Duration>,
-    /// Time that a read waits for its review before it may be passed through.
-    #[arg(long, hide = true, env = "WEIR_REVIEW_WAIT", value_parser = parse::duration)]
-    pub(crate) review_wait: Option<Duration>,
     #[command(flatten)]
     pub(crate) limits: LimitArguments,
     #[command(flatten)]

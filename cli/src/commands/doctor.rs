@@ -48,7 +48,7 @@ Examples:
     --server-name weir.weir.svc -o json";
 
 /// The flags of `weir serve` that no check depends on. They are accepted, but left out of the help.
-const UNCHECKED: [&str; 28] = [
+const UNCHECKED: [&str; 26] = [
     "access_log",
     "audit_log_maxbackup",
     "audit_log_maxsize",
@@ -60,7 +60,6 @@ const UNCHECKED: [&str; 28] = [
     "goaway_chance",
     "idle",
     "listen_h2c",
-    "load_grace",
     "log_format",
     "log_json",
     "log_level",
@@ -73,7 +72,6 @@ const UNCHECKED: [&str; 28] = [
     "recheck_rate",
     "requestheader_extra_headers_prefix",
     "requestheader_uid_headers",
-    "review_wait",
     "shards",
     "until_stdin_ends",
     "write_kubeconfig",
