@@ -47,8 +47,6 @@ impl Running {
         command.arg(directory.join("kubeconfig"));
         // Tests use a single connection, which a random GOAWAY would close.
         command.args(["--goaway-chance", "0"]);
-        // Tests assert who responds, and on a busy machine an access review can outlast the default of 1 s.
-        command.env("WEIR_LOAD_GRACE", "9s").env("WEIR_REVIEW_WAIT", "9s");
         change(&mut command);
         // Any temporary files that weir leaks end up in this directory.
         command.env("TMPDIR", &directory).stdout(Stdio::piped());
