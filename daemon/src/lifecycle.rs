@@ -4,6 +4,8 @@
 //! Shutdown has two steps: cancel [`Lifecycle::token`], then wait. Cancelling does not abort anything: each
 //! task watches the token and finishes its in-flight work.
 
+mod suspension;
+
 use std::{
     borrow::Cow,
     collections::BTreeMap,
@@ -18,6 +20,7 @@ use tokio::task::AbortHandle;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::{Instrument, debug_span, error, info, warn};
 
+use self::suspension::{Suspendable, Suspension};
 use crate::signals::{Signal, Signals};
 
 /// Spawns and supervises the tasks of a process. Clones share the same tasks.
@@ -30,6 +33,7 @@ struct Shared {
     tasks: TaskTracker,
     cause: OnceLock<StopCause>,
     table: Mutex<TaskTable>,
+    suspension: Arc<Suspension>,
 }
 
 /// The running tasks, keyed by sequence number in spawn order.
@@ -144,6 +148,12 @@ impl Lifecycle {
         self.0.stop(cause);
     }
 
+    /// Stops polling all tasks, as SIGSTOP does to a process, or resumes. For tests.
+    #[doc(hidden)]
+    pub fn set_suspended(&self, is_suspended: bool) {
+        self.0.suspension.set(is_suspended);
+    }
+
     /// Waits for shutdown to start, and then up to `grace` for all tasks to exit. Aborts and reports the
     /// tasks that remain.
     pub async fn stopped(&self, grace: Duration) -> Stopped {
@@ -213,7 +223,7 @@ impl Lifecycle {
         let id = self.0.table().insert(name);
         let guard = TaskGuard { lifecycle: Arc::clone(&self.0), id, criticality, is_finished: false };
         // Not an async block, which would store `future` twice for the lifetime of the task.
-        let task = future.map(move |()| guard.finish());
+        let task = Suspendable::new(future, self.0.suspension.clone()).map(move |()| guard.finish());
         let abort = self.0.tasks.spawn(task.instrument(span)).abort_handle();
         if let Some(entry) = self.0.table().entries.get_mut(&id) {
             entry.abort = Some(abort.clone());
