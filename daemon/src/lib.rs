@@ -27,6 +27,7 @@ pub mod limits;
 pub mod listener;
 pub mod members;
 pub mod memory_pressure;
+mod network;
 pub mod peer;
 mod private_directory;
 pub mod readiness;
@@ -55,6 +56,7 @@ pub mod internal {
     pub use crate::limits::internal::socket_memory;
     pub use crate::listener::slots::{Slot, Slots};
     pub use crate::memory_pressure::internal::{is_short_of_memory, set_short_of_memory};
+    pub use crate::network::{Stream, is_simulated, memory::MemoryNetwork};
     pub use crate::peer::corked::poll_write_corked;
     pub use crate::peer::followed::FollowedFeeds;
     pub use crate::peer::snapshot_client::{next_entries, request_entries};

@@ -14,6 +14,8 @@ use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::net::{TcpListener, TcpStream};
 use tracing::{debug, warn};
 
+use crate::network::Stream;
+use crate::network::memory::{self, MemoryListener};
 use crate::retries::Retried;
 
 pub(crate) use self::slots::{Slot, Slots};
@@ -45,9 +47,15 @@ pub struct SocketOptions {
 /// A bound TCP listener.
 #[derive(Debug)]
 pub struct Listener {
-    socket: TcpListener,
+    bound: Bound,
     address: SocketAddr,
     options: SocketOptions,
+}
+
+#[derive(Debug)]
+enum Bound {
+    Tcp(TcpListener),
+    Memory(MemoryListener),
 }
 
 /// An error binding a listener.
@@ -125,6 +133,10 @@ impl Listener {
     /// Binds any address. The caller must authenticate connections or expose nothing secret.
     pub(crate) fn bind_anywhere(address: SocketAddr, options: SocketOptions) -> Result<Self, ListenError> {
         let bind = || {
+            if let Some(network) = memory::current() {
+                let (listener, address) = network.bind(address)?;
+                return Ok(Self { address, bound: Bound::Memory(listener), options });
+            }
             let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
             socket.set_nonblocking(true)?;
             socket.set_reuse_address(true)?;
@@ -135,7 +147,7 @@ impl Listener {
             socket.bind(&address.into())?;
             socket.listen(BACKLOG)?;
             let socket = TcpListener::from_std(socket.into())?;
-            Ok(Self { address: socket.local_addr()?, socket, options })
+            Ok(Self { address: socket.local_addr()?, bound: Bound::Tcp(socket), options })
         };
         bind().map_err(|source| ListenError::Bind { address, source })
     }
@@ -149,7 +161,30 @@ impl Listener {
     /// other errors after a backoff. Cancel safe.
     pub async fn accept(&self) -> (TcpStream, SocketAddr) {
         loop {
-            match self.socket.accept().await {
+            if let (Stream::Tcp(socket), peer) = self.accept_stream().await {
+                return (socket, peer);
+            }
+        }
+    }
+
+    /// Like [`Self::accept`], but also in a test's network.
+    #[doc(hidden)]
+    pub async fn accept_stream(&self) -> (Stream, SocketAddr) {
+        match &self.bound {
+            Bound::Tcp(listener) => {
+                let (socket, peer) = self.accept_socket(listener).await;
+                (Stream::Tcp(socket), peer)
+            }
+            Bound::Memory(listener) => {
+                let (stream, peer) = listener.accept().await;
+                (Stream::Memory(Box::new(stream)), peer)
+            }
+        }
+    }
+
+    async fn accept_socket(&self, listener: &TcpListener) -> (TcpStream, SocketAddr) {
+        loop {
+            match listener.accept().await {
                 Ok((stream, peer)) => match self.options.apply(&stream) {
                     Ok(()) => return (stream, peer),
                     Err(error) => debug!(%peer, %error, "cannot set socket options; dropping the connection"),

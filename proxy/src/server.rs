@@ -43,11 +43,11 @@ use hyper::server::conn::http1::{self, UpgradeableConnection};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use prometheus_client::registry::Registry;
-use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tracing::debug;
 use weir_daemon::Lifecycle;
 use weir_daemon::clients::{ClientPort, ClientTls, PresentedChain};
+use weir_daemon::internal::Stream;
 use weir_upstream::BoxError;
 
 use self::accept::{
@@ -191,7 +191,7 @@ impl Server {
         loop {
             let next = async {
                 let permit = acceptor.reserve().await;
-                let (stream, address) = port.listener().accept().await;
+                let (stream, address) = port.listener().accept_stream().await;
                 let permit = acceptor.admit_address(permit, address.ip())?;
                 Some((stream, address.ip(), permit))
             };
@@ -219,7 +219,7 @@ impl Server {
 
     async fn connection(
         self,
-        stream: TcpStream,
+        stream: Stream,
         address: IpAddr,
         permit: HandshakePermit,
         acceptor: Acceptor,
@@ -430,7 +430,7 @@ impl ConnectionContext {
 /// Performs the TLS handshake, if any. Returns the transport, the client's certificates and the connection's
 /// permits.
 async fn open(
-    stream: TcpStream,
+    stream: Stream,
     permit: HandshakePermit,
     acceptor: &Acceptor,
     tls: Option<&ClientTls>,

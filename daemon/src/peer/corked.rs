@@ -8,11 +8,12 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
+use crate::network::Stream;
+
 /// The server's end of a peer connection.
-pub(super) struct Corked(pub(super) TlsStream<TcpStream>);
+pub(super) struct Corked(pub(super) TlsStream<Stream>);
 
 /// Encrypts into the session's buffer, and writes to the socket only when that is full.
 pub fn poll_write_corked(

@@ -12,10 +12,7 @@ use bytes::Bytes;
 use h2::{Ping, PingPong, client::SendRequest};
 use http::Uri;
 use hyper_util::rt::TokioIo;
-use tokio::{
-    io::{AsyncBufReadExt, BufReader},
-    net::TcpStream,
-};
+use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio_rustls::client::TlsStream;
 use tokio_util::{
     either::Either,
@@ -32,7 +29,7 @@ use weir_proto::limits::{
 };
 
 use super::{PING_INTERVAL, PING_TIMEOUT, PeerTls};
-use crate::{Lifecycle, SocketOptions, TaskExecutor};
+use crate::{Lifecycle, SocketOptions, TaskExecutor, network::Stream};
 
 /// The timeout of a dial, from DNS lookup to the node's first byte.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -41,7 +38,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) const ORIGIN: &str = "http://shard.weir.internal";
 
 /// A connection to a node, in plaintext or with TLS.
-type PeerStream = Either<TcpStream, Box<TlsStream<BufReader<TcpStream>>>>;
+type PeerStream = Either<BufReader<Stream>, Box<TlsStream<BufReader<Stream>>>>;
 
 /// Dials shard nodes with this process's peer certificate.
 #[derive(Clone)]
@@ -165,20 +162,18 @@ impl Dialer {
     async fn open(&self, address: &str) -> Result<PeerStream, DialError> {
         let connect_failed = |source| DialError::Connect { address: address.to_owned(), source };
         let refused = |source| DialError::Refused { address: address.to_owned(), source };
-        let stream = TcpStream::connect(address).await.map_err(connect_failed)?;
-        SocketOptions::for_peers().apply(&stream).map_err(connect_failed)?;
-        let Some(tls) = &self.tls else {
-            if stream.peek(&mut [0]).await.map_err(refused)? == 0 {
-                return Err(refused(io::ErrorKind::UnexpectedEof.into()));
-            }
-            return Ok(Either::Left(stream));
-        };
+        let set_options = |socket: &_| SocketOptions::for_peers().apply(socket);
+        let stream = Stream::connect(address, set_options).await.map_err(connect_failed)?;
         let failed = |source| DialError::Handshake { address: address.to_owned(), source };
-        let mut stream = tls.connect(stream).await.map_err(failed)?;
+        let mut stream = match &self.tls {
+            // The buffer holds the first byte. All later reads bypass it.
+            None => Either::Left(BufReader::with_capacity(1, stream)),
+            Some(tls) => Either::Right(Box::new(tls.connect(stream).await.map_err(failed)?)),
+        };
         if stream.fill_buf().await.map_err(refused)?.is_empty() {
             return Err(refused(io::ErrorKind::UnexpectedEof.into()));
         }
-        Ok(Either::Right(Box::new(stream)))
+        Ok(stream)
     }
 
     async fn channel(&self, io: PeerStream, lost: DropGuard, address: &str) -> Result<Channel, DialError> {

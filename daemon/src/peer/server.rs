@@ -9,10 +9,7 @@ use http::{Request, Response};
 use http_body_util::BodyExt;
 use hyper::{body::Incoming, server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    net::TcpStream,
-};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::{
     Status,
     body::Body,
@@ -39,6 +36,7 @@ use super::{
 use crate::{
     Lifecycle, Listener, SocketOptions, TaskExecutor,
     listener::{ListenError, Slot, Slots, is_loopback},
+    network::Stream,
 };
 
 /// The timeout of the TLS handshake, and separately of the HTTP/2 preface.
@@ -122,7 +120,7 @@ impl<F: Feed, S: Shard> PeerServer<F, S> {
             let (stream, peer) = tokio::select! {
                 biased;
                 () = server.lifecycle.token().cancelled() => return,
-                accepted = port.listener.accept() => accepted,
+                accepted = port.listener.accept_stream() => accepted,
             };
             let slot = handshakes.take(peer.ip()).await;
             let connection = Arc::clone(&server).connection(stream, port.tls.clone(), slot);
@@ -131,7 +129,7 @@ impl<F: Feed, S: Shard> PeerServer<F, S> {
         }
     }
 
-    async fn connection(self: Arc<Self>, stream: TcpStream, tls: Option<PeerTls>, slot: Slot) {
+    async fn connection(self: Arc<Self>, stream: Stream, tls: Option<PeerTls>, slot: Slot) {
         let Some(tls) = tls else { return self.serve(stream, Caller::Trusted, slot).await };
         let accepted = tokio::select! {
             biased;

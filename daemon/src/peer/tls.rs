@@ -15,12 +15,13 @@ use rustls::{
     version::TLS13,
 };
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use tokio::{io::BufReader, net::TcpStream};
+use tokio::io::BufReader;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 use weir_proto::limits::{MAX_FRAME_BYTES, SNAPSHOT_FRAME_BYTES};
 
 use super::caller::{Caller, CallerError, SHARD_DNS_NAME};
 use crate::Lifecycle;
+use crate::network::Stream;
 #[cfg(test)]
 use crate::reload::Reloader;
 use crate::reload::{FileContents, FileSet, ReloadMetrics, Reloadable};
@@ -121,8 +122,8 @@ impl PeerTls {
     /// Performs the server side of the handshake and identifies the caller.
     pub(super) async fn accept(
         &self,
-        stream: TcpStream,
-    ) -> Result<(server::TlsStream<TcpStream>, Caller), AcceptError> {
+        stream: Stream,
+    ) -> Result<(server::TlsStream<Stream>, Caller), AcceptError> {
         let acceptor = self.current().acceptor.clone();
         let mut stream = acceptor.accept(stream).await.map_err(AcceptError::Handshake)?;
         // rustls buffers 64 KiB by default, which would split the largest HTTP/2 frame into several writes.
@@ -137,10 +138,7 @@ impl PeerTls {
 
     /// Performs the client side of the handshake. Success does not mean that the node accepts this process's
     /// certificate: in TLS 1.3 the client finishes before the server verifies it.
-    pub(super) async fn connect(
-        &self,
-        stream: TcpStream,
-    ) -> io::Result<client::TlsStream<BufReader<TcpStream>>> {
+    pub(super) async fn connect(&self, stream: Stream) -> io::Result<client::TlsStream<BufReader<Stream>>> {
         // Unbuffered, rustls reads only 4 KiB at a time.
         let stream = BufReader::with_capacity(MAX_FRAME_BYTES as usize, stream);
         let connector = self.current().connector.clone();

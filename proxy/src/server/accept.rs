@@ -17,14 +17,13 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 use tracing::warn;
 use weir_daemon::clients::ClientTls;
-use weir_daemon::internal::config_asking_for_certificate;
+use weir_daemon::internal::{Stream, config_asking_for_certificate};
 use weir_daemon::limiter::{ConcurrencyLimiter, ConcurrencyLimits, LimiterPermit};
 use weir_upstream::ClientIdentity;
 
@@ -208,7 +207,7 @@ impl Acceptor {
     /// Performs the TLS handshake. Hold the returned permits for the lifetime of the connection.
     pub(super) async fn handshake(
         &self,
-        stream: TcpStream,
+        stream: Stream,
         permit: HandshakePermit,
         tls: &ClientTls,
     ) -> Result<(TlsStream<Tcp>, ConnectionPermit), HandshakeError> {
@@ -219,7 +218,7 @@ impl Acceptor {
         Ok((stream, connection))
     }
 
-    async fn negotiate(&self, stream: TcpStream, tls: &ClientTls) -> Result<TlsStream<Tcp>, HandshakeError> {
+    async fn negotiate(&self, stream: Stream, tls: &ClientTls) -> Result<TlsStream<Tcp>, HandshakeError> {
         let deadline = Instant::now() + self.0.limits.handshake;
         let hello = LazyConfigAcceptor::new(Default::default(), Tcp::from(stream));
         let started = self.step_with_timeouts(hello, deadline).await?;

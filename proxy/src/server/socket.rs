@@ -179,7 +179,9 @@ mod tests {
         for (is_short, expected) in [(false, Ok(0)), (true, Err(io::ErrorKind::ConnectionReset))] {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-            let transport = Transport::Plain(listener.accept().await.unwrap().0.into());
+            let transport = Transport::Plain(
+                weir_daemon::internal::Stream::Tcp(listener.accept().await.unwrap().0).into(),
+            );
             let memory = MemoryPressure::default();
             set_short_of_memory(&memory, is_short);
             drop(Socket::new(transport, Duration::ZERO, Counter::default(), memory));

@@ -14,6 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::task::coop;
+use weir_daemon::internal::Stream;
 
 use crate::flow_control::cpu::background;
 
@@ -26,14 +27,14 @@ pub(super) struct Tcp {
 
 #[derive(Debug)]
 enum State {
-    Registered(TcpStream),
+    Registered(Stream),
     Resting(std::net::TcpStream),
     /// A change of state has failed.
     Closed,
 }
 
-impl From<TcpStream> for Tcp {
-    fn from(stream: TcpStream) -> Self {
+impl From<Stream> for Tcp {
+    fn from(stream: Stream) -> Self {
         Self { state: State::Registered(stream), is_in_background: false }
     }
 }
@@ -42,19 +43,19 @@ impl Tcp {
     /// Lets no packet wake the task until [`Self::registered`], or until a write has to wait. Reads and writes still work
     /// whenever the task runs. One task must poll both directions.
     pub(super) fn rest(&mut self, context: &Context<'_>) -> io::Result<()> {
-        if let State::Registered(_) = self.state {
+        if let State::Registered(Stream::Tcp(_)) = self.state {
             self.state = State::Resting(self.take(context)?);
         }
         Ok(())
     }
 
     /// Ends a rest, and moves the stream to this thread's runtime if necessary.
-    pub(super) fn registered(&mut self, context: &Context<'_>) -> io::Result<Pin<&mut TcpStream>> {
+    pub(super) fn registered(&mut self, context: &Context<'_>) -> io::Result<Pin<&mut Stream>> {
         background::with_runtime(|background| {
             if self.is_in_background != background.is_some() || matches!(self.state, State::Resting(_)) {
                 self.is_in_background = background.is_some();
                 let _entered = background.map(Handle::enter);
-                self.state = State::Registered(TcpStream::from_std(self.take(context)?)?);
+                self.state = State::Registered(TcpStream::from_std(self.take(context)?)?.into());
             }
             io::Result::Ok(())
         })?;
@@ -65,9 +66,9 @@ impl Tcp {
     /// Makes the kernel discard the unsent and unacknowledged bytes when the stream is dropped.
     pub(super) fn reset_on_drop(&self) -> io::Result<()> {
         match &self.state {
-            State::Registered(stream) => SockRef::from(stream).set_linger(Some(Duration::ZERO)),
+            State::Registered(Stream::Tcp(stream)) => SockRef::from(stream).set_linger(Some(Duration::ZERO)),
             State::Resting(stream) => SockRef::from(stream).set_linger(Some(Duration::ZERO)),
-            State::Closed => Ok(()),
+            State::Registered(Stream::Memory(_)) | State::Closed => Ok(()),
         }
     }
 
@@ -75,9 +76,10 @@ impl Tcp {
         // The old state may have had a waker for the other direction.
         context.waker().wake_by_ref();
         match std::mem::replace(&mut self.state, State::Closed) {
-            State::Registered(stream) => stream.into_std(),
+            State::Registered(Stream::Tcp(stream)) => stream.into_std(),
             State::Resting(stream) => Ok(stream),
-            State::Closed => Err(NotConnected.into()),
+            // A stream in memory neither rests nor moves: in simulated time, no client uses any CPU time.
+            State::Registered(Stream::Memory(_)) | State::Closed => Err(NotConnected.into()),
         }
     }
 }
@@ -149,7 +151,7 @@ mod tests {
     async fn resting() -> (TcpStream, Tcp) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let mut server = Tcp::from(listener.accept().await.unwrap().0);
+        let mut server = Tcp::from(Stream::Tcp(listener.accept().await.unwrap().0));
         poll_fn(|context| {
             server.rest(context).unwrap();
             Poll::Ready(())

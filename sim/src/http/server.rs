@@ -7,6 +7,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
+use futures_util::{Stream, StreamExt, stream};
 use http::Request;
 use hyper::body::Incoming;
 use hyper::rt::Executor;
@@ -82,19 +83,42 @@ impl Sim {
             None => TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?,
         };
         let addr = listener.local_addr()?;
+        let sockets = stream::unfold(listener, async |listener| Some((accept(&listener).await, listener)));
+        Ok(self.serve_streams(instance, addr, listen.tls, sockets))
+    }
+
+    /// Like [`Self::serve`], with the connections of another listener at `addr`.
+    #[doc(hidden)]
+    pub fn serve_streams(
+        &self,
+        instance: usize,
+        addr: SocketAddr,
+        tls: Option<Arc<ServerConfig>>,
+        streams: impl Stream<Item: AsyncRead + AsyncWrite + Unpin + Send + 'static> + Send + 'static,
+    ) -> Handle {
         let stop = CancellationToken::new();
         let tasks = TaskTracker::new();
         let go_away = watch::Sender::new(());
         let server = Server {
             sim: self.clone(),
             id: InstanceId(instance),
-            tls: listen.tls.map(TlsAcceptor::from),
+            tls: tls.map(TlsAcceptor::from),
             tasks: tasks.clone(),
             go_away: go_away.clone(),
             stop: stop.clone(),
         };
-        tasks.spawn(server.run(listener));
-        Ok(Handle { addr, tasks, guard: stop.drop_guard(), go_away })
+        tasks.spawn(stop.clone().run_until_cancelled_owned(server.run(streams)));
+        Handle { addr, tasks, guard: stop.drop_guard(), go_away }
+    }
+}
+
+async fn accept(listener: &TcpListener) -> TcpStream {
+    loop {
+        // With Nagle's algorithm, each watch event would wait until the previous one is acknowledged.
+        match listener.accept().await.and_then(|(socket, _)| socket.set_nodelay(true).map(|()| socket)) {
+            Ok(socket) => return socket,
+            Err(error) => debug!(%error, "accept failed"),
+        }
     }
 }
 
@@ -109,35 +133,21 @@ struct Server {
 }
 
 impl Server {
-    /// Accepts connections until cancelled.
-    async fn run(self, listener: TcpListener) {
-        loop {
-            let accepted = tokio::select! {
-                biased;
-                () = self.stop.cancelled() => return,
-                accepted = listener.accept() => accepted,
-            };
-            match accepted {
-                Ok((stream, _)) => {
-                    let server = self.clone();
-                    self.tasks.spawn(async move {
-                        tokio::select! {
-                            biased;
-                            () = server.stop.cancelled() => {}
-                            () = server.connection(stream) => {}
-                        }
-                    });
+    async fn run(self, streams: impl Stream<Item: AsyncRead + AsyncWrite + Unpin + Send + 'static>) {
+        let mut streams = std::pin::pin!(streams);
+        while let Some(stream) = streams.next().await {
+            let server = self.clone();
+            self.tasks.spawn(async move {
+                tokio::select! {
+                    biased;
+                    () = server.stop.cancelled() => {}
+                    () = server.connection(stream) => {}
                 }
-                Err(error) => debug!(%error, "accept failed"),
-            }
+            });
         }
     }
 
-    async fn connection(&self, stream: TcpStream) {
-        // Otherwise Nagle's algorithm delays each watch event until the previous one is acknowledged.
-        if let Err(error) = stream.set_nodelay(true) {
-            debug!(%error, "nodelay failed");
-        }
+    async fn connection(&self, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) {
         match &self.tls {
             None => self.serve_http(stream, None).await,
             Some(tls) => match tls.accept(stream).await {

@@ -12,6 +12,7 @@ use tokio::{
 };
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use tokio_util::either::Either;
+use weir_daemon::internal::Stream as DirectStream;
 
 /// The idle time before the first keepalive probe, and the interval between probes.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(20);
@@ -28,7 +29,7 @@ const READ_BYTES: usize = 32 << 10;
 pub(crate) type Stream = Either<Socket, Box<TlsStream<BufReader<Socket>>>>;
 
 /// The byte stream below TLS: direct, or through a proxy.
-pub(crate) type Socket = Either<TcpStream, ProxiedStream>;
+pub(crate) type Socket = Either<DirectStream, ProxiedStream>;
 
 /// A byte stream through a proxy, whose type depends on the proxy's protocol.
 pub(crate) type ProxiedStream = Box<dyn ByteStream>;
@@ -38,22 +39,18 @@ pub(crate) trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 
 /// Tries the addresses in order, all but the last with `timeout`. Returns the last one's error.
-pub(crate) async fn tcp(addresses: &[SocketAddr], timeout: Duration) -> io::Result<TcpStream> {
+pub(crate) async fn tcp(addresses: &[SocketAddr], timeout: Duration) -> io::Result<DirectStream> {
     let Some((last, others)) = addresses.split_last() else {
         return Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address"));
     };
     for address in others {
-        if let Ok(Ok(stream)) = tokio::time::timeout(timeout, connect(address)).await {
+        if let Ok(Ok(stream)) =
+            tokio::time::timeout(timeout, DirectStream::connect(address, set_options)).await
+        {
             return Ok(stream);
         }
     }
-    connect(last).await
-}
-
-async fn connect(address: &SocketAddr) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect(address).await?;
-    set_options(&stream)?;
-    Ok(stream)
+    DirectStream::connect(last, set_options).await
 }
 
 /// Whether a handshake failed in TLS itself, and not because the connection was cut.
@@ -109,6 +106,7 @@ mod tests {
         let working = listener.local_addr().unwrap();
         let addresses = [dropping, working];
         let stream = tokio::time::timeout(Duration::from_secs(30), tcp(&addresses, TIMEOUT)).await;
-        assert_eq!(stream.unwrap().unwrap().peer_addr().unwrap(), working);
+        let DirectStream::Tcp(socket) = stream.unwrap().unwrap() else { panic!("not a socket") };
+        assert_eq!(socket.peer_addr().unwrap(), working);
     }
 }

@@ -10,9 +10,9 @@ use hyper::client::conn::http1;
 use hyper_util::{client::legacy::connect::proxy::SocksV5, rt::TokioIo};
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tower::{Service, service_fn};
+use weir_daemon::internal::Stream;
 
 use super::{
     ADDRESS_TIMEOUT,
@@ -87,7 +87,7 @@ async fn http_connect(
 }
 
 /// `address` is the instance's `HOST:PORT`.
-async fn socks5(tcp: TcpStream, proxy: &EgressProxy, address: &str) -> io::Result<ProxiedStream> {
+async fn socks5(tcp: Stream, proxy: &EgressProxy, address: &str) -> io::Result<ProxiedStream> {
     let destination: Uri = address.parse().map_err(io::Error::other)?;
     // hyper-util expects a connector, which here hands over the open connection once.
     let mut stream = Some(TokioIo::new(tcp));

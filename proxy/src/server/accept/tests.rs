@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
@@ -34,7 +34,7 @@ impl Fixture {
         let permit = self.acceptor.reserve().await;
         let (stream, from) = self.listener.accept().await.unwrap();
         let permit = self.acceptor.admit_address(permit, from.ip()).unwrap();
-        self.acceptor.handshake(stream, permit, &self.tls).await.map(|(_, permit)| permit)
+        self.acceptor.handshake(stream.into(), permit, &self.tls).await.map(|(_, permit)| permit)
     }
 
     async fn connected(&self) -> io::Result<client::TlsStream<TcpStream>> {
