@@ -13,8 +13,8 @@ pub(crate) const BUCKET: Duration = Duration::from_secs(1);
 /// A shorter wait stays exact, because rounding would change it by more than a tenth.
 const MIN_ROUNDED_WAIT: Duration = Duration::from_secs(10);
 
-/// The time that buckets are aligned to.
-pub(crate) static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+/// The time that buckets are aligned to. The clock of one test may be behind that of the test that has set it.
+static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// The time at which a request's connection was accepted, in the request's extensions.
 #[derive(Clone, Copy, Debug)]
@@ -22,7 +22,9 @@ pub(crate) struct ConnectedAt(pub(crate) Instant);
 
 /// The start of the bucket that contains `at`.
 pub(crate) fn bucket(at: Instant) -> Instant {
-    at - Duration::from_nanos(at.duration_since(*ORIGIN).subsec_nanos().into())
+    let whole_buckets_before = ORIGIN.duration_since(at).as_secs() + 1;
+    let origin = if at < *ORIGIN { *ORIGIN - Duration::from_secs(whole_buckets_before) } else { *ORIGIN };
+    at - Duration::from_nanos(at.duration_since(origin).subsec_nanos().into())
 }
 
 /// Rounds a distant deadline down to a bucket.
@@ -38,10 +40,14 @@ fn is_distant(deadline: Instant) -> bool {
 mod tests {
     use super::*;
 
+    #[test]
+    fn buckets_before_the_origin_are_aligned_too() {
+        assert_eq!(bucket(*ORIGIN - Duration::from_millis(300)), *ORIGIN - BUCKET);
+        assert_eq!(bucket(*ORIGIN - BUCKET), *ORIGIN - BUCKET);
+    }
+
     #[tokio::test(start_paused = true)]
     async fn only_distant_deadlines_are_rounded() {
-        // Another test's clock may be ahead.
-        tokio::time::sleep_until(*ORIGIN).await;
         let start = bucket(Instant::now());
         let soon = start + Duration::from_millis(9_300);
         assert_eq!(round_down(soon), soon);

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use moka::future::Cache;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use weir_core::{History, MirrorId, ResourceVersion};
 use weir_proto::internal::RoutineRelist;
 
@@ -27,7 +27,14 @@ const RESUMED_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) enum Relists {
     Local(watch::Receiver<Option<RoutineRelist>>),
-    Nodes { peers: Arc<Peers>, id: MirrorId, responses: Cache<(History, Asker), Vec<RoutineRelist>> },
+    Nodes { peers: Arc<Peers>, id: MirrorId, responses: Cache<(History, Asker), Response> },
+}
+
+/// The relists that the nodes have reported. moka's own expiry does not follow a simulated clock.
+#[derive(Clone, Debug)]
+pub(crate) struct Response {
+    relists: Vec<RoutineRelist>,
+    received: Instant,
 }
 
 /// The two kinds of watches share no response. One from just before a relist would give the ended watches a 410 event.
@@ -75,9 +82,12 @@ impl Relists {
         match self {
             Self::Local(latest) => latest.borrow().iter().copied().collect(),
             Self::Nodes { peers, id, responses } => {
-                let ask =
-                    async { peers.ask_about(id).await.iter().filter_map(RoutineRelist::read).collect() };
-                responses.get_with((history, asker), Box::pin(ask)).await
+                let ask = Box::pin(async {
+                    let relists = peers.ask_about(id).await.iter().filter_map(RoutineRelist::read).collect();
+                    Response { relists, received: Instant::now() }
+                });
+                let is_old = |response: &Response| response.received.elapsed() >= RESPONSE_TTL;
+                responses.entry((history, asker)).or_insert_with_if(ask, is_old).await.into_value().relists
             }
         }
     }

@@ -4,12 +4,13 @@
 //! system call, and two of them are a noticeable part of delivering one event. So a short poll, which cannot
 //! have waited long for a core, counts with its wall-clock time.
 //!
-//! The result is never too low, and too high by at most [`TOLERANCE`].
+//! The result is never too low, and too high by at most [`TOLERANCE`]. In simulated time, it is zero.
 
 use std::cell::Cell;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
+use tokio::time::Instant;
 
 /// The longest poll that counts with its wall-clock time, and the greatest age of a reading that is reused.
 const TOLERANCE: Duration = Duration::from_micros(100);

@@ -16,7 +16,6 @@ use weir_core::{MirrorId, SlotSet, SourceId, Statement, WindowBounds};
 use weir_shard_node::shard::cell::ShardCell;
 
 use super::*;
-use crate::buckets::ORIGIN;
 use crate::drain::Drain;
 use crate::hub::fanout::Fanout;
 use crate::shards::Shards;
@@ -61,8 +60,6 @@ impl Fixture {
 
     /// Creates a mirror of `listed` objects at revision `listed`.
     async fn of(listed: u64) -> Self {
-        // Another test's clock may be ahead. Before the origin, a bookmark can stay due until the paused clock advances.
-        sleep_until(*ORIGIN).await;
         let id = MirrorId::json("", "v1", "configmaps");
         let schema = ObjectSchema::new(FieldTable::of(&id.resource, None).unwrap()).unwrap();
         let (kind, is_namespaced, form) = ("ConfigMap".into(), true, JsonForm::BuiltIn);

@@ -66,12 +66,9 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::buckets::ORIGIN;
 
     #[tokio::test(start_paused = true)]
     async fn watches_started_within_ten_seconds_share_at_most_eleven_buckets() {
-        // Another test's clock may be ahead.
-        tokio::time::sleep_until(*ORIGIN).await;
         let (mut ends, mut bookmarks) = (BTreeSet::new(), BTreeSet::new());
         for _ in 0..1_000 {
             let now = Instant::now();
@@ -93,7 +90,6 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn bookmarks_come_at_the_whole_minutes_of_the_connection_and_at_the_end() {
-        tokio::time::sleep_until(*ORIGIN).await;
         for (start, expected) in [
             (0, &[60, 120, 180, 240, 300][..]),
             (7, &[60, 120, 180, 240, 300, 307]),
