@@ -57,10 +57,10 @@ pub use compat::http;
 
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::auth::grants::RECHECK_INTERVAL;
+    pub use crate::auth::grants::{DEFAULT_RECHECK_RATE, RECHECK_INTERVAL};
     pub use crate::auth::verdict::is_ruled_out_by_cluster;
     pub use crate::freshness::schedule::{Action, Lag, Schedule, Situation, Step};
-    pub use crate::handler::options::{MAX_DIRECT_OBJECTS, ProxyOptions};
+    pub use crate::handler::options::{DEFAULT_DIRECT_READS, MAX_DIRECT_OBJECTS, ProxyOptions};
     pub use crate::handler::proved_get::get_proved;
     pub use crate::mirror::fleets::{Fleets, Reader};
     pub use crate::mirror::options::MirrorOptions;

@@ -35,7 +35,7 @@ pub(crate) struct LimitArguments {
     #[arg(
         long,
         value_name = "RATE",
-        default_value = "100",
+        default_value_t = weir_proxy::internal::DEFAULT_DIRECT_READS,
         env = "WEIR_DIRECT_READS",
         hide_env_values = true
     )]

@@ -57,6 +57,8 @@ const REVIEWS_PER_LIMIT: u32 = 3;
 
 /// The time between two reviews of an open watch, and between two authentications of its token, without a cause for doubt.
 pub const RECHECK_INTERVAL: Duration = Duration::from_secs(300);
+/// The default of `--recheck-rate`.
+pub const DEFAULT_RECHECK_RATE: std::num::NonZeroU32 = std::num::NonZeroU32::new(12).unwrap();
 
 /// The timing of reauthorization.
 #[derive(Clone, Copy, Debug)]

@@ -18,6 +18,9 @@ use crate::passthrough::Passthrough;
 /// The most objects of a small read, which goes upstream instead of waiting for a proof.
 pub const MAX_DIRECT_OBJECTS: usize = 200;
 
+/// The default of `--direct-reads`. The released [`Proxy::new`] makes none.
+pub const DEFAULT_DIRECT_READS: u32 = 100;
+
 const DEFAULT_GRACE: Duration = Duration::from_secs(1);
 const DEFAULT_REVIEW_WAIT: Duration = Duration::from_secs(1);
 const DEFAULT_LOAD_TIMEOUT: Duration = Duration::from_secs(10);
