@@ -2,7 +2,7 @@
 
 #![no_main]
 
-#[path = "../../core/tests/hostile/shard_selector.rs"]
+#[path = "../../core/tests/core/hostile/shard_selector.rs"]
 mod check;
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| check::check(input));

@@ -10,7 +10,7 @@ use weir_core::ResourceVersion;
 use weir_core::continue_token::{ContinueToken, KeySpelling};
 use weir_core::protobuf::Message;
 
-use crate::{continue_token, protobuf, request_info, seeds, selectors, shard_selector};
+use super::{continue_token, protobuf, request_info, seeds, selectors, shard_selector};
 
 /// Fragments of request targets.
 const PARTS: [&str; 20] = [

@@ -8,7 +8,7 @@ use weir_core::Status;
 use weir_core::options::{ListOptions, WatchListGate};
 use weir_core::query::Query;
 
-const VECTORS: &str = include_str!("data/list_options.jsonl");
+const VECTORS: &str = include_str!("../data/list_options.jsonl");
 
 fn parse_options(query: &str, gate: WatchListGate) -> Result<ListOptions, Status> {
     let mut options = ListOptions::decode(&Query::parse(query))?;

@@ -8,7 +8,7 @@ use serde_json::Value;
 use weir_core::Status;
 use weir_core::shard_selector::{ShardField, ShardSelector, ShardSelectorError};
 
-const VECTORS: &str = include_str!("data/shard_selector.jsonl");
+const VECTORS: &str = include_str!("../data/shard_selector.jsonl");
 const CEL: &str = "CEL parse error: ";
 
 fn call(field: &str, start: &str, end: &str) -> String {
