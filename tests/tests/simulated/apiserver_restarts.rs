@@ -9,7 +9,7 @@ use crate::world::{Topology, World};
 
 const MAPS: &str = "/api/v1/configmaps?watch=1&resourceVersion=";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn weir_answers_410_itself_only_below_the_oldest_revision_of_any_apiserver() {
     for topology in Topology::BOTH {
         let world = World::with(898, |settings| {

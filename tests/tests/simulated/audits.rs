@@ -30,7 +30,7 @@ async fn wait_for_events(world: &World, count: usize) -> Vec<Value> {
     events
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn only_requests_served_by_a_mirror_are_audited() {
     let world = world(81).await;
     let bob = world.client.with_token(BOB).with_header("audit-id", "by-the-client");
@@ -67,7 +67,7 @@ async fn only_requests_served_by_a_mirror_are_audited() {
     assert_eq!(events[3]["responseStatus"]["reason"], "BadRequest");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn audited_reads_pass_through_while_the_log_file_is_down() {
     let world = world(82).await;
     let up = || world.metric(r#"weir_audit_up{sink="file"}"#);
@@ -85,7 +85,7 @@ async fn audited_reads_pass_through_while_the_log_file_is_down() {
     wait_for_events(&world, 2).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn audited_reads_pass_through_while_the_webhook_is_down_and_no_event_is_lost() {
     let tasks = Lifecycle::new();
     let webhook = Webhook::start(&tasks).await;

@@ -1,13 +1,14 @@
 //! Authorization: a client receives only objects that upstream would return to it, and denials come from
 //! upstream.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 use weir_proxy::auth::DecisionLimits;
 use weir_sim::{PolicyRule, RequestLine, User};
 
 use crate::client::{BufferedResponse, Client, TIMEOUT};
-use crate::clock::timeout;
+use crate::network::timeout;
 use crate::oracle::Selection;
 use crate::world::{BOB, World};
 
@@ -23,7 +24,7 @@ async fn assert_passes_through(world: &World, ours: &Client, theirs: &Client, pa
     ours.code
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn unauthorized_clients_get_the_denial_from_upstream() {
     let world = World::start(61).await;
     world.churn(50);
@@ -47,7 +48,7 @@ async fn unauthorized_clients_get_the_denial_from_upstream() {
     bob.get("/api/v1/namespaces/team-0/configmaps/settings-0?resourceVersion=0").await.assert_mirrored();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn unknown_and_missing_tokens_pass_through() {
     let world = World::start(62).await;
     let upstream_client = world.upstream(1);
@@ -61,7 +62,7 @@ async fn unknown_and_missing_tokens_pass_through() {
     assert_passes_through(&world, &basic.0, &basic.1, path).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn au01_impersonation_passes_through() {
     let world = World::start(63).await;
     // The instances may be at different revisions.
@@ -87,7 +88,7 @@ async fn au01_impersonation_passes_through() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn unauthorized_shard_selectors_are_rejected_and_never_reach_upstream() {
     let world = World::start(64).await;
     let (bob, upstream_client) = (world.client.with_token(BOB), world.upstream(0).with_token(BOB));
@@ -119,7 +120,7 @@ async fn unauthorized_shard_selectors_are_rejected_and_never_reach_upstream() {
     assert!(named.is_empty(), "{named:#?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn au07_grants_apply_immediately_and_revocations_within_seconds() {
     let world = World::start(65).await;
     let pods = Selection::all(&world.collection("pods")).path("resourceVersion=0");
@@ -154,7 +155,7 @@ fn node_user(name: &str) -> User {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn au05_a_decision_for_a_selector_applies_only_to_that_selector() {
     let world = World::start(68).await;
     for name in ["node-0", "node-1"] {
@@ -194,7 +195,7 @@ pub(crate) async fn until(client: &Client, path: &str, condition: impl Fn(&Buffe
     timeout(TIMEOUT, poll).await.expect("in time");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn only_cached_decisions_are_honored_while_upstream_is_down() {
     let world = World::start(67).await;
     let own = "/api/v1/namespaces/team-0/configmaps?resourceVersion=0";
@@ -219,7 +220,7 @@ async fn only_cached_decisions_are_honored_while_upstream_is_down() {
     world.client.with_token("nobody").get(own).await.assert_status(503, "ServiceUnavailable");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn au12_unusual_paths_are_authorized_as_upstream_does() {
     let world = World::start(66).await;
     let (bob, upstream_client) = (world.client.with_token(BOB), world.upstream(0).with_token(BOB));

@@ -7,7 +7,6 @@ use weir_sim::{Node, Op, ResourceInfo, Scope, User};
 
 use crate::authorization::until;
 use crate::client::Client;
-use crate::clock::discount_load;
 use crate::world::{BOB, Topology, WEIR, World};
 
 const MAPS: &str = "/api/v1/namespaces/team-1/configmaps";
@@ -18,10 +17,9 @@ async fn assert_cause(world: &World, client: &Client, path: &str, cause: PassCau
     assert_eq!(world.passed_for(cause), before + 1, "{cause:?} for {path}: {:?}", response.headers);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_request_itself_is_the_cause() {
-    discount_load();
-    let world = World::with(821, |settings| settings.direct_reads = 100).await;
+    let world = World::start(821).await;
     let admin = &world.client;
     let tables = admin.with_header("accept", "application/json;as=Table;g=meta.k8s.io;v=v1beta1");
     for (client, path, cause) in [
@@ -39,9 +37,8 @@ async fn the_request_itself_is_the_cause() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_form_of_a_lone_request_is_its_cause() {
-    discount_load();
     let world = World::with(824, |settings| settings.mirrors = Vec::new()).await;
     for (accept, cause) in [
         ("application/json", PassCause::NoJsonMirror),
@@ -54,9 +51,8 @@ async fn the_form_of_a_lone_request_is_its_cause() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_short_timeout_is_not_blamed_on_the_proof_limit() {
-    discount_load();
     let world = World::start(822).await;
     let maps = world.collection("configmaps");
     world.sim.instance(world.feed_instance(&maps).await).mute(maps.id);
@@ -64,7 +60,7 @@ async fn a_short_timeout_is_not_blamed_on_the_proof_limit() {
     assert_cause(&world, &world.client, &format!("{MAPS}?timeout=2s"), PassCause::ShortTimeout).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn the_refusal_of_the_mirror_is_the_cause() {
     for topology in Topology::BOTH {
         let world =
@@ -85,9 +81,8 @@ async fn the_refusal_of_the_mirror_is_the_cause() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_table_whose_mirror_cannot_start_is_not_passed_for_being_a_table() {
-    discount_load();
     let world = World::with(824, |settings| {
         (settings.mirrors, settings.topology) = (Vec::new(), Topology::OneProcess);
     })

@@ -23,7 +23,7 @@ async fn self_subject_review(client: &Client) -> serde_json::Value {
     response.json()["status"]["userInfo"].clone()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn au13_a_certificate_authenticates_its_user_at_weir_and_upstream() {
     let world = world(191).await;
     let bob = world.client.anonymous().with_certificate(world.pki().client("bob", &["devs", "ops"]));
@@ -69,7 +69,7 @@ async fn au13_a_mirror_serves_a_watch_with_a_client_certificate() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn au13_a_trusted_certificate_overrides_a_token_and_an_untrusted_one_is_ignored() {
     let world = world(193).await;
     let (pki, admin) = (world.pki(), &world.client);
@@ -91,7 +91,7 @@ async fn au13_a_trusted_certificate_overrides_a_token_and_an_untrusted_one_is_ig
     assert_eq!(admin.anonymous().get(FOREIGN).await.code, 403, "a client without credentials is anonymous");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn au02_a_certificate_client_cannot_spoof_front_proxy_headers() {
     let world = world(194).await;
     let bob = world.client.anonymous().with_certificate(world.pki().client("bob", &["devs"]));
@@ -114,7 +114,7 @@ async fn au02_a_certificate_client_cannot_spoof_front_proxy_headers() {
     assert_eq!(self_subject_review(&one_hop).await, expected);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn au13_requests_are_not_forwarded_while_upstream_distrusts_the_front_proxy() {
     let world = world(195).await;
     world.sim.with_users(weir_sim::Users::distrust_front_proxies);

@@ -3,6 +3,7 @@
 //! Like client-go, it multiplexes all requests on one connection. See [`Client::with_new_connection`].
 
 mod connections;
+mod repeats;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,14 +21,15 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName};
 use serde_json::Value;
 use std::sync::Mutex;
-use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use weir_daemon::Lifecycle;
+use weir_daemon::internal::Stream;
 use weir_upstream::TaskExecutor;
 
-use crate::clock::timeout;
+pub(crate) use self::repeats::Repeats;
+use crate::network::{connect, timeout};
 use crate::stream::WatchStream;
 
 /// A generous bound on every wait, so that a hang fails the test.
@@ -64,6 +66,7 @@ pub(crate) struct Client {
     headers: HeaderMap,
     tasks: Lifecycle,
     open: Arc<Mutex<Connections>>,
+    repeats: Repeats,
 }
 
 /// A client's HTTP/2 connection and the tasks of all its connections.
@@ -102,7 +105,7 @@ impl Server {
         &self,
         protocol: Protocol,
         certificate: Option<&Arc<CertifiedKey>>,
-    ) -> TlsStream<TcpStream> {
+    ) -> TlsStream<Stream> {
         let builder = ClientConfig::builder_with_provider(weir_daemon::tls::provider());
         let builder = builder.with_safe_default_protocol_versions().unwrap();
         let builder = builder.with_root_certificates(self.roots.clone());
@@ -117,8 +120,7 @@ impl Server {
             Protocol::Http1 => b"http/1.1".to_vec(),
             Protocol::Http2 => b"h2".to_vec(),
         }];
-        let stream = TcpStream::connect(self.address).await.unwrap();
-        stream.set_nodelay(true).unwrap();
+        let stream = connect(self.address).await.unwrap();
         let name = ServerName::IpAddress(self.address.ip().into());
         TlsConnector::from(Arc::new(config)).connect(name, stream).await.unwrap()
     }
@@ -140,7 +142,18 @@ impl Client {
             headers,
             tasks,
             open,
+            repeats: Repeats::default(),
         }
+    }
+
+    /// Makes the client and its copies repeat late reads.
+    pub(crate) fn repeating(self, repeats: Repeats) -> Self {
+        Self { repeats, ..self }
+    }
+
+    /// The number of reads that were repeated.
+    pub(crate) fn repeats(&self) -> usize {
+        self.repeats.count()
     }
 
     /// A copy with its own connection.
@@ -180,7 +193,7 @@ impl Client {
     }
 
     /// Opens a TLS connection without sending anything on it.
-    pub(crate) async fn connect(&self, protocol: Protocol) -> TlsStream<TcpStream> {
+    pub(crate) async fn connect(&self, protocol: Protocol) -> TlsStream<Stream> {
         self.server.connect(protocol, self.certificate.as_ref()).await
     }
 
@@ -232,9 +245,13 @@ impl Client {
         path: &str,
         body: Bytes,
     ) -> Result<StreamingResponse, hyper::Error> {
-        let sent = timeout(TIMEOUT, self.exchange(method, path, body)).await;
-        let (head, body) = sent.unwrap_or_else(|_| panic!("timed out waiting for {path}"))?.into_parts();
-        Ok(StreamingResponse { code: head.status.as_u16(), headers: head.headers, body })
+        loop {
+            let sent = timeout(TIMEOUT, self.exchange(method, path, body.clone())).await;
+            let (head, body) = sent.unwrap_or_else(|_| panic!("timed out waiting for {path}"))?.into_parts();
+            if method != "GET" || !self.repeats.takes(path, header(&head.headers, "weir-answered-by")) {
+                return Ok(StreamingResponse { code: head.status.as_u16(), headers: head.headers, body });
+            }
+        }
     }
 
     /// Aborts all connections, like a crashed client.

@@ -63,7 +63,7 @@ async fn open_watches(client: &Client, path: &str, times: usize) -> (Vec<WatchSt
     (open, refused)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn ov09_the_watch_limit_rejects_only_the_noisy_client() {
     let world = World::with(421, small_limits).await;
     let maps = world.collection("configmaps");
@@ -96,7 +96,7 @@ async fn ov09_the_watch_limit_rejects_only_the_noisy_client() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn ov09_unread_lists_count_against_the_list_limit() {
     let world = World::with(422, |settings| {
         small_limits(settings);
@@ -128,7 +128,7 @@ async fn ov09_unread_lists_count_against_the_list_limit() {
     tokio::time::timeout(crate::client::TIMEOUT, retry).await.expect("a permit is released");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn ov09_the_interest_limit_exempts_single_object_watches() {
     let world = World::with(423, small_limits).await;
     let maps = world.collection("configmaps");
@@ -157,7 +157,7 @@ async fn ov09_the_interest_limit_exempts_single_object_watches() {
     tokio::time::timeout(crate::client::TIMEOUT, retry).await.expect("a permit is released");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn header_limits_match_upstream() {
     let world = World::start(424).await;
     let list = "/api/v1/configmaps?resourceVersion=0";

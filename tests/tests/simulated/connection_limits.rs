@@ -5,17 +5,16 @@ use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 use crate::client::{Protocol, TIMEOUT};
-use crate::clock::{discount_load, timeout};
+use crate::network::{connect, timeout};
 use crate::oracle::Selection;
 use crate::world::World;
 
 /// Starts a handshake without finishing it, and reconnects whenever it is disconnected.
 async fn stall_handshakes(address: std::net::SocketAddr, first_bytes: &[u8]) {
     loop {
-        let mut stream = TcpStream::connect(address).await.unwrap();
+        let mut stream = connect(address).await.unwrap();
         // The server may close the connection at any time.
         let _ = stream.write_all(first_bytes).await;
         let _ = stream.read(&mut [0]).await;
@@ -27,10 +26,9 @@ fn metric(world: &World, name: &str) -> u64 {
     world.metric(&format!("weir_{name}")) as u64
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn stalled_handshakes_delay_neither_open_streams_nor_new_clients() {
     const HANDSHAKES: usize = 16;
-    discount_load();
     let world = World::with(181, |settings| {
         settings.connection_limits.handshakes = HANDSHAKES;
         settings.connection_limits.hurried = Duration::from_millis(100);
@@ -66,7 +64,7 @@ async fn stalled_handshakes_delay_neither_open_streams_nor_new_clients() {
     assert_eq!(metric(&world, timed_out), 0, "a stalled handshake kept its place until its timeout");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_connection_over_the_limit_waits_until_another_closes() {
     let world = World::with(182, |settings| settings.connection_limits.connections = 3).await;
     let maps = world.collection("configmaps");
@@ -102,7 +100,7 @@ async fn connections_over_the_per_address_limit_are_closed() {
     }
     let address = world.client.address();
     for refused in 1..=3 {
-        let mut stream = TcpStream::connect(address).await.unwrap();
+        let mut stream = connect(address).await.unwrap();
         let ended = timeout(TIMEOUT, stream.read(&mut [0])).await.expect("the connection is closed");
         assert!(!ended.is_ok_and(|read| read > 0));
         assert_eq!(metric(&world, "client_connections_refused_total"), refused);
@@ -120,9 +118,8 @@ async fn connections_over_the_per_address_limit_are_closed() {
     world.client.with_new_connection().get(&list).await.assert_mirrored();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_header_timeout_closes_silent_connections_but_not_idle_watches() {
-    discount_load();
     let world = World::with(183, |settings| settings.header_timeout = Duration::from_millis(300)).await;
     let maps = world.collection("configmaps");
     let watch = Selection::all(&maps).path(&format!("watch=1&resourceVersion={}", world.head()));

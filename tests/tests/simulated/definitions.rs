@@ -42,7 +42,7 @@ fn end_streams(world: &World) {
     [0, 1].into_iter().for_each(|instance| world.sim.instance(instance).end_streams());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn no_event_of_an_old_watch_is_published_and_the_next_watch_is_suspect_if_it_ends_early() {
     let (world, mut watch) = start(701).await;
     // Upstream writes the events of two watches in any order, so the gauge follows the feed's get of the
@@ -73,7 +73,7 @@ async fn no_event_of_an_old_watch_is_published_and_the_next_watch_is_suspect_if_
     assert_eq!(watch.next().await, Event::End);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_proof_fails_once_the_definition_has_changed() {
     let (world, mut watch) = start(702).await;
     redefine(&world);
@@ -107,7 +107,7 @@ async fn wait_for_definition_watch(world: &World, watch: &mut WatchStream) {
     panic!("every event needs a get");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn events_flow_while_upstream_rejects_every_get_of_the_definition() {
     for topology in Topology::BOTH {
         let world =
@@ -125,7 +125,7 @@ async fn events_flow_while_upstream_rejects_every_get_of_the_definition() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_change_is_noticed_without_an_event_or_a_proof() {
     for topology in Topology::BOTH {
         let world =
@@ -143,7 +143,7 @@ async fn a_change_is_noticed_without_an_event_or_a_proof() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn an_apiserver_that_ends_its_watches_makes_no_client_list_again() {
     let world = World::with(706, |settings| settings.mirrors = Vec::new()).await;
     redefine(&world);
@@ -157,7 +157,7 @@ async fn an_apiserver_that_ends_its_watches_makes_no_client_list_again() {
     watch.change().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn without_the_watch_of_the_definition_gets_are_paced_and_repeated() {
     let (world, mut watch) = start(703).await;
     refuse(&world, "watch", 1_000, 403);
@@ -176,7 +176,6 @@ async fn without_the_watch_of_the_definition_gets_are_paced_and_repeated() {
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn a_mirror_whose_events_wait_for_rejected_gets_becomes_stale_in_time() {
     let world = World::with(707, |settings| {
         (settings.mirrors, settings.topology) = (vec![GAUGES], Topology::OneProcess);
@@ -198,7 +197,7 @@ async fn a_mirror_whose_events_wait_for_rejected_gets_becomes_stale_in_time() {
     assert!(list.text().contains("\"held\""));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_graceful_restart_ends_the_watches_of_a_kind_that_was_once_edited_cleanly() {
     for topology in Topology::BOTH {
         let world =
@@ -211,11 +210,10 @@ async fn a_graceful_restart_ends_the_watches_of_a_kind_that_was_once_edited_clea
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn while_reviews_are_slow_only_an_allowed_watch_learns_that_the_definition_has_changed() {
     let world = World::with(709, |settings| {
         settings.mirrors = vec![GAUGES];
-        settings.use_default_review_wait();
     })
     .await;
     let mut watch = working_watch(&world, "first").await;

@@ -4,14 +4,12 @@ use tokio::time::Instant;
 use weir_sim::User;
 
 use crate::client::BufferedResponse;
-use crate::clock::discount_load;
 use crate::world::{WEIR, World};
 
 const MAPS: &str = "/api/v1/namespaces/team-0/configmaps";
 const DIRECT: &str = "passed; freshness";
 
 async fn start(seed: u64, direct_reads: u32) -> World {
-    discount_load();
     World::with(seed, |settings| {
         settings.mirrors = vec!["configmaps"];
         settings.direct_reads = direct_reads;
@@ -20,7 +18,7 @@ async fn start(seed: u64, direct_reads: u32) -> World {
     .await
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_fleet_takes_proofs_and_another_program_does_not() {
     let world = start(711, 10_000).await;
     for member in 0..40 {
@@ -31,7 +29,7 @@ async fn a_fleet_takes_proofs_and_another_program_does_not() {
     assert_eq!(world.metric(r#"weir_direct_reads_total{verb="list"}"#), 32.0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn reads_beyond_the_budget_take_proofs() {
     let world = start(712, 2).await;
     let started = Instant::now();
@@ -44,7 +42,7 @@ async fn reads_beyond_the_budget_take_proofs() {
     assert!((1..=2 + started.elapsed().as_millis() / 500).contains(&direct), "{direct}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_few_large_objects_are_no_small_result() {
     let world = start(713, 100).await;
     for name in ["a", "b", "c"] {
@@ -56,7 +54,7 @@ async fn a_few_large_objects_are_no_small_result() {
     assert_eq!(world.client.get(&format!("{MAPS}?limit=1")).await.answered_by(), DIRECT);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_crowd_that_lists_many_namespaces_shares_lists_of_the_whole_resource() {
     let world = start(714, 0).await;
     world.touch_node();
@@ -70,10 +68,8 @@ async fn a_crowd_that_lists_many_namespaces_shares_lists_of_the_whole_resource()
 }
 
 async fn start_with_a_long_list(seed: u64) -> World {
-    discount_load();
     let world = World::with(seed, |settings| {
         settings.mirrors = vec!["configmaps"];
-        settings.direct_reads = 100;
         settings.shape.config_maps = 1_001;
     })
     .await;
@@ -86,7 +82,7 @@ async fn next_page(world: &World, page: &BufferedResponse, limit: usize) -> Buff
     world.client.get(&format!("/api/v1/configmaps?limit={limit}&continue={token}")).await
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn small_pages_of_a_long_list_are_direct_until_the_mirror_has_caught_up() {
     let world = start_with_a_long_list(715).await;
     let first = world.client.get("/api/v1/configmaps?limit=100").await;
@@ -97,7 +93,7 @@ async fn small_pages_of_a_long_list_are_direct_until_the_mirror_has_caught_up() 
     next_page(&world, &second, 100).await.assert_mirrored();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_later_page_is_passed_if_the_feed_cannot_probe() {
     let world = start_with_a_long_list(716).await;
     let first = world.upstream(0).get("/api/v1/configmaps?limit=100").await;

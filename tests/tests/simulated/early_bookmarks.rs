@@ -37,7 +37,7 @@ async fn start(seed: u64, topology: Topology) -> World {
     World::with(seed, |settings| (settings.mirrors, settings.topology) = (vec!["configmaps"], topology)).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn an_event_behind_a_bookmark_starts_a_new_history() {
     for topology in Topology::BOTH {
         delete_behind_a_bookmark(&start(911, topology).await, "overtaken", Duration::ZERO).await;
@@ -46,7 +46,6 @@ async fn an_event_behind_a_bookmark_starts_a_new_history() {
 
 /// The catch-up has ended by then, so the event is in order for the only watch that gets it.
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn each_late_event_of_the_main_watch_starts_a_new_history_after_a_longer_backoff() {
     let world = start(912, Topology::OneProcess).await;
     for (round, least_millis) in [500, 1_000, 2_000, 4_000].into_iter().enumerate() {

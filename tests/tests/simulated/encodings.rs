@@ -24,7 +24,7 @@ fn without_floor(response: &BufferedResponse) -> String {
     format!("{head}{}", rest.trim_start_matches(|digit: char| digit.is_ascii_digit()))
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn ng01_other_encodings_match_upstream() {
     let world = World::start(121).await;
     world.create("team-0", "last");
@@ -76,7 +76,7 @@ async fn ng01_other_encodings_match_upstream() {
 }
 
 /// The simulated apiserver has no protobuf, so its 406 to the feed shows that weir tried the mirror.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn protobuf_is_tried_for_a_group_that_weir_does_not_know() {
     fn evictions() -> GroupVersionResource {
         GroupVersionResource::new("lifecycle.k8s.io", "v1alpha1", "evictions")
@@ -102,7 +102,7 @@ async fn protobuf_is_tried_for_a_group_that_weir_does_not_know() {
     assert!(by_feed.any(|line| line.uri.contains("/evictions?") && line.code == 406), "{requests:#?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn the_first_watch_of_a_custom_resource_is_served_from_its_json_mirror() {
     let gauges = GroupVersionResource::new("metering.weir.test", "v1", "gauges");
     let path = format!("{}?resourceVersion=0", gauges.collection_path());
@@ -118,7 +118,7 @@ async fn the_first_watch_of_a_custom_resource_is_served_from_its_json_mirror() {
 }
 
 /// Upstream sends a resource's warning on all of its paths.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn warnings_are_sent_on_every_path_of_a_resource() {
     let world = World::with(123, |settings| settings.mirrors.push("endpoints")).await;
     for path in [
@@ -135,7 +135,7 @@ async fn warnings_are_sent_on_every_path_of_a_resource() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn pg09_keys_are_ordered_as_upstream_orders_them() {
     let world = World::start(122).await;
     let namespaces = world.sim.resource("namespaces").unwrap();
@@ -171,7 +171,7 @@ async fn pg09_keys_are_ordered_as_upstream_orders_them() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn se05_a_namespace_is_not_a_prefix() {
     let world = World::start(123).await;
     let namespaces = world.sim.resource("namespaces").unwrap();
@@ -211,7 +211,7 @@ async fn se05_a_namespace_is_not_a_prefix() {
 }
 
 /// A response to HEAD has no body in either protocol. Clients reset the stream or the connection if it does.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_response_to_head_has_no_body() {
     let world = World::start(124).await;
     for (path, code) in [

@@ -7,9 +7,8 @@ use weir_proxy::internal::PassCause;
 use weir_sim::{RequestLine, User};
 
 use crate::client::header;
-use crate::clock::discount_load;
 use crate::stream::Event;
-use crate::world::{BOB, Settings, Topology, World};
+use crate::world::{BOB, Topology, World};
 
 const LIST: &str = "/api/v1/configmaps?resourceVersion=0";
 const NO_PERMIT: &str = "passed; no permit";
@@ -18,13 +17,12 @@ fn watch_path(world: &World) -> String {
     format!("/api/v1/configmaps?watch=1&resourceVersion={}", world.head())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_read_is_passed_while_its_review_hangs_and_a_watch_moves_once_it_is_allowed() {
     for topology in Topology::BOTH {
         let world = World::with(801, |settings| {
             settings.topology = topology;
             settings.add_readers(2);
-            settings.use_default_review_wait();
         })
         .await;
         let maps = world.collection("configmaps");
@@ -48,9 +46,9 @@ async fn a_read_is_passed_while_its_review_hangs_and_a_watch_moves_once_it_is_al
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn nobody_reads_what_upstream_refuses_while_reviews_hang() {
-    let world = World::with(802, Settings::use_default_review_wait).await;
+    let world = World::start(802).await;
     world.hold_reviews(true);
     let reads = [LIST.to_owned(), watch_path(&world)];
     let tokens = (0..20).map(|number| (format!("invented-{number}"), 401)).chain([(BOB.to_owned(), 403)]);
@@ -63,12 +61,11 @@ async fn nobody_reads_what_upstream_refuses_while_reviews_hang() {
     join_all(refusals).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn tokens_that_upstream_has_not_accepted_take_no_permit_of_the_others() {
     let world = World::with(803, |settings| {
         settings.fallback_watches = 8;
         settings.add_readers(5);
-        settings.use_default_review_wait();
     })
     .await;
     assert_eq!(world.client.get(LIST).await.code, 200);
@@ -88,7 +85,7 @@ async fn tokens_that_upstream_has_not_accepted_take_no_permit_of_the_others() {
     fifth.assert_mirrored();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_watch_is_told_to_retry_while_no_apiserver_can_be_reached() {
     let world = World::start(804).await;
     (0..2).for_each(|instance| world.kill(instance));
@@ -96,7 +93,7 @@ async fn a_watch_is_told_to_retry_while_no_apiserver_can_be_reached() {
     world.client.get("/api/v1/secrets").await.assert_status(503, "ServiceUnavailable");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_shard_selector_is_passed_only_for_a_resource_that_is_never_mirrored() {
     let world = World::with(805, |settings| settings.mirrors = Vec::new()).await;
     let query = "shardSelector=shardRange(object.metadata.uid,'0x0000000000000000','0x8000000000000000')";
@@ -114,14 +111,12 @@ async fn a_shard_selector_is_passed_only_for_a_resource_that_is_never_mirrored()
     assert!(secrets.json()["metadata"]["shardInfo"].is_null());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn one_large_read_is_passed_while_reviews_are_slow_and_the_others_wait_for_theirs() {
-    discount_load();
     for topology in Topology::BOTH {
         let world = World::with(806, |settings| {
             settings.topology = topology;
             settings.shape.config_maps = 1_000;
-            settings.use_default_review_wait();
         })
         .await;
         world.enlarge_config_maps();
@@ -144,13 +139,11 @@ async fn one_large_read_is_passed_while_reviews_are_slow_and_the_others_wait_for
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn resumed_watches_leave_a_queue_of_slow_reviews_and_invented_tokens_take_none_of_their_permits() {
-    discount_load();
     let world = World::with(807, |settings| {
         // Seven eighths are for one client, and 64 reviews of one client are in flight.
         settings.fallback_watches = 80;
-        settings.use_default_review_wait();
     })
     .await;
     world.client.get("/api/v1/secrets").await;
@@ -170,13 +163,11 @@ async fn resumed_watches_leave_a_queue_of_slow_reviews_and_invented_tokens_take_
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn a_watch_that_has_left_the_review_queue_asks_for_its_own_review_and_moves() {
     /// The reviews that one client may have in flight.
     const IN_FLIGHT: usize = 64;
     let world = World::with(809, |settings| {
         (settings.mirrors, settings.topology) = (vec!["pods", "configmaps"], Topology::OneProcess);
-        settings.use_default_review_wait();
     })
     .await;
     let [pods, maps] = ["pods", "configmaps"].map(|name| world.collection(name));
@@ -197,9 +188,9 @@ async fn a_watch_that_has_left_the_review_queue_asks_for_its_own_review_and_move
     assert_eq!(queued.change().await.version.rv, written);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn resumes_from_a_wrong_history_get_410_behind_slow_reviews() {
-    let world = World::with(808, Settings::use_default_review_wait).await;
+    let world = World::start(808).await;
     let maps = world.collection("configmaps");
     let written = world.create("team-0", "doubted");
     world.wait_for_sync(&maps).await;

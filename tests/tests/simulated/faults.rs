@@ -90,7 +90,7 @@ async fn cl04_broken_or_ended_feed_watches_do_not_disrupt_clients() {
     assert_no_disruption(&world, &pods, &observed, mark);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn rf03_a_feed_fails_over_from_a_restarted_instance_without_a_relist() {
     let world = World::start(32).await;
     let pods = world.collection("pods");
@@ -140,7 +140,7 @@ async fn read_during(world: &World, fault: impl Future<Output = ()>) {
     tokio::join!(join_all(readers), fault);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn cl05_a_crashed_instance_fails_no_read() {
     let world = World::with(33, |settings| settings.add_readers(READERS)).await;
     let pods = world.collection("pods");
@@ -163,7 +163,7 @@ async fn cl05_a_crashed_instance_fails_no_read() {
     assert_eq!(world.feed_lists(&pods, mark), [], "a feed relisted");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn wr10_lost_history_ends_all_watches_with_410_and_causes_one_relist() {
     let world = World::start(34).await;
     let pods = world.collection("pods");
@@ -227,7 +227,7 @@ async fn wr05_watches_opened_during_a_relist_miss_no_event() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn rf09_temporary_errors_cause_few_retries_and_no_relist() {
     for code in [429, 500, 401, 503] {
         let world = World::with(u64::from(code), |settings| settings.mirrors = vec!["pods"]).await;
@@ -255,7 +255,7 @@ async fn rf09_temporary_errors_cause_few_retries_and_no_relist() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn rf09_a_truncated_or_rejected_initial_list_is_retried() {
     let world = World::with(36, |settings| {
         settings.mirrors = vec!["pods"];
@@ -277,7 +277,7 @@ async fn rf09_a_truncated_or_rejected_initial_list_is_retried() {
     pods.oracle(&world.sim).check_list(&Selection::all(&pods), &listing);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn cs02_a_lagging_instance_causes_delay_but_no_wrong_data() {
     let world = World::start(37).await;
     let pods = world.collection("pods");
@@ -297,7 +297,7 @@ async fn cs02_a_lagging_instance_causes_delay_but_no_wrong_data() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn rl02_a_new_default_of_a_custom_resource_ends_its_watches_and_shows_in_lists() {
     let world = World::start(38).await;
     let gauges = world.collection("gauges.metering.weir.test");
@@ -326,7 +326,7 @@ async fn rl02_a_new_default_of_a_custom_resource_ends_its_watches_and_shows_in_l
     assert!(matches!(untouched.next().await, Event::Change(_)), "watches of pods must be unaffected");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_feed_resumes_after_its_watch_ends_cleanly() {
     let world = World::start(39).await;
     let maps = world.collection("configmaps");

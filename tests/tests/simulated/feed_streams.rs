@@ -17,7 +17,7 @@ async fn watch_config_maps(world: &World) -> (Collection, WatchStream) {
 }
 
 /// The events contain multi-byte characters and escapes, and one has upstream's maximum size.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn en_05_events_are_reassembled_from_any_chunk_size() {
     for (bytes, length) in [(1, 9), (7, 1_460), (1_460, 100_000), (65_537, 3 << 20)] {
         // A new world each time: an instance keeps its piece size until a watch takes it.
@@ -43,7 +43,7 @@ async fn en_05_events_are_reassembled_from_any_chunk_size() {
 }
 
 /// These streams have status 200 and contain only the ERROR event.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn wr_14_a_feed_retries_after_an_error_event_and_honors_retry_after() {
     let world = World::start(152).await;
     let (maps, mut stream) = watch_config_maps(&world).await;

@@ -1,6 +1,6 @@
-//! The shard nodes of a test world. Each has its own runtime and shares only sockets with the proxy and the
-//! other nodes. Killing a node drops all its tasks and connections, as for a process. Hanging a node blocks
-//! its only thread, so only the kernel responds.
+//! The shard nodes of a test world. Each has its own [`Lifecycle`], and shares only connections with the proxy and the
+//! other nodes. Killing a node drops all its tasks and connections, as for a process. Hanging a node suspends its
+//! tasks, so that only the network accepts connections and bytes.
 //!
 //! On Linux each fleet has its own loopback address, so no other test can take the port of a stopped node.
 //!
@@ -14,14 +14,13 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::runtime::{Builder, Runtime};
-use tokio::task::JoinHandle;
-use tokio::time::interval;
+use tokio::task::AbortHandle;
+use tokio::time::{interval, sleep};
 use weir_core::interest::Interest;
 use weir_core::policy::MirrorPolicy;
 use weir_core::{SlotSet, WindowBounds};
 use weir_daemon::members::{Members, NodeAddress, Resolve};
-use weir_daemon::peer::{Dialer, PeerPort, PeerServer, PeerTls};
+use weir_daemon::peer::{Dialer, PeerPort, PeerServer};
 use weir_daemon::{Lifecycle, StopCause};
 use weir_proxy::mirror::local_replicas::LocalReplicaOptions;
 use weir_proxy::mirror::registry::{Backing, Mirrors};
@@ -40,11 +39,11 @@ use weir_upstream::{Origin, Upstream, UpstreamOptions};
 use self::certificates::Certificates;
 pub(crate) use self::certificates::ReplicaRole;
 use crate::client::TIMEOUT;
-use crate::clock::timeout;
+use crate::network::{patience, timeout};
 use crate::relay::Relays;
 use crate::world::{Settings, WEIR};
 
-/// Caps the number of shards, because each replica costs a runtime.
+/// Caps the number of shards, because each node loads every mirror.
 const MAX_SHARDS: usize = 2;
 /// Nodes per shard.
 const REPLICAS: usize = 2;
@@ -69,7 +68,7 @@ pub(crate) struct FleetOptions {
 pub(crate) struct Fleet {
     pub(crate) peers: Arc<Peers>,
     pub(crate) relays: Relays,
-    config: Arc<FleetConfig>,
+    config: FleetConfig,
     nodes: Vec<Node>,
 }
 
@@ -100,19 +99,17 @@ struct Node {
 
 /// A running node.
 struct RunningNode {
-    runtime: Runtime,
     lifecycle: Lifecycle,
     host: Weak<Host>,
-    ready: JoinHandle<()>,
+    /// The task that loads the configured mirrors.
+    loading: AbortHandle,
 }
 
 /// Resolves to fixed addresses. As with DNS, they do not identify shards and may be incomplete.
 struct StaticResolver(Vec<SocketAddr>);
 
 /// Keeps a node hung until dropped.
-pub(crate) struct HangGuard {
-    _release: std::sync::mpsc::SyncSender<()>,
-}
+pub(crate) struct HangGuard(Lifecycle);
 
 impl FleetOptions {
     fn views(&self, addresses: &[SocketAddr], relays: &Relays) -> Vec<Vec<SocketAddr>> {
@@ -140,9 +137,11 @@ impl Fleet {
         let random = Ipv4Addr::from_bits(rand::random_range(0x7f01_0001..0x7fff_fffe));
         let own = IpAddr::V4(if cfg!(target_os = "linux") { random } else { Ipv4Addr::LOCALHOST });
         let certificates = Certificates::new(shards, settings.fleet.replica_role);
-        let bind_node = |index: usize| bind(SocketAddr::new(own, 0), certificates.of_shard(index % shards));
+        let bind_node = |index: usize| {
+            PeerPort::bind(SocketAddr::new(own, 0), certificates.of_shard(index % shards)).unwrap()
+        };
         let bound: Vec<_> = (0..shards * REPLICAS).map(bind_node).collect();
-        let addresses: Vec<_> = bound.iter().map(|(_, port)| port.local_address()).collect();
+        let addresses: Vec<_> = bound.iter().map(PeerPort::local_address).collect();
         let relays = Relays::new(lifecycle.clone());
         let config = FleetConfig {
             shards,
@@ -159,10 +158,7 @@ impl Fleet {
             views: settings.fleet.views(&addresses, &relays),
             addresses,
         };
-        let config = Arc::new(config);
-        let started = join_all(
-            bound.into_iter().enumerate().map(|(index, (runtime, port))| config.run(index, runtime, port)),
-        );
+        let started = join_all(bound.into_iter().enumerate().map(|(index, port)| config.run(index, port)));
         let nodes = started.await.into_iter().zip(0..).map(|(running, index)| Node {
             shard: config.shard_of(index),
             address: config.addresses[index],
@@ -227,42 +223,39 @@ impl Fleet {
     pub(crate) async fn kill(&self, index: usize) {
         let running = self.nodes[index].running.lock().unwrap().take().expect("the node is running");
         running.check();
-        let RunningNode { runtime, .. } = running;
-        // Shutting down a runtime blocks, which is not allowed in an async context.
-        tokio::task::spawn_blocking(move || runtime.shutdown_timeout(TIMEOUT)).await.unwrap();
+        running.crash();
+        while !running.lifecycle.stopped(Duration::ZERO).await.left.is_empty() {}
     }
 
     /// Stops a node gracefully, as on SIGTERM.
     pub(crate) async fn stop(&self, index: usize) {
         let running = self.nodes[index].running.lock().unwrap().take().expect("the node is running");
         running.check();
-        let RunningNode { runtime, lifecycle, .. } = running;
-        lifecycle.stop(StopCause::Asked);
-        let stopped = lifecycle.stopped(TIMEOUT).await;
+        running.lifecycle.stop(StopCause::Asked);
+        let stopped = running.lifecycle.stopped(patience(TIMEOUT)).await;
         assert!(stopped.left.is_empty(), "tasks left after shutdown: {:?}", stopped.left);
-        tokio::task::spawn_blocking(move || runtime.shutdown_timeout(TIMEOUT)).await.unwrap();
     }
 
     /// Restarts a stopped node, empty, at the same address.
     pub(crate) async fn revive(&self, index: usize) {
         let node = &self.nodes[index];
-        let (runtime, port) = bind(node.address, self.config.certificates.of_shard(node.shard));
-        let running = self.config.run(index, runtime, port).await;
+        let port = PeerPort::bind(node.address, self.config.certificates.of_shard(node.shard)).unwrap();
+        let running = self.config.run(index, port).await;
         let before = node.running.lock().unwrap().replace(running);
         assert!(before.is_none(), "the node was already running");
     }
 
     /// Waits until all running nodes have loaded their configured mirrors.
     pub(crate) async fn ready(&self) {
-        for node in &self.nodes {
-            let ready = node.running.lock().unwrap().as_mut().map(|running| {
-                let done = running.runtime.spawn(async {});
-                std::mem::replace(&mut running.ready, done)
-            });
-            if let Some(ready) = ready {
-                timeout(TIMEOUT, ready).await.expect("a node is ready in time").unwrap();
+        let is_loading = |node: &Node| {
+            node.running.lock().unwrap().as_ref().is_some_and(|running| !running.loading.is_finished())
+        };
+        let loaded = async {
+            while self.nodes.iter().any(is_loading) {
+                sleep(Duration::from_millis(2)).await;
             }
-        }
+        };
+        timeout(TIMEOUT, loaded).await.expect("the nodes are ready in time");
     }
 
     /// The number of connections that the proxy opens lazily and keeps: three per node, each with a task.
@@ -279,18 +272,12 @@ impl Fleet {
         }
     }
 
-    /// Blocks the node's only thread.
-    pub(crate) async fn hang(&self, index: usize) -> HangGuard {
-        let (release, until) = std::sync::mpsc::sync_channel::<()>(1);
-        let (blocked, is_blocked) = tokio::sync::oneshot::channel();
-        let hold = async move {
-            let _ = blocked.send(());
-            // Returns an error when the guard is dropped.
-            let _ = until.recv();
-        };
-        self.nodes[index].running.lock().unwrap().as_ref().expect("the node is running").runtime.spawn(hold);
-        is_blocked.await.unwrap();
-        HangGuard { _release: release }
+    /// Suspends the node's tasks.
+    pub(crate) fn hang(&self, index: usize) -> HangGuard {
+        let running = self.nodes[index].running.lock().unwrap();
+        let lifecycle = running.as_ref().expect("the node is running").lifecycle.clone();
+        lifecycle.set_suspended(true);
+        HangGuard(lifecycle)
     }
 }
 
@@ -298,9 +285,15 @@ impl Drop for Fleet {
     fn drop(&mut self) {
         for node in &self.nodes {
             if let Some(running) = node.running.lock().unwrap().take() {
-                running.runtime.shutdown_background();
+                running.lifecycle.stop(StopCause::Asked);
             }
         }
+    }
+}
+
+impl Drop for HangGuard {
+    fn drop(&mut self) {
+        self.0.set_suspended(false);
     }
 }
 
@@ -327,15 +320,15 @@ impl FleetConfig {
     }
 
     /// Runs a node on a bound port.
-    async fn run(self: &Arc<Self>, index: usize, runtime: Runtime, port: PeerPort) -> RunningNode {
-        let (config, lifecycle) = (self.clone(), Lifecycle::new());
-        let host = runtime.spawn(config.start_host(index, port, lifecycle.clone())).await.unwrap();
+    async fn run(&self, index: usize, port: PeerPort) -> RunningNode {
+        let lifecycle = Lifecycle::new();
+        let host = Box::pin(self.start_host(index, port, lifecycle.clone())).await;
         let weak = Arc::downgrade(&host);
-        let ready = runtime.spawn(async move { host.start().await });
-        RunningNode { runtime, lifecycle, host: weak, ready }
+        let loading = lifecycle.spawn_until_shutdown("loading", async move { host.start().await });
+        RunningNode { lifecycle, host: weak, loading }
     }
 
-    async fn start_host(self: Arc<Self>, index: usize, port: PeerPort, lifecycle: Lifecycle) -> Arc<Host> {
+    async fn start_host(&self, index: usize, port: PeerPort, lifecycle: Lifecycle) -> Arc<Host> {
         let parts = HostParts {
             upstream: Upstream::load(self.upstream_of(index), &lifecycle).await.unwrap(),
             lifecycle: lifecycle.clone(),
@@ -372,6 +365,12 @@ impl Resolve for StaticResolver {
 }
 
 impl RunningNode {
+    /// Begins a shutdown that no task can see.
+    fn crash(&self) {
+        self.lifecycle.set_suspended(true);
+        self.lifecycle.stop(StopCause::Asked);
+    }
+
     fn check(&self) {
         let is_stopping = self.lifecycle.is_stopping();
         assert!(!is_stopping || std::thread::panicking(), "a task of a node panicked or ended");
@@ -408,14 +407,4 @@ async fn replicate_all(mirrors: &Mirrors) {
 /// The token of a node, if nodes have their own.
 pub(crate) fn token_of(index: usize) -> String {
     format!("node-token-{index}")
-}
-
-/// Creates a single-threaded runtime and binds a port in it.
-fn bind(address: SocketAddr, tls: Option<PeerTls>) -> (Runtime, PeerPort) {
-    let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-    let port = {
-        let _guard = runtime.enter();
-        PeerPort::bind(address, tls).unwrap()
-    };
-    (runtime, port)
 }

@@ -15,7 +15,7 @@ fn grant_to_weir(sim: &Sim, rules: &[(&[&str], &str)]) {
     sim.with_users(|users| users.set(WEIR, weir));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_resource_forbidden_to_weir_passes_through_until_it_is_allowed() {
     let world = World::with(151, |settings| {
         settings.mirrors = Vec::new();
@@ -58,7 +58,7 @@ async fn a_resource_forbidden_to_weir_passes_through_until_it_is_allowed() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_mirror_stops_when_weir_loses_its_permission() {
     let world = World::with(152, |settings| {
         settings.mirrors = vec!["pods", "configmaps"];

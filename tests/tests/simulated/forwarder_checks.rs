@@ -36,7 +36,6 @@ async fn statuses_after(world: &World, seconds: u64) -> [u16; 3] {
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn a_check_does_not_reach_the_apiserver_and_any_other_request_for_its_path_does() {
     let world = start(891).await;
     let mark = world.mark();
@@ -59,7 +58,6 @@ async fn a_check_does_not_reach_the_apiserver_and_any_other_request_for_its_path
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn a_check_fails_once_no_apiserver_has_responded_for_ten_seconds_and_not_for_errors() {
     let world = start(892).await;
     for instance in [0, 1] {
@@ -78,7 +76,6 @@ async fn a_check_fails_once_no_apiserver_has_responded_for_ten_seconds_and_not_f
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn a_rejected_certificate_fails_the_checks_of_its_clients_until_it_is_accepted_again() {
     let world = start(893).await;
     assert_eq!(statuses_after(&world, 2).await, [200; 3]);

@@ -9,7 +9,6 @@ use weir_core::ResourceVersion;
 use weir_sim::{RequestFilter, RequestLine, User};
 use weir_tests::checker::ObservedList;
 
-use crate::clock::discount_load;
 use crate::oracle::Selection;
 use crate::scale::pick;
 use crate::stream::Event;
@@ -56,9 +55,8 @@ async fn cs01_a_consistent_list_includes_acknowledged_writes() {
     assert!(mirrored > rounds / 4, "only {mirrored} of {rounds} lists came from the mirror");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn cs03_an_idle_collection_is_proved_fresh_while_others_change() {
-    discount_load();
     let world = World::with(82, |settings| {
         settings.sim.timing.last_bookmark = Duration::from_millis(2_900);
         settings.sim.timing.bookmark_period = Duration::from_millis(100);
@@ -72,9 +70,8 @@ async fn cs03_an_idle_collection_is_proved_fresh_while_others_change() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn responses_and_metrics_name_the_proof() {
-    discount_load();
     let world = World::start(86).await;
     let maps = world.collection("configmaps");
     let named = "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan";
@@ -94,9 +91,8 @@ async fn responses_and_metrics_name_the_proof() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_proof_for_an_idle_collection_depends_on_its_size_and_the_timeout() {
-    discount_load();
     for (seed, objects, limit, by) in [
         (87, 5_001, Duration::from_millis(200), "passed; freshness"),
         (88, 5_001, Duration::from_secs(3), "mirror; catch-up"),
@@ -118,9 +114,8 @@ async fn the_proof_for_an_idle_collection_depends_on_its_size_and_the_timeout() 
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn one_comparison_serves_all_pages_of_a_lone_list_and_the_next_list_waits_for_the_catch_up() {
-    discount_load();
     let world = World::with(99, |settings| settings.shape.config_maps = 1_001).await;
     let maps = world.collection("configmaps");
     let all = Selection::all(&maps);
@@ -155,14 +150,13 @@ async fn one_comparison_serves_all_pages_of_a_lone_list_and_the_next_list_waits_
 
 /// A quiet collection that only the large comparison covers, and upstream's revision, which its mirror has not reached.
 async fn start_with_a_large_collection(seed: u64) -> (World, ResourceVersion) {
-    discount_load();
     let world = World::with(seed, |settings| settings.shape.config_maps = 1_001).await;
     world.wait_for_sync(&world.collection("configmaps")).await;
     let head = world.touch_node();
     (world, head)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lone_list_does_not_wait_for_a_slow_comparison() {
     let (world, head) = start_with_a_large_collection(102).await;
     let maps = world.collection("configmaps");
@@ -173,7 +167,7 @@ async fn a_lone_list_does_not_wait_for_a_slow_comparison() {
     assert!(maps.items(&list).0.at() >= head);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lone_list_is_passed_if_its_comparison_is_forbidden() {
     let (world, _) = start_with_a_large_collection(103).await;
     world.sim.with_users(|users| users.set(WEIR, User::named("weir")));
@@ -181,7 +175,7 @@ async fn a_lone_list_is_passed_if_its_comparison_is_forbidden() {
     assert_eq!((list.code, list.answered_by()), (200, "passed; freshness"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lone_list_gets_the_apiservers_own_rejection_if_that_rejects_all_lists() {
     let (world, _) = start_with_a_large_collection(104).await;
     let lists = RequestFilter::both("list", world.collection("configmaps").id);
@@ -192,9 +186,8 @@ async fn a_lone_list_gets_the_apiservers_own_rejection_if_that_rejects_all_lists
     assert_eq!((list.code, list.answered_by()), (429, "passed; freshness"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_proof_does_not_use_up_the_timeout_of_a_list() {
-    discount_load();
     let world = World::start(101).await;
     let maps = world.collection("configmaps");
     world.sim.instance(world.feed_instance(&maps).await).mute(maps.id);
@@ -203,9 +196,8 @@ async fn a_proof_does_not_use_up_the_timeout_of_a_list() {
     assert_eq!((list.code, list.answered_by()), (200, "passed; freshness"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_comparison_asks_for_little_more_than_the_mirror_holds() {
-    discount_load();
     let world = World::start(100).await;
     let maps = world.collection("configmaps");
     world.wait_for_sync(&maps).await;
@@ -220,16 +212,15 @@ async fn a_comparison_asks_for_little_more_than_the_mirror_holds() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn successive_clients_of_one_namespace_share_probes() {
-    discount_load();
     let world = World::start(89).await;
     let maps = world.collection("configmaps");
     world.wait_for_sync(&maps).await;
     let named = Selection::all(&maps).in_namespace("team-0").named("settings-0");
     let path = named
         .path("watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true");
-    let (mark, started_at) = (world.mark(), world.feed_time());
+    let (mark, started_at) = (world.mark(), Instant::now());
     for _ in 0..10 {
         let head = world.touch_node();
         let callers = (0..20).map(|_| world.client.watch(&path));
@@ -242,13 +233,12 @@ async fn successive_clients_of_one_namespace_share_probes() {
     let upstream_requests = world.since(mark);
     let lists =
         upstream_requests.iter().filter(|line| line.uri.contains("/team-0/") && line.verb == "list").count();
-    let max = 11.0 + (world.feed_time() - started_at).as_secs_f64() * 10.0;
+    let max = 11.0 + (Instant::now() - started_at).as_secs_f64() * 10.0;
     assert!(lists as f64 <= max, "{lists} lists for 200 callers, {max} at most");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_rejected_probe_falls_back_to_other_proofs() {
-    discount_load();
     let world = World::start(92).await;
     let maps = world.collection("configmaps");
     world.wait_for_sync(&maps).await;
@@ -268,9 +258,8 @@ async fn a_rejected_probe_falls_back_to_other_proofs() {
     assert_eq!(refused.collect::<Vec<_>>(), codes, "a rejected probe must not be retried");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn named_reads_in_a_large_namespace_are_probed_by_name() {
-    discount_load();
     let world = World::with(93, |settings| {
         settings.shape.config_maps = 3_300;
     })
@@ -290,9 +279,8 @@ async fn named_reads_in_a_large_namespace_are_probed_by_name() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn clients_that_arrive_during_a_catch_up_watch_share_it() {
-    discount_load();
     let world = World::with(90, |settings| {
         settings.shape.config_maps = 1_100;
     })
@@ -376,7 +364,7 @@ async fn cs08_consistent_gets_include_acknowledged_writes() {
 }
 
 /// A name in a probe is escaped according to the field selector grammar.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_name_is_escaped_in_a_probe() {
     let world = World::start(87).await;
     world.sim.take_requests();
@@ -389,9 +377,8 @@ async fn a_name_is_escaped_in_a_probe() {
     assert!(!named.is_empty() && named.iter().all(|line| line.code == 200), "{named:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn rf08_a_future_revision_times_out_with_resource_version_too_large() {
-    discount_load();
     let world = World::start(85).await;
     let maps = world.collection("configmaps");
     let beyond = world.head().get() + 1_000;

@@ -27,7 +27,6 @@ async fn lose_the_route(topology: Topology, status: StatusCode, outage: Duration
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn a_gateways_refusal_removes_no_mirror() {
     // A 403 shows no outage, so the mirror would be stale after 10 s.
     for (status, seconds) in [(StatusCode::NOT_FOUND, 20), (StatusCode::FORBIDDEN, 7), (StatusCode::GONE, 3)]
@@ -36,7 +35,7 @@ async fn a_gateways_refusal_removes_no_mirror() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_gateways_404_removes_no_mirror_of_shard_nodes() {
     lose_the_route(Topology::Nodes, StatusCode::NOT_FOUND, Duration::from_secs(2)).await;
 }

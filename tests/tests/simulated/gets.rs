@@ -9,7 +9,7 @@ use weir_proxy::passthrough::PassReason;
 
 use crate::world::World;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_get_waits_for_acknowledged_writes_unless_the_mirror_lacks_its_object() {
     let world = World::with(51, |settings| settings.mirrors = vec!["configmaps"]).await;
     let maps = world.collection("configmaps");

@@ -41,7 +41,6 @@ async fn next_within(stream: &mut WatchStream, limit: Duration) -> Event {
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn cl06_idle_watches_stay_open() {
     let world = World::start(401).await;
     let maps = world.collection("configmaps");
@@ -70,7 +69,6 @@ async fn cl06_idle_watches_stay_open() {
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn bw09_the_bookmarks_of_an_idle_resource_pass_the_writes_to_others() {
     let world = World::start(409).await;
     let selection = Selection::all(&world.collection("configmaps"));
@@ -93,7 +91,6 @@ async fn bw09_the_bookmarks_of_an_idle_resource_pass_the_writes_to_others() {
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn cl07_the_idle_timeout_exceeds_that_of_go_clients() {
     let world = World::start(402).await;
     let maps = world.collection("configmaps");
@@ -113,7 +110,6 @@ async fn cl07_the_idle_timeout_exceeds_that_of_go_clients() {
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn cl01_a_feed_fails_over_from_a_vanished_instance() {
     let world = World::with(403, |settings| settings.has_relays = true).await;
     let maps = world.collection("configmaps");
@@ -133,7 +129,6 @@ async fn cl01_a_feed_fails_over_from_a_vanished_instance() {
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn cl01_a_passed_through_watch_ends_when_its_instance_vanishes() {
     let world = World::with(404, |settings| settings.has_relays = true).await;
     let mut streams = both(&world, &format!("{PASSED}?watch=1&resourceVersion={}", world.head())).await;
@@ -147,7 +142,6 @@ async fn cl01_a_passed_through_watch_ends_when_its_instance_vanishes() {
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn cl01_a_silent_client_keeps_its_watches_until_their_timeout() {
     let world = World::start(405).await;
     let maps = world.collection("configmaps");
@@ -172,7 +166,6 @@ async fn cl01_a_silent_client_keeps_its_watches_until_their_timeout() {
 
 /// A closed socket would answer a window update with a reset, and discard the end of the last response.
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn an_http2_client_that_is_still_reading_after_the_shutdown_gets_no_reset() {
     const SETTINGS: &[u8] = &[0, 0, 0, 4, 0, 0, 0, 0, 0];
     const GOAWAY: &[u8] = &[0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
@@ -214,7 +207,7 @@ async fn cl10_goaway_moves_a_client_without_ending_its_watches() {
     assert!(kept.get(list).await.is_none());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn cl10_without_goaway_a_client_keeps_its_connection() {
     let world = World::start(407).await;
     let (client, list) = (world.client.with_new_connection(), "/api/v1/configmaps?resourceVersion=0");

@@ -10,7 +10,6 @@ use weir_sim::RequestLine;
 use weir_tests::checker::Version;
 
 use crate::client::{Client, header};
-use crate::clock::discount_load;
 use crate::oracle::{Collection, Selection};
 use crate::stream::{Event, WatchStream};
 use crate::world::World;
@@ -56,9 +55,8 @@ fn reader_requests(world: &World, mark: usize) -> Vec<RequestLine> {
     world.since(mark).into_iter().filter(|line| line.user_agent == "reader").collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn ov04_large_lists_without_a_proof_pass_through_one_at_a_time() {
-    discount_load();
     let (world, maps) = large(121).await;
     let (mark, client, path) = (world.mark(), reader(&world), Selection::all(&maps).path(""));
     mute(&world, &maps);
@@ -87,9 +85,8 @@ async fn ov04_large_lists_without_a_proof_pass_through_one_at_a_time() {
     assert!(maps.items(&list).0.at() >= written);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn by_default_a_list_waits_three_seconds_before_it_is_passed_through() {
-    discount_load();
     let world = World::with(124, |settings| {
         settings.shape.config_maps = 1_500;
     })
@@ -112,9 +109,8 @@ async fn by_default_a_list_waits_three_seconds_before_it_is_passed_through() {
     assert!(small.min(large) >= Duration::from_secs(3), "{small:?}, {large:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn ov04_a_list_waiting_for_a_permit_is_served_when_the_mirror_catches_up() {
-    discount_load();
     let (world, maps) = large(122).await;
     let path = Selection::all(&maps).path("");
     mute(&world, &maps);
@@ -134,9 +130,8 @@ async fn ov04_a_list_waiting_for_a_permit_is_served_when_the_mirror_catches_up()
     assert_eq!(reader_requests(&world, mark).len(), 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn ov04_a_watch_list_without_a_proof_lists_upstream_and_continues_from_the_mirror() {
-    discount_load();
     let (world, maps) = large(123).await;
     let (mark, client) = (world.mark(), reader(&world));
     mute(&world, &maps);

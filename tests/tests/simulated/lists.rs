@@ -107,7 +107,7 @@ async fn pg07_pages_under_churn_are_one_snapshot() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn pg10_remaining_item_count_matches_upstream() {
     let world = World::start(13).await;
     world.churn(300);

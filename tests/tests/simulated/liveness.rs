@@ -64,7 +64,6 @@ async fn assert_becomes_stale(world: &World, fault: impl Fn(&InstanceHandle)) {
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn a_mirror_whose_credentials_are_rejected_passes_through_and_returns_by_itself() {
     let world = start(451).await;
     let resume = format!("/api/v1/configmaps?watch=1&resourceVersion={}", world.head());
@@ -91,7 +90,6 @@ async fn assert_has_moved(world: &World, watch: &mut WatchStream) {
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn a_quiet_watch_moves_at_a_hidden_bookmark_and_keeps_its_timeout() {
     let world = World::with(471, |settings| settings.mirrors = Vec::new()).await;
     // The mirror cannot tell that the selector excludes this change from before its first list.
@@ -113,7 +111,6 @@ async fn a_quiet_watch_moves_at_a_hidden_bookmark_and_keeps_its_timeout() {
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn watches_that_are_accepted_and_then_fail_do_not_keep_a_mirror_live() {
     let world = start(452).await;
     let maps = world.sim.resource("configmaps").unwrap();
@@ -121,7 +118,6 @@ async fn watches_that_are_accepted_and_then_fail_do_not_keep_a_mirror_live() {
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn an_apiserver_that_fails_its_health_checks_is_not_taken_for_down() {
     let world = start(459).await;
     let maps = world.sim.resource("configmaps").unwrap();
@@ -133,7 +129,6 @@ async fn an_apiserver_that_fails_its_health_checks_is_not_taken_for_down() {
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn a_long_retry_after_does_not_keep_a_mirror_live() {
     let world = start(453).await;
     let maps = world.sim.resource("configmaps").unwrap();
@@ -141,19 +136,16 @@ async fn a_long_retry_after_does_not_keep_a_mirror_live() {
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn while_the_apiserver_is_down_reads_go_on_with_their_age() {
     assert_warns_with_the_age(World::kill).await;
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn the_age_counts_from_the_last_sign_of_life_if_packets_are_dropped() {
     assert_warns_with_the_age(World::cut).await;
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn a_feed_leaves_a_silent_instance_before_its_mirror_is_stale() {
     let world = start(457).await;
     let path = format!("/api/v1/configmaps?watch=1&resourceVersion={}", world.head());
@@ -165,11 +157,9 @@ async fn a_feed_leaves_a_silent_instance_before_its_mirror_is_stale() {
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn after_an_outage_a_new_informer_stays_upstream_until_the_feed_works() {
     let world = World::with(459, |settings| {
         settings.mirrors = vec!["configmaps"];
-        settings.direct_reads = 100;
     })
     .await;
     world.sim.with_users(|users| users.revoke(WEIR));
@@ -211,7 +201,6 @@ async fn assert_warns_with_the_age(remove_instance: fn(&World, usize)) {
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn watches_that_wait_for_a_first_list_that_fails_pass_through() {
     let world = World::with(455, |settings| settings.mirrors = Vec::new()).await;
     let maps = world.sim.resource("configmaps").unwrap();
@@ -225,7 +214,6 @@ async fn watches_that_wait_for_a_first_list_that_fails_pass_through() {
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn a_resource_that_a_client_invents_has_no_status() {
     let world = World::with(458, |settings| settings.mirrors = Vec::new()).await;
     world.client.get("/apis/invented.test/v1/things?watch=1").await;
@@ -235,7 +223,6 @@ async fn a_resource_that_a_client_invents_has_no_status() {
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn a_shard_selector_gets_429_while_the_feed_cannot_start() {
     let world = World::with(456, |settings| settings.mirrors = Vec::new()).await;
     world.sim.with_users(|users| users.revoke(WEIR));

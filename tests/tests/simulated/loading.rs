@@ -6,13 +6,12 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use crate::client::{TIMEOUT, header};
-use crate::clock::discount_load;
 use crate::oracle::{Collection, HashRange, Selection};
 use crate::scale::pick;
 use crate::stream::Event;
 use crate::world::{BOB, World};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn rf02_the_first_request_for_a_resource_is_served_immediately() {
     let world = World::with(111, |settings| settings.mirrors = Vec::new()).await;
     for name in ["pods", "gauges.metering.weir.test", "deployments.apps"] {
@@ -25,7 +24,7 @@ async fn rf02_the_first_request_for_a_resource_is_served_immediately() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn ov05_concurrent_first_watches_cause_one_upstream_list() {
     let world = World::with(112, |settings| settings.mirrors = Vec::new()).await;
     let pods = world.collection("pods");
@@ -38,7 +37,7 @@ async fn ov05_concurrent_first_watches_cause_one_upstream_list() {
     assert_eq!(world.feed_lists(&pods, 0).len(), 1);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn rf01_while_a_mirror_loads_few_requests_reach_upstream() {
     let world = World::with(113, |settings| {
         settings.mirrors = Vec::new();
@@ -78,11 +77,10 @@ async fn rf01_while_a_mirror_loads_few_requests_reach_upstream() {
     let deadline = Instant::now() + TIMEOUT;
     while reader(4).open(&impatient).await.code != 200 {
         assert!(Instant::now() < deadline, "no permit was released");
-        tokio::task::yield_now().await;
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_mirror_starts_on_the_second_list_or_a_continuation() {
     let world = World::with(115, |settings| settings.mirrors = Vec::new()).await;
     let (pods, maps) = (world.collection("pods"), world.collection("configmaps"));
@@ -105,7 +103,7 @@ async fn a_mirror_starts_on_the_second_list_or_a_continuation() {
     world.get_when_mirrored(&list).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn excluded_resources_are_not_mirrored_on_demand() {
     let world = World::with(114, |settings| settings.mirrors = Vec::new()).await;
     for path in [
@@ -146,10 +144,9 @@ async fn loading_pods(seed: u64) -> (World, Collection) {
     (world, pods)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_burst_of_small_reads_is_passed_through_while_the_mirror_loads() {
     // A review that takes over a second would pass its read for another reason.
-    discount_load();
     for query in ["", "watch=1&resourceVersion=0", "watch=1&resourceVersion=HEAD"] {
         // A world for each burst, because a mirror without a first page is stale after 13 s.
         let (world, pods) = loading_pods(117).await;
@@ -165,7 +162,7 @@ async fn a_burst_of_small_reads_is_passed_through_while_the_mirror_loads() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_shard_selector_gets_429_when_its_mirror_loads_too_slowly() {
     let (world, pods) = loading_pods(116).await;
     let part = Selection::all(&pods).uids(HashRange { from: 0, to: 8 });

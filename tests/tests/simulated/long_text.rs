@@ -2,7 +2,7 @@
 
 use crate::world::World;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn an_overlong_name_is_passed_through_without_a_review() {
     let world = World::start(905).await;
     let long = "x".repeat(2_000);

@@ -6,16 +6,16 @@ use futures_util::future::join_all;
 use weir_sim::RequestFilter;
 
 use crate::oracle::Selection;
-use crate::world::{Settings, World};
+use crate::world::World;
 
 const WATCH_LIST: &str =
     "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn concurrent_consistent_lists_share_probes_and_see_their_own_writes() {
     const CALLERS: usize = 60;
     const ROUNDS: usize = 5;
-    let world = World::with(95, Settings::allow_slow_herds).await;
+    let world = World::start(95).await;
     let (maps, mark) = (world.collection("configmaps"), world.mark());
     world.wait_for_sync(&maps).await;
     // Connect first. Otherwise every caller of the first round dials.
@@ -41,11 +41,11 @@ async fn concurrent_consistent_lists_share_probes_and_see_their_own_writes() {
     assert!((1..CALLERS).contains(&shared), "{shared} lists of the whole kind");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn lists_that_wait_in_the_review_queue_are_not_passed_through() {
     /// The reviews that one client may have in flight.
     const IN_FLIGHT: usize = 64;
-    let world = World::with(96, Settings::use_default_review_wait).await;
+    let world = World::start(96).await;
     let maps = world.collection("configmaps");
     world.wait_for_sync(&maps).await;
     // Connect first. Otherwise every caller dials, and the handshakes evict each other.
@@ -69,7 +69,7 @@ async fn lists_that_wait_in_the_review_queue_are_not_passed_through() {
     assert!(responses.iter().any(|response| response.answered_by() == "mirror"));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn ov05_watches_pass_through_within_the_limit_while_access_reviews_get_429() {
     let world = World::with(97, |settings| settings.fallback_watches = 50).await;
     // Upstream accepts the token.
@@ -98,7 +98,7 @@ async fn ov05_watches_pass_through_within_the_limit_while_access_reviews_get_429
     assert!(world.sim.saw_accept_encoding("informer"), "other requests keep the header");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn ov05_informers_of_a_large_idle_resource_wait_for_the_proof() {
     let world = World::with(98, |settings| {
         settings.shape.config_maps = 5_001;

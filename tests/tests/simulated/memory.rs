@@ -17,7 +17,7 @@ fn has_mirror(world: &World, collection: &Collection) -> bool {
     world.mirrors.state(&collection.mirror_id()).is_some()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn windows_shrink_at_the_limit_without_losing_events_of_open_watches() {
     let world = World::start(141).await;
     let maps = world.collection("configmaps");
@@ -42,7 +42,7 @@ async fn windows_shrink_at_the_limit_without_losing_events_of_open_watches() {
     assert_eq!(watch.change().await.version.rv, below, "an open watch must keep its events");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn cached_list_bodies_are_evicted_first() {
     let world = World::with(144, |settings| settings.shape.config_maps = 1_000).await;
     let maps = world.collection("configmaps");
@@ -66,7 +66,7 @@ async fn cached_list_bodies_are_evicted_first() {
     shared().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn idle_mirrors_stop_at_the_limit() {
     let world = World::with(142, |settings| settings.mirrors = Vec::new()).await;
     let (pods, maps) = (world.collection("pods"), world.collection("configmaps"));
@@ -86,11 +86,10 @@ async fn idle_mirrors_stop_at_the_limit() {
     while watch.change().await.version.rv != written {}
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn only_the_mirror_that_outgrows_the_limit_passes_through() {
     let world = World::with(145, |settings| {
         settings.fallback_watches = 240;
-        settings.allow_slow_herds();
     })
     .await;
     let maps = world.collection("configmaps");
@@ -118,11 +117,10 @@ async fn only_the_mirror_that_outgrows_the_limit_passes_through() {
     assert!((1..=240).contains(&passed) && passed + rejected == 250, "{passed} passed, {rejected} rejected");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_mirror_that_does_not_fit_is_abandoned_while_it_loads() {
     let world = World::with(146, |settings| {
         settings.mirrors = Vec::new();
-        settings.allow_slow_herds();
     })
     .await;
     let _in_use = world.client.watch("/api/v1/pods?watch=1&resourceVersion=0").await.assert_mirrored();
@@ -133,7 +131,7 @@ async fn a_mirror_that_does_not_fit_is_abandoned_while_it_loads() {
     assert_eq!(world.feed_lists(&world.collection("configmaps"), mark), []);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn the_mirror_in_less_demand_goes_although_it_is_smaller() {
     let world = World::with(147, |settings| settings.mirrors = Vec::new()).await;
     let _watches = world.watch_pods_once_and_config_maps_often().await;
@@ -146,7 +144,7 @@ async fn the_mirror_in_less_demand_goes_although_it_is_smaller() {
     assert_eq!(["pods", "configmaps"].map(|name| has_mirror(&world, &world.collection(name))), [false, true]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_mirror_that_fits_once_but_not_twice_comes_back_after_a_restart_of_the_apiservers() {
     for topology in Topology::BOTH {
         let world = World::with(148, |settings| {

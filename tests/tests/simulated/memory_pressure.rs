@@ -5,7 +5,7 @@ use weir_proxy::internal::PassCause;
 use crate::oracle::Selection;
 use crate::world::World;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn lists_are_passed_before_watches_are_rejected_and_open_watches_continue() {
     let world = World::start(143).await;
     let maps = world.collection("configmaps");

@@ -27,7 +27,7 @@ async fn compare_lists(world: &World, path: &str, query: &str) -> BufferedRespon
     ours
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn metadata_lists_equal_upstream_byte_for_byte() {
     let world = World::start(131).await;
     world.churn(60);
@@ -42,7 +42,7 @@ async fn metadata_lists_equal_upstream_byte_for_byte() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn metadata_pages_and_shards_add_up_to_the_full_list() {
     let world = World::start(132).await;
     world.churn(60);
@@ -78,7 +78,7 @@ async fn metadata_pages_and_shards_add_up_to_the_full_list() {
     assert_eq!(in_halves, all);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn metadata_gets_and_watches_match_upstream() {
     let world = World::start(133).await;
     world.create("team-0", "first");
@@ -123,7 +123,7 @@ async fn compare_watches(world: &World, collection: &Collection) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_field_selector_outside_metadata_passes_through() {
     let world = World::start(134).await;
     let (weir, _) = both(&world, LIST);
@@ -135,7 +135,7 @@ async fn a_field_selector_outside_metadata_passes_through() {
     refused.assert_status(400, "BadRequest");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn reads_that_no_mirror_could_serve_start_none() {
     let world = World::with(135, |settings| settings.mirrors = Vec::new()).await;
     let path = "/api/v1/pods?resourceVersion=0&fieldSelector=spec.nodeName%3Dnode-0";

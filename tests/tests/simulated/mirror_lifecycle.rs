@@ -49,7 +49,7 @@ fn remove_selectable_fields(world: &World) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn an_idle_mirror_stops_and_frees_its_memory() {
     let world = World::with(131, |settings| (settings.mirrors, settings.idle) = (Vec::new(), IDLE)).await;
     let (pods, maps) = (world.collection("pods"), world.collection("configmaps"));
@@ -70,7 +70,7 @@ async fn an_idle_mirror_stops_and_frees_its_memory() {
     assert!(has_mirror(&world, &maps), "a later request must restart the mirror");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_configured_mirror_has_no_idle_timeout() {
     let world = World::with(132, |settings| settings.idle = IDLE).await;
     let (pods, nodes) = (world.collection("pods"), world.collection("nodes"));
@@ -84,7 +84,7 @@ async fn a_configured_mirror_has_no_idle_timeout() {
     assert!(before.upgrade().is_some() && has_mirror(&world, &nodes));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn rl01_removing_a_resource_ends_its_watches_and_it_is_mirrored_again_later() {
     let world = World::start(133).await;
     let gauges = world.collection("gauges.metering.weir.test");
@@ -109,7 +109,7 @@ async fn rl01_removing_a_resource_ends_its_watches_and_it_is_mirrored_again_late
     world.wait_for_sync(&gauges).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn rl02_changing_selectable_fields_rebuilds_the_mirror() {
     let world = World::start(134).await;
     let gauges = world.collection("gauges.metering.weir.test");
@@ -130,7 +130,7 @@ async fn rl02_changing_selectable_fields_rebuilds_the_mirror() {
     assert!(is_rebuilt);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn rl02_a_change_of_selectable_fields_during_the_first_list_is_noticed() {
     let world = World::with(135, |settings| settings.mirrors = Vec::new()).await;
     let gauges = world.collection("gauges.metering.weir.test");
@@ -157,7 +157,7 @@ async fn rl02_a_change_of_selectable_fields_during_the_first_list_is_noticed() {
     assert_eq!(response.code, 400, "the field is not selectable any more: {}", response.text());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn preloaded_secrets_and_the_mirrors_of_a_sibling_serve_their_first_read() {
     let world = World::with(486, |settings| {
         settings.mirrors = Vec::new();
@@ -176,7 +176,7 @@ async fn preloaded_secrets_and_the_mirrors_of_a_sibling_serve_their_first_read()
     world.assert_no_passthrough(mark);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_watch_ends_without_an_event_when_the_apiservers_have_lost_the_feeds_revision() {
     for topology in Topology::BOTH {
         let world = World::with(136, |settings| {
@@ -205,7 +205,7 @@ async fn a_watch_ends_without_an_event_when_the_apiservers_have_lost_the_feeds_r
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn consistent_lists_of_namespaces_start_a_mirror_only_if_one_is_repeated() {
     let world = World::with(137, |settings| settings.mirrors = Vec::new()).await;
     for (namespace, is_started) in [(0, false), (1, false), (2, false), (0, true)] {

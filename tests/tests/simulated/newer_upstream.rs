@@ -14,7 +14,7 @@ fn inject_effect(world: &World, verb: &'static str, resource: ResourceId, effect
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn en03_lists_with_unknown_metadata_pass_through_and_watches_stay_mirrored() {
     let world = World::with(151, |settings| settings.mirrors.clear()).await;
     for name in ["configmaps", "gauges.metering.weir.test"] {
@@ -39,7 +39,7 @@ async fn en03_lists_with_unknown_metadata_pass_through_and_watches_stay_mirrored
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn en03_an_unknown_event_type_loses_no_change() {
     let world = World::with(152, |settings| settings.mirrors.clear()).await;
     let maps = world.collection("configmaps");
@@ -68,7 +68,7 @@ async fn en03_an_unknown_event_type_loses_no_change() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_read_with_an_unknown_parameter_or_media_type_is_passed() {
     let world = World::start(821).await;
     let selector = "&shardSelector=shardRange(object.metadata.uid,'0x0000000000000000','0x8000000000000000')";

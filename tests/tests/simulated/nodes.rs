@@ -1,7 +1,7 @@
 //! Tests in which shard nodes crash, hang, lag or restart.
 //!
-//! The nodes are threads of this process, so that a test can inspect them and time its faults exactly. They
-//! communicate with the proxy only over sockets.
+//! The nodes are tasks of this process, so that a test can inspect them and time its faults exactly. They
+//! communicate with the proxy only over connections.
 
 mod entries;
 mod failed_mirrors;
@@ -10,5 +10,5 @@ mod hangs;
 mod large_objects;
 mod local_replicas;
 mod membership;
-mod restarts;
+pub(crate) mod restarts;
 mod split_histories;

@@ -68,7 +68,7 @@ async fn assert_same_streams(world: &World, paths: &[String]) -> Vec<WatchStream
     join_all(paths.iter().map(|path| assert_same_stream(world, &upstream, path))).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn watches_match_upstream_for_all_options() {
     let (world, maps) = quiet(91).await;
     let head = world.head().get();
@@ -91,7 +91,7 @@ async fn watches_match_upstream_for_all_options() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn pg03_lists_match_upstream_for_all_options() {
     let (world, maps) = quiet(92).await;
     let head = world.head().get();
@@ -114,7 +114,7 @@ async fn pg03_lists_match_upstream_for_all_options() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn invalid_options_get_the_same_errors_as_upstream() {
     let (world, maps) = quiet(93).await;
     let queries = [
@@ -149,7 +149,7 @@ async fn invalid_options_get_the_same_errors_as_upstream() {
     assert_same_streams(&world, &queries.map(|query| format!("{}?{query}", maps.path(None)))).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn se06_legacy_watch_paths_match_upstream() {
     let (world, _) = quiet(94).await;
     let head = world.head();
@@ -181,9 +181,8 @@ fn without_floor(body: &str) -> String {
     format!("{before}too old resource version: 1 ({}", after.trim_start_matches(|c: char| c.is_ascii_digit()))
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn ct02_a_watch_ends_after_timeout_seconds() {
-    crate::clock::discount_load();
     let (world, maps) = quiet(95).await;
     let started_at = tokio::time::Instant::now();
     let path = format!("{}?watch=1&resourceVersion={}&timeoutSeconds=2", maps.path(None), world.head());
@@ -193,7 +192,7 @@ async fn ct02_a_watch_ends_after_timeout_seconds() {
     assert!((1.99..3.0).contains(&lasted), "{lasted} s");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn ng12_pretty_printing_matches_upstream() {
     let (world, maps) = quiet(96).await;
     let head = world.head();

@@ -10,7 +10,7 @@ use weir_sim::{PolicyRule, User};
 use weir_tests::checker::{ObservedList, Watch};
 
 use crate::client::{BufferedResponse, Client, TIMEOUT, header};
-use crate::clock::timeout;
+use crate::network::timeout;
 use crate::oracle::{Collection, Selection};
 use crate::scale::pick;
 use crate::stream::{Event, WatchStream};
@@ -110,7 +110,7 @@ async fn write_and_list(world: &World, maps: &Collection, rounds: std::ops::Rang
     mirrored
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn ov12_large_watch_lists_block_neither_events_nor_consistent_lists() {
     let world = World::with(152, |settings| {
         (settings.shape.namespaces, settings.shape.config_maps) = (30, 3_000);
@@ -200,7 +200,7 @@ fn rejection_count(world: &World, name: &str, limit: &str) -> usize {
     line.unwrap_or_else(|| panic!("{series} in {text}")).parse().unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn ov09_a_loop_of_expired_watches_is_rate_limited_before_reaching_upstream() {
     let world = World::with(153, |settings| {
         settings.use_small_window();
@@ -241,7 +241,7 @@ async fn ov09_a_loop_of_expired_watches_is_rate_limited_before_reaching_upstream
     );
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn ov09_a_loop_of_full_lists_is_rate_limited_before_reaching_upstream() {
     let world = World::with(154, |settings| {
         settings.shape.config_maps = 500;

@@ -23,7 +23,7 @@ impl ResourceNames for Names {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_stranger_gets_upstreams_response_whatever_the_prefix_names() {
     let names = Arc::new(Names::default());
     let world = World::with(904, |settings| settings.resource_names = Some(names.clone())).await;

@@ -27,7 +27,7 @@ async fn instances_in_use(world: &World) -> [bool; 2] {
     [0, 1].map(|instance| requests.iter().any(|line| line.uri == "/api" && line.instance.0 == instance))
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn requests_and_feeds_leave_an_instance_that_is_not_ready() {
     for topology in Topology::BOTH {
         let world = start(topology).await;
@@ -46,7 +46,7 @@ async fn requests_and_feeds_leave_an_instance_that_is_not_ready() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn without_etcd_nothing_moves_and_responses_say_that_they_may_be_old() {
     let world = start(Topology::OneProcess).await;
     let mark = world.mark();

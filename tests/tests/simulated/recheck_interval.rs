@@ -37,7 +37,6 @@ async fn seconds_until_end(watch: &mut WatchStream) -> u64 {
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn without_a_cause_a_watch_or_its_token_is_reviewed_once_in_five_minutes() {
     for (authorizers, reviews_per_round) in [(UpstreamAuthorizers::None, 3), (UpstreamAuthorizers::Rbac, 1)] {
         let world = start(894, |settings| settings.authorizers = authorizers).await;
@@ -57,7 +56,6 @@ async fn without_a_cause_a_watch_or_its_token_is_reviewed_once_in_five_minutes()
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn a_short_limit_shortens_the_interval_and_ends_no_healthy_watch() {
     for authorizers in [UpstreamAuthorizers::None, UpstreamAuthorizers::Rbac] {
         for seconds in [3, 60] {
@@ -75,7 +73,6 @@ async fn a_short_limit_shortens_the_interval_and_ends_no_healthy_watch() {
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn a_weir_that_cannot_watch_rbac_objects_reviews_every_five_seconds() {
     let world = start(896, |settings| settings.before = |_| {}).await;
     let mut watch = watch(&world, &world.client.with_token(BOB), "a").await;
@@ -86,7 +83,6 @@ async fn a_weir_that_cannot_watch_rbac_objects_reviews_every_five_seconds() {
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn a_kubelet_loses_the_watch_of_a_deleted_pod_although_the_apiserver_lags() {
     // The watch of an audited resource is always reviewed.
     for audited in [None, Some("configmaps")] {

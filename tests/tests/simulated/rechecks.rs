@@ -1,6 +1,7 @@
 //! Open watches end cleanly when their authorization is revoked, and promptly when an RBAC change reveals it.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 use weir_core::GroupVersionResource;
 use weir_proxy::auth::RecheckLimits;
@@ -62,7 +63,7 @@ async fn assert_one_revocation(world: &World, cause: &str) {
     assert_eq!(revocations(), 1.0);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn au07_a_watch_ends_cleanly_when_its_permission_is_revoked() {
     let world = world(71, Duration::from_millis(200)).await;
     let bob = world.client.with_token(BOB);
@@ -94,7 +95,7 @@ async fn au07_a_watch_ends_when_its_certificate_expires() {
     while kept.change().await.version.rv != last {}
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn au08_a_watch_ends_when_its_token_is_revoked() {
     let world = world(72, Duration::from_millis(200)).await;
     let bob = world.client.with_token(BOB);
@@ -104,7 +105,7 @@ async fn au08_a_watch_ends_when_its_token_is_revoked() {
     assert_eq!(bob.get(OWN).await.code, 401);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn au08_a_watch_ends_when_another_request_with_its_token_gets_401() {
     let world = world(77, Duration::from_secs(3_600)).await;
     let bob = world.client.with_token(BOB);
@@ -119,7 +120,7 @@ async fn au08_a_watch_ends_when_another_request_with_its_token_gets_401() {
     while kept.change().await.version.rv != last {}
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn au07_subjects_of_a_deleted_binding_are_rechecked_first() {
     const OTHERS: usize = 1_000;
     let world = world(73, Duration::from_secs(5)).await;
@@ -145,7 +146,7 @@ async fn au07_subjects_of_a_deleted_binding_are_rechecked_first() {
     assert_eq!(grants(), OTHERS as f64);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn au07_a_watch_ends_after_the_grace_period_when_rechecks_fail() {
     let unanswered = Duration::from_secs(3);
     let world = World::with(74, |settings| {
@@ -164,7 +165,7 @@ async fn au07_a_watch_ends_after_the_grace_period_when_rechecks_fail() {
     assert_one_revocation(&world, "unanswered").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn au07_rechecks_stay_within_their_rate_limit() {
     let world = World::with(75, |settings| {
         let limits = RecheckLimits { soonest: Duration::from_millis(10), ..RecheckLimits::default() };

@@ -1,13 +1,14 @@
-//! TCP relays that simulate a network partition. A cut relay keeps and accepts connections but forwards
+//! Relays that simulate a network partition. A cut relay keeps and accepts connections but forwards
 //! nothing.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
 use tokio::sync::watch;
 use weir_daemon::Lifecycle;
+use weir_daemon::internal::Stream;
+
+use crate::network::{connect, listen};
 
 /// A group of relays that are cut together. Their tasks end with the lifecycle.
 pub(crate) struct Relays {
@@ -22,30 +23,18 @@ impl Relays {
 
     /// Starts a relay to `server` and returns its address.
     pub(crate) fn to(&self, server: SocketAddr) -> SocketAddr {
-        let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        let address = listener.local_addr().unwrap();
-        listener.set_nonblocking(true).unwrap();
-        let listener = TcpListener::from_std(listener).unwrap();
+        let listener = listen();
+        let address = listener.local_address();
         let (carries, lifecycle) = (self.carries.subscribe(), self.lifecycle.clone());
-        let relay = async move {
-            while let Ok((near, _)) = listener.accept().await {
-                let Ok(far) = TcpStream::connect(server).await else { continue };
-                if near.set_nodelay(true).and(far.set_nodelay(true)).is_err() {
-                    continue;
-                }
-                let (near, far) = (near.into_split(), far.into_split());
+        self.lifecycle.spawn_until_shutdown("relay", async move {
+            loop {
+                let (near, _) = listener.accept_stream().await;
+                let Ok(far) = connect(server).await else { continue };
+                let (near, far) = (split(near), split(far));
                 for (from, to) in [(near.0, far.1), (far.0, near.1)] {
-                    let stop = lifecycle.token().clone();
-                    let carry = carry(from, to, carries.clone());
-                    lifecycle.spawn("relayed bytes", async move {
-                        let _ = stop.run_until_cancelled(carry).await;
-                    });
+                    lifecycle.spawn_until_shutdown("relayed bytes", carry(from, to, carries.clone()));
                 }
             }
-        };
-        let stop = self.lifecycle.token().clone();
-        self.lifecycle.spawn("relay", async move {
-            let _ = stop.run_until_cancelled(relay).await;
         });
         address
     }
@@ -62,7 +51,7 @@ impl Relays {
 }
 
 /// Forwards bytes in one direction until it closes.
-async fn carry(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut carries: watch::Receiver<bool>) {
+async fn carry(mut from: ReadHalf<Stream>, mut to: WriteHalf<Stream>, mut carries: watch::Receiver<bool>) {
     let mut buffer = vec![0; 16 << 10];
     loop {
         let read = from.read(&mut buffer).await.unwrap_or(0);
@@ -70,6 +59,8 @@ async fn carry(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut carries: wat
             return;
         }
         if read == 0 || to.write_all(&buffer[..read]).await.is_err() {
+            // It fails only for a connection that is gone already.
+            let _ = to.shutdown().await;
             return;
         }
     }

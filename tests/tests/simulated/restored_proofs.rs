@@ -9,7 +9,7 @@ use weir_proxy::freshness::{ProofFallback, is_reached_upstream, wait_until_fresh
 use crate::restores::delay_comparisons;
 use crate::world::World;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn events_of_a_restored_cluster_do_not_complete_a_proof_by_revision() {
     let world = World::with(49, |settings| {
         settings.mirrors = vec!["configmaps"];
@@ -44,7 +44,7 @@ async fn events_of_a_restored_cluster_do_not_complete_a_proof_by_revision() {
     assert!(result.is_err(), "{result:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_late_probe_does_not_vouch_for_a_revision_of_the_old_history() {
     let world = World::with(50, |settings| settings.mirrors = vec!["configmaps"]).await;
     let maps = world.collection("configmaps");

@@ -9,7 +9,6 @@ use weir_sim::{
 };
 use weir_tests::checker::{History, ObservedList};
 
-use crate::clock::discount_load;
 use crate::fault_plans::seeds;
 use crate::oracle::{Collection, Oracle, Selection};
 use crate::stream::Event;
@@ -25,7 +24,7 @@ async fn check_list(world: &World, collection: &Collection, selection: &Selectio
     meta.at()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn cs05_after_a_restore_all_watches_end_and_the_old_history_is_gone() {
     let world = World::start(41).await;
     let pods = world.collection("pods");
@@ -63,7 +62,7 @@ async fn cs05_after_a_restore_all_watches_end_and_the_old_history_is_gone() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn cs05_a_new_history_that_has_overtaken_the_old_one_is_noticed() {
     let world = World::start(42).await;
     let pods = world.collection("pods");
@@ -84,7 +83,7 @@ async fn cs05_a_new_history_that_has_overtaken_the_old_one_is_noticed() {
     check_list(&world, &pods, &all).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn cs05_a_watch_list_after_a_restore_follows_the_new_history() {
     let world = World::start(43).await;
     let maps = world.collection("configmaps");
@@ -153,16 +152,15 @@ async fn restore_again_and_again(number: u64) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn cs05_each_of_several_restores_ends_open_watches() {
     // A lower revision counts as a restore only after two seconds, so several seeds run at once.
     let runs = futures_util::stream::iter(0..seeds());
     runs.for_each_concurrent(6, |seed| Box::pin(restore_again_and_again(seed))).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn rf01_while_the_new_history_is_listed_few_requests_reach_upstream() {
-    discount_load();
     let world = World::with(45, |settings| {
         settings.mirrors = vec!["pods"];
         settings.add_readers(5);
@@ -201,7 +199,7 @@ async fn rf01_while_the_new_history_is_listed_few_requests_reach_upstream() {
 }
 
 /// A new connection reads the newest object by its name, to check for a restore.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_name_that_needs_escaping_is_not_mistaken_for_a_restore() {
     let world = World::with(46, |settings| settings.mirrors = vec!["configmaps"]).await;
     let maps = world.collection("configmaps");
@@ -260,7 +258,7 @@ pub(crate) fn restore_and_overtake(world: &World) {
     });
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_list_that_waits_for_a_catch_up_does_not_mix_histories() {
     let world = with_lost_nodes(48, |_| {}).await;
     let path = Selection::all(&world.collection("nodes")).path("");
@@ -280,7 +278,7 @@ async fn a_list_that_waits_for_a_catch_up_does_not_mix_histories() {
     assert_ne!(has("lost-0"), has("new-3"), "a mixed list by {}", list.answered_by());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn no_consistent_list_is_wrong_after_a_restore_that_passes_the_cheap_checks() {
     let world = with_lost_nodes(47, |_| {}).await;
     let all = Selection::all(&world.collection("nodes"));

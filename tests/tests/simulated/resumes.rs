@@ -5,7 +5,6 @@ use futures_util::future::join_all;
 use weir_core::ResourceVersion;
 use weir_sim::RequestLine;
 
-use crate::clock::discount_load;
 use crate::stream::{Event, WatchStream};
 use crate::world::{Topology, World};
 
@@ -29,7 +28,7 @@ fn gap_watches(world: &World, floor: ResourceVersion) -> usize {
     world.requests().iter().filter(is_below).count()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn watchers_of_an_unchanged_resource_resume_in_the_mirror_and_share_the_check() {
     let world = start(481).await;
     let revisions = [world.create("team-0", "last"), world.touch_node(), world.touch_node()];
@@ -45,13 +44,11 @@ async fn watchers_of_an_unchanged_resource_resume_in_the_mirror_and_share_the_ch
     assert!((1..=6).contains(&gap_watches(&world, floor)), "{:#?}", world.since(mark));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_watch_that_needs_a_second_check_is_not_passed_through() {
-    discount_load();
     let world = World::with(486, |settings| {
         settings.mirrors = Vec::new();
         settings.topology = Topology::OneProcess;
-        settings.use_default_grace();
     })
     .await;
     let earlier = world.touch_node();
@@ -68,7 +65,7 @@ async fn a_watch_that_needs_a_second_check_is_not_passed_through() {
     assert_eq!(gap_watches(&world, floor), 2);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn only_a_watch_whose_scope_has_not_changed_resumes_in_the_mirror() {
     let world = start(482).await;
     let before = world.head();
@@ -93,7 +90,7 @@ async fn only_a_watch_whose_scope_has_not_changed_resumes_in_the_mirror() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn revisions_that_the_apiserver_rejects_are_rejected_and_checked_only_once() {
     let world = start(483).await;
     let expired = [world.touch_node(), world.touch_node(), world.touch_node()];
@@ -109,7 +106,7 @@ async fn revisions_that_the_apiserver_rejects_are_rejected_and_checked_only_once
     resume(&world, ALL, oldest).await.assert_mirrored();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_watch_does_not_skip_the_changes_that_have_left_the_window() {
     let world = World::with(484, |settings| {
         settings.mirrors = Vec::new();
@@ -127,7 +124,7 @@ async fn a_watch_does_not_skip_the_changes_that_have_left_the_window() {
     assert_eq!(watch.change().await.version.rv, written[0]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_resumed_watch_does_not_survive_a_restore() {
     let world = start(485).await;
     world.sim.back_up();

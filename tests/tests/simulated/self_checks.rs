@@ -57,7 +57,7 @@ async fn assert_rebuilt(world: &World, collection: &Collection, watch: WatchStre
     list
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_consistent_list_detects_a_lost_event_and_the_mirror_is_rebuilt() {
     let world = start(95, Duration::from_secs(3_600)).await;
     let maps = world.collection("configmaps");
@@ -89,7 +89,7 @@ async fn a_consistent_list_detects_a_lost_event_and_the_mirror_is_rebuilt() {
     assert_eq!(failures(&world, "configmaps"), 1);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn the_periodic_check_detects_a_lost_event() {
     let world = start(96, Duration::from_millis(200)).await;
     let maps = world.collection("configmaps");
@@ -134,7 +134,7 @@ async fn fail_twice(topology: Topology, min_suspension: Duration) -> (World, Res
     (world, wrong)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_mirror_that_fails_twice_is_passed_through_and_its_clients_list_again() {
     for topology in Topology::BOTH {
         let (world, wrong) = fail_twice(topology, Duration::from_secs(3_600)).await;
@@ -152,7 +152,7 @@ async fn a_mirror_that_fails_twice_is_passed_through_and_its_clients_list_again(
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_suspended_mirror_serves_again_once_it_has_passed_a_check() {
     let (world, _) = fail_twice(Topology::OneProcess, Duration::from_secs(2)).await;
     world.until("the mirror is stale", || world.mirrors.stale() == 1).await;
@@ -162,7 +162,7 @@ async fn a_suspended_mirror_serves_again_once_it_has_passed_a_check() {
     assert!(count(&world, "self_checks", "configmaps") > checks.min(2));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn the_periodic_check_detects_a_default_added_without_an_event() {
     let world = start(97, Duration::from_millis(200)).await;
     let gauges = world.collection("gauges.metering.weir.test");
@@ -184,7 +184,7 @@ async fn the_periodic_check_detects_a_default_added_without_an_event() {
     assert!(list.text().matches(r#""colour":"green""#).count() >= items.len());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn correct_mirrors_pass_their_checks_under_churn_and_restarts() {
     let world = start(98, Duration::from_millis(50)).await;
     let churn = world.start_churn(Duration::from_millis(2));
@@ -203,7 +203,7 @@ async fn correct_mirrors_pass_their_checks_under_churn_and_restarts() {
     assert_eq!(kinds.map(|kind| failures(&world, kind)), [0; 3]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_large_cluster_scoped_mirror_is_checked_as_a_whole() {
     let started_at = Instant::now();
     let world = World::with(99, |settings| {

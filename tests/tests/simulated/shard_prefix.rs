@@ -22,7 +22,7 @@ fn part_of(uid: &str, count: u128) -> u128 {
     (u128::from(fnv1a64(uid.as_bytes())) * count) >> 64
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn named_collections_are_filtered_and_nothing_else_is() {
     let world = World::with(231, |settings| settings.audited = Some("configmaps")).await;
     let all = uids(&world.upstream(0).get("/api/v1/configmaps").await);
@@ -65,7 +65,7 @@ async fn named_collections_are_filtered_and_nothing_else_is() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn the_prefix_grants_nothing_and_forbids_writes() {
     let world = World::start(232).await;
     let (before, mark) = (world.head(), world.mark());

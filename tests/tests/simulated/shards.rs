@@ -21,7 +21,7 @@ fn parts(count: u8) -> Vec<HashRange> {
     (0..count).map(|part| HashRange { from: bound(part), to: bound(part + 1) }).collect()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn sh01_ranges_partition_lists_and_watch_lists() {
     let world = World::start(71).await;
     world.churn(100);
@@ -63,7 +63,7 @@ async fn sh01_ranges_partition_lists_and_watch_lists() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn sh07_cluster_scoped_objects_hash_as_the_empty_namespace() {
     let world = World::start(72).await;
     let nodes = world.collection("nodes");
@@ -79,7 +79,7 @@ async fn sh07_cluster_scoped_objects_hash_as_the_empty_namespace() {
     assert_eq!(counts, expected);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn one_object_of_a_shard_is_listed_at_a_revision_that_only_upstream_has_reached() {
     let world = World::start(79).await;
     world.create("team-0", "one");
@@ -93,7 +93,7 @@ async fn one_object_of_a_shard_is_listed_at_a_revision_that_only_upstream_has_re
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn sh03_invalid_selectors_get_400() {
     let world = World::start(73).await;
     let range = |field: &str, from: &str, to: &str| format!("shardRange({field},{from},{to})");
@@ -124,7 +124,7 @@ async fn sh03_invalid_selectors_get_400() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn sh10_an_undecodable_selector_parameter_gets_400() {
     let world = World::start(74).await;
     for pair in ["shardSelector=%zz", "shardSelector=a%", "shardSelector=a;b", "shardSelector%zz=a"] {
@@ -137,7 +137,7 @@ async fn sh10_an_undecodable_selector_parameter_gets_400() {
     world.client.get(&format!("/api/v1/pods?resourceVersion=0&{spelled}")).await.assert_mirrored();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn sh02_unsupported_requests_with_a_selector_get_406() {
     let world = World::start(75).await;
     let mark = world.mark();
@@ -160,7 +160,7 @@ async fn sh02_unsupported_requests_with_a_selector_get_406() {
 }
 
 /// Upstream ignores list options on a GET of one object.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_get_ignores_the_selector() {
     let world = World::start(78).await;
     let path = "/api/v1/namespaces/team-0/configmaps";
@@ -183,7 +183,7 @@ async fn a_get_ignores_the_selector() {
 }
 
 /// Upstream treats an empty selector as absent, and uses the first of several.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn an_empty_selector_is_ignored() {
     let world = World::start(79).await;
     for accept in ["application/json", "application/yaml", "application/json;as=Table;v=v1;g=meta.k8s.io"] {
@@ -204,7 +204,7 @@ async fn an_empty_selector_is_ignored() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn sh09_delete_collection_with_a_selector_is_rejected() {
     let world = World::start(76).await;
     let maps = world.collection("configmaps");
@@ -250,7 +250,7 @@ async fn sh05_events_reach_only_their_range() {
 }
 
 /// The second round of watches starts after the changes, and so replays them.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn adoption_and_release_move_an_object_between_ranges_of_controller_uid() {
     let world = World::start(80).await;
     let owner = "6f1d2c3b-0000-4000-8000-000000000000";

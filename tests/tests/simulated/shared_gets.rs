@@ -5,14 +5,12 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use weir_proxy::auth::UpstreamAuthorizers;
 
-use crate::clock::discount_load;
 use crate::world::{World, define_rbac};
 
 const PATH: &str = "/api/v1/namespaces/team-0/configmaps/read";
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_gets_of_a_crowd_come_from_the_mirror_and_have_the_last_write() {
-    discount_load();
     let world = World::with(52, |settings| {
         settings.mirrors = vec!["configmaps"];
         settings.has_certificates = true;

@@ -50,7 +50,6 @@ fn main_watches(world: &World, mark: usize) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn a_busy_mirror_is_current_again_within_30_seconds_and_a_quiet_one_within_3_minutes() {
     for (quiet_seconds, limit) in [(0, 30), (10, 30), (30, 180), (100, 180), (170, 180)] {
         let world = start(901, Topology::OneProcess).await;
@@ -69,7 +68,7 @@ async fn a_busy_mirror_is_current_again_within_30_seconds_and_a_quiet_one_within
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_feed_on_a_shard_node_opens_its_watch_again() {
     let world = start(902, Topology::Nodes).await;
     let maps = world.collection("configmaps");
@@ -86,7 +85,6 @@ async fn a_feed_on_a_shard_node_opens_its_watch_again() {
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn a_mirror_lists_again_within_3_minutes_if_no_apiserver_has_the_missed_events() {
     let world = start(903, Topology::OneProcess).await;
     let mut watch = watch(&world).await;
@@ -103,7 +101,6 @@ async fn a_mirror_lists_again_within_3_minutes_if_no_apiserver_has_the_missed_ev
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn a_watch_that_misses_no_event_is_opened_again_after_its_timeout() {
     let world = start(904, Topology::OneProcess).await;
     let mark = world.mark();
@@ -128,7 +125,6 @@ fn define_many(sim: &Sim) {
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn pauses_of_300_mirrors_cost_two_requests_each_and_a_restart_no_list() {
     let names = (0..MIRRORS).map(|number| &*many(number).group_resource().to_string().leak()).collect();
     let world = World::with(905, |settings| {
@@ -161,7 +157,7 @@ async fn pauses_of_300_mirrors_cost_two_requests_each_and_a_restart_no_list() {
     assert!((1..MIRRORS).contains(&main_watches(&world, mark)), "only the feeds of that apiserver move");
 }
 
-fn bind_bob(sim: &Sim) {
+pub(crate) fn bind_bob(sim: &Sim) {
     let role = r#"{"metadata":{"name":"reader"},"rules":[{"apiGroups":[""],"resources":["configmaps"],"verbs":["*"]}]}"#;
     let resource = sim.resource("clusterroles.rbac.authorization.k8s.io").unwrap();
     sim.apply(Op::Create { resource, namespace: None, body: Node::parse(role.as_bytes()).unwrap() }).unwrap();
@@ -172,8 +168,15 @@ fn bind_bob(sim: &Sim) {
     sim.apply(Op::Create { resource, namespace: Some("team-0".to_owned()), body }).unwrap();
 }
 
+/// Undoes [`bind_bob`].
+pub(crate) fn unbind_bob(sim: &Sim) {
+    sim.with_users(|users| users.set(BOB, User::named("bob")));
+    let resource = sim.resource(BINDINGS).unwrap();
+    let key = StoreKey::new(Some("team-0"), "readers");
+    sim.apply(Op::Delete { resource, key, only_if: Preconditions::default() }).unwrap();
+}
+
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn a_revocation_that_a_hung_watch_hides_ends_new_requests_within_15_seconds_and_then_open_watches() {
     for authorizers in [UpstreamAuthorizers::None, UpstreamAuthorizers::Rbac] {
         for (quiet_seconds, limit) in [(5, 30), (40, 180), (100, 180)] {
@@ -190,10 +193,7 @@ async fn a_revocation_that_a_hung_watch_hides_ends_new_requests_within_15_second
             pass_seconds(&world, quiet_seconds).await;
 
             hang_open_watches(&world);
-            world.sim.with_users(|users| users.set(BOB, User::named("bob")));
-            let resource = world.sim.resource(BINDINGS).unwrap();
-            let key = StoreKey::new(Some("team-0"), "readers");
-            world.sim.apply(Op::Delete { resource, key, only_if: Preconditions::default() }).unwrap();
+            unbind_bob(&world.sim);
             let revoked = Instant::now();
             let case = format!("{authorizers:?} after {quiet_seconds} quiet seconds");
             let ended = async {
@@ -210,7 +210,6 @@ async fn a_revocation_that_a_hung_watch_hides_ends_new_requests_within_15_second
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn a_changed_definition_that_hung_watches_hide_is_noticed_within_3_minutes() {
     const GAUGES: &str = "gauges.metering.weir.test";
     let world = World::with(907, |settings| {

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use weir_tests::checker::{ObservedList, Watch};
 
 use crate::client::Protocol;
-use crate::clock::discount_load;
 use crate::oracle::{Collection, Selection};
 use crate::stream::{Event, WatchStream};
 use crate::watcher::{ResumePolicy, SyncMode, Watcher};
@@ -73,7 +72,7 @@ async fn ov01_a_stalled_watch_gets_every_event_later() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn ov01_a_watch_stalled_beyond_the_window_gets_410() {
     let world = World::with(52, Settings::use_small_window).await;
     let maps = world.collection("configmaps");
@@ -123,7 +122,7 @@ async fn ov06_a_stalled_list_blocks_no_other_client_and_stays_consistent() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_list_is_aborted_when_its_revision_is_evicted() {
     let world = World::with(56, Settings::use_small_window).await;
     let maps = world.collection("configmaps");
@@ -194,7 +193,7 @@ async fn ov08_disconnected_clients_leak_no_interest_or_task() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn cl08_hundreds_of_watches_on_one_connection_leave_room_for_other_requests() {
     let world = World::start(55).await;
     let maps = world.collection("configmaps");
@@ -246,9 +245,8 @@ async fn cl08_short_watches_do_not_close_a_shared_connection() {
 const BODY: Bytes =
     Bytes::from_static(br#"{"kind":"ConfigMap","apiVersion":"v1","metadata":{"name":"made"}}"#);
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_write_timeout_aborts_unread_responses_but_not_idle_watches() {
-    discount_load();
     let world = World::with(57, |settings| {
         settings.mirrors = vec!["nodes"];
         settings.write_timeout = Duration::from_millis(800);
@@ -291,9 +289,8 @@ async fn the_write_timeout_aborts_unread_responses_but_not_idle_watches() {
     idle.change().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_watch_outlasts_the_write_timeout_from_a_mirror_and_from_upstream() {
-    discount_load();
     for mirrored in ["configmaps", "nodes"] {
         let world = World::with(58, |settings| {
             settings.mirrors = vec![mirrored];

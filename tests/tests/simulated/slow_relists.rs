@@ -100,15 +100,12 @@ fn is_of_client(line: &RequestLine) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-#[cfg_attr(not(target_os = "linux"), ignore = "paused time needs Linux's synchronous loopback")]
 async fn a_long_relist_of_pods_causes_no_storm_and_all_watches_end_up_at_mirrors() {
     let world = World::with(899, |settings| {
         settings.mirrors = vec!["configmaps", "pods"];
         settings.authorizers = UpstreamAuthorizers::NodeRbac;
         settings.has_certificates = true;
         settings.before = define_rbac;
-        settings.use_default_grace();
-        settings.use_default_review_wait();
     })
     .await;
     let informers: Vec<_> =
@@ -122,9 +119,9 @@ async fn a_long_relist_of_pods_causes_no_storm_and_all_watches_end_up_at_mirrors
         let head = world.head();
         for seconds in [5, 20, 50] {
             sleep_until(restarted + Duration::from_secs(seconds)).await;
-            // Waiting reads get 20 reviews a second, after a burst of 50 for each input. Re-checks get 20 a second too.
+            // Waiting reads get 20 reviews a second, after a burst of 50 for each input. Re-checks get 12 a second.
             let reviews = world.reviews_since(mark) as u64;
-            assert!(reviews <= 2 * 50 + 20 + (20 + 20) * seconds, "{reviews} reviews in {seconds} s");
+            assert!(reviews <= 2 * 50 + 20 + (20 + 12) * seconds, "{reviews} reviews in {seconds} s");
         }
         let has_relisted = || mirror.window().is_some_and(|window| window.floor >= head);
         world.until_within(3 * RELIST_TIME, "the pods are listed", has_relisted).await;

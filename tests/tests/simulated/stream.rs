@@ -12,7 +12,7 @@ use weir_core::message::EventKind;
 use weir_tests::checker::{Item, ObservedEvent};
 
 use crate::client::{StreamingResponse, TIMEOUT, header, is_mirror_header};
-use crate::clock::timeout;
+use crate::network::timeout;
 use crate::oracle;
 
 /// An open watch.

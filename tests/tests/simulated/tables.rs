@@ -36,7 +36,7 @@ fn add_column(world: &World) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn the_first_table_of_a_configured_resource_and_its_watch_come_from_a_mirror() {
     let world = World::start(126).await;
     let client = as_table(&world.client);
@@ -57,7 +57,7 @@ async fn the_first_table_of_a_configured_resource_and_its_watch_come_from_a_mirr
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn on_demand_the_second_table_starts_a_mirror_and_waits_for_it() {
     let world = World::with(127, |settings| settings.mirrors.clear()).await;
     let client = as_table(&world.client);
@@ -65,7 +65,7 @@ async fn on_demand_the_second_table_starts_a_mirror_and_waits_for_it() {
     client.get("/api/v1/pods?resourceVersion=0").await.assert_mirrored();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn tables_with_an_unknown_column_are_passed_through() {
     let world = World::start(128).await;
     add_column(&world);
@@ -83,7 +83,7 @@ async fn tables_with_an_unknown_column_are_passed_through() {
 }
 
 /// The rows of both releases are equal, so their comparison would not reveal the column.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_column_of_a_newer_release_stops_a_running_mirror_from_serving() {
     let world = upgrades::start(129).await;
     let client = as_table(&world.client);
@@ -106,7 +106,7 @@ async fn a_column_of_a_newer_release_stops_a_running_mirror_from_serving() {
     assert_eq!(watch.answered_by(), "passed; encoding");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_restart_count_that_weir_cannot_reproduce_shows_as_a_retry_until_its_pod_is_gone() {
     let world = World::start(130).await;
     let resource = world.sim.resource("pods").unwrap();

@@ -11,7 +11,6 @@ use weir_sim::{Node, Op, RequestFilter, RequestLine, Sim};
 use weir_tests::checker::ObservedList;
 
 use crate::client::{BufferedResponse, TIMEOUT};
-use crate::clock::discount_load;
 use crate::oracle::{Collection, Selection};
 use crate::stream::Event;
 use crate::world::{Settings, World};
@@ -61,9 +60,8 @@ async fn wait_for_ticks(world: &World, maps: &Collection) {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn cs03_a_large_quiet_collection_is_proved_fresh_by_ticks() {
-    discount_load();
     let world = World::with(91, large).await;
     let maps = world.collection("configmaps");
     let named = "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true&labelSelector=tier%3Dnone";
@@ -96,25 +94,24 @@ async fn cs03_a_large_quiet_collection_is_proved_fresh_by_ticks() {
     assert!(ticks.iter().all(is_own), "{ticks:#?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn two_hundred_concurrent_reads_cause_few_ticks() {
-    discount_load();
     let world = World::with(92, large).await;
     let maps = world.collection("configmaps");
     wait_for_ticks(&world, &maps).await;
-    let (mark, started_at) = (world.mark(), world.feed_time());
+    let (mark, started_at) = (world.mark(), Instant::now());
     let head = world.touch_node();
     let lists = join_all((0..200).map(|_| page(&world, &maps))).await;
     let by_tick = lists.iter().filter(|list| list.answered_by() == TICK).count();
     assert!(lists.iter().all(|list| maps.items(list).0.at() >= head));
     let (ticks, max) =
-        (ticks(&world, mark).len(), (world.feed_time() - started_at).div_duration_f64(TICK_INTERVAL) + 2.0);
+        (ticks(&world, mark).len(), (Instant::now() - started_at).div_duration_f64(TICK_INTERVAL) + 2.0);
     println!("{ticks} ticks, {by_tick} of 200 proved by them, at most {max} ticks");
     assert!(ticks > 0 && (ticks as f64) < max, "{ticks} ticks, {max}");
     assert!(by_tick > 0);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn cs01_a_list_proved_by_a_tick_includes_acknowledged_writes() {
     let world = World::with(93, large).await;
     let maps = world.collection("configmaps");
@@ -153,9 +150,8 @@ async fn cs01_a_list_proved_by_a_tick_includes_acknowledged_writes() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_missing_tick_object_falls_back_to_catch_up() {
-    discount_load();
     let world = World::with(94, |settings| {
         large(settings);
         enable_catch_up(settings);
@@ -165,9 +161,8 @@ async fn a_missing_tick_object_falls_back_to_catch_up() {
     assert_falls_back(&world, 404).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_forbidden_tick_falls_back_to_catch_up() {
-    discount_load();
     let world = World::with(95, |settings| {
         large(settings);
         enable_catch_up(settings);
@@ -196,7 +191,7 @@ async fn assert_falls_back(world: &World, code: u16) {
     assert_eq!(codes, [code], "it is not tried again within a minute");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn nothing_is_written_unless_ticks_are_enabled() {
     let world = World::with(96, |settings| {
         large(settings);

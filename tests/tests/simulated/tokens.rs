@@ -44,7 +44,7 @@ async fn observed(seed: u64, user: &str) -> (World, Arc<Records>) {
     (world, records)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_request_has_only_the_name_that_upstream_gave_its_one_token() {
     let (world, records) = observed(901, "carol").await;
     let carol = world.client.with_token(JWT);
@@ -56,14 +56,14 @@ async fn a_request_has_only_the_name_that_upstream_gave_its_one_token() {
     assert_eq!(records.user_of(&world, &two, "/version", 200).await, None);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_long_name_is_cut() {
     let (world, records) = observed(902, &"n".repeat(5_000)).await;
     let user = records.user_of(&world, &world.client.with_token(JWT), MAPS, 403).await;
     assert_eq!(user.unwrap().len(), 256);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn all_spellings_of_a_token_are_one_caller() {
     let world = World::start(903).await;
     let mut watches = Vec::new();

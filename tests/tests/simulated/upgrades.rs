@@ -136,7 +136,7 @@ impl WatcherSets {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn upgrade_and_rollback_of_an_idle_cluster_rebuild_only_changed_resources() {
     let world = start(110).await;
     let sets = WatcherSets::start(&world).await;
@@ -152,7 +152,7 @@ async fn upgrade_and_rollback_of_an_idle_cluster_rebuild_only_changed_resources(
     assert_eq!(sets.finish(&world).await, [3; 4], "once for each change of release");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn upgrade_and_rollback_of_a_busy_cluster_lose_no_event() {
     let world = start(111).await;
     let sets = WatcherSets::start(&world).await;
@@ -166,7 +166,7 @@ async fn upgrade_and_rollback_of_a_busy_cluster_lose_no_event() {
     assert!(syncs.iter().all(|syncs| *syncs <= 3), "at most once for each change of release: {syncs:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_feed_reconnects_to_the_same_release_during_an_upgrade() {
     let world = start(112).await;
     let pods = world.collection("pods").ignoring_release();

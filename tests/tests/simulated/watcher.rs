@@ -13,7 +13,7 @@ use weir_sim::Seed;
 use weir_tests::checker::{Item, ObservedList, Watch};
 
 use crate::client::{Client, StreamingResponse, TIMEOUT, header, is_mirror_header};
-use crate::clock::timeout;
+use crate::network::timeout;
 use crate::oracle::{Oracle, Selection};
 use crate::stream::{Event, WatchStream};
 use crate::world::World;

@@ -118,7 +118,7 @@ async fn wr02_a_watch_from_any_revision_in_the_window_gets_all_later_events() {
     join_all(read).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn bw08_bookmarks_are_correct_and_sent_only_on_request() {
     let world = World::start(28).await;
     let pods = world.collection("pods");
@@ -156,7 +156,7 @@ async fn bw08_bookmarks_are_correct_and_sent_only_on_request() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn bw01_a_watch_list_equals_upstream_byte_for_byte() {
     let world = World::start(22).await;
     world.churn(100);
@@ -181,7 +181,7 @@ async fn bw01_a_watch_list_equals_upstream_byte_for_byte() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn se02_entering_and_leaving_a_selection_matches_upstream() {
     let world = World::start(23).await;
     let maps = world.collection("configmaps");
@@ -212,7 +212,7 @@ async fn se02_entering_and_leaving_a_selection_matches_upstream() {
     assert_eq!(kinds, [added, modified, deleted, added, deleted, added]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn wr13_a_recreated_name_is_a_new_object() {
     let world = World::start(24).await;
     let maps = world.collection("configmaps");
@@ -235,7 +235,7 @@ async fn wr13_a_recreated_name_is_a_new_object() {
     maps.oracle(&world.sim).check_watch(&selection, &watch);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn cs07_a_watch_ahead_of_its_mirror_stays_open_and_gets_what_follows() {
     let world = World::start(25).await;
     let maps = world.collection("configmaps");
@@ -250,7 +250,7 @@ async fn cs07_a_watch_ahead_of_its_mirror_stays_open_and_gets_what_follows() {
     assert_eq!(stream.change().await.version.rv, written);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn cs05_a_watch_beyond_upstream_ends_with_410() {
     let world = World::start(26).await;
     let pods = world.collection("pods");

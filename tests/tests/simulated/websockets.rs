@@ -3,19 +3,19 @@
 use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
+use weir_daemon::internal::Stream;
 use weir_sim::User;
 
 use crate::client::{Protocol, TIMEOUT};
-use crate::clock::timeout;
+use crate::network::timeout;
 use crate::stream::Event;
 use crate::world::World;
 
 const TEXT: u8 = 0x81;
 const CLOSE: u8 = 0x88;
 
-struct Socket(BufReader<TlsStream<TcpStream>>);
+struct Socket(BufReader<TlsStream<Stream>>);
 
 impl Socket {
     /// Watches config maps as `reader-0`, with the key of the example in RFC 6455.
@@ -63,11 +63,10 @@ impl Socket {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_passed_watch_moves_to_its_mirror_and_ends_with_its_permission() {
     let world = World::with(811, |settings| {
         settings.add_readers(1);
-        settings.use_default_grace();
     })
     .await;
     let maps = world.collection("configmaps");
@@ -81,7 +80,7 @@ async fn a_passed_watch_moves_to_its_mirror_and_ends_with_its_permission() {
     socket.assert_closes_normally().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_quiet_watch_outlasts_the_timeouts_of_its_connection_and_ends_at_shutdown() {
     let mut world = World::with(812, |settings| {
         settings.add_readers(1);
@@ -110,7 +109,7 @@ async fn a_client_that_leaves_frees_its_watch() {
     world.until("the watch has ended", || world.interests(&maps) == 0).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn unread_watches_beyond_the_limit_of_an_address_lose_their_connection() {
     const MAY_PAUSE: usize = 128;
     let world = World::with(814, |settings| {

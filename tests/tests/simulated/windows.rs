@@ -30,7 +30,7 @@ async fn advance_floor(world: &World, pods: &Collection, before: ResourceVersion
     world.until("the windows move on", || mirror.shards().links().values().all(has_moved)).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn wr07_the_rest_of_a_herd_below_the_floor_gets_410_and_relists_from_the_mirror() {
     let world = World::with(101, |settings| {
         settings.use_small_window();
@@ -56,7 +56,7 @@ async fn wr07_the_rest_of_a_herd_below_the_floor_gets_410_and_relists_from_the_m
     world.assert_no_passthrough(mark);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn resumes_from_before_an_on_demand_mirror_pass_through_and_move_to_it() {
     let world = World::with(106, |settings| settings.mirrors = Vec::new()).await;
     let pods = world.collection("pods");
@@ -97,7 +97,7 @@ async fn resumes_from_before_an_on_demand_mirror_pass_through_and_move_to_it() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn pg01_pages_below_the_floor_pass_through_until_the_token_expires() {
     let (world, pods) = short(102).await;
     let selection = Selection::all(&pods);
@@ -128,7 +128,7 @@ async fn pg01_pages_below_the_floor_pass_through_until_the_token_expires() {
     assert_eq!(rest, behind, "what follows the last page, at a new revision");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn pg12_forged_continue_tokens_behave_as_upstream() {
     let world = World::start(103).await;
     world.create("team-0", "last");
@@ -159,7 +159,7 @@ async fn pg12_forged_continue_tokens_behave_as_upstream() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn exact_lists_below_the_floor_pass_through() {
     let (world, pods) = short(104).await;
     let before = world.head();
@@ -188,7 +188,7 @@ async fn exact_lists_below_the_floor_pass_through() {
     world.assert_no_passthrough(mark);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn the_mirror_serves_an_old_revision_until_upstream_confirms_its_compaction() {
     let world = World::with(105, |settings| settings.compaction_interval = Duration::from_millis(20)).await;
     let pods = world.collection("pods");

@@ -29,7 +29,9 @@ use weir_proxy::auth::{Authorizer, PodReader, RbacReader, RecheckLimits, Recheck
 use weir_proxy::drain::Drain;
 use weir_proxy::flow_control::{ClientLimiter, ClientLimits};
 use weir_proxy::handler::Proxy;
-use weir_proxy::internal::{MirrorOptions, ProxyOptions, RECHECK_INTERVAL};
+use weir_proxy::internal::{
+    DEFAULT_DIRECT_READS, DEFAULT_RECHECK_RATE, MirrorOptions, ProxyOptions, RECHECK_INTERVAL,
+};
 use weir_proxy::mirror::Mirror;
 use weir_proxy::mirror::compaction::COMPACTION_INTERVAL;
 use weir_proxy::mirror::consistency::CHECK_INTERVAL;
@@ -47,9 +49,9 @@ use weir_upstream::{Origin, Upstream, UpstreamOptions};
 pub(crate) use self::cluster::define_rbac;
 use self::cluster::{Directory, Instance};
 pub(crate) use self::pki::Pki;
-use crate::client::{BufferedResponse, Client, Server, TIMEOUT};
-use crate::clock::{Deadline, timeout};
+use crate::client::{BufferedResponse, Client, Repeats, Server, TIMEOUT};
 use crate::fleet::{Fleet, FleetOptions};
+use crate::network::{patience, timeout};
 use crate::oracle::Collection;
 use crate::relay::Relays;
 
@@ -93,13 +95,9 @@ pub(crate) struct Settings {
     pub(crate) idle: Duration,
     /// The timeout of a freshness proof; `None` for weir's default.
     pub(crate) proof_timeout: Option<Duration>,
-    /// How long a read waits before it may be passed through. Long, so that a slow machine does not change who responds.
+    /// How long a read waits before it may be passed through.
     pub(crate) grace: Duration,
-    /// How long a read waits for its review before it may be passed through. Long for the same reason.
-    review_wait: Duration,
-    /// How long a read waits for its mirror or a fallback permit.
-    load_timeout: Duration,
-    /// The budget of direct reads. None by default, so that consistent reads take proofs.
+    /// The budget of direct reads. With none, every consistent read takes a proof.
     pub(crate) direct_reads: u32,
     /// The most watches that fall back to upstream.
     pub(crate) fallback_watches: usize,
@@ -203,10 +201,8 @@ impl Settings {
             preloads: Vec::new(),
             idle: IDLE_TIMEOUT,
             proof_timeout: None,
-            grace: Duration::from_secs(9),
-            review_wait: Duration::from_secs(9),
-            load_timeout: ProxyOptions::default().load_timeout,
-            direct_reads: 0,
+            grace: ProxyOptions::default().grace,
+            direct_reads: DEFAULT_DIRECT_READS,
             fallback_watches: ProxyOptions::default().fallback_watches,
             compaction_interval: COMPACTION_INTERVAL,
             tick_namespace: None,
@@ -218,9 +214,9 @@ impl Settings {
             goaway_chance: 0.0,
             has_relays: false,
             recheck_limits: RecheckLimits::default(),
-            authorizers: UpstreamAuthorizers::None,
+            authorizers: UpstreamAuthorizers::Auto,
             recheck_interval: RECHECK_INTERVAL,
-            recheck_qps: 20,
+            recheck_qps: DEFAULT_RECHECK_RATE.get(),
             audited: None,
             webhook: None,
             observer: Observer::default(),
@@ -288,15 +284,8 @@ impl Settings {
         spawn_authorization(&authorizer, self.recheck_qps, &upstream, mirrors, lifecycle);
         let metrics = Metrics::new("tests", lifecycle);
         let passthrough = Passthrough::new(upstream.clone(), lifecycle.clone());
-        let Self { grace, review_wait, load_timeout, direct_reads, fallback_watches, .. } = *self;
-        let options = ProxyOptions {
-            fallback_watches,
-            direct_reads,
-            grace,
-            review_wait,
-            load_timeout,
-            ..ProxyOptions::default()
-        };
+        let Self { grace, direct_reads, fallback_watches, .. } = *self;
+        let options = ProxyOptions { fallback_watches, direct_reads, grace, ..ProxyOptions::default() };
         let proxy = options.build(mirrors.clone(), authorizer.clone(), passthrough, Drain::new());
         let proxy = match self.resource_names.clone() {
             Some(names) => proxy.with_resource_names(names),
@@ -337,22 +326,6 @@ impl Settings {
         self.sim.users.extend((0..count).map(|number| reader(format!("reader-{number}"))));
     }
 
-    /// Lets a herd of reads wait for proofs and permits for as long as this machine needs to serve it. The
-    /// client's own timeout still finds a read that hangs.
-    pub(crate) fn allow_slow_herds(&mut self) {
-        self.load_timeout = Duration::from_secs(600);
-        self.proof_timeout = Some(self.load_timeout);
-    }
-
-    /// Gives reads weir's own grace period.
-    pub(crate) fn use_default_grace(&mut self) {
-        self.grace = ProxyOptions::default().grace;
-    }
-
-    pub(crate) fn use_default_review_wait(&mut self) {
-        self.review_wait = ProxyOptions::default().review_wait;
-    }
-
     /// Limits the mirrors' windows to five events.
     pub(crate) fn use_small_window(&mut self) {
         self.bounds = WindowBounds {
@@ -383,6 +356,7 @@ impl World {
     pub(crate) async fn with(seed: u64, change: impl FnOnce(&mut Settings)) -> Self {
         println!("seed {seed}");
         log_if_wanted();
+        crate::network::prepare();
         weir_daemon::limits::raise_open_files().unwrap();
         let mut settings = Settings::new(seed);
         change(&mut settings);
@@ -392,7 +366,7 @@ impl World {
         (settings.before)(&sim);
         let directory = Directory::new();
         let pki = Pki::new(&directory.0);
-        let instances = cluster::serve(&sim, &directory, &pki).await;
+        let instances = cluster::serve(&sim, &directory, &pki);
         let lifecycle = Lifecycle::new();
         let origin = Origin::Kubeconfig { path: Some(directory.0.join("kubeconfig")), context: None };
         let tasks = Lifecycle::new();
@@ -413,7 +387,8 @@ impl World {
         let parts =
             ProxyParts { mirrors: &mirrors, memory_pressure: &memory_pressure, clients: &clients, upstream };
         let (server, metrics) = settings.serve(parts, &directory, &pki, &lifecycle);
-        let client = Client::new(server, ADMIN, tasks.clone());
+        let client =
+            Client::new(server, ADMIN, tasks.clone()).repeating(Repeats::of(settings.observer.clone()));
         let (churn, requests) = (Arc::new(Mutex::new(churn)), Mutex::default());
         let world = Self {
             sim,
@@ -454,11 +429,6 @@ impl World {
     /// The number of connections to shard nodes that the proxy opens lazily and keeps.
     pub(crate) fn kept_connections(&self) -> usize {
         self.fleet.as_ref().map_or(0, Fleet::kept_connections)
-    }
-
-    /// The time of the feeds. Shard nodes keep real time, whatever the test's clock does.
-    pub(crate) fn feed_time(&self) -> Instant {
-        if self.fleet.is_some() { std::time::Instant::now().into() } else { Instant::now() }
     }
 
     /// The world's CAs.
@@ -544,7 +514,7 @@ impl World {
     pub(crate) async fn stop(&mut self) -> Vec<String> {
         self.is_stopped = true;
         self.lifecycle.stop(StopCause::Asked);
-        let stopped = self.lifecycle.stopped(TIMEOUT).await;
+        let stopped = self.lifecycle.stopped(patience(TIMEOUT)).await;
         stopped.left.into_iter().map(std::borrow::Cow::into_owned).collect()
     }
 
@@ -583,10 +553,10 @@ impl World {
         description: &str,
         mut condition: impl FnMut() -> bool,
     ) {
-        let mut deadline = Deadline::after(timeout);
+        let deadline = Instant::now() + patience(timeout);
         let mut tick = interval(Duration::from_millis(2));
         while !condition() {
-            assert!(!deadline.has_passed(), "timed out waiting until {description}");
+            assert!(Instant::now() < deadline, "timed out waiting until {description}");
             tick.tick().await;
         }
     }

@@ -10,9 +10,9 @@ use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
-use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use weir_daemon::Lifecycle;
+use weir_daemon::internal::Stream;
 use weir_daemon::tls::ServerTls;
 use weir_upstream::{Origin, TaskExecutor, Upstream, UpstreamOptions};
 
@@ -41,13 +41,14 @@ struct State {
 impl Webhook {
     pub(super) async fn start(tasks: &Lifecycle) -> Self {
         let tls = ServerTls::self_signed().unwrap();
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let url = format!("https://{}", listener.local_addr().unwrap());
+        let listener = crate::network::listen();
+        let url = format!("https://{}", listener.local_address());
         let state = Arc::new(Mutex::new(State { behavior: Behavior::Accept, received_events: Vec::new() }));
         let (shared, spawner) = (state.clone(), tasks.clone());
         let acceptor = TlsAcceptor::from(tls.config);
         tasks.spawn("webhook", async move {
-            while let Ok((stream, _)) = listener.accept().await {
+            loop {
+                let (stream, _) = listener.accept_stream().await;
                 let connection = serve(stream, acceptor.clone(), shared.clone(), spawner.clone());
                 spawner.spawn("webhook connection", connection);
             }
@@ -79,7 +80,7 @@ impl State {
     }
 }
 
-async fn serve(stream: TcpStream, tls: TlsAcceptor, state: Arc<Mutex<State>>, tasks: Lifecycle) {
+async fn serve(stream: Stream, tls: TlsAcceptor, state: Arc<Mutex<State>>, tasks: Lifecycle) {
     let stream = TokioIo::new(tls.accept(stream).await.unwrap());
     let service = service_fn(|request: Request<Incoming>| {
         let state = state.clone();

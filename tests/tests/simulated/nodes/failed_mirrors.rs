@@ -7,7 +7,7 @@ use weir_sim::RequestFilter;
 use crate::oracle::Selection;
 use crate::world::World;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn rf05_a_resource_that_cannot_be_listed_does_not_block_other_mirrors() {
     let world = World::over_nodes(231, |settings| {
         settings.mirrors = Vec::new();
@@ -34,7 +34,7 @@ async fn rf05_a_resource_that_cannot_be_listed_does_not_block_other_mirrors() {
     world.get_when_mirrored(&path).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn full_nodes_keep_their_mirrors_and_new_resources_pass_through() {
     let world = World::over_nodes(232, |settings| {
         settings.mirrors = Vec::new();
@@ -75,11 +75,10 @@ async fn full_nodes_keep_their_mirrors_and_new_resources_pass_through() {
     world.until("the mirror stops when only a full node is left", || mirror.has_ended()).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_mirror_that_does_not_fit_on_the_nodes_is_abandoned_while_it_loads() {
     let world = World::over_nodes(233, |settings| {
         settings.mirrors = Vec::new();
-        settings.allow_slow_herds();
     })
     .await;
     let _in_use = world.client.watch("/api/v1/pods?watch=1&resourceVersion=0").await.assert_mirrored();
@@ -105,7 +104,7 @@ async fn a_mirror_that_does_not_fit_on_the_nodes_is_abandoned_while_it_loads() {
     assert_eq!(world.feed_lists(&world.collection("configmaps"), mark), []);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn every_node_gives_up_the_mirror_that_is_in_less_demand_at_the_proxy() {
     let world = World::over_nodes(234, |settings| settings.mirrors = Vec::new()).await;
     let _watches = world.watch_pods_once_and_config_maps_often().await;

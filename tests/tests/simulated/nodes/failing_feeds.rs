@@ -16,7 +16,6 @@ async fn start(seed: u64) -> (World, WatchStream) {
     let world = World::over_nodes(seed, |settings| {
         settings.mirrors = vec!["configmaps"];
         settings.fleet.has_own_tokens = true;
-        settings.allow_slow_herds();
         settings.sim.users.extend((0..4).map(|node| (token_of(node), User::admin("weir"))));
     })
     .await;
@@ -44,7 +43,7 @@ async fn assert_passes_through(world: &World, watch: WatchStream, answered_by: &
     world.client.get(&format!("{MAPS}&{HALF}")).await.assert_status(429, "TooManyRequests");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn subscribers_leave_a_failing_feed_without_disrupting_clients() {
     let (world, mut watch) = start(221).await;
     let (maps, mark) = (world.collection("configmaps"), world.mark());
@@ -54,7 +53,7 @@ async fn subscribers_leave_a_failing_feed_without_disrupting_clients() {
     assert_eq!(world.feed_lists(&maps, mark), []);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn without_a_working_feed_reads_pass_through_until_any_node_has_one() {
     let (world, watch) = start(222).await;
     revoke(&world, 0..world.fleet().len());
@@ -65,7 +64,7 @@ async fn without_a_working_feed_reads_pass_through_until_any_node_has_one() {
     assert!(world.client.get(MAPS).await.assert_mirrored().text().contains("\"missed\""));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn without_a_node_for_a_shard_watches_end_and_reads_pass_through() {
     let (world, watch) = start(223).await;
     join_all(world.fleet().of_shard(0).into_iter().map(|node| world.fleet().kill(node))).await;

@@ -32,7 +32,7 @@ fn assert_no_relist(world: &World, collection: &Collection, mark: usize, observe
     assert_eq!(world.feed_lists(collection, mark), [], "a feed relisted");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn failover_from_a_hung_node_does_not_disrupt_clients() {
     let world = World::over_nodes(211, |_| {}).await;
     let pods = world.collection("pods");
@@ -41,7 +41,7 @@ async fn failover_from_a_hung_node_does_not_disrupt_clients() {
     let churn = world.start_churn(Duration::from_millis(10));
     for index in 0..world.fleet().len() {
         let lost = world.fleet().peers.sessions_lost();
-        let hanging = world.fleet().hang(index).await;
+        let hanging = world.fleet().hang(index);
         world.until("the proxy fails over", || world.fleet().peers.sessions_lost() > lost).await;
         world.wait_for_sync(&pods).await;
         check_consistent_list(&world, &pods).await;
@@ -54,7 +54,7 @@ async fn failover_from_a_hung_node_does_not_disrupt_clients() {
     assert_no_relist(&world, &pods, mark, &observed);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn reads_pass_through_while_both_replicas_hang_and_watches_survive() {
     let world = World::over_nodes(212, |settings| settings.fleet.replica_bytes = Some(0)).await;
     let pods = world.collection("pods");
@@ -62,7 +62,7 @@ async fn reads_pass_through_while_both_replicas_hang_and_watches_survive() {
     let watchers = watchers(&world, &pods).await;
     let mut hanging = Vec::new();
     for index in world.fleet().of_shard(1) {
-        hanging.push(world.fleet().hang(index).await);
+        hanging.push(world.fleet().hang(index));
     }
     world.churn(20);
     let list = world.client.get(&Selection::all(&pods).path("resourceVersion=0")).await;
@@ -96,7 +96,7 @@ async fn fail_over_to_node_0(world: &World) -> usize {
     other
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn the_proxy_fails_over_from_a_lagging_node_to_its_replica() {
     let world = World::over_nodes(213, relayed).await;
     let pods = world.collection("pods");
@@ -124,7 +124,7 @@ async fn the_proxy_fails_over_from_a_lagging_node_to_its_replica() {
     assert_no_relist(&world, &pods, mark, &observed);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn rf08_a_revision_ahead_of_the_only_node_is_served_once_it_arrives() {
     let world = World::over_nodes(214, relayed).await;
     let maps = world.collection("configmaps");

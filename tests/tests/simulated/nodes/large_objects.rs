@@ -25,7 +25,7 @@ async fn start(seed: u64, bytes: u64, change: fn(&mut Settings)) -> World {
     world
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn lists_and_pages_of_large_objects_take_turns_and_are_exact() {
     let world = start(811, 4 << 20, |_| {}).await;
     for query in ["", "&limit=500", "&limit=30"] {
@@ -37,14 +37,14 @@ async fn lists_and_pages_of_large_objects_take_turns_and_are_exact() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_list_in_flight_waits_for_a_shard_whose_nodes_pause() {
     let world = start(812, 512 << 20, |_| {}).await;
     let expected = world.upstream(0).get(MAPS).await.json();
     let list = world.client.with_small_window().open(MAPS).await;
     let mut hanging = Vec::new();
     for index in world.fleet().of_shard(1) {
-        hanging.push(world.fleet().hang(index).await);
+        hanging.push(world.fleet().hang(index));
     }
     let resume = async {
         let new_list = world.client.get("/api/v1/pods?resourceVersion=0").await;
@@ -56,9 +56,9 @@ async fn a_list_in_flight_waits_for_a_shard_whose_nodes_pause() {
     assert!(list.assert_mirrored().json()["items"] == expected["items"]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_list_behind_a_frozen_reader_is_passed_unless_it_needs_the_mirror() {
-    let world = start(813, 1 << 20, Settings::use_default_grace).await;
+    let world = start(813, 1 << 20, |_| {}).await;
     let frozen = world.client.with_small_window();
     let informer = frozen.watch("/api/v1/configmaps?watch=1&resourceVersion=0").await.assert_mirrored();
     let sharded = format!(

@@ -100,7 +100,7 @@ async fn wait_for_local_events(world: &World, collection: &Collection) {
     panic!("the watches stay on the nodes");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn lists_from_a_replica_share_compressed_segments() {
     let world = World::over_nodes(230, |settings| {
         with_replicas(settings);
@@ -116,7 +116,7 @@ async fn lists_from_a_replica_share_compressed_segments() {
     assert!(world.mirrors.body_cache().bytes() > 0);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn over_mutual_tls_a_replica_takes_over_reads_without_a_request_to_upstream() {
     let world = World::over_nodes(231, |settings| {
         with_replicas(settings);
@@ -152,7 +152,7 @@ async fn over_mutual_tls_a_replica_takes_over_reads_without_a_request_to_upstrea
     assert_eq!(report(&world, &world.collection("nodes")).local_bytes, None, "no client has read nodes");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_replica_that_loses_its_feed_is_copied_again() {
     let world = World::over_nodes(232, with_replicas).await;
     let pods = world.collection("pods");
@@ -173,7 +173,7 @@ async fn a_replica_that_loses_its_feed_is_copied_again() {
     assert_no_disruption(&world, &pods, &finish(&world, &pods, watchers).await, mark);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_replica_neither_feeds_nor_donates_after_all_nodes_crash() {
     let world = World::over_nodes(239, with_replicas).await;
     let pods = world.collection("pods");
@@ -192,14 +192,14 @@ async fn a_replica_neither_feeds_nor_donates_after_all_nodes_crash() {
     assert_eq!(world.feed_lists(&pods, mark).len(), 1, "the nodes must get their objects from upstream");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_replica_whose_feed_hangs_is_dropped() {
     let world = World::over_nodes(233, with_replicas).await;
     let pods = world.collection("pods");
     let watchers = watchers(&world, &pods).await;
     gain_replica(&world, &pods).await;
     wait_for_local_events(&world, &pods).await;
-    let _hanging = world.fleet().hang(feed_node(&world, &pods)).await;
+    let _hanging = world.fleet().hang(feed_node(&world, &pods));
     world.churn(20);
     world.until("the replica is dropped", || report(&world, &pods).local_bytes.is_none()).await;
     for observed in finish(&world, &pods, watchers).await {
@@ -207,7 +207,7 @@ async fn a_replica_whose_feed_hangs_is_dropped() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_replica_that_outgrows_the_budget_is_dropped_in_the_middle_of_a_list() {
     let world = World::over_nodes(234, |settings| {
         // The store has more objects than one chunk.
@@ -247,7 +247,7 @@ async fn a_replica_that_outgrows_the_budget_is_dropped_in_the_middle_of_a_list()
     world.assert_no_passthrough(mark);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn the_memory_limit_drops_a_replica_before_it_rejects_a_request() {
     let world = World::over_nodes(235, with_replicas).await;
     let pods = world.collection("pods");
@@ -261,7 +261,7 @@ async fn the_memory_limit_drops_a_replica_before_it_rejects_a_request() {
     world.until("the replica is dropped", || report(&world, &pods).local_bytes.is_none()).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn cs05_a_restore_ends_a_replica_and_the_next_one_has_the_new_history() {
     let world = World::over_nodes(236, with_replicas).await;
     let pods = world.collection("pods");
@@ -283,7 +283,7 @@ async fn cs05_a_restore_ends_a_replica_and_the_next_one_has_the_new_history() {
     check_local_list(&world, &pods).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_replica_does_not_keep_an_idle_mirror() {
     let world = World::over_nodes(237, |settings| {
         with_replicas(settings);
@@ -303,7 +303,7 @@ async fn a_replica_does_not_keep_an_idle_mirror() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn before_nodes_that_refuse_a_proxy_reads_from_them_and_backs_off() {
     let world = World::over_nodes(238, |settings| {
         with_replicas(settings);

@@ -9,7 +9,7 @@ fn each_other(index: usize) -> Vec<usize> {
     vec![index ^ 1]
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn ds01_nodes_that_pick_each_other_as_feed_do_not_forward_in_a_loop() {
     let world = World::over_nodes(221, |settings| settings.fleet.views = Some(each_other)).await;
     let pods = world.collection("pods");

@@ -88,7 +88,7 @@ async fn rf03_nodes_crashing_one_by_one_do_not_disrupt_clients() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn rf03_a_rolling_restart_causes_no_relist() {
     let world = World::over_nodes(202, |_| {}).await;
     let pods = world.collection("pods");
@@ -110,7 +110,7 @@ async fn rf03_a_rolling_restart_causes_no_relist() {
     assert_no_disruption(&world, &pods, &observed, mark);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn another_node_takes_over_a_feed_that_crashes_with_batches_in_flight() {
     let world = World::over_nodes(203, |_| {}).await;
     let pods = world.collection("pods");
@@ -131,7 +131,7 @@ async fn another_node_takes_over_a_feed_that_crashes_with_batches_in_flight() {
     assert_no_disruption(&world, &pods, &observed, mark);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn ds05_an_unavailable_shard_never_yields_a_partial_list() {
     let world = World::over_nodes(204, |_| {}).await;
     let pods = world.collection("pods");
@@ -176,7 +176,7 @@ async fn ds05_an_unavailable_shard_never_yields_a_partial_list() {
     assert!(world.feed_lists(&pods, mark).len() <= 1, "{:#?}", world.feed_lists(&pods, mark));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn the_mirrors_of_a_sibling_load_once_every_shard_has_a_node() {
     let world = World::over_nodes(229, |settings| settings.mirrors = Vec::new()).await;
     let killed = world.fleet().of_shard(0);
@@ -193,7 +193,7 @@ async fn the_mirrors_of_a_sibling_load_once_every_shard_has_a_node() {
     assert!(matches!(*world.mirrors.state(&ids[0]).unwrap().borrow(), MirrorState::Ready(_)));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn each_mirror_is_listed_once_after_all_nodes_crash() {
     let world = World::over_nodes(205, |_| {}).await;
     let pods = world.collection("pods");
@@ -221,7 +221,7 @@ async fn each_mirror_is_listed_once_after_all_nodes_crash() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn feed_failover_during_an_upgrade_stays_on_the_same_release() {
     let world = World::over_nodes(209, upgrades::before_upgrade).await;
     let pods = world.collection("pods").ignoring_release();

@@ -33,7 +33,7 @@ async fn feed_instances(world: &World, mark: usize) -> Vec<usize> {
     instances()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_feed_that_has_not_noticed_a_restore_does_not_vouch_for_the_events_of_another() {
     let world = with_lost_nodes(241, |settings| {
         settings.topology = Topology::Nodes;
@@ -74,7 +74,7 @@ async fn a_feed_that_has_not_noticed_a_restore_does_not_vouch_for_the_events_of_
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_probe_of_the_new_history_does_not_vouch_for_a_node_that_has_the_old_one() {
     let world = World::over_nodes(242, |settings| {
         without_failover(settings);

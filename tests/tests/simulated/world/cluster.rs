@@ -4,9 +4,10 @@ use std::path::PathBuf;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use futures_util::stream::unfold;
 use weir_core::GroupVersionResource;
 use weir_daemon::clients::{ClientTls, ListenerCertificate};
-use weir_sim::{Cluster, Handle, Listen, Node, Op, ResourceInfo, Scope, Sim};
+use weir_sim::{Cluster, Handle, Node, Op, ResourceInfo, Scope, Sim};
 
 use super::{Pki, WEIR};
 use crate::client::Server;
@@ -45,14 +46,16 @@ pub(crate) fn define_rbac(sim: &Sim) {
 }
 
 /// Starts the simulator's instances and writes the kubeconfig.
-pub(super) async fn serve(sim: &Sim, directory: &Directory, pki: &Pki) -> Vec<Instance> {
+pub(super) fn serve(sim: &Sim, directory: &Directory, pki: &Pki) -> Vec<Instance> {
     let tls = ClientTls::new(ListenerCertificate::Loopback, Some(pki.proxy_ca())).unwrap();
     let ca_pem = tls.ca_pem().unwrap().to_owned();
     sim.with_users(|users| users.trust_front_proxy(&pki.front));
     let mut instances = Vec::new();
     for index in 0..sim.read(Cluster::instances) {
-        let listen = Listen { listener: None, tls: Some(tls.config()) };
-        let handle = sim.serve(index, listen).await.unwrap();
+        let listener = crate::network::listen();
+        let address = listener.local_address();
+        let streams = unfold(listener, async |listener| Some((listener.accept_stream().await.0, listener)));
+        let handle = sim.serve_streams(index, address, Some(tls.config()), streams);
         let server = Server::new(handle.addr(), &ca_pem);
         instances.push(Instance { handle: Mutex::new(Some(handle)), server });
     }

@@ -9,8 +9,7 @@ const STREAMING: &str =
     "watch=1&sendInitialEvents=true&allowWatchBookmarks=true&resourceVersionMatch=NotOlderThan";
 
 impl World {
-    /// Starts 200 informers of one namespace's config maps at once, and waits until all have synced. The
-    /// world needs [`super::Settings::allow_slow_herds`].
+    /// Starts 200 informers of one namespace's config maps at once, and waits until all have synced.
     pub(crate) async fn sync_informers(&self, answered_by: &str) -> Vec<WatchStream> {
         let path = format!("/api/v1/namespaces/team-1/configmaps?{STREAMING}");
         let sync = async |_| {
