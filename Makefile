@@ -1,5 +1,5 @@
 # What people run. CI calls the same words.
-.PHONY: dev build image dist check test test-fast test-all test-rest test-real test-one test-long test-cluster fuzz bench bench-cluster bench-offload bench-waits bench-defaults bench-definitions bench-largest bench-recovery bench-scale bench-round-trips bench-weights bench-all bench-controllers
+.PHONY: help dev build image dist check test test-fast test-all test-rest test-real test-one test-long test-cluster fuzz bench bench-cluster bench-offload bench-waits bench-defaults bench-definitions bench-largest bench-recovery bench-scale bench-round-trips bench-weights bench-all bench-controllers
 
 CARGO ?= cargo
 # Empty if the working tree differs from its commit.
@@ -7,14 +7,16 @@ CLEAN_COMMIT = $(shell test -e .git && test -z "$$(git status --porcelain)" && g
 BENCH = WEIR_BIN=$(or $(WEIR_BIN),$(CURDIR)/target/release/weir) tests/real/bench/run.sh
 export VERSUS_DOCUMENT ?= $(CURDIR)/docs/performance.md
 
-# Most Rust tests wait for timers, so more of them run at a time than there are cores.
-export RUST_TEST_THREADS ?= 8
-
+# Naming a small test gives the dependencies the features that they have in `make test`, which then reuses this build.
 dev: ## weir in front of a simulated cluster
 	@echo "Compiling weir. The first build takes a few minutes."
-	$(CARGO) run --no-default-features --bin weir -- dev --admin 127.0.0.1:9090
+	$(CARGO) build --workspace --no-default-features --bin weir --test sim
+	$(or $(CARGO_TARGET_DIR),target)/debug/weir dev --admin 127.0.0.1:9090
 
-build:
+help: ## this list
+	@sed -n 's/^\([a-z-]*\):.* ## /\1|/p' Makefile | awk -F '|' '{ printf "%-18s %s\n", $$1, $$2 }'
+
+build: ## the release build, in target/release
 	$(CARGO) build --release --bin weir --bin weir-floor
 
 image: ## the container image, in target/weir-image.tar; IMAGE=NAME:TAG names it, and WEIR_BIN saves the build
@@ -32,12 +34,12 @@ check: ## formatting, lints and licences
 test: ## the Rust tests, which need only Rust, make and a C compiler
 	@tests/rust.sh
 
-test-fast: test
+test-fast: test ## an older name of `make test`
 
 test-all: ## the gate: also the lints and the real apiserver. It installs what it needs; LANES sets how many jobs run at a time
 	@tests/run.sh $(if $(LANES),-lanes $(LANES))
 
-test-rest: ## the rest of the gate, after `tests/with-build-cache.sh make test` has passed
+test-rest: ## the rest of the gate, after `make test` has passed
 	@tests/run.sh -after-make-test $(if $(LANES),-lanes $(LANES))
 
 test-real: ## the tests against the real etcd, kube-apiserver, kubectl and client-go
@@ -89,10 +91,10 @@ bench-weights: build ## the weights of `weir advise` for the pinned and the newe
 	for release in $(or $(WEIR_RELEASE),pinned newest); do WEIR_RELEASE=$$release $(BENCH) weights || exit; done
 
 bench-all: bench-cluster bench bench-definitions bench-largest bench-recovery bench-scale bench-round-trips bench-controllers ## every benchmark, including those in Rust
-	tests/with-build-cache.sh $(CARGO) test --quiet --workspace --lib decision_time -- --ignored --nocapture
-	tests/with-build-cache.sh $(CARGO) test --quiet --workspace --bin weir webhook_time -- --ignored --nocapture
+	tests/with-build-cache.sh $(CARGO) test --profile real --quiet --workspace --lib decision_time -- --ignored --nocapture
+	tests/with-build-cache.sh $(CARGO) test --profile real --quiet --workspace --bin weir webhook_time -- --ignored --nocapture
 
 bench-controllers: build ## heap and received bytes of a sharded controller's replica at 1, 4 and 16 replicas
-	tests/with-build-cache.sh $(CARGO) build --profile test --quiet --workspace --example sharded_member
+	tests/with-build-cache.sh $(CARGO) build --profile real --quiet --workspace --example sharded_member
 	WEIR_BIN=$(or $(WEIR_BIN),$(CURDIR)/target/release/weir) tests/with-build-cache.sh \
 		go -C tests/real test ./sharding -run '^$$' -bench MemberCost -benchtime 1x

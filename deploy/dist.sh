@@ -25,7 +25,7 @@ deploy/licenses.sh "$work/licenses"
 "$(tests/tools/build.sh helm)/helm" package deploy/chart --destination "$work" > /dev/null
 
 # The README's way to install from a repository.
-CARGO_TARGET_DIR=$target WEIR_COMMIT=${commit:0:8} env -u RUSTC_WORKSPACE_WRAPPER \
+CARGO_TARGET_DIR=$target WEIR_COMMIT=${commit:0:8} \
   cargo install --force --locked --target "$host" --git "file://$root" --rev "$commit" weir-cli --root "$work"
 # cargo install has moved the binary away, and a profiler needs one with symbols.
 cp "$work/bin/weir" "$target/$host/release/weir"

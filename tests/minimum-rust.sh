@@ -11,6 +11,4 @@ if [ ! -e "$prefix/installed" ]; then
     {rust,rust-std-aarch64-apple-darwin,rust-std-aarch64-unknown-linux-gnu}"=$version" >&2
   touch "$prefix/installed"
 fi
-# The gate's wrapper would optimize weir, which takes much longer.
-unset RUSTC_WORKSPACE_WRAPPER
 PATH=$prefix/bin:$PATH exec cargo "$@"

@@ -20,4 +20,4 @@ export GOGC=${GOGC:-300}
 echo "Building. The first run also compiles all dependencies, etcd, Kubernetes, Helm and Prometheus, into ~/.cache."
 gate=${CARGO_TARGET_DIR:-$HOME/.cache/weir-target}/gate
 go build -C tests/real -buildvcs=false -o "$(realpath -m "$gate")" ./cmd/gate
-exec tests/with-build-cache.sh "$gate" -root "$PWD" "$@"
+exec tests/with-build-cache.sh "$gate" -root "$PWD" -test-target "$(realpath -m "${CARGO_TARGET_DIR:-target}")" "$@"

@@ -33,11 +33,11 @@ func runKube(start string) func(*scenario, *testClient) (runningClient, error) {
 	}
 }
 
-// kubeBinary finds tests/examples/follow.rs, which `cargo test` builds beside weir.
+// kubeBinary finds tests/examples/follow.rs, which the gate builds beside weir.
 func kubeBinary() (string, error) {
 	binary := filepath.Join(filepath.Dir(cluster.WeirBinary()), "examples/follow")
 	if _, err := os.Stat(binary); err != nil {
-		return "", fmt.Errorf("%w; build it with `cargo build --profile test --workspace --example follow`", err)
+		return "", fmt.Errorf("%w; build it with `cargo build --profile real --workspace --example follow`", err)
 	}
 	return binary, nil
 }

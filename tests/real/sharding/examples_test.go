@@ -179,7 +179,7 @@ func TestTheCrateIsAGitDependency(t *testing.T) {
 	must(t, os.Mkdir(filepath.Join(project, "src"), 0o755))
 	must(t, runIn(project, "cp", inCheckout(exampleSources["rust"]), "src/main.rs"))
 	must(t, runIn(project, "cp", inCheckout("Cargo.lock"), "."))
-	must(t, runIn(project, "env", "RUSTC_WORKSPACE_WRAPPER=", "CARGO_TARGET_DIR="+built("outside"), "cargo", "check", "--quiet"))
+	must(t, runIn(project, "env", "CARGO_TARGET_DIR="+built("outside"), "cargo", "check", "--quiet"))
 	lock, err := os.ReadFile(filepath.Join(project, "Cargo.lock"))
 	must(t, err)
 	if crates := regexp.MustCompile(`name = "weir-.*"`).FindAllString(string(lock), -1); len(crates) != 1 {

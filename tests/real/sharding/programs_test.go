@@ -63,9 +63,9 @@ func rustMember(t testing.TB) program { return rustExample(t, "sharded_member") 
 
 // rustExample finds a program that the gate's cargo build has made.
 func rustExample(t testing.TB, name string) program {
-	path := filepath.Join(target, "debug/examples", name)
+	path := filepath.Join(target, "real/examples", name)
 	if _, err := os.Stat(path); err != nil {
-		t.Fatalf("%v; build it with `tests/with-build-cache.sh cargo build --profile test --workspace --example %s`", err, name)
+		t.Fatalf("%v; build it with `tests/with-build-cache.sh cargo build --profile real --workspace --example %s`", err, name)
 	}
 	return program{language: "rust", path: path}
 }

@@ -154,12 +154,12 @@ func TestAJobWithoutItsToolIsSkippedByNameAndFailsInCI(t *testing.T) {
 			{name: "page", command: []string{"false"}, needs: []*tool{present, absent}},
 			{name: "rest", command: []string{"true"}, needs: []*tool{present}},
 		}
-		built, ok := prepare(t.Context(), s, r, plans)
+		unavailable, ok := prepare(t.Context(), s, r, plans)
 		if !ok {
 			t.Fatal(out)
 		}
 		for _, p := range plans {
-			p.run(t.Context(), s, r, built)
+			p.run(t.Context(), s, r, unavailable)
 		}
 		assertVerdict(t, r, out, want)
 		if !strings.Contains(out.String(), "page needs a browser. To enable it: sudo apt-get install browser") {
@@ -178,26 +178,22 @@ func TestAJobWhoseFilterMatchesNothingFails(t *testing.T) {
 }
 
 func TestTheRestOfTheGateTakesTheResultsOfMakeTest(t *testing.T) {
-	s := settings{afterMakeTest: true, target: t.TempDir()}
-	for _, p := range gatePlans {
-		isLeft := len(selected([]plan{p}, s)) == 1
-		if isLeft == strings.HasPrefix(p.name, "rust/") {
-			t.Errorf("%s is left to the rest: %v", p.name, isLeft)
+	for results, want := range map[string]string{
+		"": "0 passed, 1 failed",
+		"test a ... ok\ntest result: ok. 1 passed\n":                        "1 passed, 0 failed",
+		"test a ... ok\ntest b ... FAILED\ntest result: FAILED. 1 passed\n": "1 passed, 1 failed",
+		"test a ... ok\ntest b ... ignored\ntest result: ok. 1 passed\n":    "1 passed, 1 failed",
+	} {
+		s := settings{afterMakeTest: true, testTarget: t.TempDir()}
+		r, out := testReport(t, s)
+		if results != "" {
+			if err := os.WriteFile(filepath.Join(s.testTarget, "test-results.log"), []byte(results), 0o600); err != nil {
+				t.Fatal(err)
+			}
 		}
+		plan{name: "make-test"}.run(t.Context(), s, r, nil)
+		assertVerdict(t, r, out, want)
 	}
-
-	r, out := testReport(t, s)
-	if readMakeTest(s, r) == nil {
-		t.Error("no error without the results")
-	}
-	results := "test a ... ok\ntest b ... ignored\ntest result: ok. 1 passed\n"
-	if err := os.WriteFile(filepath.Join(s.target, "test-results.log"), []byte(results), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if err := readMakeTest(s, r); err != nil {
-		t.Fatal(err)
-	}
-	assertVerdict(t, r, out, "1 passed, 1 failed")
 }
 
 func TestCommitsSelectEveryLongJobKnownToTakeAtMostTenMinutes(t *testing.T) {

@@ -19,7 +19,7 @@ import (
 // settings are the choices of one run.
 type settings struct {
 	root   string // the checkout
-	target string // cargo's target directory
+	target string // cargo's target directory for lints and for the weir of the Go tests
 	job    string // run only this job, or those of realJobs or byCommit
 	test   string // run only the matching tests
 	lanes  int    // jobs that run at a time
@@ -27,7 +27,9 @@ type settings struct {
 	plain  bool
 	ci     bool // a job that lacks a tool fails
 	hasAPT bool
-	// afterMakeTest leaves out the jobs that `make test` has just run.
+	// testTarget is cargo's target directory for the Rust tests, which is that of `make test`.
+	testTarget string
+	// afterMakeTest takes the results of the `make test` that has just run.
 	afterMakeTest bool
 	// existingCluster makes the tests on real nodes use the cluster in KUBECONFIG.
 	existingCluster bool
@@ -50,6 +52,7 @@ func main() {
 		existingCluster: os.Getenv("WEIR_CLUSTER") != "",
 	}
 	flag.StringVar(&s.root, "root", ".", "the checkout")
+	flag.StringVar(&s.testTarget, "test-target", "target", "the target directory of make test")
 	flag.StringVar(&s.job, "job", "", `run only this job; "real" selects all with the real apiserver, "by-commit" one long job`)
 	flag.StringVar(&s.test, "test", "", "run only matching tests: a regular expression for Go, a substring for Rust")
 	flag.IntVar(&s.lanes, "lanes", 2, "jobs that run at a time")
@@ -84,36 +87,28 @@ func run(ctx context.Context, s settings, r *report) error {
 		s.job = jobByCommit(number, mounts.isPresent(ctx))
 		r.notef("this commit selects the job %s", s.job)
 	}
-	if s.afterMakeTest {
-		if err := readMakeTest(s, r); err != nil {
-			return err
-		}
-	}
 	all, err := allPlans(ctx, s)
 	if err != nil {
 		return err
-	}
-	built, ok := prepare(ctx, s, r, selected(all, s))
-	if !ok {
-		return nil
-	}
-	if !s.long {
-		all = withDefaultRustPlans(all, built.binaries)
 	}
 	plans := selected(all, s)
 	if len(plans) == 0 {
 		return unknownJob(all, s.job)
 	}
-	schedule(ctx, plans, s.lanes, func(p plan) { p.run(ctx, s, r, built) })
+	unavailable, ok := prepare(ctx, s, r, plans)
+	if !ok {
+		return nil
+	}
+	schedule(ctx, plans, s.lanes, func(p plan) { p.run(ctx, s, r, unavailable) })
 	if s.isWhole() && ctx.Err() == nil {
 		return checkCases(ctx, s, r)
 	}
 	return ctx.Err()
 }
 
-func (p plan) run(ctx context.Context, s settings, r *report, built prepared) {
+func (p plan) run(ctx context.Context, s settings, r *report, unavailable map[*tool]bool) {
 	for _, t := range p.needs {
-		if built.unavailable[t] {
+		if unavailable[t] {
 			r.skipJob(p.name, t)
 			return
 		}
@@ -126,8 +121,10 @@ func (p plan) run(ctx context.Context, s settings, r *report, built prepared) {
 		runGo(ctx, s, r, p)
 	case p.command != nil:
 		step{name: p.name, args: p.command, isTest: true}.run(ctx, s, r)
+	case p.rust != "":
+		runRustBinary(ctx, s, r, p)
 	default:
-		runRust(ctx, s, r, p, built.binaries)
+		runMakeTest(ctx, s, r, p)
 	}
 }
 

@@ -2,17 +2,17 @@
 
 package main
 
-// plan is a Go package, a Rust test binary or a command, in one configuration.
+// plan is a Go package, a Rust test binary or a command, in one configuration. With none of them, it is `make test`.
 type plan struct {
 	name string
 	// dir is the Go package, in module or else in tests/real.
 	dir    string
 	module string
-	// rust is the Rust test binary, by the name that it has as a job of its own.
+	// rust is the Rust test binary, by its name in Cargo.
 	rust    string
 	command []string
 
-	// threads is the number of tests that run at a time, if it differs from RUST_TEST_THREADS or from Go's default.
+	// threads is the number of tests that run at a time, if it differs from Go's default.
 	threads string
 
 	env []string
@@ -42,9 +42,7 @@ const (
 	allReplicas = "WEIR_LOCAL_REPLICAS=all"
 
 	manager   = "kube-controller-manager"
-	simulated = "rust/tests/simulated"
-	// Each of these tests runs several nodes. Eight at a time on one core miss the nodes' own liveness deadlines.
-	fleetThreads = "3"
+	simulated = "simulated"
 
 	// serveTests are the tests of the suite for what `weir serve` does otherwise than a proxy, and one of each kind of read.
 	serveTests = "^Test(MirrorAuditEvents|MetricsAccount|CS03_|EN01_|PG06_Pager|BW01_|WR02_|WR08_|AU13_Mirrors|SH05_ShardedWatches|WatchResumesFromBelow)"
@@ -74,8 +72,8 @@ var (
 	wholeTools    = []*tool{haproxy, namespaces, mounts}
 )
 
-// gatePlans are the jobs of `make test-all` that need more than the defaults. Every other Go package with tests, and every
-// other Rust test binary, is a job as well.
+// gatePlans are the jobs of `make test-all` that need more than the defaults. Every other Go package with tests is a job
+// as well.
 var gatePlans = []plan{
 	{name: "suite-processes", dir: "suite", seconds: 300, env: []string{processes}, needs: []*tool{prometheus}, needsWeir: true},
 	{name: "suite", dir: "suite", seconds: 37, only: serveTests, needs: []*tool{promtool}},
@@ -104,15 +102,8 @@ var gatePlans = []plan{
 	{name: "released-api", seconds: 60, command: []string{"tests/released_api.py"}, needs: []*tool{git, python}},
 	{name: "ruff", command: []string{"tests/ruff.sh"}, needs: []*tool{python}},
 	{name: "macos", seconds: 110, command: []string{"tests/macos.sh"}, needs: []*tool{minimumRust}},
-	{name: docTests, rust: docTests, seconds: 15},
-	{name: simulated, rust: simulated, seconds: 130, skip: nodeTests},
-	{name: "rust/tests/nodes", rust: simulated, seconds: 60, threads: fleetThreads, only: nodeTests},
-	{name: "rust/tests/explorer", rust: "rust/tests/explorer", seconds: 12},
-	{name: "rust/proxy", rust: "rust/proxy", seconds: 13},
-	{name: "rust/shard-node", rust: "rust/shard-node", seconds: 22},
-	{name: "rust/shard-node/nodes", rust: "rust/shard-node/nodes", seconds: 15},
-	{name: "rust/cli/command", rust: "rust/cli/command", seconds: 22},
-	{name: "browser", rust: "rust/cli/command", seconds: 8, only: browserTests, ignored: true, needs: []*tool{browser}},
+	{name: "make-test", seconds: 200},
+	{name: "browser", rust: "command", seconds: 8, only: browserTests, ignored: true, needs: []*tool{browser}},
 }
 
 // longPlans are the jobs of `make test-long`. They run with WEIR_LONG=1, which gives larger counts, new seeds, and the
@@ -166,10 +157,10 @@ var longPlans = []plan{
 	// It mounts, which not every machine of CI allows, so it has no seconds.
 	{name: "image", dir: "quickstart", only: imageTests, needs: []*tool{git, skopeo, buildah}, needsWeir: true},
 
-	{name: simulated, rust: simulated, seconds: 413, skip: nodeTests, env: []string{"WEIR_SEEDS=60"}},
-	{name: "rust/tests/nodes", rust: simulated, seconds: 171, threads: fleetThreads, skip: oneProcessTests, env: []string{overNodes, noReplicas}},
-	{name: "rust/tests/nodes-replicas", rust: simulated, seconds: 236, threads: fleetThreads, skip: oneProcessTests, env: []string{overNodes, allReplicas}},
-	{name: "rust/tests/explorer", rust: "rust/tests/explorer", seconds: 202, env: []string{"WEIR_SEEDS=20000"}},
+	{name: "rust/tests/simulated", rust: simulated, seconds: 413, skip: nodeTests, env: []string{"WEIR_SEEDS=60"}},
+	{name: "rust/tests/nodes", rust: simulated, seconds: 171, skip: oneProcessTests, env: []string{overNodes, noReplicas}},
+	{name: "rust/tests/nodes-replicas", rust: simulated, seconds: 236, skip: oneProcessTests, env: []string{overNodes, allReplicas}},
+	{name: "rust/tests/explorer", rust: "explorer", seconds: 202, env: []string{"WEIR_SEEDS=20000"}},
 	{name: "arm64", command: []string{"tests/arm64.sh"}, needs: []*tool{minimumRust, arm64Tools}},
 	// Analysing these few lines means analysing all of Kubernetes.
 	{name: "vet-programs", seconds: 300, command: []string{

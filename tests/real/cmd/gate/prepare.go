@@ -21,16 +21,10 @@ type step struct {
 	isTest bool
 }
 
-// prepared is what the jobs find.
-type prepared struct {
-	binaries    map[string]rustBinary
-	unavailable map[*tool]bool
-}
-
 // prepare runs the Rust steps beside the Go steps and the installation of the plans' tools, and stops both at the first
-// failure. No plans stand for a Rust test binary that is not known yet.
-func prepare(ctx context.Context, s settings, r *report, plans []plan) (built prepared, ok bool) {
-	built = prepared{binaries: map[string]rustBinary{}, unavailable: map[*tool]bool{}}
+// failure. It returns the tools that are missing.
+func prepare(ctx context.Context, s settings, r *report, plans []plan) (unavailable map[*tool]bool, ok bool) {
+	unavailable = map[*tool]bool{}
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	runSteps := func(steps []step) {
@@ -41,26 +35,26 @@ func prepare(ctx context.Context, s settings, r *report, plans []plan) (built pr
 		}
 	}
 	var lanes sync.WaitGroup
-	lanes.Go(func() { runSteps(rustSteps(s, plans, built.binaries)) })
+	lanes.Go(func() { runSteps(rustSteps(s, plans)) })
 	lanes.Go(func() {
 		runSteps(goSteps(s, plans))
 		for _, p := range plans {
 			for _, t := range p.needs {
-				if _, isDone := built.unavailable[t]; isDone || ctx.Err() != nil {
+				if _, isDone := unavailable[t]; isDone || ctx.Err() != nil {
 					continue
 				}
 				isAvailable, ok := t.install(ctx, s, r)
-				if built.unavailable[t] = !isAvailable; !ok {
+				if unavailable[t] = !isAvailable; !ok {
 					stop()
 				}
 			}
 		}
 	})
 	lanes.Wait()
-	return built, ctx.Err() == nil
+	return unavailable, ctx.Err() == nil
 }
 
-func rustSteps(s settings, plans []plan, binaries map[string]rustBinary) (steps []step) {
+func rustSteps(s settings, plans []plan) (steps []step) {
 	if s.isWhole() && !s.long {
 		const components = "cargo fmt --version && cargo clippy --version || rustup component add rustfmt clippy"
 		steps = []step{
@@ -70,23 +64,17 @@ func rustSteps(s settings, plans []plan, binaries map[string]rustBinary) (steps 
 			{name: "clippy", args: []string{"cargo", "clippy", "--workspace", "--all-targets", "--quiet", "--", "-D", "warnings"}},
 		}
 	}
-	// Always `cargo test --workspace`: any other selection changes the features of tokio and rebuilds all that uses it.
-	build := []string{"cargo", "test", "--workspace", "--no-run", "--quiet", "--message-format", "json-render-diagnostics"}
-	if len(plans) == 0 || slices.ContainsFunc(plans, func(p plan) bool { return p.rust != "" }) {
-		return append(steps, step{name: "build Rust tests", args: build, onLine: func(line []byte) {
-			if binary, isTest := parseArtifact(line); isTest {
-				binaries[binary.name] = binary
-			}
+	if s.isWhole() && !s.long && !s.afterMakeTest {
+		// Before any job starts, so that no test competes with the compiler.
+		steps = append(steps, step{name: "build Rust tests", args: []string{
+			"cargo", "test", "--workspace", "--no-default-features", "--tests", "--no-run", "--quiet", "--target-dir", s.testTarget,
 		}})
 	}
-	if os.Getenv("WEIR_BIN") != "" {
+	if os.Getenv("WEIR_BIN") != "" || !slices.ContainsFunc(plans, func(p plan) bool { return p.dir != "" }) {
 		return steps
 	}
-	// The test "command" makes cargo build the binary. `cargo test` would build a named example as a test.
-	return append(steps,
-		step{name: "build weir", args: append(build, "--test", "command"), onLine: func([]byte) {}},
-		step{name: "build Rust clients", args: []string{"cargo", "build", "--workspace", "--profile", "test", "--quiet", "--examples"}},
-	)
+	build := []string{"cargo", "build", "--workspace", "--profile", "real", "--quiet", "--bin", "weir", "--examples"}
+	return append(steps, step{name: "build weir and Rust clients", args: build})
 }
 
 func goSteps(s settings, plans []plan) (steps []step) {
@@ -135,5 +123,5 @@ func weirBinary(s settings) string {
 	if path := os.Getenv("WEIR_BIN"); path != "" {
 		return path
 	}
-	return filepath.Join(s.target, "debug/weir")
+	return filepath.Join(s.target, "real/weir")
 }

@@ -126,6 +126,8 @@ type progress struct {
 	isTest bool   // false for a build or a static check
 	// isFiltered is set if the plan names tests. Renaming them must not leave the job empty.
 	isFiltered bool
+	// isMakeTest is set for the job that runs all Rust tests. Cargo repeats one of them.
+	isMakeTest bool
 
 	passed  int
 	failed  int
@@ -180,6 +182,9 @@ func (p *progress) print(output string) {
 
 // repeat is the command that runs one test of this job again, or the whole job if test is empty.
 func (p *progress) repeat(test string) string {
+	if p.isMakeTest && test != "" {
+		return shellWords([]string{"cargo", "test", "--workspace", "--no-default-features", test})
+	}
 	words := []string{"make", "test-one", "JOB=" + p.job}
 	if p.report.settings.long {
 		words[1] = "test-long"

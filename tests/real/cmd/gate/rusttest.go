@@ -1,70 +1,47 @@
-// Runs a Rust test binary and reads libtest's output.
+// Runs Rust tests through tests/rust.sh, and reads libtest's output.
 
 package main
 
 import (
 	"bytes"
-	"cmp"
 	"context"
-	"encoding/json"
-	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 )
 
-// rustBinary is a test executable that cargo built.
-type rustBinary struct {
-	name string // of the job: the crate's directory, and the target's name for an integration test or a further binary
-	path string
-	dir  string // of the crate
+// rustCommand is the runner of the Rust tests, with the build of `make test`.
+func rustCommand(s settings, args ...string) command {
+	return command{dir: s.root, args: append([]string{"tests/rust.sh"}, args...), env: []string{"CARGO_TARGET_DIR=" + s.testTarget}}
 }
 
-// parseArtifact reads one message of `cargo --message-format json`.
-func parseArtifact(line []byte) (binary rustBinary, isTest bool) {
-	var message struct {
-		Executable   string
-		ManifestPath string `json:"manifest_path"`
-		Profile      struct{ Test bool }
-		Target       struct {
-			Name string
-			Kind []string
-		}
+// runMakeTest runs all Rust tests, unless `make test` has just done so, and reads the output that they leave behind.
+func runMakeTest(ctx context.Context, s settings, r *report, p plan) {
+	ctx, cancel := context.WithTimeout(ctx, s.timeout())
+	defer cancel()
+	lines := rustLines{progress: r.begin(p.name)}
+	lines.progress.isMakeTest = true
+	var ran outcome
+	if !s.afterMakeTest {
+		ran = rustCommand(s).run(ctx, func([]byte) {})
 	}
-	if json.Unmarshal(line, &message) != nil || message.Executable == "" || !message.Profile.Test {
-		return rustBinary{}, false
+	output, err := os.ReadFile(filepath.Join(s.testTarget, "test-results.log"))
+	if err != nil {
+		lines.rest.WriteString("`make test` has left no results: " + err.Error() + "\n")
 	}
-	dir := filepath.Dir(message.ManifestPath)
-	name := "rust/" + filepath.Base(dir)
-	if slices.Contains(message.Target.Kind, "test") || slices.Contains(message.Target.Kind, "bin") && message.Target.Name != "weir" {
-		name += "/" + message.Target.Name
+	for line := range bytes.Lines(output) {
+		lines.read(line)
 	}
-	return rustBinary{name: name, path: message.Executable, dir: dir}, true
+	lines.end(ran)
 }
 
-// docTests stands for the doc tests, which only cargo can run.
-const docTests = "rust/doc"
-
-func runRust(ctx context.Context, s settings, r *report, p plan, binaries map[string]rustBinary) {
-	binary, isBuilt := binaries[p.rust]
-	c := command{
-		dir:  binary.dir,
-		args: []string{binary.path, "--test-threads", cmp.Or(p.threads, os.Getenv("RUST_TEST_THREADS"), "8")},
-		// The environment that cargo gives a test.
-		env: []string{"CARGO_MANIFEST_DIR=" + binary.dir, "CARGO_BIN_EXE_weir=" + filepath.Join(s.target, "debug/weir")},
-	}
-	if p.rust == docTests {
-		c = command{dir: s.root, args: []string{"cargo", "test", "--workspace", "--doc", "--no-fail-fast", "--"}}
-	} else if !isBuilt {
-		r.abort(fmt.Errorf("%s: cargo built no test binary %s", p.name, p.rust))
-		return
-	}
+// runRustBinary runs some tests of one test binary.
+func runRustBinary(ctx context.Context, s settings, r *report, p plan) {
+	c := rustCommand(s, append([]string{p.rust}, strings.Fields(p.only)...)...)
 	if p.ignored {
 		c.args = append(c.args, "--ignored")
 	}
-	c.args = append(c.args, strings.Fields(p.only)...)
 	for _, test := range strings.Fields(p.skip) {
 		c.args = append(c.args, "--skip", test)
 	}
@@ -79,20 +56,6 @@ func runRust(ctx context.Context, s settings, r *report, p plan, binaries map[st
 	lines := rustLines{progress: r.begin(p.name)}
 	lines.progress.isFiltered = p.only != "" && s.test == ""
 	lines.end(c.run(ctx, lines.read))
-}
-
-// readMakeTest takes over the results of `make test`, which leaves its output behind only if it has passed.
-func readMakeTest(s settings, r *report) error {
-	output, err := os.ReadFile(filepath.Join(s.target, "test-results.log"))
-	if err != nil {
-		return fmt.Errorf("run `tests/with-build-cache.sh make test` first: %w", err)
-	}
-	lines := rustLines{progress: r.begin("make-test")}
-	for line := range bytes.Lines(output) {
-		lines.read(line)
-	}
-	lines.end(outcome{})
-	return nil
 }
 
 // rustLines passes results on as they arrive. libtest prints the output of failed tests only when the binary ends.

@@ -18,7 +18,7 @@ const (
 	byCommitSeconds = 600
 )
 
-// allPlans returns the run's plans, except the defaults for Rust test binaries, which only a build can name.
+// allPlans returns the run's plans.
 func allPlans(ctx context.Context, s settings) ([]plan, error) {
 	if s.long {
 		return slices.Clone(longPlans), nil
@@ -41,22 +41,9 @@ func allPlans(ctx context.Context, s settings) ([]plan, error) {
 	return plans, nil
 }
 
-// withDefaultRustPlans adds a plan for each test binary that has none, so that a new one cannot be forgotten.
-func withDefaultRustPlans(plans []plan, binaries map[string]rustBinary) []plan {
-	for name := range binaries {
-		if !slices.ContainsFunc(plans, func(p plan) bool { return p.rust == name }) {
-			plans = append(plans, plan{name: name, rust: name})
-		}
-	}
-	return plans
-}
-
 // selected returns the plans that the settings ask for.
 func selected(plans []plan, s settings) []plan {
 	return slices.DeleteFunc(slices.Clone(plans), func(p plan) bool {
-		if s.afterMakeTest && p.rust != "" && !p.ignored {
-			return true
-		}
 		if s.job != "" && s.job != realJobs {
 			return p.name != s.job
 		}
