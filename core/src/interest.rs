@@ -110,6 +110,13 @@ impl Interest {
             }
         })
     }
+
+    /// An estimate of the interest's memory. Parsed selectors take several times the size of their text.
+    #[doc(hidden)]
+    pub fn estimated_bytes(&self) -> usize {
+        let Self { scope, labels, fields, shard, .. } = self;
+        size_of_val(self) + 8 * format!("{scope:?}{labels}{fields:?}{shard:?}").len()
+    }
 }
 
 impl Scope {
@@ -133,6 +140,16 @@ impl Scope {
     pub fn prefix(&self) -> String {
         let name = self.name.as_deref().unwrap_or_default();
         self.namespace.as_deref().map_or_else(String::new, |namespace| [namespace, "/", name].concat())
+    }
+
+    /// The prefix of the scope's keys in the collection that has the key `any`. If that is cluster-scoped, a
+    /// name is a prefix too, so that a kubelet's read of its node scans no others.
+    #[doc(hidden)]
+    pub fn key_prefix(&self, any: Option<&ObjectKey>) -> String {
+        match (&self.namespace, &self.name) {
+            (None, Some(name)) if any.is_some_and(|key| key.namespace().is_empty()) => name.to_string(),
+            _ => self.prefix(),
+        }
     }
 }
 

@@ -15,7 +15,8 @@
 //! assert_eq!(RequestTarget::collection(&pods, Some("web")).to_string(), "/api/v1/namespaces/web/pods");
 //! ```
 //!
-//! Modules named `internal` serve weir's own crates. They are not offered, and may change in any release.
+//! Modules named `internal`, and hidden methods that are not deprecated, serve weir's own crates. They are
+//! not offered, and may change in any release.
 
 pub mod accept;
 mod bearer;
@@ -68,23 +69,7 @@ pub mod internal {
     pub use crate::bearer::bearer_token;
     pub use crate::encoding::Representation;
     pub use crate::hash::finalizer::mix;
-    pub use crate::object::attributes::{fields_of, labels_of};
     pub use crate::object::entry::{Fingerprint, ObjectEntry};
     pub use crate::table::time::age;
     pub use crate::{__renamed_items as renamed_items, __renamed_methods as renamed_methods};
-
-    /// The prefix of a scope's keys in the collection that has the key `any`. If that is cluster-scoped, a name is a
-    /// prefix too, so that a kubelet's read of its node scans no others.
-    pub fn key_prefix(scope: &crate::interest::Scope, any: Option<&crate::ObjectKey>) -> String {
-        match (&scope.namespace, &scope.name) {
-            (None, Some(name)) if any.is_some_and(|key| key.namespace().is_empty()) => name.to_string(),
-            _ => scope.prefix(),
-        }
-    }
-
-    /// An estimate of an interest's memory. Parsed selectors take several times the size of their text.
-    pub fn interest_bytes(interest: &crate::interest::Interest) -> usize {
-        let crate::interest::Interest { scope, labels, fields, shard, .. } = interest;
-        size_of_val(interest) + 8 * format!("{scope:?}{labels}{fields:?}{shard:?}").len()
-    }
 }

@@ -7,7 +7,6 @@
 //! Objects are not decoded, because decoded objects take several times their wire size, and converting them
 //! needs every schema and loses unknown fields.
 
-pub(crate) mod attributes;
 mod controller;
 pub(crate) mod entry;
 pub mod list_reader;
@@ -234,6 +233,12 @@ impl Object {
         self.labels.iter().find(has_key).map(|(_, value)| self.text(*value))
     }
 
+    /// The key and value of each label.
+    #[doc(hidden)]
+    pub fn labels(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.labels.iter().map(|(key, value)| (self.text(*key), self.text(*value)))
+    }
+
     /// The value of the selectable field at `index`, or empty if the object does not have it.
     pub fn field(&self, index: usize) -> &str {
         match self.fields.get(index) {
@@ -241,6 +246,12 @@ impl Object {
             Some(FieldContent::At(span)) => self.text(*span),
             Some(FieldContent::Decoded(text)) => text,
         }
+    }
+
+    /// The value of each selectable field, in the order of the resource's field table.
+    #[doc(hidden)]
+    pub fn fields(&self) -> impl Iterator<Item = &str> {
+        (0..self.fields.len()).map(|index| self.field(index))
     }
 
     /// A copy with a different resourceVersion. A watch sends it as `DELETED` when the object stops matching

@@ -9,7 +9,6 @@ use futures_util::FutureExt;
 use moka::future::Cache;
 use weir_core::ResourceVersion;
 use weir_core::interest::Interest;
-use weir_core::internal::interest_bytes;
 use weir_core::mirror::MirrorFacts;
 
 /// The cache's capacity in bytes. An entry counts as the larger of its body and its key.
@@ -40,7 +39,7 @@ pub struct BodyKey {
 impl BodyKey {
     /// The key's size in bytes, which the client chooses through its selectors.
     fn weight(&self) -> u32 {
-        u32::try_from(interest_bytes(&self.interest)).unwrap_or(u32::MAX)
+        u32::try_from(self.interest.estimated_bytes()).unwrap_or(u32::MAX)
     }
 }
 

@@ -6,7 +6,6 @@ use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
 use weir_core::interest::Interest;
-use weir_core::internal::key_prefix;
 use weir_core::message::{ShardReadError, SnapshotChunk, SnapshotRequest, SnapshotStart};
 use weir_core::{HashRange, History, Object, ObjectKey, ResourceVersion, Slot, SlotSet};
 
@@ -137,7 +136,7 @@ impl StoreContent {
     }
 
     fn prefix(&self, interest: &Interest) -> String {
-        key_prefix(&interest.scope, self.keys.keys().next())
+        interest.scope.key_prefix(self.keys.keys().next())
     }
 
     fn keys_in_range(&self, range: HashRange) -> impl Iterator<Item = &ObjectKey> {

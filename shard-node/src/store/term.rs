@@ -6,7 +6,7 @@
 
 use smallvec::{SmallVec, smallvec};
 use weir_core::interest::Interest;
-use weir_core::internal::{fields_of, labels_of, mix};
+use weir_core::internal::mix;
 use weir_core::selector::{FieldTarget, FieldTerm, LabelOperator, LabelRequirement};
 use weir_core::{Object, fnv1a64};
 
@@ -55,11 +55,11 @@ pub(crate) fn clauses_of(interest: &Interest) -> impl Iterator<Item = Clause> {
 }
 
 fn terms_of(object: &Object) -> impl Iterator<Item = Term<'_>> {
-    let fields = fields_of(object).enumerate().filter(|(_, value)| !value.is_empty());
+    let fields = object.fields().enumerate().filter(|(_, value)| !value.is_empty());
     [Term::Name(object.key().name()), Term::Namespace(object.key().namespace())]
         .into_iter()
         .chain(fields.map(|(field, value)| Term::Field(field, value)))
-        .chain(labels_of(object).map(|(key, value)| Term::Label(key, value)))
+        .chain(object.labels().map(|(key, value)| Term::Label(key, value)))
 }
 
 fn field_clause(field: &FieldTerm) -> Option<Clause> {

@@ -15,7 +15,6 @@ use http::{HeaderMap, Response};
 use hyper::body::Incoming;
 use weir_core::ResourceVersion;
 use weir_core::interest::{MAX_COMPARED_COLLECTION, MAX_COMPARED_SCOPE, Scope};
-use weir_core::internal::key_prefix;
 use weir_core::mirror::{Format, MirrorSpec};
 use weir_core::object::ObjectSchema;
 use weir_core::{Object, ObjectKey, RequestTarget, fnv1a64};
@@ -182,7 +181,7 @@ impl ScopeContent {
 
     /// The part of the content that lies in `scope`.
     pub fn within(&self, scope: &Scope) -> Self {
-        let prefix = key_prefix(scope, self.entries.first().map(|entry| &entry.key));
+        let prefix = scope.key_prefix(self.entries.first().map(|entry| &entry.key));
         let first = self.entries.partition_point(|entry| entry.key.as_str() < prefix.as_str());
         let candidates =
             self.entries[first..].iter().take_while(|entry| entry.key.as_str().starts_with(&prefix));
