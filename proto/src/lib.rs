@@ -21,7 +21,8 @@
 //! }
 //! ```
 //!
-//! Modules named `internal` serve weir's own crates. They are not offered, and may change in any release.
+//! Modules named `internal`, and hidden methods that are not deprecated, serve weir's own crates. They are
+//! not offered, and may change in any release.
 
 mod buf_list;
 mod compat;
@@ -56,8 +57,6 @@ pub use crate::compat::root::*;
 pub mod internal {
     pub use crate::demand::{DEMAND_INTERVAL, Demand, DemandReport};
     pub use crate::followed::FollowedReports;
-    pub use crate::read::entries::{
-        EntriesResponse, EntryChunk, encode_entries, encode_entries_request, pop_list,
-    };
+    pub use crate::read::entries::{EntriesResponse, EntryChunk, encode_entries};
     pub use crate::relist::RoutineRelist;
 }

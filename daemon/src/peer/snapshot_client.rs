@@ -35,7 +35,7 @@ use tonic::metadata::GRPC_CONTENT_TYPE;
 use weir_core::object::ObjectSchema;
 use weir_proto::ProtocolError;
 use weir_proto::framing::MessageBuffer;
-use weir_proto::internal::{EntriesResponse, encode_entries_request};
+use weir_proto::internal::EntriesResponse;
 use weir_proto::limits::{
     MAX_RESPONSE_BYTES, MAX_SNAPSHOT_STREAMS, SNAPSHOT_WINDOW_BYTES, STREAM_WINDOW_BYTES,
 };
@@ -150,7 +150,7 @@ impl SnapshotClient {
     }
 
     async fn request(&self, list: &List, max_entries: usize) -> Result<Option<ListStream>, SnapshotError> {
-        let request = encode_entries_request(list, max_entries);
+        let request = list.encode_with_max_entries(max_entries);
         for pool in &self.pools {
             let stream = pool.send(&request).await?;
             if stream.is_some() {

@@ -40,22 +40,26 @@ pub enum EntriesResponse {
     List(ListResponse),
 }
 
-/// Encodes a request with its gRPC prefix. With `max_entries` of 0 it is the plain `list`.
-pub fn encode_entries_request(list: &List, max_entries: usize) -> Bytes {
-    let list = v1::List::from(list);
-    let options = generated::ListOptions { max_entries: max_entries as u64 };
-    let length = list.encoded_len() + options.encoded_len();
-    let mut framed = Vec::with_capacity(framing::PREFIX_BYTES + length);
-    framing::push_prefix(&mut framed, length);
-    list.encode(&mut framed).and_then(|()| options.encode(&mut framed)).expect("a vector grows");
-    framed.into()
-}
+impl List {
+    /// Encodes the request with its gRPC prefix. With `max_entries` of 0 it is a plain `List`.
+    #[doc(hidden)]
+    pub fn encode_with_max_entries(&self, max_entries: usize) -> Bytes {
+        let list = v1::List::from(self);
+        let options = generated::ListOptions { max_entries: max_entries as u64 };
+        let length = list.encoded_len() + options.encoded_len();
+        let mut framed = Vec::with_capacity(framing::PREFIX_BYTES + length);
+        framing::push_prefix(&mut framed, length);
+        list.encode(&mut framed).and_then(|()| options.encode(&mut framed)).expect("a vector grows");
+        framed.into()
+    }
 
-/// Removes the next request from `buffer`. Returns it with its `max_entries`.
-pub fn pop_list(buffer: &mut MessageBuffer) -> Result<Option<(List, usize)>, ProtocolError> {
-    let Some(message) = buffer.pop_bytes()? else { return Ok(None) };
-    let max_entries = generated::ListOptions::decode(&*message)?.max_entries;
-    Ok(Some((v1::List::decode(message)?.try_into()?, usize::try_from(max_entries).unwrap_or(usize::MAX))))
+    /// Removes the next request from `buffer`. Returns it with its `max_entries`.
+    #[doc(hidden)]
+    pub fn pop_with_max_entries(buffer: &mut MessageBuffer) -> Result<Option<(Self, usize)>, ProtocolError> {
+        let Some(message) = buffer.pop_bytes()? else { return Ok(None) };
+        let max_entries = generated::ListOptions::decode(&*message)?.max_entries;
+        Ok(Some((v1::List::decode(message)?.try_into()?, usize::try_from(max_entries).unwrap_or(usize::MAX))))
+    }
 }
 
 /// Encodes the entries of a chunk, with the gRPC prefix.

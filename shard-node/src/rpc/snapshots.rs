@@ -13,7 +13,6 @@ use tonic::Status;
 use weir_daemon::peer::{EncodedMessages, SnapshotService};
 use weir_proto::BufList;
 use weir_proto::framing::MessageBuffer;
-use weir_proto::internal::pop_list;
 use weir_proto::limits::{MAX_MESSAGE_BYTES, SNAPSHOT_BATCH_BYTES};
 use weir_proto::read::{List, ListResponse};
 
@@ -80,7 +79,7 @@ impl Call {
 
     async fn request(&mut self) -> Result<Option<(List, usize)>, Status> {
         loop {
-            if let Some(request) = pop_list(&mut self.buffer)? {
+            if let Some(request) = List::pop_with_max_entries(&mut self.buffer)? {
                 return Ok(Some(request));
             }
             let Some(frame) = self.requests.frame().await else {
