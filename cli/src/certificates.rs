@@ -13,7 +13,6 @@ use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 use rustls_pki_types::CertificateDer;
 use weir_daemon::clients::ClientTls;
-use weir_daemon::internal::{client_ca_pem, peer_ca_pem, peer_certificate_pem};
 use weir_daemon::peer::PeerTls;
 use weir_upstream::Upstream;
 use weir_upstream::internal::{ca_pem, configured_client_chain, front_proxy_chain};
@@ -31,12 +30,12 @@ pub(crate) struct Certificates(Arc<Mutex<BTreeMap<&'static str, Source>>>);
 impl Certificates {
     pub(crate) fn add_listener(&self, tls: &ClientTls) {
         self.add_chain("serving", tls.clone(), ClientTls::serving_chain);
-        self.add_bundle("client-ca", tls.clone(), client_ca_pem);
+        self.add_bundle("client-ca", tls.clone(), ClientTls::client_ca_pem);
     }
 
     pub(crate) fn add_peers(&self, tls: &PeerTls) {
-        self.add_chain("peer", tls.clone(), |tls| validity::parse(&peer_certificate_pem(tls)));
-        self.add_bundle("peer-ca", tls.clone(), peer_ca_pem);
+        self.add_chain("peer", tls.clone(), |tls| validity::parse(&tls.certificate_pem()));
+        self.add_bundle("peer-ca", tls.clone(), PeerTls::ca_pem);
     }
 
     pub(crate) fn add_upstream(&self, upstream: &Upstream) {

@@ -5,7 +5,7 @@
 //! instead, unless it has a token. Call [`PresentedChain::verify`] for every request, because certificates expire
 //! and CAs rotate while connections stay open.
 
-pub(crate) mod ignored;
+mod ignored;
 mod presented;
 #[cfg(test)]
 mod tests;
@@ -117,6 +117,15 @@ impl ClientTls {
         self.0.ca_pem.as_deref()
     }
 
+    /// The client CAs in use. Empty if there are none.
+    #[doc(hidden)]
+    pub fn client_ca_pem(&self) -> Vec<u8> {
+        match &self.0.client_auth {
+            ClientAuth::Disabled { .. } => Vec::new(),
+            ClientAuth::Enabled(client_ca) => client_ca.content(0),
+        }
+    }
+
     /// The chain that the listener presents now, leaf first.
     pub fn serving_chain(&self) -> Vec<CertificateDer<'static>> {
         match &*self.0.serving {
@@ -211,18 +220,6 @@ impl ClientPort {
     /// The TLS configuration, or `None` for plaintext.
     pub fn tls(&self) -> Option<&ClientTls> {
         self.tls.as_ref()
-    }
-}
-
-pub(crate) mod internal {
-    use super::{ClientAuth, ClientTls};
-
-    /// The client CAs in use. Empty if there are none.
-    pub fn client_ca_pem(tls: &ClientTls) -> Vec<u8> {
-        match &tls.0.client_auth {
-            ClientAuth::Disabled { .. } => Vec::new(),
-            ClientAuth::Enabled(client_ca) => client_ca.content(0),
-        }
     }
 }
 

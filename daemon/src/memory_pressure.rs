@@ -46,6 +46,18 @@ impl MemoryPressure {
         self.0.level.store(level.saturating_sub(1), Ordering::Relaxed);
         RequestClass::at_level(level)
     }
+
+    /// Whether the process as a whole nears its container's size, so that stalled responses must end.
+    #[doc(hidden)]
+    pub fn is_short_of_memory(&self) -> bool {
+        self.0.is_short.load(Ordering::Relaxed)
+    }
+
+    /// Sets that state, and returns whether it has changed.
+    #[doc(hidden)]
+    pub fn set_short_of_memory(&self, is_short: bool) -> bool {
+        self.0.is_short.swap(is_short, Ordering::Relaxed) != is_short
+    }
 }
 
 impl RequestClass {
@@ -58,19 +70,5 @@ impl RequestClass {
 
     fn at_level(level: u8) -> Option<Self> {
         [Self::Lists, Self::Watches].into_iter().find(|class| class.level() == level)
-    }
-}
-
-pub(crate) mod internal {
-    use super::{MemoryPressure, Ordering};
-
-    /// Whether the process as a whole nears its container's size, so that stalled responses must end.
-    pub fn is_short_of_memory(pressure: &MemoryPressure) -> bool {
-        pressure.0.is_short.load(Ordering::Relaxed)
-    }
-
-    /// Sets that state, and returns whether it has changed.
-    pub fn set_short_of_memory(pressure: &MemoryPressure, is_short: bool) -> bool {
-        pressure.0.is_short.swap(is_short, Ordering::Relaxed) != is_short
     }
 }

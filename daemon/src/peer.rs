@@ -13,9 +13,9 @@ pub(crate) mod followed;
 mod preface;
 pub mod reports;
 mod server;
-pub(crate) mod snapshot_client;
+mod snapshot_client;
 mod snapshot_service;
-pub(crate) mod tls;
+mod tls;
 
 use std::time::Duration;
 

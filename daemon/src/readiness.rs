@@ -53,20 +53,6 @@ struct State {
     probed_at: Option<Instant>,
 }
 
-pub(crate) mod internal {
-    use super::{Check, PROBE_EXPIRY, Readiness};
-
-    /// Replaces the checks that `/readyz?serving` adds to those of `/readyz`.
-    pub fn set_serving_checks(readiness: &Readiness, checks: Vec<Check>) {
-        readiness.0.state().serving = checks;
-    }
-
-    /// Whether a kubelet or a load balancer follows `/readyz?serving`.
-    pub fn is_serving_probed(readiness: &Readiness) -> bool {
-        readiness.0.state().probed_at.is_some_and(|at| at.elapsed() < PROBE_EXPIRY)
-    }
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     /// Components may not have added their conditions yet.
@@ -134,6 +120,18 @@ impl Readiness {
         let state = self.0.state();
         let phase = Check { name: state.phase.check_name().into(), holds: state.phase == Phase::Started };
         std::iter::once(phase).chain(state.conditions.values().cloned()).collect()
+    }
+
+    /// Replaces the checks that `/readyz?serving` adds to those of `/readyz`.
+    #[doc(hidden)]
+    pub fn set_serving_checks(&self, checks: Vec<Check>) {
+        self.0.state().serving = checks;
+    }
+
+    /// Whether a kubelet or a load balancer follows `/readyz?serving`.
+    #[doc(hidden)]
+    pub fn is_serving_probed(&self) -> bool {
+        self.0.state().probed_at.is_some_and(|at| at.elapsed() < PROBE_EXPIRY)
     }
 
     /// Records a request for `/readyz?serving`, and returns the checks that it adds.

@@ -12,12 +12,15 @@ use rustls_pki_types::{CertificateDer, UnixTime};
 use super::{ClientAuth, ClientTls};
 use crate::tls::signature;
 
-/// Like [`ClientTls::config`], but asks for a certificate even without a client CA. That certificate proves nothing,
-/// and [`ClientTls::presented`] never returns it.
-pub fn config_asking_for_certificate(tls: &ClientTls) -> Arc<ServerConfig> {
-    match &tls.0.client_auth {
-        ClientAuth::Disabled { asking, .. } => asking.clone(),
-        ClientAuth::Enabled(_) => tls.config(),
+impl ClientTls {
+    /// Like [`ClientTls::config`], but asks for a certificate even without a client CA. That certificate
+    /// proves nothing, and [`ClientTls::presented`] never returns it.
+    #[doc(hidden)]
+    pub fn config_asking_for_certificate(&self) -> Arc<ServerConfig> {
+        match &self.0.client_auth {
+            ClientAuth::Disabled { asking, .. } => asking.clone(),
+            ClientAuth::Enabled(_) => self.config(),
+        }
     }
 }
 

@@ -146,10 +146,17 @@ impl SnapshotClient {
     /// Requests a list. `None` if the node lacks the service or all streams are in use; the caller then uses
     /// `Shard.List`.
     pub async fn list(&self, list: &List) -> Result<Option<ListStream>, SnapshotError> {
-        self.request(list, 0).await
+        self.request_entries(list, 0).await
     }
 
-    async fn request(&self, list: &List, max_entries: usize) -> Result<Option<ListStream>, SnapshotError> {
+    /// Like [`SnapshotClient::list`], but asks for up to `max_entries` entries, unless that is 0.
+    /// [`ListStream::next_entries`] reads the response.
+    #[doc(hidden)]
+    pub async fn request_entries(
+        &self,
+        list: &List,
+        max_entries: usize,
+    ) -> Result<Option<ListStream>, SnapshotError> {
         let request = list.encode_with_max_entries(max_entries);
         for pool in &self.pools {
             let stream = pool.send(&request).await?;
@@ -159,16 +166,6 @@ impl SnapshotClient {
         }
         Ok(None)
     }
-}
-
-/// Like [`SnapshotClient::list`], but asks for up to `max_entries` entries, unless that is 0. [`next_entries`] reads the
-/// response.
-pub async fn request_entries(
-    client: &SnapshotClient,
-    list: &List,
-    max_entries: usize,
-) -> Result<Option<ListStream>, SnapshotError> {
-    client.request(list, max_entries).await
 }
 
 impl Pool {
@@ -222,30 +219,31 @@ impl ListStream {
     /// [identity](ObjectSchema::identity) schema and share the receive buffer, so they must not be kept for
     /// long. Cancel safe.
     pub async fn message(&mut self) -> Result<Option<ListResponse>, SnapshotError> {
-        match next_entries(self).await? {
+        match self.next_entries().await? {
             Some(EntriesResponse::List(response)) => Ok(Some(response)),
             Some(EntriesResponse::Entries(_)) => Err(ProtocolError::Invalid("list_answer.entries").into()),
             None => Ok(None),
         }
     }
-}
 
-/// Like [`ListStream::message`], but accepts entries.
-pub async fn next_entries(list: &mut ListStream) -> Result<Option<EntriesResponse>, SnapshotError> {
-    let Some(stream) = &mut list.stream else { return Ok(None) };
-    let response = stream.message(&list.pool).await?;
-    let is_last = match &response {
-        EntriesResponse::Entries(_) | EntriesResponse::List(ListResponse::Unanswered(_)) => true,
-        EntriesResponse::List(ListResponse::Chunk(chunk)) => {
-            let remaining = list.remaining.checked_sub(chunk.objects.len());
-            list.remaining = remaining.ok_or(ProtocolError::Invalid("chunk.objects"))?;
-            chunk.next.is_none() || list.remaining == 0
+    /// Like [`ListStream::message`], but accepts entries.
+    #[doc(hidden)]
+    pub async fn next_entries(&mut self) -> Result<Option<EntriesResponse>, SnapshotError> {
+        let Some(stream) = &mut self.stream else { return Ok(None) };
+        let response = stream.message(&self.pool).await?;
+        let is_last = match &response {
+            EntriesResponse::Entries(_) | EntriesResponse::List(ListResponse::Unanswered(_)) => true,
+            EntriesResponse::List(ListResponse::Chunk(chunk)) => {
+                let remaining = self.remaining.checked_sub(chunk.objects.len());
+                self.remaining = remaining.ok_or(ProtocolError::Invalid("chunk.objects"))?;
+                chunk.next.is_none() || self.remaining == 0
+            }
+        };
+        if let Some(stream) = self.stream.take_if(|_| is_last).filter(|stream| stream.buffer.is_empty()) {
+            self.pool.idle.lock().push(stream);
         }
-    };
-    if let Some(stream) = list.stream.take_if(|_| is_last).filter(|stream| stream.buffer.is_empty()) {
-        list.pool.idle.lock().push(stream);
+        Ok(Some(response))
     }
-    Ok(Some(response))
 }
 
 impl Stream {

@@ -109,6 +109,18 @@ impl PeerTls {
         self.current().role
     }
 
+    /// The peer CAs in use.
+    #[doc(hidden)]
+    pub fn ca_pem(&self) -> Vec<u8> {
+        self.0.content(0)
+    }
+
+    /// The peer certificate in use.
+    #[doc(hidden)]
+    pub fn certificate_pem(&self) -> Vec<u8> {
+        self.0.content(1)
+    }
+
     /// Spawns the task that reloads the files until shutdown.
     pub fn spawn_reloader(&self, lifecycle: &Lifecycle, reloads: &ReloadMetrics) {
         self.0.spawn_reloader(lifecycle, reloads);
@@ -167,16 +179,6 @@ impl PeerConfig {
         let client = client_config(verifier, chain, key)?;
         Ok(Self { role, acceptor: Arc::new(server).into(), connector: Arc::new(client).into() })
     }
-}
-
-/// The peer CAs in use.
-pub fn peer_ca_pem(tls: &PeerTls) -> Vec<u8> {
-    tls.0.content(0)
-}
-
-/// The peer certificate in use.
-pub fn peer_certificate_pem(tls: &PeerTls) -> Vec<u8> {
-    tls.0.content(1)
 }
 
 fn server_config(

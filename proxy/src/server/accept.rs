@@ -23,7 +23,7 @@ use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 use tracing::warn;
 use weir_daemon::clients::ClientTls;
-use weir_daemon::internal::{Stream, config_asking_for_certificate};
+use weir_daemon::internal::Stream;
 use weir_daemon::limiter::{ConcurrencyLimiter, ConcurrencyLimits, LimiterPermit};
 use weir_upstream::ClientIdentity;
 
@@ -225,7 +225,7 @@ impl Acceptor {
         let rest = {
             // The semaphore is never closed.
             let _permit = self.0.computing.acquire().await;
-            started.into_stream(config_asking_for_certificate(tls))
+            started.into_stream(tls.config_asking_for_certificate())
         };
         self.step_with_timeouts(rest, deadline).await
     }

@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 use weir_daemon::Readiness;
 use weir_daemon::clients::ClientTls;
-use weir_daemon::internal::{aligned_interval, is_serving_probed, set_serving_checks};
+use weir_daemon::internal::aligned_interval;
 use weir_daemon::readiness::Check;
 use weir_daemon::tls::Certificate;
 use weir_upstream::Upstream;
@@ -45,13 +45,13 @@ pub fn follow_serving(
 ) -> impl Future<Output = ()> + use<> {
     let connections = server.connections.clone();
     let mut contact = Contact { last_response: last_response(&upstream), failing_since: None };
-    set_serving_checks(&readiness, checks(&contact, tls.as_ref()));
+    readiness.set_serving_checks(checks(&contact, tls.as_ref()));
     async move {
         let mut shedding: Option<Shedding> = None;
         let mut ticks = aligned_interval(CHECK_INTERVAL);
         loop {
             ticks.tick().await;
-            let is_probed = is_serving_probed(&readiness);
+            let is_probed = readiness.is_serving_probed();
             contact.record_response(last_response(&upstream));
             if contact.is_probe_due(Instant::now(), is_probed || upstream.is_suspect()) {
                 contact.failing_since.get_or_insert_with(Instant::now);
@@ -59,7 +59,7 @@ pub fn follow_serving(
                 let _ = timeout(CONNECT_TIME, Box::pin(is_reachable(&upstream))).await;
                 contact.record_response(last_response(&upstream));
             }
-            set_serving_checks(&readiness, checks(&contact, tls.as_ref()));
+            readiness.set_serving_checks(checks(&contact, tls.as_ref()));
             let now = Instant::now();
             if !(is_probed && contact.is_lost(now)) {
                 shedding = None;

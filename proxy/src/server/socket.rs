@@ -14,7 +14,7 @@ use prometheus_client::metrics::counter::Counter;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 use tokio_rustls::server::TlsStream;
-use weir_daemon::internal::{is_short_of_memory, poll_write_corked};
+use weir_daemon::internal::poll_write_corked;
 use weir_daemon::memory_pressure::MemoryPressure;
 
 use super::linger::LingeringClose;
@@ -80,7 +80,7 @@ impl Socket {
 impl Drop for Socket {
     /// The kernel keeps the bytes of an aborted connection for minutes, and charges them to the container.
     fn drop(&mut self) {
-        if is_short_of_memory(&self.memory) && !self.close.has_begun() {
+        if self.memory.is_short_of_memory() && !self.close.has_begun() {
             // It fails only for a connection that is gone already.
             let _ = self.transport.tcp().reset_on_drop();
         }
@@ -170,7 +170,6 @@ impl AsyncWrite for Socket {
 mod tests {
     use tokio::io::AsyncReadExt;
     use tokio::net::{TcpListener, TcpStream};
-    use weir_daemon::internal::set_short_of_memory;
 
     use super::*;
 
@@ -183,7 +182,7 @@ mod tests {
                 weir_daemon::internal::Stream::Tcp(listener.accept().await.unwrap().0).into(),
             );
             let memory = MemoryPressure::default();
-            set_short_of_memory(&memory, is_short);
+            memory.set_short_of_memory(is_short);
             drop(Socket::new(transport, Duration::ZERO, Counter::default(), memory));
             assert_eq!(client.read(&mut [0]).await.map_err(|error| error.kind()), expected);
         }

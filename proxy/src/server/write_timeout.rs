@@ -27,7 +27,6 @@ use prometheus_client::metrics::counter::Counter;
 use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, sleep_until};
 use tracing::debug;
-use weir_daemon::internal::is_short_of_memory;
 use weir_daemon::limiter::{ConcurrencyLimiter, ConcurrencyLimits, LimiterPermit};
 use weir_daemon::memory_pressure::MemoryPressure;
 use weir_upstream::BoxError;
@@ -209,7 +208,7 @@ impl WriteTimeout {
         for tracked in bodies {
             // A locked response is being polled.
             let Some(mut locked) = tracked.try_lock() else { continue };
-            let body = if is_short_of_memory(&self.0.pauses.memory) {
+            let body = if self.0.pauses.memory.is_short_of_memory() {
                 locked.abort_if_stalled()
             } else {
                 locked.check(limit, pause)

@@ -30,7 +30,6 @@
 use std::sync::Arc;
 
 use tracing::warn;
-use weir_daemon::internal::set_short_of_memory;
 
 use super::{MemoryHolder, MemoryLimiter, ReclaimStep};
 use crate::shard::cell::ShardCell;
@@ -55,7 +54,7 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
                 excess = measure();
             }
         }
-        if set_short_of_memory(&self.pressure, excess > 0) && excess > 0 {
+        if self.pressure.set_short_of_memory(excess > 0) && excess > 0 {
             warn!(excess, ceiling, "process is short of memory; aborting stalled responses");
         }
         self.metrics.shortages.inc_by((excess > 0).into());

@@ -197,7 +197,7 @@ async fn a_shortage_of_memory_aborts_a_paused_watch_and_spares_an_idle_one() {
     let (_paused, bytes) = track(&write_timeout, &activity, Some(LongRunning { is_watch: true }));
     bytes.send(b"event").await.unwrap();
     for is_short in [false, true] {
-        weir_daemon::internal::set_short_of_memory(&write_timeout.0.pauses.memory, is_short);
+        write_timeout.0.pauses.memory.set_short_of_memory(is_short);
         assert!(!are_all_aborted(&write_timeout, 2 * TIMEOUT).await);
         assert_eq!((bytes.is_closed(), idle_bytes.is_closed()), (is_short, false));
     }

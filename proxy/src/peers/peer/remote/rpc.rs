@@ -13,7 +13,6 @@ use weir_core::message::{
 use weir_core::mirror::MirrorSpec;
 use weir_core::object::ObjectSchema;
 use weir_core::statement::Statement;
-use weir_daemon::internal::{next_entries, request_entries};
 use weir_daemon::peer::ListStream;
 use weir_proto::internal::{EntriesResponse, EntryChunk};
 use weir_proto::read::{Count, CountResponse, List, ListResponse, Log, LogResponse};
@@ -64,11 +63,11 @@ impl RemoteMirror {
     ) -> Result<Chunk, ShardReadError> {
         self.call(Timing::RoundTrip, |peer, spec| async move {
             let list = List::of(&self.id, request, spec.schema.table())?;
-            let Some(mut stream) = request_entries(&peer.snapshots(), &list, max_entries).await? else {
+            let Some(mut stream) = peer.snapshots().request_entries(&list, max_entries).await? else {
                 return Ok(Box::pin(list_by_call(&peer, &list, max_bytes)).await?.map(Chunk::Unstreamed));
             };
             let mut snapshot = SnapshotChunk { objects: Vec::new(), next: None };
-            while let Some(response) = next_entries(&mut stream).await? {
+            while let Some(response) = stream.next_entries().await? {
                 let appended = match response {
                     EntriesResponse::List(response) => append(&mut snapshot, response),
                     EntriesResponse::Entries(chunk) if snapshot.objects.is_empty() => {
