@@ -49,10 +49,10 @@ pub(crate) async fn serve_clients(
 ) -> Result<SocketAddr, CliError> {
     let lifecycle = &process.lifecycle;
     // The other half is for the watches that no mirror would serve, such as those of Secrets.
-    weir_upstream::internal::grow_stream_pools(&upstream, listen.limits.fallback_watches.saturating_mul(2));
+    upstream.grow_stream_pools(listen.limits.fallback_watches.saturating_mul(2));
     let memory_limit = memory::effective_limit(listen.common.memory_limit);
-    weir_upstream::internal::allow_large_windows(&upstream, memory_limit);
-    weir_upstream::internal::follow_readiness(&upstream);
+    upstream.allow_large_windows(memory_limit);
+    upstream.follow_readiness();
     let audit_sinks = open_audit_sinks(process, listen).await?;
     let port = bind(process, listen, &upstream).await?;
     let h2c = listen.listen_h2c.map(bind_h2c).transpose()?;

@@ -15,7 +15,6 @@ use rustls_pki_types::CertificateDer;
 use weir_daemon::clients::ClientTls;
 use weir_daemon::peer::PeerTls;
 use weir_upstream::Upstream;
-use weir_upstream::internal::{ca_pem, configured_client_chain, front_proxy_chain};
 
 use crate::report::text::Text;
 use crate::report::validity::{self, Validity};
@@ -39,14 +38,14 @@ impl Certificates {
     }
 
     pub(crate) fn add_upstream(&self, upstream: &Upstream) {
-        self.add_chain("upstream-client", upstream.clone(), configured_client_chain);
-        self.add_bundle("upstream-ca", upstream.clone(), ca_pem);
-        self.add_chain("front-proxy", upstream.clone(), front_proxy_chain);
+        self.add_chain("upstream-client", upstream.clone(), Upstream::configured_client_chain);
+        self.add_bundle("upstream-ca", upstream.clone(), Upstream::ca_pem);
+        self.add_chain("front-proxy", upstream.clone(), Upstream::front_proxy_chain);
     }
 
     pub(crate) fn add_audit_webhook(&self, server: &Upstream) {
-        self.add_chain("audit-webhook-client", server.clone(), configured_client_chain);
-        self.add_bundle("audit-webhook-ca", server.clone(), ca_pem);
+        self.add_chain("audit-webhook-client", server.clone(), Upstream::configured_client_chain);
+        self.add_bundle("audit-webhook-ca", server.clone(), Upstream::ca_pem);
     }
 
     pub(crate) fn add_chain<T: Send + 'static>(

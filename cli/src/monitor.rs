@@ -180,7 +180,7 @@ impl Monitor {
         };
         if let Some((owner, upstream)) = self.mirrors.get() {
             for instance in upstream.instances().iter() {
-                let state = weir_upstream::internal::readiness_of(instance).label().into();
+                let state = instance.readiness().label().into();
                 report.apiservers.push(Apiserver { address: instance.name().into(), state });
             }
             report.mirrors = owner.mirrors();

@@ -29,7 +29,7 @@ use hyper::body::Incoming;
 use tracing::debug;
 use weir_core::{Status, accept::Encoding, internal::bearer_token, query::Query};
 use weir_daemon::Lifecycle;
-use weir_upstream::internal::{MustBeFiltered, SelectorIgnored, ServerClock, server_headers};
+use weir_upstream::internal::{MustBeFiltered, SelectorIgnored, ServerClock};
 use weir_upstream::{
     Affinity, ClientIdentity, ConnectError, ForwardError, Purpose, RemoteUser, RequestBody, ShardSupport,
     Upstream,
@@ -118,7 +118,7 @@ impl Passthrough {
     }
 
     pub(crate) fn clock(&self) -> &ServerClock {
-        server_headers(&self.upstream).clock()
+        self.upstream.server_headers().clock()
     }
 
     pub(crate) async fn shard_support(&self) -> ShardSupport {

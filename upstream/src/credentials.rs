@@ -5,7 +5,7 @@
 //! other can be authenticated as weir.
 
 mod generation;
-pub(crate) mod in_use;
+mod in_use;
 mod plugin;
 mod reload;
 

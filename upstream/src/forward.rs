@@ -5,7 +5,7 @@
 //! be silent indefinitely. Dead peers are detected at the connection level.
 
 mod as_user;
-pub(crate) mod as_weir;
+mod as_weir;
 mod retry;
 pub(crate) mod review;
 pub(crate) mod shard_check;

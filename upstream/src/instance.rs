@@ -6,7 +6,11 @@ use std::{fmt, sync::Arc};
 use arc_swap::ArcSwap;
 use tokio::{sync::Semaphore, time::Instant};
 
-use crate::{credentials::TlsIdentity, endpoint::Endpoint, pool::Pool};
+use crate::{
+    credentials::TlsIdentity,
+    endpoint::{Endpoint, readiness::Readiness},
+    pool::Pool,
+};
 
 /// One of the apiservers that weir reads from.
 pub struct Instance {
@@ -70,6 +74,12 @@ impl Instance {
     #[doc(hidden)]
     pub fn is_restarting(&self) -> bool {
         self.endpoint.is_restarting()
+    }
+
+    /// The instance's state at its last probe.
+    #[doc(hidden)]
+    pub fn readiness(&self) -> Readiness {
+        self.endpoint.readiness().state
     }
 }
 

@@ -3,7 +3,7 @@
 
 mod availability;
 mod contact;
-pub(crate) mod discovery;
+mod discovery;
 pub(crate) mod preference;
 pub(crate) mod probe;
 
@@ -156,14 +156,30 @@ impl Upstream {
         self.0.instances.load_full()
     }
 
-    pub(crate) fn grow_stream_pools(&self, streams: usize) {
+    /// Whether weir reaches every instance on a loopback address, without a proxy. It may look up their
+    /// names.
+    #[doc(hidden)]
+    pub async fn is_loopback(&self) -> bool {
+        for instance in self.instances().iter() {
+            if !instance.endpoint.target.is_loopback().await {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Lets each instance carry at least so many streams. Call it once, before the first stream.
+    #[doc(hidden)]
+    pub fn grow_stream_pools(&self, streams: usize) {
         if streams > MAX_STREAMED && self.0.max_streams.set(streams).is_ok() {
             let renew = |instance: &Arc<Instance>| self.0.new_instance(instance.endpoint.target.clone());
             self.0.instances.rcu(|instances| instances.iter().map(renew).collect::<Vec<_>>());
         }
     }
 
-    pub(crate) fn allow_large_windows(&self, memory_limit: Option<u64>) {
+    /// Gives as many passed reads a large flow-control window as suits the memory limit. Call it once.
+    #[doc(hidden)]
+    pub fn allow_large_windows(&self, memory_limit: Option<u64>) {
         let windows = (memory_limit.unwrap_or(u64::MAX) / MEMORY_PER_LARGE_WINDOW).min(MAX_LARGE_WINDOWS);
         self.0.large_windows.add_permits(windows as usize);
     }
@@ -201,7 +217,9 @@ impl Upstream {
         self.0.instance_events.get_or_init(start).subscribe()
     }
 
-    pub(crate) fn lifecycle(&self) -> &Lifecycle {
+    /// The lifecycle on which this upstream spawns its tasks.
+    #[doc(hidden)]
+    pub fn lifecycle(&self) -> &Lifecycle {
         &self.0.lifecycle
     }
 
@@ -291,7 +309,9 @@ impl Upstream {
         &self.0.requests
     }
 
-    pub(crate) fn server_headers(&self) -> &ServerHeaders {
+    /// The headers that this upstream adds to every response.
+    #[doc(hidden)]
+    pub fn server_headers(&self) -> &ServerHeaders {
         &self.0.server_headers
     }
 
@@ -307,7 +327,7 @@ impl Upstream {
             let start = affinity.0 % order.len() as u64;
             order.rotate_left(usize::try_from(start).unwrap_or(0));
         }
-        order.sort_by_cached_key(|instance| (instance.is_suspect(), preference::is_avoided(self, instance)));
+        order.sort_by_cached_key(|instance| (instance.is_suspect(), self.avoids(instance)));
         order
     }
 
@@ -434,8 +454,8 @@ mod tests {
         // Neither loading nor the check opens a connection.
         let local = named(&["https://127.0.0.1:6443", "https://[::1]:6443"]).await;
         let mixed = named(&["https://127.0.0.1:6443", "https://192.0.2.1:6443"]).await;
-        assert!(crate::internal::is_loopback(&local).await);
-        assert!(!crate::internal::is_loopback(&mixed).await);
+        assert!(local.is_loopback().await);
+        assert!(!mixed.is_loopback().await);
     }
 
     #[tokio::test]

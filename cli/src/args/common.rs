@@ -11,7 +11,6 @@ use weir_daemon::Lifecycle;
 use weir_daemon::members::{Members, NodeAddress, StaticNode, SystemResolver};
 use weir_daemon::peer::PeerFiles;
 use weir_shard_node::feed::freshness::tick::TickNamespace;
-use weir_upstream::internal::load_and_discover;
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
 use crate::args::logging::LoggingArguments;
@@ -128,7 +127,7 @@ impl UpstreamArguments {
             if in_cluster { Origin::InCluster } else { Origin::Kubeconfig { path: kubeconfig, context } };
         let options = UpstreamOptions { origin, urls: upstream };
         let loaded = match discover_apiservers {
-            true => Box::pin(load_and_discover(options, lifecycle)).await,
+            true => Box::pin(Upstream::load_and_discover(options, lifecycle)).await,
             false => Upstream::load(options, lifecycle).await,
         };
         loaded.map_err(|error| CliError::usage("--kubeconfig, --upstream", error))

@@ -125,7 +125,7 @@ pub(crate) async fn doctor(arguments: DoctorArguments) -> Result<(), CliError> {
     report.add("configuration", configuration);
 
     let own = upstream.as_ref().and_then(Upstream::client_certificate);
-    let upstream_ca = upstream.as_ref().map(weir_upstream::internal::ca_pem).unwrap_or_default();
+    let upstream_ca = upstream.as_ref().map(Upstream::ca_pem).unwrap_or_default();
     let mut certificate_checks =
         Files { own, upstream_ca, tls: &listen.tls, peers, server_names: &server_name }.check();
     let mut local_checks = Vec::new();

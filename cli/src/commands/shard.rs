@@ -98,7 +98,7 @@ pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), CliError> {
         rpc_metrics.register(registry);
         upstream.register(registry);
     });
-    weir_upstream::internal::follow_readiness(&upstream);
+    upstream.follow_readiness();
     let parts = HostParts {
         upstream: upstream.clone(),
         lifecycle: lifecycle.clone(),

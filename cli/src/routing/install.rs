@@ -10,7 +10,6 @@ use futures_util::future::join_all;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName};
 use serde_json::Value;
-use weir_upstream::internal::serves_name;
 use weir_upstream::{ConnectError, Connection, Upstream};
 
 use super::client::{self, RequestError};
@@ -166,7 +165,7 @@ impl Install {
 pub(crate) async fn check_apiserver_name(upstream: &Upstream) -> Result<(), InstallError> {
     let name = ServerName::try_from(API_NAME).expect("the constant is a DNS name");
     let instances = upstream.instances();
-    let results = join_all(instances.iter().map(|instance| Box::pin(serves_name(instance, &name)))).await;
+    let results = join_all(instances.iter().map(|instance| Box::pin(instance.serves_name(&name)))).await;
     let lacking = instances.iter().zip(&results).find(|(_, result)| matches!(result, Ok(false)));
     if let Some((instance, _)) = lacking {
         return Err(InstallError::Name(instance.name().to_owned()));

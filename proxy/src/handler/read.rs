@@ -13,7 +13,6 @@ use weir_core::mirror::Health;
 use weir_core::options::{Freshness, GetIntent, ListOptions, PathForm, WatchListGate, request_timeout};
 use weir_core::shard_selector::ShardSelector;
 use weir_core::{ObjectKey, Status};
-use weir_upstream::internal::etcd_lost_for;
 
 use super::verdict::Verdict;
 use super::{Proxy, RequestContext, get};
@@ -197,7 +196,7 @@ impl MirrorRead<'_> {
             }
             // Such an apiserver keeps its watches open, so the mirror looks current.
             None => {
-                let age = etcd_lost_for(self.proxy.passthrough.upstream())?.as_secs();
+                let age = self.proxy.passthrough.upstream().etcd_lost_for()?.as_secs();
                 format!("the apiserver cannot reach etcd; this response may be over {age} seconds old")
             }
         };

@@ -9,7 +9,7 @@ use std::time::Duration;
 use http::{HeaderMap, HeaderValue, Request, header, request::Parts};
 use moka::future::Cache;
 use tokio::time::timeout;
-use weir_upstream::{ClientIdentity, Purpose, Role, internal::server_headers};
+use weir_upstream::{ClientIdentity, Purpose, Role};
 
 use super::{Passthrough, empty_body};
 
@@ -35,7 +35,7 @@ impl Default for CorsCache {
 impl Passthrough {
     /// Adds the headers that the apiserver would have added to its response to `request`.
     pub(crate) async fn add_configured_headers(&self, request: &Parts, headers: &mut HeaderMap) {
-        if let Some(value) = server_headers(&self.upstream).transport_security() {
+        if let Some(value) = self.upstream.server_headers().transport_security() {
             headers.insert(header::STRICT_TRANSPORT_SECURITY, value);
         }
         if let Some(origin) = request.headers.get(header::ORIGIN)

@@ -5,7 +5,6 @@ use std::time::Duration;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use tokio::time::timeout;
 use weir_upstream::Upstream;
-use weir_upstream::internal::is_loopback;
 
 use super::{ANSWERED_BY, PeerAddress};
 
@@ -24,7 +23,7 @@ pub(super) async fn set_header(upstream: &Upstream, peer: Option<PeerAddress>, h
         headers.remove(WEIR_UPSTREAM);
         return;
     }
-    let is_local_upstream = timeout(LOOKUP_TIMEOUT, is_loopback(upstream)).await.unwrap_or(false);
+    let is_local_upstream = timeout(LOOKUP_TIMEOUT, upstream.is_loopback()).await.unwrap_or(false);
     let is_from_another_weir = headers.contains_key(ANSWERED_BY);
     if is_local_upstream && is_from_another_weir {
         // Only that weir knows where the apiserver is.

@@ -22,7 +22,6 @@ use weir_daemon::internal::aligned_interval;
 use weir_daemon::readiness::Check;
 use weir_daemon::tls::Certificate;
 use weir_upstream::Upstream;
-use weir_upstream::internal::{is_reachable, last_response};
 
 use super::Server;
 
@@ -44,7 +43,7 @@ pub fn follow_serving(
     readiness: Readiness,
 ) -> impl Future<Output = ()> + use<> {
     let connections = server.connections.clone();
-    let mut contact = Contact { last_response: last_response(&upstream), failing_since: None };
+    let mut contact = Contact { last_response: upstream.last_response(), failing_since: None };
     readiness.set_serving_checks(checks(&contact, tls.as_ref()));
     async move {
         let mut shedding: Option<Shedding> = None;
@@ -52,12 +51,12 @@ pub fn follow_serving(
         loop {
             ticks.tick().await;
             let is_probed = readiness.is_serving_probed();
-            contact.record_response(last_response(&upstream));
+            contact.record_response(upstream.last_response());
             if contact.is_probe_due(Instant::now(), is_probed || upstream.is_suspect()) {
                 contact.failing_since.get_or_insert_with(Instant::now);
                 // The instance records a response, to this probe or to any other request.
-                let _ = timeout(CONNECT_TIME, Box::pin(is_reachable(&upstream))).await;
-                contact.record_response(last_response(&upstream));
+                let _ = timeout(CONNECT_TIME, Box::pin(upstream.is_reachable())).await;
+                contact.record_response(upstream.last_response());
             }
             readiness.set_serving_checks(checks(&contact, tls.as_ref()));
             let now = Instant::now();

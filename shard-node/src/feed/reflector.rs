@@ -30,7 +30,7 @@ use weir_core::{History, ResourceVersion};
 use weir_daemon::backoff::{Backoff, jittered};
 use weir_daemon::internal::Retried;
 use weir_proto::internal::RoutineRelist;
-use weir_upstream::internal::{Departure, is_avoided, until_departure};
+use weir_upstream::internal::Departure;
 use weir_upstream::{Connection, Role, Upstream};
 
 use self::continuity::Continuity;
@@ -206,7 +206,7 @@ impl Reflector {
     fn update_instances(&mut self) {
         let instances = self.upstream.instances();
         self.plan.set_instances(instances.len());
-        let avoided = (0..instances.len()).filter(|index| is_avoided(&self.upstream, &instances[*index]));
+        let avoided = (0..instances.len()).filter(|index| self.upstream.avoids(&instances[*index]));
         self.plan.set_avoided(avoided.map(InstanceIndex).collect());
     }
 
@@ -433,7 +433,7 @@ async fn until_not_ready(
     feed: Arc<FeedHandle>,
 ) -> Option<Box<Connection>> {
     loop {
-        match until_departure(&upstream, &connection).await {
+        match upstream.until_departure(&connection).await {
             Departure::NotReady(ready) => return ready,
             // The probe fails, and the watch then hands over to a new connection without a break in contact.
             Departure::Closed => feed.catch_up().await,

@@ -10,7 +10,6 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 use weir_daemon::Lifecycle;
 use weir_upstream::Upstream;
-use weir_upstream::internal::is_reachable;
 
 /// The time from the end of one probe to the next.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -61,7 +60,7 @@ impl UpstreamProbe {
     }
 
     async fn probe(self: Arc<Self>) {
-        let any = timeout(PROBE_TIMEOUT, is_reachable(&self.upstream));
+        let any = timeout(PROBE_TIMEOUT, self.upstream.is_reachable());
         let responded = self.lifecycle.token().run_until_cancelled(any).await == Some(Ok(true))
             && !self.upstream.is_starting();
         *self.state.lock() =

@@ -381,7 +381,7 @@ impl World {
         if settings.has_certificates {
             upstream.enable_front_proxy(pki.front_proxy(), &lifecycle, &ReloadMetrics::default()).unwrap();
         }
-        weir_upstream::internal::follow_readiness(&upstream);
+        upstream.follow_readiness();
         let (fleet, mirrors) = Box::pin(settings.start_mirrors(&upstream, &options, &lifecycle)).await;
         let (memory_pressure, clients) = (MemoryPressure::default(), ClientLimiter::new(settings.limits));
         let parts =

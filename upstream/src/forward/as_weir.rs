@@ -13,16 +13,17 @@ use crate::{
     upstream::{Affinity, Upstream},
 };
 
-/// Like [`Upstream::upgrade`], for a request of weir's own.
-pub async fn upgrade_as_weir(
-    upstream: &Upstream,
-    mut request: Request<RequestBody>,
-) -> Result<Response<ForwardedBody>, ForwardError> {
-    upstream.credentials().apply(request.headers_mut()).await.map_err(ForwardError::Unreachable)?;
-    upstream.upgrade_over(PoolKind::Own, request, Affinity::default()).await
-}
-
 impl Upstream {
+    /// Like [`Upstream::upgrade`], for a request of weir's own.
+    #[doc(hidden)]
+    pub async fn upgrade_as_weir(
+        &self,
+        mut request: Request<RequestBody>,
+    ) -> Result<Response<ForwardedBody>, ForwardError> {
+        self.credentials().apply(request.headers_mut()).await.map_err(ForwardError::Unreachable)?;
+        self.upgrade_over(PoolKind::Own, request, Affinity::default()).await
+    }
+
     /// Chooses the credentials for a client's request, and replaces the loopback token with weir's headers.
     pub(super) async fn choose_pool(&self, headers: &mut HeaderMap) -> Result<PoolKind, ForwardError> {
         if !self.has_loopback_token(headers) {

@@ -25,7 +25,7 @@ use crate::{
     replay_body::ReplayBody,
     request::{RequestBody, path_of},
     transport::{ConnectionState, SendFailure, Transport},
-    upstream::{Upstream, preference::is_avoided},
+    upstream::Upstream,
 };
 
 /// The most stale connections tried at one instance. Any pooled connection can be stale.
@@ -163,7 +163,7 @@ impl<'a> RetryingRequest<'a> {
     fn can_use_aged(&self, instance: &Instance) -> bool {
         self.pool.of(instance).has_aged(self.key())
             && !instance.endpoint.is_silent()
-            && !is_avoided(self.upstream, instance)
+            && !self.upstream.avoids(instance)
     }
 
     fn key(&self) -> PoolKey {
@@ -380,7 +380,7 @@ impl<'a> RetryingRequest<'a> {
             let is_mute = endpoint.last_response().is_none_or(|at| at.elapsed() >= STALL_TIMEOUT);
             let is_lost_review =
                 self.class == TrafficClass::Reviews && endpoint.is_silent() && !self.upstream.is_suspect();
-            if is_lost_review || (is_mute && is_avoided(self.upstream, instance)) {
+            if is_lost_review || (is_mute && self.upstream.avoids(instance)) {
                 return;
             }
         }

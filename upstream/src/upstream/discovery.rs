@@ -86,33 +86,40 @@ struct Candidate {
     has_responded: bool,
 }
 
-/// Like [`Upstream::load`], but looks for the apiservers before it returns, and follows them until shutdown.
-/// Explicit URLs take precedence.
-pub async fn load_and_discover(
-    options: UpstreamOptions,
-    lifecycle: &Lifecycle,
-) -> Result<Upstream, LoadError> {
-    let (upstream, server) = Upstream::load_unresolved(options, lifecycle).await?;
-    let Some(server) = server else { return Ok(upstream) };
-    if !server.can_be_bypassed() {
-        warn!(
-            "cannot discover apiservers over plain HTTP, through a proxy or below a path; using the server"
+impl Upstream {
+    /// Like [`Upstream::load`], but looks for the apiservers before it returns, and follows them until
+    /// shutdown. Explicit URLs take precedence.
+    #[doc(hidden)]
+    pub async fn load_and_discover(
+        options: UpstreamOptions,
+        lifecycle: &Lifecycle,
+    ) -> Result<Self, LoadError> {
+        let (upstream, server) = Self::load_unresolved(options, lifecycle).await?;
+        let Some(server) = server else { return Ok(upstream) };
+        if !server.can_be_bypassed() {
+            warn!(
+                "cannot discover apiservers over plain HTTP, through a proxy or below a path; using the server"
+            );
+            upstream.follow_addresses(server).await;
+            return Ok(upstream);
+        }
+        let mut discovery = Discovery::new(&upstream, server);
+        Box::pin(discovery.update(&upstream)).await;
+        lifecycle.spawn_until_shutdown(
+            "apiserver discovery",
+            Box::pin(discovery.run(Arc::downgrade(&upstream.0))),
         );
-        upstream.follow_addresses(server).await;
-        return Ok(upstream);
+        Ok(upstream)
     }
-    let mut discovery = Discovery::new(&upstream, server);
-    Box::pin(discovery.update(&upstream)).await;
-    lifecycle
-        .spawn_until_shutdown("apiserver discovery", Box::pin(discovery.run(Arc::downgrade(&upstream.0))));
-    Ok(upstream)
-}
 
-/// Completes a TLS handshake with `address`, whose certificate must have the name `kubernetes.default.svc`.
-pub async fn connect_by_service_name(upstream: &Upstream, address: SocketAddr) -> Result<(), ConnectError> {
-    let target = upstream.instances().first().ok_or(ConnectError::NoInstance)?.endpoint.target.at(address);
-    let target = Target { server_name: Some(service_name()), proxy: None, ..target };
-    Box::pin(upstream.0.new_instance(target).connect(Role::Feed)).await.map(drop)
+    /// Completes a TLS handshake with `address`, whose certificate must have the name
+    /// `kubernetes.default.svc`.
+    #[doc(hidden)]
+    pub async fn connect_by_service_name(&self, address: SocketAddr) -> Result<(), ConnectError> {
+        let target = self.instances().first().ok_or(ConnectError::NoInstance)?.endpoint.target.at(address);
+        let target = Target { server_name: Some(service_name()), proxy: None, ..target };
+        Box::pin(self.0.new_instance(target).connect(Role::Feed)).await.map(drop)
+    }
 }
 
 impl Discovery {

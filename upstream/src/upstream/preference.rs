@@ -54,56 +54,57 @@ pub enum Departure {
 #[derive(Debug)]
 pub(super) struct ReadinessMetric(pub(super) Upstream);
 
-/// Starts probing the instances, until the process stops.
-pub fn follow_readiness(upstream: &Upstream) {
-    drop(upstream.instance_events());
-}
-
-/// An instance's state at its last probe.
-pub fn readiness_of(instance: &Instance) -> Readiness {
-    instance.endpoint.readiness().state
-}
-
-/// Whether new work should go to another instance.
-pub fn is_avoided(upstream: &Upstream, instance: &Instance) -> bool {
-    readiness_of(instance) == Readiness::NotReady && is_any_ready(upstream)
-}
-
-/// How long the apiservers have been without etcd. `None` if one is ready, or it has been only a moment.
-pub fn etcd_lost_for(upstream: &Upstream) -> Option<Duration> {
-    if is_any_ready(upstream) {
-        return None;
+impl Upstream {
+    /// Starts probing the instances, until the process stops.
+    #[doc(hidden)]
+    pub fn follow_readiness(&self) {
+        drop(self.instance_events());
     }
-    let instances = upstream.instances();
-    let records = instances.iter().map(|instance| instance.endpoint.readiness());
-    let shortest = records.filter(|record| record.lacks_etcd).map(|record| record.failing_for()).min();
-    shortest.filter(|lost_for| *lost_for >= PATIENCE)
-}
 
-/// Resolves when the watches on a connection should move to another apiserver.
-pub async fn until_departure(upstream: &Upstream, connection: &Connection) -> Departure {
-    let own = connection.instance();
-    // After an outage of etcd the instances are seen to recover one by one, which is no reason to move.
-    let mut none_ready_at = None;
-    loop {
-        let instances = upstream.instances();
-        // An instance that was removed and added again has a new record.
-        let listed = instances.iter().find(|instance| instance.endpoint.target == own.endpoint.target);
-        if listed.is_some() && instances.len() == 1 {
-            sleep(OWN_PROBE_INTERVAL).await;
-            if let Some(departure) = Box::pin(depart_behind_balancer(connection)).await {
-                return departure;
+    /// Whether new work should go to an instance other than `instance`.
+    #[doc(hidden)]
+    pub fn avoids(&self, instance: &Instance) -> bool {
+        instance.readiness() == Readiness::NotReady && is_any_ready(self)
+    }
+
+    /// How long the apiservers have been without etcd. `None` if one is ready, or it has been only a moment.
+    #[doc(hidden)]
+    pub fn etcd_lost_for(&self) -> Option<Duration> {
+        if is_any_ready(self) {
+            return None;
+        }
+        let instances = self.instances();
+        let records = instances.iter().map(|instance| instance.endpoint.readiness());
+        let shortest = records.filter(|record| record.lacks_etcd).map(|record| record.failing_for()).min();
+        shortest.filter(|lost_for| *lost_for >= PATIENCE)
+    }
+
+    /// Resolves when the watches on a connection should move to another apiserver.
+    #[doc(hidden)]
+    pub async fn until_departure(&self, connection: &Connection) -> Departure {
+        let own = connection.instance();
+        // After an outage of etcd the instances are seen to recover one by one, which is no reason to move.
+        let mut none_ready_at = None;
+        loop {
+            let instances = self.instances();
+            // An instance that was removed and added again has a new record.
+            let listed = instances.iter().find(|instance| instance.endpoint.target == own.endpoint.target);
+            if listed.is_some() && instances.len() == 1 {
+                sleep(OWN_PROBE_INTERVAL).await;
+                if let Some(departure) = Box::pin(depart_behind_balancer(connection)).await {
+                    return departure;
+                }
+                continue;
             }
-            continue;
-        }
-        sleep(CHECK_INTERVAL).await;
-        if !is_any_ready(upstream) {
-            none_ready_at = Some(Instant::now());
-        }
-        if listed.is_none_or(|listed| listed.endpoint.readiness().failing_for() >= PATIENCE)
-            && none_ready_at.is_none_or(|at| at.elapsed() >= PATIENCE)
-        {
-            return Departure::NotReady(None);
+            sleep(CHECK_INTERVAL).await;
+            if !is_any_ready(self) {
+                none_ready_at = Some(Instant::now());
+            }
+            if listed.is_none_or(|listed| listed.endpoint.readiness().failing_for() >= PATIENCE)
+                && none_ready_at.is_none_or(|at| at.elapsed() >= PATIENCE)
+            {
+                return Departure::NotReady(None);
+            }
         }
     }
 }
@@ -128,7 +129,7 @@ async fn depart_behind_balancer(connection: &Connection) -> Option<Departure> {
 
 fn is_any_ready(upstream: &Upstream) -> bool {
     let is_ready =
-        |instance: &Arc<Instance>| readiness_of(instance) == Readiness::Ready && !instance.is_suspect();
+        |instance: &Arc<Instance>| instance.readiness() == Readiness::Ready && !instance.is_suspect();
     upstream.instances().iter().any(is_ready)
 }
 
@@ -139,7 +140,7 @@ impl Collector for ReadinessMetric {
         for instance in self.0.instances().iter() {
             for state in Readiness::ALL {
                 let labels = [("apiserver", instance.name()), ("state", state.label())];
-                ConstGauge::new(i64::from(readiness_of(instance) == state))
+                ConstGauge::new(i64::from(instance.readiness() == state))
                     .encode(family.encode_family(&labels)?)?;
             }
         }

@@ -38,37 +38,40 @@ impl Upstream {
             }
         }
     }
-}
 
-/// Waits for `delay`, and further until each instance has responded to something or counts as down. Returns whether
-/// any has responded. Requests that follow therefore avoid an instance that hangs.
-pub async fn responds_after(upstream: &Upstream, delay: Duration) -> bool {
-    let started = tokio::time::Instant::now();
-    let has_responded = |instance: &Arc<Instance>| instance.endpoint.last_response() >= Some(started);
-    loop {
-        tokio::time::sleep(PROBE_DELAY).await;
-        let instances = upstream.instances();
-        instances.iter().filter(|instance| instance.endpoint.start_probe()).for_each(spawn_probe);
-        let is_known = instances.iter().all(|instance| instance.is_suspect() || has_responded(instance));
-        if is_known && started.elapsed() >= delay {
-            return !upstream.is_suspect();
+    /// Waits for `delay`, and further until each instance has responded to something or counts as down.
+    /// Returns whether any has responded. Requests that follow therefore avoid an instance that hangs.
+    #[doc(hidden)]
+    pub async fn responds_after(&self, delay: Duration) -> bool {
+        let started = tokio::time::Instant::now();
+        let has_responded = |instance: &Arc<Instance>| instance.endpoint.last_response() >= Some(started);
+        loop {
+            tokio::time::sleep(PROBE_DELAY).await;
+            let instances = self.instances();
+            instances.iter().filter(|instance| instance.endpoint.start_probe()).for_each(spawn_probe);
+            let is_known = instances.iter().all(|instance| instance.is_suspect() || has_responded(instance));
+            if is_known && started.elapsed() >= delay {
+                return !self.is_suspect();
+            }
         }
     }
-}
 
-/// Probes all instances, and returns whether any responds. The caller sets the timeout.
-pub async fn is_reachable(upstream: &Upstream) -> bool {
-    let instances = upstream.instances();
-    let probes = FuturesUnordered::new();
-    for instance in instances.iter() {
-        probes.push(probe(&instance.endpoint, Role::Proof));
+    /// Probes all instances, and returns whether any responds. The caller sets the timeout.
+    #[doc(hidden)]
+    pub async fn is_reachable(&self) -> bool {
+        let instances = self.instances();
+        let probes = FuturesUnordered::new();
+        for instance in instances.iter() {
+            probes.push(probe(&instance.endpoint, Role::Proof));
+        }
+        probes.any(|response| std::future::ready(response.is_some())).await
     }
-    probes.any(|response| std::future::ready(response.is_some())).await
-}
 
-/// When any instance last responded to a request.
-pub fn last_response(upstream: &Upstream) -> Option<tokio::time::Instant> {
-    upstream.instances().iter().filter_map(|instance| instance.endpoint.last_response()).max()
+    /// When any instance last responded to a request.
+    #[doc(hidden)]
+    pub fn last_response(&self) -> Option<tokio::time::Instant> {
+        self.instances().iter().filter_map(|instance| instance.endpoint.last_response()).max()
+    }
 }
 
 /// Whether an apiserver responds at the instance in time.
@@ -118,7 +121,7 @@ mod tests {
             };
             let server = TestServer::start(&lifecycle, ServerProtocol::Plain, respond).await;
             let upstream = anonymous_upstream(&lifecycle, vec![server.url()]).await;
-            assert_eq!(is_reachable(&upstream).await, is_apiserver, "{status}");
+            assert_eq!(upstream.is_reachable().await, is_apiserver, "{status}");
         }
     }
 }

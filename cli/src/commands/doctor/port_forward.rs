@@ -11,7 +11,6 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::{Error, Message, protocol::Role};
-use weir_upstream::internal::upgrade_as_weir;
 use weir_upstream::{BoxError, ForwardError, Upstream};
 
 use super::requests;
@@ -33,7 +32,7 @@ pub(super) async fn with_connection<T>(
         .header(header::SEC_WEBSOCKET_KEY, STANDARD.encode(rand::random::<[u8; 16]>()))
         .header(header::SEC_WEBSOCKET_PROTOCOL, "v4.channel.k8s.io")
         .body(Empty::new().map_err(BoxError::from).boxed_unsync())?;
-    let mut response = Box::pin(upgrade_as_weir(upstream, request)).await?;
+    let mut response = Box::pin(upstream.upgrade_as_weir(request)).await?;
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         requests::read(async { Ok::<_, ForwardError>(response) }).await?;
         return Err("the server did not switch to WebSocket".into());

@@ -10,7 +10,6 @@ use std::collections::BTreeSet;
 use futures_util::future::join_all;
 use http::StatusCode;
 use serde_json::Value;
-use weir_upstream::internal::connect_by_service_name;
 
 use self::comeback::Comeback;
 use self::egress::Destination;
@@ -88,7 +87,7 @@ impl Routing<'_> {
         let held = slice.as_ref().map(fallback::fallback_addresses).unwrap_or_default();
         // A stale address may belong to another host by now.
         let handshakes = held.intersection(&apiservers).map(|&address| async move {
-            (address, Box::pin(connect_by_service_name(self.cluster.upstream, address)).await)
+            (address, Box::pin(self.cluster.upstream.connect_by_service_name(address)).await)
         });
         let handshakes = join_all(handshakes).await;
         let mut checks = vec![fallback::check_slice(&name, slice.as_ref(), &apiservers)];

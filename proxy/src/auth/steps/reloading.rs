@@ -12,7 +12,6 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
 use weir_core::request_info::{RequestInfo, Verb};
 use weir_daemon::limiter::TokenBucket;
-use weir_upstream::internal::last_response;
 
 use crate::auth::caller::Caller;
 use crate::auth::decisions::{DecisionKey, DecisionSource};
@@ -126,7 +125,7 @@ impl Authorizer {
             self.local.on_request(now);
             self.local.is_reloading(reload, now)
                 && !self.upstream.is_suspect()
-                && last_response(&self.upstream).is_some_and(|at| now < at + MAX_SILENCE)
+                && self.upstream.last_response().is_some_and(|at| now < at + MAX_SILENCE)
         };
         self.reload_queues[reload as usize].wait(is_reloading).await
     }

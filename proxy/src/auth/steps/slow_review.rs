@@ -9,7 +9,6 @@ use std::time::Duration;
 use http::request::Parts;
 use tokio::sync::{Notify, oneshot};
 use weir_core::request_info::RequestInfo;
-use weir_upstream::internal::{lifecycle, responds_after};
 
 use crate::auth::caller::Caller;
 use crate::auth::decisions::{DecisionKey, ReviewOutcome};
@@ -52,7 +51,7 @@ impl Authorizer {
     /// Notifies `slow` once a read has waited for long behind slow reviews. A herd whose reviews are quick stays in the queue.
     pub(in crate::auth) async fn watch_queue(&self, key: DecisionKey, slow: &SlowReview) -> Infallible {
         loop {
-            let is_passable = responds_after(&self.upstream, slow.after).await || !self.decisions.has(key);
+            let is_passable = self.upstream.responds_after(slow.after).await || !self.decisions.has(key);
             if is_passable && self.limiter.are_reviews_slow(slow.after) {
                 slow.queued.notify_one();
                 return pending().await;
@@ -72,7 +71,7 @@ impl Authorizer {
         let result = async {
             let Some(permit) = permit else { return Some(review.await) };
             let (sender, result) = oneshot::channel();
-            lifecycle(&self.upstream).spawn_until_shutdown("review", async move {
+            self.upstream.lifecycle().spawn_until_shutdown("review", async move {
                 let _permit = permit;
                 // The request may have been passed through.
                 let _ = sender.send(review.await);
@@ -81,7 +80,7 @@ impl Authorizer {
         };
         let notify = async {
             // If upstream hangs as a whole, an earlier decision serves the read, and passing it would not.
-            if responds_after(&self.upstream, slow.after).await || !self.decisions.has(key) {
+            if self.upstream.responds_after(slow.after).await || !self.decisions.has(key) {
                 slow.under_way.notify_one();
             }
             pending().await
@@ -112,7 +111,8 @@ impl Authorizer {
     /// Authorizes a read again in the background, so that [`Self::authorize_from_memory`] finds the decision.
     pub(crate) fn authorize_again(&self, parts: &Parts, info: &RequestInfo) {
         let (this, parts, info) = (self.clone(), parts.clone(), info.clone());
-        lifecycle(&self.upstream)
+        self.upstream
+            .lifecycle()
             .spawn_until_shutdown("review", async move { this.authorize(&parts, &info).await });
     }
 

@@ -30,7 +30,7 @@ use tracing::{debug, info, warn};
 use weir_core::{RequestTarget, ResourceVersion};
 use weir_daemon::backoff::Backoff;
 use weir_daemon::internal::Retried;
-use weir_upstream::internal::{is_avoided, is_gateway_refusal, until_departure};
+use weir_upstream::internal::is_gateway_refusal;
 use weir_upstream::{BoxError, ConnectError, Connection, Role, SendError, Upstream};
 
 use self::watch::Silences;
@@ -165,7 +165,7 @@ impl RbacReader {
 
     async fn run_connection(&self, attempt: usize) -> Result<Infallible, ReadError> {
         let mut instances = self.upstream.instances().to_vec();
-        instances.retain(|instance| !is_avoided(&self.upstream, instance));
+        instances.retain(|instance| !self.upstream.avoids(instance));
         let instance = instances.get(attempt % instances.len().max(1)).ok_or(ConnectError::NoInstance)?;
         let connection = instance.connect(Role::Review).await?;
         let rbac = RbacKind::ALL.map(|kind| Box::pin(self.reflect(Input::Rbac(kind), &connection)));
@@ -180,7 +180,7 @@ impl RbacReader {
             (result, ..) = select_all(rbac) => result,
             result = Box::pin(accounts) => result,
             result = Box::pin(self.probe_on_request(&connection)) => result,
-            _ = Box::pin(until_departure(&self.upstream, &connection)) => Err(ReadError::NotReady),
+            _ = Box::pin(self.upstream.until_departure(&connection)) => Err(ReadError::NotReady),
         }
     }
 

@@ -275,12 +275,12 @@ async fn a_read_and_a_review_leave_an_instance_that_has_vanished() {
     let working =
         TestServer::start(&lifecycle, ServerProtocol::Plain, |_| async { Ok(text("working")) }).await;
     let upstream = anonymous_upstream(&lifecycle, vec![lost.url(), working.url()]).await;
-    crate::internal::follow_readiness(&upstream);
+    upstream.follow_readiness();
     let read = upstream.forward(Request::default(), Affinity(0));
     let token = HeaderValue::from_static("Bearer x");
     let review = upstream.review(&token, bytes::Bytes::new(), Affinity(0));
     // As beside every review for which a read waits.
-    let probes = crate::internal::responds_after(&upstream, Duration::ZERO);
+    let probes = upstream.responds_after(Duration::ZERO);
     let all = Box::pin(async { tokio::join!(read, review, probes) });
     let (read, review, _) = tokio::time::timeout(Duration::from_secs(60), all).await.unwrap();
     assert_eq!(read.unwrap().status(), 200);

@@ -87,13 +87,13 @@ async fn an_address_needs_the_name_of_the_server_or_of_the_service() {
     let cluster = Cluster::start(&["127.0.0.1", "127.0.0.1", SERVICE_NAME, "other.example"]).await;
     cluster.set(Some(&[1, 2, 3]), &[]);
     let (_file, options) = cluster.kubeconfig();
-    let upstream = load_and_discover(options, &cluster.lifecycle).await.unwrap();
+    let upstream = Upstream::load_and_discover(options, &cluster.lifecycle).await.unwrap();
     assert_eq!(cluster.used_by(&upstream), [1, 2]);
     for instance in upstream.instances().iter() {
         instance.connect(Role::Feed).await.unwrap();
     }
-    connect_by_service_name(&upstream, cluster.servers[2].address).await.unwrap();
-    let error = connect_by_service_name(&upstream, cluster.servers[1].address).await.unwrap_err();
+    upstream.connect_by_service_name(cluster.servers[2].address).await.unwrap();
+    let error = upstream.connect_by_service_name(cluster.servers[1].address).await.unwrap_err();
     assert!(matches!(error, ConnectError::Tls { .. }), "{error}");
 }
 

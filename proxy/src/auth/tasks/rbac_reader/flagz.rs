@@ -10,7 +10,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{sleep, timeout};
 use weir_daemon::backoff::Backoff;
 use weir_daemon::internal::Retried;
-use weir_upstream::internal::{Readiness, readiness_of};
+use weir_upstream::internal::Readiness;
 use weir_upstream::{Connection, Instance, InstanceEvent, Protocol, Role};
 
 use super::{MIN_BACKOFF, RbacReader, ReadError, UNAVAILABLE_BACKOFF, fetch};
@@ -74,7 +74,7 @@ impl RbacReader {
 
     /// An instance's chain. One that is down keeps its last, since the monitor reports when it returns.
     async fn chain_of(&self, instance: &Arc<Instance>) -> Chain {
-        let is_down = || readiness_of(instance) == Readiness::NotReady && instance.is_suspect();
+        let is_down = || instance.readiness() == Readiness::NotReady && instance.is_suspect();
         if !is_down()
             && let Ok(connection) = Box::pin(instance.connect(Role::Review)).await
         {
