@@ -13,7 +13,7 @@ use weir_core::message::{
 };
 use weir_core::statement::Statement;
 use weir_core::{History, Object, ObjectKey, ResourceVersion, SlotSet, SourceId};
-use weir_shard_node::internal::{HEARTBEAT_INTERVAL, read_log};
+use weir_shard_node::internal::HEARTBEAT_INTERVAL;
 use weir_shard_node::shard::SessionId;
 use weir_shard_node::shard::cell::{Outbox, ShardCell};
 
@@ -150,7 +150,7 @@ impl Link {
     /// Reads a chunk of an interest's log. A long scan waits for its turn, also on a local node.
     pub async fn log(&self, request: &LogRequest) -> Result<Statement<InterestEvent>, ShardReadError> {
         match self {
-            Self::Local(LocalLink { cell, .. }) => read_log(cell, request, usize::MAX).await,
+            Self::Local(LocalLink { cell, .. }) => cell.read_log(request, usize::MAX).await,
             Self::Remote(mirror) => Box::pin(mirror.log(request)).await,
         }
     }

@@ -32,7 +32,6 @@ use crate::feed::consistency::Replicas;
 use crate::feed::freshness;
 use crate::feed::freshness::tick::{Tick, TickNamespace};
 use crate::feed::handle::FeedHandle;
-use crate::feed::handle::internal::routine_relists;
 use crate::feed::health::error_chain;
 use crate::feed::metrics::FeedMetrics;
 use crate::feed::reflector::Reflector;
@@ -200,7 +199,7 @@ impl FeedRegistry {
 
     /// The latest routine relist of a mirror's feed on this node.
     pub(crate) fn routine_relist(&self, id: &MirrorId) -> Option<RoutineRelist> {
-        let running = self.running(id).and_then(|feed| *routine_relists(&feed.handle).borrow());
+        let running = self.running(id).and_then(|feed| *feed.handle.routine_relists().borrow());
         let ended = self.last_relists.lock().get(id).copied().filter(|(at, _)| at.elapsed() < RELIST_TTL);
         running.or(ended.map(|(_, relist)| relist))
     }
@@ -208,7 +207,7 @@ impl FeedRegistry {
     fn keep_last_relist(&self, id: &MirrorId, feed: &FeedHandle) {
         let mut kept = self.last_relists.lock();
         kept.retain(|_, (at, _)| at.elapsed() < RELIST_TTL);
-        kept.extend(routine_relists(feed).borrow().map(|relist| (id.clone(), (Instant::now(), relist))));
+        kept.extend(feed.routine_relists().borrow().map(|relist| (id.clone(), (Instant::now(), relist))));
     }
 
     /// Whether this node refuses a mirror for lack of memory.

@@ -10,7 +10,7 @@ pub mod hosted;
 mod memory;
 pub mod metrics;
 mod replicas;
-pub(crate) mod starting;
+mod starting;
 mod status;
 
 use std::sync::Arc;
@@ -120,7 +120,9 @@ impl Host {
         Self::with_preloads(parts, Vec::new())
     }
 
-    fn with_preloads(parts: HostParts, preloads: Vec<Preload>) -> Arc<Self> {
+    /// Like [`Host::new`], with further mirrors that are allowed, kept, and loaded by [`Host::start`].
+    #[doc(hidden)]
+    pub fn with_preloads(parts: HostParts, preloads: Vec<Preload>) -> Arc<Self> {
         let HostParts { upstream, lifecycle, members, dialer, own, slots, .. } = parts;
         let HostParts { bounds, policy, idle, limits, metrics, tick, .. } = parts;
         let feeds = FeedRegistry::with_metrics(upstream, lifecycle.clone(), metrics.feed, metrics.feeds)

@@ -24,7 +24,8 @@
 //! let store = weir_shard_node::store::Store::new(SlotSet::of_shard(0, 4), WindowBounds::per_shard(4));
 //! ```
 //!
-//! Modules named `internal` serve weir's own crates. They are not offered, and may change in any release.
+//! Modules named `internal`, and hidden methods that are not deprecated, serve weir's own crates. They are
+//! not offered, and may change in any release.
 
 pub mod assembly;
 mod compat;
@@ -54,15 +55,8 @@ pub use compat::{feeds, node, nodes, remote, subscriber};
 pub mod internal {
     pub use crate::feed::freshness::differences::Differences;
     pub use crate::feed::gap::Gap;
-    pub use crate::feed::handle::internal::routine_relists;
-    pub use crate::feed::handle::prompt::newest_promptly;
-    pub use crate::host::starting::host_with_preloads;
-    pub use crate::memory::ceiling::with_ceiling;
-    pub use crate::memory::footprint::with_demand;
-    pub use crate::memory::metrics::abandonments;
     pub use crate::policy::{Preload, ProcessPolicy};
     pub use crate::rpc::session::schedule::HEARTBEAT_INTERVAL;
-    pub use crate::shard::cell::log::read_log;
     pub use crate::supervised::usage::{MirrorUsage, UsageGuard};
     pub use crate::supervised::{Running, Supervised};
 }

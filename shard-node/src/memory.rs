@@ -18,10 +18,10 @@
 //! and says what bounds each of them.
 
 mod abandoned;
-pub(crate) mod ceiling;
+mod ceiling;
 pub(crate) mod demand;
-pub(crate) mod footprint;
-pub(crate) mod metrics;
+mod footprint;
+mod metrics;
 mod ranking;
 pub(crate) mod rings;
 #[cfg(test)]

@@ -113,7 +113,7 @@ pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), CliError> {
         metrics: host_metrics,
         tick: feeds.tick,
     };
-    let host = weir_shard_node::internal::host_with_preloads(parts, preloaded.preloads.clone());
+    let host = Host::with_preloads(parts, preloaded.preloads.clone());
     if let Some(monitor) = &process.monitor {
         monitor.attach_mirrors(MirrorOwner::Node { host: host.clone(), index, count }, upstream);
     }

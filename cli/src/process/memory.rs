@@ -87,7 +87,7 @@ pub(crate) fn enforce_limit<H: MemoryHolder + Send + Sync + 'static>(
                 limit_bytes: effective_limit(flag).unwrap_or(first_limit),
                 is_from_flag: flag.is_some(),
                 object_bytes: stores.map(|store| (store.accounted() - store.log_bytes) as u64).sum(),
-                abandonments: weir_shard_node::internal::abandonments(&metrics),
+                abandonments: metrics.abandonments(),
             }
         });
     }
@@ -105,7 +105,7 @@ pub(crate) fn enforce_limit<H: MemoryHolder + Send + Sync + 'static>(
                 metrics.clone(),
             );
             tokio::select! {
-                () = weir_shard_node::internal::with_ceiling(limiter, ceiling, bytes_in_use).run(CHECK_INTERVAL) => return,
+                () = limiter.with_ceiling(ceiling, bytes_in_use).run(CHECK_INTERVAL) => return,
                 bytes = resized(cgroup, limits::memory) => cgroup = Some(bytes),
             }
         }

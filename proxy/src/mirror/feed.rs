@@ -24,7 +24,6 @@ use weir_shard_node::feed::consistency::Comparison;
 use weir_shard_node::feed::freshness::scope;
 pub(crate) use weir_shard_node::feed::freshness::scope::{Detail, ScopeContent};
 use weir_shard_node::feed::handle::FeedHandle;
-use weir_shard_node::internal::newest_promptly;
 
 use crate::peers::Peers;
 use crate::peers::feeds::PROVE_RPC_TIMEOUT;
@@ -107,7 +106,7 @@ impl Feed {
         let source = feed.source();
         let (revision, content) = match probe {
             Probe::Revision { catch_up } => (feed.newest(catch_up).await?, None),
-            Probe::Prompt => (newest_promptly(feed).await?, None),
+            Probe::Prompt => (feed.newest_promptly().await?, None),
             Probe::Tick => (feed.tick().await?, None),
             Probe::Scope { scope, part, detail, objects } => {
                 let is_whole = scope == part;

@@ -22,7 +22,6 @@ use weir_daemon::internal::Retried;
 use weir_shard_node::assembly::Assembly;
 use weir_shard_node::feed::freshness::tick::TickNamespace;
 use weir_shard_node::feed_registry::configured;
-use weir_shard_node::internal::routine_relists;
 
 use super::Mirror;
 use super::compaction::CompactionEstimate;
@@ -147,7 +146,7 @@ impl Mirrors {
         let first_instance = self.running.all().len() % self.upstream.instances().len();
         let feed = assembly.start_feed(&self.upstream, first_instance, &self.feed_metrics, tick).await;
         let feed = feed.map_err(|source| StartError::Describe { resource: id.group_resource(), source })?;
-        let relists = Relists::Local(routine_relists(&feed.handle));
+        let relists = Relists::Local(feed.handle.routine_relists());
         let fanout = Arc::new(Fanout::new(Shards::local(assembly.cells().to_vec())).with_relists(relists));
         assembly.spawn(format!("fan-out of {id}"), fanout.clone().run());
         // Only a failed start is retried, so an entry gets no second assembly.

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use weir_core::MirrorId;
 use weir_shard_node::assembly::Assembly;
-use weir_shard_node::internal::with_demand;
 use weir_shard_node::memory::{Footprint, MemoryHolder};
 use weir_shard_node::shard::cell::ShardCell;
 
@@ -53,11 +52,8 @@ impl MemoryHolder for Mirrors {
 
     fn footprints(&self) -> Vec<Footprint> {
         let footprint = |entry: &Arc<Entry>| {
-            Some(with_demand(
-                entry.assembly.get()?.footprint(),
-                self.readers.of(&entry.id),
-                &self.options.policy,
-            ))
+            let assembly = entry.assembly.get()?;
+            Some(assembly.footprint().with_demand(self.readers.of(&entry.id), &self.options.policy))
         };
         self.running.all().iter().filter_map(footprint).collect()
     }

@@ -1,7 +1,6 @@
 //! The state that a feed's reflector and subscribers share: the ring and its wakeups.
 
 mod compare;
-pub(crate) mod prompt;
 
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
@@ -78,15 +77,6 @@ pub struct FeedHandle {
     pub(super) page_size: PageSize,
     pub(super) page_bytes: PageBytes,
     pub(super) next_id: AtomicU64,
-}
-
-pub(crate) mod internal {
-    use super::{FeedHandle, RoutineRelist, watch};
-
-    /// Subscribes to a feed's latest routine relist. The value outlives the feed.
-    pub fn routine_relists(feed: &FeedHandle) -> watch::Receiver<Option<RoutineRelist>> {
-        feed.relist.subscribe()
-    }
 }
 
 impl FeedHandle {
@@ -173,6 +163,12 @@ impl FeedHandle {
         self.facts.subscribe()
     }
 
+    /// Subscribes to the feed's latest routine relist. The value outlives the feed.
+    #[doc(hidden)]
+    pub fn routine_relists(&self) -> watch::Receiver<Option<RoutineRelist>> {
+        self.relist.subscribe()
+    }
+
     // --- subscribers
 
     /// The number of subscribers.
@@ -235,6 +231,12 @@ impl FeedHandle {
     /// [`ProbeClient::newest`].
     pub async fn newest(&self, catch_up: bool) -> Option<ResourceVersion> {
         self.prove(|| self.probes.newest(catch_up)).await
+    }
+
+    /// Like [`FeedHandle::newest`], without the pause in which a loaded feed gathers callers.
+    #[doc(hidden)]
+    pub async fn newest_promptly(&self) -> Option<ResourceVersion> {
+        self.prove(|| self.probes.newest_promptly()).await
     }
 
     /// Lists the current content of a scope upstream; see [`ProbeClient::scope`].

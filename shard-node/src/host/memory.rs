@@ -7,7 +7,6 @@ use weir_core::MirrorId;
 use weir_proto::liveness::FeedPhase;
 
 use super::Host;
-use crate::memory::footprint::with_demand;
 use crate::memory::rings::CountedRing;
 use crate::memory::{Footprint, MemoryHolder};
 use crate::shard::cell::ShardCell;
@@ -55,7 +54,7 @@ impl MemoryHolder for Host {
             let slots = self.mirrors.get(id).map_or(0, |entry| entry.cell.slots().len());
             footprint.set_expected(feed.handle.expected_list_bytes(slots));
         }
-        footprints.into_iter().map(|(id, one)| with_demand(one, self.demand.of(&id), &self.policy)).collect()
+        footprints.into_iter().map(|(id, one)| one.with_demand(self.demand.of(&id), &self.policy)).collect()
     }
 
     fn abandon(&self, id: &MirrorId) {

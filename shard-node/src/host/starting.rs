@@ -17,7 +17,7 @@ use weir_core::policy::NamedResource;
 use weir_daemon::internal::Retried;
 use weir_proto::session::UnmirroredReason;
 
-use super::{Host, HostParts};
+use super::Host;
 use crate::feed_registry::FeedStartError;
 use crate::feed_registry::configured::{self, StartupRetries};
 use crate::policy::Preload;
@@ -25,11 +25,6 @@ use crate::refusal::Refusal;
 
 /// How long startup waits for the replicas' mirrors.
 const WARM_START_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Like [`Host::new`], with further mirrors that are allowed, kept, and loaded by [`Host::start`].
-pub fn host_with_preloads(parts: HostParts, preloads: Vec<Preload>) -> Arc<Host> {
-    Host::with_preloads(parts, preloads)
-}
 
 impl Host {
     /// Starts the initial mirrors and the polling of other nodes, and returns when the node is ready. Must be

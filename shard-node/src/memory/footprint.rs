@@ -23,12 +23,6 @@ pub struct Footprint {
     pub(super) ring: Option<CountedRing>,
 }
 
-/// Adds the demand by which a mirror is ranked.
-pub fn with_demand(footprint: Footprint, mut demand: Demand, policy: &ProcessPolicy) -> Footprint {
-    demand.is_essential |= policy.is_preloaded(&footprint.id);
-    Footprint { demand, ..footprint }
-}
-
 impl Footprint {
     /// An empty footprint.
     pub fn new(id: MirrorId) -> Self {
@@ -41,6 +35,14 @@ impl Footprint {
             demand: Demand::default(),
             ring: None,
         }
+    }
+
+    /// Adds the demand by which the mirror is ranked.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_demand(self, mut demand: Demand, policy: &ProcessPolicy) -> Self {
+        demand.is_essential |= policy.is_preloaded(&self.id);
+        Self { demand, ..self }
     }
 
     /// Adds one of the mirror's shards.

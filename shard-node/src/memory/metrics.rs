@@ -53,6 +53,12 @@ impl MemoryMetrics {
         registry.register("memory_watches_refused", help, self.watches.clone());
     }
 
+    /// How often mirrors were abandoned at the memory limit.
+    #[doc(hidden)]
+    pub fn abandonments(&self) -> u64 {
+        self.abandoned.get()
+    }
+
     pub(super) fn record_reclaim(&self, step: ReclaimStep) {
         let counter = match step {
             // Only a backfill makes this noticeable, and the feed counts those.
@@ -73,9 +79,4 @@ impl MemoryMetrics {
             RequestClass::Watches => &self.watches,
         }
     }
-}
-
-/// How often mirrors were abandoned at the memory limit.
-pub fn abandonments(metrics: &MemoryMetrics) -> u64 {
-    metrics.abandoned.get()
 }

@@ -296,7 +296,7 @@ async fn memory_that_no_mirror_accounts_for_costs_old_events_and_stalled_readers
             pressure.clone(),
             metrics.clone(),
         );
-        ceiling::with_ceiling(limiter, 1_700 << 20, in_use).check();
+        limiter.with_ceiling(1_700 << 20, in_use).check();
         (events(&mirrors.used), pressure.is_short_of_memory())
     };
     assert_eq!(check(|| 1_700 << 20), (4, false));

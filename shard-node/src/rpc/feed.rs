@@ -28,7 +28,6 @@ use super::sender::{self, ResponseStream};
 use crate::feed::consistency::Comparison;
 use crate::feed::freshness::scope::{self, Detail};
 use crate::feed::handle::FeedHandle;
-use crate::feed::handle::prompt::newest_promptly;
 use crate::feed::ring::ResumePosition;
 use crate::feed_registry::{FeedRegistry, FeedStartError, LocalSubscription};
 use crate::refusal;
@@ -163,7 +162,7 @@ async fn prove_at(
         return Some(proof(feed.tick().await?, None));
     }
     if is_prompt {
-        return Some(proof(newest_promptly(feed).await?, None));
+        return Some(proof(feed.newest_promptly().await?, None));
     }
     if !prove.wants_entries {
         return Some(proof(feed.newest(prove.wants_catch_up).await?, None));

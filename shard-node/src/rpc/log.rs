@@ -8,7 +8,6 @@ use weir_proto::{MirrorRange, wire};
 
 use super::sender::{ResponseSender, SendError};
 use crate::host::HostedMirror;
-use crate::shard::cell::log::read_log;
 
 /// Streams statements until `to` or the frontier is reached, or a chunk cannot be served.
 ///
@@ -25,7 +24,7 @@ pub(super) async fn stream(
         let chunk = tokio::select! {
             biased;
             () = sender.closed() => return Err(SendError::Closed),
-            chunk = read_log(&hosted.cell, &request, BATCH_BYTES) => chunk,
+            chunk = hosted.cell.read_log(&request, BATCH_BYTES) => chunk,
         };
         let statement = match chunk {
             Ok(statement) => statement,

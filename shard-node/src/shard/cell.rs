@@ -7,7 +7,7 @@
 //! session does not register or edit anything.
 
 mod digest;
-pub(crate) mod log;
+mod log;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;

@@ -28,7 +28,7 @@ use weir_proxy::peers::Peers;
 use weir_shard_node::feed::freshness::tick::TickNamespace;
 use weir_shard_node::follower::FollowTimeouts;
 use weir_shard_node::host::{Host, HostMetrics, HostParts};
-use weir_shard_node::internal::{Preload, host_with_preloads};
+use weir_shard_node::internal::Preload;
 use weir_shard_node::rpc::ShardService;
 use weir_shard_node::rpc::feed::FeedService;
 use weir_shard_node::rpc::liveness::LivenessService;
@@ -343,7 +343,7 @@ impl FleetConfig {
             metrics: HostMetrics::default(),
             tick: self.tick.clone(),
         };
-        let host = host_with_preloads(parts, self.preloads.clone());
+        let host = Host::with_preloads(parts, self.preloads.clone());
         let feed = FeedService::new(host.feeds().clone(), lifecycle.clone());
         let service = ShardService::new(
             ServedMirrors::of(host.clone()),

@@ -129,7 +129,7 @@ async fn a_long_scan_that_is_not_polled_holds_up_no_other_read() {
         let interest = interest(None, None, labels, "");
         let request =
             LogRequest { history: History::FIRST, interest, slots: SlotSet::ALL, after: rv(9), to: rv(500) };
-        log::read_log(&shard, &request, usize::MAX).await.unwrap().to()
+        shard.read_log(&request, usize::MAX).await.unwrap().to()
     };
     let mut stalled = Box::pin(read("!app"));
     assert_eq!(stalled.as_mut().now_or_never(), None, "a long scan yields");
