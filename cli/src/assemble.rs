@@ -16,9 +16,7 @@ use weir_proxy::audit::{Audit, Sink};
 use weir_proxy::audited::AuditPolicy;
 use weir_proxy::auth::{Authorizer, PodReader, RbacReader, RecheckLimits, Rechecks};
 use weir_proxy::drain::Drain;
-use weir_proxy::internal::{
-    MirrorOptions, ProxyOptions, follow_serving, observer_with_access_log, with_default_goaway,
-};
+use weir_proxy::internal::{MirrorOptions, ProxyOptions};
 use weir_proxy::metrics::{MirrorMetrics, ReplicaMetrics};
 use weir_proxy::mirror::local_replicas::LocalReplicaOptions;
 use weir_proxy::mirror::registry::{Backing, Mirrors};
@@ -97,8 +95,7 @@ pub(crate) async fn serve_clients(
     let server = with_limits(Server::new(proxy, lifecycle.clone()), listen);
     process.metrics.with_registry(|registry| server.register(registry));
     if process.monitor.is_some() {
-        let checks =
-            follow_serving(&server, upstream.clone(), port.tls().cloned(), process.readiness.clone());
+        let checks = server.follow_serving(upstream.clone(), port.tls().cloned(), process.readiness.clone());
         lifecycle.spawn_until_shutdown("serving checks", checks);
     }
     for port in h2c.into_iter().chain([port]) {
@@ -113,7 +110,7 @@ fn with_limits(server: Server, listen: &ListenArguments) -> Server {
         server.with_connection_limits(listen.limits.connection_limits(listen.tls.connection_limits()));
     match listen.limits.goaway_chance {
         Some(chance) => server.with_goaway_chance(chance),
-        None => with_default_goaway(server),
+        None => server.with_default_goaway(),
     }
 }
 
@@ -135,9 +132,7 @@ async fn load_first_mirrors(
     preloaded: &Preloaded,
 ) -> Result<(), CliError> {
     let named = async { mirrors.start_with(&mirrored.named).await.map_err(|error| mirrored.explain(error)) };
-    let preloads = async {
-        weir_proxy::internal::load_preloads(mirrors).await.map_err(|error| preloaded.explain(error))
-    };
+    let preloads = async { mirrors.load_preloads().await.map_err(|error| preloaded.explain(error)) };
     let of_siblings = async {
         if let Some(name) = &listen.siblings {
             crate::siblings::load_mirrors(name, mirrors, &process.readiness).await;
@@ -259,7 +254,7 @@ fn client_tls(
 /// Builds the observer of requests, with the sinks that the options ask for.
 fn observer(process: &Process, listen: &ListenArguments, authorizer: &Authorizer) -> Observer {
     let sinks = process.monitor.iter().flat_map(|monitor| monitor.request_sinks()).collect();
-    let observer = if listen.access_log { observer_with_access_log(sinks) } else { Observer::new(sinks) };
+    let observer = if listen.access_log { Observer::with_access_log(sinks) } else { Observer::new(sinks) };
     observer.add_resources(names::built_in_resources());
     if let Some(monitor) = &process.monitor {
         monitor.attach_handler(observer.clone(), authorizer.clone());

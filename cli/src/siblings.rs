@@ -46,7 +46,7 @@ pub(crate) async fn load_mirrors(name: &NodeAddress, mirrors: &Arc<Mirrors>, rea
     let ids: BTreeSet<_> = held.into_iter().flatten().collect();
     let ids: Vec<_> = ids.into_iter().take(MAX_MIRRORS).collect();
     info!(siblings = siblings.len(), mirrors = ids.len(), "loading the mirrors of siblings");
-    if timeout(LOAD_TIMEOUT, weir_proxy::internal::load_on_demand(mirrors, &ids)).await.is_err() {
+    if timeout(LOAD_TIMEOUT, mirrors.load_on_demand(&ids)).await.is_err() {
         warn!(
             "timed out loading the mirrors of siblings; their reads are passed through until they have loaded"
         );

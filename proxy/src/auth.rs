@@ -61,7 +61,6 @@ use self::grants::{RecheckMetrics, RevocationCause, WatchGrants};
 pub use self::identity::Identity;
 use self::identity::{Authentication, IdentityCache};
 use self::local::LocalAuthorizer;
-pub(crate) use self::local::verdict;
 pub use self::local::verdict::LocalVerdict;
 use self::review::ResourceAttributes;
 use self::review::attributes::Attributes;

@@ -16,7 +16,7 @@ pub mod list;
 mod loading;
 pub(crate) mod options;
 pub(crate) mod outcome;
-pub(crate) mod proved_get;
+mod proved_get;
 mod read;
 mod reader;
 mod route;

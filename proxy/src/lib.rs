@@ -21,7 +21,8 @@
 //! }
 //! ```
 //!
-//! Modules named `internal` serve weir's own crates. They are not offered, and may change in any release.
+//! Modules named `internal`, and hidden methods that are not deprecated, serve weir's own crates. They are
+//! not offered, and may change in any release.
 
 pub mod audit;
 pub mod audited;
@@ -58,26 +59,9 @@ pub use compat::http;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::auth::grants::{DEFAULT_RECHECK_RATE, RECHECK_INTERVAL};
-    pub use crate::auth::verdict::is_ruled_out_by_cluster;
     pub use crate::freshness::schedule::{Action, Lag, Schedule, Situation, Step};
     pub use crate::handler::options::{DEFAULT_DIRECT_READS, MAX_DIRECT_OBJECTS, ProxyOptions};
-    pub use crate::handler::proved_get::get_proved;
     pub use crate::mirror::fleets::{Fleets, Reader};
     pub use crate::mirror::options::MirrorOptions;
-    pub use crate::mirror::startup::{load_on_demand, load_preloads};
     pub use crate::observe::passed::{PassCause, PassedTotal};
-    pub use crate::request::understood::require_understood;
-    pub use crate::server::serving::follow_serving;
-
-    /// Creates an observer that writes the access log with all its fields, and reports to `sinks`.
-    pub fn observer_with_access_log(
-        sinks: Vec<std::sync::Arc<dyn crate::observe::RequestSink>>,
-    ) -> crate::observe::Observer {
-        crate::observe::Observer::with_access_log(sinks)
-    }
-
-    /// Ends a connection after one request in 1,000, but sends GOAWAY only to Go's clients.
-    pub fn with_default_goaway(server: crate::server::Server) -> crate::server::Server {
-        server.with_default_goaway()
-    }
 }

@@ -23,7 +23,7 @@ pub mod proofs;
 pub mod registry;
 pub mod remaining;
 pub(crate) mod segment_cache;
-pub(crate) mod startup;
+mod startup;
 pub mod status;
 pub mod usage;
 mod watchdog;

@@ -95,7 +95,9 @@ impl Observer {
         Self(Arc::new(Shared { sinks, ..Shared::default() }))
     }
 
-    pub(crate) fn with_access_log(sinks: Vec<Arc<dyn RequestSink>>) -> Self {
+    /// Creates an observer that writes the access log with all its fields, and reports to `sinks`.
+    #[doc(hidden)]
+    pub fn with_access_log(sinks: Vec<Arc<dyn RequestSink>>) -> Self {
         Self(Arc::new(Shared { sinks, has_access_log: true, ..Shared::default() }))
     }
 

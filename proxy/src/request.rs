@@ -1,6 +1,6 @@
 //! Parses a client request into a read: its resource, target, options and response encoding.
 
-pub(crate) mod understood;
+mod understood;
 
 use http::request::Parts;
 use http::{Uri, header};

@@ -16,7 +16,7 @@ mod linger;
 mod open;
 mod parse_error;
 mod rebalance;
-pub(crate) mod serving;
+mod serving;
 mod socket;
 mod tcp;
 mod websocket;
@@ -164,7 +164,10 @@ impl Server {
         Self { rebalancing: Rebalancing::Chance(goaway_chance), ..self }
     }
 
-    pub(crate) fn with_default_goaway(self) -> Self {
+    /// Ends a connection after one request in 1,000, but sends GOAWAY only to Go's clients.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_default_goaway(self) -> Self {
         Self { rebalancing: Rebalancing::Default, ..self }
     }
 

@@ -40,7 +40,7 @@ mod reloads;
 mod revocations;
 #[cfg(test)]
 mod tests;
-pub(crate) mod verdict;
+pub(super) mod verdict;
 mod version;
 
 use std::collections::HashSet;

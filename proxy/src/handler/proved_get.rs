@@ -9,10 +9,14 @@ use crate::freshness::driver::prove_promptly;
 use crate::mirror::Mirror;
 use crate::passthrough::PassReason;
 
-/// Returns the object in a state that includes every write completed before this call. The caller sets the timeout.
-pub async fn get_proved(mirror: &Mirror, key: &ObjectKey) -> Result<Arc<Object>, PassReason> {
-    let epoch = mirror.epoch().ok_or(PassReason::Loading)?;
-    // An object that the mirror lacks is not worth the wait.
-    read(&epoch, key, epoch.newest().ok_or(PassReason::Loading)?).await?;
-    read(&epoch, key, prove_promptly(mirror, &epoch).await.ok_or(PassReason::NotReached)?).await
+impl Mirror {
+    /// Returns the object in a state that includes every write completed before this call. The caller sets
+    /// the timeout.
+    #[doc(hidden)]
+    pub async fn get_proved(&self, key: &ObjectKey) -> Result<Arc<Object>, PassReason> {
+        let epoch = self.epoch().ok_or(PassReason::Loading)?;
+        // An object that the mirror lacks is not worth the wait.
+        read(&epoch, key, epoch.newest().ok_or(PassReason::Loading)?).await?;
+        read(&epoch, key, prove_promptly(self, &epoch).await.ok_or(PassReason::NotReached)?).await
+    }
 }

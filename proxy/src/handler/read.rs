@@ -126,7 +126,7 @@ impl MirrorRead<'_> {
     async fn get(&self, key: &ObjectKey) -> Result<Verdict, Status> {
         let (object, proof) = match GetIntent::of(&self.context.request.query) {
             GetIntent::Point(Freshness::Consistent) => {
-                (Box::pin(super::proved_get::get_proved(&self.mirror, key)).await, Some(Proof::Revision))
+                (Box::pin(self.mirror.get_proved(key)).await, Some(Proof::Revision))
             }
             intent => (get::get(&self.mirror, key, intent).await, None),
         };

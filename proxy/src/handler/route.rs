@@ -31,7 +31,6 @@ use crate::mirror::registry::{MirrorState, Refusal};
 use crate::mirror::usage::UsageGuard;
 use crate::observe::passed::{Pass, PassCause};
 use crate::passthrough::PassReason;
-use crate::request::understood::require_understood;
 use crate::request::{MirrorChoice, ReadKind, ReadRequest, ResponseFormat};
 
 /// The destination of an authorized read.
@@ -179,7 +178,7 @@ impl Proxy {
 
 /// Fails if the read has a parameter or a media type that weir does not know.
 pub(super) fn require_known_options(request: &ReadRequest, parts: &Parts) -> Result<(), Pass> {
-    require_understood(request, parts).map_err(|reason| {
+    request.require_understood(parts).map_err(|reason| {
         reason.because((reason == PassReason::Options).then_some(PassCause::UnknownParameter))
     })
 }

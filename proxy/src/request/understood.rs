@@ -30,20 +30,23 @@ const MEDIA_PARAMETERS: [&str; 8] = ["as", "charset", "g", "pretty", "q", "strea
 /// A hint that a server may ignore, so client-go removes the field itself.
 const IGNORED_MEDIA_PARAMETER: &str = "drop=metadata.managedFields";
 
-/// Fails if upstream may know more about a read than weir does. A read with a shard selector never fails, because
-/// upstream may not know that.
-pub fn require_understood(read: &ReadRequest, parts: &Parts) -> Result<(), PassReason> {
-    if read.has_shard_selector() {
-        return Ok(());
+impl ReadRequest {
+    /// Fails if upstream may know more about a read than weir does. A read with a shard selector never fails,
+    /// because upstream may not know that.
+    #[doc(hidden)]
+    pub fn require_understood(&self, parts: &Parts) -> Result<(), PassReason> {
+        if self.has_shard_selector() {
+            return Ok(());
+        }
+        if !self.query.pairs().all(|(name, _)| QUERY_PARAMETERS.contains(&name)) {
+            return Err(PassReason::Options);
+        }
+        let accept = parts.headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
+        if !accept.split(',').all(is_understood_clause) {
+            return Err(PassReason::Encoding);
+        }
+        Ok(())
     }
-    if !read.query.pairs().all(|(name, _)| QUERY_PARAMETERS.contains(&name)) {
-        return Err(PassReason::Options);
-    }
-    let accept = parts.headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
-    if !accept.split(',').all(is_understood_clause) {
-        return Err(PassReason::Encoding);
-    }
-    Ok(())
 }
 
 fn is_understood_clause(clause: &str) -> bool {

@@ -35,42 +35,46 @@ const CONNECT_TIME: Duration = Duration::from_secs(3);
 /// a third, so the last round is reached by mistake once in 190,000 times.
 const ROUNDS: [usize; 5] = [2, 4, 8, 16, usize::MAX];
 
-/// Sets the checks of `/readyz?serving` now. The future keeps them current and never ends.
-pub fn follow_serving(
-    server: &Server,
-    upstream: Upstream,
-    tls: Option<ClientTls>,
-    readiness: Readiness,
-) -> impl Future<Output = ()> + use<> {
-    let connections = server.connections.clone();
-    let mut contact = Contact { last_response: upstream.last_response(), failing_since: None };
-    readiness.set_serving_checks(checks(&contact, tls.as_ref()));
-    async move {
-        let mut shedding: Option<Shedding> = None;
-        let mut ticks = aligned_interval(CHECK_INTERVAL);
-        loop {
-            ticks.tick().await;
-            let is_probed = readiness.is_serving_probed();
-            contact.record_response(upstream.last_response());
-            if contact.is_probe_due(Instant::now(), is_probed || upstream.is_suspect()) {
-                contact.failing_since.get_or_insert_with(Instant::now);
-                // The instance records a response, to this probe or to any other request.
-                let _ = timeout(CONNECT_TIME, Box::pin(upstream.is_reachable())).await;
+impl Server {
+    /// Sets the checks of `/readyz?serving` now. The future keeps them current and never ends.
+    #[doc(hidden)]
+    pub fn follow_serving(
+        &self,
+        upstream: Upstream,
+        tls: Option<ClientTls>,
+        readiness: Readiness,
+    ) -> impl Future<Output = ()> + use<> {
+        let connections = self.connections.clone();
+        let mut contact = Contact { last_response: upstream.last_response(), failing_since: None };
+        readiness.set_serving_checks(checks(&contact, tls.as_ref()));
+        async move {
+            let mut shedding: Option<Shedding> = None;
+            let mut ticks = aligned_interval(CHECK_INTERVAL);
+            loop {
+                ticks.tick().await;
+                let is_probed = readiness.is_serving_probed();
                 contact.record_response(upstream.last_response());
-            }
-            readiness.set_serving_checks(checks(&contact, tls.as_ref()));
-            let now = Instant::now();
-            if !(is_probed && contact.is_lost(now)) {
-                shedding = None;
-                continue;
-            }
-            let shedding = shedding.get_or_insert_with(|| {
-                warn!("no apiserver responds; /readyz?serving fails until one does");
-                Shedding::new(connections.arrivals(), now)
-            });
-            let ended = shedding.due(connections.arrivals(), now).map_or(0, |count| connections.end(count));
-            if ended > 0 {
-                info!(connections = ended, "ended connections, so that their clients can go elsewhere");
+                if contact.is_probe_due(Instant::now(), is_probed || upstream.is_suspect()) {
+                    contact.failing_since.get_or_insert_with(Instant::now);
+                    // The instance records a response, to this probe or to any other request.
+                    let _ = timeout(CONNECT_TIME, Box::pin(upstream.is_reachable())).await;
+                    contact.record_response(upstream.last_response());
+                }
+                readiness.set_serving_checks(checks(&contact, tls.as_ref()));
+                let now = Instant::now();
+                if !(is_probed && contact.is_lost(now)) {
+                    shedding = None;
+                    continue;
+                }
+                let shedding = shedding.get_or_insert_with(|| {
+                    warn!("no apiserver responds; /readyz?serving fails until one does");
+                    Shedding::new(connections.arrivals(), now)
+                });
+                let ended =
+                    shedding.due(connections.arrivals(), now).map_or(0, |count| connections.end(count));
+                if ended > 0 {
+                    info!(connections = ended, "ended connections, so that their clients can go elsewhere");
+                }
             }
         }
     }

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use weir_core::ObjectKey;
-use weir_proxy::internal::get_proved;
 use weir_proxy::passthrough::PassReason;
 
 use crate::world::World;
@@ -21,10 +20,10 @@ async fn a_get_waits_for_acknowledged_writes_unless_the_mirror_lacks_its_object(
     world.create("team-0", "new");
     world.delete("team-0", "replaced");
     let written = world.create("team-0", "replaced");
-    let missing = get_proved(&mirror, &ObjectKey::new("team-0", "new")).await;
+    let missing = mirror.get_proved(&ObjectKey::new("team-0", "new")).await;
     assert_eq!(missing.unwrap_err(), PassReason::NotFound);
     let key = ObjectKey::new("team-0", "replaced");
-    let mut get = Box::pin(get_proved(&mirror, &key));
+    let mut get = Box::pin(mirror.get_proved(&key));
     timeout(Duration::from_millis(100), &mut get).await.expect_err("the mirror has the old object");
     instance.catch_up();
     assert_eq!(get.await.unwrap().rv(), written);

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use weir_core::mirror::MirrorEncoding;
 use weir_core::{GroupResource, MirrorId};
-use weir_proxy::internal::{load_on_demand, load_preloads};
 use weir_proxy::mirror::registry::MirrorState;
 use weir_shard_node::internal::Preload;
 use weir_sim::{Node, Op, RequestFilter, StoreKey};
@@ -165,9 +164,9 @@ async fn preloaded_secrets_and_the_mirrors_of_a_sibling_serve_their_first_read()
         settings.preloads = vec![Preload { named, encoding: MirrorEncoding::JSON }];
     })
     .await;
-    Box::pin(load_preloads(&world.mirrors)).await.unwrap();
+    Box::pin(world.mirrors.load_preloads()).await.unwrap();
     let [pods, unknown, events] = ["pods", "unknowns", "events"].map(|name| MirrorId::json("", "v1", name));
-    load_on_demand(&world.mirrors, &[pods, unknown, events.clone()]).await;
+    world.mirrors.load_on_demand(&[pods, unknown, events.clone()]).await;
     assert!(world.mirrors.state(&events).is_none());
     let mark = world.mark();
     for resource in ["secrets", "pods"] {

@@ -3,7 +3,7 @@
 use http::Request;
 use weir_core::GroupResource;
 use weir_core::policy::{MirrorPolicy, is_never_mirrored};
-use weir_proxy::internal::{MAX_DIRECT_OBJECTS, require_understood};
+use weir_proxy::internal::MAX_DIRECT_OBJECTS;
 use weir_proxy::passthrough::PassReason;
 use weir_proxy::request::{ReadRequest, Target};
 
@@ -64,7 +64,7 @@ impl Event {
         let (parts, ()) = request.into_parts();
         match ReadRequest::parse(&parts) {
             Ok(read) => {
-                if let Err(reason) = require_understood(&read, &parts) {
+                if let Err(reason) = read.require_understood(&parts) {
                     return passed(reason);
                 }
                 let resource = read.resource.group_resource();

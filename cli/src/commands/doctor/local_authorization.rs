@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use weir_proxy::auth::{Authorizer, RbacReader, UpstreamAuthorizers};
-use weir_proxy::internal::is_ruled_out_by_cluster;
 use weir_upstream::Upstream;
 
 use super::report::Check;
@@ -38,7 +37,7 @@ pub(super) async fn check(upstream: &Upstream, authorizers: UpstreamAuthorizers)
         return check.found(format!("{} ({})", verdict.cause(), verdict.authorizers()));
     }
     let detail = format!("{}; every read costs an access review", verdict.cause());
-    let check = match is_ruled_out_by_cluster(verdict) {
+    let check = match verdict.is_ruled_out_by_cluster() {
         true => Check::new("local authorization is off").found(detail),
         false => check.warn("local authorization is off", detail),
     };

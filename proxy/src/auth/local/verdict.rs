@@ -30,6 +30,14 @@ impl LocalVerdict {
         self.chain == Chain::none(Reason::Flag)
     }
 
+    /// Whether local authorization is off because a healthy apiserver does not show its authorizers, or has
+    /// other ones.
+    #[doc(hidden)]
+    pub fn is_ruled_out_by_cluster(self) -> bool {
+        self.chain.is_none()
+            && matches!(self.chain.reason, Reason::Flagz | Reason::Unsupported | Reason::AuthorizationConfig)
+    }
+
     /// False while weir is still reading the apiserver's flags or the RBAC objects.
     pub fn is_settled(self) -> bool {
         match self.chain.is_none() {
@@ -67,12 +75,6 @@ impl LocalVerdict {
             _ => ("/flagz shows the apiserver's authorizers", None),
         }
     }
-}
-
-/// Whether local authorization is off because a healthy apiserver does not show its authorizers, or has other ones.
-pub fn is_ruled_out_by_cluster(verdict: LocalVerdict) -> bool {
-    verdict.chain.is_none()
-        && matches!(verdict.chain.reason, Reason::Flagz | Reason::Unsupported | Reason::AuthorizationConfig)
 }
 
 fn explain_empty_chain(reason: Reason) -> (&'static str, Option<&'static str>) {
@@ -130,10 +132,10 @@ mod tests {
         assert_eq!(verdicts.map(LocalVerdict::is_on), [false; 3]);
         assert_eq!(verdicts.map(LocalVerdict::is_settled), [false, true, true]);
         assert_eq!(verdicts.map(LocalVerdict::is_disabled), [false, false, true]);
-        assert_eq!(verdicts.map(is_ruled_out_by_cluster), [false; 3]);
-        assert!(is_ruled_out_by_cluster(LocalVerdict::new(
-            Chain::none(Reason::Unsupported),
-            InputState::Watched
-        )));
+        assert_eq!(verdicts.map(LocalVerdict::is_ruled_out_by_cluster), [false; 3]);
+        assert!(
+            LocalVerdict::new(Chain::none(Reason::Unsupported), InputState::Watched)
+                .is_ruled_out_by_cluster()
+        );
     }
 }

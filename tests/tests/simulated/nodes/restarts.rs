@@ -7,7 +7,6 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use weir_core::{MirrorId, ResourceVersion, rendezvous};
 use weir_daemon::members::NodeAddress;
-use weir_proxy::internal::load_on_demand;
 use weir_proxy::mirror::registry::MirrorState;
 use weir_sim::Release;
 use weir_tests::checker::ObservedList;
@@ -183,7 +182,7 @@ async fn the_mirrors_of_a_sibling_load_once_every_shard_has_a_node() {
     join_all(killed.iter().map(|index| world.fleet().kill(*index))).await;
     world.until("the shard is unavailable", || world.mirrors.has_unavailable_shard()).await;
     let ids = [MirrorId::json("", "v1", "pods")];
-    let mut load = Box::pin(load_on_demand(&world.mirrors, &ids));
+    let mut load = Box::pin(world.mirrors.load_on_demand(&ids));
     assert!(load.as_mut().now_or_never().is_none());
     assert!(world.mirrors.state(&ids[0]).is_none(), "it would become stale, and so end the wait");
     for index in killed {
