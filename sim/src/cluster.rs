@@ -108,6 +108,12 @@ impl Cluster {
         cluster
     }
 
+    /// Stamps later writes with the machine's time. A seed then no longer reproduces the timestamps.
+    #[doc(hidden)]
+    pub fn use_wall_clock(&mut self) {
+        self.clock = Clock::Wall;
+    }
+
     /// The resources that it serves.
     pub fn catalog(&self) -> &Catalog {
         &self.catalog

@@ -21,7 +21,8 @@
 //! # }
 //! ```
 //!
-//! Modules named `internal` serve weir's own crates. They are not offered, and may change in any release.
+//! Hidden methods that are not deprecated serve weir's own crates. They are not offered, and may change in
+//! any release.
 
 mod catalog;
 mod churn;
@@ -66,38 +67,3 @@ pub use watch::{Bookmarks, EndMark, Watch, WatchFrom, WatchItem, WatchQuery, Wat
 pub use write::{Op, Preconditions, WriteOutcome};
 
 pub use crate::compat::root::*;
-
-/// Items for weir's own crates. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    /// Makes a check of an instance's `/readyz` fail, or none. The instance serves as before.
-    pub fn set_failing_check(sim: &crate::Sim, instance: usize, check: Option<&'static str>) {
-        sim.with(|cluster| cluster.rules(crate::InstanceId(instance)).failing_check = check);
-    }
-
-    /// Makes an instance's reviews wait, or lets them complete.
-    pub fn hold_reviews(sim: &crate::Sim, instance: usize, is_held: bool) {
-        sim.with(|cluster| cluster.rules(crate::InstanceId(instance)).holds_reviews = is_held);
-    }
-
-    /// Makes an instance's open watches hang for ever, while new requests work, as behind a gateway that has stopped
-    /// choosing a broken apiserver.
-    pub fn hang_open_watches(sim: &crate::Sim, instance: usize) {
-        sim.with(|cluster| cluster.rules(crate::InstanceId(instance)).hangs += 1);
-    }
-
-    /// Makes an instance's bookmarks name the next revision before its event, or ends that.
-    pub fn send_early_bookmarks(sim: &crate::Sim, instance: usize, is_early: bool) {
-        sim.with(|cluster| cluster.rules(crate::InstanceId(instance)).has_early_bookmarks = is_early);
-    }
-
-    /// Makes a gateway answer every new request for an instance with this status and an HTML page, or ends that.
-    pub fn set_gateway_status(sim: &crate::Sim, instance: usize, status: Option<::http::StatusCode>) {
-        sim.with(|cluster| cluster.rules(crate::InstanceId(instance)).gateway_status = status);
-    }
-
-    /// Stamps later writes with the machine's time. A seed then no longer reproduces the timestamps.
-    pub fn use_wall_clock(cluster: &mut crate::Cluster) {
-        cluster.clock = crate::clock::Clock::Wall;
-    }
-}

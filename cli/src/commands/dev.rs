@@ -14,7 +14,7 @@ use clap::Args;
 use http::Uri;
 use weir_daemon::internal::{Destination, create_private_directory};
 use weir_proxy::auth::UpstreamAuthorizers;
-use weir_sim::{Churn, ChurnHandle, ChurnShape, ClusterConfig, Sim, SimConfig};
+use weir_sim::{Churn, ChurnHandle, ChurnShape, Cluster, ClusterConfig, Sim, SimConfig};
 
 use self::children::{ChildOptions, Children, ProcessCounts, numbered_kubeconfig};
 use self::simulated::{SimulatedCluster, TOKEN, define_bindings, define_gauges};
@@ -213,7 +213,7 @@ impl DevArguments {
     /// Starts a simulated cluster, with its kubeconfig in `directory`.
     async fn simulate(&self, directory: &Path) -> Result<Backend, CliError> {
         let sim = self.simulation();
-        sim.with(weir_sim::internal::use_wall_clock);
+        sim.with(Cluster::use_wall_clock);
         sim.with(define_gauges)
             .map_err(|status| CliError::failed("define the custom resource", anyhow!(status.message)))?;
         sim.with(define_bindings);

@@ -12,7 +12,7 @@ const MAPS: &str = "/api/v1/namespaces/team-0/configmaps";
 /// the mirror is away.
 async fn delete_behind_a_bookmark(world: &World, name: &str, delay: Duration) -> Duration {
     let set_early = |is_early| {
-        (0..2).for_each(|instance| weir_sim::internal::send_early_bookmarks(&world.sim, instance, is_early));
+        (0..2).for_each(|instance| world.sim.instance(instance).send_early_bookmarks(is_early));
     };
     let maps = world.collection("configmaps");
     let created = world.create("team-0", name);

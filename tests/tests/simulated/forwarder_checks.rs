@@ -62,7 +62,7 @@ async fn a_check_fails_once_no_apiserver_has_responded_for_ten_seconds_and_not_f
     let world = start(892).await;
     for instance in [0, 1] {
         world.sim.instance(instance).refuse(RequestFilter::default(), u32::MAX, 429);
-        weir_sim::internal::set_failing_check(&world.sim, instance, Some("etcd"));
+        world.sim.instance(instance).set_failing_check(Some("etcd"));
     }
     assert_eq!(statuses_after(&world, 30).await, [200; 3]);
     world.cut(0);

@@ -16,11 +16,11 @@ async fn lose_the_route(topology: Topology, status: StatusCode, outage: Duration
     let mut watch = world.client.watch(&path).await.assert_mirrored();
     let mark = world.mark();
     for instance in 0..2 {
-        weir_sim::internal::set_gateway_status(&world.sim, instance, Some(status));
+        world.sim.instance(instance).set_gateway_status(Some(status));
         world.sim.instance(instance).cut_streams();
     }
     sleep(outage).await;
-    (0..2).for_each(|instance| weir_sim::internal::set_gateway_status(&world.sim, instance, None));
+    (0..2).for_each(|instance| world.sim.instance(instance).set_gateway_status(None));
     let written = world.create("team-0", "later");
     assert_eq!(watch.change().await.version.rv, written, "{topology:?} {status}");
     assert_eq!(world.feed_lists(&world.collection("configmaps"), mark), [], "{topology:?} {status}");

@@ -1,7 +1,6 @@
 //! Requests and feeds leave an apiserver whose `/readyz` fails, but only for one that is ready.
 
 use tokio::time::{Duration, Instant, interval};
-use weir_sim::internal::set_failing_check;
 
 use crate::client::{TIMEOUT, header};
 use crate::faults::{assert_no_disruption, finish, watchers};
@@ -35,7 +34,7 @@ async fn requests_and_feeds_leave_an_instance_that_is_not_ready() {
         let sick = world.feed_instance(&pods).await;
         let watchers = watchers(&world, &pods).await;
         let mark = world.mark();
-        set_failing_check(&world.sim, sick, Some("kms-providers"));
+        world.sim.instance(sick).set_failing_check(Some("kms-providers"));
         wait_for_feed_instance(&world, &pods, 1 - sick).await;
         world.churn(50);
         let observed = finish(&world, &pods, watchers).await;
@@ -51,7 +50,7 @@ async fn without_etcd_nothing_moves_and_responses_say_that_they_may_be_old() {
     let world = start(Topology::OneProcess).await;
     let mark = world.mark();
     for instance in [0, 1] {
-        set_failing_check(&world.sim, instance, Some("etcd"));
+        world.sim.instance(instance).set_failing_check(Some("etcd"));
     }
     until_warning(&world, "cannot reach etcd").await;
     let is_pod_watch =
@@ -59,7 +58,7 @@ async fn without_etcd_nothing_moves_and_responses_say_that_they_may_be_old() {
     let feed = world.feed_instance(&world.collection("pods")).await;
     assert!(world.since(mark).iter().all(|line| !is_pod_watch(line) || line.instance.0 == feed));
 
-    set_failing_check(&world.sim, feed, None);
+    world.sim.instance(feed).set_failing_check(None);
     world.until("an instance is ready", || world.sees_instance_as(feed, "ready")).await;
     let list = world.client.get("/api/v1/pods?resourceVersion=0").await.assert_mirrored();
     assert_eq!(header(&list.headers, "warning"), "");

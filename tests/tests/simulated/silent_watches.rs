@@ -22,7 +22,7 @@ async fn watch(world: &World) -> WatchStream {
 }
 
 fn hang_open_watches(world: &World) {
-    (0..2).for_each(|instance| weir_sim::internal::hang_open_watches(&world.sim, instance));
+    (0..2).for_each(|instance| world.sim.instance(instance).hang_open_watches());
 }
 
 /// Passes the time, while another resource is written as in any cluster.

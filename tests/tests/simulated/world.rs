@@ -456,7 +456,7 @@ impl World {
     /// Holds or releases the access reviews of both instances.
     pub(crate) fn hold_reviews(&self, is_held: bool) {
         for instance in [0, 1] {
-            weir_sim::internal::hold_reviews(&self.sim, instance, is_held);
+            self.sim.instance(instance).hold_reviews(is_held);
         }
     }
 
