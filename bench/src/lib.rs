@@ -14,7 +14,8 @@
 //! }
 //! ```
 //!
-//! Modules named `internal` serve weir's own crates. They are not offered, and may change in any release.
+//! Modules named `internal`, and hidden methods that are not deprecated, serve weir's own crates. They are
+//! not offered, and may change in any release.
 
 mod compat;
 pub mod cpu;
@@ -25,16 +26,14 @@ pub mod memory;
 /// Items for weir's own crates. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::load::fill::clean::clean_fleet;
     pub use crate::load::fleet::{FleetSettings, FleetShape};
-    pub use crate::load::guard::require_local_cluster;
     pub use crate::load::meter::attach_meters;
     pub use crate::load::profile::{Profile, ProfileError};
     pub use crate::load::report::document::Document;
     pub use crate::load::report::require::Requirement;
     pub use crate::load::report::summary::DECISIVE_ROUNDS;
     pub use crate::load::target::meter::MeterOptions;
-    pub use crate::load::target::origin::{OriginError, load_origin};
+    pub use crate::load::target::origin::OriginError;
     pub use crate::load::workload::Workload;
 }
 

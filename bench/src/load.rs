@@ -31,7 +31,7 @@ pub mod decode;
 mod event_stream;
 pub mod fill;
 pub(crate) mod fleet;
-pub(crate) mod guard;
+mod guard;
 pub mod kubelets;
 pub mod latency;
 pub mod lists;

@@ -7,17 +7,20 @@ use super::run::{Endpoint, RunError};
 
 const VERSION: &str = "/version";
 
-/// Fails unless the endpoint, and the target of its writes, lead to a cluster on this machine. Their own addresses were
-/// checked when they were loaded.
-pub async fn require_local_cluster(endpoint: &Endpoint) -> Result<(), RunError> {
-    let checks = async {
-        check(&endpoint.client(), endpoint.target.authority()).await?;
-        if let Some(writes) = &endpoint.writes {
-            check(&endpoint.writing_client(), writes.target.authority()).await?;
-        }
-        Ok(())
-    };
-    endpoint.until_stopped(Box::pin(checks)).await
+impl Endpoint {
+    /// Fails unless the endpoint, and the target of its writes, lead to a cluster on this machine. Their own
+    /// addresses were checked when they were loaded.
+    #[doc(hidden)]
+    pub async fn require_local_cluster(&self) -> Result<(), RunError> {
+        let checks = async {
+            check(&self.client(), self.target.authority()).await?;
+            if let Some(writes) = &self.writes {
+                check(&self.writing_client(), writes.target.authority()).await?;
+            }
+            Ok(())
+        };
+        self.until_stopped(Box::pin(checks)).await
+    }
 }
 
 async fn check(client: &LoadClient, authority: &str) -> Result<(), RunError> {

@@ -150,7 +150,7 @@ impl Target {
     pub async fn load(source: &TargetSource, allowed: AllowedTargets) -> Result<Self, TargetError> {
         match source.clone() {
             TargetSource::Kubeconfig { path, context } => {
-                let loaded = origin::load_origin(&Origin::Kubeconfig { path, context }, allowed).await;
+                let loaded = Self::load_origin(&Origin::Kubeconfig { path, context }, allowed).await;
                 loaded.map_err(origin::OriginError::into_target_error)
             }
             TargetSource::Server { url, token, ca_file } => {

@@ -18,7 +18,7 @@ mod storm;
 mod watches;
 
 use clap::{Args, Subcommand};
-use weir_bench::internal::{DECISIVE_ROUNDS, Workload, attach_meters, require_local_cluster};
+use weir_bench::internal::{DECISIVE_ROUNDS, Workload, attach_meters};
 use weir_bench::load::measure::Endpoints;
 use weir_bench::load::report::Report;
 use weir_bench::load::run::{Endpoint, RunError};
@@ -120,7 +120,7 @@ async fn measure(arguments: BenchArguments, lifecycle: &Lifecycle) -> Result<(),
     let measured = async {
         if is_guarded {
             for endpoint in sides(&mut endpoints) {
-                require_local_cluster(endpoint).await.map_err(classify_error)?;
+                endpoint.require_local_cluster().await.map_err(classify_error)?;
             }
         }
         // Compared endpoints serve the same objects, so filling or cleaning one is enough.

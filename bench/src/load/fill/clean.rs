@@ -61,27 +61,32 @@ pub async fn clean_namespaces(endpoint: &Endpoint) -> Result<usize, RunError> {
     endpoint.until_stopped(Box::pin(work)).await
 }
 
-/// Deletes the roles, bindings, certificate requests, endpoint slices and leases of a fleet, and returns their number.
-/// `forbidden` gets each collection that the user may not list, which a fill does not need.
-pub async fn clean_fleet(endpoint: &Endpoint, forbidden: fn(&str)) -> Result<usize, RunError> {
-    let client = endpoint.writing_client();
-    let work = async {
-        let mut paths = Vec::new();
-        for resource in FLEET_RESOURCES {
-            let keys = match labelled(endpoint, &client, &resource.collection("")).await {
-                Err(RunError::Request { source, .. }) if source.status() == Some(StatusCode::FORBIDDEN) => {
-                    forbidden(&resource.collection(""));
-                    continue;
-                }
-                keys => keys?,
-            };
-            paths.extend(keys.iter().filter(|key| is_of_fleet(key)).map(|key| resource.object(key)));
-        }
-        let count = paths.len();
-        delete_all(&client, paths).await?;
-        Ok(count)
-    };
-    endpoint.until_stopped(Box::pin(work)).await
+impl Endpoint {
+    /// Deletes the roles, bindings, certificate requests, endpoint slices and leases of a fleet, and returns
+    /// their number. `forbidden` gets each collection that the user may not list, which a fill does not need.
+    #[doc(hidden)]
+    pub async fn clean_fleet(&self, forbidden: fn(&str)) -> Result<usize, RunError> {
+        let client = self.writing_client();
+        let work = async {
+            let mut paths = Vec::new();
+            for resource in FLEET_RESOURCES {
+                let keys = match labelled(self, &client, &resource.collection("")).await {
+                    Err(RunError::Request { source, .. })
+                        if source.status() == Some(StatusCode::FORBIDDEN) =>
+                    {
+                        forbidden(&resource.collection(""));
+                        continue;
+                    }
+                    keys => keys?,
+                };
+                paths.extend(keys.iter().filter(|key| is_of_fleet(key)).map(|key| resource.object(key)));
+            }
+            let count = paths.len();
+            delete_all(&client, paths).await?;
+            Ok(count)
+        };
+        self.until_stopped(Box::pin(work)).await
+    }
 }
 
 fn is_of_fleet(key: &ObjectKey) -> bool {

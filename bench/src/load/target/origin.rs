@@ -22,21 +22,24 @@ pub enum OriginError {
     Target(#[from] TargetError),
 }
 
-/// Loads a target without connecting to it. A credential plugin runs only if the server is allowed.
-pub async fn load_origin(origin: &Origin, allowed: AllowedTargets) -> Result<Target, OriginError> {
-    let route = ServerRoute::read(origin).await?;
-    let url = route.url().clone();
-    let addresses = match (route.is_proxied(), allowed) {
-        (false, _) => allowed_addresses(&url, allowed).await?,
-        (true, AllowedTargets::Anywhere) => Arc::default(),
-        // Even 127.0.0.1 is then the machine at the proxy's other end.
-        (true, AllowedTargets::Loopback) => {
-            return Err(TargetError::NotLoopback(format!("{} behind a proxy", host(&url))).into());
-        }
-    };
-    // The only task, which reloads the credentials, ends with the last clone of the target.
-    let access = Box::pin(route.log_in(Lifecycle::new())).await?;
-    Ok(Target::new(&url, addresses, Server::Kubeconfig(Arc::new(access))))
+impl Target {
+    /// Loads a target without connecting to it. A credential plugin runs only if the server is allowed.
+    #[doc(hidden)]
+    pub async fn load_origin(origin: &Origin, allowed: AllowedTargets) -> Result<Self, OriginError> {
+        let route = ServerRoute::read(origin).await?;
+        let url = route.url().clone();
+        let addresses = match (route.is_proxied(), allowed) {
+            (false, _) => allowed_addresses(&url, allowed).await?,
+            (true, AllowedTargets::Anywhere) => Arc::default(),
+            // Even 127.0.0.1 is then the machine at the proxy's other end.
+            (true, AllowedTargets::Loopback) => {
+                return Err(TargetError::NotLoopback(format!("{} behind a proxy", host(&url))).into());
+            }
+        };
+        // The only task, which reloads the credentials, ends with the last clone of the target.
+        let access = Box::pin(route.log_in(Lifecycle::new())).await?;
+        Ok(Self::new(&url, addresses, Server::Kubeconfig(Arc::new(access))))
+    }
 }
 
 impl OriginError {

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use http::Uri;
-use weir_bench::internal::load_origin;
 use weir_bench::load::client::{ClientOptions, Encoding, HttpVersion};
 use weir_bench::load::measure::Endpoints;
 use weir_bench::load::run::{Endpoint, WriteTarget};
@@ -179,7 +178,7 @@ impl TargetArguments {
     }
 
     async fn load(&self, option: &str, origin: Origin) -> Result<Target, CliError> {
-        load_origin(&origin, self.allowed()).await.map_err(|error| CliError::usage(option, error))
+        Target::load_origin(&origin, self.allowed()).await.map_err(|error| CliError::usage(option, error))
     }
 
     fn allowed(&self) -> AllowedTargets {

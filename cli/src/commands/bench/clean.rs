@@ -1,7 +1,6 @@
 //! `weir bench clean`: deletes the objects that `weir bench` has created.
 
 use clap::Args;
-use weir_bench::internal::clean_fleet;
 use weir_bench::load::collection::ResourceKind;
 use weir_bench::load::fill::{clean, clean_namespaces};
 use weir_bench::load::run::{Endpoint, RunError};
@@ -35,7 +34,7 @@ impl CleanArguments {
         };
         let forbidden = |path: &str| print_line(&format!("{path}: not checked, since you may not list it"));
         let mut progress = Progress::new();
-        let deletion = Box::pin(clean_fleet(endpoint, forbidden));
+        let deletion = Box::pin(endpoint.clean_fleet(forbidden));
         let deleted = progress.show_if_slow("deleting the objects of fleets", deletion).await;
         record("roles, bindings and other objects of fleets", deleted);
         for kind in ResourceKind::ALL {
