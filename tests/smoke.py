@@ -11,6 +11,7 @@ import ssl
 import subprocess
 import sys
 import tempfile
+import time
 from http.client import HTTPSConnection
 from pathlib import Path
 from urllib.parse import urlencode
@@ -19,14 +20,40 @@ from urllib.parse import urlencode
 PODS = 120
 EVENTS = 5
 TIMEOUT_SECONDS = 600
+# Under an emulator, a review can outlast weir's wait of 1 s.
+MAX_REPEATS = 8
 
 
 class Server:
-    def __init__(self, address, answered_by):
+    def __init__(self, address, answered_by, log=None):
         self.address = address
         self.answered_by = answered_by
+        self.log = log
+        self.repeats = 0
 
     def open(self, encoding="identity", **query):
+        response = self.send(encoding, query)
+        while self.is_slow_review(response):
+            self.repeats += 1
+            assert self.repeats <= MAX_REPEATS, "the reviews stay slow"
+            print(f"WEIR_REPEATS={self.repeats} [{query}: no permit SlowReview]", file=sys.stderr)
+            response = self.send(encoding, query)
+        answered_by = response.getheader("weir-answered-by", "")
+        assert (response.status, answered_by.split(";")[0]) == (200, self.answered_by), (query, response.status, answered_by)
+        assert response.getheader("content-encoding", "identity") == encoding, query
+        return response
+
+    def is_slow_review(self, response):
+        """Closes a response that was passed without a permit, and waits for its cause in the access log."""
+        if response.getheader("weir-answered-by") != "passed; no permit":
+            return False
+        response.close()
+        pattern = f'.* audit_id="{re.escape(response.getheader("audit-id"))}"'
+        while not (line := re.search(pattern, self.log.read_text())):
+            time.sleep(0.1)
+        return " cause=SlowReview " in line[0]
+
+    def send(self, encoding, query):
         # Both servers are in our own child, on loopback.
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname = False
@@ -34,11 +61,7 @@ class Server:
         connection = HTTPSConnection(self.address, context=context)
         headers = {"Authorization": "Bearer admin", "Accept-Encoding": encoding}
         connection.request("GET", "/api/v1/pods?" + urlencode(query), headers=headers)
-        response = connection.getresponse()
-        answered_by = response.getheader("weir-answered-by", "")
-        assert (response.status, answered_by.split(";")[0]) == (200, self.answered_by), (query, response.status, answered_by)
-        assert response.getheader("content-encoding", "identity") == encoding, query
-        return response
+        return connection.getresponse()
 
     def pods_at(self, revision):
         return json.load(self.open(**exactly(revision)))["items"]
@@ -86,20 +109,21 @@ def compare(weir, apiserver):
 def main():
     signal.signal(signal.SIGALRM, lambda *_: sys.exit(f"no result within {TIMEOUT_SECONDS} s"))
     signal.alarm(TIMEOUT_SECONDS)
-    command = sys.argv[1:] + f"dev --listen 127.0.0.1:0 --mirror pods --pods {PODS} --changes 1 --drain 1s".split()
+    command = sys.argv[1:] + f"dev --listen 127.0.0.1:0 --mirror pods --pods {PODS} --changes 1 --drain 1s --access-log".split()
     with tempfile.TemporaryDirectory() as scratch:
-        # With the default grace period, a slow access review would send a read to the apiserver.
-        environment = {**os.environ, "TMPDIR": scratch, "WEIR_LOAD_GRACE": "9s", "WEIR_REVIEW_WAIT": "9s"}
-        with subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, text=True) as child:
+        environment = {**os.environ, "TMPDIR": scratch}
+        log = Path(scratch, "log")
+        with log.open("w") as stderr, subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, stderr=stderr, text=True) as child:
             try:
                 ready = re.match(r"ready: https://(.*)", child.stdout.readline())
                 assert ready, "weir did not start"
                 kubeconfig = Path(scratch, f"weir-dev-{child.pid}", "kubeconfig").read_text()
-                compare(Server(ready[1], "mirror"), Server(re.search(r"127\.0\.0\.1:\d+", kubeconfig)[0], ""))
+                compare(Server(ready[1], "mirror", log), Server(re.search(r"127\.0\.0\.1:\d+", kubeconfig)[0], ""))
                 child.terminate()
                 assert child.wait() == 0, "weir did not stop cleanly"
             finally:
                 child.kill()
+                sys.stderr.write(log.read_text())
 
 
 if __name__ == "__main__":

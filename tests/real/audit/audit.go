@@ -50,6 +50,8 @@ type Filter struct {
 	Verb        string
 	Instance    string
 	Since       time.Time
+	// WithRepeated also selects the slow passes that client.Repeat has counted.
+	WithRepeated bool
 }
 
 // Log is the audit logs of all apiservers. Each line is read once and kept.
@@ -80,7 +82,8 @@ func (f Filter) matches(e *Entry) bool {
 		(f.Resource == "" || f.Resource == e.ObjectRef.Resource) &&
 		(f.Verb == "" || f.Verb == e.Verb) &&
 		(f.Instance == "" || f.Instance == e.Instance) &&
-		!e.Received.Before(f.Since)
+		!e.Received.Before(f.Since) &&
+		(f.WithRepeated || !client.IsRepeated(e.ID))
 }
 
 // Select returns the matching entries of all instances. A watch has two, for its start and its end.
@@ -142,6 +145,15 @@ func (f *file) read() error {
 		f.entries = append(f.entries, entry)
 		f.offset += int64(len(line))
 	}
+}
+
+// IDs returns the entries' audit IDs.
+func IDs(entries []Entry) []string {
+	var ids []string
+	for _, e := range entries {
+		ids = append(ids, e.ID)
+	}
+	return ids
 }
 
 // String formats the entry for test output.

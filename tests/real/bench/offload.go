@@ -69,7 +69,6 @@ func runOffload(ctx context.Context, s settings) error {
 	if len(selected)+len(cases) == 0 {
 		return nil
 	}
-	cluster.UseDirectReads()
 	start := time.Now()
 	report := newOffloadReport(os.Stdout, s.document, fmt.Sprintf("`%s` on %s; %s pods of 7 KB and %d agents on as many nodes, %s a row.\n",
 		offloadCommand, machine(), thousands(scale(s, offloadPods)), scale(s, offloadNodes), s.window(workloadWindow)))

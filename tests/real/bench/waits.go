@@ -39,7 +39,6 @@ type waitRow struct {
 }
 
 func runWaits(ctx context.Context, s settings) error {
-	cluster.UseDirectReads()
 	return withTestbed(ctx, s, cluster.Options{SingleAPIServer: true, AuditRules: `{"level":"None"}`}, (*testbed).measureWaits)
 }
 

@@ -73,6 +73,8 @@ func lineThrough(small, large eventCost) sizedWeight {
 func hundredths(value float64) float64 { return math.Round(max(0, value)*100) / 100 }
 
 func runWeights(ctx context.Context, s settings) error {
+	// The weights are those of reads from a mirror. `weir advise` adds the cost of direct reads itself.
+	cluster.DisableDirectReads()
 	began := time.Now()
 	user := strings.Join([]string{weightsUser, weightsUser, weightsUser}, ",")
 	options := cluster.Options{SingleAPIServer: true, Unseeded: true, Users: []string{user}}

@@ -21,6 +21,8 @@ type Endpoint struct {
 	Name string
 	URL  string
 	CA   []byte
+	// AccessLog is empty unless the server is a weir that writes one.
+	AccessLog AccessLog
 }
 
 // Client sends requests to one endpoint as one user. Its user agent identifies them in the audit logs.
@@ -28,9 +30,10 @@ type Client struct {
 	Endpoint Endpoint
 	Agent    string
 
-	token  string
-	accept string
-	http   *http.Client
+	token    string
+	accept   string
+	http     *http.Client
+	repeater repeater
 }
 
 // Response is one complete response.
@@ -90,7 +93,10 @@ func newClient(endpoint Endpoint, token, agent string, config *tls.Config) *Clie
 	}
 	// Do not follow redirects: tests must see them.
 	noRedirect := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
-	return &Client{endpoint, agent, token, "application/json", &http.Client{Transport: transport, CheckRedirect: noRedirect}}
+	return &Client{
+		Endpoint: endpoint, Agent: agent, token: token, accept: "application/json",
+		http: &http.Client{Transport: transport, CheckRedirect: noRedirect},
+	}
 }
 
 // WithAccept returns a copy of the client with a different Accept header.
@@ -105,6 +111,14 @@ func (c *Client) Close() { c.http.CloseIdleConnections() }
 
 // Open sends a request and returns once the response headers arrive. The caller closes the body.
 func (c *Client) Open(ctx context.Context, r Request) (*http.Response, error) {
+	request, err := c.newRequest(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	return c.repeater.send(request, c.http.Do, isWatch(request))
+}
+
+func (c *Client) newRequest(ctx context.Context, r Request) (*http.Request, error) {
 	method := r.Method
 	if method == "" {
 		method = http.MethodGet
@@ -127,14 +141,18 @@ func (c *Client) Open(ctx context.Context, r Request) (*http.Response, error) {
 	for name, values := range r.Header {
 		request.Header[http.CanonicalHeaderKey(name)] = values
 	}
-	return c.http.Do(request)
+	return request, nil
 }
 
 // Send sends a request and reads the whole response.
 func (c *Client) Send(ctx context.Context, r Request) (Response, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	response, err := c.Open(ctx, r)
+	request, err := c.newRequest(ctx, r)
+	if err != nil {
+		return Response{}, err
+	}
+	response, err := c.repeater.send(request, c.http.Do, false)
 	if err != nil {
 		return Response{}, err
 	}

@@ -54,7 +54,7 @@ func TestClientsDecodeListsAndStreamingLists(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer weir.Kill()
-	through := client.New(weir.Endpoint(0), cluster.AdminToken, "clients-suite")
+	through := client.New(weir.Endpoint(0), cluster.AdminToken, "clients-suite").WithRepeats()
 	defer through.Close()
 	front := httptest.NewServer(relayCompressed(t, through))
 	defer front.Close()

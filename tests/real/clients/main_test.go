@@ -24,6 +24,8 @@ func TestMain(m *testing.M) {
 	modes.EnableInconsistencyDetector()
 	klog.SetLogger(klog.Logger{}) // silence the clients' reconnect logging
 	log.SetLogger(klog.Logger{})
+	// The collections are small, and the clients are to read them from mirrors.
+	cluster.DisableDirectReads()
 	os.Exit(cluster.Run(m, start))
 }
 
@@ -41,6 +43,7 @@ func start(ctx context.Context) (*cluster.Cluster, error) {
 		Plain:           modes.IsPlain(),
 		Fault:           os.Getenv("WEIR_FAULT"),
 		Users:           callers,
+		Arguments:       []string{cluster.AccessLogFlag},
 	})
 	return plane, err
 }

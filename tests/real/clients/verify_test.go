@@ -3,6 +3,7 @@
 package clients
 
 import (
+	"errors"
 	"fmt"
 	"net/url"
 	"testing"
@@ -163,7 +164,7 @@ func checkExpired(all []clientEvent, reportsEveryChange bool) []string {
 }
 
 // checkNotForwarded checks that none of the client's requests for mirrored resources reached upstream, except those
-// for compacted revisions, which upstream itself must reject.
+// for compacted revisions, which upstream itself must reject, and slow passes within the bound of repeats.
 func checkNotForwarded(t *testing.T, s *scenario, f *testClient) {
 	t.Helper()
 	if plane.Weir.Plain {
@@ -187,7 +188,22 @@ func checkNotForwarded(t *testing.T, s *scenario, f *testClient) {
 			if isExact && from > 0 && from <= s.compactedRV {
 				continue
 			}
-			t.Errorf("request reached upstream: %s", e)
+			if err := countSlowPass(e); err != nil {
+				t.Errorf("request reached upstream: %s: %v", e, err)
+			}
 		}
 	}
+}
+
+// countSlowPass fails unless a proxy has passed the request for slowness. An unmodified client cannot be made to repeat it.
+func countSlowPass(e audit.Entry) error {
+	var log client.AccessLog
+	for _, proxy := range plane.Weir.Endpoints {
+		log = append(log, proxy.AccessLog...)
+	}
+	passes, err := log.SlowPasses([]string{e.ID})
+	if len(passes) == 0 {
+		return errors.Join(errors.New("no slow pass"), err)
+	}
+	return client.CountAsRepeat(passes[0])
 }

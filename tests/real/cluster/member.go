@@ -42,7 +42,7 @@ const drainTimeout = 20 * time.Second
 func (m *Member) Start() error {
 	binary := cmp.Or(m.Binary, m.fleet.topology.binary, WeirBinary())
 	line := slices.Concat(m.fleet.topology.Placements[m.Name].Launcher, []string{binary}, m.args)
-	process, err := m.fleet.cluster.spawn(command{name: m.fleet.name + "-" + m.Name, binary: line[0], args: line[1:]})
+	process, err := m.fleet.cluster.spawn(command{name: m.processName(), binary: line[0], args: line[1:]})
 	if err != nil {
 		return err
 	}
@@ -139,5 +139,8 @@ func (m *Member) advertised() string {
 
 // Endpoint is where clients reach a proxy.
 func (m *Member) Endpoint() client.Endpoint {
-	return client.Endpoint{Name: m.Name, URL: "https://" + m.listen, CA: m.fleet.cluster.pki.ca}
+	log := accessLog(logFile(m.fleet.cluster.Dir, m.processName()), m.args)
+	return client.Endpoint{Name: m.Name, URL: "https://" + m.listen, CA: m.fleet.cluster.pki.ca, AccessLog: log}
 }
+
+func (m *Member) processName() string { return m.fleet.name + "-" + m.Name }

@@ -11,6 +11,7 @@ import (
 	"os/exec"
 	"regexp"
 	"runtime"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -55,7 +56,7 @@ func (c *Cluster) spawn(server command) (*Process, error) {
 
 // StartProcess starts cmd, and appends its stderr to NAME.log in dir. Its stdout goes there too, unless cmd has one.
 func StartProcess(name, dir string, cmd *exec.Cmd) (*Process, error) {
-	log := fmt.Sprintf("%s/%s.log", dir, name)
+	log := logFile(dir, name)
 	file, err := os.OpenFile(log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return nil, err
@@ -79,6 +80,8 @@ func StartProcess(name, dir string, cmd *exec.Cmd) (*Process, error) {
 	}()
 	return p, nil
 }
+
+func logFile(dir, name string) string { return fmt.Sprintf("%s/%s.log", dir, name) }
 
 // Done returns a channel that is closed when the process has exited.
 func (p *Process) Done() <-chan struct{} { return p.done }
@@ -162,7 +165,7 @@ func (p *Process) AwaitOutput(ctx context.Context, pattern string) ([]string, er
 	return match, err
 }
 
-// Tail is the end of the log, for error messages.
+// Tail is the end of the log, without the access log, for error messages.
 func (p *Process) Tail() string {
 	const lines = 25
 	content, err := os.ReadFile(p.Log)
@@ -170,5 +173,6 @@ func (p *Process) Tail() string {
 		return err.Error()
 	}
 	all := strings.Split(strings.TrimSpace(string(content)), "\n")
+	all = slices.DeleteFunc(all, func(line string) bool { return strings.Contains(line, accessLogTarget) })
 	return strings.Join(all[max(0, len(all)-lines):], "\n")
 }

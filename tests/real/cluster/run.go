@@ -16,9 +16,6 @@ import (
 func Run(tests interface{ Run() int }, start func(context.Context) (*Cluster, error)) int {
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()
-	// The tests assert who answers, and a busy machine can take more than weir's default for a mirror's list.
-	os.Setenv("WEIR_LOAD_GRACE", "9s")
-	AllowSlowReviews()
 	started := time.Now()
 	plane, err := start(ctx)
 	if plane != nil {

@@ -208,6 +208,7 @@ func (c *Cluster) startServe(ctx context.Context, s serveConfig) (*Weir, error) 
 	if s.certificate != "" {
 		endpoint.URL, endpoint.CA = strings.Replace(endpoint.URL, "0.0.0.0", "127.0.0.1", 1), c.pki.ca
 	}
+	endpoint.AccessLog = process.AccessLog()
 	w.Endpoints = []client.Endpoint{endpoint}
 	return w, nil
 }
@@ -283,7 +284,7 @@ func (c *Cluster) WeirCommand(ctx context.Context, args ...string) *exec.Cmd {
 // WeirBinary is the binary under test: WEIR_BIN, or the last debug build of `make test-all`.
 func WeirBinary() string {
 	target := cmp.Or(os.Getenv("CARGO_TARGET_DIR"), filepath.Join(os.Getenv("HOME"), ".cache/weir-target"))
-	return cmp.Or(os.Getenv("WEIR_BIN"), filepath.Join(target, "debug/weir"))
+	return cmp.Or(os.Getenv("WEIR_BIN"), filepath.Join(target, "real/weir"))
 }
 
 // awaitLine waits for the ready line, then keeps draining stdout so that the process never blocks on it.

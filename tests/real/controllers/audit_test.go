@@ -60,12 +60,17 @@ func assertMirrored(t testing.TB) {
 	if plane.Weir.Plain {
 		return
 	}
-	for _, e := range auditedRequests(t, audit.Filter{User: managerUser}) {
-		reads := e.Verb == "watch" || e.Verb == "list" && strings.Contains(e.URI, "resourceVersion=")
-		if reads && !slices.Contains(unmirrored, e.ObjectRef.Resource) {
-			t.Errorf("a request for a mirrored resource reached upstream: %s", e)
-		}
+	for _, e := range informerReads(auditedRequests(t, audit.Filter{User: managerUser})) {
+		t.Errorf("a request for a mirrored resource reached upstream: %s", e)
 	}
+}
+
+// informerReads keeps the lists and watches of mirrored resources.
+func informerReads(requests []audit.Entry) []audit.Entry {
+	return slices.DeleteFunc(requests, func(e audit.Entry) bool {
+		reads := e.Verb == "watch" || e.Verb == "list" && strings.Contains(e.URI, "resourceVersion=")
+		return !reads || slices.Contains(unmirrored, e.ObjectRef.Resource)
+	})
 }
 
 // unmirrored are the resources that weir mirrors only if configured to, and the temporary CRD.

@@ -5,12 +5,17 @@ package controllers
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"testing"
 
+	"weir.dev/tests/real/audit"
+	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
 	"weir.dev/tests/real/modes"
+	"weir.dev/tests/real/wait"
 )
 
 // plane is the control plane of this run, with the controllers connected to weir. weir mirrors on demand
@@ -23,9 +28,8 @@ func TestMain(m *testing.M) {
 }
 
 func start(ctx context.Context) (*cluster.Cluster, error) {
-	cluster.UseDirectReads()
 	var err error
-	plane, err = cluster.Start(ctx, cluster.Options{Lagging: true, Plain: modes.IsPlain()})
+	plane, err = cluster.Start(ctx, cluster.Options{Lagging: true, Plain: modes.IsPlain(), Arguments: []string{cluster.AccessLogFlag}})
 	return plane, err
 }
 
@@ -33,7 +37,7 @@ func start(ctx context.Context) (*cluster.Cluster, error) {
 type withControllers struct{ tests *testing.M }
 
 func (b withControllers) Run() int {
-	manager, err := plane.StartGarbageCollector(plane.Weir.Endpoint(0), modes.IsLong())
+	manager, err := startControllers()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "start of the controllers:", err)
 		return 1
@@ -44,4 +48,47 @@ func (b withControllers) Run() int {
 		fmt.Fprintf(os.Stderr, "end of the controllers' log:\n%s\n", manager.Tail())
 	}
 	return code
+}
+
+// startControllers starts the controllers again if weir has passed an informer's first read for slowness.
+func startControllers() (manager *cluster.Process, err error) {
+	weir := plane.Weir.Endpoint(0)
+	err = client.Repeat(func() (_ []client.SlowPass, err error) {
+		if manager, err = plane.StartGarbageCollector(weir, modes.IsLong()); err != nil {
+			return nil, err
+		}
+		if err := awaitCollector(); err != nil {
+			return nil, fmt.Errorf("%w\n%s", err, manager.Tail())
+		}
+		requests, err := auditLog().Requests(audit.Filter{User: managerUser})
+		passed := informerReads(requests)
+		if err != nil || len(passed) == 0 || plane.Weir.Plain {
+			return nil, err
+		}
+		manager.Kill() // weir logs a watch when it ends
+		passes, err := weir.AccessLog.SlowPasses(audit.IDs(passed))
+		if len(passes) == 0 {
+			err = errors.Join(fmt.Errorf("these reached upstream, and not all for slowness: %v", passed), err)
+		}
+		return passes, err
+	})
+	return manager, err
+}
+
+// awaitCollector waits until an orphan is deleted. The garbage collector begins to work when its informers have synced.
+func awaitCollector() error {
+	ctx, upstream := context.Background(), plane.Upstream(cluster.AdminToken, "weir-suite/start")
+	defer upstream.Close()
+	const collection = "/api/v1/namespaces/default/configmaps"
+	const orphan = `{"metadata":{"name":"orphan","ownerReferences":[{"apiVersion":"v1","kind":"ConfigMap","name":"absent","uid":"absent"}]}}`
+	if _, err := upstream.Write(ctx, http.MethodPost, collection, []byte(orphan)); err != nil {
+		return err
+	}
+	return wait.Within(waitTimeout, func() error {
+		response, err := upstream.Send(ctx, client.Request{Path: collection + "/orphan"})
+		if err == nil && response.Status != http.StatusNotFound {
+			err = errors.New("the garbage collector has not deleted an orphan")
+		}
+		return err
+	})
 }

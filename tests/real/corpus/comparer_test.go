@@ -96,6 +96,7 @@ func (p *comparer) client(endpoint client.Endpoint, auth string) (*client.Client
 	default:
 		return nil, fmt.Errorf("unknown user %q", auth)
 	}
+	c = c.WithRepeats()
 	p.clients[key] = c
 	return c, nil
 }

@@ -50,7 +50,8 @@ const expiredRV = 2
 
 func TestMain(m *testing.M) {
 	modes.SetParallelism(workers)
-	cluster.AllowSlowReviews()
+	// A direct read would compare the apiserver with itself.
+	cluster.DisableDirectReads()
 	os.Exit(run(m))
 }
 
@@ -68,7 +69,7 @@ func run(m *testing.M) int {
 		SingleAPIServer: true, Gated: true, NoWeir: true, Unseeded: true, Plain: modes.IsPlain(),
 		Flags: behind.Flags,
 		// Tests send many unauthenticated requests.
-		Arguments: []string{"--client-limits", "off"},
+		Arguments: []string{"--client-limits", "off", cluster.AccessLogFlag},
 	})
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "start of the control plane:", err)

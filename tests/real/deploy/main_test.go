@@ -48,6 +48,8 @@ const (
 var running *cluster.Cluster
 
 func TestMain(m *testing.M) {
+	// A consistent list of a few objects is to show that the chart's roles and ticks allow a proof.
+	cluster.DisableDirectReads()
 	code := m.Run()
 	if running != nil {
 		running.Close()

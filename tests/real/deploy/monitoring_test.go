@@ -241,7 +241,7 @@ func assertMetricsExported(t *testing.T, s processes, weir *client.Client) {
 	t.Helper()
 	// A delivery lag needs a watch that a mirror serves, and an event.
 	path := "/api/v1/namespaces/" + s.server.Namespace + "/configmaps"
-	watch := weir.MustWatch(t, path+"?watch=1&resourceVersion=0")
+	watch := weir.WithRepeats().MustWatch(t, path+"?watch=1&resourceVersion=0")
 	defer watch.Close()
 	if !client.FromMirror(watch.Header) {
 		t.Errorf("the watch was answered by %q", watch.Header.Get(client.AnsweredByHeader))

@@ -182,7 +182,9 @@ func (p *plane) assertPodReadsThroughWeir(t *testing.T, server *pods.Pod) {
 	}
 	p.awaitAllowed(t, userName("lock", "app"), "lock", roles.Permission{Verb: "list", Resource: "configmaps"})
 	timeout := "--request-timeout=" + patience.String()
-	out := kubectl("get", "--raw", mirrored["configmaps"]+"&resourceVersion=0", "-v=8", timeout)
+	out := must(server.Process.AccessLog().RepeatCommand(func() string {
+		return kubectl("get", "--raw", mirrored["configmaps"]+"&resourceVersion=0", "-v=8", timeout)
+	}))(t)
 	if !strings.Contains(out, client.AnsweredByHeader+": mirror") || !strings.Contains(out, `"name":"levels"`) {
 		t.Errorf("no mirror served the pod:\n%s", out)
 	}

@@ -148,11 +148,14 @@ func (r router) assertRoutedPodReads(t *testing.T, value string) {
 	pod.Spec.Containers[0].Command = []string{"kubectl", "get", "--raw", path, "-v=8", "--request-timeout=" + patience.String()}
 	pod, _ = r.admit(t, value, pod, "")
 	r.awaitAllowed(t, userName(pod.Namespace, "default"), pod.Namespace, roles.Permission{Verb: "list", Resource: "configmaps"})
-	running := pods.New(t, r.Cluster, pod.Namespace, pod.Name, corev1.PodTemplateSpec{ObjectMeta: pod.ObjectMeta, Spec: pod.Spec})
-	running.Env = append(running.Env, "HTTPS_PROXY="+pods.ServiceProxy(t, r.Cluster, r.server, pod.Spec.HostAliases...))
-	running.Start(t)
-	<-running.Process.Done()
-	out := string(must(os.ReadFile(running.Process.Log))(t))
+	var running *pods.Pod
+	out := must(r.server.Process.AccessLog().RepeatCommand(func() string {
+		running = pods.New(t, r.Cluster, pod.Namespace, pod.Name, corev1.PodTemplateSpec{ObjectMeta: pod.ObjectMeta, Spec: pod.Spec})
+		running.Env = append(running.Env, "HTTPS_PROXY="+pods.ServiceProxy(t, r.Cluster, r.server, pod.Spec.HostAliases...))
+		running.Start(t)
+		<-running.Process.Done()
+		return string(must(os.ReadFile(running.Process.Log))(t))
+	}))(t)
 	if !strings.Contains(out, "https://"+apiserverName) || !strings.Contains(out, client.AnsweredByHeader+": mirror") {
 		t.Errorf("no mirror served the %s pod:\n%s", value, out)
 	}

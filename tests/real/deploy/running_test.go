@@ -90,7 +90,7 @@ func forward(t *testing.T, pod *pods.Pod, ca []byte) client.Endpoint {
 	relay := must(cluster.NewRelay())(t)
 	t.Cleanup(relay.Close)
 	relay.SetTarget(pod.Address("https"))
-	return client.Endpoint{Name: pod.Name, URL: "https://" + relay.Addr(), CA: ca}
+	return client.Endpoint{Name: pod.Name, URL: "https://" + relay.Addr(), CA: ca, AccessLog: pod.Process.AccessLog()}
 }
 
 func adminAt(t *testing.T, endpoint client.Endpoint) *client.Client {

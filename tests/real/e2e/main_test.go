@@ -27,7 +27,6 @@ const compactionInterval = time.Minute
 func TestMain(m *testing.M) { os.Exit(cluster.Run(withControllers{m}, start)) }
 
 func start(ctx context.Context) (*cluster.Cluster, error) {
-	cluster.UseDirectReads()
 	var err error
 	plane, err = cluster.Start(ctx, cluster.Options{
 		SingleAPIServer: !modes.IsLong(), Plain: modes.IsPlain(), Unseeded: true,

@@ -43,6 +43,8 @@ func TestMain(m *testing.M) { os.Exit(run(m)) }
 func run(m *testing.M) int {
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()
+	// The faults are to hit the proofs of consistent lists, which direct reads would bypass.
+	cluster.DisableDirectReads()
 	startTime := time.Now()
 	var err error
 	plane, err = cluster.Start(ctx, cluster.Options{

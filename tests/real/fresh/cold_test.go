@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -58,11 +57,6 @@ func TestOV05_ColdStartCausesNoThunderingHerd(t *testing.T) {
 }
 
 func coldStart(t *testing.T, topology cluster.Topology) {
-	for _, variable := range []string{"WEIR_LOAD_GRACE", cluster.ReviewWaitVariable} {
-		// The first call restores the variable afterwards, and the second gives weir its default.
-		t.Setenv(variable, "")
-		os.Unsetenv(variable)
-	}
 	number, ns := modes.Count(t, "WEIR_NEWCOMERS", shortClientCount, longClientCount), createNamespace(t, "cold")
 	for _, k := range coldResources {
 		for i := range objectSetSize {

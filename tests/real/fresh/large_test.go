@@ -68,7 +68,7 @@ func TestLargeQuietListsAreServedByMirrors(t *testing.T) {
 	const idleRequests = 2
 	ns := createLargeNamespace(t)
 	for _, f := range deployments {
-		c := weirClient(t, f.weir.Endpoint(0), "large")
+		c := weirClient(t, f.weir.Endpoint(0), "large").WithRepeats(client.SlowReview)
 		since := time.Now()
 		lists := 0
 		for catchUps := 0; catchUps < wantedCatchUps; lists++ {

@@ -46,10 +46,12 @@ func TestMain(m *testing.M) { os.Exit(run(m)) }
 func run(m *testing.M) int {
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()
-	cluster.AllowSlowReviews()
+	// Proofs are the subject, and a direct read is fresh without one.
+	cluster.DisableDirectReads()
 	startTime := time.Now()
 	var err error
-	if plane, err = cluster.Start(ctx, cluster.Options{Lagging: true, Plain: modes.IsPlain()}); err != nil {
+	options := cluster.Options{Lagging: true, Plain: modes.IsPlain(), Arguments: []string{cluster.AccessLogFlag}}
+	if plane, err = cluster.Start(ctx, options); err != nil {
 		fmt.Fprintln(os.Stderr, "start of the control plane:", err)
 		return 1
 	}

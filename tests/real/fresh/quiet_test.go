@@ -187,7 +187,7 @@ func resumeIdleWatches(t testing.TB, k resource, ns string, watches []*idleWatch
 	}
 	var clients []*client.Client
 	for _, i := range watches {
-		c := weirClient(t, i.endpoint, "resumed")
+		c := weirClient(t, i.endpoint, "resumed").WithRepeats(client.SlowReview)
 		clients = append(clients, c)
 		i.stream = c.MustWatch(t, fmt.Sprintf("%s?watch=1&allowWatchBookmarks=true&resourceVersion=%d", k.collectionPath(ns), i.bookmarkRV))
 		if !client.FromMirror(i.stream.Header) {

@@ -224,6 +224,9 @@ func TestStaleReadsAreDetected(t *testing.T) {
 	defer plane.A.EtcdRelay.Delay(0)
 	const few = 10
 	r := newFreshnessTest(t, all[0], few, staleReads)
+	for n, c := range r.clients {
+		r.clients[n] = c.WithRepeats(client.SlowReview)
+	}
 	r.run(t)
 	if len(r.violations) == 0 {
 		t.Errorf("none of %d resourceVersion=0 reads from a lagging instance was stale", r.requests)

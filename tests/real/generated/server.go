@@ -4,6 +4,7 @@ package generated
 
 import (
 	"bufio"
+	"crypto/rand"
 	"fmt"
 	"io"
 	"net/http"
@@ -50,7 +51,7 @@ func Handler(resources ...*Resource) http.Handler {
 	})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
-		w.Header().Set("Audit-Id", "generated") // without it, weir takes a 404 for a gateway's
+		w.Header().Set("Audit-Id", rand.Text()) // without it, weir takes a 404 for a gateway's
 		mux.ServeHTTP(w, r)
 	})
 }

@@ -9,7 +9,6 @@ import (
 	"log"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"slices"
 
 	"weir.dev/tests/real/client"
@@ -18,9 +17,6 @@ import (
 
 // WithWeir calls run with a new weir in front of the upstream, once its mirrors are ready.
 func WithWeir(ctx context.Context, upstream http.Handler, topology cluster.Topology, mirrors []string, run func(*cluster.Fleet) error) error {
-	// The callers assert who answers, and a busy machine can take more than weir's default for a list or a review.
-	os.Setenv("WEIR_LOAD_GRACE", "9s")
-	os.Setenv("WEIR_REVIEW_WAIT", "9s")
 	c, err := cluster.WithoutControlPlane()
 	if err != nil {
 		return err

@@ -18,6 +18,8 @@ var shared *cluster.Cluster
 
 func TestMain(m *testing.M) {
 	modes.SetParallelism(8)
+	// The tests check the proofs of a few objects, whose revisions come from another etcd or server.
+	cluster.DisableDirectReads()
 	os.Exit(cluster.Run(m, start))
 }
 
@@ -25,7 +27,8 @@ func start(ctx context.Context) (*cluster.Cluster, error) {
 	var err error
 	shared, err = cluster.Start(ctx, cluster.Options{
 		SeparateEtcd: "/configmaps", SingleAPIServer: !modes.IsLong(), Unseeded: true, Plain: modes.IsPlain(),
-		Flags: []string{"--runtime-config", "lifecycle.k8s.io/v1alpha1=true", "--feature-gates", "EvictionRequestAPI=true"},
+		Flags:     []string{"--runtime-config", "lifecycle.k8s.io/v1alpha1=true", "--feature-gates", "EvictionRequestAPI=true"},
+		Arguments: []string{cluster.AccessLogFlag},
 	})
 	return shared, err
 }
@@ -33,8 +36,13 @@ func start(ctx context.Context) (*cluster.Cluster, error) {
 // clientPair holds clients for upstream and for weir.
 type clientPair struct{ upstream, weir *client.Client }
 
+// connect repeats only slow reviews, because the tests keep mirrors from loading and from being proved.
+func connect(weir *cluster.Weir) *client.Client {
+	return client.New(weir.Endpoint(0), cluster.AdminToken, "groups").WithRepeats(client.SlowReview)
+}
+
 func newClientPair(t *testing.T) clientPair {
-	p := clientPair{shared.Upstream(cluster.AdminToken, "groups"), client.New(shared.Weir.Endpoint(0), cluster.AdminToken, "groups")}
+	p := clientPair{shared.Upstream(cluster.AdminToken, "groups"), connect(shared.Weir)}
 	t.Cleanup(p.upstream.Close)
 	t.Cleanup(p.weir.Close)
 	return p
@@ -48,7 +56,7 @@ func startOwnWeir(t *testing.T, name string, mirrors ...string) *client.Client {
 		t.Fatal(err)
 	}
 	t.Cleanup(own.Kill)
-	weir := client.New(own.Endpoint(0), cluster.AdminToken, "groups")
+	weir := connect(own)
 	t.Cleanup(weir.Close)
 	return weir
 }

@@ -127,7 +127,7 @@ const witnessEvent = `"type":"ADDED".*"name":"witness"`
 // assertServedByMirror starts the guide's example workload, and checks its log as the guide does.
 func assertServedByMirror(t *testing.T, workload corev1.PodTemplateSpec, weir *pods.Pod) {
 	t.Helper()
-	assertFromMirror(t, "pods", func() string {
+	assertFromMirror(t, weir.Process, "pods", func() string {
 		client := startClient(t, workload, weir)
 		defer client.Process.Kill()
 		awaitOutput(t, client.Process, witnessEvent)
@@ -157,7 +157,6 @@ func template(t *testing.T, namespace, name string) corev1.PodTemplateSpec {
 func startWeir(t *testing.T) *pods.Pod {
 	t.Helper()
 	weir := pods.New(t, plane, "weir", "weir", template(t, "weir", "weir"))
-	weir.Env = append(weir.Env, loadGrace())
 	weir.Start(t)
 	weir.AwaitReady(t)
 	return weir

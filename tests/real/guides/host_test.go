@@ -33,7 +33,7 @@ func TestTheGuidesOutsideTheCluster(t *testing.T) {
 // followTheTrial also follows the pages that expect the trial's weir to be running.
 func followTheTrial(t *testing.T, r *reader) {
 	r.run(inFront, "--write-kubeconfig")
-	assertFromMirror(t, "pods", func() string { return r.run(inFront, "--kubeconfig ~/.kube/weir.kubeconfig") })
+	assertFromMirror(t, r.server, "pods", func() string { return r.run(inFront, "--kubeconfig ~/.kube/weir.kubeconfig") })
 	assertContains(t, r.sh("kubectl --kubeconfig ~/.kube/weir.kubeconfig auth whoami"), "kubernetes-admin")
 
 	assertContains(t, r.runAll(monitoring), "Mirrors", "pods", "kubectl/")
@@ -70,16 +70,12 @@ func followTroubleshooting(t *testing.T, r *reader) {
 		return nil
 	})
 	r.run(trouble, "weir serve")
-	assertFromMirror(t, "configmaps", func() string {
-		out := r.run(trouble, "get --raw")
-		assertContains(t, out, shown[2][1])
-		return out
-	})
+	assertContains(t, assertFromMirror(t, r.server, "configmaps", func() string { return r.run(trouble, "get --raw") }), shown[2][1])
 }
 
 func followAudit(t *testing.T, r *reader) {
 	r.run(authentication, "--audit-log-path")
-	assertFromMirror(t, "secrets", func() string {
+	assertFromMirror(t, r.server, "secrets", func() string {
 		return r.sh("kubectl --kubeconfig ~/.kube/weir.kubeconfig get --raw '/api/v1/secrets?resourceVersion=0' -v=8")
 	})
 	wait.Eventually(t, "the read in weir's audit log", patience, func() error {
@@ -110,7 +106,7 @@ func followRunningForOthers(t *testing.T, r *reader) {
 
 	began := time.Now()
 	r.run(inFront, "weir serve --kubeconfig ~/.weir/identity.kubeconfig")
-	assertFromMirror(t, "deployments", func() string { return r.run(inFront, "--server https://weir.example.com") })
+	assertFromMirror(t, r.server, "deployments", func() string { return r.run(inFront, "--server https://weir.example.com") })
 	auditLog.Fence(t, "weir-guides/identity")
 	feed := audit.Filter{User: "system:serviceaccount:kube-system:weir", Resource: "deployments", Since: began}
 	if requests, err := auditLog.Requests(feed); err != nil || len(requests) == 0 {
@@ -132,7 +128,7 @@ func followKubelets(t *testing.T, r *reader) {
 	writeKubeadmKubeconfig(t, conf, cluster.ClientCertificate{Name: "system:node:gate-1", Groups: []string{"system:nodes"}})
 
 	r.run(kubelets, "weir serve")
-	assertFromMirror(t, "pods", func() string {
+	assertFromMirror(t, r.server, "pods", func() string {
 		return r.sh(kubelet + "-v=8 get --raw '/api/v1/pods?fieldSelector=spec.nodeName=gate-1&watch=1&resourceVersion=0&timeoutSeconds=1'")
 	})
 

@@ -19,14 +19,9 @@ var (
 	auditLog *audit.Log
 )
 
-// loadGrace is the setting of cluster.Run, which neither a shell nor a pod inherits. Without it, a first watch is passed
-// through if its mirror takes a second to load.
-func loadGrace() string { return "WEIR_LOAD_GRACE=" + os.Getenv("WEIR_LOAD_GRACE") }
-
 func TestMain(m *testing.M) { os.Exit(cluster.Run(m, start)) }
 
 func start(ctx context.Context) (*cluster.Cluster, error) {
-	cluster.UseDirectReads()
 	var err error
 	if plane, err = cluster.Start(ctx, cluster.Options{SingleAPIServer: true, NoWeir: true}); err != nil {
 		return nil, err

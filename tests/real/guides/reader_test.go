@@ -17,6 +17,7 @@ import (
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
 	"weir.dev/tests/real/audit"
+	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
 	"weir.dev/tests/real/manual"
 	"weir.dev/tests/real/wait"
@@ -186,8 +187,9 @@ func (r *reader) startServer(script string) {
 	if !strings.Contains(script, "--listen ") {
 		script = serverCommand.ReplaceAllString(script, "${0}--listen :6543 ")
 	}
+	script = serverCommand.ReplaceAllString(script, "${0}"+cluster.AccessLogFlag+" ")
 	var err error
-	if r.server, err = r.shell.Start("weir-"+rand.Text(), "env "+loadGrace()+" "+cluster.LongReviewWait+" "+r.localize(script)); err != nil {
+	if r.server, err = r.shell.Start("weir-"+rand.Text(), r.localize(script)); err != nil {
 		r.t.Fatal(err)
 	}
 	r.listenPort = awaitOutput(r.t, r.server, `(?m)^ready: https://127\.0\.0\.1:(\d+)\n`)[1]
@@ -251,16 +253,34 @@ func assertContains(t *testing.T, text string, wanted ...string) {
 var mirrorHeader = regexp.MustCompile(`(?m)^\s*Weir-Answered-By: mirror$`)
 
 // assertFromMirror runs read, which reads the resource with kubectl and returns the response headers. Both the headers
-// and the apiserver's audit log must say that a mirror answered.
-func assertFromMirror(t *testing.T, resource string, read func() string) {
+// and the apiserver's audit log must say that a mirror answered. It returns the output.
+func assertFromMirror(t *testing.T, weir *cluster.Process, resource string, read func() string) (out string) {
 	t.Helper()
 	began := time.Now()
-	if out := read(); !mirrorHeader.MatchString(out) {
+	err := client.Repeat(func() ([]client.SlowPass, error) {
+		out = read()
+		return client.AccessLog{weir.Log}.SlowPasses(audit.IDs(kubectlReads(t, resource, began)))
+	})
+	if err != nil {
+		t.Error(err)
+	}
+	if !mirrorHeader.MatchString(out) {
 		t.Errorf("no mirror of %s answered:\n%s", resource, out)
 	}
 	if reads := kubectlReads(t, resource, began); len(reads) > 0 {
 		t.Errorf("the apiserver served %v", reads)
 	}
+	return out
+}
+
+// repeatSlowPasses runs read, which returns response headers, until weir has passed no request for slowness.
+func repeatSlowPasses(t *testing.T, weir *cluster.Process, read func() string) string {
+	t.Helper()
+	out, err := client.AccessLog{weir.Log}.RepeatCommand(read)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return out
 }
 
 // kubectlReads returns kubectl's lists and watches of the resource that reached the apiserver.

@@ -3,26 +3,30 @@
 package guides
 
 import (
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
+	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/cluster"
 	"weir.dev/tests/real/wait"
 )
 
 func TestTheReadmeQuickStart(t *testing.T) {
 	r := newReader(t, readmePages)
 	r.startServer("weir dev --listen :6543") // as `make dev` does
-	assertShowsResponse(t, firstSteps, r.run(firstSteps, "curl -sik"))
+	assertShowsResponse(t, firstSteps, repeatSlowPasses(t, r.server, func() string { return r.run(firstSteps, "curl -sik") }))
 	followKillingANode(t, r)
 
 	r.run(readme, "weir serve")
 	// The pods are preloaded, but not as the Table that kubectl asks for.
-	assertContains(t, r.sh("kubectl --kubeconfig ~/.kube/weir.kubeconfig get pods -A -v=8"), "passed; lone request")
+	table := repeatSlowPasses(t, r.server, func() string { return r.sh("kubectl --kubeconfig ~/.kube/weir.kubeconfig get pods -A -v=8") })
+	assertContains(t, table, "passed; lone request")
 	assertContains(t, r.sh("weir status"), "Nothing can be done, since no flag loads Tables")
-	assertFromMirror(t, "pods", func() string { return r.run(readme, "weir status") + r.run(readme, "/shards/") })
+	assertFromMirror(t, r.server, "pods", func() string { return r.run(readme, "weir status") + r.run(readme, "/shards/") })
 }
 
 // assertShowsResponse compares the page's first `text` block with what curl has printed.
@@ -39,9 +43,7 @@ func assertShowsResponse(t *testing.T, page, response string) {
 
 // followKillingANode kills both replicas of a shard in turn, so that one of them has served the watch.
 func followKillingANode(t *testing.T, r *reader) {
-	r.run(firstSteps, "weir dev")
-	watch := r.start(firstSteps, "watch=1")
-	awaitOutput(t, watch, `"MODIFIED"`)
+	watch := startDevWithWatch(t, r)
 
 	nodeLine := regexp.MustCompile(`child: shard 0/2 pid (\d+) (listen \S+ admin (\S+)\n)`)
 	nodes := nodeLine.FindAllStringSubmatch(readFile(t, r.server.Log), -1)
@@ -64,6 +66,28 @@ func followKillingANode(t *testing.T, r *reader) {
 		awaitStatus(t, r, `0/2 +available +- +- +\S+, \S+\n`)
 	}
 	awaitStatus(t, r, `(?s)served by mirrors +1 +hit ratio 100.*pods +v1 +json +ready`)
+}
+
+// startDevWithWatch starts both anew after a slow pass, so that `weir top` counts only one watch.
+func startDevWithWatch(t *testing.T, r *reader) (watch *cluster.Process) {
+	err := client.Repeat(func() ([]client.SlowPass, error) {
+		r.run(firstSteps, "weir dev")
+		watch = r.start(firstSteps, "watch=1")
+		awaitOutput(t, watch, `"MODIFIED"`)
+		if !regexp.MustCompile(`% +1 +1 +0 .* watch pods\n`).MatchString(r.sh("weir top")) {
+			return nil, nil
+		}
+		watch.Kill()
+		passes, err := client.AccessLog{r.server.Log}.SlowPasses(awaitOutput(t, r.server, `verb="watch".* audit_id="(.+?)"`)[1:])
+		if len(passes) == 0 {
+			err = errors.Join(errors.New("the watch was passed through, and not for slowness"), err)
+		}
+		return passes, err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return watch
 }
 
 // awaitStatus reads the admin address that weir has announced.

@@ -35,7 +35,7 @@ func TestMirrorsFollowTheAPIServersHeaders(t *testing.T) {
 			w, err := plane.StartTopology(t.Context(), "headers-"+name, topology, []string{"namespaces"})
 			check(t, err)
 			defer w.Kill()
-			c := client.New(w.Endpoint(0), cluster.AdminToken, "inputs")
+			c := client.New(w.Endpoint(0), cluster.AdminToken, "inputs").WithRepeats()
 			defer c.Close()
 			awaitMirror(t, c)
 			assertConfiguredHeaders(t, c)

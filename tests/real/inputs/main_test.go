@@ -35,7 +35,9 @@ func TestMain(m *testing.M) {
 	modes.SetParallelism(4)
 	os.Exit(cluster.Run(m, func(ctx context.Context) (*cluster.Cluster, error) {
 		var err error
-		plane, err = cluster.Start(ctx, cluster.Options{NoWeir: true, SingleAPIServer: true, Unseeded: true, Flags: headerFlags})
+		plane, err = cluster.Start(ctx, cluster.Options{
+			NoWeir: true, SingleAPIServer: true, Unseeded: true, Flags: headerFlags, Arguments: []string{cluster.AccessLogFlag},
+		})
 		return plane, err
 	}))
 }
@@ -58,7 +60,7 @@ type home struct {
 
 func newHome(t *testing.T) *home {
 	dir := t.TempDir()
-	return &home{t, dir, []string{"HOME=" + dir, "PATH=" + os.Getenv("PATH"), "NO_COLOR=1", cluster.LongReviewWait}}
+	return &home{t, dir, []string{"HOME=" + dir, "PATH=" + os.Getenv("PATH"), "NO_COLOR=1"}}
 }
 
 func (h *home) setenv(variables ...string) { h.env = append(h.env, variables...) }

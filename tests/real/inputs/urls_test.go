@@ -18,7 +18,7 @@ func TestRejectedURLsNameTheRemedy(t *testing.T) {
 	check(t, err)
 	defer w.Kill()
 	send := func(at client.Endpoint, path string) client.Response {
-		c := client.NewHTTP1(at, cluster.AdminToken, "inputs")
+		c := client.NewHTTP1(at, cluster.AdminToken, "inputs").WithRepeats()
 		defer c.Close()
 		return c.Must(t, client.Request{Path: path})
 	}

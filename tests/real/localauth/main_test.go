@@ -20,8 +20,8 @@ const timeout = 90 * time.Second
 // auditRules log the reviews of the idle test's users and nothing else, which keeps random requests cheap.
 const auditRules = `{"level":"Metadata","userGroups":["system:serviceaccounts:idle"]},{"level":"Metadata","nonResourceURLs":["/version"]}`
 
-// weirArguments let a test send many refused requests on one connection.
-var weirArguments = []string{"--client-limits", "off", "--goaway-chance", "0"}
+// weirArguments let a test send many refused requests on one connection, and repeat slow passes.
+var weirArguments = []string{"--client-limits", "off", "--goaway-chance", "0", cluster.AccessLogFlag}
 
 var (
 	// shared is the control plane of the tests that need no special one. Its authorizers are Node and RBAC.
@@ -32,6 +32,8 @@ var (
 
 func TestMain(m *testing.M) {
 	modes.SetParallelism(24)
+	// The apiserver authorizes a direct read itself, which would hide a wrong decision of weir.
+	cluster.DisableDirectReads()
 	os.Exit(run(m))
 }
 

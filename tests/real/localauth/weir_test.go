@@ -70,7 +70,9 @@ type caller struct {
 }
 
 func (p proxy) caller(c credential) caller {
-	connected := caller{c.description, c.connect(p.weir.Endpoint(0)), c.connect(p.plane.A.Direct())}
+	// A late proof is not repeated, because tests stall weir's watches.
+	through := c.connect(p.weir.Endpoint(0)).WithRepeats(client.SlowReview, client.SlowLoad)
+	connected := caller{c.description, through, c.connect(p.plane.A.Direct())}
 	p.t.Cleanup(connected.close)
 	return connected
 }

@@ -75,7 +75,11 @@ func (w watcher) request(ctx context.Context, weir client.Endpoint, query string
 		DialContext: dialer.DialContext, TLSClientConfig: &tls.Config{RootCAs: roots},
 		ForceAttemptHTTP2: over == http2, DisableCompression: true,
 	}
-	response, err := transport.RoundTrip(request)
+	var sender http.RoundTripper = &transport
+	if w.source == "mirror" {
+		sender = weir.AccessLog.Repeating(sender)
+	}
+	response, err := sender.RoundTrip(request)
 	if err != nil {
 		return nil, err
 	}

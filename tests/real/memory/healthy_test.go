@@ -39,6 +39,7 @@ func TestGuardsHarmNoHealthyClient(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), timeout)
 			defer cancel()
+			topology.ProxyArguments = []string{cluster.AccessLogFlag}
 			cgroups := inContainers(t, &topology, smallContainerBytes)
 			large := generated.NewResource("larges", "Large", largeObjects, encoder(strings.Repeat("x", largeObjectBytes)))
 			must(t, generated.WithWeir(ctx, generated.Handler(large), topology, []string{large.Name}, func(fleet *cluster.Fleet) error {

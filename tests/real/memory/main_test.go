@@ -6,6 +6,7 @@ import (
 	"os"
 	"testing"
 
+	"weir.dev/tests/real/cluster"
 	"weir.dev/tests/real/hosts"
 )
 
@@ -15,6 +16,8 @@ func TestMain(m *testing.M) {
 		os.Exit(1)
 	}
 	os.Setenv("WEIR_LOCAL_REPLICAS", "all")
+	// The tests measure the memory of reads from mirrors, which a direct read would bypass.
+	cluster.DisableDirectReads()
 	os.Exit(m.Run())
 }
 

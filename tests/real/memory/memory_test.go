@@ -43,6 +43,7 @@ func TestProcessesStayWithinTheirContainers(t *testing.T) {
 func testTopology(t *testing.T, topology cluster.Topology) {
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
+	topology.ProxyArguments = []string{cluster.AccessLogFlag}
 	cgroups := inContainers(t, &topology, containerBytes)
 	u := newUpstream()
 	must(t, generated.WithWeir(ctx, u.handler(), topology, u.mirrors(), func(fleet *cluster.Fleet) error {

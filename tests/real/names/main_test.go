@@ -91,7 +91,7 @@ func pki(name string) string { return filepath.Join(plane.Dir, "pki", name) }
 // weir returns a command that finds no kubeconfig by itself.
 func weir(ctx context.Context, args ...string) *exec.Cmd {
 	command := plane.WeirCommand(ctx, args...)
-	command.Env = []string{"HOME=" + plane.Dir, cluster.LongReviewWait}
+	command.Env = []string{"HOME=" + plane.Dir}
 	return command
 }
 
@@ -121,8 +121,8 @@ type running struct {
 func startWeir(t *testing.T, sharded bool, token, mirror string, extra ...string) running {
 	t.Helper()
 	common := []string{"--kubeconfig", kubeconfig(t, token), "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--mirror", mirror}
-	front := append([]string{"--tls-cert-file", pki("server.crt"), "--tls-private-key-file", pki("server.key")}, extra...)
-	var reader *cluster.Process
+	front := append([]string{"--tls-cert-file", pki("server.crt"), "--tls-private-key-file", pki("server.key"), cluster.AccessLogFlag}, extra...)
+	var reader, server *cluster.Process
 	var address string
 	if sharded {
 		// The only node never dials its own address, but needs one before it has bound its port.
@@ -133,11 +133,14 @@ func startWeir(t *testing.T, sharded bool, token, mirror string, extra ...string
 		t.Cleanup(func() { reserved.Close() })
 		own := reserved.Addr().String()
 		reader, address = startProcess(t, "shard", common, "--shard", "0/1", "--advertise", own, "--node", "0/1="+own)
-		_, address = startProcess(t, "proxy", common, append(front, "--node", "0/1="+address)...)
+		server, address = startProcess(t, "proxy", common, append(front, "--node", "0/1="+address)...)
 	} else {
 		reader, address = startProcess(t, "serve", common, front...)
+		server = reader
 	}
-	through := client.New(client.Endpoint{Name: "weir", URL: address, CA: plane.A.Direct().CA}, cluster.AdminToken, "names")
+	endpoint := client.Endpoint{Name: "weir", URL: address, CA: plane.A.Direct().CA, AccessLog: server.AccessLog()}
+	// Only slow reviews are repeated, because the tests keep mirrors from loading.
+	through := client.New(endpoint, cluster.AdminToken, "names").WithRepeats(client.SlowReview)
 	t.Cleanup(through.Close)
 	return running{through, reader}
 }

@@ -37,7 +37,10 @@ func startInformer(t *testing.T, proxy *cluster.Member, c *collection) *informer
 	i := &informer{name: fmt.Sprintf("the informer of %s at %s", c.resource, proxy.Name), collection: c}
 	api, err := dynamic.NewForConfig(&rest.Config{
 		Host: proxy.Endpoint().URL, TLSClientConfig: rest.TLSClientConfig{CAData: proxy.Endpoint().CA},
-		BearerToken: cluster.AdminToken, UserAgent: mirroredAgent, WrapTransport: i.tap.Wrap,
+		BearerToken: cluster.AdminToken, UserAgent: mirroredAgent,
+		WrapTransport: func(next http.RoundTripper) http.RoundTripper {
+			return i.tap.Wrap(proxy.Endpoint().AccessLog.Repeating(next, client.SlowReview))
+		},
 		// A proxy function gives the client its own connections, and not those to an earlier test's hosts.
 		Proxy: http.ProxyURL(nil),
 	})

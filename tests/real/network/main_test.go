@@ -25,6 +25,8 @@ func TestMain(m *testing.M) {
 	}
 	// Only the second proxy keeps local replicas.
 	os.Unsetenv("WEIR_LOCAL_REPLICAS")
+	// The faults are to hit the proofs of the consistent lists, which are small.
+	cluster.DisableDirectReads()
 	os.Exit(cluster.Run(m, startPlane))
 }
 
@@ -33,6 +35,7 @@ func startPlane(ctx context.Context) (*cluster.Cluster, error) {
 		NoWeir: true, SingleAPIServer: true, Unseeded: true,
 		Flags:     []string{"--bind-address", "0.0.0.0", "--advertise-address", router.Address},
 		Addresses: []net.IP{net.ParseIP(router.Address)},
+		Arguments: []string{cluster.AccessLogFlag},
 	}
 	for _, name := range hostNames {
 		options.Addresses = append(options.Addresses, net.ParseIP(addressOf(name)))

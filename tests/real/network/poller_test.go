@@ -45,7 +45,8 @@ func newPoller(t *testing.T, proxy *cluster.Member, c *collection, isConsistent 
 	}
 	p := &poller{
 		name: path + " at " + proxy.Name, collection: c, path: path, isConsistent: isConsistent,
-		client: client.New(proxy.Endpoint(), cluster.AdminToken, agent),
+		// The faults spare the proxies' reviews, but not loads and proofs.
+		client: client.New(proxy.Endpoint(), cluster.AdminToken, agent).WithRepeats(client.SlowReview),
 	}
 	t.Cleanup(p.client.Close)
 	return p

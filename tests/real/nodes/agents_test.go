@@ -21,6 +21,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/yaml"
+
+	"weir.dev/tests/real/client"
 )
 
 const (
@@ -31,6 +33,7 @@ const (
 	// The reads that clients/go prints, without their resource.
 	listFromMirror    = "list 200 mirror"
 	resumeFromMirror  = "resume 200 mirror"
+	listAfterSlowLoad = "list 200 passed; mirror is loading"
 	listFromAPIServer = "list 200 apiserver"
 	resumeAtAPIServer = "resume 200 apiserver"
 )
@@ -248,8 +251,27 @@ func (w workload) served(t *testing.T) *agents {
 
 func (a *agents) assertServed(t *testing.T) {
 	t.Helper()
+	check(t, client.Repeat(func() ([]client.SlowPass, error) { return a.replaceAfterSlowLoads(t), nil }))
 	a.assertReads(t, listFromMirror, resumeFromMirror)
 	a.forget(t)
+}
+
+// replaceAfterSlowLoads replaces the pods if weir has passed one of their first reads for a loading mirror, and returns those
+// reads. The chart's weir has no access log, so only the response header names the cause.
+func (a *agents) replaceAfterSlowLoads(t *testing.T) (passes []client.SlowPass) {
+	t.Helper()
+	a.awaitCurrent(t)
+	for pod, log := range a.logs(t) {
+		for _, read := range readLine.FindAllStringSubmatch(log, -1) {
+			if read[2] == listAfterSlowLoad {
+				passes = append(passes, client.SlowPass{Request: pod + " lists " + read[1], Cause: client.SlowLoad})
+			}
+		}
+	}
+	if len(passes) > 0 {
+		sh(t, "kubectl delete pods --all --namespace "+a.namespace)
+	}
+	return passes
 }
 
 // assertDirect asserts that the apiserver answers, and that the pods have no alias.

@@ -10,7 +10,7 @@ import (
 func TestDoctorNamesPodsThatHaveNotComeBack(t *testing.T) {
 	for _, r := range []release{single, sharded} {
 		t.Run(r.topology, func(t *testing.T) {
-			r.install(t, "deploy/chart --set serve.drainSeconds=5,proxy.drainSeconds=5 "+longLoadGrace)
+			r.install(t, "deploy/chart --set serve.drainSeconds=5,proxy.drainSeconds=5")
 			logWeirOnFailure(t)
 			awaitWebhook(t)
 			stuck := workload{name: "stuck", namespaceLabel: "preferred"}.served(t)

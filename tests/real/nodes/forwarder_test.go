@@ -37,7 +37,7 @@ func TestKubeProxy(t *testing.T) {
 		sh(t, inKubeSystem+"delete daemonsets,configmaps --cascade=foreground"+forwarders)
 	})
 	useKubeadmsKubeProxy(t)
-	single.install(t, "deploy/chart --set serve.drainSeconds=5 "+longLoadGrace)
+	single.install(t, "deploy/chart --set serve.drainSeconds=5")
 
 	for _, step := range []struct {
 		name string

@@ -12,7 +12,7 @@ import (
 const upgrade = "helm upgrade weir deploy/chart --namespace weir --reuse-values "
 
 func TestGrowingAndShrinking(t *testing.T) {
-	single.install(t, "deploy/chart --set shard.count=2,shard.cpu=10m,shard.memory=512Mi,serve.drainSeconds=5,proxy.drainSeconds=5 "+longLoadGrace)
+	single.install(t, "deploy/chart --set shard.count=2,shard.cpu=10m,shard.memory=512Mi,serve.drainSeconds=5,proxy.drainSeconds=5")
 	awaitWebhook(t)
 	fleets := []*agents{
 		workload{name: "preferred", namespaceLabel: "preferred", replicas: 2}.served(t),

@@ -57,7 +57,7 @@ func TestUpgradeFromTheReleasedChart(t *testing.T) {
 			follow(t, routingGuide, "patch deployment/reader")
 			awaitReader(t, "mirror")
 
-			sh(t, "helm upgrade weir deploy/chart --namespace weir --reuse-values "+longLoadGrace)
+			sh(t, "helm upgrade weir deploy/chart --namespace weir --reuse-values")
 			r.ready(t)
 			sh(t, "kubectl --namespace shop rollout restart deployment/reader")
 			awaitReader(t, "mirror")

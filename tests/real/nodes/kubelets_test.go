@@ -43,7 +43,6 @@ func TestKubelets(t *testing.T) {
 	t.Logf("without weir, a restart of %d kubelets and %d pods cause %v", ownNodes, kubeletPods, countByKind(direct))
 	forecast := forecastShare(t, direct)
 
-	cluster.UseDirectReads()
 	stop := startOnHost(t)
 	moveKubelets(t, hostAddress, sh(t, "cat "+ownDir+"/etc/kubernetes/pki/ca.crt"))
 	kubeletWork(t) // starts the mirrors

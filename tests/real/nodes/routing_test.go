@@ -12,13 +12,10 @@ import (
 // withoutDirectReads lets a test assert that no list of a routed pod reaches the apiserver.
 const withoutDirectReads = "--set-string 'pods.extraEnv[0].name=WEIR_DIRECT_READS,pods.extraEnv[0].value=0'"
 
-// longLoadGrace lets mirrors answer the first reads on a busy machine too.
-const longLoadGrace = "--set 'pods.extraEnv[0].name=WEIR_LOAD_GRACE,pods.extraEnv[0].value=9s,pods.extraEnv[1].name=WEIR_REVIEW_WAIT,pods.extraEnv[1].value=9s'"
-
 func TestRouting(t *testing.T) {
 	for _, r := range []release{single, sharded} {
 		t.Run(r.topology, func(t *testing.T) {
-			r.install(t, "deploy/chart "+longLoadGrace)
+			r.install(t, "deploy/chart")
 			for _, test := range []struct {
 				name string
 				run  func(*testing.T, release)

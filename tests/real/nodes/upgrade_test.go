@@ -17,7 +17,7 @@ func TestUpgradesKeepRoutedPodsOnWeir(t *testing.T) {
 		t.Run(r.topology, func(t *testing.T) {
 			// With another port, only routing gives required pods their port 443.
 			r.values += " --set service.port=6443 --set-string image.tag=" + cluster.ReleasedCommit
-			r.install(t, source+"/deploy/chart --wait "+longLoadGrace)
+			r.install(t, source+"/deploy/chart --wait")
 			logWeirOnFailure(t)
 			awaitWebhook(t)
 			preferred := workload{name: "preferred", namespaceLabel: "preferred"}.served(t)

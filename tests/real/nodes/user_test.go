@@ -13,7 +13,7 @@ func TestWeirRunsAsAnAssignedUser(t *testing.T) {
 	needOwnNetwork(t)
 	removeAtEnd(t)
 	logWeirOnFailure(t)
-	sh(t, "helm install weir deploy/chart --namespace weir --create-namespace --set pods.fixedUser=false,serve.replicas=1 "+imageValues+" "+longLoadGrace)
+	sh(t, "helm install weir deploy/chart --namespace weir --create-namespace --set pods.fixedUser=false,serve.replicas=1 "+imageValues)
 	if context := sh(t, "kubectl --namespace weir get deployment weir --output 'jsonpath={..securityContext}'"); strings.Contains(context, "65532") {
 		t.Errorf("the user is fixed: %s", context)
 	}

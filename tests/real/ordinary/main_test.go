@@ -22,8 +22,7 @@ var shared *cluster.Cluster
 
 func TestMain(m *testing.M) {
 	os.Exit(cluster.Run(m, func(ctx context.Context) (_ *cluster.Cluster, err error) {
-		cluster.UseDirectReads()
-		shared, err = cluster.Start(ctx, cluster.Options{NoWeir: true, Unseeded: true})
+		shared, err = cluster.Start(ctx, cluster.Options{NoWeir: true, Unseeded: true, Arguments: []string{cluster.AccessLogFlag}})
 		return shared, err
 	}))
 }
@@ -43,8 +42,9 @@ func inBothTopologies(t *testing.T, mirrors []string, test func(t *testing.T, na
 	}
 }
 
+// admin repeats only slow reviews, because the tests assert what happens without a shard or a proof.
 func admin(t *testing.T, endpoint client.Endpoint) *client.Client {
-	c := client.New(endpoint, cluster.AdminToken, "ordinary")
+	c := client.New(endpoint, cluster.AdminToken, "ordinary").WithRepeats(client.SlowReview)
 	t.Cleanup(c.Close)
 	return c
 }

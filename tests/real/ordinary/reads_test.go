@@ -58,7 +58,7 @@ func TestSmallReadsTakeNoProof(t *testing.T) {
 			t.Errorf("%v proofs and %v direct reads: %v", metrics.Sum("weir_proofs_total"), metrics.Sum("weir_direct_reads_total"), err)
 		}
 
-		watcher := client.New(weir.Endpoint(0), cluster.BobToken, "ordinary").MustWatch(t, byLabel+"&"+streaming)
+		watcher := client.New(weir.Endpoint(0), cluster.BobToken, "ordinary").WithRepeats(client.SlowReview).MustWatch(t, byLabel+"&"+streaming)
 		if by := watcher.Header.Get(client.AnsweredByHeader); !isProved(by) || !slices.Equal(initialEvents(t, watcher), want) {
 			t.Errorf("a caller who may not list was answered by %q, or its objects differ", by)
 		}

@@ -82,7 +82,7 @@ func NewAt(t testing.TB, c *cluster.Cluster, namespace, name string, template co
 	inCluster := p.mountServiceAccount(t, c, env)
 
 	// A later entry replaces an earlier one, so the container's own KUBECONFIG wins, as over the in-cluster config.
-	p.Env = []string{"HOME=" + p.dir, "KUBECONFIG=" + inCluster, cluster.LongReviewWait}
+	p.Env = []string{"HOME=" + p.dir, "KUBECONFIG=" + inCluster}
 	if budget, isSet := os.LookupEnv(cluster.DirectReadsVariable); isSet {
 		p.Env = append(p.Env, cluster.DirectReadsVariable+"="+budget)
 	}
@@ -99,6 +99,9 @@ func NewAt(t testing.TB, c *cluster.Cluster, namespace, name string, template co
 		default:
 			p.Args = append(p.Args, p.withLocalAddress(paths.Replace(expand(argument, env))))
 		}
+	}
+	if len(args) > 0 && (args[0] == "serve" || args[0] == "proxy") {
+		p.Args = append(p.Args, cluster.AccessLogFlag)
 	}
 	return p
 }

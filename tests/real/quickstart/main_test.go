@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
 )
 
@@ -38,11 +39,13 @@ type home struct {
 	weir string
 	env  []string
 	runs int
+	// accessLog has the logs of all runs.
+	accessLog client.AccessLog
 }
 
 func newHome(t *testing.T) *home {
 	dir := t.TempDir()
-	return &home{t: t, dir: dir, weir: cluster.WeirBinary(), env: []string{"HOME=" + dir, "TMPDIR=" + dir, cluster.LongReviewWait}}
+	return &home{t: t, dir: dir, weir: cluster.WeirBinary(), env: []string{"HOME=" + dir, "TMPDIR=" + dir}}
 }
 
 // write creates a file and its directory, and returns its absolute path.
@@ -61,13 +64,14 @@ func (h *home) write(name string, content []byte, mode os.FileMode) string {
 // start runs a weir command on a free port until the test ends, and returns it and its URL once it is ready.
 func (h *home) start(args ...string) (*cluster.Process, string) {
 	h.t.Helper()
-	command := exec.Command(h.weir, append(args, "--listen", "127.0.0.1:0", "--drain", "0s")...)
+	command := exec.Command(h.weir, append(args, "--listen", "127.0.0.1:0", "--drain", "0s", cluster.AccessLogFlag)...)
 	command.Dir, command.Env = h.dir, h.env
 	h.runs++
 	process, err := cluster.StartProcess(fmt.Sprintf("weir-%d", h.runs), h.dir, command)
 	if err != nil {
 		h.t.Fatal(err)
 	}
+	h.accessLog = append(h.accessLog, process.AccessLog()...)
 	h.t.Cleanup(func() { process.Shutdown(waitTimeout) })
 	ready, err := process.AwaitOutput(h.t.Context(), `ready: (https://\S+)\n`)
 	if err != nil {
@@ -101,7 +105,13 @@ func (h *home) kubectl(kubeconfig string, args ...string) string {
 // readMirror gets a path, asserts that a mirror answered, and returns the body.
 func (h *home) readMirror(kubeconfig, path string) string {
 	h.t.Helper()
-	stdout, stderr, err := h.try(kubeconfig, "get", "--raw", path, "-v=8")
+	var stdout, stderr string
+	err := client.Repeat(func() (_ []client.SlowPass, err error) {
+		if stdout, stderr, err = h.try(kubeconfig, "get", "--raw", path, "-v=8"); err != nil {
+			return nil, err
+		}
+		return h.accessLog.SlowPassesIn(stderr)
+	})
 	if err != nil || !strings.Contains(stderr, "Weir-Answered-By: mirror") {
 		h.t.Fatalf("no mirror answered %s (%v):\n%s", path, err, stderr)
 	}

@@ -30,6 +30,8 @@ const (
 var plane *cluster.Cluster
 
 func TestMain(m *testing.M) {
+	// A page at a revision that the proxy has yet to reach must come from the nodes too.
+	cluster.DisableDirectReads()
 	os.Exit(cluster.Run(m, func(ctx context.Context) (*cluster.Cluster, error) {
 		checkout, err := manual.Checkout()
 		if err == nil {

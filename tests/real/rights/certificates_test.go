@@ -54,7 +54,7 @@ func (c caller) clients(t *testing.T) (weir, upstream *client.Client) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	weir = client.NewWithCertificate(plane.Weir.Endpoint(0), certificate, c.token, "rights-through/"+t.Name())
+	weir = client.NewWithCertificate(plane.Weir.Endpoint(0), certificate, c.token, "rights-through/"+t.Name()).WithRepeats()
 	upstream = client.NewWithCertificate(plane.B.Direct(), certificate, c.token, "rights-direct/"+t.Name())
 	t.Cleanup(weir.Close)
 	t.Cleanup(upstream.Close)

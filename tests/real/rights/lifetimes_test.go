@@ -110,7 +110,7 @@ func TestAU10_OwnTokenFileIsReloaded(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(weir.Kill)
-	watcher := client.New(weir.Endpoint(0), cluster.AdminToken, "rights-watcher")
+	watcher := client.New(weir.Endpoint(0), cluster.AdminToken, "rights-watcher").WithRepeats()
 	t.Cleanup(watcher.Close)
 	ns := fmt.Sprint("rotating-", nextID.Add(1))
 	admin, old := upstreamClient(t, cluster.AdminToken), clientPerAPIServer(t, oldToken)

@@ -46,6 +46,8 @@ authorizers:
 
 func TestMain(m *testing.M) {
 	modes.SetParallelism(12)
+	// The apiserver authorizes a direct read itself, which would hide a wrong decision of weir.
+	cluster.DisableDirectReads()
 	os.Exit(run(m))
 }
 
@@ -67,7 +69,7 @@ func start(ctx context.Context, dir string) (*cluster.Cluster, error) {
 	var err error
 	plane, err = cluster.Start(ctx, cluster.Options{
 		Mirrors: mirroredResources, SingleAPIServer: !modes.IsLong(), Plain: modes.IsPlain(), Users: tokens(),
-		Authorization: fmt.Sprintf(authorization, kubeconfig),
+		Authorization: fmt.Sprintf(authorization, kubeconfig), Arguments: []string{cluster.AccessLogFlag},
 	})
 	return plane, err
 }
@@ -108,7 +110,7 @@ func allGet(all []*client.Client, path string, status int) func() error {
 
 // weirClient is a client of weir.
 func weirClient(t testing.TB, token string) *client.Client {
-	c := client.New(plane.Weir.Endpoint(0), token, "rights-through/"+t.Name())
+	c := client.New(plane.Weir.Endpoint(0), token, "rights-through/"+t.Name()).WithRepeats()
 	t.Cleanup(c.Close)
 	return c
 }

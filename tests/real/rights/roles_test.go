@@ -101,7 +101,7 @@ func assertWorksWithAll(t *testing.T, number int) {
 		t.Fatal(err)
 	}
 	t.Cleanup(weir.Kill)
-	admin := client.New(weir.Endpoint(0), cluster.AdminToken, "rights-shard")
+	admin := client.New(weir.Endpoint(0), cluster.AdminToken, "rights-shard").WithRepeats()
 	t.Cleanup(admin.Close)
 	for _, path := range listsByRole {
 		for _, variant := range []string{"", "&watch=1&timeoutSeconds=1"} {
@@ -140,7 +140,7 @@ func assertFailsWithout(t *testing.T, number int, permission roles.Permission) {
 		}
 		return nil
 	})
-	admin := client.New(weir.Endpoint(0), cluster.AdminToken, "rights-shard")
+	admin := client.New(weir.Endpoint(0), cluster.AdminToken, "rights-shard").WithRepeats(client.SlowReview)
 	defer admin.Close()
 	isPassed := slices.ContainsFunc(listsByRole, func(list string) bool { return !client.FromMirror(admin.Get(t, list).Header) })
 	isOptional := permission == clusterIdentityPermission || isOptionalWatch

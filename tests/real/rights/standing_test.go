@@ -41,7 +41,7 @@ func TestAU07_WatchesEndWhenAccessIsRevoked(t *testing.T) {
 				weir = withShortRecheckInterval(t)
 			}
 			open := func(token string) *client.Stream {
-				c := client.New(weir.Endpoint(0), token, "rights-through/"+t.Name())
+				c := client.New(weir.Endpoint(0), token, "rights-through/"+t.Name()).WithRepeats()
 				t.Cleanup(c.Close)
 				return c.MustWatch(t, path)
 			}

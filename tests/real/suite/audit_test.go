@@ -33,7 +33,7 @@ func TestMirrorAuditEventsMatchUpstream(t *testing.T) {
 	} {
 		mark := uniqueUserAgent(t, name)
 		for position, endpoint := range []client.Endpoint{endpoint(t), plane.A.Direct()} {
-			c := client.New(endpoint, cluster.ReaderToken, mark)
+			c := client.New(endpoint, cluster.ReaderToken, mark).WithRepeats()
 			response := c.Get(t, path)
 			c.Close()
 			if position == 0 && !client.FromMirror(response.Header) {

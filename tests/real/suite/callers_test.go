@@ -45,7 +45,8 @@ func endpoint(t testing.TB) client.Endpoint {
 	return plane.Weir.Endpoint(index)
 }
 
-// mirrorClient returns a weir client and asserts at cleanup that none of its requests reached upstream.
+// mirrorClient returns a weir client and asserts at cleanup that none of its requests reached upstream, except slow
+// passes that it has repeated.
 func mirrorClient(t testing.TB, token string) *client.Client {
 	t.Helper()
 	return mirrorClientAt(t, endpoint(t), token)
@@ -53,7 +54,7 @@ func mirrorClient(t testing.TB, token string) *client.Client {
 
 func mirrorClientAt(t testing.TB, endpoint client.Endpoint, token string) *client.Client {
 	t.Helper()
-	c := client.New(endpoint, token, uniqueUserAgent(t, "mirrored"))
+	c := client.New(endpoint, token, uniqueUserAgent(t, "mirrored")).WithRepeats()
 	t.Cleanup(func() {
 		c.Close()
 		assertNotForwarded(t, c.Agent)
@@ -63,9 +64,18 @@ func mirrorClientAt(t testing.TB, endpoint client.Endpoint, token string) *clien
 
 // weirClient returns a weir client whose requests may be forwarded upstream.
 func weirClient(t testing.TB, token string) *client.Client {
-	c := client.New(endpoint(t), token, uniqueUserAgent(t, "through"))
+	return clientAt(t, endpoint(t), token)
+}
+
+// clientAt is like weirClient, at any endpoint. It repeats a read whose review was slow, since that would hide the reason
+// or the mirror under test, except in a test that makes upstream slow.
+func clientAt(t testing.TB, at client.Endpoint, token string) *client.Client {
+	c := client.New(at, token, uniqueUserAgent(t, "through"))
 	t.Cleanup(c.Close)
-	return c
+	if hasUpstreamFaults() {
+		return c
+	}
+	return c.WithRepeats(client.SlowReview)
 }
 
 // upstreamClient returns a client that bypasses weir.
@@ -100,7 +110,7 @@ func assertPassthrough(t testing.TB, path string, header http.Header) {
 // getMirrored is like Get, and asserts that a mirror served the response.
 func getMirrored(t testing.TB, c *client.Client, path string) client.Response {
 	t.Helper()
-	response := c.Get(t, path)
+	response := c.WithRepeats().Get(t, path)
 	assertMirror(t, path, response.Header)
 	return response
 }
@@ -108,7 +118,7 @@ func getMirrored(t testing.TB, c *client.Client, path string) client.Response {
 // watchMirrored is like MustWatch, and asserts that a mirror serves the watch.
 func watchMirrored(t testing.TB, c *client.Client, path string) *client.Stream {
 	t.Helper()
-	stream := c.MustWatch(t, path)
+	stream := c.WithRepeats().MustWatch(t, path)
 	assertMirror(t, path, stream.Header)
 	return stream
 }

@@ -114,8 +114,7 @@ func TestAU13_MirrorsServeCertificateUsers(t *testing.T) {
 		[]byte(`{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"first"}}`))
 	path := configMaps.collectionPath(ns)
 	wait.Eventually(t, "the mirror has the object", waitTimeout, func() error {
-		response := admin.weir.Get(t, path+"?resourceVersion=0")
-		assertMirror(t, path, response.Header)
+		response := getMirrored(t, admin.weir, path+"?resourceVersion=0")
 		if len(parseList(t, response.Body).Items) == 0 {
 			return fmt.Errorf("empty")
 		}

@@ -63,7 +63,7 @@ func getAs(t testing.TB, c *client.Client, accept, path string) client.Response 
 // getMirroredAs is like getAs, and asserts that a mirror served the response.
 func getMirroredAs(t testing.TB, weir *client.Client, accept, path string) client.Response {
 	t.Helper()
-	response := getAs(t, weir, accept, path)
+	response := getAs(t, weir.WithRepeats(), accept, path)
 	assertMirror(t, path, response.Header)
 	return response
 }

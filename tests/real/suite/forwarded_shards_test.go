@@ -55,12 +55,6 @@ func rejectedWeirBefore(t *testing.T, instance *cluster.Instance) *client.Client
 	return weir
 }
 
-func clientAt(t *testing.T, at client.Endpoint, token string) *client.Client {
-	c := client.New(at, token, uniqueUserAgent(t, "through"))
-	t.Cleanup(c.Close)
-	return c
-}
-
 // objectsOf parses the items of a JSON list.
 func objectsOf(t testing.TB, response client.Response) (objects []client.Object) {
 	t.Helper()

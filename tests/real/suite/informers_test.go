@@ -91,7 +91,7 @@ func (in *informer) config() *rest.Config {
 		UserAgent:       in.agent,
 		TLSClientConfig: rest.TLSClientConfig{CAData: in.weir.CA},
 		ContentConfig:   rest.ContentConfig{ContentType: runtime.ContentTypeJSON, AcceptContentTypes: runtime.ContentTypeJSON},
-		WrapTransport:   in.tap.Wrap,
+		WrapTransport:   func(next http.RoundTripper) http.RoundTripper { return in.tap.Wrap(in.weir.AccessLog.Repeating(next)) },
 		QPS:             -1,
 	}
 }

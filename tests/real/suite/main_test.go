@@ -30,6 +30,8 @@ func TestMain(m *testing.M) {
 	modes.EnableInconsistencyDetector()
 	modes.SetParallelism(16)
 	klog.SetLogger(klog.Logger{}) // silence client-go's reconnect logging
+	// The collections are small, and the tests assert that mirrors serve their consistent reads.
+	cluster.DisableDirectReads()
 	os.Exit(cluster.Run(m, startPlane))
 }
 
@@ -41,7 +43,7 @@ func startPlane(ctx context.Context) (*cluster.Cluster, error) {
 	}
 	var err error
 	plane, err = cluster.Start(ctx, cluster.Options{
-		Flags:   flags,
+		Flags: flags, Arguments: []string{cluster.AccessLogFlag},
 		Mirrors: mirroredResources, Topology: cluster.TopologyFromEnv(), Gated: true, Plain: modes.IsPlain(), Fault: os.Getenv("WEIR_FAULT"),
 	})
 	return plane, err

@@ -91,7 +91,7 @@ func TestMetricsAccountForTheTraffic(t *testing.T) {
 	t.Run("passed requests", func(t *testing.T) {
 		before := metricsSince(scrape(t))
 		agent := uniqueUserAgent(t, "through")
-		admin := client.New(plane.Weir.Endpoint(0), cluster.AdminToken, agent)
+		admin := client.New(plane.Weir.Endpoint(0), cluster.AdminToken, agent).WithRepeats(client.SlowReview)
 		defer admin.Close()
 		bob := client.New(plane.Weir.Endpoint(0), cluster.BobToken, agent)
 		defer bob.Close()
@@ -123,7 +123,7 @@ func TestMetricsAccountForTheTraffic(t *testing.T) {
 				passed += value - before[series]
 			}
 		}
-		if audited := auditedRequests(t, audit.Filter{AgentPrefix: agent}); passed != float64(len(audited)) {
+		if audited := auditedRequests(t, audit.Filter{AgentPrefix: agent, WithRepeated: true}); passed != float64(len(audited)) {
 			t.Errorf("weir counted %v passed requests, and the apiservers %d", passed, len(audited))
 		}
 	})

@@ -38,6 +38,12 @@ func injectsUpstreamFaults(t testing.TB) {
 	})
 }
 
+func hasUpstreamFaults() bool {
+	upstreamFaults.Lock()
+	defer upstreamFaults.Unlock()
+	return upstreamFaults.active
+}
+
 // awaitRecovery waits until every feed has had a working watch since the faults of earlier tests.
 func awaitRecovery(t testing.TB) {
 	t.Helper()

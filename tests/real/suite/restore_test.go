@@ -39,7 +39,7 @@ func TestCS05_EtcdRestoreExpiresOldRevisions(t *testing.T) {
 	plain := modes.IsPlain()
 	own, err := cluster.Start(t.Context(), cluster.Options{
 		Mirrors: []string{"configmaps", "gauges.metering.weir.test"}, Topology: cluster.TopologyFromEnv(), Plain: plain, Backup: true,
-		SingleAPIServer: !modes.IsLong(),
+		SingleAPIServer: !modes.IsLong(), Arguments: []string{cluster.AccessLogFlag},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -89,12 +89,29 @@ func testKubectlUsesTheMirror(t *testing.T, at client.Endpoint) {
 	ns := createNamespace(t)
 	upstream := upstreamClient(t, cluster.AdminToken)
 	write(t, upstream, http.MethodPost, tablePods.collectionPath(ns), tablePods.manifest("listed", ns))
-	kubectlReads := func() int {
-		return len(slices.DeleteFunc(auditedRequests(t, audit.Filter{AgentPrefix: "kubectl"}), func(entry audit.Entry) bool {
+	kubectlReads := func(since time.Time) []audit.Entry {
+		return slices.DeleteFunc(auditedRequests(t, audit.Filter{AgentPrefix: "kubectl", Since: since}), func(entry audit.Entry) bool {
 			return !strings.Contains(entry.String(), "/api/v1/pods")
-		}))
+		})
 	}
-	before := kubectlReads()
+	began := time.Now()
+	err := client.Repeat(func() ([]client.SlowPass, error) {
+		// The end of the subtest ends kubectl's watch.
+		t.Run("reads", func(t *testing.T) { readPodsWithKubectl(t, at, ns) })
+		return at.AccessLog.SlowPasses(audit.IDs(kubectlReads(began)))
+	})
+	if passed := kubectlReads(began); err != nil || len(passed) > 0 && !plane.Weir.Plain {
+		t.Errorf("%d of kubectl's reads reached upstream: %v", len(passed), err)
+	}
+	// Sorting needs whole objects in the rows, so this read is passed through.
+	began = time.Now()
+	if kubectlFor(t, at).run("", "get", "pods", "-A", "--sort-by=.metadata.name"); len(kubectlReads(began)) == 0 {
+		t.Error("the audit log does not show kubectl's reads")
+	}
+}
+
+// readPodsWithKubectl expects the pod "listed" and a new pod in a watch, and then the new pod in a paged list.
+func readPodsWithKubectl(t *testing.T, at client.Endpoint, ns string) {
 	k := kubectlFor(t, at)
 	lines := k.follow("get", "pods", "-A", "--watch", "--no-headers")
 	awaitRow := func(name string) {
@@ -110,17 +127,11 @@ func testKubectlUsesTheMirror(t *testing.T, at client.Endpoint) {
 		}
 	}
 	awaitRow("listed")
-	write(t, upstream, http.MethodPost, tablePods.collectionPath(ns), tablePods.manifest("watched", ns))
-	awaitRow("watched")
-	if out := k.run("", "get", "pods", "-A", "--chunk-size=2"); !strings.Contains(out, " watched ") {
+	watched := fmt.Sprint("watched-", nextID.Add(1))
+	write(t, upstreamClient(t, cluster.AdminToken), http.MethodPost, tablePods.collectionPath(ns), tablePods.manifest(watched, ns))
+	awaitRow(watched)
+	if out := k.run("", "get", "pods", "-A", "--chunk-size=2"); !strings.Contains(out, " "+watched+" ") {
 		t.Errorf("kubectl get pods -A prints:\n%s", out)
-	}
-	if passed := kubectlReads() - before; passed > 0 && !plane.Weir.Plain {
-		t.Errorf("%d of kubectl's reads reached upstream", passed)
-	}
-	// Sorting needs whole objects in the rows, so this read is passed through.
-	if k.run("", "get", "pods", "-A", "--sort-by=.metadata.name"); kubectlReads() == before {
-		t.Error("the audit log does not show kubectl's reads")
 	}
 }
 
@@ -250,8 +261,7 @@ func testRestartsFollowTheClock(t *testing.T, at client.Endpoint) {
 
 // testOtherTablesArePassed requests Tables that no mirror holds, while the Table mirror of pods is running.
 func testOtherTablesArePassed(t *testing.T, at client.Endpoint) {
-	weir := client.New(at, cluster.AdminToken, uniqueUserAgent(t, "through"))
-	t.Cleanup(weir.Close)
+	weir := clientAt(t, at, cluster.AdminToken)
 	const pods = "/api/v1/namespaces/lock/pods?resourceVersion=0"
 	for _, r := range []struct{ path, accept string }{
 		{"/apis/batch/v1/jobs?resourceVersion=0", tableAccept},

@@ -166,6 +166,9 @@ func TestCS07_RequestWaitsForFutureRevision(t *testing.T) {
 		ns := createNamespace(t)
 		recorder := record.Start(t, upstream, k.collectionPath(ns))
 		weir := weirClient(t, cluster.AdminToken)
+		// Both reads are authorized beforehand. A review behind the delay would be slow, and upstream would do the waiting.
+		getMirrored(t, weir, k.collectionPath(ns)+"?resourceVersion=0")
+		watchMirrored(t, weir, k.collectionPath(ns)+"?watch=1&resourceVersion=0").Close()
 		for _, instance := range plane.Instances[:2] {
 			instance.Relay.Delay(lag)
 			defer instance.Relay.Delay(0)
@@ -247,7 +250,8 @@ func TestCT04_HungAPIServerCausesNoWrongResponse(t *testing.T) {
 	}
 	defer plane.A.Process().Continue()
 	for _, f := range all {
-		getMirrored(t, reader, f.kind.collectionPath(f.ns)+"?resourceVersion=0")
+		path := f.kind.collectionPath(f.ns) + "?resourceVersion=0"
+		assertMirror(t, path, reader.Get(t, path).Header)
 	}
 	const written = 3
 	last := touch(t, all, written)

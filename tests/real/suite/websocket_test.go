@@ -143,10 +143,21 @@ func TestWebSocketFramesOfAMirror(t *testing.T) {
 				if err != nil {
 					t.Fatalf("%s: %v %v", at.Name, err, response)
 				}
+				defer socket.Close()
 				return socket.Subprotocol() + "\n" + readUntilClose(t, socket, c.last), response.Header
 			}
 			want, _ := transcript(plane.B.Direct())
-			got, responseHeader := transcript(endpoint(t))
+			var got string
+			var responseHeader http.Header
+			err := client.Repeat(func() ([]client.SlowPass, error) {
+				if got, responseHeader = transcript(endpoint(t)); client.FromMirror(responseHeader) {
+					return nil, nil
+				}
+				return endpoint(t).AccessLog.SlowPasses(responseHeader.Values(client.AuditIDHeader))
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
 			if got != want || !strings.Contains(got, "two") {
 				t.Errorf("through weir:\n%s\nat upstream:\n%s", got, want)
 			}

@@ -11,7 +11,6 @@ import (
 	"k8s.io/klog/v2"
 
 	"weir.dev/tests/real/client"
-	"weir.dev/tests/real/cluster"
 	"weir.dev/tests/real/modes"
 	"weir.dev/tests/real/wait"
 )
@@ -27,7 +26,6 @@ const (
 
 func TestMain(m *testing.M) {
 	klog.SetLogger(klog.Logger{})
-	cluster.UseDirectReads()
 	os.Setenv("WEIR_LOCAL_REPLICAS", "all") // weir's default
 	modes.SetParallelism(3)
 	os.Exit(m.Run())

@@ -60,7 +60,6 @@ func Start(ctx context.Context, shape Shape) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	cluster.UseDirectReads()
 	plane, err := cluster.Start(ctx, cluster.Options{
 		HasNodes: true, SingleAPIServer: true, Unseeded: true, NoWeir: true, DefaultHistory: true, OwnCPUShares: true,
 		Flags: []string{"--advertise-address", apiserverAddress}, Addresses: []net.IP{net.ParseIP(apiserverAddress)}, AuditRules: auditRules,
