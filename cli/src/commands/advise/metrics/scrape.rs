@@ -133,7 +133,7 @@ pub(super) struct Scrape {
     pub(super) counts: Counts,
     /// Only the watches that are open now.
     pub(super) open: Counts,
-    /// The metrics of `REQUIRED` and `OPTIONAL` that the scrape has.
+    /// The metrics of `REQUIRED` and `OPTIONAL` that the scrape has, or whose absence means zero.
     found: BTreeSet<&'static str>,
 }
 
@@ -196,6 +196,8 @@ impl Scrape {
             "kubernetes_feature_enabled" if sample.label("name") == "WatchListCompression" => {
                 self.compresses_streaming_lists = sample.value > 0.0;
             }
+            // That counter has no series before the first initial event. So unless it is disabled, it is zero.
+            "disabled_metrics_total" if sample.value == 0.0 => self.found.extend([INITIAL_EVENTS]),
             REQUESTS => self.counts.add(request_counter(sample), sample),
             // The counter of requests has a watch only once it has ended.
             OPEN_REQUESTS if sample.label("verb") == "WATCH" => {

@@ -237,6 +237,15 @@ fn optional_metrics_may_be_missing() {
 }
 
 #[test]
+fn an_apiserver_that_has_sent_no_initial_event_causes_no_warning() {
+    let warnings = |disabled: u32| {
+        let page = page(1, 1, 1, &format!("disabled_metrics_total {disabled}\n"));
+        scrape(&without(&page, "apiserver_init")).warnings().len()
+    };
+    assert_eq!((warnings(0), warnings(1)), (0, 1));
+}
+
+#[test]
 fn a_scrape_may_be_compressed_and_have_windows_line_ends() {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     encoder.write_all(page(1_000, 100, 10, SLICES).replace('\n', "\r\n").as_bytes()).unwrap();
