@@ -1,4 +1,7 @@
 //! Counts the recent usage of the most expensive clients, and of their most expensive operations.
+//!
+//! weir may learn the user of a token only after its first requests, and an open watch keeps the name that it began
+//! with. Such requests are counted under the token, and a report adds them to the user.
 
 use std::fmt;
 use std::hash::{BuildHasher, RandomState};
@@ -7,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use weir_proxy::observe::{RequestRecord, RequestSink, Source, Stage};
+use weir_upstream::ClientIdentity;
 
 use super::sketch::{Entry, Sketch};
 use crate::report::top::{Client, MAX_CLIENTS, Operation, TopReport, Usage};
@@ -42,6 +46,8 @@ struct Periods {
 struct Period {
     total: Usage,
     clients: Sketch<ClientUsage>,
+    /// The users of the most expensive credentials, where known.
+    users: Sketch<Option<Arc<str>>>,
 }
 
 /// Names are shared, so that a report holds the lock only for a shallow copy.
@@ -82,14 +88,24 @@ impl TopClients {
         let uptime = now.saturating_duration_since(self.started);
         let Periods { number, mut current, previous } = self.periods.lock().advance(uptime).clone();
         current.total += previous.total;
-        current
-            .clients
-            .merge(previous.clients, |ours, theirs| ours.operations.merge(theirs.operations, |_, _| {}));
+        current.clients.merge(previous.clients, ClientUsage::merge);
+        let name_token = |client: &mut ClientUsage| {
+            let User::Token(token) = client.user else { return None };
+            let name =
+                [&current.users, &previous.users].into_iter().find_map(|users| users.get(token)?.clone())?;
+            client.user = User::Named(name);
+            Some(self.client_key(&client.user, &client.user_agent))
+        };
+        current.clients.rekey(name_token, ClientUsage::merge);
         TopReport {
             window_seconds: uptime.as_secs().saturating_sub(number.saturating_sub(1) * PERIOD.as_secs()),
             total: current.total,
             clients: current.clients.into_top(MAX_CLIENTS.into()).map(describe_client).collect(),
         }
+    }
+
+    fn client_key(&self, user: &User, user_agent: &str) -> u64 {
+        self.hasher.hash_one((user, user_agent))
     }
 
     fn add(&self, request: &RequestRecord, usage: Usage, now: Instant) {
@@ -100,12 +116,23 @@ impl TopClients {
             resource => resource,
         };
         let user = User::of(request);
-        let client_key = self.hasher.hash_one((&user, &request.user_agent));
+        // A token in an unusual spelling is keyed by its address, which other users may share.
+        let is_own_credential = matches!(user, User::Named(_) | User::Token(_))
+            && request.client != ClientIdentity::address_key(request.address);
+        let client_key = self.client_key(&user, &request.user_agent);
         let operation_key =
             self.hasher.hash_one((verb, resource, namespace, label_selector, field_selector, shard_selector));
         let mut periods = self.periods.lock();
-        let period = &mut periods.advance(now.saturating_duration_since(self.started)).current;
+        let Periods { current: period, previous, .. } =
+            periods.advance(now.saturating_duration_since(self.started));
         period.total += usage;
+        if is_own_credential {
+            let name =
+                period.users.add(request.client, usage, || previous.users.get(request.client)?.clone());
+            if request.user.is_some() {
+                name.clone_from(&request.user);
+            }
+        }
         let client = period.clients.add(client_key, usage, || ClientUsage {
             user,
             user_agent: Arc::from(&*request.user_agent),
@@ -155,7 +182,17 @@ impl Periods {
 
 impl Period {
     fn new() -> Self {
-        Self { total: Usage::default(), clients: Sketch::new(CLIENT_CAPACITY) }
+        Self {
+            total: Usage::default(),
+            clients: Sketch::new(CLIENT_CAPACITY),
+            users: Sketch::new(CLIENT_CAPACITY),
+        }
+    }
+}
+
+impl ClientUsage {
+    fn merge(&mut self, other: Self) {
+        self.operations.merge(other.operations, |_, _| {});
     }
 }
 
@@ -308,6 +345,28 @@ mod tests {
             RequestRecord { resource: "other".into(), path: "/api/v1/podz".into(), ..list("bob", "") };
         top.add(&request, usage(&request, FINISHED, 0), start);
         assert_eq!(top.report(start).clients[0].operations[0].resource.as_str(), "/api/v1/podz");
+    }
+
+    #[test]
+    fn a_token_is_one_client_before_and_after_its_user_is_known() {
+        let start = Instant::now();
+        let top = TopClients::new(start);
+        let at = |minutes: u64| start + Duration::from_secs(minutes * 60);
+        let named = RequestRecord { client: 1, has_credential: true, ..list("alice", "") };
+        let unnamed = RequestRecord { user: None, ..named.clone() };
+        let other = RequestRecord { client: 0xab << 56, ..unnamed.clone() };
+        for request in [&unnamed, &named, &other] {
+            top.add(request, usage(request, FINISHED, 0), start);
+        }
+        let report = top.report(start);
+        assert_eq!(requests_by_user(&report), [("alice", 2), ("(token ab0000)", 1)]);
+        assert_eq!(report.clients[0].operations[0].usage.requests, 2);
+
+        // A watch that began without a name outlasts the period of the named request.
+        for minute in [6, 11, 16] {
+            top.add(&unnamed, usage(&unnamed, Stage::Running, 70), at(minute));
+        }
+        assert_eq!(requests_by_user(&top.report(at(16))), [("alice", 0)]);
     }
 
     #[test]

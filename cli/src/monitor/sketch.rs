@@ -48,19 +48,41 @@ impl<V> Sketch<V> {
     /// Adds the sketch of another stream, and keeps the keys of both.
     pub(super) fn merge(&mut self, mut other: Self, merge_values: impl Fn(&mut V, V)) {
         for (key, entry) in &mut self.entries {
-            let Some(theirs) = other.entries.remove(key) else {
-                entry.uncounted += other.floor;
-                continue;
-            };
-            entry.usage += theirs.usage;
-            entry.uncounted += theirs.uncounted;
-            merge_values(&mut entry.value, theirs.value);
+            match other.entries.remove(key) {
+                Some(theirs) => entry.absorb(theirs, &merge_values),
+                None => entry.uncounted += other.floor,
+            }
         }
         for (key, mut theirs) in other.entries {
             theirs.uncounted += self.floor;
             self.entries.insert(key, theirs);
         }
         self.floor += other.floor;
+    }
+
+    /// The value of a key, if it is being counted.
+    pub(super) fn get(&self, key: u64) -> Option<&V> {
+        self.entries.get(&key).map(|entry| &entry.value)
+    }
+
+    /// Moves each entry for which `new_key` returns a key, and adds up the entries that then share a key.
+    pub(super) fn rekey(
+        &mut self,
+        new_key: impl Fn(&mut V) -> Option<u64>,
+        merge_values: impl Fn(&mut V, V),
+    ) {
+        let moves =
+            self.entries.iter_mut().filter_map(|(old, entry)| Some((*old, new_key(&mut entry.value)?)));
+        for (old, new) in moves.collect::<Vec<_>>() {
+            let Some(mut moved) = self.entries.remove(&old) else { continue };
+            match self.entries.get_mut(&new) {
+                Some(entry) => entry.absorb(moved, &merge_values),
+                None => {
+                    moved.uncounted += self.floor;
+                    self.entries.insert(new, moved);
+                }
+            }
+        }
     }
 
     /// The `count` entries with the highest counted cost, highest first.
@@ -81,6 +103,12 @@ impl<V> Sketch<V> {
 }
 
 impl<V> Entry<V> {
+    fn absorb(&mut self, other: Self, merge_values: impl Fn(&mut V, V)) {
+        self.usage += other.usage;
+        self.uncounted += other.uncounted;
+        merge_values(&mut self.value, other.value);
+    }
+
     fn max_cost(&self) -> u64 {
         self.usage.cost + self.uncounted
     }
