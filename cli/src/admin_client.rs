@@ -99,6 +99,11 @@ pub(crate) async fn get(
     tokio::join!(exchange, connection).0
 }
 
+/// The address at which to reach a port that is bound to `bound`.
+pub(crate) fn address_of(bound: SocketAddr) -> NodeAddress {
+    parse_address(&bound.to_string()).unwrap_or_else(|_| bound.into())
+}
+
 /// Accepts the value of a server's `--admin`, and the URL that it prints. A wildcard address stands for loopback.
 pub(crate) fn parse_address(text: &str) -> Result<NodeAddress, String> {
     let text = text.strip_prefix("http://").unwrap_or(text).trim_end_matches('/');

@@ -66,6 +66,14 @@ impl Origin {
         Ok((Self::Kubeconfig { path, context: Some(context) }, settings))
     }
 
+    /// Whether no kubeconfig or context is named, and neither a default file nor a service account exists.
+    #[doc(hidden)]
+    pub fn is_absent(&self) -> bool {
+        matches!(self, Self::Kubeconfig { path: None, context: None })
+            && !is_in_pod()
+            && !candidates(None).iter().any(|file| file.exists())
+    }
+
     /// Whether a kubeconfig is a pipe or a terminal, as with `--kubeconfig <(...)`, which can be read only once.
     pub(crate) async fn is_stream(&self) -> bool {
         let Self::Kubeconfig { path, .. } = self else { return false };

@@ -122,15 +122,24 @@ pub(crate) struct CommonArguments {
 impl UpstreamArguments {
     /// Loads the upstream configuration. Connects only to discover the apiservers.
     pub(crate) async fn load(self, lifecycle: &Lifecycle) -> Result<Upstream, CliError> {
-        let Self { kubeconfig, context, in_cluster, upstream, discover_apiservers } = self;
-        let origin =
-            if in_cluster { Origin::InCluster } else { Origin::Kubeconfig { path: kubeconfig, context } };
-        let options = UpstreamOptions { origin, urls: upstream };
-        let loaded = match discover_apiservers {
+        let options = UpstreamOptions { origin: self.origin(), urls: self.upstream };
+        let loaded = match self.discover_apiservers {
             true => Box::pin(Upstream::load_and_discover(options, lifecycle)).await,
             false => Upstream::load(options, lifecycle).await,
         };
         loaded.map_err(|error| CliError::usage("--kubeconfig, --upstream", error))
+    }
+
+    /// Whether neither the flags nor the defaults name a cluster.
+    pub(crate) fn has_no_cluster(&self) -> bool {
+        self.upstream.is_empty() && self.origin().is_absent()
+    }
+
+    fn origin(&self) -> Origin {
+        match self.in_cluster {
+            true => Origin::InCluster,
+            false => Origin::Kubeconfig { path: self.kubeconfig.clone(), context: self.context.clone() },
+        }
     }
 }
 

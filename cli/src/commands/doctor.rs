@@ -17,6 +17,8 @@ mod routing;
 mod running;
 mod webhooks;
 
+use std::net::SocketAddr;
+
 use clap::{Arg, Args, ValueEnum};
 use rustls_pki_types::ServerName;
 use weir_daemon::Lifecycle;
@@ -30,7 +32,7 @@ use self::permissions::Needs;
 use self::report::{Check, Outcome, Report};
 use self::routing::Routing;
 use super::serve::ServeArguments;
-use crate::args::common::PeerArguments;
+use crate::args::common::{PeerArguments, UpstreamArguments};
 use crate::args::tls::TlsArguments;
 use crate::error::CliError;
 use crate::output::{self, OutputFormat};
@@ -115,9 +117,8 @@ pub(crate) async fn doctor(arguments: DoctorArguments) -> Result<(), CliError> {
 
     let discovers_apiservers = upstream.discover_apiservers;
     let is_in_cluster = upstream.in_cluster;
-    let loaded = Box::pin(upstream.load(&lifecycle)).await;
-    let mut configuration = vec![Check::of_loading("weir's own credentials", &loaded)];
-    let upstream = loaded.ok();
+    let (upstream, credentials) = Box::pin(load_upstream(upstream, listen.common.admin, &lifecycle)).await;
+    let mut configuration = vec![credentials];
     configuration.extend(upstream.as_ref().and_then(|own| enable_front_proxy(own, &listen.tls, &lifecycle)));
     configuration.extend(serves_clients.then(|| certificates::check_listener(&listen)));
     let peers = peers.files();
@@ -165,6 +166,22 @@ pub(crate) async fn doctor(arguments: DoctorArguments) -> Result<(), CliError> {
     report.add("chart", chart.checks);
     report.add("nodes", node_checks);
     print(&report, format)
+}
+
+/// A running weir can be checked without a cluster, as that of `weir dev` must be.
+async fn load_upstream(
+    arguments: UpstreamArguments,
+    admin: Option<SocketAddr>,
+    lifecycle: &Lifecycle,
+) -> (Option<Upstream>, Check) {
+    if arguments.has_no_cluster() && running::responds(admin).await {
+        let check = Check::new("the cluster can be checked");
+        let check = check.warn("only the running weir is checked", "there is no kubeconfig");
+        return (None, check.with_remedy("to check its cluster too, add --kubeconfig"));
+    }
+    let loaded = Box::pin(arguments.load(lifecycle)).await;
+    let check = Check::of_loading("weir's own credentials", &loaded);
+    (loaded.ok(), check)
 }
 
 /// An administrator's permissions say nothing about those of a chart, so they are left out unless one is missing.

@@ -109,3 +109,22 @@ fn doctor_reports_a_missing_kubeconfig_as_a_failed_check() {
     assert!(code == Some(1) && report["success"] == false && check["result"] == "error", "{report}");
     assert!(check["detail"].as_str().unwrap().contains("/nonexistent/config"), "{report}");
 }
+
+#[test]
+fn doctor_needs_no_kubeconfig_for_a_weir_that_runs() {
+    let mut running = Running::start("doctor", &["--pods", "10", "--admin", "127.0.0.1:0"]);
+    let admin = running.line().strip_prefix("admin: http://").unwrap().trim_end().to_owned();
+    running.ready();
+    let (code, report, _) = weir(&["doctor", "--admin", &admin]);
+    assert_eq!(code, Some(0), "{report}");
+    assert!(
+        report.contains("‼ only the running weir") && report.contains("√ the serving certificate"),
+        "{report}"
+    );
+
+    let closed = weir_daemon::internal::closed_port().unwrap().to_string();
+    for flags in [&["--admin", &closed][..], &["--admin", &admin, "--kubeconfig", "/nonexistent/config"]] {
+        let (code, report, _) = weir(&[&["doctor"][..], flags].concat());
+        assert!(code == Some(1) && report.contains("credentials cannot be loaded"), "{flags:?}: {report}");
+    }
+}

@@ -43,8 +43,7 @@ pub(super) async fn check(
         }
     }
     let own = is_in_cluster.then_some((Ipv4Addr::LOCALHOST, CHART_ADMIN_PORT).into());
-    let address = admin.or(own).and_then(|address| admin_client::parse_address(&address.to_string()).ok());
-    let Some(address) = address else { return Vec::new() };
+    let Some(address) = admin.or(own).map(admin_client::address_of) else { return Vec::new() };
     let status: StatusReport = match admin_client::fetch(&address, "/status").await {
         Ok(status) => status,
         // The command line may not have been started yet.
@@ -63,6 +62,12 @@ pub(super) async fn check(
         }));
     }
     checks
+}
+
+/// Whether a weir runs at `admin`.
+pub(super) async fn responds(admin: Option<SocketAddr>) -> bool {
+    let Some(address) = admin.map(admin_client::address_of) else { return false };
+    admin_client::fetch::<StatusReport>(&address, "/status").await.is_ok()
 }
 
 /// A namespace holds one release.
