@@ -183,15 +183,19 @@ impl Monitor {
                 let state = instance.readiness().label().into();
                 report.apiservers.push(Apiserver { address: instance.name().into(), state });
             }
-            report.mirrors = owner.mirrors();
+            let totals = owner.totals_on_nodes();
+            report.mirrors = owner.mirrors(&totals);
             report.local_replicas = owner.local_replicas();
-            report.shards = owner.shards();
+            report.shards = owner.shards(&totals);
+            report.nodes = owner.nodes();
             report.unreachable_nodes = owner.unreachable_nodes();
         }
         if let Some((observer, authorizer)) = self.handler.get() {
             let counters = Counters::of(observer);
             let own = report.own_requests.iter().map(|own| own.requests).sum();
             report.requests = Some(requests::sum(&counters, own));
+            let failed = observer.failed().into_iter();
+            report.failed_requests = Some(failed.map(|(code, requests)| (code.into(), requests)).collect());
             report.resources = requests::by_resource(&counters);
             report.passed = requests::by_reason(&PassedTotal::all(observer));
             let local = authorizer.local_verdict();

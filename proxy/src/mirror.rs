@@ -25,6 +25,7 @@ pub mod remaining;
 pub(crate) mod segment_cache;
 mod startup;
 pub mod status;
+mod totals;
 pub mod usage;
 mod watchdog;
 
@@ -46,6 +47,7 @@ use self::get_sharing::GetSharing;
 use self::point_reads::PointReads;
 use self::proofs::Proofs;
 use self::remaining::RemainingCounts;
+use self::totals::Totals;
 use crate::hub::fanout::Fanout;
 use crate::shards::Shards;
 
@@ -65,6 +67,7 @@ pub struct Mirror {
     namespace_reads: PointReads,
     get_sharing: GetSharing,
     fleets: Fleets,
+    totals: Totals,
     /// Set before the mirror is ready, if its feed is in this process.
     gap: OnceLock<Gap>,
     /// The latest mismatch for the consistency check to examine.
@@ -92,6 +95,7 @@ impl Mirror {
             namespace_reads: PointReads::default(),
             get_sharing: GetSharing::default(),
             fleets: Fleets::default(),
+            totals: Totals::default(),
             gap: OnceLock::new(),
             mismatch: watch::Sender::new(None),
         }

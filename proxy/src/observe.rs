@@ -174,6 +174,12 @@ impl Observer {
         self.0.metrics.listed_upstream()
     }
 
+    /// By the label `code`, the requests whose status is 400 or more, or is not defined by HTTP.
+    #[doc(hidden)]
+    pub fn failed(&self) -> BTreeMap<String, u64> {
+        self.0.metrics.failed()
+    }
+
     fn report(&self, exchange: &Exchange, stage: Stage) {
         let mut reported = exchange.reported.lock();
         let Some(before) = *reported else { return };

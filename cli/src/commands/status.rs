@@ -1,5 +1,7 @@
 //! `weir status`: prints the mirrors, shards and requests of a running weir.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 
 use crate::admin_client::ReportArguments;
@@ -51,6 +53,7 @@ fn render(report: &StatusReport) -> String {
         ("Apiservers", apiservers(report)),
         ("Mirrors", mirrors(report)),
         ("Shards", shards(report)),
+        ("Shard nodes", nodes(report)),
         ("Retries", retries(report)),
         ("Reads", reads(report)),
         ("Passed through", passed(report)),
@@ -80,12 +83,18 @@ fn requests(report: &StatusReport) -> Vec<String> {
     }
     // The list for such a watch is among weir's own requests.
     let hits = if listed > 0 { "served by mirrors or listed upstream" } else { "served by mirrors" };
-    rows.extend([
-        format!("passed through\t{}\tto the apiserver, writes included", requests.passed),
-        own,
-        format!("saved\t{}\t{hits}, less weir's own", requests.saved),
-    ]);
+    rows.push(format!("passed through\t{}\tto the apiserver, writes included", requests.passed));
+    rows.extend(report.failed_requests.as_ref().map(failed));
+    rows.extend([own, format!("saved\t{}\t{hits}, less weir's own", requests.saved)]);
     rows
+}
+
+fn failed(by_code: &BTreeMap<Text, u64>) -> String {
+    let total = by_code.values().copied().fold(0, u64::saturating_add);
+    let codes: Vec<_> =
+        by_code.iter().map(|(code, requests)| format!("{requests} with status {code}")).collect();
+    let codes = if codes.is_empty() { "with a status of 400 or more".to_owned() } else { codes.join(", ") };
+    format!("failed\t{total}\t{codes}")
 }
 
 fn mirrors(report: &StatusReport) -> Vec<String> {
@@ -94,7 +103,7 @@ fn mirrors(report: &StatusReport) -> Vec<String> {
     }
     let rows = report.mirrors.iter().map(|mirror| {
         let contact = or_dash(mirror.seconds_since_contact.map(|seconds| format!("{seconds:.1}s ago")));
-        let size = size(mirror.objects, mirror.bytes);
+        let size = size(mirror.objects, mirror.bytes.or(mirror.encoded_bytes));
         format!(
             "{}\t{}\t{}\t{}\t{size}\t{contact}",
             mirror.resource, mirror.version, mirror.encoding, mirror.state
@@ -119,7 +128,7 @@ fn shards(report: &StatusReport) -> Vec<String> {
             shard.index,
             shard.count,
             shard.state,
-            size(shard.objects, shard.bytes)
+            size(shard.objects, shard.bytes.or(shard.encoded_bytes))
         )
     });
     let mut lines = table("SHARD\tSTATE\tOBJECTS\tSIZE\tNODES", rows);
@@ -127,6 +136,14 @@ fn shards(report: &StatusReport) -> Vec<String> {
         lines.push(format!("Unreachable nodes: {}", join(&report.unreachable_nodes)));
     }
     lines
+}
+
+fn nodes(report: &StatusReport) -> Vec<String> {
+    let rows = report.nodes.iter().map(|node| {
+        let age = output::duration(node.seconds_since_connect);
+        format!("{}\t{age} ago\t{}", node.address, node.reconnects)
+    });
+    table("ADDRESS\tCONNECTED\tRECONNECTS", rows)
 }
 
 fn apiservers(report: &StatusReport) -> Vec<String> {
@@ -285,6 +302,27 @@ Local authorization
   Remedy: ask.
 ";
         assert_eq!(render(&serde_json::from_value(report_of_a_proxy()).unwrap()), expected);
+    }
+
+    #[test]
+    fn failed_requests_sizes_on_nodes_and_reconnects_are_shown() {
+        let mut report = report_of_a_proxy();
+        report["failedRequests"] = json!({"403": 2, "429": 1});
+        report["nodes"] = json!([{"address": "a:1", "secondsSinceConnect": 12, "reconnects": 1}]);
+        for part in ["mirrors", "shards"] {
+            report[part][0]["objects"] = json!(7);
+            report[part][0]["encodedBytes"] = json!(800);
+        }
+        let text = render(&serde_json::from_value(report).unwrap());
+        let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        for expected in [
+            "failed 3 2 with status 403, 1 with status 429",
+            "stale 7 800 B",
+            "0/2 available 7 800 B",
+            "CONNECTED RECONNECTS a:1 12s ago 1",
+        ] {
+            assert!(words.contains(expected), "no {expected:?} in\n{text}");
+        }
     }
 
     #[test]

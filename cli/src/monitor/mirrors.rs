@@ -1,16 +1,21 @@
 //! Describes the mirrors and shards of each kind of process.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use weir_core::SlotSet;
+use tokio::runtime::Handle;
+use weir_core::message::ObjectCount;
+use weir_core::{MirrorId, SlotSet};
 use weir_proxy::mirror::registry::{Backing, Mirrors};
 use weir_proxy::peers::Peers;
 use weir_shard_node::host::Host;
 use weir_shard_node::memory::MemoryHolder;
 
-use crate::report::status::{LocalReplica, Mirror, Shard};
+use crate::report::status::{LocalReplica, Mirror, Node, Shard};
 use crate::report::text::Text;
+
+/// For each loaded mirror of a proxy, the objects in each shard. `None` if a shard's node has not responded.
+type Totals = BTreeMap<MirrorId, Option<Vec<ObjectCount>>>;
 
 /// The owner of a process's mirrors.
 pub(crate) enum MirrorOwner {
@@ -21,19 +26,30 @@ pub(crate) enum MirrorOwner {
 }
 
 impl MirrorOwner {
-    pub(super) fn mirrors(&self) -> Vec<Mirror> {
+    /// Empty unless the shards are in other processes. It waits for those, so it needs a blocking thread.
+    pub(super) fn totals_on_nodes(&self) -> Totals {
+        let Self::Proxy(mirrors, Backing::Nodes(_)) = self else { return Totals::new() };
+        Handle::current().block_on(mirrors.totals_on_nodes())
+    }
+
+    pub(super) fn mirrors(&self, totals: &Totals) -> Vec<Mirror> {
         let mirrors = match self {
             Self::Proxy(mirrors, _) => mirrors.status(),
             Self::Node { host, .. } => host.status(),
         };
-        let mirrors = mirrors.iter().map(|mirror| Mirror {
-            resource: mirror.resource().into(),
-            version: mirror.version().into(),
-            encoding: mirror.encoding().into(),
-            state: mirror.phase.label().into(),
-            objects: mirror.objects.map(|objects| objects as u64),
-            bytes: mirror.bytes.map(|bytes| bytes as u64),
-            seconds_since_contact: mirror.since_contact.map(|time| time.as_millis() as f64 / 1e3),
+        let mirrors = mirrors.iter().map(|mirror| {
+            let total: Option<ObjectCount> =
+                totals.get(&mirror.id).and_then(|shards| Some(shards.as_ref()?.iter().copied().sum()));
+            Mirror {
+                resource: mirror.resource().into(),
+                version: mirror.version().into(),
+                encoding: mirror.encoding().into(),
+                state: mirror.phase.label().into(),
+                objects: mirror.objects.or(total.map(|total| total.objects)).map(|objects| objects as u64),
+                bytes: mirror.bytes.map(|bytes| bytes as u64),
+                encoded_bytes: total.map(|total| total.list_bytes),
+                seconds_since_contact: mirror.since_contact.map(|time| time.as_millis() as f64 / 1e3),
+            }
         });
         mirrors.collect()
     }
@@ -51,14 +67,26 @@ impl MirrorOwner {
         replicas.collect()
     }
 
-    pub(super) fn shards(&self) -> Vec<Shard> {
+    pub(super) fn shards(&self, totals: &Totals) -> Vec<Shard> {
         match self {
             Self::Proxy(mirrors, Backing::Local { shards, .. }) => {
                 local_shards(&**mirrors, 0..*shards, *shards)
             }
-            Self::Proxy(_, Backing::Nodes(peers)) => remote_shards(peers),
+            Self::Proxy(_, Backing::Nodes(peers)) => remote_shards(peers, totals),
             Self::Node { host, index, count } => local_shards(&**host, [*index], *count),
         }
+    }
+
+    pub(super) fn nodes(&self) -> Vec<Node> {
+        let Self::Proxy(_, Backing::Nodes(peers)) = self else { return Vec::new() };
+        let nodes = peers.all().into_iter().filter_map(|peer| {
+            Some(Node {
+                address: peer.address().as_str().into(),
+                seconds_since_connect: peer.session_age()?.as_secs(),
+                reconnects: peer.sessions_lost(),
+            })
+        });
+        nodes.collect()
     }
 
     pub(super) fn unreachable_nodes(&self) -> Vec<Text> {
@@ -85,12 +113,13 @@ fn local_shards(
             nodes: Vec::new(),
             objects: Some(stores.iter().map(|store| store.live_objects as u64).sum()),
             bytes: Some(stores.iter().map(|store| store.accounted() as u64).sum()),
+            encoded_bytes: None,
         }
     });
     shards.collect()
 }
 
-fn remote_shards(peers: &Peers) -> Vec<Shard> {
+fn remote_shards(peers: &Peers, totals: &Totals) -> Vec<Shard> {
     let count = peers.shards();
     let nodes = peers.all();
     let shards = (0..count).map(|index| {
@@ -98,7 +127,17 @@ fn remote_shards(peers: &Peers) -> Vec<Shard> {
         let holders = nodes.iter().filter(|node| node.slots().is_some_and(|held| held.covers(&slots)));
         let holders: Vec<Text> = holders.map(|node| node.address().as_str().into()).collect();
         let state = if holders.is_empty() { "unavailable" } else { "available" };
-        Shard { index, count, state: state.into(), nodes: holders, objects: None, bytes: None }
+        let total: Option<ObjectCount> =
+            totals.values().map(|shards| shards.as_ref()?.get(index).copied()).sum();
+        Shard {
+            index,
+            count,
+            state: state.into(),
+            nodes: holders,
+            objects: total.map(|total| total.objects as u64),
+            bytes: None,
+            encoded_bytes: total.map(|total| total.list_bytes),
+        }
     });
     shards.collect()
 }

@@ -19,6 +19,9 @@ pub(crate) struct StatusReport {
     pub(crate) uptime_seconds: u64,
     /// `None` if the process does not serve clients.
     pub(crate) requests: Option<Requests>,
+    /// The requests with a status of 400 or more, by the metrics' label `code`. `None` without `requests`, and from an
+    /// older release.
+    pub(crate) failed_requests: Option<BTreeMap<Text, u64>>,
     /// The requests that weir has sent to the apiserver for itself, most frequent first.
     pub(crate) own_requests: Vec<OwnRequests>,
     #[serde(default)]
@@ -28,6 +31,9 @@ pub(crate) struct StatusReport {
     #[serde(default)]
     pub(crate) local_replicas: Vec<LocalReplica>,
     pub(crate) shards: Vec<Shard>,
+    /// The shard nodes with which a proxy has a session.
+    #[serde(default)]
+    pub(crate) nodes: Vec<Node>,
     /// The shard nodes with which a proxy has no session, and whose shard it therefore does not know.
     pub(crate) unreachable_nodes: Vec<Text>,
     #[serde(default)]
@@ -92,7 +98,7 @@ pub(crate) struct Apiserver {
     pub(crate) state: Text,
 }
 
-/// A mirror. A proxy knows neither its objects nor its bytes.
+/// A mirror.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Mirror {
@@ -101,7 +107,10 @@ pub(crate) struct Mirror {
     pub(crate) encoding: Text,
     pub(crate) state: Text,
     pub(crate) objects: Option<u64>,
+    /// The memory that it takes in this process. `None` in a proxy.
     pub(crate) bytes: Option<u64>,
+    /// In a proxy, the encoded size of the current objects on the shard nodes, each counted once.
+    pub(crate) encoded_bytes: Option<u64>,
     pub(crate) seconds_since_contact: Option<f64>,
 }
 
@@ -114,8 +123,9 @@ pub(crate) struct LocalReplica {
     pub(crate) bytes: u64,
 }
 
-/// Shard `index` of `count`, with its part of all mirrors if it is in this process.
+/// Shard `index` of `count`, with its part of all mirrors.
 #[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub(crate) struct Shard {
     pub(crate) index: usize,
     pub(crate) count: usize,
@@ -124,7 +134,20 @@ pub(crate) struct Shard {
     /// The connected shard nodes that hold it.
     pub(crate) nodes: Vec<Text>,
     pub(crate) objects: Option<u64>,
+    /// As for a mirror.
     pub(crate) bytes: Option<u64>,
+    /// As for a mirror.
+    pub(crate) encoded_bytes: Option<u64>,
+}
+
+/// A proxy's session with a shard node. It ends when the node restarts, hangs or is cut off.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Node {
+    pub(crate) address: Text,
+    pub(crate) seconds_since_connect: u64,
+    /// The earlier sessions with this address.
+    pub(crate) reconnects: u64,
 }
 
 /// An operation that has failed repeatedly of late.

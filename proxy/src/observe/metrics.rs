@@ -169,12 +169,23 @@ impl RequestMetrics {
         totals
     }
 
+    pub(super) fn failed(&self) -> BTreeMap<String, u64> {
+        let mut totals = BTreeMap::new();
+        for series in self.all() {
+            let requests = series.requests.lock();
+            for (code, count) in requests.iter().filter(|(code, _)| code.is_none_or(|code| code >= 400)) {
+                *totals.entry(code_label(*code)).or_default() += count;
+            }
+        }
+        totals
+    }
+
     pub(super) fn encode_requests(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
         for series in self.all() {
             let [verb, resource, source] = series.labels();
             let requests = series.requests.lock().clone();
             for (code, count) in requests {
-                let code = code.map_or_else(|| OTHER.to_owned(), |code| code.to_string());
+                let code = code_label(code);
                 let labels = [verb, resource, source, ("code", code.as_str())];
                 ConstCounter::new(count).encode(encoder.encode_family(&labels)?)?;
             }
@@ -288,6 +299,10 @@ impl Series {
             bytes: self.bytes.load(Ordering::Relaxed),
         }
     }
+}
+
+fn code_label(code: Option<u16>) -> String {
+    code.map_or_else(|| OTHER.to_owned(), |code| code.to_string())
 }
 
 fn verb_label(verb: &Verb) -> &'static str {

@@ -193,3 +193,15 @@ fn a_watch_with_initial_events_from_upstream_is_counted_apart_and_keeps_its_sour
     let totals: Vec<_> = observer.totals().iter().map(|total| (total.source, total.succeeded)).collect();
     assert_eq!(totals, [(Source::Mirror, 3)]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn failed_requests_are_summed_by_code() {
+    let observer = Observer::default();
+    for (method, code) in [("GET", 101), ("GET", 200), ("GET", 304), ("GET", 403), ("PUT", 403), ("GET", 520)]
+    {
+        pass(&observer, method, "/version", code);
+    }
+    drop(observer.start(&parts("GET", "/version"), None).respond(&response(429, None)));
+    let expected = [("403", 2), ("429", 1), ("other", 1)].map(|(code, count)| (code.to_owned(), count));
+    assert_eq!(observer.failed(), expected.into());
+}

@@ -11,9 +11,11 @@ mod session;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use weir_core::object::ObjectSchema;
@@ -48,6 +50,8 @@ pub struct Peer {
     received: AtomicU64,
     /// The number of lost sessions.
     lost: AtomicU64,
+    /// When the current session began.
+    connected_at: Mutex<Option<Instant>>,
     /// The node's slots, while it has a session.
     up: watch::Sender<Option<SlotSet>>,
     /// Whether the node has a session that has not fallen silent.
@@ -88,6 +92,7 @@ impl Peer {
             accepts_controller_uid: AtomicBool::new(false),
             received: AtomicU64::new(0),
             lost: AtomicU64::new(0),
+            connected_at: Mutex::default(),
             up: watch::Sender::new(None),
             is_heard: watch::Sender::new(false),
             response_time: ResponseTime::default(),
@@ -125,6 +130,12 @@ impl Peer {
     /// The number of lost sessions.
     pub fn sessions_lost(&self) -> u64 {
         self.lost.load(Ordering::Relaxed)
+    }
+
+    /// The age of the session. `None` without a session.
+    #[doc(hidden)]
+    pub fn session_age(&self) -> Option<Duration> {
+        self.connected_at.lock().map(|at| at.elapsed())
     }
 
     /// Whether the node has a live session.
@@ -288,6 +299,7 @@ impl Peer {
 
     fn on_session_lost(&self) {
         self.up.send_replace(None);
+        *self.connected_at.lock() = None;
         self.is_heard.send_replace(false);
         *self.bulk.lock() = None;
         // A list whose client does not read would otherwise delay the node's shutdown.

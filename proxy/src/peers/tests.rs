@@ -70,9 +70,12 @@ async fn a_node_that_returns_before_it_is_removed_is_dialed_again() {
     peers.set_members(&[]);
     drop(session);
     until("the session is lost", || peers.sessions_lost() == 1).await;
+    assert_eq!(peers.all()[0].session_age(), None);
+    let lost_at = Instant::now();
     peers.set_members(std::slice::from_ref(&node.address));
     let _again = node.welcome(SlotSet::ALL).await;
     until("it is back", || peers.sessions_up() == 1).await;
+    assert!(peers.all()[0].session_age().unwrap() <= lost_at.elapsed(), "the age is the new session's");
     assert!(peers.unavailable_shards().is_empty());
     lifecycle.stop(StopCause::Asked);
 }

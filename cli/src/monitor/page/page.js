@@ -4,7 +4,7 @@ import { drawChart } from "./chart.js";
 
 /**
  * The reports, as cli/src/report and cli/src/monitor/history.rs define them.
- * @typedef {{objects: number | null, bytes: number | null}} Size
+ * @typedef {{objects: number | null, bytes: number | null, encodedBytes: number | null}} Size
  * @typedef {{requests: number, explanation: string, remedy: string | null, resources: string[]}} Cause
  * @typedef {object} Status
  * @property {string} version
@@ -13,9 +13,11 @@ import { drawChart } from "./chart.js";
  * @property {string[]} failingChecks
  * @property {number} uptimeSeconds
  * @property {{total: number, reads: number, hits: number, listedUpstream: number, passed: number, saved: number} | null} requests
+ * @property {Record<string, number> | null} failedRequests
  * @property {{purpose: string, requests: number}[]} ownRequests
  * @property {(Size & {resource: string, version: string, encoding: string, state: string, secondsSinceContact: number | null})[]} mirrors
  * @property {(Size & {index: number, count: number, state: string, nodes: string[]})[]} shards
+ * @property {{address: string, secondsSinceConnect: number, reconnects: number}[]} nodes
  * @property {string[]} unreachableNodes
  * @property {{resource: string, reads: number, hits: number, listedUpstream: number, passed: number, passedBecause: {reason: string}[]}[]} resources
  * @property {{reason: string, causes: Cause[]}[]} passed
@@ -83,14 +85,15 @@ function showStatus(status) {
   const noMirrors = "None. A watch, a repeated list or --mirror starts one.";
   show("#mirrors", table(["Resource", "State", "#Objects", "#Size", "#Contact"], mirrors, noMirrors));
 
-  const isRemote = status.shards.some((shard) => shard.objects === null);
+  const isRemote = status.shards.some((shard) => shard.state !== "local");
   const shards = status.shards.map((shard) => [
     `${shard.index}/${shard.count}`,
     state(shard.state),
-    ...(isRemote ? [shard.nodes.join(", ") || "–"] : size(shard)),
+    ...size(shard),
+    ...(isRemote ? [sessions(status.nodes.filter((node) => shard.nodes.includes(node.address)))] : []),
   ]);
   const unreachable = status.unreachableNodes.map((node) => element("p", "bad", `${node} is unreachable.`));
-  const shardColumns = ["Shard", "State", ...(isRemote ? ["Nodes"] : ["#Objects", "#Size"])];
+  const shardColumns = ["Shard", "State", "#Objects", "#Size", ...(isRemote ? ["Nodes"] : [])];
   show("#shards", table(shardColumns, shards, "This process has no shards."), ...unreachable);
 
   const reads = status.resources.map((row) => [
@@ -104,6 +107,19 @@ function showStatus(status) {
 
   const passed = status.passed.flatMap(({ reason, causes }) => causes.map((cause) => [reason, count(cause.requests), explain(cause)]));
   show("#passed", table(["Reason", "#Requests", "Explanation"], passed, "Nothing has been passed through."));
+}
+
+/**
+ * The nodes of a shard, each with the age of the proxy's session.
+ * @param {Status["nodes"]} nodes
+ * @returns {Content}
+ */
+function sessions(nodes) {
+  const lines = nodes.map(({ address, secondsSinceConnect, reconnects }) => {
+    const [color, verb] = reconnects > 0 ? ["warning", "reconnected"] : ["", "connected"];
+    return element("div", "", address, element("small", color, `${verb} ${duration(secondsSinceConnect)} ago`));
+  });
+  return lines.length > 0 ? element("div", "", ...lines) : "–";
 }
 
 /**
@@ -122,11 +138,13 @@ function explain({ explanation, remedy, resources }) {
  * @param {Status} status
  * @returns {HTMLElement[]}
  */
-function tiles({ requests, ownRequests, mirrors, localAuthorization: local }) {
+function tiles({ role, requests, failedRequests, ownRequests, mirrors, localAuthorization: local }) {
   const own = count(ownRequests.reduce((sum, own) => sum + own.requests, 0));
   const ready = mirrors.filter((mirror) => mirror.state === "ready");
   const stored = mirrors.reduce((sum, mirror) => sum + (mirror.bytes ?? 0), 0);
-  const mirrorTile = tile("Mirrors ready", `${ready.length} of ${mirrors.length}`, stored ? `${bytes(stored)} in memory` : "");
+  const encoded = mirrors.reduce((sum, mirror) => sum + (mirror.encodedBytes ?? 0), 0);
+  const held = stored ? `${bytes(stored)} in memory` : encoded ? `${bytes(encoded)} of objects on the nodes` : "";
+  const mirrorTile = tile("Mirrors ready", `${ready.length} of ${mirrors.length}`, held);
   if (!requests || !local) {
     const purposes = ownRequests.map((own) => `${own.purpose} ${count(own.requests)}`);
     return [mirrorTile, tile("Requests to the apiserver", own, purposes.join(", "))];
@@ -134,9 +152,13 @@ function tiles({ requests, ownRequests, mirrors, localAuthorization: local }) {
   const remedy = local.remedy ? `; ${local.remedy}` : "";
   const { reads, hits, listedUpstream } = requests;
   const listed = listedUpstream > 0 ? `; ${count(listedUpstream)} watches got their initial events from the apiserver` : "";
+  // A proxy does not know the requests of the shard nodes.
+  const owner = role === "proxy" ? "the proxy's" : "weir's";
+  const failures = Object.values(failedRequests ?? {}).reduce((sum, requests) => sum + requests, 0);
+  const failed = failures > 0 ? `; failed requests: ${count(failures)}` : "";
   return [
-    tile("Hit ratio", percent(hits - listedUpstream, reads), `of ${count(reads)} reads since the start${listed}`),
-    tile("Saved requests", count(requests.saved), `${count(hits)} served${listed && " or listed upstream"}, less ${own} of weir's own`),
+    tile("Hit ratio", percent(hits - listedUpstream, reads), `of ${count(reads)} reads since the start${listed}${failed}`),
+    tile("Saved requests", count(requests.saved), `${count(hits)} served${listed && " or listed upstream"}, less ${own} of ${owner} own`),
     mirrorTile,
     tile("Local authorization", local.enabled ? "On" : "Off", local.enabled ? `for ${local.authorizers}` : local.reason + remedy),
   ];
@@ -235,7 +257,7 @@ const tile = (name, value, detail) =>
 const state = (name) => element("span", `state ${STATE_COLORS[name] ?? "bad"}`, name);
 
 /** @type {(size: Size) => string[]} */
-const size = (size) => (size.objects === null || size.bytes === null ? ["–", "–"] : [count(size.objects), bytes(size.bytes)]);
+const size = (size) => (size.objects === null ? ["–", "–"] : [count(size.objects), bytes(size.bytes ?? size.encodedBytes ?? 0)]);
 
 /**
  * A percentage with a bar.

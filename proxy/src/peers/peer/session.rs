@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 use tonic::Streaming;
 use tonic::transport::Channel;
 use tracing::{debug, info, warn};
@@ -164,6 +165,7 @@ impl Peer {
             state.send(&ToNode::Attach(resource));
         }
         drop(state);
+        *self.connected_at.lock() = Some(Instant::now());
         self.up.send_replace(Some(slots));
         Ok((incoming, slots, guard))
     }
