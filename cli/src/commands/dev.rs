@@ -2,6 +2,7 @@
 //! real cluster. It runs in one process like `weir serve`, or as separate shard node and proxy processes. All
 //! communication with upstream and between processes is real: TLS, HTTP/2, tokens and access reviews.
 
+mod agents;
 mod children;
 mod simulated;
 
@@ -16,6 +17,7 @@ use weir_daemon::internal::{Destination, create_private_directory};
 use weir_proxy::auth::UpstreamAuthorizers;
 use weir_sim::{Churn, ChurnHandle, ChurnShape, Cluster, ClusterConfig, Sim, SimConfig};
 
+use self::agents::Agents;
 use self::children::{ChildOptions, Children, ProcessCounts, numbered_kubeconfig};
 use self::simulated::{SimulatedCluster, TOKEN, define_bindings, define_gauges};
 use crate::args::common::FeedArguments;
@@ -28,6 +30,9 @@ use crate::process::{Process, print_line, print_ready};
 
 /// Events that the simulated cluster retains: at least several minutes at the default rate.
 const RETAINED_EVENTS: usize = 50_000;
+
+/// Enough reads per second to outnumber weir's own requests after a few seconds.
+const DEFAULT_READS: u32 = 10;
 
 /// The resources that the simulated cluster changes.
 const SIMULATED_RESOURCES: [&str; 4] = ["pods", "nodes", "configmaps", "gauges.metering.weir.test"];
@@ -56,6 +61,11 @@ pub(crate) struct DevArguments {
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     #[arg(help_heading = heading::SIMULATION)]
     changes: u32,
+    /// Lists per second that simulated node agents send through weir. Defaults to 10 with --admin and without
+    /// --mirror, and otherwise to 0.
+    #[arg(long, value_name = "N", conflicts_with = "kubeconfig", value_parser = clap::value_parser!(u32).range(0..=1_000))]
+    #[arg(help_heading = heading::SIMULATION)]
+    reads: Option<u32>,
     /// Number of simulated pods. Other objects are created in proportion.
     #[arg(long, value_name = "N", default_value_t = 200)]
     #[arg(help_heading = heading::SIMULATION)]
@@ -73,11 +83,12 @@ pub(crate) struct DevArguments {
     #[arg(help_heading = heading::MIRRORS)]
     shards: u16,
     /// Run each shard as this many shard node processes. Requires --proxies.
-    #[arg(long, value_name = "N", requires = "proxies", value_parser = clap::value_parser!(u16).range(1..=9))]
+    #[arg(long, value_name = "N", default_value_t = 1, requires = "proxies")]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=9))]
     #[arg(help_heading = heading::PROCESSES)]
-    replicas: Option<u16>,
+    replicas: u16,
     /// Number of proxy processes. The first uses --listen and --admin; each writes a kubeconfig: FILE, FILE.1, …
-    #[arg(long, value_name = "N", requires = "replicas", value_parser = clap::value_parser!(u16).range(1..=9))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=9))]
     #[arg(help_heading = heading::PROCESSES)]
     proxies: Option<u16>,
     #[command(flatten)]
@@ -116,7 +127,9 @@ impl Drop for Scratch {
 
 /// Serves until shutdown.
 pub(crate) async fn dev(mut arguments: DevArguments) -> Result<(), CliError> {
+    let agents = arguments.agents();
     arguments.default_mirrors();
+    arguments.default_authorizers();
     // A process that only supervises has no mirrors or requests to show, so the first proxy gets its admin address.
     let proxy_admin = if arguments.proxies.is_some() { arguments.listen.common.admin.take() } else { None };
     client_kubeconfig::prepare(&arguments.listen);
@@ -160,13 +173,16 @@ pub(crate) async fn dev(mut arguments: DevArguments) -> Result<(), CliError> {
             process.start(serve).await?.unwrap_or(listen.listen)
         }
         (Backend::Real, None) => {
-            return Err(CliError::Usage("--kubeconfig: needs --replicas and --proxies".to_owned()));
+            return Err(CliError::Usage("--kubeconfig: needs --proxies".to_owned()));
         }
     };
     if let Some(stream) = stream.filter(|_| !process.lifecycle.is_stopping()) {
         process.start(copy_kubeconfig(&client_kubeconfig, &stream)).await?;
     }
     if !process.lifecycle.is_stopping() {
+        if let Some(agents) = agents {
+            agents.start(&client_kubeconfig, &process).await?;
+        }
         print_ready(address);
         print_examples(address, &client_kubeconfig, &backend);
     }
@@ -210,6 +226,22 @@ impl DevArguments {
         }
     }
 
+    /// The simulator has no `/flagz`. Its only user is in `system:masters`, so it decides as RBAC would.
+    fn default_authorizers(&mut self) {
+        let authorizers = &mut self.listen.authorization.upstream_authorizers;
+        if self.kubeconfig.is_none() && *authorizers == UpstreamAuthorizers::Auto {
+            *authorizers = UpstreamAuthorizers::Rbac;
+        }
+    }
+
+    /// By default, agents run only if there is a page to show them, and the user has not chosen the mirrors.
+    fn agents(&self) -> Option<Agents> {
+        let common = &self.listen.common;
+        let is_shown = self.kubeconfig.is_none() && common.admin.is_some() && common.mirror.is_empty();
+        let reads_per_second = self.reads.unwrap_or(if is_shown { DEFAULT_READS } else { 0 });
+        (reads_per_second > 0).then(|| Agents { nodes: self.churn_shape().nodes, reads_per_second })
+    }
+
     /// Starts a simulated cluster, with its kubeconfig in `directory`.
     async fn simulate(&self, directory: &Path) -> Result<Backend, CliError> {
         let sim = self.simulation();
@@ -247,7 +279,7 @@ impl DevArguments {
 
     /// The process counts; `None` in single-process mode.
     fn processes(&self) -> Option<ProcessCounts> {
-        Some(ProcessCounts { shards: self.shards, replicas: self.replicas?, proxies: self.proxies? })
+        Some(ProcessCounts { shards: self.shards, replicas: self.replicas, proxies: self.proxies? })
     }
 
     /// The options for the child processes.

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use http::header::{AUTHORIZATION, USER_AGENT};
 use http::{HeaderValue, Request};
 use http_body_util::{BodyExt, Empty};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 use weir_daemon::{Lifecycle, StopCause};
@@ -183,6 +184,7 @@ async fn status_shows_what_is_served_and_passed_and_why() {
         &[
             "(serve), ready, up",
             "served by mirrors 4 hit ratio 57.1%",
+            "failed 1 1 with status 400",
             "configmaps 6 66.6% 0 1 encoding 1 secrets 1 0.0% 0 1 not mirrored 1",
             "not mirrored 1 The resource is not in --mirror. Resources: secrets Remedy: Add it to --mirror.",
             "access review: --upstream-authorizers is none",
@@ -315,11 +317,17 @@ async fn a_proxy_and_a_shard_node_report_their_own_parts() {
 
     let status = report("status", proxy);
     assert_eq!((&status["role"], &status["requests"]["hits"]), (&json!("proxy"), &json!(1)));
-    assert_eq!(columns(&status["mirrors"], &["resource", "objects"]), json!([["pods", null]]));
+    assert_eq!(
+        columns(&status["mirrors"], &["resource", "objects"]),
+        json!([["pods", status["shards"][0]["objects"]]])
+    );
     let shards = json!([["available", [child("shard", "listen")]]]);
     assert_eq!(columns(&status["shards"], &["state", "nodes"]), shards);
     until("the client is listed", async || report("top", proxy)["clients"][0]["userAgent"] == "agent/1")
         .await;
+
+    let page = browser::render(&format!("http://{proxy}"), &running.directory);
+    assert_has(&page.text, &["of objects on the nodes", &format!("{} connected", child("shard", "listen"))]);
 
     let status = report("status", node);
     assert_eq!((&status["role"], &status["requests"]), (&json!("shard"), &Value::Null));
@@ -344,6 +352,42 @@ async fn dev_gives_its_admin_address_and_its_authorizers_to_the_proxy() {
     assert_eq!(columns(&status["mirrors"], &["resource"]), json!([["pods"]]));
     until("the proxy evaluates RBAC", async || {
         report("status", &admin)["localAuthorization"]["authorizers"] == "RBAC"
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dev_shows_served_reads_the_objects_on_the_nodes_and_a_restart() {
+    let flags = ["--pods", "40", "--shards", "2", "--proxies", "1", "--admin", "127.0.0.1:0"];
+    let mut running = Running::start("first-minutes", &flags);
+    let admin = running.line().strip_prefix("admin: ").unwrap().trim_end().to_owned();
+    let children: Vec<_> =
+        std::iter::repeat_with(|| running.line()).take_while(|line| line.starts_with("child: ")).collect();
+    let status = report("status", &admin);
+    assert_eq!(status["ready"], true, "{status}");
+    assert_eq!(columns(&status["nodes"], &["reconnects"]), json!([[0], [0]]));
+
+    until("the agents are served, and the objects are counted", async || {
+        let status = report("status", &admin);
+        let sum = |part: &str, field: &str| {
+            status[part].as_array().unwrap().iter().map(|row| row[field].as_u64()).sum::<Option<u64>>()
+        };
+        let is_counted =
+            |field| sum("mirrors", field) > Some(0) && sum("mirrors", field) == sum("shards", field);
+        status["requests"]["hits"].as_u64() > Some(0)
+            && status["localAuthorization"]["enabled"] == true
+            && is_counted("objects")
+            && is_counted("encodedBytes")
+    })
+    .await;
+
+    // It is `child: shard 0/2 pid PID listen ADDRESS admin ADDRESS`.
+    let node: Vec<_> = children.iter().find(|line| line.contains("shard 0/2")).unwrap().split(' ').collect();
+    kill_process(Pid::from_raw(node[4].parse().unwrap()).unwrap(), Signal::KILL).unwrap();
+    until("the restart shows", async || {
+        let status = report("status", &admin);
+        let mut nodes = status["nodes"].as_array().unwrap().iter();
+        nodes.any(|row| row["address"] == node[6] && row["reconnects"].as_u64() > Some(0))
     })
     .await;
 }

@@ -63,9 +63,12 @@ func followKillingANode(t *testing.T, r *reader) {
 			_, err := r.try("curl -fs http://" + admin + "/readyz")
 			return err
 		})
-		awaitStatus(t, r, `0/2 +available +- +- +\S+, \S+\n`)
+		awaitStatus(t, r, `0/2 +available +\d+ +\S+ [KM]iB +\S+, \S+\n`)
 	}
-	awaitStatus(t, r, `(?s)served by mirrors +1 +hit ratio 100.*pods +v1 +json +ready`)
+	awaitStatus(t, r, `(?s)pods +v1 +json +ready.*RECONNECTS.* ago +[1-9].* ago +[1-9]`)
+	if top := r.sh("weir top"); !regexp.MustCompile(`% +1 +0 +0 .* watch pods\n`).MatchString(top) {
+		t.Errorf("a mirror should have served one watch, but `weir top` prints\n%s", top)
+	}
 }
 
 // startDevWithWatch starts both anew after a slow pass, so that `weir top` counts only one watch.

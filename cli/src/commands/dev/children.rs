@@ -16,13 +16,17 @@ use tracing::{info, warn};
 use weir_daemon::Lifecycle;
 use weir_daemon::peer::certs;
 
+use crate::admin_client;
 use crate::error::CliError;
 use crate::process::print_line;
+use crate::report::status::StatusReport;
 
 /// Below the ephemeral port range, so that a restarted child finds its port free.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
 /// Delay before restarting a child.
 const RESTART_BACKOFF: Duration = Duration::from_millis(200);
+/// The time between two looks at the status of a child that has started.
+const STATUS_INTERVAL: Duration = Duration::from_millis(50);
 /// Timeout for a child to exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(45);
 /// The exit code of a usage error.
@@ -144,12 +148,18 @@ impl Children {
         Ok(Self { specs, rejected, address: first.context("there is no proxy")? })
     }
 
-    /// Waits until every child has reported ready, or one has exited with a usage error.
+    /// Waits until every child is ready and every proxy has reached every node, or until a child has exited with a
+    /// usage error.
     pub(crate) async fn ready(&self) -> Result<(), CliError> {
         let all_ready = async {
             for spec in &self.specs {
                 // Cannot fail: the spec owns the sender.
                 let _ = spec.ready.subscribe().wait_for(|ready| *ready).await;
+            }
+            for spec in &self.specs {
+                while !spec.is_serving().await {
+                    tokio::time::sleep(STATUS_INTERVAL).await;
+                }
             }
         };
         let mut rejected = self.rejected.subscribe();
@@ -181,6 +191,13 @@ pub(super) fn numbered_kubeconfig(first: &Path, proxy: u16) -> PathBuf {
 }
 
 impl ChildSpec {
+    /// A proxy prints `ready:` once it listens, which can be before it has sessions with the nodes.
+    async fn is_serving(&self) -> bool {
+        let status =
+            admin_client::fetch::<StatusReport>(&admin_client::address_of(self.admin), "/status").await;
+        status.is_ok_and(|status| status.ready && status.unreachable_nodes.is_empty())
+    }
+
     /// Restarts the child until shutdown, then waits for it to exit.
     async fn supervise(&self, lifecycle: &Lifecycle, rejected: &watch::Sender<bool>) {
         let stop = lifecycle.token();
