@@ -15,7 +15,6 @@ import (
 	"weir.dev/tests/real/client"
 	"weir.dev/tests/real/cluster"
 	"weir.dev/tests/real/modes"
-	"weir.dev/tests/real/wait"
 )
 
 // plane is the control plane of this run, with the controllers connected to weir. weir mirrors on demand
@@ -57,8 +56,8 @@ func startControllers() (manager *cluster.Process, err error) {
 		if manager, err = plane.StartGarbageCollector(weir, modes.IsLong()); err != nil {
 			return nil, err
 		}
-		if err := awaitCollector(); err != nil {
-			return nil, fmt.Errorf("%w\n%s", err, manager.Tail())
+		if err := awaitCollector(manager); err != nil {
+			return nil, err
 		}
 		requests, err := auditLog().Requests(audit.Filter{User: managerUser})
 		passed := informerReads(requests)
@@ -76,7 +75,7 @@ func startControllers() (manager *cluster.Process, err error) {
 }
 
 // awaitCollector waits until an orphan is deleted. The garbage collector begins to work when its informers have synced.
-func awaitCollector() error {
+func awaitCollector(manager *cluster.Process) error {
 	ctx, upstream := context.Background(), plane.Upstream(cluster.AdminToken, "weir-suite/start")
 	defer upstream.Close()
 	const collection = "/api/v1/namespaces/default/configmaps"
@@ -84,7 +83,7 @@ func awaitCollector() error {
 	if _, err := upstream.Write(ctx, http.MethodPost, collection, []byte(orphan)); err != nil {
 		return err
 	}
-	return wait.Within(waitTimeout, func() error {
+	return manager.Await(ctx, func() error {
 		response, err := upstream.Send(ctx, client.Request{Path: collection + "/orphan"})
 		if err == nil && response.Status != http.StatusNotFound {
 			err = errors.New("the garbage collector has not deleted an orphan")
