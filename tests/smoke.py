@@ -36,7 +36,7 @@ class Server:
         while self.is_slow_review(response):
             self.repeats += 1
             assert self.repeats <= MAX_REPEATS, "the reviews stay slow"
-            print(f"WEIR_REPEATS={self.repeats} [{query}: no permit SlowReview]", file=sys.stderr)
+            print(f"WEIR_REPEATS={self.repeats} [{query} (no permit SlowReview)]", file=sys.stderr)
             response = self.send(encoding, query)
         answered_by = response.getheader("weir-answered-by", "")
         assert (response.status, answered_by.split(";")[0]) == (200, self.answered_by), (query, response.status, answered_by)

@@ -54,7 +54,7 @@ type SlowPass struct {
 }
 
 func (p SlowPass) String() string {
-	return fmt.Sprintf("%s: %s", p.Request, strings.TrimSpace(p.Cause.reason+" "+p.Cause.logged))
+	return fmt.Sprintf("%s (%s)", p.Request, strings.TrimSpace(p.Cause.reason+" "+p.Cause.logged))
 }
 
 // AccessLog is the log files of weir processes that run with --access-log.

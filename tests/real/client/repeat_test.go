@@ -93,8 +93,8 @@ func TestSlowPassesAreRepeatedCountedAndPrinted(t *testing.T) {
 			if err != nil || !FromMirror(response.Header) {
 				t.Fatalf("%s: %v, %v", path, response, err)
 			}
-			const want = "WEIR_REPEATS=1 [list /api/v1/pods: no permit SlowReview]\n" +
-				"WEIR_REPEATS=2 [list /api/v1/pods: mirror is loading]\nWEIR_REPEATS=3 [list /api/v1/pods: freshness]\n"
+			const want = "WEIR_REPEATS=1 [list /api/v1/pods (no permit SlowReview)]\n" +
+				"WEIR_REPEATS=2 [list /api/v1/pods (mirror is loading)]\nWEIR_REPEATS=3 [list /api/v1/pods (freshness)]\n"
 			if got := w.printed.String(); got != want || len(w.repeats.auditIDs) != 3 || w.repeats.auditIDs["id-4"] {
 				t.Errorf("%s: printed\n%s, with the audit IDs %v", path, got, w.repeats.auditIDs)
 			}
