@@ -31,9 +31,9 @@ impl Stream {
         address: impl ToSocketAddrs,
         set_options: impl FnOnce(&TcpStream) -> io::Result<()>,
     ) -> io::Result<Self> {
-        if let Some(network) = memory::current() {
+        if is_simulated() {
             let address = lookup_host(address).await?.next().ok_or(io::ErrorKind::NotFound)?;
-            return Ok(Self::Memory(Box::new(Box::pin(network.connect(address)).await?)));
+            return Ok(Self::Memory(Box::new(memory::connect(address).await?)));
         }
         let socket = TcpStream::connect(address).await?;
         set_options(&socket)?;

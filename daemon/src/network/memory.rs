@@ -7,6 +7,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -47,6 +48,12 @@ pub(crate) fn current() -> Option<Arc<MemoryNetwork>> {
     CURRENT.with_borrow(Weak::upgrade)
 }
 
+/// Connects in this thread's network. The type is erased, or checking that a caller's future is `Send` could exceed the
+/// compiler's recursion limit.
+pub(super) fn connect(address: SocketAddr) -> BoxFuture<'static, io::Result<MemoryStream>> {
+    Box::pin(async move { current().ok_or(io::ErrorKind::NetworkDown)?.connect(address).await })
+}
+
 impl MemoryNetwork {
     /// Returns this thread's network, or gives it a new one whose bytes take `delay` in each direction.
     pub fn of_this_thread(delay: Duration) -> Arc<Self> {
@@ -74,7 +81,7 @@ impl MemoryNetwork {
     }
 
     /// Connects in one round trip. As with a kernel, the listener need not have accepted by then.
-    pub(super) async fn connect(&self, address: SocketAddr) -> io::Result<MemoryStream> {
+    async fn connect(&self, address: SocketAddr) -> io::Result<MemoryStream> {
         sleep(2 * self.delay).await;
         let listener = self.state.lock().listeners.get(&address).cloned();
         let listener = listener.ok_or(io::ErrorKind::ConnectionRefused)?;

@@ -104,7 +104,6 @@ async fn probe(endpoint: &Endpoint, role: Role) -> Option<()> {
 mod tests {
     use weir_daemon::Lifecycle;
 
-    use super::*;
     use crate::testing::{ServerProtocol, TestServer, anonymous_upstream, text};
 
     #[tokio::test]
