@@ -8,7 +8,7 @@ use weir_proxy::auth::DecisionLimits;
 use weir_sim::{PolicyRule, RequestLine, User};
 
 use crate::client::{BufferedResponse, Client, TIMEOUT};
-use crate::network::timeout;
+use crate::network::{Polls, timeout};
 use crate::oracle::Selection;
 use crate::world::{BOB, World};
 
@@ -187,9 +187,9 @@ async fn au05_a_decision_for_a_selector_applies_only_to_that_selector() {
 /// Polls until a response satisfies the condition.
 pub(crate) async fn until(client: &Client, path: &str, condition: impl Fn(&BufferedResponse) -> bool) {
     let poll = async {
-        let mut tick = tokio::time::interval(Duration::from_millis(20));
+        let polls = Polls::start();
         while !condition(&client.get(path).await) {
-            tick.tick().await;
+            polls.pause().await;
         }
     };
     timeout(TIMEOUT, poll).await.expect("in time");

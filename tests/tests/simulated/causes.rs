@@ -53,7 +53,7 @@ async fn the_form_of_a_lone_request_is_its_cause() {
 
 #[tokio::test(start_paused = true)]
 async fn a_short_timeout_is_not_blamed_on_the_proof_limit() {
-    let world = World::start(822).await;
+    let world = World::proving(822, |_| {}).await;
     let maps = world.collection("configmaps");
     world.sim.instance(world.feed_instance(&maps).await).mute(maps.id);
     world.create("team-1", "unseen");

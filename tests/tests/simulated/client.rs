@@ -366,8 +366,7 @@ impl BufferedResponse {
         self
     }
 
-    /// Asserts a 200 for a consistent read. On a busy machine the proof may time out and the request pass
-    /// through.
+    /// Asserts a 200 for a consistent read. During a fault, the proof may time out and the request pass through.
     #[track_caller]
     pub(crate) fn assert_consistent(self) -> Self {
         assert_eq!(self.code, 200, "{}", self.text());

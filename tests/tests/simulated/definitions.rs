@@ -11,7 +11,7 @@ const DEFINITIONS: &str = "customresourcedefinitions.apiextensions.k8s.io";
 const PATH: &str = "/apis/metering.weir.test/v1/gauges";
 
 async fn start(seed: u64) -> (World, WatchStream) {
-    let world = World::with(seed, |settings| settings.mirrors = vec![GAUGES]).await;
+    let world = World::proving(seed, |settings| settings.mirrors = vec![GAUGES]).await;
     let watch = working_watch(&world, "first").await;
     (world, watch)
 }

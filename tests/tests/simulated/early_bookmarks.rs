@@ -34,7 +34,8 @@ async fn delete_behind_a_bookmark(world: &World, name: &str, delay: Duration) ->
 }
 
 async fn start(seed: u64, topology: Topology) -> World {
-    World::with(seed, |settings| (settings.mirrors, settings.topology) = (vec!["configmaps"], topology)).await
+    World::proving(seed, |settings| (settings.mirrors, settings.topology) = (vec!["configmaps"], topology))
+        .await
 }
 
 #[tokio::test(start_paused = true)]

@@ -26,7 +26,7 @@ fn without_floor(response: &BufferedResponse) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn ng01_other_encodings_match_upstream() {
-    let world = World::start(121).await;
+    let world = World::proving(121, |_| {}).await;
     world.create("team-0", "last");
     let maps = world.collection("configmaps");
     world.wait_for_sync(&maps).await;
@@ -173,7 +173,7 @@ async fn pg09_keys_are_ordered_as_upstream_orders_them() {
 
 #[tokio::test(start_paused = true)]
 async fn se05_a_namespace_is_not_a_prefix() {
-    let world = World::start(123).await;
+    let world = World::proving(123, |_| {}).await;
     let namespaces = world.sim.resource("namespaces").unwrap();
     for namespace in ["ns1", "ns11", "ns1-x"] {
         let body = Node::parse(format!(r#"{{"metadata":{{"name":"{namespace}"}}}}"#).as_bytes()).unwrap();

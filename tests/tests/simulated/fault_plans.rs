@@ -42,7 +42,7 @@ fn selections(world: &World) -> Vec<Selection> {
 }
 
 async fn run(seed: u64) {
-    let world = World::with(seed, |settings| {
+    let world = World::proving(seed, |settings| {
         settings.shards = [4, 1, 7, 32][(seed % 4) as usize];
         if seed % 3 == 2 {
             settings.use_small_window();
@@ -102,7 +102,7 @@ async fn passes(seed: u64) -> bool {
     is_ok
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn clients_observe_correct_data_under_random_faults() {
     let seeds: Vec<u64> = (0..seeds()).collect();
     for batch in seeds.chunks(CONCURRENCY) {

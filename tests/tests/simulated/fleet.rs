@@ -2,7 +2,7 @@
 //! other nodes. Killing a node drops all its tasks and connections, as for a process. Hanging a node suspends its
 //! tasks, so that only the network accepts connections and bytes.
 //!
-//! On Linux each fleet has its own loopback address, so no other test can take the port of a stopped node.
+//! On Linux each fleet on sockets has its own loopback address, so no other test can take the port of a stopped node.
 //!
 //! The proxy has no local replicas unless the test asks for them. With `WEIR_LOCAL_REPLICAS=all`, every test that
 //! does not say otherwise starts with a replica of each configured mirror.
@@ -19,6 +19,7 @@ use tokio::time::{interval, sleep};
 use weir_core::interest::Interest;
 use weir_core::policy::MirrorPolicy;
 use weir_core::{SlotSet, WindowBounds};
+use weir_daemon::internal::is_simulated;
 use weir_daemon::members::{Members, NodeAddress, Resolve};
 use weir_daemon::peer::{Dialer, PeerPort, PeerServer};
 use weir_daemon::{Lifecycle, StopCause};
@@ -135,7 +136,11 @@ impl Fleet {
     ) -> (Self, Backing) {
         let shards = settings.shards.min(MAX_SHARDS);
         let random = Ipv4Addr::from_bits(rand::random_range(0x7f01_0001..0x7fff_fffe));
-        let own = IpAddr::V4(if cfg!(target_os = "linux") { random } else { Ipv4Addr::LOCALHOST });
+        let own = IpAddr::V4(if cfg!(target_os = "linux") && !is_simulated() {
+            random
+        } else {
+            Ipv4Addr::LOCALHOST
+        });
         let certificates = Certificates::new(shards, settings.fleet.replica_role);
         let bind_node = |index: usize| {
             PeerPort::bind(SocketAddr::new(own, 0), certificates.of_shard(index % shards)).unwrap()

@@ -60,7 +60,7 @@ async fn a_resource_forbidden_to_weir_passes_through_until_it_is_allowed() {
 
 #[tokio::test(start_paused = true)]
 async fn a_mirror_stops_when_weir_loses_its_permission() {
-    let world = World::with(152, |settings| {
+    let world = World::proving(152, |settings| {
         settings.mirrors = vec!["pods", "configmaps"];
         settings.before = |sim| grant_to_weir(sim, &[(&["list", "watch"], "configmaps")]);
     })

@@ -16,7 +16,7 @@ use crate::world::{WEIR, World};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cs01_a_consistent_list_includes_acknowledged_writes() {
-    let world = World::with(81, |settings| settings.shape.pods = 10).await;
+    let world = World::proving(81, |settings| settings.shape.pods = 10).await;
     let maps = world.collection("configmaps");
     let selection = Selection::all(&maps).in_namespace("team-0");
     // The churn deletes its own objects at times, so the writes go to another one.
@@ -57,7 +57,7 @@ async fn cs01_a_consistent_list_includes_acknowledged_writes() {
 
 #[tokio::test(start_paused = true)]
 async fn cs03_an_idle_collection_is_proved_fresh_while_others_change() {
-    let world = World::with(82, |settings| {
+    let world = World::proving(82, |settings| {
         settings.sim.timing.last_bookmark = Duration::from_millis(2_900);
         settings.sim.timing.bookmark_period = Duration::from_millis(100);
     })
@@ -72,7 +72,7 @@ async fn cs03_an_idle_collection_is_proved_fresh_while_others_change() {
 
 #[tokio::test(start_paused = true)]
 async fn responses_and_metrics_name_the_proof() {
-    let world = World::start(86).await;
+    let world = World::proving(86, |_| {}).await;
     let maps = world.collection("configmaps");
     let named = "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan";
     let all = Selection::all(&maps);
@@ -98,7 +98,7 @@ async fn the_proof_for_an_idle_collection_depends_on_its_size_and_the_timeout() 
         (88, 5_001, Duration::from_secs(3), "mirror; catch-up"),
         (91, 5_000, Duration::from_secs(3), "mirror; comparison"),
     ] {
-        let world = World::with(seed, |settings| {
+        let world = World::proving(seed, |settings| {
             settings.shape.config_maps = objects;
             settings.proof_timeout = Some(limit);
         })
@@ -116,7 +116,7 @@ async fn the_proof_for_an_idle_collection_depends_on_its_size_and_the_timeout() 
 
 #[tokio::test(start_paused = true)]
 async fn one_comparison_serves_all_pages_of_a_lone_list_and_the_next_list_waits_for_the_catch_up() {
-    let world = World::with(99, |settings| settings.shape.config_maps = 1_001).await;
+    let world = World::proving(99, |settings| settings.shape.config_maps = 1_001).await;
     let maps = world.collection("configmaps");
     let all = Selection::all(&maps);
     world.wait_for_sync(&maps).await;
@@ -150,7 +150,7 @@ async fn one_comparison_serves_all_pages_of_a_lone_list_and_the_next_list_waits_
 
 /// A quiet collection that only the large comparison covers, and upstream's revision, which its mirror has not reached.
 async fn start_with_a_large_collection(seed: u64) -> (World, ResourceVersion) {
-    let world = World::with(seed, |settings| settings.shape.config_maps = 1_001).await;
+    let world = World::proving(seed, |settings| settings.shape.config_maps = 1_001).await;
     world.wait_for_sync(&world.collection("configmaps")).await;
     let head = world.touch_node();
     (world, head)
@@ -188,7 +188,7 @@ async fn a_lone_list_gets_the_apiservers_own_rejection_if_that_rejects_all_lists
 
 #[tokio::test(start_paused = true)]
 async fn a_proof_does_not_use_up_the_timeout_of_a_list() {
-    let world = World::start(101).await;
+    let world = World::proving(101, |_| {}).await;
     let maps = world.collection("configmaps");
     world.sim.instance(world.feed_instance(&maps).await).mute(maps.id);
     world.create("team-0", "unseen");
@@ -198,7 +198,7 @@ async fn a_proof_does_not_use_up_the_timeout_of_a_list() {
 
 #[tokio::test(start_paused = true)]
 async fn a_comparison_asks_for_little_more_than_the_mirror_holds() {
-    let world = World::start(100).await;
+    let world = World::proving(100, |_| {}).await;
     let maps = world.collection("configmaps");
     world.wait_for_sync(&maps).await;
     let mark = world.mark();
@@ -214,7 +214,7 @@ async fn a_comparison_asks_for_little_more_than_the_mirror_holds() {
 
 #[tokio::test(start_paused = true)]
 async fn successive_clients_of_one_namespace_share_probes() {
-    let world = World::start(89).await;
+    let world = World::proving(89, |_| {}).await;
     let maps = world.collection("configmaps");
     world.wait_for_sync(&maps).await;
     let named = Selection::all(&maps).in_namespace("team-0").named("settings-0");
@@ -239,7 +239,7 @@ async fn successive_clients_of_one_namespace_share_probes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_rejected_probe_falls_back_to_other_proofs() {
-    let world = World::start(92).await;
+    let world = World::proving(92, |_| {}).await;
     let maps = world.collection("configmaps");
     world.wait_for_sync(&maps).await;
     let (resource, mark) = (world.sim.resource("configmaps").unwrap(), world.mark());
@@ -260,7 +260,7 @@ async fn a_rejected_probe_falls_back_to_other_proofs() {
 
 #[tokio::test(start_paused = true)]
 async fn named_reads_in_a_large_namespace_are_probed_by_name() {
-    let world = World::with(93, |settings| {
+    let world = World::proving(93, |settings| {
         settings.shape.config_maps = 3_300;
     })
     .await;
@@ -281,7 +281,7 @@ async fn named_reads_in_a_large_namespace_are_probed_by_name() {
 
 #[tokio::test(start_paused = true)]
 async fn clients_that_arrive_during_a_catch_up_watch_share_it() {
-    let world = World::with(90, |settings| {
+    let world = World::proving(90, |settings| {
         settings.shape.config_maps = 1_100;
     })
     .await;
@@ -319,7 +319,7 @@ fn proofs(world: &World, labels: &str) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bw03_a_consistent_watch_list_includes_acknowledged_writes() {
-    let world = World::start(83).await;
+    let world = World::proving(83, |_| {}).await;
     let maps = world.collection("configmaps");
     let selection = Selection::all(&maps).in_namespace("team-1");
     let query = "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true";
@@ -337,7 +337,7 @@ async fn bw03_a_consistent_watch_list_includes_acknowledged_writes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cs08_consistent_gets_include_acknowledged_writes() {
-    let world = World::start(84).await;
+    let world = World::proving(84, |_| {}).await;
     let maps = world.collection("configmaps");
     let path = "/api/v1/namespaces/team-0/configmaps/a";
     let missing = world.client.get(&format!("{path}?resourceVersion=0")).await;
@@ -366,7 +366,7 @@ async fn cs08_consistent_gets_include_acknowledged_writes() {
 /// A name in a probe is escaped according to the field selector grammar.
 #[tokio::test(start_paused = true)]
 async fn a_name_is_escaped_in_a_probe() {
-    let world = World::start(87).await;
+    let world = World::proving(87, |_| {}).await;
     world.sim.take_requests();
     world.touch_node();
     let path = "/api/v1/namespaces/team-0/configmaps?fieldSelector=metadata.name%3Da%5C%2Cb%5C%3Dc";
@@ -379,7 +379,7 @@ async fn a_name_is_escaped_in_a_probe() {
 
 #[tokio::test(start_paused = true)]
 async fn rf08_a_future_revision_times_out_with_resource_version_too_large() {
-    let world = World::start(85).await;
+    let world = World::proving(85, |_| {}).await;
     let maps = world.collection("configmaps");
     let beyond = world.head().get() + 1_000;
     let query = format!("resourceVersion={beyond}&resourceVersionMatch=NotOlderThan");

@@ -20,7 +20,7 @@ const WATCH_LIST: &str =
 
 /// Starts a world whose ConfigMaps exceed one page in total but not in any of the three namespaces.
 async fn large(seed: u64) -> (World, Collection) {
-    let world = World::with(seed, |settings| {
+    let world = World::proving(seed, |settings| {
         settings.shape.config_maps = 1_500;
         settings.proof_timeout = Some(Duration::from_millis(500));
     })
@@ -87,7 +87,7 @@ async fn ov04_large_lists_without_a_proof_pass_through_one_at_a_time() {
 
 #[tokio::test(start_paused = true)]
 async fn by_default_a_list_waits_three_seconds_before_it_is_passed_through() {
-    let world = World::with(124, |settings| {
+    let world = World::proving(124, |settings| {
         settings.shape.config_maps = 1_500;
     })
     .await;

@@ -81,7 +81,7 @@ async fn a_list_equals_upstream_byte_for_byte() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pg07_pages_under_churn_are_one_snapshot() {
-    let world = World::start(12).await;
+    let world = World::proving(12, |_| {}).await;
     let churn = world.start_churn(Duration::from_millis(1));
     let pods = world.collection("pods");
     let uids = HashRange { from: 3, to: 12 };

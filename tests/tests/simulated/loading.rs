@@ -82,7 +82,7 @@ async fn rf01_while_a_mirror_loads_few_requests_reach_upstream() {
 
 #[tokio::test(start_paused = true)]
 async fn a_mirror_starts_on_the_second_list_or_a_continuation() {
-    let world = World::with(115, |settings| settings.mirrors = Vec::new()).await;
+    let world = World::proving(115, |settings| settings.mirrors = Vec::new()).await;
     let (pods, maps) = (world.collection("pods"), world.collection("configmaps"));
     let is_started = |collection: &Collection| world.mirrors.is_started(&collection.mirror_id());
     for path in ["/api/v1/namespaces/team-0/configmaps/settings-0?resourceVersion=0"; 3] {

@@ -15,7 +15,7 @@ const WATCH_LIST: &str =
 async fn concurrent_consistent_lists_share_probes_and_see_their_own_writes() {
     const CALLERS: usize = 60;
     const ROUNDS: usize = 5;
-    let world = World::start(95).await;
+    let world = World::proving(95, |_| {}).await;
     let (maps, mark) = (world.collection("configmaps"), world.mark());
     world.wait_for_sync(&maps).await;
     // Connect first. Otherwise every caller of the first round dials.

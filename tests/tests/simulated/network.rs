@@ -9,7 +9,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::time::Timeout;
+use tokio::time::{Instant, Timeout, sleep};
 use weir_daemon::internal::{MemoryNetwork, Stream, is_simulated};
 use weir_daemon::{Listener, SocketOptions};
 
@@ -52,4 +52,18 @@ pub(crate) fn patience(limit: Duration) -> Duration {
 /// Like tokio's `timeout`, with [`patience`].
 pub(crate) fn timeout<F: Future>(limit: Duration, future: F) -> Timeout<F> {
     tokio::time::timeout(patience(limit), future)
+}
+
+/// The pauses between the checks of a condition. They grow, because each check costs real time.
+pub(crate) struct Polls(Instant);
+
+impl Polls {
+    pub(crate) fn start() -> Self {
+        Self(Instant::now())
+    }
+
+    /// Waits for a twentieth of the time since the start, but from 2 ms to 100 ms.
+    pub(crate) async fn pause(&self) {
+        sleep((self.0.elapsed() / 20).clamp(Duration::from_millis(2), Duration::from_millis(100))).await;
+    }
 }

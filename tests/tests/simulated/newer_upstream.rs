@@ -16,7 +16,7 @@ fn inject_effect(world: &World, verb: &'static str, resource: ResourceId, effect
 
 #[tokio::test(start_paused = true)]
 async fn en03_lists_with_unknown_metadata_pass_through_and_watches_stay_mirrored() {
-    let world = World::with(151, |settings| settings.mirrors.clear()).await;
+    let world = World::proving(151, |settings| settings.mirrors.clear()).await;
     for name in ["configmaps", "gauges.metering.weir.test"] {
         let collection = world.collection(name);
         let resource = world.sim.resource(name).unwrap();
@@ -41,7 +41,7 @@ async fn en03_lists_with_unknown_metadata_pass_through_and_watches_stay_mirrored
 
 #[tokio::test(start_paused = true)]
 async fn en03_an_unknown_event_type_loses_no_change() {
-    let world = World::with(152, |settings| settings.mirrors.clear()).await;
+    let world = World::proving(152, |settings| settings.mirrors.clear()).await;
     let maps = world.collection("configmaps");
     let resource = world.sim.resource("configmaps").unwrap();
     let all = Selection::all(&maps);

@@ -13,7 +13,7 @@ use crate::world::World;
 
 /// Starts an idle world whose ConfigMap mirror is at upstream's latest revision.
 async fn quiet(seed: u64) -> (World, Collection) {
-    let world = World::start(seed).await;
+    let world = World::proving(seed, |_| {}).await;
     world.churn(60);
     world.create("team-0", "last");
     let maps = world.collection("configmaps");

@@ -112,7 +112,7 @@ async fn write_and_list(world: &World, maps: &Collection, rounds: std::ops::Rang
 
 #[tokio::test(start_paused = true)]
 async fn ov12_large_watch_lists_block_neither_events_nor_consistent_lists() {
-    let world = World::with(152, |settings| {
+    let world = World::proving(152, |settings| {
         (settings.shape.namespaces, settings.shape.config_maps) = (30, 3_000);
     })
     .await;
@@ -215,11 +215,13 @@ async fn ov09_a_loop_of_expired_watches_is_rate_limited_before_reaching_upstream
     let expired = world.create("team-0", "first");
     world.churn(200);
     world.wait_for_sync(&maps).await;
+    // Until a proxy has heard of its nodes' new floor, it accepts the watch and ends it without an event.
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
     let healthy =
         Watcher::start(&world, Selection::all(&maps), SyncMode::Stream, ResumePolicy::WhenEnded, 1).await;
     let path = Selection::all(&maps).path(&format!("watch=1&resourceVersion={expired}"));
     let expired_response = client_of(&world, "other").get(&path).await;
-    assert!(expired_response.text().contains(r#""reason":"Expired""#), "{}", expired_response.text());
+    assert!(expired_response.text().contains(r#""reason":"Expired""#), "{expired_response:?}");
     let limited = count_rejections(&world, "broken", &path, 120).await;
     println!("{limited} of 120 refused at once");
     assert!((1..=80).contains(&limited), "at least forty requests must get the 410");

@@ -201,7 +201,7 @@ async fn rf01_while_the_new_history_is_listed_few_requests_reach_upstream() {
 /// A new connection reads the newest object by its name, to check for a restore.
 #[tokio::test(start_paused = true)]
 async fn a_name_that_needs_escaping_is_not_mistaken_for_a_restore() {
-    let world = World::with(46, |settings| settings.mirrors = vec!["configmaps"]).await;
+    let world = World::proving(46, |settings| settings.mirrors = vec!["configmaps"]).await;
     let maps = world.collection("configmaps");
     let all = Selection::all(&maps);
     let path = all.path(&format!("watch=1&resourceVersion={}", world.head()));

@@ -15,7 +15,7 @@ use crate::world::{Topology, World};
 
 /// Starts a world with frequent bookmarks and the given self-check interval.
 async fn start(seed: u64, check_interval: Duration) -> World {
-    let world = World::with(seed, |settings| {
+    let world = World::proving(seed, |settings| {
         settings.sim.timing.last_bookmark = Duration::from_millis(2_900);
         settings.sim.timing.bookmark_period = Duration::from_millis(100);
         settings.check_interval = check_interval;
@@ -110,7 +110,7 @@ async fn the_periodic_check_detects_a_lost_event() {
 /// Starts a world whose mirror of config maps has failed two checks. Returns a revision that a client with the second
 /// wrong state may hold.
 async fn fail_twice(topology: Topology, min_suspension: Duration) -> (World, ResourceVersion) {
-    let world = World::with(94, |settings| {
+    let world = World::proving(94, |settings| {
         settings.topology = topology;
         settings.mirrors = vec!["configmaps"];
         settings.sim.cluster.instances = 1;

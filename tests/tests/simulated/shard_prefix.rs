@@ -24,7 +24,7 @@ fn part_of(uid: &str, count: u128) -> u128 {
 
 #[tokio::test(start_paused = true)]
 async fn named_collections_are_filtered_and_nothing_else_is() {
-    let world = World::with(231, |settings| settings.audited = Some("configmaps")).await;
+    let world = World::proving(231, |settings| settings.audited = Some("configmaps")).await;
     let all = uids(&world.upstream(0).get("/api/v1/configmaps").await);
     let mark = world.mark();
     for index in 0..3 {

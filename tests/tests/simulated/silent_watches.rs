@@ -14,7 +14,8 @@ const MAPS: &str = "/api/v1/namespaces/team-0/configmaps";
 const BINDINGS: &str = "rolebindings.rbac.authorization.k8s.io";
 
 async fn start(seed: u64, topology: Topology) -> World {
-    World::with(seed, |settings| (settings.mirrors, settings.topology) = (vec!["configmaps"], topology)).await
+    World::proving(seed, |settings| (settings.mirrors, settings.topology) = (vec!["configmaps"], topology))
+        .await
 }
 
 async fn watch(world: &World) -> WatchStream {

@@ -62,7 +62,7 @@ async fn wait_for_ticks(world: &World, maps: &Collection) {
 
 #[tokio::test(start_paused = true)]
 async fn cs03_a_large_quiet_collection_is_proved_fresh_by_ticks() {
-    let world = World::with(91, large).await;
+    let world = World::proving(91, large).await;
     let maps = world.collection("configmaps");
     let named = "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true&labelSelector=tier%3Dnone";
     wait_for_ticks(&world, &maps).await;
@@ -96,7 +96,7 @@ async fn cs03_a_large_quiet_collection_is_proved_fresh_by_ticks() {
 
 #[tokio::test(start_paused = true)]
 async fn two_hundred_concurrent_reads_cause_few_ticks() {
-    let world = World::with(92, large).await;
+    let world = World::proving(92, large).await;
     let maps = world.collection("configmaps");
     wait_for_ticks(&world, &maps).await;
     let (mark, started_at) = (world.mark(), Instant::now());
@@ -113,7 +113,7 @@ async fn two_hundred_concurrent_reads_cause_few_ticks() {
 
 #[tokio::test(start_paused = true)]
 async fn cs01_a_list_proved_by_a_tick_includes_acknowledged_writes() {
-    let world = World::with(93, large).await;
+    let world = World::proving(93, large).await;
     let maps = world.collection("configmaps");
     wait_for_ticks(&world, &maps).await;
     let feed = world.feed_instance(&maps).await;
@@ -152,7 +152,7 @@ async fn cs01_a_list_proved_by_a_tick_includes_acknowledged_writes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_missing_tick_object_falls_back_to_catch_up() {
-    let world = World::with(94, |settings| {
+    let world = World::proving(94, |settings| {
         large(settings);
         enable_catch_up(settings);
         settings.before = |_| {};
@@ -163,7 +163,7 @@ async fn a_missing_tick_object_falls_back_to_catch_up() {
 
 #[tokio::test(start_paused = true)]
 async fn a_forbidden_tick_falls_back_to_catch_up() {
-    let world = World::with(95, |settings| {
+    let world = World::proving(95, |settings| {
         large(settings);
         enable_catch_up(settings);
     })
@@ -193,7 +193,7 @@ async fn assert_falls_back(world: &World, code: u16) {
 
 #[tokio::test(start_paused = true)]
 async fn nothing_is_written_unless_ticks_are_enabled() {
-    let world = World::with(96, |settings| {
+    let world = World::proving(96, |settings| {
         large(settings);
         enable_catch_up(settings);
         settings.tick_namespace = None;

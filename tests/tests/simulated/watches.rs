@@ -156,7 +156,7 @@ async fn bw08_bookmarks_are_correct_and_sent_only_on_request() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bw01_a_watch_list_equals_upstream_byte_for_byte() {
     let world = World::start(22).await;
     world.churn(100);

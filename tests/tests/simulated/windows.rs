@@ -15,7 +15,7 @@ use crate::world::{Settings, World};
 
 /// Starts a world whose mirrors keep five events.
 async fn short(seed: u64) -> (World, Collection) {
-    let world = World::with(seed, Settings::use_small_window).await;
+    let world = World::proving(seed, Settings::use_small_window).await;
     let pods = world.collection("pods");
     (world, pods)
 }
@@ -130,7 +130,7 @@ async fn pg01_pages_below_the_floor_pass_through_until_the_token_expires() {
 
 #[tokio::test(start_paused = true)]
 async fn pg12_forged_continue_tokens_behave_as_upstream() {
-    let world = World::start(103).await;
+    let world = World::proving(103, |_| {}).await;
     world.create("team-0", "last");
     let maps = world.collection("configmaps");
     world.wait_for_sync(&maps).await;
@@ -190,7 +190,8 @@ async fn exact_lists_below_the_floor_pass_through() {
 
 #[tokio::test(start_paused = true)]
 async fn the_mirror_serves_an_old_revision_until_upstream_confirms_its_compaction() {
-    let world = World::with(105, |settings| settings.compaction_interval = Duration::from_millis(20)).await;
+    let world =
+        World::proving(105, |settings| settings.compaction_interval = Duration::from_millis(20)).await;
     let pods = world.collection("pods");
     let (all, part) = (Selection::all(&pods), Selection::all(&pods).uids(HashRange { from: 0, to: 8 }));
     let (first, _) = pods.items(&world.client.get(&all.path("limit=9")).await.assert_consistent());

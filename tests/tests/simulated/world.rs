@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use prometheus_client::registry::Registry;
-use tokio::time::{Instant, interval};
+use tokio::time::Instant;
 use weir_core::policy::MirrorPolicy;
 use weir_core::{GroupResource, ResourceVersion, WindowBounds};
 use weir_daemon::admin::metrics::Metrics;
@@ -51,7 +51,7 @@ use self::cluster::{Directory, Instance};
 pub(crate) use self::pki::Pki;
 use crate::client::{BufferedResponse, Client, Repeats, Server, TIMEOUT};
 use crate::fleet::{Fleet, FleetOptions};
-use crate::network::{patience, timeout};
+use crate::network::{Polls, patience, timeout};
 use crate::oracle::Collection;
 use crate::relay::Relays;
 
@@ -353,6 +353,15 @@ impl World {
         world.await
     }
 
+    /// Like [`World::with`], but without direct reads, so that a consistent read of any size takes a proof.
+    pub(crate) async fn proving(seed: u64, change: impl FnOnce(&mut Settings)) -> Self {
+        let world = Self::with(seed, |settings| {
+            settings.direct_reads = 0;
+            change(settings);
+        });
+        world.await
+    }
+
     pub(crate) async fn with(seed: u64, change: impl FnOnce(&mut Settings)) -> Self {
         println!("seed {seed}");
         log_if_wanted();
@@ -525,11 +534,11 @@ impl World {
 
     /// Like [`Self::get_when_mirrored`], with another client.
     pub(crate) async fn get_when_mirrored_as(&self, client: &Client, path: &str) -> BufferedResponse {
-        let mut tick = interval(Duration::from_millis(2));
+        let polls = Polls::start();
         let mut answered_by = String::new();
         let retries = async {
             loop {
-                tick.tick().await;
+                polls.pause().await;
                 let response = client.get(path).await;
                 if response.is_mirrored() {
                     return response.assert_mirrored();
@@ -554,10 +563,10 @@ impl World {
         mut condition: impl FnMut() -> bool,
     ) {
         let deadline = Instant::now() + patience(timeout);
-        let mut tick = interval(Duration::from_millis(2));
+        let polls = Polls::start();
         while !condition() {
             assert!(Instant::now() < deadline, "timed out waiting until {description}");
-            tick.tick().await;
+            polls.pause().await;
         }
     }
 }

@@ -36,7 +36,15 @@ impl Repeats {
             let is_slow = matches!(
                 (total.reason, total.cause),
                 (PassReason::Freshness | PassReason::Loading, None)
-                    | (_, Some(PassCause::SlowReview | PassCause::StaleMirror | PassCause::MissingShard))
+                    | (
+                        _,
+                        Some(
+                            PassCause::SlowReview
+                                | PassCause::DirectRead
+                                | PassCause::StaleMirror
+                                | PassCause::MissingShard
+                        )
+                    )
             );
             is_slow && total.reason.answered_by() == answered_by
         };

@@ -34,7 +34,7 @@ fn assert_no_relist(world: &World, collection: &Collection, mark: usize, observe
 
 #[tokio::test(start_paused = true)]
 async fn failover_from_a_hung_node_does_not_disrupt_clients() {
-    let world = World::over_nodes(211, |_| {}).await;
+    let world = World::over_nodes(211, |settings| settings.direct_reads = 0).await;
     let pods = world.collection("pods");
     let mark = world.mark();
     let watchers = watchers(&world, &pods).await;
@@ -81,6 +81,7 @@ async fn reads_pass_through_while_both_replicas_hang_and_watches_survive() {
 /// Routes node 0's peer connections through relays, and keeps it from leaving a silent or lagging feed.
 fn relayed(settings: &mut Settings) {
     settings.fleet.relayed = Some(0);
+    settings.direct_reads = 0;
     // A local replica would hide the lag.
     settings.fleet.replica_bytes = Some(0);
     let long = Duration::from_secs(600);

@@ -119,6 +119,7 @@ async fn lists_from_a_replica_share_compressed_segments() {
 #[tokio::test(start_paused = true)]
 async fn over_mutual_tls_a_replica_takes_over_reads_without_a_request_to_upstream() {
     let world = World::over_nodes(231, |settings| {
+        settings.direct_reads = 0;
         with_replicas(settings);
         settings.fleet.replica_role = Some(ReplicaRole::Proxy);
     })

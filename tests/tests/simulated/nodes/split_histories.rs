@@ -77,6 +77,7 @@ async fn a_feed_that_has_not_noticed_a_restore_does_not_vouch_for_the_events_of_
 #[tokio::test(start_paused = true)]
 async fn a_probe_of_the_new_history_does_not_vouch_for_a_node_that_has_the_old_one() {
     let world = World::over_nodes(242, |settings| {
+        settings.direct_reads = 0;
         without_failover(settings);
         settings.mirrors = vec!["configmaps"];
         settings.shards = 1;

@@ -1,11 +1,12 @@
 //! What a herd gets: "While a mirror loads" and "The review queue" in `docs/design/flow-control.md`.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::time::sleep;
 
-use super::{assert_seconds, timed};
+use super::timed;
 use crate::client::{Client, StreamingResponse, header};
 use crate::world::{Topology, World};
 
@@ -23,18 +24,21 @@ impl Herd {
         Self(join_all((0..HERD).map(open)).await)
     }
 
-    /// Asserts that `count` clients got this code from `answered_by`, all within these seconds.
+    /// Asserts that `count` clients got this code from `answered_by` within these seconds.
     #[track_caller]
-    fn assert(&self, count: usize, code: u16, answered_by: &str, seconds: std::ops::Range<f64>) {
-        let is_match = |response: &StreamingResponse| {
-            response.code == code && header(&response.headers, "weir-answered-by").starts_with(answered_by)
-        };
-        let mut waits: Vec<_> =
-            self.0.iter().filter(|(one, _)| is_match(one)).map(|(_, wait)| *wait).collect();
-        waits.sort();
-        assert_eq!(waits.len(), count, "clients that got {code} from {answered_by:?}");
-        assert_seconds(&format!("the first {code} {answered_by}"), waits[0], seconds.clone());
-        assert_seconds(&format!("the last {code} {answered_by}"), waits[count - 1], seconds);
+    fn assert(&self, count: usize, code: u16, answered_by: &str, seconds: Range<f64>) {
+        let outcomes = self.0.iter().map(|(response, wait)| {
+            (response.code, header(&response.headers, "weir-answered-by"), wait.as_secs_f64())
+        });
+        let matches = outcomes.clone().filter(|(got, source, wait)| {
+            *got == code && source.starts_with(answered_by) && seconds.contains(wait)
+        });
+        assert_eq!(
+            matches.count(),
+            count,
+            "{code} {answered_by} in {seconds:?} s: {:?}",
+            Vec::from_iter(outcomes)
+        );
     }
 }
 
@@ -86,10 +90,22 @@ async fn at_a_loading_mirror_512_watches_pass_after_a_second_and_the_others_wait
 }
 
 #[tokio::test(start_paused = true)]
-async fn behind_hung_reviews_256_reads_pass_after_a_second_and_the_queue_gets_429_after_ten() {
+async fn behind_hung_reviews_all_watches_of_one_object_pass_after_a_second() {
     let (world, users) = start(Topology::OneProcess, vec!["configmaps"]).await;
     world.hold_reviews(true);
     let herd = Herd::send(&users, |number| format!("{WATCH}-{number}")).await;
-    herd.assert(256, 200, "passed; ", 1.0..1.5);
-    herd.assert(HERD - 256, 429, "", 10.0..10.5);
+    herd.assert(HERD, 200, "passed; no permit", 1.0..1.5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn behind_hung_reviews_256_lists_pass_after_a_second_and_the_others_queue_for_ten() {
+    let (world, users) = start(Topology::OneProcess, vec!["configmaps"]).await;
+    world.hold_reviews(true);
+    let herd =
+        Herd::send(&users, |number| format!("/api/v1/configmaps?resourceVersion=0&labelSelector=l{number}"))
+            .await;
+    herd.assert(256, 200, "passed; no permit", 1.0..1.5);
+    // The first reviews time out after 10 s, and those of 256 further lists take their places.
+    herd.assert(256, 200, "passed; no permit", 10.0..11.5);
+    herd.assert(HERD - 512, 429, "", 10.0..10.5);
 }

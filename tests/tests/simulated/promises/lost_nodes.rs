@@ -11,7 +11,7 @@ use crate::world::World;
 
 const MAPS: &str = "/api/v1/configmaps";
 /// Longer than every timeout of a peer, so that the stalls include what follows the first failover.
-const FAULT_TIME: Duration = Duration::from_secs(30);
+const FAULT_TIME: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, Debug)]
 enum Loss {
@@ -49,16 +49,17 @@ async fn measure(world: &World, watch: &mut WatchStream) -> Stalls {
         stalls.event = stalls.event.max(event_time);
         stalls.list = stalls.list.max(list_time);
         stalls.consistent_list = stalls.consistent_list.max(consistent_time);
-        sleep(Duration::from_millis(500)).await;
+        sleep(Duration::from_secs(1)).await;
     }
     stalls
 }
 
-/// A world whose consistent lists of config maps are too large for direct reads, with an open watch of them.
+/// A world whose consistent lists take proofs, as large ones do, with an open watch of them.
 async fn start(seed: u64) -> (World, WatchStream) {
     let world = World::over_nodes(seed, |settings| {
         settings.mirrors = vec!["configmaps"];
-        settings.shape.config_maps = 210;
+        settings.direct_reads = 0;
+        settings.shape.config_maps = 12;
     })
     .await;
     let path = format!("{MAPS}?watch=1&resourceVersion={}", world.head());
@@ -120,6 +121,7 @@ async fn a_vanished_zone_stalls_a_watch_for_less_than_three_seconds() {
 async fn watches_end_within_fifteen_seconds_if_all_nodes_of_a_shard_vanish() {
     let (world, watch) = start(921).await;
     let _hangs: Vec<_> = world.fleet().of_shard(0).into_iter().map(|node| world.fleet().hang(node)).collect();
+    world.create("team-0", "missed");
     let (events, took) = timed(watch.read_to_end()).await;
     assert_eq!(events, [Event::End]);
     assert_seconds("the end of the watch", took, 5.0..15.0);
