@@ -6,12 +6,12 @@ use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
-use bytes::Bytes;
-use http::Request;
 use http_body_util::BodyExt;
 use rustix::process::{Pid, Signal, kill_process};
 use weir_daemon::{Lifecycle, StopCause};
 use weir_upstream::{Origin, Role, Upstream, UpstreamOptions};
+
+use crate::repeats::get_authorized;
 
 /// Timeout for waits.
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
@@ -133,7 +133,7 @@ async fn get(running: &Running, path: &str) -> (u16, String, String) {
     let options = UpstreamOptions { origin, urls: Vec::new() };
     let weir = Upstream::load(options, &lifecycle).await.unwrap();
     let connection = weir.instances()[0].connect(Role::Feed).await.unwrap();
-    let response = connection.send(Request::get(path).body(Bytes::new()).unwrap()).await.unwrap();
+    let response = get_authorized(&connection, path).await;
     let code = response.status().as_u16();
     let answered_by = response.headers()["weir-answered-by"].to_str().unwrap().to_owned();
     let body = response.into_body().collect().await.unwrap().to_bytes();

@@ -17,6 +17,7 @@ use weir_daemon::{Lifecycle, StopCause};
 use weir_upstream::{Connection, Origin, Role, Upstream, UpstreamOptions};
 
 use crate::dev::{LIMIT, Running};
+use crate::repeats::get_authorized;
 
 /// Connects to a process using its written kubeconfig.
 pub(crate) struct Clients {
@@ -52,7 +53,7 @@ impl Drop for Clients {
 
 /// Sends a GET and returns its body. Asserts status 200 and that `weir-answered-by` starts with `by`.
 async fn get(connection: &Connection, path: &str, by: &str) -> Incoming {
-    let response = connection.send(Request::get(path).body(Bytes::new()).unwrap()).await.unwrap();
+    let response = get_authorized(connection, path).await;
     let answered = response.headers()["weir-answered-by"].to_str().unwrap();
     assert!(response.status() == 200 && answered.starts_with(by), "{path}: {} {answered}", response.status());
     response.into_body()

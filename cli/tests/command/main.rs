@@ -22,6 +22,8 @@ mod monitoring;
 #[cfg(test)]
 mod readiness;
 #[cfg(test)]
+mod repeats;
+#[cfg(test)]
 #[cfg(test)]
 mod usage;
 #[cfg(test)]

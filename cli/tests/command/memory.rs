@@ -8,6 +8,7 @@ use weir_upstream::Connection;
 
 use crate::dev::{LIMIT, Running};
 use crate::drain::{Clients, admin};
+use crate::repeats::get_authorized;
 
 /// Counters of the memory pressure steps, in the order in which they are taken. Windows older than 75 s are
 /// trimmed before unused mirrors are stopped, but none gets that old here.
@@ -93,7 +94,7 @@ async fn a_process_becomes_ready_although_a_named_mirror_does_not_fit() {
 
 /// The `Weir-Answered-By` header of a successful read.
 async fn answered_by(connection: &Connection, path: &str) -> String {
-    let response = connection.send(Request::get(path).body(Bytes::new()).unwrap()).await.unwrap();
+    let response = get_authorized(connection, path).await;
     assert_eq!(response.status(), 200);
     response.headers()["weir-answered-by"].to_str().unwrap().to_owned()
 }
