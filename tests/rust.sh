@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
 # The runner of the Rust tests. It runs those of `cargo test --workspace`, but several test binaries at a time, with a line
-# for each. With a name, it runs only that test binary, and passes further arguments to it:
-#   tests/rust.sh simulated faults:: --skip cl04
+# for each.
 # It must work with the bash 3.2 and the BSD tools of macOS.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -18,7 +17,6 @@ cargo_test=("${CARGO:-cargo}" test --workspace --no-default-features)
 export repeat=${cargo_test[*]}
 # macOS starts with 256 open files.
 [ "$(ulimit -Sn)" = unlimited ] || [ "$(ulimit -Sn)" -ge 10240 ] || ulimit -Sn 10240 2> /dev/null || ulimit -Sn hard
-[ $# -eq 0 ] || exec "${cargo_test[@]}" --test "$1" -- "${@:2}"
 # The gate reads the output of all tests.
 results=$target/test-results.log
 failures=$target/test-failures.log

@@ -49,6 +49,18 @@ func TestFailureIsPrintedBeforeThePackageEnds(t *testing.T) {
 	assertVerdict(t, r, out, "1 passed, 1 failed")
 }
 
+func TestAPassingJobShowsItsRepeatedReads(t *testing.T) {
+	r, out := testReport(t, settings{})
+	events := newGoEvents(r.begin("suite"))
+	events.read(event("output", "TestA", "WEIR_REPEATS=1 [a]\n"))
+	events.read(event("output", "TestA", "WEIR_REPEATS=2 [b]\n"))
+	events.read(event("pass", "TestA", ""))
+	events.end(outcome{})
+	if !strings.Contains(out.String(), "1 passed, 2 reads repeated") {
+		t.Errorf("the repeats are not shown:\n%s", out)
+	}
+}
+
 func TestOnlyExpectedSkipsPass(t *testing.T) {
 	for _, c := range []struct {
 		job, test string

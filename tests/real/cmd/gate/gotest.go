@@ -36,6 +36,9 @@ func newGoEvents(p *progress) *goEvents {
 
 var seedLine = regexp.MustCompile(`^\s*(?:\S+\.go:\d+: )?WEIR_SEED=(\d+)`)
 
+// repeatsLine has the number of reads that the package has repeated so far because weir passed them for slowness.
+var repeatsLine = regexp.MustCompile(`WEIR_REPEATS=(\d+)`)
+
 func (g *goEvents) read(line []byte) {
 	var event struct{ Action, Test, Output string }
 	if json.Unmarshal(line, &event) != nil {
@@ -48,6 +51,9 @@ func (g *goEvents) read(line []byte) {
 		g.output[event.Test].WriteString(event.Output)
 		if seed := seedLine.FindStringSubmatch(event.Output); seed != nil {
 			g.progress.seed = seed[1]
+		}
+		if repeats := repeatsLine.FindStringSubmatch(event.Output); repeats != nil {
+			g.progress.repeatedReads = repeats[1]
 		}
 	}
 	if event.Test == "" {

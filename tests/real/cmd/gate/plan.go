@@ -16,7 +16,7 @@ type plan struct {
 	threads string
 
 	env []string
-	// ignored selects the Rust tests that are marked as ignored, in place of the others.
+	// ignored includes the Rust tests that are marked as ignored.
 	ignored bool
 	// only and skip select tests: by a regular expression for Go, by substrings with spaces between them for Rust.
 	only string
@@ -46,16 +46,17 @@ const (
 
 	// serveTests are the tests of the suite for what `weir serve` does otherwise than a proxy, and one of each kind of read.
 	serveTests = "^Test(MirrorAuditEvents|MetricsAccount|CS03_|EN01_|PG06_Pager|BW01_|WR02_|WR08_|AU13_Mirrors|SH05_ShardedWatches|WatchResumesFromBelow)"
-	// oneProcessTests are the simulated scenarios that skip time or reach into the process, and so cannot run over nodes.
-	oneProcessTests = "early_bookmarks:: feed_streams:: forwarder_checks:: idle_connections:: liveness:: long_text:: memory:: prefix_names:: " +
-		"recheck_interval:: restored_proofs:: resumes:: shared_gets:: silent_watches:: slow_relists:: tokens::"
-	nodeTests    = "nodes::"
-	browserTests = "monitoring::the_page_ monitoring::a_proxy_and_a_shard_node_"
-	releaseTest  = "^TestRelease"
-	imageTests   = "^TestImage"
-	upgradeTest  = "^TestUpgradeAndBack$"
-	slowLinkTest = "^TestLastingSlowLink$"
-	busyTest     = "^TestLoadAloneCausesNoFailOver$"
+	// oneProcessTests are the simulated scenarios that reach into the process or expect what only one process knows at once.
+	oneProcessTests = "memory:: restored_proofs:: resumes:: slow_relists:: liveness::a_shard_selector_gets_429_while"
+	nodeTests       = "nodes::"
+	browserTests    = "monitoring::the_page_ monitoring::a_proxy_and_a_shard_node_"
+	// heapMetricTest checks the row of a metric that only a build with jemalloc has.
+	heapMetricTest = "docs::metrics::"
+	releaseTest    = "^TestRelease"
+	imageTests     = "^TestImage"
+	upgradeTest    = "^TestUpgradeAndBack$"
+	slowLinkTest   = "^TestLastingSlowLink$"
+	busyTest       = "^TestLoadAloneCausesNoFailOver$"
 	// replicaOutages are the outages that reach a local replica otherwise than a shard.
 	replicaOutages  = "^TestOutage(Shard|ProxyMoves|Restore|FeedFailsForever|ResourceExceeds)"
 	idleTests       = "^Test(BW09_|Idle|Agents)"
@@ -103,7 +104,7 @@ var gatePlans = []plan{
 	{name: "ruff", command: []string{"tests/ruff.sh"}, needs: []*tool{python}},
 	{name: "macos", seconds: 110, command: []string{"tests/macos.sh"}, needs: []*tool{minimumRust}},
 	{name: "make-test", seconds: 200},
-	{name: "browser", rust: "command", seconds: 8, only: browserTests, ignored: true, needs: []*tool{browser}},
+	{name: "browser", rust: "command", seconds: 8, only: browserTests + " " + heapMetricTest, ignored: true, needs: []*tool{browser}},
 }
 
 // longPlans are the jobs of `make test-long`. They run with WEIR_LONG=1, which gives larger counts, new seeds, and the

@@ -70,6 +70,11 @@ func rustSteps(s settings, plans []plan) (steps []step) {
 			"cargo", "test", "--workspace", "--no-default-features", "--tests", "--no-run", "--quiet", "--target-dir", s.testTarget,
 		}})
 	}
+	for _, p := range plans {
+		if p.rust != "" {
+			steps = append(steps, step{name: "build " + p.name, args: append(cargoTest(p), "--no-run", "--quiet")})
+		}
+	}
 	if os.Getenv("WEIR_BIN") != "" || !slices.ContainsFunc(plans, func(p plan) bool { return p.dir != "" }) {
 		return steps
 	}

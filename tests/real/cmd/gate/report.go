@@ -124,6 +124,8 @@ type progress struct {
 	began  time.Time
 	seed   string // the last WEIR_SEED that the job printed
 	isTest bool   // false for a build or a static check
+	// repeatedReads is the last WEIR_REPEATS that the job printed.
+	repeatedReads string
 	// isFiltered is set if the plan names tests. Renaming them must not leave the job empty.
 	isFiltered bool
 	// isMakeTest is set for the job that runs all Rust tests. Cargo repeats one of them.
@@ -219,6 +221,9 @@ func (p *progress) end(cpu time.Duration) {
 	if p.failed > 0 {
 		verdict = "FAIL"
 		details += fmt.Sprintf(", %d failed", p.failed)
+	}
+	if p.repeatedReads != "" {
+		details += ", " + p.repeatedReads + " reads repeated"
 	}
 	if p.seed != "" {
 		details += ", WEIR_SEED=" + p.seed

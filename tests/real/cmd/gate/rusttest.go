@@ -1,4 +1,4 @@
-// Runs Rust tests through tests/rust.sh, and reads libtest's output.
+// Starts the Rust tests and reads libtest's output. tests/rust.sh schedules their binaries.
 
 package main
 
@@ -11,11 +11,6 @@ import (
 	"strings"
 )
 
-// rustCommand is the runner of the Rust tests, with the build of `make test`.
-func rustCommand(s settings, args ...string) command {
-	return command{dir: s.root, args: append([]string{"tests/rust.sh"}, args...), env: []string{"CARGO_TARGET_DIR=" + s.testTarget}}
-}
-
 // runMakeTest runs all Rust tests, unless `make test` has just done so, and reads the output that they leave behind.
 func runMakeTest(ctx context.Context, s settings, r *report, p plan) {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout())
@@ -24,7 +19,8 @@ func runMakeTest(ctx context.Context, s settings, r *report, p plan) {
 	lines.progress.isMakeTest = true
 	var ran outcome
 	if !s.afterMakeTest {
-		ran = rustCommand(s).run(ctx, func([]byte) {})
+		makeTest := command{dir: s.root, args: []string{"tests/rust.sh"}, env: []string{"CARGO_TARGET_DIR=" + s.testTarget}}
+		ran = makeTest.run(ctx, func([]byte) {})
 	}
 	output, err := os.ReadFile(filepath.Join(s.testTarget, "test-results.log"))
 	if err != nil {
@@ -36,11 +32,17 @@ func runMakeTest(ctx context.Context, s settings, r *report, p plan) {
 	lines.end(ran)
 }
 
-// runRustBinary runs some tests of one test binary.
+// cargoTest always names the workspace: any other selection changes the features of tokio and rebuilds all that uses it.
+func cargoTest(p plan) []string {
+	return []string{"cargo", "test", "--workspace", "--profile", "real", "--test", p.rust}
+}
+
+// runRustBinary runs some tests of one test binary, with an optimized weir.
 func runRustBinary(ctx context.Context, s settings, r *report, p plan) {
-	c := rustCommand(s, append([]string{p.rust}, strings.Fields(p.only)...)...)
+	c := command{dir: s.root, args: append(cargoTest(p), "--")}
+	c.args = append(c.args, strings.Fields(p.only)...)
 	if p.ignored {
-		c.args = append(c.args, "--ignored")
+		c.args = append(c.args, "--include-ignored")
 	}
 	for _, test := range strings.Fields(p.skip) {
 		c.args = append(c.args, "--skip", test)
