@@ -2,7 +2,8 @@
 //!
 //! An interest has one range per shard that it covers. An event is released once every range has reached its
 //! revision, so watches see strictly increasing revisions and can resume anywhere. A range follows one
-//! replica of its shard, and fails over from its own position if that node is lost, lacks the log or hangs.
+//! replica of its shard, and fails over from its own position if that node is lost, lacks the log or hangs. A shard
+//! without events holds nothing back: every statement of the feed advances the frontier of all shards.
 //!
 //! [`Merges`] is synchronous: it takes node messages and returns messages, log requests and released events.
 //! A node's frontier is stored once for all its registrations, so advancing it costs nothing for interests

@@ -16,6 +16,9 @@
 //!
 //! The limit applies to accounted bytes, which fall as soon as something is freed. `ceiling` applies to all others too,
 //! and says what bounds each of them.
+//!
+//! A new cache counts in [`MemoryHolder::other_bytes`], and is freed in [`MemoryHolder::drop_answers`]. Anything that needs its
+//! own place in the order is a new `ReclaimStep`. `ceiling` has a shorter list of steps, which may need it too.
 
 mod abandoned;
 mod ceiling;
@@ -71,7 +74,7 @@ pub trait MemoryHolder {
     fn cells(&self) -> Vec<Arc<ShardCell>>;
     /// Accounted bytes outside the shards.
     fn other_bytes(&self) -> usize;
-    /// Drops some or all cached responses. Returns the bytes freed.
+    /// Drops some or all cached responses, and shortens the hubs. Returns the bytes freed.
     fn drop_answers(&self) -> usize;
     /// Stops unused mirrors, least recently used first, until `wanted` bytes are freed. Returns the bytes
     /// freed.

@@ -63,7 +63,7 @@ fn the_generated_code_is_current() {
         }
         assert!(
             fs::read(root.join(committed)).unwrap() == code,
-            "{committed} is outdated; run: WEIR_RECORD=1 cargo test --workspace --test wire generated"
+            "{committed} is outdated; run: WEIR_RECORD=1 cargo test --workspace --no-default-features --test wire generated"
         );
     }
 }

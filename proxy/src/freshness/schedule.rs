@@ -1,7 +1,8 @@
 //! Decides which steps a proof takes, and when. It has no clock and sends nothing: `driver` runs it in a proxy,
 //! and the explorer under random schedules.
 //!
-//! weir begins with the step that is likely to succeed, and adds further steps while the read waits. The
+//! [`Step`] lists the steps, and `Schedule::due` holds the policy. weir begins with the step
+//! that is likely to succeed, and adds further steps while the read waits. The
 //! first step that the mirror satisfies completes the proof, and a step that fails does not delay the
 //! remaining steps.
 //!
