@@ -1,6 +1,6 @@
 //! Keeps the manual in step with the code: the generated references and the links.
 //!
-//! `WEIR_UPDATE_DOCS=1 cargo test --workspace --test command docs` rewrites the references.
+//! `WEIR_UPDATE_DOCS=1 cargo test --workspace --no-default-features --test command docs` rewrites the references.
 
 mod flags;
 mod links;
