@@ -147,13 +147,8 @@ pub(crate) async fn dev(mut arguments: DevArguments) -> Result<(), CliError> {
         None => directory.join("weir.kubeconfig"),
     };
     let address = match (&backend, arguments.processes()) {
-        (_, Some(_)) if arguments.listen.listen_h2c.is_some() => {
-            return Err(CliError::Usage("--listen-h2c: cannot be used with --proxies".to_owned()));
-        }
-        (_, Some(_)) if arguments.listen.audit.has_sink() => {
-            return Err(CliError::Usage("--audit-…: cannot be used with --proxies".to_owned()));
-        }
         (_, Some(counts)) => {
+            check_proxy_flags(&arguments.listen)?;
             check_numbered_kubeconfigs(&client_kubeconfig, counts.proxies)?;
             let options = arguments.child_options(directory, &client_kubeconfig, &backend);
             let children = Children::start(counts, &options, proxy_admin, &process.lifecycle);
@@ -202,6 +197,17 @@ async fn copy_kubeconfig(file: &Path, stream: &Path) -> Result<(), CliError> {
     let text =
         std::fs::read_to_string(file).map_err(|error| CliError::failed("read the kubeconfig", error))?;
     client_kubeconfig::write_text(stream, text).await
+}
+
+/// Rejects the flags that several proxies cannot share.
+fn check_proxy_flags(listen: &ListenArguments) -> Result<(), CliError> {
+    if listen.listen_h2c.is_some() {
+        return Err(CliError::Usage("--listen-h2c: cannot be used with --proxies".to_owned()));
+    }
+    if listen.audit.has_sink() {
+        return Err(CliError::Usage("--audit-…: cannot be used with --proxies".to_owned()));
+    }
+    Ok(())
 }
 
 /// The user has not named the files of the further proxies, so a link or a pipe in their place gets no credentials.

@@ -364,9 +364,7 @@ impl World {
 
     pub(crate) async fn with(seed: u64, change: impl FnOnce(&mut Settings)) -> Self {
         println!("seed {seed}");
-        log_if_wanted();
-        crate::network::prepare();
-        weir_daemon::limits::raise_open_files().unwrap();
+        prepare_process();
         let mut settings = Settings::new(seed);
         change(&mut settings);
         let sim = Sim::new(settings.sim.clone());
@@ -582,6 +580,12 @@ impl Drop for World {
         }
         assert!(!is_stopped || std::thread::panicking(), "a task of weir's panicked or ended");
     }
+}
+
+fn prepare_process() {
+    log_if_wanted();
+    crate::network::prepare();
+    weir_daemon::limits::raise_open_files().unwrap();
 }
 
 /// Prints weir's log if `WEIR_LOG` is set.

@@ -87,7 +87,7 @@ async fn assert_stalls(loss: Loss) {
                 Loss::Host | Loss::Zone => hangs.push(fleet.hang(node)),
             }
         }
-        let stalls = measure(&world, &mut watch).await;
+        let stalls = Box::pin(measure(&world, &mut watch)).await;
         let (event, list, consistent_list) = match (loss, has_feed) {
             (Loss::Crash, _) => (1.0, 1.0, 1.0),
             (_, false) => (2.0, 1.0, 2.0),
