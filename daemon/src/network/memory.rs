@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -39,9 +39,9 @@ struct State {
 
 type Accepted = (MemoryStream, SocketAddr);
 
-/// A bound address of a [`MemoryNetwork`].
+/// A bound address of a [`MemoryNetwork`]. With the standard mutex, the released `Listener` stays `RefUnwindSafe`.
 #[derive(Debug)]
-pub(crate) struct MemoryListener(Mutex<mpsc::Receiver<Accepted>>);
+pub(crate) struct MemoryListener(std::sync::Mutex<mpsc::Receiver<Accepted>>);
 
 /// This thread's network, if it has one.
 pub(crate) fn current() -> Option<Arc<MemoryNetwork>> {
@@ -77,7 +77,7 @@ impl MemoryNetwork {
         }
         let (sender, receiver) = mpsc::channel(BACKLOG);
         state.listeners.insert(address, sender);
-        Ok((MemoryListener(Mutex::new(receiver)), address))
+        Ok((MemoryListener(receiver.into()), address))
     }
 
     /// Connects in one round trip. As with a kernel, the listener need not have accepted by then.
@@ -95,7 +95,8 @@ impl MemoryNetwork {
 impl MemoryListener {
     /// Accepts the next connection. Cancel safe.
     pub(crate) async fn accept(&self) -> Accepted {
-        match std::future::poll_fn(|context| self.0.lock().poll_recv(context)).await {
+        let receiver = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        match std::future::poll_fn(|context| receiver().poll_recv(context)).await {
             Some(accepted) => accepted,
             // The network is gone, so nobody can connect.
             None => std::future::pending().await,
