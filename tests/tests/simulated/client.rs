@@ -151,9 +151,9 @@ impl Client {
         Self { repeats, ..self }
     }
 
-    /// The number of reads that were repeated.
-    pub(crate) fn repeats(&self) -> usize {
-        self.repeats.count()
+    /// The path of each read that was repeated.
+    pub(crate) fn repeated_paths(&self) -> Vec<String> {
+        self.repeats.paths()
     }
 
     /// A copy with its own connection.
@@ -246,11 +246,15 @@ impl Client {
         body: Bytes,
     ) -> Result<StreamingResponse, hyper::Error> {
         loop {
+            let slow_passes = self.repeats.slow_passes();
             let sent = timeout(TIMEOUT, self.exchange(method, path, body.clone())).await;
             let (head, body) = sent.unwrap_or_else(|_| panic!("timed out waiting for {path}"))?.into_parts();
-            if method != "GET" || !self.repeats.takes(path, header(&head.headers, "weir-answered-by")) {
+            let answered_by = header(&head.headers, "weir-answered-by");
+            let is_passed_read = method == "GET" && head.status == 200 && answered_by.starts_with("passed");
+            if !is_passed_read || self.repeats.slow_passes() == slow_passes {
                 return Ok(StreamingResponse { code: head.status.as_u16(), headers: head.headers, body });
             }
+            self.repeats.record(path, answered_by);
         }
     }
 

@@ -9,6 +9,7 @@ use weir_core::ResourceVersion;
 use weir_sim::{RequestFilter, RequestLine, User};
 use weir_tests::checker::ObservedList;
 
+use crate::client::Repeats;
 use crate::oracle::Selection;
 use crate::scale::pick;
 use crate::stream::Event;
@@ -26,6 +27,7 @@ async fn cs01_a_consistent_list_includes_acknowledged_writes() {
     world.sim.instance(feed).delay(3);
     // The other instance acknowledges a write before the feed's instance has it.
     let writer = world.upstream(1 - feed);
+    let reader = world.client.clone().repeating(Repeats::default());
     let mut lists = Vec::new();
     let (mut mirrored, rounds) = (0, pick(80, 200));
     for round in 0..rounds {
@@ -36,7 +38,7 @@ async fn cs01_a_consistent_list_includes_acknowledged_writes() {
         assert_eq!(written.code, 200, "{}", written.text());
         let acknowledged: ResourceVersion =
             written.json()["metadata"]["resourceVersion"].as_str().unwrap().parse().unwrap();
-        let list = world.client.get(&selection.path("")).await;
+        let list = reader.get(&selection.path("")).await;
         assert_eq!(list.code, 200, "{}", list.text());
         mirrored += usize::from(list.is_mirrored());
         let (meta, items) = maps.items(&list);

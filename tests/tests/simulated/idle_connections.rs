@@ -111,7 +111,7 @@ async fn cl07_the_idle_timeout_exceeds_that_of_go_clients() {
 
 #[tokio::test(start_paused = true)]
 async fn cl01_a_feed_fails_over_from_a_vanished_instance() {
-    let world = World::with(403, |settings| settings.has_relays = true).await;
+    let world = World::proving(403, |settings| settings.has_relays = true).await;
     let maps = world.collection("configmaps");
     let selection = Selection::all(&maps);
     let path = selection.path(&format!("watch=1&resourceVersion={}&timeoutSeconds=3000", world.head()));

@@ -110,7 +110,7 @@ async fn write_and_list(world: &World, maps: &Collection, rounds: std::ops::Rang
     mirrored
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ov12_large_watch_lists_block_neither_events_nor_consistent_lists() {
     let world = World::proving(152, |settings| {
         (settings.shape.namespaces, settings.shape.config_maps) = (30, 3_000);

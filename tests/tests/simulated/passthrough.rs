@@ -50,7 +50,7 @@ async fn pf04_writes_reach_upstream_and_come_back_in_watches() {
 
 #[tokio::test(start_paused = true)]
 async fn ct04_reads_are_served_correctly_while_an_instance_is_frozen() {
-    let world = World::start(133).await;
+    let world = World::proving(133, |_| {}).await;
     let maps = world.collection("configmaps");
     let all = Selection::all(&maps);
     let feed = world.feed_instance(&maps).await;

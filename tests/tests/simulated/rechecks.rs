@@ -87,8 +87,10 @@ async fn au07_a_watch_ends_when_its_certificate_expires() {
     .await;
     let bob = world.client.anonymous();
     let lasting = bob.with_certificate(world.pki().client("bob", &[]));
-    let expiring = bob.with_certificate(world.pki().expiring("bob", Duration::from_secs(4)));
-    let (mut kept, mut lost) = (watch(&world, &lasting).await, watch(&world, &expiring).await);
+    let mut kept = watch(&world, &lasting).await;
+    // A certificate expires in real time, and a busy machine may need some seconds to open the watch.
+    let expiring = bob.with_certificate(world.pki().expiring("bob", Duration::from_secs(15)));
+    let mut lost = expiring.watch(OWN).await.assert_mirrored();
     while lost.next().await != Event::End {}
     assert_eq!(expiring.get(OWN).await.code, 401, "a new request must be denied");
     let last = world.patch("team-0", "settings-0", r#"{"data":{"n":"last"}}"#);

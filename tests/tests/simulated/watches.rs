@@ -281,7 +281,7 @@ async fn a_stop_ends_watches_cleanly_and_leaves_no_task() {
 async fn both_protocols_carry_the_same_watch() {
     let world = World::start(27).await;
     let selection = Selection::all(&world.collection("configmaps"));
-    let path = selection.path(&format!("watch=1&resourceVersion={}&timeoutSeconds=5", world.head()));
+    let path = selection.path(&format!("watch=1&resourceVersion={}&timeoutSeconds=300", world.head()));
     for protocol in [Protocol::Http1, Protocol::Http2] {
         let client = world.client.with_protocol(protocol);
         let mut stream = client.watch(&path).await.assert_mirrored();

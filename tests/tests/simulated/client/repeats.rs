@@ -3,8 +3,7 @@
 //! Only scenarios in real time repeat reads. Each repeat is printed, and too many fail the scenario.
 
 use std::io::Write;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 
 use weir_daemon::internal::is_simulated;
 use weir_proxy::internal::{PassCause, PassedTotal};
@@ -14,48 +13,46 @@ use weir_proxy::passthrough::PassReason;
 /// The most repeats in one world.
 const MAX_REPEATS: usize = 50;
 
-/// The repeats of the clients of one weir.
+/// The repeats of the clients of one weir. The default repeats nothing.
 #[derive(Clone, Default)]
 pub(crate) struct Repeats {
     observer: Observer,
-    count: Arc<AtomicUsize>,
+    paths: Arc<Mutex<Vec<String>>>,
 }
 
 impl Repeats {
     pub(crate) fn of(observer: Observer) -> Self {
-        Self { observer, count: Arc::default() }
+        Self { observer, paths: Arc::default() }
     }
 
-    pub(crate) fn count(&self) -> usize {
-        self.count.load(Ordering::Relaxed)
+    /// The path of each repeat so far.
+    pub(super) fn paths(&self) -> Vec<String> {
+        self.paths.lock().unwrap().clone()
     }
 
-    /// Whether to repeat a read, given its `weir-answered-by` header. Counts the repeat.
-    pub(super) fn takes(&self, path: &str, answered_by: &str) -> bool {
-        let is_late = |total: &PassedTotal| {
-            let is_slow = matches!(
+    /// The number of reads that weir has passed for slowness. In simulated time, nothing is slow by accident.
+    pub(super) fn slow_passes(&self) -> u64 {
+        use PassCause::{DirectRead, MissingShard, SlowReview, StaleMirror};
+        if is_simulated() {
+            return 0;
+        }
+        let is_slow = |total: &&PassedTotal| {
+            matches!(
                 (total.reason, total.cause),
                 (PassReason::Freshness | PassReason::Loading, None)
-                    | (
-                        _,
-                        Some(
-                            PassCause::SlowReview
-                                | PassCause::DirectRead
-                                | PassCause::StaleMirror
-                                | PassCause::MissingShard
-                        )
-                    )
-            );
-            is_slow && total.reason.answered_by() == answered_by
+                    | (_, Some(SlowReview | DirectRead | StaleMirror | MissingShard))
+            )
         };
-        if is_simulated() || !PassedTotal::all(&self.observer).iter().any(is_late) {
-            return false;
-        }
-        let number = self.count.fetch_add(1, Ordering::Relaxed) + 1;
+        PassedTotal::all(&self.observer).iter().filter(is_slow).map(|total| total.requests).sum()
+    }
+
+    /// Prints and counts a repeat.
+    pub(super) fn record(&self, path: &str, answered_by: &str) {
+        let mut paths = self.paths.lock().unwrap();
+        paths.push(path.to_owned());
         // Not with `println`, whose output is shown only if the test fails.
-        let line = format!("repeated read {number}: {path} was {answered_by}\n");
+        let line = format!("repeated read {}: {path} was {answered_by}\n", paths.len());
         std::io::stderr().write_all(line.as_bytes()).unwrap();
-        assert!(number <= MAX_REPEATS, "more than {MAX_REPEATS} reads were passed through for slowness");
-        true
+        assert!(paths.len() <= MAX_REPEATS, "more than {MAX_REPEATS} reads were passed through for slowness");
     }
 }

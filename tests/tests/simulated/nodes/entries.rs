@@ -7,7 +7,7 @@ use flate2::bufread::GzDecoder;
 use crate::oracle::Selection;
 use crate::world::World;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_compressed_list_survives_the_loss_of_a_replica_and_is_never_short() {
     let world = World::over_nodes(240, |settings| {
         settings.mirrors = vec!["configmaps"];

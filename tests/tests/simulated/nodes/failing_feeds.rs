@@ -72,7 +72,7 @@ async fn without_a_node_for_a_shard_watches_end_and_reads_pass_through() {
     world.sync_informers("passed; mirror is loading").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn an_object_of_nine_megabytes_is_carried_in_events_and_lists() {
     let (world, mut watch) = start(224).await;
     let text = "x".repeat(9 << 20);

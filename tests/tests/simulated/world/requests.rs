@@ -94,7 +94,12 @@ impl World {
             ["(feed)", "(review)", "(proof)"].iter().any(|role| line.user_agent.contains(role))
         };
         let foreign = |line: &RequestLine| !is_own(&line) && line.user_agent != "oracle";
-        let foreign: Vec<_> = self.since(mark).into_iter().filter(foreign).collect();
-        assert!(foreign.len() <= self.client.repeats(), "client requests reached upstream: {foreign:#?}");
+        let mut foreign: Vec<_> = self.since(mark).into_iter().filter(foreign).collect();
+        for path in self.client.repeated_paths() {
+            if let Some(index) = foreign.iter().position(|line| line.uri.ends_with(&path)) {
+                foreign.remove(index);
+            }
+        }
+        assert!(foreign.is_empty(), "client requests reached upstream: {foreign:#?}");
     }
 }
