@@ -21,6 +21,7 @@ use weir_upstream::{Affinity, ForwardedBody, Origin, Upstream, UpstreamOptions};
 use crate::canaries::Cluster;
 use crate::dev::{LIMIT, Running};
 use crate::drain::{admin, until};
+use crate::repeats::{NO_PERMIT, SlowReview, repeated};
 
 const OPERATOR: &str = "system:serviceaccount:shop:operator";
 const OPERATOR_TOKEN: &str = "canary-operator-token";
@@ -49,7 +50,13 @@ impl Client {
     }
 
     /// Sends a GET, and asserts its status code and `Weir-Answered-By`, such as `200 mirror`.
-    async fn open(&self, token: &str, agent: &str, path: &str, expected: &str) -> ForwardedBody {
+    async fn open(
+        &self,
+        token: &str,
+        agent: &str,
+        path: &str,
+        expected: &str,
+    ) -> Result<ForwardedBody, SlowReview> {
         let request = Request::get(path).header(AUTHORIZATION, format!("Bearer {token}"));
         let request = request.header(USER_AGENT, HeaderValue::from_bytes(agent.as_bytes()).unwrap());
         let request =
@@ -57,14 +64,17 @@ impl Client {
         // Without an `Upgrade` header, this sends a plain HTTP/1.1 request with the headers as they are.
         let response = timeout(LIMIT, self.weir.upgrade(request, Affinity(0))).await.unwrap().unwrap();
         let source = response.headers()["weir-answered-by"].to_str().unwrap();
+        if source == NO_PERMIT && !expected.ends_with(NO_PERMIT) {
+            return Err(SlowReview(path.to_owned()));
+        }
         assert_eq!(format!("{} {source}", response.status().as_u16()), expected, "{path}");
-        response.into_body()
+        Ok(response.into_body())
     }
 
     /// Like `open`, and returns the size of the whole body.
-    async fn get(&self, token: &str, agent: &str, path: &str, expected: &str) -> usize {
-        let body = self.open(token, agent, path, expected).await;
-        timeout(LIMIT, body.collect()).await.unwrap().unwrap().to_bytes().len()
+    async fn get(&self, token: &str, agent: &str, path: &str, expected: &str) -> Result<usize, SlowReview> {
+        let body = self.open(token, agent, path, expected).await?;
+        Ok(timeout(LIMIT, body.collect()).await.unwrap().unwrap().to_bytes().len())
     }
 }
 
@@ -85,7 +95,12 @@ struct Served {
 }
 
 impl Served {
+    /// A slow review would change the counts, so everything starts again after one.
     async fn start(name: &str) -> Self {
+        Box::pin(repeated(async || Self::try_start(name).await)).await
+    }
+
+    async fn try_start(name: &str) -> Result<Self, SlowReview> {
         let cluster = Cluster::start(name).await;
         cluster.sim.with_users(|users| {
             users.set(OPERATOR_TOKEN, User::admin(OPERATOR));
@@ -103,24 +118,24 @@ impl Served {
         // The prefix filters no ConfigMaps. It makes weir ask who the caller is.
         for prefix in ["/shards/all/0-of-1", "", ""] {
             let path = format!("{prefix}{CONFIG_MAPS}&labelSelector=app!%3Dweb");
-            operator_bytes += client.get(OPERATOR_TOKEN, "operator/1", &path, "200 mirror").await;
+            operator_bytes += client.get(OPERATOR_TOKEN, "operator/1", &path, "200 mirror").await?;
         }
         let path = format!("{CONFIG_MAPS}&watch=1&fieldSelector=metadata.name%3Dkept");
-        let mut watch = client.open(OPERATOR_TOKEN, "operator/1", &path, "200 mirror").await;
+        let mut watch = client.open(OPERATOR_TOKEN, "operator/1", &path, "200 mirror").await?;
         let mut event = Vec::new();
         while !event.ends_with(b"\n") {
             event.extend(timeout(LIMIT, watch.frame()).await.unwrap().unwrap().unwrap().into_data().unwrap());
         }
         operator_bytes += event.len();
-        client.get(OPAQUE_TOKEN, "curl/8", "/api/v1/secrets", "200 passed; not mirrored").await;
-        client.get(OPAQUE_TOKEN, "curl/8", "/version", "200 passed; not a read of objects").await;
+        client.get(OPAQUE_TOKEN, "curl/8", "/api/v1/secrets", "200 passed; not mirrored").await?;
+        client.get(OPAQUE_TOKEN, "curl/8", "/version", "200 passed; not a read of objects").await?;
         // weir leaves content negotiation to the apiserver if the user agent is not ASCII.
-        client.get(OPAQUE_TOKEN, HOSTILE_AGENT, CONFIG_MAPS, "200 passed; encoding").await;
+        client.get(OPAQUE_TOKEN, HOSTILE_AGENT, CONFIG_MAPS, "200 passed; encoding").await?;
         let path = format!("{CONFIG_MAPS}&labelSelector={HOSTILE_SELECTOR}");
-        client.get(OPAQUE_TOKEN, "curl/8", &path, "400 mirror").await;
+        client.get(OPAQUE_TOKEN, "curl/8", &path, "400 mirror").await?;
         // A request counts among the top clients once weir has dropped its response, which the client cannot see.
         until("all requests are counted", async || report("top", &admin)["total"]["requests"] == 8).await;
-        Self { cluster, running, admin, operator_bytes, _watch: (client, watch) }
+        Ok(Self { cluster, running, admin, operator_bytes, _watch: (client, watch) })
     }
 }
 
@@ -202,6 +217,10 @@ async fn status_shows_what_is_served_and_passed_and_why() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn status_tells_apart_the_causes_of_one_reason() {
+    Box::pin(repeated(assert_causes)).await;
+}
+
+async fn assert_causes() -> Result<(), SlowReview> {
     let cluster = Cluster::start("causes").await;
     cluster.sim.with_users(|users| {
         users.set(OPERATOR_TOKEN, User::admin(OPERATOR));
@@ -238,9 +257,10 @@ async fn status_tells_apart_the_causes_of_one_reason() {
         ),
         (OPAQUE_TOKEN, "configmaps", "403 passed; no permit", "no permit 1 The apiserver does not allow"),
     ] {
-        client.get(token, "curl/8", &format!("/api/v1/namespaces/default/{path}"), answer).await;
+        client.get(token, "curl/8", &format!("/api/v1/namespaces/default/{path}"), answer).await?;
         assert_has(&stdout(&["status", "--admin", &admin]), &[cause]);
     }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -313,7 +333,9 @@ async fn a_proxy_and_a_shard_node_report_their_own_parts() {
         line.split_whitespace().skip_while(|word| *word != field).nth(1).unwrap()
     };
     let (proxy, node) = (child("proxy", "admin"), child("shard", "admin"));
-    Client::of(&running).await.get("admin", "agent/1", "/api/v1/pods?resourceVersion=0", "200 mirror").await;
+    let client = Client::of(&running).await;
+    repeated(async || client.get("admin", "agent/1", "/api/v1/pods?resourceVersion=0", "200 mirror").await)
+        .await;
 
     let status = report("status", proxy);
     assert_eq!((&status["role"], &status["requests"]["hits"]), (&json!("proxy"), &json!(1)));
