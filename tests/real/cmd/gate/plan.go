@@ -27,7 +27,7 @@ type plan struct {
 	// programs are those of tests/real/build.sh that a Go package runs besides etcd, kube-apiserver and kubectl.
 	programs  []string
 	needsWeir bool // left out when an apiserver stands in weir's place
-	// alone is set if the tests count the proofs that meet weir's own deadlines, and so need all cores.
+	// alone is set if the tests need all cores: they fill them, or count the proofs that meet weir's own deadlines.
 	alone bool
 	// waits is set if the tests spend much of their time on timers, and leave a core to the job beside them.
 	waits bool
@@ -76,7 +76,8 @@ var (
 // gatePlans are the jobs of `make test-all` that need more than the defaults. Every other Go package with tests is a job
 // as well.
 var gatePlans = []plan{
-	{name: "suite-processes", dir: "suite", seconds: 300, env: []string{processes}, needs: []*tool{prometheus}, needsWeir: true},
+	// With a quarter of two cores, its shard nodes fall so far behind that mirrors become stale.
+	{name: "suite-processes", dir: "suite", alone: true, env: []string{processes}, needs: []*tool{prometheus}, needsWeir: true},
 	{name: "suite", dir: "suite", seconds: 37, only: serveTests, needs: []*tool{promtool}},
 	{name: "corpus", dir: "corpus", seconds: 85, waits: true, skip: "^TestSurface$"},
 	{name: "faults", dir: "faults", seconds: 30, only: "^TestRF03_RandomFaults", needsWeir: true},
@@ -103,7 +104,7 @@ var gatePlans = []plan{
 	{name: "released-api", seconds: 60, command: []string{"tests/released_api.py"}, needs: []*tool{git, python}},
 	{name: "ruff", command: []string{"tests/ruff.sh"}, needs: []*tool{python}},
 	{name: "macos", seconds: 110, command: []string{"tests/macos.sh"}, needs: []*tool{minimumRust}},
-	{name: "make-test", seconds: 200},
+	{name: "make-test", alone: true},
 	{name: "browser", rust: "command", seconds: 8, only: browserTests + " " + heapMetricTest, ignored: true, needs: []*tool{browser}},
 }
 
