@@ -31,11 +31,12 @@ const (
 	notRoutedAnnotation = "weir.dev/not-routed"
 
 	// The reads that clients/go prints, without their resource.
-	listFromMirror    = "list 200 mirror"
-	resumeFromMirror  = "resume 200 mirror"
-	listAfterSlowLoad = "list 200 passed; mirror is loading"
-	listFromAPIServer = "list 200 apiserver"
-	resumeAtAPIServer = "resume 200 apiserver"
+	listFromMirror      = "list 200 mirror"
+	resumeFromMirror    = "resume 200 mirror"
+	listAfterSlowLoad   = "list 200 passed; mirror is loading"
+	listAfterSlowReview = "list 200 passed; no permit"
+	listFromAPIServer   = "list 200 apiserver"
+	resumeAtAPIServer   = "resume 200 apiserver"
 )
 
 var (
@@ -256,15 +257,18 @@ func (a *agents) assertServed(t *testing.T) {
 	a.forget(t)
 }
 
-// replaceAfterSlowLoads replaces the pods if weir has passed one of their first reads for a loading mirror, and returns those
+// replaceAfterSlowLoads replaces the pods if weir has passed one of their first reads for a slow load or review, and returns those
 // reads. The chart's weir has no access log, so only the response header names the cause.
 func (a *agents) replaceAfterSlowLoads(t *testing.T) (passes []client.SlowPass) {
 	t.Helper()
 	a.awaitCurrent(t)
 	for pod, log := range a.logs(t) {
 		for _, read := range readLine.FindAllStringSubmatch(log, -1) {
-			if read[2] == listAfterSlowLoad {
-				passes = append(passes, client.SlowPass{Request: pod + " lists " + read[1], Cause: client.SlowLoad})
+			switch request := pod + " lists " + read[1]; read[2] {
+			case listAfterSlowLoad:
+				passes = append(passes, client.SlowPass{Request: request, Cause: client.SlowLoad})
+			case listAfterSlowReview:
+				passes = append(passes, client.SlowPass{Request: request, Cause: client.SlowReview})
 			}
 		}
 	}
