@@ -2,7 +2,7 @@
 # Builds what is missing, runs a subcommand of the benchmark driver, and prints Markdown. README.md has the methods.
 #
 # For all subcommands:
-#   WEIR_BIN                   the weir under test; by default the debug build of `make test-all`
+#   WEIR_BIN                   the weir under test; by default the build of `make test-all`
 #   WEIR_BENCH_BIN             the weir that runs `weir bench`; by default WEIR_BIN
 #   BENCH_PARTS='quiet|Table'  selects the rows of offload, defaults and scale by title (also VERSUS_ROWS)
 #   BENCH_PERCENT=100          scales the durations and counts, except those of waits, for a quick trial

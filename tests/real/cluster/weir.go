@@ -281,7 +281,7 @@ func (c *Cluster) WeirCommand(ctx context.Context, args ...string) *exec.Cmd {
 	return exec.CommandContext(ctx, WeirBinary(), args...)
 }
 
-// WeirBinary is the binary under test: WEIR_BIN, or the last debug build of `make test-all`.
+// WeirBinary is the binary under test: WEIR_BIN, or the last build of `make test-all`.
 func WeirBinary() string {
 	target := cmp.Or(os.Getenv("CARGO_TARGET_DIR"), filepath.Join(os.Getenv("HOME"), ".cache/weir-target"))
 	return cmp.Or(os.Getenv("WEIR_BIN"), filepath.Join(target, "real/weir"))
