@@ -1,5 +1,4 @@
-//! Idle connections, and connections whose peer vanished without closing them. Tests that need long waits use
-//! paused time.
+//! Idle connections, and connections whose peer vanished without closing them.
 
 use std::time::Duration;
 
