@@ -59,6 +59,8 @@ async fn start(seed: u64) -> (World, WatchStream) {
     let world = World::over_nodes(seed, |settings| {
         settings.mirrors = vec!["configmaps"];
         settings.direct_reads = 0;
+        // A local replica would hide the loss.
+        settings.fleet.replica_bytes = Some(0);
         settings.shape.config_maps = 12;
     })
     .await;
