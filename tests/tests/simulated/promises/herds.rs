@@ -1,4 +1,5 @@
-//! What a herd gets: "While a mirror loads" and "The review queue" in `docs/design/flow-control.md`.
+//! The responses and waits of many clients that arrive at once: "While a mirror loads" and "The review queue" in
+//! `docs/design/flow-control.md`.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! How long a revoked permission lasts: "Authorization" in `docs/design/security.md`.
+//! The time for which a revoked permission lasts: "Authorization" in `docs/design/security.md`.
 
 use std::time::Duration;
 
