@@ -11,9 +11,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
-use weir_core::GroupVersionResource;
 use weir_core::mirror::MirrorEncoding;
 use weir_core::policy::NamedResource;
+use weir_core::{GroupVersionResource, MirrorId};
 use weir_daemon::internal::Retried;
 use weir_proto::session::UnmirroredReason;
 
@@ -23,8 +23,11 @@ use crate::feed_registry::configured::{self, StartupRetries};
 use crate::policy::Preload;
 use crate::refusal::Refusal;
 
-/// How long startup waits for the replicas' mirrors.
-const WARM_START_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long startup waits to learn which mirrors the replicas have.
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long it waits for the copies. A rollout or an eviction stops the replica once this node is ready, and a mirror
+/// that is not copied by then costs the apiserver a list.
+const COPY_TIMEOUT: Duration = Duration::from_secs(120);
 
 impl Host {
     /// Starts the initial mirrors and the polling of other nodes, and returns when the node is ready. Must be
@@ -50,11 +53,7 @@ impl Host {
             let mirrorable = configured::mirrorable(std::slice::from_ref(named));
             loads.extend(mirrorable.into_iter().map(|named| self.load(named, *encoding)));
         }
-        tokio::join!(join_all(loads), async {
-            if timeout(WARM_START_TIMEOUT, self.start_warm()).await.is_err() {
-                warn!("timed out copying the mirrors of replicas");
-            }
-        });
+        tokio::join!(join_all(loads), self.start_warm());
     }
 
     /// Starts a configured mirror, and waits until it has content, is abandoned at the memory limit, or is
@@ -90,6 +89,18 @@ impl Host {
 
     /// Starts the mirrors that replicas have, and waits until they are copied.
     async fn start_warm(self: &Arc<Self>) {
+        let Ok(mirrors) = timeout(DISCOVERY_TIMEOUT, self.mirrors_of_replicas()).await else {
+            return warn!("timed out finding the replicas");
+        };
+        info!(mirrors = mirrors.len(), "copying the mirrors of replicas");
+        let entries: Vec<_> = mirrors.iter().map(|mirror| self.get_or_start(mirror)).collect();
+        let copies = join_all(entries.iter().map(|entry| entry.run(None, entry.until_settled())));
+        if timeout(COPY_TIMEOUT, self.lifecycle.token().run_until_cancelled(copies)).await.is_err() {
+            warn!("timed out copying the mirrors of replicas");
+        }
+    }
+
+    async fn mirrors_of_replicas(&self) -> BTreeSet<MirrorId> {
         self.nodes.wait_for_members().await;
         let mut mirrors = BTreeSet::new();
         for (_, windows) in self.nodes.all_windows(&[]).await {
@@ -99,9 +110,7 @@ impl Host {
                     .extend(loaded.map(|loaded| loaded.mirror).filter(|id| self.policy.allows(&id.resource)));
             }
         }
-        info!(mirrors = mirrors.len(), "copying the mirrors of replicas");
-        let entries: Vec<_> = mirrors.iter().map(|mirror| self.get_or_start(mirror)).collect();
-        join_all(entries.iter().map(|entry| entry.until_settled())).await;
+        mirrors
     }
 
     /// Discovers the version of a configured resource, and waits for one that is not defined yet. `None` if

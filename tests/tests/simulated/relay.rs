@@ -1,10 +1,12 @@
-//! Relays that simulate a network partition. A cut relay keeps and accepts connections but forwards
-//! nothing.
+//! Relays that simulate a slow link or a network partition. A cut relay keeps and accepts connections but
+//! forwards nothing.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
 use tokio::sync::watch;
+use tokio::time::sleep;
 use weir_daemon::Lifecycle;
 use weir_daemon::internal::Stream;
 
@@ -12,27 +14,34 @@ use crate::network::{connect, listen};
 
 /// A group of relays that are cut together. Their tasks end with the lifecycle.
 pub(crate) struct Relays {
-    carries: watch::Sender<bool>,
+    link: watch::Sender<Link>,
     lifecycle: Lifecycle,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Link {
+    Open,
+    Slow { bytes_per_second: u32 },
+    Cut,
 }
 
 impl Relays {
     pub(crate) fn new(lifecycle: Lifecycle) -> Self {
-        Self { carries: watch::Sender::new(true), lifecycle }
+        Self { link: watch::Sender::new(Link::Open), lifecycle }
     }
 
     /// Starts a relay to `server` and returns its address.
     pub(crate) fn to(&self, server: SocketAddr) -> SocketAddr {
         let listener = listen();
         let address = listener.local_address();
-        let (carries, lifecycle) = (self.carries.subscribe(), self.lifecycle.clone());
+        let (link, lifecycle) = (self.link.subscribe(), self.lifecycle.clone());
         self.lifecycle.spawn_until_shutdown("relay", async move {
             loop {
                 let (near, _) = listener.accept_stream().await;
                 let Ok(far) = connect(server).await else { continue };
                 let (near, far) = (split(near), split(far));
                 for (from, to) in [(near.0, far.1), (far.0, near.1)] {
-                    lifecycle.spawn_until_shutdown("relayed bytes", carry(from, to, carries.clone()));
+                    lifecycle.spawn_until_shutdown("relayed bytes", carry(from, to, link.clone()));
                 }
             }
         });
@@ -41,22 +50,28 @@ impl Relays {
 
     /// Stops forwarding.
     pub(crate) fn cut(&self) {
-        self.carries.send_replace(false);
+        self.link.send_replace(Link::Cut);
+    }
+
+    /// Limits each direction of each connection.
+    pub(crate) fn throttle(&self, bytes_per_second: u32) {
+        self.link.send_replace(Link::Slow { bytes_per_second });
     }
 
     /// Resumes forwarding, starting with the buffered bytes.
     pub(crate) fn heal(&self) {
-        self.carries.send_replace(true);
+        self.link.send_replace(Link::Open);
     }
 }
 
 /// Forwards bytes in one direction until it closes.
-async fn carry(mut from: ReadHalf<Stream>, mut to: WriteHalf<Stream>, mut carries: watch::Receiver<bool>) {
+async fn carry(mut from: ReadHalf<Stream>, mut to: WriteHalf<Stream>, mut link: watch::Receiver<Link>) {
     let mut buffer = vec![0; 16 << 10];
     loop {
         let read = from.read(&mut buffer).await.unwrap_or(0);
-        if carries.wait_for(|carries| *carries).await.is_err() {
-            return;
+        let Ok(state) = link.wait_for(|link| *link != Link::Cut).await.map(|link| *link) else { return };
+        if let Link::Slow { bytes_per_second } = state {
+            sleep(Duration::from_secs(read as u64) / bytes_per_second).await;
         }
         if read == 0 || to.write_all(&buffer[..read]).await.is_err() {
             // It fails only for a connection that is gone already.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
+use tokio::time::Instant;
 use weir_core::{MirrorId, ResourceVersion, rendezvous};
 use weir_daemon::members::NodeAddress;
 use weir_proxy::mirror::registry::MirrorState;
@@ -107,6 +108,40 @@ async fn rf03_a_rolling_restart_causes_no_relist() {
     churn.stop(&world).await;
     let observed = finish(&world, &pods, watchers).await;
     assert_no_disruption(&world, &pods, &observed, mark);
+}
+
+/// A rollout or an eviction stops the replica as soon as the node is ready.
+#[tokio::test(start_paused = true)]
+async fn rf03_a_node_is_not_ready_during_a_long_copy_of_its_replica() {
+    let world = World::over_nodes(247, |settings| {
+        settings.mirrors = Vec::new();
+        settings.shards = 1;
+        settings.fleet.relayed = Some(0);
+    })
+    .await;
+    let (fleet, maps) = (world.fleet(), world.collection("configmaps"));
+    let large = format!(r#"{{"data":{{"n":"{}"}}}}"#, "x".repeat(100_000));
+    for name in (0..40).map(|number| format!("large-{number}")) {
+        world.create("team-0", &name);
+        world.patch("team-0", &name, &large);
+    }
+    let path = Selection::all(&maps).path("resourceVersion=0&fieldSelector=metadata.name%3Dlarge-0");
+    world.get_when_mirrored(&path).await;
+    let has_content =
+        |node| fleet.host(node).hosted(&maps.mirror_id()).is_some_and(|one| one.cell.window().is_some());
+    world.until("both replicas have loaded", || has_content(0) && has_content(1)).await;
+
+    let mark = world.mark();
+    fleet.stop(0).await;
+    fleet.relays.throttle(250_000);
+    let revived = Instant::now();
+    fleet.revive(0).await;
+    fleet.ready().await;
+    assert!(has_content(0), "ready after {:?}, without the mirror", revived.elapsed());
+    assert!(revived.elapsed() > Duration::from_secs(15), "the copy took only {:?}", revived.elapsed());
+    fleet.stop(1).await;
+    world.get_when_mirrored(&path).await;
+    assert_eq!(world.feed_lists(&maps, mark), [], "a feed relisted");
 }
 
 #[tokio::test(start_paused = true)]
