@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use http::StatusCode;
 use tokio::time::{Instant, sleep, sleep_until};
 use weir_core::ResourceVersion;
 use weir_proxy::auth::UpstreamAuthorizers;
@@ -88,11 +89,22 @@ async fn restart_with_slow_pods(world: &World) {
     for instance in [0, 1] {
         world.sim.instance(instance).throttle_only(lists.clone(), Some(rate));
     }
+    // A proxy hears of its feeds once a second, so over shard nodes the restart must take that long.
+    if world.shard_nodes() > 0 {
+        for instance in [0, 1].map(|index| world.sim.instance(index)) {
+            instance.set_gateway_status(Some(StatusCode::BAD_GATEWAY));
+            instance.cut_streams();
+        }
+        sleep(Duration::from_millis(1_500)).await;
+    }
     world.churn_then_apply(20, |cluster| {
         for instance in [0, 1] {
             cluster.inject(Fault::Restart(InstanceId(instance)));
         }
     });
+    for instance in [0, 1] {
+        world.sim.instance(instance).set_gateway_status(None);
+    }
 }
 
 fn is_of_client(line: &RequestLine) -> bool {

@@ -47,7 +47,7 @@ const (
 	// serveTests are the tests of the suite for what `weir serve` does otherwise than a proxy, and one of each kind of read.
 	serveTests = "^Test(MirrorAuditEvents|MetricsAccount|CS03_|EN01_|PG06_Pager|BW01_|WR02_|WR08_|AU13_Mirrors|SH05_ShardedWatches|WatchResumesFromBelow)"
 	// oneProcessTests are the simulated scenarios that reach into the process or expect what only one process knows at once.
-	oneProcessTests = "memory:: restored_proofs:: resumes:: slow_relists:: liveness::a_shard_selector_gets_429_while"
+	oneProcessTests = "memory:: restored_proofs:: resumes:: liveness::a_shard_selector_gets_429_while"
 	nodeTests       = "nodes::"
 	browserTests    = "monitoring::the_page_ monitoring::a_proxy_and_a_shard_node_"
 	// heapMetricTest checks the row of a metric that only a build with jemalloc has.
