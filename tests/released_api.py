@@ -76,7 +76,8 @@ class Item:
         self.crate = crate
         self.name = raw["name"]
         self.is_public = raw["visibility"] == "public"
-        self.is_hidden = "doc(hidden)" in str(raw["attrs"])
+        # A hidden item that is deprecated was offered once.
+        self.is_internal = "doc(hidden)" in str(raw["attrs"]) and not raw["deprecation"]
         self.is_exhaustive = "non_exhaustive" not in str(raw["attrs"])
         [(self.kind, self.inner)] = raw["inner"].items()
 
@@ -162,7 +163,6 @@ class Listing:
     def __init__(self, api, other):
         self.api = api
         self.names = {}
-        self.hidden_methods: set[str] = set()
         for path in sorted(api.paths, key=lambda path: (path not in other.paths, len(path), path)):
             self.names.setdefault(api.paths[path], path)
         self.lines = {line for path, item in api.paths.items() for line in self.describe(path, item)}
@@ -175,11 +175,9 @@ class Listing:
         else:
             yield f"{item.kind} {path} {self.signature(item)}"
             for member in self.members(item):
-                lines = list(self.describe(f"{path}::{member.name}", member))
                 # A method without a default would break the trait's implementors, hidden or not.
-                if member.kind == "function" and member.is_hidden and member.inner["has_body"]:
-                    self.hidden_methods.update(lines)
-                yield from lines
+                if not (member.kind == "function" and member.is_internal and member.inner["has_body"]):
+                    yield from self.describe(f"{path}::{member.name}", member)
             for block in item.children(item.inner.get("impls", [])):
                 yield from self.describe_impl(path, block)
 
@@ -193,11 +191,8 @@ class Listing:
         members = block.children(inner["items"]) if not inner["blanket_impl"] else []
         if not inner["trait"]:
             bounds = self.show(block.crate, inner["generics"])
-            for member in filter(lambda member: member.is_public, members):
-                line = f"{member.kind} {path}::{member.name} {self.signature(member)} {bounds}"
-                if member.is_hidden:
-                    self.hidden_methods.add(line)
-                yield line
+            for member in filter(lambda member: member.is_public and not member.is_internal, members):
+                yield f"{member.kind} {path}::{member.name} {self.signature(member)} {bounds}"
         elif not (inner["blanket_impl"] or inner["is_negative"] or inner["trait"]["path"] in UNSTABLE_TRAITS):
             trait, subject = (self.show(block.crate, inner[key]) for key in ("trait", "for"))
             types = sorted(self.signature(member) for member in members if member.kind == "assoc_type")
@@ -251,12 +246,11 @@ def main(releases):
     for commit in releases:
         released = document(commit)
         before = Listing(released, current).lines
-        listing = Listing(current, released)
-        after = listing.lines
+        after = Listing(current, released).lines
         assert before, f"rustdoc listed nothing for {commit}"
         print(f"{commit}: {len(before)} signatures")
         problems += [f"gone since {commit}: {line}" for line in sorted(before - after)]
-    added = [line for line in sorted(after - before - listing.hidden_methods) if not line.startswith("impl ")]
+    added = [line for line in sorted(after - before) if not line.startswith("impl ")]
     problems += [f"new outside `internal`: {line}" for line in added if line.split()[1] not in ADDITIONS]
     if problems:
         sys.exit("\n".join([*problems, 'See "Compatibility" in CONTRIBUTING.md.']))
