@@ -11,7 +11,7 @@ import (
 
 const (
 	// ReleasedCommit is the last release.
-	ReleasedCommit = "35c4214a"
+	ReleasedCommit = "59ee2c59"
 	// ReleasedBinaryEnv names a binary of ReleasedCommit, by its absolute path.
 	ReleasedBinaryEnv = "WEIR_RELEASED_BIN"
 )

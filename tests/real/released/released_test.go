@@ -71,8 +71,8 @@ func TestEveryReleasedFlagRemains(t *testing.T) {
 		t.Fatalf("found only %v", before)
 	}
 	for flag := range before {
-		// The script also names this hidden flag, which neither the help nor the manual offers.
-		if !after[flag] && !strings.HasSuffix(flag, " --load-grace") {
+		// The script also names these hidden flags, which neither the help nor the manual offers.
+		if !after[flag] && !strings.HasSuffix(flag, " --load-grace") && !strings.HasSuffix(flag, " --review-wait") {
 			t.Errorf("%s is gone", flag)
 		}
 	}
