@@ -13,10 +13,9 @@ use weir_upstream::{Origin, Role, Upstream, UpstreamOptions};
 
 use crate::repeats::get_authorized;
 
-/// Timeout for waits.
-pub(crate) const LIMIT: Duration = Duration::from_secs(60);
-/// Timeout for a start, which takes seconds of CPU time with thousands of pods in a debug build.
-const START_LIMIT: Duration = Duration::from_secs(300);
+/// The time after which a wait counts as a hang. A command can take seconds of CPU time in a debug build, and on a busy
+/// machine it gets a hundredth of a core.
+pub(crate) const LIMIT: Duration = Duration::from_secs(300);
 
 /// A weir process and its directory. Dropping it kills the process and removes the directory.
 pub(crate) struct Running {
@@ -60,7 +59,7 @@ impl Running {
     pub(crate) fn ready(&mut self) -> String {
         let line = self.line();
         let log = || std::fs::read_to_string(self.directory.join("log")).unwrap();
-        assert!(!line.is_empty(), "weir has exited, or was killed after {START_LIMIT:?}:\n{}", log());
+        assert!(!line.is_empty(), "weir has exited, or was killed after {LIMIT:?}:\n{}", log());
         let address = line.strip_prefix("ready: https://").unwrap_or_else(|| panic!("{line:?}"));
         assert!(address.starts_with("127.0.0.1:") && !address.ends_with(":0\n"), "{line:?}");
         address.trim_end().to_owned()
@@ -68,7 +67,7 @@ impl Running {
 
     /// The next line that it prints.
     pub(crate) fn line(&mut self) -> String {
-        self.read_stdout(START_LIMIT, |stdout| {
+        self.read_stdout(|stdout| {
             let mut line = String::new();
             stdout.read_line(&mut line).unwrap();
             line
@@ -88,7 +87,7 @@ impl Running {
 
     /// Waits for the process to exit, and returns its status and remaining stdout.
     pub(crate) fn wait(&mut self) -> (ExitStatus, String) {
-        let text = self.read_stdout(LIMIT, |stdout| {
+        let text = self.read_stdout(|stdout| {
             let mut text = String::new();
             stdout.read_to_string(&mut text).unwrap();
             text
@@ -96,18 +95,14 @@ impl Running {
         (self.child.wait().unwrap(), text)
     }
 
-    /// Reads stdout, killing the process if that takes longer than `limit`.
-    fn read_stdout(
-        &mut self,
-        limit: Duration,
-        read: impl FnOnce(&mut BufReader<ChildStdout>) -> String,
-    ) -> String {
+    /// Reads stdout, killing the process if that takes longer than [`LIMIT`].
+    fn read_stdout(&mut self, read: impl FnOnce(&mut BufReader<ChildStdout>) -> String) -> String {
         let (done, is_done) = sync_channel::<()>(1);
         let pid = Pid::from_child(&self.child);
         std::thread::scope(|scope| {
             scope.spawn(move || {
                 // Dropping the sender signals completion.
-                if is_done.recv_timeout(limit) == Err(std::sync::mpsc::RecvTimeoutError::Timeout) {
+                if is_done.recv_timeout(LIMIT) == Err(std::sync::mpsc::RecvTimeoutError::Timeout) {
                     let _ = kill_process(pid, Signal::KILL);
                 }
             });

@@ -51,7 +51,7 @@ async fn memory_pressure_steps_are_taken_in_order() {
     }
     // Start a metadata mirror that stays unused afterward.
     assert_eq!(watch(&connection, "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1").await, 200);
-    let (mut seen, deadline, mut number) = (Vec::new(), Instant::now() + 3 * LIMIT, 0);
+    let (mut seen, deadline, mut number) = (Vec::new(), Instant::now() + LIMIT, 0);
     let mut ticks = tokio::time::interval(Duration::from_millis(200));
     while seen.len() < STEPS.len() {
         assert!(Instant::now() < deadline, "only {seen:?}\n{}", admin(admin_address, "/metrics").1);

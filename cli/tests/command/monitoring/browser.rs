@@ -33,7 +33,7 @@ pub(super) fn render(url: &str, directory: &Path) -> Page {
     }
     // Virtual time stands still while a request is in flight, so the budget does not depend on the machine.
     browser.args(["--virtual-time-budget=1000", "--enable-logging=stderr", "--dump-dom", url]);
-    let output = browser.timeout(3 * LIMIT).output().unwrap();
+    let output = browser.timeout(LIMIT).output().unwrap();
     let log = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success() && !log.contains(":CONSOLE"), "{}\n{log}", output.status);
 
