@@ -81,7 +81,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: weir
-          image: "weir:0.5.0"
+          image: "weir:0.6.0"
           imagePullPolicy: IfNotPresent
           args:
             - proxy
