@@ -133,6 +133,11 @@ impl WatchStream {
             segments: None,
         };
         stream.next_bookmark = stream.schedule();
+        let WatchPlan { turn, initial, bookmarks, .. } = &stream.plan;
+        if turn.instant().is_some() && initial.is_none() && bookmarks.is_some() {
+            // The process drains, so a forwarder may cut the watch within a second. See `drain_chunk`.
+            (stream.next_bookmark, stream.baseline) = (Some(Instant::now()), ResourceVersion::ZERO);
+        }
         stream
     }
 

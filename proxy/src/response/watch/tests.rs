@@ -189,6 +189,20 @@ async fn a_drained_idle_watch_gets_a_bookmark_even_at_its_start_revision() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_watch_that_starts_in_a_drain_begins_with_a_bookmark() {
+    let fixture = Fixture::listed().await;
+    fixture.drain.begin(LENGTH);
+    let start = Instant::now();
+    let mut with = fixture.watch(WatchKind::Bookmarks).await;
+    let mut without = fixture.watch(WatchKind::Changes).await;
+    assert_eq!(next(&mut with).await.unwrap(), ["BOOKMARK 100"]);
+    assert_eq!(Instant::now(), start);
+    assert_eq!(next(&mut with).await.unwrap(), ["BOOKMARK 100"], "the drain's last bookmark");
+    assert_eq!(next(&mut with).await, None);
+    assert_eq!(next(&mut without).await, None);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stale_mirror_ends_a_new_watch_with_a_bookmark() {
     let fixture = Fixture::listed().await;
     let mut with = fixture.watch(WatchKind::Bookmarks).await;
