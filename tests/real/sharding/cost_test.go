@@ -104,7 +104,9 @@ func measureCost(t testing.TB, server server, objects *objects, programs []progr
 		m.group.awaitStatus(m.member, "a member to join", func(s status) bool { return s.Joined })
 		used, err := m.measure()
 		must(t, err)
-		if m.baseline = used.Heap; m.proxy.recorded().received > 0 {
+		m.baseline = used.Heap
+		// The reads without a selector check the member's permissions.
+		if slices.ContainsFunc(m.proxy.recorded().reads, func(r read) bool { return r.hasSelector }) {
 			t.Fatalf("%v had slots before its baseline was taken; the machine is too busy", m.member)
 		}
 	}
