@@ -3,6 +3,7 @@
 
 It fails if a released path, signature, field, variant or trait implementation is gone or has changed, or if
 anything but a trait implementation, a `#[doc(hidden)]` method or one of ADDITIONS is new outside the `internal` modules.
+A hidden method counts only if it is deprecated, as the methods are that were once offered.
 Both sides are listed from the JSON of the same rustdoc. Arguments replace the list of released commits.
 """
 

@@ -6,8 +6,8 @@
 //!
 //! A draining process sends a last bookmark, at the mirror's frontier, to each watch that allows bookmarks.
 //! It does so even if the frontier has not moved, because client-go lists again after a watch that ends
-//! within a second and without an event. For the same reason, a watch that starts during the drain gets a
-//! bookmark at once: when all processes stop together, a forwarder cuts its connections before the watch's deadline.
+//! within a second and without an event. For the same reason, a watch that resumes in a mirror during the drain
+//! gets a bookmark at once: when all processes stop together, a forwarder can cut it before its deadline.
 
 use std::future::poll_fn;
 use std::pin::Pin;

@@ -58,7 +58,7 @@ pub struct WatchPlan {
 /// A watch that is being sent.
 struct WatchStream {
     plan: WatchPlan,
-    /// The start revision. As upstream, a short watch ends with a bookmark only above it.
+    /// A bookmark is sent only above this revision, as upstream: the start revision, or zero if one is due anyway.
     baseline: ResourceVersion,
     times: WatchTimes,
     next_bookmark: Option<Instant>,
