@@ -10,8 +10,6 @@ target=${CARGO_TARGET_DIR:-target}
 mkdir -p "$target"
 target=$(cd "$target" && pwd)
 export logs CARGO_BIN_EXE_weir=$target/debug/weir
-# Some tests wait for timers, so more of them run at a time than there are cores.
-export RUST_TEST_THREADS=${RUST_TEST_THREADS:-8}
 # jemalloc takes minutes to compile. `make dev` has the same features, so its build is reused.
 cargo_test=("${CARGO:-cargo}" test --workspace --no-default-features)
 export repeat=${cargo_test[*]}
@@ -46,6 +44,7 @@ run_binary() {
 }
 export -f run run_binary
 
+# Three binaries at a time fill the waits for timers. More threads in each would starve the tests that run in real time.
 # The simulated scenarios take longest, so they start first. --tests leaves out the examples, which the gate builds.
 "${cargo_test[@]}" --tests --no-run --message-format json-render-diagnostics |
   sed -n '/"profile":{[^}]*"test":true/s/.*"manifest_path":"\([^"]*\)\/Cargo.toml".*"executable":"\([^"]*\)".*/\1|\2/p' |
