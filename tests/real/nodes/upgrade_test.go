@@ -1,23 +1,30 @@
-// Upgrades under running routed pods, from the chart and the image of the last release.
+// Upgrades under running routed pods and forwarders, from the chart and the image of the last release.
 
 package nodes
 
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	"weir.dev/tests/real/cluster"
 	"weir.dev/tests/real/wait"
 )
 
-func TestUpgradesKeepRoutedPodsOnWeir(t *testing.T) {
+// unpackReleasedChart returns the directory of the last release's chart.
+func unpackReleasedChart(t *testing.T) string {
 	source := t.TempDir()
 	sh(t, fmt.Sprintf("git -C %q archive %s deploy/chart | tar -x -C %q", checkout, cluster.ReleasedCommit, source))
+	return source + "/deploy/chart"
+}
+
+func TestUpgradesKeepRoutedPodsOnWeir(t *testing.T) {
+	chart := unpackReleasedChart(t)
 	for _, r := range []release{single, sharded} {
 		t.Run(r.topology, func(t *testing.T) {
 			// With another port, only routing gives required pods their port 443.
 			r.values += " --set service.port=6443 --set-string image.tag=" + cluster.ReleasedCommit
-			r.install(t, source+"/deploy/chart --wait")
+			r.install(t, chart+" --wait")
 			logWeirOnFailure(t)
 			awaitWebhook(t)
 			preferred := workload{name: "preferred", namespaceLabel: "preferred"}.served(t)
@@ -41,4 +48,32 @@ func TestUpgradesKeepRoutedPodsOnWeir(t *testing.T) {
 			preferred.assertReads(t, resumeAtAPIServer, resumeFromMirror)
 		})
 	}
+}
+
+func TestUpgradeKeepsForwardersOnWeir(t *testing.T) {
+	needOwnNetwork(t)
+	f := &forwarded{nodes: ownNodeList(t), apiserverStart: time.Now()}
+	haproxy := loadHAProxy(t)
+	t.Cleanup(func() {
+		sh(t, inKubeSystem+"delete daemonsets,configmaps --cascade=foreground"+forwarders)
+	})
+	useKubeadmsKubeProxy(t)
+	chart := unpackReleasedChart(t)
+	single.install(t, chart+" --set serve.drainSeconds=5")
+	logWeirOnFailure(t)
+	logNodesOnFailure(t)
+	sh(t, fmt.Sprintf("helm upgrade weir %s --namespace weir --reuse-values --wait --set forwarder.enabled=true,forwarder.image=%s --set-string image.tag=%s",
+		chart, haproxy, cluster.ReleasedCommit))
+	awaitSettled(t)
+	sh(t, "NODE=node1\n"+block(t, kubeProxyGuide, "OnDelete"))
+	follow(t, kubeProxyGuide, `"RollingUpdate"`)
+	f.assertAtWeir(t, ownNodes)
+
+	sh(t, "helm upgrade weir deploy/chart --namespace weir --reset-then-reuse-values --wait --set image.tag=local")
+	sh(t, inKubeSystem+"rollout status daemonset/weir-forwarder")
+	awaitSettled(t)
+	f.assertAtWeir(t, ownNodes)
+
+	f.testUninstall(t)
+	f.testMoveBack(t)
 }
