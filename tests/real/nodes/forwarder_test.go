@@ -29,14 +29,20 @@ type forwarded struct {
 	apiserverStart time.Time
 }
 
-func TestKubeProxy(t *testing.T) {
+// prepareForwarders runs kubeadm's kube-proxy and loads HAProxy's image. The forwarders are deleted when the test ends.
+func prepareForwarders(t *testing.T) (f *forwarded, haproxyImage string) {
 	needOwnNetwork(t)
-	f := &forwarded{nodes: ownNodeList(t), apiserverStart: time.Now()}
-	haproxy := loadHAProxy(t)
+	f = &forwarded{nodes: ownNodeList(t), apiserverStart: time.Now()}
+	haproxyImage = loadHAProxy(t)
 	t.Cleanup(func() {
 		sh(t, inKubeSystem+"delete daemonsets,configmaps --cascade=foreground"+forwarders)
 	})
 	useKubeadmsKubeProxy(t)
+	return f, haproxyImage
+}
+
+func TestKubeProxy(t *testing.T) {
+	f, haproxy := prepareForwarders(t)
 	single.install(t, "deploy/chart --set serve.drainSeconds=5")
 
 	for _, step := range []struct {

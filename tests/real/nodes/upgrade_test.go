@@ -5,7 +5,6 @@ package nodes
 import (
 	"fmt"
 	"testing"
-	"time"
 
 	"weir.dev/tests/real/cluster"
 	"weir.dev/tests/real/wait"
@@ -51,13 +50,7 @@ func TestUpgradesKeepRoutedPodsOnWeir(t *testing.T) {
 }
 
 func TestUpgradeKeepsForwardersOnWeir(t *testing.T) {
-	needOwnNetwork(t)
-	f := &forwarded{nodes: ownNodeList(t), apiserverStart: time.Now()}
-	haproxy := loadHAProxy(t)
-	t.Cleanup(func() {
-		sh(t, inKubeSystem+"delete daemonsets,configmaps --cascade=foreground"+forwarders)
-	})
-	useKubeadmsKubeProxy(t)
+	f, haproxy := prepareForwarders(t)
 	chart := unpackReleasedChart(t)
 	single.install(t, chart+" --set serve.drainSeconds=5")
 	logWeirOnFailure(t)
