@@ -1,6 +1,4 @@
-//! Load generator and benchmark harness. [`load`] implements `weir bench` for any Kubernetes API endpoint.
-//! [`harness`] supports benchmarks that need no real apiserver. [`cpu`] and [`memory`]
-//! measure this process.
+//! The load generator behind `weir bench`.
 //!
 //! # Using this crate
 //!
@@ -17,11 +15,7 @@
 //! Modules named `internal`, and hidden methods that are not deprecated, serve weir's own crates. They are
 //! not offered, and may change in any release.
 
-mod compat;
-pub mod cpu;
-pub mod harness;
 pub mod load;
-pub mod memory;
 
 /// Items for weir's own crates. They may change in any release.
 #[doc(hidden)]
@@ -36,6 +30,3 @@ pub mod internal {
     pub use crate::load::target::origin::OriginError;
     pub use crate::load::workload::Workload;
 }
-
-#[doc(hidden)]
-pub use compat::{functions::mirrored, root::*};

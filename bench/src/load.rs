@@ -52,5 +52,3 @@ pub mod watchers;
 pub mod watches;
 pub(crate) mod workload;
 pub mod writer;
-
-pub use crate::compat::load::*;

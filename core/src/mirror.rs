@@ -15,6 +15,9 @@ pub use crate::encoding::{Extent, Format, MirrorEncoding};
 use crate::object::ObjectSchema;
 use crate::resource::Family;
 
+/// The objects in the first page of a feed's list. `weir bench` tells those lists from probes by it.
+pub const FEED_PAGE_SIZE: usize = 500;
+
 /// The `apiVersion` of `PartialObjectMetadata`.
 const META_API_VERSION: &str = "meta.k8s.io/v1";
 

@@ -131,7 +131,5 @@ pub enum Violation {
     },
 }
 
-pub use crate::compat::load_check::*;
-
 #[cfg(test)]
 mod tests;

@@ -384,5 +384,3 @@ impl PooledConnection {
         self.client.0.idle.lock().push(self.sender);
     }
 }
-
-pub use crate::compat::load_client::*;

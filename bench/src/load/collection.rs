@@ -231,8 +231,6 @@ fn shard_selector(range: HashRange) -> String {
     format!("shardRange(object.metadata.uid,'{start:#018x}','{end}')")
 }
 
-pub use crate::compat::load_collection::*;
-
 #[cfg(test)]
 mod tests {
     use weir_core::shard_selector::ShardSelector;

@@ -141,7 +141,5 @@ impl Status {
     }
 }
 
-pub use crate::compat::load_decode::*;
-
 #[cfg(test)]
 mod tests;

@@ -209,7 +209,5 @@ pub(super) fn key(settings: FillSettings, number: usize) -> ObjectKey {
     }
 }
 
-pub use crate::compat::load_fill::*;
-
 #[cfg(test)]
 mod tests;

@@ -74,8 +74,6 @@ impl Default for Latency {
     }
 }
 
-pub use crate::compat::load_latency::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -215,5 +215,3 @@ impl Lister {
         Ok(list.unwrap_or_default())
     }
 }
-
-pub use crate::compat::load_lists::*;

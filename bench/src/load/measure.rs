@@ -55,5 +55,3 @@ impl Scenario {
         })
     }
 }
-
-pub use crate::compat::load_measure::*;

@@ -261,5 +261,3 @@ impl Row {
         self.failures.iter().map(|failure| failure.count).sum()
     }
 }
-
-pub use crate::compat::load_report::*;

@@ -384,5 +384,3 @@ fn latency_start(due: Instant) -> Instant {
     let now = Instant::now();
     if now.saturating_duration_since(due) <= SCHEDULING_SLACK { now } else { due }
 }
-
-pub use crate::compat::load_run::*;

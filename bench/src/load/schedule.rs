@@ -191,8 +191,6 @@ pub(super) fn pace(planned: Duration, needed: Duration) -> f64 {
     planned.max(MIN_DURATION).div_duration_f64(needed.max(MIN_DURATION)).min(1.0)
 }
 
-pub use crate::compat::load_schedule::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -9,8 +9,7 @@ use rustix::param::clock_ticks_per_second;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use crate::cpu;
-use crate::memory::parse_kilobytes;
+use rustix::time::{ClockId, clock_gettime};
 
 /// A server process to monitor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
@@ -91,7 +90,7 @@ impl UsageSnapshot {
     /// Takes a snapshot.
     pub fn of(pids: &[ServerPid]) -> Result<Self, ProcessError> {
         let servers = pids.iter().map(|pid| Ok((*pid, pid.usage()?)));
-        Ok(Self { servers: servers.collect::<Result<_, _>>()?, own: cpu::used() })
+        Ok(Self { servers: servers.collect::<Result<_, _>>()?, own: own_cpu_time() })
     }
 
     /// Each process's usage since an earlier reading of the same processes.
@@ -137,7 +136,17 @@ fn parse_cpu_time(stat: &str) -> Option<Duration> {
     Some(Duration::from_secs_f64(ticks as f64 / clock_ticks_per_second() as f64))
 }
 
-pub use crate::compat::load_servers::*;
+/// The user and system CPU time of this process so far, over all threads.
+fn own_cpu_time() -> Duration {
+    let used = clock_gettime(ClockId::ProcessCPUTime);
+    Duration::new(used.tv_sec as u64, used.tv_nsec as u32)
+}
+
+/// Parses a line such as `VmRSS: 12 kB` in a file of `/proc`, and returns bytes.
+fn parse_kilobytes(text: &str, label: &str) -> Option<usize> {
+    let line = text.lines().find_map(|line| line.strip_prefix(label))?;
+    Some(line.trim().strip_suffix("kB")?.trim().parse::<usize>().ok()? << 10)
+}
 
 #[cfg(test)]
 mod tests {
@@ -150,6 +159,7 @@ mod tests {
         assert_eq!(parse_cpu_time(stat), Some(Duration::from_secs_f64(300.0 / ticks)));
         assert_eq!(parse_cpu_time("7 (a) S"), None);
         assert_eq!(parse_kilobytes("Name:\tx\nVmRSS:\t   12 kB\n", "VmRSS:"), Some(12 << 10));
+        assert_eq!(parse_kilobytes("Name:\tx\n", "VmRSS:"), None);
     }
 
     #[cfg(target_os = "linux")]

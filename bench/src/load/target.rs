@@ -291,8 +291,6 @@ fn tls_server(url: &Uri, ca_file: Option<&Path>) -> Result<Server, TargetError> 
     Ok(Server::Tls(Arc::new(TlsSettings { config: tls, name })))
 }
 
-pub use crate::compat::load_target::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

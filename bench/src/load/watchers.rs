@@ -138,5 +138,3 @@ impl Drop for WatcherGroup {
         self.watchers.clear();
     }
 }
-
-pub use crate::compat::load_watchers::*;

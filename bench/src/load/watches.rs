@@ -110,8 +110,6 @@ impl fmt::Display for WatchScope {
     }
 }
 
-pub use crate::compat::load_watches::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -23,7 +23,7 @@ use self::memory::PageBytes;
 use super::request::{self, RequestError};
 
 /// The initial number of objects per page, and the size of the chunks passed to subscribers.
-pub const PAGE_SIZE: usize = 500;
+pub const PAGE_SIZE: usize = weir_core::mirror::FEED_PAGE_SIZE;
 /// The factor by which the page size grows after a list has expired, and the largest page size.
 const PAGE_GROWTH_FACTOR: usize = 10;
 const MAX_PAGE_SIZE: usize = 500_000;

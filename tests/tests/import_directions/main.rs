@@ -18,18 +18,7 @@ const CRATES: [(&str, &[&str]); 11] = [
     ("shard-node", &["weir-core", "weir-proto", "weir-daemon", "weir-upstream", "weir-sim"]),
     ("proxy", &["weir-core", "weir-proto", "weir-daemon", "weir-upstream", "weir-shard-node"]),
     ("sim", &["weir-core"]),
-    (
-        "bench",
-        &[
-            "weir-core",
-            "weir-proto",
-            "weir-daemon",
-            "weir-upstream",
-            "weir-shard-node",
-            "weir-proxy",
-            "weir-sim",
-        ],
-    ),
+    ("bench", &["weir-core", "weir-daemon", "weir-upstream", "weir-sim"]),
     (
         "cli",
         &[

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde::Deserialize;
-use weir_shard_node::feed::list::PAGE_SIZE;
+use weir_core::mirror::FEED_PAGE_SIZE;
 
 use crate::load::collection::{ResourceKind, query_parameter};
 use crate::load::report::Figure;
@@ -98,7 +98,7 @@ impl Event {
     /// Whether this is a list by weir with a page size other than the one that loads a mirror. A load that
     /// upstream could not finish is retried with larger pages, so only its first attempt counts as a list.
     fn is_proof(&self) -> bool {
-        self.user_agent.starts_with("weir/") && self.parameter("limit") != Some(&PAGE_SIZE.to_string())
+        self.user_agent.starts_with("weir/") && self.parameter("limit") != Some(&FEED_PAGE_SIZE.to_string())
     }
 
     fn parameter(&self, name: &str) -> Option<&str> {
