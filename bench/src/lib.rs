@@ -11,9 +11,6 @@
 //!     Target::load(&TargetSource::Kubeconfig { path: None, context: None }, AllowedTargets::Loopback).await
 //! }
 //! ```
-//!
-//! Modules named `internal`, and hidden methods that are not deprecated, serve weir's own crates. They are
-//! not offered, and may change in any release.
 
 pub mod load;
 

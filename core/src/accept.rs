@@ -256,5 +256,3 @@ impl Status {
 
 #[doc(hidden)]
 pub use crate::resource::Family;
-
-pub use crate::compat::accept::*;

@@ -14,14 +14,10 @@
 //! let pods = GroupVersionResource::new("", "v1", "pods");
 //! assert_eq!(RequestTarget::collection(&pods, Some("web")).to_string(), "/api/v1/namespaces/web/pods");
 //! ```
-//!
-//! Modules named `internal`, and hidden methods that are not deprecated, serve weir's own crates. They are
-//! not offered, and may change in any release.
 
 pub mod accept;
 mod bearer;
 pub mod checksum;
-mod compat;
 pub mod continue_token;
 mod encoding;
 mod go_text;
@@ -71,5 +67,4 @@ pub mod internal {
     pub use crate::hash::finalizer::mix;
     pub use crate::object::entry::{Fingerprint, ObjectEntry};
     pub use crate::table::time::age;
-    pub use crate::{__renamed_items as renamed_items, __renamed_methods as renamed_methods};
 }

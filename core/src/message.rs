@@ -296,5 +296,3 @@ impl FeedMessage {
         }
     }
 }
-
-pub use crate::compat::message::*;

@@ -151,5 +151,3 @@ impl ShardText {
 pub(crate) fn is_true(value: &str) -> bool {
     value != "0" && !value.eq_ignore_ascii_case("false")
 }
-
-pub use crate::compat::options::*;

@@ -111,8 +111,6 @@ impl fmt::Debug for MirrorDigest {
     }
 }
 
-pub use crate::compat::release::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -261,5 +261,3 @@ impl fmt::Display for Verb {
         f.write_str(self.as_str())
     }
 }
-
-pub use crate::compat::request_info::*;

@@ -205,5 +205,3 @@ impl ScannedObject<'_> {
         self.labels.get(at).map(|(_, value)| value.value.as_ref())
     }
 }
-
-pub use crate::compat::scan::*;

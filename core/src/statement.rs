@@ -142,8 +142,6 @@ impl Progress {
     }
 }
 
-pub use crate::compat::statement::*;
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -22,7 +22,6 @@ use rustls_pki_types::CertificateDer;
 
 pub use self::presented::{ChainVerification, ClientCertificate, PresentedChain};
 use self::verifier::CaVerifier;
-pub use crate::compat::clients::*;
 use crate::listener::ListenError;
 use crate::reload::{FileSet, ReloadMetrics, Reloadable};
 pub use crate::tls::subject::Subject;

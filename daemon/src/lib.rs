@@ -11,15 +11,11 @@
 //! let lifecycle = weir_daemon::Lifecycle::new();
 //! lifecycle.spawn_until_shutdown("worker", std::future::pending::<()>());
 //! ```
-//!
-//! Modules named `internal`, and hidden methods that are not deprecated, serve weir's own crates. They are
-//! not offered, and may change in any release.
 
 pub mod admin;
 pub mod backoff;
 pub mod clients;
 mod closed_port;
-mod compat;
 mod destination;
 mod executor;
 pub mod lifecycle;
@@ -44,9 +40,6 @@ pub use lifecycle::{Lifecycle, StopCause, Stopped};
 pub use listener::{Listener, SocketOptions};
 pub use readiness::Readiness;
 pub use signals::{Signal, Signals};
-
-#[doc(hidden)]
-pub use compat::followed;
 
 #[doc(hidden)]
 pub mod internal {

@@ -59,7 +59,5 @@ impl Members {
     }
 }
 
-pub use crate::compat::members::*;
-
 #[cfg(test)]
 mod tests;

@@ -229,7 +229,5 @@ pub(crate) fn server_config(
     Ok(Arc::new(config))
 }
 
-pub use crate::compat::tls::*;
-
 #[cfg(test)]
 mod tests;

@@ -138,5 +138,3 @@ impl<T: Frame> Decoder for MessageCoder<T> {
         Ok(Some(T::read(from)?))
     }
 }
-
-pub use crate::compat::encoded::*;

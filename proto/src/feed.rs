@@ -234,5 +234,3 @@ impl TryFrom<wire::Subscribed> for Subscribed {
         })
     }
 }
-
-pub use crate::compat::feed::*;

@@ -20,12 +20,8 @@
 //!     ProtocolRange::OURS.agree(hello.try_into()?)
 //! }
 //! ```
-//!
-//! Modules named `internal`, and hidden methods that are not deprecated, serve weir's own crates. They are
-//! not offered, and may change in any release.
 
 mod buf_list;
-mod compat;
 mod demand;
 pub mod encoded;
 mod error;
@@ -50,8 +46,6 @@ pub use error::ProtocolError;
 pub use hello::{Protocol, ProtocolRange};
 pub use interest::{NamedInterest, NamedTarget, NamedTerm};
 pub use parts::MirrorRange;
-
-pub use crate::compat::root::*;
 
 #[doc(hidden)]
 pub mod internal {

@@ -12,5 +12,3 @@ pub use count::{Count, CountResponse};
 pub use list::{List, ListResponse};
 pub use log::{Log, LogResponse};
 pub use window::{MirrorWindow, WindowRequest, Windows};
-
-pub use crate::compat::read::*;

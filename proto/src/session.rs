@@ -97,5 +97,3 @@ impl TryFrom<wire::Witness> for Witness {
         Ok(Self { rv: ResourceVersion::new(rv), uid: uid.into(), hash })
     }
 }
-
-pub use crate::compat::session::*;

@@ -39,5 +39,3 @@ impl AuditPolicy {
         }
     }
 }
-
-pub use crate::compat::audited::*;

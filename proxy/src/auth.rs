@@ -386,5 +386,3 @@ impl Authorizer {
         }
     }
 }
-
-pub use crate::compat::auth::*;

@@ -251,5 +251,3 @@ impl Drop for DrainDeadline {
 
 #[cfg(test)]
 mod tests;
-
-pub use crate::compat::drain::*;

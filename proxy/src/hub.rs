@@ -188,5 +188,3 @@ impl Hub {
 
 #[cfg(test)]
 pub(crate) mod tests;
-
-pub use crate::compat::hub::*;

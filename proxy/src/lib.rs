@@ -20,15 +20,11 @@
 //!     Server::new(proxy.into(), lifecycle).run(port).await;
 //! }
 //! ```
-//!
-//! Modules named `internal`, and hidden methods that are not deprecated, serve weir's own crates. They are
-//! not offered, and may change in any release.
 
 pub mod audit;
 pub mod audited;
 pub mod auth;
 mod buckets;
-mod compat;
 pub mod drain;
 pub mod flow_control;
 pub mod freshness;
@@ -52,9 +48,6 @@ mod seeds;
 pub mod server;
 pub mod shard_prefix;
 pub mod shards;
-
-#[doc(hidden)]
-pub use compat::http;
 
 #[doc(hidden)]
 pub mod internal {

@@ -351,5 +351,3 @@ impl Merges {
         outputs
     }
 }
-
-pub use crate::compat::merge::*;

@@ -4,7 +4,6 @@
 //! work. It can serve once every shard has loaded a list. It ends when it has been idle for long or upstream
 //! no longer serves its resource.
 
-pub mod body_cache;
 pub mod compaction;
 pub mod consistency;
 mod demand;
@@ -26,7 +25,6 @@ pub(crate) mod segment_cache;
 mod startup;
 pub mod status;
 mod totals;
-pub mod usage;
 mod watchdog;
 
 use std::sync::{Arc, OnceLock};
@@ -37,6 +35,7 @@ use weir_core::mirror::{MirrorFacts, MirrorSpec};
 use weir_core::window::Window;
 use weir_core::{History, ResourceVersion};
 use weir_shard_node::internal::Gap;
+pub(crate) use weir_shard_node::internal::UsageGuard;
 
 use self::compaction::CompactionEstimate;
 use self::consistency::UpstreamSample;
@@ -259,5 +258,3 @@ impl Mirror {
         self.shards().history().is_none_or(|current| current <= wrong)
     }
 }
-
-pub use crate::compat::mirror::*;

@@ -413,5 +413,3 @@ fn error_status(error: &ForwardError, if_broken: fn() -> Status) -> Status {
 
 #[cfg(test)]
 mod tests;
-
-pub use crate::compat::passthrough::*;

@@ -235,5 +235,3 @@ impl Peers {
 
 #[cfg(test)]
 mod tests;
-
-pub use crate::compat::peers::*;

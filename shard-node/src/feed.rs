@@ -46,5 +46,3 @@ mod side_requests;
 pub mod subscription;
 pub mod verify;
 pub mod watch;
-
-pub use crate::compat::feed::*;

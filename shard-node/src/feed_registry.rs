@@ -295,5 +295,3 @@ fn report(started: &Started) -> FeedReport {
         }
     }
 }
-
-pub use crate::compat::feed_registry::*;

@@ -79,5 +79,3 @@ impl Default for FollowTimeouts {
         }
     }
 }
-
-pub use crate::compat::follower::*;

@@ -311,5 +311,3 @@ impl Started {
         }
     }
 }
-
-pub use crate::compat::host::*;

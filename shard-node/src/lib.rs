@@ -23,12 +23,8 @@
 //! # use weir_core::{SlotSet, WindowBounds};
 //! let store = weir_shard_node::store::Store::new(SlotSet::of_shard(0, 4), WindowBounds::per_shard(4));
 //! ```
-//!
-//! Modules named `internal`, and hidden methods that are not deprecated, serve weir's own crates. They are
-//! not offered, and may change in any release.
 
 pub mod assembly;
-mod compat;
 pub mod feed;
 pub mod feed_registry;
 pub mod follower;
@@ -47,9 +43,6 @@ mod supervised;
 #[cfg(test)]
 mod testing;
 pub mod warm;
-
-#[doc(hidden)]
-pub use compat::{feeds, node, nodes, remote, subscriber};
 
 #[doc(hidden)]
 pub mod internal {

@@ -341,5 +341,3 @@ const _: () = assert!(
     TRIM_AGES[TRIM_AGES.len() - 1] == UPSTREAM_WINDOW.as_secs()
         && YOUNG_TRIM_AGES[0] < UPSTREAM_WINDOW.as_secs()
 );
-
-pub use crate::compat::{memory::*, memory_moved::*};

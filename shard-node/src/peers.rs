@@ -382,5 +382,3 @@ impl PeerNodes {
 pub fn feed_client(channel: Channel) -> FeedClient<Channel> {
     FeedClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES)
 }
-
-pub use crate::compat::peers::*;

@@ -252,5 +252,3 @@ struct InterestMatch {
     id: OpenId,
     kind: EventKind,
 }
-
-pub use crate::compat::shard::*;

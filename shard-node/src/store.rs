@@ -342,5 +342,3 @@ impl StoreContent {
         }
     }
 }
-
-pub use crate::compat::store::*;

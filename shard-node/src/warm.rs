@@ -191,5 +191,3 @@ pub async fn catch_up(
     }
     false
 }
-
-pub use crate::compat::warm::*;

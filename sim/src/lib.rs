@@ -20,15 +20,11 @@
 //! println!("http://{}", server.addr());
 //! # }
 //! ```
-//!
-//! Hidden methods that are not deprecated serve weir's own crates. They are not offered, and may change in
-//! any release.
 
 mod catalog;
 mod churn;
 mod clock;
 mod cluster;
-mod compat;
 mod errors;
 mod fault;
 mod fields;
@@ -65,5 +61,3 @@ pub use sim::{InstanceHandle, RequestLine, Sim, SimConfig, Timing};
 pub use users::{Attributes, PolicyRule, ResourceAttributes, User, Users};
 pub use watch::{Bookmarks, EndMark, Watch, WatchFrom, WatchItem, WatchQuery, WatchState};
 pub use write::{Op, Preconditions, WriteOutcome};
-
-pub use crate::compat::root::*;

@@ -153,5 +153,3 @@ impl Version {
 fn describe(version: &Version) -> String {
     format!("{}@{} uid {} {}", version.key, version.rv, version.uid, String::from_utf8_lossy(&version.body))
 }
-
-pub use crate::compat::checker::*;

@@ -2,5 +2,4 @@
 //! model of upstream that drives the synchronous types.
 
 pub mod checker;
-mod compat;
 pub mod model;

@@ -282,5 +282,3 @@ fn sharded(path: &str, start: u128, end: u128) -> Interest {
 fn table() -> FieldTable {
     FieldTable::of(&GroupVersionResource::new("", "v1", "pods"), None).expect("pods have a table")
 }
-
-pub use crate::compat::model::*;

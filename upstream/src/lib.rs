@@ -19,12 +19,8 @@
 //!     Upstream::load(UpstreamOptions { origin: Origin::InCluster, urls: Vec::new() }, lifecycle).await
 //! }
 //! ```
-//!
-//! Modules named `internal`, and hidden methods that are not deprecated, serve weir's own crates. They are
-//! not offered, and may change in any release.
 
 mod access;
-mod compat;
 mod connection;
 mod credentials;
 mod egress;
@@ -65,8 +61,6 @@ pub use request::RequestBody;
 
 pub use upstream::{Affinity, InstanceEvent, Upstream, UpstreamOptions};
 pub use weir_daemon::TaskExecutor;
-
-pub use crate::compat::root::*;
 
 /// Items for weir's own crates. They may change in any release.
 #[doc(hidden)]

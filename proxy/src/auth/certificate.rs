@@ -190,8 +190,6 @@ impl Hash for CertificateUser {
     }
 }
 
-pub use crate::compat::auth_certificate::*;
-
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};

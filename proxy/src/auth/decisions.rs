@@ -390,5 +390,3 @@ impl Review {
 
 #[cfg(test)]
 mod tests;
-
-pub use crate::compat::auth_decisions::*;

@@ -21,9 +21,9 @@ use crate::flow_control::Rejection;
 use crate::flow_control::fallback::{FallbackPermit, ListSize};
 use crate::freshness::scope::resolve_scope;
 use crate::mirror::Mirror;
+use crate::mirror::UsageGuard;
 use crate::mirror::proofs::{PROOF_TIMEOUT, Proof};
 use crate::mirror::segment_cache::MirrorSegments;
-use crate::mirror::usage::UsageGuard;
 use crate::observe::passed::{Pass, PassCause};
 use crate::passthrough::PassReason;
 use crate::peers::feeds::PROVE_RPC_TIMEOUT;
@@ -155,7 +155,7 @@ impl MirrorRead<'_> {
 
     /// The mirror's compressed segments, if the client accepts gzip.
     fn gzip_segments(&self) -> Option<MirrorSegments> {
-        let cache = self.proxy.mirrors.body_cache().segments();
+        let cache = self.proxy.mirrors.segment_cache();
         gzip::is_accepted(&self.context.parts.headers).then(|| cache.of(&self.mirror.spec().id))
     }
 

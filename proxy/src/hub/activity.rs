@@ -51,8 +51,6 @@ impl ActivityTracker {
     }
 }
 
-pub use crate::compat::hub_activity::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -298,5 +298,3 @@ impl HubFollower {
         Ok(events)
     }
 }
-
-pub use crate::compat::hub_follow::*;

@@ -66,8 +66,6 @@ impl CompactionEstimate {
     }
 }
 
-pub use crate::compat::mirror_compaction::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

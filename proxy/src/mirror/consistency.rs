@@ -284,5 +284,3 @@ async fn next_mismatch(
     let _ = mismatches.changed().await;
     mismatches.borrow_and_update().clone()
 }
-
-pub use crate::compat::{mirror_consistency::*, mirror_consistency_moved::*};

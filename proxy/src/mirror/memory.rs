@@ -1,7 +1,7 @@
 //! Exposes a proxy's mirrors to the memory limiter.
 //!
 //! With local shards the stores count, and hubs share their objects. With shard nodes the hubs and the local
-//! replicas count, and the replicas are dropped in place of unused mirrors. Cached list bodies count in both cases.
+//! replicas count, and the replicas are dropped in place of unused mirrors. Compressed segments count in both cases.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ impl MemoryHolder for Mirrors {
             Backing::Nodes(_) => self.ready().iter().map(|mirror| mirror.fanout().bytes()).sum(),
         };
         let replicas = self.local_replicas.as_ref().map_or(0, |replicas| replicas.bytes());
-        hubs + replicas + self.body_cache().bytes()
+        hubs + replicas + self.segment_cache().bytes()
     }
 
     fn drop_answers(&self) -> usize {
@@ -33,8 +33,8 @@ impl MemoryHolder for Mirrors {
             return hubs;
         }
 
-        match self.body_cache().segments().shrink() {
-            0 => self.body_cache().drop_all(),
+        match self.segment_cache().shrink() {
+            0 => self.segment_cache().clear(),
             freed => freed,
         }
     }

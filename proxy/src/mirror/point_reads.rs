@@ -124,8 +124,6 @@ impl Default for PointReads {
     }
 }
 
-pub use crate::compat::mirror_point_reads::*;
-
 #[cfg(test)]
 mod tests {
     use tokio::time::advance;

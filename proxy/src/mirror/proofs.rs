@@ -191,8 +191,6 @@ impl Drop for ProofGuard {
     }
 }
 
-pub use crate::compat::mirror_proofs::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -27,7 +27,7 @@ use weir_shard_node::mirror_status::LastContact;
 use weir_upstream::Upstream;
 
 use super::Mirror;
-use super::body_cache::BodyCache;
+use super::UsageGuard;
 use super::consistency::counts::CheckMetrics;
 use super::demand::ListDemand;
 use super::families::KnownFamilies;
@@ -35,7 +35,7 @@ use super::local_replicas::{LocalReplicaOptions, LocalReplicas};
 pub use super::options::IDLE_TIMEOUT;
 use super::options::MirrorOptions;
 use super::proofs::ProofMetrics;
-use super::usage::UsageGuard;
+use super::segment_cache::SegmentCache;
 use crate::hub::delivery::DeliveryMetrics;
 use crate::peers::Peers;
 use crate::readers::Readers;
@@ -106,7 +106,7 @@ pub struct Mirrors {
     pub(super) delivery_metrics: DeliveryMetrics,
     /// The metrics of local feeds, if any.
     pub(super) feed_metrics: FeedMetrics,
-    body_cache: BodyCache,
+    segment_cache: SegmentCache,
     pub(super) running: Supervised<Started>,
     demand: ListDemand,
     pub(crate) readers: Arc<Readers>,
@@ -240,7 +240,7 @@ impl MirrorOptions {
             check_metrics: CheckMetrics::default(),
             delivery_metrics: DeliveryMetrics::default(),
             feed_metrics: FeedMetrics::default(),
-            body_cache: BodyCache::for_limit(self.memory_limit.unwrap_or(0)),
+            segment_cache: SegmentCache::for_limit(self.memory_limit.unwrap_or(0)),
             demand: ListDemand::default(),
             families: KnownFamilies::default(),
             local_replicas: None,
@@ -317,9 +317,9 @@ impl Mirrors {
         self.running.all().iter().filter_map(|entry| entry.ready()).collect()
     }
 
-    /// The cache of compressed list bodies.
-    pub fn body_cache(&self) -> &BodyCache {
-        &self.body_cache
+    /// The cache of compressed segments of lists.
+    pub fn segment_cache(&self) -> &SegmentCache {
+        &self.segment_cache
     }
 
     /// The epoch of the local shards' clock.
@@ -508,5 +508,3 @@ impl Mirrors {
         Ok(id)
     }
 }
-
-pub use crate::compat::mirror_registry::*;

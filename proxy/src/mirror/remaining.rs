@@ -57,8 +57,6 @@ impl RemainingCounts {
     }
 }
 
-pub use crate::compat::mirror_remaining::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

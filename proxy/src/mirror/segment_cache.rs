@@ -1,4 +1,5 @@
-//! The compressed segments of lists, which all responses share.
+//! The compressed segments of lists, which all responses share. They are evicted first under memory pressure,
+//! because they can be rebuilt. An evicted segment stays in memory until its readers finish.
 //!
 //! A segment is recognized by the fingerprints of its objects. They cover the bytes, so neither a restore nor a release
 //! that serializes differently can make an entry wrong.
@@ -27,7 +28,7 @@ const BYTES_PER_ENTRY: usize = 256;
 
 /// The segments of all mirrors in a process. Clones share the cache.
 #[derive(Clone, Debug)]
-pub(crate) struct SegmentCache {
+pub struct SegmentCache {
     entries: Cache<Key, Arc<Entry>>,
 }
 
@@ -97,7 +98,7 @@ impl SegmentCache {
     }
 
     /// The cached bytes.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         // Pending only if another caller is already applying the evictions.
         let _ = self.entries.run_pending_tasks().now_or_never();
         usize::try_from(self.entries.weighted_size()).unwrap_or(usize::MAX)
@@ -112,8 +113,11 @@ impl SegmentCache {
         before.saturating_sub(self.bytes())
     }
 
-    pub(super) fn clear(&self) {
+    /// Evicts all segments, and returns the bytes freed.
+    pub fn clear(&self) -> usize {
+        let before = self.bytes();
         self.entries.invalidate_all();
+        before.saturating_sub(self.bytes())
     }
 }
 

@@ -19,7 +19,7 @@ use crate::audit::context::AuditContext;
 use crate::auth::WatchGrant;
 use crate::flow_control::RequestGuard;
 use crate::flow_control::fallback::FallbackPermit;
-use crate::mirror::usage::UsageGuard;
+use crate::mirror::UsageGuard;
 use crate::passthrough::PassedBody;
 
 /// A stream of data.

@@ -252,5 +252,3 @@ impl std::fmt::Debug for Prober {
         f.debug_struct("Prober").field("sent", &self.sent).finish_non_exhaustive()
     }
 }
-
-pub use crate::compat::feed_freshness::*;

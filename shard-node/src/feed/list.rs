@@ -209,5 +209,3 @@ impl<'a> ListPager<'a> {
         chunks
     }
 }
-
-pub use crate::compat::feed_list::*;

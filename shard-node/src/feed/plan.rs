@@ -305,7 +305,5 @@ impl FeedStep {
     }
 }
 
-pub use crate::compat::feed_plan::*;
-
 #[cfg(test)]
 mod tests;

@@ -441,7 +441,5 @@ async fn until_not_ready(
     }
 }
 
-pub use crate::compat::feed_reflector::*;
-
 #[cfg(test)]
 mod tests;

@@ -202,5 +202,3 @@ impl RequestError {
         }
     }
 }
-
-pub use crate::compat::feed_request::*;

@@ -324,7 +324,5 @@ pub fn bytes_of_statement(statement: &Statement<Change>) -> usize {
     size_of::<FeedMessage>() + objects.sum::<usize>()
 }
 
-pub use crate::compat::feed_ring::*;
-
 #[cfg(test)]
 mod tests;

@@ -199,5 +199,3 @@ pub(super) fn empty_list(spec: &MirrorSpec) -> RequestTarget {
         .with_param("limit", 1)
         .with_name_selector(UNUSED_NAME)
 }
-
-pub use crate::compat::feed_verify::*;

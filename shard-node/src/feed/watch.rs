@@ -247,5 +247,3 @@ pub(super) async fn end_bookmark_object(
     }
     Ok(None)
 }
-
-pub use crate::compat::feed_watch::*;

@@ -150,8 +150,6 @@ impl DiscoveryError {
     }
 }
 
-pub use crate::compat::feed_registry_starting::*;
-
 #[cfg(test)]
 mod tests {
     use tokio::time::{Instant, sleep};

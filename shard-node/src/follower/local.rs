@@ -87,5 +87,3 @@ impl Replicas for LocalReplica {
         })]
     }
 }
-
-pub use crate::compat::follower_local::*;

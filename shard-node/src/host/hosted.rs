@@ -31,5 +31,3 @@ impl HostedMirror {
         &self.spec.id
     }
 }
-
-pub use crate::compat::host_hosted::*;

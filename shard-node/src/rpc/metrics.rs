@@ -39,8 +39,6 @@ impl ShardServiceMetrics {
     }
 }
 
-pub use crate::compat::rpc_metrics::*;
-
 #[cfg(test)]
 mod tests {
     use super::*;

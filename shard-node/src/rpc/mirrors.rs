@@ -102,5 +102,3 @@ impl ServedMirrors {
         }
     }
 }
-
-pub use crate::compat::rpc_mirrors::*;

@@ -328,7 +328,5 @@ impl From<Arc<Notify>> for OutboxNotify {
     }
 }
 
-pub use crate::compat::shard_cell::*;
-
 #[cfg(test)]
 mod tests;

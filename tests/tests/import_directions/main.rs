@@ -96,7 +96,7 @@ fn read(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_else(|error| panic!("read {}: {error}", path.display()))
 }
 
-/// Every Rust file at or under `path`, without tests and compatibility aliases.
+/// Every Rust file at or under `path`, without tests.
 fn sources(path: &Path) -> Vec<PathBuf> {
     if path.is_file() {
         return vec![path.to_owned()];
@@ -109,7 +109,6 @@ fn sources(path: &Path) -> Vec<PathBuf> {
             && name != "tests"
             && !name.ends_with("_tests.rs")
             && !name.starts_with("testing")
-            && !name.starts_with("compat")
             && (path.is_dir() || name.ends_with(".rs"))
     };
     entries.filter(is_wanted).flat_map(|path| sources(&path)).collect()

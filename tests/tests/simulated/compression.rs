@@ -21,7 +21,7 @@ async fn decoded_lists_equal_plain_ones_across_writes_evictions_and_restores() {
         world.churn(30);
         world.wait_for_sync(&maps).await;
         match round % 3 {
-            1 => assert!(world.mirrors.body_cache().drop_all() > 0, "no segment was cached"),
+            1 => assert!(world.mirrors.segment_cache().clear() > 0, "no segment was cached"),
             2 => {
                 let history = world.mirror(&maps).shards().history();
                 // The new history uses the same revisions for other changes.

@@ -51,15 +51,15 @@ async fn cached_list_bodies_are_evicted_first() {
     let path = Selection::all(&maps).path("resourceVersion=0");
     let shared = async || {
         drop(client.get(&path).await.assert_mirrored());
-        assert!(world.mirrors.body_cache().bytes() > 1_000, "no segment was cached");
+        assert!(world.mirrors.segment_cache().bytes() > 1_000, "no segment was cached");
     };
     shared().await;
-    let (mirrored, cached) = (used_bytes(&world), world.mirrors.body_cache().bytes());
+    let (mirrored, cached) = (used_bytes(&world), world.mirrors.segment_cache().bytes());
     world.check_memory(mirrored + cached - 1, 400);
-    assert!((1..cached).contains(&world.mirrors.body_cache().bytes()), "only a part goes");
+    assert!((1..cached).contains(&world.mirrors.segment_cache().bytes()), "only a part goes");
     world.check_memory(mirrored, 400);
     assert_eq!(
-        (world.mirrors.body_cache().bytes(), used_bytes(&world)),
+        (world.mirrors.segment_cache().bytes(), used_bytes(&world)),
         (0, mirrored),
         "windows stay as they are"
     );

@@ -315,5 +315,3 @@ impl State {
         Some(session::ToNode::Reach(number, highest))
     }
 }
-
-pub use crate::compat::peer_remote::*;

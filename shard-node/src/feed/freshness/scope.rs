@@ -208,8 +208,6 @@ impl Entry {
     }
 }
 
-pub use crate::compat::{scope_functions::*, scope_limits::*};
-
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;

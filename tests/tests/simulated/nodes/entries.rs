@@ -34,7 +34,7 @@ async fn a_compressed_list_survives_the_loss_of_a_replica_and_is_never_short() {
     let page_path = format!("{path}&limit=150");
     let plain_page = world.get_when_mirrored(&page_path).await.body;
     let open = async |path: &str| {
-        world.mirrors.body_cache().drop_all();
+        world.mirrors.segment_cache().clear();
         world.client.with_header("accept-encoding", "gzip").with_small_window().open(path).await
     };
     let decoded = |body: &[u8]| {

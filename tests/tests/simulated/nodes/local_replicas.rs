@@ -113,7 +113,7 @@ async fn lists_from_a_replica_share_compressed_segments() {
     check_local_list(&world, &maps).await;
     let compressing = world.client.with_header("accept-encoding", "gzip");
     world.get_when_mirrored_as(&compressing, &Selection::all(&maps).path("resourceVersion=0")).await;
-    assert!(world.mirrors.body_cache().bytes() > 0);
+    assert!(world.mirrors.segment_cache().bytes() > 0);
 }
 
 #[tokio::test(start_paused = true)]
