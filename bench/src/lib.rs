@@ -13,17 +13,12 @@
 //! ```
 
 pub mod load;
-
-/// Items for weir's own crates. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::load::fleet::{FleetSettings, FleetShape};
-    pub use crate::load::meter::attach_meters;
-    pub use crate::load::profile::{Profile, ProfileError};
-    pub use crate::load::report::document::Document;
-    pub use crate::load::report::require::Requirement;
-    pub use crate::load::report::summary::DECISIVE_ROUNDS;
-    pub use crate::load::target::meter::MeterOptions;
-    pub use crate::load::target::origin::OriginError;
-    pub use crate::load::workload::Workload;
-}
+pub use load::fleet::{FleetSettings, FleetShape};
+pub use load::meter::attach_meters;
+pub use load::profile::{Profile, ProfileError};
+pub use load::report::document::Document;
+pub use load::report::require::Requirement;
+pub use load::report::summary::DECISIVE_ROUNDS;
+pub use load::target::meter::MeterOptions;
+pub use load::target::origin::OriginError;
+pub use load::workload::Workload;

@@ -16,15 +16,15 @@ use weir_proxy::audit::{Audit, Sink};
 use weir_proxy::audited::AuditPolicy;
 use weir_proxy::auth::{Authorizer, PodReader, RbacReader, RecheckLimits, Rechecks};
 use weir_proxy::drain::Drain;
-use weir_proxy::internal::{MirrorOptions, ProxyOptions};
 use weir_proxy::metrics::{MirrorMetrics, ReplicaMetrics};
 use weir_proxy::mirror::local_replicas::LocalReplicaOptions;
 use weir_proxy::mirror::registry::{Backing, Mirrors};
 use weir_proxy::observe::Observer;
 use weir_proxy::passthrough::Passthrough;
 use weir_proxy::server::Server;
+use weir_proxy::{MirrorOptions, ProxyOptions};
+use weir_shard_node::ProcessPolicy;
 use weir_shard_node::feed::freshness::tick::TickNamespace;
-use weir_shard_node::internal::ProcessPolicy;
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
 pub(crate) use self::routing::start_routing;

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use weir_daemon::Destination;
 use weir_daemon::clients::ClientTls;
-use weir_daemon::internal::Destination;
 use weir_daemon::tls::Certificate;
 use weir_upstream::Upstream;
 

@@ -20,10 +20,9 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::time::MissedTickBehavior;
 use weir_daemon::admin::AdminRoute;
-use weir_daemon::internal::Retried;
-use weir_daemon::{Lifecycle, Readiness};
+use weir_daemon::{Lifecycle, Readiness, Retried};
+use weir_proxy::PassedTotal;
 use weir_proxy::auth::Authorizer;
-use weir_proxy::internal::PassedTotal;
 use weir_proxy::observe::{Observer, RequestSink};
 use weir_upstream::{Purpose, Upstream};
 

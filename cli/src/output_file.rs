@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
-use weir_daemon::internal::Destination;
+use weir_daemon::Destination;
 
 /// The kind of a file's content, which decides the mode of a regular file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -254,5 +254,4 @@ impl Status {
     }
 }
 
-#[doc(hidden)]
 pub use crate::resource::Family;

@@ -112,7 +112,6 @@ impl Interest {
     }
 
     /// An estimate of the interest's memory. Parsed selectors take several times the size of their text.
-    #[doc(hidden)]
     pub fn estimated_bytes(&self) -> usize {
         let Self { scope, labels, fields, shard, .. } = self;
         size_of_val(self) + 8 * format!("{scope:?}{labels}{fields:?}{shard:?}").len()
@@ -144,7 +143,6 @@ impl Scope {
 
     /// The prefix of the scope's keys in the collection that has the key `any`. If that is cluster-scoped, a
     /// name is a prefix too, so that a kubelet's read of its node scans no others.
-    #[doc(hidden)]
     pub fn key_prefix(&self, any: Option<&ObjectKey>) -> String {
         match (&self.namespace, &self.name) {
             (None, Some(name)) if any.is_some_and(|key| key.namespace().is_empty()) => name.to_string(),
@@ -174,5 +172,4 @@ fn shard_contains(shard: &ShardSelector, object: &Object) -> bool {
     })
 }
 
-#[doc(hidden)]
 pub use crate::selector::{FieldTarget, FieldTerm};

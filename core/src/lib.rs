@@ -46,10 +46,14 @@ pub mod status;
 pub mod table;
 pub mod window;
 
+pub use bearer::bearer_token;
 pub use checksum::Checksum;
+pub use encoding::Representation;
+pub use hash::finalizer::mix;
 pub use hash::{HashRange, fnv1a64};
 pub use history::History;
 pub use mirror::MirrorId;
+pub use object::entry::{Fingerprint, ObjectEntry};
 pub use object::{Object, ObjectKey};
 pub use request_target::RequestTarget;
 pub use resource::{GroupResource, GroupVersionResource};
@@ -57,14 +61,5 @@ pub use resource_version::ResourceVersion;
 pub use slot::{Slot, SlotSet};
 pub use statement::{SourceId, Statement};
 pub use status::Status;
+pub use table::time::age;
 pub use window::WindowBounds;
-
-/// Items for weir's own crates. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::bearer::bearer_token;
-    pub use crate::encoding::Representation;
-    pub use crate::hash::finalizer::mix;
-    pub use crate::object::entry::{Fingerprint, ObjectEntry};
-    pub use crate::table::time::age;
-}

@@ -234,7 +234,6 @@ impl Object {
     }
 
     /// The key and value of each label.
-    #[doc(hidden)]
     pub fn labels(&self) -> impl Iterator<Item = (&str, &str)> {
         self.labels.iter().map(|(key, value)| (self.text(*key), self.text(*value)))
     }
@@ -249,7 +248,6 @@ impl Object {
     }
 
     /// The value of each selectable field, in the order of the resource's field table.
-    #[doc(hidden)]
     pub fn fields(&self) -> impl Iterator<Item = &str> {
         (0..self.fields.len()).map(|index| self.field(index))
     }
@@ -354,7 +352,6 @@ impl Shift {
     }
 }
 
-#[doc(hidden)]
 pub use crate::scan;
 
 #[cfg(test)]

@@ -117,7 +117,6 @@ impl ClientTls {
     }
 
     /// The client CAs in use. Empty if there are none.
-    #[doc(hidden)]
     pub fn client_ca_pem(&self) -> Vec<u8> {
         match &self.0.client_auth {
             ClientAuth::Disabled { .. } => Vec::new(),

@@ -35,22 +35,18 @@ mod steps;
 pub mod telemetry;
 pub mod tls;
 
+pub use closed_port::closed_port;
+pub use destination::Destination;
 pub use executor::TaskExecutor;
 pub use lifecycle::{Lifecycle, StopCause, Stopped};
+pub use listener::slots::{Slot, Slots};
 pub use listener::{Listener, SocketOptions};
+pub use network::memory::MemoryNetwork;
+pub use network::{Stream, is_simulated};
+pub use peer::corked::poll_write_corked;
+pub use peer::followed::FollowedFeeds;
+pub use private_directory::create_private_directory;
 pub use readiness::Readiness;
+pub use retries::{Retried, Streak};
 pub use signals::{Signal, Signals};
-
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::closed_port::closed_port;
-    pub use crate::destination::Destination;
-    pub use crate::limits::internal::socket_memory;
-    pub use crate::listener::slots::{Slot, Slots};
-    pub use crate::network::{Stream, is_simulated, memory::MemoryNetwork};
-    pub use crate::peer::corked::poll_write_corked;
-    pub use crate::peer::followed::FollowedFeeds;
-    pub use crate::private_directory::create_private_directory;
-    pub use crate::retries::{Retried, Streak};
-    pub use crate::steps::{Lag, MissedSteps, aligned_interval, aligned_start};
-}
+pub use steps::{Lag, MissedSteps, aligned_interval, aligned_start};

@@ -149,7 +149,6 @@ impl Lifecycle {
     }
 
     /// Stops polling all tasks, as SIGSTOP does to a process, or resumes. For tests.
-    #[doc(hidden)]
     pub fn set_suspended(&self, is_suspended: bool) {
         self.0.suspension.set(is_suspended);
     }

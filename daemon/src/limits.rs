@@ -53,11 +53,9 @@ fn read(path: &Path) -> Option<String> {
     std::fs::read_to_string(path).ok()
 }
 
-pub(crate) mod internal {
-    /// The bytes of socket memory that count against [`memory`](super::memory).
-    pub fn socket_memory() -> Option<u64> {
-        super::CGROUPS.socket_bytes(super::read)
-    }
+/// The bytes of socket memory that count against [`memory`].
+pub fn socket_memory() -> Option<u64> {
+    CGROUPS.socket_bytes(read)
 }
 
 #[cfg(test)]

@@ -168,7 +168,6 @@ impl Listener {
     }
 
     /// Like [`Self::accept`], but also in a test's network.
-    #[doc(hidden)]
     pub async fn accept_stream(&self) -> (Stream, SocketAddr) {
         match &self.bound {
             Bound::Tcp(listener) => {

@@ -48,13 +48,11 @@ impl MemoryPressure {
     }
 
     /// Whether the process as a whole nears its container's size, so that stalled responses must end.
-    #[doc(hidden)]
     pub fn is_short_of_memory(&self) -> bool {
         self.0.is_short.load(Ordering::Relaxed)
     }
 
     /// Sets that state, and returns whether it has changed.
-    #[doc(hidden)]
     pub fn set_short_of_memory(&self, is_short: bool) -> bool {
         self.0.is_short.swap(is_short, Ordering::Relaxed) != is_short
     }

@@ -123,13 +123,11 @@ impl Readiness {
     }
 
     /// Replaces the checks that `/readyz?serving` adds to those of `/readyz`.
-    #[doc(hidden)]
     pub fn set_serving_checks(&self, checks: Vec<Check>) {
         self.0.state().serving = checks;
     }
 
     /// Whether a kubelet or a load balancer follows `/readyz?serving`.
-    #[doc(hidden)]
     pub fn is_serving_probed(&self) -> bool {
         self.0.state().probed_at.is_some_and(|at| at.elapsed() < PROBE_EXPIRY)
     }

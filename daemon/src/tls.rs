@@ -45,11 +45,7 @@ use self::chain::Roots;
 pub use self::{certificate::Certificate, key_pair::parse_key_pair, verifier::server_verifier};
 pub(crate) use self::{key_pair::private_key, signature::SUPPORTED_KEYS};
 
-/// Items for weir's other crates. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use super::verifier::{host_names, is_valid_for, system_verifier};
-}
+pub use self::verifier::{host_names, is_valid_for, system_verifier};
 
 /// The names in every generated serving certificate.
 const LOOPBACK_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];

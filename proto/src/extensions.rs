@@ -72,13 +72,13 @@ pub fn wants_comparison(request: &Request<wire::Prove>) -> bool {
 /// Adds the result of a comparison to a response.
 pub fn set_comparison(response: &mut Response<wire::Proof>, report: ComparisonReport) {
     response.metadata_mut().insert(COMPARE, report.differing_replicas.into());
-    internal::set_history(response, report.history);
+    set_history(response, report.history);
 }
 
 /// The result of a comparison, if the response has one.
 pub fn comparison_of(response: &Response<wire::Proof>) -> Option<ComparisonReport> {
     Some(ComparisonReport {
-        history: internal::history_of(response)?,
+        history: history_of(response)?,
         differing_replicas: number(response.metadata(), COMPARE)?,
     })
 }
@@ -130,42 +130,34 @@ pub fn accepts_controller_uid<T>(response: &Response<T>) -> bool {
     response.metadata().contains_key(CONTROLLER_UID)
 }
 
-#[doc(hidden)]
-pub mod internal {
-    use super::{
-        HISTORY, History, MetadataMap, OUT_OF_MEMORY, PROMPT, Request, Response, number, request_with_flag,
-        wire,
-    };
+/// A `Prove` for a revision whose probe is sent promptly.
+pub fn prompt_request(prove: wire::Prove) -> Request<wire::Prove> {
+    request_with_flag(prove, PROMPT)
+}
 
-    /// A `Prove` for a revision whose probe is sent promptly.
-    pub fn prompt_request(prove: wire::Prove) -> Request<wire::Prove> {
-        request_with_flag(prove, PROMPT)
-    }
+/// Whether a `Prove` asks for a prompt probe.
+pub fn is_prompt(request: &Request<wire::Prove>) -> bool {
+    request.metadata().contains_key(PROMPT)
+}
 
-    /// Whether a `Prove` asks for a prompt probe.
-    pub fn is_prompt(request: &Request<wire::Prove>) -> bool {
-        request.metadata().contains_key(PROMPT)
-    }
+/// Marks a response or an error as that of a node which has no memory for the mirror.
+pub fn set_out_of_memory(metadata: &mut MetadataMap) {
+    metadata.insert(OUT_OF_MEMORY, 1.into());
+}
 
-    /// Marks a response or an error as that of a node which has no memory for the mirror.
-    pub fn set_out_of_memory(metadata: &mut MetadataMap) {
-        metadata.insert(OUT_OF_MEMORY, 1.into());
-    }
+/// Whether a response or an error has that mark.
+pub fn is_out_of_memory(metadata: &MetadataMap) -> bool {
+    metadata.contains_key(OUT_OF_MEMORY)
+}
 
-    /// Whether a response or an error has that mark.
-    pub fn is_out_of_memory(metadata: &MetadataMap) -> bool {
-        metadata.contains_key(OUT_OF_MEMORY)
-    }
+/// Names the history that a proof belongs to.
+pub fn set_history(response: &mut Response<wire::Proof>, history: History) {
+    response.metadata_mut().insert(HISTORY, history.get().into());
+}
 
-    /// Names the history that a proof belongs to.
-    pub fn set_history(response: &mut Response<wire::Proof>, history: History) {
-        response.metadata_mut().insert(HISTORY, history.get().into());
-    }
-
-    /// The history that a proof belongs to, if the node has named it.
-    pub fn history_of(response: &Response<wire::Proof>) -> Option<History> {
-        number(response.metadata(), HISTORY).map(History::new)
-    }
+/// The history that a proof belongs to, if the node has named it.
+pub fn history_of(response: &Response<wire::Proof>) -> Option<History> {
+    number(response.metadata(), HISTORY).map(History::new)
 }
 
 fn request_with_flag<T>(message: T, key: &'static str) -> Request<T> {

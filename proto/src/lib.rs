@@ -41,16 +41,12 @@ pub mod session;
 pub mod wire;
 
 pub use buf_list::BufList;
+pub use demand::{DEMAND_INTERVAL, Demand, DemandReport};
 pub use encoded::Encoded;
 pub use error::ProtocolError;
+pub use followed::FollowedReports;
 pub use hello::{Protocol, ProtocolRange};
 pub use interest::{NamedInterest, NamedTarget, NamedTerm};
 pub use parts::MirrorRange;
-
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::demand::{DEMAND_INTERVAL, Demand, DemandReport};
-    pub use crate::followed::FollowedReports;
-    pub use crate::read::entries::{EntriesResponse, EntryChunk, encode_entries};
-    pub use crate::relist::RoutineRelist;
-}
+pub use read::entries::{EntriesResponse, EntryChunk, encode_entries};
+pub use relist::RoutineRelist;

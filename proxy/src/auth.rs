@@ -195,7 +195,6 @@ impl Authorizer {
 
     /// Reviews an open watch only once in `interval`, unless there is a cause for doubt. A short limit shortens it. Call it after
     /// [`Self::with_recheck_limits`].
-    #[doc(hidden)]
     #[must_use]
     pub fn with_recheck_interval(self, interval: Duration) -> Self {
         Self { grants: Arc::new(WatchGrants::with_interval(self.grants.limits(), interval)), ..self }

@@ -36,8 +36,7 @@ use hyper::body::Incoming;
 use tokio::time::Instant;
 use weir_core::Status;
 use weir_daemon::memory_pressure::MemoryPressure;
-use weir_upstream::Upstream;
-use weir_upstream::internal::SelectorIgnored;
+use weir_upstream::{SelectorIgnored, Upstream};
 
 use self::options::ProxyOptions;
 use self::outcome::{Delegation, Outcome};

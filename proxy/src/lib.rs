@@ -48,13 +48,9 @@ mod seeds;
 pub mod server;
 pub mod shard_prefix;
 pub mod shards;
-
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::auth::grants::{DEFAULT_RECHECK_RATE, RECHECK_INTERVAL};
-    pub use crate::freshness::schedule::{Action, Lag, Schedule, Situation, Step};
-    pub use crate::handler::options::{DEFAULT_DIRECT_READS, MAX_DIRECT_OBJECTS, ProxyOptions};
-    pub use crate::mirror::fleets::{Fleets, Reader};
-    pub use crate::mirror::options::MirrorOptions;
-    pub use crate::observe::passed::{PassCause, PassedTotal};
-}
+pub use auth::grants::{DEFAULT_RECHECK_RATE, RECHECK_INTERVAL};
+pub use freshness::schedule::{Action, Lag, Schedule, Situation, Step};
+pub use handler::options::{DEFAULT_DIRECT_READS, MAX_DIRECT_OBJECTS, ProxyOptions};
+pub use mirror::fleets::{Fleets, Reader};
+pub use mirror::options::MirrorOptions;
+pub use observe::passed::{PassCause, PassedTotal};

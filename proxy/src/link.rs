@@ -13,7 +13,7 @@ use weir_core::message::{
 };
 use weir_core::statement::Statement;
 use weir_core::{History, Object, ObjectKey, ResourceVersion, SlotSet, SourceId};
-use weir_shard_node::internal::HEARTBEAT_INTERVAL;
+use weir_shard_node::HEARTBEAT_INTERVAL;
 use weir_shard_node::shard::SessionId;
 use weir_shard_node::shard::cell::{Outbox, ShardCell};
 

@@ -34,8 +34,8 @@ use tokio::sync::watch;
 use weir_core::mirror::{MirrorFacts, MirrorSpec};
 use weir_core::window::Window;
 use weir_core::{History, ResourceVersion};
-use weir_shard_node::internal::Gap;
-pub(crate) use weir_shard_node::internal::UsageGuard;
+use weir_shard_node::Gap;
+pub(crate) use weir_shard_node::UsageGuard;
 
 use self::compaction::CompactionEstimate;
 use self::consistency::UpstreamSample;

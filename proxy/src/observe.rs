@@ -96,7 +96,6 @@ impl Observer {
     }
 
     /// Creates an observer that writes the access log with all its fields, and reports to `sinks`.
-    #[doc(hidden)]
     pub fn with_access_log(sinks: Vec<Arc<dyn RequestSink>>) -> Self {
         Self(Arc::new(Shared { sinks, has_access_log: true, ..Shared::default() }))
     }
@@ -169,13 +168,11 @@ impl Observer {
     }
 
     /// By resource, the successful watches from mirrors whose initial events came from the apiserver.
-    #[doc(hidden)]
     pub fn listed_upstream(&self) -> BTreeMap<Arc<str>, u64> {
         self.0.metrics.listed_upstream()
     }
 
     /// By the label `code`, the requests whose status is 400 or more, or is not defined by HTTP.
-    #[doc(hidden)]
     pub fn failed(&self) -> BTreeMap<String, u64> {
         self.0.metrics.failed()
     }

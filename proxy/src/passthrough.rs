@@ -15,30 +15,32 @@ mod passed;
 mod refusal;
 mod tunnel;
 
-use std::{
-    hash::{BuildHasher, RandomState},
-    net::IpAddr,
-    sync::Arc,
-    time::Duration,
-};
+use std::hash::{BuildHasher, RandomState};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
 
-use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, header, request::Parts};
+use http::request::Parts;
+use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body::Body;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use tracing::debug;
-use weir_core::{Status, accept::Encoding, internal::bearer_token, query::Query};
+use weir_core::accept::Encoding;
+use weir_core::query::Query;
+use weir_core::{Status, bearer_token};
 use weir_daemon::Lifecycle;
-use weir_upstream::internal::{MustBeFiltered, SelectorIgnored, ServerClock};
 use weir_upstream::{
-    Affinity, ClientIdentity, ConnectError, ForwardError, Purpose, RemoteUser, RequestBody, ShardSupport,
-    Upstream,
+    Affinity, ClientIdentity, ConnectError, ForwardError, MustBeFiltered, Purpose, RemoteUser, RequestBody,
+    SelectorIgnored, ServerClock, ShardSupport, Upstream,
 };
 
+pub use self::body::PassedBody;
 use self::configured::CorsCache;
 use self::headers::Via;
 pub(crate) use self::headers::asks_for_upgrade;
-pub use self::{body::PassedBody, passed::PassReason, tunnel::ConnectionPermits};
+pub use self::passed::PassReason;
+pub use self::tunnel::ConnectionPermits;
 use crate::drain::Drain;
 
 /// The maximum number of request headers. `HeaderMap` panics beyond three times as many, and weir adds a few.

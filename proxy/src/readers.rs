@@ -12,7 +12,7 @@ use lru::LruCache;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use weir_core::MirrorId;
-use weir_proto::internal::Demand;
+use weir_proto::Demand;
 
 /// How long a client counts after a request. It exceeds the interval of most clients that poll.
 const EXPIRY: Duration = Duration::from_secs(120);

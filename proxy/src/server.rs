@@ -37,7 +37,8 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryFutureExt};
 use http::header::CONNECTION;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
-use http_body_util::{BodyExt, Either, combinators::InspectFrame};
+use http_body_util::combinators::InspectFrame;
+use http_body_util::{BodyExt, Either};
 use hyper::body::{Frame, Incoming};
 use hyper::server::conn::http1::{self, UpgradeableConnection};
 use hyper::service::service_fn;
@@ -45,9 +46,8 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use prometheus_client::registry::Registry;
 use tokio::time::Instant;
 use tracing::debug;
-use weir_daemon::Lifecycle;
 use weir_daemon::clients::{ClientPort, ClientTls, PresentedChain};
-use weir_daemon::internal::Stream;
+use weir_daemon::{Lifecycle, Stream};
 use weir_upstream::BoxError;
 
 use self::accept::{
@@ -165,7 +165,6 @@ impl Server {
     }
 
     /// Ends a connection after one request in 1,000, but sends GOAWAY only to Go's clients.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_default_goaway(self) -> Self {
         Self { rebalancing: Rebalancing::Default, ..self }

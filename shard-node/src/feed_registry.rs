@@ -20,9 +20,9 @@ use tracing::{info, warn};
 use weir_core::MirrorId;
 use weir_core::mirror::MirrorSpec;
 use weir_daemon::Lifecycle;
-use weir_proto::internal::{FollowedReports, RoutineRelist};
 use weir_proto::liveness::{FeedPhase, FeedReport, FeedReports};
 use weir_proto::session::UnmirroredReason;
+use weir_proto::{FollowedReports, RoutineRelist};
 use weir_upstream::Upstream;
 
 pub use metrics::FeedRegistryMetrics;

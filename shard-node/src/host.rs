@@ -121,7 +121,6 @@ impl Host {
     }
 
     /// Like [`Host::new`], with further mirrors that are allowed, kept, and loaded by [`Host::start`].
-    #[doc(hidden)]
     pub fn with_preloads(parts: HostParts, preloads: Vec<Preload>) -> Arc<Self> {
         let HostParts { upstream, lifecycle, members, dialer, own, slots, .. } = parts;
         let HostParts { bounds, policy, idle, limits, metrics, tick, .. } = parts;

@@ -43,13 +43,9 @@ mod supervised;
 #[cfg(test)]
 mod testing;
 pub mod warm;
-
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::feed::freshness::differences::Differences;
-    pub use crate::feed::gap::Gap;
-    pub use crate::policy::{Preload, ProcessPolicy};
-    pub use crate::rpc::session::schedule::HEARTBEAT_INTERVAL;
-    pub use crate::supervised::usage::{MirrorUsage, UsageGuard};
-    pub use crate::supervised::{Running, Supervised};
-}
+pub use feed::freshness::differences::Differences;
+pub use feed::gap::Gap;
+pub use policy::{Preload, ProcessPolicy};
+pub use rpc::session::schedule::HEARTBEAT_INTERVAL;
+pub use supervised::usage::{MirrorUsage, UsageGuard};
+pub use supervised::{Running, Supervised};

@@ -38,7 +38,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 use weir_core::MirrorId;
-use weir_daemon::internal::aligned_interval;
+use weir_daemon::aligned_interval;
 use weir_daemon::memory_pressure::MemoryPressure;
 
 pub use self::abandoned::AbandonedMirrors;
@@ -86,7 +86,6 @@ pub trait MemoryHolder {
     /// Ends a mirror, in use or not, and keeps it from loading again until its backoff has ended.
     fn abandon(&self, _id: &MirrorId) {}
     /// Ends a mirror, in use or not, and lets it load again at once.
-    #[doc(hidden)]
     fn reload(&self, id: &MirrorId) {
         self.abandon(id);
     }

@@ -8,9 +8,8 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 use tokio::time::Instant;
-use weir_core::MirrorId;
-use weir_core::internal::Representation;
 use weir_core::mirror::Format;
+use weir_core::{MirrorId, Representation};
 
 /// One mirror at one moment.
 #[derive(Clone, Debug)]

@@ -31,13 +31,12 @@ use weir_core::statement::SourceId;
 use weir_core::{MirrorId, SlotSet};
 use weir_daemon::Lifecycle;
 use weir_daemon::peer::Caller;
-use weir_proto::internal::DemandReport;
 use weir_proto::limits::BATCH_BYTES;
 use weir_proto::read::{
     Count, CountResponse, List, ListResponse, Log, LogResponse, MirrorWindow, WindowRequest, Windows,
 };
 use weir_proto::wire::shard_server::Shard;
-use weir_proto::{Encoded, extensions, wire};
+use weir_proto::{DemandReport, Encoded, extensions, wire};
 
 use self::access::Method;
 use self::bulk::BulkReadLimiter;

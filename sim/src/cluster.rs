@@ -109,7 +109,6 @@ impl Cluster {
     }
 
     /// Stamps later writes with the machine's time. A seed then no longer reproduces the timestamps.
-    #[doc(hidden)]
     pub fn use_wall_clock(&mut self) {
         self.clock = Clock::Wall;
     }

@@ -362,33 +362,28 @@ impl InstanceHandle {
     }
 
     /// Makes a check of the instance's `/readyz` fail, or none. The instance serves as before.
-    #[doc(hidden)]
     pub fn set_failing_check(&self, check: Option<&'static str>) {
         self.sim.with(|cluster| cluster.rules(self.id).failing_check = check);
     }
 
     /// Makes the instance's reviews wait, or lets them complete.
-    #[doc(hidden)]
     pub fn hold_reviews(&self, is_held: bool) {
         self.sim.with(|cluster| cluster.rules(self.id).holds_reviews = is_held);
     }
 
     /// Makes the instance's open watches hang for ever, while new requests work, as behind a gateway that has
     /// stopped choosing a broken apiserver.
-    #[doc(hidden)]
     pub fn hang_open_watches(&self) {
         self.sim.with(|cluster| cluster.rules(self.id).hangs += 1);
     }
 
     /// Makes the instance's bookmarks name the next revision before its event, or ends that.
-    #[doc(hidden)]
     pub fn send_early_bookmarks(&self, is_early: bool) {
         self.sim.with(|cluster| cluster.rules(self.id).has_early_bookmarks = is_early);
     }
 
     /// Makes a gateway answer every new request for the instance with this status and an HTML page, or ends
     /// that.
-    #[doc(hidden)]
     pub fn set_gateway_status(&self, status: Option<StatusCode>) {
         self.sim.with(|cluster| cluster.rules(self.id).gateway_status = status);
     }

@@ -4,28 +4,27 @@ mod front_proxy_verdict;
 pub(crate) mod readiness;
 mod responsiveness;
 
-use std::{
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use http::{Response, StatusCode};
 use tokio::time::Instant;
 use tracing::{info, warn};
-use weir_daemon::internal::Retried;
-use weir_daemon::{Lifecycle, backoff::Backoff};
+use weir_daemon::backoff::Backoff;
+use weir_daemon::{Lifecycle, Retried};
 
 use self::front_proxy_verdict::FrontProxyVerdict;
 use self::readiness::{Readiness, ReadinessRecord};
 pub(crate) use self::responsiveness::PROBE_DELAY;
 use self::responsiveness::Responsiveness;
-use crate::{
-    credentials::CredentialStore, error::ConnectError, gateway::is_from_apiserver, metrics::RequestCounts,
-    resolve::Target, server_headers::ServerHeaders, sync::lock,
-};
+use crate::credentials::CredentialStore;
+use crate::error::ConnectError;
+use crate::gateway::is_from_apiserver;
+use crate::metrics::RequestCounts;
+use crate::resolve::Target;
+use crate::server_headers::ServerHeaders;
+use crate::sync::lock;
 
 /// After a failed connect, an instance is tried last for this long, doubling with each further failure.
 const MIN_BACKOFF: Duration = Duration::from_secs(1);

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::{HeaderMap, header};
-use weir_core::internal::bearer_token;
+use weir_core::bearer_token;
 
 /// Keyed at random for each process, so that no client can aim at another's hash.
 static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);

@@ -71,13 +71,11 @@ impl Instance {
 
     /// Whether the instance was stopping, down or starting at the last probe of its `/readyz`. A 403 from it then says
     /// nothing about permissions.
-    #[doc(hidden)]
     pub fn is_restarting(&self) -> bool {
         self.endpoint.is_restarting()
     }
 
     /// The instance's state at its last probe.
-    #[doc(hidden)]
     pub fn readiness(&self) -> Readiness {
         self.endpoint.readiness().state
     }

@@ -67,7 +67,6 @@ impl Origin {
     }
 
     /// Whether no kubeconfig or context is named, and neither a default file nor a service account exists.
-    #[doc(hidden)]
     pub fn is_absent(&self) -> bool {
         matches!(self, Self::Kubeconfig { path: None, context: None })
             && !is_in_pod()

@@ -59,33 +59,22 @@ pub use kubeconfig::Origin;
 pub use metrics::Purpose;
 pub use request::RequestBody;
 
+pub use access::{ServerAccess, ServerRoute};
+pub use egress::no_proxy::is_in_network;
+pub use endpoint::readiness::Readiness;
+pub use error::Retired;
+pub use forward::review::REVIEW_TIMEOUT;
+pub use forward::shard_check::{MustBeFiltered, SelectorIgnored};
+pub use gateway::is_gateway_refusal;
+pub use identity::is_respelled_jwt;
+pub use kubeconfig::decode_text;
+pub use pool::class::is_long_running;
+pub use server_headers::{ServerClock, ServerHeaders};
+pub use silence::Silence;
+pub use upstream::preference::Departure;
 pub use upstream::{Affinity, InstanceEvent, Upstream, UpstreamOptions};
+pub use watch_body::WatchBody;
 pub use weir_daemon::TaskExecutor;
-
-/// Items for weir's own crates. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::access::{ServerAccess, ServerRoute};
-    pub use crate::egress::no_proxy::is_in_network;
-    pub use crate::endpoint::readiness::Readiness;
-    pub use crate::error::Retired;
-    pub use crate::forward::review::REVIEW_TIMEOUT;
-    pub use crate::forward::shard_check::{MustBeFiltered, SelectorIgnored};
-    pub use crate::gateway::is_gateway_refusal;
-    pub use crate::identity::is_respelled_jwt;
-    pub use crate::kubeconfig::decode_text;
-    pub use crate::server_headers::{ServerClock, ServerHeaders};
-    pub use crate::silence::Silence;
-    pub use crate::upstream::preference::Departure;
-    pub use crate::watch_body::WatchBody;
-
-    /// Whether a request is a watch, or relays a stream such as a log.
-    pub fn is_long_running(method: &http::Method, uri: &http::Uri) -> bool {
-        use crate::pool::TrafficClass;
-        let class = uri.path_and_query().map(|path| TrafficClass::classify(method, path));
-        matches!(class, Some(TrafficClass::Streams | TrafficClass::Relayed))
-    }
-}
 
 #[cfg(test)]
 mod testing;

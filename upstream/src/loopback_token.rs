@@ -7,7 +7,7 @@
 use http::{HeaderMap, header};
 use secrecy::{ExposeSecret, SecretString};
 use subtle::ConstantTimeEq;
-use weir_core::internal::bearer_token;
+use weir_core::bearer_token;
 
 /// 256 bits from a cryptographically secure generator. `Debug` omits them.
 #[derive(Debug)]

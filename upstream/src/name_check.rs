@@ -2,19 +2,21 @@
 
 use std::sync::Arc;
 
-use rustls::{ClientConfig, client::Resumption};
+use rustls::ClientConfig;
+use rustls::client::Resumption;
 use rustls_pki_types::ServerName;
 use tokio::io::AsyncWriteExt;
 use tokio_rustls::TlsConnector;
-use weir_daemon::tls::internal::is_valid_for;
+use weir_daemon::tls::is_valid_for;
 
+use crate::credentials::TlsIdentity;
+use crate::error::ConnectError;
+use crate::instance::Instance;
 use crate::transport::{CONNECT_TIMEOUT, socket};
-use crate::{credentials::TlsIdentity, error::ConnectError, instance::Instance};
 
 impl Instance {
     /// Whether a client that calls the instance by `name` gets a certificate that is valid for it. This takes
     /// a handshake of its own, because an apiserver chooses its certificate by the name.
-    #[doc(hidden)]
     pub async fn serves_name(&self, name: &ServerName<'static>) -> Result<bool, ConnectError> {
         let endpoint = &self.endpoint;
         if endpoint.target.server_name.is_none() {

@@ -12,7 +12,7 @@
 //! open behind a load balancer. Exec, attach, port-forward and other upgrades use HTTP/1.1. A relayed stream
 //! or an upgrade takes one file descriptor.
 
-mod class;
+pub(crate) mod class;
 pub(crate) mod connections;
 mod credential_state;
 pub(crate) mod front_proxy_check;

@@ -7,12 +7,10 @@ mod discovery;
 pub(crate) mod preference;
 pub(crate) mod probe;
 
-use std::{
-    fmt,
-    path::PathBuf,
-    sync::{Arc, OnceLock, Weak},
-    time::Duration,
-};
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use http::Uri;
@@ -21,27 +19,26 @@ use rustls_pki_types::CertificateDer;
 use tokio::sync::{Semaphore, broadcast};
 use tokio::time::Instant;
 use tracing::{info, warn};
-use weir_daemon::internal::Retried;
-use weir_daemon::{Lifecycle, reload::ReloadMetrics, tls::TlsError};
+use weir_daemon::reload::ReloadMetrics;
+use weir_daemon::tls::TlsError;
+use weir_daemon::{Lifecycle, Retried};
 
 pub use self::availability::InstanceEvent;
-use crate::{
-    credentials::CredentialStore,
-    egress::EgressRules,
-    endpoint::Endpoint,
-    error::{ForwardError, LoadError},
-    front_proxy::{FrontProxy, FrontProxyFiles},
-    identity::ClientIdentity,
-    instance::Instance,
-    kubeconfig::{Origin, Settings},
-    loopback_token::LoopbackToken,
-    metrics::{Purpose, RequestCounts},
-    pool::{CredentialCache, CredentialState, MAX_STREAMED, Pool},
-    replay_body::ReplayBudget,
-    resolve::Target,
-    server_headers::ServerHeaders,
-    transport::LARGE_WINDOW_BYTES,
-};
+use crate::credentials::CredentialStore;
+use crate::egress::EgressRules;
+use crate::endpoint::Endpoint;
+use crate::error::{ForwardError, LoadError};
+use crate::front_proxy::{FrontProxy, FrontProxyFiles};
+use crate::identity::ClientIdentity;
+use crate::instance::Instance;
+use crate::kubeconfig::{Origin, Settings};
+use crate::loopback_token::LoopbackToken;
+use crate::metrics::{Purpose, RequestCounts};
+use crate::pool::{CredentialCache, CredentialState, MAX_STREAMED, Pool};
+use crate::replay_body::ReplayBudget;
+use crate::resolve::Target;
+use crate::server_headers::ServerHeaders;
+use crate::transport::LARGE_WINDOW_BYTES;
 
 /// The interval at which the server's name is resolved again.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(30);
@@ -158,7 +155,6 @@ impl Upstream {
 
     /// Whether weir reaches every instance on a loopback address, without a proxy. It may look up their
     /// names.
-    #[doc(hidden)]
     pub async fn is_loopback(&self) -> bool {
         for instance in self.instances().iter() {
             if !instance.endpoint.target.is_loopback().await {
@@ -169,7 +165,6 @@ impl Upstream {
     }
 
     /// Lets each instance carry at least so many streams. Call it once, before the first stream.
-    #[doc(hidden)]
     pub fn grow_stream_pools(&self, streams: usize) {
         if streams > MAX_STREAMED && self.0.max_streams.set(streams).is_ok() {
             let renew = |instance: &Arc<Instance>| self.0.new_instance(instance.endpoint.target.clone());
@@ -178,7 +173,6 @@ impl Upstream {
     }
 
     /// Gives as many passed reads a large flow-control window as suits the memory limit. Call it once.
-    #[doc(hidden)]
     pub fn allow_large_windows(&self, memory_limit: Option<u64>) {
         let windows = (memory_limit.unwrap_or(u64::MAX) / MEMORY_PER_LARGE_WINDOW).min(MAX_LARGE_WINDOWS);
         self.0.large_windows.add_permits(windows as usize);
@@ -218,7 +212,6 @@ impl Upstream {
     }
 
     /// The lifecycle on which this upstream spawns its tasks.
-    #[doc(hidden)]
     pub fn lifecycle(&self) -> &Lifecycle {
         &self.0.lifecycle
     }
@@ -229,13 +222,11 @@ impl Upstream {
     }
 
     /// Whether every instance was stopping, down or starting at the last probe of its `/readyz`.
-    #[doc(hidden)]
     pub fn is_restarting(&self) -> bool {
         self.instances().iter().all(|instance| instance.is_restarting())
     }
 
     /// Like [`Self::is_restarting`], but an instance responds. Unlike silence, that cannot be due to weir's credentials.
-    #[doc(hidden)]
     pub fn is_starting(&self) -> bool {
         let is_starting =
             |instance: &Arc<Instance>| instance.endpoint.readiness().is_starting(Instant::now());
@@ -310,7 +301,6 @@ impl Upstream {
     }
 
     /// The headers that this upstream adds to every response.
-    #[doc(hidden)]
     pub fn server_headers(&self) -> &ServerHeaders {
         &self.0.server_headers
     }

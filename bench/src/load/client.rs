@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 use weir_daemon::Lifecycle;
-use weir_upstream::internal::ServerAccess;
+use weir_upstream::ServerAccess;
 
 pub use self::body::ResponseBody;
 use self::dial::{Http1Sender, Http2Sender};

@@ -10,7 +10,6 @@ const VERSION: &str = "/version";
 impl Endpoint {
     /// Fails unless the endpoint, and the target of its writes, lead to a cluster on this machine. Their own
     /// addresses were checked when they were loaded.
-    #[doc(hidden)]
     pub async fn require_local_cluster(&self) -> Result<(), RunError> {
         let checks = async {
             check(&self.client(), self.target.authority()).await?;

@@ -22,8 +22,7 @@ use rustls::client::Resumption;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, ServerName};
-use weir_upstream::Origin;
-use weir_upstream::internal::ServerAccess;
+use weir_upstream::{Origin, ServerAccess};
 
 use self::meter::Meter;
 

@@ -245,5 +245,4 @@ impl Drop for WriteGuard<'_> {
     }
 }
 
-#[doc(hidden)]
 pub use super::collection::{DUE_ANNOTATION, NUMBER_ANNOTATION};

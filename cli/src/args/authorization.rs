@@ -13,7 +13,7 @@ use crate::args::{heading, parse};
 pub(crate) struct AuthorizationArguments {
     /// Access reviews per second for reauthorizing open watches. A full round takes the number of distinct
     /// reviews divided by this; subjects of RBAC changes go first.
-    #[arg(long, value_name = "N", default_value_t = weir_proxy::internal::DEFAULT_RECHECK_RATE)]
+    #[arg(long, value_name = "N", default_value_t = weir_proxy::DEFAULT_RECHECK_RATE)]
     #[arg(help_heading = heading::AUTHORIZATION)]
     pub(crate) recheck_rate: NonZeroU32,
     /// The time between two reviews of an open watch and its token, from 1s to 5m. A change of RBAC, or another revocation that weir

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use weir_proxy::ProxyOptions;
 use weir_proxy::flow_control::{ClientLimiter, ClientLimits};
-use weir_proxy::internal::ProxyOptions;
 use weir_proxy::server::accept::ConnectionLimits;
 
 use crate::args::{heading, parse};
@@ -35,7 +35,7 @@ pub(crate) struct LimitArguments {
     #[arg(
         long,
         value_name = "RATE",
-        default_value_t = weir_proxy::internal::DEFAULT_DIRECT_READS,
+        default_value_t = weir_proxy::DEFAULT_DIRECT_READS,
         env = "WEIR_DIRECT_READS",
         hide_env_values = true
     )]

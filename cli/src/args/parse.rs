@@ -31,7 +31,7 @@ pub(crate) fn proof_limit(text: &str) -> Result<Duration, String> {
 /// Parses `--recheck-interval`. The maximum keeps a revocation from lasting longer than a watch at the apiserver.
 pub(crate) fn recheck_interval(text: &str) -> Result<Duration, String> {
     let interval = duration(text)?;
-    let allowed = Duration::from_secs(1)..=weir_proxy::internal::RECHECK_INTERVAL;
+    let allowed = Duration::from_secs(1)..=weir_proxy::RECHECK_INTERVAL;
     if allowed.contains(&interval) { Ok(interval) } else { Err("must be from 1s to 5m".to_owned()) }
 }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use clap::Args;
 use http::Uri;
-use weir_daemon::internal::{Destination, create_private_directory};
+use weir_daemon::{Destination, create_private_directory};
 use weir_proxy::auth::UpstreamAuthorizers;
 use weir_sim::{Churn, ChurnHandle, ChurnShape, Cluster, ClusterConfig, Sim, SimConfig};
 
@@ -23,10 +23,9 @@ use self::simulated::{SimulatedCluster, TOKEN, define_bindings, define_gauges};
 use crate::args::common::FeedArguments;
 use crate::args::heading;
 use crate::args::listen::ListenArguments;
-use crate::assemble;
-use crate::client_kubeconfig;
 use crate::error::CliError;
 use crate::process::{Process, print_line, print_ready};
+use crate::{assemble, client_kubeconfig};
 
 /// Events that the simulated cluster retains: at least several minutes at the default rate.
 const RETAINED_EVENTS: usize = 50_000;

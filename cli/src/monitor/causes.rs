@@ -1,6 +1,6 @@
 //! Says why requests were passed through, and what would let a mirror serve them.
 
-use weir_proxy::internal::PassCause;
+use weir_proxy::PassCause;
 use weir_proxy::passthrough::PassReason;
 
 /// The most resources in a remedy: those that `weir status` names beside it.

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use weir_proxy::internal::PassedTotal;
+use weir_proxy::PassedTotal;
 use weir_proxy::observe::{Observer, RequestTotal, Source};
 use weir_proxy::passthrough::PassReason;
 
@@ -132,7 +132,7 @@ fn count_reasons<'a>(totals: impl IntoIterator<Item = &'a RequestTotal>) -> Vec<
 
 #[cfg(test)]
 mod tests {
-    use weir_proxy::internal::PassCause;
+    use weir_proxy::PassCause;
 
     use super::*;
 

@@ -7,9 +7,9 @@ use weir_core::object::SchemaError;
 use weir_core::policy::MirrorPolicy;
 use weir_proto::session::UnmirroredReason;
 use weir_proxy::mirror::registry::StartError;
+use weir_shard_node::Preload;
 use weir_shard_node::feed::discovery::DescribeError;
 use weir_shard_node::feed_registry::starting::DiscoveryError;
-use weir_shard_node::internal::Preload;
 
 use super::{Mirrored, Resolver, non_empty};
 use crate::error::CliError;

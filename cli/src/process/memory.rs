@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use weir_daemon::internal::socket_memory;
 use weir_daemon::limits;
+use weir_daemon::limits::socket_memory;
 use weir_daemon::memory_pressure::MemoryPressure;
 use weir_shard_node::memory::{CHECK_INTERVAL, MemoryHolder, MemoryLimiter, MemoryMetrics};
 

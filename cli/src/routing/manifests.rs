@@ -6,10 +6,9 @@ mod tests;
 mod yaml;
 
 use serde_json::Value;
-use weir_upstream::internal::decode_text;
+use weir_upstream::decode_text;
 
-use super::LABEL;
-use super::items;
+use super::{LABEL, items};
 
 /// The group and kind of each built-in workload, and the place of its pod template.
 const WORKLOADS: [(&str, &str, &str); 9] = [

@@ -10,9 +10,9 @@ use std::time::Duration;
 use rustls_pki_types::{ServerName, UnixTime};
 use tokio::sync::watch;
 use tracing::{info, warn};
+use weir_daemon::Retried;
 use weir_daemon::backoff::Backoff;
 use weir_daemon::clients::ClientTls;
-use weir_daemon::internal::Retried;
 use weir_daemon::tls::server_verifier;
 use weir_upstream::{BoxError, Connection, Upstream};
 

@@ -23,9 +23,8 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 use tracing::debug;
-use weir_daemon::Lifecycle;
 use weir_daemon::clients::{ClientPort, ClientTls};
-use weir_daemon::internal::Slots;
+use weir_daemon::{Lifecycle, Slots};
 use weir_upstream::BoxError;
 
 use super::Mode;

@@ -184,7 +184,7 @@ fn usage_errors_are_explained() {
 
 #[test]
 fn unreachable_server_exits_with_code_1() {
-    let free = weir_daemon::internal::closed_port().unwrap();
+    let free = weir_daemon::closed_port().unwrap();
     let output = bench(&["--server", &format!("http://{free}"), "lists"]).output().unwrap();
     assert_eq!(output.status.code(), Some(1));
     assert!(text(&output.stderr).contains("cannot connect"), "{}", text(&output.stderr));

@@ -417,7 +417,7 @@ async fn dev_shows_served_reads_the_objects_on_the_nodes_and_a_restart() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_proxy_that_cannot_start_shows_the_missing_shard() {
     let cluster = Cluster::start("missing-shard").await;
-    let node = weir_daemon::internal::closed_port().unwrap().to_string();
+    let node = weir_daemon::closed_port().unwrap().to_string();
     let flags = [
         "--kubeconfig",
         &cluster.kubeconfig(),
@@ -459,7 +459,7 @@ fn a_port_without_a_report_gets_one_message_with_the_remedy() {
         });
         assert_fails(&address, remedy);
     }
-    let address = weir_daemon::internal::closed_port().unwrap().to_string();
+    let address = weir_daemon::closed_port().unwrap().to_string();
     assert_fails(&address, "Start weir with --admin");
 }
 

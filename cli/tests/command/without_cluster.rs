@@ -122,7 +122,7 @@ fn doctor_needs_no_kubeconfig_for_a_weir_that_runs() {
         "{report}"
     );
 
-    let closed = weir_daemon::internal::closed_port().unwrap().to_string();
+    let closed = weir_daemon::closed_port().unwrap().to_string();
     for flags in [&["--admin", &closed][..], &["--admin", &admin, "--kubeconfig", "/nonexistent/config"]] {
         let (code, report, _) = weir(&[&["doctor"][..], flags].concat());
         assert!(code == Some(1) && report.contains("credentials cannot be loaded"), "{flags:?}: {report}");

@@ -15,7 +15,6 @@ use crate::tls::signature;
 impl ClientTls {
     /// Like [`ClientTls::config`], but asks for a certificate even without a client CA. That certificate
     /// proves nothing, and [`ClientTls::presented`] never returns it.
-    #[doc(hidden)]
     pub fn config_asking_for_certificate(&self) -> Arc<ServerConfig> {
         match &self.0.client_auth {
             ClientAuth::Disabled { asking, .. } => asking.clone(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
 use weir_core::MirrorId;
-use weir_proto::internal::FollowedReports;
+use weir_proto::FollowedReports;
 use weir_proto::limits::MAX_RESPONSE_BYTES;
 use weir_proto::liveness::FeedReport;
 use weir_proto::wire::liveness_client::LivenessClient;

@@ -33,13 +33,12 @@ use tokio_util::sync::CancellationToken;
 use tonic::Code;
 use tonic::metadata::GRPC_CONTENT_TYPE;
 use weir_core::object::ObjectSchema;
-use weir_proto::ProtocolError;
 use weir_proto::framing::MessageBuffer;
-use weir_proto::internal::EntriesResponse;
 use weir_proto::limits::{
     MAX_RESPONSE_BYTES, MAX_SNAPSHOT_STREAMS, SNAPSHOT_WINDOW_BYTES, STREAM_WINDOW_BYTES,
 };
 use weir_proto::read::{List, ListResponse};
+use weir_proto::{EntriesResponse, ProtocolError};
 
 use super::dialer::{DialError, Dialer, ORIGIN};
 use super::snapshot_service::PATH;
@@ -151,7 +150,6 @@ impl SnapshotClient {
 
     /// Like [`SnapshotClient::list`], but asks for up to `max_entries` entries, unless that is 0.
     /// [`ListStream::next_entries`] reads the response.
-    #[doc(hidden)]
     pub async fn request_entries(
         &self,
         list: &List,
@@ -227,7 +225,6 @@ impl ListStream {
     }
 
     /// Like [`ListStream::message`], but accepts entries.
-    #[doc(hidden)]
     pub async fn next_entries(&mut self) -> Result<Option<EntriesResponse>, SnapshotError> {
         let Some(stream) = &mut self.stream else { return Ok(None) };
         let response = stream.message(&self.pool).await?;

@@ -110,13 +110,11 @@ impl PeerTls {
     }
 
     /// The peer CAs in use.
-    #[doc(hidden)]
     pub fn ca_pem(&self) -> Vec<u8> {
         self.0.content(0)
     }
 
     /// The peer certificate in use.
-    #[doc(hidden)]
     pub fn certificate_pem(&self) -> Vec<u8> {
         self.0.content(1)
     }

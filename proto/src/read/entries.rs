@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use prost::Message as _;
-use weir_core::internal::{Fingerprint, ObjectEntry};
 use weir_core::message::SnapshotChunk;
 use weir_core::object::ObjectSchema;
-use weir_core::{Object, ObjectKey, ResourceVersion};
+use weir_core::{Fingerprint, Object, ObjectEntry, ObjectKey, ResourceVersion};
 
-use self::package::generated::{self, list_answer::Message};
+use self::package::generated;
+use self::package::generated::list_answer::Message;
 use super::list::{List, ListResponse};
 use crate::error::ProtocolError;
 use crate::framing::{self, MessageBuffer};
@@ -42,7 +42,6 @@ pub enum EntriesResponse {
 
 impl List {
     /// Encodes the request with its gRPC prefix. With `max_entries` of 0 it is a plain `List`.
-    #[doc(hidden)]
     pub fn encode_with_max_entries(&self, max_entries: usize) -> Bytes {
         let list = v1::List::from(self);
         let options = generated::ListOptions { max_entries: max_entries as u64 };
@@ -54,7 +53,6 @@ impl List {
     }
 
     /// Removes the next request from `buffer`. Returns it with its `max_entries`.
-    #[doc(hidden)]
     pub fn pop_with_max_entries(buffer: &mut MessageBuffer) -> Result<Option<(Self, usize)>, ProtocolError> {
         let Some(message) = buffer.pop_bytes()? else { return Ok(None) };
         let max_entries = generated::ListOptions::decode(&*message)?.max_entries;

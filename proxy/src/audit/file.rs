@@ -14,7 +14,7 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
-use weir_daemon::internal::Destination;
+use weir_daemon::Destination;
 
 use super::event::timestamp;
 use super::sink::{Source, Writer};

@@ -14,7 +14,7 @@ use prometheus_client::registry::Registry;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
-use weir_daemon::internal::Retried;
+use weir_daemon::Retried;
 
 /// The queue's capacity: 10,000 × ~1.5 KB = 15 MB, like kube-apiserver's buffer.
 const QUEUE_CAPACITY: usize = 10_000;

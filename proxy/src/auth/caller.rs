@@ -10,11 +10,9 @@ use bytes::Bytes;
 use http::HeaderValue;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
-use weir_core::fnv1a64;
-use weir_core::internal::bearer_token;
 use weir_core::request_info::RequestInfo;
-use weir_upstream::Affinity;
-use weir_upstream::internal::is_respelled_jwt;
+use weir_core::{bearer_token, fnv1a64};
+use weir_upstream::{Affinity, is_respelled_jwt};
 
 use super::NoPermit;
 use super::certificate::CertificateUser;

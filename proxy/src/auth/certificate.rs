@@ -9,8 +9,7 @@ use http::HeaderMap;
 use http::header::{AUTHORIZATION, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
 use http::request::Parts;
 use parking_lot::Mutex;
-use weir_core::internal::bearer_token;
-use weir_core::{Status, fnv1a64};
+use weir_core::{Status, bearer_token, fnv1a64};
 use weir_daemon::clients::{ChainVerification, ClientCertificate, PresentedChain};
 use weir_upstream::{Affinity, InvalidRemoteUser, RemoteUser};
 

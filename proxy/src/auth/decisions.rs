@@ -144,7 +144,7 @@ impl DecisionCache {
         let lifetime = limits.allowed.max(limits.denied).max(limits.unanswered).max(Duration::from_secs(1));
         // moka's expiry only frees memory. It keeps real time, so on a busy machine it would drop decisions that are
         // still valid in simulated time.
-        let lifetime = if weir_daemon::internal::is_simulated() { limits.outage } else { lifetime };
+        let lifetime = if weir_daemon::is_simulated() { limits.outage } else { lifetime };
         Self {
             cache: builder.max_capacity(MAX_DECISIONS).time_to_live(lifetime.min(limits.outage)).build(),
             last: Arc::new(Mutex::new(LastDecisions::new(limits.outage))),

@@ -9,8 +9,7 @@ use http::{Request, Response, StatusCode, Version};
 use http_body::Body;
 use http_body_util::BodyExt;
 use weir_core::Status;
-use weir_upstream::RequestBody;
-use weir_upstream::internal::is_long_running;
+use weir_upstream::{RequestBody, is_long_running};
 
 use super::Proxy;
 use super::outcome::Delegation;

@@ -30,13 +30,12 @@ use futures_util::{TryStreamExt, stream};
 use http::request::Parts;
 use http_body_util::BodyExt;
 use tokio::time::{Instant, sleep_until};
-use weir_core::internal::Representation;
+use weir_core::Representation;
 use weir_core::mirror::{Format, Health};
 use weir_core::options::{ListOptions, WatchIntent, WatchTimeout};
 use weir_daemon::Lifecycle;
 use weir_daemon::backoff::Backoff;
-use weir_upstream::BoxError;
-use weir_upstream::internal::ServerClock;
+use weir_upstream::{BoxError, ServerClock};
 
 use self::initial::InitialPermit;
 use self::position::Position;
@@ -51,9 +50,8 @@ use crate::flow_control::fallback::{FallbackLimiter, FallbackPermit, InitialEven
 use crate::freshness::ProofFallback;
 use crate::freshness::prefetch::PrefetchedProof;
 use crate::freshness::scope::resolve_scope;
-use crate::mirror::Mirror;
-use crate::mirror::UsageGuard;
 use crate::mirror::registry::{MirrorState, Mirrors};
+use crate::mirror::{Mirror, UsageGuard};
 use crate::passthrough::PassedBody;
 use crate::request::{ReadRequest, Target};
 use crate::response::body::{BodyGuards, ProxyBody};
@@ -67,7 +65,7 @@ const MIN_REVIEW_DELAY: Duration = Duration::from_secs(15);
 const MAX_REVIEW_DELAY: Duration = Duration::from_secs(300);
 
 // The watch's own review has ended before the next review starts.
-const _: () = assert!(weir_upstream::internal::REVIEW_TIMEOUT.as_millis() < MIN_REVIEW_DELAY.as_millis());
+const _: () = assert!(weir_upstream::REVIEW_TIMEOUT.as_millis() < MIN_REVIEW_DELAY.as_millis());
 
 /// A watch that upstream serves until its mirror can, and may.
 pub(crate) struct Handover {

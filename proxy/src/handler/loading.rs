@@ -11,9 +11,8 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
-use weir_core::MirrorId;
-use weir_core::internal::Representation;
 use weir_core::options::{WatchIntent, request_timeout};
+use weir_core::{MirrorId, Representation};
 
 use super::{Proxy, RequestContext};
 use crate::flow_control::Rejection;

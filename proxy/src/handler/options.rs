@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use weir_upstream::internal::REVIEW_TIMEOUT;
+use weir_upstream::REVIEW_TIMEOUT;
 
 use super::Proxy;
 use crate::audit::Audit;

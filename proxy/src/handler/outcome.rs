@@ -3,7 +3,7 @@
 use http::Response;
 use http::request::Parts;
 use weir_core::Status;
-use weir_upstream::internal::MustBeFiltered;
+use weir_upstream::MustBeFiltered;
 
 use super::handover::Handover;
 use crate::audit::context::AuditContext;

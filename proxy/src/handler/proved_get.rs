@@ -12,7 +12,6 @@ use crate::passthrough::PassReason;
 impl Mirror {
     /// Returns the object in a state that includes every write completed before this call. The caller sets
     /// the timeout.
-    #[doc(hidden)]
     pub async fn get_proved(&self, key: &ObjectKey) -> Result<Arc<Object>, PassReason> {
         let epoch = self.epoch().ok_or(PassReason::Loading)?;
         // An object that the mirror lacks is not worth the wait.

@@ -17,18 +17,16 @@ use std::sync::Arc;
 
 use http::header::ACCEPT;
 use http::request::Parts;
-use weir_core::MirrorId;
-use weir_core::internal::Representation;
 use weir_core::mirror::{Format, Health};
 use weir_core::policy::is_never_mirrored;
+use weir_core::{MirrorId, Representation};
 
 use super::loading::is_loading;
 use super::verdict::Verdict;
 use super::{Proxy, RequestContext};
 use crate::flow_control::Rejection;
-use crate::mirror::Mirror;
-use crate::mirror::UsageGuard;
 use crate::mirror::registry::{MirrorState, Refusal};
+use crate::mirror::{Mirror, UsageGuard};
 use crate::observe::passed::{Pass, PassCause};
 use crate::passthrough::PassReason;
 use crate::request::{MirrorChoice, ReadKind, ReadRequest, ResponseFormat};

@@ -18,8 +18,7 @@ use weir_core::query::Query;
 use weir_core::request_info::{RequestInfo, Shape};
 use weir_core::shard_selector::ShardSelector;
 use weir_core::{GroupResource, RequestTarget, Status};
-use weir_upstream::ShardSupport;
-use weir_upstream::internal::{MustBeFiltered, SelectorIgnored};
+use weir_upstream::{MustBeFiltered, SelectorIgnored, ShardSupport};
 
 use super::outcome::{Delegation, Outcome};
 use super::verdict::{Access, Admission};

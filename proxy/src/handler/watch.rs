@@ -6,9 +6,8 @@ use std::time::Duration;
 use rand::Rng;
 use tokio::time::Instant;
 use weir_core::interest::{Interest, Scope};
-use weir_core::internal::Representation;
 use weir_core::options::{ListOptions, WatchIntent, WatchTimeout};
-use weir_core::{ResourceVersion, Status};
+use weir_core::{Representation, ResourceVersion, Status};
 
 use super::buffers::open_reserved;
 use crate::drain::Drain;

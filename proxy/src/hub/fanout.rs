@@ -21,7 +21,7 @@ use weir_core::ResourceVersion;
 use weir_core::interest::Interest;
 use weir_core::message::{FromNode, InterestEvent, LogRequest, ShardReadError};
 use weir_core::statement::Statement;
-use weir_daemon::internal::aligned_interval;
+use weir_daemon::aligned_interval;
 
 use self::hubs::Hubs;
 pub(crate) use self::hubs::MAX_EVENT_DELAY;

@@ -13,7 +13,7 @@ use moka::future::Cache;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use weir_core::{History, MirrorId, ResourceVersion};
-use weir_proto::internal::RoutineRelist;
+use weir_proto::RoutineRelist;
 
 use crate::merge::End;
 use crate::peers::Peers;

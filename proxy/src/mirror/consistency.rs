@@ -26,9 +26,9 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{error, warn};
 use weir_core::interest::{Interest, MAX_COMPARED_SCOPE, Scope};
 use weir_core::{History, ResourceVersion, Slot};
-use weir_daemon::internal::Retried;
+use weir_daemon::Retried;
+use weir_shard_node::Differences;
 use weir_shard_node::feed::freshness::scope::{Detail, ScopeContent};
-use weir_shard_node::internal::Differences;
 
 use self::counts::CheckCounts;
 use self::suspension::Suspension;

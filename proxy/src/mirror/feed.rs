@@ -253,7 +253,7 @@ impl RemoteFeed {
         };
         for peer in self.peers.by_feed(&self.id) {
             let request = match is_prompt {
-                true => extensions::internal::prompt_request((&prove).into()),
+                true => extensions::prompt_request((&prove).into()),
                 false => extensions::prove_request((&prove).into(), objects),
             };
             let Some(proof) = send_prove(&peer, request, history).await else { continue };
@@ -282,7 +282,7 @@ impl RemoteFeed {
 
 /// Whether a node refuses a mirror for lack of memory, which its session reports as a missing permission.
 pub(super) async fn any_node_lacks_memory(peers: &Peers, id: &MirrorId) -> bool {
-    peers.ask_about(id).await.iter().any(extensions::internal::is_out_of_memory)
+    peers.ask_about(id).await.iter().any(extensions::is_out_of_memory)
 }
 
 /// Sends a proof request to one node. `None` if it fails, or if the node names another history.
@@ -299,7 +299,7 @@ async fn send_prove(peer: &Peer, prove: Request<wire::Prove>, history: Option<Hi
         () = peer.until_unheard() => return None,
         response = tokio::time::timeout(PROVE_RPC_TIMEOUT, Box::pin(request)) => response.ok()??,
     };
-    if extensions::internal::history_of(&response).zip(history).is_some_and(|(named, own)| named != own) {
+    if extensions::history_of(&response).zip(history).is_some_and(|(named, own)| named != own) {
         return None;
     }
     let proof = Proof::try_from(response.into_inner());

@@ -18,7 +18,7 @@ use tracing::{info, warn};
 use weir_core::mirror::{Health, MirrorEncoding, MirrorSpec};
 use weir_core::resource::Family;
 use weir_core::{SlotSet, WindowBounds};
-use weir_daemon::internal::Retried;
+use weir_daemon::Retried;
 use weir_shard_node::assembly::Assembly;
 use weir_shard_node::feed::freshness::tick::TickNamespace;
 use weir_shard_node::feed_registry::configured;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use weir_shard_node::internal::ProcessPolicy;
+use weir_shard_node::ProcessPolicy;
 
 use super::compaction::COMPACTION_INTERVAL;
 use super::consistency::CHECK_INTERVAL;

@@ -12,8 +12,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use moka::future::Cache;
 use moka::policy::EvictionPolicy;
-use weir_core::internal::Fingerprint;
-use weir_core::{MirrorId, Object};
+use weir_core::{Fingerprint, MirrorId, Object};
 
 use crate::shards::item::Item;
 

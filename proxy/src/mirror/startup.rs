@@ -17,7 +17,6 @@ const SHARD_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Mirrors {
     /// Like [`Mirrors::start_with`], for the preloads.
-    #[doc(hidden)]
     pub async fn load_preloads(self: &Arc<Self>) -> Result<(), StartError> {
         let preloads = self.options.policy.preloads.iter();
         let loads = preloads.map(|preload| self.load(std::slice::from_ref(&preload.named), preload.encoding));
@@ -26,7 +25,6 @@ impl Mirrors {
 
     /// Starts those of the mirrors that a request could start, and waits until each has loaded, is refused or
     /// is stale. They stop when they are idle. The caller sets the timeout.
-    #[doc(hidden)]
     pub async fn load_on_demand(self: &Arc<Self>, ids: &[MirrorId]) {
         let permits = &Semaphore::new(MAX_CONCURRENT_LOADS);
         let loads = ids.iter().filter(|id| self.allows(&id.resource)).map(|id| async move {

@@ -37,7 +37,6 @@ struct State {
 
 impl Mirrors {
     /// For each mirror that has loaded, the objects in each shard, or `None` if a shard's node has not responded.
-    #[doc(hidden)]
     pub async fn totals_on_nodes(&self) -> BTreeMap<MirrorId, Option<Vec<ObjectCount>>> {
         let deadline = Instant::now() + TIMEOUT;
         let entries = self.running.all();

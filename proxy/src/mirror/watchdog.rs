@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use tracing::{error, info};
 use weir_core::MirrorId;
 use weir_core::mirror::Health;
-use weir_daemon::internal::aligned_interval;
+use weir_daemon::aligned_interval;
 use weir_proto::liveness::FeedReport;
 use weir_shard_node::feed::handle::FeedHandle;
 use weir_shard_node::liveness::probe::UpstreamProbe;

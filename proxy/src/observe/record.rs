@@ -8,7 +8,7 @@ use std::time::Duration;
 use http::header::{AUTHORIZATION, USER_AGENT};
 use http::request::Parts;
 use http::{HeaderValue, Response};
-use weir_core::internal::bearer_token;
+use weir_core::bearer_token;
 use weir_core::query::Query;
 use weir_core::request_info::RequestInfo;
 

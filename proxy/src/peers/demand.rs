@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::time::{Instant, timeout};
-use weir_daemon::internal::aligned_interval;
-use weir_proto::internal::{DEMAND_INTERVAL, DemandReport};
+use weir_daemon::aligned_interval;
+use weir_proto::{DEMAND_INTERVAL, DemandReport};
 
 use super::Peers;
 use super::peer::Peer;

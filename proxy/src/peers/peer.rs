@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use weir_core::object::ObjectSchema;
 use weir_core::{MirrorId, SlotSet};
-use weir_daemon::internal::FollowedFeeds;
+use weir_daemon::FollowedFeeds;
 use weir_daemon::members::NodeAddress;
 use weir_daemon::peer::reports::NodeReports;
 use weir_daemon::peer::{DialError, Dialer, SnapshotClient};
@@ -133,7 +133,6 @@ impl Peer {
     }
 
     /// The age of the session. `None` without a session.
-    #[doc(hidden)]
     pub fn session_age(&self) -> Option<Duration> {
         self.connected_at.lock().map(|at| at.elapsed())
     }

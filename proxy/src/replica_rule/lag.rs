@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use weir_core::ResourceVersion;
-use weir_daemon::internal::Lag;
+use weir_daemon::Lag;
 
 /// The steps, of 100 ms each, in which a node has to reach a revision that a replica had.
 const MAX_STEPS: u32 = 10;

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use weir_core::SlotSet;
-use weir_daemon::internal::MissedSteps;
+use weir_daemon::MissedSteps;
 
 /// A node is left after so many steps in which its replicas were heard.
 const MAX_MISSED_STEPS: u32 = 4;

@@ -33,7 +33,6 @@ const IGNORED_MEDIA_PARAMETER: &str = "drop=metadata.managedFields";
 impl ReadRequest {
     /// Fails if upstream may know more about a read than weir does. A read with a shard selector never fails,
     /// because upstream may not know that.
-    #[doc(hidden)]
     pub fn require_understood(&self, parts: &Parts) -> Result<(), PassReason> {
         if self.has_shard_selector() {
             return Ok(());

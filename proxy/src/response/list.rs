@@ -14,8 +14,7 @@ use weir_core::accept::GZIP_ABOVE_BYTES;
 use weir_core::message::{ShardReadError, list_item_bytes};
 use weir_core::mirror::{Format, MirrorFacts, MirrorSpec};
 use weir_core::{Object, ResourceVersion};
-use weir_upstream::BoxError;
-use weir_upstream::internal::ServerClock;
+use weir_upstream::{BoxError, ServerClock};
 
 use super::body::{ProxyBody, Segments};
 use super::gzip;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use weir_core::mirror::MirrorFacts;
 use weir_core::object::watch_line::WatchKind;
 use weir_core::{Object, ResourceVersion, table};
-use weir_upstream::internal::ServerClock;
+use weir_upstream::ServerClock;
 
 use super::body::Segments;
 use super::prefixed::PrefixedBatch;

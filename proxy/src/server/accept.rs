@@ -22,8 +22,8 @@ use tokio::time::{Instant, sleep_until};
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 use tracing::warn;
+use weir_daemon::Stream;
 use weir_daemon::clients::ClientTls;
-use weir_daemon::internal::Stream;
 use weir_daemon::limiter::{ConcurrencyLimiter, ConcurrencyLimits, LimiterPermit};
 use weir_upstream::ClientIdentity;
 

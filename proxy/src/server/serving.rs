@@ -16,11 +16,10 @@ use std::time::{Duration, SystemTime};
 
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
-use weir_daemon::Readiness;
 use weir_daemon::clients::ClientTls;
-use weir_daemon::internal::aligned_interval;
 use weir_daemon::readiness::Check;
 use weir_daemon::tls::Certificate;
+use weir_daemon::{Readiness, aligned_interval};
 use weir_upstream::Upstream;
 
 use super::Server;
@@ -37,7 +36,6 @@ const ROUNDS: [usize; 5] = [2, 4, 8, 16, usize::MAX];
 
 impl Server {
     /// Sets the checks of `/readyz?serving` now. The future keeps them current and never ends.
-    #[doc(hidden)]
     pub fn follow_serving(
         &self,
         upstream: Upstream,

@@ -14,8 +14,8 @@ use prometheus_client::metrics::counter::Counter;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 use tokio_rustls::server::TlsStream;
-use weir_daemon::internal::poll_write_corked;
 use weir_daemon::memory_pressure::MemoryPressure;
+use weir_daemon::poll_write_corked;
 
 use super::linger::LingeringClose;
 use super::tcp::Tcp;
@@ -178,9 +178,8 @@ mod tests {
         for (is_short, expected) in [(false, Ok(0)), (true, Err(io::ErrorKind::ConnectionReset))] {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-            let transport = Transport::Plain(
-                weir_daemon::internal::Stream::Tcp(listener.accept().await.unwrap().0).into(),
-            );
+            let transport =
+                Transport::Plain(weir_daemon::Stream::Tcp(listener.accept().await.unwrap().0).into());
             let memory = MemoryPressure::default();
             memory.set_short_of_memory(is_short);
             drop(Socket::new(transport, Duration::ZERO, Counter::default(), memory));

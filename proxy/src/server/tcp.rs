@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::task::coop;
-use weir_daemon::internal::Stream;
+use weir_daemon::Stream;
 
 use crate::flow_control::cpu::background;
 

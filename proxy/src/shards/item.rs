@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use weir_core::internal::{Fingerprint, ObjectEntry};
 use weir_core::message::ShardReadError;
 use weir_core::protobuf::varint_len;
-use weir_core::{Object, ObjectKey};
+use weir_core::{Fingerprint, Object, ObjectEntry, ObjectKey};
 
 #[derive(Debug)]
 pub(crate) enum Item {

@@ -5,18 +5,16 @@
 use std::sync::Arc;
 
 use serde::Deserialize;
-use weir_core::internal::Representation;
 use weir_core::mirror::{Extent, Format, JsonForm, MirrorSpec};
 use weir_core::object::SchemaError;
 use weir_core::release::Release;
 use weir_core::selector::{CustomFields, FieldTable};
 use weir_core::table::EmptyTable;
-use weir_core::{GroupResource, GroupVersionResource, MirrorId, RequestTarget};
+use weir_core::{GroupResource, GroupVersionResource, MirrorId, Representation, RequestTarget};
 use weir_upstream::Connection;
 
-use super::api_service;
 use super::request::{self, RequestError};
-use super::verify;
+use super::{api_service, verify};
 
 /// The kind of metadata-only objects.
 const METADATA_KIND: &str = "PartialObjectMetadata";

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use weir_core::ResourceVersion;
 use weir_core::object::list_reader::ListError;
-use weir_upstream::internal::Retired;
-use weir_upstream::{ConnectError, SendError};
+use weir_upstream::{ConnectError, Retired, SendError};
 
 use super::list::ListingError;
 use super::request::RequestError;

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use tracing::warn;
-use weir_core::internal::Representation;
+use weir_core::Representation;
 use weir_core::mirror::{BookmarkTemplate, MirrorFacts, MirrorSpec};
 use weir_core::object::list_reader::ListEnvelope;
 use weir_upstream::Connection;

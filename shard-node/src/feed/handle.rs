@@ -13,8 +13,8 @@ use weir_core::interest::Scope;
 use weir_core::message::{FeedMessage, ListChunk};
 use weir_core::mirror::MirrorFacts;
 use weir_core::{History, ResourceVersion, SourceId};
-use weir_daemon::internal::aligned_interval;
-use weir_proto::internal::RoutineRelist;
+use weir_daemon::aligned_interval;
+use weir_proto::RoutineRelist;
 use weir_proto::liveness::FeedReport;
 use weir_upstream::Connection;
 
@@ -164,7 +164,6 @@ impl FeedHandle {
     }
 
     /// Subscribes to the feed's latest routine relist. The value outlives the feed.
-    #[doc(hidden)]
     pub fn routine_relists(&self) -> watch::Receiver<Option<RoutineRelist>> {
         self.relist.subscribe()
     }
@@ -234,7 +233,6 @@ impl FeedHandle {
     }
 
     /// Like [`FeedHandle::newest`], without the pause in which a loaded feed gathers callers.
-    #[doc(hidden)]
     pub async fn newest_promptly(&self) -> Option<ResourceVersion> {
         self.prove(|| self.probes.newest_promptly()).await
     }

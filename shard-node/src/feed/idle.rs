@@ -6,7 +6,7 @@
 //! one request a minute, however many clients watch it.
 //!
 //! Behind a gateway, a probe may reach another apiserver than the watch. So the feed also catches up once whenever its
-//! events pause, which costs two requests. [`Silence`](weir_upstream::internal::Silence) judges the result.
+//! events pause, which costs two requests. [`Silence`](weir_upstream::Silence) judges the result.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -10,10 +10,9 @@ use tracing::debug;
 use weir_core::mirror::Format;
 use weir_core::object::watch_line::WatchKind;
 use weir_core::{MirrorId, RequestTarget};
+use weir_daemon::Retried;
 use weir_daemon::backoff::{Backoff, jittered};
-use weir_daemon::internal::Retried;
-use weir_upstream::Connection;
-use weir_upstream::internal::WatchBody;
+use weir_upstream::{Connection, WatchBody};
 
 use super::request;
 use super::watch::WatchError;

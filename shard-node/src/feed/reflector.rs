@@ -27,11 +27,10 @@ use weir_core::message::ListId;
 use weir_core::mirror::MirrorSpec;
 use weir_core::release::Release;
 use weir_core::{History, ResourceVersion};
+use weir_daemon::Retried;
 use weir_daemon::backoff::{Backoff, jittered};
-use weir_daemon::internal::Retried;
-use weir_proto::internal::RoutineRelist;
-use weir_upstream::internal::Departure;
-use weir_upstream::{Connection, Role, Upstream};
+use weir_proto::RoutineRelist;
+use weir_upstream::{Connection, Departure, Role, Upstream};
 
 use self::continuity::Continuity;
 use self::definitions::{KnownDefinition, check_spec};
@@ -40,14 +39,13 @@ use self::order::OrderBackoff;
 pub use self::timeouts::ReflectorTimeouts;
 use super::connection::{FeedConnection, ListSummary};
 use super::error::{ReadError, ResourceStatus, with_timeout};
-use super::facts;
 use super::freshness::Prober;
 use super::handle::FeedHandle;
 use super::plan::{FeedPlan, FeedStep, InstanceIndex};
 use super::ring::{Ring, SubscriberDemand};
 use super::side_requests::SideRequests;
 use super::verify::{HistoryEvidence, HistoryVerdict, KnownRevisions};
-use super::{api_service, idle, restarts};
+use super::{api_service, facts, idle, restarts};
 
 /// While retries fail at the shortest interval, one failure in this time is logged as a warning.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);

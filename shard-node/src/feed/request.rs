@@ -9,8 +9,7 @@ use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use serde::Deserialize;
 use weir_proto::limits::MAX_OBJECT_BYTES;
-use weir_upstream::internal::is_gateway_refusal;
-use weir_upstream::{Connection, Purpose, SendError};
+use weir_upstream::{Connection, Purpose, SendError, is_gateway_refusal};
 
 /// The size limit of responses that are read whole: discovery, single objects and errors. After a reconnect a
 /// feed reads its newest object in a list, so this is the largest object and 1 MiB for the list around it.

@@ -14,7 +14,7 @@ use tracing::{debug, info, warn};
 use weir_core::message::{Change, ListId};
 use weir_core::statement::Statement;
 use weir_core::{History, ResourceVersion};
-use weir_daemon::internal::Retried;
+use weir_daemon::Retried;
 
 use super::connection::{FeedConnection, ListSummary};
 use super::definition::ConfirmedWatch;

@@ -15,8 +15,7 @@ use weir_core::object::watch_line::{WatchKind, WatchLineError};
 use weir_core::statement::{MalformedStatement, SourceId, Statement};
 use weir_core::{Object, RequestTarget, ResourceVersion, table};
 use weir_proto::limits::MAX_OBJECT_BYTES;
-use weir_upstream::internal::WatchBody;
-use weir_upstream::{Connection, Purpose};
+use weir_upstream::{Connection, Purpose, WatchBody};
 
 use self::decode::{EventBuffer, UnreadableEvent};
 use super::request::{self, RequestError};

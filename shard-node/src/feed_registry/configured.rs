@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use tracing::warn;
 use weir_core::policy::{self, NamedResource};
 use weir_core::{GroupResource, GroupVersionResource};
-use weir_daemon::internal::Retried;
+use weir_daemon::Retried;
 use weir_upstream::Upstream;
 
 use super::starting::{self, DiscoveryError};

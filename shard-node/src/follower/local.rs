@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use tracing::warn;
 use weir_core::message::{FeedMessage, ShardReadError};
-use weir_daemon::internal::aligned_interval;
+use weir_daemon::aligned_interval;
 
 use crate::feed::consistency::{ChecksumQuery, REPLICA_POLL_INTERVAL, ReplicaChecksum, Replicas};
 use crate::feed::handle::FeedHandle;

@@ -22,7 +22,7 @@ use tracing::debug;
 use weir_core::message::{FeedMessage, ObjectCount};
 use weir_core::mirror::MirrorSpec;
 use weir_core::{History, Object, SlotSet};
-use weir_daemon::internal::aligned_interval;
+use weir_daemon::aligned_interval;
 use weir_daemon::members::NodeAddress;
 
 use super::local::resume_position;

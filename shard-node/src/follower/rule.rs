@@ -23,7 +23,7 @@
 use std::time::Duration;
 
 use weir_core::{History, ResourceVersion, SlotSet, SourceId};
-use weir_daemon::internal::Lag;
+use weir_daemon::Lag;
 use weir_daemon::members::NodeAddress;
 
 use super::FollowTimeouts;

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 use weir_core::MirrorId;
 use weir_core::mirror::MirrorSpec;
-use weir_daemon::internal::Retried;
+use weir_daemon::Retried;
 use weir_daemon::members::NodeAddress;
 use weir_proto::liveness::{FeedPhase, FeedReport};
 use weir_proto::session::UnmirroredReason;

@@ -7,9 +7,8 @@ use futures_util::future::BoxFuture;
 use tokio::time::sleep;
 use weir_core::interest::Scope;
 use weir_daemon::members::NodeAddress;
-use weir_proto::internal::FollowedReports;
 use weir_proto::read::{Count, CountResponse};
-use weir_proto::{MirrorRange, NamedInterest, extensions, wire};
+use weir_proto::{FollowedReports, MirrorRange, NamedInterest, extensions, wire};
 
 use super::Host;
 use crate::feed::consistency::{ChecksumQuery, REPLICA_POLL_INTERVAL, ReplicaChecksum, Replicas};

@@ -14,7 +14,7 @@ use tracing::{info, warn};
 use weir_core::mirror::MirrorEncoding;
 use weir_core::policy::NamedResource;
 use weir_core::{GroupVersionResource, MirrorId};
-use weir_daemon::internal::Retried;
+use weir_daemon::Retried;
 use weir_proto::session::UnmirroredReason;
 
 use super::Host;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use weir_core::MirrorId;
-use weir_daemon::internal::aligned_interval;
-use weir_proto::internal::FollowedReports;
+use weir_daemon::aligned_interval;
+use weir_proto::FollowedReports;
 
 use super::{Host, Started};
 use crate::liveness::{Content, Liveness, Observation, STALE_TIMEOUT};

@@ -37,7 +37,6 @@ use crate::shard::cell::ShardCell;
 impl<H: MemoryHolder> MemoryLimiter<H> {
     /// Makes the limiter enforce a `ceiling` in bytes. `in_use` returns the bytes of the process's heap and
     /// sockets.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_ceiling(self, ceiling: usize, in_use: fn() -> usize) -> Self {
         self.metrics.ceiling.set(i64::try_from(ceiling).unwrap_or(i64::MAX));

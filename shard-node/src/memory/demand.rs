@@ -6,7 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use weir_core::MirrorId;
-use weir_proto::internal::{DEMAND_INTERVAL, Demand, DemandReport};
+use weir_proto::{DEMAND_INTERVAL, Demand, DemandReport};
 
 /// The report of a proxy that has gone counts for this long.
 const REPORT_EXPIRY: Duration = DEMAND_INTERVAL.saturating_mul(3);

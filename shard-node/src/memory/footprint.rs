@@ -1,7 +1,7 @@
 //! The memory that one mirror takes in this process.
 
 use weir_core::MirrorId;
-use weir_proto::internal::Demand;
+use weir_proto::Demand;
 
 use super::rings::CountedRing;
 use crate::policy::ProcessPolicy;
@@ -38,7 +38,6 @@ impl Footprint {
     }
 
     /// Adds the demand by which the mirror is ranked.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_demand(self, mut demand: Demand, policy: &ProcessPolicy) -> Self {
         demand.is_essential |= policy.is_preloaded(&self.id);

@@ -54,7 +54,6 @@ impl MemoryMetrics {
     }
 
     /// How often mirrors were abandoned at the memory limit.
-    #[doc(hidden)]
     pub fn abandonments(&self) -> u64 {
         self.abandoned.get()
     }

@@ -100,7 +100,7 @@ fn sort_by_rank(mirrors: &mut [Footprint], limit: usize) {
 
 #[cfg(test)]
 mod tests {
-    use weir_proto::internal::Demand;
+    use weir_proto::Demand;
 
     use super::*;
 

@@ -13,7 +13,7 @@
 use std::collections::HashMap;
 
 use weir_core::{History, MirrorId, ResourceVersion, SlotSet, SourceId};
-use weir_daemon::internal::MissedSteps;
+use weir_daemon::MissedSteps;
 use weir_daemon::members::NodeAddress;
 use weir_proto::read::Windows;
 

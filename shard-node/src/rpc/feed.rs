@@ -89,7 +89,7 @@ impl wire::feed_server::Feed for FeedService {
         let wants_comparison = extensions::wants_comparison(&request);
         let asks_if_verified = extensions::asks_if_verified(&request);
         let expected_objects = extensions::expected_objects(&request);
-        let is_prompt = extensions::internal::is_prompt(&request);
+        let is_prompt = extensions::is_prompt(&request);
         let prove = Prove::try_from(request.into_inner())?;
         let running = self.0.feeds.running(&prove.mirror);
         let running =
@@ -98,7 +98,7 @@ impl wire::feed_server::Feed for FeedService {
             let mut result = running.and_then(|running| confirm_verified(&running.handle));
             let metadata = result.as_mut().map_or_else(Status::metadata_mut, Response::metadata_mut);
             if self.0.feeds.lacks_memory(&prove.mirror) {
-                extensions::internal::set_out_of_memory(metadata);
+                extensions::set_out_of_memory(metadata);
             }
             if let Some(relist) = self.0.feeds.routine_relist(&prove.mirror) {
                 relist.write(metadata);
@@ -113,7 +113,7 @@ impl wire::feed_server::Feed for FeedService {
         let proof = proof.ok_or_else(|| Status::unavailable("the feed cannot prove freshness now"))?;
         let mut response = Response::new((&proof).into());
         // Read last, since a probe may wait through a restore.
-        extensions::internal::set_history(&mut response, running.handle.history());
+        extensions::set_history(&mut response, running.handle.history());
         Ok(response)
     }
 }
@@ -134,7 +134,7 @@ fn confirm_verified(feed: &FeedHandle) -> Result<Response<wire::Proof>, Status> 
         return Err(Status::unavailable("the feed has not verified its history since a break in contact"));
     }
     let mut response = without_proof(feed, feed.position().unwrap_or_default());
-    extensions::internal::set_history(&mut response, feed.history());
+    extensions::set_history(&mut response, feed.history());
     Ok(response)
 }
 

@@ -4,10 +4,9 @@
 use std::sync::{Arc, Weak};
 
 use weir_core::message::{ShardReadError, SnapshotChunk, SnapshotRequest, SnapshotStart};
-use weir_proto::internal::encode_entries;
 use weir_proto::limits::SNAPSHOT_WINDOW_BYTES;
 use weir_proto::read::ListResponse;
-use weir_proto::{BufList, wire};
+use weir_proto::{BufList, encode_entries, wire};
 
 use super::batch::{batch_len_of, encoded_size};
 use super::sender::{ResponseSender, SendError};

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use tonic::{Request, Response, Status};
-use weir_proto::internal::FollowedReports;
 use weir_proto::liveness::ReportRequest;
-use weir_proto::wire;
+use weir_proto::{FollowedReports, wire};
 
 use super::access::{self, Method};
 use crate::feed_registry::FeedRegistry;

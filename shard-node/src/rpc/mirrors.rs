@@ -6,7 +6,7 @@ pub(super) mod fixed;
 use std::sync::Arc;
 
 use weir_core::{MirrorId, SlotSet};
-use weir_proto::internal::DemandReport;
+use weir_proto::DemandReport;
 use weir_proto::session::UnmirroredReason;
 
 #[cfg(test)]

@@ -6,9 +6,8 @@
 
 use smallvec::{SmallVec, smallvec};
 use weir_core::interest::Interest;
-use weir_core::internal::mix;
 use weir_core::selector::{FieldTarget, FieldTerm, LabelOperator, LabelRequirement};
-use weir_core::{Object, fnv1a64};
+use weir_core::{Object, fnv1a64, mix};
 
 /// The most clauses taken from an interest, which bounds the work for a long selector.
 const MAX_CLAUSES: usize = 16;

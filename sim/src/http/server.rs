@@ -88,7 +88,6 @@ impl Sim {
     }
 
     /// Like [`Self::serve`], with the connections of another listener at `addr`.
-    #[doc(hidden)]
     pub fn serve_streams(
         &self,
         instance: usize,

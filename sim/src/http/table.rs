@@ -56,7 +56,7 @@ pub(super) fn row(pod: &Node, included: Node) -> Node {
         _ => None,
     });
     let created = pod.text_at(&["metadata", "creationTimestamp"]);
-    let age = created.and_then(|created| weir_core::internal::age(created, wall_time()));
+    let age = created.and_then(|created| weir_core::age(created, wall_time()));
     let cells = [
         text(&["metadata", "name"]),
         format!("{ready}/{}", elements(&["spec", "containers"]).len()),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use rand::Rng;
 use weir_core::message::SnapshotRequest;
 use weir_core::{History, ResourceVersion};
-use weir_proxy::internal::{Action, Lag, Schedule, Situation, Step};
+use weir_proxy::{Action, Lag, Schedule, Situation, Step};
 use weir_tests::checker::{ObservedList, Version, check_list};
 use weir_tests::model::{ModelInterest, version};
 

@@ -2,7 +2,7 @@
 //! fault, with [`World::passed_for`].
 
 use weir_core::GroupVersionResource;
-use weir_proxy::internal::PassCause;
+use weir_proxy::PassCause;
 use weir_sim::{Node, Op, ResourceInfo, Scope, User};
 
 use crate::authorization::until;

@@ -24,8 +24,7 @@ use std::sync::Mutex;
 use tokio::task::AbortHandle;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use weir_daemon::Lifecycle;
-use weir_daemon::internal::Stream;
+use weir_daemon::{Lifecycle, Stream};
 use weir_upstream::TaskExecutor;
 
 pub(crate) use self::repeats::Repeats;

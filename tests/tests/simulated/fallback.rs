@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use weir_proxy::internal::PassCause;
+use weir_proxy::PassCause;
 use weir_sim::{RequestLine, User};
 
 use crate::client::header;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use weir_proxy::internal::PassCause;
+use weir_proxy::PassCause;
 use weir_shard_node::mirror_status::MirrorPhase;
 use weir_sim::{InstanceHandle, RequestFilter, Sim, User};
 

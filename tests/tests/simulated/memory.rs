@@ -1,7 +1,7 @@
 //! Tests of eviction at the memory limit in a proxy with local shards, and of its effect on clients. The tests
 //! trigger each check; the shard-node crate tests the periodic one.
 
-use weir_proxy::internal::PassCause;
+use weir_proxy::PassCause;
 use weir_shard_node::memory::MemoryHolder;
 use weir_sim::RequestLine;
 

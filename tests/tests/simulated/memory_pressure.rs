@@ -1,6 +1,6 @@
 //! Requests that no mirror serves at the memory limit when nothing is left to evict.
 
-use weir_proxy::internal::PassCause;
+use weir_proxy::PassCause;
 
 use crate::oracle::Selection;
 use crate::world::World;

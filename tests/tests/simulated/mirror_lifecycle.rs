@@ -6,7 +6,7 @@ use std::time::Duration;
 use weir_core::mirror::MirrorEncoding;
 use weir_core::{GroupResource, MirrorId};
 use weir_proxy::mirror::registry::MirrorState;
-use weir_shard_node::internal::Preload;
+use weir_shard_node::Preload;
 use weir_sim::{Node, Op, RequestFilter, StoreKey};
 
 use crate::authorization::until;

@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::{Instant, Timeout, sleep};
-use weir_daemon::internal::{MemoryNetwork, Stream, is_simulated};
-use weir_daemon::{Listener, SocketOptions};
+use weir_daemon::{Listener, MemoryNetwork, SocketOptions, Stream, is_simulated};
 
 /// The time that bytes take in each direction. Without one, no write could overlap a read, and a loop of requests
 /// would stop the clock.

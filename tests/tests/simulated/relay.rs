@@ -7,8 +7,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
 use tokio::sync::watch;
 use tokio::time::sleep;
-use weir_daemon::Lifecycle;
-use weir_daemon::internal::Stream;
+use weir_daemon::{Lifecycle, Stream};
 
 use crate::network::{connect, listen};
 

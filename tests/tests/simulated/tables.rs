@@ -5,8 +5,8 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::time::{Instant, interval};
 use weir_core::{GroupVersionResource, MirrorId};
-use weir_daemon::internal::Retried;
-use weir_proxy::internal::PassCause;
+use weir_daemon::Retried;
+use weir_proxy::PassCause;
 use weir_sim::{Effect, Fault, InstanceId, Node, Op, Preconditions, Release, RequestFilter, Rule, StoreKey};
 
 use crate::client::{Client, TIMEOUT};

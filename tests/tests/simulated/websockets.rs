@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio_rustls::client::TlsStream;
-use weir_daemon::internal::Stream;
+use weir_daemon::Stream;
 use weir_sim::User;
 
 use crate::client::{Protocol, TIMEOUT};

@@ -29,9 +29,6 @@ use weir_proxy::auth::{Authorizer, PodReader, RbacReader, RecheckLimits, Recheck
 use weir_proxy::drain::Drain;
 use weir_proxy::flow_control::{ClientLimiter, ClientLimits};
 use weir_proxy::handler::Proxy;
-use weir_proxy::internal::{
-    DEFAULT_DIRECT_READS, DEFAULT_RECHECK_RATE, MirrorOptions, ProxyOptions, RECHECK_INTERVAL,
-};
 use weir_proxy::mirror::Mirror;
 use weir_proxy::mirror::compaction::COMPACTION_INTERVAL;
 use weir_proxy::mirror::consistency::CHECK_INTERVAL;
@@ -41,8 +38,9 @@ use weir_proxy::passthrough::Passthrough;
 use weir_proxy::server::accept::ConnectionLimits;
 use weir_proxy::server::{HEADER_TIMEOUT, Server as ProxyServer, WRITE_TIMEOUT};
 use weir_proxy::shard_prefix::ResourceNames;
+use weir_proxy::{DEFAULT_DIRECT_READS, DEFAULT_RECHECK_RATE, MirrorOptions, ProxyOptions, RECHECK_INTERVAL};
 use weir_shard_node::feed::freshness::tick::TickNamespace;
-use weir_shard_node::internal::{Preload, ProcessPolicy};
+use weir_shard_node::{Preload, ProcessPolicy};
 use weir_sim::{Churn, ChurnShape, ClusterConfig, PolicyRule, RequestLine, Sim, SimConfig, User};
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 

@@ -1,35 +1,28 @@
 //! One generation of weir's credentials: the TLS configurations and the source of headers, built from the settings and
 //! the files that they name.
 
-use std::{
-    hash::{DefaultHasher, Hash, Hasher},
-    io,
-    sync::Arc,
-};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::io;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Request, Response, Uri, header};
 use http_body_util::Empty;
-use kube::{
-    Config,
-    client::{AuthError, ConfigExt},
-    config::AuthInfo,
-};
-use rustls::{
-    ClientConfig,
-    client::Resumption,
-    sign::{CertifiedKey, SingleCertAndKey},
-};
+use kube::Config;
+use kube::client::{AuthError, ConfigExt};
+use kube::config::AuthInfo;
+use rustls::ClientConfig;
+use rustls::client::Resumption;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls_pki_types::CertificateDer;
 use secrecy::ExposeSecret;
-use tower::{Layer, ServiceExt, service_fn, util::BoxCloneSyncService};
-use weir_daemon::tls::{internal::system_verifier, parse_key_pair, provider, server_verifier};
+use tower::util::BoxCloneSyncService;
+use tower::{Layer, ServiceExt, service_fn};
+use weir_daemon::tls::{parse_key_pair, provider, server_verifier, system_verifier};
 
 use super::plugin::PluginCredential;
-use crate::{
-    error::{BoxError, LoadError},
-    kubeconfig::{Pem, Settings},
-};
+use crate::error::{BoxError, LoadError};
+use crate::kubeconfig::{Pem, Settings};
 
 type HeaderSource = BoxCloneSyncService<Request<Empty<Bytes>>, Response<HeaderMap>, BoxError>;
 

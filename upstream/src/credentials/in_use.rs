@@ -6,13 +6,11 @@ use crate::Upstream;
 
 impl Upstream {
     /// The configured CAs that verify the server.
-    #[doc(hidden)]
     pub fn ca_pem(&self) -> Vec<u8> {
         self.credentials().current.load().ca_pem.clone()
     }
 
     /// weir's client certificate, unless it comes from a credential plugin, which renews it by itself.
-    #[doc(hidden)]
     pub fn configured_client_chain(&self) -> Vec<CertificateDer<'static>> {
         let current = self.credentials().current.load();
         let is_configured =
@@ -21,7 +19,6 @@ impl Upstream {
     }
 
     /// The front-proxy certificate.
-    #[doc(hidden)]
     pub fn front_proxy_chain(&self) -> Vec<CertificateDer<'static>> {
         self.credentials().front_proxy().map(|proxy| proxy.key_pair().cert.clone()).unwrap_or_default()
     }

@@ -1,23 +1,22 @@
 //! The task that reloads weir's credentials: every minute, before a plugin's credential expires, and after a 401 or a TLS
 //! failure. Requests use the current credentials meanwhile, and keep them if the reload fails.
 
-use std::{collections::HashMap, error::Error, sync::Arc, time::Duration};
+use std::collections::HashMap;
+use std::error::Error;
+use std::sync::Arc;
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use k8s_openapi::jiff::Timestamp;
-use tokio::{
-    sync::{mpsc, oneshot},
-    time::Instant,
-};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 use tracing::{debug, warn};
-use weir_daemon::internal::Retried;
+use weir_daemon::Retried;
 
 use super::generation::Credentials;
 use super::plugin::{self, PluginCredential};
-use crate::{
-    error::LoadError,
-    kubeconfig::{Origin, Settings},
-};
+use crate::error::LoadError;
+use crate::kubeconfig::{Origin, Settings};
 
 /// How often the kubeconfig and the files that it names are read.
 pub(super) const RELOAD_INTERVAL: Duration = Duration::from_secs(60);

@@ -15,7 +15,6 @@ use crate::{
 
 impl Upstream {
     /// Like [`Upstream::upgrade`], for a request of weir's own.
-    #[doc(hidden)]
     pub async fn upgrade_as_weir(
         &self,
         mut request: Request<RequestBody>,

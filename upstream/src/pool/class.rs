@@ -75,6 +75,12 @@ fn is_watch(query: &str) -> bool {
     pairs.any(|(name, value)| name == "watch" && !["0", "false"].contains(&value))
 }
 
+/// Whether a request is a watch, or relays a stream such as a log.
+pub fn is_long_running(method: &Method, uri: &http::Uri) -> bool {
+    let class = uri.path_and_query().map(|path| TrafficClass::classify(method, path));
+    matches!(class, Some(TrafficClass::Streams | TrafficClass::Relayed))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,18 +1,20 @@
 //! Dials an address: TCP with keepalive, then TLS. The kernel detects a dead peer through keepalive probes
 //! and unacknowledged bytes. HTTP/2 pings also detect a hung process whose kernel still responds.
 
-use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
 
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
-use tokio::{
-    io::{AsyncRead, AsyncWrite, BufReader},
-    net::TcpStream,
-};
-use tokio_rustls::{TlsConnector, client::TlsStream};
+use tokio::io::{AsyncRead, AsyncWrite, BufReader};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
-use weir_daemon::internal::Stream as DirectStream;
+use weir_daemon::Stream as DirectStream;
 
 /// The idle time before the first keepalive probe, and the interval between probes.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(20);

@@ -1,28 +1,26 @@
 //! Reaches an instance through an HTTP, HTTPS or SOCKS5 proxy. The proxy resolves the instance's name, and TLS with
 //! the instance runs inside the tunnel.
 
-use std::{io, sync::Arc};
+use std::io;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use http::{Request, StatusCode, Uri, header};
 use http_body_util::Empty;
 use hyper::client::conn::http1;
-use hyper_util::{client::legacy::connect::proxy::SocksV5, rt::TokioIo};
+use hyper_util::client::legacy::connect::proxy::SocksV5;
+use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
 use tokio_rustls::TlsConnector;
 use tower::{Service, service_fn};
-use weir_daemon::internal::Stream;
+use weir_daemon::Stream;
 
-use super::{
-    ADDRESS_TIMEOUT,
-    dial::{self, ProxiedStream},
-};
-use crate::{
-    credentials::TlsIdentity,
-    egress::{EgressProxy, ProxyProtocol},
-    endpoint::Endpoint,
-};
+use super::ADDRESS_TIMEOUT;
+use super::dial::{self, ProxiedStream};
+use crate::credentials::TlsIdentity;
+use crate::egress::{EgressProxy, ProxyProtocol};
+use crate::endpoint::Endpoint;
 
 /// Opens a byte stream to the instance, or to the proxy itself if that takes the requests. An error names the proxy.
 pub(super) async fn open(endpoint: &Endpoint, proxy: &EgressProxy) -> io::Result<ProxiedStream> {

@@ -2,34 +2,25 @@
 //!
 //! Each instance is asked on one HTTP/2 connection, which shows a restart by closing.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
-    time::Duration,
-};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{OptionFuture, join_all};
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
-use tokio::{
-    sync::broadcast,
-    time::{Instant, sleep, timeout},
-};
+use tokio::sync::broadcast;
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
-use weir_daemon::internal::Retried;
-use weir_daemon::internal::aligned_interval;
+use weir_daemon::{Retried, aligned_interval};
 
 use super::Upstream;
-use crate::{
-    connection::{Connection, Protocol, Role},
-    endpoint::readiness::{Readiness, shows_restart},
-    gateway::lacks_backend,
-    instance::Instance,
-    metrics::Purpose,
-};
+use crate::connection::{Connection, Protocol, Role};
+use crate::endpoint::readiness::{Readiness, shows_restart};
+use crate::gateway::lacks_backend;
+use crate::instance::Instance;
+use crate::metrics::Purpose;
 
 /// The interval of [`InstanceEvent::Unavailable`].
 const EVENT_INTERVAL: Duration = Duration::from_secs(1);

@@ -17,7 +17,6 @@ const MAX_SILENCE: Duration = Duration::from_secs(10);
 
 impl Upstream {
     /// Whether any instance has responded to anything in the last 10 s.
-    #[doc(hidden)]
     pub fn is_in_contact(&self) -> bool {
         let instances = self.instances();
         if !instances.iter().any(|instance| instance.endpoint.has_responded_within(RESPONSE_INTERVAL)) {
@@ -28,7 +27,6 @@ impl Upstream {
 
     /// Whether every instance that responds has last rejected the front-proxy certificate. Calls keep that verdict current,
     /// since no request with a client certificate does once the kubelets have left.
-    #[doc(hidden)]
     pub fn rejects_front_proxy(&self) -> bool {
         let instances = self.instances();
         let responding: Vec<_> =

@@ -6,11 +6,9 @@
 #[cfg(test)]
 mod tests;
 
-use std::{
-    net::SocketAddr,
-    sync::{Arc, Weak},
-    time::Duration,
-};
+use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -21,15 +19,14 @@ use rustls_pki_types::ServerName;
 use serde::Deserialize;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
-use weir_daemon::{Lifecycle, internal::Retried};
+use weir_daemon::{Lifecycle, Retried};
 
-use super::{Affinity, Shared, Upstream, UpstreamOptions, probe::responds};
-use crate::{
-    connection::Role,
-    error::{BoxError, ConnectError, LoadError, SendError},
-    instance::Instance,
-    resolve::{Target, servers},
-};
+use super::probe::responds;
+use super::{Affinity, Shared, Upstream, UpstreamOptions};
+use crate::connection::Role;
+use crate::error::{BoxError, ConnectError, LoadError, SendError};
+use crate::instance::Instance;
+use crate::resolve::{Target, servers};
 
 const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices\
                       ?labelSelector=kubernetes.io%2Fservice-name%3Dkubernetes";
@@ -89,7 +86,6 @@ struct Candidate {
 impl Upstream {
     /// Like [`Upstream::load`], but looks for the apiservers before it returns, and follows them until
     /// shutdown. Explicit URLs take precedence.
-    #[doc(hidden)]
     pub async fn load_and_discover(
         options: UpstreamOptions,
         lifecycle: &Lifecycle,
@@ -114,7 +110,6 @@ impl Upstream {
 
     /// Completes a TLS handshake with `address`, whose certificate must have the name
     /// `kubernetes.default.svc`.
-    #[doc(hidden)]
     pub async fn connect_by_service_name(&self, address: SocketAddr) -> Result<(), ConnectError> {
         let target = self.instances().first().ok_or(ConnectError::NoInstance)?.endpoint.target.at(address);
         let target = Target { server_name: Some(service_name()), proxy: None, ..target };

@@ -56,19 +56,16 @@ pub(super) struct ReadinessMetric(pub(super) Upstream);
 
 impl Upstream {
     /// Starts probing the instances, until the process stops.
-    #[doc(hidden)]
     pub fn follow_readiness(&self) {
         drop(self.instance_events());
     }
 
     /// Whether new work should go to an instance other than `instance`.
-    #[doc(hidden)]
     pub fn avoids(&self, instance: &Instance) -> bool {
         instance.readiness() == Readiness::NotReady && is_any_ready(self)
     }
 
     /// How long the apiservers have been without etcd. `None` if one is ready, or it has been only a moment.
-    #[doc(hidden)]
     pub fn etcd_lost_for(&self) -> Option<Duration> {
         if is_any_ready(self) {
             return None;
@@ -80,7 +77,6 @@ impl Upstream {
     }
 
     /// Resolves when the watches on a connection should move to another apiserver.
-    #[doc(hidden)]
     pub async fn until_departure(&self, connection: &Connection) -> Departure {
         let own = connection.instance();
         // After an outage of etcd the instances are seen to recover one by one, which is no reason to move.

@@ -41,7 +41,6 @@ impl Upstream {
 
     /// Waits for `delay`, and further until each instance has responded to something or counts as down.
     /// Returns whether any has responded. Requests that follow therefore avoid an instance that hangs.
-    #[doc(hidden)]
     pub async fn responds_after(&self, delay: Duration) -> bool {
         let started = tokio::time::Instant::now();
         let has_responded = |instance: &Arc<Instance>| instance.endpoint.last_response() >= Some(started);
@@ -57,7 +56,6 @@ impl Upstream {
     }
 
     /// Probes all instances, and returns whether any responds. The caller sets the timeout.
-    #[doc(hidden)]
     pub async fn is_reachable(&self) -> bool {
         let instances = self.instances();
         let probes = FuturesUnordered::new();
@@ -68,7 +66,6 @@ impl Upstream {
     }
 
     /// When any instance last responded to a request.
-    #[doc(hidden)]
     pub fn last_response(&self) -> Option<tokio::time::Instant> {
         self.instances().iter().filter_map(|instance| instance.endpoint.last_response()).max()
     }

@@ -64,7 +64,6 @@ pub async fn clean_namespaces(endpoint: &Endpoint) -> Result<usize, RunError> {
 impl Endpoint {
     /// Deletes the roles, bindings, certificate requests, endpoint slices and leases of a fleet, and returns
     /// their number. `forbidden` gets each collection that the user may not list, which a fill does not need.
-    #[doc(hidden)]
     pub async fn clean_fleet(&self, forbidden: fn(&str)) -> Result<usize, RunError> {
         let client = self.writing_client();
         let work = async {

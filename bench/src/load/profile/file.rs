@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use weir_upstream::internal::decode_text;
+use weir_upstream::decode_text;
 
 use super::mapping::{Mapping, ProfileError};
 use super::request::ProfileRequest;

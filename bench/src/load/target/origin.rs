@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use kube::config::KubeconfigError;
 use weir_daemon::Lifecycle;
-use weir_upstream::internal::ServerRoute;
-use weir_upstream::{LoadError, Origin};
+use weir_upstream::{LoadError, Origin, ServerRoute};
 
 use super::{AllowedTargets, Server, Target, TargetError, allowed_addresses, host};
 
@@ -24,7 +23,6 @@ pub enum OriginError {
 
 impl Target {
     /// Loads a target without connecting to it. A credential plugin runs only if the server is allowed.
-    #[doc(hidden)]
     pub async fn load_origin(origin: &Origin, allowed: AllowedTargets) -> Result<Self, OriginError> {
         let route = ServerRoute::read(origin).await?;
         let url = route.url().clone();

@@ -3,7 +3,7 @@
 use http::Request;
 use weir_core::GroupResource;
 use weir_core::policy::{MirrorPolicy, is_never_mirrored};
-use weir_proxy::internal::MAX_DIRECT_OBJECTS;
+use weir_proxy::MAX_DIRECT_OBJECTS;
 use weir_proxy::passthrough::PassReason;
 use weir_proxy::request::{ReadRequest, Target};
 

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::hash::BuildHasher;
 
 use jiff::Timestamp;
-use weir_proxy::internal::Reader;
+use weir_proxy::Reader;
 
 use super::clients::Accounts;
 use super::event::{Event, Forecast};

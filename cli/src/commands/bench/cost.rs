@@ -6,7 +6,7 @@ use clap::Args;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
-use weir_bench::internal::{MeterOptions, Workload};
+use weir_bench::{MeterOptions, Workload};
 
 use super::progress::Progress;
 use crate::args::parse;

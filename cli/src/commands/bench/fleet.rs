@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
-use weir_bench::internal::{FleetSettings, FleetShape, Workload};
 use weir_bench::load::schedule::Rate;
+use weir_bench::{FleetSettings, FleetShape, Workload};
 
 use super::arguments::parse_interval;
 use crate::args::parse;

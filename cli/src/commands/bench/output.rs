@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use weir_bench::internal::{Document, Requirement};
 use weir_bench::load::measure::Endpoints;
 use weir_bench::load::report::Report;
+use weir_bench::{Document, Requirement};
 
 use crate::error::CliError;
 use crate::output_file::{self, Content};

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use weir_bench::internal::{Profile, Workload};
 use weir_bench::load::schedule::Rate;
+use weir_bench::{Profile, Workload};
 
 use super::arguments::TokenArguments;
 use crate::error::CliError;

@@ -13,8 +13,7 @@ use http::HeaderValue;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
-use weir_core::ObjectKey;
-use weir_core::internal::bearer_token;
+use weir_core::{ObjectKey, bearer_token};
 
 /// The longest time for which one authentication counts. It bounds the delay for causes that weir cannot
 /// see, such as a removed signing key.

@@ -32,7 +32,6 @@ impl LocalVerdict {
 
     /// Whether local authorization is off because a healthy apiserver does not show its authorizers, or has
     /// other ones.
-    #[doc(hidden)]
     pub fn is_ruled_out_by_cluster(self) -> bool {
         self.chain.is_none()
             && matches!(self.chain.reason, Reason::Flagz | Reason::Unsupported | Reason::AuthorizationConfig)

@@ -13,8 +13,8 @@ use weir_core::interest::Interest;
 use weir_core::message::EventKind;
 use weir_core::mirror::{Extent, Format, Health, MirrorEncoding};
 use weir_core::{GroupVersionResource, Object};
+use weir_daemon::Retried;
 use weir_daemon::backoff::Backoff;
-use weir_daemon::internal::Retried;
 use weir_upstream::Upstream;
 
 use crate::auth::Authorizer;

@@ -28,10 +28,9 @@ use tokio::task::consume_budget;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 use weir_core::{RequestTarget, ResourceVersion};
+use weir_daemon::Retried;
 use weir_daemon::backoff::Backoff;
-use weir_daemon::internal::Retried;
-use weir_upstream::internal::is_gateway_refusal;
-use weir_upstream::{BoxError, ConnectError, Connection, Role, SendError, Upstream};
+use weir_upstream::{BoxError, ConnectError, Connection, Role, SendError, Upstream, is_gateway_refusal};
 
 use self::watch::Silences;
 use crate::auth::Authorizer;

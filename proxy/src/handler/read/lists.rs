@@ -7,11 +7,10 @@ use std::time::Duration;
 use http::StatusCode;
 use tokio::time::{sleep, timeout};
 use weir_core::interest::{Interest, Scope};
-use weir_core::internal::Representation;
 use weir_core::message::ObjectCount;
 use weir_core::mirror::{Extent, MirrorEncoding};
 use weir_core::options::{Freshness, ListAt, ListIntent, ListOptions, ListScope};
-use weir_core::{RequestTarget, Status};
+use weir_core::{Representation, RequestTarget, Status};
 
 use super::MirrorRead;
 use crate::flow_control::fallback::{FallbackPermit, ListSize};

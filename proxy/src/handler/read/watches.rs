@@ -8,10 +8,9 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use tokio::time::{sleep, timeout};
-use weir_core::Status;
-use weir_core::internal::Representation;
 use weir_core::options::{Freshness, ListAt, ListIntent, ListOptions, PageLimit, WatchIntent};
 use weir_core::selector::FieldSelector;
+use weir_core::{Representation, Status};
 
 use super::MirrorRead;
 use crate::flow_control::fallback::{FallbackPermit, ListSize};

@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 use weir_core::{History, ResourceVersion, SlotSet, WindowBounds};
-use weir_daemon::internal::{Lag, aligned_interval};
+use weir_daemon::{Lag, aligned_interval};
 use weir_shard_node::follower::passive::{PassiveError, PassiveFollower};
 use weir_shard_node::peers::PeerNodes;
 use weir_shard_node::shard::cell::ShardCell;

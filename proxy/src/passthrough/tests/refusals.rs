@@ -50,7 +50,7 @@ async fn no_request_that_names_a_shard_selector_reaches_upstream() {
 #[tokio::test]
 async fn an_unreachable_upstream_returns_503_with_retry_after() {
     let lifecycle = Lifecycle::new();
-    let closed = weir_daemon::internal::closed_port().unwrap();
+    let closed = weir_daemon::closed_port().unwrap();
     let address = start_proxy(&lifecycle, vec![format!("http://{closed}").parse().unwrap()]).await;
     for method in ["GET", "POST"] {
         let (head, body) = send(address, &format!("{method} /api/v1/pods")).await;
@@ -66,7 +66,7 @@ async fn an_unreachable_upstream_returns_503_with_retry_after() {
 #[tokio::test]
 async fn errors_use_the_negotiated_encoding() {
     let lifecycle = Lifecycle::new();
-    let closed = weir_daemon::internal::closed_port().unwrap();
+    let closed = weir_daemon::closed_port().unwrap();
     let address = start_proxy(&lifecycle, vec![format!("http://{closed}").parse().unwrap()]).await;
     let refused = async |accept: &str| {
         let mut client = RawClient::connect(address).await;

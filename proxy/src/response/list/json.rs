@@ -3,10 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use weir_core::Object;
-use weir_core::internal::Representation;
 use weir_core::mirror::{JsonLayout, MirrorFacts, MirrorSpec};
-use weir_upstream::internal::ServerClock;
+use weir_core::{Object, Representation};
+use weir_upstream::ServerClock;
 
 use super::{Envelope, ListMeta};
 use crate::request::ResponseFormat;

@@ -6,7 +6,7 @@ use weir_core::mirror::{Format, JsonLayout, MirrorFacts, MirrorSpec};
 use weir_core::object::watch_line::WatchKind;
 use weir_core::protobuf::{Message, UNKNOWN_TAIL, push_open, varint_len};
 use weir_core::{Object, ResourceVersion, Status};
-use weir_upstream::internal::ServerClock;
+use weir_upstream::ServerClock;
 
 use crate::response::body::Segments;
 use crate::response::prefixed::PrefixedBatch;

@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, timeout_at};
 use weir_core::{Checksum, History, MirrorId, ResourceVersion, SlotSet};
-use weir_proto::internal::FollowedReports;
+use weir_proto::FollowedReports;
 
 /// How often a replica that has not reached the revision yet is polled.
 pub(crate) const REPLICA_POLL_INTERVAL: Duration = Duration::from_millis(25);

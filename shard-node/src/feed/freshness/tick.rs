@@ -22,7 +22,7 @@ use tokio::time::{Instant, timeout};
 use tracing::{debug, info};
 use weir_core::mirror::MirrorSpec;
 use weir_core::{RequestTarget, ResourceVersion};
-use weir_daemon::internal::Retried;
+use weir_daemon::Retried;
 use weir_upstream::Connection;
 
 use crate::feed::metrics::FeedCounters;

@@ -5,8 +5,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 use weir_core::ResourceVersion;
+use weir_daemon::Retried;
 use weir_daemon::backoff::Backoff;
-use weir_daemon::internal::Retried;
 
 use super::FeedHandle;
 use crate::feed::consistency::{CachedComparison, Comparison};

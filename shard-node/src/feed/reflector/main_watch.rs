@@ -10,8 +10,7 @@ use tracing::{debug, info, warn};
 use weir_core::ResourceVersion;
 use weir_core::message::Change;
 use weir_core::statement::Statement;
-use weir_upstream::Connection;
-use weir_upstream::internal::Silence;
+use weir_upstream::{Connection, Silence};
 
 use super::Reflector;
 use super::continuity::Contact;

@@ -19,11 +19,10 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use tracing::info;
-use weir_core::ResourceVersion;
-use weir_core::internal::Representation;
 use weir_core::message::ListId;
 use weir_core::mirror::{JsonForm, MirrorSpec};
 use weir_core::release::{MirrorDigest, Release};
+use weir_core::{Representation, ResourceVersion};
 use weir_upstream::Connection;
 
 use super::Reflector;

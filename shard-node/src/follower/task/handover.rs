@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use tracing::{debug, info, warn};
 use weir_core::message::FeedMessage;
 use weir_core::release::ReleaseAnnouncement;
-use weir_daemon::internal::aligned_interval;
+use weir_daemon::aligned_interval;
 use weir_daemon::members::NodeAddress;
 
 use super::FeedFollower;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use weir_daemon::internal::aligned_start;
+use weir_daemon::aligned_start;
 
 /// The minimum interval between flushes. Under load each carries the messages queued in that time; the first
 /// after a quiet period is not delayed.

@@ -16,7 +16,6 @@ impl ShardCell {
     ///
     /// A short read is served at once. The long scans of a shard run one at a time, and the runtime polls its
     /// other tasks, sockets and timers between two of them.
-    #[doc(hidden)]
     pub async fn read_log(
         self: &Arc<Self>,
         request: &LogRequest,

@@ -11,9 +11,8 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use tokio_rustls::TlsAcceptor;
-use weir_daemon::Lifecycle;
-use weir_daemon::internal::Stream;
 use weir_daemon::tls::ServerTls;
+use weir_daemon::{Lifecycle, Stream};
 use weir_upstream::{Origin, TaskExecutor, Upstream, UpstreamOptions};
 
 /// How the webhook responds to an `EventList`.

@@ -5,10 +5,10 @@
 use std::io::Write;
 use std::sync::{Arc, Mutex};
 
-use weir_daemon::internal::is_simulated;
-use weir_proxy::internal::{PassCause, PassedTotal};
+use weir_daemon::is_simulated;
 use weir_proxy::observe::Observer;
 use weir_proxy::passthrough::PassReason;
+use weir_proxy::{PassCause, PassedTotal};
 
 /// The most repeats in one world.
 const MAX_REPEATS: usize = 50;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use weir_core::ResourceVersion;
 use weir_core::interest::Interest;
-use weir_daemon::internal::Retried;
+use weir_daemon::Retried;
 use weir_proxy::mirror::status::ReplicaReport;
 use weir_tests::checker::ObservedList;
 

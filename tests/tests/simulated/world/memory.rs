@@ -6,7 +6,7 @@ use std::time::Duration;
 use prometheus_client::registry::Registry;
 use tokio::time::Instant;
 use weir_daemon::memory_pressure::MemoryPressure;
-use weir_proxy::internal::PassCause;
+use weir_proxy::PassCause;
 use weir_proxy::mirror::registry::Mirrors;
 use weir_shard_node::memory::{MemoryHolder, MemoryLimiter, MemoryMetrics};
 use weir_shard_node::shard::cell::ShardCell;

@@ -1,7 +1,7 @@
 //! Queries on upstream's request log. weir's own requests name their purpose in the User-Agent;
 //! passed-through ones keep the client's.
 
-use weir_proxy::internal::{PassCause, PassedTotal};
+use weir_proxy::{PassCause, PassedTotal};
 use weir_sim::RequestLine;
 
 use super::World;

@@ -6,10 +6,9 @@ use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
 use weir_daemon::Lifecycle;
 
+use crate::testing::{Peer, ServerProtocol, TestServer, anonymous_upstream, text};
 use crate::{
-    Affinity, BoxError, ForwardError, RequestBody, ShardSupport, Upstream,
-    internal::{MustBeFiltered, SelectorIgnored},
-    testing::{Peer, ServerProtocol, TestServer, anonymous_upstream, text},
+    Affinity, BoxError, ForwardError, MustBeFiltered, RequestBody, SelectorIgnored, ShardSupport, Upstream,
 };
 
 /// The status and body for a connection's number and a URI.

@@ -3,7 +3,7 @@
 //! Policies apply after a Service's address has been translated, so the destination is a pod of weir and its own port.
 
 use serde_json::Value;
-use weir_upstream::internal::is_in_network;
+use weir_upstream::is_in_network;
 
 use crate::commands::doctor::objects::{self, labels, selects, text};
 use crate::routing::items;

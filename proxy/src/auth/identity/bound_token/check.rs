@@ -6,7 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::HeaderValue;
 use tokio::time::Instant;
-use weir_core::internal::bearer_token;
+use weir_core::bearer_token;
 
 use super::{BoundToken, MAX_LIFETIME};
 

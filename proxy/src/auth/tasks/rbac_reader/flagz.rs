@@ -8,10 +8,9 @@ use futures_util::future::join_all;
 use http::StatusCode;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{sleep, timeout};
+use weir_daemon::Retried;
 use weir_daemon::backoff::Backoff;
-use weir_daemon::internal::Retried;
-use weir_upstream::internal::Readiness;
-use weir_upstream::{Connection, Instance, InstanceEvent, Protocol, Role};
+use weir_upstream::{Connection, Instance, InstanceEvent, Protocol, Readiness, Role};
 
 use super::{MIN_BACKOFF, RbacReader, ReadError, UNAVAILABLE_BACKOFF, fetch};
 use crate::auth::chain::{Chain, Reason, UpstreamAuthorizers};

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 use weir_core::ResourceVersion;
-use weir_daemon::internal::Retried;
+use weir_daemon::Retried;
 use weir_upstream::Connection;
 
 use super::watch::{Event, Lines};

@@ -14,8 +14,7 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 use weir_core::ResourceVersion;
-use weir_upstream::Connection;
-use weir_upstream::internal::{Silence, WatchBody};
+use weir_upstream::{Connection, Silence, WatchBody};
 
 use super::{JSON, MAX_BYTES, RbacReader, ReadError, ResumeVersion, collection, get};
 use crate::auth::local::rbac::RbacObject;
