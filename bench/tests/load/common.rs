@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use weir_bench::load::client::{ClientOptions, Encoding, HttpVersion};
-use weir_bench::load::collection::ResourceKind;
-use weir_bench::load::fill::{FillSettings, fill};
-use weir_bench::load::report::Row;
-use weir_bench::load::run::Endpoint;
-use weir_bench::load::schedule::{Plan, Rate};
-use weir_bench::load::servers::ServerPid;
-use weir_bench::load::target::{AllowedTargets, Target, TargetSource};
+use weir_bench::client::{ClientOptions, Encoding, HttpVersion};
+use weir_bench::collection::ResourceKind;
+use weir_bench::fill::{FillSettings, fill};
+use weir_bench::report::Row;
+use weir_bench::run::Endpoint;
+use weir_bench::schedule::{Plan, Rate};
+use weir_bench::servers::ServerPid;
+use weir_bench::target::{AllowedTargets, Target, TargetSource};
 use weir_core::GroupVersionResource;
 use weir_daemon::Lifecycle;
 use weir_sim::{ClusterConfig, Handle, Listen, ResourceInfo, Scope, Sim, SimConfig};

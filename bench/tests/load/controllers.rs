@@ -1,13 +1,13 @@
 //! Tests of the controller scenario, with and without WatchList.
 
-use weir_bench::load::check::Violation;
-use weir_bench::load::client::HttpVersion;
-use weir_bench::load::collection::{ResourceKind, Scope, nth_range};
-use weir_bench::load::controllers::ControllerSettings;
-use weir_bench::load::measure::{Endpoints, Scenario};
-use weir_bench::load::report::Report;
-use weir_bench::load::run::RunError;
-use weir_bench::load::watchers::{SyncMode, WatchSpec, WatcherGroup, WriteFlow, WriteMix};
+use weir_bench::check::Violation;
+use weir_bench::client::HttpVersion;
+use weir_bench::collection::{ResourceKind, Scope, nth_range};
+use weir_bench::controllers::ControllerSettings;
+use weir_bench::measure::{Endpoints, Scenario};
+use weir_bench::report::Report;
+use weir_bench::run::RunError;
+use weir_bench::watchers::{SyncMode, WatchSpec, WatcherGroup, WriteFlow, WriteMix};
 use weir_sim::{RequestFilter, User};
 
 use crate::common::{Fixture, plan};

@@ -1,11 +1,11 @@
 //! Tests of `fill`, of `clean` and of the loopback restriction on targets.
 
 use serde_json::json;
-use weir_bench::load::client::{ApiRequest, HttpVersion};
-use weir_bench::load::collection::ResourceKind;
-use weir_bench::load::decode::DecodedList;
-use weir_bench::load::fill::{FillSettings, clean, clean_namespaces, fill, node};
-use weir_bench::load::target::{AllowedTargets, Target, TargetError, TargetSource};
+use weir_bench::client::{ApiRequest, HttpVersion};
+use weir_bench::collection::ResourceKind;
+use weir_bench::decode::DecodedList;
+use weir_bench::fill::{FillSettings, clean, clean_namespaces, fill, node};
+use weir_bench::target::{AllowedTargets, Target, TargetError, TargetSource};
 
 use crate::common::{Fixture, settings};
 

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use weir_bench::load::check::Violation;
-use weir_bench::load::collection::ResourceKind;
-use weir_bench::load::kubelets::KubeletSettings;
-use weir_bench::load::run::RunError;
-use weir_bench::load::schedule::Rate;
-use weir_bench::load::watchers::SyncMode;
+use weir_bench::check::Violation;
+use weir_bench::collection::ResourceKind;
+use weir_bench::kubelets::KubeletSettings;
+use weir_bench::run::RunError;
+use weir_bench::schedule::Rate;
+use weir_bench::watchers::SyncMode;
 
 use crate::common::{Fixture, plan};
 

@@ -1,10 +1,10 @@
 //! Tests of the list scenario: every shape, and detection of incorrect responses.
 
-use weir_bench::load::client::HttpVersion;
-use weir_bench::load::collection::ResourceKind;
-use weir_bench::load::fill::fill;
-use weir_bench::load::lists::{BeforeList, ListConsistency, ListEncoding, ListSettings, ListShape};
-use weir_bench::load::run::RunError;
+use weir_bench::client::HttpVersion;
+use weir_bench::collection::ResourceKind;
+use weir_bench::fill::fill;
+use weir_bench::lists::{BeforeList, ListConsistency, ListEncoding, ListSettings, ListShape};
+use weir_bench::run::RunError;
 use weir_sim::RequestFilter;
 
 use crate::common::{Fixture, figure, plan, settings};

@@ -1,9 +1,9 @@
 //! Tests of load profiles: the requests that they stand for, and the errors that name a key.
 
-use weir_bench::load::collection::ResourceKind;
-use weir_bench::load::measure::Endpoints;
-use weir_bench::load::report::{Report, Row};
-use weir_bench::load::run::Endpoint;
+use weir_bench::collection::ResourceKind;
+use weir_bench::measure::Endpoints;
+use weir_bench::report::{Report, Row};
+use weir_bench::run::Endpoint;
 use weir_bench::{Document, Profile, Workload};
 use weir_sim::RequestFilter;
 

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use weir_bench::load::measure::{Endpoints, Scenario};
-use weir_bench::load::report::Report;
-use weir_bench::load::run::RunError;
-use weir_bench::load::schedule::Rate;
-use weir_bench::load::soak::SoakSettings;
-use weir_bench::load::watchers::SyncMode;
+use weir_bench::measure::{Endpoints, Scenario};
+use weir_bench::report::Report;
+use weir_bench::run::RunError;
+use weir_bench::schedule::Rate;
+use weir_bench::soak::SoakSettings;
+use weir_bench::watchers::SyncMode;
 
 use crate::common::{Fixture, figure, plan};
 use crate::controllers::{KINDS, three_controllers};

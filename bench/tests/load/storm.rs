@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use weir_bench::load::collection::ResourceKind;
-use weir_bench::load::fill::fill;
-use weir_bench::load::lists::{BeforeList, ListConsistency, ListEncoding, ListSettings, ListShape};
-use weir_bench::load::measure::{Endpoints, Scenario};
-use weir_bench::load::report::{Report, comparisons, html, table};
-use weir_bench::load::run::{Endpoint, RunError, WriteTarget};
-use weir_bench::load::storm::StormSettings;
+use weir_bench::collection::ResourceKind;
+use weir_bench::fill::fill;
+use weir_bench::lists::{BeforeList, ListConsistency, ListEncoding, ListSettings, ListShape};
+use weir_bench::measure::{Endpoints, Scenario};
+use weir_bench::report::{Report, comparisons, html, table};
+use weir_bench::run::{Endpoint, RunError, WriteTarget};
+use weir_bench::storm::StormSettings;
 use weir_sim::{RequestFilter, User};
 
 use crate::common::{Fixture, plan, settings};

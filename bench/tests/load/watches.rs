@@ -2,14 +2,14 @@
 
 use std::num::NonZeroU32;
 
-use weir_bench::load::check::Violation;
-use weir_bench::load::client::HttpVersion;
-use weir_bench::load::collection::ResourceKind;
-use weir_bench::load::fill::fill;
-use weir_bench::load::run::RunError;
-use weir_bench::load::schedule::Plan;
-use weir_bench::load::watchers::SyncMode;
-use weir_bench::load::watches::{WatchScope, WatchSettings};
+use weir_bench::check::Violation;
+use weir_bench::client::HttpVersion;
+use weir_bench::collection::ResourceKind;
+use weir_bench::fill::fill;
+use weir_bench::run::RunError;
+use weir_bench::schedule::Plan;
+use weir_bench::watchers::SyncMode;
+use weir_bench::watches::{WatchScope, WatchSettings};
 
 use crate::common::{Fixture, plan, settings};
 

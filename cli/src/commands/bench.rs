@@ -18,9 +18,9 @@ mod storm;
 mod watches;
 
 use clap::{Args, Subcommand};
-use weir_bench::load::measure::Endpoints;
-use weir_bench::load::report::Report;
-use weir_bench::load::run::{Endpoint, RunError};
+use weir_bench::measure::Endpoints;
+use weir_bench::report::Report;
+use weir_bench::run::{Endpoint, RunError};
 use weir_bench::{DECISIVE_ROUNDS, Workload, attach_meters};
 use weir_daemon::telemetry::{self, LogFormat};
 use weir_daemon::{Lifecycle, Signals, StopCause};

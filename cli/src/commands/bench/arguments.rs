@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use http::Uri;
-use weir_bench::load::client::{ClientOptions, Encoding, HttpVersion};
-use weir_bench::load::measure::Endpoints;
-use weir_bench::load::run::{Endpoint, WriteTarget};
-use weir_bench::load::schedule::{Plan, Rate};
-use weir_bench::load::servers::ServerPid;
-use weir_bench::load::target::{AllowedTargets, Target, TargetSource};
+use weir_bench::client::{ClientOptions, Encoding, HttpVersion};
+use weir_bench::measure::Endpoints;
+use weir_bench::run::{Endpoint, WriteTarget};
+use weir_bench::schedule::{Plan, Rate};
+use weir_bench::servers::ServerPid;
+use weir_bench::target::{AllowedTargets, Target, TargetSource};
 use weir_daemon::Lifecycle;
 use weir_upstream::Origin;
 

@@ -1,9 +1,9 @@
 //! `weir bench clean`: deletes the objects that `weir bench` has created.
 
 use clap::Args;
-use weir_bench::load::collection::ResourceKind;
-use weir_bench::load::fill::{clean, clean_namespaces};
-use weir_bench::load::run::{Endpoint, RunError};
+use weir_bench::collection::ResourceKind;
+use weir_bench::fill::{clean, clean_namespaces};
+use weir_bench::run::{Endpoint, RunError};
 
 use super::progress::Progress;
 use crate::error::CliError;

@@ -1,11 +1,11 @@
 //! `weir bench controllers`: two rows for each `--begin` mode.
 
 use clap::Args;
-use weir_bench::load::collection::ResourceKind;
-use weir_bench::load::controllers::ControllerSettings;
-use weir_bench::load::measure::Scenario;
-use weir_bench::load::schedule::Plan;
-use weir_bench::load::watchers::SyncMode;
+use weir_bench::collection::ResourceKind;
+use weir_bench::controllers::ControllerSettings;
+use weir_bench::measure::Scenario;
+use weir_bench::schedule::Plan;
+use weir_bench::watchers::SyncMode;
 
 use super::arguments::{PlanArguments, TokenArguments};
 use crate::error::CliError;

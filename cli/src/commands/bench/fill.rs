@@ -1,9 +1,9 @@
 //! `weir bench fill`: populates a cluster with benchmark objects.
 
 use clap::Args;
-use weir_bench::load::collection::ResourceKind;
-use weir_bench::load::fill::{FillSettings, FillSummary, fill};
-use weir_bench::load::run::Endpoint;
+use weir_bench::collection::ResourceKind;
+use weir_bench::fill::{FillSettings, FillSummary, fill};
+use weir_bench::run::Endpoint;
 
 use super::classify_error;
 use super::progress::Progress;

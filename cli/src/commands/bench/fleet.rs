@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use weir_bench::load::schedule::Rate;
+use weir_bench::schedule::Rate;
 use weir_bench::{FleetSettings, FleetShape, Workload};
 
 use super::arguments::parse_interval;

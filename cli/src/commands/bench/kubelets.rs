@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use clap::Args;
-use weir_bench::load::kubelets::KubeletSettings;
-use weir_bench::load::measure::Scenario;
-use weir_bench::load::schedule::{Plan, Rate};
-use weir_bench::load::watchers::SyncMode;
+use weir_bench::kubelets::KubeletSettings;
+use weir_bench::measure::Scenario;
+use weir_bench::schedule::{Plan, Rate};
+use weir_bench::watchers::SyncMode;
 
 use super::arguments::{PlanArguments, TokenArguments, parse_interval};
 use crate::error::CliError;

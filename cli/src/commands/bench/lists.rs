@@ -1,10 +1,10 @@
 //! `weir bench lists`: a row for each combination of shape, form and freshness.
 
 use clap::Args;
-use weir_bench::load::collection::ResourceKind;
-use weir_bench::load::lists::{BeforeList, ListConsistency, ListEncoding, ListSettings, ListShape};
-use weir_bench::load::measure::Scenario;
-use weir_bench::load::schedule::Plan;
+use weir_bench::collection::ResourceKind;
+use weir_bench::lists::{BeforeList, ListConsistency, ListEncoding, ListSettings, ListShape};
+use weir_bench::measure::Scenario;
+use weir_bench::schedule::Plan;
 
 use super::arguments::PlanArguments;
 

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use weir_bench::load::measure::Endpoints;
-use weir_bench::load::report::Report;
+use weir_bench::measure::Endpoints;
+use weir_bench::report::Report;
 use weir_bench::{Document, Requirement};
 
 use crate::error::CliError;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use weir_bench::load::schedule::Rate;
+use weir_bench::schedule::Rate;
 use weir_bench::{Profile, Workload};
 
 use super::arguments::TokenArguments;

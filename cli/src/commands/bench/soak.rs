@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use clap::Args;
-use weir_bench::load::measure::Scenario;
-use weir_bench::load::schedule::{Plan, Rate};
-use weir_bench::load::soak::SoakSettings;
+use weir_bench::measure::Scenario;
+use weir_bench::schedule::{Plan, Rate};
+use weir_bench::soak::SoakSettings;
 
 use super::arguments::parse_interval;
 use super::controllers::ControllerArguments;

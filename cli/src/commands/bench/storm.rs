@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use weir_bench::load::collection::ResourceKind;
-use weir_bench::load::measure::Scenario;
-use weir_bench::load::schedule::{Plan, Rate};
-use weir_bench::load::storm::StormSettings;
+use weir_bench::collection::ResourceKind;
+use weir_bench::measure::Scenario;
+use weir_bench::schedule::{Plan, Rate};
+use weir_bench::storm::StormSettings;
 
 use super::arguments::TokenArguments;
 use crate::args::parse;

@@ -3,11 +3,11 @@
 use std::num::NonZeroU32;
 
 use clap::Args;
-use weir_bench::load::collection::ResourceKind;
-use weir_bench::load::measure::Scenario;
-use weir_bench::load::schedule::Plan;
-use weir_bench::load::watchers::SyncMode;
-use weir_bench::load::watches::{WatchScope, WatchSettings};
+use weir_bench::collection::ResourceKind;
+use weir_bench::measure::Scenario;
+use weir_bench::schedule::Plan;
+use weir_bench::watchers::SyncMode;
+use weir_bench::watches::{WatchScope, WatchSettings};
 
 use super::arguments::PlanArguments;
 

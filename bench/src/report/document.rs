@@ -1,0 +1,232 @@
+//! A report with its context: the servers, the verdicts, the requirements, and the error that ended the run.
+
+use serde::Serialize;
+
+use super::Report;
+use super::advice::invalidity;
+use super::conclusion::conclusion;
+use super::require::{Finding, Requirement};
+use super::subject::Subject;
+use super::summary::{Verdict, answer, cost_cells, most_rounds, verdict_cells, verdicts};
+use super::table::{aligned, table_of_sides};
+
+/// Everything that `weir bench` prints and writes.
+#[derive(Debug, Serialize)]
+pub struct Document<'a> {
+    #[serde(flatten)]
+    pub(super) report: &'a Report,
+    pub(super) error: Option<String>,
+    endpoints: Vec<Subject>,
+    verdicts: Vec<Verdict>,
+    requirements: Vec<Finding>,
+}
+
+impl<'a> Document<'a> {
+    /// Judges a report.
+    pub(crate) fn of_subjects(
+        report: &'a Report,
+        endpoints: Vec<Subject>,
+        requirements: &[Requirement],
+        error: Option<String>,
+    ) -> Self {
+        Self {
+            report,
+            error,
+            endpoints,
+            verdicts: verdicts(report),
+            requirements: requirements.iter().map(|requirement| requirement.check(&report.rows)).collect(),
+        }
+    }
+
+    /// The tables and notes for a terminal, with the answer last.
+    pub fn text(&self) -> String {
+        let costs = cost_cells(&self.report.rows);
+        // The ratios of a single round would only repeat the table of the costs.
+        let has_ratios = !self.verdicts.is_empty() && (costs.is_empty() || most_rounds(self.report) > 1);
+        let ratios = if has_ratios { verdict_cells(self.report) } else { Vec::new() };
+        let notes: String = self.notes().into_iter().map(|note| note + "\n").collect();
+        let parts = [
+            table_of_sides(&self.report.rows),
+            aligned(&ratios),
+            aligned(&costs),
+            notes,
+            self.answers().join("\n"),
+        ];
+        parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n")
+    }
+
+    /// A sentence for each row that misses a requirement.
+    pub fn misses(&self) -> Vec<String> {
+        let misses = self.requirements.iter().flat_map(|finding| {
+            finding.misses.iter().map(|miss| format!("{} is not met: {miss}", finding.requirement))
+        });
+        misses.collect()
+    }
+
+    /// The reason why the results are not valid, with its remedy; `None` if they are.
+    pub fn invalidity(&self) -> Option<String> {
+        invalidity(&self.report.rows)
+    }
+
+    /// A paragraph for each endpoint, and one that compares them.
+    pub(super) fn answers(&self) -> Vec<String> {
+        let paragraph = |subject: &Subject| {
+            Some(format!("{}, {}", self.title(&subject.name), answer(&self.report.rows, &subject.name)?))
+        };
+        self.endpoints.iter().filter_map(paragraph).chain(self.comparison()).collect()
+    }
+
+    fn comparison(&self) -> Option<String> {
+        let [a, b] = &*self.endpoints else { return None };
+        conclusion(self.report, a, b)
+    }
+
+    /// The name of an endpoint, and whether it is a weir if that is known.
+    pub(super) fn title(&self, endpoint: &str) -> String {
+        match self.endpoints.iter().find(|subject| subject.name == endpoint) {
+            Some(subject) if subject.through_weir => format!("Through weir ({endpoint})"),
+            Some(_) => format!("Directly ({endpoint})"),
+            None => endpoint.to_owned(),
+        }
+    }
+
+    pub(super) fn notes(&self) -> Vec<String> {
+        let notes = self
+            .endpoints
+            .iter()
+            .flat_map(|subject| subject.notes.iter().map(|note| format!("Note: {}: {note}.", subject.name)));
+        notes.collect()
+    }
+
+    /// A paragraph on each endpoint's server, identity and data.
+    pub(super) fn subjects(&self) -> Vec<String> {
+        let paragraph = |subject: &Subject| {
+            let version = subject.server_version.as_deref().unwrap_or("of an unknown version");
+            let way = if subject.through_weir { " through weir" } else { "" };
+            let user = subject.user.as_ref().map_or_else(
+                || "unknown".to_owned(),
+                |user| format!("{user} ({})", subject.groups.join(", ")),
+            );
+            let clients = subject.clients.as_deref().unwrap_or("that user");
+            let objects: Vec<_> =
+                subject.objects.iter().map(|(resource, count)| format!("{count} {resource}")).collect();
+            format!(
+                "{}: Kubernetes {version}{way}. User: {user}. Clients: {clients}. Data: {}.",
+                subject.name,
+                objects.join(", ")
+            )
+        };
+        self.endpoints.iter().map(paragraph).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::report::compare::Comparison;
+    use crate::report::{Failure, Figure, Row};
+    use crate::schedule::AchievedFraction;
+
+    /// One round in which the apiserver has a quarter of the cost at A that it has at B.
+    fn report(idle_cpu: f64) -> Report {
+        let row = |endpoint: &str, cpu: f64| {
+            let figures = [
+                (Figure::LATENESS, 0.0),
+                (Figure::SERVER_CPU, cpu),
+                (Figure::SERVER_IDLE_CPU, idle_cpu),
+                (Figure::SERVER_REQUESTS, 100.0 * cpu),
+                (Figure::SERVER_REJECTIONS, 0.0),
+                (Figure::ETCD_REQUESTS, 0.0),
+            ];
+            Row {
+                what: "<start>".to_owned(),
+                figures: figures.map(|(what, value)| Figure { what, value }).into(),
+                ..Row::empty(endpoint, AchievedFraction(1.0))
+            }
+        };
+        let a = row("A", 1.0);
+        let mut b = row("B", 4.0);
+        b.failures.push(Failure { what: "429 Too Many Requests: later (retried)".to_owned(), count: 7 });
+        let comparisons = Comparison::of(&[(a.clone(), b.clone())]).into_iter().collect();
+        Report { rows: vec![a, b], comparisons, ..Report::begin(Vec::new()) }
+    }
+
+    fn document(report: &Report) -> Document<'_> {
+        let subject =
+            |name: &str| Subject { name: name.to_owned(), through_weir: name == "A", ..Subject::default() };
+        Document::of_subjects(report, vec![subject("A"), subject("B")], &[], None)
+    }
+
+    #[test]
+    fn one_round_ends_with_the_ratio_of_the_costs() {
+        let text = document(&report(1.0)).text();
+        let last: Vec<_> = text.lines().rev().take(3).collect();
+        assert!(
+            last[0].starts_with("Through weir, the load cost the apiserver 25 % of the CPU time and 25 %"),
+            "{text}"
+        );
+        assert!(
+            last[1].ends_with(r#"retried 7 requests, for example after "429 Too Many Requests"."#),
+            "{text}"
+        );
+        assert!(last[2].starts_with("Through weir (A)") && !text.contains("too few rounds"), "{text}");
+    }
+
+    #[test]
+    fn the_answer_gives_the_share_that_mirrors_served() {
+        let mut report = report(1.0);
+        for (what, value, expected) in [
+            (Figure::PASSED, 200.0, "Mirrors served 0 of 200 reads (0 %)."),
+            (Figure::MIRRORED, 600.0, "Mirrors served 600 of 800 reads (75 %)."),
+            (Figure::LISTED, 400.0, "200 of 800 reads (25 %). Another 400 were watches whose initial events"),
+            ("of them for freshness", 20.0, "is \"freshness\" (20 of 200)."),
+            ("of them for lone request", 180.0, "is \"lone request\" (180 of 200)."),
+        ] {
+            report.rows[0].figures.push(Figure { what, value });
+            let answers = document(&report).answers();
+            assert!(answers[0].contains(expected) && !answers[1].contains("Mirrors"), "{answers:?}");
+        }
+    }
+
+    #[test]
+    fn noise_and_a_missing_load_get_no_ratio() {
+        assert!(document(&report(9.0)).text().contains("CPU time is too small to measure"));
+        let mut partial = report(1.0);
+        partial.rows[0].set_achieved(AchievedFraction(0.5));
+        assert_eq!(document(&partial).comparison(), None);
+    }
+
+    #[test]
+    fn a_cost_within_the_noise_is_printed_nowhere_as_a_number() {
+        let mut report = report(1.0);
+        report.rows[0].figures[1].value = 0.0;
+        let pair = (report.rows[0].clone(), report.rows[1].clone());
+        report.comparisons = Comparison::of(&[pair.clone(), pair]).into_iter().collect();
+        report.rows.extend_from_within(..);
+        let text = document(&report).text();
+        assert!(!text.contains("0.00 s") && !text.contains("% of the CPU time"), "{text}");
+        assert!(text.contains("8.00 s of CPU time"), "{text}");
+        // The tables of the ratios and of the costs, the answer for A, and the conclusion.
+        assert_eq!(text.matches("too small to measure").count(), 4, "{text}");
+        assert!(document(&report).html().contains("too small to measure</text>"));
+    }
+
+    #[test]
+    fn all_rounds_of_a_side_share_one_row() {
+        let mut report = report(1.0);
+        report.rows.extend_from_within(..);
+        let text = document(&report).text();
+        let endpoints = text.lines().filter(|line| line.starts_with("| A ") || line.starts_with("| B "));
+        assert_eq!(endpoints.count(), 2, "{text}");
+        assert_eq!(text.matches("failed 14 times").count(), 1, "{text}");
+    }
+
+    #[test]
+    fn the_page_opens_with_bars_of_the_cost() {
+        let page = document(&report(1.0)).html();
+        let (opening, _) = page.split_once(r#"<p class="answer">"#).unwrap();
+        let widths = opening.split(r#"<rect width=""#).skip(1).map(|rest| rest.split('"').next().unwrap());
+        assert_eq!(widths.collect::<Vec<_>>(), ["110.0", "440.0", "110.0", "440.0"]);
+        assert!(opening.contains("&lt;start&gt;") && !page.contains("too few rounds"), "{page}");
+    }
+}
