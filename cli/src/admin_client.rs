@@ -11,7 +11,7 @@ use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use weir_daemon::members::NodeAddress;
+use weir_peer::members::NodeAddress;
 use weir_upstream::BoxError;
 
 use crate::error::CliError;

@@ -9,7 +9,7 @@ use tracing::{info, warn};
 use weir_core::WindowBounds;
 use weir_daemon::clients::{ClientPort, ClientTls};
 use weir_daemon::memory_pressure::MemoryPressure;
-use weir_daemon::peer::{Caller, PeerTls};
+use weir_peer::{Caller, PeerTls};
 use weir_proxy::audit::file::LogFile;
 use weir_proxy::audit::webhook::Webhook;
 use weir_proxy::audit::{Audit, Sink};

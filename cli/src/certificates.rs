@@ -13,7 +13,7 @@ use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 use rustls_pki_types::CertificateDer;
 use weir_daemon::clients::ClientTls;
-use weir_daemon::peer::PeerTls;
+use weir_peer::PeerTls;
 use weir_upstream::Upstream;
 
 use crate::report::text::Text;

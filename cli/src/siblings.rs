@@ -15,8 +15,8 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 use weir_core::mirror::MirrorEncoding;
 use weir_core::{GroupResource, GroupVersionResource, MirrorId};
-use weir_daemon::members::{NodeAddress, Resolve, SystemResolver};
 use weir_daemon::readiness::Readiness;
+use weir_peer::members::{NodeAddress, Resolve, SystemResolver};
 use weir_proxy::mirror::registry::Mirrors;
 use weir_shard_node::mirror_status::MirrorPhase;
 

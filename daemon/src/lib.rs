@@ -1,5 +1,4 @@
-//! Process infrastructure for all of weir's roles: task lifecycle, signals, logging, TLS, listeners and the
-//! transport between weir's processes.
+//! Process infrastructure for all of weir's roles: task lifecycle, signals, logging, TLS and listeners.
 //!
 //! This crate has no Kubernetes API logic. Client requests are handled in the proxy crate.
 //!
@@ -22,10 +21,8 @@ pub mod lifecycle;
 pub mod limiter;
 pub mod limits;
 pub mod listener;
-pub mod members;
 pub mod memory_pressure;
 mod network;
-pub mod peer;
 mod private_directory;
 pub mod readiness;
 pub mod reload;
@@ -43,8 +40,6 @@ pub use listener::slots::{Slot, Slots};
 pub use listener::{Listener, SocketOptions};
 pub use network::memory::MemoryNetwork;
 pub use network::{Stream, is_simulated};
-pub use peer::corked::poll_write_corked;
-pub use peer::followed::FollowedFeeds;
 pub use private_directory::create_private_directory;
 pub use readiness::Readiness;
 pub use retries::{Retried, Streak};

@@ -1,6 +1,6 @@
 //! The TCP listener and the socket options of accepted connections.
 //!
-//! [`Listener::bind`] accepts only loopback addresses. [`PeerPort`](crate::peer::PeerPort) and
+//! [`Listener::bind`] accepts only loopback addresses. The port for peers and
 //! [`ClientPort`](crate::clients::ClientPort) allow other addresses if they have certificates.
 //!
 //! A socket takes few unsent bytes. With the kernel's default, a client that stops reading pins 2 MB of
@@ -17,8 +17,6 @@ use tracing::{debug, warn};
 use crate::network::Stream;
 use crate::network::memory::{self, MemoryListener};
 use crate::retries::Retried;
-
-pub(crate) use self::slots::{Slot, Slots};
 
 /// The listen backlog. The kernel turns away further connections, and clients retry.
 const BACKLOG: i32 = 1024;
@@ -103,11 +101,12 @@ impl SocketOptions {
     }
 
     /// The options between weir's processes.
-    pub(crate) fn for_peers() -> Self {
+    pub fn for_peers() -> Self {
         Self { send_buffer: 0, ..Self::default() }
     }
 
-    pub(crate) fn apply(self, stream: &TcpStream) -> io::Result<()> {
+    /// Sets the options on a connected socket.
+    pub fn apply(self, stream: &TcpStream) -> io::Result<()> {
         let socket = SockRef::from(stream);
         socket.set_tcp_nodelay(true)?;
         match self.send_buffer {
@@ -131,7 +130,7 @@ impl Listener {
     }
 
     /// Binds any address. The caller must authenticate connections or expose nothing secret.
-    pub(crate) fn bind_anywhere(address: SocketAddr, options: SocketOptions) -> Result<Self, ListenError> {
+    pub fn bind_anywhere(address: SocketAddr, options: SocketOptions) -> Result<Self, ListenError> {
         let bind = || {
             if let Some(network) = memory::current() {
                 let (listener, address) = network.bind(address)?;
@@ -202,7 +201,7 @@ impl Listener {
 }
 
 /// Whether the address is loopback, including IPv4-mapped IPv6 addresses.
-pub(crate) fn is_loopback(address: SocketAddr) -> bool {
+pub fn is_loopback(address: SocketAddr) -> bool {
     address.ip().to_canonical().is_loopback()
 }
 

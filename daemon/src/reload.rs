@@ -75,7 +75,7 @@ struct FileSetLabels {
 }
 
 /// Polls the files. It remembers the last failure so that it warns only once.
-pub(crate) struct Reloader<T, E> {
+pub struct Reloader<T, E> {
     reloadable: Reloadable<T, E>,
     metrics: ReloadMetrics,
     last_poll: PollResult,
@@ -117,7 +117,7 @@ where
     }
 
     /// The content from which the current value was built, of the file at this position in the set.
-    pub(crate) fn content(&self, position: usize) -> Vec<u8> {
+    pub fn content(&self, position: usize) -> Vec<u8> {
         self.0.current.load().contents.0[position].1.clone()
     }
 
@@ -128,7 +128,8 @@ where
         lifecycle.spawn("certificate files", reloader.run(lifecycle.token().clone()));
     }
 
-    pub(crate) fn reloader(&self, metrics: &ReloadMetrics) -> Reloader<T, E> {
+    /// The poller of the files, for a caller that decides when to poll.
+    pub fn reloader(&self, metrics: &ReloadMetrics) -> Reloader<T, E> {
         // Export the gauge from the start, so that queries can see it change.
         metrics.set_stale(self.0.files.name, false);
         Reloader { reloadable: self.clone(), metrics: metrics.clone(), last_poll: PollResult::UpToDate }
@@ -201,7 +202,7 @@ where
     }
 
     /// Polls once, and rebuilds the value if the contents have changed and are valid.
-    pub(crate) async fn poll(&mut self) {
+    pub async fn poll(&mut self) {
         let Shared { files, build, current } = &*self.reloadable.0;
         let contents = match FileContents::read(files).await {
             Ok(contents) => contents,

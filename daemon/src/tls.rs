@@ -8,6 +8,7 @@
 
 mod certificate;
 pub(crate) mod chain;
+mod corked;
 mod der;
 mod extensions;
 mod key_pair;
@@ -42,10 +43,12 @@ use rustls_pki_types::{
 };
 
 use self::chain::Roots;
+pub(crate) use self::signature::SUPPORTED_KEYS;
 pub use self::{certificate::Certificate, key_pair::parse_key_pair, verifier::server_verifier};
-pub(crate) use self::{key_pair::private_key, signature::SUPPORTED_KEYS};
 
-pub use self::verifier::{host_names, is_valid_for, system_verifier};
+pub use self::corked::poll_write_corked;
+pub use self::key_pair::private_key;
+pub use self::verifier::{Verifier, host_names, is_valid_for, system_verifier};
 
 /// The names in every generated serving certificate.
 const LOOPBACK_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -167,7 +170,7 @@ pub(crate) fn roots(path: &Path, pem: &[u8]) -> Result<Roots, TlsError> {
 }
 
 /// Parses the certificates in the content of a PEM file. Fails if there are none.
-pub(crate) fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+pub fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     let found = found.map_err(|source| pem_error(path, source))?;
     if found.is_empty() {
@@ -186,7 +189,7 @@ fn pem_error(path: &Path, source: pem::Error) -> TlsError {
 }
 
 /// The parameters of a CA that can sign only leaf certificates.
-pub(crate) fn ca_params(name: &str) -> CertificateParams {
+pub fn ca_params(name: &str) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -195,7 +198,7 @@ pub(crate) fn ca_params(name: &str) -> CertificateParams {
 }
 
 /// The parameters of a leaf certificate for `names`.
-pub(crate) fn leaf_params(
+pub fn leaf_params(
     names: &[&str],
     usages: Vec<ExtendedKeyUsagePurpose>,
 ) -> Result<CertificateParams, rcgen::Error> {

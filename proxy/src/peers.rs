@@ -18,9 +18,9 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{error, info, warn};
 use weir_core::SlotSet;
 use weir_daemon::Lifecycle;
-use weir_daemon::members::{Members, NodeAddress};
-use weir_daemon::peer::Dialer;
 use weir_daemon::readiness::{Condition, Readiness};
+use weir_peer::Dialer;
+use weir_peer::members::{Members, NodeAddress};
 
 use self::peer::Peer;
 use crate::readers::Readers;

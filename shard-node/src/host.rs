@@ -23,9 +23,9 @@ use tracing::{info, warn};
 use weir_core::policy::MirrorPolicy;
 use weir_core::{MirrorId, SlotSet, WindowBounds};
 use weir_daemon::Lifecycle;
-use weir_daemon::members::{Members, NodeAddress};
 use weir_daemon::memory_pressure::{MemoryPressure, RequestClass};
-use weir_daemon::peer::Dialer;
+use weir_peer::Dialer;
+use weir_peer::members::{Members, NodeAddress};
 use weir_proto::session::{MirrorNumber, UnmirroredReason};
 use weir_upstream::Upstream;
 

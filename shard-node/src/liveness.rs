@@ -7,7 +7,7 @@
 //! retry loop has to cooperate.
 //!
 //! [`Liveness`] is synchronous and is given the time. [`probe`] finds out whether the apiserver responds, and
-//! [`weir_daemon::peer::reports`] fetches the reports of feeds in other processes.
+//! [`weir_peer::reports`] fetches the reports of feeds in other processes.
 //!
 //! A watch counts as working once it has delivered something or has stayed open for a few seconds, and only
 //! as long as its connection responds to pings. The apiserver counts as responding if any instance answers

@@ -30,7 +30,7 @@ use weir_core::message::{ObjectCount, ShardReadError};
 use weir_core::statement::SourceId;
 use weir_core::{MirrorId, SlotSet};
 use weir_daemon::Lifecycle;
-use weir_daemon::peer::Caller;
+use weir_peer::Caller;
 use weir_proto::limits::BATCH_BYTES;
 use weir_proto::read::{
     Count, CountResponse, List, ListResponse, Log, LogResponse, MirrorWindow, WindowRequest, Windows,

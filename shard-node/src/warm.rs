@@ -24,7 +24,7 @@ use weir_core::mirror::MirrorSpec;
 use weir_core::release::ContentRelease;
 use weir_core::window::Window;
 use weir_core::{History, MirrorId, SlotSet};
-use weir_daemon::members::NodeAddress;
+use weir_peer::members::NodeAddress;
 use weir_proto::read::Windows;
 
 use self::copy::DonorClient;

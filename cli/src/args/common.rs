@@ -8,8 +8,8 @@ use std::time::Duration;
 use clap::Args;
 use http::Uri;
 use weir_daemon::Lifecycle;
-use weir_daemon::members::{Members, NodeAddress, StaticNode, SystemResolver};
-use weir_daemon::peer::PeerFiles;
+use weir_peer::PeerFiles;
+use weir_peer::members::{Members, NodeAddress, StaticNode, SystemResolver};
 use weir_shard_node::feed::freshness::tick::TickNamespace;
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 

@@ -5,15 +5,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use weir_daemon::members::NodeAddress;
+use weir_peer::members::NodeAddress;
 
 use super::audit::AuditArguments;
 use super::authorization::AuthorizationArguments;
 use super::common::CommonArguments;
-use super::heading;
 use super::limits::LimitArguments;
-use super::parse;
 use super::tls::TlsArguments;
+use super::{heading, parse};
 
 /// Options of every command that serves clients.
 #[derive(Debug, Args)]

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use weir_core::options::parse_nanoseconds;
-use weir_daemon::members::{AddressError, NodeAddress, StaticNode, StaticNodeError};
+use weir_peer::members::{AddressError, NodeAddress, StaticNode, StaticNodeError};
 
 pub(crate) use self::quantity::bytes;
 

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use weir_daemon::peer::certs;
+use weir_peer::certs;
 
 use crate::error::CliError;
 

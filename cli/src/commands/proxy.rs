@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use clap::Args;
-use weir_daemon::peer::{Caller, Dialer};
+use weir_peer::{Caller, Dialer};
 use weir_proxy::metrics::PeerMetrics;
 use weir_proxy::mirror::local_replicas::LocalReplicaOptions;
 use weir_proxy::mirror::registry::Backing;
@@ -14,10 +14,9 @@ use crate::args::common::{NodesArguments, PeerArguments, UpstreamArguments};
 use crate::args::listen::ListenArguments;
 use crate::args::route::RoutingArguments;
 use crate::args::{heading, parse};
-use crate::assemble;
-use crate::client_kubeconfig;
 use crate::error::CliError;
 use crate::process::{Process, memory, print_ready};
+use crate::{assemble, client_kubeconfig};
 
 /// The memory for local replicas in a process without a memory limit.
 const DEFAULT_REPLICA_BYTES: u64 = 1 << 30;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use clap::Args;
 use weir_core::{SlotSet, WindowBounds};
 use weir_daemon::Lifecycle;
-use weir_daemon::members::NodeAddress;
-use weir_daemon::peer::{Caller, Dialer, PeerPort, PeerServer};
+use weir_peer::members::NodeAddress;
+use weir_peer::{Caller, Dialer, PeerPort, PeerServer};
 use weir_shard_node::follower::FollowTimeouts;
 use weir_shard_node::host::{Host, HostMetrics, HostParts};
 use weir_shard_node::rpc::ShardService;
@@ -19,14 +19,12 @@ use weir_shard_node::rpc::mirrors::ServedMirrors;
 use weir_upstream::Upstream;
 
 use crate::args::common::{CommonArguments, FeedArguments, NodesArguments, PeerArguments, UpstreamArguments};
-use crate::args::heading;
-use crate::args::parse;
+use crate::args::{heading, parse};
 use crate::assemble;
 use crate::error::CliError;
 use crate::monitor::MirrorOwner;
 use crate::names::{Mirrored, Preloaded, Resolver};
-use crate::process::memory;
-use crate::process::{Process, print_line};
+use crate::process::{Process, memory, print_line};
 
 const EXAMPLES: &str = "\
 Examples:

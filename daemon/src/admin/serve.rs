@@ -18,7 +18,7 @@ use tokio::{
 use tracing::debug;
 
 use super::{AdminState, pages};
-use crate::{Lifecycle, Listener, listener::Slots};
+use crate::{Lifecycle, Listener, Slots};
 
 /// The maximum number of concurrent connections. A further one evicts another, so that a probe never waits behind
 /// strangers. At about 16 KiB each, they use 2 MiB.

@@ -17,14 +17,12 @@ use rustls::{
     version::{TLS12, TLS13},
 };
 use rustls_pki_types::{PrivateKeyDer, ServerName, pem::PemObject};
+use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, DuplexStream};
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
 use super::*;
-use crate::{
-    peer::tests::TempDirectory,
-    tls::{ca_params, chain::Chain},
-};
+use crate::tls::{ca_params, chain::Chain};
 
 const CN: &[u8] = &[0x55, 4, 3];
 const O: &[u8] = &[0x55, 4, 10];
@@ -145,7 +143,7 @@ async fn presented(tls: &ClientTls, connector: &TlsConnector) -> Option<Presente
 
 #[tokio::test]
 async fn negotiates_tls12_and_tls13_without_resumption() {
-    let directory = TempDirectory::new();
+    let directory = TempDir::new().unwrap();
     let ca = ca("clients");
     let ca_file = write_ca(directory.path(), &ca.pem());
     for client_ca in [None, Some(ca_file)] {
@@ -169,7 +167,7 @@ async fn negotiates_tls12_and_tls13_without_resumption() {
 
 #[tokio::test]
 async fn reload_applies_to_new_handshakes_and_skips_invalid_pairs() {
-    let directory = TempDirectory::new();
+    let directory = TempDir::new().unwrap();
     let old = ca("old");
     let new = ca("new");
     let tls = ClientTls::new(write_pair(directory.path(), &server_pair(&old, "one")), None).unwrap();
@@ -220,7 +218,7 @@ fn counts(reloads: &ReloadMetrics) -> (u64, u64, u64) {
 
 #[tokio::test]
 async fn only_valid_client_certificates_from_the_ca_are_verified() {
-    let directory = TempDirectory::new();
+    let directory = TempDir::new().unwrap();
     let trusted = ca("clients");
     let other = ca("strangers");
     let tls = ClientTls::new(ListenerCertificate::Loopback, Some(write_ca(directory.path(), &trusted.pem())));
@@ -255,7 +253,7 @@ async fn only_valid_client_certificates_from_the_ca_are_verified() {
 
 #[tokio::test]
 async fn replacing_the_ca_invalidates_open_connections() {
-    let directory = TempDirectory::new();
+    let directory = TempDir::new().unwrap();
     let old = ca("old");
     let new = ca("new");
     let file = write_ca(directory.path(), &old.pem());
@@ -290,7 +288,7 @@ async fn an_open_connection_has_an_identity_only_while_its_whole_chain_is_valid(
         let middle = CertifiedIssuer::signed_by(middle, KeyPair::generate().unwrap(), &root).unwrap();
         let mut pair = signed(&middle, &bob);
         pair.certificate += &middle.pem();
-        let directory = TempDirectory::new();
+        let directory = TempDir::new().unwrap();
         let file = write_ca(directory.path(), &root.pem());
         let tls = ClientTls::new(ListenerCertificate::Loopback, Some(file)).unwrap();
         let open = presented(&tls, &connector(tls.ca_pem().unwrap(), Some(&pair), &[&TLS13])).await.unwrap();
@@ -303,7 +301,7 @@ async fn an_open_connection_has_an_identity_only_while_its_whole_chain_is_valid(
 
 #[tokio::test]
 async fn default_certificate_restricts_the_listener_to_loopback() {
-    let directory = TempDirectory::new();
+    let directory = TempDir::new().unwrap();
     let chosen = write_pair(directory.path(), &server_pair(&ca("servers"), "one"));
     let named =
         ListenerCertificate::SelfSigned { names: vec!["weir.example".to_owned(), "192.0.2.1".to_owned()] };
@@ -333,7 +331,7 @@ async fn self_signed_certificate_covers_the_requested_names() {
 
 #[tokio::test]
 async fn version_1_and_ca_certificates_authenticate_the_holder_of_their_key_only() {
-    let directory = TempDirectory::new();
+    let directory = TempDir::new().unwrap();
     let trusted = ca("clients");
     let file = write_ca(directory.path(), &version_1(&trusted.pem(), trusted.key()));
     let tls = ClientTls::new(ListenerCertificate::Loopback, Some(file)).unwrap();
@@ -408,7 +406,7 @@ fn a_version_1_certificate_may_have_an_intermediate_but_cannot_be_one() {
 
 #[tokio::test]
 async fn an_unknown_critical_extension_does_not_fail_the_handshake() {
-    let directory = TempDirectory::new();
+    let directory = TempDir::new().unwrap();
     let trusted = ca("clients");
     let file = write_ca(directory.path(), &trusted.pem());
     let tls = ClientTls::new(ListenerCertificate::Loopback, Some(file)).unwrap();
@@ -422,7 +420,7 @@ async fn an_unknown_critical_extension_does_not_fail_the_handshake() {
 
 #[test]
 fn a_version_1_serving_certificate_is_loaded_with_its_own_key_only() {
-    let directory = TempDirectory::new();
+    let directory = TempDir::new().unwrap();
     let pair = signed_version_1(&ca("servers"), &params("weir", ExtendedKeyUsagePurpose::ServerAuth));
     ClientTls::new(write_pair(directory.path(), &pair), None).unwrap();
     let other = PemPair { key: KeyPair::generate().unwrap().serialize_pem(), ..pair };

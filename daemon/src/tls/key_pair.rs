@@ -31,7 +31,7 @@ pub fn parse_key_pair(
 
 /// Parses the first private key in the content of a PEM file. The PEM parser's error is dropped, because it may
 /// quote the key.
-pub(crate) fn private_key(path: &Path, pem: &[u8]) -> Result<PrivateKeyDer<'static>, TlsError> {
+pub fn private_key(path: &Path, pem: &[u8]) -> Result<PrivateKeyDer<'static>, TlsError> {
     let Ok(labeled) = PrivateKeyDer::from_pem_slice(pem) else {
         return Err(unusable(if String::from_utf8_lossy(pem).contains("ENCRYPTED") {
             format!("the key in {path:?} is encrypted; decrypt it with `openssl pkey`")

@@ -18,7 +18,7 @@ const APISERVER_LOOPBACK: &str = "apiserver-loopback-client";
 
 /// Fails the handshake unless the other side presents a valid chain.
 #[derive(Debug)]
-pub(crate) struct Verifier(pub(crate) Roots);
+pub struct Verifier(pub(crate) Roots);
 
 /// Builds a verifier from the content of a CA file. Like Go, it skips certificates that it cannot parse, and fails
 /// if none is left. The path is for error messages.
@@ -51,6 +51,11 @@ fn of_parsable(bundle: Vec<CertificateDer<'static>>) -> Option<Arc<dyn ServerCer
 }
 
 impl Verifier {
+    /// Trusts the CAs in the content of a file, which must all be valid. The path is for error messages.
+    pub fn from_pem(path: &Path, pem: &[u8]) -> Result<Self, TlsError> {
+        super::roots(path, pem).map(Self)
+    }
+
     fn verify(&self, chain: Chain<'_>, purpose: Purpose, time: UnixTime) -> Result<(), CertificateError> {
         let unix = |at: Timestamp| {
             UnixTime::since_unix_epoch(

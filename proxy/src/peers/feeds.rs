@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tonic::metadata::MetadataMap;
 use weir_core::{MirrorId, rendezvous};
-use weir_daemon::peer::reports::NodeReports;
+use weir_peer::reports::NodeReports;
 use weir_proto::extensions;
 use weir_proto::feed::Prove;
 use weir_proto::liveness::FeedReport;

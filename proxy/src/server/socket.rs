@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 use tokio_rustls::server::TlsStream;
 use weir_daemon::memory_pressure::MemoryPressure;
-use weir_daemon::poll_write_corked;
+use weir_daemon::tls::poll_write_corked;
 
 use super::linger::LingeringClose;
 use super::tcp::Tcp;

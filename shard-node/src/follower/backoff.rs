@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use weir_daemon::backoff::Backoff;
-use weir_daemon::members::NodeAddress;
+use weir_peer::members::NodeAddress;
 
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);

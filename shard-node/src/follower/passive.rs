@@ -23,7 +23,7 @@ use weir_core::message::{FeedMessage, ObjectCount};
 use weir_core::mirror::MirrorSpec;
 use weir_core::{History, Object, SlotSet};
 use weir_daemon::aligned_interval;
-use weir_daemon::members::NodeAddress;
+use weir_peer::members::NodeAddress;
 
 use super::local::resume_position;
 use super::stream::{FeedEvent, FeedStream, FollowError, SubscribeParams};

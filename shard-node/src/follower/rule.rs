@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use weir_core::{History, ResourceVersion, SlotSet, SourceId};
 use weir_daemon::Lag;
-use weir_daemon::members::NodeAddress;
+use weir_peer::members::NodeAddress;
 
 use super::FollowTimeouts;
 use crate::peers::PeerStore;

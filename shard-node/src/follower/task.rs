@@ -15,7 +15,7 @@ use tracing::{debug, info, warn};
 use weir_core::MirrorId;
 use weir_core::mirror::MirrorSpec;
 use weir_daemon::Retried;
-use weir_daemon::members::NodeAddress;
+use weir_peer::members::NodeAddress;
 use weir_proto::liveness::{FeedPhase, FeedReport};
 use weir_proto::session::UnmirroredReason;
 

@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::time::sleep;
 use weir_core::interest::Scope;
-use weir_daemon::members::NodeAddress;
+use weir_peer::members::NodeAddress;
 use weir_proto::read::{Count, CountResponse};
 use weir_proto::{FollowedReports, MirrorRange, NamedInterest, extensions, wire};
 

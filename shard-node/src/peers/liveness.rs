@@ -14,7 +14,7 @@ use std::collections::HashMap;
 
 use weir_core::{History, MirrorId, ResourceVersion, SlotSet, SourceId};
 use weir_daemon::MissedSteps;
-use weir_daemon::members::NodeAddress;
+use weir_peer::members::NodeAddress;
 use weir_proto::read::Windows;
 
 /// A node hangs after this many rounds in which half of the others responded: 1 s after it was polled.

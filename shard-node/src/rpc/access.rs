@@ -2,7 +2,7 @@
 
 use http::Extensions;
 use tonic::Status;
-use weir_daemon::peer::Caller;
+use weir_peer::Caller;
 
 /// The classes of methods that require different permissions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 use weir_core::message::{CountRequest, ObjectCount, ShardReadError, SnapshotStart};
-use weir_daemon::peer::Caller;
+use weir_peer::Caller;
 
 use crate::shard::cell::ShardCell;
 

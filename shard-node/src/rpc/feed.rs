@@ -16,7 +16,7 @@ use tonic::{Request, Response, Status};
 use weir_core::statement::SourceId;
 use weir_core::{ResourceVersion, SlotSet};
 use weir_daemon::Lifecycle;
-use weir_daemon::peer::Caller;
+use weir_peer::Caller;
 use weir_proto::extensions::ComparisonReport;
 use weir_proto::feed::{Entry, Proof, Prove, Subscribe};
 use weir_proto::{Encoded, MirrorRange, ProtocolRange, extensions, wire};

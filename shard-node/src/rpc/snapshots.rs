@@ -10,7 +10,7 @@ use http::Request;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use tonic::Status;
-use weir_daemon::peer::{EncodedMessages, SnapshotService};
+use weir_peer::{EncodedMessages, SnapshotService};
 use weir_proto::BufList;
 use weir_proto::framing::MessageBuffer;
 use weir_proto::limits::{MAX_MESSAGE_BYTES, SNAPSHOT_BATCH_BYTES};

@@ -14,7 +14,7 @@ use weir_core::object::ObjectSchema;
 use weir_core::statement::{SourceId, Statement};
 use weir_core::{MirrorId, Object, SlotSet, WindowBounds};
 use weir_daemon::Lifecycle;
-use weir_daemon::peer::Caller;
+use weir_peer::Caller;
 use weir_proto::session::{Attached, FlushEntry, FromNode, MirrorNumber, Open, Registration, ToNode};
 use weir_proto::wire::shard_client::ShardClient;
 use weir_proto::wire::shard_server::ShardServer;

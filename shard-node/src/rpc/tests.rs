@@ -15,7 +15,7 @@ use weir_core::selector::FieldTable;
 use weir_core::statement::SourceId;
 use weir_core::window::Window;
 use weir_core::{History, ObjectKey, SlotSet};
-use weir_daemon::peer::Caller;
+use weir_peer::Caller;
 use weir_proto::read::{Count, CountResponse, MirrorWindow, WindowRequest, Windows};
 use weir_proto::wire;
 

@@ -15,7 +15,7 @@ use weir_core::mirror::MirrorSpec;
 use weir_core::statement::Statement;
 use weir_core::window::Window;
 use weir_core::{History, Object, ResourceVersion, SlotSet};
-use weir_daemon::peer::DialError;
+use weir_peer::DialError;
 use weir_proto::ProtocolError;
 use weir_proto::read::{List, ListResponse, Log, LogResponse};
 

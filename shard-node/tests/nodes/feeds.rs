@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::time::{Instant, timeout};
 use weir_core::{History, MirrorId, SlotSet};
-use weir_daemon::peer::PeerPort;
+use weir_peer::PeerPort;
 use weir_proto::session::UnmirroredReason;
 use weir_shard_node::feed::ring::ResumePosition;
 

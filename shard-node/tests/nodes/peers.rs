@@ -5,7 +5,7 @@ use tonic::{Code, Status};
 use weir_core::object::ObjectSchema;
 use weir_core::{History, MirrorId, SlotSet};
 use weir_daemon::Lifecycle;
-use weir_daemon::peer::Dialer;
+use weir_peer::Dialer;
 use weir_proto::feed::{FeedResponse, Proof, Prove, Subscribe};
 use weir_proto::wire::feed_client::FeedClient;
 use weir_proto::{MirrorRange, ProtocolRange, extensions, wire};

@@ -8,7 +8,7 @@ use weir_core::interest::Interest;
 use weir_core::message::{InterestEvent, LogRequest};
 use weir_core::release::ContentRelease;
 use weir_core::{ResourceVersion, SlotSet, WindowBounds};
-use weir_daemon::peer::PeerPort;
+use weir_peer::PeerPort;
 use weir_shard_node::follower::{FeedFollower, FollowMetrics, FollowerParts};
 use weir_shard_node::host::HostedMirror;
 use weir_shard_node::shard::cell::ShardCell;

@@ -8,15 +8,16 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The workspace crates that each crate may depend on.
-const CRATES: [(&str, &[&str]); 11] = [
+const CRATES: [(&str, &[&str]); 12] = [
     ("core", &[]),
     ("controllers/rust", &[]),
     ("proto", &["weir-core"]),
-    ("daemon", &["weir-core", "weir-proto"]),
-    ("upstream", &["weir-core", "weir-proto", "weir-daemon"]),
+    ("daemon", &["weir-core"]),
+    ("peer", &["weir-core", "weir-proto", "weir-daemon"]),
+    ("upstream", &["weir-core", "weir-daemon"]),
     // Its tests use the simulated apiserver.
-    ("shard-node", &["weir-core", "weir-proto", "weir-daemon", "weir-upstream", "weir-sim"]),
-    ("proxy", &["weir-core", "weir-proto", "weir-daemon", "weir-upstream", "weir-shard-node"]),
+    ("shard-node", &["weir-core", "weir-proto", "weir-daemon", "weir-peer", "weir-upstream", "weir-sim"]),
+    ("proxy", &["weir-core", "weir-proto", "weir-daemon", "weir-peer", "weir-upstream", "weir-shard-node"]),
     ("sim", &["weir-core"]),
     ("bench", &["weir-core", "weir-daemon", "weir-upstream", "weir-sim"]),
     (
@@ -25,6 +26,7 @@ const CRATES: [(&str, &[&str]); 11] = [
             "weir-core",
             "weir-proto",
             "weir-daemon",
+            "weir-peer",
             "weir-upstream",
             "weir-shard-node",
             "weir-proxy",
@@ -37,6 +39,7 @@ const CRATES: [(&str, &[&str]); 11] = [
         &[
             "weir-core",
             "weir-daemon",
+            "weir-peer",
             "weir-upstream",
             "weir-shard-node",
             "weir-proxy",

@@ -14,7 +14,7 @@ use tokio::process::{Child, Command};
 use tokio::sync::watch;
 use tracing::{info, warn};
 use weir_daemon::Lifecycle;
-use weir_daemon::peer::certs;
+use weir_peer::certs;
 
 use crate::admin_client;
 use crate::error::CliError;

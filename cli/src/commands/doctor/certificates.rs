@@ -7,8 +7,8 @@ use jiff::Timestamp;
 use rustls_pki_types::{CertificateDer, ServerName};
 use weir_daemon::clients::{ClientTls, ListenerCertificate};
 use weir_daemon::listener::ListenError;
-use weir_daemon::peer::{Caller, PeerFiles, PeerTls};
 use weir_daemon::tls::{host_names, is_valid_for};
+use weir_peer::{Caller, PeerFiles, PeerTls};
 
 use super::ProcessRole;
 use super::report::{Check, causes};

@@ -12,9 +12,9 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming};
 use weir_core::SlotSet;
-use weir_daemon::members::NodeAddress;
-use weir_daemon::peer::{PeerPort, PeerServer};
 use weir_daemon::{Lifecycle, StopCause};
+use weir_peer::members::NodeAddress;
+use weir_peer::{PeerPort, PeerServer};
 use weir_proto::session::{FromNode, ToNode};
 use weir_proto::wire::feed_server::Feed;
 use weir_proto::wire::shard_server::Shard;
@@ -198,6 +198,6 @@ pub(super) async fn until(description: &str, mut condition: impl FnMut() -> bool
 /// Creates peers that the test drives by hand.
 pub(super) fn peers(shards: usize) -> (Arc<super::Peers>, Lifecycle) {
     let lifecycle = Lifecycle::new();
-    let dialer = weir_daemon::peer::Dialer::new(None, lifecycle.clone());
+    let dialer = weir_peer::Dialer::new(None, lifecycle.clone());
     (Arc::new(super::Peers::new(dialer, lifecycle.clone(), shards)), lifecycle)
 }

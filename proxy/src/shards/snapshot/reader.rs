@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use weir_core::message::{ShardReadError, SnapshotChunk, SnapshotRequest, SnapshotStart};
 use weir_core::{Object, SlotSet};
-use weir_daemon::peer::ListStream;
+use weir_peer::ListStream;
 
 use crate::link::Link;
 use crate::peers::peer::remote::RemoteMirror;

@@ -12,7 +12,7 @@ use tracing::{debug, info, warn};
 use weir_core::message::FeedMessage;
 use weir_core::release::ReleaseAnnouncement;
 use weir_daemon::aligned_interval;
-use weir_daemon::members::NodeAddress;
+use weir_peer::members::NodeAddress;
 
 use super::FeedFollower;
 use crate::follower::FollowTimeouts;

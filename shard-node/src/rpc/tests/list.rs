@@ -8,7 +8,7 @@ use weir_core::interest::Interest;
 use weir_core::message::{FeedMessage, ShardReadError, SnapshotChunk, SnapshotRequest, SnapshotStart};
 use weir_core::{History, Object, ObjectKey, SlotSet, WindowBounds};
 use weir_daemon::StopCause;
-use weir_daemon::peer::Caller;
+use weir_peer::Caller;
 use weir_proto::limits::BATCH_BYTES;
 use weir_proto::read::{List, ListResponse};
 use weir_proto::wire;

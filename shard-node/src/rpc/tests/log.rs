@@ -9,7 +9,7 @@ use weir_core::interest::{Interest, Scope};
 use weir_core::message::{InterestEvent, LogRequest, ShardReadError};
 use weir_core::statement::Statement;
 use weir_core::{History, SlotSet, WindowBounds};
-use weir_daemon::peer::Caller;
+use weir_peer::Caller;
 use weir_proto::limits::BATCH_BYTES;
 use weir_proto::read::{Log, LogResponse};
 use weir_proto::{MirrorRange, wire};

@@ -11,7 +11,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use weir_core::message::OpenId;
 use weir_core::{MirrorId, SlotSet};
 use weir_daemon::StopCause;
-use weir_daemon::peer::{Dialer, PeerPort, PeerServer};
+use weir_peer::{Dialer, PeerPort, PeerServer};
 use weir_proto::limits::MAX_MESSAGE_BYTES;
 use weir_proto::read::ListResponse;
 use weir_proto::session::{FromNode, ToNode};

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use weir_daemon::peer::{PeerFiles, PeerTls, certs};
+use weir_peer::{PeerFiles, PeerTls, certs};
 
 /// The role in the certificate with which local replicas connect.
 #[derive(Clone, Copy)]

@@ -13,7 +13,7 @@ use weir_core::message::{
 use weir_core::mirror::MirrorSpec;
 use weir_core::object::ObjectSchema;
 use weir_core::statement::Statement;
-use weir_daemon::peer::ListStream;
+use weir_peer::ListStream;
 use weir_proto::read::{Count, CountResponse, List, ListResponse, Log, LogResponse};
 use weir_proto::{EntriesResponse, EntryChunk, ProtocolError, wire};
 use weir_upstream::BoxError;

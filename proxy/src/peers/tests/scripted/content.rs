@@ -12,7 +12,7 @@ use tonic::Status;
 use weir_core::Object;
 use weir_core::message::{ShardReadError, SnapshotChunk, SnapshotStart};
 use weir_core::object::ObjectSchema;
-use weir_daemon::peer::{EncodedMessages, SnapshotService};
+use weir_peer::{EncodedMessages, SnapshotService};
 use weir_proto::framing::MessageBuffer;
 use weir_proto::read::{List, ListResponse};
 use weir_proto::wire;

@@ -6,7 +6,7 @@ use tonic::Code;
 use weir_core::message::OpenId;
 use weir_core::{History, SlotSet};
 use weir_daemon::StopCause;
-use weir_daemon::peer::Caller;
+use weir_peer::Caller;
 use weir_proto::ProtocolRange;
 use weir_proto::session::{Attached, FromNode, MirrorNumber, ToNode, UnmirroredReason};
 

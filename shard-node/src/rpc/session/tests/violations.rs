@@ -8,7 +8,7 @@ use tonic::codegen::{Bytes, Service, http};
 use weir_core::SlotSet;
 use weir_core::interest::Interest;
 use weir_core::message::{Credit, OpenId};
-use weir_daemon::peer::Caller;
+use weir_peer::Caller;
 use weir_proto::session::{FromNode, MirrorNumber, ToNode, UnmirroredReason};
 use weir_proto::wire::shard_server::ShardServer;
 use weir_proto::{ProtocolRange, wire};

@@ -1,14 +1,15 @@
 //! Tests static node lists and DNS discovery, with paused time and a scripted resolver.
 
-use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
 
-use tokio::{
-    sync::{mpsc, oneshot},
-    time::{Instant, timeout},
-};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, timeout};
+use weir_daemon::{Lifecycle, StopCause};
 
 use super::{Members, NodeAddress, NodeListError, Resolve, StaticNode, StaticNodeError, SystemResolver};
-use crate::{Lifecycle, StopCause};
 
 /// Longer than any test runs. Time is paused, so waiting for it is free.
 const NEVER: Duration = Duration::from_secs(600);

@@ -3,11 +3,11 @@
 use std::io;
 
 use tracing_subscriber::fmt::MakeWriter;
+use weir_daemon::reload::ReloadMetrics;
+use weir_daemon::tls::TlsError;
 
 use super::*;
-use crate::peer::{DialError, PeerTlsError};
-use crate::reload::ReloadMetrics;
-use crate::tls::TlsError;
+use crate::{DialError, PeerTlsError};
 
 /// Captures this thread's log output.
 #[derive(Clone, Default)]
@@ -151,7 +151,7 @@ async fn files_are_polled_until_shutdown() {
         }
     };
     with_timeout(reloaded).await;
-    lifecycle.stop(crate::StopCause::Asked);
+    lifecycle.stop(weir_daemon::StopCause::Asked);
     assert_eq!(lifecycle.stopped(TIMEOUT).await.left, [] as [&str; 0]);
 }
 

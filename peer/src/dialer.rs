@@ -6,36 +6,35 @@
 //! A dial succeeds only once the node has sent data. In TLS 1.3 the client finishes its handshake before the
 //! server has verified its certificate, and the kernel accepts connections even for a hung process.
 
-use std::{future::ready, io, time::Duration};
+use std::future::ready;
+use std::io;
+use std::time::Duration;
 
 use bytes::Bytes;
-use h2::{Ping, PingPong, client::SendRequest};
+use h2::client::SendRequest;
+use h2::{Ping, PingPong};
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio_rustls::client::TlsStream;
-use tokio_util::{
-    either::Either,
-    io::InspectReader,
-    sync::{CancellationToken, DropGuard},
-};
-use tonic::{
-    Status,
-    transport::{Channel, Endpoint},
-};
+use tokio_util::either::Either;
+use tokio_util::io::InspectReader;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tonic::Status;
+use tonic::transport::{Channel, Endpoint};
+use weir_daemon::{Lifecycle, SocketOptions, Stream, TaskExecutor};
 use weir_proto::limits::{
     CONNECTION_WINDOW_BYTES, MAX_FRAME_BYTES, SNAPSHOT_CONNECTION_WINDOW_BYTES, SNAPSHOT_FRAME_BYTES,
     STREAM_WINDOW_BYTES,
 };
 
-use super::{PING_INTERVAL, PING_TIMEOUT, PeerTls};
-use crate::{Lifecycle, SocketOptions, TaskExecutor, network::Stream};
+use crate::{PING_INTERVAL, PING_TIMEOUT, PeerTls};
 
 /// The timeout of a dial, from DNS lookup to the node's first byte.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The authority of every request. It is never resolved, because tonic is given an established connection.
-pub(super) const ORIGIN: &str = "http://shard.weir.internal";
+pub(crate) const ORIGIN: &str = "http://shard.weir.internal";
 
 /// A connection to a node, in plaintext or with TLS.
 type PeerStream = Either<BufReader<Stream>, Box<TlsStream<BufReader<Stream>>>>;
@@ -128,7 +127,7 @@ impl Dialer {
 
     /// Opens a connection for the `Snapshots` service. Cancelling `closed` closes it, and its end cancels
     /// `closed`.
-    pub(super) async fn connect_for_snapshots(
+    pub(crate) async fn connect_for_snapshots(
         &self,
         address: &str,
         stream_window_bytes: u32,

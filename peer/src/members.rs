@@ -14,8 +14,7 @@ mod fixed;
 use std::sync::Arc;
 
 use tokio::sync::watch;
-
-use crate::Lifecycle;
+use weir_daemon::Lifecycle;
 
 pub use address::{AddressError, NodeAddress};
 pub use dns::{Resolve, SystemResolver};

@@ -3,17 +3,15 @@
 //! hyper waits for the preface without a timeout and does not expose that state. A silent client could
 //! otherwise hold a file descriptor forever and block shutdown.
 
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    sync::oneshot,
-};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::oneshot;
 use tokio_util::io::InspectReader;
 
 /// The length of the client connection preface.
 const PREFACE_BYTES: usize = 24;
 
 /// Wraps `io`. The receiver resolves once enough bytes for a preface have been read; hyper validates them.
-pub(super) fn detect<I: AsyncRead + AsyncWrite>(
+pub(crate) fn detect<I: AsyncRead + AsyncWrite>(
     io: I,
 ) -> (impl AsyncRead + AsyncWrite, oneshot::Receiver<()>) {
     let (notify, received) = oneshot::channel();

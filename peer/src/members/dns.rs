@@ -3,16 +3,18 @@
 //! A failed lookup keeps the previous addresses. Cluster DNS reports a name as missing while it restarts and
 //! when no pod is ready, and neither is a reason to disconnect from nodes that still respond.
 
-use std::{future::Future, io, net::SocketAddr, sync::Arc, time::Duration};
+use std::future::Future;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
 
-use tokio::{
-    sync::watch,
-    time::{MissedTickBehavior, interval, timeout},
-};
+use tokio::sync::watch;
+use tokio::time::{MissedTickBehavior, interval, timeout};
 use tracing::{info, warn};
+use weir_daemon::Retried;
 
 use super::NodeAddress;
-use crate::retries::Retried;
 
 /// The polling interval.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);

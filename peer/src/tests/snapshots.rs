@@ -10,7 +10,7 @@ use weir_proto::read::{self, ListResponse};
 use weir_proto::{MirrorRange, NamedInterest};
 
 use super::*;
-use crate::peer::{EncodedMessages, ListStream, SnapshotClient, SnapshotError, SnapshotService};
+use crate::{EncodedMessages, ListStream, SnapshotClient, SnapshotError, SnapshotService};
 
 /// Sends these chunks to every caller and ends the call.
 struct Fixed(Vec<SnapshotChunk>);

@@ -1,10 +1,10 @@
 //! Tests that both ends of a peer connection check the CA's own certificate.
 
 use rcgen::{CertifiedIssuer, KeyPair, date_time_ymd};
+use weir_daemon::tls::{ca_params, leaf_params};
 
 use super::*;
-use crate::peer::DialError;
-use crate::tls::{ca_params, leaf_params};
+use crate::DialError;
 
 #[tokio::test]
 async fn an_expired_ca_is_trusted_by_neither_end() {

@@ -8,36 +8,31 @@ mod hostile;
 mod reload;
 mod snapshots;
 
-use std::{
-    fs,
-    future::Future,
-    net::{Ipv4Addr, SocketAddr},
-    path::{Path, PathBuf},
-    pin::Pin,
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use std::fs;
+use std::future::Future;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use tonic::{
-    Request, Response, Status, Streaming, async_trait, codegen::tokio_stream::Stream, transport::Channel,
-};
-use weir_proto::{
-    Encoded,
-    wire::{
-        Count, CountAnswer, FeedAnswer, FromNode, List, ListAnswer, Log, LogAnswer, Proof, Prove, Subscribe,
-        ToNode, WindowRequest, Windows, feed_server::Feed, shard_client::ShardClient, shard_server::Shard,
-    },
+use tonic::codegen::tokio_stream::Stream;
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status, Streaming, async_trait};
+use weir_daemon::Lifecycle;
+use weir_proto::Encoded;
+use weir_proto::wire::feed_server::Feed;
+use weir_proto::wire::shard_client::ShardClient;
+use weir_proto::wire::shard_server::Shard;
+use weir_proto::wire::{
+    Count, CountAnswer, FeedAnswer, FromNode, List, ListAnswer, Log, LogAnswer, Proof, Prove, Subscribe,
+    ToNode, WindowRequest, Windows,
 };
 
-use super::{
-    Caller, Dialer, PeerFiles, PeerPort, PeerServer, PeerTls,
-    certs::{PeerCa, PeerIdentity},
-};
-use crate::Lifecycle;
+use crate::certs::{PeerCa, PeerIdentity};
+use crate::{Caller, Dialer, PeerFiles, PeerPort, PeerServer, PeerTls};
 
 /// A generous timeout. An operation that exceeds it is hanging.
 const TIMEOUT: Duration = Duration::from_secs(30);

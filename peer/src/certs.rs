@@ -3,18 +3,16 @@
 //! Any certificate from the peer CA with a role's DNS name grants that role, so the CA must not be used to
 //! sign anything else.
 
-use std::{
-    fs::{self, OpenOptions},
-    io::{self, Write},
-    path::{Path, PathBuf},
-    time::{Duration, SystemTime},
-};
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, Issuer, KeyPair, date_time_ymd};
 use weir_core::Slot;
+use weir_daemon::tls::{ca_params, leaf_params};
 
-use super::caller::{PROXY_DNS_NAME, SHARD_DNS_NAME, shard_name};
-use crate::tls::{ca_params, leaf_params};
+use crate::caller::{PROXY_DNS_NAME, SHARD_DNS_NAME, shard_name};
 
 /// The validity period of the CA and its certificates.
 const VALIDITY: Duration = Duration::from_secs(366 * 24 * 60 * 60);
@@ -103,7 +101,7 @@ impl PeerCa {
     }
 
     /// Issues a certificate for arbitrary names. Peers reject it unless the names identify a role.
-    pub(super) fn sign(&self, names: &[&str]) -> Result<PeerIdentity, CertsError> {
+    pub(crate) fn sign(&self, names: &[&str]) -> Result<PeerIdentity, CertsError> {
         let key = KeyPair::generate()?;
         let usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         let mut params = leaf_params(names, usages)?;
@@ -172,10 +170,12 @@ fn limit_validity(params: &mut CertificateParams) {
 mod tests {
     use std::collections::BTreeSet;
 
-    use rustls_pki_types::{CertificateDer, pem::PemObject};
+    use rustls_pki_types::CertificateDer;
+    use rustls_pki_types::pem::PemObject;
 
     use super::*;
-    use crate::peer::{Caller, tests::TempDirectory};
+    use crate::Caller;
+    use crate::tests::TempDirectory;
 
     #[test]
     fn issued_certificates_have_the_requested_role() {

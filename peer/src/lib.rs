@@ -1,5 +1,5 @@
 //! The transport between weir's processes: mutual TLS with a dedicated CA, peer identity, and the HTTP/2
-//! server and dialer for shard nodes.
+//! server and dialer for shard nodes. [`members`] finds the nodes' addresses.
 //!
 //! The transport only authenticates. Each service reads the [`Caller`] from the request's extensions and
 //! authorizes it. Identity comes only from the connection's certificate, never from the request. Without
@@ -7,9 +7,10 @@
 
 mod caller;
 pub mod certs;
-pub(crate) mod corked;
+mod corked;
 mod dialer;
-pub(crate) mod followed;
+mod followed;
+pub mod members;
 mod preface;
 pub mod reports;
 mod server;
@@ -21,6 +22,7 @@ use std::time::Duration;
 
 pub use caller::{Caller, CallerError};
 pub use dialer::{DialError, Dialer};
+pub use followed::FollowedFeeds;
 pub use server::{PeerPort, PeerServer};
 pub use snapshot_client::{ListStream, SnapshotClient, SnapshotError};
 pub use snapshot_service::{EncodedMessages, SnapshotService};
@@ -32,4 +34,4 @@ const PING_INTERVAL: Duration = Duration::from_secs(5);
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;

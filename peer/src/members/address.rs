@@ -1,7 +1,10 @@
 //! A node's `HOST:PORT` address, normalized when parsed because processes compare and order addresses as
 //! strings. A DNS name and the IP address that it resolves to remain different addresses.
 
-use std::{fmt, net::SocketAddr, str::FromStr, sync::Arc};
+use std::fmt;
+use std::net::SocketAddr;
+use std::str::FromStr;
+use std::sync::Arc;
 
 /// A normalized `HOST:PORT`. The host is a DNS name, an IPv4 address or a bracketed IPv6 address.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -1,18 +1,25 @@
 //! Tests peer authentication: which clients are accepted, and with which role.
 
-use std::{net::SocketAddr, sync::Arc};
+use std::net::SocketAddr;
+use std::sync::Arc;
 
 use http::{HeaderName, HeaderValue, Uri};
 use hyper_util::rt::TokioIo;
 use rustls::{ClientConfig, RootCertStore};
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject};
-use tokio::{io::AsyncReadExt, net::TcpStream};
-use tokio_rustls::{TlsConnector, client::TlsStream};
-use tonic::{metadata::MetadataMap, transport::Endpoint};
-use weir_proto::wire::{Prove, feed_client::FeedClient};
+use rustls_pki_types::pem::PemObject;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use tonic::metadata::MetadataMap;
+use tonic::transport::Endpoint;
+use weir_daemon::listener::ListenError;
+use weir_daemon::tls::provider;
+use weir_proto::wire::Prove;
+use weir_proto::wire::feed_client::FeedClient;
 
 use super::*;
-use crate::{listener::ListenError, tls::provider};
 
 /// Front proxy and impersonation headers that claim another identity.
 const FORWARDED: [(&str, &str); 5] = [

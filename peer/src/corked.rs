@@ -3,33 +3,17 @@
 //! h2 flushes after each DATA frame, but writes a frame of many objects in parts of 16 ranges. Each part would
 //! otherwise cost a system call.
 
-use std::io::{self, IoSlice, Write};
+use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::server::TlsStream;
-
-use crate::network::Stream;
+use weir_daemon::Stream;
+use weir_daemon::tls::poll_write_corked;
 
 /// The server's end of a peer connection.
-pub(super) struct Corked(pub(super) TlsStream<Stream>);
-
-/// Encrypts into the session's buffer, and writes to the socket only when that is full.
-pub fn poll_write_corked(
-    tls: &mut TlsStream<impl AsyncRead + AsyncWrite + Unpin>,
-    context: &mut Context<'_>,
-    slices: &[IoSlice<'_>],
-) -> Poll<io::Result<usize>> {
-    loop {
-        let (_, session) = tls.get_mut();
-        let written = session.writer().write_vectored(slices)?;
-        if written > 0 || !session.wants_write() {
-            return Poll::Ready(Ok(written));
-        }
-        ready!(Pin::new(&mut *tls).poll_flush(context))?;
-    }
-}
+pub(crate) struct Corked(pub(super) TlsStream<Stream>);
 
 impl AsyncRead for Corked {
     fn poll_read(

@@ -11,10 +11,10 @@ use tonic::metadata::GRPC_CONTENT_TYPE;
 use weir_proto::BufList;
 
 /// The path of the method.
-pub(super) const PATH: &str = "/weir.v1.Snapshots/Read";
+pub(crate) const PATH: &str = "/weir.v1.Snapshots/Read";
 
 /// The body of every response of the peer server.
-pub(super) type ResponseBody = UnsyncBoxBody<BufList, Status>;
+pub(crate) type ResponseBody = UnsyncBoxBody<BufList, Status>;
 
 /// Messages with their gRPC prefix. An error ends the response with that status.
 pub type EncodedMessages = BoxStream<'static, Result<BufList, Status>>;
@@ -26,7 +26,7 @@ pub trait SnapshotService: Send + Sync + 'static {
     fn read(&self, request: Request<Incoming>) -> Result<EncodedMessages, Status>;
 }
 
-pub(super) fn respond(service: &dyn SnapshotService, request: Request<Incoming>) -> Response<ResponseBody> {
+pub(crate) fn respond(service: &dyn SnapshotService, request: Request<Incoming>) -> Response<ResponseBody> {
     let messages = match service.read(request) {
         Ok(messages) => messages,
         Err(status) => return status.into_http(),

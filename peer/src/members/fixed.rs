@@ -1,11 +1,9 @@
 //! Parses and validates a static list of shard nodes. Several nodes for one shard are replicas. A shard
 //! without a node is an error, because no list could be complete.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-    str::FromStr,
-};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::str::FromStr;
 
 use weir_core::Slot;
 

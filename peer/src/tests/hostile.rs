@@ -2,17 +2,17 @@
 
 use std::net::Shutdown;
 
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 use socket2::SockRef;
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpStream,
-    time::Instant,
-};
-use weir_proto::{limits::MAX_MESSAGE_BYTES, wire::Mirror};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::Instant;
+use weir_proto::limits::MAX_MESSAGE_BYTES;
+use weir_proto::wire::Mirror;
 
 use super::*;
-use crate::peer::server::{HANDSHAKE_TIMEOUT, MAX_PENDING_HANDSHAKES};
+use crate::server::{HANDSHAKE_TIMEOUT, MAX_PENDING_HANDSHAKES};
 
 fn node_with_tls(ca: &PeerCa) -> Node {
     Node::start(Some(tls(ca, &ca.shard(0, 1).unwrap())))
@@ -83,7 +83,7 @@ async fn silent_connection_does_not_block_shutdown() {
     for node in [Node::start(None), node_with_tls(&ca)] {
         let _silent = TcpStream::connect(node.address).await.unwrap();
         wait_until("the connection is accepted", || node.lifecycle().len() == 2).await;
-        node.lifecycle().stop(crate::StopCause::Asked);
+        node.lifecycle().stop(weir_daemon::StopCause::Asked);
         assert_eq!(node.lifecycle().stopped(HANDSHAKE_TIMEOUT / 2).await.left, [] as [&str; 0]);
     }
 }
@@ -92,7 +92,7 @@ async fn silent_connection_does_not_block_shutdown() {
 async fn a_peer_evicts_the_oldest_pending_handshake() {
     let ca = PeerCa::generate().unwrap();
     let node = node_with_tls(&ca);
-    crate::limits::raise_open_files().unwrap();
+    weir_daemon::limits::raise_open_files().unwrap();
     let mut silent = Vec::new();
     for _ in 0..MAX_PENDING_HANDSHAKES {
         silent.push(TcpStream::connect(node.address).await.unwrap());

@@ -3,48 +3,43 @@
 //! Every request has its [`Caller`] in its extensions, and the services must still authorize it. Shutdown
 //! rejects new requests and waits for those in flight; the services end their own streams.
 
-use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
 
 use http::{Request, Response};
 use http_body_util::BodyExt;
-use hyper::{body::Incoming, server::conn::http2, service::service_fn};
+use hyper::body::Incoming;
+use hyper::server::conn::http2;
+use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tonic::{
-    Status,
-    body::Body,
-    codegen::{BoxFuture, Service},
-    server::NamedService,
-};
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::{BoxFuture, Service};
+use tonic::server::NamedService;
 use tracing::{Instrument, debug, debug_span};
-use weir_proto::{
-    BufList,
-    limits::{BATCH_BYTES, CONNECTION_WINDOW_BYTES, MAX_FRAME_BYTES, MAX_MESSAGE_BYTES, STREAM_WINDOW_BYTES},
-    wire::{
-        feed_server::{Feed, FeedServer},
-        liveness_server::{self, Liveness, LivenessServer},
-        shard_server::{Shard, ShardServer},
-    },
+use weir_daemon::listener::{ListenError, is_loopback};
+use weir_daemon::{Lifecycle, Listener, Slot, Slots, SocketOptions, Stream, TaskExecutor};
+use weir_proto::BufList;
+use weir_proto::limits::{
+    BATCH_BYTES, CONNECTION_WINDOW_BYTES, MAX_FRAME_BYTES, MAX_MESSAGE_BYTES, STREAM_WINDOW_BYTES,
 };
+use weir_proto::wire::feed_server::{Feed, FeedServer};
+use weir_proto::wire::liveness_server::{self, Liveness, LivenessServer};
+use weir_proto::wire::shard_server::{Shard, ShardServer};
 
-use super::{
-    Caller, PING_INTERVAL, PING_TIMEOUT, PeerTls,
-    corked::Corked,
-    preface,
-    snapshot_service::{self, ResponseBody, SnapshotService},
-};
-use crate::{
-    Lifecycle, Listener, SocketOptions, TaskExecutor,
-    listener::{ListenError, Slot, Slots, is_loopback},
-    network::Stream,
-};
+use crate::corked::Corked;
+use crate::snapshot_service::{self, ResponseBody, SnapshotService};
+use crate::{Caller, PING_INTERVAL, PING_TIMEOUT, PeerTls, preface};
 
 /// The timeout of the TLS handshake, and separately of the HTTP/2 preface.
-pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The maximum number of connections that have not yet sent the HTTP/2 preface. A further one evicts
 /// another. At about 20 KiB each, they use 5 MiB.
-pub(super) const MAX_PENDING_HANDSHAKES: usize = 256;
+pub(crate) const MAX_PENDING_HANDSHAKES: usize = 256;
 
 /// The maximum number of concurrent streams per connection. Each session, subscription and in-flight list
 /// uses one. Peers queue further requests.

@@ -1,14 +1,14 @@
 //! Tests the dialer against healthy, unreachable and disconnecting nodes.
 
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpListener,
-};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
-use weir_proto::wire::{Subscribe, feed_client::FeedClient};
+use weir_daemon::StopCause;
+use weir_proto::wire::Subscribe;
+use weir_proto::wire::feed_client::FeedClient;
 
 use super::*;
-use crate::{StopCause, peer::DialError};
+use crate::DialError;
 
 /// An empty SETTINGS frame, which is a server's connection preface.
 const SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
@@ -19,7 +19,7 @@ fn plain() -> Dialer {
 
 #[tokio::test]
 async fn closed_port_fails_with_connect_error() {
-    let address = crate::closed_port::closed_port().unwrap().to_string();
+    let address = weir_daemon::closed_port().unwrap().to_string();
     let failed = with_timeout(plain().connect(&address)).await.unwrap_err();
     assert!(matches!(failed, DialError::Connect { .. }), "{failed:?}");
     assert!(failed.to_string().contains(&address), "{failed}");

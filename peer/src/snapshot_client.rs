@@ -40,8 +40,8 @@ use weir_proto::limits::{
 use weir_proto::read::{List, ListResponse};
 use weir_proto::{EntriesResponse, ProtocolError};
 
-use super::dialer::{DialError, Dialer, ORIGIN};
-use super::snapshot_service::PATH;
+use crate::dialer::{DialError, Dialer, ORIGIN};
+use crate::snapshot_service::PATH;
 
 /// The streams that have a window of `STREAM_WINDOW_BYTES`, because a stream carries only one window in a round
 /// trip. If all are stalled, they hold 4 × 2 MiB = 8 MiB.

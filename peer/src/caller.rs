@@ -11,9 +11,9 @@ use webpki::EndEntityCert;
 use weir_core::Slot;
 
 /// The TLS server name that all shard nodes share and all dialers verify.
-pub(super) const SHARD_DNS_NAME: &str = "shard.weir.internal";
+pub(crate) const SHARD_DNS_NAME: &str = "shard.weir.internal";
 /// The DNS name in a proxy's certificate.
-pub(super) const PROXY_DNS_NAME: &str = "proxy.weir.internal";
+pub(crate) const PROXY_DNS_NAME: &str = "proxy.weir.internal";
 
 /// The authenticated role of a peer. [`PeerServer`](super::PeerServer) adds it to the extensions of every
 /// request.
@@ -56,7 +56,7 @@ impl Caller {
     }
 
     /// The role in a chain's leaf certificate. This does not verify the chain.
-    pub(super) fn from_chain(chain: &[CertificateDer<'_>]) -> Result<Self, CallerError> {
+    pub(crate) fn from_chain(chain: &[CertificateDer<'_>]) -> Result<Self, CallerError> {
         let leaf = chain.first().ok_or(CallerError::NoCertificate)?;
         let leaf = EndEntityCert::try_from(leaf).map_err(CallerError::Unreadable)?;
         let mut roles = leaf.valid_dns_names().filter_map(Self::from_dns_name);
@@ -88,7 +88,7 @@ impl fmt::Display for Caller {
 }
 
 /// The DNS name that identifies the nodes of one shard.
-pub(super) fn shard_name(index: usize, count: usize) -> String {
+pub(crate) fn shard_name(index: usize, count: usize) -> String {
     format!("{index}-of-{count}.{SHARD_DNS_NAME}")
 }
 

@@ -5,27 +5,25 @@
 //! The files are reloaded when they change. Open connections are not reverified, so neither rotating nor
 //! revoking a certificate closes them. To close them, restart the processes.
 
+use std::io;
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
-use std::{io, path::PathBuf};
 
-use rustls::{
-    ClientConfig, ServerConfig,
-    client::Resumption,
-    server::{NoServerSessionStorage, VerifierBuilderError},
-    version::TLS13,
-};
+use rustls::client::Resumption;
+use rustls::server::{NoServerSessionStorage, VerifierBuilderError};
+use rustls::version::TLS13;
+use rustls::{ClientConfig, ServerConfig};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio::io::BufReader;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
+#[cfg(test)]
+use weir_daemon::reload::Reloader;
+use weir_daemon::reload::{FileContents, FileSet, ReloadMetrics, Reloadable};
+use weir_daemon::tls::{TlsError, Verifier, certificates, private_key, provider};
+use weir_daemon::{Lifecycle, Stream};
 use weir_proto::limits::{MAX_FRAME_BYTES, SNAPSHOT_FRAME_BYTES};
 
-use super::caller::{Caller, CallerError, SHARD_DNS_NAME};
-use crate::Lifecycle;
-use crate::network::Stream;
-#[cfg(test)]
-use crate::reload::Reloader;
-use crate::reload::{FileContents, FileSet, ReloadMetrics, Reloadable};
-use crate::tls::{TlsError, certificates, private_key, provider, roots, verifier::Verifier};
+use crate::caller::{Caller, CallerError, SHARD_DNS_NAME};
 
 const ALPN: &[u8] = b"h2";
 
@@ -45,7 +43,7 @@ pub struct PeerFiles {
 pub struct PeerTls(Reloadable<PeerConfig, PeerTlsError>);
 
 /// The configuration built from one valid version of the files.
-pub(super) struct PeerConfig {
+pub(crate) struct PeerConfig {
     role: Caller,
     acceptor: TlsAcceptor,
     connector: TlsConnector,
@@ -76,7 +74,7 @@ pub enum PeerTlsError {
 
 /// The reason an incoming connection was rejected.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum AcceptError {
+pub(crate) enum AcceptError {
     #[error("handshake failed")]
     Handshake(#[source] io::Error),
     #[error("peer did not negotiate HTTP/2")]
@@ -125,12 +123,12 @@ impl PeerTls {
     }
 
     #[cfg(test)]
-    pub(super) fn reloader(&self) -> Reloader<PeerConfig, PeerTlsError> {
+    pub(crate) fn reloader(&self) -> Reloader<PeerConfig, PeerTlsError> {
         self.0.reloader(&ReloadMetrics::default())
     }
 
     /// Performs the server side of the handshake and identifies the caller.
-    pub(super) async fn accept(
+    pub(crate) async fn accept(
         &self,
         stream: Stream,
     ) -> Result<(server::TlsStream<Stream>, Caller), AcceptError> {
@@ -148,7 +146,7 @@ impl PeerTls {
 
     /// Performs the client side of the handshake. Success does not mean that the node accepts this process's
     /// certificate: in TLS 1.3 the client finishes before the server verifies it.
-    pub(super) async fn connect(&self, stream: Stream) -> io::Result<client::TlsStream<BufReader<Stream>>> {
+    pub(crate) async fn connect(&self, stream: Stream) -> io::Result<client::TlsStream<BufReader<Stream>>> {
         // Unbuffered, rustls reads only 4 KiB at a time.
         let stream = BufReader::with_capacity(MAX_FRAME_BYTES as usize, stream);
         let connector = self.current().connector.clone();
@@ -168,7 +166,7 @@ impl PeerTls {
 
 impl PeerConfig {
     fn build(files: &PeerFiles, contents: &FileContents) -> Result<Self, PeerTlsError> {
-        let verifier = Arc::new(Verifier(roots(&files.ca, contents.get(&files.ca))?));
+        let verifier = Arc::new(Verifier::from_pem(&files.ca, contents.get(&files.ca))?);
         let chain = certificates(&files.certificate, contents.get(&files.certificate))?;
         let role = Caller::from_chain(&chain)
             .map_err(|source| PeerTlsError::Role { path: files.certificate.clone(), source })?;
