@@ -13,7 +13,7 @@ use weir_peer::{Caller, PeerTls};
 use weir_proxy::audit::file::LogFile;
 use weir_proxy::audit::webhook::Webhook;
 use weir_proxy::audit::{Audit, Sink};
-use weir_proxy::audited::AuditPolicy;
+use weir_proxy::auth::audit_policy::AuditPolicy;
 use weir_proxy::auth::{Authorizer, PodReader, RbacReader, RecheckLimits, Rechecks};
 use weir_proxy::drain::Drain;
 use weir_proxy::metrics::{MirrorMetrics, ReplicaMetrics};

@@ -17,7 +17,7 @@ use std::fmt;
 use tracing::warn;
 use weir_core::GroupResource;
 use weir_core::policy::{MirrorPolicy, NamedResource};
-use weir_proxy::audited::AuditPolicy;
+use weir_proxy::auth::audit_policy::AuditPolicy;
 use weir_proxy::mirror::registry::StartError;
 use weir_shard_node::feed::discovery::DescribeError;
 use weir_shard_node::feed_registry::configured::StartupRetries;

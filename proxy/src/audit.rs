@@ -17,7 +17,7 @@ use weir_core::GroupVersionResource;
 
 pub(crate) use self::event::{Event, Stage};
 pub use self::sink::{Sink, Source};
-use crate::audited::AuditPolicy;
+use crate::auth::audit_policy::AuditPolicy;
 
 /// The audit policy and its sinks. Clones share them.
 #[derive(Clone, Debug)]

@@ -26,6 +26,7 @@
 //!
 //! [`authorize`]: Authorizer::authorize
 
+pub mod audit_policy;
 mod caller;
 pub mod certificate;
 mod chain;
@@ -50,7 +51,7 @@ use tracing::debug;
 use weir_core::request_info::RequestInfo;
 use weir_upstream::{ClientIdentity, Upstream};
 
-use crate::audited::AuditPolicy;
+use crate::auth::audit_policy::AuditPolicy;
 
 use self::caller::Caller;
 pub use self::chain::{InvalidUpstreamAuthorizers, UpstreamAuthorizers};

@@ -22,7 +22,6 @@
 //! ```
 
 pub mod audit;
-pub mod audited;
 pub mod auth;
 mod buckets;
 pub mod drain;

@@ -6,7 +6,7 @@ use clap::Args;
 use tracing::warn;
 use weir_core::policy::MirrorPolicy;
 use weir_proxy::audit::file::FileOptions;
-use weir_proxy::audited::AuditPolicy;
+use weir_proxy::auth::audit_policy::AuditPolicy;
 
 use crate::args::{heading, parse};
 

@@ -6,7 +6,7 @@ use weir_daemon::Lifecycle;
 use weir_proxy::audit::file::{FileOptions, LogFile};
 use weir_proxy::audit::webhook::Webhook;
 use weir_proxy::audit::{Audit, Sink};
-use weir_proxy::audited::AuditPolicy;
+use weir_proxy::auth::audit_policy::AuditPolicy;
 
 use super::cluster::Directory;
 use super::{Settings, World};
