@@ -13,7 +13,7 @@ use rand::seq::SliceRandom;
 use serde::Deserialize;
 use tokio::time::timeout;
 use tracing::{info, warn};
-use weir_core::mirror::MirrorEncoding;
+use weir_core::mirror::Representation;
 use weir_core::{GroupResource, GroupVersionResource, MirrorId};
 use weir_daemon::readiness::Readiness;
 use weir_peer::members::{NodeAddress, Resolve, SystemResolver};
@@ -87,10 +87,10 @@ fn mirror_id(mirror: &Mirror) -> Option<MirrorId> {
     let GroupResource { group, resource } = GroupResource::parse(name);
     let resource = GroupVersionResource::new(&group, version, &resource);
     Some(match mirror.encoding.as_str() {
-        "json" => resource.mirrored_as(MirrorEncoding::JSON),
-        "protobuf" => resource.mirrored_as(MirrorEncoding::PROTOBUF),
-        "json-metadata" => resource.mirrored_as(MirrorEncoding::JSON_METADATA),
-        "protobuf-metadata" => resource.mirrored_as(MirrorEncoding::PROTOBUF_METADATA),
+        "json" => resource.mirrored_as(Representation::JSON),
+        "protobuf" => resource.mirrored_as(Representation::PROTOBUF),
+        "json-metadata" => resource.mirrored_as(Representation::JSON_METADATA),
+        "protobuf-metadata" => resource.mirrored_as(Representation::PROTOBUF_METADATA),
         "table" => MirrorId::table(&resource),
         _ => return None,
     })
@@ -112,7 +112,7 @@ mod tests {
     fn every_kind_of_mirror_is_read_as_it_is_reported() {
         let slices = GroupVersionResource::new("discovery.k8s.io", "v1", "endpointslices");
         let ids =
-            [MirrorEncoding::PROTOBUF, MirrorEncoding::JSON_METADATA, MirrorEncoding::PROTOBUF_METADATA]
+            [Representation::PROTOBUF, Representation::JSON_METADATA, Representation::PROTOBUF_METADATA]
                 .map(|encoding| slices.clone().mirrored_as(encoding));
         for id in ids.into_iter().chain([MirrorId::table(&slices), MirrorId::json("", "v1", "pods")]) {
             let status = MirrorStatus {

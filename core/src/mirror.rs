@@ -1,4 +1,4 @@
-//! Describes a mirror, which is the cache of one upstream collection in one encoding: its discovery
+//! Describes a mirror, which is the cache of one upstream collection in one representation: its discovery
 //! information, and the data other than objects that responses need.
 
 mod bookmark;
@@ -11,8 +11,8 @@ pub use bookmark::{BookmarkTemplate, SplitObject};
 pub use health::Health;
 pub use id::MirrorId;
 
-pub use crate::encoding::{Extent, Format, MirrorEncoding};
 use crate::object::ObjectSchema;
+pub use crate::representation::{Format, Representation};
 use crate::resource::Family;
 
 /// The objects in the first page of a feed's list. `weir bench` tells those lists from probes by it.
@@ -24,7 +24,7 @@ const META_API_VERSION: &str = "meta.k8s.io/v1";
 /// The description of a collection, known before it is first listed.
 #[derive(Clone, Debug)]
 pub struct MirrorSpec {
-    /// The resource and encoding.
+    /// The resource and representation.
     pub id: MirrorId,
     /// The kind of its objects.
     pub kind: Arc<str>,
@@ -83,18 +83,18 @@ impl JsonForm {
 impl MirrorSpec {
     /// The `apiVersion` of the mirror's objects and lists.
     pub fn api_version(&self) -> String {
-        match self.id.encoding.extent {
-            Extent::Whole => self.id.resource.api_version(),
-            Extent::Metadata => META_API_VERSION.to_owned(),
+        match self.id.representation {
+            Representation::Objects(_) => self.id.resource.api_version(),
+            Representation::Metadata(_) | Representation::Table => META_API_VERSION.to_owned(),
         }
     }
 
     /// The JSON layout of the mirror's lists and events.
     pub fn layout(&self) -> JsonLayout {
-        match (self.id.encoding.extent, self.form) {
-            (Extent::Metadata, _) => JsonLayout::Metadata,
-            (Extent::Whole, JsonForm::BuiltIn) => JsonLayout::Struct,
-            (Extent::Whole, JsonForm::Custom) => JsonLayout::Alphabetical,
+        match (self.id.representation, self.form) {
+            (Representation::Metadata(_) | Representation::Table, _) => JsonLayout::Metadata,
+            (Representation::Objects(_), JsonForm::BuiltIn) => JsonLayout::Struct,
+            (Representation::Objects(_), JsonForm::Custom) => JsonLayout::Alphabetical,
         }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::mirror::{MirrorEncoding, MirrorId};
+use crate::mirror::{MirrorId, Representation};
 use crate::resource::{GroupResource, GroupVersionResource};
 
 /// Resources that are mirrored only if configured explicitly, because they have high churn and few watchers,
@@ -53,7 +53,7 @@ impl MirrorPolicy {
 
     /// Whether a mirror runs even while it is unused: the JSON mirror of a configured resource.
     pub fn pins(&self, id: &MirrorId) -> bool {
-        id.encoding == MirrorEncoding::JSON && self.named.contains(&id.group_resource())
+        id.representation == Representation::JSON && self.named.contains(&id.group_resource())
     }
 }
 

@@ -8,7 +8,7 @@
 use std::hash::Hasher;
 
 use crate::hash::finalizer::mix;
-use crate::mirror::MirrorId;
+use crate::mirror::{Format, MirrorId, Representation};
 use crate::resource::GroupVersionResource;
 
 /// Separates the hashed parts. This byte never occurs in UTF-8.
@@ -22,10 +22,19 @@ pub fn order<'a>(nodes: impl IntoIterator<Item = &'a str>, mirror: &MirrorId) ->
     scored.into_iter().map(|(_, node)| node).collect()
 }
 
+/// The hashed text is part of the protocol: if two releases spelled it differently, they would choose different feeds.
 fn score(node: &str, mirror: &MirrorId) -> u64 {
-    let MirrorId { resource: GroupVersionResource { group, version, resource }, encoding } = mirror;
+    let GroupVersionResource { group, version, resource } = &mirror.resource;
+    let (suffix, encoding) = match mirror.representation {
+        Representation::Objects(Format::Json) => ("", None),
+        Representation::Objects(Format::Protobuf) => ("", Some("protobuf")),
+        Representation::Metadata(Format::Json) => ("", Some("JSON, metadata only")),
+        Representation::Metadata(Format::Protobuf) => ("", Some("protobuf, metadata only")),
+        Representation::Table => ("+table", Some("JSON, metadata only")),
+    };
+    let version = format!("{version}{suffix}");
     let mut hasher = fnv::FnvHasher::default();
-    for part in [node, group, version, resource].into_iter().map(|part| part as &str).chain(encoding.name()) {
+    for part in [node, group, &version, resource].into_iter().chain(encoding) {
         hasher.write(part.as_bytes());
         hasher.write_u8(BOUNDARY);
     }

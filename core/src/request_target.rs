@@ -47,7 +47,7 @@ impl RequestTarget {
             "" => Self::from_escaped_path("/api"),
             group => Self::group(group),
         };
-        group.with_segment(resource.served_version())
+        group.with_segment(&resource.version)
     }
 
     /// A collection in one namespace, or in all of them.

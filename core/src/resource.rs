@@ -3,9 +3,6 @@
 use std::fmt;
 use std::sync::Arc;
 
-/// The suffix that the version has in the ID of a Table mirror. No API version contains a `+`.
-pub(crate) const TABLE_SUFFIX: &str = "+table";
-
 /// A resource without its version, as users write it: `pods`, `deployments.apps`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct GroupResource {
@@ -55,18 +52,12 @@ impl GroupVersionResource {
         Self { group: group.into(), version: version.into(), resource: resource.into() }
     }
 
-    /// The version under which upstream serves the resource. It differs from `version` only in the ID of a
-    /// [Table mirror](crate::MirrorId::table).
-    pub fn served_version(&self) -> &str {
-        self.version.strip_suffix(TABLE_SUFFIX).unwrap_or(&self.version)
-    }
-
     /// `v1` or `group/v1`, as in an object's `apiVersion`.
     pub fn api_version(&self) -> String {
         if self.group.is_empty() {
-            self.served_version().to_owned()
+            self.version.to_string()
         } else {
-            format!("{}/{}", self.group, self.served_version())
+            format!("{}/{}", self.group, self.version)
         }
     }
 
@@ -78,9 +69,9 @@ impl GroupVersionResource {
     /// The collection's path across all namespaces, for example `/apis/apps/v1/deployments`.
     pub fn collection_path(&self) -> String {
         if self.group.is_empty() {
-            format!("/api/{}/{}", self.served_version(), self.resource)
+            format!("/api/{}/{}", self.version, self.resource)
         } else {
-            format!("/apis/{}/{}/{}", self.group, self.served_version(), self.resource)
+            format!("/apis/{}/{}/{}", self.group, self.version, self.resource)
         }
     }
 }

@@ -4,14 +4,11 @@
 //! timestamp in place of each cell that follows the clock. Those cells are written when the row is sent.
 //!
 //! Tables are among the apiserver's most expensive reads, and kubectl asks for nothing else. To print the
-//! rows from the JSON mirror instead, weir would need every printer of every release. A Table is no
-//! `MirrorEncoding` of its own, since a new variant would break exhaustive matches on public enums, and an
-//! older shard node ends a session that names an unknown encoding. `--mirror` starts no mirror of Tables,
-//! because a deployment would pay for those mirrors even if nobody read Tables.
+//! rows from the JSON mirror instead, weir would need every printer of every release. `--mirror` starts no
+//! mirror of Tables, because a deployment would pay for those mirrors even if nobody read Tables.
 //!
-//! Internally a Table mirror is a JSON metadata mirror with a made-up API version, such as `v1+table` for
-//! `v1`, and logs show that version. A new apiserver release always makes a Table mirror list again, so that
-//! weir checks whether it still knows the columns.
+//! A new apiserver release always makes a Table mirror list again, so that weir checks whether it still knows
+//! the columns.
 //!
 //! To keep a cell such as `3 (5m ago)` current, weir finds the time of the last restart in the pod's status,
 //! and also counts the restarts. If its count differs from the count in the apiserver's cell, the time may be

@@ -19,7 +19,7 @@ pub struct Mirror {
     /// The API group; empty for the core group.
     #[prost(string, tag = "1")]
     pub group: ::prost::alloc::string::String,
-    /// For example `v1`. Required.
+    /// For example `v1`. Required. A mirror of Tables has the suffix `+table`, and `ENCODING_JSON_METADATA`.
     #[prost(string, tag = "2")]
     pub version: ::prost::alloc::string::String,
     /// The plural in lower case. Required.

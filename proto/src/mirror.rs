@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use weir_core::mirror::{BookmarkTemplate, JsonForm, MirrorFacts, MirrorSpec, SplitObject};
-use weir_core::object::SchemaError;
+use weir_core::object::{ObjectSchema, SchemaError};
 use weir_core::selector::{CustomFields, FieldTable};
 
 use crate::error::ProtocolError;
@@ -49,7 +49,7 @@ impl TryFrom<wire::MirrorSpec> for MirrorSpec {
         };
         let table =
             FieldTable::of(&id.resource, custom.as_ref()).ok_or(ProtocolError::Invalid("spec.mirror"))?;
-        let schema = id.schema(table).map_err(|error| match error {
+        let schema = ObjectSchema::of(table, id.representation).map_err(|error| match error {
             SchemaError::Paths(_) => ProtocolError::Invalid("spec.json_paths"),
             SchemaError::NoProtobuf => ProtocolError::Invalid("spec.encoding"),
         })?;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use weir_core::interest::Scope;
 use weir_core::message::{EventKind, ShardReadError, SnapshotStart};
-use weir_core::mirror::{Extent, Format, MirrorEncoding};
+use weir_core::mirror::{Format, Representation};
 use weir_core::object::{ObjectError, ObjectSchema};
 use weir_core::statement::{Event, SourceId, Statement};
 use weir_core::window::Window;
@@ -59,20 +59,22 @@ pub(crate) fn key_strings(keys: &[ObjectKey]) -> Vec<String> {
 
 // === mirrors, slots, scopes ===
 
+/// On the wire, a mirror of Tables is one of JSON metadata whose version has this suffix.
+const TABLE_SUFFIX: &str = "+table";
+
 impl From<&MirrorId> for wire::Mirror {
     fn from(mirror: &MirrorId) -> Self {
-        let MirrorId { resource: GroupVersionResource { group, version, resource }, encoding } = mirror;
-        let encoding = match encoding {
-            MirrorEncoding { format: Format::Json, extent: Extent::Whole } => wire::Encoding::Json,
-            MirrorEncoding { format: Format::Protobuf, extent: Extent::Whole } => wire::Encoding::Protobuf,
-            MirrorEncoding { format: Format::Json, extent: Extent::Metadata } => wire::Encoding::JsonMetadata,
-            MirrorEncoding { format: Format::Protobuf, extent: Extent::Metadata } => {
-                wire::Encoding::ProtobufMetadata
-            }
+        let GroupVersionResource { group, version, resource } = &mirror.resource;
+        let (encoding, suffix) = match mirror.representation {
+            Representation::Objects(Format::Json) => (wire::Encoding::Json, ""),
+            Representation::Objects(Format::Protobuf) => (wire::Encoding::Protobuf, ""),
+            Representation::Metadata(Format::Json) => (wire::Encoding::JsonMetadata, ""),
+            Representation::Metadata(Format::Protobuf) => (wire::Encoding::ProtobufMetadata, ""),
+            Representation::Table => (wire::Encoding::JsonMetadata, TABLE_SUFFIX),
         };
         Self {
             group: group.to_string(),
-            version: version.to_string(),
+            version: format!("{version}{suffix}"),
             resource: resource.to_string(),
             encoding: encoding.into(),
         }
@@ -83,20 +85,26 @@ impl TryFrom<wire::Mirror> for MirrorId {
     type Error = ProtocolError;
 
     fn try_from(mirror: wire::Mirror) -> Result<Self, ProtocolError> {
-        let encoding = match wire::Encoding::try_from(mirror.encoding) {
-            Ok(wire::Encoding::Json) => MirrorEncoding::JSON,
-            Ok(wire::Encoding::Protobuf) => MirrorEncoding::PROTOBUF,
-            Ok(wire::Encoding::JsonMetadata) => MirrorEncoding::JSON_METADATA,
-            Ok(wire::Encoding::ProtobufMetadata) => MirrorEncoding::PROTOBUF_METADATA,
+        let representation = match wire::Encoding::try_from(mirror.encoding) {
+            Ok(wire::Encoding::Json) => Representation::JSON,
+            Ok(wire::Encoding::Protobuf) => Representation::PROTOBUF,
+            Ok(wire::Encoding::JsonMetadata) => Representation::JSON_METADATA,
+            Ok(wire::Encoding::ProtobufMetadata) => Representation::PROTOBUF_METADATA,
             Ok(wire::Encoding::Unspecified) => return Err(ProtocolError::Missing("mirror.encoding")),
             Err(_) => return Err(ProtocolError::Invalid("mirror.encoding")),
         };
+        let (representation, version) = match mirror.version.strip_suffix(TABLE_SUFFIX) {
+            Some(version) if representation == Representation::JSON_METADATA => {
+                (Representation::Table, version)
+            }
+            Some(_) | None => (representation, mirror.version.as_str()),
+        };
         let resource = GroupVersionResource {
             group: mirror.group.into(),
-            version: text(&mirror.version, "mirror.version")?,
+            version: text(version, "mirror.version")?,
             resource: text(&mirror.resource, "mirror.resource")?,
         };
-        Ok(resource.mirrored_as(encoding))
+        Ok(resource.mirrored_as(representation))
     }
 }
 

@@ -8,7 +8,7 @@ use weir_core::accept::{
     self, Encoding, MetaVersion, NegotiatedFormat, NegotiationRequest, ReadVerb, Transform,
 };
 use weir_core::continue_token::ContinueToken;
-use weir_core::mirror::{Extent, Format, MirrorEncoding};
+use weir_core::mirror::{Format, Representation};
 use weir_core::options::{Freshness, GetIntent, ListOptions, PathForm, WatchListGate};
 use weir_core::query::Query;
 use weir_core::request_info::{RequestInfo, RequestInfoError, Shape, Verb};
@@ -72,8 +72,8 @@ pub(crate) enum ReadKind {
 /// The encoding of a response from a mirror.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResponseFormat {
-    /// The encoding of the mirror to read.
-    pub encoding: MirrorEncoding,
+    /// The representation of the mirror to read.
+    pub representation: Representation,
     /// Whether JSON is indented.
     pub is_pretty: bool,
 }
@@ -118,8 +118,8 @@ impl ReadRequest {
             return Err(PassReason::Options);
         }
         let resource = info.group_version_resource();
-        // Upstream serves no such version, and a client must not name a Table mirror by it.
-        if resource.served_version() != &*resource.version {
+        // Upstream serves no such version, and a shard node would take `v1+table` for the mirror of Tables.
+        if resource.version.contains('+') {
             return Err(PassReason::NotMirrored);
         }
         Ok(Self { resource, info, query, target })
@@ -196,15 +196,15 @@ impl ReadRequest {
             Encoding::Protobuf => (Format::Protobuf, false),
             Encoding::Yaml => return None,
         };
-        let extent = match (transform, verb) {
-            (Transform::None, _) => Extent::Whole,
+        let representation = match (transform, verb) {
+            (Transform::None, _) => Representation::Objects(format),
             (Transform::PartialObjectMetadataList(MetaVersion::V1), ReadVerb::List)
             | (Transform::PartialObjectMetadata(MetaVersion::V1), ReadVerb::Get | ReadVerb::Watch) => {
-                Extent::Metadata
+                Representation::Metadata(format)
             }
             _ => return None,
         };
-        Some(ResponseFormat { encoding: MirrorEncoding { format, extent }, is_pretty })
+        Some(ResponseFormat { representation, is_pretty })
     }
 
     /// Like [`Self::negotiate`], for a family that may be unknown. It is then taken to be built in, which makes
@@ -241,13 +241,14 @@ impl ReadRequest {
         let is_served = transform == Transform::Table(MetaVersion::V1)
             && matches!(encoding, Encoding::Json | Encoding::PrettyJson)
             && has_default_options;
-        let format = ResponseFormat { encoding: id.encoding, is_pretty: encoding == Encoding::PrettyJson };
+        let format =
+            ResponseFormat { representation: id.representation, is_pretty: encoding == Encoding::PrettyJson };
         is_served.then_some(MirrorChoice { id, format })
     }
 
     /// The ID of the mirror that serves `format`.
     pub fn mirror_id(&self, format: ResponseFormat) -> MirrorId {
-        self.resource.clone().mirrored_as(format.encoding)
+        self.resource.clone().mirrored_as(format.representation)
     }
 }
 

@@ -8,8 +8,8 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 use tokio::time::Instant;
-use weir_core::mirror::Format;
-use weir_core::{MirrorId, Representation};
+use weir_core::MirrorId;
+use weir_core::mirror::{Format, Representation};
 
 /// One mirror at one moment.
 #[derive(Clone, Debug)]
@@ -56,12 +56,12 @@ impl MirrorStatus {
 
     /// The API version, without the group.
     pub fn version(&self) -> &str {
-        self.id.resource.served_version()
+        &self.id.resource.version
     }
 
     /// The form in which the objects are stored.
     pub fn encoding(&self) -> &'static str {
-        match Representation::of(&self.id) {
+        match self.id.representation {
             Representation::Table => "table",
             Representation::Objects(Format::Json) => "json",
             Representation::Objects(Format::Protobuf) => "protobuf",

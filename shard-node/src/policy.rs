@@ -1,6 +1,6 @@
 //! Combines `--mirror` and `--preload` into the rules for which mirrors a process may run, and which it keeps.
 
-use weir_core::mirror::MirrorEncoding;
+use weir_core::mirror::Representation;
 use weir_core::policy::{MirrorPolicy, NamedResource, is_never_mirrored};
 use weir_core::{GroupVersionResource, MirrorId};
 
@@ -10,7 +10,7 @@ pub struct Preload {
     /// The resource.
     pub named: NamedResource,
     /// The encoding to load. The resource's other encodings are mirrored on demand.
-    pub encoding: MirrorEncoding,
+    pub representation: Representation,
 }
 
 /// The mirrors that one process may run.
@@ -34,7 +34,7 @@ impl ProcessPolicy {
     }
 
     pub(crate) fn is_preloaded(&self, id: &MirrorId) -> bool {
-        self.preloads_of(&id.resource).any(|preload| preload.encoding == id.encoding)
+        self.preloads_of(&id.resource).any(|preload| preload.representation == id.representation)
     }
 
     fn preloads_of(&self, resource: &GroupVersionResource) -> impl Iterator<Item = &Preload> {
@@ -60,8 +60,10 @@ mod tests {
     #[test]
     fn a_preload_allows_its_resource_pins_its_encoding_and_excludes_nothing() {
         let core = |name| GroupVersionResource::new("", "v1", name);
-        let preload =
-            |name| Preload { named: GroupResource::parse(name).into(), encoding: MirrorEncoding::PROTOBUF };
+        let preload = |name| Preload {
+            named: GroupResource::parse(name).into(),
+            representation: Representation::PROTOBUF,
+        };
         let mut policy = ProcessPolicy::default();
         let allowed = |policy: &ProcessPolicy| {
             ["secrets", "pods", "nodes", "events"].map(|name| policy.allows(&core(name)))
@@ -71,7 +73,7 @@ mod tests {
         assert_eq!(allowed(&policy), [true, true, true, false]);
         policy.mirror.named.insert(GroupResource::parse("pods"));
         assert_eq!(allowed(&policy), [true, true, false, false]);
-        let pins = |encoding| policy.pins(&core("secrets").mirrored_as(encoding));
-        assert_eq!([MirrorEncoding::PROTOBUF, MirrorEncoding::JSON].map(pins), [true, false]);
+        let pins = |representation| policy.pins(&core("secrets").mirrored_as(representation));
+        assert_eq!([Representation::PROTOBUF, Representation::JSON].map(pins), [true, false]);
     }
 }

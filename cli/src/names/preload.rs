@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use weir_core::mirror::MirrorEncoding;
+use weir_core::mirror::Representation;
 use weir_core::object::SchemaError;
 use weir_core::policy::MirrorPolicy;
 use weir_proto::session::UnmirroredReason;
@@ -29,9 +29,9 @@ impl Resolver<'_> {
         let values: Vec<_> = non_empty(values).map(parse).collect::<Result<_, _>>()?;
         let mut preloads = BTreeSet::new();
         let mut names = Mirrored { flag: FLAG, named: Vec::new(), unconfirmed: Vec::new() };
-        for (name, encoding) in values {
+        for (name, representation) in values {
             let found = self.mirrored_by(FLAG, &[name.to_owned()]).await?;
-            preloads.extend(found.named.iter().map(|named| Preload { named: named.clone(), encoding }));
+            preloads.extend(found.named.iter().map(|named| Preload { named: named.clone(), representation }));
             names.named.extend(found.named);
             names.unconfirmed.extend(found.unconfirmed);
         }
@@ -61,11 +61,11 @@ impl Preloaded {
     }
 }
 
-fn parse(value: &str) -> Result<(&str, MirrorEncoding), CliError> {
-    let (name, encoding) = value.split_once(':').unwrap_or((value, "json"));
-    match encoding.trim().to_lowercase().as_str() {
-        "json" if !name.is_empty() => Ok((name, MirrorEncoding::JSON)),
-        "protobuf" if !name.is_empty() => Ok((name, MirrorEncoding::PROTOBUF)),
+fn parse(value: &str) -> Result<(&str, Representation), CliError> {
+    let (name, representation) = value.split_once(':').unwrap_or((value, "json"));
+    match representation.trim().to_lowercase().as_str() {
+        "json" if !name.is_empty() => Ok((name, Representation::JSON)),
+        "protobuf" if !name.is_empty() => Ok((name, Representation::PROTOBUF)),
         _ => Err(CliError::Usage(format!(
             "{FLAG}: expected RESOURCE, RESOURCE:json or RESOURCE:protobuf, not {value:?}"
         ))),
@@ -80,7 +80,10 @@ mod tests {
         let values: Vec<_> = values.iter().copied().map(str::to_owned).collect();
         let preloaded = Resolver::without_cluster("none").preloaded(&values).await;
         let preloads = preloaded.map_err(|error| error.to_string())?.preloads;
-        Ok(preloads.iter().map(|one| format!("{} {:?}", one.named.resource, one.encoding.format)).collect())
+        Ok(preloads
+            .iter()
+            .map(|one| format!("{} {:?}", one.named.resource, one.representation.format()))
+            .collect())
     }
 
     #[tokio::test]

@@ -60,7 +60,7 @@ impl BookmarkTemplate {
 
     /// Generates a metadata-only template, for when upstream has sent no bookmark. All clients accept it.
     pub fn composed(spec: &MirrorSpec) -> Self {
-        match spec.id.encoding.format {
+        match spec.id.representation.format() {
             Format::Json => Self::composed_json(spec),
             Format::Protobuf => {
                 let metadata = (1..=5).fold(Message::default(), |metadata, field| metadata.text(field, ""));
@@ -171,7 +171,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::mirror::{JsonForm, MirrorEncoding};
+    use crate::mirror::{JsonForm, Representation};
     use crate::object::ObjectSchema;
     use crate::resource::GroupVersionResource;
 
@@ -228,18 +228,21 @@ mod tests {
 
     #[test]
     fn generated_template_round_trips() {
-        let spec = |encoding| MirrorSpec {
-            id: GroupVersionResource::new("", "v1", "configmaps").mirrored_as(encoding),
+        let spec = |representation| MirrorSpec {
+            id: GroupVersionResource::new("", "v1", "configmaps").mirrored_as(representation),
             kind: "ConfigMap".into(),
             is_namespaced: true,
             form: JsonForm::BuiltIn,
             schema: Arc::new(ObjectSchema::bare()),
         };
-        for encoding in [MirrorEncoding::JSON, MirrorEncoding::PROTOBUF, MirrorEncoding::JSON_METADATA] {
-            let composed = BookmarkTemplate::composed(&spec(encoding));
-            let read =
-                BookmarkTemplate::of_end_bookmark(&composed.end(ResourceVersion::new(5)), encoding.format)
-                    .unwrap();
+        for representation in [Representation::JSON, Representation::PROTOBUF, Representation::JSON_METADATA]
+        {
+            let composed = BookmarkTemplate::composed(&spec(representation));
+            let read = BookmarkTemplate::of_end_bookmark(
+                &composed.end(ResourceVersion::new(5)),
+                representation.format(),
+            )
+            .unwrap();
             assert_eq!(read.plain(ResourceVersion::new(70)), composed.plain(ResourceVersion::new(70)));
         }
     }

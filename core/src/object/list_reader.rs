@@ -4,7 +4,7 @@
 mod json;
 mod protobuf;
 
-use crate::encoding::Format;
+use crate::representation::Format;
 use crate::resource_version::ResourceVersion;
 use json::JsonReader;
 use protobuf::ProtobufReader;

@@ -1,7 +1,7 @@
 //! Chooses the scanner and the fields to extract for a mirror's objects.
 
 use super::message::{self, NumberPaths};
-use crate::encoding::{Extent, Format, MirrorEncoding};
+use crate::representation::{Format, Representation};
 use crate::scan::{self, FieldPathError, FieldPaths, ScanError, ScannedObject};
 use crate::selector::FieldTable;
 
@@ -42,13 +42,13 @@ impl ObjectSchema {
         Ok(Self { paths: Paths::Json(FieldPaths::new(&paths)?), table })
     }
 
-    /// A schema for a mirror in `encoding`. A metadata-only schema knows all field labels but extracts no
-    /// field values.
-    pub fn of(table: FieldTable, encoding: MirrorEncoding) -> Result<Self, SchemaError> {
-        match encoding {
-            MirrorEncoding { extent: Extent::Metadata, .. } => Ok(Self { paths: Paths::None, table }),
-            MirrorEncoding { format: Format::Json, .. } => Ok(Self::new(table)?),
-            MirrorEncoding { format: Format::Protobuf, .. } => {
+    /// A schema for a mirror. A metadata-only schema knows all field labels but extracts no field values,
+    /// whereas the rows of a Table are stored with theirs.
+    pub fn of(table: FieldTable, representation: Representation) -> Result<Self, SchemaError> {
+        match representation {
+            Representation::Metadata(_) => Ok(Self { paths: Paths::None, table }),
+            Representation::Objects(Format::Json) | Representation::Table => Ok(Self::new(table)?),
+            Representation::Objects(Format::Protobuf) => {
                 let paths = NumberPaths::of(&table).ok_or(SchemaError::NoProtobuf)?;
                 Ok(Self { paths: Paths::Protobuf(paths), table })
             }

@@ -94,6 +94,11 @@ fn order_matches_fixed_vectors() {
     assert_eq!(of(&MirrorId::json("", "v1", "pods")), [2, 1, 4, 0, 3]);
     assert_eq!(of(&MirrorId::json("apps", "v1", "deployments")), [0, 3, 4, 1, 2]);
     assert_eq!(of(&MirrorId::json("coordination.k8s.io", "v1", "leases")), [3, 4, 0, 2, 1]);
+    let pods = |representation| of(&GroupVersionResource::new("", "v1", "pods").mirrored_as(representation));
+    assert_eq!(pods(Representation::PROTOBUF), [0, 4, 2, 3, 1]);
+    assert_eq!(pods(Representation::JSON_METADATA), [2, 4, 1, 0, 3]);
+    assert_eq!(pods(Representation::PROTOBUF_METADATA), [3, 0, 1, 4, 2]);
+    assert_eq!(pods(Representation::Table), [3, 0, 4, 1, 2]);
 }
 
 proptest! {

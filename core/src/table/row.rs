@@ -29,7 +29,6 @@ use serde_json::value::RawValue;
 use super::columns::known_columns;
 use super::restarts::Restarts;
 use super::time::{parse_timestamp, write_age};
-use crate::encoding::Representation;
 use crate::mirror::MirrorSpec;
 use crate::object::Object;
 use crate::object::list_reader::ListError;
@@ -68,7 +67,7 @@ struct Metadata {
 /// Makes a list or watch of a Table mirror include whole objects, if the resource has selectable fields. Pods
 /// have some, and their Restarts need the object too.
 pub fn with_row_options(spec: &MirrorSpec, target: RequestTarget) -> RequestTarget {
-    match Representation::of(&spec.id).has_columns() && !spec.schema.table().fields().is_empty() {
+    match spec.id.representation.has_columns() && !spec.schema.table().fields().is_empty() {
         true => target.with_param("includeObject", "Object"),
         false => target,
     }
@@ -76,7 +75,7 @@ pub fn with_row_options(spec: &MirrorSpec, target: RequestTarget) -> RequestTarg
 
 /// The bytes that a mirror stores for an item of upstream's list. Only the row of a Table is converted.
 pub fn stored_item<'a>(spec: &MirrorSpec, item: &'a [u8]) -> Result<Cow<'a, [u8]>, ListError> {
-    if !Representation::of(&spec.id).has_columns() {
+    if !spec.id.representation.has_columns() {
         return Ok(item.into());
     }
     let stored = parse_compact(item).and_then(|row: Row<'_>| row.stored(spec));
@@ -85,7 +84,7 @@ pub fn stored_item<'a>(spec: &MirrorSpec, item: &'a [u8]) -> Result<Cow<'a, [u8]
 
 /// Like [`stored_item`], for the object of a watch event. That of a Table mirror is a Table with one row.
 pub fn stored_event<'a>(spec: &MirrorSpec, object: &'a [u8]) -> Result<Cow<'a, [u8]>, Error> {
-    if !Representation::of(&spec.id).has_columns() {
+    if !spec.id.representation.has_columns() {
         return Ok(object.into());
     }
     let OneRowTable { rows: [row] } = parse_compact(object)?;

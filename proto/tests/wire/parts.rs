@@ -8,8 +8,7 @@ use proptest::option;
 use proptest::prelude::*;
 use weir_core::interest::{Interest, Scope};
 use weir_core::message::{Change, ChangeKind, Delivery, EventKind, InterestEvent, OpenId, ShardReadError};
-use weir_core::mirror::MirrorEncoding;
-use weir_core::mirror::{BookmarkTemplate, MirrorFacts, MirrorSpec};
+use weir_core::mirror::{BookmarkTemplate, MirrorFacts, MirrorSpec, Representation};
 use weir_core::selector::{CustomFields, FieldTarget, FieldTerm, LabelSelector};
 use weir_core::shard_selector::ShardSelector;
 use weir_core::statement::Event;
@@ -33,15 +32,16 @@ pub(crate) fn slots() -> BoxedStrategy<SlotSet> {
 }
 
 pub(crate) fn mirror() -> BoxedStrategy<MirrorId> {
-    let encoding = proptest::sample::select(vec![
-        MirrorEncoding::JSON,
-        MirrorEncoding::PROTOBUF,
-        MirrorEncoding::JSON_METADATA,
-        MirrorEncoding::PROTOBUF_METADATA,
+    let representation = proptest::sample::select(vec![
+        Representation::JSON,
+        Representation::PROTOBUF,
+        Representation::JSON_METADATA,
+        Representation::PROTOBUF_METADATA,
+        Representation::Table,
     ]);
-    ("[a-z.]{0,9}", "v[1-9]", "[a-z]{1,9}", encoding)
-        .prop_map(|(group, version, resource, encoding)| {
-            GroupVersionResource::new(&group, &version, &resource).mirrored_as(encoding)
+    ("[a-z.]{0,9}", "v[1-9]", "[a-z]{1,9}", representation)
+        .prop_map(|(group, version, resource, representation)| {
+            GroupVersionResource::new(&group, &version, &resource).mirrored_as(representation)
         })
         .boxed()
 }
@@ -182,4 +182,17 @@ pub(crate) fn read_error() -> BoxedStrategy<ShardReadError> {
         Just(ShardReadError::Empty)
     ]
     .boxed()
+}
+
+#[test]
+fn a_mirror_of_tables_travels_as_json_metadata_with_a_suffix() {
+    let sent = weir_proto::wire::Mirror::from(&MirrorId::table(&GroupVersionResource::new(
+        "apps",
+        "v1",
+        "deployments",
+    )));
+    assert_eq!(
+        (sent.version.as_str(), sent.encoding()),
+        ("v1+table", weir_proto::wire::Encoding::JsonMetadata)
+    );
 }

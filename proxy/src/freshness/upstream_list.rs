@@ -92,7 +92,8 @@ impl UpstreamListSource {
     }
 
     async fn read(&self, mut body: PassedBody) -> Result<(VecDeque<Arc<Object>>, ListEnvelope), BoxError> {
-        let (mut reader, mut objects) = (ListReader::new(self.spec.id.encoding.format), VecDeque::new());
+        let (mut reader, mut objects) =
+            (ListReader::new(self.spec.id.representation.format()), VecDeque::new());
         while let Some(frame) = body.frame().await {
             let Ok(data) = frame?.into_data() else { continue };
             reader.push(&data);

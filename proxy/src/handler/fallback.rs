@@ -103,7 +103,7 @@ impl Proxy {
         }
         let oldest = Box::pin(mirror.fanout().expired_below()).await.filter(|oldest| after < *oldest)?;
         let body = watch::error(mirror.spec(), &Status::watch_too_old(after, oldest));
-        let content_type = mirror.spec().id.encoding.format.stream_media_type();
+        let content_type = mirror.spec().id.representation.format().stream_media_type();
         Some(with_warnings(&mirror, status::mirror_response(permit, body, content_type, None)))
     }
 

@@ -30,7 +30,6 @@ use futures_util::{TryStreamExt, stream};
 use http::request::Parts;
 use http_body_util::BodyExt;
 use tokio::time::{Instant, sleep_until};
-use weir_core::Representation;
 use weir_core::mirror::{Format, Health};
 use weir_core::options::{ListOptions, WatchIntent, WatchTimeout};
 use weir_daemon::Lifecycle;
@@ -157,7 +156,7 @@ impl Handover {
     pub(super) fn ask_for_bookmarks(&mut self, parts: &mut Parts) {
         let choice = self.request.choose_mirror(parts, self.mirrors.family(&self.request.resource));
         if self.options.allow_watch_bookmarks
-            || choice.is_none_or(|choice| Representation::of(&choice.id).has_columns())
+            || choice.is_none_or(|choice| choice.id.representation.has_columns())
         {
             return;
         }
@@ -217,7 +216,7 @@ impl Handover {
     /// The mirror, if it is live and has the format in which upstream responded. Starts it if necessary.
     async fn mirror(&mut self, format: Format) -> Option<Arc<Mirror>> {
         let id = self.request.choose_mirror(&self.parts, self.mirrors.family(&self.request.resource))?.id;
-        if id.encoding.format != format || self.mirrors.has_unavailable_shard() {
+        if id.representation.format() != format || self.mirrors.has_unavailable_shard() {
             return None;
         }
         let (state, in_use) = self.mirrors.acquire(&id).await;
@@ -237,7 +236,7 @@ impl Handover {
         options.send_initial_events = None;
         let Target::Collection { namespace, name, .. } = &self.request.target else { return None };
         let interest = resolve_scope(&mirror, &options, namespace.as_deref(), name.as_deref()).ok()?.interest;
-        if !Representation::of(&mirror.spec().id).has_fields() && interest.uses_selectable_fields() {
+        if !mirror.spec().id.representation.has_fields() && interest.uses_selectable_fields() {
             return None;
         }
         self.guard.register_interest(&self.parts, &self.request.resource, &interest).ok()?;

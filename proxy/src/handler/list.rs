@@ -202,7 +202,7 @@ impl ListRequest<'_> {
     ) -> Result<(ListMeta, ListItems), ShardReadError> {
         let meta = self.meta(at.fresh.label);
         let shards = &at.epoch.shards;
-        if self.mirror.spec().id.encoding.format == Format::Json {
+        if self.mirror.spec().id.representation.format() == Format::Json {
             return Ok((meta, ListItems::Rest(snapshot)));
         }
         if let Some(items) = snapshot.take_if_few(MIN_COUNTED_ITEMS).await? {

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
+use weir_core::MirrorId;
 use weir_core::options::{WatchIntent, request_timeout};
-use weir_core::{MirrorId, Representation};
 
 use super::{Proxy, RequestContext};
 use crate::flow_control::Rejection;
@@ -66,7 +66,7 @@ impl Proxy {
             return timeout_at(context.wait_deadline(), permit).await.map_err(|_| limiter.reject_list())?;
         }
         // Upstream is printing the same rows for the feed.
-        let is_whole_table = Representation::of(id).has_columns() && request.reads_everything();
+        let is_whole_table = id.representation.has_columns() && request.reads_everything();
         if !is_whole_table && let Ok(permit) = limiter.list(size, guard.client()) {
             return Ok(permit);
         }

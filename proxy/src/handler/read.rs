@@ -20,10 +20,9 @@ use crate::auth::Permit;
 use crate::flow_control::Rejection;
 use crate::flow_control::fallback::{FallbackPermit, ListSize};
 use crate::freshness::scope::resolve_scope;
-use crate::mirror::Mirror;
-use crate::mirror::UsageGuard;
 use crate::mirror::proofs::{PROOF_TIMEOUT, Proof};
 use crate::mirror::segment_cache::MirrorSegments;
+use crate::mirror::{Mirror, UsageGuard};
 use crate::observe::passed::{Pass, PassCause};
 use crate::passthrough::PassReason;
 use crate::peers::feeds::PROVE_RPC_TIMEOUT;
@@ -211,7 +210,7 @@ impl MirrorRead<'_> {
     }
 
     fn content_type(&self) -> &'static str {
-        let format = self.mirror.spec().id.encoding.format;
+        let format = self.mirror.spec().id.representation.format();
         if self.context.request.is_watch() { format.stream_media_type() } else { format.media_type() }
     }
 

@@ -17,9 +17,9 @@ use std::sync::Arc;
 
 use http::header::ACCEPT;
 use http::request::Parts;
-use weir_core::mirror::{Format, Health};
+use weir_core::MirrorId;
+use weir_core::mirror::{Format, Health, Representation};
 use weir_core::policy::is_never_mirrored;
-use weir_core::{MirrorId, Representation};
 
 use super::loading::is_loading;
 use super::verdict::Verdict;
@@ -88,7 +88,7 @@ impl Proxy {
         let Some(MirrorChoice { id, format }) = request.choose_mirror(parts, family) else {
             return pass(unserved_encoding(parts));
         };
-        if !Representation::of(&id).has_fields() && request.selects_beyond_metadata() {
+        if !id.representation.has_fields() && request.selects_beyond_metadata() {
             return pass(unserved_encoding(parts));
         }
         if !self.is_worth_a_mirror(context, &id) {
@@ -120,12 +120,12 @@ impl Proxy {
         };
         // The family may have been unknown or outdated before the mirror started.
         let actual_family = mirror.spec().form.family();
-        let format = if family == Some(actual_family) || Representation::of(&id).has_columns() {
+        let format = if family == Some(actual_family) || id.representation.has_columns() {
             Some(format)
         } else {
             request.negotiate(parts, actual_family)
         };
-        match format.filter(|format| format.encoding == id.encoding) {
+        match format.filter(|format| format.representation == id.representation) {
             Some(format) => Ok(Route::Mirror { mirror, in_use, format }),
             None => pass(PassReason::Encoding.into()),
         }
@@ -141,7 +141,7 @@ impl Proxy {
         } else if request.has_shard_selector() && may_start_later {
             // The client may be relying on a mirror's filter.
             Verdict::free(PassReason::Loading.because(cause))
-        } else if Representation::of(id).has_columns() {
+        } else if id.representation.has_columns() {
             // Upstream's columns are unknown, or the shard nodes are too old for Tables.
             let cause = cause.filter(|cause| *cause != PassCause::Unsupported).unwrap_or(PassCause::Table);
             Verdict::free(PassReason::Encoding.because(cause))
@@ -187,7 +187,7 @@ fn unserved_encoding(parts: &Parts) -> Pass {
 }
 
 fn missing_form(id: &MirrorId) -> PassCause {
-    match Representation::of(id) {
+    match id.representation {
         Representation::Objects(Format::Json) => PassCause::NoJsonMirror,
         Representation::Objects(Format::Protobuf) => PassCause::NoProtobufMirror,
         Representation::Metadata(_) => PassCause::NoMetadataMirror,

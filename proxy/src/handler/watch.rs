@@ -7,7 +7,7 @@ use rand::Rng;
 use tokio::time::Instant;
 use weir_core::interest::{Interest, Scope};
 use weir_core::options::{ListOptions, WatchIntent, WatchTimeout};
-use weir_core::{Representation, ResourceVersion, Status};
+use weir_core::{ResourceVersion, Status};
 
 use super::buffers::open_reserved;
 use crate::drain::Drain;
@@ -101,7 +101,7 @@ impl WatchRequest<'_> {
 
     /// Whether it is a watch of a Table that only upstream can print.
     pub(super) fn has_unknown_columns(&self) -> bool {
-        Representation::of(&self.mirror.spec().id).has_columns()
+        self.mirror.spec().id.representation.has_columns()
             && self.mirror.facts().is_none_or(|facts| facts.lists_say_more)
     }
 
@@ -186,7 +186,7 @@ impl WatchRequest<'_> {
         let spec = self.mirror.spec();
         let facts = self.mirror.facts();
         let frames = match &facts {
-            Some(facts) if Representation::of(&spec.id).has_columns() => EventEncoder::for_table(facts),
+            Some(facts) if spec.id.representation.has_columns() => EventEncoder::for_table(facts),
             Some(_) | None => EventEncoder::new(spec),
         };
         let facts = facts.filter(|_| self.options.allow_watch_bookmarks);

@@ -15,7 +15,7 @@ use futures_util::future::OptionFuture;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
-use weir_core::mirror::{Health, MirrorEncoding, MirrorSpec};
+use weir_core::mirror::{Health, MirrorSpec, Representation};
 use weir_core::resource::Family;
 use weir_core::{SlotSet, WindowBounds};
 use weir_daemon::Retried;
@@ -45,7 +45,7 @@ impl Mirrors {
         let mut is_first_failure = true;
         let mut was_forbidden = false;
         while let Err(error) = self.run_once(&entry).await {
-            if entry.id.encoding == MirrorEncoding::PROTOBUF && error.is_not_encoded() {
+            if entry.id.representation == Representation::PROTOBUF && error.is_not_encoded() {
                 // Requests now negotiate another encoding, so none needs a retry.
                 self.families.record(&entry.id.resource, Family::Custom);
                 break;

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use weir_core::mirror::{Health, MirrorEncoding};
+use weir_core::mirror::{Health, Representation};
 use weir_core::object::SchemaError;
 use weir_core::policy::{MirrorPolicy, NamedResource};
 use weir_core::resource::Family;
@@ -443,19 +443,19 @@ impl Mirrors {
 
     /// Like [`Self::start_configured`], with the policy's resources at the versions in `named`.
     pub async fn start_with(self: &Arc<Self>, named: &[NamedResource]) -> Result<(), StartError> {
-        self.load(named, MirrorEncoding::JSON).await
+        self.load(named, Representation::JSON).await
     }
 
     /// Starts configured mirrors, and waits as [`Self::start_configured`] does.
     pub(super) async fn load(
         self: &Arc<Self>,
         named: &[NamedResource],
-        encoding: MirrorEncoding,
+        representation: Representation,
     ) -> Result<(), StartError> {
         let mut retries = StartupRetries::default();
         let mut starting = Vec::new();
         for named in configured::mirrorable(named) {
-            match retries.run(&named.resource, || self.discover(named, encoding)).await {
+            match retries.run(&named.resource, || self.discover(named, representation)).await {
                 Ok(id) => {
                     self.get_or_start_configured(&id);
                     starting.push(id);
@@ -481,7 +481,9 @@ impl Mirrors {
                 {
                     break;
                 }
-                if encoding == MirrorEncoding::PROTOBUF && self.family(&id.resource) == Some(Family::Custom) {
+                if representation == Representation::PROTOBUF
+                    && self.family(&id.resource) == Some(Family::Custom)
+                {
                     let reason = UnmirroredReason::NotEncoded;
                     return Err(StartError::Unmirrored { resource: id.group_resource(), reason });
                 }
@@ -500,9 +502,9 @@ impl Mirrors {
     async fn discover(
         &self,
         named: &NamedResource,
-        encoding: MirrorEncoding,
+        representation: Representation,
     ) -> Result<MirrorId, DiscoveryError> {
-        let id = configured::version_to_load(&self.upstream, named).await?.mirrored_as(encoding);
+        let id = configured::version_to_load(&self.upstream, named).await?.mirrored_as(representation);
         starting::describe(&self.upstream, &id).await?;
         Ok(id)
     }

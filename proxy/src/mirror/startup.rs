@@ -19,7 +19,8 @@ impl Mirrors {
     /// Like [`Mirrors::start_with`], for the preloads.
     pub async fn load_preloads(self: &Arc<Self>) -> Result<(), StartError> {
         let preloads = self.options.policy.preloads.iter();
-        let loads = preloads.map(|preload| self.load(std::slice::from_ref(&preload.named), preload.encoding));
+        let loads =
+            preloads.map(|preload| self.load(std::slice::from_ref(&preload.named), preload.representation));
         try_join_all(loads).await.map(drop)
     }
 

@@ -103,7 +103,7 @@ pub fn list_body(
 
 /// Builds the response body for one object.
 pub fn object(spec: &MirrorSpec, object: &Object, format: ResponseFormat) -> ProxyBody {
-    let mut segments = match format.encoding.format {
+    let mut segments = match format.representation.format() {
         Format::Json => json::object(spec, object),
         Format::Protobuf => protobuf::object(spec, object),
     };
@@ -182,7 +182,7 @@ impl ListStream {
         format: ResponseFormat,
         clock: &ServerClock,
     ) -> Self {
-        let (Envelope { head, tail, declared_bytes }, json) = match format.encoding.format {
+        let (Envelope { head, tail, declared_bytes }, json) = match format.representation.format() {
             Format::Json => {
                 (json::envelope(spec, facts, meta), Some(json::ItemEncoder::new(spec, format, clock)))
             }

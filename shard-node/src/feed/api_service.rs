@@ -73,7 +73,7 @@ pub(super) async fn until_aggregated(connection: Arc<Connection>, spec: Arc<Mirr
 }
 
 fn api_service_name(resource: &GroupVersionResource) -> String {
-    format!("{}.{}", resource.served_version(), resource.group)
+    format!("{}.{}", resource.version, resource.group)
 }
 
 #[cfg(test)]

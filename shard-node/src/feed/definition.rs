@@ -36,7 +36,7 @@ use tokio::sync::watch;
 use tokio::task::unconstrained;
 use tokio::time::{Instant, sleep, sleep_until};
 use weir_core::message::Change;
-use weir_core::mirror::{Extent, JsonForm, MirrorSpec};
+use weir_core::mirror::{JsonForm, MirrorSpec, Representation};
 use weir_core::statement::Statement;
 use weir_daemon::limiter::TokenBucket;
 use weir_upstream::{Connection, Protocol};
@@ -102,7 +102,8 @@ struct Held {
 impl DefinitionCheck {
     /// Requires confirmations if the mirror holds more than the metadata of custom objects.
     pub(super) fn enable_for(&self, spec: &MirrorSpec) {
-        let has_schema = spec.form == JsonForm::Custom && spec.id.encoding.extent == Extent::Whole;
+        let has_schema =
+            spec.form == JsonForm::Custom && matches!(spec.id.representation, Representation::Objects(_));
         self.is_enabled.store(has_schema, Ordering::Relaxed);
     }
 

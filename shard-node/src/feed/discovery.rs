@@ -5,12 +5,12 @@
 use std::sync::Arc;
 
 use serde::Deserialize;
-use weir_core::mirror::{Extent, Format, JsonForm, MirrorSpec};
-use weir_core::object::SchemaError;
+use weir_core::mirror::{Format, JsonForm, MirrorSpec, Representation};
+use weir_core::object::{ObjectSchema, SchemaError};
 use weir_core::release::Release;
 use weir_core::selector::{CustomFields, FieldTable};
 use weir_core::table::EmptyTable;
-use weir_core::{GroupResource, GroupVersionResource, MirrorId, Representation, RequestTarget};
+use weir_core::{GroupResource, GroupVersionResource, MirrorId, RequestTarget};
 use weir_upstream::Connection;
 
 use super::request::{self, RequestError};
@@ -185,13 +185,13 @@ pub async fn describe(connection: &Connection, id: &MirrorId) -> Result<MirrorSp
     let custom = custom_fields(connection, resource, api_resource.namespaced).await?;
     let table = FieldTable::of(resource, custom.as_ref())
         .ok_or_else(|| DescribeError::Fields(group_resource.clone()))?;
-    let schema = id.schema(table);
+    let schema = ObjectSchema::of(table, id.representation);
     let schema = schema.map_err(|source| DescribeError::Schema { id: id.clone(), source })?;
     Ok(MirrorSpec {
         id: id.clone(),
-        kind: match id.encoding.extent {
-            Extent::Whole => api_resource.kind.into(),
-            Extent::Metadata => METADATA_KIND.into(),
+        kind: match id.representation {
+            Representation::Objects(_) => api_resource.kind.into(),
+            Representation::Metadata(_) | Representation::Table => METADATA_KIND.into(),
         },
         is_namespaced: api_resource.namespaced,
         form: if custom.is_some() { JsonForm::Custom } else { JsonForm::BuiltIn },
@@ -204,7 +204,7 @@ pub async fn describe(connection: &Connection, id: &MirrorId) -> Result<MirrorSp
 pub async fn try_reading(connection: &Connection, spec: &MirrorSpec) -> Result<(), DescribeError> {
     let id = &spec.id;
     let list = verify::empty_list(spec);
-    let is_encoded = match Representation::of(id).has_columns() {
+    let is_encoded = match id.representation.has_columns() {
         true => empty_table(connection, spec).await.map(|table| table.has_known_columns(id)),
         false => request::get_as(connection, &list.to_string(), &id.accept_list()).await.map(|_| true),
     };
@@ -214,7 +214,7 @@ pub async fn try_reading(connection: &Connection, spec: &MirrorSpec) -> Result<(
         Ok(false) => return Err(not_encoded()),
         Err(error) if error.code() == Some(406) => return Err(not_encoded()),
         // Every resource supports JSON.
-        Err(error) if id.encoding.format == Format::Json && is_transient(&error) => {}
+        Err(error) if id.representation.format() == Format::Json && is_transient(&error) => {}
         Err(error) => return Err(error.into()),
     }
     let watch = list

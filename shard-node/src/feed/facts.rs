@@ -5,7 +5,6 @@
 use std::sync::Arc;
 
 use tracing::warn;
-use weir_core::Representation;
 use weir_core::mirror::{BookmarkTemplate, MirrorFacts, MirrorSpec};
 use weir_core::object::list_reader::ListEnvelope;
 use weir_upstream::Connection;
@@ -22,7 +21,7 @@ pub(super) async fn from_list(
     envelope: &ListEnvelope,
     warnings: Vec<Arc<str>>,
 ) -> Result<MirrorFacts, RequestError> {
-    let (template, has_unknown_columns) = if Representation::of(&spec.id).has_columns() {
+    let (template, has_unknown_columns) = if spec.id.representation.has_columns() {
         let table = discovery::empty_table(connection, spec).await?;
         let end_bookmark = watch::end_bookmark_object(connection, spec).await?;
         (table.bookmark_template(end_bookmark.as_deref()), !table.has_known_columns(&spec.id))
@@ -54,12 +53,11 @@ pub(super) async fn learn(
     if feed.facts().borrow().is_some() {
         return Ok(());
     }
-    let encoding = spec.id.encoding;
     let path = verify::empty_list(spec).to_string();
     let response = request::get_as(connection, &path, &spec.id.accept_list()).await?;
     let warnings = request::warnings(response.headers());
     let skip = |_: &[u8]| Ok::<_, ListingError>(());
-    let (_, envelope) = read_items(response.into_body(), encoding.format, None, skip).await?;
+    let (_, envelope) = read_items(response.into_body(), spec.id.representation.format(), None, skip).await?;
     feed.set_facts(from_list(connection, spec, &envelope, warnings).await?);
     Ok(())
 }

@@ -186,7 +186,7 @@ impl<'a> ListPager<'a> {
             let stored = table::stored_item(self.spec, item)?;
             Ok::<_, ListingError>(Arc::new(Object::parse(&stored, &self.spec.schema)?))
         };
-        let format = self.spec.id.encoding.format;
+        let format = self.spec.id.representation.format();
         let (objects, envelope) = read_items(response.into_body(), format, self.page_bytes, parse).await?;
         let got = envelope.resource_version;
         let expected = *self.at.get_or_insert(got);

@@ -97,7 +97,7 @@ impl FeedWatch {
             spec: spec.clone(),
             source,
             position: after,
-            buffer: EventBuffer::new(spec.id.encoding.format),
+            buffer: EventBuffer::new(spec.id.representation.format()),
         })
     }
 
@@ -217,7 +217,7 @@ pub async fn end_bookmark(
     spec: &MirrorSpec,
 ) -> Result<Option<BookmarkTemplate>, RequestError> {
     let object = end_bookmark_object(connection, spec).await?;
-    Ok(object.and_then(|object| BookmarkTemplate::of_end_bookmark(&object, spec.id.encoding.format)))
+    Ok(object.and_then(|object| BookmarkTemplate::of_end_bookmark(&object, spec.id.representation.format())))
 }
 
 /// Like [`end_bookmark`], but returns the bookmark's object as upstream sent it.
@@ -236,7 +236,7 @@ pub(super) async fn end_bookmark_object(
         Err(error) if error.code().is_some() => return Ok(None),
         Err(error) => return Err(error),
     };
-    let mut buffer = EventBuffer::new(spec.id.encoding.format);
+    let mut buffer = EventBuffer::new(spec.id.representation.format());
     while let Some(Ok(frame)) = body.frame().await {
         buffer.push(&frame.into_data().unwrap_or_default());
         let Some(events) = buffer.take() else { continue };

@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
-use weir_core::mirror::MirrorEncoding;
+use weir_core::mirror::Representation;
 use weir_core::policy::NamedResource;
 use weir_core::{GroupVersionResource, MirrorId};
 use weir_daemon::Retried;
@@ -47,20 +47,20 @@ impl Host {
         });
         let mut loads: Vec<_> = configured::mirrorable(named)
             .into_iter()
-            .map(|named| self.load(named, MirrorEncoding::JSON))
+            .map(|named| self.load(named, Representation::JSON))
             .collect();
-        for Preload { named, encoding } in &self.policy.preloads {
+        for Preload { named, representation } in &self.policy.preloads {
             let mirrorable = configured::mirrorable(std::slice::from_ref(named));
-            loads.extend(mirrorable.into_iter().map(|named| self.load(named, *encoding)));
+            loads.extend(mirrorable.into_iter().map(|named| self.load(named, *representation)));
         }
         tokio::join!(join_all(loads), self.start_warm());
     }
 
     /// Starts a configured mirror, and waits until it has content, is abandoned at the memory limit, or is
     /// forbidden twice in a row.
-    async fn load(self: &Arc<Self>, named: &NamedResource, encoding: MirrorEncoding) {
+    async fn load(self: &Arc<Self>, named: &NamedResource, representation: Representation) {
         let Some(resource) = self.version_to_load(named).await else { return };
-        let id = resource.mirrored_as(encoding);
+        let id = resource.mirrored_as(representation);
         let mut was_forbidden = false;
         loop {
             let entry = self.get_or_start(&id);

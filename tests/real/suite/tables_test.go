@@ -283,7 +283,7 @@ func testOtherTablesArePassed(t *testing.T, at client.Endpoint) {
 			t.Errorf("%s as %s: %d from %q: %s", r.path, r.accept, response.Status, by, client.Excerpt(response.Body))
 		}
 	}
-	// A Table mirror has this version in its ID. An older shard node looks it up, and must find nothing.
+	// A Table mirror has this version on the wire, and no client may reach the mirror by it.
 	for _, path := range []string{"/api/v1%2Btable", "/apis/apps/v1%2Btable", "/api/v1+table/pods?resourceVersion=0"} {
 		if response := getAs(t, weir, metadataJSON.list+",application/json", path); response.Status != http.StatusNotFound {
 			t.Errorf("%s: %d %s, want 404", path, response.Status, client.Excerpt(response.Body))

@@ -2,7 +2,7 @@
 
 use futures_util::future::join_all;
 use weir_core::GroupVersionResource;
-use weir_core::mirror::MirrorEncoding;
+use weir_core::mirror::Representation;
 use weir_sim::{Node, Op, ResourceInfo, Scope};
 
 use crate::client::{BufferedResponse, Protocol};
@@ -95,7 +95,7 @@ async fn protobuf_is_tried_for_a_group_that_weir_does_not_know() {
     for _ in 0..2 {
         let response = client.get(&format!("{path}?watch=1&resourceVersion=0")).await;
         assert_eq!((response.code, response.answered_by()), (406, "passed; encoding"));
-        assert!(world.mirrors.state(&evictions().mirrored_as(MirrorEncoding::PROTOBUF)).is_none());
+        assert!(world.mirrors.state(&evictions().mirrored_as(Representation::PROTOBUF)).is_none());
     }
     let requests = world.requests();
     let mut by_feed = requests.iter().filter(|line| line.user_agent.contains("(feed)"));
@@ -112,7 +112,7 @@ async fn the_first_watch_of_a_custom_resource_is_served_from_its_json_mirror() {
         let _watch = client.watch(&format!("{path}&watch=1")).await.assert_mirrored();
         let list = client.get(&path).await.assert_mirrored();
         assert_eq!(list.headers["content-type"], "application/json", "{accept}");
-        let protobuf = gauges.clone().mirrored_as(MirrorEncoding::PROTOBUF);
+        let protobuf = gauges.clone().mirrored_as(Representation::PROTOBUF);
         assert!(world.mirrors.state(&protobuf).is_none(), "{accept}: protobuf is still being tried");
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use weir_core::mirror::MirrorEncoding;
+use weir_core::mirror::Representation;
 use weir_core::{GroupResource, MirrorId};
 use weir_proxy::mirror::registry::MirrorState;
 use weir_shard_node::Preload;
@@ -161,7 +161,7 @@ async fn preloaded_secrets_and_the_mirrors_of_a_sibling_serve_their_first_read()
     let world = World::with(486, |settings| {
         settings.mirrors = Vec::new();
         let named = GroupResource::parse("secrets").into();
-        settings.preloads = vec![Preload { named, encoding: MirrorEncoding::JSON }];
+        settings.preloads = vec![Preload { named, representation: Representation::JSON }];
     })
     .await;
     Box::pin(world.mirrors.load_preloads()).await.unwrap();

@@ -136,7 +136,7 @@ impl Collection {
 
     /// The ID of the collection's JSON mirror.
     pub(crate) fn mirror_id(&self) -> weir_core::MirrorId {
-        self.gvr().clone().mirrored_as(weir_core::mirror::MirrorEncoding::JSON)
+        self.gvr().clone().mirrored_as(weir_core::mirror::Representation::JSON)
     }
 
     /// The collection's path, optionally within a namespace.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use weir_core::GroupResource;
-use weir_core::mirror::MirrorEncoding;
+use weir_core::mirror::Representation;
 use weir_core::policy::{self, NamedResource};
 use weir_shard_node::feed_registry::configured;
 use weir_shard_node::feed_registry::starting::{self, DiscoveryError};
@@ -61,7 +61,7 @@ async fn check_mirror(upstream: &Upstream, named: &NamedResource) -> Check {
     let discovery = async {
         let resource = configured::version_to_load(upstream, named).await?;
         let version = resource.version.clone();
-        starting::describe(upstream, &resource.mirrored_as(MirrorEncoding::JSON)).await?;
+        starting::describe(upstream, &resource.mirrored_as(Representation::JSON)).await?;
         Ok::<_, DiscoveryError>(version)
     };
     let error = match discovery.await {

@@ -1,15 +1,15 @@
 //! Tests that scanning and rewriting protobuf objects agrees with JSON.
 
 use super::*;
-use crate::encoding::MirrorEncoding;
 use crate::object::{Object, ObjectSchema};
 use crate::protobuf::Message;
+use crate::representation::Representation;
 use crate::resource::GroupVersionResource;
 use crate::resource_version::ResourceVersion;
 
-fn schema(group: &str, resource: &str, encoding: MirrorEncoding) -> ObjectSchema {
+fn schema(group: &str, resource: &str, representation: Representation) -> ObjectSchema {
     let resource = GroupVersionResource::new(group, "v1", resource);
-    ObjectSchema::of(crate::selector::FieldTable::of(&resource, None).unwrap(), encoding).unwrap()
+    ObjectSchema::of(crate::selector::FieldTable::of(&resource, None).unwrap(), representation).unwrap()
 }
 
 fn map_entry(key: &str, value: &str) -> Message {
@@ -55,10 +55,10 @@ fn selector_values(
 
 #[test]
 fn protobuf_and_json_yield_the_same_values() {
-    let json = schema("", "pods", MirrorEncoding::JSON);
+    let json = schema("", "pods", Representation::JSON);
     let fields = json.table().fields().len();
     let expected = Object::parse(POD_JSON.as_bytes(), &json).unwrap();
-    let object = Object::parse(&pod("41"), &schema("", "pods", MirrorEncoding::PROTOBUF)).unwrap();
+    let object = Object::parse(&pod("41"), &schema("", "pods", Representation::PROTOBUF)).unwrap();
     assert_eq!(selector_values(&object, fields), selector_values(&expected, fields));
     assert_eq!(object.bytes(), &pod("41"), "the bytes are stored unchanged");
     let bare = Object::parse(&pod("41"), &ObjectSchema::bare()).unwrap();
@@ -70,7 +70,7 @@ fn zero_values_omitted_from_json_are_absent() {
     let object = |group: &str, resource: &str, part: u32, inside: &Message| {
         let bytes =
             Message::default().nested(1, &metadata("a", "", "5", &[])).nested(part, inside).into_bytes();
-        Object::parse(&bytes, &schema(group, resource, MirrorEncoding::PROTOBUF)).unwrap()
+        Object::parse(&bytes, &schema(group, resource, Representation::PROTOBUF)).unwrap()
     };
     for (value, text) in [(0, ""), (1, "true")] {
         assert_eq!(object("", "nodes", 2, &Message::default().number(4, value)).field(0), text);
@@ -82,7 +82,7 @@ fn zero_values_omitted_from_json_are_absent() {
     assert_eq!(replicas.field(0), "0", "this field is serialized even if 0");
     let pool = Message::default().nested(2, &Message::default().text(1, "pool-a")).text(3, "n1");
     let slice = object("resource.k8s.io", "resourceslices", 2, &pool);
-    let table = schema("resource.k8s.io", "resourceslices", MirrorEncoding::PROTOBUF);
+    let table = schema("resource.k8s.io", "resourceslices", Representation::PROTOBUF);
     let values =
         table.table().fields().iter().enumerate().map(|(at, field)| (&*field.label, slice.field(at)));
     assert_eq!(
@@ -93,7 +93,7 @@ fn zero_values_omitted_from_json_are_absent() {
 
 #[test]
 fn replacing_resource_version_shifts_later_spans() {
-    let schema = schema("", "pods", MirrorEncoding::PROTOBUF);
+    let schema = schema("", "pods", Representation::PROTOBUF);
     let fields = schema.table().fields().len();
     for (before, after) in [("9", u64::MAX), ("18446744073709551615", 1), ("41", 42)] {
         let object = Object::parse(&pod(before), &schema).unwrap().with_rv(ResourceVersion::new(after));
@@ -114,7 +114,7 @@ fn removing_an_annotation_keeps_other_fields() {
     assert_eq!(shorter.len() + entry.len() + 1, bytes.len());
     assert_eq!(without(&shorter, "note"), None);
     assert_eq!(without(&bytes, "not"), None, "a key prefix does not match");
-    let schema = schema("", "pods", MirrorEncoding::PROTOBUF);
+    let schema = schema("", "pods", Representation::PROTOBUF);
     assert_eq!(
         selector_values(&Object::parse(&shorter, &schema).unwrap(), 7),
         selector_values(&Object::parse(&bytes, &schema).unwrap(), 7)

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use weir_core::mirror::{BookmarkTemplate, Format, MirrorEncoding};
+use weir_core::mirror::{BookmarkTemplate, Format, Representation};
 use weir_core::object::list_reader::{ListEnvelope, ListReader};
 use weir_core::object::watch_frame::WatchFrame;
 use weir_core::object::{Object, ObjectSchema};
@@ -11,7 +11,7 @@ use weir_core::{GroupVersionResource, ResourceVersion};
 
 static PODS: LazyLock<ObjectSchema> = LazyLock::new(|| {
     let pods = FieldTable::of(&GroupVersionResource::new("", "v1", "pods"), None).expect("pods have a table");
-    ObjectSchema::of(pods, MirrorEncoding::PROTOBUF).expect("pods have protobuf")
+    ObjectSchema::of(pods, Representation::PROTOBUF).expect("pods have protobuf")
 });
 
 /// Parses `input` as an object, a bookmark, a watch event and a list.

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 use weir_core::interest::Interest;
 use weir_core::message::EventKind;
-use weir_core::mirror::{Extent, Format, Health, MirrorEncoding};
+use weir_core::mirror::{Format, Health, Representation};
 use weir_core::{GroupVersionResource, Object};
 use weir_daemon::Retried;
 use weir_daemon::backoff::Backoff;
@@ -101,8 +101,7 @@ impl PodReader {
     /// The mirrors of whole pods, the cheaper one first.
     fn ready_mirrors(&self) -> impl Iterator<Item = Arc<Mirror>> {
         [Format::Protobuf, Format::Json].into_iter().filter_map(|format| {
-            let encoding = MirrorEncoding { format, extent: Extent::Whole };
-            let id = GroupVersionResource::new("", "v1", "pods").mirrored_as(encoding);
+            let id = GroupVersionResource::new("", "v1", "pods").mirrored_as(Representation::Objects(format));
             let state = self.mirrors.state(&id)?.borrow().clone();
             let MirrorState::Ready(mirror) = state else { return None };
             Some(mirror)
@@ -210,7 +209,7 @@ impl PodReader {
     /// Loads a snapshot and applies the events after it, until the mirror cannot continue.
     async fn follow(&self, mirror: &Mirror) -> Option<()> {
         let _guard = IndexGuard(&self.local);
-        let format = mirror.spec().id.encoding.format;
+        let format = mirror.spec().id.representation.format();
         let interest = Arc::new(Interest::everything());
         let history = mirror.shards().history()?;
         let at = mirror.window()?.frontier;

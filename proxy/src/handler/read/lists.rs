@@ -8,9 +8,9 @@ use http::StatusCode;
 use tokio::time::{sleep, timeout};
 use weir_core::interest::{Interest, Scope};
 use weir_core::message::ObjectCount;
-use weir_core::mirror::{Extent, MirrorEncoding};
+use weir_core::mirror::Representation;
 use weir_core::options::{Freshness, ListAt, ListIntent, ListOptions, ListScope};
-use weir_core::{Representation, RequestTarget, Status};
+use weir_core::{RequestTarget, Status};
 
 use super::MirrorRead;
 use crate::flow_control::fallback::{FallbackPermit, ListSize};
@@ -92,8 +92,7 @@ impl MirrorRead<'_> {
             .with_param("limit", 1)
             .with_exact_revision(at)
             .to_string();
-        let accept = MirrorEncoding { extent: Extent::Metadata, ..self.mirror.spec().id.encoding };
-        let accept = accept.accept_list();
+        let accept = Representation::Metadata(self.mirror.spec().id.representation.format()).accept_list();
         let probe = Box::pin(self.proxy.passthrough.get_as_client(self.context.parts, &path, &accept));
         let response = timeout(COMPACTION_PROBE_TIMEOUT, probe).await.ok()?.ok()?;
         (response.status() == StatusCode::GONE).then_some(permit)
@@ -114,7 +113,7 @@ impl MirrorRead<'_> {
             ahead: &PrefetchedProof::default(),
             otherwise: fallback,
         };
-        let representation = Representation::of(&self.mirror.spec().id);
+        let representation = self.mirror.spec().id.representation;
         // Read the facts first: facts learned during the read belong to a later state.
         let Some(facts) = self.mirror.facts() else {
             return Ok(Verdict::free(PassReason::Loading));

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use tokio::time::{sleep, timeout};
+use weir_core::Status;
 use weir_core::options::{Freshness, ListAt, ListIntent, ListOptions, PageLimit, WatchIntent};
 use weir_core::selector::FieldSelector;
-use weir_core::{Representation, Status};
 
 use super::MirrorRead;
 use crate::flow_control::fallback::{FallbackPermit, ListSize};
@@ -181,7 +181,7 @@ impl MirrorRead<'_> {
         let shares_segments = request.options.streams_list()
             && request.options.allow_watch_bookmarks
             && gzip::is_accepted(&self.context.parts.headers)
-            && Representation::of(&self.mirror.spec().id).is_repeatable();
+            && self.mirror.spec().id.representation.is_repeatable();
         let transfer = if shares_segments { Transfer::Entries } else { Transfer::Objects };
         match request.start_with(ProofFallback::UpstreamIfSmall, transfer, self.context.guard).await? {
             WatchOutcome::Pass(PassReason::Freshness) if self.can_continue_upstream_list() => {}

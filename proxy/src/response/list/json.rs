@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use weir_core::mirror::{JsonLayout, MirrorFacts, MirrorSpec};
-use weir_core::{Object, Representation};
+use weir_core::Object;
+use weir_core::mirror::{JsonLayout, MirrorFacts, MirrorSpec, Representation};
 use weir_upstream::ServerClock;
 
 use super::{Envelope, ListMeta};
@@ -23,7 +23,7 @@ pub(super) struct ItemEncoder {
 }
 
 pub(super) fn envelope(spec: &MirrorSpec, facts: &MirrorFacts, meta: &ListMeta) -> Envelope {
-    if Representation::of(&spec.id).has_columns() {
+    if spec.id.representation.has_columns() {
         // Upstream leaves `shardInfo` out of a Table.
         let head =
             table::list_head(facts, &metadata(&ListMeta { shard: None, ..meta.clone() }, spec.layout()));
@@ -83,7 +83,7 @@ fn metadata(meta: &ListMeta, layout: JsonLayout) -> String {
 
 impl ItemEncoder {
     pub(super) fn new(spec: &MirrorSpec, format: ResponseFormat, clock: &ServerClock) -> Self {
-        let representation = Representation::of(&spec.id);
+        let representation = spec.id.representation;
         let type_meta = matches!(representation, Representation::Metadata(_)).then(|| type_meta(spec));
         let indenter = format.is_pretty.then(Indenter::default);
         Self { representation, type_meta, indenter, clock: clock.clone() }

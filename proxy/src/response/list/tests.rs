@@ -1,7 +1,7 @@
 //! Tests that protobuf lists and objects match upstream's byte for byte.
 
 use http_body_util::BodyExt;
-use weir_core::mirror::{BookmarkTemplate, JsonForm, MirrorEncoding};
+use weir_core::mirror::{BookmarkTemplate, JsonForm, Representation};
 use weir_core::object::ObjectSchema;
 use weir_core::protobuf::Message;
 use weir_core::selector::FieldTable;
@@ -9,13 +9,14 @@ use weir_core::{GroupVersionResource, MirrorId};
 
 use super::*;
 
-const PROTOBUF: ResponseFormat = ResponseFormat { encoding: MirrorEncoding::PROTOBUF, is_pretty: false };
+const PROTOBUF: ResponseFormat =
+    ResponseFormat { representation: Representation::PROTOBUF, is_pretty: false };
 
 fn mirror() -> (MirrorSpec, MirrorFacts) {
     let id: MirrorId =
-        GroupVersionResource::new("", "v1", "configmaps").mirrored_as(MirrorEncoding::PROTOBUF);
+        GroupVersionResource::new("", "v1", "configmaps").mirrored_as(Representation::PROTOBUF);
     let table = FieldTable::of(&id.resource, None).unwrap();
-    let schema = Arc::new(ObjectSchema::of(table, id.encoding).unwrap());
+    let schema = Arc::new(ObjectSchema::of(table, id.representation).unwrap());
     let spec =
         MirrorSpec { id, kind: "ConfigMap".into(), is_namespaced: true, form: JsonForm::BuiltIn, schema };
     let bookmark = BookmarkTemplate::composed(&spec);

@@ -38,7 +38,7 @@ enum Layout {
 impl EventEncoder {
     /// Creates the encoder for a mirror of objects.
     pub fn new(spec: &MirrorSpec) -> Self {
-        Self(match spec.id.encoding.format {
+        Self(match spec.id.representation.format() {
             Format::Json => Layout::json(spec),
             Format::Protobuf => {
                 let type_meta = Message::type_meta(&spec.api_version(), &spec.kind);
@@ -180,14 +180,14 @@ fn field_bytes(length: usize) -> usize {
 mod tests {
     use bytes::Buf;
     use weir_core::GroupVersionResource;
-    use weir_core::mirror::{JsonForm, MirrorEncoding};
+    use weir_core::mirror::{JsonForm, Representation};
     use weir_core::object::ObjectSchema;
     use weir_core::object::watch_frame::WatchFrame;
 
     use super::*;
 
     fn frames() -> EventEncoder {
-        let id = GroupVersionResource::new("", "v1", "configmaps").mirrored_as(MirrorEncoding::PROTOBUF);
+        let id = GroupVersionResource::new("", "v1", "configmaps").mirrored_as(Representation::PROTOBUF);
         let schema = ObjectSchema::bare().into();
         EventEncoder::new(&MirrorSpec {
             id,

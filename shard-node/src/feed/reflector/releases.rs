@@ -19,10 +19,10 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use tracing::info;
+use weir_core::ResourceVersion;
 use weir_core::message::ListId;
 use weir_core::mirror::{JsonForm, MirrorSpec};
 use weir_core::release::{MirrorDigest, Release};
-use weir_core::{Representation, ResourceVersion};
 use weir_upstream::Connection;
 
 use super::Reflector;
@@ -82,7 +82,7 @@ impl Reflector {
         let digest = match prerequisite {
             ReleasePrerequisite::Nothing => None,
             // The digest does not cover the column definitions, and only a list renews them.
-            ReleasePrerequisite::Imprint if Representation::of(&self.spec.id).has_columns() => None,
+            ReleasePrerequisite::Imprint if self.spec.id.representation.has_columns() => None,
             ReleasePrerequisite::Imprint => {
                 compute_digest(connection, &self.spec, release, position, self.timeouts.answer).await?
             }

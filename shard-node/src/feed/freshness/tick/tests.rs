@@ -2,13 +2,13 @@
 
 use super::*;
 use weir_core::GroupVersionResource;
-use weir_core::mirror::{JsonForm, MirrorEncoding};
+use weir_core::mirror::{JsonForm, Representation};
 use weir_core::object::ObjectSchema;
 
 fn spec(resource: &str, is_namespaced: bool) -> MirrorSpec {
     let resource = GroupVersionResource::new("apps", "v1", resource);
     MirrorSpec {
-        id: resource.mirrored_as(MirrorEncoding::JSON),
+        id: resource.mirrored_as(Representation::JSON),
         kind: "Kind".into(),
         is_namespaced,
         form: JsonForm::BuiltIn,

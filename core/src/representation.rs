@@ -1,13 +1,4 @@
-//! The encodings in which a mirror stores objects, and their media types.
-
-/// The encoding in which a mirror stores objects. weir never transcodes: clients receive upstream's bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct MirrorEncoding {
-    /// JSON or protobuf.
-    pub format: Format,
-    /// Full objects or metadata only.
-    pub extent: Extent,
-}
+//! The representations in which a mirror stores objects, and their media types.
 
 /// The serialization format of a mirror's objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -18,19 +9,10 @@ pub enum Format {
     Protobuf,
 }
 
-/// Whether a mirror stores full objects or only their metadata.
+/// The form of a mirror's items. weir never transcodes: clients receive upstream's bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum Extent {
-    /// Full objects. Not available in protobuf for custom resources.
-    Whole,
-    /// `PartialObjectMetadata`.
-    Metadata,
-}
-
-/// The form of a mirror's items. A mirror's ID spells it as an encoding and, for a Table, a suffix of the version.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Representation {
-    /// Full objects.
+    /// Full objects. Custom resources have none in protobuf.
     Objects(Format),
     /// `PartialObjectMetadata`.
     Metadata(Format),
@@ -38,47 +20,24 @@ pub enum Representation {
     Table,
 }
 
-impl MirrorEncoding {
-    /// Full objects in JSON.
-    pub const JSON: Self = Self { format: Format::Json, extent: Extent::Whole };
-    /// Full objects in protobuf.
-    pub const PROTOBUF: Self = Self { format: Format::Protobuf, extent: Extent::Whole };
-    /// Metadata in JSON.
-    pub const JSON_METADATA: Self = Self { format: Format::Json, extent: Extent::Metadata };
-    /// Metadata in protobuf.
-    pub const PROTOBUF_METADATA: Self = Self { format: Format::Protobuf, extent: Extent::Metadata };
-
-    /// The encoding's name in logs and hashes. `None` for the default, full objects in JSON.
-    pub fn name(self) -> Option<&'static str> {
-        match self {
-            Self { format: Format::Json, extent: Extent::Whole } => None,
-            Self { format: Format::Protobuf, extent: Extent::Whole } => Some("protobuf"),
-            Self { format: Format::Json, extent: Extent::Metadata } => Some("JSON, metadata only"),
-            Self { format: Format::Protobuf, extent: Extent::Metadata } => Some("protobuf, metadata only"),
-        }
-    }
-
-    /// The `Accept` header of an upstream list request.
-    pub fn accept_list(self) -> String {
-        Representation::from(self).accept_list()
-    }
-
-    /// The `Accept` header of an upstream watch request.
-    pub fn accept_watch(self) -> String {
-        Representation::from(self).accept_watch()
-    }
-}
-
-impl From<MirrorEncoding> for Representation {
-    fn from(encoding: MirrorEncoding) -> Self {
-        match encoding.extent {
-            Extent::Whole => Self::Objects(encoding.format),
-            Extent::Metadata => Self::Metadata(encoding.format),
-        }
-    }
-}
-
 impl Representation {
+    /// Full objects in JSON.
+    pub const JSON: Self = Self::Objects(Format::Json);
+    /// Full objects in protobuf.
+    pub const PROTOBUF: Self = Self::Objects(Format::Protobuf);
+    /// Metadata in JSON.
+    pub const JSON_METADATA: Self = Self::Metadata(Format::Json);
+    /// Metadata in protobuf.
+    pub const PROTOBUF_METADATA: Self = Self::Metadata(Format::Protobuf);
+
+    /// The serialization format of the items.
+    pub fn format(self) -> Format {
+        match self {
+            Self::Objects(format) | Self::Metadata(format) => format,
+            Self::Table => Format::Json,
+        }
+    }
+
     /// Whether field selectors can match more than the name and namespace.
     pub fn has_fields(self) -> bool {
         !matches!(self, Self::Metadata(_))
@@ -94,7 +53,8 @@ impl Representation {
         self != Self::Table
     }
 
-    pub(crate) fn accept_list(self) -> String {
+    /// The `Accept` header of an upstream list.
+    pub fn accept_list(self) -> String {
         match self {
             Self::Objects(format) => format.media_type().to_owned(),
             Self::Metadata(format) => format.converted_to("PartialObjectMetadataList"),
