@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use tracing::{info, warn};
 use weir_core::WindowBounds;
+use weir_core::policy::MirrorPolicy;
 use weir_daemon::clients::{ClientPort, ClientTls};
 use weir_daemon::memory_pressure::MemoryPressure;
 use weir_peer::{Caller, PeerTls};
@@ -23,7 +24,6 @@ use weir_proxy::observe::Observer;
 use weir_proxy::passthrough::Passthrough;
 use weir_proxy::server::Server;
 use weir_proxy::{MirrorOptions, ProxyOptions};
-use weir_shard_node::ProcessPolicy;
 use weir_shard_node::feed::freshness::tick::TickNamespace;
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
@@ -58,8 +58,8 @@ pub(crate) async fn serve_clients(
     let mut resolver = Resolver::new(&upstream);
     let mirrored = resolver.mirrored(&listen.common.mirror).await?;
     let preloaded = resolver.preloaded(&listen.common.preload).await?;
-    let policy = ProcessPolicy { mirror: mirrored.policy(), preloads: preloaded.preloads.clone() };
-    let mirrors = new_mirrors(process, listen, &upstream, policy, backing, replicas);
+    let policy = preloaded.policy_with(&mirrored);
+    let mirrors = new_mirrors(process, listen, &upstream, policy.clone(), backing, replicas);
     let limiter = listen.limits.client_limiter(memory_limit);
     process.metrics.with_registry(|registry| {
         limiter.register(registry);
@@ -74,7 +74,6 @@ pub(crate) async fn serve_clients(
         &memory_pressure,
     );
     Box::pin(load_first_mirrors(process, listen, &mirrors, &mirrored, &preloaded)).await?;
-    let policy = preloaded.loaded_with(&mirrored);
     // After the mirrors, which have waited for the apiserver.
     let audited = resolver.audited(&listen.audit.audit).await?;
     listen.audit.warn_of_unaudited(&policy, &audited);
@@ -131,7 +130,7 @@ async fn load_first_mirrors(
     mirrored: &Mirrored,
     preloaded: &Preloaded,
 ) -> Result<(), CliError> {
-    let named = async { mirrors.start_with(&mirrored.named).await.map_err(|error| mirrored.explain(error)) };
+    let named = async { mirrors.start_configured().await.map_err(|error| mirrored.explain(error)) };
     let preloads = async { mirrors.load_preloads().await.map_err(|error| preloaded.explain(error)) };
     let of_siblings = async {
         if let Some(name) = &listen.siblings {
@@ -142,7 +141,7 @@ async fn load_first_mirrors(
     let load =
         Box::pin(async { tokio::try_join!(Box::pin(named), Box::pin(preloads), Box::pin(of_siblings)) });
     let reported = mirrors.clone();
-    process.load_mirrors(&preloaded.loaded_with(mirrored), move || reported.status(), load).await.map(drop)
+    process.load_mirrors(&preloaded.policy_with(mirrored), move || reported.status(), load).await.map(drop)
 }
 
 /// Creates the registry of mirrors, registers its metrics, and spawns the task that chooses local replicas.
@@ -150,7 +149,7 @@ fn new_mirrors(
     process: &Process,
     listen: &ListenArguments,
     upstream: &Upstream,
-    policy: ProcessPolicy,
+    policy: MirrorPolicy,
     backing: Backing,
     replicas: Option<LocalReplicaOptions>,
 ) -> Arc<Mirrors> {

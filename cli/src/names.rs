@@ -16,7 +16,7 @@ use std::fmt;
 
 use tracing::warn;
 use weir_core::GroupResource;
-use weir_core::policy::{MirrorPolicy, NamedResource};
+use weir_core::policy::NamedResource;
 use weir_proxy::auth::audit_policy::AuditPolicy;
 use weir_proxy::mirror::registry::StartError;
 use weir_shard_node::feed::discovery::DescribeError;
@@ -227,10 +227,6 @@ impl fmt::Display for UnknownName {
 }
 
 impl Mirrored {
-    pub(crate) fn policy(&self) -> MirrorPolicy {
-        MirrorPolicy { named: self.named.iter().map(|named| named.resource.clone()).collect() }
-    }
-
     /// Warns about the names for which a shard node will wait.
     pub(crate) fn warn_of_unconfirmed(&self) {
         for unknown in &self.unconfirmed {

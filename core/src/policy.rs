@@ -31,29 +31,59 @@ pub fn is_never_mirrored(resource: &GroupResource) -> bool {
     &*resource.resource == "events" && matches!(&*resource.group, "" | "events.k8s.io")
 }
 
-/// Decides which resources may be mirrored.
+/// A mirror that is loaded at startup, and excludes no other.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Preload {
+    /// The resource.
+    pub named: NamedResource,
+    /// The form to load. The resource's other forms are mirrored on demand.
+    pub representation: Representation,
+}
+
+/// Decides which mirrors a process may run, and which it keeps.
 #[derive(Clone, Debug, Default)]
 pub struct MirrorPolicy {
-    /// The configured allowlist. If it is not empty, no other resources are mirrored.
-    pub named: BTreeSet<GroupResource>,
+    /// The allowlist of `--mirror`. If it is not empty, only these resources and the preloads are mirrored.
+    pub named: Vec<NamedResource>,
+    /// The mirrors of `--preload`.
+    pub preloads: Vec<Preload>,
 }
 
 impl MirrorPolicy {
     /// Whether the resource may be mirrored.
     pub fn allows(&self, resource: &GroupVersionResource) -> bool {
         let resource = resource.group_resource();
-        if is_never_mirrored(&resource) {
-            return false;
-        }
-        if self.named.is_empty() {
-            return !EXCLUDED_BY_DEFAULT.contains(&resource.to_string().as_str());
-        }
-        self.named.contains(&resource)
+        let is_allowed = match self.named.is_empty() {
+            true => !EXCLUDED_BY_DEFAULT.contains(&resource.to_string().as_str()),
+            false => self.names(&resource),
+        };
+        !is_never_mirrored(&resource) && (is_allowed || self.preloads_of(&resource).next().is_some())
     }
 
-    /// Whether a mirror runs even while it is unused: the JSON mirror of a configured resource.
+    /// Whether the allowlist has the resource.
+    pub fn names(&self, resource: &GroupResource) -> bool {
+        self.named.iter().any(|named| named.resource == *resource)
+    }
+
+    /// Whether a mirror runs even while it is unused: a preload, or the JSON mirror of a resource in the allowlist.
     pub fn pins(&self, id: &MirrorId) -> bool {
-        id.representation == Representation::JSON && self.named.contains(&id.group_resource())
+        (id.representation == Representation::JSON && self.names(&id.group_resource()))
+            || self.is_preloaded(id)
+    }
+
+    /// Whether `--preload` names the mirror.
+    pub fn is_preloaded(&self, id: &MirrorId) -> bool {
+        self.preloads_of(&id.group_resource()).any(|preload| preload.representation == id.representation)
+    }
+
+    /// The resources that are loaded at startup.
+    pub fn loaded_at_startup(&self) -> BTreeSet<GroupResource> {
+        let preloaded = self.preloads.iter().map(|preload| &preload.named);
+        self.named.iter().chain(preloaded).map(|named| named.resource.clone()).collect()
+    }
+
+    fn preloads_of(&self, resource: &GroupResource) -> impl Iterator<Item = &Preload> {
+        self.preloads.iter().filter(|preload| preload.named.resource == *resource)
     }
 }
 
@@ -63,6 +93,10 @@ mod tests {
 
     fn pods() -> GroupVersionResource {
         GroupVersionResource::new("", "v1", "pods")
+    }
+
+    fn named(name: &str) -> NamedResource {
+        GroupResource::parse(name).into()
     }
 
     fn secrets() -> GroupVersionResource {
@@ -82,14 +116,31 @@ mod tests {
 
     #[test]
     fn allowlist_allows_only_listed_resources() {
-        let policy = MirrorPolicy { named: [GroupResource::parse("secrets")].into() };
+        let policy = MirrorPolicy { named: vec![named("secrets")], preloads: Vec::new() };
         assert!(policy.allows(&secrets()), "the allowlist overrides the default exclusions");
         assert!(!policy.allows(&pods()));
     }
 
     #[test]
     fn allowlist_of_only_events_allows_nothing() {
-        let policy = MirrorPolicy { named: [GroupResource::parse("events")].into() };
+        let policy = MirrorPolicy { named: vec![named("events")], preloads: Vec::new() };
         assert!(!policy.allows(&GroupVersionResource::new("", "v1", "events")) && !policy.allows(&pods()));
+    }
+
+    #[test]
+    fn a_preload_allows_its_resource_pins_its_representation_and_excludes_nothing() {
+        let core = |name| GroupVersionResource::new("", "v1", name);
+        let preload = |name| Preload { named: named(name), representation: Representation::PROTOBUF };
+        let mut policy = MirrorPolicy::default();
+        let allowed = |policy: &MirrorPolicy| {
+            ["secrets", "pods", "nodes", "events"].map(|name| policy.allows(&core(name)))
+        };
+        assert_eq!(allowed(&policy), [false, true, true, false]);
+        policy.preloads = vec![preload("secrets"), preload("events")];
+        assert_eq!(allowed(&policy), [true, true, true, false]);
+        policy.named.push(named("pods"));
+        assert_eq!(allowed(&policy), [true, true, false, false]);
+        let pins = |representation| policy.pins(&core("secrets").mirrored_as(representation));
+        assert_eq!([Representation::PROTOBUF, Representation::JSON].map(pins), [true, false]);
     }
 }

@@ -20,7 +20,6 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
-use weir_core::policy::MirrorPolicy;
 use weir_core::{MirrorId, SlotSet, WindowBounds};
 use weir_daemon::Lifecycle;
 use weir_daemon::memory_pressure::{MemoryPressure, RequestClass};
@@ -39,10 +38,10 @@ use crate::follower::{FeedFollower, FollowMetrics, FollowTimeouts, FollowerParts
 use crate::memory::demand::ReportedDemand;
 use crate::mirror_status::LastContact;
 use crate::peers::PeerNodes;
-use crate::policy::{Preload, ProcessPolicy};
 use crate::refusal::Refusal;
 use crate::shard::cell::ShardCell;
 use crate::supervised::{Running, Supervised};
+use weir_core::policy::MirrorPolicy;
 
 /// How long the refusal of a mirror is cached.
 const REFUSAL_TTL: Duration = Duration::from_secs(5);
@@ -88,7 +87,7 @@ pub struct Host {
     lifecycle: Lifecycle,
     slots: SlotSet,
     bounds: WindowBounds,
-    policy: ProcessPolicy,
+    policy: MirrorPolicy,
     idle_timeout: Duration,
     follow_timeouts: FollowTimeouts,
     follow_metrics: FollowMetrics,
@@ -117,11 +116,6 @@ struct Started {
 impl Host {
     /// Creates a host with no mirrors; see [`Host::start`].
     pub fn new(parts: HostParts) -> Arc<Self> {
-        Self::with_preloads(parts, Vec::new())
-    }
-
-    /// Like [`Host::new`], with further mirrors that are allowed, kept, and loaded by [`Host::start`].
-    pub fn with_preloads(parts: HostParts, preloads: Vec<Preload>) -> Arc<Self> {
         let HostParts { upstream, lifecycle, members, dialer, own, slots, .. } = parts;
         let HostParts { bounds, policy, idle, limits, metrics, tick, .. } = parts;
         let feeds = FeedRegistry::with_metrics(upstream, lifecycle.clone(), metrics.feed, metrics.feeds)
@@ -131,7 +125,7 @@ impl Host {
             lifecycle,
             slots,
             bounds,
-            policy: ProcessPolicy { mirror: policy, preloads },
+            policy: policy,
             idle_timeout: idle,
             follow_timeouts: limits,
             follow_metrics: metrics.follow,

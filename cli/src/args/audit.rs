@@ -41,8 +41,10 @@ impl AuditArguments {
     /// Warns about audited resources that are mirrored without a sink. Upstream never sees reads served from
     /// a mirror, so they would be in no audit log.
     pub(crate) fn warn_of_unaudited(&self, policy: &MirrorPolicy, audited: &AuditPolicy) {
-        for resource in
-            policy.named.iter().filter(|resource| !self.has_sink() && audited.covers_group_resource(resource))
+        for resource in policy
+            .loaded_at_startup()
+            .iter()
+            .filter(|resource| !self.has_sink() && audited.covers_group_resource(resource))
         {
             warn!(%resource, "reads from this mirror are not audited; set --audit-log-path or a webhook");
         }

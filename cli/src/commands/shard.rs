@@ -105,13 +105,13 @@ pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), CliError> {
         own: advertise.unwrap_or_else(|| nodes.own_address(address)),
         slots: SlotSet::of_shard(index, count),
         bounds: WindowBounds::per_shard(count),
-        policy: mirrored.policy(),
+        policy: preloaded.policy_with(&mirrored),
         idle: common.idle,
         limits: FollowTimeouts::default(),
         metrics: host_metrics,
         tick: feeds.tick,
     };
-    let host = Host::with_preloads(parts, preloaded.preloads.clone());
+    let host = Host::new(parts);
     if let Some(monitor) = &process.monitor {
         monitor.attach_mirrors(MirrorOwner::Node { host: host.clone(), index, count }, upstream);
     }
@@ -120,8 +120,8 @@ pub(crate) async fn shard(arguments: ShardArguments) -> Result<(), CliError> {
     spawn_peer_server(&host, port, rpc_metrics, &lifecycle);
     let reported = host.clone();
     let start = async {
-        let load = Box::pin(host.start_with(&mirrored.named));
-        process.load_mirrors(&preloaded.loaded_with(&mirrored), move || reported.status(), load).await;
+        let load = Box::pin(host.start());
+        process.load_mirrors(&preloaded.policy_with(&mirrored), move || reported.status(), load).await;
         Ok(())
     };
     if process.start(start).await?.is_some() {

@@ -4,10 +4,9 @@ use std::collections::BTreeSet;
 
 use weir_core::mirror::Representation;
 use weir_core::object::SchemaError;
-use weir_core::policy::MirrorPolicy;
+use weir_core::policy::{MirrorPolicy, Preload};
 use weir_proto::session::UnmirroredReason;
 use weir_proxy::mirror::registry::StartError;
-use weir_shard_node::Preload;
 use weir_shard_node::feed::discovery::DescribeError;
 use weir_shard_node::feed_registry::starting::DiscoveryError;
 
@@ -40,9 +39,9 @@ impl Resolver<'_> {
 }
 
 impl Preloaded {
-    /// The resources that are loaded at startup: these, and those of `--mirror`.
-    pub(crate) fn loaded_with(&self, mirrored: &Mirrored) -> MirrorPolicy {
-        MirrorPolicy { named: &mirrored.policy().named | &self.names.policy().named }
+    /// The policy of these mirrors and those of `--mirror`.
+    pub(crate) fn policy_with(&self, mirrored: &Mirrored) -> MirrorPolicy {
+        MirrorPolicy { named: mirrored.named.clone(), preloads: self.preloads.clone() }
     }
 
     /// The usage error for a mirror that cannot start.

@@ -28,7 +28,7 @@ impl Process {
         let check = |resource: &GroupResource| {
             (resource.clone(), self.readiness.condition(format!("mirror {resource} loaded")))
         };
-        let mut checks: Vec<_> = policy.named.iter().map(check).collect();
+        let mut checks: Vec<_> = policy.loaded_at_startup().iter().map(check).collect();
         let mut load = Box::pin(load);
         loop {
             let result = timeout(CHECK_INTERVAL, load.as_mut()).await;

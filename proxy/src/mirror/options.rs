@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use weir_shard_node::ProcessPolicy;
+use weir_core::policy::MirrorPolicy;
 
 use super::compaction::COMPACTION_INTERVAL;
 use super::consistency::CHECK_INTERVAL;
@@ -17,7 +17,7 @@ pub const IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 #[derive(Debug)]
 pub struct MirrorOptions {
     /// The mirrors that may run, and those that always do.
-    pub policy: ProcessPolicy,
+    pub policy: MirrorPolicy,
     /// How long any other mirror runs unused.
     pub idle_timeout: Duration,
     /// Replaces the default time after which a read without a proof is passed through.
@@ -37,7 +37,7 @@ pub struct MirrorOptions {
 impl Default for MirrorOptions {
     fn default() -> Self {
         Self {
-            policy: ProcessPolicy::default(),
+            policy: MirrorPolicy::default(),
             idle_timeout: IDLE_TIMEOUT,
             proof_timeout: None,
             max_event_delay: MAX_EVENT_DELAY,

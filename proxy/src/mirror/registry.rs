@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use weir_core::mirror::{Health, Representation};
 use weir_core::object::SchemaError;
-use weir_core::policy::{MirrorPolicy, NamedResource};
+use weir_core::policy::NamedResource;
 use weir_core::resource::Family;
 use weir_core::{GroupResource, GroupVersionResource, MirrorId, WindowBounds};
 use weir_daemon::Lifecycle;
@@ -249,17 +249,6 @@ impl MirrorOptions {
 }
 
 impl Mirrors {
-    /// Creates an empty registry.
-    pub fn with_backing(
-        upstream: Upstream,
-        lifecycle: Lifecycle,
-        policy: MirrorPolicy,
-        backing: Backing,
-    ) -> Self {
-        MirrorOptions { policy: policy.into(), ..MirrorOptions::default() }
-            .build(upstream, lifecycle, backing)
-    }
-
     /// Sets the interval of consistency checks.
     #[must_use]
     pub fn with_check_interval(self, check_interval: Duration) -> Self {
@@ -359,7 +348,7 @@ impl Mirrors {
 
     /// Whether `--mirror` names the only resources that may be mirrored.
     pub(crate) fn has_allowlist(&self) -> bool {
-        !self.options.policy.mirror.named.is_empty()
+        !self.options.policy.named.is_empty()
     }
 
     /// Whether the resource is built in or custom. `None` until the start of a mirror has shown it.
@@ -369,7 +358,7 @@ impl Mirrors {
 
     /// Whether the mirror has been started or its resource is configured.
     pub fn is_started(&self, id: &MirrorId) -> bool {
-        self.running.get(id).is_some() || self.options.policy.mirror.named.contains(&id.group_resource())
+        self.running.get(id).is_some() || self.options.policy.names(&id.group_resource())
     }
 
     /// Whether the mirror's last start failed. Calling this counts as use, which keeps the retries going.
@@ -433,17 +422,10 @@ impl Mirrors {
         self.running.get_or_start(id, || (Started::new(), |entry| self.clone().run_mirror(entry)))
     }
 
-    /// Starts the configured mirrors at upstream's preferred versions. Waits until each is ready, exceeds the
+    /// Starts the mirrors of `--mirror`. Waits until each is ready, exceeds the
     /// memory limit, or has been forbidden to weir for 5 s.
     pub async fn start_configured(self: &Arc<Self>) -> Result<(), StartError> {
-        let named: Vec<_> =
-            self.options.policy.mirror.named.iter().cloned().map(NamedResource::from).collect();
-        self.start_with(&named).await
-    }
-
-    /// Like [`Self::start_configured`], with the policy's resources at the versions in `named`.
-    pub async fn start_with(self: &Arc<Self>, named: &[NamedResource]) -> Result<(), StartError> {
-        self.load(named, Representation::JSON).await
+        self.load(&self.options.policy.named, Representation::JSON).await
     }
 
     /// Starts configured mirrors, and waits as [`Self::start_configured`] does.

@@ -16,7 +16,7 @@ const MAX_CONCURRENT_LOADS: usize = 8;
 const SHARD_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Mirrors {
-    /// Like [`Mirrors::start_with`], for the preloads.
+    /// Like [`Mirrors::start_configured`], for the preloads.
     pub async fn load_preloads(self: &Arc<Self>) -> Result<(), StartError> {
         let preloads = self.options.policy.preloads.iter();
         let loads =

@@ -20,8 +20,8 @@ use weir_proto::session::UnmirroredReason;
 use super::Host;
 use crate::feed_registry::FeedStartError;
 use crate::feed_registry::configured::{self, StartupRetries};
-use crate::policy::Preload;
 use crate::refusal::Refusal;
+use weir_core::policy::Preload;
 
 /// How long startup waits to learn which mirrors the replicas have.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -33,19 +33,13 @@ impl Host {
     /// Starts the initial mirrors and the polling of other nodes, and returns when the node is ready. Must be
     /// called inside a Tokio runtime.
     pub async fn start(self: &Arc<Self>) {
-        let named: Vec<_> = self.policy.mirror.named.iter().cloned().map(NamedResource::from).collect();
-        self.start_with(&named).await;
-    }
-
-    /// Like [`Host::start`], with the policy's resources at the versions in `named`.
-    pub async fn start_with(self: &Arc<Self>, named: &[NamedResource]) {
         let nodes = self.nodes.clone();
         let stop = self.lifecycle.token().clone();
         self.lifecycle.spawn_critical("other nodes", async move {
             // The lifecycle notices if this task exits before shutdown.
             let _ = stop.run_until_cancelled(nodes.run()).await;
         });
-        let mut loads: Vec<_> = configured::mirrorable(named)
+        let mut loads: Vec<_> = configured::mirrorable(&self.policy.named)
             .into_iter()
             .map(|named| self.load(named, Representation::JSON))
             .collect();

@@ -4,8 +4,8 @@ use weir_core::MirrorId;
 use weir_proto::Demand;
 
 use super::rings::CountedRing;
-use crate::policy::ProcessPolicy;
 use crate::shard::cell::ShardCell;
+use weir_core::policy::MirrorPolicy;
 
 /// The accounted bytes of one mirror.
 #[derive(Clone, Debug)]
@@ -39,7 +39,7 @@ impl Footprint {
 
     /// Adds the demand by which the mirror is ranked.
     #[must_use]
-    pub fn with_demand(self, mut demand: Demand, policy: &ProcessPolicy) -> Self {
+    pub fn with_demand(self, mut demand: Demand, policy: &MirrorPolicy) -> Self {
         demand.is_essential |= policy.is_preloaded(&self.id);
         Self { demand, ..self }
     }

@@ -25,7 +25,6 @@ use weir_peer::{Dialer, PeerPort, PeerServer};
 use weir_proxy::mirror::local_replicas::LocalReplicaOptions;
 use weir_proxy::mirror::registry::{Backing, Mirrors};
 use weir_proxy::peers::Peers;
-use weir_shard_node::Preload;
 use weir_shard_node::feed::freshness::tick::TickNamespace;
 use weir_shard_node::follower::FollowTimeouts;
 use weir_shard_node::host::{Host, HostMetrics, HostParts};
@@ -78,7 +77,6 @@ struct FleetConfig {
     addresses: Vec<SocketAddr>,
     bounds: WindowBounds,
     policy: MirrorPolicy,
-    preloads: Vec<Preload>,
     idle: Duration,
     upstream: UpstreamOptions,
     has_own_tokens: bool,
@@ -151,7 +149,6 @@ impl Fleet {
             shards,
             bounds: settings.bounds,
             policy: settings.policy(),
-            preloads: settings.preloads.clone(),
             idle: settings.idle,
             upstream: upstream.clone(),
             has_own_tokens: settings.fleet.has_own_tokens,
@@ -347,7 +344,7 @@ impl FleetConfig {
             metrics: HostMetrics::default(),
             tick: self.tick.clone(),
         };
-        let host = Host::with_preloads(parts, self.preloads.clone());
+        let host = Host::new(parts);
         let feed = FeedService::new(host.feeds().clone(), lifecycle.clone());
         let service = ShardService::new(
             ServedMirrors::of(host.clone()),

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use weir_core::mirror::Representation;
+use weir_core::policy::Preload;
 use weir_core::{GroupResource, MirrorId};
 use weir_proxy::mirror::registry::MirrorState;
-use weir_shard_node::Preload;
 use weir_sim::{Node, Op, RequestFilter, StoreKey};
 
 use crate::authorization::until;

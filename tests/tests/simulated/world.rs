@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use prometheus_client::registry::Registry;
 use tokio::time::Instant;
-use weir_core::policy::MirrorPolicy;
+use weir_core::policy::{MirrorPolicy, Preload};
 use weir_core::{GroupResource, ResourceVersion, WindowBounds};
 use weir_daemon::admin::metrics::Metrics;
 use weir_daemon::clients::{ClientPort, ClientTls, ListenerCertificate};
@@ -40,7 +40,6 @@ use weir_proxy::server::{HEADER_TIMEOUT, Server as ProxyServer, WRITE_TIMEOUT};
 use weir_proxy::shard_prefix::ResourceNames;
 use weir_proxy::{DEFAULT_DIRECT_READS, DEFAULT_RECHECK_RATE, MirrorOptions, ProxyOptions, RECHECK_INTERVAL};
 use weir_shard_node::feed::freshness::tick::TickNamespace;
-use weir_shard_node::{Preload, ProcessPolicy};
 use weir_sim::{Churn, ChurnShape, ClusterConfig, PolicyRule, RequestLine, Sim, SimConfig, User};
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
@@ -225,12 +224,13 @@ impl Settings {
 
     /// The mirror policy.
     pub(crate) fn policy(&self) -> MirrorPolicy {
-        MirrorPolicy { named: self.mirrors.iter().map(|name| GroupResource::parse(name)).collect() }
+        let named = self.mirrors.iter().map(|name| GroupResource::parse(name).into()).collect();
+        MirrorPolicy { named, preloads: self.preloads.clone() }
     }
 
     fn mirror_options(&self) -> MirrorOptions {
         MirrorOptions {
-            policy: ProcessPolicy { mirror: self.policy(), preloads: self.preloads.clone() },
+            policy: self.policy(),
             idle_timeout: self.idle,
             proof_timeout: self.proof_timeout,
             check_interval: self.check_interval,
