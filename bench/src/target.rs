@@ -171,12 +171,6 @@ impl Target {
         Self { addresses, authority, prefix, server, identity: Identity::Own, meter: Arc::default() }
     }
 
-    /// A TLS server of the harness, without credentials.
-    pub(crate) fn from_address(address: SocketAddr, ca_file: &Path) -> Result<Self, TargetError> {
-        let url = format!("https://{address}").parse().unwrap_or_default();
-        Ok(Self::new(&url, [address].into(), tls_server(&url, Some(ca_file))?))
-    }
-
     /// Returns this endpoint with a bearer token as its only credential.
     pub fn with_token(&self, token: &str) -> Result<Self, TargetError> {
         Ok(Self { identity: Identity::Token(bearer(token)?.into()), ..self.clone() })
