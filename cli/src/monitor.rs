@@ -173,8 +173,8 @@ impl Monitor {
             own_requests: self.own_requests(),
             retries: retries(),
             memory: self.memory.get().map(|measure| measure()),
-            mirror_flag: Some(self.mirror_flag.clone()),
-            certificates: Some(self.certificates.periods()),
+            mirror_flag: self.mirror_flag.clone(),
+            certificates: self.certificates.periods(),
             ..StatusReport::default()
         };
         if let Some((owner, upstream)) = self.mirrors.get() {
@@ -215,7 +215,7 @@ impl Monitor {
 
     fn addresses(&self) -> AddressReport {
         let last_seen = self.addresses.last_seen(Timestamp::now().as_second());
-        AddressReport { last_seen, node_agents: Some(self.node_agents.report()) }
+        AddressReport { last_seen, node_agents: self.node_agents.report() }
     }
 
     fn top(&self) -> TopReport {

@@ -177,10 +177,7 @@ fn reads(report: &StatusReport) -> Vec<String> {
 
 fn passed(report: &StatusReport) -> Vec<String> {
     let mut rows = Vec::new();
-    for Passed { reason, requests, explanation, causes } in &report.passed {
-        if causes.is_empty() {
-            rows.push(format!("{reason}\t{requests}\t{explanation}"));
-        }
+    for Passed { reason, causes, .. } in &report.passed {
         for Cause { requests, explanation, remedy, resources } in causes {
             rows.push(format!("{reason}\t{requests}\t{explanation}"));
             if !resources.is_empty() {
@@ -230,8 +227,8 @@ mod tests {
     fn report_of_a_proxy() -> Value {
         json!({
             "version": "1.2.3", "role": "proxy", "ready": false, "failingChecks": ["not draining"],
-            "uptimeSeconds": 125,
-            "requests": {"total": 12, "reads": 8, "hits": 6, "passed": 6, "saved": -1},
+            "uptimeSeconds": 125, "apiservers": [], "nodes": [], "certificates": {}, "mirrorFlag": [],
+            "requests": {"total": 12, "reads": 8, "hits": 6, "listedUpstream": 0, "passed": 6, "saved": -1},
             "ownRequests": [{"purpose": "review", "requests": 5}, {"purpose": "health", "requests": 2}],
             "mirrors": [
                 {"resource": "pods", "version": "v1", "encoding": "json", "state": "stale", "secondsSinceContact": 14.0},
@@ -246,10 +243,12 @@ mod tests {
                 {"operation": "shard node", "subject": "c:1", "failures": 70, "seconds": 123, "secondsSinceFailure": 1},
             ],
             "resources": [{
-                "resource": "pods", "reads": 8, "hits": 6, "passed": 2,
+                "resource": "pods", "reads": 8, "hits": 6, "listedUpstream": 0, "passed": 2,
                 "passedBecause": [{"reason": "freshness", "requests": 2}],
             }],
-            "passed": [{"reason": "freshness", "requests": 2, "explanation": "Late.\u{1b}[2J\t"}, {
+            "passed": [{"reason": "freshness", "requests": 2, "explanation": "Late.", "causes": [
+                {"requests": 2, "explanation": "Late.\u{1b}[2J\t", "resources": []},
+            ]}, {
                 "reason": "no permit", "requests": 3, "explanation": "Denied. Slow.", "causes": [
                     {"requests": 2, "explanation": "Denied.", "resources": ["pods", "nodes"]},
                     {"requests": 1, "explanation": "Slow.", "remedy": "Wait.", "resources": []},

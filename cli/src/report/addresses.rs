@@ -13,6 +13,6 @@ use super::text::Text;
 pub(crate) struct AddressReport {
     /// The Unix time of each address's last request, or of the report if it has an open watch.
     pub(crate) last_seen: HashMap<IpAddr, i64>,
-    /// For each node agent, such as `kube-proxy`, the nodes on which it has an open watch. `None` from an older release.
-    pub(crate) node_agents: Option<BTreeMap<Text, BTreeSet<Text>>>,
+    /// For each node agent, such as `kube-proxy`, the nodes on which it has an open watch.
+    pub(crate) node_agents: BTreeMap<Text, BTreeSet<Text>>,
 }

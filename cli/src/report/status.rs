@@ -19,24 +19,19 @@ pub(crate) struct StatusReport {
     pub(crate) uptime_seconds: u64,
     /// `None` if the process does not serve clients.
     pub(crate) requests: Option<Requests>,
-    /// The requests with a status of 400 or more, by the metrics' label `code`. `None` without `requests`, and from an
-    /// older release.
+    /// The requests with a status of 400 or more, by the metrics' label `code`. `None` without `requests`.
     pub(crate) failed_requests: Option<BTreeMap<Text, u64>>,
     /// The requests that weir has sent to the apiserver for itself, most frequent first.
     pub(crate) own_requests: Vec<OwnRequests>,
-    #[serde(default)]
     pub(crate) apiservers: Vec<Apiserver>,
     pub(crate) mirrors: Vec<Mirror>,
     /// The mirrors of which a proxy holds a replica.
-    #[serde(default)]
     pub(crate) local_replicas: Vec<LocalReplica>,
     pub(crate) shards: Vec<Shard>,
     /// The shard nodes with which a proxy has a session.
-    #[serde(default)]
     pub(crate) nodes: Vec<Node>,
     /// The shard nodes with which a proxy has no session, and whose shard it therefore does not know.
     pub(crate) unreachable_nodes: Vec<Text>,
-    #[serde(default)]
     pub(crate) retries: Vec<Retry>,
     /// Most often read first.
     pub(crate) resources: Vec<Resource>,
@@ -44,12 +39,12 @@ pub(crate) struct StatusReport {
     pub(crate) passed: Vec<Passed>,
     /// `None` if the process does not serve clients.
     pub(crate) local_authorization: Option<LocalAuthorization>,
-    /// The certificates and CAs in use, named as in the metrics. `None` from an older release.
-    pub(crate) certificates: Option<BTreeMap<Text, Validity>>,
+    /// The certificates and CAs in use, named as in the metrics.
+    pub(crate) certificates: BTreeMap<Text, Validity>,
     /// `None` without a memory limit.
     pub(crate) memory: Option<Memory>,
-    /// The names in `--mirror`. `None` from an older release.
-    pub(crate) mirror_flag: Option<Vec<Text>>,
+    /// The names in `--mirror`.
+    pub(crate) mirror_flag: Vec<Text>,
 }
 
 /// How the mirrors fit in the memory limit.
@@ -74,8 +69,7 @@ pub(crate) struct Requests {
     pub(crate) reads: u64,
     /// Reads that a mirror served with a 2xx status.
     pub(crate) hits: u64,
-    /// The hits that are watches whose initial events came from the apiserver. An older release does not count them.
-    #[serde(default)]
+    /// The hits that are watches whose initial events came from the apiserver.
     pub(crate) listed_upstream: u64,
     /// Requests of any kind that were passed through.
     pub(crate) passed: u64,
@@ -170,7 +164,6 @@ pub(crate) struct Resource {
     pub(crate) reads: u64,
     pub(crate) hits: u64,
     /// A part of the hits, as in [`Requests`].
-    #[serde(default)]
     pub(crate) listed_upstream: u64,
     pub(crate) passed: u64,
     /// Most frequent first.
@@ -192,8 +185,7 @@ pub(crate) struct Passed {
     pub(crate) requests: u64,
     /// Those of all its causes.
     pub(crate) explanation: Text,
-    /// Most frequent first. Empty from an older release.
-    #[serde(default)]
+    /// At least one, most frequent first.
     pub(crate) causes: Vec<Cause>,
 }
 

@@ -85,14 +85,13 @@ impl Survey {
             .retain(|pod| matches!(component(pod), "serve" | "proxy") && pod["status"]["phase"] == "Running");
         let reports = stream::iter(&servers).map(|pod| cluster.report::<AddressReport>(pod, "/addresses"));
         let reports: Vec<_> = reports.buffered(CONCURRENT_READS).collect().await;
-        for (pod, report) in servers.iter().zip(reports) {
-            match report.map(|report| report.node_agents) {
-                Ok(Some(agents)) => {
-                    for (agent, nodes) in agents {
+        for report in reports {
+            match report {
+                Ok(report) => {
+                    for (agent, nodes) in report.node_agents {
                         survey.agents.entry(agent).or_default().extend(nodes);
                     }
                 }
-                Ok(None) => survey.failures.push(format!("{} runs an older release", objects::name(pod))),
                 Err(error) => survey.failures.push(causes(&error)),
             }
         }

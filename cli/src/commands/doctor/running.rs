@@ -125,12 +125,6 @@ async fn check_processes(
     if let Some(cluster) = cluster {
         checks.extend(custom_resources::check(cluster, processes, release.as_ref()).await);
     }
-    let old = processes.iter().filter(|process| process.status.certificates.is_none());
-    let old: Vec<_> = old.map(|process| &process.name).collect();
-    if !old.is_empty() {
-        let detail = format!("the release of {} does not report certificates and memory", some_of(&old));
-        checks.push(unchecked(detail).with_remedy("upgrade weir"));
-    }
     checks
 }
 
@@ -138,7 +132,7 @@ async fn check_processes(
 fn check_certificates(processes: &[Process], now: SystemTime) -> Vec<Check> {
     let mut users: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for process in processes {
-        for certificate in process.status.certificates.iter().flatten() {
+        for certificate in &process.status.certificates {
             users.entry(certificate).or_default().push(&process.name);
         }
     }

@@ -197,7 +197,7 @@ mod tests {
             let mut comeback = comeback(&[]);
             comeback.add(&changed);
             let last_seen = [([192, 0, 2, 1].into(), last_seen)].into();
-            comeback.remove_clients(&AddressReport { last_seen, node_agents: None });
+            comeback.remove_clients(&AddressReport { last_seen, ..AddressReport::default() });
             let text = comeback.checks()[0].to_string();
             assert!(text.contains(expected), "{field}: {text}");
         }

@@ -16,7 +16,7 @@ use crate::names;
 use crate::report::status::{Resource, StatusReport};
 use crate::report::text::Text;
 
-/// `None` if none of the processes serves clients and reports its `--mirror`.
+/// `None` if none of the processes serves clients.
 pub(super) async fn check(
     cluster: &Cluster<'_>,
     processes: &[Process],
@@ -25,7 +25,7 @@ pub(super) async fn check(
     let servers: Vec<_> =
         processes.iter().map(|process| &process.status).filter(|status| status.requests.is_some()).collect();
     // In a rollout, the youngest process has the current values.
-    let mirror = servers.iter().min_by_key(|status| status.uptime_seconds)?.mirror_flag.as_ref()?;
+    let mirror = &servers.iter().min_by_key(|status| status.uptime_seconds)?.mirror_flag;
     let check = Check::new("weir may mirror the custom resources that clients read");
     let mut missing = Vec::new();
     for name in unmirrored(&servers, release) {
