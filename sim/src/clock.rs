@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use jiff::Timestamp;
 use weir_core::ResourceVersion;
 
 /// 2026-01-01T00:00:00Z in seconds since 1970.
@@ -34,31 +35,10 @@ pub(crate) fn wall_time() -> Duration {
     SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
 }
 
+/// A time after the year 9999, which RFC 3339 cannot spell, becomes the latest that jiff has.
 fn rfc3339(seconds: u64) -> String {
-    let days = seconds / 86_400;
-    let second = seconds % 86_400;
-    let (year, month, day) = date(days);
-    let hour = second / 3_600;
-    let minute = second / 60 % 60;
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{:02}Z", second % 60)
-}
-
-/// Converts days since 1970 to year, month and day.
-fn date(mut day: u64) -> (u64, u64, u64) {
-    let is_leap =
-        |year: u64| year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400));
-    let mut year = 1970;
-    while day >= 365 + u64::from(is_leap(year)) {
-        day -= 365 + u64::from(is_leap(year));
-        year += 1;
-    }
-    let lengths = [31, 28 + u64::from(is_leap(year)), 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
-    let mut month = 0;
-    while day >= lengths[month] {
-        day -= lengths[month];
-        month += 1;
-    }
-    (year, month as u64 + 1, day + 1)
+    let time = i64::try_from(seconds).ok().and_then(|seconds| Timestamp::from_second(seconds).ok());
+    format!("{:.0}", time.unwrap_or(Timestamp::MAX))
 }
 
 #[cfg(test)]
@@ -70,7 +50,8 @@ mod tests {
         let timestamp = |rv| Clock::Revisions.timestamp(rv);
         assert_eq!(timestamp(ResourceVersion::ZERO), "2026-01-01T00:00:00Z");
         assert_eq!(timestamp(ResourceVersion::new(20 * (59 * 86_400 + 3_661))), "2026-03-01T01:01:01Z");
-        assert_eq!(date(19_782), (2024, 2, 29));
-        assert_eq!(date(20_819), (2027, 1, 1));
+        assert_eq!(rfc3339(19_782 * 86_400), "2024-02-29T00:00:00Z");
+        assert_eq!(rfc3339(20_819 * 86_400), "2027-01-01T00:00:00Z");
+        assert!(timestamp(ResourceVersion::new(1 << 62)).starts_with("9999-12-"));
     }
 }

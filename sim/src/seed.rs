@@ -32,9 +32,7 @@ impl Seed {
     /// A uid in the form of a random (version 4) UUID.
     pub fn uid(&mut self) -> String {
         let bits: u128 = self.0.random();
-        let bits = bits & !(0xf << 76) & !(0x3 << 62) | (0x4 << 76) | (0x2 << 62);
-        let hex = format!("{bits:032x}");
-        [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
+        uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid().to_string()
     }
 
     /// Five characters, as the server appends to generateName.
