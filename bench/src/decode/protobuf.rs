@@ -1,6 +1,7 @@
 //! Decodes protobuf without a schema. For every kind, an `Unknown` envelope wraps a list whose field 1
 //! is its metadata and whose field 2 repeats its items; field 1 of each item is its metadata.
 
+use prost::encoding::decode_varint;
 use weir_core::ObjectKey;
 
 use super::events::{Frame, RawMetadata};
@@ -131,16 +132,7 @@ impl<'a> Fields<'a> {
     }
 
     fn varint(&mut self) -> Result<u64, DecodeError> {
-        let mut value = 0;
-        for shift in (0..64).step_by(7) {
-            let (byte, rest) = self.0.split_first().ok_or(TRUNCATED)?;
-            self.0 = rest;
-            value |= u64::from(byte & 0x7f) << shift;
-            if byte & 0x80 == 0 {
-                return Ok(value);
-            }
-        }
-        Err(DecodeError::Protobuf("a varint exceeds 64 bits"))
+        decode_varint(&mut self.0).map_err(|_| DecodeError::Protobuf("a varint is truncated or too large"))
     }
 }
 

@@ -1,5 +1,7 @@
 //! Iterates over the fields of a protobuf message in wire order.
 
+use prost::encoding::decode_varint;
+
 use crate::scan::{ScanError, Span};
 
 /// One field of a message.
@@ -34,15 +36,9 @@ pub struct Fields<'a> {
 /// Decodes the varint at the start of `bytes`. Returns its value and length, or `None` if it is truncated or
 /// overflows.
 pub fn varint(bytes: &[u8]) -> Option<(u64, usize)> {
-    let mut value = 0;
-    for (index, byte) in bytes.iter().take(10).enumerate() {
-        value |= u64::from(byte & 0x7f) << (7 * index);
-        if byte & 0x80 == 0 {
-            // The tenth byte can hold only bit 63.
-            return (index < 9 || *byte <= 1).then_some((value, index + 1));
-        }
-    }
-    None
+    let mut rest = bytes;
+    let value = decode_varint(&mut rest).ok()?;
+    Some((value, bytes.len() - rest.len()))
 }
 
 impl<'a> Fields<'a> {
@@ -150,6 +146,14 @@ mod tests {
         }
         let endless = [&[8][..], &[0xff; 11]].concat();
         assert_eq!(all(&endless), Err(ScanError::Unexpected { at: 1 }));
+    }
+
+    #[test]
+    fn a_varint_may_be_padded_but_must_fit_in_64_bits() {
+        let ten_bytes = |last: u8| [&[0xff; 9][..], &[last]].concat();
+        assert_eq!(varint(&ten_bytes(1)), Some((u64::MAX, 10)));
+        assert_eq!(varint(&ten_bytes(2)), None);
+        assert_eq!(varint(b"\x81\x80\0\x80"), Some((1, 3)));
     }
 
     proptest! {

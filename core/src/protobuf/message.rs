@@ -1,5 +1,7 @@
 //! Encodes protobuf messages.
 
+use prost::encoding::{encode_varint, encoded_len_varint};
+
 use super::{MAGIC, UNKNOWN_TAIL};
 
 /// A protobuf message builder.
@@ -7,12 +9,8 @@ use super::{MAGIC, UNKNOWN_TAIL};
 pub struct Message(Vec<u8>);
 
 /// Appends a varint.
-pub fn push_varint(to: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        to.push((value & 0x7f) as u8 | 0x80);
-        value >>= 7;
-    }
-    to.push(value as u8);
+pub fn push_varint(to: &mut Vec<u8>, value: u64) {
+    encode_varint(value, to);
 }
 
 /// Appends the tag and length of a length-delimited field.
@@ -23,7 +21,7 @@ pub fn push_open(to: &mut Vec<u8>, field: u32, length: usize) {
 
 /// The encoded size of a varint in bytes.
 pub fn varint_len(value: u64) -> usize {
-    (64 - (value | 1).leading_zeros() as usize).div_ceil(7)
+    encoded_len_varint(value)
 }
 
 impl Message {
