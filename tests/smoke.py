@@ -117,7 +117,7 @@ def main():
             try:
                 ready = re.match(r"ready: https://(.*)", child.stdout.readline())
                 assert ready, "weir did not start"
-                kubeconfig = Path(scratch, f"weir-dev-{child.pid}", "kubeconfig").read_text()
+                kubeconfig = next(Path(scratch).glob("weir-dev-*/kubeconfig")).read_text()
                 compare(Server(ready[1], "mirror", log), Server(re.search(r"127\.0\.0\.1:\d+", kubeconfig)[0], ""))
                 child.terminate()
                 assert child.wait() == 0, "weir did not stop cleanly"

@@ -6,8 +6,9 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
+use tempfile::NamedTempFile;
 use weir_daemon::Destination;
 
 /// The kind of a file's content, which decides the mode of a regular file.
@@ -27,11 +28,7 @@ pub(crate) fn is_stdout(path: &Path) -> bool {
 /// Fails if a later [`write()`] is bound to fail. It opens no pipe, whose reader would take that for the end.
 pub(crate) fn check(path: &Path) -> io::Result<()> {
     match Destination::of(path)? {
-        Destination::Regular(file) => {
-            let temporary = temporary_beside(&file);
-            create(&temporary, Content::Report)?;
-            fs::remove_file(temporary)
-        }
+        Destination::Regular(file) => create_beside(&file, Content::Report)?.close(),
         Destination::Special if path.is_dir() => Err(io::Error::other("it is a directory")),
         Destination::Special | Destination::Stdout | Destination::Stderr => Ok(()),
     }
@@ -56,33 +53,26 @@ fn write_stream(mut stream: impl Write, text: &str) -> io::Result<()> {
 }
 
 fn replace(path: &Path, text: &str, content: Content) -> io::Result<()> {
-    let temporary = temporary_beside(path);
-    let mut file = create(&temporary, content)?;
-    let mut finish = || {
-        if content == Content::Report {
-            inherit_access(&file, path)?;
-        }
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&temporary, path)
-    };
-    finish().inspect_err(|_| {
-        // The first error is the one to report.
-        let _ = fs::remove_file(&temporary);
-    })
+    let mut temporary = create_beside(path, content)?;
+    let file = temporary.as_file_mut();
+    if content == Content::Report {
+        inherit_access(file, path)?;
+    }
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+    temporary.persist(path)?;
+    Ok(())
 }
 
-fn temporary_beside(path: &Path) -> PathBuf {
-    path.with_file_name(format!(".weir-{:016x}", rand::random::<u64>()))
-}
-
-/// Fails if the name is taken: an existing file would keep its owner and mode, and a link would be followed.
-fn create(path: &Path, content: Content) -> io::Result<File> {
+/// Creates a file with a new name in the directory of `path`. Dropping it removes it.
+fn create_beside(path: &Path, content: Content) -> io::Result<NamedTempFile> {
     let mode = match content {
         Content::Credentials => 0o600,
         Content::Report => 0o666,
     };
-    OpenOptions::new().write(true).create_new(true).mode(mode).open(path)
+    // The errors of `tempfile_in` would name the temporary file, which means nothing to the user.
+    let create = |name: &Path| OpenOptions::new().write(true).create_new(true).mode(mode).open(name);
+    tempfile::Builder::new().prefix(".weir-").make_in(path.parent().unwrap_or(path), create)
 }
 
 /// Gives `file` the owner and mode of the file at `replaced`, if there is one.
@@ -101,32 +91,15 @@ mod tests {
 
     use super::*;
 
-    /// A temporary directory, removed on drop.
-    struct Scratch(PathBuf);
-
-    impl Scratch {
-        fn new(name: &str) -> Self {
-            let path = std::env::temp_dir().join(format!("weir-output-{}-{name}", std::process::id()));
-            fs::create_dir(&path).unwrap();
-            Self(path)
-        }
-    }
-
-    impl Drop for Scratch {
-        fn drop(&mut self) {
-            drop(fs::remove_dir_all(&self.0));
-        }
-    }
-
     fn mode(path: &Path) -> u32 {
         fs::metadata(path).unwrap().mode() & 0o777
     }
 
     #[test]
     fn a_link_stays_and_its_target_is_replaced_atomically() {
-        let scratch = Scratch::new("link");
-        let link = scratch.0.join("link");
-        let target = scratch.0.join("target");
+        let scratch = tempfile::tempdir().unwrap();
+        let link = scratch.path().join("link");
+        let target = scratch.path().join("target");
         symlink("target", &link).unwrap();
         check(&link).unwrap();
         write(&link, "first", Content::Report).unwrap();
@@ -135,13 +108,13 @@ mod tests {
         assert!(link.is_symlink());
         assert_eq!(fs::read_to_string(&target).unwrap(), "second");
         assert_eq!(io::read_to_string(opened_before).unwrap(), "first");
-        assert_eq!(fs::read_dir(&scratch.0).unwrap().count(), 2);
+        assert_eq!(fs::read_dir(scratch.path()).unwrap().count(), 2);
     }
 
     #[test]
     fn a_report_keeps_the_mode_and_credentials_are_private() {
-        let scratch = Scratch::new("mode");
-        let path = scratch.0.join("file");
+        let scratch = tempfile::tempdir().unwrap();
+        let path = scratch.path().join("file");
         fs::write(&path, "").unwrap();
         fs::set_permissions(&path, Permissions::from_mode(0o664)).unwrap();
         for (content, expected) in [(Content::Report, 0o664), (Content::Credentials, 0o600)] {
@@ -152,8 +125,8 @@ mod tests {
 
     #[test]
     fn a_pipe_is_written_into_and_keeps_its_mode() {
-        let scratch = Scratch::new("pipe");
-        let pipe = scratch.0.join("pipe");
+        let scratch = tempfile::tempdir().unwrap();
+        let pipe = scratch.path().join("pipe");
         assert!(Command::new("mkfifo").args(["-m", "644"]).arg(&pipe).status().unwrap().success());
         check(&pipe).unwrap();
         let path = pipe.clone();
@@ -168,11 +141,11 @@ mod tests {
     fn a_file_behind_an_open_descriptor_is_appended_to() {
         use std::os::fd::AsRawFd;
 
-        let scratch = Scratch::new("descriptor");
-        let log = scratch.0.join("log");
+        let scratch = tempfile::tempdir().unwrap();
+        let log = scratch.path().join("log");
         fs::write(&log, "earlier ").unwrap();
         let open = OpenOptions::new().append(true).open(&log).unwrap();
-        let link = scratch.0.join("link");
+        let link = scratch.path().join("link");
         symlink(format!("/proc/self/fd/{}", open.as_raw_fd()), &link).unwrap();
         write(&link, "text", Content::Report).unwrap();
         assert_eq!(fs::read_to_string(&log).unwrap(), "earlier text");

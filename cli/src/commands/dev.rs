@@ -6,14 +6,17 @@ mod agents;
 mod children;
 mod simulated;
 
+use std::fs::Permissions;
 use std::net::SocketAddr;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::anyhow;
 use clap::Args;
 use http::Uri;
-use weir_daemon::{Destination, create_private_directory};
+use tempfile::TempDir;
+use weir_daemon::Destination;
 use weir_proxy::auth::UpstreamAuthorizers;
 use weir_sim::{Churn, ChurnHandle, ChurnShape, Cluster, ClusterConfig, Sim, SimConfig};
 
@@ -104,24 +107,13 @@ enum Backend {
     Real,
 }
 
-/// The directory for the run's kubeconfigs and certificates. Dropping it removes them, also after an error.
-struct Scratch(PathBuf);
-
-impl Scratch {
-    fn create() -> Result<Self, CliError> {
-        let path = std::env::temp_dir().join(format!("weir-dev-{}", std::process::id()));
-        create_private_directory(&path)
-            .map_err(|error| CliError::failed("create a temporary directory", error))?;
-        Ok(Self(path))
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        if let Err(error) = std::fs::remove_dir_all(&self.0) {
-            tracing::debug!(%error, "cannot remove temporary files");
-        }
-    }
+/// Creates the directory for the run's kubeconfigs and certificates. Only its owner can enter it, so that nobody else
+/// can put a link into it. Dropping it removes the files, also after an error.
+fn create_scratch() -> Result<TempDir, CliError> {
+    let created = std::fs::create_dir_all(std::env::temp_dir()).and_then(|()| {
+        tempfile::Builder::new().prefix("weir-dev-").permissions(Permissions::from_mode(0o700)).tempdir()
+    });
+    created.map_err(|error| CliError::failed("create a temporary directory", error))
 }
 
 /// Serves until shutdown.
@@ -133,8 +125,8 @@ pub(crate) async fn dev(mut arguments: DevArguments) -> Result<(), CliError> {
     let proxy_admin = if arguments.proxies.is_some() { arguments.listen.common.admin.take() } else { None };
     client_kubeconfig::prepare(&arguments.listen);
     let process = Process::init("dev", &arguments.listen.common)?;
-    let scratch = Scratch::create()?;
-    let directory = scratch.0.as_path();
+    let scratch = create_scratch()?;
+    let directory = scratch.path();
     let backend = match &arguments.kubeconfig {
         Some(_) => Backend::Real,
         None => arguments.simulate(directory).await?,
@@ -375,4 +367,15 @@ fn print_examples(address: SocketAddr, kubeconfig: &Path, backend: &Backend) {
         "  {curl} \"https://{address}/apis/metering.weir.test/v1/gauges?resourceVersion=0&\
          shardSelector=shardRange(object.metadata.uid,'0x0','0x8000000000000000')\" | head -c 600\n"
     ));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_its_owner_can_enter_the_scratch_directory() {
+        let scratch = create_scratch().unwrap();
+        assert_eq!(scratch.path().symlink_metadata().unwrap().permissions().mode() & 0o777, 0o700);
+    }
 }

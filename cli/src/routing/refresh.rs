@@ -202,7 +202,8 @@ mod tests {
         let lifecycle = Lifecycle::new();
         let named = tls(API_NAME);
         let other = tls("other.example");
-        let path = std::env::temp_dir().join(format!("weir-name-check-{}", std::process::id()));
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("kubeconfig");
         let ca = path.with_extension("crt");
         std::fs::write(&ca, [named.ca_pem().unwrap(), other.ca_pem().unwrap()].concat()).unwrap();
         let named = serve(named, &lifecycle);
@@ -226,9 +227,6 @@ mod tests {
                     other => panic!("{other:?} with {cluster}"),
                 }
             }
-        }
-        for file in [path, ca] {
-            std::fs::remove_file(file).unwrap();
         }
     }
 

@@ -109,10 +109,11 @@ fn an_event_counts_once_behind_any_prefix_and_in_any_envelope() {
 
 #[test]
 fn a_folder_is_read_without_its_copies_and_other_files() {
-    let folder = std::env::temp_dir().join(format!("weir-advise-{}", std::process::id()));
+    let directory = tempfile::tempdir().unwrap();
+    let folder = directory.path();
     let first = with(watch(SHOP, PODS), "auditID", json!("a"));
     let same_id = with(first.clone(), "requestReceivedTimestamp", json!("2026-01-05T10:00:00Z"));
-    let paths = [folder.clone(), folder.join("audit.log")];
+    let paths = [folder.to_owned(), folder.join("audit.log")];
     fs::create_dir_all(folder.join("old")).unwrap();
     assert!(files::report(&[folder.join("old")]).is_err());
     fs::write(folder.join("notes"), "text").unwrap();
@@ -120,7 +121,6 @@ fn a_folder_is_read_without_its_copies_and_other_files() {
     fs::write(&paths[1], format!("{first}\n{same_id}\n{}", watch(SHOP, PODS))).unwrap();
     fs::write(folder.join("old/audit.gz"), gzip(&format!("{first}\ndamaged"))).unwrap();
     let report = files::report(&paths).unwrap();
-    fs::remove_dir_all(folder).unwrap();
     assert_eq!((report.events, report.total.reads, report.unreadable), (3, 3, 1));
     assert!(report.warnings.last().unwrap().starts_with("Skipped files: 1."));
 }
