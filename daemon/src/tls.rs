@@ -10,6 +10,7 @@ mod certificate;
 pub(crate) mod chain;
 mod corked;
 mod der;
+mod encode;
 mod extensions;
 mod key_pair;
 mod names;
@@ -47,6 +48,7 @@ pub(crate) use self::signature::SUPPORTED_KEYS;
 pub use self::{certificate::Certificate, key_pair::parse_key_pair, verifier::server_verifier};
 
 pub use self::corked::poll_write_corked;
+pub use self::encode::to_pem;
 pub use self::key_pair::private_key;
 pub use self::verifier::{Verifier, host_names, is_valid_for, system_verifier};
 

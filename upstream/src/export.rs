@@ -11,6 +11,7 @@ use kube::config::{
 };
 use tracing::info;
 use weir_daemon::clients::{ChainVerification, ClientTls};
+use weir_daemon::tls::to_pem;
 
 use crate::upstream::Upstream;
 
@@ -61,7 +62,7 @@ impl Upstream {
         let host = if listening.is_unspecified() { IpAddr::V4(Ipv4Addr::LOCALHOST) } else { listening };
         let server = format!("https://{}", SocketAddr::new(host, address.port()));
         let chain = tls.serving_chain();
-        let ca_pem = tls.ca_pem().map_or_else(|| trust::to_pem(&chain), str::to_owned);
+        let ca_pem = tls.ca_pem().map_or_else(|| to_pem(&chain), str::to_owned);
         let tls_server_name = chain.first().and_then(|leaf| trust::server_name(leaf, host));
         self.encode(Cluster { tls_server_name, ..cluster(&server, Some(&ca_pem)) }, user)
     }

@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName};
 use serde_json::Value;
+use weir_daemon::tls::to_pem;
 use weir_upstream::{ConnectError, Connection, Upstream};
 
 use super::client::{self, RequestError};
@@ -177,16 +178,8 @@ pub(crate) async fn check_apiserver_name(upstream: &Upstream) -> Result<(), Inst
 /// The certificates of a PEM file, or `None` if it has none or is damaged. The result is written into pods, so a key
 /// in the same file must not be part of it.
 pub(crate) fn certificates(pem: &[u8]) -> Option<String> {
-    let mut text = String::new();
-    for certificate in CertificateDer::pem_slice_iter(pem) {
-        text.push_str("-----BEGIN CERTIFICATE-----\n");
-        for line in certificate.ok()?.chunks(48) {
-            STANDARD.encode_string(line, &mut text);
-            text.push('\n');
-        }
-        text.push_str("-----END CERTIFICATE-----\n");
-    }
-    (!text.is_empty()).then_some(text)
+    let found: Vec<_> = CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().ok()?;
+    (!found.is_empty()).then(|| to_pem(&found))
 }
 
 /// Parses a cluster's DNS domain. The apiserver would reject a pod with an invalid alias.

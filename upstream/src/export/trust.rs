@@ -1,30 +1,12 @@
-//! Tells a client how to verify the listener's certificate: which certificates to trust, and which name to expect.
+//! Tells a client which name to expect in the listener's certificate.
 
 use std::net::IpAddr;
 
-use base64::{Engine, engine::general_purpose::STANDARD};
 use rustls_pki_types::{CertificateDer, ServerName};
 use webpki::EndEntityCert;
 
-/// The bytes that make up one line of 64 characters in PEM.
-const BYTES_PER_LINE: usize = 48;
-
 /// The DER tag of an IP address among a certificate's alternative names.
 const IP_ADDRESS_TAG: u8 = 0x87;
-
-/// Encodes a chain. The certificate file is not copied instead, because it may hold the key too.
-pub(super) fn to_pem(chain: &[CertificateDer<'_>]) -> String {
-    let mut pem = String::new();
-    for certificate in chain {
-        pem.push_str("-----BEGIN CERTIFICATE-----\n");
-        for line in certificate.chunks(BYTES_PER_LINE) {
-            STANDARD.encode_string(line, &mut pem);
-            pem.push('\n');
-        }
-        pem.push_str("-----END CERTIFICATE-----\n");
-    }
-    pem
-}
 
 /// The `tls-server-name` with which a client that dials `host` accepts `leaf`. `None` if it needs none, or if
 /// no name would do.
@@ -54,7 +36,6 @@ fn address_candidates(der: &[u8]) -> impl Iterator<Item = IpAddr> {
 #[cfg(test)]
 mod tests {
     use rcgen::{CertificateParams, KeyPair};
-    use rustls_pki_types::pem::PemObject;
 
     use super::*;
 
@@ -77,13 +58,5 @@ mod tests {
             let name = server_name(&certificate(names), IpAddr::from([127, 0, 0, 1]));
             assert_eq!(name.as_deref(), expected, "{names:?}");
         }
-    }
-
-    #[test]
-    fn a_chain_is_encoded_in_order() {
-        let chain = [certificate(&["a"]), certificate(&["b"])];
-        let pem = to_pem(&chain);
-        let parsed: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes()).map(Result::unwrap).collect();
-        assert_eq!(parsed, chain);
     }
 }
