@@ -74,3 +74,7 @@ pub use report::summary::DECISIVE_ROUNDS;
 pub use target::meter::MeterOptions;
 pub use target::origin::OriginError;
 pub use workload::Workload;
+
+#[cfg(test)]
+#[path = "../../daemon/src/text/testing.rs"]
+mod saved_text;

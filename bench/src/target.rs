@@ -20,7 +20,7 @@ use kube::config::KubeconfigError;
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls_pki_types::pem::PemObject as _;
+use rustls_pki_types::pem::{self, PemObject as _};
 use rustls_pki_types::{CertificateDer, ServerName};
 use weir_upstream::{Origin, ServerAccess};
 
@@ -110,7 +110,7 @@ pub enum TargetError {
         path: PathBuf,
         /// The underlying error.
         #[source]
-        source: rustls_pki_types::pem::Error,
+        source: pem::Error,
     },
     /// The token file cannot be read.
     #[error("cannot read the token file {path:?}")]
@@ -261,8 +261,10 @@ async fn resolve(host: &str, port: u16) -> Result<Arc<[SocketAddr]>, TargetError
 
 fn read_ca(path: &Path) -> Result<Vec<Vec<u8>>, TargetError> {
     let fail = |source| TargetError::Ca { path: path.to_owned(), source };
-    let certificates = CertificateDer::pem_file_iter(path).map_err(fail)?;
-    certificates.map(|certificate| Ok(certificate.map_err(fail)?.to_vec())).collect()
+    let bytes = weir_daemon::text::read_pem(path).map_err(pem::Error::Io).map_err(fail)?;
+    CertificateDer::pem_slice_iter(&bytes)
+        .map(|certificate| Ok(certificate.map_err(fail)?.to_vec()))
+        .collect()
 }
 
 fn bearer(token: &str) -> Result<HeaderValue, TargetError> {
@@ -287,6 +289,17 @@ fn tls_server(url: &Uri, ca_file: Option<&Path>) -> Result<Server, TargetError> 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::saved_text::windows_forms;
+
+    #[test]
+    fn a_ca_file_may_come_from_windows() {
+        let ca = rcgen::generate_simple_self_signed(["ca".to_owned()]).unwrap().cert;
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for bytes in windows_forms(&ca.pem()) {
+            std::fs::write(&file, bytes).unwrap();
+            assert_eq!(read_ca(file.path()).unwrap(), [ca.der().to_vec()]);
+        }
+    }
 
     #[tokio::test]
     async fn an_address_of_another_machine_needs_consent() {

@@ -18,6 +18,9 @@ mod permissions;
 mod process;
 mod report;
 mod routing;
+#[cfg(test)]
+#[path = "../../daemon/src/text/testing.rs"]
+mod saved_text;
 mod siblings;
 #[cfg(test)]
 mod tests;

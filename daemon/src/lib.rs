@@ -29,6 +29,7 @@ mod retries;
 pub mod signals;
 mod steps;
 pub mod telemetry;
+pub mod text;
 pub mod tls;
 
 pub use closed_port::closed_port;

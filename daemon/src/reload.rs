@@ -25,14 +25,14 @@ use tracing::{info, warn};
 
 use crate::retries::Retried;
 use crate::{
-    Lifecycle,
+    Lifecycle, text,
     tls::{TlsError, parse_key_pair, read_error},
 };
 
 /// The polling interval.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A set of files that are loaded together.
+/// A set of PEM files that are loaded together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileSet {
     /// The name of the set in logs and metrics.
@@ -101,7 +101,7 @@ where
         files: FileSet,
         build: impl Fn(&FileContents) -> Result<T, E> + Send + Sync + 'static,
     ) -> Result<Self, E> {
-        let read = |path: &PathBuf| match std::fs::read(path) {
+        let read = |path: &PathBuf| match text::read_pem(path) {
             Ok(content) => Ok((path.clone(), content)),
             Err(source) => Err(read_error(path, source)),
         };
@@ -248,7 +248,7 @@ impl FileContents {
         let mut contents = Vec::with_capacity(files.paths.len());
         for path in &files.paths {
             let content = tokio::fs::read(path).await.map_err(|source| read_error(path, source))?;
-            contents.push((path.clone(), content));
+            contents.push((path.clone(), text::decode_pem(&content)));
         }
         Ok(Self(contents))
     }

@@ -15,7 +15,6 @@ use std::{
 
 use kube::config::KubeconfigError;
 
-pub use self::file::decode_text;
 pub(crate) use self::settings::{Pem, Settings};
 use self::{file::Merged, settings::Problem};
 use crate::error::LoadError;

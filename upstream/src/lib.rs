@@ -67,7 +67,6 @@ pub use forward::review::REVIEW_TIMEOUT;
 pub use forward::shard_check::{MustBeFiltered, SelectorIgnored};
 pub use gateway::is_gateway_refusal;
 pub use identity::is_respelled_jwt;
-pub use kubeconfig::decode_text;
 pub use pool::class::is_long_running;
 pub use server_headers::{ServerClock, ServerHeaders};
 pub use silence::Silence;
@@ -76,5 +75,8 @@ pub use upstream::{Affinity, InstanceEvent, Upstream, UpstreamOptions};
 pub use watch_body::WatchBody;
 pub use weir_daemon::TaskExecutor;
 
+#[cfg(test)]
+#[path = "../../daemon/src/text/testing.rs"]
+mod saved_text;
 #[cfg(test)]
 mod testing;

@@ -299,7 +299,7 @@ pub(crate) struct TestFile {
 }
 
 impl TestFile {
-    pub(crate) fn new(text: &str) -> Self {
+    pub(crate) fn new(text: &(impl AsRef<[u8]> + ?Sized)) -> Self {
         static COUNT: AtomicUsize = AtomicUsize::new(0);
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
         let path = std::env::temp_dir().join(format!("weir-upstream-{}-{number}", std::process::id()));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use weir_upstream::decode_text;
+use weir_daemon::text;
 
 use super::mapping::{Mapping, ProfileError};
 use super::request::ProfileRequest;
@@ -22,7 +22,7 @@ const RUNNER_POD_KEYS: [&str; 3] = ["nodeAffinity", "serviceAccount", "ownerRefe
 impl Profile {
     /// Parses a profile in YAML or JSON, with or without the `count` and `loadProfile` of a runner group.
     pub fn parse(bytes: &[u8]) -> Result<Self, ProfileError> {
-        let text = decode_text(bytes).ok_or_else(|| ProfileError("it is not a text file".to_owned()))?;
+        let text = text::decode(bytes).map_err(|error| ProfileError(error.to_string()))?;
         let entries = serde_saphyr::from_str(&text).map_err(|error| ProfileError(error.to_string()))?;
         let mut top = Mapping { path: String::new(), entries };
         let mut runners = 1;
@@ -93,4 +93,37 @@ fn parse_phase(spec: &mut Mapping, runners: u32, first: Option<&Phase>) -> Resul
     // As in kperf, a negative number means no retries.
     let retries = spec.take::<i64>("maxRetries")?.clamp(0, u32::MAX.into()) as u32;
     Ok(Phase { rate, total, duration, in_flight, retries, requests })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::request::Verb;
+    use super::*;
+    use crate::saved_text::windows_forms;
+
+    const PATCHES: &str = "\
+version: 1
+spec:
+  conns: 3
+  requests:
+  - shares: 1
+    patch:
+      version: v1
+      resource: pods
+      namespace: shop
+      name: cart
+      patchType: merge
+      body: |
+        {}
+";
+
+    #[test]
+    fn a_profile_may_come_from_windows() {
+        for bytes in windows_forms(PATCHES) {
+            let profile = Profile::parse(&bytes).unwrap();
+            let request = &profile.phases[0].requests[0];
+            assert_eq!((profile.connections, request.namespace.as_str()), (3, "shop"));
+            assert!(matches!(&request.verb, Verb::Patch { body, .. } if body[..] == b"{}\n"[..]));
+        }
+    }
 }

@@ -7,6 +7,7 @@ use tokio::sync::watch;
 use tracing::warn;
 use weir_daemon::clients::{ClientPort, ClientTls};
 use weir_daemon::reload::ReloadMetrics;
+use weir_daemon::text;
 use weir_upstream::Upstream;
 
 use crate::args::listen::ListenArguments;
@@ -47,7 +48,7 @@ pub(crate) async fn start_routing(
         certificates.add_chain("webhook", tls.clone(), ClientTls::serving_chain);
         // From the file, since there is no bundle once this CA has expired.
         certificates
-            .add_bundle("routing-ca", ca_file.clone(), |path| std::fs::read(path).unwrap_or_default());
+            .add_bundle("routing-ca", ca_file.clone(), |path| text::read_pem(path).unwrap_or_default());
         certificates
             .add_bundle("routing-bundle", state.subscribe(), |state| state.borrow().ca_bundle().into());
         delay_readiness(process, state.subscribe());

@@ -5,7 +5,6 @@ mod clients;
 mod event;
 mod files;
 mod fleets;
-mod format;
 mod gke;
 mod input;
 mod json;
@@ -16,6 +15,7 @@ mod tally;
 #[cfg(test)]
 mod tests;
 mod text;
+mod unpack;
 
 use std::io::{IsTerminal, stdin};
 use std::path::PathBuf;

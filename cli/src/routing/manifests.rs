@@ -6,7 +6,7 @@ mod tests;
 mod yaml;
 
 use serde_json::Value;
-use weir_upstream::decode_text;
+use weir_daemon::text::{self, NotText};
 
 use super::{LABEL, items};
 
@@ -43,8 +43,8 @@ pub(crate) struct Workload<'a> {
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ManifestError {
-    #[error("it is neither UTF-8 nor UTF-16")]
-    Encoding,
+    #[error(transparent)]
+    Encoding(#[from] NotText),
     #[error("the document that starts at line {0} is not valid: {1}")]
     Syntax(usize, String),
     #[error("the document that starts at line {0} is not an object with a kind")]
@@ -53,8 +53,7 @@ pub(crate) enum ManifestError {
 
 /// Parses YAML documents, or a sequence of JSON objects.
 pub(crate) fn parse(bytes: &[u8]) -> Result<Vec<Document>, ManifestError> {
-    let text = decode_text(bytes).ok_or(ManifestError::Encoding)?;
-    let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+    let text = text::decode(bytes)?.replace("\r\n", "\n");
     let json: Result<Vec<Value>, _> = serde_json::Deserializer::from_str(&text).into_iter().collect();
     if let Some(values) = json.ok().filter(|values| values.iter().all(has_kind)) {
         return Ok(values.into_iter().map(|value| Document { value, yaml: None }).collect());

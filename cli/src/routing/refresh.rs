@@ -13,6 +13,7 @@ use tracing::{info, warn};
 use weir_daemon::Retried;
 use weir_daemon::backoff::Backoff;
 use weir_daemon::clients::ClientTls;
+use weir_daemon::text;
 use weir_daemon::tls::server_verifier;
 use weir_upstream::{BoxError, Connection, Upstream};
 
@@ -162,7 +163,7 @@ impl WebhookInputs {
 /// Reads weir's CA certificates.
 pub(crate) async fn read_ca(path: &Path) -> Result<String, RefreshError> {
     let pem = tokio::fs::read(path).await.map_err(|error| RefreshError::ReadCa(path.to_owned(), error))?;
-    install::certificates(&pem).ok_or_else(|| RefreshError::ParseCa(path.to_owned()))
+    install::certificates(&text::decode_pem(&pem)).ok_or_else(|| RefreshError::ParseCa(path.to_owned()))
 }
 
 #[cfg(test)]
@@ -179,6 +180,7 @@ mod tests {
     use crate::routing::API_NAME;
     use crate::routing::client::RequestError;
     use crate::routing::install::tests::install;
+    use crate::saved_text::windows_forms;
 
     fn tls(name: &str) -> ClientTls {
         ClientTls::new(ListenerCertificate::SelfSigned { names: vec![name.to_owned()] }, None).unwrap()
@@ -258,6 +260,17 @@ mod tests {
             let failed = Err(error);
             state.update(&failed);
             assert_eq!(state.can_route(), can_route, "{failed:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn the_ca_file_may_come_from_windows() {
+        let tls = tls(API_NAME);
+        let ca = tls.ca_pem().unwrap();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for bytes in windows_forms(ca) {
+            std::fs::write(&file, bytes).unwrap();
+            assert_eq!(read_ca(file.path()).await.unwrap(), ca);
         }
     }
 }

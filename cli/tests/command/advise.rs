@@ -39,9 +39,10 @@ fn files_and_standard_input_make_one_report() {
 
 #[test]
 fn a_missing_file_or_another_format_is_a_usage_error() {
-    for (argument, stdin, cause) in
-        [("/nonexistent/audit.log", "", "No such file"), ("-", "time,verb\n", "looks like CSV")]
-    {
+    for (argument, stdin, cause) in [
+        ("/nonexistent/audit.log", "", "No such file"),
+        ("-", "time,verb\n", "found no audit event; expected JSON"),
+    ] {
         let (code, report, log) = advise(&[argument], stdin);
         assert_eq!((code, report.as_str()), (Some(2), ""));
         assert!(log.contains(cause), "{log}");
@@ -91,9 +92,12 @@ fn unusable_scrapes_are_usage_errors_that_name_the_cause() {
         (scrape(1_000, 5, 0), "swapped"),
         (before.clone(), "the same"),
         (scrape(1_000, 20, 0).replace("watch_events", "other"), "apiserver_watch_events_total is missing"),
-        (r#"{"kind":"Status","reason":"Forbidden","code":403}"#.to_owned(), "403 Forbidden"),
+        (
+            r#"{"kind":"Status","reason":"Forbidden","code":403}"#.to_owned(),
+            "as a user who may get that path",
+        ),
         ("<html></html>\n".to_owned(), "after: it is not a scrape"),
-        (String::new(), "but empty"),
+        (String::new(), "after: it is not a scrape"),
     ] {
         let (code, report, log) = advise_from_scrapes("unusable", &before, &after);
         assert_eq!((code, report.as_str()), (Some(2), ""), "{cause}");

@@ -139,7 +139,7 @@ impl std::fmt::Debug for Credentials {
 /// precedence over an inline token, unless it is unreadable or empty.
 fn read_token_file(user: &mut AuthInfo) -> Result<(), LoadError> {
     let Some(path) = user.token_file.take() else { return Ok(()) };
-    let token = std::fs::read_to_string(&path).and_then(|text| match text.trim() {
+    let token = weir_daemon::text::read(path.as_ref()).and_then(|text| match text.trim() {
         "" => Err(io::Error::other("the file is empty")),
         token => Ok(token.to_owned()),
     });

@@ -4,6 +4,7 @@ mod rotation;
 
 use std::{error::Error, time::Duration};
 
+use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use http::{Request, header};
 use serde_json::json;
@@ -12,6 +13,7 @@ use weir_daemon::Lifecycle;
 use super::{ReloadCause, reload::RELOAD_INTERVAL};
 use crate::{
     Affinity, FailureKind, LoadError, Origin, RequestBody, Role, Upstream, UpstreamOptions,
+    saved_text::windows_forms,
     testing::{Authority, Peer, ServerProtocol, TestFile, TestServer, infallible, kubeconfig, text},
 };
 
@@ -101,6 +103,24 @@ async fn a_client_certificate_is_presented_on_own_connections_only() {
         assert_eq!(forwarded_identity(&upstream).await, "|||false");
         let error = upstream.export_kubeconfig("https://127.0.0.1:1", None).unwrap_err();
         assert!(error.to_string().contains("client certificate"));
+    }
+}
+
+#[tokio::test]
+async fn a_token_a_certificate_and_a_key_may_come_from_windows() {
+    let lifecycle = Lifecycle::new();
+    let server = echo_server(&lifecycle, ServerProtocol::Http2).await;
+    let tokens = windows_forms("abc\n");
+    let certificates = windows_forms(&server.authority.client_pem);
+    let keys = windows_forms(&server.authority.client_key_pem);
+    for ((token, certificate), key) in tokens.iter().zip(&certificates).zip(&keys) {
+        let token = TestFile::new(token);
+        let certificate = TestFile::new(certificate);
+        let user = json!({
+            "tokenFile": token.path, "client-certificate": certificate.path, "client-key-data": STANDARD.encode(key),
+        });
+        let upstream = server.upstream(&lifecycle, &user).await;
+        assert_eq!(own_identity(&upstream).await, "Bearer abc|||true");
     }
 }
 

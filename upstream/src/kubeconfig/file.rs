@@ -9,6 +9,7 @@ use std::{
 };
 
 use serde_saphyr::DuplicateKeyPolicy;
+use weir_daemon::text;
 
 use super::schema::{Cluster, Context, Document, Text, User};
 
@@ -93,7 +94,7 @@ fn read_text(path: &Path) -> Result<String, FileError> {
     let mut bytes = Vec::new();
     match File::open(path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)) {
         Ok(length) if length as u64 > MAX_FILE_BYTES => Err(FileError::Encoding),
-        Ok(_) => decode_text(&bytes).ok_or(FileError::Encoding),
+        Ok(_) => text::decode(&bytes).map_err(|_| FileError::Encoding),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             Err(FileError::Missing { remedy: remedy(path) })
         }
@@ -109,21 +110,6 @@ fn remedy(missing: &Path) -> &'static str {
         "to merge several files, list them in $KUBECONFIG instead"
     } else {
         "check the path"
-    }
-}
-
-/// Decodes by the byte order mark. PowerShell's redirection writes UTF-16.
-pub fn decode_text(bytes: &[u8]) -> Option<String> {
-    let utf16 = |text: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = text.as_chunks::<2>();
-        let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-        String::from_utf16(&units).ok().filter(|_| rest.is_empty())
-    };
-    match bytes {
-        [0xff, 0xfe, text @ ..] => utf16(text, u16::from_le_bytes),
-        [0xfe, 0xff, text @ ..] => utf16(text, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, text @ ..] => String::from_utf8(text.to_vec()).ok(),
-        _ => String::from_utf8(bytes.to_vec()).ok(),
     }
 }
 

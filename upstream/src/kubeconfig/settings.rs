@@ -13,6 +13,7 @@ use kube::{
     config::{AuthInfo, AuthProviderConfig, ExecAuthCluster, ExecConfig, ExecInteractiveMode},
 };
 use tracing::warn;
+use weir_daemon::text;
 
 use super::{
     file::Merged,
@@ -115,11 +116,11 @@ impl Pem {
         if let Some(data) = data {
             // `base64` wraps its lines unless it is told not to.
             let bytes = STANDARD.decode(data.split_ascii_whitespace().collect::<String>());
-            let bytes = bytes.map_err(|_| Problem::Base64(field))?;
+            let bytes = text::decode_pem(&bytes.map_err(|_| Problem::Base64(field))?);
             return Ok(Some(Self { source: format!("{field}-data").into(), bytes }));
         }
         let Some(path) = file.map(PathBuf::from) else { return Ok(None) };
-        match std::fs::read(&path) {
+        match text::read_pem(&path) {
             Ok(bytes) => Ok(Some(Self { source: path, bytes })),
             Err(cause) => Err(Problem::Read { field, path, cause }),
         }

@@ -5,6 +5,7 @@ use std::error::Error;
 use secrecy::ExposeSecret;
 
 use super::*;
+use crate::saved_text::windows_forms;
 
 const PLAIN: &str = "\
 apiVersion: v1
@@ -70,16 +71,11 @@ fn with_user(fields: &str) -> String {
 
 #[test]
 fn the_forms_of_real_files_give_the_same_settings() {
-    let utf16 = |unit: fn(u16) -> [u8; 2]| -> Vec<u8> {
-        format!("\u{feff}{}", PLAIN.replace('\n', "\r\n")).encode_utf16().flat_map(unit).collect()
-    };
     let json =
         serde_json::to_string_pretty(&serde_saphyr::from_str::<serde_json::Value>(PLAIN).unwrap()).unwrap();
     let unfinished = "users:\n- name: old\n  user: {auth-provider: {name: gcp, config: null}}\n- name: new\n  user:\n\
                       - user: {exec: {args: null, env: [{name: A}], provideClusterInfo: null}}\n-\n";
     let texts = [
-        format!("\u{feff}{PLAIN}"),
-        PLAIN.replace('\n', "\r\n"),
         format!("# production\n---\n{PLAIN}---\n"),
         json.replace("  ", "\t").replace('/', "\\/"),
         PLAIN.replace("apiVersion: v1\nkind: Config\n", "preferences: {}\nextensions: null\nunknown: [1]\n"),
@@ -91,8 +87,7 @@ fn the_forms_of_real_files_give_the_same_settings() {
         with_cluster("tls-server-name: ''\n    insecure-skip-tls-verify: no\n    extensions: [{name: x}]"),
         with_user("token: canary\n    tokenFile: ''\n    as: ''\n    client-key: unused.key\n    exec: null"),
     ];
-    let encoded = [utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)];
-    for content in texts.into_iter().map(String::into_bytes).chain(encoded) {
+    for content in texts.into_iter().map(String::into_bytes).chain(windows_forms(PLAIN)) {
         let shown = String::from_utf8_lossy(&content);
         let settings = read(&content).unwrap_or_else(|error| panic!("{error}\n{shown}"));
         assert_eq!(settings.server, "https://api.example:6443/", "{shown}");

@@ -18,7 +18,7 @@ struct Files {
     /// Canonical paths, which also end a loop of links.
     seen: HashSet<PathBuf>,
     first_unreadable: Option<String>,
-    /// The files in folders that are not audit logs, each with its format.
+    /// The files in folders that are not audit logs, each with its error.
     skipped: Vec<String>,
 }
 
@@ -62,7 +62,7 @@ impl Files {
             Ok(Some(line)) => {
                 self.first_unreadable.get_or_insert_with(|| format!("line {line} of {name}"));
             }
-            Err(error @ InputError::Format(_)) if is_in_folder => {
+            Err(error @ InputError::NoEvents) if is_in_folder => {
                 self.tally.unreadable = unreadable;
                 self.skipped.push(format!("{name}: {error}"));
             }

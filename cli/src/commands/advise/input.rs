@@ -1,20 +1,17 @@
-//! Reads one log: decompresses it, and splits it into JSON values.
+//! Splits one log into JSON values.
 //!
 //! Lines are parsed one by one, so that a damaged line costs only itself. A value that spans lines, or a very
 //! long line, is parsed as a stream.
 
 use std::cell::Cell;
-use std::io::{self, BufRead, BufReader, Cursor, Read};
+use std::io::{self, BufRead, BufReader, Read};
 
-use flate2::read::MultiGzDecoder;
 use serde_json::Deserializer;
 
-use super::format;
 use super::json::{Walk, without_prefix};
 use super::tally::Tally;
+use super::unpack::unpack;
 
-/// The bytes from which the format is told.
-const HEAD_BYTES: u64 = 4 << 10;
 const BUFFER_BYTES: usize = 256 << 10;
 /// A longer line is parsed as a stream.
 const MAX_LINE_BYTES: u64 = 1 << 20;
@@ -25,43 +22,37 @@ const MAX_EVENT_BYTES: usize = 64 << 20;
 pub(super) enum InputError {
     #[error("cannot read it")]
     Read(#[from] io::Error),
-    #[error("found no audit event; it looks like {0}")]
-    Format(&'static str),
+    #[error(
+        "found no audit event; expected JSON events with requestURI and verb, plain or gzip, as kube-apiserver writes \
+         them with --audit-log-format=json"
+    )]
+    NoEvents,
 }
 
 /// Adds a log to the tally. Returns the number of the line on which its first unreadable value begins.
-pub(super) fn read<'a>(source: impl Read + 'a, tally: &mut Tally) -> Result<Option<u64>, InputError> {
-    let mut source: Box<dyn Read + 'a> = Box::new(source);
-    let mut head = peek(&mut source)?;
-    if head.starts_with(format::GZIP) {
-        source = Box::new(MultiGzDecoder::new(Cursor::new(head).chain(source)));
-        head = peek(&mut source)?;
-    }
+pub(super) fn read(source: impl Read, tally: &mut Tally) -> Result<Option<u64>, InputError> {
     let events = tally.events + tally.repeated;
-    let reader = BufReader::with_capacity(BUFFER_BYTES, Cursor::new(head.clone()).chain(source));
-    let first_unreadable = read_lines(reader, tally)?;
+    let first_unreadable = read_lines(BufReader::with_capacity(BUFFER_BYTES, unpack(source)?), tally)?;
     if tally.events + tally.repeated == events && first_unreadable.is_some() {
-        return Err(InputError::Format(format::describe(&head)));
+        return Err(InputError::NoEvents);
     }
     Ok(first_unreadable)
-}
-
-fn peek(source: impl Read) -> io::Result<Vec<u8>> {
-    let mut head = Vec::new();
-    source.take(HEAD_BYTES).read_to_end(&mut head)?;
-    Ok(head)
 }
 
 fn read_lines(mut reader: impl BufRead, tally: &mut Tally) -> io::Result<Option<u64>> {
     let mut line = Vec::new();
     let mut number = 1_u64;
     let mut first_unreadable = None;
+    let events = tally.events + tally.repeated;
     loop {
         let start = number;
         let unreadable = tally.unreadable;
         let newlines = match read_next(&mut reader, &mut line, tally) {
             // A gzip file that is cut off, as a log is while it is being compressed.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                if number == 1 && tally.events + tally.repeated == events {
+                    return Err(error);
+                }
                 tally.unreadable += 1;
                 None
             }

@@ -12,6 +12,7 @@ use super::event::Event;
 use super::report::Report;
 use super::tally::{MAX_ROWS, Tally};
 use super::{files, input, text};
+use crate::saved_text::windows_forms;
 
 const SHOP: &str = "system:serviceaccount:shop:reader";
 const PODS: &str = "/api/v1/pods";
@@ -43,9 +44,9 @@ fn report_of(events: &[Value]) -> Report {
     read(lines.join("\n").as_bytes())
 }
 
-fn gzip(text: &str) -> Vec<u8> {
+fn gzip(text: &(impl AsRef<[u8]> + ?Sized)) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-    encoder.write_all(text.as_bytes()).unwrap();
+    encoder.write_all(text.as_ref()).unwrap();
     encoder.finish().unwrap()
 }
 
@@ -62,10 +63,8 @@ fn every_form_of_a_log_gives_the_same_report() {
     let expected = text::render(&report_of(&[one.clone(), one.clone()]));
     assert!(expected.contains("Reads of objects: 2.") && expected.contains(SHOP), "{expected}");
     let forms = [
-        format!("\u{feff}{line}\r\n\r\n{line}\r\n"),
         format!("{one:#}\n{one:#}\n"),
         list.to_string(),
-        format!("{list:#}").replace('\n', "\r\n"),
         format!("{long}\n{line}\n"),
         json!({"items": [long, one]}).to_string(),
         format!("2026-01-05T10:00:00.000Z {line}\n").repeat(2),
@@ -77,6 +76,11 @@ fn every_form_of_a_log_gives_the_same_report() {
     ];
     for (index, form) in forms.iter().enumerate() {
         assert_eq!(text::render(&read(form.as_bytes())), expected, "form {index}");
+    }
+    let saved = [format!("{line}\n\n{line}\n"), format!("{list:#}")];
+    for (index, form) in saved.iter().flat_map(|log| windows_forms(log)).enumerate() {
+        assert_eq!(text::render(&read(&form)), expected, "Windows form {index}");
+        assert_eq!(text::render(&read(&gzip(&form))), expected, "compressed Windows form {index}");
     }
     let members = gzip(&format!("{line}\n")).repeat(2);
     assert_eq!(text::render(&read(&members)), expected);
@@ -172,19 +176,21 @@ fn a_gzip_file_that_is_cut_off_counts_up_to_the_cut() {
 }
 
 #[test]
-fn another_format_is_named() {
-    let assert_named = |log: &[u8], name: &str| {
-        let error = input::read(log, &mut Tally::default()).unwrap_err().to_string();
-        assert!(error.contains(name), "{name}: {error}");
-    };
-    assert_named(b"PK\x03\x04", "zip");
-    assert_named(b"\xff\xfe{\0}\0", "UTF-16");
-    assert_named(b"2017-03-21T03:57:09Z AUDIT: id=\"c9\" method=\"GET\"", "legacy");
-    assert_named(br#"[{"protoPayload": {}}]"#, "Google Cloud Logging");
-    assert_named(br#"{"kind": "PodList", "items": [{}]}"#, "other or damaged JSON");
-    assert_named(b"apiVersion: audit.k8s.io/v1\nkind: Policy\n", "YAML");
-    assert_named(&gzip("timestamp,message\n"), "CSV");
-    assert_named(&gzip(&watch(SHOP, PODS).to_string())[..30], "cannot read");
+fn another_format_is_refused_with_the_accepted_one() {
+    let error = |log: &[u8]| input::read(log, &mut Tally::default()).unwrap_err().to_string();
+    let others: [&[u8]; 7] = [
+        b"PK\x03\x04",
+        b"\xff\xfe{\0}\0",
+        b"2017-03-21T03:57:09Z AUDIT: id=\"c9\" method=\"GET\"",
+        br#"[{"protoPayload": {}}]"#,
+        br#"{"kind": "PodList", "items": [{}]}"#,
+        b"apiVersion: audit.k8s.io/v1\nkind: Policy\n",
+        &gzip("timestamp,message\n"),
+    ];
+    for log in others {
+        assert!(error(log).starts_with("found no audit event; expected JSON"), "{log:?}");
+    }
+    assert_eq!(error(&gzip(&watch(SHOP, PODS).to_string())[..30]), "cannot read it");
 }
 
 #[test]

@@ -234,7 +234,7 @@ impl TokenArguments {
     /// Reads the tokens file. Returns no tokens without `--tokens`.
     pub(super) fn read(&self) -> Result<Vec<String>, CliError> {
         let Some(path) = &self.tokens else { return Ok(Vec::new()) };
-        let text = std::fs::read_to_string(path).map_err(|error| CliError::usage("--tokens", error))?;
+        let text = weir_daemon::text::read(path).map_err(|error| CliError::usage("--tokens", error))?;
         let tokens: Vec<_> = text.lines().map(str::trim).filter(|token| !token.is_empty()).collect();
         if tokens.is_empty() {
             return Err(CliError::Usage(format!("--tokens: {} contains no tokens", path.display())));
@@ -247,4 +247,20 @@ impl TokenArguments {
 pub(super) fn parse_interval(text: &str) -> Result<Duration, String> {
     let interval = parse::duration(text)?;
     if interval.is_zero() { Err("the interval must be longer than zero".to_owned()) } else { Ok(interval) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::saved_text::windows_forms;
+
+    #[test]
+    fn a_tokens_file_may_come_from_windows() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let arguments = TokenArguments { tokens: Some(file.path().to_owned()) };
+        for bytes in windows_forms("a\n\nb\n") {
+            std::fs::write(&file, bytes).unwrap();
+            assert_eq!(arguments.read().unwrap(), ["a", "b"]);
+        }
+    }
 }

@@ -103,7 +103,7 @@ pub(super) fn check_peer_role(files: PeerFiles, role: ProcessRole) -> Check {
 
 /// The certificates in a PEM file; none if it cannot be read.
 pub(super) fn read(path: &Path) -> Vec<CertificateDer<'static>> {
-    parse(&std::fs::read(path).unwrap_or_default())
+    parse(&weir_daemon::text::read_pem(path).unwrap_or_default())
 }
 
 fn check_names(leaf: &CertificateDer<'_>, wanted: &[ServerName<'static>]) -> Check {
@@ -158,6 +158,7 @@ mod tests {
 
     use super::*;
     use crate::commands::doctor::report::Outcome;
+    use crate::saved_text::windows_forms;
 
     fn certificate(names: &[&str], [from, until]: [i32; 2]) -> CertificateDer<'static> {
         let names: Vec<String> = names.iter().copied().map(str::to_owned).collect();
@@ -220,5 +221,15 @@ mod tests {
             missing.result == Outcome::Error && missing.to_string().contains("not valid for weir, 10.0.0.2;")
         );
         assert_eq!(check(&[], &[]).result, Outcome::Error);
+    }
+
+    #[test]
+    fn a_certificate_file_may_come_from_windows() {
+        let chain = [certificate(&[], [2030, 2031])];
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for bytes in windows_forms(&weir_daemon::tls::to_pem(&chain)) {
+            std::fs::write(&file, bytes).unwrap();
+            assert_eq!(read(file.path()), chain);
+        }
     }
 }

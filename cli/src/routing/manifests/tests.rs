@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::*;
+use crate::saved_text::windows_forms;
 
 const CONFIG_MAP: &str = "# kept\nkind: ConfigMap\ndata: {z: '1', a: b}\n";
 
@@ -20,10 +21,8 @@ fn mark(input: &[u8]) -> (Vec<String>, String) {
 fn other_documents_keep_their_text_in_any_encoding() {
     let input = format!("---\n# only a comment\n---\n{CONFIG_MAP}--- # a pod\nkind: Pod\nmode: 0644\n---\n");
     let expected = format!("# only a comment\n---\n{CONFIG_MAP}---\nkind: Pod\nmarked: true\nmode: 420\n");
-    let windows = format!("\u{feff}{}", input.replace('\n', "\r\n"));
-    let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    for input in [input.as_bytes(), windows.as_bytes(), &utf16] {
-        assert_eq!(mark(input).1, expected);
+    for input in windows_forms(&input).into_iter().chain([input.into_bytes()]) {
+        assert_eq!(mark(&input).1, expected);
     }
     assert_eq!(mark(b""), (Vec::new(), String::new()));
 }

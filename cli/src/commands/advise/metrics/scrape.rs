@@ -1,12 +1,10 @@
 //! Reads one scrape of an apiserver's `/metrics`, and keeps only the sums that the forecast needs.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, BufRead, BufReader, Cursor, Read};
-
-use flate2::read::MultiGzDecoder;
+use std::io::{self, BufRead, BufReader, Read};
 
 use super::sample::Sample;
-use crate::commands::advise::format::GZIP;
+use crate::commands::advise::unpack::unpack;
 
 /// The limit of a scrape, compressed or not. It is read line by line, so this bounds time rather than memory.
 pub(super) const MAX_BYTES: u64 = 1 << 30;
@@ -17,8 +15,6 @@ const MAX_LINE_BYTES: u64 = 1 << 20;
 const MAX_RESOURCES: usize = 100_000;
 /// Kubernetes' limit for a plural.
 const MAX_NAME_CHARS: usize = 63;
-/// The start of a file, by which its format is recognized.
-const HEAD_BYTES: u64 = 1_024;
 
 const CPU: &str = "process_cpu_seconds_total";
 const START: &str = "process_start_time_seconds";
@@ -47,8 +43,11 @@ pub(super) enum ScrapeError {
     TooLarge,
     #[error("it has more than {MAX_RESOURCES} resources")]
     TooManyResources,
-    #[error("it is not a scrape of /metrics, but {0}; save one with `kubectl get --raw /metrics`")]
-    NoScrape(&'static str),
+    #[error(
+        "it is not a scrape of /metrics, plain or gzip; save one with `kubectl get --raw /metrics`, as a user who may \
+         get that path"
+    )]
+    NoScrape,
     #[error(
         "the metric {0} is missing; the scrape is incomplete or not of a kube-apiserver, or the metric is disabled"
     )]
@@ -128,7 +127,7 @@ pub(super) struct Scrape {
     pub(super) uptime: Option<f64>,
     pub(super) minor_release: Option<u32>,
     pub(super) compresses_streaming_lists: bool,
-    /// The size without compression.
+    /// The size as the apiserver wrote it: without compression, in UTF-8 and with LF.
     pub(super) bytes: u64,
     pub(super) counts: Counts,
     /// Only the watches that are open now.
@@ -140,23 +139,17 @@ pub(super) struct Scrape {
 impl Scrape {
     /// Reads text or gzip, with either kind of line end.
     pub(super) fn read(input: impl Read) -> Result<Self, ScrapeError> {
-        let (head, input) = peek(input)?;
-        if head.starts_with(GZIP) {
-            Self::read_text(MultiGzDecoder::new(input), MAX_BYTES)
-        } else {
-            Self::read_text(input, MAX_BYTES)
-        }
+        Self::read_text(unpack(input).map_err(ScrapeError::Read)?, MAX_BYTES)
     }
 
     pub(super) fn read_text(input: impl Read, max_bytes: u64) -> Result<Self, ScrapeError> {
-        let (head, input) = peek(input)?;
         let mut input = BufReader::new(input);
         let mut scrape = Self::default();
         let mut has_samples = false;
         let mut line = Vec::new();
         while input.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', &mut line).map_err(ScrapeError::Read)? > 0
         {
-            scrape.bytes += line.len() as u64;
+            scrape.bytes += line.len() as u64 - u64::from(line.ends_with(b"\r\n"));
             if let Some(sample) = str::from_utf8(&line).ok().and_then(Sample::parse) {
                 has_samples = true;
                 scrape.add(&sample);
@@ -172,7 +165,7 @@ impl Scrape {
         match REQUIRED.into_iter().find(|name| !scrape.found.contains(name)) {
             None => Ok(scrape),
             Some(name) if has_samples => Err(ScrapeError::MissingMetric(name)),
-            Some(_) => Err(ScrapeError::NoScrape(describe(&head))),
+            Some(_) => Err(ScrapeError::NoScrape),
         }
     }
 
@@ -215,26 +208,6 @@ impl Scrape {
         }
         let mut known = REQUIRED.into_iter().chain(OPTIONAL.map(|(name, _)| name));
         self.found.extend(known.find(|name| *name == sample.name));
-    }
-}
-
-/// Returns the start of the input, and the whole input.
-fn peek<R: Read>(mut input: R) -> Result<(Vec<u8>, impl Read), ScrapeError> {
-    let mut head = Vec::new();
-    input.by_ref().take(HEAD_BYTES).read_to_end(&mut head).map_err(ScrapeError::Read)?;
-    Ok((head.clone(), Cursor::new(head).chain(input)))
-}
-
-/// Names the content of a file that has no samples.
-fn describe(head: &[u8]) -> &'static str {
-    let text = String::from_utf8_lossy(head);
-    match head {
-        [] => "empty",
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => "text in UTF-16 instead of UTF-8",
-        _ if text.contains("Forbidden") => "a 403 Forbidden, since its user may not get /metrics",
-        _ if text.contains("audit.k8s.io") => "an audit log, which needs no --metrics",
-        _ if head.contains(&0) => "binary data, or compressed with something other than gzip",
-        _ => "other text",
     }
 }
 

@@ -13,6 +13,7 @@ use super::interval::{Interval, IntervalError};
 use super::scrape::{Counter, Scrape, ScrapeError};
 use super::text;
 use super::weights::Weights;
+use crate::saved_text::windows_forms;
 
 const MINUTE: Duration = Duration::from_secs(60);
 /// 1,000 changes, each for the control plane and 100 other watchers.
@@ -246,14 +247,20 @@ fn an_apiserver_that_has_sent_no_initial_event_causes_no_warning() {
 }
 
 #[test]
-fn a_scrape_may_be_compressed_and_have_windows_line_ends() {
-    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-    encoder.write_all(page(1_000, 100, 10, SLICES).replace('\n', "\r\n").as_bytes()).unwrap();
-    let compressed = encoder.finish().unwrap();
-    let scrape = Scrape::read(&compressed[..]).unwrap();
-    assert_eq!((scrape.cpu_seconds, scrape.minor_release), (10.0, Some(37)));
-    assert_eq!(scrape.counts.get("endpointslices", Counter::Writes), 1_000.0);
-    assert!(matches!(Scrape::read(&compressed[..compressed.len() / 2]), Err(ScrapeError::Read(_))));
+fn a_scrape_may_be_compressed_and_come_from_windows() {
+    let page = page(1_000, 100, 10, SLICES);
+    let expected = scrape(&page);
+    assert_eq!((expected.cpu_seconds, expected.minor_release), (10.0, Some(37)));
+    assert_eq!(expected.counts.get("endpointslices", Counter::Writes), 1_000.0);
+    for form in windows_forms(&page) {
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+        encoder.write_all(&form).unwrap();
+        let compressed = encoder.finish().unwrap();
+        for saved in [&form, &compressed] {
+            assert_eq!(format!("{:?}", Scrape::read(&saved[..]).unwrap()), format!("{expected:?}"));
+        }
+        assert!(matches!(Scrape::read(&compressed[..compressed.len() / 2]), Err(ScrapeError::Read(_))));
+    }
 }
 
 #[test]
