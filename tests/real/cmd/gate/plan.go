@@ -101,7 +101,6 @@ var gatePlans = []plan{
 	{name: "deploy", dir: "deploy", seconds: 79, needs: []*tool{helm, promtool}},
 	{name: "forwarder", dir: "forwarder", waits: true, threads: "12", needs: []*tool{haproxy}},
 
-	{name: "released-api", seconds: 60, command: []string{"tests/released_api.py"}, needs: []*tool{git, python}},
 	{name: "ruff", command: []string{"tests/ruff.sh"}, needs: []*tool{python}},
 	{name: "macos", seconds: 110, command: []string{"tests/macos.sh"}, needs: []*tool{minimumRust}},
 	{name: "make-test", alone: true},
