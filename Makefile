@@ -1,5 +1,5 @@
 # What people run. CI calls the same words.
-.PHONY: help dev build image dist check test test-fast test-all test-rest test-real test-one test-long test-cluster fuzz bench bench-cluster bench-offload bench-waits bench-defaults bench-definitions bench-largest bench-recovery bench-scale bench-round-trips bench-weights bench-all bench-controllers
+.PHONY: help dev build image dist check test test-all test-rest test-real test-one test-long test-cluster fuzz bench bench-cluster bench-offload bench-waits bench-defaults bench-definitions bench-largest bench-recovery bench-scale bench-round-trips bench-weights bench-all bench-controllers
 
 CARGO ?= cargo
 # Empty if the working tree differs from its commit.
@@ -33,8 +33,6 @@ check: ## formatting, lints and licences
 
 test: ## the Rust tests, which need only Rust, make and a C compiler
 	@tests/rust.sh
-
-test-fast: test ## an older name of `make test`
 
 test-all: ## the gate: also the lints and the real apiserver. It installs what it needs; LANES sets how many jobs run at a time
 	@tests/run.sh $(if $(LANES),-lanes $(LANES))

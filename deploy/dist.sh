@@ -13,7 +13,6 @@ forget_build() { rm -rf "$target"{,/"$host"}/release/.fingerprint/weir-*; }
 trap 'rm -rf "$work"; forget_build' EXIT
 forget_build
 
-[ "${WEIR_PGO:-}" != 1 ] || echo "dist.sh: WEIR_PGO has no effect; weir is built without profile-guided optimization" >&2
 [ -z "$(git -C "$root" status --porcelain)" ] || echo "dist.sh: uncommitted changes are left out" >&2
 commit=$(git -C "$root" rev-parse HEAD)
 mkdir "$work/source"
