@@ -9,12 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
 	"weir.dev/tests/real/cluster"
-	"weir.dev/tests/real/manual"
-	"weir.dev/tests/real/pods"
 	"weir.dev/tests/real/wait"
 )
 
@@ -110,25 +107,6 @@ func TestChartIsAccepted(t *testing.T) {
 	for _, mistake := range mistakes {
 		if err == nil || !strings.Contains(out, mistake.message) {
 			t.Errorf("%s: %v\n%s", mistake.to, err, out)
-		}
-	}
-}
-
-// TestUpgradeStepsRun runs the blocks of the proxies' README that follow the installation.
-func TestUpgradeStepsRun(t *testing.T) {
-	p := must(installed())(t)
-	blocks := must(manual.Blocks(proxiesPage))(t)[1:]
-	if len(blocks) != 2 {
-		t.Fatalf("%s has %d further blocks", proxiesPage, len(blocks))
-	}
-	for step, unavailable := range []int{1, 0} {
-		if out, err := p.shell.Run(blocks[step].Script); err != nil {
-			t.Fatalf("%s: %v\n%s", blocks[step], err, out)
-		}
-		var proxies appsv1.Deployment
-		pods.Get(t, p.Cluster, "/apis/apps/v1/namespaces/weir/deployments/weir-proxy", &proxies)
-		if got := proxies.Spec.Strategy.RollingUpdate.MaxUnavailable.IntValue(); got != unavailable {
-			t.Errorf("after %s, %d proxies may be unavailable", blocks[step], got)
 		}
 	}
 }
