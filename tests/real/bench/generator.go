@@ -49,7 +49,6 @@ func (b *testbed) startGenerator(ctx context.Context, s *side, scenario string, 
 	if s.weir != nil {
 		target.name = "proxied"
 	}
-	// The measured weir may be of an earlier release, which does not tell that its upstream is on loopback.
 	args, err := b.words(scenario, append(arguments, "--i-own-this-cluster", "--no-metrics", "--kubeconfig", target, "--writes-to", b.upstream))
 	if err != nil {
 		return nil, err

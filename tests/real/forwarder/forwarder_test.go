@@ -173,7 +173,7 @@ func TestClientsLeaveAServerThatIsNoWorkingWeirAndReturn(t *testing.T) {
 	weir, apiserver := listen(t, "weir", "127.0.0.1:0", own), listen(t, "apiserver", "127.0.0.1:0", foreign)
 	f := start(t, weir, append(own.chain, misnamed.chain...), apiserver.address, newNameServer(t))
 
-	// weir 0.5.0 passes the check on, and the apiserver's 401 and 500 show that weir reaches it.
+	// Any status up to 500 counts as a working weir.
 	for _, step := range []struct {
 		fault           string
 		broken, working behavior
