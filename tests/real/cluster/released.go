@@ -1,4 +1,4 @@
-// The binary of the last release.
+// The binary and the chart of the last release.
 
 package cluster
 
@@ -11,7 +11,11 @@ import (
 
 const (
 	// ReleasedCommit is the last release.
-	ReleasedCommit = "59ee2c59"
+	ReleasedCommit = "33dcd6bd"
+	// ReleasedChart is the chart of ReleasedCommit, relative to the checkout. This command writes it:
+	//
+	//	git archive --prefix weir/ --output FILE COMMIT:deploy/chart
+	ReleasedChart = "tests/real/deploy/testdata/chart-" + ReleasedCommit + ".tgz"
 	// ReleasedBinaryEnv names a binary of ReleasedCommit, by its absolute path.
 	ReleasedBinaryEnv = "WEIR_RELEASED_BIN"
 )

@@ -20,6 +20,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"weir.dev/tests/real/cluster"
 	"weir.dev/tests/real/pods"
 )
 
@@ -59,14 +60,11 @@ func kubeconfigOf(t *testing.T, m manifests) (string, []byte) {
 	return server.Server, []byte(data[server.CertificateAuthority])
 }
 
-// releasedChart is `helm package` of deploy/chart at the commit c7176aa0.
-const releasedChart = "tests/real/deploy/testdata/chart-c7176aa0.tgz"
-
 func TestSelfSignedCertificatesSurviveUpgrades(t *testing.T) {
 	t.Parallel()
 	const namespace = "upgraded"
 	p := must(started())(t)
-	p.mustRun(t, "", "helm", "install", "weir", inCheckout(t, releasedChart), "--namespace", namespace, "--create-namespace", sharded, "--set=shard.count=1")
+	p.mustRun(t, "", "helm", "install", "weir", inCheckout(t, cluster.ReleasedChart), "--namespace", namespace, "--create-namespace", sharded, "--set=shard.count=1")
 	before := p.secrets(t, namespace)
 	ca, peerCA := before["weir-serving-ca"]["tls.crt"], before["weir-proxy-tls"]["ca.crt"]
 	if verify(before["weir-serving-tls"], peerCA, "weir") == nil {
@@ -89,7 +87,7 @@ func TestSelfSignedCertificatesSurviveUpgrades(t *testing.T) {
 		checkRouting(t, m)
 		before = after
 	}
-	upgrade("image.tag=20261227", "weir-serving-tls")
+	upgrade("image.tag=20261227")
 	upgrade("image.tag=next")
 	p.mustRun(t, "", "kubectl", "--namespace", namespace, "delete", "secret", "weir-proxy-tls")
 	upgrade("certificates.extraDNSNames={weir.cluster.test},certificates.extraIPs={192.0.2.7},shard.count=2",

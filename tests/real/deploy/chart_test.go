@@ -57,7 +57,7 @@ func TestMistakesInValuesAreExplained(t *testing.T) {
 		"serve.replica=3":                        "'replica' not allowed",
 		"serve.memory=512m":                      "/serve/memory",
 		"shard.count=257":                        "/shard/count",
-		"image.repository=weir:0.3.0":            "/image/repository",
+		"image.repository=weir:local":            "/image/repository",
 		"localAuthorization.authorizers=Webhook": "'auto', 'RBAC', 'Node,RBAC'",
 		"mirror={deployments}":                   "such as deployments.apps.",
 		"mirror={deployments.v1.apps}":           "such as deployments.apps.",

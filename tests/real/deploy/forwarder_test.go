@@ -22,6 +22,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 
+	"weir.dev/tests/real/cluster"
 	"weir.dev/tests/real/manual"
 	"weir.dev/tests/real/pods"
 	"weir.dev/tests/real/wait"
@@ -125,7 +126,7 @@ const kubeProxyConfig = `{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {
 
 func TestTheForwarderTakesItsValuesFromTheClusterAndKeepsItsClientsCAs(t *testing.T) {
 	t.Parallel()
-	r := newRelease(t, "forwarded", routingChart, routingOff)
+	r := newRelease(t, "forwarded", cluster.ReleasedChart, routingOff)
 	r.mustRun(t, kubeProxyConfig, "kubectl", "create", "--validate=false", "--filename=-")
 	r.mustRun(t, "", "kubectl", "--namespace=kube-system", "create", "configmap", "kube-root-ca.crt", "--from-file="+filepath.Join(r.Dir, "pki/ca.crt"))
 	m := r.install(t, r.namespace, reuse, forwarderOn)

@@ -10,6 +10,8 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+
+	"weir.dev/tests/real/cluster"
 )
 
 // setPods replaces the release's pods by ready ones, written as serve-REPLICA, proxy-REPLICA/COUNT or shard-INDEX-REPLICA/COUNT.
@@ -45,7 +47,7 @@ func layout(t *testing.T, m manifests) string {
 
 func TestOldPodsStayUntilTheirSuccessorsServe(t *testing.T) {
 	t.Parallel()
-	r := newRelease(t, "grown", routingChart)
+	r := newRelease(t, "grown", cluster.ReleasedChart)
 	const halfway = " shard-0-0/1 shard-0-1/2 shard-1-0/2"
 	for _, c := range []struct{ name, pods, set, want string }{
 		{"a proxy is missing", "serve-0 proxy-0/1", "shard.count=1", "serve: weir-proxy weir 0/1+0"},

@@ -14,13 +14,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"weir.dev/tests/real/client"
+	"weir.dev/tests/real/cluster"
 	"weir.dev/tests/real/pods"
 )
 
 const (
-	// routingChart is deploy/chart at the commit 87495e91, the first release that routes pods.
-	routingChart = "tests/real/deploy/testdata/chart-87495e91.tgz"
-
 	reuse      = "--reuse-values"
 	routingOff = "--set=routing.enabled=false"
 
@@ -104,7 +102,7 @@ func (r release) try(t *testing.T, reason string, args ...string) string {
 
 func TestUpgradesKeepTheWayToWeir(t *testing.T) {
 	t.Parallel()
-	r := newRelease(t, "kept", routingChart)
+	r := newRelease(t, "kept", cluster.ReleasedChart)
 	r.routePod(t, "weir", r.announcedCAs(t))
 	before := map[string]corev1.ServiceSpec{"weir": r.service(t, "weir"), "weir-preferred": r.service(t, "weir-preferred")}
 
@@ -151,7 +149,7 @@ func TestTheFallbackOutlastsARollbackAndAnUninstall(t *testing.T) {
 
 func TestALockoutNeedsConfirmation(t *testing.T) {
 	t.Parallel()
-	r := newRelease(t, "guarded", routingChart)
+	r := newRelease(t, "guarded", cluster.ReleasedChart)
 	r.defineCustomResources(t)
 	r.provideSecret(t, "foreign")
 	trusted := slices.Concat(r.provideSecret(t, "trusted"), r.provideSecret(t, "misnamed", "--set=routing.clusterDomain=other.test"))
@@ -198,7 +196,7 @@ func TestALockoutByCertManagerIsRefused(t *testing.T) {
 
 func TestAnUpgradeKeepsAPlatformsExclusions(t *testing.T) {
 	t.Parallel()
-	r := newRelease(t, "edited", routingChart)
+	r := newRelease(t, "edited", cluster.ReleasedChart)
 	const path = "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations/weir-edited"
 	const selector = `"namespaceSelector": {"matchExpressions": [{"key": "control-plane", "operator": "DoesNotExist"}]}`
 	r.patch(t, path+"?fieldManager=platform", "application/strategic-merge-patch+json",

@@ -15,9 +15,6 @@ const (
 	installGuide = "docs/guides/install.md"
 	routingGuide = "docs/guides/pods.md"
 	directGuide  = "docs/guides/direct-clients.md"
-
-	// releasedChart is the chart of the commit c7176aa0.
-	releasedChart = "tests/real/deploy/testdata/chart-c7176aa0.tgz"
 )
 
 // TestGuides leaves out the blocks that need Docker or the cluster's CA key. The package guides runs the latter.
@@ -45,25 +42,6 @@ func TestGuides(t *testing.T) {
 		awaitReader(t, "mirror")
 	}
 	follow(t, installGuide, "helm uninstall")
-}
-
-func TestUpgradeFromTheReleasedChart(t *testing.T) {
-	for _, r := range []release{single, sharded} {
-		t.Run(r.topology, func(t *testing.T) {
-			startReader(t)
-			r.values += " --set 'kubeconfig.namespaces={shop}'"
-			r.install(t, checkout+"/"+releasedChart)
-			logWeirOnFailure(t)
-			follow(t, routingGuide, "patch deployment/reader")
-			awaitReader(t, "mirror")
-
-			sh(t, "helm upgrade weir deploy/chart --namespace weir --reuse-values")
-			r.ready(t)
-			sh(t, "kubectl --namespace shop rollout restart deployment/reader")
-			awaitReader(t, "mirror")
-			workload{name: "upgraded", namespaceLabel: "preferred"}.served(t)
-		})
-	}
 }
 
 // follow runs the page's only shell block that contains the fragment.

@@ -4,21 +4,15 @@ package nodes
 
 import (
 	"fmt"
+	"path/filepath"
 	"testing"
 
 	"weir.dev/tests/real/cluster"
 	"weir.dev/tests/real/wait"
 )
 
-// unpackReleasedChart returns the directory of the last release's chart.
-func unpackReleasedChart(t *testing.T) string {
-	source := t.TempDir()
-	sh(t, fmt.Sprintf("git -C %q archive %s deploy/chart | tar -x -C %q", checkout, cluster.ReleasedCommit, source))
-	return source + "/deploy/chart"
-}
-
 func TestUpgradesKeepRoutedPodsOnWeir(t *testing.T) {
-	chart := unpackReleasedChart(t)
+	chart := filepath.Join(checkout, cluster.ReleasedChart)
 	for _, r := range []release{single, sharded} {
 		t.Run(r.topology, func(t *testing.T) {
 			// With another port, only routing gives required pods their port 443.
@@ -51,7 +45,7 @@ func TestUpgradesKeepRoutedPodsOnWeir(t *testing.T) {
 
 func TestUpgradeKeepsForwardersOnWeir(t *testing.T) {
 	f, haproxy := prepareForwarders(t)
-	chart := unpackReleasedChart(t)
+	chart := filepath.Join(checkout, cluster.ReleasedChart)
 	single.install(t, chart+" --set serve.drainSeconds=5")
 	logWeirOnFailure(t)
 	logNodesOnFailure(t)
