@@ -9,7 +9,7 @@ with a peer's name has that peer's role, so the serving certificate has a CA of 
 {{- $service := print "weir." .Release.Namespace }}
 {{- $names := list (print $service ".svc") (print $service ".svc.cluster.local") $service "weir" "localhost" }}
 {{- /* With the chart's own CA the names stay when routing is turned off, for the pods that are routed already. */}}
-{{- if or (include "weir.hasOwnCA" .) (include "weir.servesRoutedPods" .) (.Values.forwarder).enabled }}
+{{- if or (include "weir.hasOwnCA" .) (include "weir.servesRoutedPods" .) .Values.forwarder.enabled }}
 {{- $names = concat $names (include "weir.routedNames" . | fromJsonArray) }}
 {{- end }}
 weir-serving-ca:

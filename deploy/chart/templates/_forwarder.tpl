@@ -152,7 +152,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: haproxy
-          image: {{ $values.image | default "docker.io/library/haproxy:3.4" | quote }}
+          image: {{ quote $values.image }}
           imagePullPolicy: IfNotPresent
           command: [haproxy, -db, -f, /etc/weir-forwarder/haproxy.cfg]
           env:

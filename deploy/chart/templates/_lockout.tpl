@@ -78,7 +78,7 @@ sets `next` in it to a dict:
 {{- define "weir.refuseLockout" -}}
 {{- $release := .root.Release }}
 {{- $preferred := (lookup "v1" "Service" $release.Namespace "weir-preferred").spec }}
-{{- if and $preferred (ne (int (.root.Values.routing).allowLockoutInRevision) $release.Revision) }}
+{{- if and $preferred (ne (int .root.Values.routing.allowLockoutInRevision) $release.Revision) }}
   {{- include "weir.compareCertificates" . }}
   {{- $required := lookup "v1" "Service" $release.Namespace "weir" | dig "spec" (dict "clusterIP" "") }}
   {{- $dropsPort := false }}
@@ -114,7 +114,7 @@ rejects. Takes a dict with root, pem, and ca, the CAs for the forwarder.
 */}}
 {{- define "weir.refuseNodeLockout" -}}
 {{- $kubeconfig := lookup "v1" "ConfigMap" "kube-system" "weir-forwarder-kubeconfig" }}
-{{- if and $kubeconfig (ne (int (.root.Values.routing).allowLockoutInRevision) .root.Release.Revision) }}
+{{- if and $kubeconfig (ne (int .root.Values.routing.allowLockoutInRevision) .root.Release.Revision) }}
   {{- include "weir.compareCertificates" . }}
   {{- $trusted := regexFind "certificate-authority-data: .*" $kubeconfig.data.kubeconfig | splitList " " | last | b64dec | nospace }}
   {{- if or .next.changesCA (not (contains (nospace .ca) $trusted)) }}

@@ -26,7 +26,7 @@ A pod template. Takes a dict:
 {{- $values := .root.Values }}
 {{- $own := get $values .component }}
 {{- $isShard := eq .component "shard" }}
-{{- $port := $isShard | ternary 7443 (include "weir.containerPort" .root | int) }}
+{{- $port := $isShard | ternary 7443 (int $values.service.containerPort) }}
 {{- $mountsCABundle := and (not $isShard) (include "weir.routesWithCABundle" .root) }}
 {{- $args := concat .args (list (printf "--admin=%s:9090" (include "weir.anyAddress" .root)) "--in-cluster") }}
 {{- with $values.mirror }}
@@ -35,7 +35,7 @@ A pod template. Takes a dict:
 {{- with include "weir.preload" .root | fromJsonArray }}
 {{- $args = append $args (print "--preload=" (join "," .)) }}
 {{- end }}
-{{- if and (include "weir.discovers" .root) (not (regexMatch "(^| )--upstream[= ]" (join " " $own.extraArgs))) }}
+{{- if and $values.discoverApiservers (not (regexMatch "(^| )--upstream[= ]" (join " " $own.extraArgs))) }}
 {{- $args = append $args "--discover-apiservers" }}
 {{- end }}
 {{- if and $values.ticks.enabled (ne .component "proxy") }}
@@ -97,7 +97,7 @@ spec:
   {{- end }}
   securityContext:
     runAsNonRoot: true
-    {{- if ne (toString $values.pods.fixedUser) "false" }}
+    {{- if $values.pods.fixedUser }}
     runAsUser: 65532
     runAsGroup: 65532
     # Makes the mounted keys readable.

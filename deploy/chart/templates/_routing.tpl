@@ -3,7 +3,7 @@
 {{/* The names that routing needs in the serving certificate, as a JSON list: those of a pod's aliases, and the webhook's. */}}
 {{- define "weir.routedNames" -}}
 {{- $name := "kubernetes.default.svc" }}
-{{- $names := list $name (print $name "." (include "weir.clusterDomain" .)) }}
+{{- $names := list $name (print $name "." .Values.routing.clusterDomain) }}
 {{- if include "weir.hasWebhook" . }}
 {{- $names = append $names (printf "weir-webhook.%s.svc" .Release.Namespace) }}
 {{- end }}

@@ -1,6 +1,50 @@
 {{/* Checks that values.schema.json cannot express, or cannot explain. */}}
 
 {{/*
+Fails if a key of values.yaml is missing, so that no template needs a second default. `helm upgrade --reuse-values` puts the
+installed chart's defaults in place of this chart's, and null deletes a key. The schema's `required` could name no remedy.
+`transition` and routing.allowLockoutInRevision are optional, since users set them for one upgrade and then remove them.
+*/}}
+{{- define "weir.validateKeys" -}}
+{{- $keysOf := dict
+  "" "topology mirror preload discoverApiservers"
+  "image" "repository tag pullPolicy pullSecrets"
+  "onDemand" "resources extraResources"
+  "routing" "enabled webhook clusterDomain"
+  "forwarder" "enabled image pullSecrets apiserver clusterCA"
+  "localAuthorization" "enabled authorizers"
+  "ticks" "enabled"
+  "serve" "replicas cpu memory drainSeconds extraArgs"
+  "proxy" "replicas cpu memory drainSeconds extraArgs"
+  "localReplicas" "memory"
+  "shard" "count replicas cpu memory extraArgs"
+  "pods" "ipFamily fixedUser labels annotations nodeSelector tolerations affinity extraEnv extraVolumes extraVolumeMounts"
+  "service" "type port containerPort preferSameZone clusterIP nodePort annotations"
+  "certificates" "source servingSecret extraDNSNames extraIPs issuerRef servingCAs renderOnce nameConstraints"
+  "clientCertificates" "secretName"
+  "kubeconfig" "namespaces caBundle embedCA"
+  "networkPolicy" "enabled clientsFrom metricsFrom"
+  "flowSchema" "enabled"
+  "priorityClass" "name value"
+  "monitoring.serviceMonitor" "enabled interval labels"
+  "monitoring.alerts" "enabled labels runbookURL"
+  "monitoring.dashboard" "enabled labels"
+  "namespace" "create" }}
+{{- $missing := list }}
+{{- range $section, $keys := $keysOf }}
+  {{- $path := splitList "." $section | compact }}
+  {{- $values := $.Values }}
+  {{- range $path }}{{ $values = get $values . | default dict }}{{ end }}
+  {{- range splitList " " $keys }}
+    {{- if not (hasKey $values .) }}{{ $missing = append $missing (append $path . | join ".") }}{{ end }}
+  {{- end }}
+{{- end }}
+{{- with $missing }}
+{{- fail (printf "The values lack %s. Upgrade once with --reset-then-reuse-values in place of --reuse-values, which keeps the defaults of an older chart. If you have set such a key to null, give it a value." (join ", " .)) }}
+{{- end }}
+{{- end }}
+
+{{/*
 Fails unless a role can grant the resource under this name. RBAC accepts any name and grants nothing for a wrong one, and Helm
 cannot resolve short names as weir does. The resources of a group with a dot are unknown here. Takes a dict with key, name
 and known, the names to suggest.

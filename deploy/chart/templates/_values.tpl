@@ -1,7 +1,4 @@
-{{/*
-Values that need interpreting. `helm upgrade --reuse-values` hides this chart's defaults behind those of the installed one,
-so a value that an earlier chart lacks has its default here too. A condition yields "true" or nothing.
-*/}}
+{{/* Values that need interpreting. A condition yields "true" or nothing. */}}
 
 {{/* Whether a CA of the chart signs the serving certificate. */}}
 {{- define "weir.hasOwnCA" -}}
@@ -22,7 +19,7 @@ outlasts a render, since a routed pod keeps its copy for life.
 */}}
 {{- define "weir.routes" -}}
 {{- $opensNoPort := or (eq .Values.service.type "ClusterIP") (eq (int .Values.service.port) 443) }}
-{{- $enabled := toString (.Values.routing).enabled }}
+{{- $enabled := toString .Values.routing.enabled }}
 {{- if or (eq $enabled "true") (and (ne $enabled "false") (include "weir.hasOwnCA" .) $opensNoPort) }}
 {{- if include "weir.hasLastingCA" . }}true
 {{- else if eq $enabled "true" }}
@@ -43,19 +40,7 @@ outlasts a render, since a routed pod keeps its copy for life.
 {{- end }}
 
 {{- define "weir.hasWebhook" -}}
-{{- if and (include "weir.routes" .) (ne (toString (.Values.routing).webhook) "false") }}true{{ end }}
-{{- end }}
-
-{{- define "weir.discovers" -}}
-{{- if ne (toString .Values.discoverApiservers) "false" }}true{{ end }}
-{{- end }}
-
-{{- define "weir.clusterDomain" -}}
-{{ (.Values.routing).clusterDomain | default "cluster.local" }}
-{{- end }}
-
-{{- define "weir.containerPort" -}}
-{{ .Values.service.containerPort | default 6443 | int }}
+{{- if and (include "weir.routes" .) .Values.routing.webhook }}true{{ end }}
 {{- end }}
 
 {{/* Helm reads a tag of digits as a number, which it would print with an exponent. */}}
@@ -66,8 +51,8 @@ outlasts a render, since a routed pod keeps its copy for life.
 
 {{/* `preload`, and for the forwarder what kube-proxy reads, as a JSON list. */}}
 {{- define "weir.preload" -}}
-{{- $preload := .Values.preload | default list }}
-{{- if (.Values.forwarder).enabled }}
+{{- $preload := .Values.preload }}
+{{- if .Values.forwarder.enabled }}
 {{- $preload = concat $preload (list "services:protobuf" "endpointslices.discovery.k8s.io:protobuf" "nodes:protobuf") }}
 {{- if .Capabilities.APIVersions.Has "networking.k8s.io/v1/ServiceCIDR" }}
 {{- $preload = append $preload "servicecidrs.networking.k8s.io:protobuf" }}
@@ -87,7 +72,7 @@ outlasts a render, since a routed pod keeps its copy for life.
 
 {{/* A Service's field for the zone preference. PreferClose is the name that Kubernetes knows before 1.34. */}}
 {{- define "weir.trafficDistribution" -}}
-{{- if ne (toString .Values.service.preferSameZone) "false" -}}
+{{- if .Values.service.preferSameZone -}}
 trafficDistribution: {{ semverCompare ">=1.34.0-0" .Capabilities.KubeVersion.Version | ternary "PreferSameZone" "PreferClose" }}
 {{- end }}
 {{- end }}

@@ -18,7 +18,7 @@
 {{ include "weir.webhooks" (dict "root" . "ca" $trusted) }}
 {{- end }}
 
-{{- if (.Values.forwarder).enabled }}
+{{- if .Values.forwarder.enabled }}
 {{- $forwarder := dict "root" . "pem" $ca "ca" ($ca | default (include "weir.knownCA" .)) }}
 ---
 {{ include "weir.forwarder" $forwarder }}

@@ -7,7 +7,7 @@
 
 {{- $secrets := dict "serving" (include "weir.servingSecret" .) }}
 {{- $args := list $component
-  (printf "--listen=%s:%s" (include "weir.anyAddress" .) (include "weir.containerPort" .))
+  (printf "--listen=%s:%d" (include "weir.anyAddress" .) (int .Values.service.containerPort))
   "--tls-cert-file=/etc/weir/serving/tls.crt"
   "--tls-private-key-file=/etc/weir/serving/tls.key"
   (printf "--drain=%ds" (int $own.drainSeconds))
@@ -19,7 +19,7 @@
 {{- $args = concat $args (list
   (printf "--route-listen=%s:9443" (include "weir.anyAddress" .))
   (printf "--route-ca-file=/etc/weir/%s/ca.crt" (include "weir.routesWithCABundle" . | empty | ternary "serving" "ca-bundle"))
-  (print "--route-cluster-domain=" (include "weir.clusterDomain" .))) }}
+  (print "--route-cluster-domain=" .Values.routing.clusterDomain)) }}
 {{- end }}
 {{- if eq $component "proxy" }}
 {{- $_ := set $secrets "peer" "weir-proxy-tls" }}

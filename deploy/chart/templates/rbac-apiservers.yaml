@@ -1,7 +1,7 @@
-{{- if or (include "weir.servesRoutedPods" .) (include "weir.discovers" .) }}
+{{- if or (include "weir.servesRoutedPods" .) .Values.discoverApiservers }}
 {{- $transition := include "weir.transition" . | fromYaml }}
 {{- $role := list . "weir-apiservers" (include "weir.server" .) }}
-{{- $components := include "weir.discovers" . | empty | ternary $transition.servers (concat $transition.servers $transition.readers | uniq) }}
+{{- $components := .Values.discoverApiservers | ternary (concat $transition.servers $transition.readers | uniq) $transition.servers }}
 # Lets weir find the apiservers. It is bound in the namespace default only.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole

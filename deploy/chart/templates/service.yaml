@@ -1,6 +1,6 @@
 {{- $component := include "weir.serving" . }}
 {{- /* The forwarders hold its address. */}}
-{{- $keep := and (.Values.forwarder).enabled (include "weir.keep" . | fromYaml) | default dict }}
+{{- $keep := and .Values.forwarder.enabled (include "weir.keep" . | fromYaml) | default dict }}
 {{- $annotations := merge (dict) .Values.service.annotations $keep }}
 {{- $sync := "argocd.argoproj.io/sync-options" }}
 {{- if and $keep (not (get $annotations $sync | contains "Prune=false")) }}

@@ -1,4 +1,7 @@
 {{- /* Renders nothing. It rejects values that would install, but not do what they say. */}}
+{{- /* Helm renders the files in reverse order of their names, so no other file has read a value yet. */}}
+{{- include "weir.validateKeys" . }}
+
 {{- $lists := dict "mirror" .Values.mirror "preload" (include "weir.preloaded" . | fromJsonArray)
   "onDemand.resources" .Values.onDemand.resources "onDemand.extraResources" .Values.onDemand.extraResources }}
 {{- range $key, $names := $lists }}
@@ -28,7 +31,7 @@
 {{- fail "certificates.issuerRef names an issuer of cert-manager. Set certificates.source=certManager, or remove it." }}
 {{- end }}
 {{- $ownCA := include "weir.hasOwnCA" $ | empty | ternary "" .source }}
-{{- if and (without (.servingCAs | default list) "weir-serving-ca") (ne $ownCA "selfSigned") }}
+{{- if and (without .servingCAs "weir-serving-ca") (ne $ownCA "selfSigned") }}
 {{- fail "certificates.servingCAs names CAs that Helm makes, and another CA signs the serving certificate. Announce CAs in kubeconfig.caBundle instead." }}
 {{- end }}
 {{- if and .nameConstraints (ne $ownCA "certManager") }}
@@ -46,17 +49,17 @@
 {{- fail "transition.keepShardCount keeps one replica of each shard. It needs topology=sharded, and shard.replicas of 2 or more." }}
 {{- end }}
 
-{{- if has (include "weir.containerPort" .) (list "9090" "9443") }}
+{{- if has (int .Values.service.containerPort) (list 9090 9443) }}
 {{- fail "service.containerPort: 9090 is the admin port, and 9443 the webhook's. Choose another." }}
 {{- end }}
 
-{{- range $key, $pem := dict "kubeconfig.caBundle" .Values.kubeconfig.caBundle "forwarder.clusterCA" (.Values.forwarder).clusterCA }}
+{{- range $key, $pem := dict "kubeconfig.caBundle" .Values.kubeconfig.caBundle "forwarder.clusterCA" .Values.forwarder.clusterCA }}
 {{- if and $pem (or (not (contains "-----BEGIN CERTIFICATE-----" $pem)) (contains "PRIVATE KEY" $pem)) }}
 {{- fail (printf "%s must hold PEM certificates and no key. Give it with --set-file %s=FILE." $key $key) }}
 {{- end }}
 {{- end }}
 
-{{- if (.Values.forwarder).enabled }}
+{{- if .Values.forwarder.enabled }}
 {{- if not (include "weir.hasLastingCA" .) }}
 {{- fail "forwarder.enabled needs a CA that lasts, and with certificates.source=selfSigned each run of `helm template` or Argo CD makes a new one. Set certificates.source to certManager or existing. For output that is applied only once, set certificates.renderOnce=true." }}
 {{- end }}

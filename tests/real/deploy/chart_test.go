@@ -12,7 +12,6 @@ import (
 	flowcontrolv1 "k8s.io/api/flowcontrol/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
-	"sigs.k8s.io/yaml"
 
 	"weir.dev/tests/real/manual"
 )
@@ -231,12 +230,8 @@ func TestReleasesInTwoNamespacesShareNoObject(t *testing.T) {
 }
 
 func TestReadmeNamesEveryValue(t *testing.T) {
-	var values map[string]any
-	if err := yaml.UnmarshalStrict([]byte(must(manual.Read(chartDir+"/values.yaml"))(t)), &values); err != nil {
-		t.Fatal(err)
-	}
 	readme := must(manual.Read(chartDir + "/README.md"))(t)
-	for key := range values {
+	for key := range defaultValues(t) {
 		if !strings.Contains(readme, "`"+key+"`") && !strings.Contains(readme, "`"+key+".") {
 			t.Errorf("the chart's README lacks the value %s", key)
 		}

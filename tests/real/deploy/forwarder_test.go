@@ -104,20 +104,17 @@ func TestOtherValuesAndANewCARestartNoForwarder(t *testing.T) {
 func TestTheStaticPodIsTheChartsForwarder(t *testing.T) {
 	t.Parallel()
 	static := all[corev1.Pod](parse(t, must(manual.Read("deploy/forwarder-pod.yaml"))(t)))[0].Spec
-	// Null stands for a release that was installed before the chart had these values.
-	for _, set := range []string{"forwarder.enabled=true", "forwarder.image=null,forwarder.pullSecrets=null"} {
-		chart := forwarderPod(t, render(t, namespace, withForwarder, "--set", set)).Spec
-		own, other := variables(static), variables(chart)
-		if own["LISTEN"] == other["LISTEN"] || !slices.Equal(slices.Sorted(maps.Keys(own)), slices.Sorted(maps.Keys(other))) {
-			t.Errorf("the static pod has the variables %v, and the chart's %v", own, other)
-		}
-		if own["CLIENTS"] != "certificates" || other["CLIENTS"] != "tokens" {
-			t.Errorf("the static pod's clients have %q, and the chart's %q", own["CLIENTS"], other["CLIENTS"])
-		}
-		chart.Containers[0].Env = static.Containers[0].Env
-		if !reflect.DeepEqual(static.Containers, chart.Containers) || !reflect.DeepEqual(static.SecurityContext, chart.SecurityContext) {
-			t.Errorf("the static pod is %v\nand the chart's %v", static, chart)
-		}
+	chart := forwarderPod(t, render(t, namespace, withForwarder)).Spec
+	own, other := variables(static), variables(chart)
+	if own["LISTEN"] == other["LISTEN"] || !slices.Equal(slices.Sorted(maps.Keys(own)), slices.Sorted(maps.Keys(other))) {
+		t.Errorf("the static pod has the variables %v, and the chart's %v", own, other)
+	}
+	if own["CLIENTS"] != "certificates" || other["CLIENTS"] != "tokens" {
+		t.Errorf("the static pod's clients have %q, and the chart's %q", own["CLIENTS"], other["CLIENTS"])
+	}
+	chart.Containers[0].Env = static.Containers[0].Env
+	if !reflect.DeepEqual(static.Containers, chart.Containers) || !reflect.DeepEqual(static.SecurityContext, chart.SecurityContext) {
+		t.Errorf("the static pod is %v\nand the chart's %v", static, chart)
 	}
 }
 
