@@ -55,12 +55,4 @@ impl Window {
     pub fn contains(&self, at: ResourceVersion) -> bool {
         self.floor <= at && at <= self.frontier
     }
-
-    /// The highest resourceVersion that all windows contain, if any.
-    pub fn highest_common(windows: impl IntoIterator<Item = Self>) -> Option<ResourceVersion> {
-        let both = windows
-            .into_iter()
-            .reduce(|a, b| Self { floor: a.floor.max(b.floor), frontier: a.frontier.min(b.frontier) })?;
-        (both.floor <= both.frontier).then_some(both.frontier)
-    }
 }

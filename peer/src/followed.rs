@@ -24,7 +24,7 @@ pub struct FollowedFeeds {
 }
 
 impl FollowedFeeds {
-    /// Asks the node behind a connection. `None` if it fails, or is of an earlier release.
+    /// Asks the node behind a connection. `None` if it fails.
     pub async fn fetch(channel: Channel) -> Option<Self> {
         let mut client = LivenessClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES);
         let requested = Instant::now();

@@ -4,7 +4,6 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
-use tonic::Code;
 use tonic::transport::Channel;
 use tracing::debug;
 use weir_core::MirrorId;
@@ -23,8 +22,6 @@ pub enum NodeReports {
     /// It has not responded.
     #[default]
     Unknown,
-    /// It is of an earlier release, which does not report.
-    Unsupported,
     /// It has responded.
     Received {
         /// When the request was sent, which is no later than the reports were made.
@@ -45,7 +42,6 @@ impl NodeReports {
         };
         match response.and_then(|response| Ok(FeedReports::try_from(response.into_inner())?)) {
             Ok(FeedReports(feeds)) => Self::Received { requested, feeds: feeds.into_iter().collect() },
-            Err(status) if status.code() == Code::Unimplemented => Self::Unsupported,
             Err(status) => {
                 debug!(%status, "cannot fetch the feed reports of a node");
                 Self::Unknown

@@ -17,7 +17,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::Status;
 use tonic::body::Body;
-use tonic::codegen::{BoxFuture, Service};
+use tonic::codegen::Service;
 use tonic::server::NamedService;
 use tracing::{Instrument, debug, debug_span};
 use weir_daemon::listener::{ListenError, is_loopback};
@@ -27,7 +27,7 @@ use weir_proto::limits::{
     BATCH_BYTES, CONNECTION_WINDOW_BYTES, MAX_FRAME_BYTES, MAX_MESSAGE_BYTES, STREAM_WINDOW_BYTES,
 };
 use weir_proto::wire::feed_server::{Feed, FeedServer};
-use weir_proto::wire::liveness_server::{self, Liveness, LivenessServer};
+use weir_proto::wire::liveness_server::{Liveness, LivenessServer};
 use weir_proto::wire::shard_server::{Shard, ShardServer};
 
 use crate::corked::Corked;
@@ -54,17 +54,14 @@ pub struct PeerPort {
     tls: Option<PeerTls>,
 }
 
-/// Serves the `Feed` and `Shard` gRPC services, and optionally `Liveness` and `Snapshots`.
-pub struct PeerServer<F, S> {
+/// Serves the gRPC services of a shard node. `S` is both `Shard` and `Snapshots`, which read the same stores.
+pub struct PeerServer<F, S, L> {
     feed: FeedServer<F>,
     shard: ShardServer<S>,
-    liveness: Option<Box<BoxedService>>,
-    snapshots: Option<Box<dyn SnapshotService>>,
+    snapshots: Arc<S>,
+    liveness: LivenessServer<L>,
     lifecycle: Lifecycle,
 }
-
-/// A type-erased gRPC service.
-type BoxedService = dyn Fn(Request<Incoming>) -> BoxFuture<Response<Body>, Infallible> + Send + Sync;
 
 impl PeerPort {
     /// Binds `address`, which must be loopback if `tls` is `None`. Port 0 picks a free port. Must be called
@@ -82,29 +79,17 @@ impl PeerPort {
     }
 }
 
-impl<F: Feed, S: Shard> PeerServer<F, S> {
+impl<F: Feed, S: Shard + SnapshotService, L: Liveness> PeerServer<F, S, L> {
     /// Creates a server that accepts messages of up to [`MAX_MESSAGE_BYTES`].
-    pub fn new(feed: F, shard: S, lifecycle: Lifecycle) -> Self {
+    pub fn new(feed: F, shard: S, liveness: L, lifecycle: Lifecycle) -> Self {
+        let shard = Arc::new(shard);
         Self {
             feed: FeedServer::new(feed).max_decoding_message_size(MAX_MESSAGE_BYTES),
-            shard: ShardServer::new(shard).max_decoding_message_size(MAX_MESSAGE_BYTES),
-            liveness: None,
-            snapshots: None,
+            shard: ShardServer::from_arc(shard.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES),
+            snapshots: shard,
+            liveness: LivenessServer::new(liveness),
             lifecycle,
         }
-    }
-
-    /// Also reports whether feeds work. Without this service, peers assume that they do.
-    #[must_use]
-    pub fn with_liveness(self, service: impl Liveness) -> Self {
-        let server = LivenessServer::new(service);
-        Self { liveness: Some(Box::new(move |request| server.clone().call(request))), ..self }
-    }
-
-    /// Also serves lists on reusable streams. Without this service, proxies make a call for each piece.
-    #[must_use]
-    pub fn with_snapshots(self, service: impl SnapshotService) -> Self {
-        Self { snapshots: Some(Box::new(service)), ..self }
     }
 
     /// Accepts connections until shutdown. Each connection runs in its own task, which may outlive this call.
@@ -179,10 +164,8 @@ impl<F: Feed, S: Shard> PeerServer<F, S> {
         self: Arc<Self>,
         request: Request<Incoming>,
     ) -> Result<Response<ResponseBody>, Infallible> {
-        if let Some(snapshots) = self.snapshots.as_deref()
-            && request.uri().path() == snapshot_service::PATH
-        {
-            return Ok(snapshot_service::respond(snapshots, request));
+        if request.uri().path() == snapshot_service::PATH {
+            return Ok(snapshot_service::respond(&*self.snapshots, request));
         }
         Ok(self.route_to_tonic(request).await?.map(response_body))
     }
@@ -196,10 +179,8 @@ impl<F: Feed, S: Shard> PeerServer<F, S> {
             self.shard.clone().call(request).await
         } else if service == <FeedServer<F> as NamedService>::NAME {
             self.feed.clone().call(request).await
-        } else if let Some(liveness) =
-            self.liveness.as_ref().filter(|_| service == liveness_server::SERVICE_NAME)
-        {
-            liveness(request).await
+        } else if service == <LivenessServer<L> as NamedService>::NAME {
+            self.liveness.clone().call(request).await
         } else {
             Ok(Status::unimplemented("no such service").into_http())
         }

@@ -14,13 +14,12 @@
 //! * With an ordinary gRPC call for each piece of a list, every object is copied three times, and even a
 //!   small list costs a new call at every shard.
 //! * A whole list cannot be one call of `Shard.List`. That call has a timeout, and counts against the node's
-//!   limit of concurrent reads, so on a node of an older release slow clients would stop all other lists.
+//!   limit of concurrent reads, so slow clients would stop all other lists.
 //! * One stream with request ids would need its own flow control, cancellation and fairness, which HTTP/2
 //!   has.
 //! * A protocol without HTTP/2 would need a connection for each list, and a second transport to secure.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use h2::client::SendRequest;
@@ -62,8 +61,6 @@ struct Pool {
     window_bytes: u32,
     connection: OnceCell<SendRequest<Bytes>>,
     closed: CancellationToken,
-    /// Whether the node has responded `UNIMPLEMENTED`.
-    is_unsupported: AtomicBool,
     /// One permit for each stream, idle or not.
     permits: Arc<Semaphore>,
     idle: Mutex<Vec<Stream>>,
@@ -121,7 +118,6 @@ impl SnapshotClient {
                 window_bytes,
                 connection: OnceCell::new(),
                 closed: closed.clone(),
-                is_unsupported: AtomicBool::new(false),
                 permits: Arc::new(Semaphore::new(streams)),
                 idle: Mutex::default(),
                 schema: ObjectSchema::identity(),
@@ -142,8 +138,7 @@ impl SnapshotClient {
         self.closed.is_cancelled()
     }
 
-    /// Requests a list. `None` if the node lacks the service or all streams are in use; the caller then uses
-    /// `Shard.List`.
+    /// Requests a list. `None` if all streams are in use; the caller then uses `Shard.List`.
     pub async fn list(&self, list: &List) -> Result<Option<ListStream>, SnapshotError> {
         self.request_entries(list, 0).await
     }
@@ -177,9 +172,6 @@ impl Pool {
 
     /// Opens a stream and sends its first request.
     async fn open(&self, request: Bytes) -> Result<Option<Stream>, SnapshotError> {
-        if self.is_unsupported.load(Ordering::Relaxed) {
-            return Ok(None);
-        }
         let Ok(permit) = self.permits.clone().try_acquire_owned() else { return Ok(None) };
         let dial =
             || self.dialer.connect_for_snapshots(&self.address, self.window_bytes, self.closed.clone());
@@ -198,10 +190,6 @@ impl Pool {
                 unreleased: 0,
                 _permit: permit,
             })),
-            Some(Code::Unimplemented) => {
-                self.is_unsupported.store(true, Ordering::Relaxed);
-                Ok(None)
-            }
             Some(code) => Err(SnapshotError::Ended(code)),
         }
     }

@@ -26,7 +26,7 @@ pub trait SnapshotService: Send + Sync + 'static {
     fn read(&self, request: Request<Incoming>) -> Result<EncodedMessages, Status>;
 }
 
-pub(crate) fn respond(service: &dyn SnapshotService, request: Request<Incoming>) -> Response<ResponseBody> {
+pub(crate) fn respond(service: &impl SnapshotService, request: Request<Incoming>) -> Response<ResponseBody> {
     let messages = match service.read(request) {
         Ok(messages) => messages,
         Err(status) => return status.into_http(),

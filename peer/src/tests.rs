@@ -18,21 +18,25 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
+use hyper::body::Incoming;
 use tonic::codegen::tokio_stream::Stream;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming, async_trait};
+use weir_core::message::SnapshotChunk;
 use weir_daemon::Lifecycle;
 use weir_proto::Encoded;
+use weir_proto::read::ListResponse;
 use weir_proto::wire::feed_server::Feed;
+use weir_proto::wire::liveness_server::Liveness;
 use weir_proto::wire::shard_client::ShardClient;
 use weir_proto::wire::shard_server::Shard;
 use weir_proto::wire::{
-    Count, CountAnswer, FeedAnswer, FromNode, List, ListAnswer, Log, LogAnswer, Proof, Prove, Subscribe,
-    ToNode, WindowRequest, Windows,
+    Count, CountAnswer, FeedAnswer, FeedReports, FromNode, List, ListAnswer, Log, LogAnswer, Proof, Prove,
+    ReportRequest, Subscribe, ToNode, WindowRequest, Windows,
 };
 
 use crate::certs::{PeerCa, PeerIdentity};
-use crate::{Caller, Dialer, PeerFiles, PeerPort, PeerServer, PeerTls};
+use crate::{Caller, Dialer, EncodedMessages, PeerFiles, PeerPort, PeerServer, PeerTls, SnapshotService};
 
 /// A generous timeout. An operation that exceeds it is hanging.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -47,6 +51,8 @@ pub(crate) struct TempDirectory(PathBuf);
 #[derive(Clone)]
 struct FakeService {
     callers: Arc<Mutex<Vec<Option<Caller>>>>,
+    /// Sent to every caller of `Snapshots.Read`, whose call then ends.
+    chunks: Vec<SnapshotChunk>,
     lifecycle: Lifecycle,
 }
 
@@ -134,6 +140,20 @@ impl Shard for FakeService {
     }
 }
 
+#[async_trait]
+impl Liveness for FakeService {
+    async fn report(&self, _: Request<ReportRequest>) -> Result<Response<FeedReports>, Status> {
+        Ok(Response::new(FeedReports::default()))
+    }
+}
+
+impl SnapshotService for FakeService {
+    fn read(&self, _: http::Request<Incoming>) -> Result<EncodedMessages, Status> {
+        let encode = |chunk: SnapshotChunk| Ok(ListResponse::Chunk(chunk).encode_shared());
+        Ok(stream::iter(self.chunks.clone()).map(encode).boxed())
+    }
+}
+
 impl Node {
     fn start(tls: Option<PeerTls>) -> Self {
         Self::start_at((Ipv4Addr::LOCALHOST, 0).into(), tls)
@@ -142,10 +162,13 @@ impl Node {
     fn start_at(address: SocketAddr, tls: Option<PeerTls>) -> Self {
         let port = PeerPort::bind(address, tls).unwrap();
         let lifecycle = Lifecycle::new();
-        let service = FakeService { callers: Arc::default(), lifecycle: lifecycle.clone() };
+        let service =
+            FakeService { callers: Arc::default(), chunks: Vec::new(), lifecycle: lifecycle.clone() };
         let node = Self { address: port.local_address(), service: service.clone() };
-        lifecycle
-            .spawn_critical("peers", PeerServer::new(service.clone(), service, lifecycle.clone()).run(port));
+        lifecycle.spawn_critical(
+            "peers",
+            PeerServer::new(service.clone(), service.clone(), service, lifecycle.clone()).run(port),
+        );
         node
     }
 

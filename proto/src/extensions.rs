@@ -124,12 +124,6 @@ pub fn session_response<T>(messages: T) -> Response<T> {
     response
 }
 
-/// Whether the node of a session accepts `object.metadata.controllerUID`. Any other node ends a session that
-/// sends that field.
-pub fn accepts_controller_uid<T>(response: &Response<T>) -> bool {
-    response.metadata().contains_key(CONTROLLER_UID)
-}
-
 /// A `Prove` for a revision whose probe is sent promptly.
 pub fn prompt_request(prove: wire::Prove) -> Request<wire::Prove> {
     request_with_flag(prove, PROMPT)
@@ -186,11 +180,6 @@ mod tests {
         let report = ComparisonReport { history: History::new(3), differing_replicas: 2 };
         set_comparison(&mut proof, report);
         assert_eq!(comparison_of(&proof), Some(report));
-    }
-
-    #[test]
-    fn an_older_node_does_not_announce_controller_uid() {
-        assert!(accepts_controller_uid(&session_response(())) && !accepts_controller_uid(&Response::new(())));
     }
 
     #[test]

@@ -116,11 +116,6 @@ impl Peers {
         (0..self.shards).filter(is_unavailable).collect()
     }
 
-    /// Whether every connected node accepts `object.metadata.controllerUID`.
-    pub(crate) fn accept_controller_uid(&self) -> bool {
-        self.all().iter().all(|peer| !peer.is_up() || peer.accepts_controller_uid())
-    }
-
     /// Keeps the process from becoming ready until every shard has had a node. A shard that is lost later
     /// leaves it ready: all proxies would lose the shard together, and writes and passed reads do not need
     /// it.

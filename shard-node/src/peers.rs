@@ -266,11 +266,6 @@ impl PeerNodes {
         self.reports.lock().values().filter_map(|cached| cached.reports.of(mirror)).collect()
     }
 
-    /// Whether a node of an earlier release, which does not report, may run a feed.
-    pub(crate) fn has_unreported_feeds(&self) -> bool {
-        self.reports.lock().values().any(|cached| matches!(cached.reports, NodeReports::Unsupported))
-    }
-
     /// Has all nodes poll each other for a while, because one of them may hang or lag.
     pub(crate) fn raise_alarm(&self) {
         self.liveness.lock().raise_alarm();

@@ -147,9 +147,7 @@ async fn resolve_names(
 fn spawn_peer_server(host: &Arc<Host>, port: PeerPort, metrics: ShardServiceMetrics, lifecycle: &Lifecycle) {
     let feed = FeedService::new(host.feeds().clone(), lifecycle.clone());
     let service = ShardService::new(ServedMirrors::of(host.clone()), lifecycle.clone(), metrics);
-    let server = PeerServer::new(feed, service.clone(), lifecycle.clone())
-        .with_snapshots(service)
-        .with_liveness(LivenessService(host.feeds().clone()));
+    let server = PeerServer::new(feed, service, LivenessService(host.feeds().clone()), lifecycle.clone());
     lifecycle.spawn_critical("peers", server.run(port));
 }
 

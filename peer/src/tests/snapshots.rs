@@ -1,26 +1,14 @@
-//! Tests the `Snapshots` client over mutual TLS against nodes that send fixed messages or lack the service.
+//! Tests the `Snapshots` client over mutual TLS against nodes that send fixed messages.
 
-use hyper::body::Incoming;
 use tonic::Code;
 use weir_core::interest::Scope;
-use weir_core::message::SnapshotChunk;
 use weir_core::object::ObjectSchema;
 use weir_core::{History, MirrorId, Object, ResourceVersion, SlotSet};
-use weir_proto::read::{self, ListResponse};
+use weir_proto::read;
 use weir_proto::{MirrorRange, NamedInterest};
 
 use super::*;
-use crate::{EncodedMessages, ListStream, SnapshotClient, SnapshotError, SnapshotService};
-
-/// Sends these chunks to every caller and ends the call.
-struct Fixed(Vec<SnapshotChunk>);
-
-impl SnapshotService for Fixed {
-    fn read(&self, _: http::Request<Incoming>) -> Result<EncodedMessages, Status> {
-        let encode = |chunk: SnapshotChunk| Ok(ListResponse::Chunk(chunk).encode_shared());
-        Ok(stream::iter(self.0.clone()).map(encode).boxed())
-    }
-}
+use crate::{ListStream, SnapshotClient, SnapshotError};
 
 /// A chunk of 100 objects of 3 KB. It does not end the snapshot.
 fn chunk(number: usize) -> SnapshotChunk {
@@ -35,17 +23,16 @@ fn chunk(number: usize) -> SnapshotChunk {
     SnapshotChunk { next: Some(objects[99].key().clone()), objects }
 }
 
-/// Starts a node and requests a list from it.
-async fn request(snapshots: Option<Fixed>, max_objects: usize) -> Option<ListStream> {
+/// Starts a node that sends `chunks`, and requests a list from it.
+async fn request(chunks: Vec<SnapshotChunk>, max_objects: usize) -> Option<ListStream> {
     let ca = PeerCa::generate().unwrap();
     let node_tls = tls(&ca, &ca.shard(0, 1).unwrap());
     let port = PeerPort::bind((Ipv4Addr::LOCALHOST, 0).into(), Some(node_tls)).unwrap();
     let client =
         SnapshotClient::new(dialer(tls(&ca, &ca.proxy().unwrap())), &port.local_address().to_string());
     let lifecycle = Lifecycle::new();
-    let service = FakeService { callers: Arc::default(), lifecycle: lifecycle.clone() };
-    let server = PeerServer::new(service.clone(), service, lifecycle.clone());
-    let server = snapshots.into_iter().fold(server, PeerServer::with_snapshots);
+    let service = FakeService { callers: Arc::default(), chunks, lifecycle: lifecycle.clone() };
+    let server = PeerServer::new(service.clone(), service.clone(), service, lifecycle.clone());
     lifecycle.spawn("peers", server.run(port));
     let list = read::List {
         range: MirrorRange { mirror: MirrorId::json("", "v1", "nodes"), slots: SlotSet::ALL },
@@ -61,7 +48,7 @@ async fn request(snapshots: Option<Fixed>, max_objects: usize) -> Option<ListStr
 #[tokio::test]
 async fn a_list_beyond_the_window_arrives_intact_and_a_missing_end_is_an_error() {
     let chunks: Vec<_> = (0..8).map(chunk).collect();
-    let mut stream = request(Some(Fixed(chunks.clone())), usize::MAX).await.unwrap();
+    let mut stream = request(chunks.clone(), usize::MAX).await.unwrap();
     let bytes =
         |chunk: &SnapshotChunk| -> Vec<_> { chunk.objects.iter().map(|o| o.bytes().clone()).collect() };
     for sent in &chunks {
@@ -76,11 +63,6 @@ async fn a_list_beyond_the_window_arrives_intact_and_a_missing_end_is_an_error()
 
 #[tokio::test]
 async fn more_objects_than_requested_are_an_error() {
-    let mut stream = request(Some(Fixed(vec![chunk(0)])), 99).await.unwrap();
+    let mut stream = request(vec![chunk(0)], 99).await.unwrap();
     assert!(matches!(with_timeout(stream.message()).await, Err(SnapshotError::Protocol(_))));
-}
-
-#[tokio::test]
-async fn a_node_without_the_service_gives_no_stream() {
-    assert!(request(None, 1).await.is_none());
 }

@@ -1,5 +1,4 @@
-//! Wire conversions for the apiserver release that serialized a mirror's objects. A subscriber that tracks
-//! releases reports its writer; one that does not is never sent `Written`.
+//! Wire conversions for the apiserver release that serialized a mirror's objects.
 
 use weir_core::ResourceVersion;
 use weir_core::release::{ContentRelease, MirrorDigest, Release, ReleaseAnnouncement};

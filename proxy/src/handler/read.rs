@@ -11,7 +11,6 @@ use std::time::Duration;
 use http::{HeaderValue, Response};
 use weir_core::mirror::Health;
 use weir_core::options::{Freshness, GetIntent, ListOptions, PathForm, WatchListGate, request_timeout};
-use weir_core::shard_selector::ShardSelector;
 use weir_core::{ObjectKey, Status};
 
 use super::verdict::Verdict;
@@ -26,7 +25,7 @@ use crate::mirror::{Mirror, UsageGuard};
 use crate::observe::passed::{Pass, PassCause};
 use crate::passthrough::PassReason;
 use crate::peers::feeds::PROVE_RPC_TIMEOUT;
-use crate::request::{ResponseFormat, Target, shard_selector_not_acceptable};
+use crate::request::{ResponseFormat, Target};
 use crate::response::body::{BodyGuards, ProxyBody};
 use crate::response::{gzip, list, status};
 
@@ -101,13 +100,6 @@ impl MirrorRead<'_> {
         let mut options = ListOptions::decode(&self.context.request.query)?;
         options.validate(WatchListGate::On)?;
         let scope = resolve_scope(&self.mirror, &options, namespace, name)?;
-        if scope.interest.shard.as_ref().is_some_and(ShardSelector::is_by_controller)
-            && !self.proxy.mirrors.accept_controller_uid()
-        {
-            return Err(shard_selector_not_acceptable(
-                "a shard node is too old for controllerUID; upgrade all nodes, or select by object.metadata.uid",
-            ));
-        }
         let read = async {
             if options.is_watch(path) {
                 self.watch(&scope, &options).await

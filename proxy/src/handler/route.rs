@@ -142,7 +142,7 @@ impl Proxy {
             // The client may be relying on a mirror's filter.
             Verdict::free(PassReason::Loading.because(cause))
         } else if id.representation.has_columns() {
-            // Upstream's columns are unknown, or the shard nodes are too old for Tables.
+            // Upstream's columns are unknown.
             let cause = cause.filter(|cause| *cause != PassCause::Unsupported).unwrap_or(PassCause::Table);
             Verdict::free(PassReason::Encoding.because(cause))
         } else {

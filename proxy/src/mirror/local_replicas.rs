@@ -20,20 +20,19 @@ mod selection;
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
-use tracing::{info, warn};
+use tracing::info;
 use weir_core::interest::Interest;
 use weir_core::{MirrorId, WindowBounds};
 use weir_daemon::backoff::Backoff;
 use weir_daemon::{Lifecycle, Retried};
 use weir_peer::Dialer;
 use weir_peer::members::Members;
-use weir_shard_node::follower::passive::{PassiveError, estimated_bytes};
+use weir_shard_node::follower::passive::estimated_bytes;
 use weir_shard_node::memory::{AbandonedMirrors, free_until};
 use weir_shard_node::peers::PeerNodes;
 
@@ -66,9 +65,8 @@ pub(super) struct LocalReplicas {
     options: LocalReplicaOptions,
     lifecycle: Lifecycle,
     mirrors: Mutex<HashMap<MirrorId, Tracked>>,
-    /// The mirrors that lost their replica for lack of memory, or whose nodes refused it.
+    /// The mirrors that lost their replica for lack of memory.
     postponed: AbandonedMirrors,
-    has_logged_refusal: AtomicBool,
 }
 
 /// The use and the replica of one ready mirror.
@@ -125,7 +123,6 @@ impl LocalReplicas {
             lifecycle,
             mirrors: Mutex::default(),
             postponed: AbandonedMirrors::default(),
-            has_logged_refusal: AtomicBool::new(false),
         })
     }
 
@@ -148,7 +145,7 @@ impl LocalReplicas {
         replica.mirror().fanout().has_local_replica().then(|| replica.bytes())
     }
 
-    /// Whether a mirror waits for the backoff after a lack of memory or a refusal.
+    /// Whether a mirror waits for the backoff after a lack of memory.
     pub(super) fn is_postponed(&self, id: &MirrorId) -> bool {
         self.postponed.retry_at(id).is_some()
     }
@@ -273,7 +270,10 @@ impl LocalReplicas {
             let started = Instant::now();
             let result = running.run(&replicas.options.nodes).await;
             if let Err(error) = &result {
-                replicas.on_error(&running.mirror().spec().id, error);
+                let id = &running.mirror().spec().id;
+                Retried::LocalReplica.failed_with_delay(id, error, MAX_BACKOFF);
+                let error: &dyn std::error::Error = error;
+                info!(resource = %id, error, "no local replica; reading from the shard nodes");
             }
             replicas.on_ended(running.mirror(), started.elapsed());
         });
@@ -287,23 +287,6 @@ impl LocalReplicas {
         info!(resource = %id, bytes, reason, "dropping the local replica");
         self.postponed.record(id);
         replica.stop();
-    }
-
-    fn on_error(&self, id: &MirrorId, error: &PassiveError) {
-        if !matches!(error, PassiveError::Refused) {
-            Retried::LocalReplica.failed_with_delay(id, error, MAX_BACKOFF);
-            info!(resource = %id, error = error as &dyn std::error::Error, "no local replica; reading from the shard nodes");
-            return;
-        }
-        self.postponed.record(id);
-        let delay = self.postponed.retry_at(id).map(|at| at - Instant::now()).unwrap_or_default();
-        Retried::LocalReplica.failed_with_delay(id, error, delay);
-        if !self.has_logged_refusal.swap(true, Ordering::Relaxed) {
-            warn!(
-                remedy = "upgrade the shard nodes, or set --local-replica-memory 0",
-                "shard nodes do not let proxies subscribe; serving without local replicas"
-            );
-        }
     }
 
     fn on_ended(&self, mirror: &Arc<Mirror>, lifetime: Duration) {

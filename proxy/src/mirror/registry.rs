@@ -144,7 +144,7 @@ pub(crate) enum Refusal {
     Forbidden,
     /// The mirror exceeds the memory limit of this process or of a shard node.
     MemoryLimit,
-    /// The shard nodes lack a permission or the name in `--mirror`, or are too old to report a lack of memory.
+    /// The shard nodes lack a permission or the name in `--mirror`.
     ByNodes,
 }
 
@@ -331,14 +331,6 @@ impl Mirrors {
     /// Whether a shard has no connected node. One that is only silent can continue where it stopped.
     pub(crate) fn has_disconnected_shard(&self) -> bool {
         matches!(&self.backing, Backing::Nodes(peers) if !peers.unavailable_shards().is_empty())
-    }
-
-    /// Whether every shard can select by `object.metadata.controllerUID`.
-    pub(crate) fn accept_controller_uid(&self) -> bool {
-        match &self.backing {
-            Backing::Local { .. } => true,
-            Backing::Nodes(peers) => peers.accept_controller_uid(),
-        }
     }
 
     /// Whether the resource may be mirrored.

@@ -53,7 +53,6 @@ impl Watchdog<'_> {
             let observation = Observation {
                 feeds: &self.reports(liveness.age()),
                 content: self.content(),
-                has_unreported_feed: matches!(&self.source, ReportSource::Nodes(peers) if peers.has_unreported_feeds()),
                 upstream_responds: liveness.needs_probe().then(|| self.probe.responds()).flatten(),
             };
             let health = liveness.observe(started.elapsed(), &observation);

@@ -14,7 +14,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tonic::metadata::MetadataMap;
 use weir_core::{MirrorId, rendezvous};
-use weir_peer::reports::NodeReports;
 use weir_proto::extensions;
 use weir_proto::feed::Prove;
 use weir_proto::liveness::FeedReport;
@@ -51,11 +50,6 @@ impl Peers {
     /// Has every node asked once which feeds it runs and follows.
     pub(crate) fn look_for_new_feeds(&self) {
         self.all().iter().for_each(|peer| peer.may_have_new_feed.store(true, Ordering::Relaxed));
-    }
-
-    /// Whether a connected node is of an earlier release, which does not report on its feeds.
-    pub(crate) fn has_unreported_feeds(&self) -> bool {
-        self.all().iter().any(|peer| matches!(*peer.reports.lock(), NodeReports::Unsupported))
     }
 
     /// The connected nodes in the order in which to ask for a mirror's feed: by their followers, then those that have

@@ -43,8 +43,6 @@ pub struct Peer {
     is_member: watch::Sender<bool>,
     /// Cancelled when the proxy forgets the node.
     pub(super) removed: CancellationToken,
-    /// Whether the node of the latest session accepts `object.metadata.controllerUID`.
-    accepts_controller_uid: AtomicBool,
     /// The number of messages received.
     received: AtomicU64,
     /// The number of lost sessions.
@@ -63,7 +61,7 @@ pub struct Peer {
     bulk: Mutex<Option<(Channel, CancellationToken)>>,
     /// Serializes dialing the bulk connection.
     dialing: Semaphore,
-    /// The client for lists. Each session has its own, because a node may come back with another release.
+    /// The client for lists. Each session has its own.
     snapshots: Mutex<Option<SnapshotClient>>,
     /// The node's latest feed reports, while it has a session.
     pub(super) reports: Mutex<NodeReports>,
@@ -88,7 +86,6 @@ impl Peer {
             dialer,
             is_member: watch::Sender::new(true),
             removed: CancellationToken::new(),
-            accepts_controller_uid: AtomicBool::new(false),
             received: AtomicU64::new(0),
             lost: AtomicU64::new(0),
             connected_at: Mutex::default(),
@@ -139,10 +136,6 @@ impl Peer {
     /// Whether the node has a live session.
     pub fn is_up(&self) -> bool {
         self.up.borrow().is_some()
-    }
-
-    pub(super) fn accepts_controller_uid(&self) -> bool {
-        self.accepts_controller_uid.load(Ordering::Relaxed)
     }
 
     pub(super) fn set_member(&self, is_member: bool) {

@@ -188,18 +188,3 @@ async fn a_silent_node_is_disconnected_only_while_others_send_heartbeats() {
     assert_eq!(peers.sessions_lost(), 1, "the others are as before");
     lifecycle.stop(StopCause::Asked);
 }
-
-/// A scripted node announces nothing, like one of an earlier release.
-#[tokio::test]
-async fn controller_uid_is_refused_only_while_an_older_node_is_connected() {
-    let (peers, lifecycle) = peers(1);
-    let node = Node::start();
-    peers.set_members(std::slice::from_ref(&node.address));
-    let session = node.welcome(SlotSet::ALL).await;
-    until("the node is there", || peers.sessions_up() == 1).await;
-    assert!(!peers.accept_controller_uid());
-    drop(session);
-    until("the node is gone", || peers.sessions_up() == 0).await;
-    assert!(peers.accept_controller_uid());
-    lifecycle.stop(StopCause::Asked);
-}

@@ -17,7 +17,6 @@ use std::time::Duration;
 
 use futures_util::future::{join, try_join_all};
 use tokio::time::Instant;
-use tonic::Code;
 use tracing::debug;
 use weir_core::message::{FeedMessage, ObjectCount};
 use weir_core::mirror::MirrorSpec;
@@ -43,9 +42,6 @@ const METADATA_BYTES: usize = 128;
 /// The reason why a local replica could not start, or has ended.
 #[derive(Debug, thiserror::Error)]
 pub enum PassiveError {
-    /// A node of an earlier release does not let proxies subscribe.
-    #[error("a shard node does not let proxies subscribe")]
-    Refused,
     /// The shards cannot all be copied now.
     #[error("a shard has no content, or the shards differ in history or apiserver release")]
     NoDonors,
@@ -170,7 +166,6 @@ async fn subscribe(
     resume: ResumePosition,
 ) -> Result<FeedStream, PassiveError> {
     let params = SubscribeParams { mirror: spec.id.clone(), slots: SlotSet::ALL, resume, is_passive: true };
-    let mut failure = PassiveError::NoFeed;
     for address in feeds {
         let opened = match nodes.dial(address).await {
             Ok(channel) => FeedStream::open_remote(channel, address, &params).await,
@@ -179,16 +174,13 @@ async fn subscribe(
         match opened {
             Ok(stream) if stream.spec.is_same(spec) && stream.history == resume.history => return Ok(stream),
             Ok(_) => {}
-            Err(FollowError::Lost(status)) if status.code() == Code::PermissionDenied => {
-                failure = PassiveError::Refused;
-            }
             Err(error) => {
                 let error: &dyn std::error::Error = &error;
                 debug!(resource = %spec.id, feed = %address, error, "cannot subscribe to feed");
             }
         }
     }
-    Err(failure)
+    Err(PassiveError::NoFeed)
 }
 
 #[cfg(test)]

@@ -65,7 +65,6 @@ impl Host {
                 content: content
                     .map_or(Content::Empty, |(history, window)| Content::At(history, window.frontier)),
                 feeds: &feeds,
-                has_unreported_feed: self.nodes.has_unreported_feeds(),
                 upstream_responds: None,
             };
             liveness.observe(started.elapsed(), &observation);

@@ -50,9 +50,6 @@ pub struct Observation<'a> {
     pub content: Content,
     /// The reports of its feeds, with `since_working` as of this moment.
     pub feeds: &'a [FeedReport],
-    /// Whether a node of an earlier release, which does not report, may run a feed. Such a feed is assumed to
-    /// work.
-    pub has_unreported_feed: bool,
     /// Whether the apiserver responds to other requests; `None` if that is not known.
     pub upstream_responds: Option<bool>,
 }
@@ -117,7 +114,6 @@ impl Liveness {
         let observation = Observation {
             content: Content::At(feed.history, feed.position.unwrap_or_default()),
             feeds: std::slice::from_ref(feed),
-            has_unreported_feed: false,
             upstream_responds,
         };
         self.observe(elapsed, &observation);
@@ -210,8 +206,7 @@ impl Liveness {
         }
         // The first list may take any time, as long as pages arrive and it has not failed.
         let is_listing = |feed: &FeedReport| feed.phase == FeedPhase::Listing && feed.error.is_none();
-        let is_loading = !self.was_loaded && observation.feeds.iter().any(is_listing);
-        if is_loading || (observation.has_unreported_feed && (has_content || !self.was_loaded)) {
+        if !self.was_loaded && observation.feeds.iter().any(is_listing) {
             self.age = Duration::ZERO;
         }
         let useful_below = self.age.min(STALE_TIMEOUT);

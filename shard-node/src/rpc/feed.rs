@@ -75,8 +75,7 @@ impl wire::feed_server::Feed for FeedService {
             subscribed.map_err(|error| start_error_status(error, &range))?
         };
         let (sender, responses) = sender::channel(lifecycle);
-        let supports_written = writer.is_some();
-        let subscriber = SubscriberInfo { range, protocol, supports_written };
+        let subscriber = SubscriberInfo { range, protocol };
         let task = subscribe::run(subscription, subscriber, encodings.clone(), sender);
         lifecycle.spawn("subscription", task);
         Ok(Response::new(responses))

@@ -210,8 +210,7 @@ impl World {
             ShardServiceMetrics::default(),
         );
         let feed = FeedService::new(host.feeds().clone(), lifecycle.clone());
-        let server = PeerServer::new(feed, shard, lifecycle.clone())
-            .with_liveness(LivenessService(host.feeds().clone()));
+        let server = PeerServer::new(feed, shard, LivenessService(host.feeds().clone()), lifecycle.clone());
         lifecycle.spawn_critical("peers", server.run(port));
         TestNode { host, address, metrics, lifecycle, is_killed: false }
     }

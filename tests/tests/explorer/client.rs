@@ -102,13 +102,16 @@ impl Client {
     /// Starts a list. Returns false if no revision is in every shard's window.
     pub(crate) fn start_list(&mut self, context: &mut ClientContext<'_>) -> bool {
         let mut parts = Vec::new();
-        let mut windows = Vec::new();
+        let mut windows: Vec<Window> = Vec::new();
         for (shard, slots) in ranges(context) {
             let Some(ordinal) = self.replicas(shard, context).first().copied() else { return false };
             windows.extend(context.proxy_context.nodes[ordinal].node.window());
             parts.push(ShardSnapshot { shard, slots, ordinal, from: None, is_done: false });
         }
-        let Some(at) = Window::highest_common(windows) else { return false };
+        let Some(at) = windows.iter().map(|window| window.frontier).min() else { return false };
+        if !windows.iter().all(|window| window.contains(at)) {
+            return false;
+        }
         self.phase = ClientPhase::Listing { at, parts, objects: Vec::new() };
         true
     }

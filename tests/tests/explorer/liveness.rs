@@ -90,12 +90,7 @@ impl World {
         }
         let observe = |(proxy, rule): (&crate::proxy::Proxy, &mut Liveness)| {
             let content = content(proxy.merges.history(), proxy.merges.frontier());
-            let observation = Observation {
-                content,
-                feeds: &feeds,
-                has_unreported_feed: false,
-                upstream_responds: Some(true),
-            };
+            let observation = Observation { content, feeds: &feeds, upstream_responds: Some(true) };
             rule.observe(SECOND, &observation)
         };
         self.proxies.iter().zip(&mut rules.proxies).map(observe).collect()

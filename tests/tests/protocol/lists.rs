@@ -1,7 +1,6 @@
 //! Snapshots over windows that differ and move.
 
 use weir_core::message::{ShardReadError, SnapshotRequest, SnapshotStart};
-use weir_core::window::Window;
 use weir_core::{ResourceVersion, SlotSet, WindowBounds};
 use weir_proxy::hub::{Hub, HubBounds, Read};
 use weir_tests::model::ModelInterest;
@@ -20,14 +19,6 @@ fn request(slots: SlotSet, at: u64, from: Option<SnapshotStart>) -> SnapshotRequ
 }
 
 #[test]
-fn f11_a_list_takes_the_highest_revision_in_all_windows_or_none() {
-    let window = |floor, frontier| Window { floor: rv(floor), frontier: rv(frontier) };
-    assert_eq!(Window::highest_common([window(1, 5), window(3, 9), window(0, 4)]), Some(rv(4)));
-    assert_eq!(Window::highest_common([window(1, 1), window(0, 0)]), None, "never the nearest of each");
-    assert_eq!(Window::highest_common([]), None);
-}
-
-#[test]
 fn f11_no_node_substitutes_a_nearby_revision() {
     let mut script = Script::new(2, 8);
     script.write(0, "a");
@@ -43,8 +34,8 @@ fn f11_no_node_substitutes_a_nearby_revision() {
         behind.snapshot(&request(slots(1), 2, None)).unwrap_err(),
         ShardReadError::NotReached { frontier: rv(1) }
     );
-    let windows = script.nodes.iter().filter_map(weir_shard_node::shard::MirrorShard::window);
-    assert_eq!(Window::highest_common(windows), None);
+    let windows = [0, 1].map(|node| script.nodes[node].window().unwrap());
+    assert!(windows[1].frontier < windows[0].floor, "the windows have no revision in common");
 }
 
 #[test]

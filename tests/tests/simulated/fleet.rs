@@ -36,7 +36,6 @@ use weir_shard_node::rpc::mirrors::ServedMirrors;
 use weir_upstream::{Origin, Upstream, UpstreamOptions};
 
 use self::certificates::Certificates;
-pub(crate) use self::certificates::ReplicaRole;
 use crate::client::TIMEOUT;
 use crate::network::{patience, timeout};
 use crate::relay::Relays;
@@ -59,8 +58,8 @@ pub(crate) struct FleetOptions {
     pub(crate) has_own_tokens: bool,
     /// The proxy's memory for local replicas, if the test depends on it.
     pub(crate) replica_bytes: Option<usize>,
-    /// Enables mutual TLS, with this role in the certificate that local replicas present.
-    pub(crate) replica_role: Option<ReplicaRole>,
+    /// Enables mutual TLS.
+    pub(crate) has_peer_tls: bool,
 }
 
 /// The nodes of a world and the proxy's sessions with them.
@@ -138,7 +137,7 @@ impl Fleet {
         } else {
             Ipv4Addr::LOCALHOST
         });
-        let certificates = Certificates::new(shards, settings.fleet.replica_role);
+        let certificates = Certificates::new(shards, settings.fleet.has_peer_tls);
         let bind_node = |index: usize| {
             PeerPort::bind(SocketAddr::new(own, 0), certificates.of_shard(index % shards)).unwrap()
         };
@@ -186,7 +185,7 @@ impl Fleet {
         let budget = if replicates_all { Some(usize::MAX) } else { config.replica_bytes };
         let mut mirrors = mirrors;
         if let Some(budget) = budget {
-            let dialer = Dialer::new(config.certificates.of_replicas(), lifecycle.clone());
+            let dialer = Dialer::new(config.certificates.of_proxy(), lifecycle.clone());
             let options =
                 LocalReplicaOptions::new(budget, config.members(&config.addresses, lifecycle), dialer);
             mirrors = mirrors.with_local_replicas(options.with_window_bounds(config.bounds));
@@ -351,9 +350,7 @@ impl FleetConfig {
             lifecycle.clone(),
             ShardServiceMetrics::default(),
         );
-        let server = PeerServer::new(feed, service.clone(), lifecycle.clone())
-            .with_snapshots(service)
-            .with_liveness(LivenessService(host.feeds().clone()));
+        let server = PeerServer::new(feed, service, LivenessService(host.feeds().clone()), lifecycle.clone());
         lifecycle.spawn_critical("peers", server.run(port));
         host
     }

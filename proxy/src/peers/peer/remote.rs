@@ -7,9 +7,8 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
-use weir_core::message::{self, FromNode, OpenId, ToNode};
+use weir_core::message::{self, FromNode, ToNode};
 use weir_core::mirror::{MirrorFacts, MirrorSpec};
-use weir_core::shard_selector::ShardSelector;
 use weir_core::window::Window;
 use weir_core::{History, MirrorId, ResourceVersion, SlotSet, SourceId};
 use weir_proto::session::{self, Attached, MirrorNumber, Names, Open, Registration, UnmirroredReason};
@@ -64,9 +63,6 @@ struct State {
     awaited: Awaited,
     /// The single-object registrations.
     names: NameSets,
-    /// Registrations that an older node could not parse, and so was not sent. Its next message ends them, which
-    /// moves them to another replica or gives 410. Ending them at once would spin while the node lags.
-    withheld: Vec<OpenId>,
 }
 
 /// The revisions that callers are waiting for the node to reach.
@@ -94,7 +90,6 @@ impl RemoteMirror {
                 source: SourceId(0),
                 awaited: Awaited::default(),
                 names: NameSets::default(),
-                withheld: Vec::new(),
             }),
             spec: watch::Sender::new(None),
             facts: watch::Sender::new(None),
@@ -146,13 +141,6 @@ impl RemoteMirror {
         peer.send_with(|| {
             let mut state = self.state.lock();
             if state.number.is_none() {
-                return Vec::new();
-            }
-            if let ToNode::Open(open) = &message
-                && open.interest.shard.as_ref().is_some_and(ShardSelector::is_by_controller)
-                && !peer.accepts_controller_uid()
-            {
-                state.withheld.push(open.id);
                 return Vec::new();
             }
             let translated = state.names.on_merge_message(message);
@@ -211,7 +199,6 @@ impl RemoteMirror {
         let mut state = self.state.lock();
         state.number = Some(mirror);
         state.names.reset(is_namespaced);
-        state.withheld.clear();
         state.slots = slots;
         state.history = history;
         state.reset();
@@ -270,8 +257,7 @@ impl RemoteMirror {
             FromNode::Live { .. } | FromNode::Named { .. } => {}
             FromNode::NotMine(_) | FromNode::Left { .. } | FromNode::TooOld(_) => {}
         }
-        let mut translated = state.names.on_node_message(message);
-        translated.to_merges.extend(state.withheld.drain(..).map(FromNode::TooOld));
+        let translated = state.names.on_node_message(message);
         let mut to_node = self.dispatch(&mut state, translated);
         to_node.extend(state.next_reach());
         to_node

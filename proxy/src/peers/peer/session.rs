@@ -21,7 +21,7 @@ use weir_peer::{DialError, FollowedFeeds};
 use weir_proto::limits::MAX_RESPONSE_BYTES;
 use weir_proto::session::{FromNode, ToNode};
 use weir_proto::wire::shard_client::ShardClient;
-use weir_proto::{Encoded, ProtocolError, ProtocolRange, extensions, wire};
+use weir_proto::{Encoded, ProtocolError, ProtocolRange, wire};
 
 use super::Peer;
 use super::outgoing::Outgoing;
@@ -150,7 +150,6 @@ impl Peer {
         let requests =
             stream::unfold(outgoing.clone(), |queue| async move { Some((queue.next().await, queue)) });
         let response = client.session(requests.take_until(closed)).await?;
-        self.accepts_controller_uid.store(extensions::accepts_controller_uid(&response), Ordering::Relaxed);
         let mut incoming = response.into_inner();
         let first = incoming.message().await?.ok_or(SessionError::Ended)?;
         let FromNode::Welcome { slots, .. } = FromNode::read(first.open()?, &ObjectSchema::bare())? else {

@@ -7,7 +7,6 @@ use weir_core::message::{
 };
 use weir_core::mirror::{JsonForm, MirrorSpec};
 use weir_core::selector::LabelSelector;
-use weir_core::shard_selector::ShardSelector;
 use weir_core::statement::{SourceId, Statement};
 use weir_core::{ObjectKey, ResourceVersion};
 use weir_daemon::Lifecycle;
@@ -181,24 +180,4 @@ fn a_mirror_dropped_before_it_is_attached_is_detached() {
     receive(&peer, &FromNode::Attached(attached()));
     assert!(matches!(sent(&peer).as_slice(), [ToNode::Detach(detached)] if *detached == number()));
     assert!(mirror.take().is_empty(), "the fan-out receives nothing");
-}
-
-#[test]
-fn an_older_node_is_never_sent_a_selector_by_controller() {
-    let (peer, mirror) = peer();
-    let shard = ShardSelector::parse("shardRange(object.metadata.controllerUID, '0x0', '0x8')").ok();
-    let interest = Arc::new(Interest::new(Scope::default(), LabelSelector::everything(), Vec::new(), shard));
-    let by_controller = |id| {
-        let interest = interest.clone();
-        ToNodeMessage::Open(Open { id: OpenId(id), interest, slots: SlotSet::ALL, credit: Credit(9) })
-    };
-    mirror.send(by_controller(1));
-    assert!(sent(&peer).is_empty() && mirror.take().is_empty());
-    flush(&peer, vec![FromNodeMessage::Live { id: OpenId(0), at: ResourceVersion::new(7) }]);
-    let events = mirror.take();
-    assert!(matches!(events[..], [_, SessionEvent::Node(FromNodeMessage::TooOld(OpenId(1)))]), "{events:?}");
-
-    peer.accepts_controller_uid.store(true, Ordering::Relaxed);
-    mirror.send(by_controller(2));
-    assert!(matches!(sent(&peer)[..], [ToNode::Open(_)]));
 }

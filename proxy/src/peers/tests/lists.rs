@@ -1,12 +1,16 @@
-//! Tests of lists over scripted nodes: the requests that they take, nodes without the `Snapshots` service, and
+//! Tests of lists over scripted nodes: the requests that they take, nodes whose streams are all in use, and
 //! nodes that fail in the middle.
 
 use std::sync::Arc;
 
 use tokio::sync::Notify;
-use weir_core::interest::Interest;
+use weir_core::interest::{Interest, Scope};
 use weir_core::message::ShardReadError;
-use weir_core::{Object, ResourceVersion};
+use weir_core::{History, Object, ResourceVersion};
+use weir_peer::ListStream;
+use weir_proto::limits::MAX_SNAPSHOT_STREAMS;
+use weir_proto::read::List;
+use weir_proto::{MirrorRange, NamedInterest};
 
 use super::hostile::{attached, nothing, pods};
 use super::scripted::content::{Content, Received};
@@ -14,14 +18,13 @@ use super::*;
 use crate::link::Link;
 use crate::merge::NodeIndex;
 use crate::shards::Shards;
-use crate::shards::item::Transfer;
 use crate::shards::snapshot::Snapshot;
 
 /// One shard, whose replicas are at revision 10.
 struct Fixture {
     shards: Shards,
-    _peers: Arc<Peers>,
-    _nodes: Vec<Node>,
+    peers: Arc<Peers>,
+    nodes: Vec<Node>,
     _sessions: Vec<Session>,
 }
 
@@ -43,7 +46,26 @@ impl Fixture {
             sessions.push(session);
         }
         until("all replicas serve", || shards.links().values().all(|link| link.status().is_some())).await;
-        Self { shards, _peers: peers, _nodes: nodes, _sessions: sessions }
+        Self { shards, peers, nodes, _sessions: sessions }
+    }
+
+    /// Takes all streams to a replica, each with a request for one object, until the result is dropped.
+    async fn occupy_streams(&self, replica: usize) -> Vec<ListStream> {
+        let peers = self.peers.all();
+        let peer = peers.iter().find(|peer| *peer.address() == self.nodes[replica].address).unwrap();
+        let list = List {
+            range: MirrorRange { mirror: pods(), slots: SlotSet::ALL },
+            interest: NamedInterest::all_of(Scope::default()),
+            at: ResourceVersion::new(10),
+            from: None,
+            max_objects: 1,
+            history: History::FIRST,
+        };
+        let mut streams = Vec::new();
+        for _ in 0..MAX_SNAPSHOT_STREAMS {
+            streams.push(peer.snapshots().list(&list).await.unwrap().unwrap());
+        }
+        streams
     }
 
     async fn open(&self) -> Result<Snapshot, ShardReadError> {
@@ -82,15 +104,6 @@ async fn a_long_list_is_streamed_after_its_first_chunk() {
 }
 
 #[tokio::test]
-async fn a_node_that_knows_no_entries_streams_its_objects() {
-    let node = Content::new(1_000);
-    let mut fixture = Fixture::new(std::slice::from_ref(&node)).await;
-    fixture.shards = fixture.shards.with_transfer(Transfer::Entries);
-    node.assert_is_all(&fixture.list().await.unwrap());
-    assert_eq!(node.received(), [Received::Stream, Received::Read(64), Received::Read(usize::MAX)]);
-}
-
-#[tokio::test]
 async fn a_page_requests_little_more_than_it_needs() {
     let node = Content::new(1_000);
     let fixture = Fixture::new(std::slice::from_ref(&node)).await;
@@ -115,20 +128,24 @@ async fn a_page_of_large_objects_is_requested_in_parts() {
 }
 
 #[tokio::test]
-async fn a_node_without_the_service_gets_bounded_calls() {
-    let node = Content::new(1_000).without_snapshots();
+async fn a_node_without_a_free_stream_gets_bounded_calls() {
+    let node = Content::new(1_000);
     let fixture = Fixture::new(std::slice::from_ref(&node)).await;
+    let _streams = fixture.occupy_streams(0).await;
     node.assert_is_all(&fixture.list().await.unwrap());
-    let received = node.received();
+    let mut received = node.received();
+    received.retain(|request| !matches!(request, Received::Stream | Received::Read(1)));
     assert!(received.len() > 5, "{received:?}");
     assert!(received.iter().all(|request| matches!(request, Received::List(..=128))), "{received:?}");
 }
 
 #[tokio::test]
-async fn another_replica_of_either_release_continues_a_broken_stream() {
-    for survivor in [Content::new(1_000), Content::new(1_000).without_snapshots()] {
+async fn another_replica_continues_a_broken_stream_with_or_without_a_free_stream() {
+    for has_free_stream in [true, false] {
+        let survivor = Content::new(1_000);
         let failing = Content::new(1_000).failing_in_a_stream();
         let fixture = Fixture::new(&[failing.clone(), survivor.clone()]).await;
+        let _streams = if has_free_stream { Vec::new() } else { fixture.occupy_streams(1).await };
         // Makes the list start at the failing replica.
         survivor.refuse_first_chunks();
         survivor.assert_is_all(&fixture.list().await.unwrap());

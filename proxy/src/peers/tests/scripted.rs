@@ -17,6 +17,7 @@ use weir_peer::members::NodeAddress;
 use weir_peer::{PeerPort, PeerServer};
 use weir_proto::session::{FromNode, ToNode};
 use weir_proto::wire::feed_server::Feed;
+use weir_proto::wire::liveness_server::Liveness;
 use weir_proto::wire::shard_server::Shard;
 use weir_proto::{Encoded, ProtocolRange, wire};
 
@@ -57,9 +58,8 @@ impl Node {
         let port = PeerPort::bind("127.0.0.1:0".parse().unwrap(), None).unwrap();
         let address = port.local_address().into();
         let (sender, sessions) = mpsc::channel(16);
-        let service = Service { sessions: sender, content: content.clone() };
-        let server = PeerServer::new(service.clone(), service, lifecycle.clone());
-        let server = if content.has_snapshots { server.with_snapshots(content) } else { server };
+        let service = Service { sessions: sender, content };
+        let server = PeerServer::new(service.clone(), service.clone(), service, lifecycle.clone());
         lifecycle.spawn("scripted node", server.run(port));
         Self { address, lifecycle, sessions: Mutex::new(Some(sessions)) }
     }
@@ -180,6 +180,13 @@ impl Feed for Service {
     }
 
     async fn prove(&self, _: Request<wire::Prove>) -> Result<Response<wire::Proof>, Status> {
+        Err(Status::unimplemented("no feed"))
+    }
+}
+
+#[tonic::async_trait]
+impl Liveness for Service {
+    async fn report(&self, _: Request<wire::ReportRequest>) -> Result<Response<wire::FeedReports>, Status> {
         Err(Status::unimplemented("no feed"))
     }
 }

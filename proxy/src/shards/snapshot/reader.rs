@@ -157,7 +157,7 @@ impl ShardReader {
 
     fn push(&mut self, chunk: Chunk) {
         if let Chunk::Objects(_) = chunk {
-            // If more follow, the node is local or knows no entries, and then a stream is faster.
+            // If more follow, the node is local, and then a stream is faster.
             self.transfer = Transfer::Objects;
         }
         let next = match chunk {

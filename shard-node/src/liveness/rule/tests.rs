@@ -10,7 +10,6 @@ struct TestMirror {
     content: Content,
     feed: FeedReport,
     upstream_responds: bool,
-    has_unreported_feed: bool,
 }
 
 fn at(revision: u64) -> Content {
@@ -28,7 +27,6 @@ impl TestMirror {
             content: Content::Empty,
             feed: FeedReport::default(),
             upstream_responds: true,
-            has_unreported_feed: false,
         }
     }
 
@@ -61,7 +59,6 @@ impl TestMirror {
         let observation = Observation {
             content: self.content,
             feeds: std::slice::from_ref(&self.feed),
-            has_unreported_feed: self.has_unreported_feed,
             upstream_responds: self.liveness.needs_probe().then_some(self.upstream_responds),
         };
         self.liveness.observe(elapsed, &observation)
@@ -213,16 +210,6 @@ fn a_missing_shard_makes_a_mirror_stale_until_the_shard_has_content() {
         mirror.content = at(7);
         assert_eq!(mirror.observe(SECOND), Health::Live);
     }
-}
-
-#[test]
-fn a_feed_on_a_node_of_an_earlier_release_is_assumed_to_work() {
-    let mut mirror = TestMirror { has_unreported_feed: true, ..TestMirror::loading() };
-    assert_eq!(mirror.seconds_until_stale(), None);
-    mirror.content = at(7);
-    assert_eq!(mirror.seconds_until_stale(), None);
-    mirror.content = Content::MissingShard;
-    assert_eq!(mirror.seconds_until_stale(), Some(5));
 }
 
 #[test]

@@ -14,12 +14,10 @@ use super::encode::EncodingCache;
 use crate::feed_registry::{FeedUpdate, LocalSubscription};
 use crate::rpc::sender::{ResponseSender, SendError};
 
-/// A subscriber's slots and capabilities.
+/// A subscriber's slots and protocol version.
 pub(super) struct SubscriberInfo {
     pub(super) range: MirrorRange,
     pub(super) protocol: Protocol,
-    /// Whether the subscriber sent a writer. Older subscribers do not, and cannot decode `Written` messages.
-    pub(super) supports_written: bool,
 }
 
 /// The sending side of a remote subscription.
@@ -55,8 +53,6 @@ impl SubscriptionSender {
             };
             match update {
                 FeedUpdate::Facts(facts) => self.send(&FeedResponse::Facts((*facts).clone())).await?,
-                FeedUpdate::Message(message)
-                    if matches!(&*message, FeedMessage::Written(_)) && !self.subscriber.supports_written => {}
                 FeedUpdate::Message(message) => {
                     let source = subscription.feed().handle.source().unwrap_or(SourceId(0));
                     self.forward(&message, source).await?;

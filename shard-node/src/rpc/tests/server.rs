@@ -16,6 +16,7 @@ use weir_proto::limits::MAX_MESSAGE_BYTES;
 use weir_proto::read::ListResponse;
 use weir_proto::session::{FromNode, ToNode};
 use weir_proto::wire::feed_server::Feed;
+use weir_proto::wire::liveness_server::Liveness;
 use weir_proto::wire::shard_client::ShardClient;
 use weir_proto::{Encoded, ProtocolRange, wire};
 
@@ -26,7 +27,7 @@ use crate::shard::SessionId;
 use crate::testing::Pod;
 use weir_core::interest::Interest;
 
-/// A feed service that these tests never call.
+/// The services of feeds, which these tests never call.
 struct UnusedFeed;
 
 type Subscription = Pin<Box<dyn Stream<Item = Result<Encoded<wire::FeedAnswer>, Status>> + Send>>;
@@ -44,12 +45,18 @@ impl Feed for UnusedFeed {
     }
 }
 
+#[tonic::async_trait]
+impl Liveness for UnusedFeed {
+    async fn report(&self, _: Request<wire::ReportRequest>) -> Result<Response<wire::FeedReports>, Status> {
+        Err(Status::unimplemented("no feed"))
+    }
+}
+
 /// Starts the server and returns its address.
 pub(super) fn serve(node: &TestNode) -> String {
     let port = PeerPort::bind("127.0.0.1:0".parse().unwrap(), None).unwrap();
     let address = port.local_address().to_string();
-    let server = PeerServer::new(UnusedFeed, node.service.clone(), node.lifecycle.clone())
-        .with_snapshots(node.service.clone());
+    let server = PeerServer::new(UnusedFeed, node.service.clone(), UnusedFeed, node.lifecycle.clone());
     node.lifecycle.spawn("peer server", server.run(port));
     address
 }

@@ -7,13 +7,11 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use weir_core::ResourceVersion;
 use weir_core::interest::Interest;
-use weir_daemon::Retried;
 use weir_proxy::mirror::status::ReplicaReport;
 use weir_tests::checker::ObservedList;
 
 use super::restarts::feed_node;
 use crate::faults::{assert_no_disruption, finish, watchers};
-use crate::fleet::ReplicaRole;
 use crate::oracle::{Collection, Selection};
 use crate::world::{Settings, World};
 
@@ -121,7 +119,7 @@ async fn over_mutual_tls_a_replica_takes_over_reads_without_a_request_to_upstrea
     let world = World::over_nodes(231, |settings| {
         settings.direct_reads = 0;
         with_replicas(settings);
-        settings.fleet.replica_role = Some(ReplicaRole::Proxy);
+        settings.fleet.has_peer_tls = true;
     })
     .await;
     let pods = world.collection("pods");
@@ -302,25 +300,4 @@ async fn a_replica_does_not_keep_an_idle_mirror() {
     for host in (0..world.fleet().len()).map(|index| world.fleet().host(index)) {
         world.until("the node stops the mirror", || !host.is_started(&pods.mirror_id())).await;
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn before_nodes_that_refuse_a_proxy_reads_from_them_and_backs_off() {
-    let world = World::over_nodes(238, |settings| {
-        with_replicas(settings);
-        settings.fleet.replica_role = Some(ReplicaRole::Shard);
-    })
-    .await;
-    let pods = world.collection("pods");
-    let mark = world.mark();
-    let watchers = watchers(&world, &pods).await;
-    world.until("the proxy backs off", || report(&world, &pods).is_postponed).await;
-    let subject = report(&world, &pods).mirror.id.to_string();
-    world.until("the failure shows", || Retried::LocalReplica.streaks().contains_key(&subject)).await;
-    world.churn(20);
-    check_list(&world, &pods).await;
-    assert_no_disruption(&world, &pods, &finish(&world, &pods, watchers).await, mark);
-    let report = report(&world, &pods);
-    assert_eq!((report.local_bytes, report.read_locally), (None, 0));
-    assert!(report.read_from_nodes > 0);
 }

@@ -23,7 +23,6 @@ const MESSAGE_OBJECTS: usize = 50;
 #[derive(Clone, Debug, Default)]
 pub(in crate::peers::tests) struct Content {
     objects: Vec<Arc<Object>>,
-    pub(super) has_snapshots: bool,
     fails_in_a_stream: bool,
     has_failed: Arc<AtomicBool>,
     /// The messages that the node sends on a stream before it falls silent.
@@ -58,12 +57,7 @@ impl Content {
             );
             Arc::new(Object::parse(json.as_bytes(), &ObjectSchema::identity()).unwrap())
         };
-        Self { objects: (0..count).map(object).collect(), has_snapshots: true, ..Self::default() }
-    }
-
-    /// A node of a release without the `Snapshots` service.
-    pub(in crate::peers::tests) fn without_snapshots(self) -> Self {
-        Self { has_snapshots: false, ..self }
+        Self { objects: (0..count).map(object).collect(), ..Self::default() }
     }
 
     /// A node that breaks off its first unbounded list after two messages, and serves nothing afterwards.
@@ -124,10 +118,10 @@ impl Content {
     }
 }
 
-impl SnapshotService for Content {
+impl SnapshotService for super::Service {
     fn read(&self, request: http::Request<Incoming>) -> Result<EncodedMessages, Status> {
-        self.received.lock().push(Received::Stream);
-        let content = self.clone();
+        let content = self.content.clone();
+        content.received.lock().push(Received::Stream);
         let mut buffer = MessageBuffer::new(usize::MAX);
         let frames = BodyStream::new(request.into_body()).take_while(|frame| ready(frame.is_ok()));
         let lists = frames.filter_map(move |frame| {
@@ -135,7 +129,7 @@ impl SnapshotService for Content {
             ready(buffer.pop::<wire::List>().unwrap())
         });
         let responses = lists.flat_map(move |list| stream::iter(content.respond(list, Received::Read)));
-        let responses = match self.stalls_after {
+        let responses = match self.content.stalls_after {
             Some(messages) => responses.take(messages).chain(stream::pending()).boxed(),
             None => responses.boxed(),
         };
