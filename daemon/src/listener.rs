@@ -158,16 +158,7 @@ impl Listener {
 
     /// Accepts the next connection. Never fails: it skips connections that are already closed and retries
     /// other errors after a backoff. Cancel safe.
-    pub async fn accept(&self) -> (TcpStream, SocketAddr) {
-        loop {
-            if let (Stream::Tcp(socket), peer) = self.accept_stream().await {
-                return (socket, peer);
-            }
-        }
-    }
-
-    /// Like [`Self::accept`], but also in a test's network.
-    pub async fn accept_stream(&self) -> (Stream, SocketAddr) {
+    pub async fn accept(&self) -> (Stream, SocketAddr) {
         match &self.bound {
             Bound::Tcp(listener) => {
                 let (socket, peer) = self.accept_socket(listener).await;
@@ -276,6 +267,7 @@ mod tests {
             let listener = Listener::bind((Ipv4Addr::LOCALHOST, 0).into(), options).unwrap();
             let (_client, (stream, _)) =
                 tokio::join!(TcpStream::connect(listener.local_address()), listener.accept());
+            let Stream::Tcp(stream) = stream else { panic!("not a socket") };
             assert_eq!(SockRef::from(&stream).tcp_notsent_lowat().unwrap(), MAX_UNSENT_BYTES);
         }
     }
@@ -289,6 +281,7 @@ mod tests {
         let (connected, (stream, peer)) =
             tokio::join!(TcpStream::connect(listener.local_address()), listener.accept());
         assert_eq!(connected.unwrap().local_addr().unwrap(), peer);
+        let Stream::Tcp(stream) = stream else { panic!("not a socket") };
         let socket = SockRef::from(&stream);
         assert!(socket.tcp_nodelay().unwrap());
         assert!(socket.keepalive().unwrap());

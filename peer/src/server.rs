@@ -100,7 +100,7 @@ impl<F: Feed, S: Shard + SnapshotService, L: Liveness> PeerServer<F, S, L> {
             let (stream, peer) = tokio::select! {
                 biased;
                 () = server.lifecycle.token().cancelled() => return,
-                accepted = port.listener.accept_stream() => accepted,
+                accepted = port.listener.accept() => accepted,
             };
             let slot = handshakes.take(peer.ip()).await;
             let connection = Arc::clone(&server).connection(stream, port.tls.clone(), slot);

@@ -193,7 +193,7 @@ impl Server {
         loop {
             let next = async {
                 let permit = acceptor.reserve().await;
-                let (stream, address) = port.listener().accept_stream().await;
+                let (stream, address) = port.listener().accept().await;
                 let permit = acceptor.admit_address(permit, address.ip())?;
                 Some((stream, address.ip(), permit))
             };

@@ -30,7 +30,6 @@ pub(crate) mod rings;
 #[cfg(test)]
 mod tests;
 
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -127,8 +126,7 @@ pub struct MemoryLimiter<H> {
     holder: Arc<H>,
     pressure: MemoryPressure,
     metrics: MemoryMetrics,
-    /// The released type is unwind safe.
-    ranking: AssertUnwindSafe<Mutex<Ranking>>,
+    ranking: Mutex<Ranking>,
     /// The epoch of the stores' clock.
     started: Instant,
 }
@@ -158,7 +156,7 @@ impl<H: MemoryHolder> MemoryLimiter<H> {
             holder,
             pressure,
             metrics,
-            ranking: AssertUnwindSafe::default(),
+            ranking: Mutex::default(),
             started,
         }
     }

@@ -17,14 +17,13 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use serde_json::{Value, json};
-use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 use tracing::debug;
 use weir_daemon::clients::{ClientPort, ClientTls};
-use weir_daemon::{Lifecycle, Slots};
+use weir_daemon::{Lifecycle, Slots, Stream};
 use weir_upstream::BoxError;
 
 use super::Mode;
@@ -92,7 +91,7 @@ impl Webhook {
         }
     }
 
-    async fn serve(self: Arc<Self>, stream: TcpStream, acceptor: TlsAcceptor) -> Result<(), BoxError> {
+    async fn serve(self: Arc<Self>, stream: Stream, acceptor: TlsAcceptor) -> Result<(), BoxError> {
         let stream = timeout(READ_TIMEOUT, acceptor.accept(stream)).await??;
         let webhook = self.clone();
         let service = service_fn(move |request| webhook.clone().respond(request));

@@ -38,7 +38,7 @@ pub(super) async fn run(listener: Listener, state: AdminState, lifecycle: Lifecy
         let (stream, peer) = tokio::select! {
             biased;
             () = lifecycle.token().cancelled() => return,
-            accepted = listener.accept_stream() => accepted,
+            accepted = listener.accept() => accepted,
         };
         let slot = slots.take(peer.ip()).await;
         let state = state.clone();

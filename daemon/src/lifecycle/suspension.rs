@@ -1,10 +1,11 @@
 //! Suspends the tasks of a lifecycle, so that a test can hang one of several nodes that share a runtime.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
+use parking_lot::Mutex;
 use pin_project_lite::pin_project;
 
 /// Whether tasks are suspended.
@@ -27,13 +28,8 @@ pin_project! {
 impl Suspension {
     pub(super) fn set(&self, is_suspended: bool) {
         self.is_suspended.store(is_suspended, Ordering::Relaxed);
-        let woken = std::mem::take(&mut *self.woken());
+        let woken = std::mem::take(&mut *self.woken.lock());
         woken.into_iter().for_each(Waker::wake);
-    }
-
-    /// The mutex is the standard one, with which the released `Lifecycle` stays `UnwindSafe`.
-    fn woken(&self) -> MutexGuard<'_, Vec<Waker>> {
-        self.woken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether a task has to wait. If so, it is woken at the end.
@@ -41,7 +37,7 @@ impl Suspension {
         if !self.is_suspended.load(Ordering::Relaxed) {
             return false;
         }
-        self.woken().push(task.clone());
+        self.woken.lock().push(task.clone());
         // The suspension may have ended before the lock was taken.
         self.is_suspended.load(Ordering::Relaxed)
     }

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -39,9 +39,9 @@ struct State {
 
 type Accepted = (MemoryStream, SocketAddr);
 
-/// A bound address of a [`MemoryNetwork`]. With the standard mutex, the released `Listener` stays `RefUnwindSafe`.
+/// A bound address of a [`MemoryNetwork`].
 #[derive(Debug)]
-pub(crate) struct MemoryListener(std::sync::Mutex<mpsc::Receiver<Accepted>>);
+pub(crate) struct MemoryListener(Mutex<mpsc::Receiver<Accepted>>);
 
 /// This thread's network, if it has one.
 pub(crate) fn current() -> Option<Arc<MemoryNetwork>> {
@@ -95,8 +95,7 @@ impl MemoryNetwork {
 impl MemoryListener {
     /// Accepts the next connection. Cancel safe.
     pub(crate) async fn accept(&self) -> Accepted {
-        let receiver = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        match std::future::poll_fn(|context| receiver().poll_recv(context)).await {
+        match std::future::poll_fn(|context| self.0.lock().poll_recv(context)).await {
             Some(accepted) => accepted,
             // The network is gone, so nobody can connect.
             None => std::future::pending().await,
@@ -118,7 +117,7 @@ mod tests {
         let address = listener.local_address();
         let connect = || Stream::connect(address, |_| Ok(()));
         assert!(matches!(connect().await, Ok(Stream::Memory(_))));
-        assert!(matches!(listener.accept_stream().await.0, Stream::Memory(_)));
+        assert!(matches!(listener.accept().await.0, Stream::Memory(_)));
         assert!(bind(address).is_err());
         drop(listener);
         assert_eq!(connect().await.unwrap_err().kind(), io::ErrorKind::ConnectionRefused);

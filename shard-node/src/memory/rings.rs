@@ -3,7 +3,6 @@
 //! An object that a store holds too counts twice. That costs little, because rings are shed first. Below the
 //! limit, a ring keeps statements that all have read, for nodes that reconnect and local replicas that start.
 
-use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -19,8 +18,7 @@ const MIN_PASSIVE_DELAY: Duration = Duration::from_secs(2);
 /// The ring of a feed that runs in this process.
 #[derive(Clone, Debug)]
 pub(crate) struct CountedRing {
-    /// The released `Footprint` is unwind safe.
-    feed: Arc<AssertUnwindSafe<Weak<FeedHandle>>>,
+    feed: Weak<FeedHandle>,
     /// How long statements stay for the readers whose positions the ring does not know.
     passive_delay: Duration,
 }
@@ -28,7 +26,7 @@ pub(crate) struct CountedRing {
 impl CountedRing {
     /// The ring of a feed that only the stores of this process read.
     pub(crate) fn private(feed: &Arc<FeedHandle>) -> Self {
-        Self { feed: Arc::new(AssertUnwindSafe(Arc::downgrade(feed))), passive_delay: Duration::ZERO }
+        Self { feed: Arc::downgrade(feed), passive_delay: Duration::ZERO }
     }
 
     /// The ring of a shard node's feed, which the local replicas of proxies read passively.

@@ -36,7 +36,7 @@ impl Relays {
         let (link, lifecycle) = (self.link.subscribe(), self.lifecycle.clone());
         self.lifecycle.spawn_until_shutdown("relay", async move {
             loop {
-                let (near, _) = listener.accept_stream().await;
+                let (near, _) = listener.accept().await;
                 let Ok(far) = connect(server).await else { continue };
                 let (near, far) = (split(near), split(far));
                 for (from, to) in [(near.0, far.1), (far.0, near.1)] {

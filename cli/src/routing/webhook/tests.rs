@@ -7,6 +7,7 @@ use std::time::Instant;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::client::conn::http1::{SendRequest, handshake};
+use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::ClientConfig;
 use weir_daemon::clients::ListenerCertificate;

@@ -47,7 +47,7 @@ impl Webhook {
         let acceptor = TlsAcceptor::from(tls.config);
         tasks.spawn("webhook", async move {
             loop {
-                let (stream, _) = listener.accept_stream().await;
+                let (stream, _) = listener.accept().await;
                 let connection = serve(stream, acceptor.clone(), shared.clone(), spawner.clone());
                 spawner.spawn("webhook connection", connection);
             }

@@ -54,7 +54,7 @@ pub(super) fn serve(sim: &Sim, directory: &Directory, pki: &Pki) -> Vec<Instance
     for index in 0..sim.read(Cluster::instances) {
         let listener = crate::network::listen();
         let address = listener.local_address();
-        let streams = unfold(listener, async |listener| Some((listener.accept_stream().await.0, listener)));
+        let streams = unfold(listener, async |listener| Some((listener.accept().await.0, listener)));
         let handle = sim.serve_streams(index, address, Some(tls.config()), streams);
         let server = Server::new(handle.addr(), &ca_pem);
         instances.push(Instance { handle: Mutex::new(Some(handle)), server });
