@@ -43,7 +43,7 @@ pub struct ReleaseAnnouncement {
     pub release: Release,
     /// The new release's digest of everything sent so far. `None` if the receiver holds no objects from
     /// another release.
-    pub imprint: Option<MirrorDigest>,
+    pub digest: Option<MirrorDigest>,
 }
 
 impl Release {

@@ -207,7 +207,7 @@ impl ListStream {
     pub async fn message(&mut self) -> Result<Option<ListResponse>, SnapshotError> {
         match self.next_entries().await? {
             Some(EntriesResponse::List(response)) => Ok(Some(response)),
-            Some(EntriesResponse::Entries(_)) => Err(ProtocolError::Invalid("list_answer.entries").into()),
+            Some(EntriesResponse::Entries(_)) => Err(ProtocolError::Invalid("list_response.entries").into()),
             None => Ok(None),
         }
     }
@@ -217,7 +217,7 @@ impl ListStream {
         let Some(stream) = &mut self.stream else { return Ok(None) };
         let response = stream.message(&self.pool).await?;
         let is_last = match &response {
-            EntriesResponse::Entries(_) | EntriesResponse::List(ListResponse::Unanswered(_)) => true,
+            EntriesResponse::Entries(_) | EntriesResponse::List(ListResponse::Error(_)) => true,
             EntriesResponse::List(ListResponse::Chunk(chunk)) => {
                 let remaining = self.remaining.checked_sub(chunk.objects.len());
                 self.remaining = remaining.ok_or(ProtocolError::Invalid("chunk.objects"))?;

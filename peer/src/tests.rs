@@ -31,7 +31,7 @@ use weir_proto::wire::liveness_server::Liveness;
 use weir_proto::wire::shard_client::ShardClient;
 use weir_proto::wire::shard_server::Shard;
 use weir_proto::wire::{
-    Count, CountAnswer, FeedAnswer, FeedReports, FromNode, List, ListAnswer, Log, LogAnswer, Proof, Prove,
+    Count, CountResponse, FeedReports, FeedResponse, FromNode, List, Log, LogResponse, Proof, Prove,
     ReportRequest, Subscribe, ToNode, WindowRequest, Windows,
 };
 
@@ -100,7 +100,7 @@ impl FakeService {
 
 #[async_trait]
 impl Feed for FakeService {
-    type SubscribeStream = ResponseStream<Encoded<FeedAnswer>>;
+    type SubscribeStream = ResponseStream<Encoded<FeedResponse>>;
 
     async fn subscribe(&self, _: Request<Subscribe>) -> Result<Response<Self::SubscribeStream>, Status> {
         let stop = self.lifecycle.token().clone().cancelled_owned();
@@ -115,8 +115,8 @@ impl Feed for FakeService {
 #[async_trait]
 impl Shard for FakeService {
     type SessionStream = ResponseStream<Encoded<FromNode>>;
-    type ListStream = ResponseStream<ListAnswer>;
-    type LogStream = ResponseStream<LogAnswer>;
+    type ListStream = ResponseStream<weir_proto::wire::ListResponse>;
+    type LogStream = ResponseStream<LogResponse>;
 
     async fn session(&self, _: Request<Streaming<ToNode>>) -> Result<Response<Self::SessionStream>, Status> {
         Ok(Response::new(stream::pending().boxed()))
@@ -130,8 +130,8 @@ impl Shard for FakeService {
         Ok(Response::new(stream::empty().boxed()))
     }
 
-    async fn count(&self, _: Request<Count>) -> Result<Response<CountAnswer>, Status> {
-        Ok(Response::new(CountAnswer::default()))
+    async fn count(&self, _: Request<Count>) -> Result<Response<CountResponse>, Status> {
+        Ok(Response::new(CountResponse::default()))
     }
 
     async fn window(&self, request: Request<WindowRequest>) -> Result<Response<Windows>, Status> {

@@ -2,27 +2,27 @@
 /// Appended to an encoded List. A node that does not know it responds to the List alone.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListOptions {
-    /// If not 0, the response is one ListAnswer with up to so many entries. A node may send the objects instead if they end the
+    /// If not 0, the response is one ListResponse with up to so many entries. A node may send the objects instead if they end the
     /// snapshot and are within the List's `max_objects`.
     #[prost(uint64, tag = "9")]
     pub max_entries: u64,
 }
-/// weir.v1.ListAnswer with one more case.
+/// weir.v1.ListResponse with one more case.
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ListAnswer {
+pub struct ListResponse {
     /// Required.
-    #[prost(oneof = "list_answer::Message", tags = "1, 2, 3")]
-    pub message: ::core::option::Option<list_answer::Message>,
+    #[prost(oneof = "list_response::Message", tags = "1, 2, 3")]
+    pub message: ::core::option::Option<list_response::Message>,
 }
-/// Nested message and enum types in `ListAnswer`.
-pub mod list_answer {
+/// Nested message and enum types in `ListResponse`.
+pub mod list_response {
     /// Required.
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Message {
         #[prost(message, tag = "1")]
         Chunk(super::super::super::v1::SnapshotChunk),
         #[prost(message, tag = "2")]
-        Unanswered(super::super::super::v1::Unanswered),
+        Error(super::super::super::v1::ReadError),
         #[prost(message, tag = "3")]
         Entries(super::EntryChunk),
     }

@@ -144,16 +144,16 @@ pub struct Window {
 }
 /// The reason why a node cannot serve a read. It ends the response stream.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Unanswered {
+pub struct ReadError {
     /// Required.
-    #[prost(oneof = "unanswered::Why", tags = "1, 2, 3, 4")]
-    pub why: ::core::option::Option<unanswered::Why>,
+    #[prost(oneof = "read_error::Reason", tags = "1, 2, 3, 4")]
+    pub reason: ::core::option::Option<read_error::Reason>,
 }
-/// Nested message and enum types in `Unanswered`.
-pub mod unanswered {
+/// Nested message and enum types in `Error`.
+pub mod read_error {
     /// Required.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
-    pub enum Why {
+    pub enum Reason {
         /// The requested revision is below the window; the value is the floor.
         #[prost(uint64, tag = "1")]
         TooOld(u64),
@@ -226,17 +226,17 @@ pub struct MirrorFacts {
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// The object of a bookmark. Required.
     #[prost(message, optional, tag = "3")]
-    pub bookmark: ::core::option::Option<Cut>,
+    pub bookmark: ::core::option::Option<SplitObject>,
     /// The object of the bookmark that ends initial events. Required.
     #[prost(message, optional, tag = "4")]
-    pub end_bookmark: ::core::option::Option<Cut>,
+    pub end_bookmark: ::core::option::Option<SplitObject>,
     /// Upstream's list has top-level or metadata fields that the feed does not know.
     #[prost(bool, tag = "5")]
     pub lists_say_more: bool,
 }
 /// An encoded object, split at the position of its resourceVersion.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Cut {
+pub struct SplitObject {
     /// The bytes before the resourceVersion. Required.
     #[prost(bytes = "bytes", tag = "1")]
     pub head: ::prost::bytes::Bytes,
@@ -435,7 +435,7 @@ pub mod from_node {
         #[prost(message, tag = "3")]
         Unmirrored(super::Unmirrored),
         #[prost(message, tag = "4")]
-        Learned(super::Learned),
+        Facts(super::FactsUpdate),
         #[prost(message, tag = "5")]
         Flush(super::Flush),
     }
@@ -459,7 +459,7 @@ pub struct Attached {
     /// Required.
     #[prost(message, optional, tag = "2")]
     pub spec: ::core::option::Option<MirrorSpec>,
-    /// Not set before the first list; `learned` follows.
+    /// Not set before the first list; `facts` follows.
     #[prost(message, optional, tag = "3")]
     pub facts: ::core::option::Option<MirrorFacts>,
     /// The number of upstream rollbacks that the node knows of.
@@ -478,7 +478,7 @@ pub struct Unmirrored {
 }
 /// Updated facts about a mirror.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Learned {
+pub struct FactsUpdate {
     /// The node's number of the mirror. Required.
     #[prost(uint32, tag = "1")]
     pub mirror: u32,
@@ -491,23 +491,23 @@ pub struct Learned {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Flush {
     #[prost(message, repeated, tag = "1")]
-    pub said: ::prost::alloc::vec::Vec<Said>,
+    pub entries: ::prost::alloc::vec::Vec<FlushEntry>,
 }
 /// A part of a flush.
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Said {
+pub struct FlushEntry {
     /// The node's number of the mirror. Required.
     #[prost(uint32, tag = "1")]
     pub mirror: u32,
     /// Required.
-    #[prost(oneof = "said::What", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10")]
-    pub what: ::core::option::Option<said::What>,
+    #[prost(oneof = "flush_entry::Message", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    pub message: ::core::option::Option<flush_entry::Message>,
 }
-/// Nested message and enum types in `Said`.
-pub mod said {
+/// Nested message and enum types in `FlushEntry`.
+pub mod flush_entry {
     /// Required.
     #[derive(Clone, PartialEq, ::prost::Oneof)]
-    pub enum What {
+    pub enum Message {
         #[prost(message, tag = "2")]
         Statement(super::SessionStatement),
         #[prost(message, tag = "3")]
@@ -645,20 +645,20 @@ pub struct List {
 }
 /// A message in the response to List.
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ListAnswer {
+pub struct ListResponse {
     /// Required.
-    #[prost(oneof = "list_answer::Message", tags = "1, 2")]
-    pub message: ::core::option::Option<list_answer::Message>,
+    #[prost(oneof = "list_response::Message", tags = "1, 2")]
+    pub message: ::core::option::Option<list_response::Message>,
 }
-/// Nested message and enum types in `ListAnswer`.
-pub mod list_answer {
+/// Nested message and enum types in `ListResponse`.
+pub mod list_response {
     /// Required.
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Message {
         #[prost(message, tag = "1")]
         Chunk(super::SnapshotChunk),
         #[prost(message, tag = "2")]
-        Unanswered(super::Unanswered),
+        Error(super::ReadError),
     }
 }
 /// A chunk of a snapshot.
@@ -711,20 +711,20 @@ pub struct Log {
 }
 /// A message in the response to Log.
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct LogAnswer {
+pub struct LogResponse {
     /// Required.
-    #[prost(oneof = "log_answer::Message", tags = "1, 2")]
-    pub message: ::core::option::Option<log_answer::Message>,
+    #[prost(oneof = "log_response::Message", tags = "1, 2")]
+    pub message: ::core::option::Option<log_response::Message>,
 }
-/// Nested message and enum types in `LogAnswer`.
-pub mod log_answer {
+/// Nested message and enum types in `LogResponse`.
+pub mod log_response {
     /// Required.
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Message {
         #[prost(message, tag = "1")]
         Statement(super::LogStatement),
         #[prost(message, tag = "2")]
-        Unanswered(super::Unanswered),
+        Error(super::ReadError),
     }
 }
 /// All events of the interest in these slots in (after, to].
@@ -792,24 +792,24 @@ pub struct Count {
 }
 /// The response to Count.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct CountAnswer {
+pub struct CountResponse {
     /// The size of the counted objects as items of a protobuf list, including tags and lengths. Nodes without
     /// protobuf support omit it.
     #[prost(uint64, tag = "3")]
     pub list_bytes: u64,
     /// Required.
-    #[prost(oneof = "count_answer::Message", tags = "1, 2")]
-    pub message: ::core::option::Option<count_answer::Message>,
+    #[prost(oneof = "count_response::Message", tags = "1, 2")]
+    pub message: ::core::option::Option<count_response::Message>,
 }
-/// Nested message and enum types in `CountAnswer`.
-pub mod count_answer {
+/// Nested message and enum types in `CountResponse`.
+pub mod count_response {
     /// Required.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Message {
         #[prost(uint64, tag = "1")]
         Count(u64),
         #[prost(message, tag = "2")]
-        Unanswered(super::Unanswered),
+        Error(super::ReadError),
     }
 }
 /// A request for the revisions that the node can serve.
@@ -962,13 +962,13 @@ pub struct Subscribe {
 }
 /// A message in the ordered stream from a feed to a subscriber. `subscribed` is sent first and once.
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct FeedAnswer {
+pub struct FeedResponse {
     /// Required.
-    #[prost(oneof = "feed_answer::Message", tags = "1, 2, 3, 4, 5, 6")]
-    pub message: ::core::option::Option<feed_answer::Message>,
+    #[prost(oneof = "feed_response::Message", tags = "1, 2, 3, 4, 5, 6")]
+    pub message: ::core::option::Option<feed_response::Message>,
 }
-/// Nested message and enum types in `FeedAnswer`.
-pub mod feed_answer {
+/// Nested message and enum types in `FeedResponse`.
+pub mod feed_response {
     /// Required.
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Message {
@@ -1105,7 +1105,7 @@ pub struct Prove {
     /// A history to invalidate, because its content was found to differ from upstream. The feed drops it and
     /// starts the next one, unless it already has.
     #[prost(uint64, optional, tag = "7")]
-    pub doubted: ::core::option::Option<u64>,
+    pub invalid_history: ::core::option::Option<u64>,
     /// Whether to write a tick and return its revision. A feed without tick support returns upstream's newest
     /// revision instead, which the mirror takes longer to reach.
     #[prost(bool, tag = "8")]

@@ -108,7 +108,7 @@ pub mod shard_client {
             &mut self,
             request: impl tonic::IntoRequest<crate::wire::List>,
         ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<crate::wire::ListAnswer>>,
+            tonic::Response<tonic::codec::Streaming<crate::wire::ListResponse>>,
             tonic::Status,
         > {
             self.inner
@@ -130,7 +130,7 @@ pub mod shard_client {
             &mut self,
             request: impl tonic::IntoRequest<crate::wire::Log>,
         ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<crate::wire::LogAnswer>>,
+            tonic::Response<tonic::codec::Streaming<crate::wire::LogResponse>>,
             tonic::Status,
         > {
             self.inner
@@ -154,7 +154,7 @@ pub mod shard_client {
             &mut self,
             request: impl tonic::IntoRequest<crate::wire::Count>,
         ) -> std::result::Result<
-            tonic::Response<crate::wire::CountAnswer>,
+            tonic::Response<crate::wire::CountResponse>,
             tonic::Status,
         > {
             self.inner
@@ -223,7 +223,7 @@ pub mod shard_server {
         ) -> std::result::Result<tonic::Response<Self::SessionStream>, tonic::Status>;
         /// Server streaming response type for the List method.
         type ListStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<crate::wire::ListAnswer, tonic::Status>,
+                Item = std::result::Result<crate::wire::ListResponse, tonic::Status>,
             >
             + std::marker::Send
             + 'static;
@@ -234,7 +234,7 @@ pub mod shard_server {
         ) -> std::result::Result<tonic::Response<Self::ListStream>, tonic::Status>;
         /// Server streaming response type for the Log method.
         type LogStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<crate::wire::LogAnswer, tonic::Status>,
+                Item = std::result::Result<crate::wire::LogResponse, tonic::Status>,
             >
             + std::marker::Send
             + 'static;
@@ -250,7 +250,7 @@ pub mod shard_server {
             &self,
             request: tonic::Request<crate::wire::Count>,
         ) -> std::result::Result<
-            tonic::Response<crate::wire::CountAnswer>,
+            tonic::Response<crate::wire::CountResponse>,
             tonic::Status,
         >;
         /// The revisions that the node can serve. The request metadata `weir-demand` has a number that identifies a
@@ -390,7 +390,7 @@ pub mod shard_server {
                         T: Shard,
                     > tonic::server::ServerStreamingService<crate::wire::List>
                     for ListSvc<T> {
-                        type Response = crate::wire::ListAnswer;
+                        type Response = crate::wire::ListResponse;
                         type ResponseStream = T::ListStream;
                         type Future = BoxFuture<
                             tonic::Response<Self::ResponseStream>,
@@ -436,7 +436,7 @@ pub mod shard_server {
                         T: Shard,
                     > tonic::server::ServerStreamingService<crate::wire::Log>
                     for LogSvc<T> {
-                        type Response = crate::wire::LogAnswer;
+                        type Response = crate::wire::LogResponse;
                         type ResponseStream = T::LogStream;
                         type Future = BoxFuture<
                             tonic::Response<Self::ResponseStream>,
@@ -480,7 +480,7 @@ pub mod shard_server {
                     struct CountSvc<T: Shard>(pub Arc<T>);
                     impl<T: Shard> tonic::server::UnaryService<crate::wire::Count>
                     for CountSvc<T> {
-                        type Response = crate::wire::CountAnswer;
+                        type Response = crate::wire::CountResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -686,13 +686,13 @@ pub mod snapshots_client {
             self
         }
         /// Responds to each request in turn, with the messages that Shard.List would send. A response ends with
-        /// `unanswered`, with a chunk that has `end`, or with the chunk that reaches `max_objects`. The node waits
+        /// `error`, with a chunk that has `end`, or with the chunk that reaches `max_objects`. The node waits
         /// for as long as the caller keeps the stream's flow-control window closed.
         pub async fn read(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = crate::wire::List>,
         ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<crate::wire::ListAnswer>>,
+            tonic::Response<tonic::codec::Streaming<crate::wire::ListResponse>>,
             tonic::Status,
         > {
             self.inner
@@ -726,12 +726,12 @@ pub mod snapshots_server {
     pub trait Snapshots: std::marker::Send + std::marker::Sync + 'static {
         /// Server streaming response type for the Read method.
         type ReadStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<crate::wire::ListAnswer, tonic::Status>,
+                Item = std::result::Result<crate::wire::ListResponse, tonic::Status>,
             >
             + std::marker::Send
             + 'static;
         /// Responds to each request in turn, with the messages that Shard.List would send. A response ends with
-        /// `unanswered`, with a chunk that has `end`, or with the chunk that reaches `max_objects`. The node waits
+        /// `error`, with a chunk that has `end`, or with the chunk that reaches `max_objects`. The node waits
         /// for as long as the caller keeps the stream's flow-control window closed.
         async fn read(
             &self,
@@ -821,7 +821,7 @@ pub mod snapshots_server {
                     struct ReadSvc<T: Snapshots>(pub Arc<T>);
                     impl<T: Snapshots> tonic::server::StreamingService<crate::wire::List>
                     for ReadSvc<T> {
-                        type Response = crate::wire::ListAnswer;
+                        type Response = crate::wire::ListResponse;
                         type ResponseStream = T::ReadStream;
                         type Future = BoxFuture<
                             tonic::Response<Self::ResponseStream>,
@@ -987,7 +987,7 @@ pub mod feed_client {
             request: impl tonic::IntoRequest<crate::wire::Subscribe>,
         ) -> std::result::Result<
             tonic::Response<
-                tonic::codec::Streaming<crate::encoded::Encoded<crate::wire::FeedAnswer>>,
+                tonic::codec::Streaming<crate::encoded::Encoded<crate::wire::FeedResponse>>,
             >,
             tonic::Status,
         > {
@@ -1045,7 +1045,7 @@ pub mod feed_server {
         /// Server streaming response type for the Subscribe method.
         type SubscribeStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<
-                    crate::encoded::Encoded<crate::wire::FeedAnswer>,
+                    crate::encoded::Encoded<crate::wire::FeedResponse>,
                     tonic::Status,
                 >,
             >
@@ -1149,7 +1149,7 @@ pub mod feed_server {
                         T: Feed,
                     > tonic::server::ServerStreamingService<crate::wire::Subscribe>
                     for SubscribeSvc<T> {
-                        type Response = crate::encoded::Encoded<crate::wire::FeedAnswer>;
+                        type Response = crate::encoded::Encoded<crate::wire::FeedResponse>;
                         type ResponseStream = T::SubscribeStream;
                         type Future = BoxFuture<
                             tonic::Response<Self::ResponseStream>,

@@ -50,12 +50,12 @@ pub fn wants_checksum(request: &Request<wire::Count>) -> bool {
 }
 
 /// Adds a checksum to a response.
-pub fn set_checksum(response: &mut Response<wire::CountAnswer>, checksum: Checksum) {
+pub fn set_checksum(response: &mut Response<wire::CountResponse>, checksum: Checksum) {
     response.metadata_mut().insert(CHECKSUM, checksum.get().into());
 }
 
 /// The checksum of a response, if it has one.
-pub fn checksum_of(response: &Response<wire::CountAnswer>) -> Option<Checksum> {
+pub fn checksum_of(response: &Response<wire::CountResponse>) -> Option<Checksum> {
     number(response.metadata(), CHECKSUM).map(Checksum::new)
 }
 
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn a_response_of_an_older_node_has_no_result() {
-        let mut count = Response::new(wire::CountAnswer::default());
+        let mut count = Response::new(wire::CountResponse::default());
         assert_eq!(checksum_of(&count), None);
         set_checksum(&mut count, Checksum::new(u64::MAX));
         assert_eq!(checksum_of(&count), Some(Checksum::new(u64::MAX)));

@@ -24,7 +24,7 @@ use crate::wire;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subscribe {
     /// The subscriber's protocol versions.
-    pub spoken: ProtocolRange,
+    pub versions: ProtocolRange,
     /// The mirror and slots to subscribe to.
     pub range: MirrorRange,
     /// The revision up to which the subscriber has everything; `None` if it is empty.
@@ -83,9 +83,9 @@ pub struct Subscribed {
 
 impl From<&Subscribe> for wire::Subscribe {
     fn from(subscribe: &Subscribe) -> Self {
-        let Subscribe { spoken, range: MirrorRange { mirror, slots }, after, history, writer } = subscribe;
+        let Subscribe { versions, range: MirrorRange { mirror, slots }, after, history, writer } = subscribe;
         Self {
-            hello: Some(spoken.hello()),
+            hello: Some(versions.hello()),
             mirror: Some(mirror.into()),
             slots: Some(slots.into()),
             after: after.map(ResourceVersion::get),
@@ -100,7 +100,7 @@ impl TryFrom<wire::Subscribe> for Subscribe {
 
     fn try_from(subscribe: wire::Subscribe) -> Result<Self, ProtocolError> {
         Ok(Self {
-            spoken: required(subscribe.hello, "hello")?.try_into()?,
+            versions: required(subscribe.hello, "hello")?.try_into()?,
             range: MirrorRange { mirror: mirror(subscribe.mirror)?, slots: slots(subscribe.slots)? },
             after: subscribe.after.map(ResourceVersion::new),
             history: History::new(subscribe.history),
@@ -122,9 +122,9 @@ impl FeedResponse {
 
     /// Validates a message against the mirror's schema. The first message, `Subscribed`, has no objects, so a
     /// bare schema is enough for it.
-    pub fn read(response: wire::FeedAnswer, schema: &ObjectSchema) -> Result<Self, ProtocolError> {
-        use wire::feed_answer::Message;
-        Ok(match required(response.message, "feed_answer.message")? {
+    pub fn read(response: wire::FeedResponse, schema: &ObjectSchema) -> Result<Self, ProtocolError> {
+        use wire::feed_response::Message;
+        Ok(match required(response.message, "feed_response.message")? {
             Message::Subscribed(subscribed) => Self::Subscribed(subscribed.try_into()?),
             Message::Statement(encoded) => {
                 let range = MirrorRange { mirror: mirror(encoded.mirror)?, slots: slots(encoded.slots)? };
@@ -151,9 +151,9 @@ impl FeedResponse {
     }
 }
 
-impl From<&FeedResponse> for wire::FeedAnswer {
+impl From<&FeedResponse> for wire::FeedResponse {
     fn from(response: &FeedResponse) -> Self {
-        use wire::feed_answer::Message;
+        use wire::feed_response::Message;
         let message = match response {
             FeedResponse::Subscribed(subscribed) => Message::Subscribed(subscribed.into()),
             FeedResponse::Statement { range: MirrorRange { mirror, slots }, statement } => {

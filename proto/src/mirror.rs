@@ -62,7 +62,7 @@ impl TryFrom<wire::MirrorSpec> for MirrorSpec {
 impl From<&MirrorFacts> for wire::MirrorFacts {
     fn from(facts: &MirrorFacts) -> Self {
         let MirrorFacts { list_kind, warnings, lists_say_more, bookmark } = facts;
-        let cut = |SplitObject { head, tail }| Some(wire::Cut { head, tail });
+        let cut = |SplitObject { head, tail }| Some(wire::SplitObject { head, tail });
         Self {
             list_kind: list_kind.to_string(),
             warnings: warnings.iter().map(ToString::to_string).collect(),
@@ -90,8 +90,8 @@ impl TryFrom<wire::MirrorFacts> for MirrorFacts {
 }
 
 /// Copies both parts of a template, so that they do not pin the message's buffer.
-fn split_object(cut: Option<wire::Cut>, field: &'static str) -> Result<SplitObject, ProtocolError> {
-    let wire::Cut { head, tail } = required(cut, field)?;
+fn split_object(cut: Option<wire::SplitObject>, field: &'static str) -> Result<SplitObject, ProtocolError> {
+    let wire::SplitObject { head, tail } = required(cut, field)?;
     if head.is_empty() || tail.is_empty() {
         return Err(ProtocolError::Missing(field));
     }

@@ -277,29 +277,29 @@ impl TryFrom<wire::Window> for Window {
     }
 }
 
-impl From<&ShardReadError> for wire::Unanswered {
+impl From<&ShardReadError> for wire::ReadError {
     fn from(error: &ShardReadError) -> Self {
-        use wire::unanswered::Why;
+        use wire::read_error::Reason;
         let reason = match error {
-            ShardReadError::TooOld { floor } => Why::TooOld(floor.get()),
-            ShardReadError::NotReached { frontier } => Why::NotReached(frontier.get()),
-            ShardReadError::NotMine => Why::NotMine(wire::Nothing {}),
-            ShardReadError::Empty => Why::Empty(wire::Nothing {}),
+            ShardReadError::TooOld { floor } => Reason::TooOld(floor.get()),
+            ShardReadError::NotReached { frontier } => Reason::NotReached(frontier.get()),
+            ShardReadError::NotMine => Reason::NotMine(wire::Nothing {}),
+            ShardReadError::Empty => Reason::Empty(wire::Nothing {}),
         };
-        Self { why: Some(reason) }
+        Self { reason: Some(reason) }
     }
 }
 
-impl TryFrom<wire::Unanswered> for ShardReadError {
+impl TryFrom<wire::ReadError> for ShardReadError {
     type Error = ProtocolError;
 
-    fn try_from(error: wire::Unanswered) -> Result<Self, ProtocolError> {
-        use wire::unanswered::Why;
-        Ok(match required(error.why, "unanswered.why")? {
-            Why::TooOld(floor) => Self::TooOld { floor: ResourceVersion::new(floor) },
-            Why::NotReached(frontier) => Self::NotReached { frontier: ResourceVersion::new(frontier) },
-            Why::NotMine(wire::Nothing {}) => Self::NotMine,
-            Why::Empty(wire::Nothing {}) => Self::Empty,
+    fn try_from(error: wire::ReadError) -> Result<Self, ProtocolError> {
+        use wire::read_error::Reason;
+        Ok(match required(error.reason, "error.reason")? {
+            Reason::TooOld(floor) => Self::TooOld { floor: ResourceVersion::new(floor) },
+            Reason::NotReached(frontier) => Self::NotReached { frontier: ResourceVersion::new(frontier) },
+            Reason::NotMine(wire::Nothing {}) => Self::NotMine,
+            Reason::Empty(wire::Nothing {}) => Self::Empty,
         })
     }
 }

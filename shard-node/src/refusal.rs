@@ -44,7 +44,7 @@ pub(crate) fn from_status(status: &Status) -> Option<UnmirroredReason> {
     let message = Encoded::Bytes(status.details().to_vec().into()).open().ok()?;
     match FromNode::read(message, &ObjectSchema::bare()).ok()? {
         FromNode::Unmirrored { mirror: _, reason } => Some(reason),
-        FromNode::Welcome { .. } | FromNode::Attached(_) | FromNode::Learned(..) | FromNode::Flush(_) => None,
+        FromNode::Welcome { .. } | FromNode::Attached(_) | FromNode::Facts(..) | FromNode::Flush(_) => None,
     }
 }
 

@@ -2,7 +2,7 @@
 //! Each method validates the request, calls the mirror's shard and encodes the result; it decides nothing
 //! itself.
 //!
-//! A read that the node cannot serve gets an `Unanswered` response, never a gRPC error. An error status means
+//! A read that the node cannot serve gets an `Error` response, never a gRPC error. An error status means
 //! that the peer violated the protocol or is not authorized, or that the process is shutting down.
 
 mod access;
@@ -78,8 +78,8 @@ impl ShardService {
 #[tonic::async_trait]
 impl Shard for ShardService {
     type SessionStream = ResponseStream<Encoded<wire::FromNode>>;
-    type ListStream = ResponseStream<wire::ListAnswer>;
-    type LogStream = ResponseStream<wire::LogAnswer>;
+    type ListStream = ResponseStream<wire::ListResponse>;
+    type LogStream = ResponseStream<wire::LogResponse>;
 
     async fn session(
         &self,
@@ -98,7 +98,7 @@ impl Shard for ShardService {
         let (sender, responses) = sender::channel(&self.0.lifecycle);
         self.0.metrics.lists.inc();
         match self.0.find(&list.range.mirror, &list.range.slots) {
-            Err(reason) => sender.send_only((&ListResponse::Unanswered(reason)).into()),
+            Err(reason) => sender.send_only((&ListResponse::Error(reason)).into()),
             Ok(hosted) => {
                 let request = list.resolve(hosted.spec.schema.table())?;
                 let reader = ListReader::new(&hosted.cell, request, BATCH_BYTES);
@@ -115,7 +115,7 @@ impl Shard for ShardService {
         let (sender, responses) = sender::channel(&self.0.lifecycle);
         self.0.metrics.logs.inc();
         match self.0.find(&log.range.mirror, &log.range.slots) {
-            Err(reason) => sender.send_only((&LogResponse::Unanswered(reason)).into()),
+            Err(reason) => sender.send_only((&LogResponse::Error(reason)).into()),
             Ok(hosted) => {
                 let request = log.resolve(hosted.spec.schema.table())?;
                 let read = async move |sender: &_| log::stream(&hosted, request, sender).await;
@@ -125,7 +125,7 @@ impl Shard for ShardService {
         Ok(Response::new(responses))
     }
 
-    async fn count(&self, request: Request<wire::Count>) -> Result<Response<wire::CountAnswer>, Status> {
+    async fn count(&self, request: Request<wire::Count>) -> Result<Response<wire::CountResponse>, Status> {
         let caller = access::authorize(request.extensions(), Method::Read)?;
         let wants_checksum = extensions::wants_checksum(&request);
         let count = Count::try_from(request.into_inner())?;
@@ -138,7 +138,7 @@ impl Shard for ShardService {
             }
             Err(reason) => Err(reason),
         };
-        let response = counted.map_or_else(CountResponse::Unanswered, CountResponse::Counted);
+        let response = counted.map_or_else(CountResponse::Error, CountResponse::Counted);
         Ok(Response::new((&response).into()))
     }
 
@@ -185,7 +185,7 @@ impl ShardServiceState {
     }
 
     /// Responds to a `Count` that requests a checksum. No objects are counted.
-    async fn checksum(&self, caller: Caller, count: &Count) -> Response<wire::CountAnswer> {
+    async fn checksum(&self, caller: Caller, count: &Count) -> Response<wire::CountResponse> {
         let checksum = async {
             let hosted = self.find(&count.range.mirror, &count.range.slots)?;
             if count.range.slots != hosted.cell.slots() {
@@ -200,7 +200,7 @@ impl ShardServiceState {
                 extensions::set_checksum(&mut response, checksum);
                 response
             }
-            Err(reason) => Response::new((&CountResponse::Unanswered(reason)).into()),
+            Err(reason) => Response::new((&CountResponse::Error(reason)).into()),
         }
     }
 

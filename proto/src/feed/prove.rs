@@ -26,7 +26,7 @@ pub struct Prove {
     /// Whether to include the objects' digests in the content.
     pub wants_digests: bool,
     /// A history to invalidate: the feed starts the next one, unless it already has.
-    pub doubted: Option<History>,
+    pub invalid_history: Option<History>,
     /// Whether to write a tick and return its revision.
     pub wants_tick: bool,
     /// The part of the content to return; `None` for all of it.
@@ -70,7 +70,7 @@ impl Prove {
             wants_entries: false,
             wants_catch_up: false,
             wants_digests: false,
-            doubted: None,
+            invalid_history: None,
             wants_tick: false,
             part: None,
         }
@@ -79,8 +79,16 @@ impl Prove {
 
 impl From<&Prove> for wire::Prove {
     fn from(prove: &Prove) -> Self {
-        let Prove { mirror, scope, wants_entries, wants_catch_up, wants_digests, doubted, wants_tick, part } =
-            prove;
+        let Prove {
+            mirror,
+            scope,
+            wants_entries,
+            wants_catch_up,
+            wants_digests,
+            invalid_history,
+            wants_tick,
+            part,
+        } = prove;
         Self {
             hello: Some(ProtocolRange::OURS.hello()),
             mirror: Some(mirror.into()),
@@ -88,7 +96,7 @@ impl From<&Prove> for wire::Prove {
             wants_entries: *wants_entries,
             wants_catch_up: *wants_catch_up,
             wants_digests: *wants_digests,
-            doubted: doubted.map(History::get),
+            invalid_history: invalid_history.map(History::get),
             wants_tick: *wants_tick,
             part: part.as_ref().map(Into::into),
         }
@@ -106,7 +114,7 @@ impl TryFrom<wire::Prove> for Prove {
             wants_entries: prove.wants_entries,
             wants_catch_up: prove.wants_catch_up,
             wants_digests: prove.wants_digests,
-            doubted: prove.doubted.map(History::new),
+            invalid_history: prove.invalid_history.map(History::new),
             wants_tick: prove.wants_tick,
             part: prove.part.map(TryInto::try_into).transpose()?,
         })

@@ -28,11 +28,11 @@ impl From<wire::Writer> for ContentRelease {
 }
 
 impl From<&ReleaseAnnouncement> for wire::Written {
-    fn from(ReleaseAnnouncement { release, imprint }: &ReleaseAnnouncement) -> Self {
+    fn from(ReleaseAnnouncement { release, digest }: &ReleaseAnnouncement) -> Self {
         Self {
             release: release.get(),
-            at: imprint.as_ref().map_or(0, |imprint| imprint.at().get()),
-            sums: imprint.as_ref().map_or_else(Vec::new, |imprint| imprint.sums().to_vec()),
+            at: digest.as_ref().map_or(0, |digest| digest.at().get()),
+            sums: digest.as_ref().map_or_else(Vec::new, |digest| digest.sums().to_vec()),
         }
     }
 }
@@ -43,9 +43,9 @@ impl TryFrom<wire::Written> for ReleaseAnnouncement {
     fn try_from(wire::Written { release, at, sums }: wire::Written) -> Result<Self, ProtocolError> {
         let release = required(Release::new(release), "written.release")?;
         if sums.is_empty() {
-            return Ok(Self { release, imprint: None });
+            return Ok(Self { release, digest: None });
         }
         let sums = sums.into_boxed_slice().try_into().map_err(|_| ProtocolError::Invalid("written.sums"))?;
-        Ok(Self { release, imprint: Some(MirrorDigest::of_sums(ResourceVersion::new(at), sums)) })
+        Ok(Self { release, digest: Some(MirrorDigest::of_sums(ResourceVersion::new(at), sums)) })
     }
 }

@@ -1,4 +1,4 @@
-//! Encodes a `ListAnswer` with a `SnapshotChunk` around the stored objects. The bytes equal those of prost,
+//! Encodes a `ListResponse` with a `SnapshotChunk` around the stored objects. The bytes equal those of prost,
 //! which would copy the objects.
 
 use bytes::Bytes;
@@ -9,7 +9,7 @@ use weir_core::protobuf::{push_open, push_varint, varint_len};
 use crate::buf_list::BufList;
 use crate::framing::push_prefix;
 
-/// Field numbers of `ListAnswer`, `SnapshotChunk` and `Object`. Each tag takes one byte.
+/// Field numbers of `ListResponse`, `SnapshotChunk` and `Object`. Each tag takes one byte.
 const CHUNK: u32 = 1;
 const OBJECTS: u32 = 1;
 const NEXT: u32 = 2;

@@ -36,7 +36,7 @@ pub enum CountResponse {
     /// The count.
     Counted(ObjectCount),
     /// The node cannot serve the request.
-    Unanswered(ShardReadError),
+    Error(ShardReadError),
 }
 
 impl Count {
@@ -98,30 +98,30 @@ impl TryFrom<wire::Count> for Count {
     }
 }
 
-impl From<&CountResponse> for wire::CountAnswer {
+impl From<&CountResponse> for wire::CountResponse {
     fn from(response: &CountResponse) -> Self {
-        use wire::count_answer::Message;
+        use wire::count_response::Message;
         let (message, list_bytes) = match response {
             CountResponse::Counted(ObjectCount { objects, list_bytes }) => {
                 (Message::Count(*objects as u64), *list_bytes)
             }
-            CountResponse::Unanswered(error) => (Message::Unanswered(error.into()), 0),
+            CountResponse::Error(error) => (Message::Error(error.into()), 0),
         };
         Self { message: Some(message), list_bytes }
     }
 }
 
-impl TryFrom<wire::CountAnswer> for CountResponse {
+impl TryFrom<wire::CountResponse> for CountResponse {
     type Error = ProtocolError;
 
-    fn try_from(response: wire::CountAnswer) -> Result<Self, ProtocolError> {
-        use wire::count_answer::Message;
-        Ok(match required(response.message, "count_answer.message")? {
+    fn try_from(response: wire::CountResponse) -> Result<Self, ProtocolError> {
+        use wire::count_response::Message;
+        Ok(match required(response.message, "count_response.message")? {
             Message::Count(count) => {
                 let objects = usize::try_from(count).unwrap_or(usize::MAX);
                 Self::Counted(ObjectCount { objects, list_bytes: response.list_bytes })
             }
-            Message::Unanswered(error) => Self::Unanswered(error.try_into()?),
+            Message::Error(error) => Self::Error(error.try_into()?),
         })
     }
 }

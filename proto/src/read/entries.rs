@@ -7,7 +7,7 @@ use weir_core::object::ObjectSchema;
 use weir_core::{Fingerprint, Object, ObjectEntry, ObjectKey, ResourceVersion};
 
 use self::package::generated;
-use self::package::generated::list_answer::Message;
+use self::package::generated::list_response::Message;
 use super::list::{List, ListResponse};
 use crate::error::ProtocolError;
 use crate::framing::{self, MessageBuffer};
@@ -78,19 +78,19 @@ pub fn encode_entries(chunk: &SnapshotChunk) -> Bytes {
         next: chunk.next.as_ref().map(ObjectKey::to_string).unwrap_or_default(),
         is_last: chunk.next.is_none(),
     };
-    framing::encode(&generated::ListAnswer { message: Some(Message::Entries(entries)) })
+    framing::encode(&generated::ListResponse { message: Some(Message::Entries(entries)) })
 }
 
 impl EntriesResponse {
     /// Removes the next message from `buffer`. Its objects share that buffer.
     pub fn pop(buffer: &mut MessageBuffer, schema: &ObjectSchema) -> Result<Option<Self>, ProtocolError> {
-        let Some(generated::ListAnswer { message }) = buffer.pop()? else { return Ok(None) };
-        let message = match required(message, "list_answer.message")? {
+        let Some(generated::ListResponse { message }) = buffer.pop()? else { return Ok(None) };
+        let message = match required(message, "list_response.message")? {
             Message::Entries(chunk) => return Ok(Some(Self::Entries(entry_chunk(chunk)?))),
-            Message::Chunk(chunk) => v1::list_answer::Message::Chunk(chunk),
-            Message::Unanswered(error) => v1::list_answer::Message::Unanswered(error),
+            Message::Chunk(chunk) => v1::list_response::Message::Chunk(chunk),
+            Message::Error(error) => v1::list_response::Message::Error(error),
         };
-        Ok(Some(Self::List(ListResponse::read_shared(v1::ListAnswer { message: Some(message) }, schema)?)))
+        Ok(Some(Self::List(ListResponse::read_shared(v1::ListResponse { message: Some(message) }, schema)?)))
     }
 }
 

@@ -38,7 +38,7 @@ pub enum ListResponse {
     /// A chunk. The last one is marked.
     Chunk(SnapshotChunk),
     /// The node cannot serve the rest; no more chunks follow.
-    Unanswered(ShardReadError),
+    Error(ShardReadError),
 }
 
 impl List {
@@ -106,12 +106,12 @@ impl TryFrom<wire::List> for List {
 
 impl ListResponse {
     /// Validates a message against the mirror's schema.
-    pub fn read(response: wire::ListAnswer, schema: &ObjectSchema) -> Result<Self, ProtocolError> {
+    pub fn read(response: wire::ListResponse, schema: &ObjectSchema) -> Result<Self, ProtocolError> {
         Self::read_with(response, |chunk| objects(chunk, schema))
     }
 
     /// Like [`Self::read`], but each object keeps the message's buffer alive instead of copying from it.
-    pub fn read_shared(response: wire::ListAnswer, schema: &ObjectSchema) -> Result<Self, ProtocolError> {
+    pub fn read_shared(response: wire::ListResponse, schema: &ObjectSchema) -> Result<Self, ProtocolError> {
         Self::read_with(response, |chunk| shared_objects(chunk, schema))
     }
 
@@ -119,17 +119,17 @@ impl ListResponse {
     pub fn encode_shared(&self) -> BufList {
         match self {
             Self::Chunk(chunk) => super::chunk::encode(chunk),
-            Self::Unanswered(_) => framing::encode(&wire::ListAnswer::from(self)).into(),
+            Self::Error(_) => framing::encode(&wire::ListResponse::from(self)).into(),
         }
     }
 
     fn read_with(
-        response: wire::ListAnswer,
+        response: wire::ListResponse,
         read_objects: impl FnOnce(Vec<wire::Object>) -> Result<Vec<Arc<Object>>, ProtocolError>,
     ) -> Result<Self, ProtocolError> {
-        use wire::list_answer::Message;
+        use wire::list_response::Message;
         use wire::snapshot_chunk::Rest;
-        Ok(match required(response.message, "list_answer.message")? {
+        Ok(match required(response.message, "list_response.message")? {
             Message::Chunk(wire::SnapshotChunk { objects: chunk, rest }) => {
                 let next = match required(rest, "chunk.rest")? {
                     Rest::Next(next) => Some(key(&next, "chunk.next")?),
@@ -137,14 +137,14 @@ impl ListResponse {
                 };
                 Self::Chunk(SnapshotChunk { objects: read_objects(chunk)?, next })
             }
-            Message::Unanswered(error) => Self::Unanswered(error.try_into()?),
+            Message::Error(error) => Self::Error(error.try_into()?),
         })
     }
 }
 
-impl From<&ListResponse> for wire::ListAnswer {
+impl From<&ListResponse> for wire::ListResponse {
     fn from(response: &ListResponse) -> Self {
-        use wire::list_answer::Message;
+        use wire::list_response::Message;
         use wire::snapshot_chunk::Rest;
         let message = match response {
             ListResponse::Chunk(SnapshotChunk { objects, next }) => {
@@ -152,7 +152,7 @@ impl From<&ListResponse> for wire::ListAnswer {
                 let rest = next.as_ref().map_or(end, |next| Rest::Next(next.to_string()));
                 Message::Chunk(wire::SnapshotChunk { objects: wire_objects(objects), rest: Some(rest) })
             }
-            ListResponse::Unanswered(error) => Message::Unanswered(error.into()),
+            ListResponse::Error(error) => Message::Error(error.into()),
         };
         Self { message: Some(message) }
     }

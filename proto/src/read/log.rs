@@ -41,7 +41,7 @@ pub enum LogResponse {
         statement: Statement<InterestEvent>,
     },
     /// The node cannot serve the rest; no more statements follow.
-    Unanswered(ShardReadError),
+    Error(ShardReadError),
 }
 
 impl Log {
@@ -100,9 +100,9 @@ impl TryFrom<wire::Log> for Log {
 
 impl LogResponse {
     /// Validates a message against the mirror's schema.
-    pub fn read(response: wire::LogAnswer, schema: &ObjectSchema) -> Result<Self, ProtocolError> {
-        use wire::log_answer::Message;
-        Ok(match required(response.message, "log_answer.message")? {
+    pub fn read(response: wire::LogResponse, schema: &ObjectSchema) -> Result<Self, ProtocolError> {
+        use wire::log_response::Message;
+        Ok(match required(response.message, "log_response.message")? {
             Message::Statement(encoded) => {
                 let range = MirrorRange { mirror: mirror(encoded.mirror)?, slots: slots(encoded.slots)? };
                 let event = |event: wire::InterestEvent| {
@@ -116,14 +116,14 @@ impl LogResponse {
                     statement: statement(encoded.source, encoded.after, encoded.to, events)?,
                 }
             }
-            Message::Unanswered(error) => Self::Unanswered(error.try_into()?),
+            Message::Error(error) => Self::Error(error.try_into()?),
         })
     }
 }
 
-impl From<&LogResponse> for wire::LogAnswer {
+impl From<&LogResponse> for wire::LogResponse {
     fn from(response: &LogResponse) -> Self {
-        use wire::log_answer::Message;
+        use wire::log_response::Message;
         let message = match response {
             LogResponse::Statement { range: MirrorRange { mirror, slots }, statement } => {
                 let event = |InterestEvent { rv: _, kind, object }: &InterestEvent| wire::InterestEvent {
@@ -139,7 +139,7 @@ impl From<&LogResponse> for wire::LogAnswer {
                     events: statement.events().iter().map(event).collect(),
                 })
             }
-            LogResponse::Unanswered(error) => Message::Unanswered(error.into()),
+            LogResponse::Error(error) => Message::Error(error.into()),
         };
         Self { message: Some(message) }
     }

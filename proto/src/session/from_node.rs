@@ -34,7 +34,7 @@ pub enum FromNode {
         reason: UnmirroredReason,
     },
     /// Updated facts about a mirror.
-    Learned(MirrorNumber, MirrorFacts),
+    Facts(MirrorNumber, MirrorFacts),
     /// A batch of messages from the attached mirrors.
     Flush(Vec<(MirrorNumber, FlushEntry)>),
 }
@@ -97,16 +97,15 @@ impl FromNode {
                 mirror: mirror(unmirrored.mirror)?,
                 reason: UnmirroredReason::read(unmirrored.reason)?,
             },
-            Message::Learned(learned) => Self::Learned(
-                MirrorNumber::read(learned.mirror)?,
-                required(learned.facts, "facts")?.try_into()?,
-            ),
+            Message::Facts(update) => {
+                Self::Facts(MirrorNumber::read(update.mirror)?, required(update.facts, "facts")?.try_into()?)
+            }
             Message::Flush(flush) => {
-                let part = |entry: wire::Said| {
+                let part = |entry: wire::FlushEntry| {
                     let mirror = MirrorNumber::read(entry.mirror)?;
-                    Ok((mirror, FlushEntry::read(required(entry.what, "said.what")?, schema)?))
+                    Ok((mirror, FlushEntry::read(required(entry.message, "flush_entry.message")?, schema)?))
                 };
-                Self::Flush(convert_all(flush.said, part)?)
+                Self::Flush(convert_all(flush.entries, part)?)
             }
         })
     }
@@ -131,13 +130,16 @@ impl From<&FromNode> for wire::FromNode {
                 mirror: Some(mirror.into()),
                 reason: wire::UnmirroredReason::from(*reason).into(),
             }),
-            FromNode::Learned(mirror, facts) => {
-                Message::Learned(wire::Learned { mirror: mirror.get(), facts: Some(facts.into()) })
+            FromNode::Facts(mirror, facts) => {
+                Message::Facts(wire::FactsUpdate { mirror: mirror.get(), facts: Some(facts.into()) })
             }
             FromNode::Flush(parts) => Message::Flush(wire::Flush {
-                said: parts
+                entries: parts
                     .iter()
-                    .map(|(mirror, entry)| wire::Said { mirror: mirror.get(), what: Some(entry.into()) })
+                    .map(|(mirror, entry)| wire::FlushEntry {
+                        mirror: mirror.get(),
+                        message: Some(entry.into()),
+                    })
                     .collect(),
             }),
         };
@@ -146,35 +148,35 @@ impl From<&FromNode> for wire::FromNode {
 }
 
 impl FlushEntry {
-    fn read(entry: wire::said::What, schema: &ObjectSchema) -> Result<Self, ProtocolError> {
-        use wire::said::What;
+    fn read(entry: wire::flush_entry::Message, schema: &ObjectSchema) -> Result<Self, ProtocolError> {
+        use wire::flush_entry::Message as Entry;
         let at = ResourceVersion::new;
         Ok(Self::Node(match entry {
-            What::Statement(wire::SessionStatement { source, after, to, events }) => {
+            Entry::Statement(wire::SessionStatement { source, after, to, events }) => {
                 let events = convert_all(events, |event| delivery(event, schema))?;
                 NodeMessage::Said(statement(source, after, to, events)?)
             }
-            What::Live(live) => NodeMessage::Live { id: OpenId(live.id), at: at(live.at) },
-            What::NotMine(id) => NodeMessage::NotMine(OpenId(id)),
-            What::Left(left) => NodeMessage::Left { id: OpenId(left.id), at: at(left.at) },
-            What::TooOld(id) => NodeMessage::TooOld(OpenId(id)),
-            What::Restored(wire::Restored { history: 0, .. }) => {
+            Entry::Live(live) => NodeMessage::Live { id: OpenId(live.id), at: at(live.at) },
+            Entry::NotMine(id) => NodeMessage::NotMine(OpenId(id)),
+            Entry::Left(left) => NodeMessage::Left { id: OpenId(left.id), at: at(left.at) },
+            Entry::TooOld(id) => NodeMessage::TooOld(OpenId(id)),
+            Entry::Restored(wire::Restored { history: 0, .. }) => {
                 return Err(ProtocolError::Missing("restored.history"));
             }
-            What::Restored(restored) => NodeMessage::Restored {
+            Entry::Restored(restored) => NodeMessage::Restored {
                 highest: at(restored.highest),
                 history: History::new(restored.history),
             },
-            What::History(history) => NodeMessage::History(History::new(history)),
-            What::Named(named) => {
+            Entry::History(history) => NodeMessage::History(History::new(history)),
+            Entry::Named(named) => {
                 NodeMessage::Named { id: OpenId(named.id), edit: edit(named.edit)?, at: at(named.at) }
             }
-            What::Floor(floor) => return Ok(Self::Floor(at(floor))),
+            Entry::Floor(floor) => return Ok(Self::Floor(at(floor))),
         }))
     }
 }
 
-impl From<&FlushEntry> for wire::said::What {
+impl From<&FlushEntry> for wire::flush_entry::Message {
     fn from(entry: &FlushEntry) -> Self {
         let message = match entry {
             FlushEntry::Node(message) => message,

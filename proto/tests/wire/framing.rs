@@ -36,10 +36,11 @@ fn chunk() -> SnapshotChunk {
 
 #[test]
 fn shared_encoding_has_the_golden_bytes() {
-    let answers: Vec<_> = golden_files().into_iter().filter(|(name, _)| kind(name) == "ListAnswer").collect();
+    let answers: Vec<_> =
+        golden_files().into_iter().filter(|(name, _)| kind(name) == "ListResponse").collect();
     assert!(answers.len() >= 6);
     for (name, bytes) in answers {
-        let answer = wire::ListAnswer::decode(bytes.as_slice()).unwrap();
+        let answer = wire::ListResponse::decode(bytes.as_slice()).unwrap();
         let response = ListResponse::read_shared(answer, &ObjectSchema::identity()).unwrap();
         assert_eq!(encoded(&response), with_prefix(&bytes), "{name}");
     }
@@ -51,7 +52,7 @@ fn shared_encoding_equals_that_of_prost() {
     for count in 0..=objects.len() {
         for next in [None, Some(objects[0].key().clone())] {
             let response = ListResponse::Chunk(SnapshotChunk { objects: objects[..count].to_vec(), next });
-            let expected = with_prefix(&wire::ListAnswer::from(&response).encode_to_vec());
+            let expected = with_prefix(&wire::ListResponse::from(&response).encode_to_vec());
             assert!(encoded(&response) == expected, "{count} objects");
         }
     }
@@ -75,7 +76,7 @@ fn large_objects_pass_from_encoder_to_decoder_without_a_copy() {
 #[test]
 fn messages_are_found_however_the_data_is_split() {
     let response = ListResponse::Chunk(chunk());
-    let expected = wire::ListAnswer::from(&response);
+    let expected = wire::ListResponse::from(&response);
     let data = encoded(&response).repeat(2);
     for size in [1, 3, 5, 1_000, data.len() / 2, data.len()] {
         let mut buffer = MessageBuffer::new(expected.encoded_len());
@@ -83,7 +84,7 @@ fn messages_are_found_however_the_data_is_split() {
         for part in data.chunks(size) {
             buffer.push(Bytes::copy_from_slice(part));
             assert!(!buffer.is_empty());
-            while let Some(message) = buffer.pop::<wire::ListAnswer>().unwrap() {
+            while let Some(message) = buffer.pop::<wire::ListResponse>().unwrap() {
                 assert!(message == expected, "parts of {size} bytes");
                 found += 1;
             }
@@ -97,7 +98,7 @@ fn compressed_oversized_and_undecodable_messages_are_rejected() {
     let pop = |data: &'static [u8]| {
         let mut buffer = MessageBuffer::new(100);
         buffer.push(Bytes::from_static(data));
-        buffer.pop::<wire::ListAnswer>()
+        buffer.pop::<wire::ListResponse>()
     };
     assert_eq!(pop(&[1, 0, 0, 0, 0]), Err(ProtocolError::Invalid("the compression flag")));
     assert_eq!(pop(&[0, 0, 0, 0, 101]), Err(ProtocolError::Invalid("the message length")));

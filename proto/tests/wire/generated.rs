@@ -14,7 +14,7 @@ const FILES: [&str; 6] = [
 ];
 
 /// The messages that are encoded once and sent to many peers.
-const SHARED: [&str; 2] = ["FeedAnswer", "FromNode"];
+const SHARED: [&str; 2] = ["FeedResponse", "FromNode"];
 
 /// Each file as the generator names it, and as it is committed.
 const OUTPUTS: [(&str, &str); 4] = [

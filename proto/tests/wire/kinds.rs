@@ -11,17 +11,17 @@ use weir_proto::{ProtocolError, wire};
 #[derive(Clone, Debug)]
 pub(crate) enum AnyMessage {
     Subscribe(Subscribe),
-    FeedAnswer(FeedResponse),
+    FeedResponse(FeedResponse),
     Prove(Prove),
     Proof(Proof),
     ToNode(ToNode),
     FromNode(FromNode),
     List(List),
-    ListAnswer(ListResponse),
+    ListResponse(ListResponse),
     Log(Log),
-    LogAnswer(LogResponse),
+    LogResponse(LogResponse),
     Count(Count),
-    CountAnswer(CountResponse),
+    CountResponse(CountResponse),
     WindowRequest(WindowRequest),
     Windows(Windows),
 }
@@ -29,17 +29,17 @@ pub(crate) enum AnyMessage {
 /// The names of all message types, as in the `.proto` files.
 pub(crate) const KINDS: [&str; 14] = [
     "Subscribe",
-    "FeedAnswer",
+    "FeedResponse",
     "Prove",
     "Proof",
     "ToNode",
     "FromNode",
     "List",
-    "ListAnswer",
+    "ListResponse",
     "Log",
-    "LogAnswer",
+    "LogResponse",
     "Count",
-    "CountAnswer",
+    "CountResponse",
     "WindowRequest",
     "Windows",
 ];
@@ -48,17 +48,17 @@ impl AnyMessage {
     pub(crate) fn kind(&self) -> &'static str {
         match self {
             Self::Subscribe(_) => "Subscribe",
-            Self::FeedAnswer(_) => "FeedAnswer",
+            Self::FeedResponse(_) => "FeedResponse",
             Self::Prove(_) => "Prove",
             Self::Proof(_) => "Proof",
             Self::ToNode(_) => "ToNode",
             Self::FromNode(_) => "FromNode",
             Self::List(_) => "List",
-            Self::ListAnswer(_) => "ListAnswer",
+            Self::ListResponse(_) => "ListResponse",
             Self::Log(_) => "Log",
-            Self::LogAnswer(_) => "LogAnswer",
+            Self::LogResponse(_) => "LogResponse",
             Self::Count(_) => "Count",
-            Self::CountAnswer(_) => "CountAnswer",
+            Self::CountResponse(_) => "CountResponse",
             Self::WindowRequest(_) => "WindowRequest",
             Self::Windows(_) => "Windows",
         }
@@ -67,17 +67,17 @@ impl AnyMessage {
     pub(crate) fn encode(&self) -> Vec<u8> {
         match self {
             Self::Subscribe(message) => wire::Subscribe::from(message).encode_to_vec(),
-            Self::FeedAnswer(message) => wire::FeedAnswer::from(message).encode_to_vec(),
+            Self::FeedResponse(message) => wire::FeedResponse::from(message).encode_to_vec(),
             Self::Prove(message) => wire::Prove::from(message).encode_to_vec(),
             Self::Proof(message) => wire::Proof::from(message).encode_to_vec(),
             Self::ToNode(message) => wire::ToNode::from(message).encode_to_vec(),
             Self::FromNode(message) => wire::FromNode::from(message).encode_to_vec(),
             Self::List(message) => wire::List::from(message).encode_to_vec(),
-            Self::ListAnswer(message) => wire::ListAnswer::from(message).encode_to_vec(),
+            Self::ListResponse(message) => wire::ListResponse::from(message).encode_to_vec(),
             Self::Log(message) => wire::Log::from(message).encode_to_vec(),
-            Self::LogAnswer(message) => wire::LogAnswer::from(message).encode_to_vec(),
+            Self::LogResponse(message) => wire::LogResponse::from(message).encode_to_vec(),
             Self::Count(message) => wire::Count::from(message).encode_to_vec(),
-            Self::CountAnswer(message) => wire::CountAnswer::from(message).encode_to_vec(),
+            Self::CountResponse(message) => wire::CountResponse::from(message).encode_to_vec(),
             Self::WindowRequest(message) => wire::WindowRequest::from(message).encode_to_vec(),
             Self::Windows(message) => wire::Windows::from(message).encode_to_vec(),
         }
@@ -87,17 +87,21 @@ impl AnyMessage {
         let bare = ObjectSchema::bare();
         Ok(match kind {
             "Subscribe" => Self::Subscribe(wire::Subscribe::decode(bytes)?.try_into()?),
-            "FeedAnswer" => Self::FeedAnswer(FeedResponse::read(wire::FeedAnswer::decode(bytes)?, &bare)?),
+            "FeedResponse" => {
+                Self::FeedResponse(FeedResponse::read(wire::FeedResponse::decode(bytes)?, &bare)?)
+            }
             "Prove" => Self::Prove(wire::Prove::decode(bytes)?.try_into()?),
             "Proof" => Self::Proof(wire::Proof::decode(bytes)?.try_into()?),
             "ToNode" => Self::ToNode(wire::ToNode::decode(bytes)?.try_into()?),
             "FromNode" => Self::FromNode(FromNode::read(wire::FromNode::decode(bytes)?, &bare)?),
             "List" => Self::List(wire::List::decode(bytes)?.try_into()?),
-            "ListAnswer" => Self::ListAnswer(ListResponse::read(wire::ListAnswer::decode(bytes)?, &bare)?),
+            "ListResponse" => {
+                Self::ListResponse(ListResponse::read(wire::ListResponse::decode(bytes)?, &bare)?)
+            }
             "Log" => Self::Log(wire::Log::decode(bytes)?.try_into()?),
-            "LogAnswer" => Self::LogAnswer(LogResponse::read(wire::LogAnswer::decode(bytes)?, &bare)?),
+            "LogResponse" => Self::LogResponse(LogResponse::read(wire::LogResponse::decode(bytes)?, &bare)?),
             "Count" => Self::Count(wire::Count::decode(bytes)?.try_into()?),
-            "CountAnswer" => Self::CountAnswer(wire::CountAnswer::decode(bytes)?.try_into()?),
+            "CountResponse" => Self::CountResponse(wire::CountResponse::decode(bytes)?.try_into()?),
             "WindowRequest" => Self::WindowRequest(wire::WindowRequest::decode(bytes)?.try_into()?),
             "Windows" => Self::Windows(wire::Windows::decode(bytes)?.try_into()?),
             other => panic!("unknown message type {other}"),

@@ -20,15 +20,15 @@ fn find<T>(part: impl Fn(&[u8]) -> Option<T>) -> T {
 }
 
 fn feed_statement() -> wire::FeedStatement {
-    find(|bytes| match wire::FeedAnswer::decode(bytes).ok()?.message? {
-        wire::feed_answer::Message::Statement(encoded) if encoded.events.len() == 2 => Some(encoded),
+    find(|bytes| match wire::FeedResponse::decode(bytes).ok()?.message? {
+        wire::feed_response::Message::Statement(encoded) if encoded.events.len() == 2 => Some(encoded),
         _ => None,
     })
 }
 
 fn read_feed(encoded: wire::FeedStatement) -> Result<FeedResponse, ProtocolError> {
-    let message = Some(wire::feed_answer::Message::Statement(encoded));
-    FeedResponse::read(wire::FeedAnswer { message }, &ObjectSchema::bare())
+    let message = Some(wire::feed_response::Message::Statement(encoded));
+    FeedResponse::read(wire::FeedResponse { message }, &ObjectSchema::bare())
 }
 
 #[test]
@@ -82,8 +82,8 @@ fn a_delivery_carries_exactly_the_objects_that_its_tags_need() {
     });
     let with = |change: fn(&mut wire::Delivery)| {
         let mut flush = message.clone();
-        let deliveries = flush.said.iter_mut().find_map(|encoded| match encoded.what.as_mut()? {
-            wire::said::What::Statement(encoded) if !encoded.events.is_empty() => Some(&mut encoded.events),
+        let deliveries = flush.entries.iter_mut().find_map(|encoded| match encoded.message.as_mut()? {
+            wire::said::Entry::Statement(encoded) if !encoded.events.is_empty() => Some(&mut encoded.events),
             _ => None,
         });
         change(&mut deliveries.unwrap()[0]);

@@ -38,13 +38,10 @@ fn writer() -> BoxedStrategy<ContentRelease> {
 }
 
 fn written() -> BoxedStrategy<ReleaseAnnouncement> {
-    let imprint = (version(), vec(any::<u64>(), 256))
+    let digest = (version(), vec(any::<u64>(), 256))
         .prop_map(|(at, sums)| MirrorDigest::of_sums(at, sums.into_boxed_slice().try_into().unwrap()));
-    (1u64.., option::of(imprint))
-        .prop_map(|(release, imprint)| ReleaseAnnouncement {
-            release: Release::new(release).unwrap(),
-            imprint,
-        })
+    (1u64.., option::of(digest))
+        .prop_map(|(release, digest)| ReleaseAnnouncement { release: Release::new(release).unwrap(), digest })
         .boxed()
 }
 
@@ -70,19 +67,25 @@ fn feed_response() -> BoxedStrategy<FeedResponse> {
 }
 
 fn feed() -> BoxedStrategy<AnyMessage> {
-    let spoken = (1u32.., 0u32..3)
+    let versions = (1u32.., 0u32..3)
         .prop_map(|(oldest, more)| ProtocolRange::new(oldest, oldest.saturating_add(more)).unwrap());
-    let subscribe = (spoken, range(), option::of(version()), history(), option::of(writer())).prop_map(
-        |(spoken, range, after, history, writer)| Subscribe { spoken, range, after, history, writer },
+    let subscribe = (versions, range(), option::of(version()), history(), option::of(writer())).prop_map(
+        |(versions, range, after, history, writer)| Subscribe { versions, range, after, history, writer },
     );
     let prove = (mirror(), scope(), any::<[bool; 4]>(), option::of(history()), option::of(scope())).prop_map(
-        |(mirror, scope, [wants_entries, wants_catch_up, wants_digests, wants_tick], doubted, part)| Prove {
+        |(
+            mirror,
+            scope,
+            [wants_entries, wants_catch_up, wants_digests, wants_tick],
+            invalid_history,
+            part,
+        )| Prove {
             mirror,
             scope,
             wants_entries,
             wants_catch_up,
             wants_digests,
-            doubted,
+            invalid_history,
             wants_tick,
             part,
         },
@@ -100,7 +103,7 @@ fn feed() -> BoxedStrategy<AnyMessage> {
     );
     prop_oneof![
         subscribe.prop_map(AnyMessage::Subscribe),
-        feed_response().prop_map(AnyMessage::FeedAnswer),
+        feed_response().prop_map(AnyMessage::FeedResponse),
         prove.prop_map(AnyMessage::Prove),
         proof.prop_map(AnyMessage::Proof)
     ]
@@ -196,7 +199,7 @@ fn from_node() -> BoxedStrategy<FromNode> {
             FromNode::Attached(Attached { mirror, spec, facts, history })
         }),
         (mirror(), reason).prop_map(|(mirror, reason)| FromNode::Unmirrored { mirror, reason }),
-        (number(), facts()).prop_map(|(mirror, facts)| FromNode::Learned(mirror, facts)),
+        (number(), facts()).prop_map(|(mirror, facts)| FromNode::Facts(mirror, facts)),
         vec((number(), flush_entry()), 0..5).prop_map(FromNode::Flush)
     ]
     .boxed()
@@ -247,18 +250,18 @@ fn response() -> BoxedStrategy<AnyMessage> {
         |(mirror, source, window, history, writer)| MirrorWindow { mirror, source, window, history, writer },
     );
     prop_oneof![
-        (objects(), option::of(key())).prop_map(|(objects, next)| AnyMessage::ListAnswer(
+        (objects(), option::of(key())).prop_map(|(objects, next)| AnyMessage::ListResponse(
             ListResponse::Chunk(SnapshotChunk { objects, next })
         )),
-        read_error().prop_map(|error| AnyMessage::ListAnswer(ListResponse::Unanswered(error))),
-        (range(), statement(interest_event)).prop_map(|(range, statement)| AnyMessage::LogAnswer(
+        read_error().prop_map(|error| AnyMessage::ListResponse(ListResponse::Error(error))),
+        (range(), statement(interest_event)).prop_map(|(range, statement)| AnyMessage::LogResponse(
             LogResponse::Statement { range, statement }
         )),
-        read_error().prop_map(|error| AnyMessage::LogAnswer(LogResponse::Unanswered(error))),
+        read_error().prop_map(|error| AnyMessage::LogResponse(LogResponse::Error(error))),
         (any::<usize>(), any::<u64>()).prop_map(|(objects, list_bytes)| {
-            AnyMessage::CountAnswer(CountResponse::Counted(ObjectCount { objects, list_bytes }))
+            AnyMessage::CountResponse(CountResponse::Counted(ObjectCount { objects, list_bytes }))
         }),
-        read_error().prop_map(|error| AnyMessage::CountAnswer(CountResponse::Unanswered(error))),
+        read_error().prop_map(|error| AnyMessage::CountResponse(CountResponse::Error(error))),
         (slots(), vec(of, 0..3)).prop_map(|(slots, mirrors)| AnyMessage::Windows(Windows { slots, mirrors }))
     ]
     .boxed()

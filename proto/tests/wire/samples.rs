@@ -123,8 +123,7 @@ fn feed_responses() -> Vec<AnyMessage> {
         Change { rv: rv(12), kind: ChangeKind::Delete, object: object("", "web-1", 12) },
     ];
     let statement = Statement::new(SourceId(7), rv(10), rv(12), changes).unwrap();
-    let imprint =
-        MirrorDigest::of_sums(rv(12), Box::new(std::array::from_fn(|slot| 1_000_003 * slot as u64)));
+    let digest = MirrorDigest::of_sums(rv(12), Box::new(std::array::from_fn(|slot| 1_000_003 * slot as u64)));
     let chunk = ListChunk {
         list: ListId(9),
         at: rv(500),
@@ -140,16 +139,16 @@ fn feed_responses() -> Vec<AnyMessage> {
         FeedResponse::Restored(HISTORY),
         FeedResponse::Facts(facts()),
         FeedResponse::Facts(MirrorFacts { lists_say_more: true, ..facts() }),
-        FeedResponse::Written(ReleaseAnnouncement { release: release(), imprint: None }),
-        FeedResponse::Written(ReleaseAnnouncement { release: release(), imprint: Some(imprint) }),
+        FeedResponse::Written(ReleaseAnnouncement { release: release(), digest: None }),
+        FeedResponse::Written(ReleaseAnnouncement { release: release(), digest: Some(digest) }),
     ]
-    .map(AnyMessage::FeedAnswer)
+    .map(AnyMessage::FeedResponse)
     .into()
 }
 
 fn feed() -> Vec<AnyMessage> {
     let subscribed = |after, writer| Subscribe {
-        spoken: ProtocolRange::OURS,
+        versions: ProtocolRange::OURS,
         range: range(),
         after,
         history: HISTORY,
@@ -167,7 +166,7 @@ fn feed() -> Vec<AnyMessage> {
         }])
     };
     let prove = Prove { scope, wants_entries: true, wants_catch_up: true, ..Prove::revision(pods()) };
-    let invalidating = Prove { wants_digests: true, doubted: Some(HISTORY), ..prove.clone() };
+    let invalidating = Prove { wants_digests: true, invalid_history: Some(HISTORY), ..prove.clone() };
     let partial = Prove { scope: Default::default(), part: Some(prove.scope.clone()), ..prove.clone() };
     let with_tick = Prove { wants_tick: true, ..Prove::revision(pods()) };
     let response =
@@ -264,7 +263,7 @@ fn from_node() -> Vec<AnyMessage> {
         attached(None),
         attached(Some(facts())),
         FromNode::Unmirrored { mirror: pods(), reason: UnmirroredReason::Aggregated },
-        FromNode::Learned(registration().mirror, facts()),
+        FromNode::Facts(registration().mirror, facts()),
         flush(),
     ]
     .map(AnyMessage::FromNode)
@@ -320,7 +319,7 @@ fn read_requests() -> Vec<AnyMessage> {
 fn responses() -> Vec<AnyMessage> {
     let chunk = |next| {
         let objects = vec![object("default", "web-0", 11), object("default", "web-1", 12)];
-        AnyMessage::ListAnswer(ListResponse::Chunk(SnapshotChunk { objects, next }))
+        AnyMessage::ListResponse(ListResponse::Chunk(SnapshotChunk { objects, next }))
     };
     let event = |kind, at| InterestEvent { rv: rv(at), kind, object: object("default", "web-0", at) };
     let events =
@@ -336,11 +335,11 @@ fn responses() -> Vec<AnyMessage> {
     let mut samples = vec![
         chunk(Some(ObjectKey::new("default", "web-1"))),
         chunk(None),
-        AnyMessage::LogAnswer(LogResponse::Statement { range: range(), statement }),
-        AnyMessage::LogAnswer(LogResponse::Unanswered(ShardReadError::TooOld { floor: rv(20) })),
-        AnyMessage::CountAnswer(CountResponse::Counted(ObjectCount { objects: 1_234, list_bytes: 0 })),
-        AnyMessage::CountAnswer(CountResponse::Unanswered(ShardReadError::Empty)),
-        AnyMessage::CountAnswer(CountResponse::Counted(ObjectCount {
+        AnyMessage::LogResponse(LogResponse::Statement { range: range(), statement }),
+        AnyMessage::LogResponse(LogResponse::Error(ShardReadError::TooOld { floor: rv(20) })),
+        AnyMessage::CountResponse(CountResponse::Counted(ObjectCount { objects: 1_234, list_bytes: 0 })),
+        AnyMessage::CountResponse(CountResponse::Error(ShardReadError::Empty)),
+        AnyMessage::CountResponse(CountResponse::Counted(ObjectCount {
             objects: 1_234,
             list_bytes: 9_876_543,
         })),
@@ -353,7 +352,7 @@ fn responses() -> Vec<AnyMessage> {
         ShardReadError::NotMine,
         ShardReadError::Empty,
     ];
-    samples.extend(errors.map(ListResponse::Unanswered).map(AnyMessage::ListAnswer));
+    samples.extend(errors.map(ListResponse::Error).map(AnyMessage::ListResponse));
     samples
 }
 

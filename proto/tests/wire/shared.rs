@@ -15,18 +15,18 @@ use crate::kinds::AnyMessage;
 use crate::samples::{pods, rv, samples};
 
 /// Sends the same messages to every subscriber.
-struct Repeater(Vec<Encoded<wire::FeedAnswer>>);
+struct Repeater(Vec<Encoded<wire::FeedResponse>>);
 
 #[tonic::async_trait]
 impl Feed for Repeater {
-    type SubscribeStream = Pin<Box<dyn Stream<Item = Result<Encoded<wire::FeedAnswer>, Status>> + Send>>;
+    type SubscribeStream = Pin<Box<dyn Stream<Item = Result<Encoded<wire::FeedResponse>, Status>> + Send>>;
 
     async fn subscribe(
         &self,
         request: Request<wire::Subscribe>,
     ) -> Result<Response<Self::SubscribeStream>, Status> {
-        let Subscribe { spoken, .. } = request.into_inner().try_into()?;
-        ProtocolRange::OURS.agree(spoken)?;
+        let Subscribe { versions, .. } = request.into_inner().try_into()?;
+        ProtocolRange::OURS.agree(versions)?;
         Ok(Response::new(Box::pin(stream::iter(self.0.clone().into_iter().map(Ok)))))
     }
 
@@ -38,17 +38,17 @@ impl Feed for Repeater {
     }
 }
 
-fn responses() -> Vec<wire::FeedAnswer> {
+fn responses() -> Vec<wire::FeedResponse> {
     let response = |sample: &AnyMessage| match sample {
-        AnyMessage::FeedAnswer(response) => Some(wire::FeedAnswer::from(response)),
+        AnyMessage::FeedResponse(response) => Some(wire::FeedResponse::from(response)),
         _ => None,
     };
     samples().iter().filter_map(response).collect()
 }
 
-fn subscribe(spoken: ProtocolRange) -> wire::Subscribe {
+fn subscribe(versions: ProtocolRange) -> wire::Subscribe {
     let range = MirrorRange { mirror: pods(), slots: weir_core::SlotSet::ALL };
-    (&Subscribe { spoken, range, after: None, history: weir_core::History::FIRST, writer: None }).into()
+    (&Subscribe { versions, range, after: None, history: weir_core::History::FIRST, writer: None }).into()
 }
 
 #[tokio::test]

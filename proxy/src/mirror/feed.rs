@@ -274,7 +274,7 @@ impl RemoteFeed {
     /// Invalidates `history` on all nodes, since they may follow different feeds. Nodes without a feed ignore
     /// it.
     async fn invalidate(&self, history: History) {
-        let prove = Prove { doubted: Some(history), ..self.base_request() };
+        let prove = Prove { invalid_history: Some(history), ..self.base_request() };
         join_all(self.reachable().iter().map(|peer| send_prove(peer, Request::new((&prove).into()), None)))
             .await;
     }

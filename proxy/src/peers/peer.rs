@@ -261,7 +261,7 @@ impl Peer {
                     mirror.on_unmirrored(reason);
                 }
             }
-            FromNode::Learned(number, facts) => {
+            FromNode::Facts(number, facts) => {
                 if let Some(mirror) = self.state.lock().numbers.get(&number) {
                     mirror.set_facts(facts);
                 }

@@ -92,7 +92,7 @@ pub(super) struct FeedStream {
 #[derive(Debug)]
 enum Transport {
     Local(LocalSubscription),
-    Remote(Streaming<Encoded<wire::FeedAnswer>>),
+    Remote(Streaming<Encoded<wire::FeedResponse>>),
 }
 
 impl FeedStream {
@@ -159,9 +159,9 @@ impl FeedStream {
         let SubscribeParams { mirror, slots, resume: ResumePosition { history, after, writer }, is_passive } =
             params.clone();
         let range = MirrorRange { mirror, slots };
-        let spoken = ProtocolRange::OURS;
+        let versions = ProtocolRange::OURS;
         let writer = Some(writer);
-        let subscribe = Subscribe { spoken, range: range.clone(), after, history, writer };
+        let subscribe = Subscribe { versions, range: range.clone(), after, history, writer };
         let message = wire::Subscribe::from(&subscribe);
         let request = if is_passive { extensions::passive_request(message) } else { Request::new(message) };
         let mut responses =

@@ -68,6 +68,6 @@ async fn remote_checksum(
     let checksum = extensions::checksum_of(&response);
     match CountResponse::try_from(response.into_inner()).ok()? {
         CountResponse::Counted(_) => Some(ReplicaChecksum { slots, checksum }),
-        CountResponse::Unanswered(_) => None,
+        CountResponse::Error(_) => None,
     }
 }

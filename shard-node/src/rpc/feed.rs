@@ -52,7 +52,7 @@ impl FeedService {
 
 #[tonic::async_trait]
 impl wire::feed_server::Feed for FeedService {
-    type SubscribeStream = ResponseStream<Encoded<wire::FeedAnswer>>;
+    type SubscribeStream = ResponseStream<Encoded<wire::FeedResponse>>;
 
     async fn subscribe(
         &self,
@@ -62,8 +62,8 @@ impl wire::feed_server::Feed for FeedService {
         let caller = authenticate(request.extensions())?;
         // Without certificates the role is unknown, so a proxy also says it in the request.
         let is_passive = caller == Caller::Proxy || extensions::is_passive(&request);
-        let Subscribe { spoken, range, after, history, writer } = request.into_inner().try_into()?;
-        let protocol = ProtocolRange::OURS.agree(spoken)?;
+        let Subscribe { versions, range, after, history, writer } = request.into_inner().try_into()?;
+        let protocol = ProtocolRange::OURS.agree(versions)?;
         authorize_subscription(caller, &range.slots)?;
         let resume = ResumePosition { history, after, writer: writer.unwrap_or_default() };
         let subscription = if is_passive {
@@ -154,7 +154,7 @@ async fn prove_at(
     let asked_at = feed.position().unwrap_or_default();
     let source = feed.source().unwrap_or(SourceId(0));
     let proof = |revision, entries| Proof { source, revision, asked_at, entries, can_tick: feed.can_tick() };
-    if let Some(history) = prove.doubted {
+    if let Some(history) = prove.invalid_history {
         feed.invalidate(history);
     }
     if prove.wants_tick {

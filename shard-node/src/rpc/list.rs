@@ -37,7 +37,7 @@ pub(super) struct ListReader {
 /// Sends all messages of a response.
 pub(super) async fn stream(
     mut reader: ListReader,
-    sender: &ResponseSender<wire::ListAnswer>,
+    sender: &ResponseSender<wire::ListResponse>,
 ) -> Result<(), SendError> {
     loop {
         let response = tokio::select! {
@@ -105,7 +105,7 @@ impl ListReader {
             }
             if let Err(reason) = self.read_chunk() {
                 self.remaining = 0;
-                return Some(ListResponse::Unanswered(reason));
+                return Some(ListResponse::Error(reason));
             }
         }
     }

@@ -15,7 +15,7 @@ use crate::host::HostedMirror;
 pub(super) async fn stream(
     hosted: &HostedMirror,
     mut request: LogRequest,
-    sender: &ResponseSender<wire::LogAnswer>,
+    sender: &ResponseSender<wire::LogResponse>,
 ) -> Result<(), SendError> {
     let range = MirrorRange { mirror: hosted.id().clone(), slots: request.slots };
     let start = request.after;
@@ -29,7 +29,7 @@ pub(super) async fn stream(
         let statement = match chunk {
             Ok(statement) => statement,
             Err(reason) => {
-                return sender.send((&LogResponse::Unanswered(reason)).into()).await;
+                return sender.send((&LogResponse::Error(reason)).into()).await;
             }
         };
         let after = request.after;

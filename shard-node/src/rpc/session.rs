@@ -240,7 +240,7 @@ impl Session {
         let mut parts = Vec::new();
         let mut fact_updates = Vec::new();
         for (number, mirror) in &mut self.mirrors {
-            fact_updates.extend(mirror.changed_facts().map(|facts| FromNode::Learned(*number, facts)));
+            fact_updates.extend(mirror.changed_facts().map(|facts| FromNode::Facts(*number, facts)));
             parts.extend(mirror.take_messages(periodic.check_floors).into_iter().map(|part| (*number, part)));
         }
         for message in fact_updates {

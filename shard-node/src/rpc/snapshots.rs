@@ -67,7 +67,7 @@ impl Call {
             self.service.metrics.lists.inc();
             let hosted = match self.service.find(&list.range.mirror, &list.range.slots) {
                 Ok(hosted) => hosted,
-                Err(reason) => return Ok(Some(ListResponse::Unanswered(reason).encode_shared())),
+                Err(reason) => return Ok(Some(ListResponse::Error(reason).encode_shared())),
             };
             let request = list.resolve(hosted.spec.schema.table())?;
             if max_entries > 0 {

@@ -81,7 +81,7 @@ async fn a_count_that_cannot_be_served_reports_why() {
     let mut client = node.client();
     let mine = |at| CountRequest { slots: SlotSet::of_shard(0, 2), ..count_request(at) };
     let later = CountRequest { history: History::new(3), ..mine(10) };
-    for (plural, request, unanswered) in [
+    for (plural, request, read_error) in [
         ("pods", count_request(10), ShardReadError::NotMine),
         ("nothings", count_request(10), ShardReadError::NotMine),
         ("nothings", mine(10), ShardReadError::Empty),
@@ -91,7 +91,7 @@ async fn a_count_that_cannot_be_served_reports_why() {
         ("pods", mine(11), ShardReadError::NotReached { frontier: rv(10) }),
     ] {
         let response = count(&mut client, plural, &request).await;
-        assert_eq!(response, CountResponse::Unanswered(unanswered), "{plural} {request:?}");
+        assert_eq!(response, CountResponse::Error(read_error), "{plural} {request:?}");
     }
 }
 

@@ -52,7 +52,7 @@ pub enum CopyError {
     Protocol(#[from] ProtocolError),
     /// The donor cannot serve the requested revisions or slots.
     #[error("the donor cannot serve the request")]
-    Unanswered(#[from] ShardReadError),
+    Read(#[from] ShardReadError),
     /// A response was truncated.
     #[error("the donor's response is truncated")]
     Short,
@@ -98,7 +98,7 @@ pub(super) async fn fetch_all(parts: &[DonorClient<'_>]) -> Result<ReplicaCopy, 
         let common = common.filter(|common| common.floor <= common.frontier).ok_or(CopyError::Changed)?;
         let at = start_revision(common, divisor);
         match try_join_all(parts.iter().map(|part| part.copy_from(at))).await {
-            Err(CopyError::Unanswered(error @ ShardReadError::TooOld { .. })) => last_error = error.into(),
+            Err(CopyError::Read(error @ ShardReadError::TooOld { .. })) => last_error = error.into(),
             copies => {
                 let mut copies = copies?.into_iter();
                 let first = copies.next().ok_or(CopyError::Changed)?;
@@ -158,7 +158,7 @@ impl DonorClient<'_> {
         let mut pages = Vec::new();
         loop {
             match ListResponse::read(next_message(&mut responses).await?, &self.spec.schema)? {
-                ListResponse::Unanswered(reason) => return Err(reason.into()),
+                ListResponse::Error(reason) => return Err(reason.into()),
                 ListResponse::Chunk(chunk) => {
                     pages.push(chunk.objects);
                     if chunk.next.is_none() {
@@ -184,7 +184,7 @@ impl DonorClient<'_> {
             client.log(weir_proto::wire::Log::from(&log)).await.map_err(rpc_error)?.into_inner();
         while copy.frontier() < to {
             match LogResponse::read(next_message(&mut responses).await?, &self.spec.schema)? {
-                LogResponse::Unanswered(reason) => return Err(reason.into()),
+                LogResponse::Error(reason) => return Err(reason.into()),
                 LogResponse::Statement { range, statement } => {
                     let is_requested_range = range.mirror == self.spec.id && range.slots == self.slots;
                     if !is_requested_range || statement.after() != copy.frontier() {

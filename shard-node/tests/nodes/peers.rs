@@ -82,7 +82,7 @@ async fn a_history_ends_once_however_often_it_is_invalidated() {
     let first = feed.handle.history();
     until("the feed watches", || feed.handle.source().is_some()).await;
     for _ in 0..3 {
-        let prove = Prove { doubted: Some(first), ..Prove::revision(pods()) };
+        let prove = Prove { invalid_history: Some(first), ..Prove::revision(pods()) };
         // The request may fail, because the feed drops its connection meanwhile.
         let _ = client(&node).await.prove(wire::Prove::from(&prove)).await;
         until("a new history starts", || feed.handle.history() > first).await;
@@ -102,7 +102,7 @@ async fn a_subscription_starts_with_the_mirrors_spec() {
     let subscribe = |mirror| {
         let range = MirrorRange { mirror, slots: SlotSet::of_shard(1, 4) };
         let subscribe = Subscribe {
-            spoken: ProtocolRange::OURS,
+            versions: ProtocolRange::OURS,
             range,
             after: None,
             history: History::FIRST,

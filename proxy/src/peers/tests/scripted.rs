@@ -134,8 +134,8 @@ impl Session {
 #[tonic::async_trait]
 impl Shard for Service {
     type SessionStream = ResponseStream<Encoded<wire::FromNode>>;
-    type ListStream = ResponseStream<wire::ListAnswer>;
-    type LogStream = ResponseStream<wire::LogAnswer>;
+    type ListStream = ResponseStream<wire::ListResponse>;
+    type LogStream = ResponseStream<wire::LogResponse>;
 
     async fn session(
         &self,
@@ -151,7 +151,7 @@ impl Shard for Service {
 
     async fn list(&self, request: Request<wire::List>) -> Result<Response<Self::ListStream>, Status> {
         let responses = stream::iter(self.content.respond(request.into_inner(), Received::List));
-        let encoded = responses.map(|response| response.map(|response| wire::ListAnswer::from(&response)));
+        let encoded = responses.map(|response| response.map(|response| wire::ListResponse::from(&response)));
         Ok(Response::new(encoded.boxed()))
     }
 
@@ -159,7 +159,7 @@ impl Shard for Service {
         Err(Status::unimplemented("nothing is held"))
     }
 
-    async fn count(&self, _: Request<wire::Count>) -> Result<Response<wire::CountAnswer>, Status> {
+    async fn count(&self, _: Request<wire::Count>) -> Result<Response<wire::CountResponse>, Status> {
         Err(Status::unimplemented("nothing is held"))
     }
 
@@ -170,7 +170,7 @@ impl Shard for Service {
 
 #[tonic::async_trait]
 impl Feed for Service {
-    type SubscribeStream = ResponseStream<Encoded<wire::FeedAnswer>>;
+    type SubscribeStream = ResponseStream<Encoded<wire::FeedResponse>>;
 
     async fn subscribe(
         &self,

@@ -138,6 +138,6 @@ impl Ring {
             ContentRelease::Unknown => None,
         };
         subscriber.writer = ContentRelease::Release(release);
-        Some(Arc::new(FeedMessage::Written(ReleaseAnnouncement { release, imprint: digest })))
+        Some(Arc::new(FeedMessage::Written(ReleaseAnnouncement { release, digest })))
     }
 }

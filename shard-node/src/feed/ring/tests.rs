@@ -70,8 +70,8 @@ fn read(ring: &mut Ring, id: SubscriberId) -> Vec<String> {
                 FeedMessage::Statement(statement) => format!("({}, {}]", statement.after(), statement.to()),
                 FeedMessage::List(chunk) => format!("list {} part {}", chunk.list.0, chunk.seq),
                 FeedMessage::Restored(history) => format!("restored {history}"),
-                FeedMessage::Written(ReleaseAnnouncement { release, imprint }) => {
-                    let at = imprint.as_ref().map(|imprint| format!(" at {}", imprint.at()));
+                FeedMessage::Written(ReleaseAnnouncement { release, digest }) => {
+                    let at = digest.as_ref().map(|digest| format!(" at {}", digest.at()));
                     format!("release {}{}", release.get(), at.unwrap_or_default())
                 }
             }),

@@ -214,9 +214,9 @@ impl ActiveFeed {
         let is_applied = match event {
             // Stay with a feed of the release that serialized the stored objects, as long as there is one.
             // Each comparison costs the other feed a list.
-            Ok(FeedEvent::Message(FeedMessage::Written(ReleaseAnnouncement {
-                imprint: Some(_), ..
-            }))) if !self.is_failing => {
+            Ok(FeedEvent::Message(FeedMessage::Written(ReleaseAnnouncement { digest: Some(_), .. })))
+                if !self.is_failing =>
+            {
                 follower.backoffs.postpone(&next.address, OTHER_RELEASE_RETRY_DELAY);
                 self.next = None;
                 return;

@@ -23,7 +23,7 @@ const MAX_CACHED_MESSAGES: usize = 1_024;
 const MAX_CACHED_BYTES: usize = 16 << 20;
 
 /// An encoded message, in several parts if it is large.
-pub(super) type EncodedParts = Arc<OnceLock<Vec<Encoded<wire::FeedAnswer>>>>;
+pub(super) type EncodedParts = Arc<OnceLock<Vec<Encoded<wire::FeedResponse>>>>;
 
 /// The cache key: the address of the message's allocation, and the subscriber's slots.
 type CacheKey = (usize, SlotSet);
@@ -102,7 +102,7 @@ fn encode(
     range: &MirrorRange,
     source: SourceId,
     next_part: u32,
-) -> Vec<Encoded<wire::FeedAnswer>> {
+) -> Vec<Encoded<wire::FeedResponse>> {
     let parts = match message.narrowed(&range.slots) {
         FeedMessage::Statement(statement) => {
             split_statement(&statement).map(FeedMessage::Statement).collect()
@@ -111,7 +111,7 @@ fn encode(
         whole @ (FeedMessage::Restored(_) | FeedMessage::Written(_)) => vec![whole],
     };
     let encode =
-        |part| Encoded::once(&wire::FeedAnswer::from(&FeedResponse::of(part, range.clone(), source)));
+        |part| Encoded::once(&wire::FeedResponse::from(&FeedResponse::of(part, range.clone(), source)));
     parts.into_iter().map(encode).collect()
 }
 

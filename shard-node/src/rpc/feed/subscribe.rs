@@ -24,7 +24,7 @@ pub(super) struct SubscriberInfo {
 struct SubscriptionSender {
     subscriber: SubscriberInfo,
     encodings: Arc<EncodingCache>,
-    sender: ResponseSender<Encoded<wire::FeedAnswer>>,
+    sender: ResponseSender<Encoded<wire::FeedResponse>>,
     /// The number of the next part of the list that is being sent.
     next_part: u32,
 }
@@ -34,7 +34,7 @@ pub(super) async fn run(
     subscription: LocalSubscription,
     subscriber: SubscriberInfo,
     encodings: Arc<EncodingCache>,
-    sender: ResponseSender<Encoded<wire::FeedAnswer>>,
+    sender: ResponseSender<Encoded<wire::FeedResponse>>,
 ) {
     let mut stream = SubscriptionSender { subscriber, encodings, sender, next_part: 0 };
     let Err(status) = stream.run(subscription).await;

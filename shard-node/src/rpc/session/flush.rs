@@ -21,7 +21,7 @@ const TAG_BYTES: usize = 10;
 #[derive(Debug, Default)]
 struct FlushBuilder {
     done: Vec<wire::FromNode>,
-    parts: Vec<wire::Said>,
+    parts: Vec<wire::FlushEntry>,
     bytes: usize,
 }
 
@@ -41,15 +41,15 @@ pub(super) fn messages(parts: &[(MirrorNumber, FlushEntry)]) -> Vec<wire::FromNo
 }
 
 impl FlushBuilder {
-    fn push(&mut self, mirror: MirrorNumber, part: wire::said::What) {
-        self.parts.push(wire::Said { mirror: mirror.get(), what: Some(part) });
+    fn push(&mut self, mirror: MirrorNumber, part: wire::flush_entry::Message) {
+        self.parts.push(wire::FlushEntry { mirror: mirror.get(), message: Some(part) });
         self.bytes += PART_BYTES;
     }
 
     fn push_statement(&mut self, mirror: MirrorNumber, statement: &Statement<Delivery>) {
         let source = statement.source().0;
         let part = |after, to, events| {
-            wire::said::What::Statement(wire::SessionStatement { source, after, to, events })
+            wire::flush_entry::Message::Statement(wire::SessionStatement { source, after, to, events })
         };
         let mut after = statement.after().get();
         let mut events: Vec<wire::Delivery> = Vec::new();
@@ -75,7 +75,7 @@ impl FlushBuilder {
 
     fn close(&mut self) {
         self.bytes = 0;
-        let flush = wire::Flush { said: std::mem::take(&mut self.parts) };
+        let flush = wire::Flush { entries: std::mem::take(&mut self.parts) };
         self.done.push(wire::FromNode { message: Some(wire::from_node::Message::Flush(flush)) });
     }
 

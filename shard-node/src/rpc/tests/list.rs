@@ -20,7 +20,7 @@ use crate::testing::{Pod, rv, table};
 /// The reason why a response is not a complete snapshot.
 #[derive(Debug, PartialEq)]
 pub(super) enum Incomplete {
-    Unanswered(ShardReadError),
+    Error(ShardReadError),
     Status(Code),
     /// The stream ended without a final chunk.
     Truncated,
@@ -58,7 +58,7 @@ async fn chunks(client: &mut Client, list: wire::List) -> Result<Vec<SnapshotChu
                 objects += chunk.objects.len() as u64;
                 chunks.push(chunk);
             }
-            ListResponse::Unanswered(unanswered) => return Err(Incomplete::Unanswered(unanswered)),
+            ListResponse::Error(read_error) => return Err(Incomplete::Error(read_error)),
         }
     }
     let is_complete = chunks.last().is_some_and(|last| last.next.is_none() || objects == wanted);
@@ -111,7 +111,7 @@ async fn a_snapshot_is_unaffected_by_concurrent_changes() {
     let mut at = 10;
     while let Some(response) = responses.message().await.unwrap() {
         let ListResponse::Chunk(chunk) = ListResponse::read(response, &schema()).unwrap() else {
-            panic!("unanswered")
+            panic!("read_error")
         };
         objects.extend(chunk.objects);
         for _ in 0..50 {
@@ -167,7 +167,7 @@ async fn a_list_that_cannot_be_served_reports_why() {
     node.mirror("empties", 2);
     let mine = |at| SnapshotRequest { slots: SlotSet::of_shard(0, 2), ..request(at, usize::MAX) };
     let later = SnapshotRequest { history: History::new(1), ..mine(10) };
-    for (plural, request, unanswered) in [
+    for (plural, request, read_error) in [
         ("pods", request(10, usize::MAX), ShardReadError::NotMine),
         ("nothings", mine(10), ShardReadError::Empty),
         ("empties", mine(10), ShardReadError::Empty),
@@ -176,7 +176,7 @@ async fn a_list_that_cannot_be_served_reports_why() {
         ("pods", mine(11), ShardReadError::NotReached { frontier: rv(10) }),
     ] {
         let response = chunks(&mut node.client(), wire_request_for(plural, &request)).await;
-        assert_eq!(response.err(), Some(Incomplete::Unanswered(unanswered)), "{plural}");
+        assert_eq!(response.err(), Some(Incomplete::Error(read_error)), "{plural}");
     }
 }
 
@@ -199,7 +199,7 @@ async fn interrupted(end: impl FnOnce(&TestNode, &TestMirror)) -> Incomplete {
             Err(status) => return Incomplete::Status(status.code()),
             Ok(None) => return Incomplete::Truncated,
             Ok(Some(response)) => match ListResponse::read(response, &schema()).unwrap() {
-                ListResponse::Unanswered(unanswered) => return Incomplete::Unanswered(unanswered),
+                ListResponse::Error(read_error) => return Incomplete::Error(read_error),
                 ListResponse::Chunk(chunk) => assert!(chunk.next.is_some(), "it must not look complete"),
             },
         }
@@ -212,7 +212,7 @@ async fn ds05_a_list_that_is_overtaken_by_the_window_never_looks_complete() {
         let pod = |at| Pod::new("ns", "pod-08999", "uid-8999").put(at);
         (11..20).for_each(|at| mirror.apply_statement(at - 1, at, vec![pod(at)]));
     });
-    assert!(matches!(outcome.await, Incomplete::Unanswered(ShardReadError::TooOld { .. })));
+    assert!(matches!(outcome.await, Incomplete::Error(ShardReadError::TooOld { .. })));
 }
 
 #[tokio::test(start_paused = true)]
@@ -221,7 +221,7 @@ async fn ds05_a_list_that_is_interrupted_by_a_restore_never_looks_complete() {
         mirror.apply(FeedMessage::Restored(History::new(1)));
         mirror.list(10, pods(9_000));
     });
-    assert_eq!(outcome.await, Incomplete::Unanswered(ShardReadError::Empty));
+    assert_eq!(outcome.await, Incomplete::Error(ShardReadError::Empty));
 }
 
 #[tokio::test(start_paused = true)]
@@ -277,7 +277,7 @@ async fn readers_beyond_the_concurrency_limit_wait() {
         let mut messages = 0;
         while let Some(response) = responses.message().await.unwrap() {
             let ListResponse::Chunk(chunk) = ListResponse::read(response, &schema()).unwrap() else {
-                panic!("unanswered")
+                panic!("read_error")
             };
             objects += chunk.objects.len();
             messages += 1;

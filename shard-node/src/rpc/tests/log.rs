@@ -35,13 +35,13 @@ pub(super) fn wire_request(interest: &Interest, after: u64, to: u64) -> wire::Lo
     wire_request_for("pods", &request(interest, after, to))
 }
 
-/// The statements of a response, and the `Unanswered` that ended it, if any.
+/// The statements of a response, and the `Error` that ended it, if any.
 async fn replay(node: &TestNode, log: wire::Log) -> (Vec<Statement<InterestEvent>>, Option<ShardReadError>) {
     let mut responses = node.client().log(request_from(Caller::Proxy, log)).await.unwrap().into_inner();
     let mut statements = Vec::new();
     while let Some(response) = responses.message().await.unwrap() {
         match LogResponse::read(response, &schema()).unwrap() {
-            LogResponse::Unanswered(unanswered) => return (statements, Some(unanswered)),
+            LogResponse::Error(read_error) => return (statements, Some(read_error)),
             LogResponse::Statement { range, statement } => {
                 assert_eq!(range, MirrorRange { mirror: mirror_id("pods"), slots: SlotSet::ALL });
                 statements.push(statement);
@@ -74,13 +74,13 @@ async fn a_log_spans_many_chunks_and_ends_at_the_requested_revision() {
     let (node, mirror) = TestNode::with_pods(Vec::new());
     write_changes(&mirror, 10, 9_000, 0);
     let everything = Interest::everything();
-    let (statements, unanswered) = replay(&node, wire_request(&everything, 10, 8_000)).await;
+    let (statements, read_error) = replay(&node, wire_request(&everything, 10, 8_000)).await;
     assert_eq!(assert_contiguous(10, &statements), (8_000, (11..=8_000).collect()));
-    assert_eq!(unanswered, None);
+    assert_eq!(read_error, None);
     let scope = Scope { namespace: Some("elsewhere".into()), name: None };
     let nothing = Interest::new(scope, everything.labels.clone(), Vec::new(), None);
-    let (statements, unanswered) = replay(&node, wire_request(&nothing, 10, 9_000)).await;
-    assert_eq!((assert_contiguous(10, &statements), unanswered), ((9_000, Vec::new()), None));
+    let (statements, read_error) = replay(&node, wire_request(&nothing, 10, 9_000)).await;
+    assert_eq!((assert_contiguous(10, &statements), read_error), ((9_000, Vec::new()), None));
 }
 
 #[tokio::test(start_paused = true)]
@@ -101,15 +101,15 @@ async fn g3_a_lagging_node_never_reports_beyond_its_frontier() {
     let (node, mirror) = TestNode::with_pods(Vec::new());
     let everything = Interest::everything();
     // The node is at the peer's position, so it has nothing to send.
-    let (statements, unanswered) = replay(&node, wire_request(&everything, 10, 20)).await;
-    assert_eq!((assert_contiguous(10, &statements), unanswered), ((10, Vec::new()), None));
+    let (statements, read_error) = replay(&node, wire_request(&everything, 10, 20)).await;
+    assert_eq!((assert_contiguous(10, &statements), read_error), ((10, Vec::new()), None));
     assert_eq!(statements.len(), 1);
     write_changes(&mirror, 10, 12, 0);
-    let (statements, unanswered) = replay(&node, wire_request(&everything, 10, 20)).await;
-    assert_eq!((assert_contiguous(10, &statements), unanswered), ((12, vec![11, 12]), None));
+    let (statements, read_error) = replay(&node, wire_request(&everything, 10, 20)).await;
+    assert_eq!((assert_contiguous(10, &statements), read_error), ((12, vec![11, 12]), None));
     // A node that is behind the peer reports that.
-    let (statements, unanswered) = replay(&node, wire_request(&everything, 15, 20)).await;
-    assert_eq!((statements.len(), unanswered), (0, Some(ShardReadError::NotReached { frontier: rv(12) })));
+    let (statements, read_error) = replay(&node, wire_request(&everything, 15, 20)).await;
+    assert_eq!((statements.len(), read_error), (0, Some(ShardReadError::NotReached { frontier: rv(12) })));
 }
 
 /// A window of a few thousand events under a log that is being read.
@@ -128,11 +128,11 @@ async fn g4_the_floor_is_checked_for_every_chunk() {
     let log = wire_request(&Interest::everything(), 10, 6_000);
     let mut responses = node.client().log(request_from(Caller::Proxy, log)).await.unwrap().into_inner();
     let mut statements = Vec::new();
-    let mut unanswered = None;
+    let mut read_error = None;
     while let Some(response) = responses.message().await.unwrap() {
         match LogResponse::read(response, &schema()).unwrap() {
             LogResponse::Statement { statement, .. } => statements.push(statement),
-            LogResponse::Unanswered(reason) => unanswered = Some(reason),
+            LogResponse::Error(reason) => read_error = Some(reason),
         }
         if statements.len() == 1 {
             write_changes(&mirror, 6_000, 12_500, 0);
@@ -144,7 +144,7 @@ async fn g4_the_floor_is_checked_for_every_chunk() {
         "the statements before the failure are valid"
     );
     let floor = mirror.cell().window().unwrap().floor;
-    assert_eq!(unanswered, Some(ShardReadError::TooOld { floor }));
+    assert_eq!(read_error, Some(ShardReadError::TooOld { floor }));
 }
 
 #[tokio::test(start_paused = true)]
@@ -152,8 +152,8 @@ async fn g5_a_log_that_starts_below_the_floor_returns_only_too_old() {
     let (node, mirror) = small_window();
     write_changes(&mirror, 6_000, 9_000, 0);
     let floor = mirror.cell().window().unwrap().floor;
-    let (statements, unanswered) = replay(&node, wire_request(&Interest::everything(), 10, 9_000)).await;
-    assert_eq!((statements.len(), unanswered), (0, Some(ShardReadError::TooOld { floor })));
+    let (statements, read_error) = replay(&node, wire_request(&Interest::everything(), 10, 9_000)).await;
+    assert_eq!((statements.len(), read_error), (0, Some(ShardReadError::TooOld { floor })));
 }
 
 #[tokio::test(start_paused = true)]
@@ -170,8 +170,8 @@ async fn a_log_that_cannot_be_served_reports_why() {
         ("empties", mine, ShardReadError::Empty),
         ("pods", later, ShardReadError::Empty),
     ] {
-        let (statements, unanswered) = replay(&node, wire_request_for(plural, &request)).await;
-        assert_eq!((statements.len(), unanswered), (0, Some(expected)), "{plural}");
+        let (statements, read_error) = replay(&node, wire_request_for(plural, &request)).await;
+        assert_eq!((statements.len(), read_error), (0, Some(expected)), "{plural}");
     }
     let reversed = wire::Log { after: 30, ..wire_request_for("pods", &request(&everything, 10, 20)) };
     let result = node.client().log(request_from(Caller::Proxy, reversed)).await;

@@ -30,7 +30,7 @@ use weir_core::interest::Interest;
 /// The services of feeds, which these tests never call.
 struct UnusedFeed;
 
-type Subscription = Pin<Box<dyn Stream<Item = Result<Encoded<wire::FeedAnswer>, Status>> + Send>>;
+type Subscription = Pin<Box<dyn Stream<Item = Result<Encoded<wire::FeedResponse>, Status>> + Send>>;
 
 #[tonic::async_trait]
 impl Feed for UnusedFeed {
@@ -170,7 +170,7 @@ async fn a_list_and_a_session_side_by_side() {
         let mut is_complete = false;
         while let Some(response) = responses.message().await.unwrap() {
             let ListResponse::Chunk(chunk) = ListResponse::read(response, &schema()).unwrap() else {
-                panic!("unanswered")
+                panic!("read_error")
             };
             objects += chunk.objects.len();
             is_complete = chunk.next.is_none();

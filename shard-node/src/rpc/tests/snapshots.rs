@@ -81,7 +81,7 @@ async fn stalled_lists_do_not_block_the_last_stream_which_is_reused() {
         assert_eq!(count(request(&client, 10, max_objects).await.unwrap()).await.unwrap(), expected);
     }
     let mut too_old = request(&client, 9, 1).await.unwrap();
-    let Some(ListResponse::Unanswered(reason)) = too_old.message().await.unwrap() else { panic!("served") };
+    let Some(ListResponse::Error(reason)) = too_old.message().await.unwrap() else { panic!("served") };
     assert_eq!(reason, ShardReadError::TooOld { floor: rv(10) });
 
     let abandoned = request(&client, 10, usize::MAX).await.unwrap();

@@ -16,10 +16,10 @@ const SCAN_CHUNK_OBJECTS: usize = 256;
 impl ShardCell {
     /// Handles the announcement of the release that serializes the following events. Returns false if it
     /// serializes the stored objects differently; the writer is then `ContentRelease::Others` until the next list.
-    pub async fn on_written(&self, ReleaseAnnouncement { release, imprint }: &ReleaseAnnouncement) -> bool {
-        let is_same = match imprint {
+    pub async fn on_written(&self, ReleaseAnnouncement { release, digest }: &ReleaseAnnouncement) -> bool {
+        let is_same = match digest {
             None => true,
-            Some(imprint) => self.matches_digest(imprint).await,
+            Some(digest) => self.matches_digest(digest).await,
         };
         let writer = if is_same { ContentRelease::Release(*release) } else { ContentRelease::Others };
         self.set_writer(writer);
@@ -43,10 +43,10 @@ impl ShardCell {
     }
 
     /// Whether the objects have this digest. False if the revision has left the window.
-    async fn matches_digest(&self, imprint: &MirrorDigest) -> bool {
-        let mut local = MirrorDigest::new(imprint.at());
-        let scanned = self.scan(self.history(), imprint.at(), |object| local.add(object)).await;
-        scanned.is_ok() && local.is_same_in(&self.slots, imprint)
+    async fn matches_digest(&self, digest: &MirrorDigest) -> bool {
+        let mut local = MirrorDigest::new(digest.at());
+        let scanned = self.scan(self.history(), digest.at(), |object| local.add(object)).await;
+        scanned.is_ok() && local.is_same_in(&self.slots, digest)
     }
 
     async fn scan(

@@ -91,21 +91,21 @@ fn the_queue_of_a_session_that_does_not_read_is_bounded_by_its_credit() {
 
 /// The digest of the pods of [`shard`], with the last pod of each namespace padded by `more` bytes.
 fn digest(pods: usize, more: usize) -> MirrorDigest {
-    let mut imprint = MirrorDigest::new(rv(9));
+    let mut digest = MirrorDigest::new(rv(9));
     let all = ["a", "b"].into_iter().flat_map(|namespace| (0..pods).map(move |pod| (namespace, pod)));
     all.for_each(|(namespace, number)| {
         let pod = Pod::new(namespace, &format!("pod-{number:05}"), &format!("{namespace}-{number}"));
         let padding = if number + 1 == pods { more } else { 0 };
-        imprint.add(&Pod { padding, ..pod }.object(5));
+        digest.add(&Pod { padding, ..pod }.object(5));
     });
-    imprint
+    digest
 }
 
 #[tokio::test]
 async fn a_different_serialization_is_detected_in_any_chunk() {
     let release = Release::new(37).unwrap();
     let shard = shard(700);
-    let written = |imprint| ReleaseAnnouncement { release, imprint };
+    let written = |digest| ReleaseAnnouncement { release, digest };
     assert!(shard.on_written(&written(Some(digest(700, 0)))).await);
     assert_eq!(shard.status().writer, ContentRelease::Release(release));
     assert!(!shard.on_written(&written(Some(digest(700, 1)))).await);

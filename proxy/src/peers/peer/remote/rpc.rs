@@ -104,7 +104,7 @@ impl RemoteMirror {
         self.call(Timing::Buffered, |_, _| async move {
             Ok(match stream.message().await? {
                 Some(ListResponse::Chunk(chunk)) => Ok(chunk),
-                Some(ListResponse::Unanswered(error)) => Err(error),
+                Some(ListResponse::Error(error)) => Err(error),
                 None => Err(ShardReadError::Empty),
             })
         })
@@ -117,7 +117,7 @@ impl RemoteMirror {
             let mut messages = peer.bulk().await?.log(wire::Log::from(&log)).await?.into_inner();
             let Some(first) = messages.message().await? else { return Ok(Err(ShardReadError::Empty)) };
             match LogResponse::read(first, &ObjectSchema::bare())? {
-                LogResponse::Unanswered(error) => Ok(Err(error)),
+                LogResponse::Error(error) => Ok(Err(error)),
                 LogResponse::Statement { range, statement } => {
                     let is_requested = range.mirror == self.id && range.slots == request.slots;
                     if is_requested { Ok(Ok(statement)) } else { Err(ProtocolError::Invalid("range").into()) }
@@ -133,7 +133,7 @@ impl RemoteMirror {
             let response = peer.bulk().await?.count(wire::Count::from(&count)).await?;
             Ok(match CountResponse::try_from(response.into_inner())? {
                 CountResponse::Counted(count) => Ok(count),
-                CountResponse::Unanswered(error) => Err(error),
+                CountResponse::Error(error) => Err(error),
             })
         })
         .await
@@ -196,7 +196,7 @@ fn is_full(chunk: &SnapshotChunk, max_bytes: usize) -> bool {
 /// Adds a message to the part of a snapshot that has been read.
 fn append(snapshot: &mut SnapshotChunk, response: ListResponse) -> Result<(), ShardReadError> {
     match response {
-        ListResponse::Unanswered(error) => Err(error),
+        ListResponse::Error(error) => Err(error),
         ListResponse::Chunk(SnapshotChunk { objects, next }) => {
             snapshot.objects.extend(objects);
             snapshot.next = next;

@@ -97,7 +97,7 @@ impl Content {
         self.received.lock().push(method(max_objects));
         let is_refused = from.is_none() && self.refuses_first_chunks.load(Ordering::Relaxed);
         if is_refused || self.has_failed.load(Ordering::Relaxed) {
-            return vec![Ok(ListResponse::Unanswered(ShardReadError::Empty))];
+            return vec![Ok(ListResponse::Error(ShardReadError::Empty))];
         }
         let is_sent =
             |object: &Arc<Object>| matches!(&from, Some(SnapshotStart::Behind(key)) if object.key() <= key);

@@ -20,9 +20,9 @@ async fn listed(subscription: &Subscription) -> (ResourceVersion, MirrorDigest) 
         let FeedMessage::List(chunk) = &*message else { panic!("{message:?} instead of a list") };
         objects.extend(chunk.objects.iter().cloned());
         if chunk.is_last {
-            let mut imprint = MirrorDigest::new(chunk.at);
-            objects.iter().for_each(|object| imprint.add(object));
-            return (chunk.at, imprint);
+            let mut digest = MirrorDigest::new(chunk.at);
+            objects.iter().for_each(|object| digest.add(object));
+            return (chunk.at, digest);
         }
     }
 }
@@ -41,7 +41,7 @@ async fn a_new_release_is_compared_first_and_relisted_if_it_differs() {
     let (at, digest) = listed(&subscriber).await;
     assert_eq!(
         written(&subscriber).await,
-        ReleaseAnnouncement { release: Release::named(NEWER), imprint: None }
+        ReleaseAnnouncement { release: Release::named(NEWER), digest: None }
     );
     fixture.wait_until_connected().await;
     assert_eq!(fixture.lists(), 1);
@@ -53,10 +53,10 @@ async fn a_new_release_is_compared_first_and_relisted_if_it_differs() {
             assert_eq!(fixture.lists(), 0, "a restart alone causes no list");
             continue;
         }
-        let ReleaseAnnouncement { release, imprint } = written(&subscriber).await;
-        let imprint = imprint.expect("a digest of the earlier content");
-        assert_eq!((release, imprint.at()), (Release::named(version), at));
-        assert!(!digest.is_same_in(&SlotSet::ALL, &imprint));
+        let ReleaseAnnouncement { release, digest: announced } = written(&subscriber).await;
+        let announced = announced.expect("a digest of the earlier content");
+        assert_eq!((release, announced.at()), (Release::named(version), at));
+        assert!(!digest.is_same_in(&SlotSet::ALL, &announced));
         assert_eq!(fixture.lists(), 1);
     }
     // Nothing was written since, so a list would have the revision that the subscriber has.
@@ -67,7 +67,7 @@ async fn a_new_release_is_compared_first_and_relisted_if_it_differs() {
     assert!(later > at);
     assert_eq!(
         written(&subscriber).await,
-        ReleaseAnnouncement { release: Release::named(OLDER), imprint: None }
+        ReleaseAnnouncement { release: Release::named(OLDER), digest: None }
     );
     assert_eq!(fixture.lists(), 1);
     fixture.write(5);

@@ -103,7 +103,7 @@ async fn facts_are_sent_before_the_frontier_of_the_list() {
     pods.list(10, Vec::new());
     let learned = loop {
         match peer.next().await.unwrap() {
-            FromNode::Learned(mirror, facts) => break (mirror.get(), facts.list_kind),
+            FromNode::Facts(mirror, facts) => break (mirror.get(), facts.list_kind),
             FromNode::Flush(parts) => assert!(parts.is_empty()),
             other => panic!("{other:?}"),
         }
