@@ -32,12 +32,12 @@ use tokio_util::sync::CancellationToken;
 use tonic::Code;
 use tonic::metadata::GRPC_CONTENT_TYPE;
 use weir_core::object::ObjectSchema;
-use weir_proto::framing::MessageBuffer;
+use weir_proto::framing::{self, MessageBuffer};
 use weir_proto::limits::{
     MAX_RESPONSE_BYTES, MAX_SNAPSHOT_STREAMS, SNAPSHOT_WINDOW_BYTES, STREAM_WINDOW_BYTES,
 };
 use weir_proto::read::{List, ListResponse};
-use weir_proto::{EntriesResponse, ProtocolError};
+use weir_proto::{ProtocolError, wire};
 
 use crate::dialer::{DialError, Dialer, ORIGIN};
 use crate::snapshot_service::PATH;
@@ -140,17 +140,7 @@ impl SnapshotClient {
 
     /// Requests a list. `None` if all streams are in use; the caller then uses `Shard.List`.
     pub async fn list(&self, list: &List) -> Result<Option<ListStream>, SnapshotError> {
-        self.request_entries(list, 0).await
-    }
-
-    /// Like [`SnapshotClient::list`], but asks for up to `max_entries` entries, unless that is 0.
-    /// [`ListStream::next_entries`] reads the response.
-    pub async fn request_entries(
-        &self,
-        list: &List,
-        max_entries: usize,
-    ) -> Result<Option<ListStream>, SnapshotError> {
-        let request = list.encode_with_max_entries(max_entries);
+        let request = framing::encode(&wire::List::from(list));
         for pool in &self.pools {
             let stream = pool.send(&request).await?;
             if stream.is_some() {
@@ -205,20 +195,11 @@ impl ListStream {
     /// [identity](ObjectSchema::identity) schema and share the receive buffer, so they must not be kept for
     /// long. Cancel safe.
     pub async fn message(&mut self) -> Result<Option<ListResponse>, SnapshotError> {
-        match self.next_entries().await? {
-            Some(EntriesResponse::List(response)) => Ok(Some(response)),
-            Some(EntriesResponse::Entries(_)) => Err(ProtocolError::Invalid("list_response.entries").into()),
-            None => Ok(None),
-        }
-    }
-
-    /// Like [`ListStream::message`], but accepts entries.
-    pub async fn next_entries(&mut self) -> Result<Option<EntriesResponse>, SnapshotError> {
         let Some(stream) = &mut self.stream else { return Ok(None) };
         let response = stream.message(&self.pool).await?;
         let is_last = match &response {
-            EntriesResponse::Entries(_) | EntriesResponse::List(ListResponse::Error(_)) => true,
-            EntriesResponse::List(ListResponse::Chunk(chunk)) => {
+            ListResponse::Entries(_) | ListResponse::Error(_) => true,
+            ListResponse::Chunk(chunk) => {
                 let remaining = self.remaining.checked_sub(chunk.objects.len());
                 self.remaining = remaining.ok_or(ProtocolError::Invalid("chunk.objects"))?;
                 chunk.next.is_none() || self.remaining == 0
@@ -232,10 +213,10 @@ impl ListStream {
 }
 
 impl Stream {
-    async fn message(&mut self, pool: &Pool) -> Result<EntriesResponse, SnapshotError> {
+    async fn message(&mut self, pool: &Pool) -> Result<ListResponse, SnapshotError> {
         loop {
-            if let Some(message) = EntriesResponse::pop(&mut self.buffer, &pool.schema)? {
-                return Ok(message);
+            if let Some(message) = self.buffer.pop()? {
+                return Ok(ListResponse::read_shared(message, &pool.schema)?);
             }
             let Some(data) = self.responses.data().await.transpose()? else {
                 let trailers = self.responses.trailers().await?.unwrap_or_default();

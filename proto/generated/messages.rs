@@ -642,12 +642,14 @@ pub struct List {
     /// The history that `at` belongs to. A node with another history responds with `empty`.
     #[prost(uint64, tag = "8")]
     pub history: u64,
+    #[prost(uint64, tag = "9")]
+    pub max_entries: u64,
 }
 /// A message in the response to List.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListResponse {
     /// Required.
-    #[prost(oneof = "list_response::Message", tags = "1, 2")]
+    #[prost(oneof = "list_response::Message", tags = "1, 2, 3")]
     pub message: ::core::option::Option<list_response::Message>,
 }
 /// Nested message and enum types in `ListResponse`.
@@ -657,6 +659,8 @@ pub mod list_response {
     pub enum Message {
         #[prost(message, tag = "1")]
         Chunk(super::SnapshotChunk),
+        #[prost(message, tag = "3")]
+        Entries(super::EntryChunk),
         #[prost(message, tag = "2")]
         Error(super::ReadError),
     }
@@ -1263,4 +1267,42 @@ impl FeedPhase {
             _ => None,
         }
     }
+}
+/// A chunk of a snapshot.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct EntryChunk {
+    /// In key order.
+    #[prost(message, repeated, tag = "1")]
+    pub entries: ::prost::alloc::vec::Vec<ObjectEntry>,
+    /// More objects may follow after this key. Required unless `is_last`.
+    #[prost(string, tag = "2")]
+    pub next: ::prost::alloc::string::String,
+    /// The snapshot ends here.
+    #[prost(bool, tag = "3")]
+    pub is_last: bool,
+}
+/// An object without its content.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ObjectEntry {
+    /// Required.
+    #[prost(string, tag = "1")]
+    pub key: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub rv: u64,
+    /// FNV-1a of the uid.
+    #[prost(fixed64, tag = "3")]
+    pub uid_hash: u64,
+    /// The length of the content.
+    #[prost(uint32, tag = "4")]
+    pub length: u32,
+    /// A digest of the content. If two releases compute it differently, a proxy only misses its cache.
+    #[prost(fixed64, tag = "5")]
+    pub digest: u64,
+}
+/// Follows a `weir-relist` of the kind `expired`, as the metadata `weir-expiry-bin`, since an error has no message to carry it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Expiry {
+    /// Every apiserver that the feed has asked responds with 410 to a watch from a lower revision.
+    #[prost(uint64, tag = "1")]
+    pub below: u64,
 }

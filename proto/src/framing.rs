@@ -60,11 +60,6 @@ impl MessageBuffer {
         Ok(Some(M::decode((&mut self.data).take(length))?))
     }
 
-    /// Like [`Self::pop`], without decoding.
-    pub(crate) fn pop_bytes(&mut self) -> Result<Option<Bytes>, ProtocolError> {
-        Ok(self.pop_length()?.map(|length| self.data.copy_to_bytes(length)))
-    }
-
     fn pop_length(&mut self) -> Result<Option<usize>, ProtocolError> {
         if self.length.is_none() && self.data.remaining() >= PREFIX_BYTES {
             self.length = Some(self.read_prefix()?);

@@ -48,5 +48,4 @@ pub use followed::FollowedReports;
 pub use hello::{Protocol, ProtocolRange};
 pub use interest::{NamedInterest, NamedTarget, NamedTerm};
 pub use parts::MirrorRange;
-pub use read::entries::{EntriesResponse, EntryChunk, encode_entries};
 pub use relist::RoutineRelist;

@@ -3,12 +3,13 @@
 
 mod chunk;
 mod count;
-pub(crate) mod entries;
+mod entries;
 mod list;
 mod log;
 mod window;
 
 pub use count::{Count, CountResponse};
+pub use entries::EntryChunk;
 pub use list::{List, ListResponse};
 pub use log::{Log, LogResponse};
 pub use window::{MirrorWindow, WindowRequest, Windows};

@@ -7,10 +7,7 @@ use prost::Message;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use weir_core::{History, ResourceVersion};
 
-#[expect(unreachable_pub, reason = "generated")]
-mod generated {
-    include!("../generated/expiry.rs");
-}
+use crate::wire;
 
 const KEY: &str = "weir-relist";
 const EXPIRY_KEY: &str = "weir-expiry-bin";
@@ -38,7 +35,7 @@ impl RoutineRelist {
     pub fn write(self, metadata: &mut MetadataMap) {
         let text = match self {
             Self::Expired { history, from, to, below } => {
-                let expiry = generated::Expiry { below: below.get() }.encode_to_vec();
+                let expiry = wire::Expiry { below: below.get() }.encode_to_vec();
                 metadata.insert_bin(EXPIRY_KEY, MetadataValue::from_bytes(&expiry));
                 format!("expired {history} {from} {to}")
             }
@@ -70,7 +67,7 @@ impl RoutineRelist {
 
 fn read_expiry(metadata: &MetadataMap) -> Option<ResourceVersion> {
     let bytes = metadata.get_bin(EXPIRY_KEY)?.to_bytes().ok()?;
-    Some(ResourceVersion::new(generated::Expiry::decode(bytes).ok()?.below))
+    Some(ResourceVersion::new(wire::Expiry::decode(bytes).ok()?.below))
 }
 
 #[cfg(test)]

@@ -41,6 +41,7 @@ async fn request(chunks: Vec<SnapshotChunk>, max_objects: usize) -> Option<ListS
         from: None,
         max_objects,
         history: History::FIRST,
+        max_entries: 0,
     };
     with_timeout(client.list(&list)).await.unwrap()
 }

@@ -8,6 +8,7 @@ use weir_core::object::ObjectSchema;
 use weir_core::selector::FieldTable;
 use weir_core::{History, MirrorId, Object, ResourceVersion};
 
+use super::EntryChunk;
 use crate::buf_list::BufList;
 use crate::error::ProtocolError;
 use crate::hello::{ProtocolRange, check_hello};
@@ -30,6 +31,8 @@ pub struct List {
     pub max_objects: usize,
     /// The history that the revision belongs to.
     pub history: History,
+    /// If not 0, `Snapshots.Read` responds with up to this many entries, unless the objects are few.
+    pub max_entries: usize,
 }
 
 /// A message in the response to [`List`].
@@ -37,6 +40,8 @@ pub struct List {
 pub enum ListResponse {
     /// A chunk. The last one is marked.
     Chunk(SnapshotChunk),
+    /// The whole response to a request with `max_entries`.
+    Entries(EntryChunk),
     /// The node cannot serve the rest; no more chunks follow.
     Error(ShardReadError),
 }
@@ -56,12 +61,13 @@ impl List {
             from: from.clone(),
             max_objects: *max_objects,
             history: *history,
+            max_entries: 0,
         })
     }
 
     /// Converts to a store request, resolving fields against `table`.
     pub fn resolve(self, table: &FieldTable) -> Result<SnapshotRequest, ProtocolError> {
-        let Self { range, interest, at, from, max_objects, history } = self;
+        let Self { range, interest, at, from, max_objects, history, max_entries: _ } = self;
         let interest = Arc::new(interest.resolve(table)?);
         Ok(SnapshotRequest { history, interest, slots: range.slots, at, from, max_objects })
     }
@@ -69,7 +75,15 @@ impl List {
 
 impl From<&List> for wire::List {
     fn from(list: &List) -> Self {
-        let List { range: MirrorRange { mirror, slots }, interest, at, from, max_objects, history } = list;
+        let List {
+            range: MirrorRange { mirror, slots },
+            interest,
+            at,
+            from,
+            max_objects,
+            history,
+            max_entries,
+        } = list;
         Self {
             hello: Some(ProtocolRange::OURS.hello()),
             mirror: Some(mirror.into()),
@@ -79,6 +93,7 @@ impl From<&List> for wire::List {
             start: from.as_ref().map(wire::Start::from),
             max_objects: (*max_objects != usize::MAX).then_some(*max_objects as u64),
             history: history.get(),
+            max_entries: *max_entries as u64,
         }
     }
 }
@@ -100,6 +115,7 @@ impl TryFrom<wire::List> for List {
             from: list.start.map(SnapshotStart::try_from).transpose()?,
             max_objects,
             history: History::new(list.history),
+            max_entries: usize::try_from(list.max_entries).unwrap_or(usize::MAX),
         })
     }
 }
@@ -119,7 +135,7 @@ impl ListResponse {
     pub fn encode_shared(&self) -> BufList {
         match self {
             Self::Chunk(chunk) => super::chunk::encode(chunk),
-            Self::Error(_) => framing::encode(&wire::ListResponse::from(self)).into(),
+            Self::Entries(_) | Self::Error(_) => framing::encode(&wire::ListResponse::from(self)).into(),
         }
     }
 
@@ -137,6 +153,7 @@ impl ListResponse {
                 };
                 Self::Chunk(SnapshotChunk { objects: read_objects(chunk)?, next })
             }
+            Message::Entries(chunk) => Self::Entries(chunk.try_into()?),
             Message::Error(error) => Self::Error(error.try_into()?),
         })
     }
@@ -152,6 +169,7 @@ impl From<&ListResponse> for wire::ListResponse {
                 let rest = next.as_ref().map_or(end, |next| Rest::Next(next.to_string()));
                 Message::Chunk(wire::SnapshotChunk { objects: wire_objects(objects), rest: Some(rest) })
             }
+            ListResponse::Entries(chunk) => Message::Entries(chunk.into()),
             ListResponse::Error(error) => Message::Error(error.into()),
         };
         Self { message: Some(message) }

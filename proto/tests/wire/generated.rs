@@ -4,9 +4,8 @@
 use std::path::Path;
 use std::{env, fs, process};
 
-const FILES: [&str; 6] = [
+const FILES: [&str; 5] = [
     "weir/v1/common.proto",
-    "weir/v1/entries.proto",
     "weir/v1/expiry.proto",
     "weir/v1/feed.proto",
     "weir/v1/liveness.proto",
@@ -17,12 +16,8 @@ const FILES: [&str; 6] = [
 const SHARED: [&str; 2] = ["FeedResponse", "FromNode"];
 
 /// Each file as the generator names it, and as it is committed.
-const OUTPUTS: [(&str, &str); 4] = [
-    ("messages/weir.v1.rs", "generated/messages.rs"),
-    ("messages/weir.entries.v1.rs", "generated/entries.rs"),
-    ("messages/weir.expiry.v1.rs", "generated/expiry.rs"),
-    ("services/weir.v1.rs", "generated/services.rs"),
-];
+const OUTPUTS: [(&str, &str); 2] =
+    [("messages/weir.v1.rs", "generated/messages.rs"), ("services/weir.v1.rs", "generated/services.rs")];
 
 /// Generates the services in a second pass, so that their signatures can use `Encoded` for the shared messages.
 fn generate(root: &Path, out: &Path) {

@@ -215,14 +215,15 @@ fn start() -> BoxedStrategy<Option<SnapshotStart>> {
 
 fn read() -> BoxedStrategy<AnyMessage> {
     let max = prop_oneof![1usize..1_000, Just(usize::MAX)];
-    let list = (range(), interest(), version(), start(), max.clone(), history()).prop_map(
-        |(range, interest, at, from, max_objects, history)| List {
+    let list = (range(), interest(), version(), start(), max.clone(), history(), 0usize..1_000).prop_map(
+        |(range, interest, at, from, max_objects, history, max_entries)| List {
             range,
             interest,
             at,
             from,
             max_objects,
             history,
+            max_entries,
         },
     );
     let log = (range(), interest(), version(), version(), history()).prop_map(

@@ -15,10 +15,14 @@ use weir_core::release::{ContentRelease, MirrorDigest, Release, ReleaseAnnouncem
 use weir_core::selector::{CustomFields, FieldTable, FieldTarget, FieldTerm, LabelSelector};
 use weir_core::shard_selector::ShardSelector;
 use weir_core::window::Window;
-use weir_core::{History, MirrorId, Object, ObjectKey, ResourceVersion, Slot, SlotSet, SourceId, Statement};
+use weir_core::{
+    Fingerprint, History, MirrorId, Object, ObjectEntry, ObjectKey, ResourceVersion, Slot, SlotSet, SourceId,
+    Statement,
+};
 use weir_proto::feed::{Entry, FeedResponse, Proof, Prove, Subscribe, Subscribed};
 use weir_proto::read::{
-    Count, CountResponse, List, ListResponse, Log, LogResponse, MirrorWindow, WindowRequest, Windows,
+    Count, CountResponse, EntryChunk, List, ListResponse, Log, LogResponse, MirrorWindow, WindowRequest,
+    Windows,
 };
 use weir_proto::session::{
     Attached, FlushEntry, FromNode, MirrorNumber, Names, Open, Registration, ToNode, UnmirroredReason,
@@ -282,7 +286,7 @@ fn read_requests() -> Vec<AnyMessage> {
             from,
             max_objects,
         };
-        AnyMessage::List(List::of(&pods(), &request, table).unwrap())
+        List::of(&pods(), &request, table).unwrap()
     };
     let log = LogRequest {
         history: HISTORY,
@@ -306,9 +310,10 @@ fn read_requests() -> Vec<AnyMessage> {
         AnyMessage::Count(Count::of(&pods(), &count(interest(table)), table).unwrap()),
     ];
     vec![
-        list(None, usize::MAX),
-        list(Some(SnapshotStart::At("default/web".into())), 500),
-        list(Some(SnapshotStart::Behind(key.clone())), 1),
+        AnyMessage::List(list(None, usize::MAX)),
+        AnyMessage::List(list(Some(SnapshotStart::At("default/web".into())), 500)),
+        AnyMessage::List(list(Some(SnapshotStart::Behind(key.clone())), 1)),
+        AnyMessage::List(List { max_entries: 512, ..list(None, 64) }),
         AnyMessage::Log(Log::of(&pods(), &log, table).unwrap()),
         in_scope,
         in_interest,
@@ -353,6 +358,11 @@ fn responses() -> Vec<AnyMessage> {
         ShardReadError::Empty,
     ];
     samples.extend(errors.map(ListResponse::Error).map(AnyMessage::ListResponse));
+    let key = ObjectKey::new("default", "web-0");
+    let fingerprint = Fingerprint { uid_hash: 1, rv: rv(11), length: 300, digest: 2 };
+    let entry = ObjectEntry { key: key.clone(), fingerprint };
+    let chunks = [Some(key), None].map(|next| EntryChunk { entries: vec![entry.clone()], next });
+    samples.extend(chunks.map(ListResponse::Entries).map(AnyMessage::ListResponse));
     samples
 }
 

@@ -5,8 +5,8 @@ use std::sync::{Arc, Weak};
 
 use weir_core::message::{ShardReadError, SnapshotChunk, SnapshotRequest, SnapshotStart};
 use weir_proto::limits::SNAPSHOT_WINDOW_BYTES;
-use weir_proto::read::ListResponse;
-use weir_proto::{BufList, encode_entries, wire};
+use weir_proto::read::{EntryChunk, ListResponse};
+use weir_proto::{BufList, wire};
 
 use super::batch::{batch_len_of, encoded_size};
 use super::sender::{ResponseSender, SendError};
@@ -73,7 +73,7 @@ pub(super) async fn read_entries(
     if read.next.is_none() && read.objects.len() <= max_objects && bytes <= SNAPSHOT_WINDOW_BYTES as usize {
         return ListResponse::Chunk(read).encode_shared();
     }
-    encode_entries(&read).into()
+    ListResponse::Entries(EntryChunk::of(&read)).encode_shared()
 }
 
 impl ListReader {

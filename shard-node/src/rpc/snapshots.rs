@@ -11,10 +11,10 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use tonic::Status;
 use weir_peer::{EncodedMessages, SnapshotService};
-use weir_proto::BufList;
 use weir_proto::framing::MessageBuffer;
 use weir_proto::limits::{MAX_MESSAGE_BYTES, SNAPSHOT_BATCH_BYTES};
 use weir_proto::read::{List, ListResponse};
+use weir_proto::{BufList, wire};
 
 use super::access::{self, Method};
 use super::list::{ListReader, read_entries};
@@ -63,12 +63,13 @@ impl Call {
                 return Ok(Some(response.encode_shared()));
             }
             self.reader = None;
-            let Some((list, max_entries)) = self.request().await? else { return Ok(None) };
+            let Some(list) = self.request().await? else { return Ok(None) };
             self.service.metrics.lists.inc();
             let hosted = match self.service.find(&list.range.mirror, &list.range.slots) {
                 Ok(hosted) => hosted,
                 Err(reason) => return Ok(Some(ListResponse::Error(reason).encode_shared())),
             };
+            let max_entries = list.max_entries;
             let request = list.resolve(hosted.spec.schema.table())?;
             if max_entries > 0 {
                 return Ok(Some(read_entries(&hosted.cell, request, max_entries).await));
@@ -77,10 +78,10 @@ impl Call {
         }
     }
 
-    async fn request(&mut self) -> Result<Option<(List, usize)>, Status> {
+    async fn request(&mut self) -> Result<Option<List>, Status> {
         loop {
-            if let Some(request) = List::pop_with_max_entries(&mut self.buffer)? {
-                return Ok(Some(request));
+            if let Some(request) = self.buffer.pop::<wire::List>()? {
+                return Ok(Some(request.try_into()?));
             }
             let Some(frame) = self.requests.frame().await else {
                 let truncated = || Status::invalid_argument("the last request is incomplete");

@@ -159,6 +159,9 @@ impl DonorClient<'_> {
         loop {
             match ListResponse::read(next_message(&mut responses).await?, &self.spec.schema)? {
                 ListResponse::Error(reason) => return Err(reason.into()),
+                ListResponse::Entries(_) => {
+                    return Err(ProtocolError::Invalid("list_response.entries").into());
+                }
                 ListResponse::Chunk(chunk) => {
                     pages.push(chunk.objects);
                     if chunk.next.is_none() {

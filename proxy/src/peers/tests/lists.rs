@@ -60,6 +60,7 @@ impl Fixture {
             from: None,
             max_objects: 1,
             history: History::FIRST,
+            max_entries: 0,
         };
         let mut streams = Vec::new();
         for _ in 0..MAX_SNAPSHOT_STREAMS {

@@ -58,6 +58,7 @@ async fn chunks(client: &mut Client, list: wire::List) -> Result<Vec<SnapshotChu
                 objects += chunk.objects.len() as u64;
                 chunks.push(chunk);
             }
+            ListResponse::Entries(_) => panic!("no entries were requested"),
             ListResponse::Error(read_error) => return Err(Incomplete::Error(read_error)),
         }
     }
@@ -199,6 +200,7 @@ async fn interrupted(end: impl FnOnce(&TestNode, &TestMirror)) -> Incomplete {
             Err(status) => return Incomplete::Status(status.code()),
             Ok(None) => return Incomplete::Truncated,
             Ok(Some(response)) => match ListResponse::read(response, &schema()).unwrap() {
+                ListResponse::Entries(_) => panic!("no entries were requested"),
                 ListResponse::Error(read_error) => return Incomplete::Error(read_error),
                 ListResponse::Chunk(chunk) => assert!(chunk.next.is_some(), "it must not look complete"),
             },

@@ -14,8 +14,8 @@ use weir_core::mirror::MirrorSpec;
 use weir_core::object::ObjectSchema;
 use weir_core::statement::Statement;
 use weir_peer::ListStream;
-use weir_proto::read::{Count, CountResponse, List, ListResponse, Log, LogResponse};
-use weir_proto::{EntriesResponse, EntryChunk, ProtocolError, wire};
+use weir_proto::read::{Count, CountResponse, EntryChunk, List, ListResponse, Log, LogResponse};
+use weir_proto::{ProtocolError, wire};
 use weir_upstream::BoxError;
 
 use super::RemoteMirror;
@@ -23,6 +23,9 @@ use crate::peers::peer::Peer;
 
 /// The RPC timeout. The session's liveness check detects a hung node sooner.
 const RPC_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Entries are valid only as the whole response to a request for them.
+const UNEXPECTED_ENTRIES: ProtocolError = ProtocolError::Invalid("list_response.entries");
 
 /// The node's own result, or an error of the transport or the encoding.
 type RpcResult<T> = Result<Result<T, ShardReadError>, BoxError>;
@@ -61,20 +64,19 @@ impl RemoteMirror {
         max_bytes: usize,
     ) -> Result<Chunk, ShardReadError> {
         self.call(Timing::RoundTrip, |peer, spec| async move {
-            let list = List::of(&self.id, request, spec.schema.table())?;
-            let Some(mut stream) = peer.snapshots().request_entries(&list, max_entries).await? else {
+            let list = List { max_entries, ..List::of(&self.id, request, spec.schema.table())? };
+            let Some(mut stream) = peer.snapshots().list(&list).await? else {
+                let list = List { max_entries: 0, ..list };
                 return Ok(Box::pin(list_by_call(&peer, &list, max_bytes)).await?.map(Chunk::Unstreamed));
             };
             let mut snapshot = SnapshotChunk { objects: Vec::new(), next: None };
-            while let Some(response) = stream.next_entries().await? {
-                let appended = match response {
-                    EntriesResponse::List(response) => append(&mut snapshot, response),
-                    EntriesResponse::Entries(chunk) if snapshot.objects.is_empty() => {
-                        return Ok(Ok(Chunk::Entries(chunk)));
-                    }
-                    EntriesResponse::Entries(_) => return Err(ProtocolError::Invalid("entries").into()),
-                };
-                if let Err(error) = appended {
+            while let Some(response) = stream.message().await? {
+                if snapshot.objects.is_empty()
+                    && let ListResponse::Entries(chunk) = response
+                {
+                    return Ok(Ok(Chunk::Entries(chunk)));
+                }
+                if let Err(error) = append(&mut snapshot, response)? {
                     return Ok(Err(error));
                 }
                 if is_full(&snapshot, max_bytes) {
@@ -104,6 +106,7 @@ impl RemoteMirror {
         self.call(Timing::Buffered, |_, _| async move {
             Ok(match stream.message().await? {
                 Some(ListResponse::Chunk(chunk)) => Ok(chunk),
+                Some(ListResponse::Entries(_)) => return Err(UNEXPECTED_ENTRIES.into()),
                 Some(ListResponse::Error(error)) => Err(error),
                 None => Err(ShardReadError::Empty),
             })
@@ -173,7 +176,7 @@ async fn list_by_call(peer: &Peer, list: &List, max_bytes: usize) -> RpcResult<S
     let mut snapshot = SnapshotChunk { objects: Vec::new(), next: None };
     while let Some(message) = messages.message().await? {
         let response = ListResponse::read_shared(message, &ObjectSchema::identity())?;
-        if let Err(error) = append(&mut snapshot, response) {
+        if let Err(error) = append(&mut snapshot, response)? {
             return Ok(Err(error));
         }
         if snapshot.next.is_none()
@@ -194,13 +197,14 @@ fn is_full(chunk: &SnapshotChunk, max_bytes: usize) -> bool {
 }
 
 /// Adds a message to the part of a snapshot that has been read.
-fn append(snapshot: &mut SnapshotChunk, response: ListResponse) -> Result<(), ShardReadError> {
+fn append(snapshot: &mut SnapshotChunk, response: ListResponse) -> RpcResult<()> {
     match response {
-        ListResponse::Error(error) => Err(error),
+        ListResponse::Error(error) => Ok(Err(error)),
+        ListResponse::Entries(_) => Err(UNEXPECTED_ENTRIES.into()),
         ListResponse::Chunk(SnapshotChunk { objects, next }) => {
             snapshot.objects.extend(objects);
             snapshot.next = next;
-            Ok(())
+            Ok(Ok(()))
         }
     }
 }
