@@ -1,4 +1,4 @@
-//! A proxy's demand for mirrors. It travels as the metadata of a `Window` call, which an older node ignores.
+//! A proxy's demand for mirrors. It travels as the metadata of a `Window` call.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,10 +6,9 @@ use std::time::Duration;
 use tonic::Request;
 use weir_core::MirrorId;
 
+use crate::metadata::DEMAND;
 use crate::read::WindowRequest;
 use crate::wire;
-
-const KEY: &str = "weir-demand";
 
 /// A proxy repeats an unchanged report after this time.
 pub const DEMAND_INTERVAL: Duration = Duration::from_secs(10);
@@ -39,13 +38,13 @@ impl DemandReport {
         let word =
             |demand: &Demand| format!(" {}{}", demand.readers, if demand.is_essential { "!" } else { "" });
         let text = self.proxy.to_string() + &self.mirrors.values().map(word).collect::<String>();
-        request.metadata_mut().insert(KEY, text.parse().expect("the text is ASCII"));
+        request.metadata_mut().insert(DEMAND, text.parse().expect("the text is ASCII"));
         request
     }
 
     /// The report of a call, if it has a valid one.
     pub fn of(request: &Request<wire::WindowRequest>) -> Option<Self> {
-        let mut words = request.metadata().get(KEY)?.to_str().ok()?.split(' ');
+        let mut words = request.metadata().get(DEMAND)?.to_str().ok()?.split(' ');
         let proxy = words.next()?.parse().ok()?;
         let entry = |(mirror, word): (&wire::Mirror, &str)| {
             let readers = word.trim_end_matches('!').parse().ok()?;

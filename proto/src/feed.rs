@@ -2,8 +2,10 @@
 //! mirror and slots, so that one from another subscription cannot be applied by mistake.
 
 mod prove;
+mod prove_call;
 mod written;
 
+use tonic::Request;
 use weir_core::message::{Change, ChangeKind, FeedMessage, ListChunk, ListId};
 use weir_core::mirror::{MirrorFacts, MirrorSpec};
 use weir_core::object::ObjectSchema;
@@ -12,13 +14,14 @@ use weir_core::statement::{SourceId, Statement};
 use weir_core::{History, ResourceVersion};
 
 pub use prove::{Entry, Proof, Prove};
+pub use prove_call::{CompareResponse, FeedState, FeedStatus, ProveRequest, ProveResponse};
 
 use crate::error::ProtocolError;
 use crate::hello::{Protocol, ProtocolRange};
 use crate::parts::{
     MirrorRange, convert_all, mirror, object, objects, required, slots, statement, wire_objects,
 };
-use crate::wire;
+use crate::{metadata, wire};
 
 /// A shard node's request to subscribe to a mirror.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,6 +37,15 @@ pub struct Subscribe {
     /// The apiserver release that serialized its content. `None` counts as unknown, but a subscriber always sets
     /// it, because a feed of 0.6.0 otherwise announces no release.
     pub writer: Option<ContentRelease>,
+}
+
+/// A call of `Feed.Subscribe`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SubscribeRequest {
+    /// The subscription.
+    pub subscribe: Subscribe,
+    /// Whether the caller reads only the statements that the feed has fetched for its other subscribers.
+    pub is_passive: bool,
 }
 
 /// A message in the ordered stream from a feed to a subscriber.
@@ -79,6 +91,21 @@ pub struct Subscribed {
     pub facts: Option<MirrorFacts>,
     /// The feed's history.
     pub history: History,
+}
+
+impl SubscribeRequest {
+    /// Encodes the call.
+    pub fn to_request(&self) -> Request<wire::Subscribe> {
+        let mut request = Request::new(wire::Subscribe::from(&self.subscribe));
+        metadata::set_flag(request.metadata_mut(), metadata::PASSIVE, self.is_passive);
+        request
+    }
+
+    /// Validates a call.
+    pub fn from_request(request: Request<wire::Subscribe>) -> Result<Self, ProtocolError> {
+        let is_passive = request.metadata().contains_key(metadata::PASSIVE);
+        Ok(Self { subscribe: request.into_inner().try_into()?, is_passive })
+    }
 }
 
 impl From<&Subscribe> for wire::Subscribe {

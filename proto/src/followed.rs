@@ -1,7 +1,7 @@
 //! The reports on the feeds that a node follows, for a proxy that does not hear those feeds or has to choose among them.
 //!
 //! A `Report` call asks for them with metadata, and gets them in place of the node's own feeds. The response's metadata
-//! names the feeds' nodes, each with its number of reports. An older node sends no such entry.
+//! names the feeds' nodes, each with its number of reports.
 
 use std::collections::BTreeMap;
 
@@ -9,9 +9,8 @@ use tonic::{Request, Response};
 use weir_core::MirrorId;
 
 use crate::liveness::{FeedReport, FeedReports, ReportRequest};
+use crate::metadata::FOLLOWED;
 use crate::wire;
-
-const KEY: &str = "weir-followed";
 
 /// The reports on followed feeds, by the address of the feeds' node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,13 +20,13 @@ impl FollowedReports {
     /// The call that asks for them.
     pub fn request() -> Request<wire::ReportRequest> {
         let mut request = Request::new(ReportRequest.into());
-        request.metadata_mut().insert(KEY, 1.into());
+        request.metadata_mut().insert(FOLLOWED, 1.into());
         request
     }
 
     /// Whether a call asks for them.
     pub fn are_requested(request: &Request<wire::ReportRequest>) -> bool {
-        request.metadata().contains_key(KEY)
+        request.metadata().contains_key(FOLLOWED)
     }
 
     /// The response that carries them.
@@ -36,16 +35,16 @@ impl FollowedReports {
             self.0.iter().map(|(node, reports)| format!("{node}={}", reports.len())).collect();
         let mut response = Response::new(FeedReports(self.0.into_values().flatten().collect()).into());
         if let Ok(nodes) = nodes.join(" ").parse() {
-            response.metadata_mut().insert(KEY, nodes);
+            response.metadata_mut().insert(FOLLOWED, nodes);
         }
         response
     }
 
-    /// The reports of a response. `None` if it is malformed or from an older node.
+    /// The reports of a response. `None` if it is malformed.
     pub fn of(response: Response<wire::FeedReports>) -> Option<Self> {
         let (metadata, reports, _) = response.into_parts();
         let mut reports = FeedReports::try_from(reports).ok()?.0.into_iter();
-        let nodes = metadata.get(KEY)?.to_str().ok()?.split_whitespace().map(|word| {
+        let nodes = metadata.get(FOLLOWED)?.to_str().ok()?.split_whitespace().map(|word| {
             let (node, count) = word.split_once('=')?;
             Some((node.to_owned(), reports.by_ref().take(count.parse().ok()?).collect()))
         });
@@ -58,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reports_keep_their_nodes_and_an_older_nodes_own_feeds_do_not_count() {
+    fn reports_keep_their_nodes_and_are_malformed_without_them() {
         let report = |resource| (MirrorId::json("", "v1", resource), FeedReport::default());
         let sent = FollowedReports(
             [

@@ -8,8 +8,8 @@ mod list;
 mod log;
 mod window;
 
-pub use count::{Count, CountResponse};
+pub use count::{ChecksumResponse, Count, CountCall, CountResponse};
 pub use entries::EntryChunk;
 pub use list::{List, ListResponse};
 pub use log::{Log, LogResponse};
-pub use window::{MirrorWindow, WindowRequest, Windows};
+pub use window::{MirrorWindow, WindowPoll, WindowRequest, Windows};

@@ -1,16 +1,13 @@
 //! The reason why a feed has listed again, if an apiserver only closes its own watches for that reason.
 //!
-//! It travels as metadata of any response to a `Prove` that asks whether the feed is verified. An older node sends none,
-//! and watches then end with a 410 event.
+//! It is a part of the [`FeedStatus`](crate::feed::FeedStatus), and travels as metadata.
 
 use prost::Message;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use weir_core::{History, ResourceVersion};
 
+use crate::metadata::{EXPIRY, RELIST};
 use crate::wire;
-
-const KEY: &str = "weir-relist";
-const EXPIRY_KEY: &str = "weir-expiry-bin";
 
 /// A relist that leaves the events before it valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +20,7 @@ pub enum RoutineRelist {
         from: ResourceVersion,
         /// The revision of the new list; the highest possible until that is complete.
         to: ResourceVersion,
-        /// The apiservers respond with 410 to a watch from below this revision. Zero if the node does not say.
+        /// The apiservers respond with 410 to a watch from below this revision.
         below: ResourceVersion,
     },
     /// A change of the CustomResourceDefinition has ended this history.
@@ -32,23 +29,23 @@ pub enum RoutineRelist {
 
 impl RoutineRelist {
     /// Adds the relist to a response or an error.
-    pub fn write(self, metadata: &mut MetadataMap) {
+    pub(crate) fn write(self, metadata: &mut MetadataMap) {
         let text = match self {
             Self::Expired { history, from, to, below } => {
                 let expiry = wire::Expiry { below: below.get() }.encode_to_vec();
-                metadata.insert_bin(EXPIRY_KEY, MetadataValue::from_bytes(&expiry));
+                metadata.insert_bin(EXPIRY, MetadataValue::from_bytes(&expiry));
                 format!("expired {history} {from} {to}")
             }
             Self::Redefined(history) => format!("redefined {history}"),
         };
         if let Ok(value) = text.parse() {
-            metadata.insert(KEY, value);
+            metadata.insert(RELIST, value);
         }
     }
 
     /// The relist of a response or an error. `None` if it is missing or of an unknown kind.
-    pub fn read(metadata: &MetadataMap) -> Option<Self> {
-        let mut words = metadata.get(KEY)?.to_str().ok()?.split(' ');
+    pub(crate) fn read(metadata: &MetadataMap) -> Option<Self> {
+        let mut words = metadata.get(RELIST)?.to_str().ok()?.split(' ');
         let kind = words.next()?;
         let mut number = || words.next()?.parse().ok();
         let history = History::new(number()?);
@@ -57,7 +54,7 @@ impl RoutineRelist {
                 history,
                 from: ResourceVersion::new(number()?),
                 to: ResourceVersion::new(number()?),
-                below: read_expiry(metadata).unwrap_or_default(),
+                below: read_expiry(metadata)?,
             }),
             "redefined" => Some(Self::Redefined(history)),
             _ => None,
@@ -66,7 +63,7 @@ impl RoutineRelist {
 }
 
 fn read_expiry(metadata: &MetadataMap) -> Option<ResourceVersion> {
-    let bytes = metadata.get_bin(EXPIRY_KEY)?.to_bytes().ok()?;
+    let bytes = metadata.get_bin(EXPIRY)?.to_bytes().ok()?;
     Some(ResourceVersion::new(wire::Expiry::decode(bytes).ok()?.below))
 }
 
@@ -84,15 +81,11 @@ mod tests {
         for (relist, text) in [(expired, "expired 2 0 9"), (RoutineRelist::Redefined(history), "redefined 2")]
         {
             relist.write(&mut metadata);
-            assert_eq!(metadata.get(KEY).unwrap(), text);
+            assert_eq!(metadata.get(RELIST).unwrap(), text);
             assert_eq!(RoutineRelist::read(&metadata), Some(relist));
         }
-        let mut of_older_node = MetadataMap::new();
-        of_older_node.insert(KEY, "expired 2 0 9".parse().unwrap());
-        let without_expiry = RoutineRelist::Expired { history, from, to, below: ResourceVersion::ZERO };
-        assert_eq!(RoutineRelist::read(&of_older_node), Some(without_expiry));
         for text in ["", "expired 2 0", "redefined x", "later 2"] {
-            metadata.insert(KEY, text.parse().unwrap());
+            metadata.insert(RELIST, text.parse().unwrap());
             assert_eq!(RoutineRelist::read(&metadata), None, "{text}");
         }
     }

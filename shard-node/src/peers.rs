@@ -17,7 +17,6 @@ use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
-use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 use tracing::warn;
@@ -28,7 +27,7 @@ use weir_peer::reports::{NodeReports, REPORT_INTERVAL};
 use weir_peer::{DialError, Dialer, FollowedFeeds};
 use weir_proto::limits::MAX_RESPONSE_BYTES;
 use weir_proto::liveness::{FeedPhase, FeedReport};
-use weir_proto::read::{WindowRequest, Windows};
+use weir_proto::read::{WindowPoll, WindowRequest, Windows};
 use weir_proto::wire::feed_client::FeedClient;
 use weir_proto::wire::shard_client::ShardClient;
 use weir_proto::{ProtocolError, wire};
@@ -38,9 +37,6 @@ pub(crate) use self::liveness::PeerStore;
 
 /// The interval of the rounds in which nodes are polled for their windows.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The metadata of a poll that carries no alarm. A node of an earlier release cannot raise one and never sends
-/// this, so beside it all nodes poll each other.
-const ROUTINE: &str = "weir-routine";
 /// The age up to which the report of a working feed is used. A failing feed is left after 4 s at the earliest.
 const WORKING_REPORT_TTL: Duration = Duration::from_secs(3);
 /// Unused reports and connections are dropped after this time.
@@ -185,7 +181,8 @@ impl PeerNodes {
         address: &NodeAddress,
         mirrors: &[MirrorId],
     ) -> Result<Windows, WindowRequestError> {
-        timeout(WINDOW_REQUEST_TIMEOUT, self.request_windows(address, mirrors, false))
+        let request = Request::new(wire::WindowRequest::from(&WindowRequest(mirrors.to_vec())));
+        timeout(WINDOW_REQUEST_TIMEOUT, self.request_windows(address, request))
             .await
             .unwrap_or(Err(WindowRequestError::Late))
     }
@@ -272,14 +269,11 @@ impl PeerNodes {
         self.alarmed.notify_one();
     }
 
-    /// Notes another node's request for windows. One for all mirrors is a poll.
-    pub(crate) fn on_window_request(&self, request: &Request<wire::WindowRequest>) {
-        if request.get_ref().mirrors.is_empty() {
-            let is_alarm = !request.metadata().contains_key(ROUTINE);
-            self.liveness.lock().on_polled(is_alarm);
-            if is_alarm {
-                self.alarmed.notify_one();
-            }
+    /// Notes another node's poll.
+    pub(crate) fn on_polled(&self, poll: WindowPoll) {
+        self.liveness.lock().on_polled(poll.is_alarm);
+        if poll.is_alarm {
+            self.alarmed.notify_one();
         }
     }
 
@@ -314,9 +308,9 @@ impl PeerNodes {
             ring.sort_by_key(|address| (*address < self.own_address, address.clone()));
             let mut liveness = self.liveness.lock();
             let due = liveness.start_round(&ring);
-            let is_routine = !liveness.take_alarm();
+            let poll = WindowPoll { is_alarm: liveness.take_alarm() };
             for address in due {
-                in_flight.push(self.poll(address, is_routine).boxed());
+                in_flight.push(self.poll(address, poll).boxed());
             }
         }
     }
@@ -336,8 +330,8 @@ impl PeerNodes {
         }
     }
 
-    async fn poll(&self, address: NodeAddress, is_routine: bool) {
-        match self.request_windows(&address, &[], is_routine).await {
+    async fn poll(&self, address: NodeAddress, poll: WindowPoll) {
+        match self.request_windows(&address, poll.to_request()).await {
             Ok(windows) => self.liveness.lock().on_response(&address, windows),
             Err(error) => {
                 Retried::ShardNode.failed(&address, &error);
@@ -351,13 +345,8 @@ impl PeerNodes {
     async fn request_windows(
         &self,
         address: &NodeAddress,
-        mirrors: &[MirrorId],
-        is_routine: bool,
+        request: Request<wire::WindowRequest>,
     ) -> Result<Windows, WindowRequestError> {
-        let mut request = Request::new(wire::WindowRequest::from(&WindowRequest(mirrors.to_vec())));
-        if is_routine {
-            request.metadata_mut().insert(ROUTINE, MetadataValue::from_static("1"));
-        }
         let response = self.shard_client(address).await?.window(request).await;
         let response = response.map_err(|status| {
             // The channel does not reconnect, so drop it and let the next request dial.

@@ -26,17 +26,18 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use tonic::{Request, Response, Status, Streaming};
-use weir_core::message::{ObjectCount, ShardReadError};
+use weir_core::message::ShardReadError;
 use weir_core::statement::SourceId;
-use weir_core::{MirrorId, SlotSet};
+use weir_core::{Checksum, MirrorId, SlotSet};
 use weir_daemon::Lifecycle;
 use weir_peer::Caller;
 use weir_proto::limits::BATCH_BYTES;
 use weir_proto::read::{
-    Count, CountResponse, List, ListResponse, Log, LogResponse, MirrorWindow, WindowRequest, Windows,
+    ChecksumResponse, Count, CountCall, CountResponse, List, ListResponse, Log, LogResponse, MirrorWindow,
+    WindowPoll, WindowRequest, Windows,
 };
 use weir_proto::wire::shard_server::Shard;
-use weir_proto::{DemandReport, Encoded, extensions, wire};
+use weir_proto::{DemandReport, Encoded, wire};
 
 use self::access::Method;
 use self::bulk::BulkReadLimiter;
@@ -89,7 +90,7 @@ impl Shard for ShardService {
         let (sender, responses) = sender::channel(&self.0.lifecycle);
         let session = session::run(self.0.clone(), request.into_inner(), sender);
         self.0.lifecycle.spawn("session", session);
-        Ok(extensions::session_response(responses))
+        Ok(weir_proto::session::response(responses))
     }
 
     async fn list(&self, request: Request<wire::List>) -> Result<Response<Self::ListStream>, Status> {
@@ -127,11 +128,12 @@ impl Shard for ShardService {
 
     async fn count(&self, request: Request<wire::Count>) -> Result<Response<wire::CountResponse>, Status> {
         let caller = access::authorize(request.extensions(), Method::Read)?;
-        let wants_checksum = extensions::wants_checksum(&request);
-        let count = Count::try_from(request.into_inner())?;
-        if wants_checksum {
-            return Ok(self.0.checksum(caller, &count).await);
-        }
+        let count = match CountCall::from_request(request)? {
+            CountCall::Objects(count) => count,
+            CountCall::Checksum(count) => {
+                return Ok(ChecksumResponse(self.0.checksum(caller, &count).await).to_response());
+            }
+        };
         let counted = match self.0.find(&count.range.mirror, &count.range.slots) {
             Ok(hosted) => {
                 self.0.bulk.count(caller, &hosted.cell, count.resolve(hosted.spec.schema.table())?).await
@@ -144,8 +146,10 @@ impl Shard for ShardService {
 
     async fn window(&self, request: Request<wire::WindowRequest>) -> Result<Response<wire::Windows>, Status> {
         access::authorize(request.extensions(), Method::Read)?;
-        if let Some(nodes) = self.0.mirrors.nodes() {
-            nodes.on_window_request(&request);
+        if let Some(nodes) = self.0.mirrors.nodes()
+            && let Some(poll) = WindowPoll::of(&request)
+        {
+            nodes.on_polled(poll);
         }
         if let Some(report) = DemandReport::of(&request) {
             self.0.mirrors.record_demand(report);
@@ -184,24 +188,14 @@ impl ShardServiceState {
         self.mirrors.hosted(mirror).ok_or(ShardReadError::Empty)
     }
 
-    /// Responds to a `Count` that requests a checksum. No objects are counted.
-    async fn checksum(&self, caller: Caller, count: &Count) -> Response<wire::CountResponse> {
-        let checksum = async {
-            let hosted = self.find(&count.range.mirror, &count.range.slots)?;
-            if count.range.slots != hosted.cell.slots() {
-                return Err(ShardReadError::NotMine);
-            }
-            let _permit = self.bulk.acquire(caller).await;
-            hosted.cell.checksum(count.history, count.at).await
-        };
-        match checksum.await {
-            Ok(checksum) => {
-                let mut response = Response::new((&CountResponse::Counted(ObjectCount::default())).into());
-                extensions::set_checksum(&mut response, checksum);
-                response
-            }
-            Err(reason) => Response::new((&CountResponse::Error(reason)).into()),
+    /// The checksum of all objects in the requested slots, which must be exactly the store's.
+    async fn checksum(&self, caller: Caller, count: &Count) -> Result<Checksum, ShardReadError> {
+        let hosted = self.find(&count.range.mirror, &count.range.slots)?;
+        if count.range.slots != hosted.cell.slots() {
+            return Err(ShardReadError::NotMine);
         }
+        let _permit = self.bulk.acquire(caller).await;
+        hosted.cell.checksum(count.history, count.at).await
     }
 
     /// The windows of the `requested` mirrors, or of all mirrors if it is empty.

@@ -3,13 +3,15 @@
 
 use std::sync::Arc;
 
+use tonic::{Request, Response};
 use weir_core::message::{CountRequest, ObjectCount, ShardReadError, SnapshotStart};
 use weir_core::selector::FieldTable;
-use weir_core::{History, MirrorId, ResourceVersion};
+use weir_core::{Checksum, History, MirrorId, ResourceVersion};
 
 use crate::error::ProtocolError;
 use crate::hello::{ProtocolRange, check_hello};
 use crate::interest::NamedInterest;
+use crate::metadata::{CHECKSUM, number, set_flag};
 use crate::parts::{MirrorRange, mirror, required, slots};
 use crate::wire;
 
@@ -37,6 +39,58 @@ pub enum CountResponse {
     Counted(ObjectCount),
     /// The node cannot serve the request.
     Error(ShardReadError),
+}
+
+/// A call of `Shard.Count`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CountCall {
+    /// Counts the objects. The response is a [`CountResponse`].
+    Objects(Count),
+    /// Computes the checksum of all objects in the slots. The response is a [`ChecksumResponse`].
+    Checksum(Count),
+}
+
+/// The checksum of the objects' keys, uids and revisions, or the reason why the node cannot compute it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ChecksumResponse(pub Result<Checksum, ShardReadError>);
+
+impl CountCall {
+    /// Encodes the call.
+    pub fn to_request(&self) -> Request<wire::Count> {
+        let (Self::Objects(count) | Self::Checksum(count)) = self;
+        let mut request = Request::new(wire::Count::from(count));
+        set_flag(request.metadata_mut(), CHECKSUM, matches!(self, Self::Checksum(_)));
+        request
+    }
+
+    /// Validates a call.
+    pub fn from_request(request: Request<wire::Count>) -> Result<Self, ProtocolError> {
+        let wants_checksum = request.metadata().contains_key(CHECKSUM);
+        let count = request.into_inner().try_into()?;
+        Ok(if wants_checksum { Self::Checksum(count) } else { Self::Objects(count) })
+    }
+}
+
+impl ChecksumResponse {
+    /// Encodes the response, which counts no objects.
+    pub fn to_response(self) -> Response<wire::CountResponse> {
+        let message =
+            self.0.map_or_else(CountResponse::Error, |_| CountResponse::Counted(ObjectCount::default()));
+        let mut response = Response::new(wire::CountResponse::from(&message));
+        if let Ok(checksum) = self.0 {
+            response.metadata_mut().insert(CHECKSUM, checksum.get().into());
+        }
+        response
+    }
+
+    /// Validates a response.
+    pub fn from_response(response: Response<wire::CountResponse>) -> Result<Self, ProtocolError> {
+        let checksum = number(response.metadata(), CHECKSUM).map(Checksum::new);
+        Ok(Self(match CountResponse::try_from(response.into_inner())? {
+            CountResponse::Counted(_) => Ok(required(checksum, CHECKSUM)?),
+            CountResponse::Error(error) => Err(error),
+        }))
+    }
 }
 
 impl Count {

@@ -1,6 +1,7 @@
 //! The revisions that a node can serve. A window may have moved by the time it is received, so it is only a
 //! hint for choosing a node.
 
+use tonic::Request;
 use weir_core::release::ContentRelease;
 use weir_core::statement::SourceId;
 use weir_core::window::Window;
@@ -8,12 +9,20 @@ use weir_core::{History, MirrorId, SlotSet};
 
 use crate::error::ProtocolError;
 use crate::hello::{ProtocolRange, check_hello};
+use crate::metadata::{ROUTINE, set_flag};
 use crate::parts::{convert_all, mirror, slots};
 use crate::wire;
 
 /// A request for a node's windows of the given mirrors, or of all its mirrors if the list is empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WindowRequest(pub Vec<MirrorId>);
+
+/// A call of `Shard.Window` for all mirrors, with which nodes poll each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WindowPoll {
+    /// Whether the receiver should poll every other node for a while, because one of them may hang or lag.
+    pub is_alarm: bool,
+}
 
 /// A node's slots and windows.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +46,24 @@ pub struct MirrorWindow {
     pub history: History,
     /// The apiserver release that serialized the content.
     pub writer: ContentRelease,
+}
+
+impl WindowPoll {
+    /// Encodes the call.
+    pub fn to_request(self) -> Request<wire::WindowRequest> {
+        let mut request = Request::new(wire::WindowRequest::from(&WindowRequest(Vec::new())));
+        set_flag(request.metadata_mut(), ROUTINE, !self.is_alarm);
+        request
+    }
+
+    /// The poll of a call, if it is one.
+    pub fn of(request: &Request<wire::WindowRequest>) -> Option<Self> {
+        request
+            .get_ref()
+            .mirrors
+            .is_empty()
+            .then(|| Self { is_alarm: !request.metadata().contains_key(ROUTINE) })
+    }
 }
 
 impl From<&WindowRequest> for wire::WindowRequest {

@@ -83,7 +83,8 @@ impl Relists {
             Self::Local(latest) => latest.borrow().iter().copied().collect(),
             Self::Nodes { peers, id, responses } => {
                 let ask = Box::pin(async {
-                    let relists = peers.ask_about(id).await.iter().filter_map(RoutineRelist::read).collect();
+                    let relists =
+                        peers.feed_statuses(id).await.iter().filter_map(|status| status.relist).collect();
                     Response { relists, received: Instant::now() }
                 });
                 let is_old = |response: &Response| response.received.elapsed() >= RESPONSE_TTL;

@@ -12,21 +12,17 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::watch;
-use tonic::Request;
-use tracing::debug;
 use weir_core::interest::Scope;
 use weir_core::mirror::MirrorFacts;
 use weir_core::{History, MirrorId, ResourceVersion, SourceId};
-use weir_proto::feed::{Entry, Proof, Prove};
+use weir_proto::feed::{CompareResponse, Entry, FeedState, Prove, ProveRequest, ProveResponse};
 use weir_proto::liveness::{FeedPhase, FeedReport};
-use weir_proto::{extensions, wire};
 use weir_shard_node::feed::consistency::Comparison;
 use weir_shard_node::feed::freshness::scope;
 pub(crate) use weir_shard_node::feed::freshness::scope::{Detail, ScopeContent};
 use weir_shard_node::feed::handle::FeedHandle;
 
 use crate::peers::Peers;
-use crate::peers::feeds::PROVE_RPC_TIMEOUT;
 use crate::peers::peer::Peer;
 
 /// How long a feed may take to compare a whole mirror. Upstream compacts the revision after about this time.
@@ -122,7 +118,7 @@ impl Feed {
     }
 
     /// Whether each of these connections is the current one of a feed that has verified `history`; see
-    /// [`FeedHandle::is_verified`]. It costs upstream nothing, except that an older node sends a probe.
+    /// [`FeedHandle::is_verified`]. It costs upstream nothing.
     pub(crate) async fn are_verified(&self, mut sources: Vec<SourceId>, history: History) -> bool {
         match self {
             Self::Local(feed) if feed.is_verified() && feed.history() == history => {
@@ -133,13 +129,16 @@ impl Feed {
                 let peers = feed.reachable();
                 let mut responses = FuturesUnordered::new();
                 for peer in &peers {
-                    let request = extensions::verified_request((&feed.base_request()).into());
-                    responses.push(send_prove(peer, request, Some(history)));
+                    responses.push(peer.feed_status(&feed.id));
                 }
                 while !sources.is_empty()
                     && let Some(response) = responses.next().await
                 {
-                    sources.retain(|source| response.as_ref().is_none_or(|proof| proof.source != *source));
+                    if let Some(FeedState::Verified(verified)) = response.map(|status| status.state)
+                        && verified.history == history
+                    {
+                        sources.retain(|source| *source != verified.proof.source);
+                    }
                 }
             }
         }
@@ -223,15 +222,16 @@ impl RemoteFeed {
         self.peers.all().into_iter().filter(|peer| peer.slots().is_some()).collect()
     }
 
-    /// The comparison of the first node that runs a feed and supports comparisons.
+    /// The comparison of the first node that runs a feed.
     async fn compare(&self) -> Option<Comparison> {
         for peer in self.peers.by_feed(&self.id) {
             let Ok(mut client) = peer.feed().await else { continue };
-            let request = extensions::comparison_request(wire::Prove::from(&self.base_request()));
+            let request = ProveRequest::Compare(self.id.clone()).to_request();
             let Ok(response) = client.prove(request).await else { continue };
-            if let Some(report) = extensions::comparison_of(&response) {
-                let revision = ResourceVersion::new(response.get_ref().revision);
-                return Some(Comparison::new(report.history, revision, report.differing_replicas));
+            if let Ok(CompareResponse { compared, differing_replicas }) =
+                CompareResponse::from_response(response)
+            {
+                return Some(Comparison::new(compared.history, compared.proof.revision, differing_replicas));
             }
         }
         None
@@ -241,7 +241,7 @@ impl RemoteFeed {
     async fn probe(&self, probe: Probe, history: Option<History>) -> Option<ProbeResponse> {
         let base = self.base_request();
         let is_prompt = matches!(probe, Probe::Prompt);
-        let (prove, objects) = match probe {
+        let (prove, expected_objects) = match probe {
             Probe::Prompt => (base, None),
             Probe::Revision { catch_up } => (Prove { wants_catch_up: catch_up, ..base }, None),
             Probe::Tick => (Prove { wants_tick: true, ..base }, None),
@@ -251,12 +251,12 @@ impl RemoteFeed {
                 (Prove { scope, part, wants_entries: true, wants_digests, ..base }, objects)
             }
         };
+        let request = ProveRequest::Probe { prove: prove.clone(), is_prompt, expected_objects };
         for peer in self.peers.by_feed(&self.id) {
-            let request = match is_prompt {
-                true => extensions::prompt_request((&prove).into()),
-                false => extensions::prove_request((&prove).into(), objects),
-            };
-            let Some(proof) = send_prove(&peer, request, history).await else { continue };
+            let Some(ProveResponse { proof, history: proven }) = peer.probe(&request).await else { continue };
+            if history.is_some_and(|history| history != proven) {
+                continue;
+            }
             self.can_tick.store(proof.can_tick, Ordering::Relaxed);
             let content = proof.entries.map(|entries| {
                 let entry = |Entry { key, uid, rv, digest }| scope::Entry { key, uid, rv, digest };
@@ -275,33 +275,12 @@ impl RemoteFeed {
     /// it.
     async fn invalidate(&self, history: History) {
         let prove = Prove { invalid_history: Some(history), ..self.base_request() };
-        join_all(self.reachable().iter().map(|peer| send_prove(peer, Request::new((&prove).into()), None)))
-            .await;
+        let request = ProveRequest::probe(prove);
+        join_all(self.reachable().iter().map(|peer| peer.probe(&request))).await;
     }
 }
 
 /// Whether a node refuses a mirror for lack of memory, which its session reports as a missing permission.
 pub(super) async fn any_node_lacks_memory(peers: &Peers, id: &MirrorId) -> bool {
-    peers.ask_about(id).await.iter().any(extensions::is_out_of_memory)
-}
-
-/// Sends a proof request to one node. `None` if it fails, or if the node names another history.
-async fn send_prove(peer: &Peer, prove: Request<wire::Prove>, history: Option<History>) -> Option<Proof> {
-    let request = async {
-        let mut client = peer.feed().await.ok()?;
-        let response = client.prove(prove).await;
-        response
-            .map_err(|status| debug!(address = %peer.address(), %status, "proof request to a node failed"))
-            .ok()
-    };
-    let response = tokio::select! {
-        biased;
-        () = peer.until_unheard() => return None,
-        response = tokio::time::timeout(PROVE_RPC_TIMEOUT, Box::pin(request)) => response.ok()??,
-    };
-    if extensions::history_of(&response).zip(history).is_some_and(|(named, own)| named != own) {
-        return None;
-    }
-    let proof = Proof::try_from(response.into_inner());
-    proof.map_err(|error| debug!(address = %peer.address(), %error, "cannot decode a node's proof")).ok()
+    peers.feed_statuses(id).await.iter().any(|status| status.lacks_memory)
 }

@@ -12,11 +12,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tonic::metadata::MetadataMap;
+use tonic::{Response, Status};
+use tracing::debug;
 use weir_core::{MirrorId, rendezvous};
-use weir_proto::extensions;
-use weir_proto::feed::Prove;
+use weir_proto::ProtocolError;
+use weir_proto::feed::{FeedStatus, ProveRequest, ProveResponse};
 use weir_proto::liveness::FeedReport;
+use weir_proto::wire;
 
 use super::Peers;
 use super::peer::Peer;
@@ -25,11 +27,11 @@ use super::peer::Peer;
 pub(crate) const PROVE_RPC_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Peers {
-    /// Asks every node about a mirror, at no cost to upstream, and returns the metadata of the responses and errors.
-    pub(crate) async fn ask_about(&self, mirror: &MirrorId) -> Vec<MetadataMap> {
+    /// Asks every node for its status of a mirror's feed, at no cost to upstream.
+    pub(crate) async fn feed_statuses(&self, mirror: &MirrorId) -> Vec<FeedStatus> {
         let peers = self.all();
         let calls: Vec<_> =
-            peers.iter().filter(|peer| peer.is_up()).map(|peer| ask_about(peer, mirror)).collect();
+            peers.iter().filter(|peer| peer.is_up()).map(|peer| peer.feed_status(mirror)).collect();
         join_all(calls).await.into_iter().flatten().collect()
     }
 
@@ -69,17 +71,33 @@ impl Peers {
     }
 }
 
-async fn ask_about(peer: &Peer, mirror: &MirrorId) -> Option<MetadataMap> {
-    let call = async {
-        let request = extensions::verified_request((&Prove::revision(mirror.clone())).into());
-        Some(match peer.feed().await.ok()?.prove(request).await {
-            Ok(response) => response.into_parts().0,
-            Err(status) => status.metadata().clone(),
-        })
-    };
-    tokio::select! {
-        biased;
-        () = peer.until_unheard() => None,
-        metadata = tokio::time::timeout(PROVE_RPC_TIMEOUT, Box::pin(call)) => metadata.ok()?,
+impl Peer {
+    /// The node's status of a mirror's feed. `None` if the node does not respond.
+    pub(crate) async fn feed_status(&self, mirror: &MirrorId) -> Option<FeedStatus> {
+        let result = self.call_prove(&ProveRequest::Status(mirror.clone())).await?;
+        FeedStatus::from_result(result).map_err(|error| self.log_invalid_proof(&error)).ok()
+    }
+
+    /// Requests a probe from the node's feed. `None` if it fails.
+    pub(crate) async fn probe(&self, request: &ProveRequest) -> Option<ProveResponse> {
+        let result = self.call_prove(request).await?;
+        let response = result
+            .map_err(|status| debug!(address = %self.address(), %status, "proof request to a node failed"))
+            .ok()?;
+        ProveResponse::from_response(response).map_err(|error| self.log_invalid_proof(&error)).ok()
+    }
+
+    /// `None` if the node cannot be reached, falls silent or is late.
+    async fn call_prove(&self, request: &ProveRequest) -> Option<Result<Response<wire::Proof>, Status>> {
+        let call = async { Some(self.feed().await.ok()?.prove(request.to_request()).await) };
+        tokio::select! {
+            biased;
+            () = self.until_unheard() => None,
+            result = tokio::time::timeout(PROVE_RPC_TIMEOUT, Box::pin(call)) => result.ok()?,
+        }
+    }
+
+    fn log_invalid_proof(&self, error: &ProtocolError) {
+        debug!(address = %self.address(), %error, "cannot decode a node's proof");
     }
 }

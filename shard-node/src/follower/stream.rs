@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use tonic::transport::Channel;
-use tonic::{Request, Status, Streaming};
+use tonic::{Status, Streaming};
 use weir_core::message::FeedMessage;
 use weir_core::mirror::{MirrorFacts, MirrorSpec};
 use weir_core::object::ObjectSchema;
 use weir_core::{History, MirrorId, ResourceVersion, SlotSet};
 use weir_peer::DialError;
 use weir_peer::members::NodeAddress;
-use weir_proto::feed::{FeedResponse, Subscribe, Subscribed};
+use weir_proto::feed::{FeedResponse, Subscribe, SubscribeRequest, Subscribed};
 use weir_proto::session::UnmirroredReason;
-use weir_proto::{Encoded, MirrorRange, ProtocolError, ProtocolRange, extensions, wire};
+use weir_proto::{Encoded, MirrorRange, ProtocolError, ProtocolRange, wire};
 
 use crate::feed::ring::ResumePosition;
 use crate::feed_registry::{FeedRegistry, FeedStartError, FeedUpdate, LocalSubscription, SubscriberLagged};
@@ -162,8 +162,7 @@ impl FeedStream {
         let versions = ProtocolRange::OURS;
         let writer = Some(writer);
         let subscribe = Subscribe { versions, range: range.clone(), after, history, writer };
-        let message = wire::Subscribe::from(&subscribe);
-        let request = if is_passive { extensions::passive_request(message) } else { Request::new(message) };
+        let request = SubscribeRequest { subscribe, is_passive }.to_request();
         let mut responses =
             peers::feed_client(channel).subscribe(request).await.map_err(rpc_error)?.into_inner();
         let first = responses.message().await.map_err(rpc_error)?.ok_or(FollowError::Ended)?;

@@ -7,8 +7,8 @@ use futures_util::future::BoxFuture;
 use tokio::time::sleep;
 use weir_core::interest::Scope;
 use weir_peer::members::NodeAddress;
-use weir_proto::read::{Count, CountResponse};
-use weir_proto::{FollowedReports, MirrorRange, NamedInterest, extensions, wire};
+use weir_proto::read::{ChecksumResponse, Count, CountCall};
+use weir_proto::{FollowedReports, MirrorRange, NamedInterest};
 
 use super::Host;
 use crate::feed::consistency::{ChecksumQuery, REPLICA_POLL_INTERVAL, ReplicaChecksum, Replicas};
@@ -63,11 +63,8 @@ async fn remote_checksum(
         at_most: 1,
         history: query.history,
     };
-    let request = extensions::checksum_request(wire::Count::from(&count));
+    let request = CountCall::Checksum(count).to_request();
     let response = nodes.shard_client(&address).await.ok()?.count(request).await.ok()?;
-    let checksum = extensions::checksum_of(&response);
-    match CountResponse::try_from(response.into_inner()).ok()? {
-        CountResponse::Counted(_) => Some(ReplicaChecksum { slots, checksum }),
-        CountResponse::Error(_) => None,
-    }
+    let checksum = ChecksumResponse::from_response(response).ok()?.0.ok()?;
+    Some(ReplicaChecksum { slots, checksum: Some(checksum) })
 }

@@ -14,12 +14,14 @@ use std::sync::Arc;
 
 use tonic::{Request, Response, Status};
 use weir_core::statement::SourceId;
-use weir_core::{ResourceVersion, SlotSet};
+use weir_core::{MirrorId, ResourceVersion, SlotSet};
 use weir_daemon::Lifecycle;
 use weir_peer::Caller;
-use weir_proto::extensions::ComparisonReport;
-use weir_proto::feed::{Entry, Proof, Prove, Subscribe};
-use weir_proto::{Encoded, MirrorRange, ProtocolRange, extensions, wire};
+use weir_proto::feed::{
+    CompareResponse, Entry, FeedState, FeedStatus, Proof, Prove, ProveRequest, ProveResponse, Subscribe,
+    SubscribeRequest,
+};
+use weir_proto::{Encoded, MirrorRange, ProtocolRange, wire};
 
 use self::encode::EncodingCache;
 use self::subscribe::SubscriberInfo;
@@ -60,9 +62,10 @@ impl wire::feed_server::Feed for FeedService {
     ) -> Result<Response<Self::SubscribeStream>, Status> {
         let FeedServiceState { feeds, lifecycle, encodings } = &*self.0;
         let caller = authenticate(request.extensions())?;
+        let SubscribeRequest { subscribe, is_passive } = SubscribeRequest::from_request(request)?;
         // Without certificates the role is unknown, so a proxy also says it in the request.
-        let is_passive = caller == Caller::Proxy || extensions::is_passive(&request);
-        let Subscribe { versions, range, after, history, writer } = request.into_inner().try_into()?;
+        let is_passive = caller == Caller::Proxy || is_passive;
+        let Subscribe { versions, range, after, history, writer } = subscribe;
         let protocol = ProtocolRange::OURS.agree(versions)?;
         authorize_subscription(caller, &range.slots)?;
         let resume = ResumePosition { history, after, writer: writer.unwrap_or_default() };
@@ -85,63 +88,52 @@ impl wire::feed_server::Feed for FeedService {
         // Any authenticated caller may request a proof, which reveals no object content. It may also
         // invalidate a history, which is dropped only once however many callers request that.
         authenticate(request.extensions())?;
-        let wants_comparison = extensions::wants_comparison(&request);
-        let asks_if_verified = extensions::asks_if_verified(&request);
-        let expected_objects = extensions::expected_objects(&request);
-        let is_prompt = extensions::is_prompt(&request);
-        let prove = Prove::try_from(request.into_inner())?;
-        let running = self.0.feeds.running(&prove.mirror);
-        let running =
-            running.ok_or_else(|| Status::failed_precondition("this node runs no feed of the mirror"));
-        if asks_if_verified {
-            let mut result = running.and_then(|running| confirm_verified(&running.handle));
-            let metadata = result.as_mut().map_or_else(Status::metadata_mut, Response::metadata_mut);
-            if self.0.feeds.lacks_memory(&prove.mirror) {
-                extensions::set_out_of_memory(metadata);
+        let feeds = &self.0.feeds;
+        let running = |mirror: &MirrorId| {
+            feeds
+                .running(mirror)
+                .ok_or_else(|| Status::failed_precondition("this node runs no feed of the mirror"))
+        };
+        match ProveRequest::from_request(request)? {
+            ProveRequest::Status(mirror) => status(feeds, &mirror).to_result(),
+            ProveRequest::Compare(mirror) => Ok(compare(&running(&mirror)?.handle).await?.to_response()),
+            ProveRequest::Probe { prove, is_prompt, expected_objects } => {
+                let feed = running(&prove.mirror)?;
+                let proof = prove_at(&feed.handle, &prove, expected_objects, is_prompt).await;
+                let proof =
+                    proof.ok_or_else(|| Status::unavailable("the feed cannot prove freshness now"))?;
+                // The history is read last, since a probe may wait through a restore.
+                Ok(ProveResponse { proof, history: feed.handle.history() }.to_response())
             }
-            if let Some(relist) = self.0.feeds.routine_relist(&prove.mirror) {
-                relist.write(metadata);
-            }
-            return result;
         }
-        let running = running?;
-        if wants_comparison {
-            return compare(&running.handle).await;
-        }
-        let proof = prove_at(&running.handle, &prove, expected_objects, is_prompt).await;
-        let proof = proof.ok_or_else(|| Status::unavailable("the feed cannot prove freshness now"))?;
-        let mut response = Response::new((&proof).into());
-        // Read last, since a probe may wait through a restore.
-        extensions::set_history(&mut response, running.handle.history());
-        Ok(response)
     }
 }
 
 /// Compares the whole mirror with upstream.
-async fn compare(feed: &FeedHandle) -> Result<Response<wire::Proof>, Status> {
+async fn compare(feed: &FeedHandle) -> Result<CompareResponse, Status> {
     let comparison = feed.compare().await;
     let Comparison { history, revision, differing_replicas } =
         comparison.ok_or_else(|| Status::unavailable("the feed cannot compare the mirror now"))?;
-    let mut response = without_proof(feed, revision);
-    extensions::set_comparison(&mut response, ComparisonReport { history, differing_replicas });
-    Ok(response)
+    let compared = ProveResponse { proof: without_probe(feed, revision), history };
+    Ok(CompareResponse { compared, differing_replicas })
 }
 
-/// Fails unless the feed's history is verified.
-fn confirm_verified(feed: &FeedHandle) -> Result<Response<wire::Proof>, Status> {
-    if !feed.is_verified() {
-        return Err(Status::unavailable("the feed has not verified its history since a break in contact"));
-    }
-    let mut response = without_proof(feed, feed.position().unwrap_or_default());
-    extensions::set_history(&mut response, feed.history());
-    Ok(response)
+fn status(feeds: &FeedRegistry, mirror: &MirrorId) -> FeedStatus {
+    let state = match feeds.running(mirror) {
+        None => FeedState::Absent,
+        Some(feed) if !feed.handle.is_verified() => FeedState::Unverified,
+        Some(feed) => {
+            let proof = without_probe(&feed.handle, feed.handle.position().unwrap_or_default());
+            FeedState::Verified(ProveResponse { proof, history: feed.handle.history() })
+        }
+    };
+    FeedStatus { state, lacks_memory: feeds.lacks_memory(mirror), relist: feeds.routine_relist(mirror) }
 }
 
-/// A response to `Prove` whose revision is no proof of freshness.
-fn without_proof(feed: &FeedHandle, revision: ResourceVersion) -> Response<wire::Proof> {
+/// A `Proof` whose revision comes from no probe, and so says nothing about freshness.
+fn without_probe(feed: &FeedHandle, revision: ResourceVersion) -> Proof {
     let source = feed.source().unwrap_or(SourceId(0));
-    let proof = Proof { source, revision, asked_at: revision, entries: None, can_tick: feed.can_tick() };
-    Response::new(wire::Proof::from(&proof))
+    Proof { source, revision, asked_at: revision, entries: None, can_tick: feed.can_tick() }
 }
 
 /// Builds a proof. The position is read first, so it is no higher than the feed's when the probe is sent.

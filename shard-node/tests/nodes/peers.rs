@@ -6,9 +6,9 @@ use weir_core::object::ObjectSchema;
 use weir_core::{History, MirrorId, SlotSet};
 use weir_daemon::Lifecycle;
 use weir_peer::Dialer;
-use weir_proto::feed::{FeedResponse, Proof, Prove, Subscribe};
+use weir_proto::feed::{FeedResponse, Proof, Prove, ProveRequest, Subscribe};
 use weir_proto::wire::feed_client::FeedClient;
-use weir_proto::{MirrorRange, ProtocolRange, extensions, wire};
+use weir_proto::{MirrorRange, ProtocolRange, wire};
 use weir_sim::{InstanceHandle, RequestFilter};
 
 use crate::world::{TestNode, World, pods, until};
@@ -57,7 +57,7 @@ async fn a_feed_confirms_its_history_without_a_probe_and_only_while_it_watches()
     let feed = node.host.feeds().running(&pods()).unwrap();
     until("the feed watches", || feed.handle.source().is_some()).await;
     let ask = async || {
-        let request = extensions::verified_request(wire::Prove::from(&Prove::revision(pods())));
+        let request = ProveRequest::Status(pods()).to_request();
         client(&node).await.prove(request).await.map(drop).map_err(|status| status.code())
     };
     let instances = [0, 1].map(|index| world.sim.instance(index));
