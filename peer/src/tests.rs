@@ -5,6 +5,7 @@ mod admission;
 mod chains;
 mod dialing;
 mod hostile;
+mod mismatch;
 mod reload;
 mod snapshots;
 

@@ -24,7 +24,7 @@ use weir_core::{History, MirrorId, ResourceVersion, rendezvous};
 use weir_daemon::{Retried, aligned_interval};
 use weir_peer::members::{Members, NodeAddress};
 use weir_peer::reports::{NodeReports, REPORT_INTERVAL};
-use weir_peer::{DialError, Dialer, FollowedFeeds};
+use weir_peer::{DialError, Dialer, FollowedFeeds, VersionMismatchLog, is_version_mismatch};
 use weir_proto::limits::MAX_RESPONSE_BYTES;
 use weir_proto::liveness::{FeedPhase, FeedReport};
 use weir_proto::read::{WindowPoll, WindowRequest, Windows};
@@ -72,6 +72,7 @@ pub struct PeerNodes {
     channels: Mutex<HashMap<NodeAddress, (Channel, Instant)>>,
     liveness: Mutex<PeerLiveness>,
     alarmed: Notify,
+    mismatches: VersionMismatchLog,
     reports: Mutex<HashMap<NodeAddress, CachedReports>>,
 }
 
@@ -100,6 +101,7 @@ impl PeerNodes {
             channels: Mutex::default(),
             liveness: Mutex::default(),
             alarmed: Notify::new(),
+            mismatches: VersionMismatchLog::default(),
             reports: Mutex::default(),
         }
     }
@@ -335,7 +337,10 @@ impl PeerNodes {
             Ok(windows) => self.liveness.lock().on_response(&address, windows),
             Err(error) => {
                 Retried::ShardNode.failed(&address, &error);
-                if self.liveness.lock().on_failure(&address) {
+                let was_up = self.liveness.lock().on_failure(&address);
+                if matches!(&error, WindowRequestError::Refused(status) if is_version_mismatch(status)) {
+                    self.mismatches.record(&address, &error);
+                } else if was_up {
                     warn!(node = %address, error = &error as &dyn std::error::Error, "shard node is not responding");
                 }
             }

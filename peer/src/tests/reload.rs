@@ -11,7 +11,7 @@ use crate::{DialError, PeerTlsError};
 
 /// Captures this thread's log output.
 #[derive(Clone, Default)]
-struct Lines(Arc<Mutex<Vec<u8>>>);
+pub(super) struct Lines(Arc<Mutex<Vec<u8>>>);
 
 impl io::Write for Lines {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
@@ -32,11 +32,12 @@ impl MakeWriter<'_> for Lines {
 }
 
 impl Lines {
+    pub(super) fn text(&self) -> String {
+        String::from_utf8(self.0.lock().unwrap().clone()).unwrap()
+    }
+
     fn warnings(&self) -> usize {
-        String::from_utf8(self.0.lock().unwrap().clone())
-            .unwrap()
-            .matches("keeping the previous ones")
-            .count()
+        self.text().matches("keeping the previous ones").count()
     }
 }
 

@@ -97,8 +97,30 @@ async fn ds01_a_node_that_reconnects_with_other_slots_no_longer_serves_the_old_o
     lifecycle.stop(StopCause::Asked);
 }
 
+/// The text of a log. Clones share it.
+#[derive(Clone, Default)]
+struct LogText(Arc<Mutex<Vec<u8>>>);
+
+impl std::io::Write for LogText {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        self.0.lock().write(bytes)
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
 #[tokio::test]
-async fn ds09_a_node_without_a_common_protocol_is_disconnected_and_retried() {
+async fn ds09_a_node_without_a_common_protocol_is_logged_once_disconnected_and_retried() {
+    // While a process has one subscriber, tracing disables a log statement for all threads if the first to
+    // reach it has none.
+    let _second_subscriber = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default());
+    let log = LogText::default();
+    let writer = log.clone();
+    let subscriber =
+        tracing_subscriber::fmt().with_max_level(tracing::Level::ERROR).with_writer(move || writer.clone());
+    let _guard = tracing::subscriber::set_default(subscriber.finish());
     let (peers, lifecycle) = peers(1);
     let node = Node::start();
     peers.set_members(std::slice::from_ref(&node.address));
@@ -112,6 +134,9 @@ async fn ds09_a_node_without_a_common_protocol_is_disconnected_and_retried() {
     }
     let _session = node.welcome(SlotSet::ALL).await;
     until("a session", || peers.sessions_up() == 1).await;
+    let log = String::from_utf8(log.0.lock().clone()).unwrap();
+    assert_eq!(log.lines().count(), 1, "{log}");
+    assert!(log.contains("protocols 2 to 3") && log.contains("run the same release"), "{log}");
     lifecycle.stop(StopCause::Asked);
 }
 

@@ -17,7 +17,7 @@ use weir_core::object::ObjectSchema;
 use weir_daemon::backoff::Backoff;
 use weir_daemon::{Retried, aligned_interval};
 use weir_peer::reports::{NodeReports, REPORT_INTERVAL};
-use weir_peer::{DialError, FollowedFeeds};
+use weir_peer::{DialError, FollowedFeeds, VersionMismatchLog, is_version_mismatch};
 use weir_proto::limits::MAX_RESPONSE_BYTES;
 use weir_proto::session::{FromNode, ToNode};
 use weir_proto::wire::shard_client::ShardClient;
@@ -55,6 +55,13 @@ pub enum SessionError {
     Left,
 }
 
+impl SessionError {
+    fn is_version_mismatch(&self) -> bool {
+        matches!(self, Self::Protocol(ProtocolError::Version { .. }))
+            || matches!(self, Self::Broken(status) if is_version_mismatch(status))
+    }
+}
+
 /// Keeps the session's request stream open until dropped. Dropping only the response stream would leave the
 /// session and its registrations alive on the node.
 type RequestStreamGuard = oneshot::Sender<()>;
@@ -68,6 +75,7 @@ impl Peer {
 
     async fn keep_session(self: &Arc<Self>) {
         let mut backoff = Backoff::with_jitter(MIN_BACKOFF, MAX_BACKOFF);
+        let mismatches = VersionMismatchLog::default();
         loop {
             let mut was_up = false;
             let ended = self.session(&mut was_up).await;
@@ -76,6 +84,8 @@ impl Peer {
                 self.lost.fetch_add(1, Ordering::Relaxed);
                 backoff.reset();
                 warn!(node = %self.address, error = &ended as &dyn std::error::Error, "session lost");
+            } else if ended.is_version_mismatch() {
+                mismatches.record(&self.address, &ended);
             } else {
                 debug!(node = %self.address, error = &ended as &dyn std::error::Error, "cannot open a session");
             }
