@@ -83,7 +83,9 @@ fn a_delivery_carries_exactly_the_objects_that_its_tags_need() {
     let with = |change: fn(&mut wire::Delivery)| {
         let mut flush = message.clone();
         let deliveries = flush.entries.iter_mut().find_map(|encoded| match encoded.message.as_mut()? {
-            wire::said::Entry::Statement(encoded) if !encoded.events.is_empty() => Some(&mut encoded.events),
+            wire::flush_entry::Message::Statement(encoded) if !encoded.events.is_empty() => {
+                Some(&mut encoded.events)
+            }
             _ => None,
         });
         change(&mut deliveries.unwrap()[0]);
