@@ -167,9 +167,7 @@ impl Consistency {
         let replica_checksums = replica_checksums.ok_or(CompareError::ShardUnavailable(revision))?;
         let upstream_checksums =
             Box::pin(upstream::checksums(&source.instance, &source.spec, revision)).await?;
-        let differs = |replica: &&ReplicaChecksum| {
-            replica.checksum.is_some_and(|checksum| checksum != upstream_checksums.sum(&replica.slots))
-        };
+        let differs = |replica: &&ReplicaChecksum| replica.checksum != upstream_checksums.sum(&replica.slots);
         Ok(Comparison {
             history,
             revision,

@@ -78,7 +78,7 @@ impl Replicas for LocalReplica {
             loop {
                 match cell.checksum(history, revision).await {
                     Ok(checksum) => {
-                        return Some(ReplicaChecksum { slots: cell.slots(), checksum: Some(checksum) });
+                        return Some(ReplicaChecksum { slots: cell.slots(), checksum });
                     }
                     Err(ShardReadError::NotReached { .. }) => tokio::time::sleep(REPLICA_POLL_INTERVAL).await,
                     Err(_) => return None,

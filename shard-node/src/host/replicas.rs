@@ -66,5 +66,5 @@ async fn remote_checksum(
     let request = CountCall::Checksum(count).to_request();
     let response = nodes.shard_client(&address).await.ok()?.count(request).await.ok()?;
     let checksum = ChecksumResponse::from_response(response).ok()?.0.ok()?;
-    Some(ReplicaChecksum { slots, checksum: Some(checksum) })
+    Some(ReplicaChecksum { slots, checksum })
 }

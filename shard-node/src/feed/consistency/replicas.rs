@@ -31,8 +31,7 @@ pub(crate) struct ChecksumQuery {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReplicaChecksum {
     pub(crate) slots: SlotSet,
-    /// `None` from a node of a release that computes no checksums.
-    pub(crate) checksum: Option<Checksum>,
+    pub(crate) checksum: Checksum,
 }
 
 /// Replicas of a mirror's shards, in this process or on other nodes.
@@ -90,7 +89,10 @@ mod tests {
             for &(shard, millis) in self.0 {
                 requests.push(Box::pin(async move {
                     tokio::time::sleep(Duration::from_millis(millis)).await;
-                    Some(ReplicaChecksum { slots: SlotSet::of_shard(shard, 2), checksum: None })
+                    Some(ReplicaChecksum {
+                        slots: SlotSet::of_shard(shard, 2),
+                        checksum: Checksum::default(),
+                    })
                 }));
             }
             requests

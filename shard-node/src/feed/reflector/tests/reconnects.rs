@@ -8,8 +8,8 @@ use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use weir_core::interest::Scope;
-use weir_core::{ResourceVersion, SlotSet};
-use weir_sim::{RequestFilter, RequestLine};
+use weir_core::{Checksum, ObjectKey, ResourceVersion, SlotSet};
+use weir_sim::{RequestFilter, RequestLine, Sim};
 
 use super::fixture::{FeedFixture, TIMEOUT, read_to};
 use super::servers::Topology;
@@ -17,16 +17,21 @@ use super::{EMPTY, FIRST, ResumePosition};
 use crate::feed::consistency::{ChecksumQuery, ReplicaChecksum, Replicas};
 use crate::feed::freshness::scope::Detail;
 
-/// A replica of all slots that counts comparisons and can hold them up.
+/// A replica of all slots that equals upstream, counts comparisons and can hold them up.
 #[derive(Debug)]
 struct ScriptedReplica {
+    sim: Sim,
     comparisons: AtomicUsize,
     responds: watch::Sender<bool>,
 }
 
 impl ScriptedReplica {
     fn of(fixture: &FeedFixture) -> Arc<Self> {
-        let replica = Arc::new(Self { comparisons: AtomicUsize::new(0), responds: watch::Sender::new(true) });
+        let replica = Arc::new(Self {
+            sim: fixture.sim.clone(),
+            comparisons: AtomicUsize::new(0),
+            responds: watch::Sender::new(true),
+        });
         fixture.feed.consistency().add_replicas(replica.clone());
         replica
     }
@@ -37,12 +42,23 @@ impl ScriptedReplica {
 }
 
 impl Replicas for ScriptedReplica {
-    fn checksums(&self, _: &ChecksumQuery) -> Vec<BoxFuture<'static, Option<ReplicaChecksum>>> {
+    fn checksums(&self, query: &ChecksumQuery) -> Vec<BoxFuture<'static, Option<ReplicaChecksum>>> {
         self.comparisons.fetch_add(1, Ordering::Relaxed);
+        let pods = self.sim.resource("pods").unwrap();
+        let mut checksum = Checksum::default();
+        self.sim.read(|cluster| {
+            for pod in cluster.log().objects_at(pods, "", "", query.revision) {
+                checksum.insert(
+                    &ObjectKey::new(pod.key().namespace(), pod.key().name()),
+                    pod.uid(),
+                    pod.rv(),
+                );
+            }
+        });
         let mut responds = self.responds.subscribe();
         vec![Box::pin(async move {
             responds.wait_for(|responds| *responds).await.ok()?;
-            Some(ReplicaChecksum { slots: SlotSet::ALL, checksum: None })
+            Some(ReplicaChecksum { slots: SlotSet::ALL, checksum })
         })]
     }
 }
