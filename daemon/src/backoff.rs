@@ -1,4 +1,7 @@
 //! Exponential backoff for retry loops.
+//!
+//! A loop takes one of three backoffs, by the cost of an attempt. It has bounds of its own only where a documented time or
+//! a waiting client needs them.
 
 use std::time::Duration;
 
@@ -9,22 +12,44 @@ use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 pub struct Backoff {
     builder: ExponentialBuilder,
     delays: ExponentialBackoff,
+    max_delay: Duration,
 }
 
 impl Backoff {
+    /// From 50 ms to 1 s, with jitter: for a request to another part of weir, which clients may be waiting for.
+    pub fn peer() -> Self {
+        Self::with_jitter(Duration::from_millis(50), Duration::from_secs(1))
+    }
+
+    /// From 250 ms to 30 s, with jitter: for an attempt that costs the apiserver little, or that reads are waiting for.
+    pub fn cheap() -> Self {
+        Self::with_jitter(Duration::from_millis(250), Duration::from_secs(30))
+    }
+
+    /// From 1 s to 1 minute, with jitter: for an attempt that reads a whole resource, or that all mirrors repeat at once.
+    /// At the maximum, 300 mirrors make 7 attempts a second.
+    pub fn costly() -> Self {
+        Self::with_jitter(Duration::from_secs(1), Duration::from_secs(60))
+    }
+
     /// Creates a backoff without jitter.
     pub fn new(min: Duration, max: Duration) -> Self {
-        Self::from_builder(builder(min, max))
+        Self::from_builder(builder(min, max), max)
     }
 
     /// Creates a backoff that shortens each delay at random by up to half, so that peers retry apart.
     pub fn with_jitter(min: Duration, max: Duration) -> Self {
         // backon's jitter adds up to the whole delay.
-        Self::from_builder(builder(min / 2, max / 2).with_jitter())
+        Self::from_builder(builder(min / 2, max / 2).with_jitter(), max)
     }
 
-    fn from_builder(builder: ExponentialBuilder) -> Self {
-        Self { builder, delays: builder.build() }
+    fn from_builder(builder: ExponentialBuilder, max_delay: Duration) -> Self {
+        Self { builder, delays: builder.build(), max_delay }
+    }
+
+    /// The longest delay.
+    pub fn max_delay(&self) -> Duration {
+        self.max_delay
     }
 
     /// The delay before the next attempt.

@@ -20,9 +20,8 @@ use weir_upstream::{BoxError, Connection, Upstream};
 use super::install::{self, Install, InstallError, ServiceName, Settings};
 use super::{client, fallback};
 
-/// The time between two rounds. After a failure it starts at [`FIRST_RETRY`] and doubles.
+/// The time between two rounds. A backoff after a failure is never longer.
 const INTERVAL: Duration = Duration::from_secs(10);
-const FIRST_RETRY: Duration = Duration::from_millis(250);
 
 /// All that the webhook needs to answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -91,7 +90,7 @@ impl State {
 impl Refresher {
     /// Runs until it is dropped.
     pub(crate) async fn run(self) {
-        let mut backoff = Backoff::with_jitter(FIRST_RETRY, INTERVAL);
+        let mut backoff = Backoff::cheap();
         let mut has_failed = false;
         loop {
             let failures = Box::pin(self.refresh()).await;
@@ -107,7 +106,7 @@ impl Refresher {
                 backoff.reset();
             }
             has_failed = !failures.is_empty();
-            tokio::time::sleep(if has_failed { backoff.next_delay() } else { INTERVAL }).await;
+            tokio::time::sleep(if has_failed { backoff.next_delay().min(INTERVAL) } else { INTERVAL }).await;
         }
     }
 

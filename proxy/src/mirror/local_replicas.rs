@@ -45,9 +45,6 @@ const SELECTION_INTERVAL: Duration = Duration::from_secs(1);
 const ESTIMATE_TTL: Duration = Duration::from_secs(30);
 /// The timeout of the counts for an estimate, during which no replica is dropped.
 const ESTIMATE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The delay before a replica that has ended is copied again. It resets after one has lasted the maximum.
-const MIN_BACKOFF: Duration = Duration::from_secs(1);
-const MAX_BACKOFF: Duration = Duration::from_secs(60);
 /// The log that a small replica may keep, whatever its size.
 const FREE_LOG_BYTES: usize = 4 << 20;
 
@@ -271,7 +268,7 @@ impl LocalReplicas {
             let result = running.run(&replicas.options.nodes).await;
             if let Err(error) = &result {
                 let id = &running.mirror().spec().id;
-                Retried::LocalReplica.failed_with_delay(id, error, MAX_BACKOFF);
+                Retried::LocalReplica.failed_with_delay(id, error, Backoff::costly().max_delay());
                 let error: &dyn std::error::Error = error;
                 info!(resource = %id, error, "no local replica; reading from the shard nodes");
             }
@@ -294,7 +291,7 @@ impl LocalReplicas {
         let tracked =
             mirrors.get_mut(&mirror.spec().id).filter(|tracked| Arc::ptr_eq(&tracked.mirror, mirror));
         let Some(tracked) = tracked else { return };
-        if lifetime >= MAX_BACKOFF {
+        if lifetime >= tracked.backoff.max_delay() {
             tracked.backoff.reset();
         }
         tracked.not_before = Instant::now() + tracked.backoff.next_delay();
@@ -310,7 +307,7 @@ impl Tracked {
             served: 0.0,
             estimate: None,
             replica: None,
-            backoff: Backoff::with_jitter(MIN_BACKOFF, MAX_BACKOFF),
+            backoff: Backoff::costly(),
             not_before: Instant::now(),
         }
     }

@@ -24,10 +24,6 @@ const WATCH_TIMEOUT_SECONDS: u32 = 1_800;
 /// The delay between watches.
 const REWATCH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The backoff after a failed watch doubles between these bounds.
-const MIN_BACKOFF: Duration = Duration::from_secs(2);
-const MAX_BACKOFF: Duration = Duration::from_secs(60);
-
 /// The retry delay after a 403 or 404, neither of which is transient.
 const REFUSED_BACKOFF: Duration = Duration::from_secs(600);
 
@@ -60,7 +56,7 @@ impl WatchedObject {
     where
         T: DeserializeOwned + Send + 'static,
     {
-        let backoff = Backoff::with_jitter(MIN_BACKOFF, MAX_BACKOFF);
+        let backoff = Backoff::costly();
         let watcher = Watcher { connection, object: self, open: None, delay: Duration::ZERO, backoff };
         let states = stream::unfold(watcher, |mut watcher| async move {
             let state = watcher.next().await;
@@ -119,17 +115,18 @@ impl Watcher {
     fn on_end(&mut self, error: Option<&WatchError>) {
         self.open = None;
         let Some(error) = error else {
-            self.backoff = Backoff::with_jitter(MIN_BACKOFF, MAX_BACKOFF);
+            self.backoff = Backoff::costly();
             self.delay = jittered(REWATCH_INTERVAL);
             return;
         };
         let WatchedObject { mirror, collection, .. } = &self.object;
         debug!(resource = %mirror.resource, collection, error = error as &dyn Error, "cannot watch an object");
         if matches!(error, WatchError::Request(error) if matches!(error.code(), Some(403 | 404))) {
-            self.backoff = Backoff::with_jitter(MAX_BACKOFF, MAX_BACKOFF);
+            let longest = self.backoff.max_delay();
+            self.backoff = Backoff::with_jitter(longest, longest);
             self.delay = jittered(REFUSED_BACKOFF);
         } else {
-            Retried::Feed.failed_with_delay(mirror, error, MAX_BACKOFF);
+            Retried::Feed.failed_with_delay(mirror, error, self.backoff.max_delay());
             self.delay = self.backoff.next_delay();
         }
     }

@@ -7,8 +7,6 @@ use tokio::time::Instant;
 use weir_daemon::backoff::Backoff;
 use weir_peer::members::NodeAddress;
 
-const MIN_BACKOFF: Duration = Duration::from_millis(50);
-const MAX_BACKOFF: Duration = Duration::from_secs(2);
 /// A feed that is left again within this time has a lasting fault.
 const DEPARTURE_MEMORY: Duration = Duration::from_secs(15 * 60);
 /// How many suspensions a node stays away from a feed that has lagged, or has hung repeatedly. A slow link looks healthy
@@ -55,12 +53,7 @@ struct FeedBackoff {
 
 impl Default for FeedBackoff {
     fn default() -> Self {
-        Self {
-            delays: Backoff::new(MIN_BACKOFF, MAX_BACKOFF),
-            not_before: None,
-            suspended_until: None,
-            departure: None,
-        }
+        Self { delays: Backoff::peer(), not_before: None, suspended_until: None, departure: None }
     }
 }
 
@@ -164,12 +157,14 @@ mod tests {
         let mut backoffs = FeedBackoffs::default();
         assert!(backoffs.is_due(&address));
         let delays: Vec<_> = (0..8).map(|_| backoffs.on_failure(&address).as_millis()).collect();
-        assert_eq!(delays, [50, 100, 200, 400, 800, 1_600, 2_000, 2_000]);
+        for (delay, most) in delays.iter().zip([50, 100, 200, 400, 800, 1_000, 1_000, 1_000]) {
+            assert!((most / 2..=most).contains(delay), "{delays:?}");
+        }
         assert!(!backoffs.is_due(&address));
-        tokio::time::advance(MAX_BACKOFF).await;
+        tokio::time::advance(Backoff::peer().max_delay()).await;
         assert!(backoffs.is_due(&address));
         backoffs.on_success(&address);
-        assert_eq!(backoffs.on_failure(&address), MIN_BACKOFF);
+        assert!((25..=50).contains(&backoffs.on_failure(&address).as_millis()));
     }
 
     #[tokio::test(start_paused = true)]

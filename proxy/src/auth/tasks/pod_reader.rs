@@ -25,12 +25,8 @@ use crate::hub::follow::{HubFollower, Next};
 use crate::mirror::Mirror;
 use crate::mirror::registry::{IDLE_TIMEOUT, MirrorState, Mirrors};
 
-/// The interval for checking the mirror's health and progress, and the shortest delay before another attempt.
+/// The interval for checking the mirror's health and progress.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// The longest delay before the mirror is read again.
-const MAX_BACKOFF: Duration = Duration::from_secs(30);
-/// The longest delay before a failed probe is repeated during a reload.
-const MAX_PROBE_BACKOFF: Duration = Duration::from_secs(2);
 /// A mirror that is still listing after this long is taken to fail.
 const MAX_RECOVERY_TIME: Duration = Duration::from_secs(300);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -64,7 +60,7 @@ impl PodReader {
 
     /// Runs until dropped.
     pub async fn run(self) {
-        let mut backoff = Backoff::with_jitter(CHECK_INTERVAL, MAX_BACKOFF);
+        let mut backoff = Backoff::cheap();
         loop {
             if !self.local.is_announced(Reload::Pods, Instant::now()) {
                 self.local.pods_wanted().await;
@@ -91,7 +87,7 @@ impl PodReader {
             }
             drop(mirror);
             debug!("dropped the index of pods");
-            if self.announce_if_recovering().await || started_at.elapsed() > MAX_BACKOFF {
+            if self.announce_if_recovering().await || started_at.elapsed() > backoff.max_delay() {
                 backoff.reset();
             }
             sleep(backoff.next_delay()).await;
@@ -175,7 +171,7 @@ impl PodReader {
     async fn probe_on_request(&self, mirror: &Mirror) {
         let mut requests = self.local.probe_requests();
         let mut probe = Probe::CatchUp;
-        let mut backoff = Backoff::with_jitter(CHECK_INTERVAL, MAX_PROBE_BACKOFF);
+        let mut backoff = Backoff::peer();
         loop {
             let sent_at = Instant::now();
             let newest = Box::pin(mirror.feed().newest(probe == Probe::CatchUp));

@@ -46,9 +46,10 @@ const PAGE_SIZE: usize = 500;
 const MAX_BYTES: usize = 64 << 20;
 /// The timeout for one page.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The initial and maximum backoff after a failure.
-const MIN_BACKOFF: Duration = Duration::from_secs(1);
-const MAX_BACKOFF: Duration = Duration::from_secs(30);
+/// A connection that has lasted this long resets the backoff.
+const STABLE_CONNECTION: Duration = Duration::from_secs(30);
+/// The delay before the list that follows an expired watch.
+const RELIST_DELAY: Duration = Duration::from_secs(1);
 /// The retry delay after 403, 404 or a full index.
 const UNAVAILABLE_BACKOFF: Duration = Duration::from_secs(300);
 
@@ -125,7 +126,7 @@ impl RbacReader {
         if !is_auto {
             self.local().log_chain();
         }
-        let mut backoff = Backoff::with_jitter(MIN_BACKOFF, MAX_BACKOFF);
+        let mut backoff = Backoff::costly();
         // The shortest delay is only for a connection that has worked for a while.
         backoff.next_delay();
         for attempt in 0_usize.. {
@@ -143,7 +144,7 @@ impl RbacReader {
             if matches!(error, ReadError::NotReady) {
                 continue;
             }
-            if started_at.elapsed() > MAX_BACKOFF {
+            if started_at.elapsed() > STABLE_CONNECTION {
                 backoff.reset();
             } else if self.upstream.is_restarting() {
                 // The inputs have to be back before the clients are, so an outage does not lengthen the delay beyond 2 s.
@@ -186,7 +187,7 @@ impl RbacReader {
     /// Lists and watches one resource until an error requires a new connection.
     async fn reflect(&self, input: Input, connection: &Connection) -> Result<Infallible, ReadError> {
         let resource = input.resource();
-        let mut refusals = Backoff::with_jitter(MIN_BACKOFF, UNAVAILABLE_BACKOFF);
+        let mut refusals = Backoff::costly();
         let consequence = match input {
             Input::Rbac(_) => "every read is reviewed, and revocations wait for the periodic re-check",
             Input::ServiceAccounts => "pod-bound tokens are authenticated as often as other tokens",
@@ -202,12 +203,12 @@ impl RbacReader {
                     self.give_up(input).await;
                     UNAVAILABLE_BACKOFF
                 }
-                Ok(()) => MIN_BACKOFF,
+                Ok(()) => RELIST_DELAY,
                 Err(error @ ReadError::Status(StatusCode::FORBIDDEN | StatusCode::NOT_FOUND)) => {
                     info!(resource, consequence, "cannot watch objects for authorization");
                     self.give_up(input).await;
                     if self.has_been_on() {
-                        Retried::Authorization.failed_with_delay(resource, &error, UNAVAILABLE_BACKOFF);
+                        Retried::Authorization.failed_with_delay(resource, &error, refusals.max_delay());
                         refusals.next_delay()
                     } else {
                         UNAVAILABLE_BACKOFF

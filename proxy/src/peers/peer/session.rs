@@ -26,9 +26,6 @@ use weir_proto::{Encoded, ProtocolError, ProtocolRange, wire};
 use super::Peer;
 use super::outgoing::Outgoing;
 
-/// The initial and maximum reconnect backoff.
-const MIN_BACKOFF: Duration = Duration::from_millis(50);
-const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// The timeout for connecting and receiving the node's welcome.
 const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -74,7 +71,7 @@ impl Peer {
     }
 
     async fn keep_session(self: &Arc<Self>) {
-        let mut backoff = Backoff::with_jitter(MIN_BACKOFF, MAX_BACKOFF);
+        let mut backoff = Backoff::peer();
         let mismatches = VersionMismatchLog::default();
         loop {
             let mut was_up = false;

@@ -11,9 +11,6 @@ use weir_daemon::backoff::Backoff;
 use super::FeedHandle;
 use crate::feed::consistency::{CachedComparison, Comparison};
 
-/// The backoff after a failed comparison doubles between these bounds.
-const MIN_BACKOFF: Duration = Duration::from_millis(100);
-const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// A periodic comparison is reused for this multiple of its duration, so that any number of proxies keep
 /// upstream busy with it for at most 1 % of the time.
 const REUSE_FACTOR: u32 = 100;
@@ -73,7 +70,7 @@ impl FeedHandle {
     /// Compares until there is a result. After a difference, proofs stay withheld until the feed relists.
     async fn verify(&self, mut revision: ResourceVersion) {
         let history = self.history();
-        let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
+        let mut backoff = Backoff::cheap();
         loop {
             let Some(source) = self.consistency.source.lock().clone() else { return };
             let resource = &source.spec.id;
@@ -96,7 +93,7 @@ impl FeedHandle {
                 error = &error as &dyn std::error::Error,
                 "cannot compare the mirror with upstream; proofs are withheld"
             );
-            Retried::Comparison.failed_with_delay(resource, &error, MAX_BACKOFF);
+            Retried::Comparison.failed_with_delay(resource, &error, backoff.max_delay());
             let needs_newer_revision = error.needs_newer_revision();
             if needs_newer_revision {
                 self.catch_up().await;

@@ -24,10 +24,6 @@ use crate::feed::error::ReadError;
 /// The record takes 8 KiB at most. The events of a watch that lags further behind the other are not checked.
 const MAX_RECORDED_EVENTS: usize = 1_024;
 
-/// The delay before the list of a new history doubles between these bounds, since each list costs upstream the whole
-/// resource. A successful list does not reset it, but `CALM_PERIOD` without a fault does.
-const MIN_BACKOFF: Duration = Duration::from_millis(500);
-const MAX_BACKOFF: Duration = Duration::from_secs(60);
 const CALM_PERIOD: Duration = Duration::from_secs(600);
 
 /// The revisions of the latest events that the feed has delivered.
@@ -39,7 +35,8 @@ pub(super) struct DeliveredEvents {
     frontier: ResourceVersion,
 }
 
-/// The backoff between the histories that broken order causes.
+/// The backoff between the histories that broken order causes, each of which costs upstream a list. A successful list
+/// does not reset it, but `CALM_PERIOD` without a fault does.
 #[derive(Debug)]
 pub(super) struct OrderBackoff {
     backoff: Backoff,
@@ -81,7 +78,7 @@ impl DeliveredEvents {
 
 impl OrderBackoff {
     pub(super) fn new() -> Self {
-        Self { backoff: Backoff::new(MIN_BACKOFF, MAX_BACKOFF), last_fault: Instant::now() }
+        Self { backoff: Backoff::costly(), last_fault: Instant::now() }
     }
 
     fn next_delay(&mut self, now: Instant) -> Duration {
@@ -144,6 +141,8 @@ mod tests {
         let start = Instant::now();
         let mut backoff = OrderBackoff::new();
         let delays = [0, 100, 200, 799, 1_399].map(|at| backoff.next_delay(start + Duration::from_secs(at)));
-        assert_eq!(delays.map(|delay| delay.as_millis()), [500, 1_000, 2_000, 4_000, 500]);
+        for (delay, least) in delays.into_iter().zip([500, 1_000, 2_000, 4_000, 500]) {
+            assert!((least..=2 * least).contains(&delay.as_millis()), "{delays:?}");
+        }
     }
 }

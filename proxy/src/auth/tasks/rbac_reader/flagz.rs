@@ -12,7 +12,7 @@ use weir_daemon::Retried;
 use weir_daemon::backoff::Backoff;
 use weir_upstream::{Connection, Instance, InstanceEvent, Protocol, Readiness, Role};
 
-use super::{MIN_BACKOFF, RbacReader, ReadError, UNAVAILABLE_BACKOFF, fetch};
+use super::{RbacReader, ReadError, UNAVAILABLE_BACKOFF, fetch};
 use crate::auth::chain::{Chain, Reason, UpstreamAuthorizers};
 
 const MEDIA_TYPE: &str = "application/json;as=Flagz;g=config.k8s.io;v=v1beta1";
@@ -30,7 +30,7 @@ impl RbacReader {
             self.local().set_chain(Chain::configured(configured));
             return std::future::pending().await;
         }
-        let mut backoff = Backoff::with_jitter(MIN_BACKOFF, UNAVAILABLE_BACKOFF);
+        let mut backoff = Backoff::costly();
         let mut events = None;
         loop {
             let mut chain = self.read_and_keep(connection).await;
@@ -44,7 +44,7 @@ impl RbacReader {
                 let is_transient = chain.reason == Reason::Unread || self.has_been_on();
                 if is_transient {
                     let error = std::io::Error::other(format!("no usable authorizers: {:?}", chain.reason));
-                    Retried::Authorization.failed_with_delay("/flagz", &error, UNAVAILABLE_BACKOFF);
+                    Retried::Authorization.failed_with_delay("/flagz", &error, backoff.max_delay());
                 }
                 sleep(if is_transient { backoff.next_delay() } else { UNAVAILABLE_BACKOFF }).await;
                 continue;
