@@ -69,7 +69,7 @@ pub use gateway::is_gateway_refusal;
 pub use identity::is_respelled_jwt;
 pub use pool::class::is_long_running;
 pub use server_headers::{ServerClock, ServerHeaders};
-pub use silence::Silence;
+pub use silence::{PauseSchedule, Silence};
 pub use upstream::preference::Departure;
 pub use upstream::{Affinity, InstanceEvent, Upstream, UpstreamOptions};
 pub use watch_body::WatchBody;

@@ -10,6 +10,8 @@
 //! * the catch-up gets 410, and the first watch has owed a bookmark for over a minute. The 410 alone is no evidence,
 //!   since the catch-up may have reached an apiserver that has just restarted, and a new watch would end in a relist.
 //!
+//! [`PauseSchedule`] says when to send a catch-up, and [`Silence`] judges its result.
+//!
 //! Reopening watches whenever the address becomes ready again would be simpler, but each flap would reopen all of them.
 
 use std::time::Duration;
@@ -21,6 +23,50 @@ use weir_core::ResourceVersion;
 const EVENT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A healthy watch reaches the revision of a probe with its next bookmark, which upstream sends every minute.
 const BOOKMARK_TIMEOUT: Duration = Duration::from_secs(70);
+
+/// The catch-ups of one pause. A gateway may send a catch-up to the broken apiserver too, so it is repeated.
+const MAX_CATCH_UPS: u32 = 3;
+
+/// Schedules the catch-ups that check a watch whose events have paused.
+#[derive(Clone, Copy, Debug)]
+pub struct PauseSchedule {
+    pause: Duration,
+    due: Option<Instant>,
+    /// The catch-ups since the last event.
+    catch_ups: u32,
+}
+
+impl PauseSchedule {
+    /// The time from a watch's last event to the first catch-up, and from each catch-up to the next.
+    pub const PAUSE: Duration = Duration::from_secs(15);
+
+    /// Creates the schedule of a watch without events. Only tests pass another `pause` than [`Self::PAUSE`].
+    pub fn new(pause: Duration) -> Self {
+        Self { pause, due: None, catch_ups: 0 }
+    }
+
+    /// The watch has delivered an event other than a bookmark.
+    pub fn on_event(&mut self, now: Instant) {
+        self.due = Some(now + self.pause);
+        self.catch_ups = 0;
+    }
+
+    /// The catch-up that was due has been made.
+    pub fn on_catch_up(&mut self, now: Instant) {
+        self.catch_ups += 1;
+        self.due = (self.catch_ups < MAX_CATCH_UPS).then_some(now + self.pause);
+    }
+
+    /// The reader has reached the revision of its last probe, so a catch-up need not be repeated.
+    pub fn on_caught_up(&mut self) {
+        self.due = self.due.filter(|_| self.catch_ups == 0);
+    }
+
+    /// The time of the next catch-up.
+    pub fn due(&self) -> Option<Instant> {
+        self.due
+    }
+}
 
 /// The evidence about one watch.
 #[derive(Clone, Copy, Debug, Default)]
@@ -89,6 +135,26 @@ mod tests {
     use super::*;
 
     const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn a_pause_gets_three_catch_ups_unless_one_reaches_its_probe() {
+        let start = Instant::now();
+        for (has_caught_up, expected) in [(false, &[15, 30, 45][..]), (true, &[15])] {
+            let mut schedule = PauseSchedule::new(PauseSchedule::PAUSE);
+            assert_eq!(schedule.due(), None);
+            schedule.on_event(start);
+            schedule.on_caught_up();
+            let catch_ups = std::iter::from_fn(|| {
+                let due = schedule.due()?;
+                schedule.on_catch_up(due);
+                if has_caught_up {
+                    schedule.on_caught_up();
+                }
+                Some((due - start).as_secs())
+            });
+            assert_eq!(catch_ups.take(10).collect::<Vec<_>>(), expected);
+        }
+    }
 
     fn rv(number: u64) -> ResourceVersion {
         ResourceVersion::new(number)

@@ -2,17 +2,28 @@
 //!
 //! An instance that has lost etcd keeps its watches open, and only a consistent list reveals it. The list also
 //! brings the instance's watch cache to the current revision. The next bookmark carries that revision, which
-//! keeps the feed and its watchers clear of compaction without a catch-up watch. An idle mirror thus costs less than
-//! one request a minute, however many clients watch it.
+//! keeps the feed and its watchers clear of compaction without a catch-up watch.
 //!
-//! Behind a gateway, a probe may reach another apiserver than the watch. So the feed also catches up once whenever its
-//! events pause, which costs two requests. [`Silence`](weir_upstream::Silence) judges the result.
+//! Behind one address, a probe may reach another apiserver than the watch, whose bookmarks then stay behind. The feed
+//! follows such a probe with a catch-up. [`PauseSchedule`] adds catch-ups when the feed's events pause.
+//!
+//! However many clients watch it, a mirror without events costs:
+//!
+//! | Case | Requests |
+//! |---|---|
+//! | the probe reaches the watch's apiserver | one in 75 to 120 s |
+//! | it reaches another one, or bookmarks are missing | two in 80 s |
+//! | a pause begins | two, and twice again if the catch-up does not reach its probe |
+//! | for 3 minutes after a break in contact | two in 25 s |
+//!
+//! `restarts` catches up more often while an instance is away.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use weir_core::ResourceVersion;
+use weir_upstream::PauseSchedule;
 
 use super::handle::FeedHandle;
 
@@ -27,10 +38,7 @@ const RETRY_CHECKS: u32 = 2;
 const RECOVERY_CHECKS: u32 = 36;
 const CATCH_UP_CHECKS: u32 = 4;
 /// The catch-up in a pause comes 15 s after the check that saw the last event, and so at most 26 s after the event.
-const PAUSE_CHECKS: u32 = 3;
-/// How often that catch-up is repeated if it does not reach its probe, since a gateway may have sent it to the broken
-/// apiserver too. Without a watch cache none ever does.
-const PAUSE_RETRIES: u32 = 2;
+pub(super) const PAUSE_CHECKS: u32 = 3;
 
 /// The state of a feed at one check.
 #[derive(Clone, Copy, Debug, Default)]
@@ -60,17 +68,15 @@ struct IdleSchedule {
     /// Upstream's revision at the last successful probe.
     probed: Option<ResourceVersion>,
     retry_at: Instant,
-    /// The feed's count of event batches at the last successful probe.
+    /// The feed's count of event batches at the last check.
     event_batches: u64,
-    /// The retries that are left for the catch-up of this pause.
-    pause_retries: u32,
+    pause: PauseSchedule,
     breaks: u64,
     recovering_until: Instant,
 }
 
-/// Runs the schedule until dropped. `catch_up_interval` scales all of its periods.
-pub(super) async fn probe_while_idle(feed: &FeedHandle, catch_up_interval: Duration) {
-    let check_interval = catch_up_interval / CATCH_UP_CHECKS;
+/// Runs the schedule until dropped. `check_interval` scales all of its periods.
+pub(super) async fn probe_while_idle(feed: &FeedHandle, check_interval: Duration) {
     let mut schedule = IdleSchedule::new(check_interval, Instant::now());
     loop {
         sleep(check_interval.mul_f64(rand::random_range(0.9..1.1))).await;
@@ -95,7 +101,7 @@ impl IdleSchedule {
             probed: None,
             retry_at: now,
             event_batches: 0,
-            pause_retries: 0,
+            pause: PauseSchedule::new(check_interval * PAUSE_CHECKS),
             breaks: 0,
             recovering_until: now,
         }
@@ -106,20 +112,20 @@ impl IdleSchedule {
             self.recovering_until = now + self.check_interval * RECOVERY_CHECKS;
         }
         if progress.position >= self.probed {
-            self.pause_retries = 0;
+            self.pause.on_caught_up();
+        }
+        if std::mem::replace(&mut self.event_batches, progress.event_batches) != progress.event_batches {
+            self.pause.on_event(now);
         }
         if progress.position.is_none() || progress.position != self.confirmed.position {
             self.confirm(progress, now);
             return None;
         }
         let is_recovering = now < self.recovering_until;
-        let has_paused = progress.event_batches != self.event_batches || self.pause_retries > 0;
-        let checks = match (has_paused, is_recovering) {
-            (true, _) => PAUSE_CHECKS,
-            (false, true) => CATCH_UP_CHECKS,
-            (false, false) => IDLE_CHECKS,
-        };
-        if now < self.retry_at.max(self.confirmed_at + self.check_interval * checks) {
+        let has_paused = self.has_paused(now);
+        let checks = if is_recovering { CATCH_UP_CHECKS } else { IDLE_CHECKS };
+        let is_idle = now >= self.confirmed_at + self.check_interval * checks;
+        if now < self.retry_at || !(has_paused || is_idle) {
             return None;
         }
         Some(if has_paused || is_recovering || self.may_be_stuck(progress) {
@@ -127,6 +133,10 @@ impl IdleSchedule {
         } else {
             IdleRequest::Probe
         })
+    }
+
+    fn has_paused(&self, now: Instant) -> bool {
+        self.pause.due().is_some_and(|due| due <= now)
     }
 
     /// Whether the main watch owes a bookmark, so that another watch has to look for events. Upstream sends one
@@ -140,10 +150,9 @@ impl IdleSchedule {
     fn on_response(&mut self, revision: Option<ResourceVersion>, progress: FeedProgress, now: Instant) {
         if revision.is_some() {
             self.probed = revision;
-            let is_new_pause =
-                std::mem::replace(&mut self.event_batches, progress.event_batches) != progress.event_batches;
-            self.pause_retries =
-                if is_new_pause { PAUSE_RETRIES } else { self.pause_retries.saturating_sub(1) };
+            if self.has_paused(now) {
+                self.pause.on_catch_up(now);
+            }
             self.confirm(progress, now);
         } else {
             self.retry_at = now + self.check_interval * RETRY_CHECKS;

@@ -135,7 +135,7 @@ impl Reflector {
     /// position.
     pub async fn run(mut self) {
         let feed = self.feed.clone();
-        let idle_interval = self.timeouts.look_every;
+        let idle_interval = self.timeouts.idle_check;
         let upstream = self.upstream.clone();
         let spec = self.spec.clone();
         // Boxed, because this future is large and would move with its parent.

@@ -283,8 +283,7 @@ async fn next(subscription: &Subscription) -> RingPoll {
 
 #[tokio::test]
 async fn an_idle_frontier_is_advanced_periodically() {
-    let timeouts =
-        ReflectorTimeouts { look_every: Duration::from_millis(20), ..ReflectorTimeouts::default() };
+    let timeouts = ReflectorTimeouts { idle_check: Duration::from_millis(5), ..ReflectorTimeouts::default() };
     let fixture = FeedFixture::with_timeouts(30, 1 << 20, timeouts).await;
     let subscriber = fixture.feed.open(ResumePosition::at(FIRST, fixture.last_write()));
     fixture.wait_until_connected().await;

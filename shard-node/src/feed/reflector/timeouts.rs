@@ -3,6 +3,9 @@
 use std::time::Duration;
 
 use weir_core::mirror::JsonForm;
+use weir_upstream::PauseSchedule;
+
+use crate::feed::idle::PAUSE_CHECKS;
 
 /// A custom resource's watch lasts this many times as long, because each renewal repeats discovery, which
 /// takes six more requests. Upstream ends the watch at once if the definition changes.
@@ -17,9 +20,8 @@ pub struct ReflectorTimeouts {
     pub watch_at_most: Duration,
     /// The timeout for a response or for one page of a list.
     pub answer: Duration,
-    /// The interval between catch-ups of an idle feed after a break in contact. At other times, an idle feed
-    /// probes upstream after 3.75 intervals.
-    pub look_every: Duration,
+    /// The interval at which a feed checks whether it is idle. It scales the whole schedule of an idle feed.
+    pub idle_check: Duration,
 }
 
 impl ReflectorTimeouts {
@@ -37,7 +39,7 @@ impl Default for ReflectorTimeouts {
             watch_at_least: Duration::from_secs(300),
             watch_at_most: Duration::from_secs(600),
             answer: Duration::from_secs(60),
-            look_every: Duration::from_secs(20),
+            idle_check: PauseSchedule::PAUSE / PAUSE_CHECKS,
         }
     }
 }

@@ -14,7 +14,7 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 use weir_core::ResourceVersion;
-use weir_upstream::{Connection, Silence, WatchBody};
+use weir_upstream::{Connection, PauseSchedule, Silence, WatchBody};
 
 use super::{JSON, MAX_BYTES, RbacReader, ReadError, ResumeVersion, collection, get};
 use crate::auth::local::rbac::RbacObject;
@@ -22,10 +22,6 @@ use crate::auth::local::{Input, InputState, Probe};
 
 /// The minimum watch duration. The maximum is twice that.
 const MIN_WATCH_SECONDS: u64 = 300;
-/// So long after an input's last event, a catch-up checks that its watch is only quiet.
-const PAUSE: Duration = Duration::from_secs(20);
-/// A gateway may send that catch-up to the broken apiserver too. After so many, the probes for open watches take over.
-const MAX_CATCH_UPS: u32 = 3;
 
 /// The evidence about the current watch of each input. The probes add to it.
 #[derive(Debug, Default)]
@@ -73,12 +69,12 @@ impl RbacReader {
         self.has_been_on.fetch_or(input == Input::ServiceAccounts, Ordering::Relaxed);
         let silence = self.silences.of(input);
         silence.send_replace(Silence::after(version));
-        let mut catch_up_at = None;
+        let mut pause = PauseSchedule::new(PauseSchedule::PAUSE);
         loop {
             let line = tokio::select! {
                 biased;
                 line = lines.next() => line?,
-                () = Box::pin(self.catch_up_in_pause(input, &mut catch_up_at, connection)) => continue,
+                () = Box::pin(self.catch_up_in_pause(input, &mut pause, connection)) => continue,
                 () = until_stopped(silence.subscribe()) => {
                     warn!(resource = input.resource(), "a watch for authorization has stopped without ending; opening it again");
                     None
@@ -90,7 +86,7 @@ impl RbacReader {
             version = resume_at;
             silence.send_modify(|silence| silence.on_progress(version, Instant::now()));
             if event.r#type != "BOOKMARK" {
-                catch_up_at = Some(Instant::now() + PAUSE);
+                pause.on_event(Instant::now());
             }
             self.local().inputs_mut().freshness_mut(input).record_applied(version);
             if self.local().inputs().is_full(input) {
@@ -118,17 +114,16 @@ impl RbacReader {
         Ok(Some(resume_at))
     }
 
-    /// Catches up at the time `due`, if there is one, and then clears it. Cancel safe.
-    async fn catch_up_in_pause(&self, input: Input, due: &mut Option<Instant>, connection: &Connection) {
-        let Some(at) = *due else { return pending().await };
-        for attempt in 0..MAX_CATCH_UPS {
-            sleep_until(at + PAUSE * attempt).await;
-            let probed = self.probe(input, Probe::CatchUp, connection).await;
-            if probed.is_ok() && self.local().inputs().freshness(input).age(Instant::now()) < PAUSE {
-                break;
-            }
+    /// Makes the next catch-up of the schedule, when it is due. Cancel safe.
+    async fn catch_up_in_pause(&self, input: Input, pause: &mut PauseSchedule, connection: &Connection) {
+        let Some(due) = pause.due() else { return pending().await };
+        sleep_until(due).await;
+        let probed = self.probe(input, Probe::CatchUp, connection).await;
+        let now = Instant::now();
+        pause.on_catch_up(now);
+        if probed.is_ok() && self.local().inputs().freshness(input).age(now) < PauseSchedule::PAUSE {
+            pause.on_caught_up();
         }
-        *due = None;
     }
 }
 
